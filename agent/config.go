@@ -133,7 +133,7 @@ type Config struct {
 	// LeaveHostFirewall adds no rules to the host's other firewalls. If these drop forwarded packets, they then also
 	// drop those between endpoints and the outside.
 	LeaveHostFirewall bool
-	// MTU is the MTU of the containers' interfaces; 0: the largest one that works between the nodes.
+	// MTU is the MTU of the containers' interfaces; 0: the largest one that fits the network. A larger one is lowered.
 	MTU int
 	// FindMTU is true if MTU was 0 in the configuration.
 	FindMTU bool

@@ -71,11 +71,15 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		return h, fmt.Errorf("%w: enable-ipv4-big-tcp: %w", ErrConfig, err)
 	}
 	h.mtu = endpoint.NewMTU(n.MTU)
+	wantMTU := n.MTU
+	if n.FindMTU {
+		wantMTU = 0
+	}
 	h.tunnel, err = overlay.Open(overlay.Config{ // before the host's rules change
 		Node: n.Node, TunnelPort: n.TunnelPort, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		Native: n.Native, DirectRoutes: n.DirectRoutes, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
 		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "", ReplaceOthers: n.replacesOtherNetworks(),
-		MTU: h.mtu, FindMTU: n.FindMTU, Kernel: h.kernel, Logger: n.Logger,
+		MTU: h.mtu, WantMTU: wantMTU, Kernel: h.kernel, Logger: n.Logger,
 	}, n.log.View())
 	if err != nil {
 		return h, err

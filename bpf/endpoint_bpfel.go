@@ -651,6 +651,7 @@ const (
 	endpointMapSnatNodes      = "snat_nodes"
 	endpointMapSourceRanges   = "source_ranges"
 	endpointMapTcpNumbers     = "tcp_numbers"
+	endpointMapTunnelMtu      = "tunnel_mtu"
 	endpointMapTunnelSource   = "tunnel_source"
 	endpointMapTunnels        = "tunnels"
 	endpointMapVacated        = "vacated"
@@ -770,6 +771,7 @@ type endpointMapSpecs struct {
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
+	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
 	Vacated       *ebpf.MapSpec `ebpf:"vacated"`
@@ -859,6 +861,7 @@ type endpointMaps struct {
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
+	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
 	Vacated       *ebpf.Map `ebpf:"vacated"`
@@ -923,6 +926,7 @@ func (m *endpointMaps) Close() error {
 		m.SnatNodes,
 		m.SourceRanges,
 		m.TcpNumbers,
+		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,
 		m.Vacated,

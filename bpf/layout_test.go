@@ -196,6 +196,7 @@ func TestMapTypes(t *testing.T) {
 		"blocked":       {reflect.TypeFor[abi.Addr]().Size(), 1},
 		"overlay":       {4, reflect.TypeFor[abi.Overlay]().Size()},
 		"framing":       {4, reflect.TypeFor[abi.Framing]().Size()},
+		"tunnel_mtu":    {4, 4},
 		"tunnel_source": {4, reflect.TypeFor[abi.Addr]().Size()},
 		"kept_open":     {4, reflect.TypeFor[abi.KeptOpen]().Size()},
 		"origins":       {reflect.TypeFor[abi.OriginKey]().Size(), reflect.TypeFor[abi.OriginValue]().Size()},

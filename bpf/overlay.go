@@ -49,6 +49,15 @@ func (o *Objects) SetTunnelSource(ipv6 abi.Addr) error {
 	return nil
 }
 
+// SetTunnelMTU sets the length of the longest IP packet that passes the tunnel without fragments. The programs clamp
+// TCP's MSS to it.
+func (o *Objects) SetTunnelMTU(mtu int) error {
+	if err := o.others["tunnel_mtu"].Put(uint32(0), uint32(max(mtu, 0))); err != nil {
+		return fmt.Errorf("map tunnel_mtu: %w", err)
+	}
+	return nil
+}
+
 // SetFraming tells the programs what they may do without the host's network stack.
 func (o *Objects) SetFraming(f abi.Framing) error {
 	if err := o.others["framing"].Put(uint32(0), &f); err != nil {

@@ -409,6 +409,7 @@ const (
 	probeMapRouted       = "routed"
 	probeMapShares       = "shares"
 	probeMapTcpNumbers   = "tcp_numbers"
+	probeMapTunnelMtu    = "tunnel_mtu"
 	probeMapTunnelSource = "tunnel_source"
 	probeMapTunnels      = "tunnels"
 	probeMapVacated      = "vacated"
@@ -495,6 +496,7 @@ type probeMapSpecs struct {
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
 	TcpNumbers   *ebpf.MapSpec `ebpf:"tcp_numbers"`
+	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
 	Vacated      *ebpf.MapSpec `ebpf:"vacated"`
@@ -557,6 +559,7 @@ type probeMaps struct {
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Shares       *ebpf.Map `ebpf:"shares"`
 	TcpNumbers   *ebpf.Map `ebpf:"tcp_numbers"`
+	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
 	Vacated      *ebpf.Map `ebpf:"vacated"`
@@ -594,6 +597,7 @@ func (m *probeMaps) Close() error {
 		m.Routed,
 		m.Shares,
 		m.TcpNumbers,
+		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,
 		m.Vacated,

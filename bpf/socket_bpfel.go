@@ -610,6 +610,7 @@ const (
 	socketMapSockets              = "sockets"
 	socketMapSourceRanges         = "source_ranges"
 	socketMapTcpNumbers           = "tcp_numbers"
+	socketMapTunnelMtu            = "tunnel_mtu"
 	socketMapTunnelSource         = "tunnel_source"
 	socketMapTunnels              = "tunnels"
 	socketMapUdpPeers             = "udp_peers"
@@ -732,6 +733,7 @@ type socketMapSpecs struct {
 	Sockets       *ebpf.MapSpec `ebpf:"sockets"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
+	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
 	UdpPeers      *ebpf.MapSpec `ebpf:"udp_peers"`
@@ -814,6 +816,7 @@ type socketMaps struct {
 	Sockets       *ebpf.Map `ebpf:"sockets"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
+	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
 	UdpPeers      *ebpf.Map `ebpf:"udp_peers"`
@@ -870,6 +873,7 @@ func (m *socketMaps) Close() error {
 		m.Sockets,
 		m.SourceRanges,
 		m.TcpNumbers,
+		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,
 		m.UdpPeers,

@@ -521,6 +521,7 @@ const (
 	sockopsMapScanned        = "scanned"
 	sockopsMapShares         = "shares"
 	sockopsMapTcpNumbers     = "tcp_numbers"
+	sockopsMapTunnelMtu      = "tunnel_mtu"
 	sockopsMapTunnelSource   = "tunnel_source"
 	sockopsMapTunnels        = "tunnels"
 	sockopsMapVacated        = "vacated"
@@ -621,6 +622,7 @@ type sockopsMapSpecs struct {
 	Scanned      *ebpf.MapSpec `ebpf:"scanned"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
 	TcpNumbers   *ebpf.MapSpec `ebpf:"tcp_numbers"`
+	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
 	Vacated      *ebpf.MapSpec `ebpf:"vacated"`
@@ -693,6 +695,7 @@ type sockopsMaps struct {
 	Scanned      *ebpf.Map `ebpf:"scanned"`
 	Shares       *ebpf.Map `ebpf:"shares"`
 	TcpNumbers   *ebpf.Map `ebpf:"tcp_numbers"`
+	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
 	Vacated      *ebpf.Map `ebpf:"vacated"`
@@ -740,6 +743,7 @@ func (m *sockopsMaps) Close() error {
 		m.Scanned,
 		m.Shares,
 		m.TcpNumbers,
+		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,
 		m.Vacated,

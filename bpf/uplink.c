@@ -146,7 +146,7 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 	const struct endpoint_value *to;
 	const struct ct_value *ct;
 	const struct hop *hop;
-	__u32 ifindex, mtu = 0;
+	__u32 ifindex;
 
 	if (!p || !cfg || (skb->mark & MARK_MASK) || is_routed_back(skb, p) ||
 	    !service_routes_back(skb, p))
@@ -156,7 +156,7 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 		set_mark(skb, MARK_SERVED); /* the stack will not see the replies */
 	ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	to = ifindex && !ip_offset(p) && !framing_get().encrypted ? endpoint_find(ifindex) : 0;
-	if (!to || (to->flags & ENDPOINT_ADOPTED) || bpf_check_mtu(skb, ifindex, &mtu, ETH_LEN, 0))
+	if (!to || (to->flags & ENDPOINT_ADOPTED) || !fits_link(skb, p, ifindex))
 		return TC_ACT_OK;
 	ct = flow_of(p, ct_src_side(p));
 	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, ct_src_side(p)) &&
@@ -269,6 +269,8 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 					   then_seal(skb, &p, guard_any(skb, &p, DIR_EGRESS));
 	if (forges_tunnel(skb, &p))
 		return refuse_packet(skb, &p, REASON_TUNNEL_FORGED);
+	if (from_proxy(skb))
+		clamp_for_container(skb, &p);
 	result = guard_host(skb, &p, PARSED_FLOW, DIR_EGRESS);
 	ttl = hint_for(skb, &p);
 	if (result == TC_ACT_UNSPEC && serves())
@@ -359,6 +361,8 @@ SEC("tc") enum result link_out(struct __sk_buff *skb)
 	parsed = parse_any(skb, &p);
 	if (!(p.flags & PKT_RELATED) && forges_tunnel(skb, &p))
 		return refuse_packet(skb, &p, REASON_TUNNEL_FORGED);
+	if (from_proxy(skb))
+		clamp_for_container(skb, &p);
 	result = guard_host(skb, &p, parsed, DIR_EGRESS);
 	ttl = parsed == PARSED_FLOW || parsed == PARSED_RELEASE ? hint_for(skb, &p) : 0;
 	if (result == TC_ACT_UNSPEC && may_translate(skb, &p, parsed))

@@ -665,6 +665,7 @@ const (
 	uplinkMapSnatNodes      = "snat_nodes"
 	uplinkMapSourceRanges   = "source_ranges"
 	uplinkMapTcpNumbers     = "tcp_numbers"
+	uplinkMapTunnelMtu      = "tunnel_mtu"
 	uplinkMapTunnelSource   = "tunnel_source"
 	uplinkMapTunnels        = "tunnels"
 	uplinkMapUplinkSources  = "uplink_sources"
@@ -798,6 +799,7 @@ type uplinkMapSpecs struct {
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
 	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
+	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
 	UplinkSources *ebpf.MapSpec `ebpf:"uplink_sources"`
@@ -901,6 +903,7 @@ type uplinkMaps struct {
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
 	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
+	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
 	UplinkSources *ebpf.Map `ebpf:"uplink_sources"`
@@ -974,6 +977,7 @@ func (m *uplinkMaps) Close() error {
 		m.SnatNodes,
 		m.SourceRanges,
 		m.TcpNumbers,
+		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,
 		m.UplinkSources,

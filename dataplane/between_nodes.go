@@ -20,8 +20,8 @@ type DirectNode = overlay.DirectNode
 
 // EnsureOverlay sets up the tunnel, or removes it if there are no ranges. With encryption it stays,
 // so that it is ready before another node sends a frame. It returns what
-// it has changed. mtu is the size of a packet that fits into the tunnel; 0: there is no
-// tunnel. When it returns, the routes are in place. They are removed with their ranges.
+// it has changed. mtu is the largest MTU that containers may have; 0: there is neither a tunnel nor an interface to other
+// machines. When it returns, the routes are in place. They are removed with their ranges.
 // While Watch runs, it reads the routes only after the kernel has announced a change.
 func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Drift, mtu int, err error) {
 	return d.tunnel.Ensure(ctx, o)

@@ -474,15 +474,11 @@ func (m *Manager) specOf(ep *fsm.Endpoint) datapath.InterfaceSpec {
 			HostName: ep.HostInterface, ContainerName: ep.ContainerInterface, NetnsPath: ep.Netns, MAC: ep.MAC, IPv4: ep.IPv4, IPv6: ep.IPv6, Adopted: true,
 		}
 	}
-	s := datapath.InterfaceSpec{
+	return datapath.InterfaceSpec{
 		HostName: ep.HostInterface, ContainerName: ep.ContainerInterface, NetnsPath: ep.Netns, MAC: ep.MAC, IPv4: ep.IPv4, IPv6: ep.IPv6,
-		Gateway4: Gateway(m.IPv4Range), Gateway6: Gateway(m.IPv6Range), MTU: int(ep.MTU),
+		Gateway4: Gateway(m.IPv4Range), Gateway6: Gateway(m.IPv6Range), MTU: m.MTU.of(int(ep.MTU)),
 		BigTCP4: ep.BigTCP || m.IPv4BigTCP, BigTCP6: ep.BigTCP || m.IPv6BigTCP, IngressRate: ep.IngressBandwidth, EgressRate: ep.EgressBandwidth,
 	}
-	if s.MTU == 0 {
-		s.MTU = int(m.MTU.now.Load())
-	}
-	return s
 }
 
 // hostName returns the name of the host side. It is always the same for an endpoint, so

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -105,11 +106,12 @@ func (m *Manager) interfaceGone(ctx context.Context, ep *fsm.Endpoint) bool {
 	return errors.Is(err, datapath.ErrNoInterface) || err == nil && found.HostName != ep.HostInterface
 }
 
-// MTU is the MTU for interfaces that have no setting of their own. New interfaces get it at once, and existing ones
-// through Manager.ApplyMTU. It is safe for concurrent use.
+// MTU is the MTU for interfaces that have no setting of their own, and the limit for all. New interfaces get them at
+// once, and existing ones through Manager.ApplyMTU. It is safe for concurrent use.
 type MTU struct {
 	now     atomic.Int64
-	applied atomic.Bool // every interface has the current MTU
+	limit   atomic.Int64 // 0: none
+	applied atomic.Bool  // every interface has the current MTU
 }
 
 // NewMTU returns an MTU with its first value.
@@ -120,7 +122,20 @@ func NewMTU(mtu int) *MTU {
 }
 
 // Get returns the MTU for new interfaces.
-func (m *MTU) Get() int { return int(m.now.Load()) }
+func (m *MTU) Get() int { return m.of(0) }
+
+// of returns the MTU for an interface with a setting of its own, or with 0.
+func (m *MTU) of(own int) int {
+	want := cmp.Or(own, int(m.now.Load()))
+	return min(want, cmp.Or(int(m.limit.Load()), want))
+}
+
+// SetLimit lowers each larger MTU to limit, also an endpoint's own. 0 removes the limit.
+func (m *MTU) SetLimit(limit int) {
+	if m.limit.Swap(int64(limit)) != int64(limit) {
+		m.applied.Store(false)
+	}
+}
 
 // Set changes the MTU for new interfaces.
 func (m *MTU) Set(mtu int) {
@@ -149,7 +164,7 @@ func (m *Manager) ApplyMTU(ctx context.Context) error {
 func (m *Manager) resizeOne(ctx context.Context, ep *fsm.Endpoint) error {
 	defer m.lock(ep.Ref)()
 	now, ok := m.View().Endpoint(ep.Ref)
-	if !ok || now.Incarnation != ep.Incarnation || now.MTU != 0 || now.Adopted || !ContainerExists(now) || m.Bindings.get(now.HostInterface) == 0 {
+	if !ok || now.Incarnation != ep.Incarnation || now.Adopted || !ContainerExists(now) || m.Bindings.get(now.HostInterface) == 0 {
 		return nil
 	}
 	_, err := m.Links.EnsureInterface(ctx, m.specOf(now))

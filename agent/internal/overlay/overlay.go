@@ -2,6 +2,7 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,10 +22,11 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/mtu"
 )
 
 // DefaultMTU is assumed while the MTU of the network between the nodes is not known.
-const DefaultMTU = 1500
+const DefaultMTU = mtu.Ethernet
 
 // Config has the settings of a node's tunnel and routes.
 type Config struct {
@@ -37,9 +39,10 @@ type Config struct {
 	Encrypted, IPVLAN                    bool
 	// ReplaceOthers is as in [dataplane.Overlay].
 	ReplaceOthers bool
-	// MTU is that of containers. With FindMTU it is set to the largest one that works between the nodes.
-	MTU     *endpoint.MTU
-	FindMTU bool
+	// MTU is that of containers. It is limited to the largest one that fits the network.
+	MTU *endpoint.MTU
+	// WantMTU is the agent's setting; 0: containers get the largest MTU that fits.
+	WantMTU int
 	Kernel  interface {
 		EnsureOverlay(context.Context, dataplane.Overlay) ([]dataplane.Drift, int, error)
 		AttachAtNewAddresses(context.Context) error
@@ -65,7 +68,8 @@ type Overlay struct {
 	seen     fsm.View // the View from which want was computed
 	settings fsm.Settings
 	want     dataplane.Overlay
-	mtu      int // of the network between the nodes; 0: not known yet
+	ensured  bool // the kernel has been set up once
+	maxMTU   int  // of containers; 0: no interface leads to another machine
 	err      error
 }
 
@@ -115,7 +119,7 @@ func (o *Overlay) Follow(ctx context.Context, now part.InForce) {
 	settings := view.Settings()
 	differs := settings != o.settings || view.MayDiffer(o.seen, fsm.ChangeNode)
 	o.seen, o.settings = view, settings
-	ready := o.err == nil && o.mtu != 0
+	ready := o.err == nil && o.ensured
 	if ready && !differs {
 		return
 	}
@@ -146,24 +150,50 @@ func (o *Overlay) ensure(ctx context.Context) (found []dataplane.Drift, err erro
 	if err := o.cfg.Kernel.Untranslated("nodes", o.want.Endpoints); err != nil {
 		o.cfg.Logger.Error("the host may translate addresses of packets between nodes", "error", err)
 	}
-	found, mtu, err := o.cfg.Kernel.EnsureOverlay(ctx, o.want)
+	found, maxMTU, err := o.cfg.Kernel.EnsureOverlay(ctx, o.want)
 	if o.err = err; err != nil {
 		return found, err
 	}
 	if o.want.Native && len(o.want.Addresses) > 0 && !o.takesNative() {
 		close(o.native)
 	}
-	if mtu == 0 {
-		mtu = DefaultMTU
-	}
-	if o.mtu = mtu; o.cfg.FindMTU {
-		o.cfg.MTU.Set(mtu)
-	}
+	o.ensured = true
+	o.maxMTU = maxMTU
+	o.cfg.MTU.SetLimit(maxMTU)
+	o.cfg.MTU.Set(cmp.Or(o.cfg.WantMTU, maxMTU, DefaultMTU))
 	return found, nil
 }
 
 // Checks implements [part.Checker].
-func (o *Overlay) Checks() []part.Check { return []part.Check{{Name: "tunnel", Run: o.check}} }
+func (o *Overlay) Checks() []part.Check {
+	return []part.Check{{Name: "tunnel", Run: o.check}, {Name: "mtu", Run: o.checkMTU}}
+}
+
+// checkMTU returns the MTU of containers, and the settings that do not fit. It never fails, since these are lowered.
+func (o *Overlay) checkMTU(context.Context) (string, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	message := fmt.Sprintf("containers have MTU %d", o.cfg.MTU.Get())
+	if o.maxMTU == 0 {
+		return message, nil
+	}
+	if o.cfg.WantMTU > o.maxMTU {
+		message += fmt.Sprintf("; lowered from --mtu %d, which does not fit this node's network", o.cfg.WantMTU)
+	}
+	var lowered []*fsm.Endpoint
+	for ep := range o.seen.Endpoints() {
+		if ep.Node == o.cfg.Node && int(ep.MTU) > o.maxMTU {
+			lowered = append(lowered, ep)
+		}
+	}
+	if len(lowered) > 0 {
+		message += fmt.Sprintf("; the MTU of endpoint %s is lowered from %d to %d", lowered[0].Ref, lowered[0].MTU, o.maxMTU)
+	}
+	if len(lowered) > 1 {
+		message += fmt.Sprintf(", and that of %d more", len(lowered)-1)
+	}
+	return message, nil
+}
 
 // check returns to how many other nodes packets can be sent.
 func (o *Overlay) check(context.Context) (string, error) {
@@ -195,7 +225,7 @@ func (o *Overlay) check(context.Context) (string, error) {
 	if len(ways) == 0 {
 		return "no other node has containers", nil
 	}
-	return fmt.Sprintf("%s, MTU %d", strings.Join(ways, "; "), o.mtu), nil
+	return fmt.Sprintf("%s, MTU %d", strings.Join(ways, "; "), o.maxMTU), nil
 }
 
 // takesNative returns whether this node accepts packets of other nodes without the tunnel.

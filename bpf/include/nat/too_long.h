@@ -40,6 +40,19 @@ static __noinline __u32 wire_length(struct __sk_buff *skb, const struct packet *
 	return l4 - ip_offset(p) + (words >> 4) * 4 + skb->gso_size;
 }
 
+/*
+ * Reports whether p fits the MTU of an interface, or each of its segments does. bpf_check_mtu alone
+ * passes any GSO packet. With BPF_MTU_CHK_SEGS it needs the offset of the transport header, which
+ * the kernel may not have set at ingress.
+ */
+static __noinline bool fits_link(struct __sk_buff *skb, const struct packet *p, __u32 ifindex)
+{
+	__u32 mtu = 0;
+
+	bpf_check_mtu(skb, ifindex, &mtu, 0, 0);
+	return wire_length(skb, p) <= mtu;
+}
+
 /* Writes the headers of m, which goes back to the source of p. */
 static __always_inline void too_long_fill(struct too_long *m, const struct packet *p)
 {

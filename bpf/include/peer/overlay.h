@@ -61,6 +61,17 @@ struct {
 	__type(value, union addr);
 } tunnel_source SEC(".maps");
 
+/*
+ * The longest IP packet that passes the tunnel without fragments; 0: not known. The device's MTU is
+ * larger if this is below 1280.
+ */
+struct {
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__type(key, __u32);
+	__type(value, __u32);
+} tunnel_mtu SEC(".maps");
+
 static __always_inline struct framing framing_get(void)
 {
 	__u32 zero = 0;

@@ -125,7 +125,7 @@ __noinline enum result serve_direct(struct __sk_buff *skb, const struct packet *
 {
 	const struct config *cfg = config_get();
 	const struct endpoint_value *to;
-	__u32 ifindex, src, mtu = 0;
+	__u32 ifindex, src;
 	struct ct_value *ct;
 
 	if (!p || !cfg)
@@ -144,7 +144,7 @@ __noinline enum result serve_direct(struct __sk_buff *skb, const struct packet *
 		if (is_live(p, ct, src) && !(p->flags & PKT_RELATED))
 			return enter_container(skb, p, cfg, ct, src);
 	}
-	if (bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
+	if (!fits_link(skb, p, ifindex))
 		return TC_ACT_UNSPEC; /* the stack tells the sender */
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }

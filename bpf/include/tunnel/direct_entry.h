@@ -91,14 +91,9 @@ static __noinline void touch_direct(const struct packet *p, struct nat_value *v,
 static __noinline bool fits_tunnel(struct __sk_buff *skb, const struct packet *p,
 				   const struct overlay *o)
 {
-	__u32 mtu = 0;
-
 	if (is_outside_fragment(p))
 		return false;
-	if (skb->len <= SURELY_FITS)
-		return true;
-	bpf_check_mtu(skb, o->ifindex, &mtu, 0, 0);
-	return wire_length(skb, p) <= mtu;
+	return skb->len <= SURELY_FITS || fits_link(skb, p, o->ifindex);
 }
 
 /*
@@ -153,6 +148,23 @@ __noinline enum reason send_by_host(struct __sk_buff *skb, struct packet *p,
 }
 
 /*
+ * Sends a copy of a TCP segment that is too long for the tunnel, in a frame that the kernel
+ * fragments. The node that has clamped its MSS may have a larger MTU, and the client may not get
+ * the ICMP error. Over IPv6, the kernel does not fragment a frame.
+ */
+static __noinline void copy_in_fragments(struct __sk_buff *skb, const struct packet *p,
+					 const struct overlay *o, const struct tunnel *t,
+					 const struct nat_value *v)
+{
+	if (!(p->flags & PKT_NUMBERED) || nat_may_open(p) || p->link || !o->enable_ipv4 || !t->ipv4)
+		return;
+	set_mark(skb, MARK_STRAIGHT);
+	if (!address_backend(skb, o, t, (const union addr *)v->addr,
+			     VNI_DIRECT | bpf_ntohs(v->port)))
+		bpf_clone_redirect(skb, o->ifindex, 0);
+}
+
+/*
  * Sends p to the backend in its row. It returns RESULT_CONTINUE if that node takes no part any
  * more. Global, so verified only once.
  */
@@ -172,6 +184,7 @@ __noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, stru
 	if (!(p->flags & PKT_RELATED))
 		touch_direct(p, v, cfg);
 	if (!fits_tunnel(skb, p, o) || (nat_may_open(p) && !is_routed_back(skb, p))) {
+		copy_in_fragments(skb, p, o, t, v);
 		reason = send_by_host(skb, p, v);
 		return reason ? refuse_packet(skb, p, reason) : TC_ACT_UNSPEC;
 	}

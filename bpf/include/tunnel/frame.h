@@ -14,6 +14,7 @@
 #pragma once
 
 #include "tunnel/direct.h"
+#include "tunnel/mss.h"
 #include "peer/hop.h"
 #include "peer/overlay.h"
 #include "nat/reply_way.h"
@@ -174,6 +175,7 @@ static __noinline enum result send_by_tunnel(struct __sk_buff *skb, const struct
 
 		node = t ? t->ipv4 : 0;
 	}
+	clamp_mss(skb, p);
 	sent = frame_send(skb, p, o->port, node, 0);
 	if (sent != RESULT_CONTINUE)
 		return sent;

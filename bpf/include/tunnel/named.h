@@ -12,6 +12,8 @@
  */
 #pragma once
 
+#include "nat/too_long.h"
+#include "tunnel/mss.h"
 #include "tunnel/frame.h"
 #include "packet/hint.h"
 #include "policy/host.h"
@@ -40,13 +42,11 @@ static __noinline const struct endpoint_value *adopted_behind(const struct __sk_
 	return 0;
 }
 
-/* Returns the container for which the host's network stack sends skb, or NULL. */
-static __noinline const struct endpoint_value *container_behind(struct __sk_buff *skb,
-								const struct packet *p)
+/* Returns the interface of the container for which the stack sends skb, or another number. */
+static __always_inline __u32 interface_behind(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct bpf_sock *sk = from_proxy(skb) ? skb->sk : 0;
 	__u32 ifindex = skb->ingress_ifindex;
-	const struct endpoint_value *e;
 	union addr own = {};
 
 	if (sk) { /* the proxy's socket has the container's address */
@@ -62,7 +62,33 @@ static __noinline const struct endpoint_value *container_behind(struct __sk_buff
 		}
 		ipcache_peer(&own, p->ethertype, &ifindex);
 	}
-	e = ifindex > LOOPBACK ? endpoint_find(ifindex) : 0;
+	return ifindex;
+}
+
+/*
+ * Lowers the MSS that a proxy announces in the name of a container. The peer's packets take the
+ * route to that container, whose MTU may be below that of the proxy's route. Global, so verified
+ * only once.
+ */
+__noinline int clamp_for_container(struct __sk_buff *skb, const struct packet *p)
+{
+	__u32 ifindex, mtu = 0;
+
+	if (!p || !may_be_syn(p))
+		return 0;
+	ifindex = interface_behind(skb, p);
+	if (ifindex > LOOPBACK)
+		bpf_check_mtu(skb, ifindex, &mtu, 0, 0);
+	return clamp_syn(skb, p, mtu);
+}
+
+/* Returns the container for which the host's network stack sends skb, or NULL. */
+static __noinline const struct endpoint_value *container_behind(struct __sk_buff *skb,
+								const struct packet *p)
+{
+	__u32 ifindex = interface_behind(skb, p);
+	const struct endpoint_value *e = ifindex > LOOPBACK ? endpoint_find(ifindex) : 0;
+
 	if (!e && (from_adopted(skb) || (skb->mark & MARK_MASK) == MARK_NAMED))
 		return adopted_behind(skb);
 	return e;
@@ -93,12 +119,11 @@ static __noinline bool tunnel_carries(struct __sk_buff *skb, const struct packet
 				      const struct overlay *o, const struct tunnel *t)
 {
 	union addr end = tunnel_end(t, p);
-	__u32 mtu = 0;
 
 	if (slaves || bpf_map_lookup_elem(&blocked, &end))
 		return false;
 	return (o->enable_ipv4 && t->ipv4) || p->protocol != PROTO_UDP ||
-	       !bpf_check_mtu(skb, o->ifindex, &mtu, 0, 0);
+	       fits_link(skb, p, o->ifindex);
 }
 
 /*

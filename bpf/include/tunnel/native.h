@@ -43,7 +43,7 @@ __noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum
 	if (!came_from_node(skb, from))
 		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
 	ipcache_peer(&p->dst, p->ethertype, &ifindex);
-	if (slaves || !ifindex || parsed == PARSED_RARE ||
+	if (slaves || !ifindex || parsed == PARSED_RARE || !fits_link(skb, p, ifindex) ||
 	    (ct && !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex)) {
 		set_mark(skb, MARK_BY_HOST);
 		return TC_ACT_UNSPEC;
@@ -222,7 +222,7 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 	struct ethernet *eth;
 	union addr machine;
 	struct ct_value *ct;
-	__u32 src, ifindex, encrypted;
+	__u32 src, ifindex, encrypted, mtu = 0;
 	bool congested;
 
 	if (!f || !cfg || !o || !is_frame(f, o->port))
@@ -251,6 +251,8 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 		to = ifindex ? endpoint_find(ifindex) : 0;
 		if (!to || check_machine(&p, &machine))
 			return TC_ACT_UNSPEC;
+		if (bpf_check_mtu(skb, ifindex, &mtu, -(__s32)FRAME_MORE, 0))
+			return TC_ACT_UNSPEC; /* too long for the container: see enter_slowly() */
 	}
 	if (!encrypted && !hop_back(skb, &machine, TRIES_FEW, true)) /* a key proves it, too */
 		return TC_ACT_UNSPEC;

@@ -8,6 +8,7 @@
 
 #include "nat/reply_way.h"
 #include "peer/seals.h"
+#include "tunnel/mss.h"
 #include "tunnel/split.h"
 #include "nat/too_long.h"
 #include "tunnel/tunnel.h"
@@ -15,7 +16,6 @@
 const volatile bool encrypts = false;	 /* the node has IPsec */
 const volatile bool knows_ipsec = false; /* the kernel has bpf_skb_get_xfrm_state */
 
-#define TCP_MIN 20
 #define TCP_SYN_ACK 0x12
 #define TCP_SYN_ALONE 0x02
 
@@ -150,8 +150,7 @@ __noinline enum result send_sealed(struct __sk_buff *skb, const struct packet *p
 	if (length > mtu && is_mapped(&p->dst) && !skb->gso_size)
 		allow_fragments(skb, ip_offset(p));
 	l4 = p->protocol == PROTO_TCP ? transport(skb, p, ip_offset(p), &whole) : 0;
-	if (l4 && whole)
-		clamp_mss(skb, l4, mtu - (l4 - ip_offset(p)) - TCP_MIN);
+	clamp_mss(skb, p);
 	if ((ip_offset(p) && ip_offset(p) != ETH_LEN) ||
 	    (length > mtu && l4 && skb->gso_size && shorten_segments(skb, length - mtu)) ||
 	    !with_ethernet(skb, p) ||

@@ -23,22 +23,6 @@ struct fragment6 {
 #define FRAGMENT6_AT (ETH_LEN + IPV6_LEN)
 #define PIECE_AT (FRAGMENT6_AT + sizeof(struct fragment6))
 
-/* Lowers the MSS of a SYN, whose TCP header is at l4. Systems send it as the first option. */
-static __noinline void clamp_mss(struct __sk_buff *skb, __u32 l4, __u16 most)
-{
-	struct {
-		__u8 words, flags, other[6], kind, size;
-		__be16 mss;
-	} h;
-	__be16 mss = bpf_htons(most);
-
-	if (bpf_skb_load_bytes(skb, l4 + 12, &h, sizeof(h)) || !(h.flags & 0x02) ||
-	    h.words < 0x60 || h.kind != 2 || h.size != 4 || bpf_ntohs(h.mss) <= most)
-		return;
-	if (!bpf_l4_csum_replace(skb, l4 + 16, h.mss, mss, sizeof(mss)))
-		bpf_skb_store_bytes(skb, l4 + 22, &mss, sizeof(mss), 0);
-}
-
 /*
  * Lets a long IPv4 packet be fragmented. The other node may forward it to a container, whose MTU is
  * that of the tunnel. Its sender may have given it no identifier.

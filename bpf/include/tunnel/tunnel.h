@@ -14,6 +14,7 @@
 #include "policy/policy.h"
 #include "policy/proxy.h"
 #include "peer/seals.h"
+#include "nat/too_long.h"
 
 /*
  * Recognizes pings, which need not pass the host's network stack. The stack has not seen
@@ -330,14 +331,27 @@ __noinline enum result order_at_tunnel(struct __sk_buff *skb, struct packet *p)
 }
 
 /*
+ * Sends p to the hook before a container. If p is too long for it, the host's network stack gets p:
+ * it makes fragments, or tells the sender.
+ */
+static __noinline enum result send_if_fits(struct __sk_buff *skb, const struct packet *p,
+					   __u32 ifindex)
+{
+	const struct endpoint_value *to = endpoint_find(ifindex);
+	const struct config *cfg = config_get();
+
+	if (!cfg || !to)
+		return drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
+	return fits_link(skb, p, ifindex) ? send_to_container(skb, cfg, to, ifindex, 0) : TC_ACT_OK;
+}
+
+/*
  * Delivers p, whose sender was checked, to the hook before the container that has its
  * destination address, or to the host's network stack. rare says that p contains only addresses.
  */
 __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, bool by_host,
 				    bool rare)
 {
-	const struct config *cfg = config_get();
-	const struct endpoint_value *to;
 	const struct tunnel *t;
 	__u32 ifindex;
 
@@ -361,11 +375,8 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 	}
 	if (slaves && ifindex)
 		return drop_at_tunnel(skb, p, REASON_NO_ENDPOINT); /* its sender would be lost */
-	if (ifindex && !by_host && !(rare && needs_host(skb, p))) {
-		to = endpoint_find(ifindex);
-		return cfg && to ? send_to_container(skb, cfg, to, ifindex, 0) :
-				   drop_unparsed(skb, REASON_NO_ENDPOINT, DIR_INGRESS);
-	}
+	if (ifindex && !by_host && !(rare && needs_host(skb, p)))
+		return send_if_fits(skb, p, ifindex);
 	t = tunnel_find(&p->dst);
 	if (t ? t->flags & TUNNEL_HERE : ifindex && (skb->mark & MARK_MASK) == MARK_CLIENT)
 		return TC_ACT_OK; /* an adopted container is in no range */

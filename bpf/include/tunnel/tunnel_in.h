@@ -39,6 +39,7 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 					       drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	if (is_direct_vni(vni))
 		return enter_direct(skb, &p, vni, &machine);
+	clamp_mss(skb, &p);
 	result = vni == VNI_SEALED ? enter_sealed(skb, &p, &machine) : TC_ACT_UNSPEC;
 	if (result != TC_ACT_UNSPEC)
 		return result;

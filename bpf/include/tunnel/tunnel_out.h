@@ -77,6 +77,9 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	t = tunnel_find(to);
 	if (!t || (t->flags & TUNNEL_HERE))
 		return drop_at_tunnel(skb, &p, to_many ? REASON_MULTICAST : REASON_NO_ENDPOINT);
+	clamp_mss(skb, &p);
+	if (from_proxy(skb))
+		clamp_for_container(skb, &p);
 	if ((skb->mark & MARK_MASK) == MARK_NAMED || from_proxy(skb)) {
 		enum result result = leave_named(skb, &p, o, t);
 

@@ -96,8 +96,8 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 {
 	const struct endpoint_value *to = endpoint_find(ifindex);
 	const struct config *cfg = config_get();
-	__u32 src, mtu = 0;
 	struct ct_value *ct;
+	__u32 src;
 
 	if (!p)
 		return DROP_UNREACHABLE;
@@ -115,7 +115,7 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 	}
 	/* Netfilter reassembles a datagram, so the stack needs all of its fragments, or none. */
 	if ((is_routed_back(skb, p) ? is_outside_fragment(p) : !service_routes_back(skb, p)) ||
-	    bpf_check_mtu(skb, ifindex, &mtu, 0, 0))
+	    !fits_link(skb, p, ifindex))
 		return leave_to_stack(skb, p); /* if it is too long, the stack tells the sender */
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }
@@ -222,5 +222,9 @@ static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
 	backend = p->src;
 	if (nat_apply(skb, p, v, NAT_OUT))
 		return refuse_packet(skb, p, REASON_MALFORMED);
-	return v->tcp & NAT_ANSWERS ? route_reply(skb, p, &backend) : TC_ACT_UNSPEC;
+	if (!(v->tcp & NAT_ANSWERS))
+		return TC_ACT_UNSPEC;
+	if (overlay_get()) /* the client may come through the tunnel, now or later (relay.h) */
+		clamp_mss(skb, p);
+	return route_reply(skb, p, &backend);
 }

@@ -28,7 +28,10 @@ var partialValues = [][3]string{
 	{`k8sServiceHost: "https://api.example", k8sServicePort: 6443`, "invalid", `k8sServicePort: 6443`},
 	{`k8sServicePort: 6443`, "", ``},
 	{`devices: ["eth0 eth1"], hubble: {metrics: {enabled: ["tcp icmp"]}}`, "", `devices: [eth0, eth1], hubble: {metrics: {enabled: [tcp, icmp]}}, prometheus: {enabled: true}`},
-	{`routingMode: "${MODE}", autoDirectNodeRoutes: true, MTU: 1400`, "unknown", `MTU: 1400`},
+	{`routingMode: "${MODE}", autoDirectNodeRoutes: true, MTU: 1400`, "unknown", `MTU: 1350`},
+	{`MTU: 1450, routingMode: native`, "", `MTU: 1450, routingMode: native`},
+	{`MTU: 9000, encryption: {enabled: true, type: ipsec}`, "", `MTU: 8908, encryption: {enabled: true, ipsec: {secretName: cilium-ipsec-keys}}`},
+	{`MTU: "${MTU}"`, "unknown", ``},
 	{`routingMode: native, tunnelProtocol: geneve`, "", `routingMode: native`},
 	{`encryption: {enabled: "${ON}", ipsec: {secretName: keys}}`, "unknown", `encryption: {ipsec: {secretName: keys}}`},
 	{`extraConfig: {enable-ipsec: "${ON}"}`, "unknown", `encryption: {ipsec: {secretName: cilium-ipsec-keys}}`},
@@ -181,7 +184,7 @@ func TestMigrateLetsSingleValuesWin(t *testing.T) {
 		manifestOf("helm.cattle.io/v1", "HelmChart", "name: cilium", `set: {MTU: 1300, ipam.mode: kubernetes}, valuesContent: "MTU: 1400"`),
 	} {
 		r := checkMigration(t, objects, "-f", "-")
-		if wantValues(t, r, "{MTU: 1300, kubeProxyReplacement: false, ipv6: {enabled: false}}"); !r.OK {
+		if wantValues(t, r, "{MTU: 1280, kubeProxyReplacement: false, ipv6: {enabled: false}}"); !r.OK {
 			t.Error(r.Lines)
 		}
 	}
@@ -201,7 +204,7 @@ func TestMigrateFollowsValuesFrom(t *testing.T) {
 		checkMigration(t, refers+"---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: shared}, data: {values.yaml: '"+values+"'}}", "-f", "-"),
 		checkMigration(t, refers, "-f", "-", "--values", writeConfig(t, values)),
 	} {
-		if wantValues(t, r, "{MTU: 1400, kubeProxyReplacement: false, ipv6: {enabled: false}}"); !r.OK {
+		if wantValues(t, r, "{MTU: 1350, kubeProxyReplacement: false, ipv6: {enabled: false}}"); !r.OK {
 			t.Error(r.Lines)
 		}
 	}

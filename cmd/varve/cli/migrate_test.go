@@ -183,7 +183,7 @@ func TestMigrateReadsALiveCluster(t *testing.T) {
 			t.Errorf("%s is not %s in %v", subject, verdict, report.Lines)
 		}
 	}
-	wantValues(t, report, "{k8sServiceHost: api.example, MTU: 1300, prometheus: {enabled: true, port: 9090}, ipv6: {enabled: false}}")
+	wantValues(t, report, "{k8sServiceHost: api.example, MTU: 1280, prometheus: {enabled: true, port: 9090}, ipv6: {enabled: false}}")
 }
 
 func TestMigrateKnowsTheLimitsOfServices(t *testing.T) {

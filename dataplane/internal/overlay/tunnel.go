@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
-	"github.com/varve-net/varve/dataplane/internal/xfrm"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -96,24 +95,24 @@ func (c *routeCheck) stillValid(now *routeCheck) bool {
 }
 
 // Ensure makes the device, its programs and the routes to other nodes match o. It returns what it has changed, and the
-// MTU between endpoints.
+// largest MTU that containers may have; 0: there is neither a tunnel nor an interface to other machines.
 func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, mtu int, err error) {
 	device, err := t.node.Link(datapath.OverlayDevice)
 	if err != nil {
 		return nil, 0, err
 	}
-	if len(o.Ranges)+len(o.Direct) == 0 && !o.Native && !o.Encrypted || len(o.Addresses) == 0 {
-		return nil, 0, t.removeOverlay(ctx, device, o)
-	}
-	note := func(kind datapath.DriftKind, object, what string) {
-		changed = append(changed, datapath.Drift{Kind: kind, Object: object, What: what})
-	}
 	between, err := t.findUnderlay(ctx, &o)
 	if err != nil {
 		return nil, 0, err
 	}
-	if mtu = between.tunnelMTU; o.Encrypted {
-		mtu = max(xfrm.MTU(mtu), 1280)
+	if len(o.Ranges)+len(o.Direct) == 0 && !o.Native && !o.Encrypted || len(o.Addresses) == 0 {
+		if between.mtu != 0 {
+			mtu = between.paths(&Spec{}).Containers()
+		}
+		return nil, mtu, t.removeOverlay(ctx, device, o)
+	}
+	note := func(kind datapath.DriftKind, object, what string) {
+		changed = append(changed, datapath.Drift{Kind: kind, Object: object, What: what})
 	}
 	now := routeCheck{overlay: o, underlay: between, changeCount: t.node.Changes.Count.Load(), at: time.Now()}
 	compare := device == nil || !t.node.Changes.Watching.Load() || !t.lastRouteCheck.stillValid(&now)
@@ -124,6 +123,11 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	changed = append(changed, direct...)
 	if err != nil {
 		return changed, 0, err
+	}
+	paths := between.paths(&o) // routeDirectly has added ranges
+	mtu = paths.Containers()
+	if err := t.node.Objs.SetTunnelMTU(paths.Tunnel()); err != nil {
+		return changed, mtu, err
 	}
 	// The programs come first: with encryption they drop what has no tunnel.
 	if err := t.uplinks.AttachBetweenNodes(between.links, between.addressed); err != nil {
@@ -141,7 +145,7 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 		if len(changed) == len(direct) {
 			note(datapath.DriftInterface, object, "was missing")
 		}
-		if device, err = t.makeOverlay(o, mtu); err != nil {
+		if device, err = t.makeOverlay(o, paths.Device()); err != nil {
 			return changed, mtu, err
 		}
 	}
@@ -159,10 +163,10 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	if err != nil {
 		return changed, mtu, err
 	}
-	if device.Attrs().MTU != mtu {
-		note(datapath.DriftInterface, object, fmt.Sprintf("had MTU %d, want %d", device.Attrs().MTU, mtu))
-		if err := t.node.Handle.LinkSetMTU(device, mtu); err != nil {
-			return changed, mtu, fmt.Errorf("%s: MTU %d: %w", object, mtu, err)
+	if device.Attrs().MTU != paths.Device() {
+		note(datapath.DriftInterface, object, fmt.Sprintf("had MTU %d, want %d", device.Attrs().MTU, paths.Device()))
+		if err := t.node.Handle.LinkSetMTU(device, paths.Device()); err != nil {
+			return changed, mtu, fmt.Errorf("%s: MTU %d: %w", object, paths.Device(), err)
 		}
 	}
 	if what, err := t.attachOverlay(device, o); err != nil {
@@ -192,9 +196,6 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	marked, err := t.routeMarked(ctx, device, o)
 	if err != nil {
 		t.lastRouteCheck = routeCheck{}
-	}
-	if len(o.Ranges) == 0 {
-		mtu = between.mtu
 	}
 	// Without its address the node still has the tunnel, so that no packet takes the default route when the network comes up.
 	return append(changed, marked...), mtu, errors.Join(err, between.missing)

@@ -15,15 +15,16 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/mtu"
 )
 
 // underlay describes how this node is connected to the network between nodes.
 type underlay struct {
-	links          []int // interfaces to other nodes
-	addressed      []int // interfaces with an address, from which the host may forward to other nodes
-	segments       []segment
-	mtu, tunnelMTU int   // size of a packet between endpoints, without and with the tunnel
-	missing        error // not nil while the host lacks the node's address
+	links     []int // interfaces to other nodes
+	addressed []int // interfaces with an address, from which the host may forward to other nodes
+	segments  []segment
+	mtu       int   // 0: no interface leads to another machine
+	missing   error // not nil while the host lacks the node's address
 }
 
 // segment is a set of addresses that an interface reaches without a router.
@@ -42,11 +43,19 @@ func (u *underlay) linkTo(a netip.Addr) int {
 	return 0
 }
 
-// ethernetMTU is assumed between nodes while no interface is known that leads to them.
-const ethernetMTU = 1500
+// paths returns what decides on the MTU of each path. The tunnel leads to o.Ranges.
+func (u *underlay) paths(o *Spec) mtu.Underlay {
+	return mtu.Underlay{
+		MTU:       cmp.Or(u.mtu, mtu.Ethernet),
+		IPv6:      slices.ContainsFunc(o.Addresses, netip.Addr.Is6),
+		Encrypted: o.Encrypted,
+		Tunnelled: len(o.Ranges) > 0,
+	}
+}
 
 // findUnderlay finds the interfaces between this node and others: those with its addresses, and those of its routes
-// to them. The MTU is that of the routes, if there are any.
+// to them. The MTU is the smallest of those routes. Without any, it is that of the default routes, or else that of the
+// interfaces.
 func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err error) {
 	addrs, err := t.node.Addrs(ctx, nil, netlink.FAMILY_ALL)
 	if err != nil {
@@ -64,42 +73,49 @@ func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err err
 			u.segments = append(u.segments, segment{a.LinkIndex, netip.PrefixFrom(addr, ones).Masked()})
 		}
 	}
-	if !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return netspace.AddrOf(a.IP) == o.Addresses[0] }) {
+	if len(o.Addresses) > 0 && !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return netspace.AddrOf(a.IP) == o.Addresses[0] }) {
 		u.missing = fmt.Errorf("network between nodes: no interface has the address %s, which other nodes use to reach this one", o.Addresses[0])
 	}
-	for _, ways := range [][]way{t.findWays(o.Addresses, o.Peers), addressed} {
-		var mtus []int
-		for _, w := range ways {
-			l, err := t.node.Handle.LinkByIndex(w.link)
-			if errors.As(err, new(netlink.LinkNotFoundError)) || err == nil && !kernel.LeadsOutside(l, "") {
-				continue
-			}
-			if err != nil {
-				return u, fmt.Errorf("network between nodes: interface %d: %w", w.link, err)
-			}
-			mtus = append(mtus, min(l.Attrs().MTU, cmp.Or(w.mtu, l.Attrs().MTU)))
-			if !slices.Contains(u.links, w.link) {
-				u.links = append(u.links, w.link)
-			}
-		}
-		if u.mtu == 0 && len(mtus) > 0 {
-			u.mtu = slices.Min(mtus)
-		}
+	routed, err := t.measure(t.findWays(o.Addresses, o.Peers))
+	if err != nil {
+		return u, err
 	}
-	overhead := overhead4
-	if slices.ContainsFunc(o.Addresses, netip.Addr.Is6) {
-		overhead = overhead6
+	own, err := t.measure(addressed)
+	if err != nil {
+		return u, err
 	}
-	u.mtu = max(cmp.Or(u.mtu, ethernetMTU), 1280)
-	u.tunnelMTU = max(u.mtu-overhead, 1280)
-	return u, nil
+	u.links = slices.Concat(routed.links, own.links)
+	slices.Sort(u.links)
+	u.links = slices.Compact(u.links)
+	if routed.mtu == 0 {
+		routed, err = t.measure(t.defaultWays(o))
+	}
+	u.mtu = cmp.Or(routed.mtu, own.mtu)
+	return u, err
 }
 
-// Bytes that the tunnel adds to each packet, by the address family between the nodes.
-const (
-	overhead4 = 50 // Ethernet 14, IPv4 20, UDP 8, VXLAN 8
-	overhead6 = 70
-)
+// measured describes some ways together.
+type measured struct {
+	links []int
+	mtu   int // the smallest; 0: there is no link
+}
+
+// measure looks at those of the ways that lead outside.
+func (t *Tunnel) measure(ways []way) (m measured, err error) {
+	for _, w := range ways {
+		l, err := t.node.Handle.LinkByIndex(w.link)
+		if errors.As(err, new(netlink.LinkNotFoundError)) || err == nil && !kernel.LeadsOutside(l, "") {
+			continue
+		}
+		if err != nil {
+			return m, fmt.Errorf("network between nodes: interface %d: %w", w.link, err)
+		}
+		size := min(l.Attrs().MTU, cmp.Or(w.mtu, mtu.Max))
+		m.mtu = min(size, cmp.Or(m.mtu, size))
+		m.links = append(m.links, w.link)
+	}
+	return m, nil
+}
 
 // way is a route by which this node reaches other nodes.
 type way struct {
@@ -129,21 +145,41 @@ func (t *Tunnel) findWays(from, to []netip.Addr) []way {
 		if i < 0 {
 			continue
 		}
-		// FIBMatch returns the route as it is configured: with all its next hops, and without an MTU that expires.
-		routes, err := t.node.Handle.RouteGetWithOptions(peer.AsSlice(), &netlink.RouteGetOptions{SrcAddr: from[i].AsSlice(), FIBMatch: true})
-		if err != nil || len(routes) == 0 {
-			continue
-		}
-		links := []int{routes[0].LinkIndex}
-		for _, hop := range routes[0].MultiPath {
-			links = append(links, hop.LinkIndex)
-		}
-		for _, link := range links {
-			if w := (way{link, routes[0].MTU}); link != 0 && !slices.Contains(now.ways, w) {
+		for _, w := range t.waysTo(peer, from[i]) {
+			if !slices.Contains(now.ways, w) {
 				now.ways = append(now.ways, w)
 			}
 		}
 	}
 	*last = now
 	return now.ways
+}
+
+// defaultWays returns the ways of the default routes, in the families that containers have. Only a default route
+// matches the addresses that it looks up.
+func (t *Tunnel) defaultWays(o *Spec) (ways []way) {
+	if o.Gateway4.IsValid() {
+		ways = t.waysTo(netip.AddrFrom4([4]byte{3: 2}), netip.Addr{})
+	}
+	if o.Gateway6.IsValid() {
+		ways = append(ways, t.waysTo(netip.AddrFrom16([16]byte{15: 2}), netip.Addr{})...)
+	}
+	return ways
+}
+
+// waysTo returns a way for each next hop of the route to an address, and none if there is no route. from may be zero.
+func (t *Tunnel) waysTo(to, from netip.Addr) (ways []way) {
+	// FIBMatch returns the route as it is configured: with all its next hops, and without an MTU that expires.
+	routes, err := t.node.Handle.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{SrcAddr: from.AsSlice(), FIBMatch: true})
+	if err != nil || len(routes) == 0 {
+		return nil
+	}
+	route := routes[0]
+	if route.LinkIndex != 0 {
+		ways = append(ways, way{route.LinkIndex, route.MTU})
+	}
+	for _, hop := range route.MultiPath {
+		ways = append(ways, way{hop.LinkIndex, route.MTU})
+	}
+	return ways
 }

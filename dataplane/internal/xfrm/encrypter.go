@@ -58,14 +58,6 @@ const (
 // replayWindow is the size of ESP's anti-replay window, in packets.
 const replayWindow = 1024
 
-// espOverhead is the number of bytes that ESP adds to a tunnel packet: SPI and sequence number, IV, padding length and
-// next header, and ICV. The kernel also reserves 8 bytes for IPv4 options. The length is padded to a multiple of four
-// bytes.
-const espOverhead = 8 + 8 + 2 + 16 + 8
-
-// MTU returns how much of an MTU is left in an encrypted tunnel.
-func MTU(mtu int) int { return (mtu - espOverhead) &^ 3 }
-
 // Encrypter manages the kernel's IPsec between nodes. Only one caller may use it at a time.
 type Encrypter struct {
 	config Config

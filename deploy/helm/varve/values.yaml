@@ -40,7 +40,7 @@ routingMode: tunnel # native: packets go to other nodes unchanged
 autoDirectNodeRoutes: false # with routingMode native: add routes to nodes in the same L2 segment, and use the tunnel to others
 tunnelProtocol: vxlan # the only one
 tunnelPort: 8472 # UDP port of the VXLAN tunnel between nodes; with cni.chainingMode, 8473 is used in place of 8472
-MTU: 0 # MTU of the endpoints' interfaces, in bytes (default: the largest that fits between the nodes; 1500 without other nodes)
+MTU: 0 # MTU of the endpoints' interfaces, in bytes (default: the largest that fits the network; a larger one is lowered)
 enableIPv4Masquerade: true # masquerade (SNAT) IPv4 packets that leave the cluster to the node's address
 enableIPv6Masquerade: true # masquerade (SNAT) IPv6 packets that leave the cluster to the node's address
 ipv4NativeRoutingCIDR: "" # IPv4 CIDR that has a route back to endpoints: packets to it are not masqueraded

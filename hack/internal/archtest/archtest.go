@@ -57,6 +57,7 @@ var Pure = []Purity{
 	{"internal/model/edge", noWorld},
 	{"internal/model/isolation", noWorld},
 	{"internal/model/labelindex", noWorld},
+	{"internal/model/mtu", noWorld},
 	{"internal/model/policytext", noWorld},
 	{"internal/model/portless", noWorld},
 	{"internal/model/stored", noWorld},

@@ -6,9 +6,11 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/mtu"
 )
 
 const (
@@ -53,6 +55,7 @@ func (s *settings) translate() *translation {
 	for t.dropOne() {
 	}
 	t.dropMismatches()
+	t.subtractHeaders()
 	noAPIServer := isEmpty(t.cilium["k8sServiceHost"]) && isEmpty(t.cilium["k8s.apiServerURLs"])
 	if s.found && isOn(t.cilium["kubeProxyReplacement"]) && t.carried["kubeProxyReplacement"] == nil && noAPIServer {
 		t.lines = append(t.lines, Line{Source: impliedSource, Subject: "k8sServiceHost"}.with(Unknown,
@@ -256,6 +259,30 @@ func (t *translation) serveMetrics() {
 	t.carried[enabled] = true
 	for _, i := range t.causes[hubbleMetrics] {
 		t.lines[i].Note += "; that works only with " + enabled + "=true, so the values have it too"
+	}
+}
+
+// subtractHeaders turns Cilium's MTU, which is that of the underlay, into varve's, which is that of pods.
+func (t *translation) subtractHeaders() {
+	const path = "MTU"
+	if t.carried[path] == nil {
+		return
+	}
+	size, err := strconv.Atoi(text(t.carried[path]))
+	if err != nil {
+		t.drop(path, Unknown, "it has a variable; Cilium's MTU is that of the underlay, and varve's that of pods, so leave it out or subtract the tunnel's headers")
+		return
+	}
+	encrypted := isOn(t.inForce("encryption.enabled"))
+	underlay := mtu.Underlay{
+		MTU:       size,
+		IPv6:      isOn(t.inForce("ipv6.enabled")),
+		Encrypted: encrypted,
+		Tunnelled: encrypted || text(t.inForce("routingMode")) != "native",
+	}
+	t.carried[path] = underlay.Containers()
+	for _, i := range t.causes[path] {
+		t.lines[i].Note = fmt.Sprintf("as MTU=%d; Cilium's value is that of the underlay, and varve's that of pods", underlay.Containers())
 	}
 }
 

@@ -46,7 +46,7 @@ func (f *Agent) addNetwork(l *list, cfg *agent.Config) {
 	add(l, &cfg.TunnelPort, "tunnel-port", agent.DefaultTunnelPort, "UDP port of the VXLAN tunnel between nodes, the same on all of them (with --cni-chaining-mode the default is 8473, since flannel uses 8472)").
 		helm("tunnelPort").comment("UDP port of the VXLAN tunnel between nodes; with cni.chainingMode, 8473 is used in place of 8472").example(4789).
 		schema("maximum: 65535")
-	add(l, &cfg.MTU, "mtu", 0, "MTU of the endpoints' interfaces, in bytes (default: the largest that fits between the nodes; 1500 without other nodes)").
+	add(l, &cfg.MTU, "mtu", 0, "MTU of the endpoints' interfaces, in bytes (default: the largest that fits the network; a larger one is lowered)").
 		helm("MTU").example(1400).schema("maximum: 65535, if: {not: {const: 0}}, then: {minimum: 1280}")
 	add(l, &cfg.IPv4Masquerade, "enable-ipv4-masquerade", true, "masquerade (SNAT) IPv4 packets that leave the cluster to the node's address").
 		helm("enableIPv4Masquerade").example(false).always()

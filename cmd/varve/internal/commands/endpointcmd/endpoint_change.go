@@ -71,7 +71,7 @@ only what differs.`,
 	flags.StringSliceVar(&ports, "port", nil, "named port, name=number/protocol, repeatable")
 	flags.StringVar(&req.ContainerInterface, "interface", "", "name of the interface in the network namespace (default eth0)")
 	flags.BoolVar(&req.PolicyAuditMode, "policy-audit-mode", false, "do not drop the endpoint's packets that policy denies; only report them")
-	flags.Uint32Var(&req.Mtu, "mtu", 0, "MTU of the interface, in bytes (default the agent's)")
+	flags.Uint32Var(&req.Mtu, "mtu", 0, "MTU of the interface, in bytes; lowered if it does not fit the network (default the agent's)")
 	flags.BoolVar(&req.BigTcp, "big-tcp", false, "BIG TCP: let the endpoint's TCP packets to containers of this node grow to 192 KiB (default as the agent has it)")
 	flags.Var(bandwidth{&req.IngressBandwidth}, "ingress-bandwidth", "limit for what the endpoint receives, in bits a second, such as 10M (default no limit)")
 	flags.Var(bandwidth{&req.EgressBandwidth}, "egress-bandwidth", "limit for what the endpoint sends, in bits a second, such as 10M (default no limit)")
