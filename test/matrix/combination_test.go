@@ -73,6 +73,8 @@ const (
 	udp   value = "udp"
 	short value = "short"
 	long  value = "long"
+	// megabyte is sent in each direction. The link to the outside has the MTU of its network.
+	megabyte value = "megabyte"
 )
 
 // The nodes' interface to the outside.
@@ -101,6 +103,16 @@ const (
 	snatByAnnotation value = "snat-by-annotation" // the agents have dsr
 )
 
+// Networks. links_test.go builds them.
+const (
+	mtu1280      value = "mtu-1280"
+	mtu1450      value = "mtu-1450"
+	mtu9000      value = "mtu-9000"
+	mixedMTUs    value = "mixed-mtus"    // the node here has 9000; the node there is behind the router, and has 1500
+	icmpFiltered value = "icmp-filtered" // the router passes no error about an MTU
+	twoRouters   value = "two-routers"   // each node has two uplinks, with ECMP
+)
+
 // modes are those that this kernel runs. The emulated kernel runs the others.
 var modes = []value{tunnel, native, masquerade, adopted, sockmap}
 
@@ -108,6 +120,7 @@ var modes = []value{tunnel, native, masquerade, adopted, sockmap}
 const (
 	eventDimension = 9 + iota
 	forwardingDimension
+	networkDimension
 	dimensionCount
 )
 
@@ -115,7 +128,7 @@ const (
 type space [dimensionCount][]value
 
 // spaces returns the space of each test.
-func spaces() []space { return []space{shortFlows(), longFlows(), directFlows()} }
+func spaces() []space { return []space{shortFlows(), longFlows(), directFlows(), networkFlows()} }
 
 // dimensions returns all values of each dimension.
 func dimensions() (all space) {

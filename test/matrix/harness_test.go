@@ -28,7 +28,9 @@ const startLimit = 10 * time.Minute
 type topology struct {
 	*testcluster.Kit
 	mode    value
+	network value
 	profile profile
+	taps    []tap
 	wire    *wire
 
 	here, there *node // the nodes of the cluster "home"
@@ -45,6 +47,8 @@ type node struct {
 	number          int
 	cluster         string
 	addrs, tunAddrs dual
+	uplinks         []string
+	hops            []hop // of the routers
 	cgroup          *testns.Cgroup
 	flows           *flowRecord
 	flags           []string // of its profile
@@ -67,17 +71,23 @@ func (w *topology) nodes() []*node {
 	return []*node{w.here, w.there, w.far}
 }
 
-func newTopology(t *testing.T, mode value, hosts profile) *topology {
+// newMachines returns a topology with its links, and without agents or containers.
+func newMachines(t *testing.T, mode value, hosts profile) *topology {
 	var cgroups [3]*testns.Cgroup // made first, since they can be removed only after the agents have ended
 	for i := range cgroups {
 		cgroups[i] = testcluster.Test{TB: t}.NewCgroup()
 	}
-	w := &topology{mode: mode, profile: hosts, wire: newWire(mode), clients: map[*node]*container{}, announces: map[value]bool{}}
+	w := &topology{mode: mode, network: hosts.network, profile: hosts, wire: newWire(mode), clients: map[*node]*container{}, announces: map[value]bool{}}
 	w.Kit = testcluster.NewKitOf(t, binary)
 	w.Patience = startLimit
 	w.Settings = testcluster.BusyMachine + "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
 	w.here, w.there, w.far = w.addNode("here", "home", 1, cgroups[0]), w.addNode("there", "home", 2, cgroups[1]), w.addNode("far", "far", 3, cgroups[2])
 	w.connectOutside()
+	return w
+}
+
+func newTopology(t *testing.T, mode value, hosts profile) *topology {
+	w := newMachines(t, mode, hosts)
 	if mode == adopted {
 		w.addBridge(w.here, w.there)
 		w.addBridge(w.there, w.here)
@@ -97,12 +107,15 @@ func newTopology(t *testing.T, mode value, hosts profile) *topology {
 		w.clients[n] = w.addContainer(n, "client-"+n.Name)
 		n.flows = followFlows(t, n)
 	}
-	for family, a := range w.server.addrs {
-		if a.IsValid() {
-			w.ip(w.router, "route add %s via %s", a, w.here.addrs[family])
+	w.routeAddrs(w.here, w.server.addrs)
+	if mode == native && w.isRouted() {
+		for n, c := range w.clients {
+			for _, r := range c.ranges() {
+				w.routeToNode(n, r)
+			}
 		}
 	}
-	if mode != ipvlan {
+	if w.hasTun() {
 		w.routeOverTun(w.server.addrs, w.here)
 	}
 	w.awaitConnections()
@@ -122,7 +135,7 @@ func (w *topology) addNode(name, cluster string, number int, cgroup *testns.Cgro
 func (w *topology) modeFlags(n *node) []string {
 	switch w.mode {
 	case native:
-		return []string{"--routing-mode=native"}
+		return []string{"--routing-mode=native", fmt.Sprint("--auto-direct-node-routes=", !w.isRouted())}
 	case masquerade:
 		return []string{"--enable-bpf-masquerade"}
 	case sockmap:

@@ -7,7 +7,8 @@
 //   - in modes with a tunnel, no address of a container is on the wire outside of it;
 //   - with sockmap and BPF masquerade, these carry the traffic, and not their fallbacks.
 //
-// TestMeanwhile keeps flows open while their service changes. TestDirectServerReturn adds the ways of forwarding.
+// TestMeanwhile keeps flows open while their service changes. TestDirectServerReturn adds the ways of forwarding,
+// and TestNetworks other links.
 //
 // A [topology] has the machines of one mode and one [profile]. A [trial] runs one [combination] in it.
 package matrix

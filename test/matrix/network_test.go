@@ -85,19 +85,14 @@ func (w *topology) route(ns *testns.NS, v4, v6 any, via dual) {
 // connectOutside makes the router, the machine outside, and the tun links.
 func (w *topology) connectOutside() {
 	router := w.AddMachine("router")
-	w.Must(router.Forward())
 	w.router, w.outside = router.NS, w.namespace("outside")
-	w.sysctl(w.router, "ipv6/conf/default/accept_dad", "0")
-	w.sysctl(w.router, "ipv4/icmp_ratelimit", "0")
-	for _, link := range []string{"all", "default", "eth0"} {
-		w.sysctl(w.router, "ipv4/conf/"+link+"/send_redirects", "0")
-		w.sysctl(w.router, "ipv4/conf/"+link+"/rp_filter", "0")
-	}
+	w.makeRouter(w.router)
+	w.ip(w.router, "link set eth0 mtu %d", w.linkMTU(w.here))
+	w.ip(w.Switch(), "link set %s mtu %d", router.Port(), w.linkMTU(w.here))
 	w.addAddresses(w.router, "eth0", routerAddrs)
-	w.ip(w.router, "link add out type veth peer name eth0 netns %s", w.outside.Path())
-	near, distant := parseDual("198.19.0.1", "2001:db8:19::1"), parseDual("198.19.0.2", "2001:db8:19::2")
-	w.addAddresses(w.router, "out", near)
-	w.addAddresses(w.outside, "eth0", distant)
+	near, distant := w.link(w.router, "out", w.outside, "eth0", 0)
+	w.ip(w.router, "link set out mtu %d", w.linkMTU(nil))
+	w.ip(w.outside, "link set eth0 mtu %d", w.linkMTU(nil))
 	w.route(w.outside, "0.0.0.0/0", "::/0", near)
 	for _, overTun := range []bool{false, true} {
 		w.route(w.router, outsideRange(0, overTun, false), outsideRange(1, overTun, false), distant)
@@ -105,15 +100,32 @@ func (w *topology) connectOutside() {
 			w.ip(w.router, "route add %s via %s mtu lock %d", outsideRange(family, overTun, true), via, smallMTU)
 		}
 	}
-	for _, n := range w.nodes() {
-		w.addAddresses(n.NS, "eth0", n.addrs)
-		w.route(n.NS, "0.0.0.0/0", "::/0", routerAddrs)
-	}
-	w.route(w.router, loadBalancerAddrs[0], loadBalancerAddrs[1], w.there.addrs)
-	if w.mode != ipvlan {
+	w.connectNodes()
+	w.routeAddrs(w.there, loadBalancerAddrs)
+	if w.hasTun() {
 		w.connectTun(w.here)
 		w.connectTun(w.there)
 	}
+	if w.network == "" {
+		return
+	}
+	w.filterICMP()
+	for _, n := range w.nodes() {
+		for _, link := range n.uplinks {
+			w.taps = append(w.taps, w.openTap(n, link))
+		}
+	}
+}
+
+func (w *topology) hasTun() bool { return w.mode != ipvlan && w.network == "" }
+
+// makeRouter lets a machine forward each packet, and report each error.
+func (w *topology) makeRouter(ns *testns.NS) {
+	w.sysctl(ns, "ipv4/ip_forward", "1")
+	w.sysctl(ns, "ipv6/conf/all/forwarding", "1")
+	w.sysctl(ns, "ipv6/conf/default/accept_dad", "0")
+	w.sysctl(ns, "ipv4/icmp_ratelimit", "0")
+	w.Must(runScript(ns, "for f in /proc/sys/net/ipv4/conf/*; do echo 0 >$f/send_redirects; echo 0 >$f/rp_filter; done", "sh", "-e"))
 }
 
 // tunTable is the router's table for packets from the ranges that use the tun links.
@@ -201,7 +213,7 @@ func onBridge(n *node, host int) dual {
 
 // plugIntoBridge connects a container as the other plugin does.
 func (w *topology) plugIntoBridge(n *node, ns *testns.NS, name string, addrs dual) {
-	w.ip(n.NS, "link add %s type veth peer name eth0 netns %s; link set %[1]s master cni0 up", name, ns.Path())
+	w.ip(n.NS, "link add %s mtu %d type veth peer name eth0 mtu %[2]d netns %s; link set %[1]s master cni0 up", name, w.linkMTU(n), ns.Path())
 	w.addAddresses(ns, "eth0", addrs)
 	w.route(ns, "0.0.0.0/0", "::/0", onBridge(n, 1))
 }

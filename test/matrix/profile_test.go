@@ -32,6 +32,8 @@ type profile struct {
 	Flags         []string // of the agent; $DIR is a folder of the node
 	// Mounts are made in the folder that --cgroup-root names. Of is cgroup (the node's), inner-cgroup or tmpfs.
 	Mounts []struct{ At, Of string }
+
+	network value // between the hosts; "": that of network_test.go
 }
 
 func readProfiles(t *testing.T) (all map[string]profile) {

@@ -41,6 +41,9 @@ var senseless = []struct {
 	{"a connected cluster accepts only addresses of varve's own ranges (docs/networking/clustermesh.md)", func(c combination) bool {
 		return c.has(adopted) && c.has(otherCluster) && c.has(address, socketIP, packetIP)
 	}},
+	{"the other plugin and IPVLAN need the nodes on one segment", func(c combination) bool {
+		return c.has(adopted, ipvlan) && c.has(mixedMTUs, twoRouters)
+	}},
 	{"IPVLAN has no rules for names and requests (docs/networking/routing.md)", func(c combination) bool {
 		return c.has(ipvlan) && c.has(dnsRule, httpRule, tlsRule)
 	}},

@@ -14,6 +14,7 @@ import (
 	"net/http/httptest"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -33,6 +34,12 @@ func (x *trial) sizes() []int {
 	switch {
 	case x.has(short):
 		return []int{40}
+	case x.has(megabyte) && x.has(tcp):
+		return []int{1_000_000}
+	case x.has(megabyte) && x.has(icmpFiltered): // longer datagrams need ICMP in the tunnel (docs/networking/routing.md)
+		return slices.Repeat([]int{1200, 1300}, 400)
+	case x.has(megabyte): // some nearly fill a link, or the tunnel on it
+		return slices.Repeat([]int{1180, 1230, 1350, 1400, 1450, 4000, 8880, 8950, 20_000}, 21)
 	case x.has(udp) && x.joinsFragments():
 		return []int{4000}
 	case x.has(udp):

@@ -86,14 +86,19 @@ func (x *trial) judgedPort(port uint16) uint16 {
 	return x.target(port).Port()
 }
 
+// addOutsideAddr gives the machine outside the address of this trial, if it takes part.
+func (x *trial) addOutsideAddr() {
+	if x.has(outside, outsideAddress, dnsRule) {
+		x.Must(runScript(x.w.outside, "", "ip", "address", "add", x.outsideAddr.String(), "dev", "lo", "nodad"))
+	}
+}
+
 func (x *trial) run() {
 	x.w.wire.begin(x.fromHost())
 	for _, n := range x.w.nodes() {
 		n.flows.forget()
 	}
-	if x.has(outside, outsideAddress, dnsRule) {
-		x.Must(runScript(x.w.outside, "", "ip", "address", "add", x.outsideAddr.String(), "dev", "lo", "nodad"))
-	}
+	x.addOutsideAddr()
 	if x.has(dnsRule) {
 		x.serveDNS(x.serverPlace(), x.port, x.outsideAddr)
 		x.serve(x.outsidePlace(), x.port+1)
@@ -115,7 +120,7 @@ func (x *trial) run() {
 			failures = errors.Join(failures, fmt.Errorf("%s %s, want %q: %w", c.target, a.name, a.want, err))
 		}
 	}
-	if err := errors.Join(failures, x.checkSources(), x.w.wire.leaked()); err != nil {
+	if err := errors.Join(failures, x.checkSources(), x.w.wire.leaked(), x.w.checkFrames()); err != nil {
 		x.Error(err)
 	}
 	if x.Failed() {

@@ -93,7 +93,7 @@ func (x *trial) target(port uint16) netip.AddrPort {
 func (x *trial) openWay(ports ...uint16) {
 	switch {
 	case x.has(hostPort):
-		x.publish(ports)
+		x.publish(x.w.here, ports...)
 	case x.has(otherCluster) && x.has(socketIP, packetIP):
 		x.applyService(x.w.here, ports)
 		x.applyService(x.w.far, ports)
@@ -106,18 +106,18 @@ func (x *trial) openWay(ports ...uint16) {
 	}
 }
 
-// publish translates ports of the node in its firewall, as the CNI plugin portmap and Docker do.
-func (x *trial) publish(ports []uint16) {
+// publish translates ports of a node in its firewall, as the CNI plugin portmap and Docker do.
+func (x *trial) publish(n *node, ports ...uint16) {
 	var rules string
 	for _, port := range ports {
 		rules += fmt.Sprintf("%s daddr %s %s dport %d dnat to %s\n", [...]string{"ip", "ip6"}[x.family],
 			x.target(port).Addr(), x.protocol(), x.target(port).Port(), netip.AddrPortFrom(x.serverPlace().addr, port))
 	}
-	x.Must(runScript(x.w.here.NS, fmt.Sprintf(`table inet published {
+	x.Must(runScript(n.NS, fmt.Sprintf(`table inet published {
 		chain entering { type nat hook prerouting priority -100; %s }
 		chain own { type nat hook output priority -100; %[1]s }
 	}`, rules), "nft", "-f", "-"))
-	x.Cleanup(func() { x.Must(runScript(x.w.here.NS, "delete table inet published", "nft", "-f", "-")) })
+	x.Cleanup(func() { x.Must(runScript(n.NS, "delete table inet published", "nft", "-f", "-")) })
 }
 
 // applyService makes a global service for the server in the cluster of a node, and waits until it works.

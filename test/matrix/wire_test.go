@@ -36,9 +36,9 @@ func newWire(mode value) *wire {
 	return &wire{mode: mode, nodes: map[netip.Addr]bool{}, containers: map[netip.Addr]bool{}, direct: map[netip.Addr]bool{}, leaks: map[string]bool{}}
 }
 
-// watch reads at the cables of all nodes until the test ends, if the mode has a tunnel.
+// watch reads at the cables of all nodes until the test ends, if the mode has a tunnel and they are at the switch.
 func (x *wire) watch(w *topology) {
-	if slices.Contains([]value{native, adopted, ipvlan}, x.mode) {
+	if slices.Contains([]value{native, adopted, ipvlan}, x.mode) || w.isRouted() {
 		return
 	}
 	x.mu.Lock()
