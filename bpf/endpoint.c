@@ -5,6 +5,7 @@
  * The two programs on the host side of every veth pair, or on each IPVLAN slave (sender.h):
  * judge_packet() is where they start. README.md shows the path of a packet.
  */
+#include "parse/arrival.h"
 #include "nat/client.h"
 #include "track/conntrack.h"
 #include "container/deliver.h"
@@ -179,6 +180,23 @@ static __always_inline enum result slow_once(struct __sk_buff *skb, const struct
 }
 
 /*
+ * Marks p if it may pass the masquerade although netfilter has lost its flow: it goes to the side
+ * that has opened the flow ct, or it ends a connection that uplink_out will translate. p goes from
+ * a container to the host's network stack. ct may be NULL.
+ */
+static __noinline void mark_reply(struct __sk_buff *skb, const struct packet *p,
+				  const struct ct_value *ct)
+{
+	bool replies = ct && ct_src_side(p) != (ct->flags & CT_ORIGIN);
+	bool ends = p->tcp & (CT_TCP_FIN | CT_TCP_RST);
+
+	if (slaves || (skb->mark & MARK_MASK) || (ct && (ct->flags & CT_HOME)))
+		return;
+	if (replies || (ends && nat_find(p, NAT_OUT)))
+		set_mark(skb, MARK_REPLY);
+}
+
+/*
  * Handles every packet that is not the next one of an established flow. If a row is updated
  * many times while a packet is judged, the packet is dropped. Global, so verified only
  * once.
@@ -196,6 +214,8 @@ __noinline enum result slow(struct __sk_buff *skb, struct packet *p, struct ct_v
 		if (result != TC_ACT_SHOT && ct && ct_answers(ct->flags, ct_src_side(p)) &&
 		    from_service(skb, p))
 			return drop_early(skb, p, 0, REASON_MALFORMED);
+		if (result == TC_ACT_OK && p->direction == DIR_EGRESS)
+			mark_reply(skb, p, flow_of(p, ct_src_side(p)));
 		return result;
 	}
 	return drop_early(skb, p, 0, REASON_NO_ENDPOINT);
@@ -300,6 +320,7 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	struct ct_value *ct;
 	const struct ct_side *own_side, *far;
 	struct judged judged;
+	enum result result;
 	__u32 src, now;
 
 	if (p->flags & PKT_NO_FLOW)
@@ -308,8 +329,7 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	ct = ct_find_any(p, src);
 	if (p->direction == DIR_EGRESS &&
 	    (!ct || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
-		enum result result = to_service(skb, p, ct && (ct->flags & CT_SERVICE), ct);
-
+		result = to_service(skb, p, ct && (ct->flags & CT_SERVICE), ct);
 		if (result == RESULT_TO_BACKEND) {
 			src = ct_src_side(p);
 			ct = ct_find_any(p, src);
@@ -348,7 +368,10 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 		return drop_early(skb, p, 0, REASON_MALFORMED);
 	far = &ct->side[(src ^ 1) & 1];
 	*node = side_node(far);
-	return deliver(skb, p, cfg, far);
+	result = deliver(skb, p, cfg, far);
+	if (result == TC_ACT_OK && p->direction == DIR_EGRESS)
+		mark_reply(skb, p, ct);
+	return result;
 }
 
 /* Handles a packet at any of the two hooks. */
@@ -373,8 +396,10 @@ static __always_inline enum result judge_packet(struct __sk_buff *skb, enum dire
 
 SEC("tc") enum result from_container(struct __sk_buff *skb)
 {
-	if (slaves)
-		set_mark(skb, 0); /* a container can set any mark on its sockets */
+	if (slaves) { /* a container can set any mark and priority on its sockets */
+		set_mark(skb, 0);
+		forget_arrival(skb);
+	}
 	return judge_packet(skb, DIR_EGRESS);
 }
 
@@ -382,6 +407,7 @@ SEC("tc") enum result to_container(struct __sk_buff *skb)
 {
 	if (slaves && from_adopted(skb))
 		return pass(skb, DIR_INGRESS); /* from to_itself() */
+	note_arrival(skb);
 	return judge_packet(skb, DIR_INGRESS);
 }
 
@@ -392,6 +418,7 @@ SEC("tc") enum result from_overlay(struct __sk_buff *skb)
 
 SEC("tc") enum result to_overlay(struct __sk_buff *skb)
 {
+	note_arrival(skb);
 	return leave_by_tunnel(skb);
 }
 

@@ -10,6 +10,7 @@
  * uplink_in and uplink_out need an Ethernet header. link_in and link_out work on any link, and
  * leave the delivery of packets to the host's network stack, unless it would misroute them.
  */
+#include "parse/arrival.h"
 #include "uplink/balancer.h"
 #include "uplink/bridge.h"
 #include "parse/early.h"
@@ -51,7 +52,7 @@ static __noinline bool forges_tunnel(const struct __sk_buff *skb, const struct p
 	const struct overlay *o = overlay_get();
 	const struct tunnel *t;
 
-	if (!o || !skb->ingress_ifindex || p->protocol != PROTO_UDP || p->dst_port != o->port)
+	if (!o || !entered_by(skb) || p->protocol != PROTO_UDP || p->dst_port != o->port)
 		return false;
 	t = tunnel_find(&p->dst);
 	return t && (t->flags & TUNNEL_NODE);
@@ -256,17 +257,22 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 	enum result result;
 	int ttl;
 
+	note_arrival(skb);
 	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT) { /* from send_to_node() */
 		set_mark(skb, 0);
 		return check_frame(skb, &p);
 	}
 	remember_native(skb);
-	if (!serves() && !skb->ingress_ifindex && !from_proxy(skb) && !endpoint_find(LOOPBACK))
+	if (!serves() && from_host(skb) && !from_proxy(skb) && !endpoint_find(LOOPBACK))
 		return then_seal(skb, &p, TC_ACT_UNSPEC);
-	/* With a tag, it was judged at the interface of its VLAN. */
-	if (!has_flow(&p, parse_ethernet(skb, &p)))
-		return skb->vlan_present ? TC_ACT_UNSPEC :
-					   then_seal(skb, &p, guard_any(skb, &p, DIR_EGRESS));
+	if (!has_flow(&p, parse_ethernet(skb, &p))) {
+		if (skb->vlan_present)
+			return TC_ACT_UNSPEC; /* it was judged at the interface of its VLAN */
+		result = leave_unchanged(skb, &p, false);
+		if (result == TC_ACT_UNSPEC)
+			result = guard_any(skb, &p, DIR_EGRESS);
+		return then_seal(skb, &p, result);
+	}
 	if (forges_tunnel(skb, &p))
 		return refuse_packet(skb, &p, REASON_TUNNEL_FORGED);
 	if (from_proxy(skb))
@@ -352,6 +358,7 @@ SEC("tc") enum result link_out(struct __sk_buff *skb)
 	enum result result;
 	int ttl;
 
+	note_arrival(skb);
 	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT) { /* from send_to_node() */
 		set_mark(skb, 0);
 		return check_frame(skb, &p);
@@ -365,8 +372,9 @@ SEC("tc") enum result link_out(struct __sk_buff *skb)
 		clamp_for_container(skb, &p);
 	result = guard_host(skb, &p, parsed, DIR_EGRESS);
 	ttl = parsed == PARSED_FLOW || parsed == PARSED_RELEASE ? hint_for(skb, &p) : 0;
-	if (result == TC_ACT_UNSPEC && may_translate(skb, &p, parsed))
-		result = leave(skb, &p);
+	if (result == TC_ACT_UNSPEC)
+		result = may_translate(skb, &p, parsed) ? leave(skb, &p) :
+							  leave_unchanged(skb, &p, false);
 	return result == TC_ACT_UNSPEC ? then_seal(skb, &p, send_hinted(skb, &p, ttl)) : result;
 }
 

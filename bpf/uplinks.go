@@ -64,7 +64,7 @@ func (u *Uplinks) Maglev() *ebpf.Map { return u.collection.Maps["maglev"] }
 func (u *Uplinks) Members() *ebpf.Map { return u.collection.Maps["members"] }
 
 // Masquerade returns two maps. ranges says for each range whether it is masqueraded:
-// abi.MasqueradeFrom or abi.MasqueradeKeep. sources contains the new source addresses, by
+// abi.MasqueradeFrom, abi.MasqueradeByRules or abi.MasqueradeKeep. sources contains the new source addresses, by
 // interface number. Both maps are closed with u.
 func (u *Uplinks) Masquerade() (ranges, sources *ebpf.Map) {
 	return u.collection.Maps["masquerade"], u.collection.Maps["uplink_sources"]

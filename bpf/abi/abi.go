@@ -375,6 +375,7 @@ func ProxyAddress(endpoint uint32, v6 bool) netip.Addr {
 // tracked by the kernel's connection tracking.
 const (
 	MarkMask      = 0xf00
+	MarkReply     = 0x100 // of a container, and needs no masquerade
 	MarkToProxy   = 0x200
 	MarkStraight  = 0x400 // between nodes, and checked by the programs
 	MarkByTunnel  = 0x600

@@ -52,8 +52,10 @@ const (
 	PortlessNode   Reason = 33 // between a container and a node, which might unpack or trust the packet
 	PortlessNAT    Reason = 34 // the programs would have to masquerade it
 
+	NotMasqueraded Reason = 35 // it would leave the cluster with the address of a container
+
 	// ReasonCount is one more than the highest reason.
-	ReasonCount = 35 //apicheck:varies it grows with each new reason
+	ReasonCount = 36 //apicheck:varies it grows with each new reason
 )
 
 var reasonNames = [ReasonCount]string{
@@ -67,6 +69,7 @@ var reasonNames = [ReasonCount]string{
 	"not from a node", "source of another node", "forged tunnel", "client address unknown", "not for a service",
 	"destination unknown", "not encrypted",
 	"protocol closed by policy", "protocol closed to nodes", "protocol not masqueraded",
+	"not masqueraded",
 }
 
 // ByPolicy tells whether policy decided the drop.

@@ -175,6 +175,8 @@ type NATValue struct {
 const (
 	MasqueradeFrom uint32 = 1 // for addresses of containers here, which nobody outside knows
 	MasqueradeKeep uint32 = 2 // for destinations that know the containers' addresses
+	// MasqueradeByRules is like MasqueradeFrom, but nftables masquerades them.
+	MasqueradeByRules uint32 = 3
 )
 
 const (

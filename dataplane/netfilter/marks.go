@@ -1,21 +1,41 @@
 package netfilter
 
 import (
+	"math"
+
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
 )
 
+// The priority of a packet can carry the interface through which it has entered the node, see bpf/include/peer/arrival.h.
+//
 // A packet's mark says who its sender is. Other programs replace the whole mark at the priority "mangle": wg-quick
-// does so for all UDP packets. So our table keeps a copy of our bits in the packet's priority meanwhile, behind a tag.
-// The host computes the priority again when it forwards a packet.
+// does so for all UDP packets. So our table keeps a copy of our bits in the priority meanwhile, beside that interface.
 const (
-	priorityTag     = 0x76760000
-	priorityTagMask = 0xffff0000
-	markStep        = abi.MarkMask & -abi.MarkMask // the distance between two marks
+	tagMask       = 0xfe000000
+	arrivalTag    = 0xee000000 // ARRIVAL_TAG
+	savedTag      = 0xec000000 // the same, and savedMask has the mark
+	interfaceMask = 0x01fffff0
+	savedMask     = 0x0000000f
+
+	sentByHost       = arrivalTag
+	enteredSomewhere = arrivalTag | interfaceMask
+
+	markStep = abi.MarkMask & -abi.MarkMask // the distance between two marks
 )
+
+// Keys of linux/netfilter/nf_tables.h that package expr lacks.
+const (
+	metaIIFKind expr.MetaKey = 26
+	metaOIFKind expr.MetaKey = 27
+)
+
+// minMTU6 is the length up to which the host sends no IPv6 packet in fragments.
+const minMTU6 = 1280
 
 // afterMangle is the priority of the chain that restores the marks.
 var afterMangle = nftables.ChainPriorityRef(*nftables.ChainPriorityMangle + 1)
@@ -23,18 +43,43 @@ var afterMangle = nftables.ChainPriorityRef(*nftables.ChainPriorityMangle + 1)
 // saveChain is the name of the chain that saves a mark.
 const saveChain = "save_mark"
 
+// keepArrival adds the rules for IPv6 fragments on bridges, where a socket does not show the sender. A bridge leaves
+// another namespace's socket on a packet. And if it floods a packet of the host, the copies have none.
+func keepArrival(in, out rule) {
+	ipv6 := []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.NFPROTO_IPV6}}}
+	in(ipv6, matchIfname(metaIIFKind, expr.CmpOpEq, "bridge\x00"), tagged(expr.CmpOpNeq, arrivalTag), setPriority(enteredSomewhere))
+	long := []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
+		&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: 4, Size: 4},
+		&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: binaryutil.BigEndian.PutUint32(minMTU6)},
+	}
+	// Only a socket of this namespace has a user here. IPVS passes forwarded packets through the same hook.
+	ownSocket := append([]expr.Any{&expr.Meta{Key: expr.MetaKeySKUID, Register: 1}}, compare(expr.CmpOpNeq, math.MaxUint32)...)
+	unset := append([]expr.Any{&expr.Meta{Key: expr.MetaKeyPRIORITY, Register: 1}}, compare(expr.CmpOpEq, 0)...)
+	out(ipv6, matchIfname(metaOIFKind, expr.CmpOpEq, "bridge\x00"), long, unset, ownSocket, setPriority(sentByHost))
+}
+
 // keepMarks adds the rules that save our marks to a chain before "mangle" and to saveChain, and those that restore them
 // to a chain after it. Each mark has its own rules, since nft cannot load a listing that copies one value to the other.
+// abi.MarkReply is not saved: it is frequent, and matters only for packets without a connection.
 func keepMarks(before, save, after rule) {
-	tag := masked(expr.MetaKeyPRIORITY, priorityTagMask, 0)
-	before(tag, compare(expr.CmpOpEq, priorityTag), setPriority(0)) // no sender may choose its mark
-	before(masked(expr.MetaKeyMARK, abi.MarkMask, 0), compare(expr.CmpOpNeq, 0), []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: saveChain}})
-	after(tag, compare(expr.CmpOpNeq, priorityTag), verdict(expr.VerdictAccept))
-	for mark := uint32(abi.MarkToProxy); mark <= abi.MarkFromProxy; mark += markStep {
-		save(marked(mark), setPriority(priorityTag|mark), verdict(expr.VerdictReturn))
-		after(masked(expr.MetaKeyPRIORITY, abi.MarkMask, 0), compare(expr.CmpOpEq, mark),
-			masked(expr.MetaKeyMARK, ^uint32(abi.MarkMask), mark), store(expr.MetaKeyMARK), setPriority(0), verdict(expr.VerdictAccept))
+	retag := func(bits uint32) []expr.Any {
+		return append(masked(expr.MetaKeyPRIORITY, interfaceMask, bits), store(expr.MetaKeyPRIORITY)...)
 	}
+	before(tagged(expr.CmpOpEq, savedTag), setPriority(0)) // no sender may choose its mark
+	before(masked(expr.MetaKeyMARK, abi.MarkMask&^abi.MarkReply, 0), compare(expr.CmpOpNeq, 0), []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: saveChain}})
+	save(tagged(expr.CmpOpNeq, arrivalTag), setPriority(enteredSomewhere))
+	after(tagged(expr.CmpOpNeq, savedTag), verdict(expr.VerdictAccept))
+	for mark := uint32(abi.MarkToProxy); mark <= abi.MarkFromProxy; mark += markStep {
+		save(marked(mark), retag(savedTag|mark/markStep), verdict(expr.VerdictReturn))
+		after(masked(expr.MetaKeyPRIORITY, savedMask, 0), compare(expr.CmpOpEq, mark/markStep),
+			masked(expr.MetaKeyMARK, ^uint32(abi.MarkMask), mark), store(expr.MetaKeyMARK), retag(arrivalTag), verdict(expr.VerdictAccept))
+	}
+}
+
+// tagged compares the tag in a packet's priority.
+func tagged(op expr.CmpOp, tag uint32) []expr.Any {
+	return append(masked(expr.MetaKeyPRIORITY, tagMask, 0), compare(op, tag)...)
 }
 
 func setPriority(value uint32) []expr.Any {

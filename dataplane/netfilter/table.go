@@ -28,6 +28,7 @@ func writeTable(conn *nftables.Conn, c Config) error {
 
 	in := chain("incoming", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
 	out := chain("outgoing", nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRaw)
+	keepArrival(in, out)
 	keepMarks(in, chain(saveChain, "", nil, nil), chain("restore_mark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterMangle))
 	if err := c.Encrypted.leaveUntracked(conn, table, in, out); err != nil {
 		return err
@@ -73,6 +74,11 @@ func writeTable(conn *nftables.Conn, c Config) error {
 		limit = connRateLimit{abi.OpenedAtOnce, uint64(max(1, most/abi.OpenedPart))}
 	}
 	nat := chain("leaving", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	var untranslated rule
+	if c.ByPrograms == 0 && len(c.Masquerade) > 0 {
+		untranslated = chain("untranslated", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, afterNAT)
+		untranslated(matchState(expr.CtStateBitNEW|expr.CtStateBitESTABLISHED|expr.CtStateBitRELATED), verdict(expr.VerdictAccept))
+	}
 	for _, m := range c.Masquerade {
 		var parts [][]expr.Any
 		for _, r := range m.From {
@@ -101,7 +107,8 @@ func writeTable(conn *nftables.Conn, c Config) error {
 			nat(append(slices.Clone(from), refused.perContainer, verdict(expr.VerdictDrop))...)
 			if c.ByPrograms == 0 {
 				nat(append(slices.Clone(from), refused.busy, []expr.Any{&expr.Masq{FullyRandom: true}})...)
-				nat(append(from, []expr.Any{&expr.Masq{}})...)
+				nat(append(slices.Clone(from), []expr.Any{&expr.Masq{}})...)
+				dropUntranslated(untranslated, slices.Concat(from...), c.Interfaces)
 			}
 		}
 	}
@@ -109,6 +116,17 @@ func writeTable(conn *nftables.Conn, c Config) error {
 		return err
 	}
 	return conn.Flush()
+}
+
+// afterNAT is the priority of the chain that sees what the masquerade has left unchanged.
+var afterNAT = nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 1)
+
+// dropUntranslated drops packets that match leaving, but have no connection, such as a late FIN. NAT skips those.
+// Replies to clients outside pass: the programs and the proxies mark them.
+func dropUntranslated(add rule, leaving []expr.Any, containers string) {
+	drop := slices.Concat([]expr.Any{&expr.Counter{}}, verdict(expr.VerdictDrop))
+	add(leaving, matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, containers), marked(0), drop)
+	add(leaving, markedIn(abi.MarkMask|abi.MarkAnswers, abi.MarkFromProxy), drop)
 }
 
 // addChain adds a chain, and returns the function that adds its rules.
@@ -281,10 +299,13 @@ func markedIn(mask, mark uint32) []expr.Any {
 // packets. But without masquerading, no other rule enables connection tracking, and so the
 // chain would see no packet at all. Also, if masquerading is enabled later, it changes only
 // connections that are not tracked yet.
-func matchNew() []expr.Any {
+func matchNew() []expr.Any { return matchState(expr.CtStateBitNEW) }
+
+// matchState matches packets that have one of these states in connection tracking.
+func matchState(bits uint32) []expr.Any {
 	return []expr.Any{
 		&expr.Ct{Register: 1, Key: expr.CtKeySTATE},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(expr.CtStateBitNEW), Xor: make([]byte, 4)},
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(bits), Xor: make([]byte, 4)},
 		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: make([]byte, 4)},
 	}
 }

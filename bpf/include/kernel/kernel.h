@@ -102,8 +102,9 @@ struct __sk_buff {
 	__u32 protocol; /* the ethertype, in network byte order */
 	__u32 vlan_present;
 	__u32 vlan_tci;
-	__u32 unused_28[2];
-	__u32 ingress_ifindex;
+	__u32 unused_28;
+	__u32 priority;
+	__u32 ingress_ifindex; /* see entered_by() */
 	__u32 ifindex;
 	__u32 tc_index; /* 16 bits that stay with the packet in the network stack */
 	__u32 cb[5];	/* for programs; it stays with a redirected packet */

@@ -198,6 +198,7 @@ struct proxy {
 #define PROXY_OWN6 0x01000000U /* the first 32 bits */
 
 #define MARK_MASK 0xf00U
+#define MARK_REPLY 0x100U      /* replies of containers, which need no masquerade */
 #define MARK_TO_PROXY 0x200U   /* packets that a routing rule sends to the local host */
 #define MARK_CLIENT 0x300U     /* packets from the tunnel whose sender is outside the cluster */
 #define MARK_STRAIGHT 0x400U   /* packets between nodes without the tunnel, with a known sender */
@@ -215,6 +216,7 @@ struct proxy {
 /* With MARK_TO_PROXY: the packet enters through another interface than the loopback (ADR 67). */
 #define MARK_NOT_LOOPED 0x8U
 /* Bits in addition to MARK_FROM_PROXY. bpf/abi has all of them. */
+#define MARK_ANSWERS 0x10U   /* to clients, not to servers */
 #define MARK_TUNNELLED 0x40U /* answers that a routing rule sends to the tunnel */
 #define MARK_JUDGED 0x80U    /* requests of a client that only the proxy knows */
 
@@ -502,8 +504,9 @@ enum reason {
 	REASON_DESTINATION_UNKNOWN = 30, /* it might be a container that the rules deny */
 	REASON_NOT_ENCRYPTED = 31,	 /* between nodes, and it is or would be in clear text */
 	REASON_PORTLESS_POLICY = 32,	 /* a protocol without ports, of an endpoint under policy */
-	REASON_PORTLESS_NODE = 33, /* a protocol without ports, between a container and a node */
-	REASON_PORTLESS_NAT = 34,  /* a protocol without ports, whose source must be translated */
+	REASON_PORTLESS_NODE = 33,   /* a protocol without ports, between a container and a node */
+	REASON_PORTLESS_NAT = 34,    /* a protocol without ports, whose source must be translated */
+	REASON_NOT_MASQUERADED = 35, /* it would leave with the address of a container */
 	REASON_MAX,
 };
 

@@ -169,8 +169,9 @@ struct nat_copy {
 };
 
 /* Value of an address in the map `masquerade`. An address without a row is outside. */
-#define MASQUERADE_FROM 1U /* belongs to a container here, and nobody outside knows it */
-#define MASQUERADE_KEEP 2U /* a destination that knows the containers' addresses */
+#define MASQUERADE_FROM 1U     /* belongs to a container here, and nobody outside knows it */
+#define MASQUERADE_KEEP 2U     /* a destination that knows the containers' addresses */
+#define MASQUERADE_BY_RULES 3U /* like MASQUERADE_FROM, but nftables masquerades it */
 
 /*
  * How many connections to the outside a container may open at once. Later ones must not be

@@ -43,6 +43,7 @@ static __always_inline __u32 container_hook(const struct packet *p)
 /* Sends a copy of skb to a hook of its interface: BPF_F_INGRESS, or 0 for the other one. */
 static __always_inline void send_again(struct __sk_buff *skb, __u32 hook)
 {
+	keep_arrival(skb); /* the copy has no socket */
 	bpf_clone_redirect(skb, skb->ifindex, hook);
 }
 

@@ -179,6 +179,8 @@ __noinline enum parsed parse_rare6(struct __sk_buff *skb, struct packet *p)
 	p->protocol = c.next;
 	if (reason)
 		return refused(reason);
+	if (c.fragmented && skb->ingress_ifindex == skb->ifindex)
+		keep_arrival(skb);
 	if (!c.fragmented || (!c.fragment.offset && !c.fragment.more))
 		return parse_whole(skb, p, c.at,
 				   length_from(skb, c.at, ip_offset(p) + IPV6_LEN, payload));

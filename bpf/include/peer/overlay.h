@@ -147,7 +147,7 @@ static __always_inline bool is_off_tunnel(struct __sk_buff *skb, const struct ov
 
 	if ((skb->mark & MARK_MASK) == MARK_STRAIGHT)
 		return true;
-	return skb->ingress_ifindex == o->ifindex &&
+	return entered_by(skb) == o->ifindex &&
 	       (!bpf_skb_get_tunnel_key(skb, &key, sizeof(key), 0) ||
 		!bpf_skb_get_tunnel_key(skb, &key, sizeof(key), BPF_F_TUNINFO_IPV6));
 }

@@ -8,11 +8,10 @@
 #pragma once
 
 #include "maps/abi_origin.h"
+#include "peer/arrival.h"
 #include "track/ipcache.h"
 #include "peer/overlay.h"
 #include "packet/packet.h"
-
-#define LOOPBACK 1 /* number of this interface in every network namespace */
 
 /*
  * Containers have IPVLAN slaves of an interface to the outside, in layer 3 mode, and no
@@ -33,15 +32,13 @@ static __always_inline bool from_adopted(const struct __sk_buff *skb)
 
 /*
  * Reports whether the packet entered the node through an interface that belongs to no
- * container. Packets of the host itself have no incoming interface, or the loopback.
+ * container, or nothing proves the contrary.
  */
 static __always_inline bool from_outside(const struct __sk_buff *skb)
 {
-	__u32 in = skb->ingress_ifindex;
-
 	if (slaves)
 		return skb->mark & MARK_MASK;
-	return in && in != LOOPBACK && !from_adopted(skb) && !endpoint_find(in);
+	return !from_host(skb) && !from_adopted(skb) && !endpoint_find(entered_by(skb));
 }
 
 /*
@@ -55,7 +52,7 @@ static __always_inline bool from_stranger(const struct __sk_buff *skb)
 	__u32 mark = skb->mark & MARK_MASK;
 
 	return from_outside(skb) && mark != MARK_STRAIGHT && mark != MARK_BY_HOST &&
-	       !(o && skb->ingress_ifindex == o->ifindex);
+	       !(o && entered_by(skb) == o->ifindex);
 }
 
 /*
@@ -149,7 +146,7 @@ static __always_inline bool is_ambient_probe(const union addr *a)
  */
 static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct packet *p)
 {
-	__u32 in = skb->ingress_ifindex, identity;
+	__u32 in = entered_by(skb), identity;
 	const struct endpoint_value *from;
 
 	if (slaves && p->direction == DIR_INGRESS) {
@@ -158,12 +155,15 @@ static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct pa
 		return from_outside(skb) ? ID_WORLD : SENDER_AS_ADDRESS;
 	}
 	if (p->direction == DIR_INGRESS && !in && (skb->mark & MARK_MASK) != MARK_FROM_PROXY) {
-		/* A forwarded packet has no incoming interface either, if the host has fragmented
-		 * it. */
 		if (is_ambient_probe(&p->src))
 			return skb->sk ? ID_HOST : ID_WORLD;
 		from = endpoint_find(p->ifindex);
-		return from && (from->flags & ENDPOINT_ADOPTED) ? ID_HOST : SENDER_AS_ADDRESS;
+		if (!from || !(from->flags & ENDPOINT_ADOPTED))
+			return SENDER_AS_ADDRESS;
+		/* Without a socket, Linux may speak for somebody else, as with SYNPROXY. */
+		if (skb->sk || is_remote_node(ipcache_peer(&p->src, p->ethertype, &in)))
+			return ID_HOST;
+		return SENDER_AS_ADDRESS;
 	}
 	if (p->direction == DIR_EGRESS || !in || in == LOOPBACK || in == p->ifindex)
 		return SENDER_AS_ADDRESS;

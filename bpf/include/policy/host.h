@@ -240,8 +240,8 @@ static __noinline void remember_host(const struct packet *p, struct ct_value *ct
 static __always_inline bool lends_address(const struct __sk_buff *skb, const struct packet *p,
 					  enum direction direction)
 {
-	return direction == DIR_EGRESS && skb->ingress_ifindex > LOOPBACK &&
-	       is_portless(p->protocol) && p->protocol != PROTO_ESP;
+	return direction == DIR_EGRESS && !from_host(skb) && is_portless(p->protocol) &&
+	       p->protocol != PROTO_ESP;
 }
 
 /*
@@ -373,8 +373,7 @@ __noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
 			}
 		}
 	}
-	if (direction == DIR_EGRESS &&
-	    (from_proxy(skb) || (skb->ingress_ifindex && skb->ingress_ifindex != LOOPBACK)))
+	if (direction == DIR_EGRESS && (from_proxy(skb) || has_entered(skb)))
 		reason = 0; /* from a container or its proxy, with the node's address */
 	for (int i = 0; i < JUDGE_TRIES && reason == REASON_STALE; i++)
 		reason = judge_host(skb, p, parsed, &t);

@@ -260,7 +260,7 @@ static __noinline enum result return_to_host(struct __sk_buff *skb, const struct
 	struct device none = {}, *to = &none;
 	struct ethernet *eth;
 
-	ifindex = skb->ingress_ifindex;
+	ifindex = entered_by(skb);
 	if (ifindex && !host && !taken && !endpoint_find(ifindex))
 		to = bpf_map_lookup_elem(&devices, &ifindex);
 	else

@@ -46,7 +46,7 @@ static __noinline const struct endpoint_value *adopted_behind(const struct __sk_
 static __always_inline __u32 interface_behind(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct bpf_sock *sk = from_proxy(skb) ? skb->sk : 0;
-	__u32 ifindex = skb->ingress_ifindex;
+	__u32 ifindex = entered_by(skb);
 	union addr own = {};
 
 	if (sk) { /* the proxy's socket has the container's address */
@@ -160,8 +160,7 @@ static __noinline enum result send_named(struct __sk_buff *skb, const struct pac
 	const struct tunnel *t, *here;
 	__u32 ifindex;
 
-	if (!o || (p->flags & PKT_RELATED) ||
-	    (skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb)))
+	if (!o || (p->flags & PKT_RELATED) || (from_host(skb) && !from_proxy(skb)))
 		return TC_ACT_UNSPEC;
 	t = tunnel_find(&p->dst);
 	here = t ? tunnel_find(&p->src) : 0; /* the other node accepts no other source */
@@ -198,7 +197,7 @@ __noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 	union addr key;
 
 	if (!p || (p->flags & PKT_RELATED) || is_portless(p->protocol) || !overlay_get() ||
-	    (!slaves && skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb)))
+	    (!slaves && from_host(skb) && !from_proxy(skb)))
 		return 0;
 	key = p->dst;
 	to = bpf_map_lookup_elem(&ipcache, key.b);
@@ -209,7 +208,7 @@ __noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 	from = bpf_map_lookup_elem(&ipcache, key.b);
 	if (from && from->ifindex)
 		return is_remote_node(to->peer) && !from_stranger(skb) ? TTL_CONTAINER : 0;
-	if (skb->ingress_ifindex <= LOOPBACK && !from_proxy(skb))
+	if (from_host(skb) && !from_proxy(skb))
 		return 0;
 	/* Another node may have a new address of this one in its maps first. */
 	if (from ? !is_host(from->peer) : !host_has(skb, &key))

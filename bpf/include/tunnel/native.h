@@ -279,7 +279,7 @@ static __noinline void remember_native(struct __sk_buff *skb)
 	const struct overlay *o = overlay_get();
 	const struct tunnel *t;
 
-	if (!skb->ingress_ifindex || !cfg || !o || !(o->native & NATIVE_SENDS) ||
+	if (from_host(skb) || !cfg || !o || !(o->native & NATIVE_SENDS) ||
 	    parse_plain(skb, &p) != PARSED_FLOW)
 		return;
 	t = tunnel_find(&p.dst);

@@ -171,7 +171,7 @@ static __noinline bool is_of_container(struct __sk_buff *skb, const struct packe
 	struct bpf_sock *sk = skb->sk;
 	bool answers;
 
-	if (skb->ingress_ifindex > LOOPBACK || from_proxy(skb))
+	if (!from_host(skb) || from_proxy(skb))
 		return true;
 	answers = bpf_map_lookup_elem(&sealed_flows, &key);
 	sk = sk && p->protocol != PROTO_UDP && !is_icmp(p) ? bpf_sk_fullsock(sk) : 0;

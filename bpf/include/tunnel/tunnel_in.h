@@ -29,6 +29,8 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 	parsed = parse_plain(skb, &p);
 	if (is_refused(parsed))
 		return drop_at_tunnel(skb, &p, why_refused(parsed));
+	if (parsed == PARSED_RARE)
+		keep_arrival(skb);
 	if (comes_again(skb)) /* from order_at_tunnel() */
 		return enter_slowly(skb, &p, false, true);
 	vni = machine_of(skb, &machine);

@@ -89,7 +89,7 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	to_pod = !t->flags;
 	if (parsed == PARSED_FLOW)
 		remember_translated(&p, cfg, from_proxy(skb));
-	if (!skb->ingress_ifindex && guard_any(skb, &p, DIR_EGRESS) != TC_ACT_UNSPEC)
+	if (!has_entered(skb) && guard_any(skb, &p, DIR_EGRESS) != TC_ACT_UNSPEC)
 		return DROP_REPORTED;
 	vni = vni_of(skb, &p);
 	if (address_tunnel(skb, o->enable_ipv4 ? t->ipv4 : 0, to, vni))

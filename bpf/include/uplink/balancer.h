@@ -209,16 +209,16 @@ static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
 	union addr backend;
 
 	if (!v) {
-		int added = open_outside(p);
+		int added = open_outside(skb, p);
 
 		if (added <= 0)
 			added = nat_make_way(skb, p) ?: added;
 		if (added < 0)
-			return refuse_leaving(skb, p);
+			return refuse_leaving(skb, p, REASON_NAT_FULL);
 		v = added ? nat_find(p, NAT_OUT) : 0;
 	}
 	if (!v)
-		return TC_ACT_UNSPEC;
+		return leave_unchanged(skb, p, true);
 	backend = p->src;
 	if (nat_apply(skb, p, v, NAT_OUT))
 		return refuse_packet(skb, p, REASON_MALFORMED);

@@ -4,6 +4,7 @@
 
 #include "report/event.h"
 #include "nat/nat_ports.h"
+#include "policy/proxy.h"
 #include "tunnel/tunnel.h"
 
 /*
@@ -47,18 +48,56 @@ static __noinline __u32 masquerade_says(const union addr *a)
 	return v ? *v : 0;
 }
 
-/* Reports whether p belongs to a flow that a container here has opened to the outside. */
-static __noinline bool leaves_cluster(const struct packet *p)
+/* Returns MASQUERADE_FROM or MASQUERADE_BY_RULES if that applies to the addresses of p; else 0. */
+static __always_inline __u32 masquerade_of(const struct packet *p)
+{
+	__u32 from = masquerade_says(&p->src);
+
+	return from && from != MASQUERADE_KEEP && !masquerade_says(&p->dst) ? from : 0;
+}
+
+/* Reports whether p, which has no entry in conntrack, goes to a client that knows its source. */
+static __noinline bool answers_client(const struct __sk_buff *skb, const struct packet *p)
+{
+	__u32 mark = skb->mark & MARK_MASK, ifindex;
+
+	if (from_proxy(skb))
+		return skb->mark & MARK_ANSWERS;
+	if (slaves) /* their packets have no incoming interface either */
+		return is_host(ipcache_peer(&p->src, p->ethertype, &ifindex));
+	return mark == MARK_REPLY || from_host(skb);
+}
+
+/* Reports whether p belongs to a flow that a container or its proxy has opened to the outside. */
+static __noinline bool leaves_cluster(const struct __sk_buff *skb, const struct packet *p)
 {
 	const struct ct_value *ct;
 	__u32 src = ct_src_side(p);
 
-	if (masquerade_says(&p->src) != MASQUERADE_FROM || masquerade_says(&p->dst))
+	if (masquerade_of(p) != MASQUERADE_FROM)
 		return false;
 	ct = flow_of(p, src);
 	if (!ct || ct_expired(ct, now_seconds()))
-		return nat_may_open(p); /* from a proxy, in the name of the container */
+		return nat_may_open(p) || !answers_client(skb, p);
 	return src == (ct->flags & CT_ORIGIN);
+}
+
+/*
+ * Reports whether p, which no row translates, must not leave as it is. It may lack a flow. Global,
+ * so verified only once.
+ */
+__noinline bool shows_container(struct __sk_buff *skb, const struct packet *p, bool has_flow)
+{
+	__u32 ifindex = skb->ifindex;
+
+	if (!p || !masquerade_of(p) || !bpf_map_lookup_elem(&uplink_sources, &ifindex))
+		return false;
+	/* A client knows only the address of the service. A node translates the reply itself. */
+	if ((skb->mark & MARK_MASK) == MARK_SERVED)
+		return !tunnel_find(&p->dst);
+	if (has_flow)
+		return leaves_cluster(skb, p);
+	return masquerade_of(p) == MASQUERADE_FROM && !answers_client(skb, p);
 }
 
 /*
@@ -117,7 +156,7 @@ static __noinline bool keep_from_service(const struct packet *p, const struct se
  * that no other flow gets its replies. It returns 1 if it has added rows, 0 if none are needed, and
  * -1 if no port is free or a container opens too many. Global, so verified only once.
  */
-__noinline int open_outside(const struct packet *p)
+__noinline int open_outside(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct service_config *cfg = service_config_get();
 	const struct config *lifetimes = config_get();
@@ -135,13 +174,13 @@ __noinline int open_outside(const struct packet *p)
 	node = (const union addr *)(p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? source->ipv4 :
 										source->ipv6);
 	if (is_portless(p->protocol)) /* nothing would show whose the replies are */
-		return (node->d[0] | node->d[1]) && leaves_cluster(p) ? -1 : 0;
+		return 0;
 	own = addr_equal(&p->src, node);
 	if (nat_may_open(p) && is_node_port(cfg, p->src_port))
 		kept = keep_from_service(p, cfg,
 					 now_seconds() + nat_lifetime(lifetimes, p->protocol, 0));
 	if (!(node->d[0] | node->d[1]) ||
-	    (own ? !nat_is_port(cfg, p->src_port) : !leaves_cluster(p)))
+	    (own ? !nat_is_port(cfg, p->src_port) : !leaves_cluster(skb, p)))
 		return kept;
 	if (!own && !may_open_outside(p))
 		return -1;
@@ -151,12 +190,24 @@ __noinline int open_outside(const struct packet *p)
 		       -1;
 }
 
-static __noinline enum result refuse_leaving(struct __sk_buff *skb, const struct packet *p)
+static __noinline enum result refuse_leaving(struct __sk_buff *skb, const struct packet *p,
+					     enum reason reason)
 {
 	struct trace t = { .direction = DIR_EGRESS };
 	__u32 ifindex;
 
 	t.src_peer = ipcache_peer(&p->src, p->ethertype, &ifindex);
 	t.dst_peer = ipcache_peer(&p->dst, p->ethertype, &ifindex);
-	return drop(skb, p, &t, is_portless(p->protocol) ? REASON_PORTLESS_NAT : REASON_NAT_FULL);
+	return drop(skb, p, &t, reason);
+}
+
+/* Lets p leave as it is, unless its source had to be translated. */
+static __always_inline enum result leave_unchanged(struct __sk_buff *skb, const struct packet *p,
+						   bool has_flow)
+{
+	if (!shows_container(skb, p, has_flow))
+		return TC_ACT_UNSPEC;
+	if (is_portless(p->protocol))
+		return refuse_leaving(skb, p, REASON_PORTLESS_NAT);
+	return refuse_leaving(skb, p, REASON_NOT_MASQUERADED);
 }

@@ -116,12 +116,12 @@ func (f *Firewall) update() (err error) {
 func (f *Firewall) applyRules() (changed []string, err error) {
 	c := f.rulesOf(f.spec)
 	if f.bpfRanges != nil {
-		want := map[abi.IPCacheLPMKey]uint32{}
+		from := abi.MasqueradeByRules
 		if f.bpfEnabled {
-			want = masqueradeRows(c.Masquerade)
+			from = abi.MasqueradeFrom
 			c.ByPrograms = int(f.node.Objs.Maps()["nat"].MaxEntries()) / 2 // each connection needs two rows
 		}
-		wrote, err := bpfmap.Sync("masquerade", f.bpfRanges, want)
+		wrote, err := bpfmap.Sync("masquerade", f.bpfRanges, masqueradeRows(c.Masquerade, from))
 		if err != nil {
 			return nil, err
 		}
@@ -133,8 +133,8 @@ func (f *Firewall) applyRules() (changed []string, err error) {
 	return append(changed, more...), err
 }
 
-// masqueradeRows returns the rows that make the programs do the same as the firewall rules.
-func masqueradeRows(all []netfilter.Masquerade) map[abi.IPCacheLPMKey]uint32 {
+// masqueradeRows returns the rows that tell the programs what is masqueraded. from is the value for the sources.
+func masqueradeRows(all []netfilter.Masquerade, from uint32) map[abi.IPCacheLPMKey]uint32 {
 	rows := map[abi.IPCacheLPMKey]uint32{}
 	for _, m := range all {
 		for _, r := range m.Except {
@@ -144,7 +144,7 @@ func masqueradeRows(all []netfilter.Masquerade) map[abi.IPCacheLPMKey]uint32 {
 			}
 		}
 		for _, r := range m.From {
-			rows[projections.PrefixFrom(r)] = abi.MasqueradeFrom
+			rows[projections.PrefixFrom(r)] = from
 		}
 	}
 	return rows
