@@ -40,7 +40,8 @@ func (e *edge) rawWay(from, to *testns.NS, at netip.Addr, protocol int) *rawWay 
 		w.in, err = new(net.ListenConfig).ListenPacket(e.Context(), network, at.String())
 		return err
 	}))
-	e.Cleanup(func() { w.in.Close() })
+	in := w.in
+	e.Cleanup(func() { in.Close() })
 	e.Must(from.Do(func() (err error) {
 		w.out, err = new(net.Dialer).DialContext(e.Context(), network, at.String())
 		return err
@@ -106,29 +107,42 @@ func TestProtocolsWithoutPorts(t *testing.T) {
 			e.equal()
 			e.portlessAtNodes()
 			e.portlessToTheWorld(args != nil)
-			e.portlessAmongContainers(e.adoptedBehindBridge(e.n1, "left", 2), e.adoptedBehindBridge(e.n1, "right", 3))
+			e.portlessAmongContainers()
 		})
 	}
 }
 
-// adoptedBehindBridge adopts a container whose addresses end with a number. The first one, 2, makes the bridge.
-func (e *edge) adoptedBehindBridge(m *testcluster.Machine, name string, number int) *container {
+// otherNetwork gives a node a bridge with the ranges 172.N.0.0/16 and fdN::/64, to which the other node has routes.
+func (e *edge) otherNetwork(m, other *testcluster.Machine, addrs []netip.Addr, n int) {
 	e.Helper()
-	if number == 2 {
-		e.IP(m.NS, "link add br0 up type bridge", "address add 172.17.0.1/16 dev br0", "address add fd17::1/64 dev br0 nodad")
-	}
-	c := &container{NS: e.NewHost(name), node: m, name: name, addrs: parseAddrs(fmt.Sprint("172.17.0.", number), fmt.Sprint("fd17::", number))}
+	e.IP(m.NS, "link add br0 up type bridge",
+		fmt.Sprintf("address add 172.%d.0.1/16 dev br0", n), fmt.Sprintf("address add fd%d::1/64 dev br0 nodad", n))
+	e.IP(other.NS, fmt.Sprintf("route add 172.%d.0.0/16 via %s", n, addrs[0]), fmt.Sprintf("route add fd%d::/64 via %s", n, addrs[1]))
+}
+
+// adoptRouted adopts a container in the network n of otherNetwork. Its addresses end with host.
+func (e *edge) adoptRouted(m *testcluster.Machine, name string, n, host int) *container {
+	e.Helper()
+	addrs := parseAddrs(fmt.Sprintf("172.%d.0.%d", n, host), fmt.Sprintf("fd%d::%d", n, host))
+	c := &container{NS: e.NewHost(name), node: m, name: name, addrs: addrs}
 	e.IP(m.NS, "link add veth"+name+" up master br0 type veth peer name eth0 netns "+c.Path())
-	e.IP(c.NS, "link set eth0 up", fmt.Sprintf("address add %s/16 dev eth0", c.addrs[0]), fmt.Sprintf("address add %s/64 dev eth0 nodad", c.addrs[1]),
-		"route add default via 172.17.0.1", "route add default via fd17::1")
-	e.Varve(m, "endpoint", "adopt", name, "--netns", c.Path(), "--labels", "app="+name)
+	e.IP(c.NS, "link set eth0 up",
+		fmt.Sprintf("address add %s/16 dev eth0", addrs[0]), fmt.Sprintf("address add %s/64 dev eth0 nodad", addrs[1]),
+		fmt.Sprintf("route add default via 172.%d.0.1", n), fmt.Sprintf("route add default via fd%d::1", n))
+	e.Varve(m, "endpoint", "adopt", name, "--netns", c.Path(), "--labels", "app="+name, "--routed")
 	return c
 }
 
-func (e *edge) portlessAmongContainers(left, right *container) {
+func (e *edge) portlessAmongContainers() {
+	e.otherNetwork(e.n1, e.n2, n1Addrs, 17)
+	e.otherNetwork(e.n2, e.n1, n2Addrs, 18)
+	left := e.adoptRouted(e.n1, "left", 17, 2)
+	right := e.adoptRouted(e.n1, "right", 17, 3)
+	away := e.adoptRouted(e.n2, "away", 18, 2)
 	var ofWeb []*rawWay
 	for _, pair := range []struct{ from, to *container }{
-		{e.near, e.web}, {e.web, e.near}, {e.other, e.web}, {e.web, e.other}, {left, right}, {right, left}, {left, e.web}, {e.web, left},
+		{e.near, e.web}, {e.web, e.near}, {e.other, e.web}, {e.web, e.other},
+		{left, right}, {right, left}, {left, e.web}, {e.web, left}, {left, away}, {away, left},
 	} {
 		for _, at := range pair.to.addrs {
 			for _, protocol := range []int{protoIPIP, protoGRE, protoESP, protoVRRP} {
@@ -198,5 +212,17 @@ func (e *edge) portlessToTheWorld(byPrograms bool) {
 	}
 	if byPrograms {
 		e.Prints(e.n1, "observe --protocol esp", "protocol not masqueraded")
+		return
 	}
+
+	// A masqueraded flow opens nothing in the host firewall, where a tunnel of the host could get the replies.
+	e.wantArrival(e.rawWay(e.web.NS, e.far, farAddrs[0], protoVRRP), shortPacket)
+	reply := e.rawWay(e.far, e.n1.NS, n1Addrs[0], protoVRRP)
+	reply.in = e.rawWay(e.far, e.web.NS, e.web.addrs[0], protoVRRP).in
+	e.wantArrival(reply, shortPacket)
+	e.policyForNodes("nodes", `{"nodeSelector": {}, "ingress": [{"fromEntities": ["cluster"]}]}`)
+	defer e.Varve(e.n1, "policy", "delete", "ccnp/nodes")
+	e.equal()
+	e.wantArrival(e.rawWay(e.web.NS, e.far, farAddrs[0], protoVRRP), shortPacket)
+	e.wantNoArrival(reply)
 }
