@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -78,7 +79,7 @@ func newCluster(t *rapid.T, pods []*eventpb.EndpointCreated, sets []*eventpb.Pol
 		}
 	}
 	for _, n := range []*eventpb.NodeJoined{{Name: "one"}, {Name: "two", Addresses: [][]byte{nodeAddr.AsSlice()}, Labels: map[string]string{"app": "a"}}} {
-		n.Corrections = &eventpb.Corrections{ExactPeers: true} // a diff has the rules of a new cluster
+		n.Corrections = &eventpb.Corrections{ExactPeers: true, OtherProtocols: true} // a diff has the rules of a new cluster
 		apply(eventpb.Role_ROLE_NODE, n.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: n}})
 	}
 	for _, e := range pods {
@@ -198,6 +199,7 @@ func TestAgreesWithVerdicts(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		checkPortless(t, sides, r)
 		questions := []verdict.Question{{Protocol: policydiff.OtherProtocols}}
 		for range 4 {
 			q := verdict.Question{
@@ -228,7 +230,7 @@ func TestAgreesWithVerdicts(t *testing.T) {
 						continue
 					}
 					check(t, sides, from, to, q, kindsAt(r, i, j, q, ""))
-					if a.Kind == policydiff.Workload && b.Kind == policydiff.Range {
+					if a.Kind == policydiff.Workload && b.Kind == policydiff.Range && byRules(from, to, q) {
 						checkName(t, sides, from, to, q, name, kindsAt(r, i, j, q, name))
 					}
 				}
@@ -237,10 +239,29 @@ func TestAgreesWithVerdicts(t *testing.T) {
 	})
 }
 
+// checkPortless compares the pods for which protocols without ports open or close with the verdicts.
+func checkPortless(t *rapid.T, sides [2]*cluster, r *policydiff.Result) {
+	gre := verdict.Question{Protocol: 47}
+	for i := range podCount {
+		pod := fmt.Sprint("ns/pod", i)
+		was, _, existed := sides[0].passes(t, "reserved:host", pod, gre)
+		is, _, exists := sides[1].passes(t, "reserved:host", pod, gre)
+		opened, closed := slices.Contains(r.PortlessOpened, pod), slices.Contains(r.PortlessClosed, pod)
+		if existed && exists && (opened != (is && !was) || closed != (was && !is)) {
+			t.Fatalf("GRE to %s: allowed %v, then %v; the result says opened %v, closed %v", pod, was, is, opened, closed)
+		}
+	}
+}
+
+// byRules reports whether rules decide a question. For a pod, they do not decide about a protocol without ports.
+func byRules(from, to string, q verdict.Question) bool {
+	return q.Protocol != policydiff.OtherProtocols || !strings.HasPrefix(from, "ns/") && !strings.HasPrefix(to, "ns/")
+}
+
 func check(t *rapid.T, sides [2]*cluster, from, to string, q verdict.Question, kinds []policydiff.ChangeKind) {
 	was, wasAudited, possibleBefore := sides[0].passes(t, from, to, q)
 	is, isAudited, possibleAfter := sides[1].passes(t, from, to, q)
-	if !possibleBefore && !possibleAfter {
+	if !possibleBefore && !possibleAfter || !byRules(from, to, q) {
 		return
 	}
 	has := func(any ...policydiff.ChangeKind) bool { return len(kinds) == 1 && slices.Contains(any, kinds[0]) }
