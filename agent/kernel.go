@@ -70,7 +70,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	if err := h.kernel.CheckBigTCP(n.IPv4BigTCP); err != nil {
 		return h, fmt.Errorf("%w: enable-ipv4-big-tcp: %w", ErrConfig, err)
 	}
-	h.mtu = endpoint.NewMTU(n.MTU)
+	h.mtu = endpoint.NewMTU(0) // the first round finds it
 	wantMTU := n.MTU
 	if n.FindMTU {
 		wantMTU = 0

@@ -23,6 +23,7 @@ func TestTheMTUFollowsTheUplinks(t *testing.T) {
 	}
 	want("without an uplink", 0)
 	w.wire(newNS(t, "outside"), "uplink", outsideNet)
+	want("without an address for the tunnel", 1420, "link set uplink mtu 1420")
 	o.Addresses = []netip.Addr{outsideNet.Addr().Next()}
 	want("alone", 1450, "link set uplink mtu 1450")
 	want("after the uplink has changed", 9000, "link set uplink mtu 9000")

@@ -114,7 +114,7 @@ type MTU struct {
 	applied atomic.Bool  // every interface has the current MTU
 }
 
-// NewMTU returns an MTU with its first value.
+// NewMTU returns an MTU with its first value. While that is 0, interfaces keep the MTU that they have.
 func NewMTU(mtu int) *MTU {
 	m := new(MTU)
 	m.now.Store(int64(mtu))
@@ -126,7 +126,11 @@ func (m *MTU) Get() int { return m.of(0) }
 
 // of returns the MTU for an interface with a setting of its own, or with 0.
 func (m *MTU) of(own int) int {
-	want := cmp.Or(own, int(m.now.Load()))
+	now := int(m.now.Load())
+	if now == 0 {
+		return 0
+	}
+	want := cmp.Or(own, now)
 	return min(want, cmp.Or(int(m.limit.Load()), want))
 }
 

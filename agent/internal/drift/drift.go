@@ -97,6 +97,9 @@ func (d *Watcher) Run(ctx context.Context) error {
 	var watching sync.WaitGroup
 	watching.Go(func() { d.watch(ctx) })
 	defer watching.Wait()
+	if err := d.Endpoints.ApplyMTU(ctx); err != nil && ctx.Err() == nil { // it was not known when they were recovered
+		d.Logger.Warn("containers keep their old MTU; it is tried again", "error", err)
+	}
 	t := timing.NewTicker(d.Every)
 	defer t.Stop()
 	took := time.Duration(0)

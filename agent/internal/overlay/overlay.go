@@ -151,6 +151,11 @@ func (o *Overlay) ensure(ctx context.Context) (found []dataplane.Drift, err erro
 		o.cfg.Logger.Error("the host may translate addresses of packets between nodes", "error", err)
 	}
 	found, maxMTU, err := o.cfg.Kernel.EnsureOverlay(ctx, o.want)
+	if err == nil || maxMTU != 0 {
+		o.maxMTU = maxMTU
+	}
+	o.cfg.MTU.SetLimit(o.maxMTU)
+	o.cfg.MTU.Set(cmp.Or(o.cfg.WantMTU, o.maxMTU, DefaultMTU))
 	if o.err = err; err != nil {
 		return found, err
 	}
@@ -158,9 +163,6 @@ func (o *Overlay) ensure(ctx context.Context) (found []dataplane.Drift, err erro
 		close(o.native)
 	}
 	o.ensured = true
-	o.maxMTU = maxMTU
-	o.cfg.MTU.SetLimit(maxMTU)
-	o.cfg.MTU.Set(cmp.Or(o.cfg.WantMTU, maxMTU, DefaultMTU))
 	return found, nil
 }
 

@@ -91,6 +91,15 @@ func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err err
 		routed, err = t.measure(t.defaultWays(o))
 	}
 	u.mtu = cmp.Or(routed.mtu, own.mtu)
+	if u.mtu != 0 || err != nil {
+		return u, err
+	}
+	var others []way // a node without a cluster port has no address of its own
+	for _, link := range u.addressed {
+		others = append(others, way{link: link})
+	}
+	all, err := t.measure(others)
+	u.mtu = all.mtu
 	return u, err
 }
 
