@@ -197,6 +197,9 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	if err != nil {
 		t.lastRouteCheck = routeCheck{}
 	}
+	if o.Native || o.AcceptNative {
+		err = errors.Join(err, t.askRouters(ctx, t.knownWays.ways))
+	}
 	// Without its address the node still has the tunnel, so that no packet takes the default route when the network comes up.
 	return append(changed, marked...), mtu, errors.Join(err, between.missing)
 }

@@ -128,8 +128,9 @@ func (t *Tunnel) measure(ways []way) (m measured, err error) {
 
 // way is a route by which this node reaches other nodes.
 type way struct {
-	link int
-	mtu  int // of the route; 0: that of the interface
+	link   int
+	mtu    int        // of the route; 0: that of the interface
+	router netip.Addr // only if the route has several next hops
 }
 
 // knownWays is the last result of findWays. It takes one call to the kernel for each node, which is too much for each
@@ -185,10 +186,10 @@ func (t *Tunnel) waysTo(to, from netip.Addr) (ways []way) {
 	}
 	route := routes[0]
 	if route.LinkIndex != 0 {
-		ways = append(ways, way{route.LinkIndex, route.MTU})
+		ways = append(ways, way{link: route.LinkIndex, mtu: route.MTU})
 	}
 	for _, hop := range route.MultiPath {
-		ways = append(ways, way{hop.LinkIndex, route.MTU})
+		ways = append(ways, way{hop.LinkIndex, route.MTU, routerOf(hop)})
 	}
 	return ways
 }
