@@ -3,6 +3,7 @@ package bpf
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -83,6 +84,34 @@ func stackFits(t *testing.T, spec *ebpf.CollectionSpec) {
 		t.Logf("%s: %d of %d bytes: %s", name, most, limit, strings.Join(chain, ", "))
 		if most > limit {
 			t.Errorf("%s: the stack needs %d bytes, Linux 6.1 allows %d: %s", name, most, limit, strings.Join(chain, ", "))
+		}
+	}
+}
+
+// Linux 6.12 allows a chain of 8 functions (MAX_CALL_FRAMES). Linux 7.3 loads longer ones.
+func TestCallsFitOldKernels(t *testing.T) {
+	const limit = 8
+	for _, load := range objectFiles {
+		spec, err := load()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, p := range spec.Programs {
+			calls := map[string][]string{}
+			for _, f := range functionsOf(p.Instructions) {
+				calls[f.name] = slices.Compact(slices.Sorted(slices.Values(f.calls)))
+			}
+			var follow func(chain ...string)
+			follow = func(chain ...string) {
+				if len(chain) > limit {
+					t.Errorf("a chain of more than %d functions: %v", limit, chain)
+					return
+				}
+				for _, callee := range calls[chain[len(chain)-1]] {
+					follow(append(chain, callee)...)
+				}
+			}
+			follow(name)
 		}
 	}
 }

@@ -9,7 +9,7 @@
 
 #include "tunnel/tunnel.h"
 
-static __noinline bool came_from_node(struct __sk_buff *skb, const struct tunnel *t)
+static __always_inline bool came_from_node(struct __sk_buff *skb, const struct tunnel *t)
 {
 	union addr machine = machine_at(t->ipv4);
 
