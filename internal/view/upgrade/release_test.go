@@ -61,6 +61,15 @@ func (used names) add(m log.Message) {
 	})
 }
 
+// keepOnly clears the other fields of a message.
+func (used names) keepOnly(m log.Message) {
+	for field := range m.ProtoReflect().Range {
+		if !used[strings.TrimPrefix(string(field.FullName()), protoPackage)] {
+			m.ProtoReflect().Clear(field)
+		}
+	}
+}
+
 // addSnapshot adds all that the snapshot of a view uses. fsm/snapshot.go describes the file.
 func (used names) addSnapshot(t *testing.T, view fsm.View) {
 	t.Helper()
@@ -102,6 +111,9 @@ func TestAnUnfinishedUpgradeWritesOnlyWhatTheLastReleaseReads(t *testing.T) {
 			first := e.GetNodeJoined()
 			first.Vocabulary = slices.DeleteFunc(upgrade.Vocabulary(), func(field string) bool { return !known[field] })
 			first.Corrections = nil
+		}
+		if enabled := e.GetCorrectionsEnabled(); enabled != nil && upgrade.Admit(state.View(), e) != nil {
+			known.keepOnly(enabled.Corrections) // the release's own corrections need not wait
 		}
 		if e.GetUpgradeFinished() != nil || upgrade.Admit(state.View(), e) != nil {
 			e.Payload = &eventpb.Event_Note{Note: &eventpb.Note{}} // it takes the revision, to which later events may refer
