@@ -87,7 +87,7 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]Drift, error
 		}
 	}
 	if s.HostPrefix != "" {
-		changed, err := d.firewall.Ensure(s)
+		changed, err := d.firewall.Ensure(ctx, s)
 		for _, c := range changed {
 			out = append(out, Drift{Kind: DriftFirewall, Object: c, What: "had lost rules that containers need"})
 		}

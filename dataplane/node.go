@@ -23,7 +23,7 @@ func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 		if err := d.GuardNewInterfaces(); err != nil { // so that the new rules keep the guard of an earlier run
 			d.node.Log.Error("new interfaces may be open although a policy selects this node", "error", err)
 		}
-		changed, err := d.firewall.Ensure(s)
+		changed, err := d.firewall.Ensure(ctx, s)
 		if len(changed) > 0 {
 			d.node.Log.Info("added firewall rules", "added", changed)
 		}

@@ -31,6 +31,12 @@ type Masquerade struct {
 	Except []netip.Prefix
 }
 
+// Source is the address with which packets are masqueraded at some interfaces, instead of an address of the interface.
+type Source struct {
+	Addr       netip.Addr
+	Interfaces []string
+}
+
 // Config contains everything on which the rules of a node depend.
 type Config struct {
 	Table string // name of our nftables table, which only this agent uses
@@ -42,6 +48,7 @@ type Config struct {
 	// from these ranges, or from an address of the host to these ranges.
 	Ranges     []netip.Prefix
 	Masquerade []Masquerade
+	Sources    []Source
 	Encrypted  Encrypted
 	Guard      Guard
 	// ByPrograms: BPF programs masquerade instead of the rules, and can track this many

@@ -106,8 +106,7 @@ func writeTable(conn *nftables.Conn, c Config) error {
 			}
 			nat(append(slices.Clone(from), refused.perContainer, verdict(expr.VerdictDrop))...)
 			if c.ByPrograms == 0 {
-				nat(append(slices.Clone(from), refused.busy, []expr.Any{&expr.Masq{FullyRandom: true}})...)
-				nat(append(slices.Clone(from), []expr.Any{&expr.Masq{}})...)
+				translate(nat, slices.Concat(from...), refused.busy, r, c.Sources)
 				dropUntranslated(untranslated, slices.Concat(from...), c.Interfaces)
 			}
 		}
@@ -116,6 +115,34 @@ func writeTable(conn *nftables.Conn, c Config) error {
 		return err
 	}
 	return conn.Flush()
+}
+
+// translate adds the rules that replace the source of packets from a range that match leaving. If they also match busy,
+// they get a random port.
+func translate(add rule, leaving, busy []expr.Any, from netip.Prefix, sources []Source) {
+	for _, s := range sources {
+		if s.Addr.Is4() != from.Addr().Is4() {
+			continue
+		}
+		for _, name := range s.Interfaces {
+			at := matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpEq, name+"\x00")
+			add(leaving, at, busy, snat(s.Addr, true))
+			add(leaving, at, snat(s.Addr, false))
+		}
+	}
+	add(leaving, busy, []expr.Any{&expr.Masq{FullyRandom: true}})
+	add(leaving, []expr.Any{&expr.Masq{}})
+}
+
+func snat(to netip.Addr, random bool) []expr.Any {
+	family := uint32(unix.NFPROTO_IPV4)
+	if to.Is6() {
+		family = unix.NFPROTO_IPV6
+	}
+	return []expr.Any{
+		&expr.Immediate{Register: 1, Data: to.AsSlice()},
+		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: family, RegAddrMin: 1, FullyRandom: random},
+	}
 }
 
 // afterNAT is the priority of the chain that sees what the masquerade has left unchanged.

@@ -212,8 +212,11 @@ func (r *rack) refusesStrangers() {
 // losesUplink cuts one link of n1 while no agent runs. All connections must continue.
 func (r *rack) losesUplink() {
 	var conns []net.Conn
-	for i := range 40 {
-		conn, err := r.a.DialTCP(r.Context(), netip.AddrPortFrom(r.b.addrs[i%2], 80))
+	outside := netip.MustParseAddr("172.16.4.2")
+	r.Echo(r.client, 80, outside)
+	servers := append([]netip.Addr{outside, r.n2.Addr}, r.b.addrs...)
+	for i := range 60 {
+		conn, err := r.a.DialTCP(r.Context(), netip.AddrPortFrom(servers[i%len(servers)], 80))
 		r.Must(err)
 		r.Cleanup(func() { _ = conn.Close() })
 		r.Must(exchangeOn(conn, 5000))

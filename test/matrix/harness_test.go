@@ -158,6 +158,9 @@ func (w *topology) modeFlags(n *node) []string {
 // start starts the agent of a node, in the node's cgroup.
 func (w *topology) start(n *node, flags ...string) {
 	flags = append(append(flags, n.flags...), "--node-labels", "name="+n.Name)
+	if w.network == twoRouters {
+		flags = append(flags, "--node-ip", n.addrs[0].String(), "--node-ip", n.addrs[1].String())
+	}
 	w.Must(n.Start(append(flags, w.modeFlags(n)...)...))
 	w.Must(os.WriteFile(filepath.Join(n.cgroup.Path(), "cgroup.procs"), []byte(strconv.Itoa(n.Agent.PID())), 0))
 	w.Ready(n.Machine)

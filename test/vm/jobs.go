@@ -91,7 +91,7 @@ var jobs = []job{
 	},
 	{
 		// By a real clock, the timers of three agents and their proxies use up an emulated processor.
-		pkg: "test/matrix", run: "TestCombinations|TestDirectServerReturn", guest: "TestCombinations|TestDirectServerReturn",
+		pkg: "test/matrix", run: "TestCombinations|TestDirectServerReturn|TestNetworks", guest: "TestCombinations|TestDirectServerReturn|TestNetworks",
 		binary: true, commands: []string{"nft", "bird"}, icount: true,
 	},
 	{

@@ -2,6 +2,8 @@
 package firewall
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -37,6 +39,7 @@ type Firewall struct {
 	bpfRanges  *ebpf.Map
 	bpfEnabled bool
 	guard      netfilter.Guard
+	sources    []netfilter.Source
 }
 
 // New returns the firewall of a node. It adds no rule while the HostPrefix of its spec is empty.
@@ -45,11 +48,20 @@ func New(node *kernel.Node, s hostnet.Spec) *Firewall {
 }
 
 // Ensure adds the rules that s needs, and returns those that were missing.
-func (f *Firewall) Ensure(s hostnet.Spec) (changed []string, err error) {
+func (f *Firewall) Ensure(ctx context.Context, s hostnet.Spec) (changed []string, err error) {
+	sources, unknown := routeSources(ctx, f.node.Namespace)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	follows := unknown == nil && !reflect.DeepEqual(sources, f.sources)
+	if follows {
+		f.sources = sources
+	}
 	f.spec = s
-	return f.applyRules()
+	changed, err = f.applyRules()
+	if follows { // the routes have changed, and nobody has removed a rule
+		changed = nil
+	}
+	return changed, errors.Join(err, unknown)
 }
 
 // Remove removes the rules of s.
@@ -153,7 +165,7 @@ func masqueradeRows(all []netfilter.Masquerade, from uint32) map[abi.IPCacheLPMK
 // rulesOf returns the firewall rules that a node needs. The caller must hold f.mu.
 func (f *Firewall) rulesOf(s hostnet.Spec) netfilter.Config {
 	c := netfilter.Config{Table: TableOf(f.node.PinDir), Interfaces: s.HostPrefix, Tunnel: datapath.OverlayDevice, Ranges: s.Ranges, ClusterPort: s.ClusterPort, Encrypted: s.Encrypted}
-	c.LeaveOthers, c.Guard = s.LeaveHostFirewall, f.guard
+	c.LeaveOthers, c.Guard, c.Sources = s.LeaveHostFirewall, f.guard, f.sources
 	for _, m := range s.Masquerade {
 		m.Except = slices.Clone(m.Except)
 		for _, by := range slices.Sorted(maps.Keys(f.untranslated)) {

@@ -16,6 +16,13 @@ import (
 	"github.com/varve-net/varve/internal/netdump"
 )
 
+// Internet has addresses of each family that no host has. They are only looked up in the routes. There are several,
+// because a site may use or block one of these ranges.
+var Internet = [][]net.IP{
+	{net.IPv4(203, 0, 113, 1), net.IPv4(198, 51, 100, 1), net.IPv4(192, 88, 99, 1)},
+	{net.ParseIP("2000::1"), net.ParseIP("2001:db8:ffff:ffff::1")},
+}
+
 // Link finds an interface by its name. If there is none, it returns nil without an error.
 func (n *Namespace) Link(name string) (netlink.Link, error) {
 	l, err := n.Handle.LinkByName(name)

@@ -13,13 +13,6 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 )
 
-// internet has addresses of each family that no host has. They are only looked up in the routes. There are several,
-// because a site may use or block one of these ranges.
-var internet = [][]net.IP{
-	{net.IPv4(203, 0, 113, 1), net.IPv4(198, 51, 100, 1), net.IPv4(192, 88, 99, 1)},
-	{net.ParseIP("2000::1"), net.ParseIP("2001:db8:ffff:ffff::1")},
-}
-
 // SetSources sets the source address of the packets that the programs masquerade at each device. main are the addresses
 // for a device that has none. The programs must be loaded.
 func (s *Set) SetSources(at []Device, main, gateways []netip.Addr) error {
@@ -50,7 +43,7 @@ func SourceOf(addrs []netip.Addr) (ipv4, ipv6 abi.Addr) {
 // internetSources returns the source addresses of the host's own connections to the internet through an interface, at
 // most one for each family. The kernel may choose a gateway of containers if the interface has no address; that is left out.
 func (s *Set) internetSources(ifindex int, gateways []netip.Addr) (sources []netip.Addr) {
-	for _, family := range internet {
+	for _, family := range netspace.Internet {
 		if source := sourceTowards(s.node.Namespace, family, ifindex); source.IsGlobalUnicast() && !slices.Contains(gateways, source) {
 			sources = append(sources, source)
 		}
