@@ -30,6 +30,8 @@ func TestWhyOfAProtocolWithoutPorts(t *testing.T) {
 		"shop/client node:one ipip":      verdict.ResultProtocol,
 		"node:one shop/client ipip":      verdict.ResultAllowed,
 		"shop/client node:two vrrp":      verdict.ResultProtocol,
+		"shop/client 224.0.0.18 vrrp":    verdict.ResultProtocol,
+		"shop/client 239.1.1.1 5353/udp": verdict.ResultProtocol,
 		"node:two shop/client esp":       verdict.ResultProtocol,
 	} {
 		expectAnswer(t, m, dialled(t, question), want, "")

@@ -129,6 +129,8 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 		return &sideItself, nil
 	case e.Cluster() != "":
 		return &sideElsewhere, nil
+	case subject.Endpoint != nil && isMulticast(other.Addr):
+		return &Side{Reason: multicast}, nil
 	case subject.Endpoint != nil && portless.Is(q.Protocol):
 		return new(portlessSide(c.view, d, e, other, other.Addr, q.Protocol)), nil
 	}

@@ -24,9 +24,16 @@ const (
 	ProtocolHeader Reason = "refused extension header of IPv6"
 )
 
-// closesProtocol reports whether r denies a protocol without ports, whatever the policies are.
+// multicast is the reason for packets of any protocol between a container and such an address.
+const multicast Reason = "containers have no multicast and no broadcast"
+
+func isMulticast(a netip.Addr) bool {
+	return a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255})
+}
+
+// closesProtocol reports whether r denies a protocol, whatever the policies are.
 func (r Reason) closesProtocol() bool {
-	return r == ProtocolNotEnabled || r == ProtocolOtherNode || r == ProtocolOwnNode || r == ProtocolHeader
+	return r == ProtocolNotEnabled || r == ProtocolOtherNode || r == ProtocolOwnNode || r == ProtocolHeader || r == multicast
 }
 
 // portlessSide returns the verdict of a container's hook on a protocol without ports, as judge_portless() in

@@ -58,7 +58,7 @@ const (
 	ResultNotAnnounced Result = "not-announced"
 	// ResultNotEncrypted: the nodes of two containers have no keys for each other, and send nothing in clear text.
 	ResultNotEncrypted Result = "not-encrypted"
-	// ResultProtocol: a protocol without ports cannot pass between the two ends, whatever the policies are.
+	// ResultProtocol: multicast, or a protocol without ports, cannot pass between the two ends, whatever the policies are.
 	ResultProtocol Result = "protocol"
 	// ResultLockdown: the policy of an endpoint does not fit into the BPF maps, so its node denies all in that direction.
 	// The log does not know that, so only the API of that node has this result.

@@ -252,6 +252,9 @@ func side(view fsm.View, tables TablesOf, d policy.Direction, subject, other Par
 	if e.Cluster() != "" {
 		return Side{Allowed: true, Reason: Elsewhere}, nil
 	}
+	if subject.Endpoint != nil && isMulticast(addr) {
+		return Side{Reason: multicast}, nil
+	}
 	if subject.Endpoint != nil && portless.Is(q.Protocol) {
 		return portlessSide(view, d, e, other, addr, q.Protocol), nil
 	}
