@@ -203,7 +203,7 @@ func (k *keeper) pickExpired(now int64, live map[liveFlow][]abi.FlowSlot) (event
 					gone = append(gone, x.addr)
 				}
 			}
-			errs = append(errs, k.expireSurplus(e, n, len(gone), now, inUse))
+			errs = append(errs, k.expireSurplus(e, n, now, inUse))
 			for gone := range slices.Chunk(gone, eventpb.MaxNameAddresses) {
 				addresses := make([][]byte, len(gone))
 				for i, a := range gone {
@@ -228,12 +228,11 @@ func (k *keeper) grace(e *endpointMemory, n *knownName, x *knownAddress, now int
 	return k.write(e, x.addr)
 }
 
-// expireSurplus handles names with more than MaxAddresses addresses. It expires the unused addresses that would
-// expire first, so that they get no new connections. The next round removes them, unless a connection has used them
-// meanwhile. The caller holds k.mu.
-func (k *keeper) expireSurplus(e *endpointMemory, n *knownName, going int, now int64, inUse func(netip.Addr) bool) error {
-	surplus := len(n.addresses) - going - k.cfg.MaxAddresses
-	if surplus <= 0 {
+// expireSurplus handles names with more than MaxAddresses open addresses that are not in use. It expires those that
+// would expire first, so that they get no new connections. The next round removes them, unless a connection has used
+// them meanwhile. The caller holds k.mu.
+func (k *keeper) expireSurplus(e *endpointMemory, n *knownName, now int64, inUse func(netip.Addr) bool) error {
+	if len(n.addresses) <= k.cfg.MaxAddresses {
 		return nil
 	}
 	var open []*knownAddress
@@ -244,7 +243,7 @@ func (k *keeper) expireSurplus(e *endpointMemory, n *knownName, going int, now i
 	}
 	slices.SortStableFunc(open, func(x, y *knownAddress) int { return cmp.Compare(x.expires, y.expires) })
 	var errs []error
-	for _, x := range open[:min(surplus, len(open))] {
+	for _, x := range open[:max(len(open)-k.cfg.MaxAddresses, 0)] {
 		x.extend(now)
 		errs = append(errs, k.write(e, x.addr))
 	}

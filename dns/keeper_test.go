@@ -252,7 +252,7 @@ func TestRenewedWhileCollected(t *testing.T) {
 }
 
 // TestSurplus checks which addresses are removed if there are too many: those that are not in use and expire
-// first.
+// first. The one in use does not count.
 func TestSurplus(t *testing.T) {
 	n := newNode(t, func(c *Config) { c.MaxAddresses = 3 })
 	var addrs []netip.Addr
@@ -271,7 +271,7 @@ func TestSurplus(t *testing.T) {
 			left = append(left, a)
 		}
 	}
-	if want := []netip.Addr{addrs[0], addrs[4], addrs[5]}; !slices.Equal(left, want) {
+	if want := []netip.Addr{addrs[0], addrs[3], addrs[4], addrs[5]}; !slices.Equal(left, want) {
 		t.Errorf("left %v, want %v", left, want)
 	}
 	if got := n.row(podID, addrs[0])[classA]; got < 50 {
