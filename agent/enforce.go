@@ -83,7 +83,10 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	}
 	n.met.Bootstrapped(phaseMaps, time.Since(n.began))
 	e.endpoints.Recover(ctx)
-	return e, h.kernel.RetireMaps(ctx) // only now do IPVLAN slaves have the new programs
+	if err := h.kernel.RetireMaps(ctx); err != nil { // only now do IPVLAN slaves have the new programs
+		return nil, err
+	}
+	return e, n.parts.Start(ctx, dnsclient.OldProxy{Client: e.dns, Version: n.Version, View: n.log.View, Serve: h.kernel.ServeOldProxy, Logger: n.Logger})
 }
 
 func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {

@@ -76,19 +76,10 @@ func openPin(path string) (attachment, error) {
 // It uses TCX, or filters on a clsact qdisc if the kernel has no TCX (before Linux 6.6). If
 // both are possible, TCX replaces existing filters.
 //
-// An interface with programs of another layout keeps them until Migrate.
-//
 // The error can be ErrForeignFilter.
 func (o *Objects) Attach(ifindex int) error {
-	if kept, err := o.hasOldPrograms(ifindex); err != nil || kept {
-		return err
-	}
 	o.attaching.Lock()
 	defer o.attaching.Unlock()
-	return o.attachBoth(ifindex)
-}
-
-func (o *Objects) attachBoth(ifindex int) error {
 	if err := o.attach(ifindex, hookTo, o.ToContainer); err != nil {
 		return fmt.Errorf("interface %d: %s: %w", ifindex, hookTo.attach, err)
 	}
@@ -180,19 +171,11 @@ func (o *Objects) Detach(ifindex int) error {
 
 // Attached returns the sorted numbers of the interfaces that have both programs. An
 // interface with only one of them, as after a crash, is missing, so that the caller
-// attaches the programs again. Until Migrate, interfaces with programs of another layout
-// are included. Call it in the interfaces' network namespace, like Attach.
+// attaches the programs again. Call it in the interfaces' network namespace, like Attach.
 func (o *Objects) Attached() ([]int, error) {
 	pins, err := pinsIn(o.dir)
 	if err != nil {
 		return nil, err
-	}
-	for _, p := range o.predecessors {
-		foreign, err := pinsIn(p.dir)
-		if err != nil {
-			return nil, err
-		}
-		pins = append(pins, foreign...)
 	}
 	from, to := make(map[int]bool), make(map[int]bool)
 	for _, p := range pins {

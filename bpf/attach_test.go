@@ -225,7 +225,7 @@ func TestLoadRefuses(t *testing.T) {
 
 // TestLoadIncompatiblePin: a pin has the right name, but another layout.
 func TestLoadIncompatiblePin(t *testing.T) {
-	dir := filepath.Join(pins, t.Name())
+	dir := filepath.Join(pinRoot, t.Name())
 	if err := os.MkdirAll(filepath.Join(layoutDir(dir), "maps"), 0o700); err != nil {
 		t.Fatal(err)
 	}

@@ -8,14 +8,8 @@ import (
 
 // SetConfig writes the settings that all programs read. They apply at once, and to all
 // endpoints. A new config map is zero and lets no packet pass, so call SetConfig before the
-// first Attach. Lifetimes must be greater than 0. It waits for Migrate.
+// first Attach. Lifetimes must be greater than 0.
 func (o *Objects) SetConfig(c abi.Config) error {
-	o.attaching.Lock()
-	defer o.attaching.Unlock()
-	return o.putConfig(c)
-}
-
-func (o *Objects) putConfig(c abi.Config) error {
 	for _, t := range []struct {
 		field   string
 		seconds uint32
@@ -35,15 +29,8 @@ func (o *Objects) putConfig(c abi.Config) error {
 	return nil
 }
 
-// GetConfig returns the settings from SetConfig, also those from an earlier process. It
-// waits for Migrate.
+// GetConfig returns the settings from SetConfig, also those from an earlier process.
 func (o *Objects) GetConfig() (abi.Config, error) {
-	o.attaching.Lock()
-	defer o.attaching.Unlock()
-	return o.readConfig()
-}
-
-func (o *Objects) readConfig() (abi.Config, error) {
 	var c abi.Config
 	if err := o.Config.Lookup(uint32(0), &c); err != nil {
 		return c, fmt.Errorf("map config: %w", err)

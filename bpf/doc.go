@@ -5,7 +5,7 @@
 // Everything is pinned in a directory on a bpffs, in a subdirectory for the layout of the
 // maps:
 //
-//	PIN/v1/maps/ct4            each map
+//	PIN/v1/maps/policy         each map
 //	PIN/v1/links/7-from        TCX ingress of interface 7: from_container
 //	PIN/v1/links/7-to          TCX egress of interface 7: to_container
 //	PIN/v1/next/7-to           a new pin, before it gets the name above
@@ -26,6 +26,3 @@ package bpf
 //go:generate env BPF2GO_CC=clang-19 BPF2GO_STRIP=llvm-strip-19 GOPACKAGE=bpf go tool bpf2go -target bpfel -cflags "-std=gnu23 -O2 -g -mcpu=v3 -Wall -Wextra -Werror -fno-strict-aliasing -nostdinc -Iinclude" sockops sockops.c
 //go:generate env BPF2GO_CC=clang-19 BPF2GO_STRIP=llvm-strip-19 GOPACKAGE=bpf go tool bpf2go -target bpfel -cflags "-std=gnu23 -O2 -g -mcpu=v3 -Wall -Wextra -Werror -fno-strict-aliasing -nostdinc -Iinclude" listener listener.c
 //go:generate env BPF2GO_CC=clang-19 BPF2GO_STRIP=llvm-strip-19 GOPACKAGE=bpf go tool bpf2go -target bpfel -cflags "-std=gnu23 -O2 -g -mcpu=v3 -Wall -Wextra -Werror -fno-strict-aliasing -nostdinc -Iinclude" probe probe.c
-//go:generate mkdir -p testdata
-//go:generate clang-19 -target bpfel -std=gnu23 -O2 -g -mcpu=v3 -Wall -Wextra -Werror -fno-strict-aliasing -nostdinc -Iinclude -fdebug-compilation-dir . -DVARVE_LAYOUT_0 -c endpoint.c -o testdata/layout0_bpfel.o
-//go:generate llvm-strip-19 -g testdata/layout0_bpfel.o

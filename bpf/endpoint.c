@@ -88,7 +88,7 @@ static __noinline bool has_no_flow(const struct packet *p, const struct ct_value
 {
 	__u32 src = ct_src_side(p), own_side = p->direction == DIR_EGRESS ? src : src ^ 1;
 
-	if (!ct || ct_expired(ct, now_seconds()) || ct_opens_anew(ct, p, src))
+	if (!if_judged(ct) || ct_expired(ct, now_seconds()) || ct_opens_anew(ct, p, src))
 		return true;
 	return (ct->flags & CT_PROXY) && own_side != (ct->flags & CT_ORIGIN);
 }
@@ -97,7 +97,7 @@ static __noinline bool has_no_flow(const struct packet *p, const struct ct_value
  * Delivers p if a proxy waits for it, and drops it if it would bypass the proxy of its
  * receiver. Otherwise it returns RESULT_CONTINUE.
  */
-__noinline enum result check_proxy(struct __sk_buff *skb, const struct packet *p,
+__noinline enum result check_proxy(struct __sk_buff *skb, struct packet *p,
 				   const struct endpoint_value *own, const struct ct_value *ct)
 {
 	const struct endpoint_value *to;
@@ -112,7 +112,8 @@ __noinline enum result check_proxy(struct __sk_buff *skb, const struct packet *p
 	 * Servers send replies to the proxy for requests. It keeps its connections when the
 	 * rules are removed.
 	 */
-	if (!to && !(own->ingress.flags & POLICY_REQUESTS) && (ct || p->protocol != PROTO_TCP))
+	if (!to && !(own->ingress.flags & POLICY_REQUESTS) &&
+	    (if_judged(ct) || p->protocol != PROTO_TCP))
 		return RESULT_CONTINUE;
 	result = answer(skb, p);
 	if (result != RESULT_CONTINUE || !to || !has_no_flow(p, ct))
@@ -152,7 +153,7 @@ static __noinline bool is_intruder(struct __sk_buff *skb, const struct packet *p
  * Does the work of slow() for one version of the endpoint's row. It returns RESULT_AGAIN if
  * the row was replaced.
  */
-static __always_inline enum result slow_once(struct __sk_buff *skb, const struct packet *p,
+static __always_inline enum result slow_once(struct __sk_buff *skb, struct packet *p,
 					     struct ct_value *ct)
 {
 	__u32 generation = generation_sum_acquire(p); /* must come before any row is read */
@@ -187,12 +188,12 @@ static __always_inline enum result slow_once(struct __sk_buff *skb, const struct
 static __noinline void mark_reply(struct __sk_buff *skb, const struct packet *p,
 				  const struct ct_value *ct)
 {
-	bool replies = ct && ct_src_side(p) != (ct->flags & CT_ORIGIN);
+	bool replies = if_judged(ct) && ct_src_side(p) != (ct->flags & CT_ORIGIN);
 	bool ends = p->tcp & (CT_TCP_FIN | CT_TCP_RST);
 
-	if (slaves || (skb->mark & MARK_MASK) || (ct && (ct->flags & CT_HOME)))
+	if (slaves || !ct || (skb->mark & MARK_MASK) || (ct->flags & CT_HOME))
 		return;
-	if (replies || (ends && nat_find(p, NAT_OUT)))
+	if (replies || (ends && (ct->flags & (CT_SNAT | CT_SERVED))))
 		set_mark(skb, MARK_REPLY);
 }
 
@@ -212,10 +213,10 @@ __noinline enum result slow(struct __sk_buff *skb, struct packet *p, struct ct_v
 		if (result == RESULT_AGAIN)
 			continue;
 		if (result != TC_ACT_SHOT && ct && ct_answers(ct->flags, ct_src_side(p)) &&
-		    from_service(skb, p))
+		    !ct_expired(ct, now_seconds()) && from_service(skb, p, ct))
 			return drop_early(skb, p, 0, REASON_MALFORMED);
 		if (result == TC_ACT_OK && p->direction == DIR_EGRESS)
-			mark_reply(skb, p, flow_of(p, ct_src_side(p)));
+			mark_reply(skb, p, ct_of(p));
 		return result;
 	}
 	return drop_early(skb, p, 0, REASON_NO_ENDPOINT);
@@ -291,7 +292,7 @@ static __noinline enum result established(struct __sk_buff *skb, struct packet *
 	if (ct->flags & CT_L7)
 		t.flags = TRACE_L7;
 	ct_touch(ct, p, cfg, ct_src_side(p), ct->flags, now_seconds());
-	if (ct_answers(ct->flags, ct_src_side(p)) && from_service(skb, p))
+	if (ct_answers(ct->flags, ct_src_side(p)) && from_service(skb, p, ct))
 		return drop_early(skb, p, 0, REASON_MALFORMED);
 	return with_proxy(skb, p, &t);
 }
@@ -326,15 +327,13 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	if (p->flags & PKT_NO_FLOW)
 		return slow(skb, p, 0);
 	src = ct_src_side(p);
-	ct = ct_find_any(p, src);
+	ct = ct_find(p, src);
 	if (p->direction == DIR_EGRESS &&
-	    (!ct || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
-		result = to_service(skb, p, ct && (ct->flags & CT_SERVICE), ct);
+	    (!if_judged(ct) || ct_answers(ct->flags, src ^ 1) || may_precede_service(p, ct, src))) {
+		result = to_service(skb, p, ct && (ct->flags & CT_SERVICE), if_judged(ct));
 		if (result == RESULT_TO_BACKEND) {
 			src = ct_src_side(p);
-			ct = ct_find_any(p, src);
-			if (ct && !(ct->flags & CT_SERVICE))
-				__sync_fetch_and_or(&ct->flags, CT_SERVICE);
+			ct = ct_find(p, src);
 		} else if (result != RESULT_CONTINUE) {
 			return result;
 		}
@@ -346,7 +345,7 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	judged = ct_judged(ct);
 	now = now_seconds();
 	own_side = &ct->side[(p->direction == DIR_EGRESS ? src : src ^ 1) & 1];
-	if (judged.generation != generation_sum(p) || (judged.flags & CT_DENIED) ||
+	if (judged.generation != generation_sum(p) || (judged.flags & (CT_DENIED | CT_UNJUDGED)) ||
 	    ct_expired(ct, now) || own_side->ifindex != p->ifindex || ct_opens_anew(ct, p, src))
 		return slow(skb, p, ct);
 	if (p->direction == DIR_EGRESS) {
@@ -364,7 +363,7 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 		return established(skb, p, ct);
 	}
 	ct_touch(ct, p, cfg, src, judged.flags, now);
-	if (ct_answers(judged.flags, src) && from_service(skb, p))
+	if (ct_answers(judged.flags, src) && from_service(skb, p, ct))
 		return drop_early(skb, p, 0, REASON_MALFORMED);
 	far = &ct->side[(src ^ 1) & 1];
 	*node = side_node(far);

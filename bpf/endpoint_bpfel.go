@@ -97,7 +97,8 @@ type endpointCt4Key struct {
 	Addr     [2]uint32
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type endpointCt6Key struct {
@@ -105,7 +106,8 @@ type endpointCt6Key struct {
 	Addr     [2][16]uint8
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type endpointCtValue struct {
@@ -122,6 +124,20 @@ type endpointCtValue struct {
 		Tcp     uint8
 		ByHost  uint8
 	}
+	Pending     [2]uint64
+	Last        [2]uint32
+	Acked       [2]uint16
+	ClientPort  uint16
+	FirstPort   uint16
+	BackendPort uint16
+	ServicePort uint16
+	NodePort    uint16
+	Pad         uint16
+	Set         uint64
+	Client      [16]uint8
+	Backend     [16]uint8
+	Service     [16]uint8
+	Node        [16]uint8
 }
 
 type endpointDevice struct {
@@ -184,6 +200,13 @@ type endpointEvent struct {
 	Reason    uint8
 	Ethertype uint16
 	Dscp      uint16
+}
+
+type endpointFlowKey struct {
+	_    structs.HostLayout
+	V4   endpointCt4Key
+	_    [24]byte
+	Ipv4 uint32
 }
 
 type endpointFqdnFlows struct {
@@ -373,12 +396,6 @@ type endpointMembers struct {
 	Addr  [511]endpointAddr
 }
 
-type endpointNatCopy struct {
-	_     structs.HostLayout
-	Row   endpointNatValue
-	Other endpointNatValue
-}
-
 type endpointNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -390,14 +407,10 @@ type endpointNatKey struct {
 	Pad      [2]uint8
 }
 
-type endpointNatValue struct {
-	_       structs.HostLayout
-	Set     uint64
-	Addr    [16]uint8
-	Port    uint16
-	Source  uint8
-	Tcp     uint8
-	Expires uint32
+type endpointNatLink struct {
+	_     structs.HostLayout
+	Flow  endpointFlowKey
+	Taken uint32
 }
 
 type endpointNodeAddress struct {
@@ -420,6 +433,14 @@ type endpointOriginValue struct {
 	Addr     [16]uint8
 	Identity uint32
 	Way      uint32
+}
+
+type endpointOverflowUse struct {
+	_        structs.HostLayout
+	Next     uint32
+	Length   uint32
+	Links    int32
+	LinkRoom int32
 }
 
 type endpointOverlay struct {
@@ -471,6 +492,15 @@ type endpointProxy struct {
 	OwnPort uint16
 	L7Port  uint16
 	Pad     [2]uint8
+}
+
+type endpointScratch struct {
+	_      structs.HostLayout
+	Record endpointCtValue
+	Outer  endpointNatKey
+	Link   endpointNatLink
+	Flow   endpointFlowKey
+	_      [4]byte
 }
 
 type endpointSeal struct {
@@ -568,20 +598,6 @@ type endpointSourceRangeValue struct {
 	Allowed uint32
 }
 
-type endpointTcpBucket struct {
-	_    structs.HostLayout
-	Tag  [8]uint32
-	Rank [8]uint32
-	Side [8][2]struct {
-		_       structs.HostLayout
-		Last    uint32
-		Maybe   uint32
-		Acked   uint16
-		Pending uint8
-		Closed  uint8
-	}
-}
-
 type endpointTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -602,9 +618,7 @@ const (
 	endpointMapConfig         = "config"
 	endpointMapCounters       = "counters"
 	endpointMapCt4            = "ct4"
-	endpointMapCt4Overflow    = "ct4_overflow"
 	endpointMapCt6            = "ct6"
-	endpointMapCt6Overflow    = "ct6_overflow"
 	endpointMapDevices        = "devices"
 	endpointMapEndpoints      = "endpoints"
 	endpointMapEntryNodes     = "entry_nodes"
@@ -630,9 +644,10 @@ const (
 	endpointMapL2Silenced     = "l2_silenced"
 	endpointMapLeftBackends   = "left_backends"
 	endpointMapNat            = "nat"
-	endpointMapNatAssured     = "nat_assured"
 	endpointMapNodeAddresses  = "node_addresses"
 	endpointMapOrigins        = "origins"
+	endpointMapOverflow       = "overflow"
+	endpointMapOverflowUse    = "overflow_use"
 	endpointMapOverlay        = "overlay"
 	endpointMapPartial        = "partial"
 	endpointMapPingAddresses  = "ping_addresses"
@@ -640,6 +655,7 @@ const (
 	endpointMapProxy          = "proxy"
 	endpointMapRefusals       = "refusals"
 	endpointMapRouted         = "routed"
+	endpointMapScratch        = "scratch"
 	endpointMapSeals          = "seals"
 	endpointMapSearches       = "searches"
 	endpointMapServiceConfig  = "service_config"
@@ -650,7 +666,6 @@ const (
 	endpointMapSlots          = "slots"
 	endpointMapSnatNodes      = "snat_nodes"
 	endpointMapSourceRanges   = "source_ranges"
-	endpointMapTcpNumbers     = "tcp_numbers"
 	endpointMapTunnelMtu      = "tunnel_mtu"
 	endpointMapTunnelSource   = "tunnel_source"
 	endpointMapTunnels        = "tunnels"
@@ -722,9 +737,7 @@ type endpointMapSpecs struct {
 	Config        *ebpf.MapSpec `ebpf:"config"`
 	Counters      *ebpf.MapSpec `ebpf:"counters"`
 	Ct4           *ebpf.MapSpec `ebpf:"ct4"`
-	Ct4Overflow   *ebpf.MapSpec `ebpf:"ct4_overflow"`
 	Ct6           *ebpf.MapSpec `ebpf:"ct6"`
-	Ct6Overflow   *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices       *ebpf.MapSpec `ebpf:"devices"`
 	Endpoints     *ebpf.MapSpec `ebpf:"endpoints"`
 	EntryNodes    *ebpf.MapSpec `ebpf:"entry_nodes"`
@@ -750,9 +763,10 @@ type endpointMapSpecs struct {
 	L2Silenced    *ebpf.MapSpec `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.MapSpec `ebpf:"left_backends"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
-	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
+	Overflow      *ebpf.MapSpec `ebpf:"overflow"`
+	OverflowUse   *ebpf.MapSpec `ebpf:"overflow_use"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
 	PingAddresses *ebpf.MapSpec `ebpf:"ping_addresses"`
@@ -760,6 +774,7 @@ type endpointMapSpecs struct {
 	Proxy         *ebpf.MapSpec `ebpf:"proxy"`
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Scratch       *ebpf.MapSpec `ebpf:"scratch"`
 	Seals         *ebpf.MapSpec `ebpf:"seals"`
 	Searches      *ebpf.MapSpec `ebpf:"searches"`
 	ServiceConfig *ebpf.MapSpec `ebpf:"service_config"`
@@ -770,7 +785,6 @@ type endpointMapSpecs struct {
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
-	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
@@ -812,9 +826,7 @@ type endpointMaps struct {
 	Config        *ebpf.Map `ebpf:"config"`
 	Counters      *ebpf.Map `ebpf:"counters"`
 	Ct4           *ebpf.Map `ebpf:"ct4"`
-	Ct4Overflow   *ebpf.Map `ebpf:"ct4_overflow"`
 	Ct6           *ebpf.Map `ebpf:"ct6"`
-	Ct6Overflow   *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices       *ebpf.Map `ebpf:"devices"`
 	Endpoints     *ebpf.Map `ebpf:"endpoints"`
 	EntryNodes    *ebpf.Map `ebpf:"entry_nodes"`
@@ -840,9 +852,10 @@ type endpointMaps struct {
 	L2Silenced    *ebpf.Map `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.Map `ebpf:"left_backends"`
 	Nat           *ebpf.Map `ebpf:"nat"`
-	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Origins       *ebpf.Map `ebpf:"origins"`
+	Overflow      *ebpf.Map `ebpf:"overflow"`
+	OverflowUse   *ebpf.Map `ebpf:"overflow_use"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
 	Partial       *ebpf.Map `ebpf:"partial"`
 	PingAddresses *ebpf.Map `ebpf:"ping_addresses"`
@@ -850,6 +863,7 @@ type endpointMaps struct {
 	Proxy         *ebpf.Map `ebpf:"proxy"`
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Scratch       *ebpf.Map `ebpf:"scratch"`
 	Seals         *ebpf.Map `ebpf:"seals"`
 	Searches      *ebpf.Map `ebpf:"searches"`
 	ServiceConfig *ebpf.Map `ebpf:"service_config"`
@@ -860,7 +874,6 @@ type endpointMaps struct {
 	Slots         *ebpf.Map `ebpf:"slots"`
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
-	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
@@ -877,9 +890,7 @@ func (m *endpointMaps) Close() error {
 		m.Config,
 		m.Counters,
 		m.Ct4,
-		m.Ct4Overflow,
 		m.Ct6,
-		m.Ct6Overflow,
 		m.Devices,
 		m.Endpoints,
 		m.EntryNodes,
@@ -905,9 +916,10 @@ func (m *endpointMaps) Close() error {
 		m.L2Silenced,
 		m.LeftBackends,
 		m.Nat,
-		m.NatAssured,
 		m.NodeAddresses,
 		m.Origins,
+		m.Overflow,
+		m.OverflowUse,
 		m.Overlay,
 		m.Partial,
 		m.PingAddresses,
@@ -915,6 +927,7 @@ func (m *endpointMaps) Close() error {
 		m.Proxy,
 		m.Refusals,
 		m.Routed,
+		m.Scratch,
 		m.Seals,
 		m.Searches,
 		m.ServiceConfig,
@@ -925,7 +938,6 @@ func (m *endpointMaps) Close() error {
 		m.Slots,
 		m.SnatNodes,
 		m.SourceRanges,
-		m.TcpNumbers,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

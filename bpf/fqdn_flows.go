@@ -10,6 +10,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // flowState is enum flow_state of include/track/fqdn.h, which explains this file.
@@ -91,38 +92,30 @@ func (l *Lookup) flowState(src, dst netip.Addr, slot abi.FlowSlot, nowSeconds ui
 		return flowGone
 	}
 	protocol, srcPort, dstPort := slot.Parts()
-	ends, origin := [2]netip.AddrPort{netip.AddrPortFrom(src, srcPort), netip.AddrPortFrom(dst, dstPort)}, uint32(0)
-	if ends[0].Compare(ends[1]) > 0 {
-		ends, origin = [2]netip.AddrPort{ends[1], ends[0]}, abi.CTOrigin
-	}
-	v, found := l.flow(ends, protocol)
-	a, b := v.Side[0].TCP, v.Side[1].TCP
+	key, origin := record.KeyOf(netip.AddrPortFrom(src, srcPort), netip.AddrPortFrom(dst, dstPort), protocol)
+	v, found := l.flow(key)
 	switch {
-	case !found || v.ExpiresSeconds <= nowSeconds || v.Flags&(abi.CTDenied|abi.CTOrigin) != origin:
+	case !found || v.ExpiresSeconds <= nowSeconds || v.Flags&(record.Unjudged|abi.CTDenied|abi.CTOrigin) != origin:
 		return flowGone
 	case v.Flags&(abi.CTProxy|abi.CTL7) == abi.CTProxy: // it goes to the DNS proxy
 		return flowGone
-	case (a|b)&abi.TCPRst != 0 || a&b&abi.TCPFin != 0:
+	case v.Ended():
 		return flowClosed
-	case v.Flags&abi.CTSeenReply == 0:
+	case !v.Has(abi.CTSeenReply):
 		return flowUnanswered
 	}
 	return flowConnected
 }
 
-// flow reads an entry of conntrack. ends are in the order of its key.
-func (l *Lookup) flow(ends [2]netip.AddrPort, protocol uint8) (v abi.CTValue, found bool) {
-	var ports [2][2]byte
-	for i, end := range ends {
-		binary.BigEndian.PutUint16(ports[i][:], end.Port())
+// flow reads the head of a record, also from the maps of a release.
+func (l *Lookup) flow(key record.Key) (head record.Head, found bool) {
+	o := l.Objects
+	for _, m := range [][]*ebpf.Map{{o.CT4, o.CT4Overflow}, {o.CT6, o.CT6Overflow}}[key.Family()] {
+		var value []byte
+		if m != nil && l.find(m, key.Bytes(), &value) {
+			_, err := binary.Decode(value, binary.NativeEndian, &head)
+			return head, err == nil
+		}
 	}
-	a, b, o := ends[0].Addr(), ends[1].Addr(), l.Objects
-	var key any = &abi.CT6Key{Addr: [2][16]byte{a.As16(), b.As16()}, PortBE: ports, Protocol: protocol}
-	main, overflow := o.CT6, o.CT6Overflow
-	if a.Is4() {
-		key = &abi.CT4Key{Addr: [2][4]byte{a.As4(), b.As4()}, PortBE: ports, Protocol: protocol}
-		main, overflow = o.CT4, o.CT4Overflow
-	}
-	found = l.find(main, key, &v) || overflow != nil && l.find(overflow, key, &v)
-	return v, found
+	return head, false
 }

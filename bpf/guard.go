@@ -14,6 +14,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/pin"
+
+	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // A Guard finds out whether the pins and links of Objects have changed, and repairs them.
@@ -146,12 +148,8 @@ func (g *Guard) CloseStaleLinks() error {
 	return errors.Join(errs...)
 }
 
-// IsIntact reports whether RepairInterface would find nothing. That is also true for an interface
-// that keeps the programs of another layout until Migrate.
+// IsIntact reports whether RepairInterface would find nothing.
 func (g *Guard) IsIntact(ifindex int) (bool, error) {
-	if kept, err := g.o.hasOldPrograms(ifindex); err != nil || kept {
-		return kept, err
-	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range hooks {
@@ -165,9 +163,6 @@ func (g *Guard) IsIntact(ifindex int) (bool, error) {
 // RepairInterface checks both hooks of an interface and repairs them. It finds a removed pin, a
 // detached link, another program in the link, and other programs that run before ours.
 func (g *Guard) RepairInterface(ifindex int) ([]Finding, error) {
-	if kept, err := g.o.hasOldPrograms(ifindex); err != nil || kept {
-		return nil, err
-	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var found []Finding
@@ -404,7 +399,7 @@ func (g *Guard) RepairMapPins() []Finding {
 		if what == "" && err == nil {
 			continue
 		}
-		f := Finding{Object: "pin maps/" + name, What: what, Err: err}
+		f := Finding{Object: "pin maps/" + pins.OfMap(name), What: what, Err: err}
 		if err == nil {
 			f.Err = g.pinMap(name, all[name])
 		}
@@ -450,7 +445,7 @@ func (g *Guard) pinMap(name string, m *ebpf.Map) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(g.pin(c, filepath.Join(g.o.dir, "maps", name)), c.Close())
+	return errors.Join(g.pin(c, g.o.mapPin(name)), c.Close())
 }
 
 func mapID(m *ebpf.Map) (ebpf.MapID, error) {

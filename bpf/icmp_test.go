@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 func (v family) echo(f frame, kind uint8, id uint16) frame {
@@ -89,7 +90,7 @@ func TestICMPErrors(t *testing.T) {
 				w.from(w.a, cited).accepted(t, passed, abi.Egress)
 				was := w.flow()
 				w.to(w.a, in).accepted(t, passed, abi.Ingress)
-				if w.flow() != was {
+				if was.Flags |= w.flow().Flags & record.Refused; w.flow() != was {
 					t.Errorf("an error changed the flow it is about: %+v, was %+v", w.flow(), was)
 				}
 				w.o.BumpAllGenerations()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // TestLayout compares every type of package abi with its struct in abi.h: the size, and
@@ -53,7 +54,8 @@ func TestLayout(t *testing.T) {
 		"ct4_key":         reflect.TypeFor[abi.CT4Key](),
 		"ct6_key":         reflect.TypeFor[abi.CT6Key](),
 		"ct_side":         reflect.TypeFor[abi.CTSide](),
-		"ct_value":        reflect.TypeFor[abi.CTValue](),
+		"ct_value":        reflect.TypeFor[record.Record](),
+		"overflow_use":    reflect.TypeFor[record.OverflowUse](),
 		"generations":     reflect.TypeFor[abi.Generations](),
 		"config":          reflect.TypeFor[abi.Config](),
 		"recent":          reflect.TypeFor[abi.Recent](),
@@ -86,8 +88,6 @@ func TestLayout(t *testing.T) {
 		"affinity_value":     reflect.TypeFor[abi.AffinityValue](),
 		"node_address":       reflect.TypeFor[abi.NodeAddress](),
 		"nat_key":            reflect.TypeFor[abi.NATKey](),
-		"nat_value":          reflect.TypeFor[abi.NATValue](),
-		"nat_copy":           reflect.TypeFor[datapath.NATCopy](),
 		"service_config":     reflect.TypeFor[abi.ServiceConfig](),
 		"uplink_source":      reflect.TypeFor[abi.UplinkSource](),
 
@@ -117,12 +117,13 @@ func TestLayout(t *testing.T) {
 			if uintptr(c.Size) != typ.Size() {
 				t.Errorf("size in C %d, in Go %d", c.Size, typ.Size())
 			}
-			if len(c.Members) != typ.NumField() {
-				t.Fatalf("%d fields in C, %d in Go", len(c.Members), typ.NumField())
+			fields := fieldsOf(typ)
+			if len(c.Members) != len(fields) {
+				t.Fatalf("%d fields in C, %d in Go", len(c.Members), len(fields))
 			}
 			end := uint32(0)
 			for i, m := range c.Members {
-				f := typ.Field(i)
+				f := fields[i]
 				size, err := btf.Sizeof(m.Type)
 				if err != nil {
 					t.Fatal(err)
@@ -144,6 +145,18 @@ func TestLayout(t *testing.T) {
 			}
 		})
 	}
+}
+
+// fieldsOf returns the fields of a struct. It may embed another one at its start.
+func fieldsOf(typ reflect.Type) (all []reflect.StructField) {
+	for f := range typ.Fields() {
+		if f.Anonymous {
+			all = append(all, fieldsOf(f.Type)...)
+		} else {
+			all = append(all, f)
+		}
+	}
+	return all
 }
 
 // sameName compares a C name with a Go name, which may also contain byte order and unit.
@@ -187,7 +200,6 @@ func TestMapTypes(t *testing.T) {
 		"held":          {4, reflect.TypeFor[abi.HeldValue]().Size()},
 		"clock":         {4, reflect.TypeFor[abi.Clock]().Size()},
 		"hops":          {4, 104}, // used only by the programs
-		"tcp_numbers":   {4, 256}, // used only by the programs
 		"events":        {0, 0},
 		"shares":        {4, reflect.TypeFor[abi.Shares]().Size()},
 		"tunnels":       {reflect.TypeFor[abi.IPCacheLPMKey]().Size(), reflect.TypeFor[abi.Tunnel]().Size()},
@@ -201,8 +213,6 @@ func TestMapTypes(t *testing.T) {
 		"kept_open":     {4, reflect.TypeFor[abi.KeptOpen]().Size()},
 		"origins":       {reflect.TypeFor[abi.OriginKey]().Size(), reflect.TypeFor[abi.OriginValue]().Size()},
 
-		"ct4_overflow":   {reflect.TypeFor[abi.CT4Key]().Size(), reflect.TypeFor[abi.CTValue]().Size()},
-		"ct6_overflow":   {reflect.TypeFor[abi.CT6Key]().Size(), reflect.TypeFor[abi.CTValue]().Size()},
 		"frontends":      {reflect.TypeFor[abi.FrontendKey]().Size(), reflect.TypeFor[abi.FrontendValue]().Size()},
 		"backends":       {reflect.TypeFor[abi.BackendKey]().Size(), reflect.TypeFor[abi.BackendValue]().Size()},
 		"source_ranges":  {reflect.TypeFor[abi.SourceRangeKey]().Size(), reflect.TypeFor[abi.SourceRangeValue]().Size()},
@@ -212,8 +222,10 @@ func TestMapTypes(t *testing.T) {
 		"affinity":       {reflect.TypeFor[abi.AffinityKey]().Size(), reflect.TypeFor[abi.AffinityValue]().Size()},
 		"vacated":        {16, 4},
 		"node_addresses": {16, reflect.TypeFor[abi.NodeAddress]().Size()},
-		"nat_assured":    {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[datapath.NATCopy]().Size()},
-		"nat":            {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[abi.NATValue]().Size()},
+		"nat":            {reflect.TypeFor[abi.NATKey]().Size(), reflect.TypeFor[record.Link]().Size()},
+		"overflow":       {4, 44},  // used only by the programs
+		"scratch":        {4, 296}, // used only by the programs
+		"overflow_use":   {4, reflect.TypeFor[record.OverflowUse]().Size()},
 		"service_ips":    {16, 1},
 		"host_flows":     {reflect.TypeFor[abi.NATKey]().Size(), 1},
 		"entry_nodes":    {8, reflect.TypeFor[datapath.Members]().Size()},

@@ -1,15 +1,12 @@
 package bpf
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +14,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // Options says where to pin maps, and how large they are.
@@ -25,7 +23,7 @@ type Options struct {
 	PinDir string
 	// MapSizes sets the number of entries of maps by name. For events, the value is in
 	// bytes, and must be a power of two and a multiple of the page size. Other maps keep
-	// the size of their pin or, without a pin, have the default size. If a pin has another
+	// the size of their pin or, without a pin, have the default size for this machine. If a pin has another
 	// size, the caller must call ReplaceMaps.
 	MapSizes map[string]uint32
 	// Clsact attaches programs with filters on a clsact qdisc, even if the kernel has TCX.
@@ -34,6 +32,8 @@ type Options struct {
 	Slaves bool
 	// Encrypted is for a node with IPsec: the programs of uplinks then heed the map seals.
 	Encrypted bool
+	// Unused names the maps of features that are off: ct4, ct6, nat, affinity, searches, fqdn or fqdn_flows. They start tiny.
+	Unused []string
 }
 
 // Objects contains the loaded programs and their maps. Except for Close, it is safe for
@@ -54,12 +54,13 @@ type Objects struct {
 	Config      *ebpf.Map `ebpf:"config"`      // 0 -> abi.Config; see SetConfig
 	Counters    *ebpf.Map `ebpf:"counters"`    // abi.CounterIndex -> []abi.CounterValue, one for each CPU
 	Events      *ebpf.Map `ebpf:"events"`      // ring buffer of abi.Event
-	// CT4Overflow and CT6Overflow are the same for flows beyond their holder's share.
-	CT4Overflow *ebpf.Map `ebpf:"ct4_overflow"`
-	CT6Overflow *ebpf.Map `ebpf:"ct6_overflow"`
-	Shares      *ebpf.Map `ebpf:"shares"`  // 0 -> abi.Shares; see Recount
-	Overlay     *ebpf.Map `ebpf:"overlay"` // 0 -> abi.Overlay; see SetOverlay
-	Origins     *ebpf.Map `ebpf:"origins"` // abi.OriginKey -> abi.OriginValue
+	// CT4Overflow and CT6Overflow are empty: flows beyond their holder's share are in CT4 and CT6 too. Only
+	// OpenPinned can find rows there, under an agent of release 560ccace.
+	CT4Overflow, CT6Overflow *ebpf.Map
+
+	Shares  *ebpf.Map `ebpf:"shares"`  // 0 -> abi.Shares; see Recount
+	Overlay *ebpf.Map `ebpf:"overlay"` // 0 -> abi.Overlay; see SetOverlay
+	Origins *ebpf.Map `ebpf:"origins"` // abi.OriginKey -> abi.OriginValue
 
 	FromContainer *ebpf.Program `ebpf:"from_container"`
 	ToContainer   *ebpf.Program `ebpf:"to_container"`
@@ -74,12 +75,12 @@ type Objects struct {
 	seals  bool   // from Options
 	gen    *mapped[abi.Generations]
 	shares *mapped[abi.Shares]
+	ring   *mapped[record.OverflowUse]
 
 	unpinned []string     // maps that wait for ReplaceMaps
 	opened   *reopenState // nil, unless the maps are from OpenPinned
 
-	attaching    sync.Mutex     // held by Attach and Migrate
-	predecessors []*predecessor // layouts whose programs still run
+	attaching sync.Mutex // held by Attach
 }
 
 // eachField calls fn with the tag of each field of type T that has one, and a pointer to the field.
@@ -104,11 +105,11 @@ func take[T any](o *Objects, from map[string]*T) (err error) {
 }
 
 // fixedSizeMaps are the maps whose number of entries is part of the layout.
-var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "tunnel_mtu": true, "kept_open": true, "refusals": true, "l2_config": true, "tcp_numbers": true, "entry_nodes": true}
+var fixedSizeMaps = map[string]bool{"generations": true, "config": true, "counters": true, "held": true, "clock": true, "proxy": true, "shares": true, "service_config": true, "overlay": true, "framing": true, "tunnel_source": true, "tunnel_mtu": true, "kept_open": true, "refusals": true, "l2_config": true, "overflow_use": true, "scratch": true, "entry_nodes": true}
 
 // unpinnedMaps are the maps that are not pinned. They disappear with the programs that use them.
 var unpinnedMaps = map[string]bool{"maglev": true, "members": true, "masquerade": true, "uplink_sources": true, "listeners": true, "hops": true,
-	"right_ways": true, "refusals": true, "bridges": true, "sealed_flows": true}
+	"right_ways": true, "refusals": true, "bridges": true, "sealed_flows": true, "scratch": true}
 
 // Load loads the programs. It uses the pinned maps in PinDir, and creates and pins those
 // that are missing. Programs that are running in the kernel do not change: Attach replaces
@@ -131,14 +132,13 @@ func Load(opts Options) (*Objects, error) {
 	if err != nil {
 		return nil, fmt.Errorf("embedded object: %w", err)
 	}
-	objs, err := loadSpec(spec, dir, opts)
-	if err != nil {
+	if err := checkLayouts(opts.PinDir); err != nil {
 		return nil, err
 	}
-	if err := objs.findPredecessors(opts.PinDir); err != nil {
-		return nil, errors.Join(err, objs.Close())
+	if err := sizeForMachine(spec, opts.Unused); err != nil {
+		return nil, err
 	}
-	return objs, nil
+	return loadSpec(spec, dir, opts)
 }
 
 // LoadUnpinned loads the programs with their own maps, which disappear with Close. Use it
@@ -187,6 +187,12 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 	if objs.gen, err = mapMemory[abi.Generations](objs.Generations); err != nil {
 		return nil, errors.Join(fmt.Errorf("map generations: %w", err), objs.Close())
 	}
+	if objs.ring, err = mapMemory[record.OverflowUse](objs.others["overflow_use"]); err != nil {
+		return nil, errors.Join(fmt.Errorf("map overflow_use: %w", err), objs.Close())
+	}
+	if err := objs.makeEmptyOverflow(); err != nil {
+		return nil, errors.Join(err, objs.Close())
+	}
 	if objs.shares, err = mapMemory[abi.Shares](objs.Shares); err == nil {
 		err = objs.setRoom(objs.others["fragments"])
 	}
@@ -194,42 +200,6 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 		return nil, errors.Join(fmt.Errorf("map shares: %w", err), objs.Close())
 	}
 	return objs, nil
-}
-
-// sizeMaps sets the size of every map in spec: the requested one, or else that of its pin,
-// or else the default. The maps will be pinned by name, unless dir is empty. It returns the
-// sizes of the existing pins whose size may change.
-func sizeMaps(spec *ebpf.CollectionSpec, sizes map[string]uint32, dir string) (pinned map[string]uint32, err error) {
-	for name, size := range sizes {
-		if _, ok := spec.Maps[name]; !ok || fixedSizeMaps[name] {
-			known := slices.DeleteFunc(slices.Sorted(maps.Keys(spec.Maps)), func(name string) bool { return fixedSizeMaps[name] || name[0] == '.' })
-			return nil, fmt.Errorf("map size of %q: %w; known are %s", name, ErrUnknownMap, strings.Join(known, ", "))
-		}
-		if size == 0 {
-			return nil, fmt.Errorf("map size of %q: must be greater than 0", name)
-		}
-	}
-	pinned = map[string]uint32{}
-	for name, m := range spec.Maps {
-		if unpinnedMaps[name] || name[0] == '.' {
-			continue
-		}
-		if dir != "" {
-			m.Pinning = ebpf.PinByName
-		}
-		if dir != "" && !fixedSizeMaps[name] {
-			pin, err := ebpf.LoadPinnedMap(filepath.Join(dir, name), nil)
-			if err == nil {
-				pinned[name], m.Flags = pin.MaxEntries(), pin.Flags()
-				err = pin.Close()
-			}
-			if err != nil && !errors.Is(err, fs.ErrNotExist) {
-				return nil, fmt.Errorf("pinned map %s: %w", name, err)
-			}
-		}
-		m.MaxEntries = cmp.Or(sizes[name], pinned[name], m.MaxEntries)
-	}
-	return pinned, nil
 }
 
 // Close releases programs and maps of this process. Pinned objects stay.
@@ -242,12 +212,8 @@ func (o *Objects) Close() error {
 		errs = append(errs, m.Close())
 	}
 	errs = append(errs, o.FromContainer.Close(), o.ToContainer.Close(), o.FromOverlay.Close(), o.ToOverlay.Close())
-	errs = append(errs, o.gen.close(), o.shares.close())
-	o.gen, o.shares = nil, nil
-	for _, p := range o.predecessors {
-		errs = append(errs, p.close())
-	}
-	o.predecessors = nil
+	errs = append(errs, o.CT4Overflow.Close(), o.CT6Overflow.Close(), o.gen.close(), o.shares.close(), o.ring.close())
+	o.gen, o.shares, o.ring = nil, nil, nil
 	return errors.Join(errs...)
 }
 
@@ -262,4 +228,25 @@ func (o *Objects) Maps() map[string]*ebpf.Map {
 // layoutDir returns the directory for the pins of this layout.
 func layoutDir(pinDir string) string {
 	return filepath.Join(pinDir, "v"+strconv.Itoa(abi.Layout))
+}
+
+// isLayout parses the name of a layout's directory.
+func isLayout(name string) (int, bool) {
+	number, ok := strings.CutPrefix(name, "v")
+	n, err := strconv.ParseUint(number, 10, 31)
+	return int(n), ok && err == nil
+}
+
+// checkLayouts returns ErrUnknownLayout if pinDir has the pins of another layout.
+func checkLayouts(pinDir string) error {
+	entries, err := os.ReadDir(pinDir)
+	if err != nil {
+		return fmt.Errorf("pins: %w", err)
+	}
+	for _, e := range entries {
+		if layout, ok := isLayout(e.Name()); ok && e.IsDir() && layout != abi.Layout {
+			return fmt.Errorf("pins %s: %w", filepath.Join(pinDir, e.Name()), ErrUnknownLayout)
+		}
+	}
+	return nil
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
-// pins is a bpffs for the whole test run. Each test has its own directory on it.
-var pins string
+// pinRoot is a bpffs for the whole test run. Each test has its own directory on it.
+var pinRoot string
 
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
@@ -30,6 +30,6 @@ func run(m *testing.M) (code int) {
 			code = 1
 		}
 	}()
-	pins = dir
+	pinRoot = dir
 	return testleak.Tests{M: m}.Run()
 }

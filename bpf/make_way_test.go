@@ -50,10 +50,6 @@ func TestWireOnePortToItself(t *testing.T) {
 					conns = append(conns, dialFrom(t, n.pods[0], protocol, netip.AddrPortFrom(v.of(n.a), port), to))
 					allSay(t, "with "+to.String(), conns...)
 				}
-				if protocol == tcp {
-					n.evictAll(t)
-					allSay(t, "after an eviction", conns...)
-				}
 			}
 		})
 	})

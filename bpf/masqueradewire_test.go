@@ -105,22 +105,10 @@ func (b *border) drops(t *testing.T) uint64 {
 	return count
 }
 
-// forget empties netfilter's connection tracking, and these maps.
-func (b *border) forget(t *testing.T, maps ...string) {
+// forget empties netfilter's connection tracking.
+func (b *border) forget(t *testing.T) {
 	t.Helper()
 	do(t, b.ns, func() error { return netlink.ConntrackTableFlush(netlink.ConntrackTable) })
-	for _, name := range maps {
-		m := b.o.Maps()[name]
-		key, err := m.NextKeyBytes(nil)
-		for key != nil && err == nil {
-			if err = m.Delete(key); err == nil {
-				key, err = m.NextKeyBytes(nil)
-			}
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // sendMarked lets a raw socket of the host send the packet of f.
@@ -166,23 +154,6 @@ func TestWireNoContainerAddressLeaves(t *testing.T) {
 			{"FIN of a proxy", true, func() { b.sendMarked(t, abi.MarkFromProxy, segment(1004, fin|ack)) }},
 			{"echo reply", false, fromPod(message(v.reply))},
 			{"ICMP without a flow", false, fromPod(message(200))},
-			{"ICMP error", false, func() {
-				send(t, b.pods[0], "a-pod", v.out(b.a, server, udp, 1005, 53, 0))
-				b.forget(t, "nat", "nat_assured")
-				unreachable := message(map[bool]uint8{false: 3, true: 1}[server.Is6()])
-				unreachable.payload = v.in(server, b.a, udp, 53, 1005, 0).packet()
-				send(t, b.pods[0], "a-pod", unreachable)
-			}},
-			{"reply of a service", false, func() {
-				backend := listenIn(t, b.pods[0], netip.AddrPortFrom(v.of(b.a), 0))
-				at := b.serve(t, abi.ScopeOutside, udp, balancer[server.Is6()], 53, abi.BackendHere, addressOf(backend))
-				sendText(t, dialFrom(t, b.out, udp, netip.AddrPortFrom(server, 0), at), "query")
-				client := expectText(t, backend, "query")
-				b.forget(t, "nat", "nat_assured")
-				if _, err := backend.WriteToUDPAddrPort([]byte("response"), client); err != nil {
-					t.Fatal(err)
-				}
-			}},
 		} {
 			b.shown(t, v)
 			before := b.drops(t)
@@ -194,6 +165,22 @@ func TestWireNoContainerAddressLeaves(t *testing.T) {
 			if translated := b.byPrograms && c.translates; counted == translated {
 				t.Errorf("%s: a drop was counted: %v, want %v", c.name, counted, !translated)
 			}
+		}
+
+		send(t, b.pods[0], "a-pod", v.out(b.a, server, udp, 1005, 53, 0))
+		backend := listenIn(t, b.pods[0], netip.AddrPortFrom(v.of(b.a), 0))
+		at := b.serve(t, abi.ScopeOutside, udp, balancer[server.Is6()], 53, abi.BackendHere, addressOf(backend))
+		sendText(t, dialFrom(t, b.out, udp, netip.AddrPortFrom(server, 0), at), "query")
+		client := expectText(t, backend, "query")
+		b.testbed.forget()
+		unreachable := message(map[bool]uint8{false: 3, true: 1}[server.Is6()])
+		unreachable.payload = v.in(server, b.a, udp, 53, 1005, 0).packet()
+		send(t, b.pods[0], "a-pod", unreachable)
+		if _, err := backend.WriteToUDPAddrPort([]byte("response"), client); err != nil {
+			t.Fatal(err)
+		}
+		if n := b.shown(t, v); n > 0 {
+			t.Errorf("without their records, %d of an ICMP error and a service's reply have the container's address", n)
 		}
 	})
 }
@@ -214,18 +201,16 @@ func TestWireRepliesPassMasquerade(t *testing.T) {
 		for _, c := range []struct {
 			name string
 			to   netip.AddrPort
-			lost []string
 		}{
-			{"directly", direct, nil},
-			{"through a service", service, nil},
-			{"through a service, without a flow in the programs", service, []string{"ct4", "ct6"}},
+			{"directly", direct},
+			{"through a service", service},
 		} {
 			conn := dialFrom(t, b.out, tcp, client, c.to)
 			accepted, err := listener.Accept()
 			if err != nil {
 				t.Fatal(err)
 			}
-			b.forget(t, c.lost...)
+			b.forget(t)
 			if err := errors.Join(accepted.Close(), conn.SetReadDeadline(time.Now().Add(wait))); err != nil {
 				t.Fatal(err)
 			}

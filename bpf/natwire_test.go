@@ -1,7 +1,6 @@
 package bpf
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 var networks = map[uint8]string{unix.IPPROTO_TCP: "tcp", unix.IPPROTO_UDP: "udp"}
@@ -61,76 +59,12 @@ func (n *node) keysOf(t *testing.T, name string) (keys []abi.NATKey) {
 	return keys
 }
 
-// evictAll does to the map nat what a flood of short flows does.
-func (n *node) evictAll(t *testing.T) {
-	t.Helper()
-	for _, key := range n.keysOf(t, "nat") {
-		if err := n.o.Maps()["nat"].Delete(key); err != nil {
-			t.Fatal(err)
-		}
-	}
-}
-
 // serve adds a service with one backend, and returns its address.
 func (n *node) serve(t *testing.T, scope abi.ServiceScope, protocol uint8, at netip.Addr, port uint16, flags uint8, backend netip.AddrPort) netip.AddrPort {
 	t.Helper()
 	set := uint64(port)<<16 | uint64(protocol)<<8 | uint64(at.BitLen()) | uint64(scope)
 	putService(t, n.o, scope, protocol, netip.AddrPortFrom(at, port), abi.FrontendValue{Set: set}, flags, backend)
 	return netip.AddrPortFrom(at, port)
-}
-
-// An established connection needs no row of the map nat. It has its copies until it is closed.
-func TestWireConnectionsSurviveEviction(t *testing.T) {
-	n := newNode(t)
-	out := n.serveOutside(t, 61000)
-	families(t, func(t *testing.T, v family) {
-		six := v.host.Is6()
-		local, remote := echoes(t, n.pods[1], v.of(n.b)), echoes(t, out, there[six])
-		const tcp, udp = unix.IPPROTO_TCP, unix.IPPROTO_UDP
-		outside, pod := netip.AddrPortFrom(v.outside, 0), netip.AddrPortFrom(v.of(n.a), 0)
-		allSay(t, "a query", dialFrom(t, out, udp, outside, n.serve(t, abi.ScopeOutside, udp, balancer[six], 53, 0, remote)))
-		conns := []net.Conn{
-			dialFrom(t, out, tcp, outside, n.serve(t, abi.ScopeOutside, tcp, balancer[six], 80, abi.BackendHere, local)),
-			dialFrom(t, out, tcp, outside, n.serve(t, abi.ScopeOutside, tcp, balancer[six], 81, 0, remote)),
-			dialFrom(t, n.pods[0], tcp, pod, n.serve(t, abi.ScopeInside, tcp, serviceOf(v), 80, abi.BackendHere, local)),
-		}
-		copies := func(want int) {
-			t.Helper()
-			testwait.Until(t, "the copies", func(context.Context) error {
-				if got := len(n.keysOf(t, "nat_assured")); got != want {
-					return fmt.Errorf("there are %d, want %d", got, want)
-				}
-				return nil
-			})
-		}
-		copies(2 + 4 + 2) // although nobody has sent data
-		n.evictAll(t)
-		allSay(t, "after the eviction", conns...)
-		for _, c := range conns {
-			c.Close()
-		}
-		copies(0)
-	})
-}
-
-// A UDP flow that goes on keeps its source port too.
-func TestWireLastingDatagramsGetCopies(t *testing.T) {
-	n := newNode(t)
-	out := n.serveOutside(t, 61000)
-	at := n.serve(t, abi.ScopeOutside, unix.IPPROTO_UDP, balancer[false], 53, 0, echoes(t, out, there[false]))
-	conn := dialFrom(t, out, unix.IPPROTO_UDP, netip.AddrPortFrom(outside4, 0), at)
-	testwait.Until(t, "the copies", func(context.Context) error {
-		allSay(t, "before", conn)
-		if got := len(n.keysOf(t, "nat_assured")); got != 4 {
-			return fmt.Errorf("there are %d, want 4", got)
-		}
-		return nil
-	})
-	n.evictAll(t)
-	allSay(t, "after the eviction", conn)
-	if rows, copies := len(n.keysOf(t, "nat")), len(n.keysOf(t, "nat_assured")); rows != 4 || copies != 4 {
-		t.Errorf("%d rows and %d copies, want the same four", rows, copies)
-	}
 }
 
 // One source port may go to two services with one backend, and to that backend itself, in any order.
@@ -173,10 +107,6 @@ func TestWireOnePortToManyDestinations(t *testing.T) {
 							conns = append(conns, dialFrom(t, w.ns, protocol, netip.AddrPortFrom(w.from, port), to[next]))
 							allSay(t, fmt.Sprintf("backend %s, order %s", w.backend, order), conns...)
 						}
-						if protocol == unix.IPPROTO_TCP {
-							n.evictAll(t)
-							allSay(t, "after an eviction", conns...)
-						}
 					}
 				}
 			}
@@ -218,7 +148,7 @@ func sourcePorts(t *testing.T, out *testns.NS, server *net.UDPConn, at netip.Add
 
 // A node forwards far more clients to one backend than its range for translated sources has ports. They get none of the host's.
 func TestWireManyClientsOfOneBackend(t *testing.T) {
-	n := newNodeWith(t, map[string]uint32{"nat": 1 << 18})
+	n := newNodeWith(t, map[string]uint32{"nat": 1 << 18, "ct4": 1 << 18})
 	out := n.serveOutside(t, 61000)
 	var server *net.UDPConn
 	do(t, out, func() (err error) {

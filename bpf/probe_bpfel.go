@@ -61,7 +61,8 @@ type probeCt4Key struct {
 	Addr     [2]uint32
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type probeCt6Key struct {
@@ -69,7 +70,8 @@ type probeCt6Key struct {
 	Addr     [2][16]uint8
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type probeCtValue struct {
@@ -86,6 +88,20 @@ type probeCtValue struct {
 		Tcp     uint8
 		ByHost  uint8
 	}
+	Pending     [2]uint64
+	Last        [2]uint32
+	Acked       [2]uint16
+	ClientPort  uint16
+	FirstPort   uint16
+	BackendPort uint16
+	ServicePort uint16
+	NodePort    uint16
+	Pad         uint16
+	Set         uint64
+	Client      [16]uint8
+	Backend     [16]uint8
+	Service     [16]uint8
+	Node        [16]uint8
 }
 
 type probeDevice struct {
@@ -148,6 +164,13 @@ type probeEvent struct {
 	Reason    uint8
 	Ethertype uint16
 	Dscp      uint16
+}
+
+type probeFlowKey struct {
+	_    structs.HostLayout
+	V4   probeCt4Key
+	_    [24]byte
+	Ipv4 uint32
 }
 
 type probeFqdnFlows struct {
@@ -283,6 +306,14 @@ type probeOriginValue struct {
 	Way      uint32
 }
 
+type probeOverflowUse struct {
+	_        structs.HostLayout
+	Next     uint32
+	Length   uint32
+	Links    int32
+	LinkRoom int32
+}
+
 type probeOverlay struct {
 	_          structs.HostLayout
 	Ifindex    uint32
@@ -353,20 +384,6 @@ type probeShares struct {
 	}
 }
 
-type probeTcpBucket struct {
-	_    structs.HostLayout
-	Tag  [8]uint32
-	Rank [8]uint32
-	Side [8][2]struct {
-		_       structs.HostLayout
-		Last    uint32
-		Maybe   uint32
-		Acked   uint16
-		Pending uint8
-		Closed  uint8
-	}
-}
-
 type probeTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -385,9 +402,7 @@ const (
 	probeMapConfig       = "config"
 	probeMapCounters     = "counters"
 	probeMapCt4          = "ct4"
-	probeMapCt4Overflow  = "ct4_overflow"
 	probeMapCt6          = "ct6"
-	probeMapCt6Overflow  = "ct6_overflow"
 	probeMapDevices      = "devices"
 	probeMapEndpoints    = "endpoints"
 	probeMapEvents       = "events"
@@ -402,13 +417,14 @@ const (
 	probeMapIpcache      = "ipcache"
 	probeMapIpcacheLpm   = "ipcache_lpm"
 	probeMapOrigins      = "origins"
+	probeMapOverflow     = "overflow"
+	probeMapOverflowUse  = "overflow_use"
 	probeMapOverlay      = "overlay"
 	probeMapPartial      = "partial"
 	probeMapPolicy       = "policy"
 	probeMapProxy        = "proxy"
 	probeMapRouted       = "routed"
 	probeMapShares       = "shares"
-	probeMapTcpNumbers   = "tcp_numbers"
 	probeMapTunnelMtu    = "tunnel_mtu"
 	probeMapTunnelSource = "tunnel_source"
 	probeMapTunnels      = "tunnels"
@@ -472,9 +488,7 @@ type probeMapSpecs struct {
 	Config       *ebpf.MapSpec `ebpf:"config"`
 	Counters     *ebpf.MapSpec `ebpf:"counters"`
 	Ct4          *ebpf.MapSpec `ebpf:"ct4"`
-	Ct4Overflow  *ebpf.MapSpec `ebpf:"ct4_overflow"`
 	Ct6          *ebpf.MapSpec `ebpf:"ct6"`
-	Ct6Overflow  *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices      *ebpf.MapSpec `ebpf:"devices"`
 	Endpoints    *ebpf.MapSpec `ebpf:"endpoints"`
 	Events       *ebpf.MapSpec `ebpf:"events"`
@@ -489,13 +503,14 @@ type probeMapSpecs struct {
 	Ipcache      *ebpf.MapSpec `ebpf:"ipcache"`
 	IpcacheLpm   *ebpf.MapSpec `ebpf:"ipcache_lpm"`
 	Origins      *ebpf.MapSpec `ebpf:"origins"`
+	Overflow     *ebpf.MapSpec `ebpf:"overflow"`
+	OverflowUse  *ebpf.MapSpec `ebpf:"overflow_use"`
 	Overlay      *ebpf.MapSpec `ebpf:"overlay"`
 	Partial      *ebpf.MapSpec `ebpf:"partial"`
 	Policy       *ebpf.MapSpec `ebpf:"policy"`
 	Proxy        *ebpf.MapSpec `ebpf:"proxy"`
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
-	TcpNumbers   *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
@@ -535,9 +550,7 @@ type probeMaps struct {
 	Config       *ebpf.Map `ebpf:"config"`
 	Counters     *ebpf.Map `ebpf:"counters"`
 	Ct4          *ebpf.Map `ebpf:"ct4"`
-	Ct4Overflow  *ebpf.Map `ebpf:"ct4_overflow"`
 	Ct6          *ebpf.Map `ebpf:"ct6"`
-	Ct6Overflow  *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices      *ebpf.Map `ebpf:"devices"`
 	Endpoints    *ebpf.Map `ebpf:"endpoints"`
 	Events       *ebpf.Map `ebpf:"events"`
@@ -552,13 +565,14 @@ type probeMaps struct {
 	Ipcache      *ebpf.Map `ebpf:"ipcache"`
 	IpcacheLpm   *ebpf.Map `ebpf:"ipcache_lpm"`
 	Origins      *ebpf.Map `ebpf:"origins"`
+	Overflow     *ebpf.Map `ebpf:"overflow"`
+	OverflowUse  *ebpf.Map `ebpf:"overflow_use"`
 	Overlay      *ebpf.Map `ebpf:"overlay"`
 	Partial      *ebpf.Map `ebpf:"partial"`
 	Policy       *ebpf.Map `ebpf:"policy"`
 	Proxy        *ebpf.Map `ebpf:"proxy"`
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Shares       *ebpf.Map `ebpf:"shares"`
-	TcpNumbers   *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
@@ -573,9 +587,7 @@ func (m *probeMaps) Close() error {
 		m.Config,
 		m.Counters,
 		m.Ct4,
-		m.Ct4Overflow,
 		m.Ct6,
-		m.Ct6Overflow,
 		m.Devices,
 		m.Endpoints,
 		m.Events,
@@ -590,13 +602,14 @@ func (m *probeMaps) Close() error {
 		m.Ipcache,
 		m.IpcacheLpm,
 		m.Origins,
+		m.Overflow,
+		m.OverflowUse,
 		m.Overlay,
 		m.Partial,
 		m.Policy,
 		m.Proxy,
 		m.Routed,
 		m.Shares,
-		m.TcpNumbers,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

@@ -12,6 +12,7 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
+	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
@@ -85,7 +86,7 @@ func describePins(t *testing.T) map[string]string {
 			t.Fatal(err)
 		}
 		for name, m := range spec.Maps {
-			pin := "maps/" + name
+			pin := "maps/" + pins.OfMap(name)
 			if unpinnedMaps[name] || name[0] == '.' || all[pin] != "" {
 				continue
 			}

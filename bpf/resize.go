@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // The kernel cannot change the size of a map. So a copy replaces it, in three steps (ADR 57):
@@ -29,7 +30,7 @@ const oldMark = "-old-"
 // isTable reports whether only the agent writes a map. A verdict depends on several of these
 // maps, so they are replaced together: no program sees new rows in one and old rows in another.
 func isTable(name string, m *ebpf.MapSpec) bool {
-	return (m.Type == ebpf.Hash || m.Type == ebpf.LPMTrie) && name != "fqdn" && name != "fqdn_flows" && name != "nat_assured"
+	return (m.Type == ebpf.Hash || m.Type == ebpf.LPMTrie) && name != "fqdn" && name != "fqdn_flows" && !isConnections(name)
 }
 
 // toReplace returns the pinned maps that must be replaced, and keeps spec from using their pins.
@@ -64,7 +65,7 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 			return fmt.Errorf("map %s: %w", name, err)
 		}
 		rows, err := addMissing(ctx, m, all[name])
-		if rows > int(all[name].MaxEntries()) {
+		if rows > int(all[name].MaxEntries()) || errors.Is(err, unix.E2BIG) {
 			err = ErrTooSmall // an LRU map reports no error, but forgets connections
 		}
 		if err := errors.Join(err, m.Close()); err != nil {
@@ -91,18 +92,23 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 // RetireMaps frees the maps that ReplaceMaps has replaced, also in an earlier process. It also removes
 // the maps and links of a later release. Call it when all programs are replaced.
 func (o *Objects) RetireMaps(ctx context.Context) error {
-	pins, err := os.ReadDir(o.mapPin(""))
+	entries, err := os.ReadDir(o.mapPin(""))
 	if err != nil {
 		return fmt.Errorf("pins: %w", err)
 	}
-	for _, pin := range pins {
+	for _, pin := range entries {
 		if name, _, old := strings.Cut(pin.Name(), oldMark); old {
 			if err := o.retire(ctx, name, o.mapPin(pin.Name())); err != nil {
 				return fmt.Errorf("old map %s: %w", name, err)
 			}
 		}
 	}
-	return o.removeUnknownPins()
+	released := o.underRelease()
+	err = o.removeUnknownPins()
+	if released {
+		o.BumpAllGenerations() // so the proxies call Reopen
+	}
+	return err
 }
 
 func (o *Objects) retire(ctx context.Context, name, pin string) error {
@@ -114,11 +120,11 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 	switch now := o.Maps()[name]; {
 	case now == o.Endpoints:
 		err = denyAll(ctx, old)
-	case now != nil && old.Type() == ebpf.LRUHash:
+	case now != nil && old.Type() == ebpf.LRUHash && !isConnections(name):
 		_, err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
-	case now != nil && name == "nat_assured":
+	case now != nil && isConnections(name) && old.Type() == now.Type():
 		if _, err = addMissing(ctx, old, now); errors.Is(err, unix.E2BIG) {
-			err = nil // the map is full: nat still has these rows, and the status warns
+			err = nil // the map is full, and the status warns
 		}
 	}
 	if err != nil {
@@ -133,7 +139,7 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 // proxy of an older build then denies requests; without a row it would allow them.
 func denyAll(ctx context.Context, endpoints *ebpf.Map) error {
 	const node = 1 // the number of the loopback
-	return each(ctx, endpoints, map[string]bool{}, func(key, _ []byte) error {
+	return each(ctx, endpoints, func(key, _ []byte) error {
 		if binary.NativeEndian.Uint32(key) == node {
 			return endpoints.Delete(key) // an old program must not lock out the operator
 		}
@@ -152,10 +158,10 @@ func addMissing(ctx context.Context, from, to *ebpf.Map) (rows int, err error) {
 	if from.Type() != to.Type() || from.KeySize() != to.KeySize() || from.ValueSize() != to.ValueSize() {
 		return 0, ErrIncompatiblePin
 	}
-	if from.Type() == ebpf.RingBuf {
+	if from.Type() == ebpf.RingBuf || from.Type() == ebpf.Array { // the ring of flows starts again
 		return 0, nil
 	}
-	err = each(ctx, from, map[string]bool{}, func(key, value []byte) error {
+	err = each(ctx, from, func(key, value []byte) error {
 		rows++
 		if err := to.Update(key, value, ebpf.UpdateNoExist); !errors.Is(err, ebpf.ErrKeyExist) {
 			return err
@@ -165,4 +171,28 @@ func addMissing(ctx context.Context, from, to *ebpf.Map) (rows int, err error) {
 	return rows, err
 }
 
-func (o *Objects) mapPin(name string) string { return filepath.Join(o.dir, "maps", name) }
+// each calls fn once for each row. If rows are removed meanwhile, an iteration can jump back to its start and end too
+// early. In that case the function iterates again.
+func each(ctx context.Context, m *ebpf.Map, fn func(key, value []byte) error) error {
+	key, value, done := make([]byte, m.KeySize()), make([]byte, m.ValueSize()), map[string]bool{}
+	for {
+		it := m.Iterate()
+		for it.Next(&key, &value) {
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+			if done[string(key)] {
+				continue
+			}
+			if err := fn(key, value); err != nil {
+				return err
+			}
+			done[string(key)] = true
+		}
+		if err := it.Err(); !errors.Is(err, ebpf.ErrIterationAborted) {
+			return err
+		}
+	}
+}
+
+func (o *Objects) mapPin(name string) string { return filepath.Join(o.dir, "maps", pins.OfMap(name)) }

@@ -98,56 +98,6 @@ func refuses(exchange func(netip.AddrPort, time.Duration) error, at netip.AddrPo
 	return nil
 }
 
-// expireReplies simulates a long time in a conversation in which only the client sends packets: the
-// rows for the replies expire.
-func (n *node) expireReplies(t *testing.T, backend netip.AddrPort) {
-	t.Helper()
-	var now unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now); err != nil {
-		t.Fatal(err)
-	}
-	nat := n.o.Maps()["nat"]
-	rows := map[abi.NATKey]abi.NATValue{}
-	var k abi.NATKey
-	var v abi.NATValue
-	all := nat.Iterate()
-	for all.Next(&k, &v) {
-		rows[k] = v
-	}
-	if err := all.Err(); err != nil {
-		t.Fatal(err)
-	}
-	for k, v := range rows {
-		v.ExpiresSeconds = uint32(now.Sec) + 10
-		if k.Src == abi.AddrFrom(backend.Addr()) && k.SrcPortBE == portBE(backend.Port()) {
-			v.ExpiresSeconds = uint32(now.Sec) - 1
-		}
-		n.put(nat, k, v)
-	}
-}
-
-// hearsSilentServer checks that a client receives packets from a server that was silent for a long
-// time.
-func (n *node) hearsSilentServer(t *testing.T, from *testns.NS, protocol uint8, at, backend netip.AddrPort) {
-	t.Helper()
-	dial := from.DialUDP
-	if protocol == unix.IPPROTO_TCP {
-		dial = from.DialTCP
-	}
-	conn, err := dial(t.Context(), at)
-	if err == nil {
-		defer conn.Close()
-		err = says(conn)
-	}
-	n.expireReplies(t, backend)
-	if err == nil {
-		err = says(conn)
-	}
-	if err != nil {
-		t.Errorf("protocol %d, %s: a server that was silent for long answers: %v", protocol, at, err)
-	}
-}
-
 // fromOnePort lets a client send something, always from the same port, and wait a short
 // time for the answer.
 func fromOnePort(ns *testns.NS, protocol uint8, to netip.AddrPort) error {
@@ -199,13 +149,11 @@ func TestWireServiceTriedAgain(t *testing.T) {
 		for _, protocol := range []uint8{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 			set := uint64(80)<<8 | uint64(protocol)
 			putService(t, n.o, abi.ScopeInside, protocol, at, abi.FrontendValue{Set: set}, abi.BackendHere, other)
-			n.hearsSilentServer(t, client, protocol, at, other)
 			try := func() error { return fromOnePort(client, protocol, at) }
 			n.enforce(&n.b, abi.Ingress, allow(uint64(abi.IdentityHost), 6, 1))
 			if try() == nil {
 				t.Fatalf("protocol %d: the backend answers, although policy denies it", protocol)
 			}
-			n.expireReplies(t, other)
 			n.policy(&n.b, abi.Ingress, false)
 			if err := try(); err != nil {
 				t.Errorf("protocol %d: the second try: %v", protocol, err)
@@ -363,9 +311,6 @@ func TestWireServiceFromOutside(t *testing.T) {
 						t.Errorf("protocol %d: %v", protocol, err)
 					}
 				}
-			}
-			for port, backend := range map[uint16]netip.AddrPort{30080: local, 30081: remote} {
-				n.hearsSilentServer(t, out, unix.IPPROTO_UDP, netip.AddrPortFrom(here[six], port), backend)
 			}
 			n.survivesRemoval(t, out, netip.AddrPortFrom(here[six], 30080), local, 30080<<8|unix.IPPROTO_TCP)
 			for _, port := range []uint16{30085, 30086} {

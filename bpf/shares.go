@@ -3,6 +3,8 @@ package bpf
 import (
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"sync/atomic"
 	"unsafe"
 
@@ -10,29 +12,35 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // holderProbes is HOLDER_PROBES of include/track/share.h.
 const holderProbes = 8
 
-// lruRoom returns how many entries of an LRU map can be used before it evicts one.
-func lruRoom(m *ebpf.Map) (uint32, error) {
-	cpus, err := ebpf.PossibleCPU()
-	if err != nil {
-		return 0, fmt.Errorf("CPUs: %w", err)
-	}
-	return datapath.LRURoom(m.MaxEntries(), cpus), nil
-}
+// The ring of flows beyond their share gets at most these parts of conntrack and of the links. Each flow can have two links.
+const (
+	ringOfFlows = 4
+	ringOfLinks = 8
+)
 
 // setRoom tells the programs how much room there is for all holders together.
 func (o *Objects) setRoom(fragments *ebpf.Map) error {
-	for i, m := range []*ebpf.Map{o.CT4, o.CT6, fragments} {
-		room, err := lruRoom(m)
-		if err != nil {
-			return err
-		}
-		atomic.StoreUint32(&o.shares.value.Room[i], room)
+	cpus, err := ebpf.PossibleCPU()
+	if err != nil {
+		return fmt.Errorf("CPUs: %w", err)
 	}
+	flows, links := []uint32{o.CT4.MaxEntries(), o.CT6.MaxEntries()}, o.others["nat"].MaxEntries()
+	ring := min(o.others["overflow"].MaxEntries(), slices.Max(flows)/ringOfFlows)
+	if links != unusedRows {
+		ring = min(ring, links/ringOfLinks)
+	}
+	o.ring.value.Length.Store(ring)
+	o.ring.value.LinkRoom.Store(int32(min(links, math.MaxInt32)))
+	for family, size := range flows {
+		atomic.StoreUint32(&o.shares.value.Room[family], size-min(ring, size/2))
+	}
+	atomic.StoreUint32(&o.shares.value.Room[abi.RoomFragments], datapath.LRURoom(fragments.MaxEntries(), cpus))
 	atomic.StoreUint32(&o.shares.value.Room[abi.RoomEvents], o.Events.MaxEntries())
 	return nil
 }
@@ -198,14 +206,10 @@ func (o *Objects) TryReserveFlow(id abi.HolderID, family int) bool {
 	return true
 }
 
-// Overflowed returns how many flows of a family were ever written to the overflow map. If
-// the caller then finds this map empty, it should call MarkDrained: then the programs need not
-// search it for each first packet.
+// Overflowed returns how many flows of a family were ever beyond their holder's share.
 func (o *Objects) Overflowed(family int) uint32 {
 	return atomic.LoadUint32(&o.shares.value.Overflowed[family])
 }
 
-// MarkDrained says that the overflow map was empty after Overflowed had returned this number.
-func (o *Objects) MarkDrained(family int, overflowed uint32) {
-	atomic.StoreUint32(&o.shares.value.Drained[family], overflowed)
-}
+// OverflowUse returns the memory with which the programs count the rows of the map nat. It is valid until Close.
+func (o *Objects) OverflowUse() *record.OverflowUse { return o.ring.value }

@@ -91,7 +91,8 @@ type socketCt4Key struct {
 	Addr     [2]uint32
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type socketCt6Key struct {
@@ -99,7 +100,8 @@ type socketCt6Key struct {
 	Addr     [2][16]uint8
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type socketCtValue struct {
@@ -116,6 +118,20 @@ type socketCtValue struct {
 		Tcp     uint8
 		ByHost  uint8
 	}
+	Pending     [2]uint64
+	Last        [2]uint32
+	Acked       [2]uint16
+	ClientPort  uint16
+	FirstPort   uint16
+	BackendPort uint16
+	ServicePort uint16
+	NodePort    uint16
+	Pad         uint16
+	Set         uint64
+	Client      [16]uint8
+	Backend     [16]uint8
+	Service     [16]uint8
+	Node        [16]uint8
 }
 
 type socketDevice struct {
@@ -178,6 +194,13 @@ type socketEvent struct {
 	Reason    uint8
 	Ethertype uint16
 	Dscp      uint16
+}
+
+type socketFlowKey struct {
+	_    structs.HostLayout
+	V4   socketCt4Key
+	_    [24]byte
+	Ipv4 uint32
 }
 
 type socketFqdnFlows struct {
@@ -354,12 +377,6 @@ type socketL2Secret struct {
 	K1 uint64
 }
 
-type socketNatCopy struct {
-	_     structs.HostLayout
-	Row   socketNatValue
-	Other socketNatValue
-}
-
 type socketNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -371,14 +388,10 @@ type socketNatKey struct {
 	Pad      [2]uint8
 }
 
-type socketNatValue struct {
-	_       structs.HostLayout
-	Set     uint64
-	Addr    [16]uint8
-	Port    uint16
-	Source  uint8
-	Tcp     uint8
-	Expires uint32
+type socketNatLink struct {
+	_     structs.HostLayout
+	Flow  socketFlowKey
+	Taken uint32
 }
 
 type socketNodeAddress struct {
@@ -401,6 +414,14 @@ type socketOriginValue struct {
 	Addr     [16]uint8
 	Identity uint32
 	Way      uint32
+}
+
+type socketOverflowUse struct {
+	_        structs.HostLayout
+	Next     uint32
+	Length   uint32
+	Links    int32
+	LinkRoom int32
 }
 
 type socketOverlay struct {
@@ -527,20 +548,6 @@ type socketSourceRangeValue struct {
 	Allowed uint32
 }
 
-type socketTcpBucket struct {
-	_    structs.HostLayout
-	Tag  [8]uint32
-	Rank [8]uint32
-	Side [8][2]struct {
-		_       structs.HostLayout
-		Last    uint32
-		Maybe   uint32
-		Acked   uint16
-		Pending uint8
-		Closed  uint8
-	}
-}
-
 type socketTranslation struct {
 	_           structs.HostLayout
 	Service     [16]uint8
@@ -570,9 +577,7 @@ const (
 	socketMapConfig               = "config"
 	socketMapCounters             = "counters"
 	socketMapCt4                  = "ct4"
-	socketMapCt4Overflow          = "ct4_overflow"
 	socketMapCt6                  = "ct6"
-	socketMapCt6Overflow          = "ct6_overflow"
 	socketMapDevices              = "devices"
 	socketMapEndpoints            = "endpoints"
 	socketMapEvents               = "events"
@@ -595,9 +600,10 @@ const (
 	socketMapL2Silenced           = "l2_silenced"
 	socketMapLeftBackends         = "left_backends"
 	socketMapNat                  = "nat"
-	socketMapNatAssured           = "nat_assured"
 	socketMapNodeAddresses        = "node_addresses"
 	socketMapOrigins              = "origins"
+	socketMapOverflow             = "overflow"
+	socketMapOverflowUse          = "overflow_use"
 	socketMapOverlay              = "overlay"
 	socketMapPartial              = "partial"
 	socketMapPolicy               = "policy"
@@ -609,7 +615,6 @@ const (
 	socketMapSlots                = "slots"
 	socketMapSockets              = "sockets"
 	socketMapSourceRanges         = "source_ranges"
-	socketMapTcpNumbers           = "tcp_numbers"
 	socketMapTunnelMtu            = "tunnel_mtu"
 	socketMapTunnelSource         = "tunnel_source"
 	socketMapTunnels              = "tunnels"
@@ -693,9 +698,7 @@ type socketMapSpecs struct {
 	Config        *ebpf.MapSpec `ebpf:"config"`
 	Counters      *ebpf.MapSpec `ebpf:"counters"`
 	Ct4           *ebpf.MapSpec `ebpf:"ct4"`
-	Ct4Overflow   *ebpf.MapSpec `ebpf:"ct4_overflow"`
 	Ct6           *ebpf.MapSpec `ebpf:"ct6"`
-	Ct6Overflow   *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices       *ebpf.MapSpec `ebpf:"devices"`
 	Endpoints     *ebpf.MapSpec `ebpf:"endpoints"`
 	Events        *ebpf.MapSpec `ebpf:"events"`
@@ -718,9 +721,10 @@ type socketMapSpecs struct {
 	L2Silenced    *ebpf.MapSpec `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.MapSpec `ebpf:"left_backends"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
-	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
+	Overflow      *ebpf.MapSpec `ebpf:"overflow"`
+	OverflowUse   *ebpf.MapSpec `ebpf:"overflow_use"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
 	Policy        *ebpf.MapSpec `ebpf:"policy"`
@@ -732,7 +736,6 @@ type socketMapSpecs struct {
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	Sockets       *ebpf.MapSpec `ebpf:"sockets"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
-	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
@@ -776,9 +779,7 @@ type socketMaps struct {
 	Config        *ebpf.Map `ebpf:"config"`
 	Counters      *ebpf.Map `ebpf:"counters"`
 	Ct4           *ebpf.Map `ebpf:"ct4"`
-	Ct4Overflow   *ebpf.Map `ebpf:"ct4_overflow"`
 	Ct6           *ebpf.Map `ebpf:"ct6"`
-	Ct6Overflow   *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices       *ebpf.Map `ebpf:"devices"`
 	Endpoints     *ebpf.Map `ebpf:"endpoints"`
 	Events        *ebpf.Map `ebpf:"events"`
@@ -801,9 +802,10 @@ type socketMaps struct {
 	L2Silenced    *ebpf.Map `ebpf:"l2_silenced"`
 	LeftBackends  *ebpf.Map `ebpf:"left_backends"`
 	Nat           *ebpf.Map `ebpf:"nat"`
-	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Origins       *ebpf.Map `ebpf:"origins"`
+	Overflow      *ebpf.Map `ebpf:"overflow"`
+	OverflowUse   *ebpf.Map `ebpf:"overflow_use"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
 	Partial       *ebpf.Map `ebpf:"partial"`
 	Policy        *ebpf.Map `ebpf:"policy"`
@@ -815,7 +817,6 @@ type socketMaps struct {
 	Slots         *ebpf.Map `ebpf:"slots"`
 	Sockets       *ebpf.Map `ebpf:"sockets"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
-	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
@@ -833,9 +834,7 @@ func (m *socketMaps) Close() error {
 		m.Config,
 		m.Counters,
 		m.Ct4,
-		m.Ct4Overflow,
 		m.Ct6,
-		m.Ct6Overflow,
 		m.Devices,
 		m.Endpoints,
 		m.Events,
@@ -858,9 +857,10 @@ func (m *socketMaps) Close() error {
 		m.L2Silenced,
 		m.LeftBackends,
 		m.Nat,
-		m.NatAssured,
 		m.NodeAddresses,
 		m.Origins,
+		m.Overflow,
+		m.OverflowUse,
 		m.Overlay,
 		m.Partial,
 		m.Policy,
@@ -872,7 +872,6 @@ func (m *socketMaps) Close() error {
 		m.Slots,
 		m.Sockets,
 		m.SourceRanges,
-		m.TcpNumbers,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

@@ -211,7 +211,7 @@ static __noinline bool between_accelerated(const struct packet *p)
 	struct ct_value *ct = ct_find(p, side);
 	__u64 other;
 
-	if (!ct || (ct->flags & (CT_DENIED | CT_PROXY | CT_HIDDEN | CT_SERVICE)) ||
+	if (!ct || (ct->flags & (CT_UNJUDGED | CT_DENIED | CT_PROXY | CT_HIDDEN | CT_SERVICE)) ||
 	    ct->side[side & 1].ifindex != p->ifindex)
 		return false;
 	other = ct->side[(side & 1) ^ 1].ifindex;
@@ -399,13 +399,12 @@ static __noinline bool admit_again(const struct packet *p, struct ct_value *ct)
 static __noinline bool is_still_allowed(struct link *l, __u32 now, __u32 generation)
 {
 	const struct packet *p = &l->packet;
-	const struct config *cfg = config_get();
 	__u32 side = ct_src_side(p);
 	struct ct_value *ct;
 	struct judged j;
 
-	ct = ct_find(p, side);
-	if (!cfg || !ct || ct_expired(ct, now))
+	ct = if_judged(ct_find(p, side));
+	if (!ct || ct_expired(ct, now))
 		return false;
 	/*
 	 * A disconnected container may have sockets with an address that now belongs to another
@@ -420,7 +419,7 @@ static __noinline bool is_still_allowed(struct link *l, __u32 now, __u32 generat
 	} else if (j.flags & CT_DENIED) {
 		return false;
 	}
-	ct_note(ct, p, cfg, side, j.flags, now, p->tcp);
+	ct_note(ct, p->protocol, side, p->tcp, now);
 	l->far_ifindex = ct->side[(side & 1) ^ 1].ifindex;
 	l->generation = generation;
 	l->allowed_second = now;

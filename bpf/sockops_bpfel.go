@@ -74,7 +74,8 @@ type sockopsCt4Key struct {
 	Addr     [2]uint32
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type sockopsCt6Key struct {
@@ -82,7 +83,8 @@ type sockopsCt6Key struct {
 	Addr     [2][16]uint8
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type sockopsCtValue struct {
@@ -99,6 +101,20 @@ type sockopsCtValue struct {
 		Tcp     uint8
 		ByHost  uint8
 	}
+	Pending     [2]uint64
+	Last        [2]uint32
+	Acked       [2]uint16
+	ClientPort  uint16
+	FirstPort   uint16
+	BackendPort uint16
+	ServicePort uint16
+	NodePort    uint16
+	Pad         uint16
+	Set         uint64
+	Client      [16]uint8
+	Backend     [16]uint8
+	Service     [16]uint8
+	Node        [16]uint8
 }
 
 type sockopsDevice struct {
@@ -177,6 +193,13 @@ type sockopsEvent struct {
 	Reason    uint8
 	Ethertype uint16
 	Dscp      uint16
+}
+
+type sockopsFlowKey struct {
+	_    structs.HostLayout
+	V4   sockopsCt4Key
+	_    [24]byte
+	Ipv4 uint32
 }
 
 type sockopsFqdnFlows struct {
@@ -371,6 +394,14 @@ type sockopsOriginValue struct {
 	Way      uint32
 }
 
+type sockopsOverflowUse struct {
+	_        structs.HostLayout
+	Next     uint32
+	Length   uint32
+	Links    int32
+	LinkRoom int32
+}
+
 type sockopsOverlay struct {
 	_          structs.HostLayout
 	Ifindex    uint32
@@ -455,20 +486,6 @@ type sockopsShares struct {
 	}
 }
 
-type sockopsTcpBucket struct {
-	_    structs.HostLayout
-	Tag  [8]uint32
-	Rank [8]uint32
-	Side [8][2]struct {
-		_       structs.HostLayout
-		Last    uint32
-		Maybe   uint32
-		Acked   uint16
-		Pending uint8
-		Closed  uint8
-	}
-}
-
 type sockopsTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -489,9 +506,7 @@ const (
 	sockopsMapConfig         = "config"
 	sockopsMapCounters       = "counters"
 	sockopsMapCt4            = "ct4"
-	sockopsMapCt4Overflow    = "ct4_overflow"
 	sockopsMapCt6            = "ct6"
-	sockopsMapCt6Overflow    = "ct6_overflow"
 	sockopsMapDevices        = "devices"
 	sockopsMapEndValues      = "end_values"
 	sockopsMapEndpoints      = "endpoints"
@@ -511,6 +526,8 @@ const (
 	sockopsMapLinks          = "links"
 	sockopsMapOpened         = "opened"
 	sockopsMapOrigins        = "origins"
+	sockopsMapOverflow       = "overflow"
+	sockopsMapOverflowUse    = "overflow_use"
 	sockopsMapOverlay        = "overlay"
 	sockopsMapPartial        = "partial"
 	sockopsMapPaths          = "paths"
@@ -520,7 +537,6 @@ const (
 	sockopsMapRouted         = "routed"
 	sockopsMapScanned        = "scanned"
 	sockopsMapShares         = "shares"
-	sockopsMapTcpNumbers     = "tcp_numbers"
 	sockopsMapTunnelMtu      = "tunnel_mtu"
 	sockopsMapTunnelSource   = "tunnel_source"
 	sockopsMapTunnels        = "tunnels"
@@ -590,9 +606,7 @@ type sockopsMapSpecs struct {
 	Config       *ebpf.MapSpec `ebpf:"config"`
 	Counters     *ebpf.MapSpec `ebpf:"counters"`
 	Ct4          *ebpf.MapSpec `ebpf:"ct4"`
-	Ct4Overflow  *ebpf.MapSpec `ebpf:"ct4_overflow"`
 	Ct6          *ebpf.MapSpec `ebpf:"ct6"`
-	Ct6Overflow  *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices      *ebpf.MapSpec `ebpf:"devices"`
 	EndValues    *ebpf.MapSpec `ebpf:"end_values"`
 	Endpoints    *ebpf.MapSpec `ebpf:"endpoints"`
@@ -612,6 +626,8 @@ type sockopsMapSpecs struct {
 	Links        *ebpf.MapSpec `ebpf:"links"`
 	Opened       *ebpf.MapSpec `ebpf:"opened"`
 	Origins      *ebpf.MapSpec `ebpf:"origins"`
+	Overflow     *ebpf.MapSpec `ebpf:"overflow"`
+	OverflowUse  *ebpf.MapSpec `ebpf:"overflow_use"`
 	Overlay      *ebpf.MapSpec `ebpf:"overlay"`
 	Partial      *ebpf.MapSpec `ebpf:"partial"`
 	Paths        *ebpf.MapSpec `ebpf:"paths"`
@@ -621,7 +637,6 @@ type sockopsMapSpecs struct {
 	Routed       *ebpf.MapSpec `ebpf:"routed"`
 	Scanned      *ebpf.MapSpec `ebpf:"scanned"`
 	Shares       *ebpf.MapSpec `ebpf:"shares"`
-	TcpNumbers   *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelMtu    *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.MapSpec `ebpf:"tunnels"`
@@ -663,9 +678,7 @@ type sockopsMaps struct {
 	Config       *ebpf.Map `ebpf:"config"`
 	Counters     *ebpf.Map `ebpf:"counters"`
 	Ct4          *ebpf.Map `ebpf:"ct4"`
-	Ct4Overflow  *ebpf.Map `ebpf:"ct4_overflow"`
 	Ct6          *ebpf.Map `ebpf:"ct6"`
-	Ct6Overflow  *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices      *ebpf.Map `ebpf:"devices"`
 	EndValues    *ebpf.Map `ebpf:"end_values"`
 	Endpoints    *ebpf.Map `ebpf:"endpoints"`
@@ -685,6 +698,8 @@ type sockopsMaps struct {
 	Links        *ebpf.Map `ebpf:"links"`
 	Opened       *ebpf.Map `ebpf:"opened"`
 	Origins      *ebpf.Map `ebpf:"origins"`
+	Overflow     *ebpf.Map `ebpf:"overflow"`
+	OverflowUse  *ebpf.Map `ebpf:"overflow_use"`
 	Overlay      *ebpf.Map `ebpf:"overlay"`
 	Partial      *ebpf.Map `ebpf:"partial"`
 	Paths        *ebpf.Map `ebpf:"paths"`
@@ -694,7 +709,6 @@ type sockopsMaps struct {
 	Routed       *ebpf.Map `ebpf:"routed"`
 	Scanned      *ebpf.Map `ebpf:"scanned"`
 	Shares       *ebpf.Map `ebpf:"shares"`
-	TcpNumbers   *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelMtu    *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels      *ebpf.Map `ebpf:"tunnels"`
@@ -711,9 +725,7 @@ func (m *sockopsMaps) Close() error {
 		m.Config,
 		m.Counters,
 		m.Ct4,
-		m.Ct4Overflow,
 		m.Ct6,
-		m.Ct6Overflow,
 		m.Devices,
 		m.EndValues,
 		m.Endpoints,
@@ -733,6 +745,8 @@ func (m *sockopsMaps) Close() error {
 		m.Links,
 		m.Opened,
 		m.Origins,
+		m.Overflow,
+		m.OverflowUse,
 		m.Overlay,
 		m.Partial,
 		m.Paths,
@@ -742,7 +756,6 @@ func (m *sockopsMaps) Close() error {
 		m.Routed,
 		m.Scanned,
 		m.Shares,
-		m.TcpNumbers,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

@@ -1,6 +1,7 @@
 package bpf
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -46,8 +47,11 @@ func stackFits(t *testing.T, spec *ebpf.CollectionSpec) {
 		}
 	}
 	c, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Programs: ebpf.ProgramOptions{LogLevel: ebpf.LogLevelStats}})
+	if refused, ok := errors.AsType[*ebpf.VerifierError](err); ok {
+		t.Fatalf("%v\n%s", err, strings.Join(refused.Log, "\n"))
+	}
 	if err != nil {
-		t.Fatalf("%+v", err)
+		t.Fatal(err)
 	}
 	defer c.Close()
 	for name, p := range spec.Programs {

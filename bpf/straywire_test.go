@@ -129,12 +129,6 @@ func (w *tcpWay) lasts(t *testing.T, when string, want bool) {
 				ends = append(ends, ct.ExpiresSeconds)
 			}
 		}
-		var row abi.NATValue
-		for _, k := range w.keysOf(t, "nat") {
-			if (k.SrcPortBE == port || k.DstPortBE == port) && w.o.Maps()["nat"].Lookup(k, &row) == nil {
-				ends = append(ends, row.ExpiresSeconds)
-			}
-		}
 		if len(ends) == 0 || slices.ContainsFunc(ends, func(end uint32) bool { return int64(end) > now.Sec+1000 != want }) {
 			return fmt.Errorf("at %d, the rows last until %d", now.Sec, ends)
 		}

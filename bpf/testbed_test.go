@@ -91,13 +91,13 @@ func newNS(t testing.TB, name string) *testns.NS {
 func smallSizes() map[string]uint32 {
 	return map[string]uint32{
 		"ipcache": 1024, "ipcache_lpm": 1024, "classes": 1024, "policy": 1024, "ct4": 1024, "ct6": 1024, "events": 65536,
-		"ct4_overflow": 4096, "ct6_overflow": 4096, "frag_overflow": 1024, "origins": 256,
+		"nat": 4096, "overflow": 4096, "frag_overflow": 1024, "origins": 256,
 	}
 }
 
 func load(t testing.TB, sizes map[string]uint32) *Objects {
 	t.Helper()
-	dir := filepath.Join(pins, strings.NewReplacer("/", "_", ".", "_").Replace(t.Name()))
+	dir := filepath.Join(pinRoot, strings.NewReplacer("/", "_", ".", "_").Replace(t.Name()))
 	o, err := Load(Options{PinDir: dir, MapSizes: sizes})
 	if err != nil {
 		t.Fatalf("%+v", err)
@@ -355,14 +355,13 @@ func counterName(r abi.Reason, d abi.Direction) string {
 	return fmt.Sprintf("%s %s", r, [...]string{"egress", "ingress"}[d])
 }
 
-// forget removes all conntrack entries. If a holder has many flows, new ones go to the
-// overflow maps, and only a collector would notice that it has fewer now.
+// forget removes all conntrack entries.
 func (w *testbed) forget() {
 	w.t.Helper()
 	empty[abi.CT4Key](w, w.o.CT4)
 	empty[abi.CT6Key](w, w.o.CT6)
-	empty[abi.CT4Key](w, w.o.CT4Overflow)
-	empty[abi.CT6Key](w, w.o.CT6Overflow)
+	w.o.Recount(0).End()
+	w.o.Recount(1).End()
 }
 
 func empty[K any](w *testbed, m *ebpf.Map) {

@@ -10,11 +10,14 @@ import (
 
 	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/pin"
+
+	"github.com/varve-net/varve/internal/model/pins"
 )
 
-// knownPins returns the pins of maps and of cgroups' links, such as maps/ct4. It includes features that are off.
+// knownPins returns the pins of maps and of cgroups' links, such as maps/policy. It includes features that are off,
+// and two maps that the dataplane keeps as long as a proxy of a release may need them.
 func knownPins() map[string]bool {
-	known := map[string]bool{sockOpsPin(""): true}
+	known := map[string]bool{sockOpsPin(""): true, "maps/ct4": true, "maps/ct6": true}
 	for _, h := range socketHooks {
 		known["sockets/"+h.name] = true
 	}
@@ -22,7 +25,7 @@ func knownPins() map[string]bool {
 		for _, field := range reflect.VisibleFields(reflect.TypeOf(specs)) {
 			name := field.Tag.Get("ebpf")
 			if !unpinnedMaps[name] {
-				known["maps/"+name] = true
+				known["maps/"+pins.OfMap(name)] = true
 			}
 		}
 	}

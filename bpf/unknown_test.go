@@ -1,12 +1,14 @@
 package bpf
 
 import (
+	"math"
 	"net/netip"
 	"testing"
 
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // skbOrigin is struct __sk_buff with the fields that say where a packet comes from.
@@ -53,8 +55,9 @@ func TestClientOfUnknownAddress(t *testing.T) {
 			w.put(w.o.Endpoints, abi.EndpointKey{Ifindex: w.a.ifindex}, w.a.value)
 			f := frame{src: c.src, dst: v.of(w.a), proto: udp, srcPort: uint16(50000 + i), dstPort: 53}
 			if c.told {
-				key := abi.OriginKey{Src: abi.AddrFrom(f.src), Dst: abi.AddrFrom(f.dst), SrcPortBE: portBE(f.srcPort), DstPortBE: portBE(53), Protocol: udp}
-				w.put(w.o.Origins, key, abi.OriginValue{Addr: abi.AddrFrom(v.outside), Identity: abi.IdentityWorld})
+				key, side := record.KeyOf(netip.AddrPortFrom(f.src, f.srcPort), netip.AddrPortFrom(f.dst, f.dstPort), udp)
+				head := record.Head{Flags: side | record.Unjudged | record.Forwarded, ExpiresSeconds: math.MaxInt32}
+				w.put(w.recordsOf(key), key.Bytes(), &record.Record{Head: head, Service: abi.AddrFrom(v.outside)})
 			}
 			var verdict uint32
 			do(t, w.ns, func() (err error) {

@@ -159,7 +159,7 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 	to = ifindex && !ip_offset(p) && !framing_get().encrypted ? endpoint_find(ifindex) : 0;
 	if (!to || (to->flags & ENDPOINT_ADOPTED) || !fits_link(skb, p, ifindex))
 		return TC_ACT_OK;
-	ct = flow_of(p, ct_src_side(p));
+	ct = flow_of(p);
 	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, ct_src_side(p)) &&
 	    !side_is_served(&ct->side[ct_src_side(p) & 1]))
 		return TC_ACT_OK; /* it has begun in the stack */

@@ -97,7 +97,8 @@ type uplinkCt4Key struct {
 	Addr     [2]uint32
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type uplinkCt6Key struct {
@@ -105,7 +106,8 @@ type uplinkCt6Key struct {
 	Addr     [2][16]uint8
 	Port     [2]uint16
 	Protocol uint8
-	Pad      [3]uint8
+	Zone     uint8
+	Pad      [2]uint8
 }
 
 type uplinkCtValue struct {
@@ -122,6 +124,20 @@ type uplinkCtValue struct {
 		Tcp     uint8
 		ByHost  uint8
 	}
+	Pending     [2]uint64
+	Last        [2]uint32
+	Acked       [2]uint16
+	ClientPort  uint16
+	FirstPort   uint16
+	BackendPort uint16
+	ServicePort uint16
+	NodePort    uint16
+	Pad         uint16
+	Set         uint64
+	Client      [16]uint8
+	Backend     [16]uint8
+	Service     [16]uint8
+	Node        [16]uint8
 }
 
 type uplinkDevice struct {
@@ -184,6 +200,13 @@ type uplinkEvent struct {
 	Reason    uint8
 	Ethertype uint16
 	Dscp      uint16
+}
+
+type uplinkFlowKey struct {
+	_    structs.HostLayout
+	V4   uplinkCt4Key
+	_    [24]byte
+	Ipv4 uint32
 }
 
 type uplinkFqdnFlows struct {
@@ -373,12 +396,6 @@ type uplinkMembers struct {
 	Addr  [511]uplinkAddr
 }
 
-type uplinkNatCopy struct {
-	_     structs.HostLayout
-	Row   uplinkNatValue
-	Other uplinkNatValue
-}
-
 type uplinkNatKey struct {
 	_        structs.HostLayout
 	Src      [16]uint8
@@ -390,14 +407,10 @@ type uplinkNatKey struct {
 	Pad      [2]uint8
 }
 
-type uplinkNatValue struct {
-	_       structs.HostLayout
-	Set     uint64
-	Addr    [16]uint8
-	Port    uint16
-	Source  uint8
-	Tcp     uint8
-	Expires uint32
+type uplinkNatLink struct {
+	_     structs.HostLayout
+	Flow  uplinkFlowKey
+	Taken uint32
 }
 
 type uplinkNodeAddress struct {
@@ -420,6 +433,14 @@ type uplinkOriginValue struct {
 	Addr     [16]uint8
 	Identity uint32
 	Way      uint32
+}
+
+type uplinkOverflowUse struct {
+	_        structs.HostLayout
+	Next     uint32
+	Length   uint32
+	Links    int32
+	LinkRoom int32
 }
 
 type uplinkOverlay struct {
@@ -471,6 +492,15 @@ type uplinkProxy struct {
 	OwnPort uint16
 	L7Port  uint16
 	Pad     [2]uint8
+}
+
+type uplinkScratch struct {
+	_      structs.HostLayout
+	Record uplinkCtValue
+	Outer  uplinkNatKey
+	Link   uplinkNatLink
+	Flow   uplinkFlowKey
+	_      [4]byte
 }
 
 type uplinkSeal struct {
@@ -568,20 +598,6 @@ type uplinkSourceRangeValue struct {
 	Allowed uint32
 }
 
-type uplinkTcpBucket struct {
-	_    structs.HostLayout
-	Tag  [8]uint32
-	Rank [8]uint32
-	Side [8][2]struct {
-		_       structs.HostLayout
-		Last    uint32
-		Maybe   uint32
-		Acked   uint16
-		Pending uint8
-		Closed  uint8
-	}
-}
-
 type uplinkTunnel struct {
 	_     structs.HostLayout
 	Node  uint64
@@ -609,9 +625,7 @@ const (
 	uplinkMapConfig         = "config"
 	uplinkMapCounters       = "counters"
 	uplinkMapCt4            = "ct4"
-	uplinkMapCt4Overflow    = "ct4_overflow"
 	uplinkMapCt6            = "ct6"
-	uplinkMapCt6Overflow    = "ct6_overflow"
 	uplinkMapDevices        = "devices"
 	uplinkMapEndpoints      = "endpoints"
 	uplinkMapEntryNodes     = "entry_nodes"
@@ -640,10 +654,11 @@ const (
 	uplinkMapMasquerade     = "masquerade"
 	uplinkMapMembers        = "members"
 	uplinkMapNat            = "nat"
-	uplinkMapNatAssured     = "nat_assured"
 	uplinkMapNodeAddresses  = "node_addresses"
 	uplinkMapOpening        = "opening"
 	uplinkMapOrigins        = "origins"
+	uplinkMapOverflow       = "overflow"
+	uplinkMapOverflowUse    = "overflow_use"
 	uplinkMapOverlay        = "overlay"
 	uplinkMapPartial        = "partial"
 	uplinkMapPingAddresses  = "ping_addresses"
@@ -652,6 +667,7 @@ const (
 	uplinkMapRefusals       = "refusals"
 	uplinkMapRightWays      = "right_ways"
 	uplinkMapRouted         = "routed"
+	uplinkMapScratch        = "scratch"
 	uplinkMapSealedFlows    = "sealed_flows"
 	uplinkMapSealedSockets  = "sealed_sockets"
 	uplinkMapSeals          = "seals"
@@ -664,7 +680,6 @@ const (
 	uplinkMapSlots          = "slots"
 	uplinkMapSnatNodes      = "snat_nodes"
 	uplinkMapSourceRanges   = "source_ranges"
-	uplinkMapTcpNumbers     = "tcp_numbers"
 	uplinkMapTunnelMtu      = "tunnel_mtu"
 	uplinkMapTunnelSource   = "tunnel_source"
 	uplinkMapTunnels        = "tunnels"
@@ -743,9 +758,7 @@ type uplinkMapSpecs struct {
 	Config        *ebpf.MapSpec `ebpf:"config"`
 	Counters      *ebpf.MapSpec `ebpf:"counters"`
 	Ct4           *ebpf.MapSpec `ebpf:"ct4"`
-	Ct4Overflow   *ebpf.MapSpec `ebpf:"ct4_overflow"`
 	Ct6           *ebpf.MapSpec `ebpf:"ct6"`
-	Ct6Overflow   *ebpf.MapSpec `ebpf:"ct6_overflow"`
 	Devices       *ebpf.MapSpec `ebpf:"devices"`
 	Endpoints     *ebpf.MapSpec `ebpf:"endpoints"`
 	EntryNodes    *ebpf.MapSpec `ebpf:"entry_nodes"`
@@ -774,10 +787,11 @@ type uplinkMapSpecs struct {
 	Masquerade    *ebpf.MapSpec `ebpf:"masquerade"`
 	Members       *ebpf.MapSpec `ebpf:"members"`
 	Nat           *ebpf.MapSpec `ebpf:"nat"`
-	NatAssured    *ebpf.MapSpec `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.MapSpec `ebpf:"node_addresses"`
 	Opening       *ebpf.MapSpec `ebpf:"opening"`
 	Origins       *ebpf.MapSpec `ebpf:"origins"`
+	Overflow      *ebpf.MapSpec `ebpf:"overflow"`
+	OverflowUse   *ebpf.MapSpec `ebpf:"overflow_use"`
 	Overlay       *ebpf.MapSpec `ebpf:"overlay"`
 	Partial       *ebpf.MapSpec `ebpf:"partial"`
 	PingAddresses *ebpf.MapSpec `ebpf:"ping_addresses"`
@@ -786,6 +800,7 @@ type uplinkMapSpecs struct {
 	Refusals      *ebpf.MapSpec `ebpf:"refusals"`
 	RightWays     *ebpf.MapSpec `ebpf:"right_ways"`
 	Routed        *ebpf.MapSpec `ebpf:"routed"`
+	Scratch       *ebpf.MapSpec `ebpf:"scratch"`
 	SealedFlows   *ebpf.MapSpec `ebpf:"sealed_flows"`
 	SealedSockets *ebpf.MapSpec `ebpf:"sealed_sockets"`
 	Seals         *ebpf.MapSpec `ebpf:"seals"`
@@ -798,7 +813,6 @@ type uplinkMapSpecs struct {
 	Slots         *ebpf.MapSpec `ebpf:"slots"`
 	SnatNodes     *ebpf.MapSpec `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.MapSpec `ebpf:"source_ranges"`
-	TcpNumbers    *ebpf.MapSpec `ebpf:"tcp_numbers"`
 	TunnelMtu     *ebpf.MapSpec `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.MapSpec `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.MapSpec `ebpf:"tunnels"`
@@ -847,9 +861,7 @@ type uplinkMaps struct {
 	Config        *ebpf.Map `ebpf:"config"`
 	Counters      *ebpf.Map `ebpf:"counters"`
 	Ct4           *ebpf.Map `ebpf:"ct4"`
-	Ct4Overflow   *ebpf.Map `ebpf:"ct4_overflow"`
 	Ct6           *ebpf.Map `ebpf:"ct6"`
-	Ct6Overflow   *ebpf.Map `ebpf:"ct6_overflow"`
 	Devices       *ebpf.Map `ebpf:"devices"`
 	Endpoints     *ebpf.Map `ebpf:"endpoints"`
 	EntryNodes    *ebpf.Map `ebpf:"entry_nodes"`
@@ -878,10 +890,11 @@ type uplinkMaps struct {
 	Masquerade    *ebpf.Map `ebpf:"masquerade"`
 	Members       *ebpf.Map `ebpf:"members"`
 	Nat           *ebpf.Map `ebpf:"nat"`
-	NatAssured    *ebpf.Map `ebpf:"nat_assured"`
 	NodeAddresses *ebpf.Map `ebpf:"node_addresses"`
 	Opening       *ebpf.Map `ebpf:"opening"`
 	Origins       *ebpf.Map `ebpf:"origins"`
+	Overflow      *ebpf.Map `ebpf:"overflow"`
+	OverflowUse   *ebpf.Map `ebpf:"overflow_use"`
 	Overlay       *ebpf.Map `ebpf:"overlay"`
 	Partial       *ebpf.Map `ebpf:"partial"`
 	PingAddresses *ebpf.Map `ebpf:"ping_addresses"`
@@ -890,6 +903,7 @@ type uplinkMaps struct {
 	Refusals      *ebpf.Map `ebpf:"refusals"`
 	RightWays     *ebpf.Map `ebpf:"right_ways"`
 	Routed        *ebpf.Map `ebpf:"routed"`
+	Scratch       *ebpf.Map `ebpf:"scratch"`
 	SealedFlows   *ebpf.Map `ebpf:"sealed_flows"`
 	SealedSockets *ebpf.Map `ebpf:"sealed_sockets"`
 	Seals         *ebpf.Map `ebpf:"seals"`
@@ -902,7 +916,6 @@ type uplinkMaps struct {
 	Slots         *ebpf.Map `ebpf:"slots"`
 	SnatNodes     *ebpf.Map `ebpf:"snat_nodes"`
 	SourceRanges  *ebpf.Map `ebpf:"source_ranges"`
-	TcpNumbers    *ebpf.Map `ebpf:"tcp_numbers"`
 	TunnelMtu     *ebpf.Map `ebpf:"tunnel_mtu"`
 	TunnelSource  *ebpf.Map `ebpf:"tunnel_source"`
 	Tunnels       *ebpf.Map `ebpf:"tunnels"`
@@ -921,9 +934,7 @@ func (m *uplinkMaps) Close() error {
 		m.Config,
 		m.Counters,
 		m.Ct4,
-		m.Ct4Overflow,
 		m.Ct6,
-		m.Ct6Overflow,
 		m.Devices,
 		m.Endpoints,
 		m.EntryNodes,
@@ -952,10 +963,11 @@ func (m *uplinkMaps) Close() error {
 		m.Masquerade,
 		m.Members,
 		m.Nat,
-		m.NatAssured,
 		m.NodeAddresses,
 		m.Opening,
 		m.Origins,
+		m.Overflow,
+		m.OverflowUse,
 		m.Overlay,
 		m.Partial,
 		m.PingAddresses,
@@ -964,6 +976,7 @@ func (m *uplinkMaps) Close() error {
 		m.Refusals,
 		m.RightWays,
 		m.Routed,
+		m.Scratch,
 		m.SealedFlows,
 		m.SealedSockets,
 		m.Seals,
@@ -976,7 +989,6 @@ func (m *uplinkMaps) Close() error {
 		m.Slots,
 		m.SnatNodes,
 		m.SourceRanges,
-		m.TcpNumbers,
 		m.TunnelMtu,
 		m.TunnelSource,
 		m.Tunnels,

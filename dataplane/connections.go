@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 
 	"github.com/varve-net/varve/bpf"
@@ -24,8 +25,7 @@ func EachFlow(ctx context.Context, o *bpf.Objects, fn func(Flow) error) error {
 }
 
 // CollectFlows removes expired entries and returns their number. It also counts the
-// remaining entries of each container. If a container's share has room again, its flows in
-// the overflow map move back. Packets may flow meanwhile: each entry is read again just
+// remaining entries of each container. Packets may flow meanwhile: each entry is read again just
 // before it is removed. If a flow still loses its entry at that moment, it is judged as a
 // new one.
 func (d *Dataplane) CollectFlows(ctx context.Context) (int, error) {
@@ -34,8 +34,7 @@ func (d *Dataplane) CollectFlows(ctx context.Context) (int, error) {
 
 var _ datapath.NATLister = (*Dataplane)(nil)
 
-// CollectNAT removes the expired rows of nat and nat_assured, as CollectFlows does for conntrack. It returns how much
-// room the remaining rows use. If the maps are empty, it needs only a few system calls.
+// CollectNAT does the same if any flow is translated, and returns how much room such flows use.
 func (d *Dataplane) CollectNAT(ctx context.Context) (use datapath.NATUse, err error) {
 	var masqueraded []netip.Prefix
 	for _, m := range d.firewall.Spec().Masquerade {
@@ -44,8 +43,17 @@ func (d *Dataplane) CollectNAT(ctx context.Context) (use datapath.NATUse, err er
 	return d.flows.CollectNAT(ctx, masqueraded)
 }
 
-// NATRows returns the rows of nat and nat_assured in no order, also expired ones. A key that both maps have gives one
-// row. A row that is added or removed during the call may be missing.
+// NATRows returns the steps of all translations in no order, also expired ones. A flow that is added or removed during
+// the call may be missing.
 func (d *Dataplane) NATRows(ctx context.Context) ([]datapath.NATRow, error) {
 	return d.flows.NATRows(ctx)
+}
+
+// ServeOldProxy keeps or removes the maps in which a DNS proxy of release 560ccace looks for connections. Call it
+// regularly after RetireMaps.
+func (d *Dataplane) ServeOldProxy(ctx context.Context, need datapath.OldProxy) error {
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	err := d.flows.ServeOldProxy(ctx, need)
+	return errors.Join(err, d.node.NotePins())
 }

@@ -61,6 +61,7 @@ type Config struct {
 	Master                 string
 	EnableIPv4, EnableIPv6 bool
 	Encrypted              bool // packets to other nodes are encrypted; see Encrypter
+	NoServices, NoDNSProxy bool // these features stay off, so their maps start tiny
 	NewFlowEvents          bool // send an event for each allowed flow
 	// BBR makes BBR the congestion control of TCP on the node and in new containers. With BBRHostOnly, new containers
 	// get CUBIC.
@@ -146,6 +147,7 @@ func (d *Dataplane) wire(ns *netspace.Namespace) {
 	d.host = hostnet.New(d.node, c.host())
 	d.firewall = firewall.New(d.node, NodeSpec{})
 	d.flows = conntrack.New(d.node, d.settings, d.report)
+	d.node.CopyConnections = d.flows.CopyReleased
 	d.sockmap = sockmap.New(d.node)
 	d.uplinks = uplink.New(d.node, uplink.Config{
 		MaglevPlaces: cmp.Or(c.MaglevPlaces, directPlaces),
@@ -168,6 +170,23 @@ func (d *Dataplane) wire(ns *netspace.Namespace) {
 
 func (c Config) host() hostnet.Config { return hostnet.Config{BBR: c.BBR, BBRHostOnly: c.BBRHostOnly} }
 
+func (c Config) unusedMaps() (names []string) {
+	for _, feature := range []struct {
+		off  bool
+		maps []string
+	}{
+		{!c.EnableIPv4, []string{"ct4"}},
+		{!c.EnableIPv6, []string{"ct6"}},
+		{c.NoServices, []string{"nat", "affinity", "searches"}},
+		{c.NoDNSProxy, []string{"fqdn", "fqdn_flows"}},
+	} {
+		if feature.off {
+			names = append(names, feature.maps...)
+		}
+	}
+	return names
+}
+
 func (d *Dataplane) load() error {
 	ns, err := netspace.Open(d.config.Netns)
 	if err != nil {
@@ -183,7 +202,11 @@ func (d *Dataplane) load() error {
 	if err := d.node.RestorePins(); err != nil {
 		return err
 	}
-	d.objs, err = bpf.Load(bpf.Options{PinDir: d.config.PinDir, MapSizes: d.config.MapSizes, Slaves: d.config.Master != "", Encrypted: d.config.Encrypted})
+	if err := d.flows.OpenReleased(); err != nil {
+		return err
+	}
+	c := d.config
+	d.objs, err = bpf.Load(bpf.Options{PinDir: c.PinDir, MapSizes: c.MapSizes, Slaves: c.Master != "", Encrypted: c.Encrypted, Unused: c.unusedMaps()})
 	d.node.Objs = d.objs
 	return err
 }
@@ -220,7 +243,7 @@ func (d *Dataplane) takeOver() (err error) {
 	}
 	d.node.Guard = bpf.NewGuard(d.objs)
 	d.rows = newRowChecker(d.syncer)
-	if err := d.replacePrograms(); err != nil {
+	if err := d.node.Replace(d.replacePrograms); err != nil {
 		return err
 	}
 	return d.node.NotePins()
@@ -280,6 +303,7 @@ func (d *Dataplane) Close() error {
 	d.uplinks.Close()
 	d.sockmap.Close()
 	d.node.Held.Close()
+	errs = append(errs, d.flows.CloseReleased())
 	if d.objs != nil {
 		errs = append(errs, d.objs.Close())
 	}
@@ -322,7 +346,7 @@ func (d *Dataplane) Enforce(ctx context.Context, desired *projections.Tables, de
 	d.mu.Lock()
 	d.bind = maps.Clone(bind)
 	d.mu.Unlock()
-	return stats, d.migrate(ctx)
+	return stats, nil
 }
 
 // Clean removes the old rows that Enforce left.
@@ -331,7 +355,7 @@ func (d *Dataplane) Clean() error { return d.syncer.Clean() }
 // Resizes reports whether TakeOver will change the size of a map.
 func (d *Dataplane) Resizes() bool { return d.objs.Resizes() }
 
-// RetireMaps frees the old maps after TakeOver has changed the size of a map, and removes the pins of a later release.
+// RetireMaps frees the old maps after TakeOver has changed the size of a map, and removes the pins of other releases.
 // The caller must first replace all old programs, including those for services and for the tunnel.
 func (d *Dataplane) RetireMaps(ctx context.Context) error {
 	d.node.Pins.Lock()
@@ -340,7 +364,10 @@ func (d *Dataplane) RetireMaps(ctx context.Context) error {
 		return err
 	}
 	d.node.Held.Close() // otherwise the next repair would restore the removed pins
-	err := d.objs.RetireMaps(ctx)
+	err := d.flows.CopyReleased(ctx)
+	if err == nil {
+		err = errors.Join(d.flows.CloseReleased(), d.objs.RetireMaps(ctx))
+	}
 	return errors.Join(err, d.node.NotePins())
 }
 

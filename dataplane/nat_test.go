@@ -1,29 +1,37 @@
 package dataplane
 
 import (
-	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
-// replyRow returns the row that gives the replies from a destination to a port of the node back to a client.
-func replyRow(from string, port uint16, client string, expires uint32) (abi.NATKey, abi.NATValue) {
-	src := netip.MustParseAddrPort(from)
-	k := abi.NATKey{Src: abi.AddrFrom(src.Addr()), Dst: abi.AddrFrom(netip.MustParseAddr("192.0.2.1")), Protocol: 6, Hook: abi.NATIn}
-	binary.BigEndian.PutUint16(k.SrcPortBE[:], src.Port())
-	binary.BigEndian.PutUint16(k.DstPortBE[:], port)
-	return k, abi.NATValue{Addr: abi.AddrFrom(netip.MustParseAddr(client)), PortBE: [2]byte{0, 9}, ExpiresSeconds: expires}
+// forwarded returns the record of a client that comes to a node port, and whose backend is on another node.
+func forwarded(port uint16, expires uint32, tcp uint8) (record.Key, *record.Record) {
+	client, backend := netip.AddrPortFrom(netip.MustParseAddr("203.0.113.9"), port), netip.MustParseAddrPort("10.0.2.5:80")
+	node := abi.AddrFrom(netip.MustParseAddr("192.0.2.1"))
+	k, side := record.KeyOf(client, backend, unix.IPPROTO_TCP)
+	return k, &record.Record{
+		Head: record.Head{
+			Flags:          side | side*record.Client | record.Unjudged | record.Served | record.SNAT | abi.CTSeenReply,
+			ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: tcp}, {TCP: tcp}},
+		},
+		Client: k.Addr[side], ClientPortBE: k.PortBE[side], FirstPortBE: k.PortBE[side], Backend: k.Addr[1-side], BackendPortBE: k.PortBE[1-side],
+		Service: node, ServicePortBE: record.PortBE(30080), Node: node, NodePortBE: record.PortBE(60000 + port),
+	}
 }
 
-func TestCollectNATRemovesExpiredRowsAndCountsTheOthers(t *testing.T) {
+func TestCollectNATRemovesExpiredFlowsWithTheirLinks(t *testing.T) {
 	t.Parallel()
 	w := newNode(t, nil)
 	now, err := conntrack.BootSeconds()
@@ -31,29 +39,40 @@ func TestCollectNATRemovesExpiredRowsAndCountsTheOthers(t *testing.T) {
 	if use, err := w.CollectNAT(t.Context()); err != nil || use.Assured.Used != 0 || use.Unassured.Room == 0 {
 		t.Errorf("empty maps: %+v, %v", use, err)
 	}
-	live, old, all := now+3600, now-conntrack.CollectGrace-1, w.objs.Maps()
-	for i, expires := range [][2]uint32{{live, live}, {live, 0}, {0, live}, {old, live}, {live, old}, {old, old}, {old, 0}, {0, old}} {
-		k, v := replyRow("10.0.2.5:80", uint16(2000+i), "203.0.113.9", expires[0])
-		if expires[0] != 0 {
-			w.check(all["nat"].Put(k, v))
+	live, old, links := now+3600, now-conntrack.CollectGrace-1, w.objs.Maps()["nat"]
+	for i, c := range []struct {
+		expires uint32 // 0: there are only its links
+		tcp     uint8
+	}{{live, abi.TCPData}, {live, abi.TCPSyn}, {live, abi.TCPFin}, {old, abi.TCPData}, {0, 0}} {
+		k, r := forwarded(uint16(i+1), c.expires, c.tcp)
+		if c.expires != 0 {
+			w.check(w.objs.CT4.Put(k.Bytes(), r))
 		}
-		if v.ExpiresSeconds = expires[1]; expires[1] != 0 {
-			w.check(all["nat_assured"].Put(k, datapath.NATCopy{Row: v}))
+		for _, outer := range r.Links(k.Protocol) {
+			w.check(links.Put(outer, record.LinkTo(k)))
+			w.objs.OverflowUse().Links.Add(1)
 		}
 	}
 	use, err := w.CollectNAT(t.Context())
-	if err != nil || use.Assured.Used != 3 || use.Unassured.Used != 2 || use.Forwarded.Used != 5 || use.Forwarded.Destination.String() != "10.0.2.5:80" {
-		t.Errorf("%+v, %v; want 3 assured rows, 2 others and 5 ports", use, err)
+	if err != nil || use.Assured.Used != 2 || use.Unassured.Used != 2 || use.Forwarded.Used != 3 || use.Forwarded.Destination.String() != "10.0.2.5:80" {
+		t.Errorf("%+v, %v; want 2 links of an established flow, 2 of an opening one, and 3 ports", use, err)
+	}
+	left, err := bpfmap.Rows[abi.NATKey, record.Link](t.Context(), "nat", links)
+	if counted := w.objs.OverflowUse().Links.Load(); err != nil || len(left) != 6 || counted != 6 {
+		t.Errorf("%d links are left and %d are counted, want 6; %v", len(left), counted, err)
 	}
 	rows, err := w.NATRows(t.Context())
 	w.check(err)
 	slices.SortFunc(rows, datapath.NATRow.Compare)
 	var got []string
-	for _, r := range rows {
-		got = append(got, fmt.Sprint(r.Dst.Port(), r.NewDst, r.Assured, r.ExpiresIn > 0))
+	for _, r := range slices.DeleteFunc(rows, func(r datapath.NATRow) bool { return !r.Assured }) {
+		got = append(got, fmt.Sprint(r.Hook, r.Src, r.Dst, r.NewSrc, r.NewDst))
 	}
 	if diff := cmp.Diff([]string{
-		"2000 203.0.113.9:9 true true", "2001 203.0.113.9:9 false true", "2002 203.0.113.9:9 true true", "2003 203.0.113.9:9 true true", "2004 203.0.113.9:9 false true",
+		"0 10.0.2.5:80 192.0.2.1:60001 10.0.2.5:80 203.0.113.9:1",
+		"1 10.0.2.5:80 203.0.113.9:1 192.0.2.1:30080 203.0.113.9:1",
+		"1 203.0.113.9:1 10.0.2.5:80 192.0.2.1:60001 10.0.2.5:80",
+		"0 203.0.113.9:1 192.0.2.1:30080 203.0.113.9:1 10.0.2.5:80",
 	}, got); diff != "" {
 		t.Error(diff)
 	}

@@ -8,8 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cilium/ebpf"
-
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
 )
@@ -120,36 +118,20 @@ func TestCollectFlowsRemovesExpiredOnesOnly(t *testing.T) {
 	}
 }
 
-// TestCollectFlowsTakesBack: flows in the overflow map move back when their share has room
-// again. The maps also report how full they are.
-func TestCollectFlowsTakesBack(t *testing.T) {
+// A collection corrects how full the maps are. Flows beyond their holder's share do not count.
+func TestCollectFlowsCountsTheShares(t *testing.T) {
 	t.Parallel()
 	w := newNode(t, map[string]uint32{"ct4": 1024})
 	now, err := conntrack.BootSeconds()
 	w.check(err)
-	room := w.MapUses()[0].Room
-	put := func(m *ebpf.Map, from, to int, flags uint32) {
-		for i := from; i < to; i++ {
-			v := abi.CTValue{ExpiresSeconds: now + 3600, Flags: flags, Side: [2]abi.CTSide{{Ifindex: 7}, {}}}
-			w.check(m.Put(abi.CT4Key{PortBE: [2][2]byte{{byte(i >> 8), byte(i)}, {}}, Protocol: 17}, v))
-		}
+	for i := range 30 {
+		v := abi.CTValue{ExpiresSeconds: now + 3600, Flags: uint32(i/20) * abi.CTOverflow, Side: [2]abi.CTSide{{Ifindex: 7}, {}}}
+		w.check(w.objs.CT4.Put(abi.CT4Key{PortBE: [2][2]byte{{0, byte(i)}, {}}, Protocol: 17}, v))
 	}
-	put(w.objs.CT4, 0, room/2-10, 0)
-	put(w.objs.CT4Overflow, room/2-10, room/2+10, abi.CTOverflow)
-	_, err = w.CollectFlows(context.Background())
+	_, err = w.CollectFlows(t.Context())
 	w.check(err)
-	if use := w.MapUses()[0]; use.Map != "ct4" || use.Used != room/2 {
-		t.Errorf("%+v, want the share of one, %d", use, room/2)
-	}
-	beyond := 0
-	w.check(w.Flows(context.Background(), func(f Flow) error {
-		if f.Overflow {
-			beyond++
-		}
-		return nil
-	}))
-	if beyond != 10 {
-		t.Errorf("%d flows are beyond the share, want the 10 that found no room", beyond)
+	if use := w.MapUses()[0]; use.Map != "ct4" || use.Used != 20 {
+		t.Errorf("%+v, want the 20 flows within the share", use)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/record"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/projections"
 )
@@ -123,9 +124,8 @@ func TestEndFlowsLeavesOnlyOtherAddresses(t *testing.T) {
 		a, port := abi.AddrFrom(addr), [2]byte{1, byte(i)}
 		w.check(errors.Join(
 			all["ct4"].Put(abi.CT4Key{Addr: [2][4]byte{addr.As4(), far.As4()}}, abi.CTValue{}),
-			all["ct4_overflow"].Put(abi.CT4Key{Addr: [2][4]byte{far.As4(), addr.As4()}}, abi.CTValue{}),
-			all["nat"].Put(abi.NATKey{Src: a, Dst: other}, abi.NATValue{}),
-			all["nat"].Put(abi.NATKey{Src: other, DstPortBE: port}, abi.NATValue{Addr: a}),
+			all["ct4"].Put(abi.CT4Key{Addr: [2][4]byte{far.As4(), addr.As4()}}, abi.CTValue{}),
+			all["ct4"].Put(abi.CT4Key{PortBE: [2][2]byte{port}}, &record.Record{Head: record.Head{Flags: record.Direct}, Backend: a}),
 			all["affinity"].Put(abi.AffinityKey{Client: a}, abi.AffinityValue{Addr: other}),
 			all["affinity"].Put(abi.AffinityKey{Set: uint64(i), Client: other}, abi.AffinityValue{Addr: a}),
 			all["origins"].Put(abi.OriginKey{Src: other, Dst: a}, abi.OriginValue{}),
@@ -139,7 +139,7 @@ func TestEndFlowsLeavesOnlyOtherAddresses(t *testing.T) {
 		))
 	}
 	w.check(w.flows.End(lastOwners{abi.AddrFrom(gone): 2}))
-	for name, want := range map[string]int{"ct4": 1, "ct4_overflow": 1, "nat": 2, "affinity": 2, "origins": 1} {
+	for name, want := range map[string]int{"ct4": 3, "affinity": 2, "origins": 1} {
 		var key, value []byte
 		left := 0
 		for rows := all[name].Iterate(); rows.Next(&key, &value); {

@@ -402,7 +402,7 @@ type Config struct {
 	EnableIPv4            bool
 	EnableIPv6            bool
 	NewFlowEvents         bool // send an EventNewFlow for each allowed flow
-	Handover              bool // packets that would be dropped go to the next program of the hook; used only by Objects.Migrate
+	Handover              bool // has no effect
 	IPVS                  bool // the host has the addresses of services, for kube-proxy
 	_                     uint8
 	TCPEstablishedSeconds uint32 // for TCP and SCTP

@@ -5,7 +5,8 @@ type CT4Key struct {
 	Addr     [2][4]byte
 	PortBE   [2][2]byte
 	Protocol uint8
-	_        [3]uint8
+	Zone     uint8 // 1: a connection of a proxy; else 0
+	_        [2]uint8
 }
 
 // CT6Key is the same as CT4Key, for IPv6.
@@ -13,7 +14,8 @@ type CT6Key struct {
 	Addr     [2][16]byte
 	PortBE   [2][2]byte
 	Protocol uint8
-	_        [3]uint8
+	Zone     uint8 // 1: a connection of a proxy; else 0
+	_        [2]uint8
 }
 
 // Flags of CTSide.TCP.
@@ -40,7 +42,7 @@ const (
 	CTProxy     uint32 = 8   // the flow goes to the DNS proxy, whatever the address is
 	CTHome      uint32 = 16  // both sides are on this node: no packet of the flow comes from outside
 	CTHidden    uint32 = 32  // the address does not belong to the side that opened the flow: see SrcIdentity
-	CTOverflow  uint32 = 64  // in the map for flows beyond their holder's share
+	CTOverflow  uint32 = 64  // beyond its holder's share: it is removed soon, unless it is established
 	CTL7        uint32 = 256 // with CTProxy: the proxy for requests
 	CTService   uint32 = 128 // opened to a service: replies get its address as their source
 )
@@ -53,6 +55,7 @@ type CTValue struct {
 	ExpiresSeconds uint32 // on CLOCK_MONOTONIC
 	SrcIdentity    uint32
 	Side           [2]CTSide
+	_              [14]uint64 // sequence numbers and translations
 }
 
 // HolderSlots is the maximum number of holders.
@@ -113,8 +116,8 @@ type Holder struct {
 type Shares struct {
 	Room       [4]uint32 // how much there is in total
 	Flows      [2]uint32 // sum over all holders
-	Overflowed [2]uint32 // flows that went to ct4_overflow and ct6_overflow
-	Drained    [2]uint32 // the value of Overflowed when these maps were empty again
+	Overflowed [2]uint32 // flows that were beyond their holder's share
+	Drained    [2]uint32 // only for the programs of 560ccace
 	Recent     Recent
 	Partial    uint32 // sum over all holders
 	Holder     [HolderSlots]Holder

@@ -161,7 +161,7 @@ type NATKey struct {
 	_         [2]uint8
 }
 
-// NATValue contains the new source or destination of the packet.
+// NATValue contains the new source or destination of the packet, in the map nat of release 560ccace.
 type NATValue struct {
 	Set            uint64 // the set of the backend Addr; 0: Addr is not a backend
 	Addr           Addr

@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "6c60add402be60ae"
+        varve.net/configuration: "fa9bfa5e2446e1a4"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -292,7 +292,7 @@ data:
               labels: {severity: warning}
               annotations:
                 summary: "BPF map {{ $labels.map_name }} is {{ $value | humanizePercentage }} full at {{ $labels.instance }}"
-                description: "When it is full, new connections can be evicted. Raise its size with --bpf-map-max."
+                description: "When it is full, new connections can fail. Raise its size with --bpf-map-max nat=ENTRIES."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvenatnearlyfull
             - alert: VarveNATPortsNearlyGone
               expr: varve_nat_port_pressure >= 0.8

@@ -87,7 +87,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "BPF map {{ $labels.map_name }} is {{ $value | humanizePercentage }} full at {{ $labels.instance }}"
-          description: "When it is full, new connections can be evicted. Raise its size with --bpf-map-max."
+          description: "When it is full, new connections can fail. Raise its size with --bpf-map-max nat=ENTRIES."
       - alert: VarveNATPortsNearlyGone
         expr: varve_nat_port_pressure >= 0.8
         for: 1m

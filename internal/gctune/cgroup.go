@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/varve-net/varve/internal/mountinfo"
 )
 
@@ -34,6 +36,20 @@ func (c *cgroups) free() int64 {
 		free = min(free, freeIn(dir))
 	}
 	return free
+}
+
+// Memory returns the bytes of the machine's RAM, and the lowest limit of the cgroups above this process. Without a
+// limit, that is a very large number.
+func Memory() (ram, limit int64) {
+	var machine unix.Sysinfo_t
+	_ = unix.Sysinfo(&machine) // fails only for a bad pointer
+	var c cgroups
+	c.free() // finds the folders
+	limit = unlimited
+	for _, dir := range c.dirs {
+		limit = min(limit, limitOf(dir))
+	}
+	return int64(machine.Totalram) * int64(machine.Unit), limit
 }
 
 // cgroupDirs returns the folders of a process's memory cgroup and of its parents, as far as a mount shows them.
@@ -91,19 +107,22 @@ func ownDir(m mountinfo.Mount, path string, pid int) string {
 // freeIn returns the limit of a cgroup, less what its processes and their BPF maps use. Caches count as free. The
 // files are described in the kernel's admin-guide/cgroup-v2.rst and admin-guide/cgroup-v1/memory.rst.
 func freeIn(dir string) int64 {
-	if v1 := read(dir, "memory.limit_in_bytes"); v1 != "" {
-		stat := read(dir, "memory.stat")
-		limit := min(number(v1, unlimited), number(field(stat, "hierarchical_memory_limit"), unlimited)) // also of hidden parents
-		if limit == unlimited {
-			return unlimited
-		}
-		return limit - number(read(dir, "memory.usage_in_bytes"), 0) + sum(stat, "total_active_file", "total_inactive_file")
-	}
-	limit := min(number(read(dir, "memory.max"), unlimited), number(read(dir, "memory.high"), unlimited))
+	limit := limitOf(dir)
 	if limit == unlimited {
 		return unlimited
 	}
-	return limit - number(read(dir, "memory.current"), 0) + sum(read(dir, "memory.stat"), "active_file", "inactive_file", "slab_reclaimable")
+	stat := read(dir, "memory.stat")
+	if v1 := read(dir, "memory.usage_in_bytes"); v1 != "" {
+		return limit - number(v1, 0) + sum(stat, "total_active_file", "total_inactive_file")
+	}
+	return limit - number(read(dir, "memory.current"), 0) + sum(stat, "active_file", "inactive_file", "slab_reclaimable")
+}
+
+func limitOf(dir string) int64 {
+	if v1 := read(dir, "memory.limit_in_bytes"); v1 != "" {
+		return min(number(v1, unlimited), number(field(read(dir, "memory.stat"), "hierarchical_memory_limit"), unlimited)) // also of hidden parents
+	}
+	return min(number(read(dir, "memory.max"), unlimited), number(read(dir, "memory.high"), unlimited))
 }
 
 // read returns the content of a file; "" if it cannot be read.

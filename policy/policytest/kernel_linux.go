@@ -89,7 +89,7 @@ var gatewayMAC = [6]byte{2, 'g', 'a', 't', 'e', 'w'}
 // kernelSizes are the sizes of the maps. They can be small: the tables are small, and conntrack is always empty.
 var kernelSizes = map[string]uint32{
 	"ipcache": 16384, "endpoints": 16, "ct4": 256, "ct6": 256, "fragments": 256, "events": 1 << 16,
-	"ct4_overflow": 256, "ct6_overflow": 256, "frag_overflow": 256, "origins": 256,
+	"overflow": 256, "frag_overflow": 256, "origins": 256,
 }
 
 // kernel has loaded programs and maps. Only one goroutine uses it at a time.

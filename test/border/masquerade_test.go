@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -56,7 +55,6 @@ func TestMasqueradeByBPF(t *testing.T) {
 	defer tcp.Close()
 	file := filepath.Join(s.Dir, "masq")
 	s.Must(os.WriteFile(file, []byte("nonMasqueradeCIDRs: [192.0.2.0/24]"), 0o600))
-	// The status is not healthy until the flows of the greedy container have expired.
 	args := []string{"--bpf-lb-sock=false", "--bpf-ct-timeout-regular-any=20s", "--enable-ip-masq-agent", "--ip-masq-agent-config-path", file}
 	s.start(append(args, byBPF...)...)
 	one, two := s.add("one", "10.244.0.9"), s.add("two", "10.244.0.10")
@@ -110,7 +108,7 @@ func TestMasqueradeByBPF(t *testing.T) {
 	}
 	alive("beside others from the same port")
 
-	// Only a container that wants more ports than its share may be refused.
+	// A container that wants more ports than the range has gets others.
 	first, err := two.DialUDP(t.Context(), at)
 	s.Must(err)
 	defer first.Close()
@@ -121,12 +119,7 @@ func TestMasqueradeByBPF(t *testing.T) {
 		c, err := two.DialUDP(t.Context(), at)
 		s.Must(err)
 		defer c.Close()
-		if _, err := io.WriteString(c, "x"); err != nil && !errors.Is(err, unix.ENOBUFS) && !errors.Is(err, unix.EPERM) {
-			t.Fatal(err)
-		}
-	}
-	if metrics := s.Varve(s.node, "bpf", "metrics", "list"); !strings.Contains(metrics, "no free port") {
-		t.Errorf("nobody was refused a port:\n%s", metrics)
+		s.Must(testns.RoundTrip(c, "x", limit))
 	}
 	if err := testns.RoundTrip(first, "varve", limit); err != nil {
 		t.Errorf("who had a port before: %v", err)
@@ -136,10 +129,10 @@ func TestMasqueradeByBPF(t *testing.T) {
 		s.Must(err)
 		defer c.Close()
 		if err := testns.RoundTrip(c, "varve", limit); err != nil {
-			t.Fatalf("another container, while one has taken all that it can get: %v", err)
+			t.Fatalf("another container, while one has taken its part of the range: %v", err)
 		}
 	}
-	alive("while one has taken all that it can get")
+	alive("while one has taken its part of the range")
 
 	// Requests must not fail while nftables takes over from BPF, and back.
 	stop := make(chan struct{})

@@ -23,11 +23,10 @@ func (s *stage) natRows(protocol string) []*varvev1.NATRow {
 	return slices.DeleteFunc(dump.Nat, func(r *varvev1.NATRow) bool { return r.Protocol != protocol })
 }
 
-// Expired rows go, a restart changes the lifetimes of open connections, and the status warns before the ports run out.
+// Expired rows go, a restart changes the lifetimes of open connections, and the status warns before the room runs out.
 func TestNATLifetimesAndPressure(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
-	s.Sh(s.host, "echo 1024 64511 > /proc/sys/net/ipv4/ip_local_port_range") // a container may use 512 ports
 	echo, err := s.outside.EchoTCP(netip.MustParseAddrPort("[::]:7"))
 	s.Must(err)
 	defer echo.Close()
@@ -57,7 +56,7 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 	s.Eventually("expired rows are removed", func(context.Context) error { return hasUDPRows(false) })
 
 	s.node.Agent.Stop()
-	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=1h", "--bpf-ct-timeout-regular-tcp=10h")
+	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=1h", "--bpf-ct-timeout-regular-tcp=10h", "--bpf-map-max=nat=1024")
 	s.Eventually("the open connection has the new lifetime", func(context.Context) error {
 		s.Must(testns.RoundTrip(held, "varve", limit))
 		if rows := s.natRows("TCP"); len(rows) != 2 || min(rows[0].ExpiresSeconds, rows[1].ExpiresSeconds) < 9*3600 {
@@ -69,8 +68,8 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 	for range 420 {
 		send()
 	}
-	s.Eventually("the status names the destination", func(context.Context) error {
-		if out, err := s.node.Varve(s.Context(), "status"); err == nil || !strings.Contains(out+err.Error(), "203.0.113.7:7/UDP") {
+	s.Eventually("the status names the map", func(context.Context) error {
+		if out, err := s.node.Varve(s.Context(), "status"); err == nil || !strings.Contains(out+err.Error(), "--bpf-map-max nat=") {
 			return fmt.Errorf("status: %s", out)
 		}
 		return nil

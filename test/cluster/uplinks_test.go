@@ -230,3 +230,21 @@ func (r *rack) losesUplink() {
 		r.Must(exchangeOn(conn, 5000))
 	}
 }
+
+// A long datagram reaches a backend with a lower MTU through another node, whose fragments are too long for it at first.
+func TestBackendWithLowerMTU(t *testing.T) {
+	t.Parallel()
+	s := newSite(newTestCluster(t), everywhere())
+	c := s.run(s.nodes[1], "small", "--labels", "site=yes", "--mtu", "1400")
+	s.tellWho(c.NS, c.addrs...)
+	s.publish("")
+	for _, service := range siteAddrs {
+		for _, size := range []int{3000, 1340, 1353, 1400} {
+			s.IP(s.client, "route flush cache", "-6 route flush cache")
+			s.Eventually(fmt.Sprint(size, " bytes to ", service), func(ctx context.Context) error {
+				_, err := s.ask(ctx, netip.AddrPortFrom(service, whoPort), size)
+				return err
+			})
+		}
+	}
+}

@@ -8,6 +8,8 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // Two modes have a fallback that delivers the same data: the network stack for sockmap, and nftables for BPF
@@ -54,13 +56,13 @@ func (x *trial) socketBytes() (sum uint64) {
 // masqueraded, the programs would not have seen the container's address.
 func (x *trial) checkMasqueraded(c connection) error {
 	n := x.clientNode()
-	client, port := x.w.clients[n].addrs[x.family], c.target.Port()
+	client := x.w.clients[n].addrs[x.family]
 	var key abi.NATKey
-	var row abi.NATValue
-	rows := x.pinned(n, "nat").Iterate()
-	for rows.Next(&key, &row) {
-		if key.Hook == abi.NATOut && key.Src.Addr() == client && row.Addr.Addr() == x.nodeAddr(n) &&
-			key.Dst.Addr() == c.target.Addr() && key.DstPortBE == [2]byte{byte(port >> 8), byte(port)} {
+	var link record.Link
+	rows := x.pinned(n, pins.OfMap("nat")).Iterate()
+	for rows.Next(&key, &link) {
+		if key.Hook == abi.NATIn && key.Dst.Addr() == x.nodeAddr(n) && record.End(key.Src, key.SrcPortBE) == c.target &&
+			(link.Key().Addr[0].Addr() == client || link.Key().Addr[1].Addr() == client) {
 			return nil
 		}
 	}

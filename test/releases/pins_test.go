@@ -21,7 +21,7 @@ import (
 )
 
 // connectionMaps are the maps that the later release of this test has changed.
-var connectionMaps = []string{"ct4", "ct6", "ct4_overflow", "ct6_overflow", "nat", "nat_assured", "origins", "tcp_numbers"}
+var connectionMaps = []string{pins.OfMap("ct4"), pins.OfMap("ct6"), pins.OfMap("nat"), "overflow", "origins"}
 
 const webPolicy = `
 apiVersion: cilium.io/v2

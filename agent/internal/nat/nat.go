@@ -1,4 +1,4 @@
-// Package nat removes expired NAT rows, and warns before the maps or the source ports run out.
+// Package nat removes expired translated flows, and warns before the maps or the source ports run out.
 package nat
 
 import (
@@ -106,13 +106,13 @@ func (c *Collector) check(context.Context) (string, error) {
 		}
 	}
 	report(u.Assured.Used, u.Assured.Pressure(), describeMap(u.Assured, "established connections"),
-		"when it is full, new connections can be evicted; raise its size with --"+datapath.SizeFlag(u.Assured.Map))
+		"when it is full, new connections fail; raise its size with --"+datapath.SizeFlag(u.Assured.Map))
 	report(u.Unassured.Used, u.Unassured.Pressure(), describeMap(u.Unassured, "short and half-open flows"),
 		"when it is full, they evict each other; raise its size with --"+datapath.SizeFlag(u.Unassured.Map))
 	report(u.Forwarded.Used, u.Forwarded.Pressure(), describePorts(u.Forwarded, "forwarded clients"),
 		"without a free port, new connections fail; add backends, set externalTrafficPolicy: Local, or for UDP lower --bpf-ct-timeout-regular-any")
 	report(u.Masqueraded.Used, u.Masqueraded.Pressure(), describePorts(u.Masqueraded, "masqueraded containers"),
-		"without a free port, new connections fail; reuse connections, or lower the end of net.ipv4.ip_local_port_range on the node")
+		"without a free port, new connections fail; reuse connections, or spread them over more servers")
 	if c.recent > 0 {
 		errs = append(errs, fmt.Errorf("%d packets were just dropped with the reason %q: a destination had no free source port, "+
 			"or a container opened connections too fast; `varve observe --verdict DROPPED` shows them", c.recent, abi.NATFull))
@@ -125,9 +125,6 @@ func describeMap(u datapath.MapUse, flows string) string {
 }
 
 func describePorts(u datapath.PortUse, users string) string {
-	if u.Container.IsValid() {
-		users = "container " + u.Container.String()
-	}
 	return fmt.Sprintf("%.0f%% of the source ports to %s/%s are taken for %s (%d of %d)",
 		100*u.Pressure(), u.Destination, projections.ProtocolText(u.Protocol), users, u.Used, u.Room)
 }

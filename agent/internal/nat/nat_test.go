@@ -26,17 +26,14 @@ func (k *kernel) Counters() ([]datapath.Counter, uint64, error) {
 }
 
 func TestCheckFailsFrom80Percent(t *testing.T) {
-	to, container := netip.MustParseAddrPort("10.0.2.5:53"), netip.MustParseAddr("10.0.1.7")
+	to := netip.MustParseAddrPort("10.0.2.5:53")
 	for _, used := range []int{79, 80} {
 		ports := datapath.PortUse{Protocol: 17, Destination: to, Used: used, Room: 100}
-		quota := ports
-		quota.Container = container
 		for want, use := range map[string]datapath.NATUse{
-			"--bpf-map-max nat_assured=":               {Assured: datapath.MapUse{Map: "nat_assured", Used: used, Room: 100}},
+			"established connections fill":             {Assured: datapath.MapUse{Map: "nat", Used: used, Room: 100}},
 			"--bpf-map-max nat=":                       {Unassured: datapath.MapUse{Map: "nat", Used: used, Room: 100}},
 			"10.0.2.5:53/UDP are taken for forwarded":  {Forwarded: ports},
 			"10.0.2.5:53/UDP are taken for masquerade": {Masqueraded: ports},
-			"container 10.0.1.7":                       {Masqueraded: quota},
 		} {
 			c := &Collector{Kernel: &kernel{use: use}}
 			c.scan(t.Context(), time.Now())

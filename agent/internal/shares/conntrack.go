@@ -14,11 +14,14 @@ import (
 // has expired.
 const gcInterval = 30 * time.Second
 
-// gcPressedInterval replaces gcInterval while a map is more than half full.
+// gcPressedInterval replaces gcInterval while a map has more than gcPressedRows, or is a quarter full. So closed
+// connections take little memory, and a container that opens many stays within its share.
 const gcPressedInterval = 5 * time.Second
 
+const gcPressedRows = 1 << 15
+
 // Collect returns the part that removes expired conntrack entries at regular intervals, which are shorter while
-// a map is more than half full.
+// there are many.
 func Collect(dp *dataplane.Dataplane) part.Part {
 	return part.Func(func(ctx context.Context) error { return collect(ctx, dp) })
 }
@@ -26,7 +29,7 @@ func Collect(dp *dataplane.Dataplane) part.Part {
 func collect(ctx context.Context, dp *dataplane.Dataplane) error {
 	var last time.Time // zero: the shares have not been counted yet
 	for range timing.Ticks(ctx, gcPressedInterval) {
-		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m dataplane.MapUse) bool { return m.Used > m.Room/2 }) {
+		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m dataplane.MapUse) bool { return m.Used > min(m.Room/4, gcPressedRows) }) {
 			if _, err := dp.CollectFlows(ctx); err != nil && ctx.Err() == nil {
 				return err
 			}

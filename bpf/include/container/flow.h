@@ -5,7 +5,7 @@
  */
 #pragma once
 
-#include "track/conntrack.h"
+#include "track/record.h"
 #include "container/deliver.h"
 #include "policy/entry.h"
 #include "track/fqdn.h"
@@ -42,11 +42,14 @@ static __noinline void note_unlisted(struct __sk_buff *skb, const struct packet 
 	a->judged.flags = (a->judged.flags & ~CT_UNLISTED) | unlisted_flag(skb, p);
 }
 
-/* Tells the proxy for requests who opens a connection with p, and how to answer. */
-static __noinline void introduce(struct __sk_buff *skb, const struct packet *p,
-				 const struct admission *a)
+/*
+ * Tells the proxy for requests who opens a connection with p, and how to answer. It returns the
+ * identity that it has told.
+ */
+static __noinline __u32 introduce(struct __sk_buff *skb, const struct packet *p,
+				  const struct admission *a)
 {
-	const union addr *addr = a->sender == SENDER_CLIENT ? origin_find(p, false) : 0;
+	const union addr *addr = a->sender == SENDER_CLIENT ? origin_find(p) : 0;
 	__u32 identity = 0;
 
 	if ((skb->mark & MARK_MASK) == MARK_NAMED)
@@ -54,14 +57,64 @@ static __noinline void introduce(struct __sk_buff *skb, const struct packet *p,
 	if (a->judged.flags & CT_HIDDEN)
 		identity = is_foreign(a->t.src_peer) ? ID_WORLD : a->t.src_peer;
 	origin_put(p, addr, identity, way_of(skb, p));
+	return identity;
 }
 
 /*
- * Judges the first packet of a flow, or one that has no flow. old is the existing entry
- * with the same key, if any. It returns RESULT_AGAIN or the same as deliver(). Global, so
+ * Updates the record of a connection from elsewhere to the proxy for requests. It has no verdict,
+ * because each packet is judged. identity is from introduce(). Global, so verified only once.
+ */
+__noinline int note_introduced(const struct packet *p, __u32 identity)
+{
+	struct ct_value *ct;
+
+	if (!p)
+		return 0;
+	ct = ct_of(p);
+	if (p->flags & PKT_OPENS)
+		ct = ct_claim(p, ct, CT_ONE_WAY);
+	if (!ct || !(ct->flags & CT_UNJUDGED) || ct_expired(ct, now_seconds()))
+		return 0;
+	if (p->flags & PKT_OPENS) {
+		ct->src_identity = identity;
+		set_bits(&ct->flags, CT_INTRODUCED);
+	}
+	return ct_follow(ct, p, ct_src_side(p), now_seconds());
+}
+
+/*
+ * Remembers that the host's connection tracking has translated the proxy's packet p, for
+ * answers_tracked(). Global, so verified only once.
+ */
+__noinline int note_tracked(struct packet *p)
+{
+	struct ct_value *ct;
+
+	if (!p)
+		return 0;
+	p->flags |= PKT_OF_PROXY;
+	ct = ct_claim(p, ct_of(p), CT_ONE_WAY);
+	p->flags &= ~PKT_OF_PROXY;
+	return ct_follow(ct, p, ct_src_side(p), now_seconds());
+}
+
+/* Reports whether p answers such packets. */
+static __noinline bool answers_tracked(struct packet *p)
+{
+	const struct ct_value *ct;
+
+	p->flags |= PKT_OF_PROXY;
+	ct = ct_of(p);
+	p->flags &= ~PKT_OF_PROXY;
+	return ct && !ct_expired(ct, now_seconds()) && ct_src_side(p) != (ct->flags & CT_ORIGIN);
+}
+
+/*
+ * Judges the first packet of a flow, or one that has no flow. old is the result of
+ * ct_find(). It returns RESULT_AGAIN or the same as deliver(). Global, so
  * verified only once.
  */
-__noinline enum result open_flow(struct __sk_buff *skb, const struct packet *p,
+__noinline enum result open_flow(struct __sk_buff *skb, struct packet *p,
 				 const struct endpoint_value *own, __u32 generation,
 				 struct ct_value *old)
 {
@@ -112,15 +165,14 @@ __noinline enum result open_flow(struct __sk_buff *skb, const struct packet *p,
 			/* The proxy has not judged the requests by the rules of this server. */
 			if ((a.t.flags & TRACE_L7) && (own->ingress.flags & POLICY_REQUESTS))
 				return drop(skb, p, &a.t, REASON_PROXY_BYPASSED);
-			origin_put(p, 0, 0, WAY_TRACKED); /* for check_proxy() */
+			note_tracked(p);
 		}
 		return deliver(skb, p, cfg, &a.other);
 	}
 	if (a.t.flags & TRACE_AROUND)
 		return drop(skb, p, &a.t, REASON_PROXY_BYPASSED);
 	if ((a.t.flags & TRACE_L7) && p->direction == DIR_INGRESS) {
-		if (p->flags & PKT_OPENS)
-			introduce(skb, p, &a);
+		note_introduced(p, p->flags & PKT_OPENS ? introduce(skb, p, &a) : 0);
 		return to_l7(skb, p, &a.t);
 	}
 	if (p->flags & (PKT_NO_NEW | PKT_NO_FLOW))

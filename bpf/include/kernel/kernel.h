@@ -248,6 +248,13 @@ struct bpf_sock_tuple {
 	};
 };
 
+#define ENOSPC 28
+#define EEXIST 17
+
+/* One access to memory that another CPU may use at the same time. */
+#define READ_ONCE(x) (*(const volatile typeof(x) *)&(x))
+#define WRITE_ONCE(x, value) (*(volatile typeof(x) *)&(x) = (value))
+
 /* A helper is called with its number as the address. */
 #define HELPER(number, result, name, ...)                                                          \
 	static result (*const name)(__VA_ARGS__) __attribute__((unused)) = (void *)number

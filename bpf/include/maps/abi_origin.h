@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
- * The map `origins` says who opened a flow to a container here, and by which way it came, if the
- * packets do not show that. The programs write it, and the proxy for requests reads it too.
+ * The map `origins` tells the proxy for requests who opens a connection to a container here, and by
+ * which way it came. A row matters only until the proxy has accepted the connection.
  */
 #pragma once
 
@@ -33,7 +33,7 @@ struct origin_value {
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 65536);
+	__uint(max_entries, 16384);
 	__type(key, struct origin_key);
 	__type(value, struct origin_value);
 } origins SEC(".maps");

@@ -6,7 +6,7 @@
  */
 #pragma once
 
-#include "kernel/kernel.h"
+#include "maps/abi.h"
 
 /* For which clients a frontend is. */
 enum service_scope {
@@ -147,25 +147,9 @@ struct nat_key {
 	__u8 pad[2];
 };
 
-#define NAT_ASSURED 16 /* the flow is established, so the row has a copy if there is room */
-#define NAT_ENDED 32   /* a side has sent a RST, or both a FIN */
-#define NAT_BOTH 64 /* the client's port changes too; the row always has a copy, which says how */
-#define NAT_ANSWERS 128 /* the row gives a backend's replies the address of its service */
-
-/* The new source or destination. */
-struct nat_value {
-	__u64 set; /* the set of the backend addr; 0: addr is not a backend */
-	__u8 addr[16];
-	__be16 port;
-	__u8 source;   /* 1: replace the source, 0: the destination */
-	__u8 tcp;      /* CT_TCP_* of the packets so far, and NAT_* */
-	__u32 expires; /* seconds of CLOCK_MONOTONIC */
-};
-
-/* A row of the map `nat_assured`. */
-struct nat_copy {
-	struct nat_value row;
-	struct nat_value other; /* with NAT_BOTH: the change of the other side */
+struct nat_link {
+	struct flow_key flow;
+	__u32 taken; /* not 0: a CPU is replacing it */
 };
 
 /* Value of an address in the map `masquerade`. An address without a row is outside. */

@@ -94,37 +94,38 @@ struct {
 	__type(value, struct device);
 } devices SEC(".maps");
 
+/* Package bpf chooses their sizes by the machine's memory. */
 struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 262144);
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 524288);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct ct4_key);
 	__type(value, struct ct_value);
 } ct4 SEC(".maps");
 
 struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 131072);
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, 262144);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct ct6_key);
 	__type(value, struct ct_value);
 } ct6 SEC(".maps");
 
-/*
- * Flows of holders that have used up their share of ct4 and ct6. When this map is full, the
- * flow that was not used for the longest time is evicted.
- */
+/* A ring with the last flows beyond their holder's share: see track/record.h. */
 struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
+	__uint(type, BPF_MAP_TYPE_ARRAY);
 	__uint(max_entries, 65536);
-	__type(key, struct ct4_key);
-	__type(value, struct ct_value);
-} ct4_overflow SEC(".maps");
+	__type(key, __u32);
+	__type(value, struct flow_key);
+} overflow SEC(".maps");
 
 struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 32768);
-	__type(key, struct ct6_key);
-	__type(value, struct ct_value);
-} ct6_overflow SEC(".maps");
+	__uint(type, BPF_MAP_TYPE_ARRAY);
+	__uint(max_entries, 1);
+	__uint(map_flags, BPF_F_MMAPABLE);
+	__type(key, __u32);
+	__type(value, struct overflow_use);
+} overflow_use SEC(".maps");
 
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);

@@ -74,26 +74,14 @@ struct {
 	__type(value, struct node_address);
 } node_addresses SEC(".maps");
 
-/* Translations at the interfaces to the outside. */
-struct {
-	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 131072);
-	__type(key, struct nat_key);
-	__type(value, struct nat_value);
-} nat SEC(".maps");
-
-/*
- * Copies of the rows that short flows must not evict: those of established connections. A row that
- * `nat` has lost is restored from here. The programs remove a copy when its connection closes, and
- * the agent when it has expired.
- */
+/* The links by which translated packets find their records in conntrack. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, 262144);
+	__uint(max_entries, 524288);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct nat_key);
-	__type(value, struct nat_copy);
-} nat_assured SEC(".maps");
+	__type(value, struct nat_link);
+} nat SEC(".maps");
 
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);

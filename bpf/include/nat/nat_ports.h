@@ -1,18 +1,17 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
- * Gives a flow that leaves the node a port of the node's address. Containers get ports from a range
- * that the host's sockets do not use. Clients of services get them from there too, and from all
- * other ports if that range is crowded.
+ * Gives a flow that leaves the node a port of the node's address. It gets one from a range that the
+ * host's sockets do not use, or any other port if that range is crowded.
  */
 #pragma once
 
 #include "nat/nat.h"
 #include "peer/sender.h"
 
-#define NAT_TRIES 32	 /* how many ports of the range are tried before a packet is dropped */
-#define NAT_NEAR_TRIES 8 /* the same for a client of a service, before it gets any port */
-#define NAT_WIDE_TRIES                                                                             \
-	128 /* with 90 % of all ports taken, about one client in 300,000 finds none */
+#define NAT_NEAR_TRIES 8 /* how many ports of the range are tried before a flow gets any port */
+#define NAT_TRIES 128	 /* with 90 % of all ports taken, about one flow in 300,000 finds none */
+/* In the second half of its tries, a flow takes the port of a short one that is idle so long. */
+#define NAT_IDLE_SECONDS 30  /* as in Linux's conntrack */
 #define FIRST_USER_PORT 1024 /* servers may trust lower ones */
 
 static __always_inline __be16 nat_any_port(const struct service_config *cfg)
@@ -53,71 +52,47 @@ static __always_inline const __u8 *nat_node(const struct service_config *cfg,
 	return p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? cfg->source4 : cfg->source6;
 }
 
-/*
- * Adds the row for the replies to a port of the node's address, unless another flow to p's
- * destination uses that port. Global, so verified once and not for every try.
- */
-__noinline bool nat_take_port(const struct packet *p, const union addr *node, __be16 port,
-			      __u32 expires)
+/* Reports whether a flow without a handshake has not gone on after its reply, and is idle. */
+static __always_inline bool may_lose_port(const struct ct_value *ct, __u8 protocol)
 {
-	struct nat_key key = { .hook = NAT_IN, .dst_port = port };
-	struct nat_value back = { .expires = expires };
+	const struct config *cfg = config_get();
 
-	if (!p || !node)
+	return cfg && !has_connections(protocol) && !(ct->flags & CT_ASSURED) &&
+	       ct->expires - now_seconds() + NAT_IDLE_SECONDS <= cfg->other_seconds;
+}
+
+/*
+ * Gives ct, the record of p's flow, a port of its address `node`, unless another flow to the same
+ * destination uses that port. With urgent, an idle one may lose it. If several CPUs want the port
+ * of an old flow, only one of them gets it. Global, so verified once and not for every try.
+ */
+__noinline bool nat_take_port(const struct packet *p, struct ct_value *ct, __be16 port, bool urgent)
+{
+	struct scratch *s = scratch_get();
+	struct ct_value *other;
+	struct nat_link *link;
+
+	if (!p || !ct || !s)
 		return false;
-	key.protocol = p->protocol;
-	key.src_port = is_icmp(p) ? port : p->dst_port;
-	back.port = p->src_port;
-	__builtin_memcpy(key.src, p->dst.b, 16);
-	__builtin_memcpy(key.dst, node->b, 16);
-	__builtin_memcpy(back.addr, p->src.b, 16);
-	return nat_claim(&key, &back, false);
-}
-
-/*
- * Takes a free port with nat_take_port(). If possible, it is the source port of p. It
- * returns 0 if no free port was found. share limits the search to the ports of nat_share().
- * Global, so verified only once.
- */
-__noinline int nat_port(const struct packet *p, const union addr *node, __u32 expires, bool share)
-{
-	const struct service_config *cfg = service_config_get();
-	__be16 port;
-
-	if (!p || !cfg || cfg->nat_port_max < cfg->nat_port_min)
-		return 0;
-	port = nat_is_port(cfg, p->src_port) ? p->src_port : nat_any_port(cfg);
-	for (int i = 0; i < NAT_TRIES; i++) {
-		if (share)
-			port = nat_share(cfg, &p->src, port);
-		if (nat_take_port(p, node, port, expires))
-			return port;
-		port = nat_any_port(cfg);
+	ct->node_port = port; /* first, or another CPU would take the link for an old one */
+	return_key_of(&s->outer, ct, p->protocol);
+	link = bpf_map_lookup_elem(&nat, &s->outer);
+	other = link ? link_target(&s->outer, link) : 0;
+	if (other != ct) {
+		if (other && !(urgent && may_lose_port(other, p->protocol)))
+			goto taken;
+		if (link && __sync_lock_test_and_set(&link->taken, 1))
+			goto taken;
+		if (other)
+			other->expires = now_seconds();
+		if (!link_put(s, p, link))
+			goto taken;
 	}
-	return 0;
-}
-
-/* Adds the row that replaces the source of p's flow when it leaves the node. */
-static __noinline bool nat_source(const struct packet *p, const union addr *node, __be16 port,
-				  __u32 expires)
-{
-	struct nat_value v = { .expires = expires, .port = port, .source = 1 };
-	struct nat_key key = nat_key_of(p, NAT_OUT);
-
-	__builtin_memcpy(v.addr, node->b, 16);
-	return nat_put(&key, &v);
-}
-
-/*
- * Replaces the source of p's flow with an address of the node when it leaves the node. Inline,
- * because a chain of calls may have only eight frames.
- */
-static __always_inline bool nat_masquerade(const struct packet *p, const union addr *node,
-					   __u32 expires, bool share)
-{
-	__be16 port = nat_port(p, node, expires, share);
-
-	return port && nat_source(p, node, port, expires);
+	set_bits(&ct->flags, CT_SNAT);
+	return true;
+taken:
+	ct->node_port = 0;
+	return false;
 }
 
 static __always_inline __be16 any_user_port(void)
@@ -174,55 +149,96 @@ __noinline enum host_socket host_socket(struct __sk_buff *skb, const struct pack
 	return listens ? HOST_LISTENS : HOST_CONNECTED;
 }
 
-/*
- * Does the same as nat_masquerade() with a port that no socket of the host uses for p's
- * destination. Unless wide is set, it is from the range for translated sources. Global, so verified
- * only once.
- */
-__noinline bool nat_forward(struct __sk_buff *skb, const struct packet *p, const union addr *node,
-			    __u32 expires, bool wide)
+/* How nat_source() chooses a port. */
+#define PORT_SHARED 1U /* within the range, only one of nat_share() */
+#define PORT_WIDE 2U   /* outside the range too */
+#define PORT_OWN 4U    /* the flow is the host's, so a socket has its port */
+#define PORT_KEPT 8U   /* only the port that the flow has */
+
+/* Returns the port for a try of nat_source(). Global, so verified once and not for every try. */
+__noinline int nat_try_port(const struct packet *p, int try, __u32 how)
 {
 	const struct service_config *cfg = service_config_get();
 	__be16 port;
 
-	if (!p || !node || !cfg || cfg->nat_port_max < cfg->nat_port_min)
+	if (!p || !cfg)
+		return 0;
+	if (!try && (nat_is_port(cfg, p->src_port) || (how & PORT_KEPT)))
+		port = p->src_port;
+	else if (cfg->nat_port_max < cfg->nat_port_min || (how & PORT_KEPT))
+		return 0;
+	else
+		port = try < NAT_NEAR_TRIES || !(how & PORT_WIDE) ? nat_any_port(cfg) :
+								    any_user_port();
+	return (how & PORT_SHARED) && nat_is_port(cfg, port) ? nat_share(cfg, &p->src, port) : port;
+}
+
+/*
+ * Gives ct, the record of p's flow, an address of the node as its source, with a port that no
+ * socket of the host uses for p's destination. Global, so verified only once.
+ */
+__noinline bool nat_source(struct __sk_buff *skb, const struct packet *p, struct ct_value *ct,
+			   const union addr *node, __u32 how)
+{
+	if (!p || !ct || !node)
 		return false;
-	port = nat_is_port(cfg, p->src_port) ? p->src_port : nat_any_port(cfg);
-	for (int i = 1; i <= NAT_WIDE_TRIES; i++) {
-		if (!host_socket(skb, p, &p->dst, node, (__u32)p->dst_port << 16 | port) &&
-		    nat_take_port(p, node, port, expires))
-			return nat_source(p, node, port, expires);
-		port = i < NAT_NEAR_TRIES || !wide ? nat_any_port(cfg) : any_user_port();
+	if (ct->flags & (CT_REQUESTED | CT_SNAT)) {
+		if (ct_src_side(p) != nat_client(ct) || (ct->flags & (CT_DIRECT | CT_MOVED)))
+			return false;
+		if (ct->flags & CT_SNAT)
+			return true;
+	} else {
+		nat_note_ends(ct, p);
+		if (ct_src_side(p))
+			set_bits(&ct->flags, CT_CLIENT);
+	}
+	__builtin_memcpy(ct->node, node, 16);
+	for (int i = 0; i < NAT_TRIES; i++) {
+		__be16 port = nat_try_port(p, i, how);
+
+		if (!port)
+			break;
+		if (((!i && (how & PORT_OWN)) ||
+		     !host_socket(skb, p, &p->dst, node, (__u32)p->dst_port << 16 | port)) &&
+		    nat_take_port(p, ct, port, i >= NAT_TRIES / 2))
+			return true;
 	}
 	return false;
 }
 
-/*
- * Gives the host's own flow p another port, if a client of a service has its port for that
- * destination. It returns 1 if it has added rows, 0 if none are needed, and -1 if no port is free.
- * Global, so verified only once.
- */
-__noinline int nat_make_way(struct __sk_buff *skb, const struct packet *p)
+/* Does the same for a flow that may have no record yet. Global, so verified only once. */
+__noinline bool nat_masquerade(struct __sk_buff *skb, const struct packet *p,
+			       const union addr *node, __u32 how)
 {
-	const struct service_config *services = service_config_get();
-	const struct config *cfg = config_get();
-	struct nat_key key = { .hook = NAT_IN };
-	const struct nat_value *v;
-	__u32 expires;
+	return p && nat_source(skb, p, ct_claim(p, ct_of(p), 0), node, how);
+}
 
-	if (!p || !cfg || !services || !nat_may_open(p) || (p->flags & PKT_RELATED) ||
-	    !addr_equal(&p->src, (const union addr *)nat_node(services, p)))
-		return 0;
-	key.protocol = p->protocol;
+/* Reports whether the replies to p would go to another client, which has got p's port. */
+static __noinline bool port_is_lent(const struct packet *p)
+{
+	struct nat_key key
+		__attribute__((aligned(8))) = { .protocol = p->protocol, .hook = NAT_IN };
+	const struct nat_link *link;
+	const struct ct_value *ct;
+
 	__builtin_memcpy(key.src, p->dst.b, 16);
 	__builtin_memcpy(key.dst, p->src.b, 16);
 	key.src_port = p->dst_port;
 	key.dst_port = p->src_port;
-	v = nat_row(&key);
-	if (!v || v->set || !nat_lives(v, now_seconds()) ||
-	    (addr_equal((const union addr *)v->addr, &p->src) && v->port == p->src_port) ||
-	    nat_find(p, NAT_OUT))
+	link = bpf_map_lookup_elem(&nat, &key);
+	ct = link ? link_target(&key, link) : 0;
+	return ct && ct->node_port == p->src_port && is_addr(&p->src, ct->node) &&
+	       !(ct->client_port == p->src_port && is_addr(&p->src, ct->client));
+}
+
+/*
+ * Gives the host's own flow p another port, if a translated flow has its port for that
+ * destination. It returns 1 if it has added a translation, 0 if none is needed, and -1 if no port
+ * is free. Global, so verified only once.
+ */
+__noinline int nat_make_way(struct __sk_buff *skb, const struct packet *p)
+{
+	if (!p || !nat_may_open(p) || (p->flags & PKT_RELATED) || !port_is_lent(p))
 		return 0;
-	expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
-	return nat_forward(skb, p, &p->src, expires, true) ? 1 : -1;
+	return nat_masquerade(skb, p, &p->src, PORT_WIDE) ? 1 : -1;
 }

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Limits how many clients from outside get a reset or an ICMP error. Each costs two rows of `nat`.
- */
+/* Limits how many clients from outside get a reset or an ICMP error. Each costs a record. */
 #pragma once
 
 #include "report/event.h"
@@ -84,7 +83,7 @@ static __noinline bool refusing_host(struct packet *p, struct slot_value *backen
 		return false;
 	}
 	if (p->protocol == PROTO_TCP)
-		p->tcp = CT_TCP_RST; /* its rows must not last like those of a connection */
+		p->tcp = CT_TCP_RST; /* its record must not last like that of a connection */
 	__builtin_memcpy(backend->addr, node, 16);
 	backend->port = 0;
 	backend->flags = BACKEND_HERE;

@@ -64,17 +64,11 @@ static __always_inline enum result send_by(struct __sk_buff *skb, const struct p
 /* Returns the address of the service for p, which goes between a client and a backend, or NULL. */
 static __noinline const union addr *service_of(const struct packet *p, bool request)
 {
-	struct nat_key key = { .protocol = p->protocol, .hook = NAT_OUT };
-	const struct nat_value *v;
+	const struct ct_value *ct = ct_of(p);
 
-	__builtin_memcpy(key.src, request ? &p->dst : &p->src, 16);
-	__builtin_memcpy(key.dst, request ? &p->src : &p->dst, 16);
-	key.src_port = request ? p->dst_port : p->src_port;
-	key.dst_port = request ? p->src_port : p->dst_port;
-	v = nat_row(&key);
-	return v && (v->tcp & NAT_ANSWERS) && nat_lives(v, now_seconds()) ?
-		       (const union addr *)v->addr :
-		       0;
+	if (!ct || !(ct->flags & CT_SERVED) || ct_expired(ct, now_seconds()))
+		return 0;
+	return (ct_src_side(p) == nat_client(ct)) == request ? (const union addr *)ct->service : 0;
 }
 
 /*

@@ -9,7 +9,6 @@
 #include "packet/rewrite.h"
 #include "peer/seals.h"
 
-#define ICMP_FRAGMENTATION_NEEDED 4 /* a code of ICMP_UNREACHABLE */
 #define ICMPV6_TOO_BIG 2
 #define BEYOND_HEADERS 128 /* more than the link's header and the IP header together */
 

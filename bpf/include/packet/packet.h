@@ -63,6 +63,8 @@ enum {
 	ICMPV6_MLD2_REPORT = 143,
 };
 
+#define ICMP_FRAGMENTATION_NEEDED 4 /* a code of ICMP_UNREACHABLE */
+
 #define PACKET_OTHERHOST 3 /* packet type: not addressed to this interface */
 #define VLAN_ID 0xfff	   /* the VLAN in a tag; 0: the tag has only a priority */
 
@@ -152,6 +154,7 @@ static __always_inline bool is_mapped(const union addr *a)
 #define PKT_NO_FLOW (1U << 3)  /* has no flow, so it is always judged: other ICMP messages */
 #define PKT_SERVICE (1U << 4)  /* its original destination was a service */
 #define PKT_NUMBERED (1U << 5) /* TCP, and no fragment: it has the fields acked, span and last */
+#define PKT_OF_PROXY (1U << 6) /* its record has the zone of the proxies */
 #define PKT_UNANSWERED (1U << 7) /* from outside, and neither served nor refused: to be dropped */
 
 /*
@@ -294,6 +297,13 @@ static __always_inline bool mac_equal(const __u8 *a, const __u8 *b)
 static __always_inline bool addr_equal(const union addr *a, const union addr *b)
 {
 	return a->d[0] == b->d[0] && a->d[1] == b->d[1];
+}
+
+/* Copies an address in two steps. Both places must be aligned to 8 bytes. */
+static __always_inline void addr_copy(void *to, const void *from)
+{
+	((__u64 *)to)[0] = ((const __u64 *)from)[0];
+	((__u64 *)to)[1] = ((const __u64 *)from)[1];
 }
 
 /*

@@ -121,12 +121,17 @@ static __noinline __u32 transport(struct __sk_buff *skb, const struct packet *p,
 	return *whole ? ip : 0;
 }
 
+#define OF_SOURCE                                                                                  \
+	(1U << 16) /* in addition to a port: the source is replaced, not the destination */
+
 /*
  * Changes the packet that an ICMP error quotes. There, the source of the flow is the
  * destination. Call it before rewrite(), which changes p. Global, so verified only once.
  */
-__noinline int rewrite_cited(struct __sk_buff *skb, struct packet *p, const struct nat_value *to)
+__noinline int rewrite_cited(struct __sk_buff *skb, struct packet *p, const union addr *to,
+			     __u32 how)
 {
+	bool source = how & OF_SOURCE;
 	struct place at = {};
 	__u32 checksum, l4;
 	__be16 port;
@@ -135,23 +140,22 @@ __noinline int rewrite_cited(struct __sk_buff *skb, struct packet *p, const stru
 	if (!p || !to)
 		return -1;
 	checksum = p->cited - sizeof(struct icmp) + 2;
-	port = to->source ? p->src_port : p->dst_port;
-	at.from = to->source ? p->src : p->dst;
+	port = source ? p->src_port : p->dst_port;
+	at.from = source ? p->src : p->dst;
 	at.ip = p->cited;
-	at.source = !to->source;
+	at.source = !source;
 	at.ipv4 = p->ethertype == bpf_htons(ETHERTYPE_IPV4);
 	/*
 	 * The change of IPv4's own checksum compensates that of the address, also in the sum
 	 * over the message.
 	 */
 	at.checksum = at.ipv4 ? 0 : checksum;
-	if (put_address(skb, &at, (const union addr *)to->addr))
+	if (put_address(skb, &at, to))
 		return -1;
 	l4 = transport(skb, p, p->cited, &whole);
 	if (!l4)
 		return 0;
-	return put_port(skb, l4 + port_offset(p->protocol, !to->source), port, to->port, checksum,
-			0);
+	return put_port(skb, l4 + port_offset(p->protocol, !source), port, how, checksum, 0);
 }
 
 /*
@@ -185,49 +189,85 @@ static __noinline long rewrite_reporter(struct __sk_buff *skb, const struct pack
 	return put_address(skb, &at, (const union addr *)p->src.b);
 }
 
-/*
- * Writes the address and port of to into the packet and into p. It returns 0, or an error
- * for packets that cannot be changed: IPv6 with extension headers, and SCTP with another
- * port. Then the packet may be changed in part. Global, so verified only once.
- */
-__noinline int rewrite(struct __sk_buff *skb, struct packet *p, const struct nat_value *to)
+/* Returns the protocol of the transport header that p has itself. */
+static __always_inline __u8 outer_protocol(const struct packet *p)
 {
-	struct place at = {};
-	bool related, whole;
-	union addr *addr;
-	__be16 *port;
+	if (!(p->flags & PKT_RELATED))
+		return p->protocol;
+	return p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? PROTO_ICMP : PROTO_ICMPV6;
+}
+
+/* Writes an address and the port in how into p, but not into the packet. */
+static __always_inline void note_end(struct packet *p, const union addr *to, __u32 how)
+{
+	if (how & OF_SOURCE) {
+		p->src = *to;
+		p->src_port = how;
+	} else {
+		p->dst = *to;
+		p->dst_port = how;
+	}
+	if (is_icmp(p))
+		p->src_port = p->dst_port = how;
+	else
+		p->policy_port = p->dst_port;
+}
+
+/*
+ * Writes them into the packet and into p. It returns 0, or an error for packets that cannot be
+ * changed: IPv6 with extension headers, and SCTP with another port. Then the packet may be changed
+ * in part. Global, so verified only once.
+ */
+__noinline int rewrite(struct __sk_buff *skb, struct packet *p, const union addr *to, __u32 how)
+{
+	struct place at = { .source = how & OF_SOURCE };
 	__u8 protocol;
 	__u32 l4, sum;
+	bool whole;
 
 	if (!p || !to)
 		return -1;
-	related = p->flags & PKT_RELATED;
-	port = to->source ? &p->src_port : &p->dst_port;
-	addr = to->source ? &p->src : &p->dst;
 	at.ip = ip_offset(p);
-	at.source = to->source;
-	at.from = *addr;
 	at.ipv4 = p->ethertype == bpf_htons(ETHERTYPE_IPV4);
-	protocol = !related ? p->protocol : at.ipv4 ? PROTO_ICMP : PROTO_ICMPV6;
+	at.from = how & OF_SOURCE ? p->src : p->dst;
 	l4 = transport(skb, p, at.ip, &whole);
 	if (!whole)
 		return -1;
+	protocol = outer_protocol(p);
 	sum = l4 && checksum_offset(protocol) ? l4 + checksum_offset(protocol) : 0;
 	if (protocol != PROTO_ICMP && sum) {
 		at.checksum = sum;
 		at.flags = BPF_F_PSEUDO_HDR | (protocol == PROTO_UDP ? BPF_F_MARK_MANGLED_0 : 0);
 	}
-	if ((!related || has_address(skb, &at)) &&
-	    put_address(skb, &at, (const union addr *)to->addr))
+	if (p->flags & PKT_RELATED) {
+		if (has_address(skb, &at) && put_address(skb, &at, to))
+			return -1;
+	} else if ((l4 && put_port(skb, l4 + port_offset(protocol, at.source),
+				   at.source ? p->src_port : p->dst_port, how, sum, at.flags)) ||
+		   put_address(skb, &at, to)) {
 		return -1;
-	if (l4 && !related &&
-	    put_port(skb, l4 + port_offset(protocol, to->source), *port, to->port, sum, at.flags))
-		return -1;
-	__builtin_memcpy(addr->b, to->addr, 16);
-	*port = to->port;
-	if (is_icmp(p))
-		p->src_port = p->dst_port = to->port;
-	else
-		p->policy_port = p->dst_port;
+	}
+	note_end(p, to, how);
 	return 0;
+}
+
+static __always_inline int replace_end(struct __sk_buff *skb, struct packet *p,
+				       const union addr *to, __u32 how)
+{
+	return ((p->flags & PKT_RELATED) && rewrite_cited(skb, p, to, how)) ||
+	       rewrite(skb, p, to, how);
+}
+
+/* Replaces the source of p's flow. It returns 0, or 1 if rewrite() fails. */
+static __always_inline int replace_src(struct __sk_buff *skb, struct packet *p,
+				       const union addr *to, __be16 port)
+{
+	return replace_end(skb, p, to, port | OF_SOURCE);
+}
+
+/* Does the same for its destination. */
+static __always_inline int replace_dst(struct __sk_buff *skb, struct packet *p,
+				       const union addr *to, __be16 port)
+{
+	return replace_end(skb, p, to, port);
 }

@@ -58,14 +58,20 @@ static __always_inline bool fragment_lives(const struct fragment_value *v)
 	return v && (__s32)(v->expires - now_seconds()) > 0;
 }
 
+static __always_inline bool fragment_known(const struct fragment_value *v)
+{
+	return fragment_lives(v) && v->known;
+}
+
+/* Returns what the first fragment of a datagram has shown, or NULL. */
 static __always_inline struct fragment_value *fragment_find(const struct fragment_key *key)
 {
 	struct fragment_value *v = bpf_map_lookup_elem(&fragments, key);
 
-	if (fragment_lives(v))
+	if (fragment_known(v))
 		return v;
 	v = bpf_map_lookup_elem(&frag_overflow, key);
-	return fragment_lives(v) ? v : 0;
+	return fragment_known(v) ? v : 0;
 }
 
 /* Reports whether no valid sender makes such a fragment: RFC 791, RFC 8200. */
@@ -104,15 +110,15 @@ static __noinline bool share_partial(const struct packet *p, const struct fragme
 	v = bpf_map_lookup_elem(&partial, key);
 	if (!v)
 		return true;
+	__sync_fetch_and_add(&v->charge, charge); /* first: the next one may be on another CPU */
 	/* Exchanged atomically, so that the charge is returned only once. */
 	next = f->more ? f->offset + f->length : PARTIAL_GAP;
 	if (__sync_val_compare_and_swap(&v->next, f->offset, next) != f->offset) {
 		v->next = PARTIAL_GAP;
 		return true;
 	}
-	charge += v->charge;
-	v->charge = charge;
 	if (!f->more) {
+		charge = READ_ONCE(v->charge);
 		__sync_fetch_and_add(&s->partial, -charge);
 		__sync_fetch_and_add(&all->partial, -charge);
 		bpf_map_delete_elem(&partial, key);
@@ -135,7 +141,7 @@ static __noinline enum parsed fragment_later(struct packet *p, const struct frag
 	p->protocol = f->protocol;
 	fragment_key_of(&key, p, f->id, f->protocol);
 	v = fragment_find(&key);
-	if (!v || !v->known)
+	if (!v)
 		return PARSED_HOLD;
 	if (f->offset < l4_header(v->protocol))
 		return refused(REASON_FRAGMENT_TINY);
@@ -151,7 +157,7 @@ static __noinline enum parsed fragment_later(struct packet *p, const struct frag
 	return PARSED_FLOW;
 }
 
-/* Remembers p, a parsed first fragment. It returns PARSED_RELEASE if others are held. */
+/* Remembers p, a parsed first fragment. It returns PARSED_RELEASE if others may be held. */
 static __noinline enum parsed fragment_first(const struct packet *p, const struct fragment *f)
 {
 	struct fragment_value v = {
@@ -168,7 +174,6 @@ static __noinline enum parsed fragment_first(const struct packet *p, const struc
 	struct fragment_key key;
 	struct fragment_value *was;
 	bool waiting;
-	long err;
 
 	/*
 	 * An ICMP error is never that long, and it can be judged only by the packet that it
@@ -178,14 +183,21 @@ static __noinline enum parsed fragment_first(const struct packet *p, const struc
 		return refused(REASON_FRAGMENT);
 	fragment_key_of(&key, p, f->id, f->protocol);
 	was = bpf_map_lookup_elem(&fragments, &key);
-	waiting = fragment_lives(was) && !was->known;
-	if (!waiting && p->direction == DIR_EGRESS && !share_partial(p, &key, f))
+	if ((!was || fragment_known(was)) && p->direction == DIR_EGRESS &&
+	    !share_partial(p, &key, f))
 		return refused(REASON_FRAGMENT);
-	if (!waiting && !share_first(p, now_seconds()))
-		err = bpf_map_update_elem(&frag_overflow, &key, &v, BPF_ANY);
-	else
-		err = bpf_map_update_elem(&fragments, &key, &v, BPF_ANY);
-	if (err)
+	if (!was) { /* another CPU may add the row of a held fragment meanwhile */
+		if (share_first(p, now_seconds())) {
+			if (!bpf_map_update_elem(&fragments, &key, &v, BPF_NOEXIST))
+				return PARSED_FLOW;
+		} else if (bpf_map_update_elem(&frag_overflow, &key, &v, BPF_ANY)) {
+			return refused(REASON_FRAGMENT);
+		} else if (!bpf_map_lookup_elem(&fragments, &key)) {
+			return PARSED_FLOW;
+		}
+	}
+	waiting = !fragment_known(was); /* held_store() leaves an expired row as it is */
+	if (bpf_map_update_elem(&fragments, &key, &v, BPF_ANY))
 		return refused(REASON_FRAGMENT);
 	return waiting ? PARSED_RELEASE : PARSED_FLOW;
 }

@@ -97,7 +97,7 @@ static __always_inline bool held_fits(__u32 *length)
  */
 __noinline int held_store(struct __sk_buff *skb, const struct packet *p, __u32 hook)
 {
-	struct fragment_value *v, waiting = {};
+	struct fragment_value waiting = {};
 	struct fragment_key key;
 	struct held_value *s;
 	__u32 length = skb->len;
@@ -120,12 +120,10 @@ __noinline int held_store(struct __sk_buff *skb, const struct packet *p, __u32 h
 		goto not_held;
 	}
 	if (!fragment_find(&key))
-		bpf_map_update_elem(&fragments, &key, &waiting,
-				    bpf_map_lookup_elem(&fragments, &key) ? BPF_ANY : BPF_NOEXIST);
+		bpf_map_update_elem(&fragments, &key, &waiting, BPF_NOEXIST);
 	__sync_lock_test_and_set(&s->state, HELD_FULL);
 
-	v = fragment_find(&key);
-	if (!v || !v->known ||
+	if (!fragment_find(&key) ||
 	    __sync_val_compare_and_swap(&s->state, HELD_FULL, HELD_FREE) != HELD_FULL)
 		return true;
 	send_again(skb, hook);
@@ -170,7 +168,7 @@ __noinline int held_release_slot(struct __sk_buff *skb, const struct fragment_ke
 		__sync_lock_test_and_set(&s->state, HELD_FULL);
 		return 0;
 	}
-	if (held_load(skb, s))
+	if ((__s32)(s->expires - now_seconds()) > 0 && held_load(skb, s))
 		send_again(skb, hook);
 	share_held_free(key->ifindex, key->direction, s->expires);
 	__sync_lock_test_and_set(&s->state, HELD_FREE);

@@ -21,13 +21,29 @@ struct origin_padding {
 	__sum16 checksum; /* so that the padding changes no checksum that is computed later */
 } __attribute__((packed, aligned(2)));
 
-/* Returns the address that the client of p's flow had at the first node, or NULL. */
-static __always_inline const union addr *origin_lookup(const struct packet *p, bool backward)
+/* backward says that p goes to the client. */
+static __always_inline struct origin_key origin_key_of(const struct packet *p, bool backward)
 {
-	struct origin_key key __attribute__((aligned(8))) = origin_key_of(p, backward);
-	const union addr *a = bpf_map_lookup_elem(&origins, &key);
+	struct origin_key key = { .protocol = p->protocol };
 
-	return a && (a->d[0] | a->d[1]) ? a : 0;
+	__builtin_memcpy(key.src, backward ? &p->dst : &p->src, 16);
+	__builtin_memcpy(key.dst, backward ? &p->src : &p->dst, 16);
+	key.src_port = backward ? p->dst_port : p->src_port;
+	key.dst_port = backward ? p->src_port : p->dst_port;
+	return key;
+}
+
+/* Returns the address that the client of a flow had at the first node, or NULL. ct may be NULL. */
+static __always_inline const union addr *origin_in(const struct ct_value *ct)
+{
+	return ct && (ct->flags & CT_FORWARDED) && !ct_expired(ct, now_seconds()) ?
+		       (const union addr *)ct->service :
+		       0;
+}
+
+static __always_inline const union addr *origin_find(const struct packet *p)
+{
+	return origin_in(ct_of(p));
 }
 
 /*
@@ -53,21 +69,7 @@ static __always_inline const union addr *named_lookup(const struct __sk_buff *sk
 	return v && v->identity == skb->tc_index && (a->d[0] | a->d[1]) ? a : 0;
 }
 
-/* Does the same as origin_lookup() with a stack frame of its own. */
-static __noinline const union addr *origin_find(const struct packet *p, bool backward)
-{
-	return origin_lookup(p, backward);
-}
-
-/* Reports whether p answers packets that have passed the host's connection tracking. */
-static __noinline bool answers_tracked(const struct packet *p)
-{
-	struct origin_key key __attribute__((aligned(8))) = origin_key_of(p, true);
-	const struct origin_value *v = bpf_map_lookup_elem(&origins, &key);
-
-	return v && v->way == WAY_TRACKED;
-}
-
+/* Writes the row of `origins` for the connection that p opens. */
 static __noinline void origin_put(const struct packet *p, const union addr *addr, __u32 identity,
 				  enum way way)
 {
@@ -92,7 +94,7 @@ static __always_inline bool is_foreign(__u64 peer)
  */
 static __always_inline __u64 origin_peer(const struct packet *p, __u32 *ifindex)
 {
-	const union addr *a = origin_find(p, p->direction == DIR_EGRESS);
+	const union addr *a = origin_find(p);
 	__u64 peer = a ? ipcache_peer(a, p->ethertype, ifindex) : 0;
 
 	*ifindex = 0;
@@ -152,6 +154,15 @@ static __always_inline bool origin_read(struct __sk_buff *skb, union addr *clien
 	client->w[2] = V4_MAPPED;
 	__builtin_memcpy(&client->w[3], &eth->src[2], 4);
 	return true;
+}
+
+/* Removes the padding that origin_tell() has added. It would count as a part of the packet. */
+static __always_inline void origin_strip(struct __sk_buff *skb)
+{
+	const struct ethernet *eth = packet_start(skb);
+
+	if ((void *)(eth + 1) <= packet_end(skb) && *(const __be16 *)eth->src == ORIGIN_IPV6)
+		bpf_skb_change_tail(skb, skb->len - sizeof(struct origin_padding), 0);
 }
 
 /* Reports whether the frame has no address, but shows that its client is not the known one. */

@@ -9,6 +9,7 @@
 
 #include "maps/abi_origin.h"
 #include "peer/arrival.h"
+#include "track/conntrack.h"
 #include "track/ipcache.h"
 #include "peer/overlay.h"
 #include "packet/packet.h"
@@ -85,31 +86,22 @@ static __always_inline bool owns(const struct endpoint_value *e, const union add
 	return (ipv6->d[0] | ipv6->d[1]) && addr_equal(addr, ipv6);
 }
 
-/* backward says that p goes to the client. */
-static __always_inline struct origin_key origin_key_of(const struct packet *p, bool backward)
-{
-	struct origin_key key = { .protocol = p->protocol };
-
-	__builtin_memcpy(key.src, backward ? &p->dst : &p->src, 16);
-	__builtin_memcpy(key.dst, backward ? &p->src : &p->dst, 16);
-	key.src_port = backward ? p->dst_port : p->src_port;
-	key.dst_port = backward ? p->src_port : p->dst_port;
-	return key;
-}
-
 /*
- * Returns the row that introduce() has written for the connection of p, or NULL. Only the first
- * packet of a connection says who has sent it. If the connection goes to the proxy, its other
- * packets are judged too, by this row.
+ * Returns the record of p's connection if it says who the client is, or NULL. Only the first
+ * packet of a connection shows that. If the connection goes to the proxy, its other packets are
+ * judged too, by this record.
  */
-static __noinline const struct origin_value *introduction(const struct packet *p)
+static __always_inline const struct ct_value *introduction(const struct packet *p)
 {
-	struct origin_key key __attribute__((aligned(8)));
+	const struct ct_value *ct;
 
 	if (p->protocol != PROTO_TCP || (p->flags & PKT_OPENS))
 		return 0;
-	key = origin_key_of(p, false);
-	return bpf_map_lookup_elem(&origins, &key);
+	ct = ct_of(p);
+	return ct && (ct->flags & (CT_INTRODUCED | CT_FORWARDED)) &&
+			       !ct_expired(ct, now_seconds()) ?
+		       ct :
+		       0;
 }
 
 /* Returns the identity of the container that another node has named. skb has MARK_NAMED. */
@@ -176,7 +168,7 @@ static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct pa
 	if (!from) {
 		const struct overlay *o = overlay_get();
 		__u32 mark = skb->mark & MARK_MASK;
-		const struct origin_value *first;
+		const struct ct_value *first;
 
 		if (!o)
 			return ID_WORLD;
@@ -185,7 +177,9 @@ static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct pa
 		if (in == o->ifindex && mark == MARK_CLIENT)
 			return SENDER_CLIENT;
 		first = introduction(p);
-		identity = first ? first->identity : 0;
+		identity = !first			? 0 :
+			   first->flags & CT_INTRODUCED ? first->src_identity :
+							  ID_WORLD;
 		if (identity > ID_WORLD)
 			return identity;
 		if (in != o->ifindex && mark != MARK_STRAIGHT && mark != MARK_BY_HOST)

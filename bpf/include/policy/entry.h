@@ -1,94 +1,124 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Creates the entry in conntrack for a flow that was judged. */
+/* Writes the verdict about a new flow into its record. */
 #pragma once
 
-#include "track/conntrack.h"
+#include "track/record.h"
 #include "policy/policy.h"
-#include "track/share.h"
 
-/* Sets the sides of a new entry: self is that of this interface, far is the other one. */
+static __always_inline void put_side(struct ct_side *side, __u32 ifindex, const __u8 *mac,
+				     __u8 by_host)
+{
+	side->ifindex = ifindex;
+	side->by_host = by_host;
+	__builtin_memcpy(side->mac, mac, 6);
+}
+
+/*
+ * Sets the sides of a record: self is that of this interface, far is the other one. A packet that
+ * enters has come through the host's stack, which may translate addresses, or straight off the
+ * tunnel. So do its replies, even if the sender is local.
+ */
 static __always_inline void set_sides(struct ct_side *self, struct ct_side *far,
 				      const struct packet *p, const struct endpoint_value *own,
 				      const struct ct_side *other)
 {
-	self->ifindex = p->ifindex;
-	self->by_host = far->by_host = other->by_host;
-	__builtin_memcpy(self->mac, own->mac, 6);
-	if (p->direction == DIR_EGRESS) {
-		self->tcp = p->tcp;
-		far->ifindex = other->ifindex;
-		__builtin_memcpy(far->mac, other->mac, 6);
-	} else {
-		/* It came through the host's stack (which may translate addresses), and
-		 * so do its replies, even if the sender is local; or straight off the tunnel. */
-		far->tcp = p->tcp;
-		if (!other->ifindex && other->mac[4])
-			__builtin_memcpy(far->mac, other->mac, 6);
-	}
+	const __u8 none[6] = {};
+
+	put_side(self, p->ifindex, own->mac, other->by_host);
+	if (p->direction == DIR_EGRESS || (!other->ifindex && other->mac[4]))
+		put_side(far, other->ifindex, other->mac, other->by_host);
+	else
+		put_side(far, 0, none, other->by_host);
 }
 
 /*
- * Reports whether the entry old stays, although the SYN p was allowed as the flow v. An established
- * connection ignores a SYN, and only the answer shows whether it still exists.
+ * Reports whether the verdict in old stays, although the SYN p was allowed with these flags and
+ * this identity. An established connection ignores a SYN, and only the answer shows whether it
+ * still exists.
  */
 static __always_inline bool outlasts(const struct ct_value *old, const struct packet *p,
-				     const struct ct_value *v)
+				     __u32 flags, __u32 identity)
 {
-	__u32 differs = old->flags ^ v->flags;
+	__u32 differs = old->flags ^ flags;
 
-	if (!(p->flags & PKT_OPENS) || !ct_established(old, p) || (old->flags & CT_DENIED) ||
-	    ct_expired(old, now_seconds()))
+	if (!(p->flags & PKT_OPENS) || !tcp_established(old, p) ||
+	    (old->flags & (CT_DENIED | CT_UNJUDGED)))
 		return false;
 	if (differs & CT_ORIGIN)
-		return !(v->flags & CT_PROXY);
+		return !(flags & CT_PROXY);
 	return !(differs & (CT_PROXY | CT_L7 | CT_HIDDEN | CT_UNSURE | CT_RELAYED)) &&
-	       old->src_identity == v->src_identity;
+	       old->src_identity == identity;
+}
+
+/* Removes the verdict of a live record, and what it knows about the packets so far. */
+static __always_inline void ct_restart(struct ct_value *ct)
+{
+	set_bits(&ct->flags, CT_UNJUDGED);
+	__sync_fetch_and_and(&ct->flags, ~(CT_SEEN_REPLY | CT_ASSURED | CT_REFUSED));
+	ct_clear_tcp(ct);
+	tcp_forget(ct);
+}
+
+/* Returns the flags of the verdict about a flow that p opens. */
+static __always_inline __u32 verdict_flags(const struct packet *p, const struct admission *a)
+{
+	__u32 flags = a->judged.flags & (CT_HOME | CT_HIDDEN | CT_UNSURE | CT_RELAYED);
+
+	if (a->t.flags & TRACE_DNS)
+		flags |= CT_PROXY;
+	if (a->t.flags & TRACE_L7)
+		flags |= CT_PROXY | CT_L7;
+	return flags | ct_src_side(p);
+}
+
+/* Writes all of a verdict but its word. Global, so verified only once. */
+__noinline int put_verdict(struct ct_value *ct, const struct packet *p,
+			   const struct endpoint_value *own, const struct admission *a)
+{
+	if (!ct || !p || !own || !a)
+		return 0;
+	ct->row = a->t.row;
+	ct->src_identity = a->judged.flags & CT_HIDDEN ? a->sender : (__u32)a->t.src_peer;
+	/* If p leaves the container, its source is here, else its destination is. */
+	if ((p->direction == DIR_EGRESS) == !ct_src_side(p))
+		set_sides(&ct->side[0], &ct->side[1], p, own, &a->other);
+	else
+		set_sides(&ct->side[1], &ct->side[0], p, own, &a->other);
+	return 0;
 }
 
 /*
- * Creates the entry of a flow from its first packet. It returns false if there is no room.
- * old is the existing entry with the same key, if any. Global, so verified only once.
+ * Gives the flow of p a record with its verdict. It returns false if there is no room. old is the
+ * result of ct_find(). If that goes on, it keeps its translations. Global, so verified only once.
  */
 __noinline int make_entry(const struct packet *p, const struct endpoint_value *own,
 			  const struct admission *a, struct ct_value *old)
 {
-	const struct config *cfg = config_get();
-	struct ct_value ct = {};
-	__u32 src;
-	bool stays;
+	struct scratch *s = scratch_get();
+	struct ct_value *ct;
+	__u32 flags;
+	int err;
 
-	if (!cfg || !p || !own || !a)
+	if (!s || !p || !own || !a)
 		return false;
-	src = ct_src_side(p);
-	ct.row = a->t.row;
-	ct.generation = a->judged.generation;
-	ct.flags = src;
-	if (a->t.flags & TRACE_DNS)
-		ct.flags |= CT_PROXY;
-	if (a->t.flags & TRACE_L7)
-		ct.flags |= CT_PROXY | CT_L7;
-	if (p->flags & PKT_SERVICE)
-		ct.flags |= CT_SERVICE;
-	ct.flags |= a->judged.flags & (CT_HOME | CT_HIDDEN | CT_UNSURE | CT_RELAYED);
-	ct.src_identity = ct.flags & CT_HIDDEN ? a->sender : (__u32)a->t.src_peer;
-	ct.expires = now_seconds() + ct_lifetime(cfg, p->protocol, p->tcp, 0, 0);
-	/* If p leaves the container, its source is here, else its destination is. */
-	if ((p->direction == DIR_EGRESS) == !src)
-		set_sides(&ct.side[0], &ct.side[1], p, own, &a->other);
-	else
-		set_sides(&ct.side[1], &ct.side[0], p, own, &a->other);
-	stays = old && outlasts(old, p, &ct);
-	if (p->protocol == PROTO_TCP)
-		ct_follow(stays ? old : 0, p, src, now_seconds());
-	if (stays)
+	flags = verdict_flags(p, a);
+	if (old && ct_goes_on(old, p)) {
+		if (!outlasts(old, p, flags,
+			      flags & CT_HIDDEN ? a->sender : (__u32)a->t.src_peer)) {
+			if (!(old->flags & CT_UNJUDGED))
+				ct_restart(old);
+			put_verdict(old, p, own, a);
+			ct_set_judged(old, (struct judged){ a->judged.generation, flags });
+		}
+		ct_follow(old, p, flags & CT_ORIGIN, now_seconds());
 		return true;
-	if (old) {
-		/* The previous owner is still charged for it, until the agent counts again. */
-		ct.flags |= old->flags & CT_OVERFLOW;
-		if (!ct_expired(old, now_seconds()) && ct_reopen(old, &ct))
-			return true;
-	} else if (!share_flow(p)) {
-		ct.flags |= CT_OVERFLOW;
 	}
-	return !ct_create(p, src, &ct);
+	ct = ct_blank(s, p, 0);
+	put_verdict(ct, p, own, a);
+	ct->generation = a->judged.generation;
+	ct->flags = flags;
+	ct->side[flags & CT_ORIGIN].tcp = p->tcp;
+	ct_follow(ct, p, flags & CT_ORIGIN, now_seconds());
+	err = ct_store(p, old);
+	return !err || err == -EEXIST;
 }

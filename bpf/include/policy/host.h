@@ -8,7 +8,7 @@
 #pragma once
 
 #include "maps/abi_overlay.h"
-#include "track/conntrack.h"
+#include "track/record.h"
 #include "packet/hint.h"
 #include "parse/link.h"
 #include "policy/policy.h"
@@ -215,24 +215,6 @@ static __always_inline __u32 host_generation(enum direction direction)
 	return ref->table + ref->flags;
 }
 
-/* Remembers an allowed datagram, so that its replies are allowed too. */
-static __noinline void remember_host(const struct packet *p, struct ct_value *ct, __u32 generation)
-{
-	const struct config *cfg = config_get();
-	__u32 src = ct_src_side(p), now = now_seconds();
-	struct ct_value made = { .flags = src | CT_OVERFLOW, .generation = generation };
-
-	if (!cfg)
-		return;
-	made.expires = now + cfg->other_seconds;
-	if (!ct) {
-		ct_create(p, src, &made);
-		return;
-	}
-	ct_set_judged(ct, (struct judged){ generation, made.flags });
-	ct->expires = made.expires;
-}
-
 /*
  * Reports whether p is a forwarded packet whose replies look like those for the host's own tunnels,
  * because it has no ports. The host itself may have put a forwarded packet into ESP.
@@ -331,9 +313,26 @@ __noinline enum reason judge_host(struct __sk_buff *skb, const struct packet *p,
 	reason = audit(ref, t, reason);
 	if (!reason && (unsure || may_be_excluded(ref, peer)))
 		reason = refuse_unknown(ref, t);
-	if (!reason && in && (skb->mark & MARK_MASK) == MARK_CLIENT && !origin_find(p, false))
+	if (!reason && in && (skb->mark & MARK_MASK) == MARK_CLIENT && !origin_find(p))
 		reason = decide_unknown(ref, p, t);
 	return endpoint_is(host, LOOPBACK) ? reason : REASON_STALE;
+}
+
+/* Reports whether p answers an allowed datagram, or follows one under the same rules. */
+static __noinline bool host_goes_on(const struct packet *p, __u32 generation)
+{
+	__u32 src = ct_src_side(p), now = now_seconds();
+	struct ct_value *ct = ct_of(p);
+	struct judged judged;
+
+	if (!ct || ct_expired(ct, now))
+		return false;
+	judged = ct_judged(ct);
+	if (!(judged.flags & CT_HOST) ||
+	    (src == (judged.flags & CT_ORIGIN) && judged.generation != generation))
+		return false;
+	ct_follow(ct, p, src, now);
+	return true;
 }
 
 /*
@@ -347,8 +346,7 @@ __noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
 	struct trace t = { .direction = direction };
 	const struct config *cfg = config_get();
 	enum reason reason = REASON_STALE;
-	struct ct_value *ct = 0;
-	__u32 generation, src;
+	__u32 generation;
 	bool datagram;
 
 	if (!p || !cfg || !endpoint_find(LOOPBACK) || !needs_verdict(p, parsed, direction) ||
@@ -360,19 +358,8 @@ __noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
 	else if (direction == DIR_INGRESS)
 		generation += host_hint(skb, p) << 16;
 	datagram = !is_unreadable(parsed) && !is_icmp(p) && !(p->flags & PKT_OPENS);
-	if (datagram) {
-		struct judged judged;
-
-		src = ct_src_side(p);
-		ct = ct_find_overflow(p, src);
-		if (ct && !ct_expired(ct, now_seconds())) {
-			judged = ct_judged(ct);
-			if (src != (judged.flags & CT_ORIGIN) || judged.generation == generation) {
-				ct->expires = now_seconds() + cfg->other_seconds;
-				return TC_ACT_UNSPEC;
-			}
-		}
-	}
+	if (datagram && host_goes_on(p, generation))
+		return TC_ACT_UNSPEC;
 	if (direction == DIR_EGRESS && (from_proxy(skb) || has_entered(skb)))
 		reason = 0; /* from a container or its proxy, with the node's address */
 	for (int i = 0; i < JUDGE_TRIES && reason == REASON_STALE; i++)
@@ -381,7 +368,7 @@ __noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
 		return drop(skb, p, &t, reason == REASON_STALE ? REASON_NO_ENDPOINT : reason);
 	report_audited(skb, p, &t);
 	if (datagram && !lends_address(skb, p, direction))
-		remember_host(p, ct, generation);
+		ct_remember(p, generation, CT_HOST); /* so that its replies are allowed too */
 	if (cfg->new_flow_events && !t.audited && t.dst_peer)
 		emit(skb, p, &t, EVENT_NEW_FLOW, REASON_FORWARDED);
 	return TC_ACT_UNSPEC;

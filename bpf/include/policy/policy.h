@@ -418,7 +418,7 @@ static __noinline enum reason find_far(const struct packet *p, bool forward, str
 static __always_inline bool is_unknown(const struct packet *p, const struct admission *a)
 {
 	if (a->sender == SENDER_CLIENT)
-		return !origin_find(p, p->direction == DIR_EGRESS);
+		return !origin_find(p);
 	return a->sender == ID_WORLD && (a->judged.flags & CT_HIDDEN);
 }
 

@@ -64,7 +64,7 @@ __noinline int emit(struct __sk_buff *skb, const struct packet *p, const struct 
 	e->src_peer = t->src_peer;
 	e->dst_peer = t->dst_peer;
 	if ((skb->mark & MARK_MASK) == MARK_CLIENT)
-		client = origin_lookup(p, false);
+		client = origin_in(ct_find_here(p));
 	else if ((skb->mark & MARK_MASK) == MARK_NAMED && t->src_peer == skb->tc_index)
 		client = named_lookup(skb, p);
 	if (client)
@@ -127,19 +127,12 @@ static __always_inline bool is_noise(enum reason reason)
 	       reason == REASON_FRAGMENT_HELD;
 }
 
-/*
- * All dropped packets leave here. While programs of an older layout run behind these, they
- * decide, because their flows may not be known here yet. Global, so verified only once.
- */
+/* All dropped packets leave here. Global, so verified only once. */
 __noinline enum result drop(struct __sk_buff *skb, const struct packet *p, const struct trace *t,
 			    enum reason reason)
 {
-	const struct config *cfg = config_get();
-
 	if (!p || !t)
 		return DROP_UNREACHABLE;
-	if (cfg && cfg->handover)
-		return TC_ACT_UNSPEC;
 	count(COUNTER_INDEX((__u32)reason, (__u32)t->direction), skb->len);
 	if (!is_noise(reason))
 		emit(skb, p, t, EVENT_DROP, reason);

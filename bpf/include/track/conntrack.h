@@ -1,16 +1,17 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
- * Each flow has one entry. One look-up finds it, whatever the direction of the packet is.
+ * Each flow has one record. One look-up finds it, whatever the direction of the packet is. This
+ * file finds and updates records, and record.h adds them.
  *
- * The verdict in an entry is the pair (generation, CT_DENIED) in one aligned word. It is
- * written and read as one, so no CPU can see a new generation with an old verdict.
+ * Both directions may run on different CPUs. So flags change only by atomic operations. The verdict
+ * is the pair (generation, CT_VERDICT) in one aligned word: no CPU can see a new generation with an
+ * old verdict.
  */
 #pragma once
 
 #include "track/ipcache.h"
 #include "maps/maps.h"
 #include "packet/packet.h"
-#include "track/share.h"
 #include "track/tcp.h"
 
 #define NS_PER_SECOND 1000000000ULL
@@ -78,15 +79,40 @@ static __always_inline struct judged ct_judged(const struct ct_value *ct)
 	return (struct judged){ .generation = (__u32)word, .flags = word >> 32 };
 }
 
-static __always_inline void ct_set_judged(struct ct_value *ct, struct judged j)
+static __always_inline __u64 judged_word(struct judged j)
 {
-	*(volatile __u64 *)&ct->generation = j.generation | (__u64)j.flags << 32;
+	return j.generation | (__u64)j.flags << 32;
 }
 
-/* Reports whether a packet from side src is a reply from a service. */
+#define JUDGED_TRIES 3
+
+/* Replaces the verdict. If other CPUs always come between, the next packet is judged again. */
+static __always_inline void ct_set_judged(struct ct_value *ct, struct judged j)
+{
+	const __u64 kept = (__u64)~CT_VERDICT << 32;
+	__u64 *word = (__u64 *)&ct->generation, was = READ_ONCE(*word), found;
+
+	for (int i = 0; i < JUDGED_TRIES; i++) {
+		found = __sync_val_compare_and_swap(word, was,
+						    (was & kept) | (judged_word(j) & ~kept));
+		if (found == was)
+			return;
+		was = found;
+	}
+}
+
+/* Sets bits. On arm64, only an operation with a result comes before the loads that follow it. */
+static __always_inline void set_bits(__u32 *word, __u32 bits)
+{
+	__u32 was = __sync_fetch_and_or(word, bits);
+
+	asm volatile("" : : "r"(was));
+}
+
+/* Reports whether a packet from side src is a reply from a service to a container here. */
 static __always_inline bool ct_answers(__u32 flags, __u32 src)
 {
-	return (flags & CT_SERVICE) && src != (flags & CT_ORIGIN);
+	return (flags & CT_SERVICE) && src != !!(flags & CT_CLIENT);
 }
 
 static __always_inline bool ct_expired(const struct ct_value *ct, __u32 now)
@@ -119,7 +145,7 @@ static __always_inline __u32 ct_src_side(const struct packet *p)
 
 static __always_inline struct ct4_key ct4_key_of(const struct packet *p, __u32 side)
 {
-	struct ct4_key key = { .protocol = p->protocol };
+	struct ct4_key key = { .protocol = p->protocol, .zone = !!(p->flags & PKT_OF_PROXY) };
 
 	key.addr[0] = side ? p->dst.w[3] : p->src.w[3];
 	key.addr[1] = side ? p->src.w[3] : p->dst.w[3];
@@ -128,30 +154,27 @@ static __always_inline struct ct4_key ct4_key_of(const struct packet *p, __u32 s
 	return key;
 }
 
-static __always_inline struct ct6_key ct6_key_of(const struct packet *p, __u32 side)
+static __always_inline void ct6_key_of(struct ct6_key *key, const struct packet *p, __u32 side)
 {
-	struct ct6_key key = { .protocol = p->protocol };
-
-	if (side) {
-		__builtin_memcpy(key.addr[0], p->dst.b, 16);
-		__builtin_memcpy(key.addr[1], p->src.b, 16);
-	} else {
-		__builtin_memcpy(key.addr[0], p->src.b, 16);
-		__builtin_memcpy(key.addr[1], p->dst.b, 16);
-	}
-	key.port[0] = side ? p->dst_port : p->src_port;
-	key.port[1] = side ? p->src_port : p->dst_port;
-	return key;
+	addr_copy(key->addr[0], side ? &p->dst : &p->src);
+	addr_copy(key->addr[1], side ? &p->src : &p->dst);
+	key->port[0] = side ? p->dst_port : p->src_port;
+	key->port[1] = side ? p->src_port : p->dst_port;
+	key->protocol = p->protocol;
+	key->zone = !!(p->flags & PKT_OF_PROXY);
+	key->pad[0] = key->pad[1] = 0;
 }
 
 /* Not inline, because the slow path needs the stack for itself. */
 static __noinline struct ct_value *ct6_find(const struct packet *p, __u32 side)
 {
-	struct ct6_key key = ct6_key_of(p, side);
+	struct ct6_key key __attribute__((aligned(8)));
 
+	ct6_key_of(&key, p, side);
 	return bpf_map_lookup_elem(&ct6, &key);
 }
 
+/* Returns the record with p's addresses, even if it has expired or has no verdict, or NULL. */
 static __always_inline struct ct_value *ct_find(const struct packet *p, __u32 side)
 {
 	if (p->ethertype == bpf_htons(ETHERTYPE_IPV4)) {
@@ -162,181 +185,225 @@ static __always_inline struct ct_value *ct_find(const struct packet *p, __u32 si
 	return ct6_find(p, side);
 }
 
-/* Does the same as ct_find() for flows beyond their holder's share. */
-static __noinline struct ct_value *ct_find_overflow(const struct packet *p, __u32 side)
+/* Does the same without a call. The key takes room on the caller's stack. */
+static __always_inline struct ct_value *ct_find_here(const struct packet *p)
 {
-	if (p->ethertype == bpf_htons(ETHERTYPE_IPV4)) {
-		struct ct4_key key = ct4_key_of(p, side);
+	struct ct6_key key __attribute__((aligned(8)));
+	__u32 side = ct_src_side(p);
 
-		return bpf_map_lookup_elem(&ct4_overflow, &key);
+	if (p->ethertype != bpf_htons(ETHERTYPE_IPV4)) {
+		ct6_key_of(&key, p, side);
+		return bpf_map_lookup_elem(&ct6, &key);
 	}
-	struct ct6_key key = ct6_key_of(p, side);
-
-	return bpf_map_lookup_elem(&ct6_overflow, &key);
+	*(struct ct4_key *)&key = ct4_key_of(p, side);
+	return bpf_map_lookup_elem(&ct4, &key);
 }
 
-static __always_inline struct ct_value *ct_find_any(const struct packet *p, __u32 side)
+/* Does the same with a stack frame of its own. */
+static __noinline struct ct_value *ct_of(const struct packet *p)
 {
-	__u32 family = p->ethertype != bpf_htons(ETHERTYPE_IPV4);
-	struct ct_value *ct = ct_find(p, side);
-	const struct shares *all;
-
-	if (ct)
-		return ct;
-	all = shares_get();
-	return all && all->overflowed[family] != all->drained[family] ? ct_find_overflow(p, side) :
-									0;
+	return ct_find_here(p);
 }
 
-/* Reports whether a packet opens a new flow, although there is an entry. */
-static __always_inline bool ct_opens_anew(const struct ct_value *ct, const struct packet *p,
-					  __u32 side)
+/* Returns ct if it has a verdict, else NULL. ct may be NULL. */
+static __always_inline struct ct_value *if_judged(const struct ct_value *ct)
 {
-	if (!(p->flags & PKT_OPENS))
-		return false;
-	return side != (ct->flags & CT_ORIGIN) ||
-	       ((ct->side[0].tcp | ct->side[1].tcp) & (CT_TCP_FIN | CT_TCP_RST));
+	return ct && !(ct->flags & CT_UNJUDGED) ? (struct ct_value *)ct : 0;
 }
 
-static __always_inline __u32 ct_lifetime(const struct config *cfg, __u8 protocol, __u8 tcp0,
-					 __u8 tcp1, __u32 flags)
+/* Reports whether the packets of a flow pass the hook of a container, which updates its record. */
+static __always_inline bool ct_has_container(const struct ct_value *ct)
 {
-	if (protocol != PROTO_TCP && protocol != PROTO_SCTP)
-		return cfg->other_seconds;
-	if (tcp_ended(tcp0, tcp1))
-		return cfg->tcp_closing_seconds;
-	return flags & CT_SEEN_REPLY ? cfg->tcp_established_seconds : cfg->tcp_syn_seconds;
+	return !(ct->flags & CT_UNJUDGED) && (ct->side[0].ifindex | ct->side[1].ifindex);
 }
 
-/* Reports whether p's flow is a TCP connection that is past its handshake, and has not ended. */
-static __always_inline bool ct_established(const struct ct_value *ct, const struct packet *p)
+static __always_inline bool has_connections(__u8 protocol)
+{
+	return protocol == PROTO_TCP || protocol == PROTO_SCTP;
+}
+
+/* Reports whether a side has sent a FIN or a RST. */
+static __always_inline bool ct_closing(const struct ct_value *ct)
+{
+	return (ct->side[0].tcp | ct->side[1].tcp) & (CT_TCP_FIN | CT_TCP_RST);
+}
+
+static __always_inline bool ct_ended(const struct ct_value *ct)
+{
+	return ct->flags & CT_ONE_WAY ? ct_closing(ct) :
+					tcp_ended(ct->side[0].tcp, ct->side[1].tcp);
+}
+
+/* Reports whether a connection is past its handshake, and has not ended. */
+static __always_inline bool ct_established(const struct ct_value *ct)
 {
 	__u32 flags = ct->flags;
 
-	return p->protocol == PROTO_TCP && (flags & CT_SEEN_REPLY) &&
-	       (ct->side[flags & CT_ORIGIN].tcp & CT_TCP_DATA) &&
-	       !tcp_ended(ct->side[0].tcp, ct->side[1].tcp);
+	return (flags & (CT_SEEN_REPLY | CT_ONE_WAY)) &&
+	       (ct->side[flags & CT_ORIGIN].tcp & CT_TCP_DATA) && !ct_ended(ct);
 }
 
-/*
- * Notes that a side has sent the CT_TCP_* in seen. It writes only what changes, so a busy flow
- * writes to its cache line only once a second.
- */
-static __always_inline void ct_note(struct ct_value *ct, const struct packet *p,
-				    const struct config *cfg, __u32 side, __u32 flags, __u32 now,
-				    __u8 seen)
+static __always_inline bool tcp_established(const struct ct_value *ct, const struct packet *p)
 {
-	struct ct_side *from = &ct->side[side & 1];
-	__u32 expires;
+	return p->protocol == PROTO_TCP && ct_established(ct);
+}
 
-	if (side != (flags & CT_ORIGIN) && !(flags & CT_SEEN_REPLY)) {
-		flags |= CT_SEEN_REPLY;
-		/* Atomic, because another CPU may set CT_DENIED at the same time. */
-		__sync_fetch_and_or(&ct->flags, CT_SEEN_REPLY);
+/* Reports whether a flow would miss its record. One query with its response would not. */
+static __always_inline bool ct_is_live(const struct ct_value *ct, __u8 protocol)
+{
+	return !ct_expired(ct, now_seconds()) && !(ct->flags & CT_DENIED) &&
+	       (has_connections(protocol) ? ct_established(ct) : ct->flags & CT_ASSURED);
+}
+
+/* Reports whether a packet is judged as the first of a flow, although there is a record. */
+static __always_inline bool ct_opens_anew(const struct ct_value *ct, const struct packet *p,
+					  __u32 side)
+{
+	return (p->flags & PKT_OPENS) && (side != (ct->flags & CT_ORIGIN) || ct_closing(ct));
+}
+
+/* Reports whether p opens another connection with the ports of a closed one. */
+static __always_inline bool ct_reopens(const struct ct_value *ct, const struct packet *p)
+{
+	return (p->flags & PKT_OPENS) && ct_closing(ct) && !tcp_established(ct, p);
+}
+
+/* Reports whether the translations and the origin in a record apply to p. */
+static __always_inline bool ct_goes_on(const struct ct_value *ct, const struct packet *p)
+{
+	return !ct_expired(ct, now_seconds()) && !ct_reopens(ct, p);
+}
+
+/* Returns the seconds that a record lasts without packets. */
+static __always_inline __u32 ct_lifetime(const struct config *cfg, const struct ct_value *ct,
+					 __u8 protocol)
+{
+	if (!has_connections(protocol))
+		return cfg->other_seconds;
+	if (tcp_ended(ct->side[0].tcp, ct->side[1].tcp))
+		return cfg->tcp_closing_seconds;
+	/* A translation takes a port, so it needs the whole handshake. */
+	if (ct->flags & (CT_REQUESTED | CT_SNAT | CT_ONE_WAY))
+		return ct_established(ct) ? cfg->tcp_established_seconds : cfg->tcp_syn_seconds;
+	return ct->flags & CT_SEEN_REPLY ? cfg->tcp_established_seconds : cfg->tcp_syn_seconds;
+}
+
+#define EXTEND_TRIES 3 /* a connection opens, is established, and ends */
+
+/*
+ * Starts the lifetime of a record again. A busy flow writes it only once a second. Another CPU may
+ * change the state meanwhile, so the state is read again after each write.
+ */
+static __always_inline void ct_extend(struct ct_value *ct, const struct config *cfg, __u8 protocol,
+				      __u32 now)
+{
+	for (int i = 0; i < EXTEND_TRIES; i++) {
+		__u32 expires = now + ct_lifetime(cfg, ct, protocol);
+
+		if (READ_ONCE(ct->expires) == expires)
+			return;
+		__sync_lock_test_and_set(&ct->expires, expires);
 	}
-	if (seen & ~from->tcp)
-		from->tcp |= seen;
-	expires = now + ct_lifetime(cfg, p->protocol, ct->side[0].tcp, ct->side[1].tcp, flags);
-	if (ct->expires != expires)
-		ct->expires = expires;
 }
 
-/*
- * Does the work of ct_touch() for TCP. If ct is NULL, p is the first packet of a new entry. Global,
- * so verified only once.
- */
-__noinline int ct_follow(struct ct_value *ct, const struct packet *p, __u32 side, __u32 now)
+/* Returns the word of a side whose third byte is its field tcp. */
+static __always_inline __u32 *tcp_word(struct ct_value *ct, __u32 side)
 {
-	const struct config *cfg;
-	bool established;
-	__u64 flow;
-	int seen;
+	return (__u32 *)&ct->side[side & 1].mac[4];
+}
 
-	if (!p)
+static __always_inline void ct_add_tcp(struct ct_value *ct, __u32 side, __u32 seen)
+{
+	if (seen & ~ct->side[side & 1].tcp)
+		set_bits(tcp_word(ct, side), seen << 16);
+}
+
+/* Forgets the flags that both sides have sent. */
+static __always_inline void ct_clear_tcp(struct ct_value *ct)
+{
+	__sync_fetch_and_and(tcp_word(ct, 0), ~(TCP_BITS << 16));
+	__sync_fetch_and_and(tcp_word(ct, 1), ~(TCP_BITS << 16));
+}
+
+/* Returns the flags that a packet from a side adds to a record. seen are its CT_TCP_*. */
+static __always_inline __u32 ct_news(__u32 flags, __u8 protocol, __u32 side, __u8 seen)
+{
+	if (side == (flags & CT_ORIGIN))
+		return (flags & CT_SEEN_REPLY) && !has_connections(protocol) ? ~flags & CT_ASSURED :
+									       0;
+	if (flags & CT_SEEN_REPLY)
 		return 0;
-	established = ct && ct_established(ct, p);
-	flow = tcp_flow(tcp_end(&p->src, p->src_port), tcp_end(&p->dst, p->dst_port), false);
-	seen = tcp_follow(p, flow, established, now);
-	cfg = config_get();
-	if (!ct || !cfg || (seen & TCP_STRAY))
+	return seen & CT_TCP_RST ? CT_SEEN_REPLY | CT_REFUSED : CT_SEEN_REPLY;
+}
+
+/* Notes that a side has sent the CT_TCP_* in seen. Global, so verified only once. */
+__noinline int ct_note(struct ct_value *ct, __u8 protocol, __u32 side, __u8 seen, __u32 now)
+{
+	const struct config *cfg = config_get();
+	__u32 news;
+
+	if (!ct || !cfg)
 		return 0;
-	if (seen & TCP_PEER_FIN)
-		ct->side[~side & 1].tcp |= CT_TCP_FIN;
-	if (seen & TCP_ANEW)
-		ct->side[0].tcp = ct->side[1].tcp = CT_TCP_SYN;
-	if ((seen & TCP_ANEW) && side == (ct->flags & CT_ORIGIN))
-		ct->expires = now; /* the other side has opened it, so its ACK makes a new entry */
-	else
-		ct_note(ct, p, cfg, side, ct->flags, now, seen & TCP_BITS);
+	news = ct_news(ct->flags, protocol, side, seen);
+	if (news)
+		set_bits(&ct->flags, news);
+	ct_add_tcp(ct, side, seen);
+	ct_extend(ct, cfg, protocol, now);
 	return 0;
 }
 
-/* Updates the entry for a packet of the flow. */
+/* Reports whether the ICMP error p says that its flow cannot reach the destination. */
+static __always_inline bool says_unreachable(const struct packet *p)
+{
+	return is_mapped(&p->dst) ? p->icmp_type == ICMP_UNREACHABLE &&
+					    p->icmp_code != ICMP_FRAGMENTATION_NEEDED :
+				    p->icmp_type == ICMPV6_UNREACHABLE;
+}
+
+#define NAT_NOBODY (~0ULL) /* a set that no service has, for flows that are refused */
+
+/* Updates a record for a packet from a side. Global, so verified only once. */
+__noinline int ct_follow(struct ct_value *ct, const struct packet *p, __u32 side, __u32 now)
+{
+	const struct config *cfg = config_get();
+	__u32 flags;
+	int seen;
+
+	if (!ct || !p || !cfg)
+		return 0;
+	flags = ct->flags;
+	if (p->flags & PKT_RELATED) {
+		if (!(flags & CT_SEEN_REPLY) && side != (flags & CT_ORIGIN) && says_unreachable(p))
+			set_bits(&ct->flags, CT_REFUSED);
+		return 0;
+	}
+	seen = p->protocol == PROTO_TCP ? tcp_follow(p, ct, side, ct_established(ct)) : p->tcp;
+	if ((flags & CT_REQUESTED) && ct->set == NAT_NOBODY)
+		seen = p->tcp; /* see refusing_host() */
+	if (seen & TCP_STRAY)
+		return 0;
+	if (flags & CT_ONE_WAY) /* after a loss, only the replies could confirm a FIN's number */
+		seen |= p->tcp;
+	if (seen & TCP_PEER_FIN)
+		ct_add_tcp(ct, side ^ 1, CT_TCP_FIN);
+	if (seen & TCP_ANEW) {
+		ct_clear_tcp(ct);
+		ct_add_tcp(ct, side ^ 1, CT_TCP_SYN);
+		if (side ==
+		    (flags & CT_ORIGIN)) /* the other side has opened it: its ACK is judged */
+			ct_set_judged(ct, (struct judged){ .flags = (side ^ 1) | CT_UNJUDGED });
+	} else if (seen == CT_TCP_DATA && !(seen & ~ct->side[side & 1].tcp) &&
+		   (flags & CT_SEEN_REPLY) && ct->expires == now + cfg->tcp_established_seconds) {
+		return 0; /* the usual case needs no further call */
+	}
+	return ct_note(ct, p->protocol, side, seen & TCP_BITS, now);
+}
+
+/* Does the same. Most datagrams need no call. flags are those of the record. */
 static __always_inline void ct_touch(struct ct_value *ct, const struct packet *p,
 				     const struct config *cfg, __u32 side, __u32 flags, __u32 now)
 {
-	if (p->flags & PKT_RELATED)
-		return;
-	if (p->protocol == PROTO_TCP)
+	if (p->protocol != PROTO_UDP || (p->flags & PKT_RELATED) ||
+	    ct_news(flags, PROTO_UDP, side, 0) || ct->expires != now + cfg->other_seconds)
 		ct_follow(ct, p, side, now);
-	else
-		ct_note(ct, p, cfg, side, flags, now, p->tcp);
-}
-
-static __always_inline bool ct_same_place(const struct ct_side *a, const struct ct_side *b)
-{
-	return a->ifindex == b->ifindex && a->by_host == b->by_host && mac_equal(a->mac, b->mac);
-}
-
-/*
- * Uses the live entry old again for v, if the old connection was between the same two
- * places and was opened by the same side. If there are many connections, ports are used
- * again soon. To replace an entry in the LRU map costs half as much as the whole path of
- * the packet. Every store writes one word, the one with the verdict last.
- */
-static __noinline bool ct_reopen(struct ct_value *old, const struct ct_value *v)
-{
-	if ((old->flags & CT_ORIGIN) != (v->flags & CT_ORIGIN) ||
-	    !ct_same_place(&old->side[0], &v->side[0]) ||
-	    !ct_same_place(&old->side[1], &v->side[1]))
-		return false;
-	old->row = v->row;
-	old->src_identity = v->src_identity;
-	old->side[0].tcp = v->side[0].tcp;
-	old->side[1].tcp = v->side[1].tcp;
-	old->expires = v->expires;
-	ct_set_judged(old, (struct judged){ v->generation, v->flags });
-	return true;
-}
-
-/*
- * Opens a flow for p; with CT_OVERFLOW, beyond its holder's share. It returns 0, or an
- * error if the map is full.
- */
-static __noinline int ct_create(const struct packet *p, __u32 side, const struct ct_value *v)
-{
-	bool ipv4 = p->ethertype == bpf_htons(ETHERTYPE_IPV4);
-	struct shares *all = shares_get();
-	long err;
-
-	if (ipv4) {
-		struct ct4_key key = ct4_key_of(p, side);
-
-		if (!(v->flags & CT_OVERFLOW))
-			return bpf_map_update_elem(&ct4, &key, v, BPF_ANY);
-		err = bpf_map_update_elem(&ct4_overflow, &key, v, BPF_ANY);
-	} else {
-		struct ct6_key key = ct6_key_of(p, side);
-
-		if (!(v->flags & CT_OVERFLOW))
-			return bpf_map_update_elem(&ct6, &key, v, BPF_ANY);
-		err = bpf_map_update_elem(&ct6_overflow, &key, v, BPF_ANY);
-	}
-	/*
-	 * This must come after the entry: whoever reads the number first and then finds no
-	 * entry has not missed one.
-	 */
-	if (!err && all)
-		__sync_fetch_and_add(&all->overflowed[!ipv4], 1);
-	return err;
 }

@@ -43,19 +43,20 @@ __noinline int fqdn_flow_state(const struct packet *p, __u64 slot)
 		key.protocol = slot >> 32;
 		key.port[0] = side ? dst : src;
 		key.port[1] = side ? src : dst;
-		ct = bpf_map_lookup_elem(&ct4, &key) ?: bpf_map_lookup_elem(&ct4_overflow, &key);
+		ct = bpf_map_lookup_elem(&ct4, &key);
 	} else {
-		struct ct6_key key = ct6_key_of(p, side);
+		struct ct6_key key __attribute__((aligned(8)));
 
+		ct6_key_of(&key, p, side);
 		key.protocol = slot >> 32;
 		key.port[0] = side ? dst : src;
 		key.port[1] = side ? src : dst;
-		ct = bpf_map_lookup_elem(&ct6, &key) ?: bpf_map_lookup_elem(&ct6_overflow, &key);
+		ct = bpf_map_lookup_elem(&ct6, &key);
 	}
-	if (!ct || ct_expired(ct, now_seconds()) || (ct->flags & (CT_DENIED | CT_ORIGIN)) != side)
+	if (!ct || ct_expired(ct, now_seconds()) ||
+	    (ct->flags & (CT_UNJUDGED | CT_DENIED | CT_ORIGIN)) != side)
 		return FLOW_GONE;
-	if (((ct->side[0].tcp | ct->side[1].tcp) & CT_TCP_RST) ||
-	    (ct->side[0].tcp & ct->side[1].tcp & CT_TCP_FIN))
+	if (ct_ended(ct))
 		return FLOW_CLOSED;
 	return ct->flags & CT_SEEN_REPLY ? FLOW_CONNECTED : FLOW_UNANSWERED;
 }

@@ -49,20 +49,22 @@ static __always_inline struct holder *holder_of(struct shares *all, const struct
 }
 
 /*
- * Charges the holder of p for a new entry in ct4 or ct6. It returns false if the share is
- * used up.
+ * Charges a holder for a record in ct4 (family 0) or ct6. It returns false if the share is used
+ * up. For an established connection, a holder may have twice as many records as are free.
  */
-static __always_inline bool share_flow(const struct packet *p)
+static __always_inline bool share_flow(__u32 holder, bool family, bool established)
 {
-	__u32 family = p->ethertype != bpf_htons(ETHERTYPE_IPV4);
 	struct shares *all = shares_get();
 	struct holder *s;
+	__s32 free;
 
 	if (!all)
 		return true;
-	s = holder_of(all, p);
-	if (s->flows[family] + all->flows[family] >= all->room[family]) {
+	s = holder_get(all, holder);
+	free = all->room[family] - all->flows[family];
+	if ((__s32)s->flows[family] >= (established ? 2 * free : free)) {
 		s->refused[SHARE_FLOWS]++;
+		__sync_fetch_and_add(&all->overflowed[family], !established);
 		return false;
 	}
 	__sync_fetch_and_add(&s->flows[family], 1);

@@ -22,11 +22,6 @@
 #define CLAIM_AT 96 /* behind the headers of plain TCP */
 #define QUESTION_BYTES (CLAIM_AT + sizeof(struct slot_value))
 
-#define NAT_SEARCHING NAT_ANSWERS /* in an entry node's row: its backend is only a guess */
-#define NAT_DIRECT 2 /* as nat_value.source: the row is an entry node's, and changes nothing */
-#define NAT_RELAY                                                                                  \
-	3 /* the same for relay.h; the row has a struct asking in the place of its set             \
-	   */
 #define INDEX_DIRECT 0xfff7 /* as skb->tc_index: from send_by_host() */
 
 /* An IPv4 address as in union addr, or an IPv6 address whose first two words are mixed. */
@@ -77,10 +72,10 @@ struct asking {
 	__u32 tries;
 };
 
-/* The connections that relay.h has asked for. They get a row of `nat` only with a claim. */
+/* The connections that relay.h has asked for. They get a record only with a claim. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);
-	__uint(max_entries, 32768);
+	__uint(max_entries, 8192);
 	__type(key, struct nat_key);
 	__type(value, struct asking);
 } searches SEC(".maps");

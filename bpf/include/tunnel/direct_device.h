@@ -2,7 +2,7 @@
 /* Direct server return at the tunnel's device: see direct.h. */
 #pragma once
 
-#include "tunnel/direct.h"
+#include "tunnel/direct_entry.h"
 #include "nat/nat_open.h"
 #include "nat/refusal.h"
 #include "tunnel/tunnel.h"
@@ -40,34 +40,38 @@ static __noinline __u8 backend_here(const struct packet *p, const __u8 *addr)
 	return ifindex ? BACKEND_HERE : 0;
 }
 
-/* Reports whether a row gives a client's packets a backend on this node. */
-static __noinline bool leads_here(const struct packet *p, const struct nat_value *v)
+/* Reports whether this node translates p, a packet of a client, to a backend. */
+static __always_inline bool has_backend(const struct packet *p, const struct ct_value *ct)
 {
-	return v->set && v->set != NAT_NOBODY && !v->source && backend_here(p, v->addr);
+	return (ct->flags & CT_SERVED) && nat_set(p, ct) && ct->set != NAT_NOBODY;
+}
+
+/* Reports whether that backend is on this node. */
+static __noinline bool leads_here(const struct packet *p, const struct ct_value *ct)
+{
+	return has_backend(p, ct) && backend_here(p, ct->backend);
 }
 
 /* Reports whether p continues a connection that this node translates, to a backend anywhere. */
-static __noinline bool began_here(const struct packet *p, const struct nat_value *v)
+static __noinline bool began_here(const struct packet *p, const struct ct_value *ct)
 {
-	return !nat_may_open(p) && v->set && v->set != NAT_NOBODY && !v->source &&
-	       (backend_here(p, v->addr) || nat_goes_on(p, v));
+	return !nat_may_open(p) && has_backend(p, ct) &&
+	       (backend_here(p, ct->backend) || nat_goes_on(p, ct));
 }
 
 /*
- * Reports whether p belongs to the flow of a row. The entry node chooses the backend of a new flow,
- * and moves a UDP flow. A connection stays where it is.
+ * Reports whether p belongs to the flow of a record. The entry node chooses the backend of a new
+ * flow, and moves a UDP flow. A connection stays where it is.
  */
-static __noinline bool stays_with(const struct packet *p, const struct nat_value *v,
+static __noinline bool stays_with(const struct packet *p, const struct ct_value *ct,
 				  const struct slot_value *told)
 {
-	if (!leads_here(p, v))
+	if (!leads_here(p, ct))
 		return false;
-	if (!nat_may_open(p) || (p->flags & PKT_RELATED) || nat_established(p, v))
+	if (!nat_may_open(p) || (p->flags & PKT_RELATED) || tcp_established(ct, p))
 		return true;
-	if ((p->flags & PKT_OPENS) && (v->tcp & NAT_CLOSING))
-		return false;
-	return v->port == told->port &&
-	       addr_equal((const union addr *)v->addr, (const union addr *)told->addr);
+	return !ct_reopens(ct, p) && ct->backend_port == told->port &&
+	       is_addr(told->addr, ct->backend);
 }
 
 /* Parses p again, and reads its backend. It returns 0 or the reason to drop. */
@@ -84,37 +88,36 @@ static __always_inline enum reason accept_direct(struct __sk_buff *skb, struct p
 }
 
 /*
- * Makes sure that p has rows: for its backend, or so that the host refuses it. It returns 0 or the
- * reason to drop. Global, so verified only once.
+ * Makes sure that p has a translation: for its backend, or so that the host refuses it. It returns
+ * 0 or the reason to drop. Global, so verified only once.
  */
 __noinline enum reason open_told(struct __sk_buff *skb, struct packet *p, const union addr *backend,
 				 __u32 vni)
 {
-	struct nat_plan plan = { .hook = NAT_IN, .backend.port = bpf_htons(vni) };
-	const struct config *cfg = config_get();
-	const struct nat_value *v;
+	struct nat_plan plan = { .flags = CT_SERVED, .backend.port = bpf_htons(vni) };
+	const struct ct_value *ct;
 
-	if (!p || !backend || !cfg)
+	if (!p || !backend)
 		return REASON_MALFORMED;
 	__builtin_memcpy(plan.backend.addr, backend, 16);
-	v = nat_find(p, NAT_IN);
-	if (v && (vni & VNI_KIND) == VNI_GUESSED && (v->tcp & NAT_ENDED))
+	ct = nat_entering(p, NAT_IN);
+	if (ct && (vni & VNI_KIND) == VNI_GUESSED && ct_ended(ct))
 		return REASON_STALE; /* the client may use its port again, at another node */
-	if (v && (began_here(p, v) || stays_with(p, v, &plan.backend)))
+	if (ct && (began_here(p, ct) || stays_with(p, ct, &plan.backend)))
 		return 0;
 	if ((p->flags & PKT_RELATED) || (vni & VNI_KIND) == VNI_GUESSED)
 		return REASON_STALE; /* other nodes may have got it too */
 	plan.backend.flags = nat_may_open(p) ? backend_here(p, plan.backend.addr) : 0;
 	plan.set = plan.backend.flags ? NAT_TOLD : NAT_NOBODY;
-	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
 	if (!plan.backend.flags && !refusing_host(p, &plan.backend)) {
 		if (p->flags & PKT_UNANSWERED)
 			return REASON_NO_SERVICE;
 		__builtin_memcpy(plan.backend.addr, p->dst.b,
 				 16); /* the host has this address too */
 		plan.backend.port = 0;
+		plan.backend.flags = BACKEND_HERE;
 	}
-	return nat_answers(skb, p, &plan) && nat_backend(p, &plan) ? 0 : REASON_NAT_FULL;
+	return nat_open(skb, p, &plan) ? 0 : REASON_NAT_FULL;
 }
 
 /*
@@ -135,7 +138,7 @@ __noinline enum result serve_direct(struct __sk_buff *skb, const struct packet *
 	if (!to || (to->flags & ENDPOINT_ADOPTED))
 		return TC_ACT_UNSPEC;
 	src = ct_src_side(p);
-	ct = flow_of(p, src);
+	ct = flow_of(p);
 	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, src)) {
 		if (!side_is_served(&ct->side[src & 1]))
 			return TC_ACT_UNSPEC;
@@ -156,14 +159,13 @@ __noinline enum result serve_direct(struct __sk_buff *skb, const struct packet *
 __noinline enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u32 vni,
 				    union addr *backend)
 {
-	struct nat_value *v;
 	enum reason reason;
 	enum result result;
 
 	if (!p || !backend)
 		return DROP_UNREACHABLE;
 	reason = accept_direct(skb, p, backend) ?: open_told(skb, p, backend, vni);
-	if (!reason && (!(v = nat_find(p, NAT_IN)) || nat_apply(skb, p, v, NAT_IN)))
+	if (!reason && nat_enter(skb, p, nat_entering(p, NAT_IN)))
 		reason = REASON_MALFORMED;
 	if (reason == REASON_STALE)
 		return drop_unparsed(skb, REASON_NO_SERVICE, DIR_INGRESS);
@@ -175,20 +177,20 @@ __noinline enum result enter_direct(struct __sk_buff *skb, struct packet *p, __u
 	return result == TC_ACT_UNSPEC ? TC_ACT_OK : result;
 }
 
-/* Adds the row that relays p's connection to the node that has claimed it, if this one has asked.
- */
+/* Adds the record that relays p's connection to the node that has claimed it, if this one asked. */
 static __noinline void open_relay(const struct packet *p, const struct slot_value *claim)
 {
-	struct nat_value v = { .source = NAT_RELAY, .tcp = CT_TCP_DATA, .port = claim->port };
-	struct nat_key key = nat_key_of(p, NAT_IN);
-	const struct config *cfg = config_get();
+	struct scratch *s = scratch_get();
+	struct nat_plan plan = {};
 
-	if (!cfg || bpf_map_delete_elem(&searches, &key))
+	if (!s)
 		return;
-	__builtin_memcpy(v.addr, claim->addr, 16);
-	v.set = now_ms(); /* a struct asking without tries */
-	v.expires = now_seconds() + nat_lifetime(cfg, PROTO_TCP, 0);
-	nat_put(&key, &v);
+	link_key(&s->outer, p->src.b, p->dst.b, ports_of(p), p->protocol, false);
+	if (bpf_map_delete_elem(&searches, &s->outer))
+		return;
+	plan.backend = *claim;
+	plan.set = now_ms(); /* a struct asking without tries */
+	open_direct(p, &plan, CT_MOVED);
 }
 
 /*
@@ -201,16 +203,16 @@ __noinline enum result enter_search(struct __sk_buff *skb, const struct packet *
 	const struct service_config *services = service_config_get();
 	const struct tunnel *from, *owner;
 	struct slot_value backend = {};
-	struct nat_value *v;
+	struct ct_value *ct;
 
 	if (!p || !machine || !services)
 		return DROP_UNREACHABLE;
-	v = nat_find(p, NAT_IN);
-	if (v && vni == VNI_QUESTION && began_here(p, v) && !(v->tcp & NAT_ENDED)) {
+	ct = nat_entering(p, NAT_IN);
+	if (ct && vni == VNI_QUESTION && began_here(p, ct) && !ct_ended(ct)) {
 		/* The claim must have an address on this node. */
-		__builtin_memcpy(backend.addr, leads_here(p, v) ? v->addr : nat_node(services, p),
-				 16);
-		backend.port = v->port;
+		__builtin_memcpy(backend.addr,
+				 leads_here(p, ct) ? ct->backend : nat_node(services, p), 16);
+		backend.port = ct->backend_port;
 		if (bpf_skb_store_bytes(skb, CLAIM_AT, &backend, sizeof(backend),
 					BPF_F_RECOMPUTE_CSUM) ||
 		    address_tunnel(skb, is_mapped(machine) ? machine->w[3] : 0, machine, VNI_CLAIM))
@@ -223,16 +225,16 @@ __noinline enum result enter_search(struct __sk_buff *skb, const struct packet *
 	owner = direct_node((const union addr *)backend.addr);
 	if (!from || !owner || from->node != owner->node)
 		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
-	if (!v)
+	if (!ct)
 		open_relay(p, &backend);
-	else if (v->source == NAT_RELAY &&
-		 addr_equal((const union addr *)v->addr, (const union addr *)backend.addr))
-		v->set = now_ms();
-	if (!v || v->source != NAT_DIRECT || !(v->tcp & NAT_SEARCHING))
+	else if ((ct->flags & CT_MOVED) &&
+		 addr_equal((const union addr *)ct->backend, (const union addr *)backend.addr))
+		ct->set = now_ms();
+	if (!ct || !(ct->flags & CT_SEARCHING))
 		return DROP_CONSUMED;
-	__builtin_memcpy(v->addr, backend.addr, 16);
-	v->port = backend.port;
-	*(volatile __u8 *)&v->tcp = CT_TCP_DATA; /* last, because it ends the search */
+	__builtin_memcpy(ct->backend, backend.addr, 16);
+	ct->backend_port = backend.port;
+	__sync_fetch_and_and(&ct->flags, ~CT_SEARCHING);
 	return DROP_CONSUMED;
 }
 
@@ -244,17 +246,16 @@ __noinline enum result leave_direct(struct __sk_buff *skb, struct packet *p)
 {
 	const struct overlay *o = overlay_get();
 	const struct tunnel *t;
-	struct nat_value *v;
+	struct ct_value *ct;
 	enum reason reason;
 
 	if (!p || !o)
 		return DROP_UNREACHABLE;
-	v = parse_again(skb, p) ? nat_find(p, NAT_OUT) : 0;
-	t = v && !v->source ? direct_node(&p->dst) : 0;
-	reason = t ? address_backend(skb, o, t, &p->dst, VNI_DIRECT | (__u16)v->set) :
+	ct = parse_again(skb, p) ? ct_of(p) : 0;
+	t = ct && (ct->flags & CT_DETOUR) ? direct_node(&p->dst) : 0;
+	reason = t ? address_backend(skb, o, t, &p->dst, VNI_DIRECT | (__u16)ct->set) :
 		     REASON_NO_ENDPOINT;
-	if (!reason &&
-	    (((p->flags & PKT_RELATED) && rewrite_cited(skb, p, v)) || rewrite(skb, p, v)))
+	if (!reason && replace_dst(skb, p, (const union addr *)ct->service, ct->service_port))
 		reason = REASON_MALFORMED;
 	return reason ? drop_at_tunnel(skb, p, reason) : TC_ACT_OK;
 }

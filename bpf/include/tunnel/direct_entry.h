@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
- * Direct server return at the entry node: see direct.h. Its row for a flow keeps the backend while
- * the set of backends changes. Without the row, every node finds the backend by Maglev.
+ * Direct server return at the entry node: see direct.h. Its record of a flow keeps the backend
+ * while the set of backends changes. Without the record, every node finds the backend by Maglev.
  */
 #pragma once
 
@@ -12,76 +12,33 @@
 #include "nat/too_long.h"
 
 #define SURELY_FITS 576	 /* bytes */
-#define DETOUR_SECONDS 3 /* lifetime of the rows of send_by_host() */
+#define DETOUR_SECONDS 3 /* lifetime of the records of send_by_host() */
+
+/* Reports whether the client of p and a backend can do without a translation on this node. */
+static __always_inline bool may_go_direct(const struct packet *p, const struct slot_value *backend)
+{
+	return overlay_get() && can_send_by(p) && direct_node((const union addr *)backend->addr) &&
+	       is_direct_client(p);
+}
 
 /*
- * Adds the row of p's flow, if client and backend can do without a translation on this node.
- * Global, so verified only once.
+ * Adds a record for p as it is, in the place of any other. It has the backend and the set of plan.
+ * flags has CT_DIRECT or CT_MOVED. Global, so verified only once.
  */
-__noinline bool open_direct(const struct packet *p, const struct nat_plan *plan)
+__noinline bool open_direct(const struct packet *p, struct nat_plan *plan, __u32 flags)
 {
-	struct nat_value v = { .source = NAT_DIRECT };
-	struct nat_key key;
+	struct scratch *s = scratch_get();
+	struct ct_value *ct;
 
-	if (!p || !plan || !overlay_get() || !can_send_by(p) ||
-	    !direct_node((const union addr *)plan->backend.addr) || !is_direct_client(p))
+	if (!p || !plan || !s)
 		return false;
-	key = nat_key_of(p, NAT_IN);
-	__builtin_memcpy(v.addr, plan->backend.addr, 16);
-	v.port = plan->backend.port;
-	v.set = plan->set;
-	v.expires = plan->expires;
-	return nat_put(&key, &v);
-}
-
-/*
- * Does the same as nat_goes_on(). But the backend may have reset the connection, which this node
- * does not see. So a SYN always gets a backend that is in use.
- */
-static __noinline bool direct_goes_on(const struct packet *p, const struct nat_value *v)
-{
-	struct nat_value unsure = *v;
-
-	unsure.tcp &= ~NAT_ASSURED;
-	return nat_goes_on(p, &unsure);
-}
-
-/*
- * Returns the CT_TCP_* of p that count. A FIN always does: after a loss, only the replies could
- * confirm its number. Global, so verified only once.
- */
-__noinline int direct_follow(const struct packet *p, bool established, __u32 now)
-{
-	int seen;
-
-	if (!p || p->protocol != PROTO_TCP)
-		return p ? p->tcp : 0;
-	seen = tcp_follow(
-		p, tcp_flow(tcp_end(&p->src, p->src_port), tcp_end(&p->dst, p->dst_port), true),
-		established, now);
-	return seen & TCP_STRAY ? 0 : p->tcp;
-}
-
-/*
- * Updates the row for a packet of the client; the replies do not pass here. Only a connection gets
- * a copy: a UDP flow may change its backend.
- */
-static __noinline void touch_direct(const struct packet *p, struct nat_value *v,
-				    const struct config *cfg)
-{
-	__u32 now = now_seconds();
-	__u8 was = v->tcp, is = was | direct_follow(p, nat_established(p, v), now), state = 0;
-	struct nat_key key;
-
-	if (is == was && v->expires == now + nat_lifetime(cfg, p->protocol, was))
-		return;
-	if (is & (CT_TCP_FIN | CT_TCP_RST))
-		state = NAT_ENDED;
-	else if ((is & CT_TCP_DATA) && (was & (CT_TCP_SYN | CT_TCP_DATA)))
-		state = NAT_ASSURED;
-	v->tcp = is;
-	key = nat_key_of(p, NAT_IN);
-	nat_note(&key, v, state, now + nat_lifetime(cfg, p->protocol, state));
+	plan->service = p->dst;
+	plan->first = ports_of(p);
+	plan->flags = flags | CT_ONE_WAY;
+	ct = nat_blank(s, p, plan);
+	__builtin_memcpy(ct->backend, plan->backend.addr, 16);
+	ct->backend_port = plan->backend.port;
+	return !ct_store(p, ct_of(p)) && link_request(p, ct_of(p));
 }
 
 /*
@@ -100,11 +57,12 @@ static __noinline bool fits_tunnel(struct __sk_buff *skb, const struct packet *p
  * Returns the port that p has in the host's network stack. It depends on the service, because the
  * client may use its port for another flow to the same backend.
  */
-static __always_inline __be16 detour_port(const struct packet *p, const struct nat_value *row)
+static __always_inline __be16 detour_port(const struct packet *p, const struct ct_value *ct)
 {
-	__u64 hash = tcp_flow(tcp_end(&p->dst, p->dst_port), 0, false);
+	__u64 hash = (p->dst.d[0] + p->dst_port) * 0xff51afd7ed558ccdULL;
 
-	return p->protocol == PROTO_SCTP ? row->port : hash >> 48 | bpf_htons(0x8000);
+	hash = (hash ^ hash >> 32 ^ p->dst.d[1]) * 0xc4ceb9fe1a85ec53ULL;
+	return p->protocol == PROTO_SCTP ? ct->backend_port : hash >> 48 | bpf_htons(0x8000);
 }
 
 /*
@@ -113,34 +71,24 @@ static __always_inline __be16 detour_port(const struct packet *p, const struct n
  * leave_direct(). Global, so verified only once.
  */
 __noinline enum reason send_by_host(struct __sk_buff *skb, struct packet *p,
-				    const struct nat_value *row)
+				    const struct ct_value *ct)
 {
-	struct nat_value v = { .source = 1, .tcp = NAT_ANSWERS };
-	struct nat_key key = { .hook = NAT_OUT };
+	struct nat_plan plan = { .flags = CT_SERVED | CT_DETOUR };
+	struct ct_value *detour;
 
-	if (!p || !row)
+	if (!p || !ct)
 		return REASON_MALFORMED;
-	__builtin_memcpy(v.addr, p->dst.b, 16);
-	v.port = p->dst_port;
-	v.expires = now_seconds() + DETOUR_SECONDS;
-	key.protocol = p->protocol;
-	__builtin_memcpy(key.src, row->addr, 16); /* for ICMP errors of the host */
-	__builtin_memcpy(key.dst, p->src.b, 16);
-	key.src_port = detour_port(p, row);
-	key.dst_port = p->src_port;
-	if (!nat_claim(&key, &v, true))
+	__builtin_memcpy(plan.backend.addr, ct->backend, 16);
+	plan.backend.port = detour_port(p, ct);
+	plan.set = bpf_ntohs(ct->backend_port);
+	nat_aim(p, &plan);
+	detour = nat_claim(skb, p, &plan) ? ct_of(p) : 0; /* also for ICMP errors of the host */
+	p->dst = plan.service;
+	p->dst_port = plan.first.dst;
+	if (!detour)
 		return REASON_NAT_FULL;
-	__builtin_memcpy(key.src, p->src.b, 16);
-	__builtin_memcpy(key.dst, row->addr, 16);
-	key.dst_port = key.src_port;
-	key.src_port = p->src_port;
-	v.source = v.tcp = 0;
-	v.set = bpf_ntohs(row->port); /* for leave_direct() */
-	if (!nat_put(&key, &v))
-		return REASON_NAT_FULL;
-	__builtin_memcpy(v.addr, key.dst, 16);
-	v.port = key.dst_port;
-	if (((p->flags & PKT_RELATED) && rewrite_cited(skb, p, &v)) || rewrite(skb, p, &v))
+	detour->expires = now_seconds() + DETOUR_SECONDS;
+	if (nat_rewrite(skb, p, detour, TO_BACKEND))
 		return REASON_MALFORMED;
 	set_mark(skb, MARK_BY_TUNNEL);
 	skb->tc_index = INDEX_DIRECT;
@@ -154,48 +102,46 @@ __noinline enum reason send_by_host(struct __sk_buff *skb, struct packet *p,
  */
 static __noinline void copy_in_fragments(struct __sk_buff *skb, const struct packet *p,
 					 const struct overlay *o, const struct tunnel *t,
-					 const struct nat_value *v)
+					 const struct ct_value *ct)
 {
 	if (!(p->flags & PKT_NUMBERED) || nat_may_open(p) || p->link || !o->enable_ipv4 || !t->ipv4)
 		return;
 	set_mark(skb, MARK_STRAIGHT);
-	if (!address_backend(skb, o, t, (const union addr *)v->addr,
-			     VNI_DIRECT | bpf_ntohs(v->port)))
+	if (!address_backend(skb, o, t, (const union addr *)ct->backend,
+			     VNI_DIRECT | bpf_ntohs(ct->backend_port)))
 		bpf_clone_redirect(skb, o->ifindex, 0);
 }
 
 /*
- * Sends p to the backend in its row. It returns RESULT_CONTINUE if that node takes no part any
+ * Sends p to the backend in its record. It returns RESULT_CONTINUE if that node takes no part any
  * more. Global, so verified only once.
  */
-__noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, struct nat_value *v)
+__noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, struct ct_value *ct)
 {
-	const struct config *cfg = config_get();
 	const struct overlay *o = overlay_get();
 	const struct tunnel *t;
 	enum reason reason;
 	enum result sent;
 
-	if (!p || !v || !cfg)
+	if (!p || !ct)
 		return DROP_UNREACHABLE;
-	t = direct_node((const union addr *)v->addr);
+	t = direct_node((const union addr *)ct->backend);
 	if (!t || !o)
 		return RESULT_CONTINUE;
-	if (!(p->flags & PKT_RELATED))
-		touch_direct(p, v, cfg);
+	ct_follow(ct, p, nat_client(ct), now_seconds());
 	if (!fits_tunnel(skb, p, o) || (nat_may_open(p) && !is_routed_back(skb, p))) {
-		copy_in_fragments(skb, p, o, t, v);
-		reason = send_by_host(skb, p, v);
+		copy_in_fragments(skb, p, o, t, ct);
+		reason = send_by_host(skb, p, ct);
 		return reason ? refuse_packet(skb, p, reason) : TC_ACT_UNSPEC;
 	}
 	if (!with_ethernet(skb, p))
 		return refuse_packet(skb, p, REASON_MALFORMED);
 	sent = p->link || !o->enable_ipv4 ? RESULT_CONTINUE :
-					    frame_send(skb, p, o->port, t->ipv4, v);
+					    frame_send(skb, p, o->port, t->ipv4, ct);
 	if (sent != RESULT_CONTINUE)
 		return sent;
-	reason = address_backend(skb, o, t, (const union addr *)v->addr,
-				 VNI_DIRECT | bpf_ntohs(v->port));
+	reason = address_backend(skb, o, t, (const union addr *)ct->backend,
+				 VNI_DIRECT | bpf_ntohs(ct->backend_port));
 	if (reason)
 		return refuse_packet(skb, p, reason);
 	set_mark(skb, MARK_STRAIGHT);

@@ -1,20 +1,19 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
- * Finds the backend of a connection with direct server return that has no row here. Maglev is only
- * a guess: backends may have changed, or affinity may have chosen another one. So the node asks the
- * guessed backend's node and, with the next packet, those of all backends. The one that has the
- * connection claims it (enter_search()). Without a claim the guess counts, and its node resets it.
+ * Finds the backend of a connection with direct server return that has no record here. Maglev is
+ * only a guess: backends may have changed, or affinity may have chosen another one. So the node
+ * asks the guessed backend's node and, with the next packet, those of all backends. The one that
+ * has the connection claims it (enter_search()). Without a claim the guess counts, and its node
+ * resets it.
  */
 #pragma once
 
 #include "tunnel/direct_entry.h"
 
 #define SEARCH_SECONDS                                                                             \
-	120		/* lifetime of a row without a claim; longer than between keep-alives      \
+	120		/* lifetime of a record without a claim; longer than between keep-alives   \
 			 */
 #define CLAIM_SECONDS 2 /* a claim is awaited until the clock has moved on so far */
-#define ASKED_ONE CT_TCP_DATA
-#define ASKED_ALL CT_TCP_SYN
 
 /* The key is a set. The map is removed with the programs. */
 struct {
@@ -76,59 +75,76 @@ static __always_inline bool says_too_long(const struct packet *p)
 }
 
 /*
- * Sends p to the guessed backend in v, and asks for its connection. An ICMP error goes to all nodes
- * that may need it. Global, so verified only once.
+ * Sends the ICMP error p, whose flow has no sure backend, to a guessed one, and to all nodes of a
+ * set that may need it. Global, so verified only once.
  */
+__noinline enum result guess_error(struct __sk_buff *skb, const struct packet *p,
+				   const union addr *guess, __u64 set)
+{
+	const struct overlay *o = overlay_get();
+
+	if (!p || !guess || !o)
+		return DROP_UNREACHABLE;
+	if (!fits_tunnel(skb, p, o))
+		return DROP_CONSUMED;
+	if (!with_ethernet(skb, p))
+		return refuse_packet(skb, p, REASON_MALFORMED);
+	set_mark(skb, MARK_STRAIGHT);
+	copy_to(skb, guess, VNI_GUESSED);
+	if (says_too_long(p))
+		copy_to_all(skb, set, VNI_GUESSED);
+	return DROP_CONSUMED;
+}
+
+/* Sends p to the guessed backend, and asks for its connection. Global, so verified only once. */
 __noinline enum result search_direct(struct __sk_buff *skb, const struct packet *p,
-				     struct nat_value *v)
+				     struct ct_value *ct)
 {
 	const struct overlay *o = overlay_get();
 	const union addr *guess;
 	bool fits;
 
-	if (!p || !v || !o)
+	if (!p || !ct || !o)
 		return DROP_UNREACHABLE;
-	guess = (const union addr *)v->addr;
+	guess = (const union addr *)ct->backend;
 	fits = fits_tunnel(skb, p, o); /* else the client sends it again */
 	if (!with_ethernet(skb, p))
 		return refuse_packet(skb, p, REASON_MALFORMED);
 	set_mark(skb, MARK_STRAIGHT);
 	if (fits)
 		copy_to(skb, guess, VNI_GUESSED);
-	if (p->flags & PKT_RELATED) {
-		if (fits && says_too_long(p))
-			copy_to_all(skb, v->set, VNI_GUESSED);
-		return DROP_CONSUMED;
-	}
 	if (bpf_skb_change_tail(skb, QUESTION_BYTES, 0))
 		return refuse_packet(skb, p, REASON_MALFORMED);
-	if (!(v->tcp & ASKED_ONE) && direct_node(guess)) {
-		v->tcp |= ASKED_ONE;
+	if (!(ct->flags & CT_ASKED_ONE) && direct_node(guess)) {
+		set_bits(&ct->flags, CT_ASKED_ONE);
 		copy_to(skb, guess, VNI_QUESTION);
 		return DROP_CONSUMED;
 	}
-	if (!(v->tcp & ASKED_ALL)) {
-		v->tcp |= ASKED_ALL;
-		v->expires = now_seconds() + SEARCH_SECONDS;
+	if (!(ct->flags & CT_ASKED_ALL)) {
+		set_bits(&ct->flags, CT_ASKED_ALL);
+		ct->expires = now_seconds() + SEARCH_SECONDS;
 	}
-	copy_to_all(skb, v->set, VNI_QUESTION);
+	copy_to_all(skb, ct->set, VNI_QUESTION);
 	return DROP_CONSUMED;
 }
 
 /*
- * Handles a packet with an entry node's row. It returns RESULT_TO_NODE if the caller must call
- * send_direct(), and RESULT_CONTINUE if the row does not count any more.
+ * Handles a packet with an entry node's record. It returns RESULT_TO_NODE if the caller must call
+ * send_direct(), and RESULT_CONTINUE if the record does not count any more.
  */
 static __always_inline enum result follow_direct(struct __sk_buff *skb, struct packet *p,
-						 struct nat_value *v)
+						 struct ct_value *ct)
 {
-	if (v->tcp & NAT_SEARCHING) {
+	if (ct->flags & CT_SEARCHING) {
 		if (p->flags & PKT_OPENS)
 			return RESULT_CONTINUE;
-		if (!(v->tcp & ASKED_ALL) ||
-		    v->expires - now_seconds() > SEARCH_SECONDS - CLAIM_SECONDS)
-			return search_direct(skb, p, v);
-		v->tcp = 0;
+		if (!(ct->flags & CT_ASKED_ALL) ||
+		    ct->expires - now_seconds() > SEARCH_SECONDS - CLAIM_SECONDS)
+			return p->flags & PKT_RELATED ?
+				       guess_error(skb, p, (const union addr *)ct->backend,
+						   ct->set) :
+				       search_direct(skb, p, ct);
+		__sync_fetch_and_and(&ct->flags, ~CT_SEARCHING);
 	}
-	return direct_goes_on(p, v) ? RESULT_TO_NODE : RESULT_CONTINUE;
+	return nat_goes_on(p, ct) ? RESULT_TO_NODE : RESULT_CONTINUE;
 }

@@ -47,10 +47,10 @@ static __always_inline union addr machine_at(__be32 ipv4)
 	return a;
 }
 
-/* Returns the field vni of a frame for the backend in a row. */
-static __always_inline __be32 direct_vni(const struct nat_value *v)
+/* Returns the field vni of a frame for the backend in a record. */
+static __always_inline __be32 direct_vni(const struct ct_value *ct)
 {
-	return bpf_htonl((VNI_DIRECT | bpf_ntohs(v->port)) << 8);
+	return bpf_htonl((VNI_DIRECT | bpf_ntohs(ct->backend_port)) << 8);
 }
 
 /* Returns the ECN bits for the outer header of a packet: RFC 6040. */
@@ -110,10 +110,10 @@ static __always_inline struct ports frame_ports(const struct packet *p, __be16 p
 
 /*
  * Sends an allowed packet to a node in a frame. It returns RESULT_CONTINUE if the device must.
- * direct is the row of a flow with direct server return, or NULL.
+ * direct is the record of a flow with direct server return, or NULL.
  */
 static __noinline enum result frame_send(struct __sk_buff *skb, const struct packet *p, __be16 port,
-					 __be32 node, const struct nat_value *direct)
+					 __be32 node, const struct ct_value *direct)
 {
 	const __u64 room = BPF_F_ADJ_ROOM_ENCAP_L3_IPV4 | BPF_F_ADJ_ROOM_ENCAP_L4_UDP |
 			   BPF_F_ADJ_ROOM_ENCAP_L2_ETH | ADJ_ROOM_ENCAP_L2(ETH_LEN) |
@@ -158,7 +158,7 @@ static __noinline enum result frame_send(struct __sk_buff *skb, const struct pac
 	f->inner.type = p->ethertype;
 	if (direct) {
 		f->vni = direct_vni(direct);
-		*(struct short_addr *)&f->inner = shorten((const union addr *)direct->addr);
+		*(struct short_addr *)&f->inner = shorten((const union addr *)direct->backend);
 	}
 	set_mark(skb, MARK_STRAIGHT);
 	return send_to_hop(skb, hop);

@@ -290,7 +290,8 @@ static __noinline bool is_unsure(const struct __sk_buff *skb, const struct packe
 static __noinline void check_named(const struct __sk_buff *skb, const struct packet *p,
 				   struct ct_value *ct)
 {
-	if (ct_src_side(p) == (ct->flags & CT_ORIGIN) && !(p->flags & PKT_RELATED) &&
+	if (if_judged(ct) && ct_src_side(p) == (ct->flags & CT_ORIGIN) &&
+	    !(p->flags & PKT_RELATED) &&
 	    !((ct->flags & CT_HIDDEN) && ct->src_identity == named_identity(skb)))
 		ct->expires = now_seconds();
 }

@@ -77,7 +77,7 @@ __noinline enum result enter_natively(struct __sk_buff *skb, struct packet *p)
 		return TC_ACT_UNSPEC;
 	src = ct_src_side(p);
 	if (parsed == PARSED_FLOW)
-		ct = ct_find_any(p, src);
+		ct = if_judged(ct_find(p, src));
 	if (ct && !slaves) {
 		union addr machine = machine_at(side_node(&ct->side[src & 1]));
 
@@ -138,35 +138,25 @@ static __always_inline long unframe(struct __sk_buff *skb, const struct packet *
 	return bpf_skb_adjust_room(skb, -(__s32)FRAME_MORE, BPF_ADJ_ROOM_MAC, flags);
 }
 
-/* Reports whether a frame with VNI_DIRECT is for the backend of a row. */
-static __always_inline bool names_backend(const struct frame *f, const struct nat_value *v)
+/* Reports whether a frame with VNI_DIRECT is for the backend of a record. */
+static __always_inline bool names_backend(const struct frame *f, const struct ct_value *ct)
 {
-	struct short_addr want = shorten((const union addr *)v->addr);
+	struct short_addr want = shorten((const union addr *)ct->backend);
 	const struct short_addr *told = (const void *)&f->inner;
 
-	return f->vni == direct_vni(v) && told->w[0] == want.w[0] && told->w[1] == want.w[1] &&
+	return f->vni == direct_vni(ct) && told->w[0] == want.w[0] && told->w[1] == want.w[1] &&
 	       told->w[2] == want.w[2];
 }
 
-/*
- * Returns the entry that p's flow has after a row has changed its destination, if p can enter that
- * container at once.
- */
-static __noinline struct ct_value *translated_flow(const struct packet *p,
-						   const struct nat_value *v)
+/* Reports whether p can enter the container at once, when it has got the backend of its record. */
+static __noinline bool enters_backend(const struct packet *p, const struct ct_value *ct)
 {
+	__u32 src = nat_client(ct);
 	struct packet to = *p;
-	struct ct_value *ct;
-	__u32 src;
 
-	__builtin_memcpy(to.dst.b, v->addr, 16);
-	to.dst_port = v->port;
-	src = ct_src_side(&to);
-	ct = flow_of(&to, src);
-	return ct && side_is_served(&ct->side[src & 1]) && ct->side[(src ^ 1) & 1].ifindex &&
-			       !follows_device(&ct->side[src & 1]) && is_live(&to, ct, src) ?
-		       ct :
-		       0;
+	__builtin_memcpy(to.dst.b, ct->backend, 16);
+	return side_is_served(&ct->side[src & 1]) && ct->side[(src ^ 1) & 1].ifindex &&
+	       !follows_device(&ct->side[src & 1]) && is_live(&to, ct, src);
 }
 
 /*
@@ -179,20 +169,18 @@ __noinline enum result enter_framed_direct(struct __sk_buff *skb, struct packet 
 	const struct config *cfg = config_get();
 	const struct frame *f;
 	struct ethernet *eth;
-	struct nat_value *v;
 	struct ct_value *ct;
 
 	if (!p || !cfg || parse_framed(skb, p) != PARSED_FLOW || (p->flags & PKT_OPENS))
 		return TC_ACT_UNSPEC;
-	v = nat_find(p, NAT_IN);
+	ct = nat_entering(p, NAT_IN);
 	f = packet_start(skb);
-	if (!v || !v->set || v->source || (v->tcp & NAT_BOTH) || (void *)(f + 1) > packet_end(skb))
+	if (!ct || !(ct->flags & CT_SERVED) || !nat_set(p, ct) || (void *)(f + 1) > packet_end(skb))
 		return TC_ACT_UNSPEC;
-	if (p->protocol == PROTO_UDP && !names_backend(f, v))
+	if (p->protocol == PROTO_UDP && !names_backend(f, ct))
 		return TC_ACT_UNSPEC;
 	machine = machine_at(f->ip.src);
-	ct = translated_flow(p, v);
-	if (!ct || !is_direct_machine(&machine) ||
+	if (!enters_backend(p, ct) || !is_direct_machine(&machine) ||
 	    (!framing_get().encrypted && !hop_back(skb, &machine, TRIES_FEW, true)) ||
 	    unframe(skb, p))
 		return TC_ACT_UNSPEC;
@@ -201,7 +189,7 @@ __noinline enum result enter_framed_direct(struct __sk_buff *skb, struct packet 
 	if ((void *)(eth + 1) > packet_end(skb))
 		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	eth->type = p->ethertype;
-	if (nat_apply(skb, p, v, NAT_IN))
+	if (nat_rewrite(skb, p, ct, TO_BACKEND))
 		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	return enter_container(skb, p, cfg, ct, ct_src_side(p));
 }
@@ -240,7 +228,7 @@ __noinline enum result enter_framed(struct __sk_buff *skb)
 	    *(const __be16 *)f->inner.src == ORIGIN_POD || parse_framed(skb, &p) != PARSED_FLOW)
 		return TC_ACT_UNSPEC;
 	src = ct_src_side(&p);
-	ct = flow_of(&p, src);
+	ct = if_judged(ct_find(&p, src));
 	if (ct && congested)
 		remember_device(&ct->side[src & 1]);
 	if (congested || (ct && (!ct->side[(src ^ 1) & 1].ifindex || ct_answers(ct->flags, src) ||

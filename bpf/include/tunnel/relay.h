@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
  * Keeps a TCP connection to a service when its packets begin to arrive at another node (ADR 114).
- * Only the node at which it began has its rows. So the new entry node asks all nodes, and relays
+ * Only the node at which it began has its record. So the new entry node asks all nodes, and relays
  * the client's packets to the one that claims the connection. Questions, claims and relayed packets
  * are the frames of direct server return. enter_search() takes the claim.
  */
@@ -25,33 +25,33 @@ static __always_inline bool is_due(const struct asking *a)
 }
 
 /*
- * Handles a packet with a row of NAT_RELAY. It returns RESULT_TO_NODE if the caller must call
- * send_direct(), and RESULT_CONTINUE if the row does not count any more. Global, so verified only
- * once.
+ * Handles a packet with a record with CT_MOVED. It returns RESULT_TO_NODE if the caller must call
+ * send_direct(), and RESULT_CONTINUE if the record does not count any more. Global, so verified
+ * only once.
  */
 __noinline enum result follow_relay(struct __sk_buff *skb, const struct packet *p,
-				    struct nat_value *v)
+				    struct ct_value *ct)
 {
-	const struct config *cfg = config_get();
 	const struct overlay *o = overlay_get();
-	struct asking *a = (struct asking *)v;
+	struct asking *a;
 
-	if (!p || !v || !cfg || !o || (p->flags & PKT_OPENS))
+	if (!p || !ct || !o || (p->flags & PKT_OPENS))
 		return RESULT_CONTINUE;
+	a = (struct asking *)&ct->set;
 	if (!(p->flags & PKT_NUMBERED) || !is_due(a))
 		return RESULT_TO_NODE;
-	if (a->tries >= CONFIRM_TRIES || !direct_node((const union addr *)v->addr))
+	if (a->tries >= CONFIRM_TRIES || !direct_node((const union addr *)ct->backend))
 		return RESULT_CONTINUE;
 	if (!fits_tunnel(skb, p, o))
 		return RESULT_TO_NODE;
-	touch_direct(p, v, cfg);
+	ct_follow(ct, p, nat_client(ct), now_seconds());
 	*a = (struct asking){ now_ms(), a->tries + 1 };
 	if (!with_ethernet(skb, p))
 		return refuse_packet(skb, p, REASON_MALFORMED);
 	set_mark(skb, MARK_STRAIGHT);
-	copy_to(skb, (const union addr *)v->addr, VNI_DIRECT | bpf_ntohs(v->port));
+	copy_to(skb, (const union addr *)ct->backend, VNI_DIRECT | bpf_ntohs(ct->backend_port));
 	if (!bpf_skb_change_tail(skb, QUESTION_BYTES, 0))
-		copy_to(skb, (const union addr *)v->addr, VNI_QUESTION);
+		copy_to(skb, (const union addr *)ct->backend, VNI_QUESTION);
 	return DROP_CONSUMED;
 }
 
@@ -69,9 +69,9 @@ static __noinline struct asking *search_of(const struct packet *p)
 }
 
 /*
- * Searches the connection of p, which has no row here. The caller has checked that its client may
- * use the service. It returns RESULT_CONTINUE if no node has the connection. Global, so verified
- * only once.
+ * Searches the connection of p, which has no record here. The caller has checked that its client
+ * may use the service. It returns RESULT_CONTINUE if no node has the connection. Global, so
+ * verified only once.
  */
 __noinline enum result search_relay(struct __sk_buff *skb, const struct packet *p)
 {

@@ -137,10 +137,17 @@ static __noinline enum reason check_machine(const struct packet *p, const union 
 	return t && t->node == node ? 0 : REASON_TUNNEL_SOURCE;
 }
 
-/* Returns the entry of p's flow. */
-static __noinline struct ct_value *flow_of(const struct packet *p, __u32 src)
+/* Returns the record of p's flow if it has a verdict, or NULL. */
+static __always_inline struct ct_value *flow_of(const struct packet *p)
 {
-	return ct_find_any(p, src);
+	return if_judged(ct_of(p));
+}
+
+/* Notes whether p belongs to a proxy's connection to a server. */
+static __always_inline void note_zone(const struct __sk_buff *skb, struct packet *p)
+{
+	if (from_proxy(skb) && !(skb->mark & MARK_ANSWERS))
+		p->flags |= PKT_OF_PROXY;
 }
 
 /* Reports whether p is the next packet of a flow that need not be judged again here. */
@@ -149,7 +156,7 @@ static __always_inline bool is_live(const struct packet *p, const struct ct_valu
 	struct judged judged = ct_judged(ct);
 
 	return judged.generation == generation_sum(p) &&
-	       !(judged.flags & (CT_DENIED | CT_HOME | CT_PROXY)) &&
+	       !(judged.flags & (CT_UNJUDGED | CT_DENIED | CT_HOME | CT_PROXY)) &&
 	       (!(judged.flags & CT_HIDDEN) || ct->src_identity == SENDER_CLIENT) &&
 	       !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, src);
 }
@@ -220,7 +227,7 @@ static __always_inline enum result enter_flow(struct __sk_buff *skb, struct pack
 {
 	if (!ct->side[(src ^ 1) & 1].ifindex)
 		return TC_ACT_UNSPEC;
-	if (ct_answers(ct->flags, src) && from_service(skb, p))
+	if (ct_answers(ct->flags, src) && from_service(skb, p, ct))
 		return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 	return enter_container(skb, p, cfg, ct, src);
 }
@@ -243,48 +250,75 @@ static __always_inline bool parse_again(struct __sk_buff *skb, struct packet *p)
 	return (parsed == PARSED_FLOW || parsed == PARSED_RELEASE) && !(p->flags & PKT_NO_FLOW);
 }
 
-/*
- * Translates packets between a client on another machine, which uses a service of this
- * node, and a backend behind the tunnel. For the backend, the client has the address of
- * this node (nat.h). It updates p. It returns 1 for such a packet, 0 for another one, and
- * -1 if it cannot be changed.
- */
-static __noinline long translate_client(struct __sk_buff *skb, struct packet *p, enum nat_hook hook)
+/* Parses p again, and reports whether it can belong to a client of a service of this node. */
+static __always_inline bool may_be_client(struct __sk_buff *skb, struct packet *p)
 {
 	const struct service_config *services = service_config_get();
-	struct nat_value *v;
 
-	if (!services || !services->flags || !parse_again(skb, p))
-		return 0;
-	v = nat_find(p, hook);
-	if (!v)
-		return 0;
-	return nat_apply(skb, p, v, hook) ? -1 : 1;
+	return services && services->flags && parse_again(skb, p);
 }
 
 /*
- * Remembers the address of the client that another node has forwarded with p. machine is the
- * sender of the frame; NULL: it was checked. The look-up also keeps the row from being evicted.
+ * Translates a packet from a client on another machine to a backend behind the tunnel. For the
+ * backend, the client has the address of this node (nat.h). It updates p. It returns 1 for such a
+ * packet, 0 for another one, and -1 if it cannot be changed.
+ */
+static __noinline long translate_leaving(struct __sk_buff *skb, struct packet *p)
+{
+	struct ct_value *ct;
+
+	if (!may_be_client(skb, p))
+		return 0;
+	note_zone(skb, p);
+	ct = nat_leaving(p);
+	if (!ct)
+		return 0;
+	return nat_leave(skb, p, ct) ? -1 : 1;
+}
+
+/* Does the same for the backend's replies. */
+static __noinline long translate_entering(struct __sk_buff *skb, struct packet *p)
+{
+	struct ct_value *ct = may_be_client(skb, p) ? nat_entering(p, NAT_IN) : 0;
+
+	if (!ct || (ct->flags & (CT_DIRECT | CT_MOVED)))
+		return 0;
+	return nat_enter(skb, p, ct) ? -1 : 1;
+}
+
+/*
+ * Writes the address of the client that another node has forwarded with p into its record. machine
+ * is the sender of the frame; NULL: it was checked. Global, so verified only once.
  */
 __noinline int note_client(struct __sk_buff *skb, const struct packet *p, const union addr *machine)
 {
 	const union addr *known;
 	struct ct_value *ct;
 	union addr client = {};
+	bool same;
 
-	if (!p)
+	if (!p || (p->flags & PKT_RELATED))
 		return 0;
-	known = origin_find(p, false);
-	if (!(known && origin_differs(skb, known)) && !origin_read(skb, &client))
+	ct = ct_of(p);
+	known = ct && (ct->flags & CT_FORWARDED) ? (const union addr *)ct->service : 0;
+	if (!origin_read(skb, &client) && known && !origin_differs(skb, known))
+		client = *known;
+	same = known && addr_equal(known, &client);
+	if ((same && if_judged(ct) && ct_goes_on(ct, p)) || (machine && check_machine(p, machine)))
 		return 0;
-	if ((known && addr_equal(known, &client)) || (machine && check_machine(p, machine)))
-		return 0;
-	ct = known ? flow_of(p, ct_src_side(p)) : 0;
-	if (ct)
+	if (known && !same)
 		ct->expires =
 			now_seconds(); /* the port and its verdict belonged to another client */
-	origin_put(p, &client, ID_WORLD, WAY_ROUTED);
-	return 0;
+	if (!(client.d[0] | client.d[1]))
+		return 0;
+	ct = ct_claim(p, ct, CT_ONE_WAY);
+	if (!ct || (ct->flags & CT_REQUESTED))
+		return 0;
+	if (!(ct->flags & CT_FORWARDED)) {
+		__builtin_memcpy(ct->service, &client, 16);
+		set_bits(&ct->flags, CT_FORWARDED);
+	}
+	return if_judged(ct) ? 0 : ct_follow(ct, p, ct_src_side(p), now_seconds());
 }
 
 /*
@@ -292,20 +326,30 @@ __noinline int note_client(struct __sk_buff *skb, const struct packet *p, const 
  * network stack. Packets with a node's own address avoid it if they can: replies would pass it
  * too, and its route to that address does not lead through the tunnel.
  */
-static __noinline bool needs_host(struct __sk_buff *skb, struct packet *p)
+static __noinline bool needs_host(struct __sk_buff *skb, struct packet *p, __u32 ifindex)
 {
-	bool client = (skb->mark & MARK_MASK) == MARK_CLIENT;
+	bool client = (skb->mark & MARK_MASK) == MARK_CLIENT, known;
 	const struct tunnel *t = tunnel_find(&p->src);
-	const struct ct_value *ct;
+	struct ct_value *ct;
 
 	if (!t || (t->flags != TUNNEL_NODE && !client))
 		return true;
-	if (!parse_again(skb, p))
-		return !client;
-	if (client)
+	known = parse_again(skb, p);
+	if (client && known)
 		note_client(skb, p, 0);
-	ct = flow_of(p, ct_src_side(p));
-	return ct ? !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex : p->flags & PKT_RELATED;
+	if (client)
+		origin_strip(skb);
+	if (!known)
+		return !client;
+	ct = ct_of(p);
+	/* Netfilter reassembles a datagram. If it gets one fragment, it needs the shorter ones too.
+	 */
+	if (!(p->flags & PKT_RELATED) && !fits_link(skb, p, ifindex) &&
+	    (ct = ct_claim(p, ct, CT_ONE_WAY)))
+		set_bits(&ct->flags, CT_TOO_LONG);
+	if (ct && (ct->flags & CT_TOO_LONG) && !(p->flags & PKT_RELATED))
+		return true;
+	return if_judged(ct) ? !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex : p->flags & PKT_RELATED;
 }
 
 /*
@@ -363,7 +407,7 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 
 		if (result != RESULT_CONTINUE)
 			return result;
-		translated = translate_client(skb, p, NAT_IN);
+		translated = translate_entering(skb, p);
 		if (translated < 0)
 			return drop_unparsed(skb, REASON_MALFORMED, DIR_INGRESS);
 		result = translated ? send_unrouted(skb, p) : TC_ACT_OK;
@@ -375,7 +419,7 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 	}
 	if (slaves && ifindex)
 		return drop_at_tunnel(skb, p, REASON_NO_ENDPOINT); /* its sender would be lost */
-	if (ifindex && !by_host && !(rare && needs_host(skb, p)))
+	if (ifindex && !by_host && !(rare && needs_host(skb, p, ifindex)))
 		return send_if_fits(skb, p, ifindex);
 	t = tunnel_find(&p->dst);
 	if (t ? t->flags & TUNNEL_HERE : ifindex && (skb->mark & MARK_MASK) == MARK_CLIENT)
@@ -439,7 +483,7 @@ static __noinline void remember_translated(const struct packet *p, const struct 
 					   bool proxy)
 {
 	__u32 ifindex, src = ct_src_side(p), now = now_seconds();
-	struct ct_value *ct = flow_of(p, src), made = { .flags = src | CT_OVERFLOW };
+	struct ct_value *ct = flow_of(p);
 
 	if (ct && !ct_expired(ct, now)) {
 		if (!ct->side[src & 1].ifindex)
@@ -449,8 +493,6 @@ static __noinline void remember_translated(const struct packet *p, const struct 
 	if (proxy && p->protocol == PROTO_TCP && !(p->flags & PKT_OPENS))
 		return;
 	ipcache_peer(&p->src, p->ethertype, &ifindex);
-	if (!ifindex)
-		return;
-	made.expires = now + ct_lifetime(cfg, p->protocol, p->tcp, 0, 0);
-	ct_create(p, src, &made);
+	if (ifindex)
+		ct_remember(p, 0, 0);
 }

@@ -49,7 +49,7 @@ static __always_inline enum result enter_from_tunnel(struct __sk_buff *skb)
 		note_client(skb, &p, &machine);
 	src = ct_src_side(&p);
 	if (parsed == PARSED_FLOW)
-		ct = flow_of(&p, src);
+		ct = flow_of(&p);
 	if (ct && !slaves && is_established(&p, ct, src, &machine)) {
 		if (skb->gso_size)
 			remember_device(&ct->side[src & 1]);

@@ -9,7 +9,7 @@
 
 /*
  * Returns the VNI for a packet from the host's network stack. For other nodes, a client
- * outside has our address: translate_client() will replace its own, or the host has done that.
+ * outside has our address: translate_leaving() will replace its own, or the host has done that.
  */
 static __noinline __u32 vni_of(const struct __sk_buff *skb, const struct packet *p)
 {
@@ -94,10 +94,11 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	vni = vni_of(skb, &p);
 	if (address_tunnel(skb, o->enable_ipv4 ? t->ipv4 : 0, to, vni))
 		return drop_at_tunnel(skb, &p, REASON_NO_ENDPOINT);
+	note_zone(skb, &p);
 	if (parsed == PARSED_FLOW && nat_make_way(skb, &p) < 0)
 		return drop_at_tunnel(skb, &p, REASON_NAT_FULL);
 	client = p.src;
-	translated = translate_client(skb, &p, NAT_OUT);
+	translated = translate_leaving(skb, &p);
 	/* The other node accepts only our addresses, but a router may have sent an error. */
 	if (translated > 0 && (p.flags & PKT_RELATED))
 		translated = rewrite_reporter(skb, &p);

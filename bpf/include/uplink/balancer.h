@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
  * Services for clients on other machines: enter() translates the packets that arrive at an
- * interface to the outside, and leave() those that leave there. nat.h describes the rows.
+ * interface to the outside, and leave() those that leave there. nat.h describes the steps.
  */
 #pragma once
 
@@ -34,16 +34,13 @@ static __noinline bool in_ranges(__u64 set, const struct packet *p)
 __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 				    const struct frontend_value *f)
 {
-	const struct config *cfg = config_get();
-	struct nat_plan plan = { .hook = NAT_IN };
-	struct nat_value *v;
+	struct nat_plan plan = { .flags = CT_SERVED };
 
-	if (!cfg || !p)
+	if (!p)
 		return DROP_UNREACHABLE;
 	plan.set = f ? f->set : NAT_NOBODY;
 	if (f && (f->flags & FRONTEND_RANGES) && !in_ranges(plan.set, p))
 		return refuse_packet(skb, p, REASON_SOURCE_RANGE);
-	plan.expires = now_seconds() + nat_lifetime(cfg, p->protocol, 0);
 	for (int i = 0; i < BACKEND_TRIES; i++) {
 		plan.backend.port = 0;
 		if (f && !i)
@@ -56,16 +53,13 @@ __noinline enum result open_service(struct __sk_buff *skb, struct packet *p,
 			plan.set = NAT_NOBODY;
 		}
 		if (f && (f->flags & FRONTEND_DIRECT) && !(plan.backend.flags & BACKEND_HERE) &&
-		    open_direct(p, &plan))
-			return RESULT_TO_NODE;
-		if (!nat_answers(skb, p, &plan))
+		    may_go_direct(p, &plan.backend))
+			return open_direct(p, &plan, CT_DIRECT) ?
+				       RESULT_TO_NODE :
+				       refuse_packet(skb, p, REASON_NAT_FULL);
+		if (!nat_open(skb, p, &plan))
 			continue;
-		if (!(plan.backend.flags & BACKEND_HERE) && !nat_towards(skb, p, &plan))
-			continue;
-		if (!nat_backend(p, &plan))
-			break;
-		v = nat_find(p, NAT_IN);
-		if (!v || nat_apply(skb, p, v, NAT_IN))
+		if (nat_enter(skb, p, nat_entering(p, NAT_IN)))
 			return refuse_packet(skb, p, REASON_MALFORMED);
 		return TC_ACT_UNSPEC;
 	}
@@ -102,7 +96,7 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 	if (!p)
 		return DROP_UNREACHABLE;
 	src = ct_src_side(p);
-	ct = flow_of(p, src);
+	ct = flow_of(p);
 	if (slaves || p->link || !cfg || !to || framing_get().encrypted)
 		return TC_ACT_UNSPEC;
 	if (to->flags & ENDPOINT_ADOPTED)
@@ -153,14 +147,13 @@ static __noinline enum result send_on(struct __sk_buff *skb, const struct packet
  */
 static __always_inline enum result enter_directly(struct __sk_buff *skb, struct packet *p)
 {
-	int added = nat_keep_apart(skb, p, NAT_IN);
-	struct nat_value *v;
+	int added = nat_keep_apart(skb, p, CT_SERVED);
 
 	if (!added)
 		return RESULT_CONTINUE;
-	v = added > 0 ? nat_find(p, NAT_IN) : 0;
-	return v && !nat_apply(skb, p, v, NAT_IN) ? TC_ACT_UNSPEC :
-						    refuse_packet(skb, p, REASON_NAT_FULL);
+	return added > 0 && !nat_enter(skb, p, nat_entering(p, NAT_IN)) ?
+		       TC_ACT_UNSPEC :
+		       refuse_packet(skb, p, REASON_NAT_FULL);
 }
 
 /* Translates a packet from outside. It returns RESULT_CONTINUE if it is not for a service. */
@@ -168,22 +161,24 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 {
 	const struct service_config *cfg = service_config_get();
 	struct frontend_key key = { .port = p->dst_port, .protocol = p->protocol };
-	struct nat_value *v = nat_find(p, NAT_IN);
+	struct ct_value *ct = nat_entering(p, NAT_IN);
 	const struct frontend_value *f;
 	enum result result;
 
-	if (v && v->source >= NAT_DIRECT) {
-		result = v->source == NAT_DIRECT ? follow_direct(skb, p, v) :
-						   follow_relay(skb, p, v);
+	if (ct && (ct->flags & (CT_DIRECT | CT_MOVED))) {
+		result = ct->flags & CT_DIRECT ? follow_direct(skb, p, ct) :
+						 follow_relay(skb, p, ct);
 		if (result == RESULT_TO_NODE)
-			result = send_direct(skb, p, v);
+			result = send_direct(skb, p, ct);
 		if (result != RESULT_CONTINUE)
 			return result;
-	} else if (v && nat_goes_on(p, v)) {
-		if (nat_apply(skb, p, v, NAT_IN))
+	} else if (ct && nat_goes_on(p, ct)) {
+		bool request = is_request(p, ct);
+
+		if (nat_enter(skb, p, ct))
 			return refuse_packet(skb, p, REASON_MALFORMED);
 		/* A flow of enter_directly() must pass the host's firewall, like any other. */
-		return !v->set && (v->tcp & NAT_BOTH) ? TC_ACT_UNSPEC : send_on(skb, p, v->set);
+		return request && !ct->set ? TC_ACT_UNSPEC : send_on(skb, p, request);
 	}
 	/* Nobody outside has the address of a container here. With nftables, a rule drops these. */
 	if (masquerade_says(&p->src) == MASQUERADE_FROM)
@@ -191,7 +186,7 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	if (!cfg || is_icmp(p) || (p->flags & PKT_RELATED))
 		return RESULT_CONTINUE;
 	if (!nat_may_open(p)) /* the connection may belong to kube-proxy */
-		return v ? open_service(skb, p, 0) : RESULT_CONTINUE;
+		return ct ? open_service(skb, p, 0) : RESULT_CONTINUE;
 	key.scope = SCOPE_OUTSIDE;
 	__builtin_memcpy(key.addr, p->dst.b, 16);
 	f = frontend_find(&key, cfg, false);
@@ -199,30 +194,34 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 		return enter_directly(skb, p);
 	result = open_service(skb, p, f);
 	if (result == RESULT_TO_NODE)
-		return send_direct(skb, p, nat_find(p, NAT_IN));
+		return send_direct(skb, p, nat_entering(p, NAT_IN));
 	return result == TC_ACT_UNSPEC ? send_on(skb, p, true) : result;
 }
 
 static __noinline enum result leave(struct __sk_buff *skb, struct packet *p)
 {
-	struct nat_value *v = nat_find(p, NAT_OUT);
+	struct ct_value *ct;
 	union addr backend;
+	bool answers;
 
-	if (!v) {
+	note_zone(skb, p);
+	ct = nat_leaving(p);
+	if (!ct) {
 		int added = open_outside(skb, p);
 
 		if (added <= 0)
 			added = nat_make_way(skb, p) ?: added;
 		if (added < 0)
 			return refuse_leaving(skb, p, REASON_NAT_FULL);
-		v = added ? nat_find(p, NAT_OUT) : 0;
+		ct = added ? nat_leaving(p) : 0;
 	}
-	if (!v)
+	if (!ct)
 		return leave_unchanged(skb, p, true);
 	backend = p->src;
-	if (nat_apply(skb, p, v, NAT_OUT))
+	answers = ct_src_side(p) != nat_client(ct);
+	if (nat_leave(skb, p, ct))
 		return refuse_packet(skb, p, REASON_MALFORMED);
-	if (!(v->tcp & NAT_ANSWERS))
+	if (!answers)
 		return TC_ACT_UNSPEC;
 	if (overlay_get()) /* the client may come through the tunnel, now or later (relay.h) */
 		clamp_mss(skb, p);

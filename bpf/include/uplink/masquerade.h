@@ -72,18 +72,17 @@ static __noinline bool answers_client(const struct __sk_buff *skb, const struct 
 static __noinline bool leaves_cluster(const struct __sk_buff *skb, const struct packet *p)
 {
 	const struct ct_value *ct;
-	__u32 src = ct_src_side(p);
 
 	if (masquerade_of(p) != MASQUERADE_FROM)
 		return false;
-	ct = flow_of(p, src);
+	ct = flow_of(p);
 	if (!ct || ct_expired(ct, now_seconds()))
 		return nat_may_open(p) || !answers_client(skb, p);
-	return src == (ct->flags & CT_ORIGIN);
+	return ct_src_side(p) == (ct->flags & CT_ORIGIN);
 }
 
 /*
- * Reports whether p, which no row translates, must not leave as it is. It may lack a flow. Global,
+ * Reports whether p, which has no translation, must not leave as it is. It may lack a flow. Global,
  * so verified only once.
  */
 __noinline bool shows_container(struct __sk_buff *skb, const struct packet *p, bool has_flow)
@@ -102,7 +101,7 @@ __noinline bool shows_container(struct __sk_buff *skb, const struct packet *p, b
 
 /*
  * Reports whether a container has not opened too many connections lately. Otherwise it could
- * push those of others out of the map `nat`. nftables has the same limit.
+ * fill the map `nat`. nftables has the same limit.
  */
 static __noinline bool may_open_outside(const struct packet *p)
 {
@@ -123,49 +122,37 @@ static __noinline bool may_open_outside(const struct packet *p)
 }
 
 /*
- * Adds rows that change nothing, if p leaves from a node port of UDP or with direct server return.
- * Without them, its replies would count as requests for the service. The host's sockets get such
- * ports if ip_local_port_range is wide. It reports whether it has added them.
+ * Reports whether p leaves from a node port of UDP or with direct server return. Without a
+ * translation that changes nothing, its replies would count as requests for the service. The host's
+ * sockets get such ports if ip_local_port_range is wide.
  */
-static __noinline bool keep_from_service(const struct packet *p, const struct service_config *cfg,
-					 __u32 expires)
+static __noinline bool leaves_from_service(const struct packet *p, const struct service_config *cfg)
 {
 	struct frontend_key front = { .port = p->src_port,
 				      .protocol = p->protocol,
 				      .scope = SCOPE_OUTSIDE };
-	struct nat_key key = { .src_port = p->dst_port,
-			       .dst_port = p->src_port,
-			       .protocol = p->protocol,
-			       .hook = NAT_IN };
-	struct nat_value back = { .expires = expires, .port = p->src_port };
 	const struct frontend_value *f;
 
 	__builtin_memcpy(front.addr, p->src.b, 16);
 	f = frontend_find(&front, cfg, false);
-	if (!f || (p->protocol != PROTO_UDP && !(f->flags & FRONTEND_DIRECT)))
-		return false;
-	__builtin_memcpy(key.src, p->dst.b, 16);
-	__builtin_memcpy(key.dst, p->src.b, 16);
-	__builtin_memcpy(back.addr, p->src.b, 16);
-	return nat_claim(&key, &back, false) && nat_source(p, &p->src, p->src_port, expires);
+	return f && (p->protocol == PROTO_UDP || (f->flags & FRONTEND_DIRECT));
 }
 
 /*
- * Adds the rows for a flow that leaves the node, if its source must change. If the node
- * itself uses a port from the range for translated sources, that flow also gets rows, so
- * that no other flow gets its replies. It returns 1 if it has added rows, 0 if none are needed, and
+ * Adds the translation of a flow that leaves the node, if its source must change. If the node
+ * itself uses a port from the range for translated sources, that flow also gets one, so
+ * that no other flow gets its replies. It returns 1 if it has added one, 0 if none is needed, and
  * -1 if no port is free or a container opens too many. Global, so verified only once.
  */
 __noinline int open_outside(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct service_config *cfg = service_config_get();
-	const struct config *lifetimes = config_get();
 	const struct uplink_source *source;
 	const union addr *node;
-	__u32 ifindex;
+	__u32 ifindex, how;
 	bool own, kept = false;
 
-	if (!p || !cfg || !lifetimes || (p->flags & (PKT_RELATED | PKT_NO_NEW)))
+	if (!p || !cfg || (p->flags & (PKT_RELATED | PKT_NO_NEW)))
 		return 0;
 	ifindex = p->ifindex;
 	source = bpf_map_lookup_elem(&uplink_sources, &ifindex);
@@ -176,18 +163,17 @@ __noinline int open_outside(struct __sk_buff *skb, const struct packet *p)
 	if (is_portless(p->protocol)) /* nothing would show whose the replies are */
 		return 0;
 	own = addr_equal(&p->src, node);
-	if (nat_may_open(p) && is_node_port(cfg, p->src_port))
-		kept = keep_from_service(p, cfg,
-					 now_seconds() + nat_lifetime(lifetimes, p->protocol, 0));
+	if (nat_may_open(p) && is_node_port(cfg, p->src_port) && leaves_from_service(p, cfg))
+		kept = nat_masquerade(skb, p, &p->src, PORT_OWN | PORT_KEPT);
 	if (!(node->d[0] | node->d[1]) ||
 	    (own ? !nat_is_port(cfg, p->src_port) : !leaves_cluster(skb, p)))
 		return kept;
-	if (!own && !may_open_outside(p))
-		return -1;
-	return nat_masquerade(p, node, now_seconds() + nat_lifetime(lifetimes, p->protocol, 0),
-			      !own) ?
-		       1 :
-		       -1;
+	if (own)
+		return nat_masquerade(skb, p, node, PORT_OWN | PORT_WIDE) ? 1 : -1;
+	/* With IPVLAN, only the port tells another node that a container is the client (named.h).
+	 */
+	how = is_other_node(&p->dst) && slaves ? PORT_SHARED : PORT_SHARED | PORT_WIDE;
+	return may_open_outside(p) && nat_masquerade(skb, p, node, how) ? 1 : -1;
 }
 
 static __noinline enum result refuse_leaving(struct __sk_buff *skb, const struct packet *p,

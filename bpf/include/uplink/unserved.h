@@ -87,23 +87,16 @@ static __noinline const struct frontend_value *direct_frontend(struct __sk_buff 
 		       f;
 }
 
-/* Adds a row for p's flow, and returns it. */
-static __noinline struct nat_value *put_guess(const struct packet *p, const struct nat_value *guess)
-{
-	struct nat_key key = nat_key_of(p, NAT_IN);
-
-	return nat_put(&key, guess) ? nat_row(&key) : 0;
-}
-
 /*
- * Handles a packet of a flow with direct server return that has no row here. It returns
+ * Handles a packet of a flow with direct server return that has no record here. It returns
  * RESULT_CONTINUE for other packets. Global, so verified only once.
  */
 __noinline enum result resume_direct(struct __sk_buff *skb, struct packet *p)
 {
-	struct nat_value guess = { .source = NAT_DIRECT }, *v = &guess;
-	struct slot_value backend = {};
 	const struct frontend_value *f;
+	struct nat_plan plan = {};
+	struct ct_value *ct;
+	bool asks;
 
 	if (!p || is_icmp(p) || (nat_may_open(p) && !(p->flags & PKT_RELATED)) || !overlay_get() ||
 	    !can_send_by(p))
@@ -111,19 +104,19 @@ __noinline enum result resume_direct(struct __sk_buff *skb, struct packet *p)
 	f = direct_frontend(skb, p);
 	if (!f || !is_direct_client(p))
 		return RESULT_CONTINUE;
-	maglev_find(p, f, &backend);
-	if (!(p->flags & PKT_RELATED) && backend.port && !(backend.flags & BACKEND_HERE) &&
-	    !direct_node((const union addr *)backend.addr))
+	maglev_find(p, f, &plan.backend);
+	plan.set = f->set;
+	if (p->flags & PKT_RELATED)
+		return guess_error(skb, p, (const union addr *)plan.backend.addr, plan.set);
+	if (plan.backend.port && !(plan.backend.flags & BACKEND_HERE) &&
+	    !direct_node((const union addr *)plan.backend.addr))
 		return RESULT_CONTINUE; /* its entry node has translated it */
-	__builtin_memcpy(guess.addr, backend.addr, 16);
-	guess.port = backend.port;
-	guess.set = f->set;
-	guess.expires = now_seconds() + SEARCH_SECONDS;
-	guess.tcp = p->protocol == PROTO_TCP ? NAT_SEARCHING : 0; /* questions are only for TCP */
-	if (!(p->flags & PKT_RELATED) && !(v = put_guess(p, &guess)))
+	asks = p->protocol == PROTO_TCP;
+	ct = open_direct(p, &plan, asks ? CT_DIRECT | CT_SEARCHING : CT_DIRECT) ? ct_of(p) : 0;
+	if (!ct)
 		return RESULT_CONTINUE;
-	return guess.tcp || (p->flags & PKT_RELATED) ? search_direct(skb, p, v) :
-						       send_direct(skb, p, v);
+	ct->expires = now_seconds() + SEARCH_SECONDS;
+	return asks ? search_direct(skb, p, ct) : send_direct(skb, p, ct);
 }
 
 /* Reports whether p may continue a TCP connection to a service that has begun at another node. */

@@ -3,11 +3,11 @@ package conntrack
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"net/netip"
+	"sync"
 	"time"
+	"unsafe"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // Table has the connections of a node: the maps of conntrack and NAT. It is safe for concurrent use.
@@ -24,6 +25,9 @@ type Table struct {
 	node     *kernel.Node
 	settings abi.Config // for the lifetimes
 	report   func(datapath.Event)
+
+	collecting sync.Mutex // two counts at the same time would correct twice
+	released   released
 }
 
 // New returns the connections of a node. report gets an event for each connection that the table imports.
@@ -31,171 +35,107 @@ func New(node *kernel.Node, settings abi.Config, report func(datapath.Event)) *T
 	return &Table{node: node, settings: settings, report: report}
 }
 
-// Flows is EachFlow, and adds the addresses of clients that another node has forwarded.
+// Flows is EachFlow for the node.
 func (t *Table) Flows(ctx context.Context, fn func(datapath.Flow) error) error {
-	return EachFlow(ctx, t.node.Objs, func(f datapath.Flow) (err error) {
-		if f.Hidden && f.SrcIdentity == senderClient {
-			if f.Client, err = t.clientOf(&f); err != nil {
-				return err
-			}
-		}
-		return fn(f)
-	})
+	return EachFlow(ctx, t.node.Objs, fn)
 }
 
-// senderClient is the SrcIdentity of a client outside that another node has forwarded: SENDER_CLIENT in sender.h.
-const senderClient = 14
-
-// clientOf returns the address that the client of a forwarded flow had at the first node. It is not valid if that is
-// unknown.
-func (t *Table) clientOf(f *datapath.Flow) (netip.Addr, error) {
-	key := abi.OriginKey{Src: abi.AddrFrom(f.Src.Addr()), Dst: abi.AddrFrom(f.Dst.Addr()), Protocol: f.Protocol}
-	binary.BigEndian.PutUint16(key.SrcPortBE[:], f.Src.Port())
-	binary.BigEndian.PutUint16(key.DstPortBE[:], f.Dst.Port())
-	var v abi.OriginValue
-	if err := t.node.Objs.Origins.Lookup(&key, &v); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-		return netip.Addr{}, fmt.Errorf("map origins: %w", err)
-	}
-	if v.Addr.IsZero() {
-		return netip.Addr{}, nil
-	}
-	return v.Addr.Addr(), nil
-}
-
-// EachFlow calls fn for each conntrack entry, also for expired ones, IPv4 first.
+// EachFlow calls fn for each record with a verdict, also for expired ones, IPv4 first.
 func EachFlow(ctx context.Context, o *bpf.Objects, fn func(datapath.Flow) error) error {
 	now, err := BootSeconds()
 	if err != nil {
 		return err
 	}
-	for name, m := range map[string]*ebpf.Map{"ct4": o.CT4, "ct4_overflow": o.CT4Overflow} {
-		err := bpfmap.EachBatch(ctx, m, func(keys []abi.CT4Key, values []abi.CTValue) error {
-			for i, k := range keys {
-				a := [2]netip.Addr{netip.AddrFrom4(k.Addr[0]), netip.AddrFrom4(k.Addr[1])}
-				if err := fn(flow(a, k.PortBE, k.Protocol, values[i], now)); err != nil {
-					return err
-				}
-			}
+	return eachRecord(ctx, []*ebpf.Map{o.CT4, o.CT4Overflow, o.CT6, o.CT6Overflow}, func(k record.Key, r *record.Record) error {
+		if r.Has(record.Unjudged) {
 			return nil
-		})
-		if err != nil {
-			return fmt.Errorf("map %s: %w", name, err)
 		}
-	}
-	for name, m := range map[string]*ebpf.Map{"ct6": o.CT6, "ct6_overflow": o.CT6Overflow} {
-		err := bpfmap.EachBatch(ctx, m, func(keys []abi.CT6Key, values []abi.CTValue) error {
-			for i, k := range keys {
-				a := [2]netip.Addr{netip.AddrFrom16(k.Addr[0]), netip.AddrFrom16(k.Addr[1])}
-				if err := fn(flow(a, k.PortBE, k.Protocol, values[i], now)); err != nil {
-					return err
-				}
-			}
-			return nil
-		})
+		return fn(flow(k, r, now))
+	})
+}
+
+// eachRecord calls fn for the rows of maps of conntrack, of either family. Maps of a release have only a record's head.
+// fn must not keep the record.
+func eachRecord(ctx context.Context, maps []*ebpf.Map, fn func(record.Key, *record.Record) error) error {
+	for _, m := range maps {
+		var err error
+		switch {
+		case m == nil || bpfmap.CountedEmpty(m) && hasNoRows(m):
+		case m.KeySize() == uint32(unsafe.Sizeof(abi.CT4Key{})):
+			err = eachOfFamily(ctx, m, record.Key4, fn)
+		default:
+			err = eachOfFamily(ctx, m, record.Key6, fn)
+		}
 		if err != nil {
-			return fmt.Errorf("map %s: %w", name, err)
+			return fmt.Errorf("conntrack: %w", err)
 		}
 	}
 	return nil
 }
 
-func flow(addrs [2]netip.Addr, portsBE [2][2]byte, protocol uint8, v abi.CTValue, now uint32) datapath.Flow {
-	src := v.Flags & abi.CTOrigin
-	dst := 1 - src
-	end := func(i uint32) netip.AddrPort {
-		return netip.AddrPortFrom(addrs[i], binary.BigEndian.Uint16(portsBE[i][:]))
+func eachOfFamily[K any](ctx context.Context, m *ebpf.Map, key func(*K) record.Key, fn func(record.Key, *record.Record) error) error {
+	if m.ValueSize() == uint32(unsafe.Sizeof(record.Head{})) {
+		return eachRow(ctx, m, func(k *K, h *record.Head) error { return fn(key(k), &record.Record{Head: *h}) })
 	}
-	return datapath.Flow{
-		Src: end(src), Dst: end(dst), Protocol: protocol, SrcIdentity: v.SrcIdentity,
-		Denied: v.Flags&abi.CTDenied != 0, SeenReply: v.Flags&abi.CTSeenReply != 0,
-		Proxy: v.Flags&abi.CTProxy != 0, Overflow: v.Flags&abi.CTOverflow != 0,
-		SrcTCP: v.Side[src].TCP, DstTCP: v.Side[dst].TCP,
-		SrcIfindex: int(v.Side[src].Ifindex), DstIfindex: int(v.Side[dst].Ifindex),
-		ExpiresIn: time.Duration(int64(v.ExpiresSeconds)-int64(now)) * time.Second,
-		Row:       v.Row, Generation: v.Generation,
-		Hidden: v.Flags&abi.CTHidden != 0,
-	}
+	return eachRow(ctx, m, func(k *K, r *record.Record) error { return fn(key(k), r) })
 }
 
-// CollectGrace is how long an expired entry stays. A program that has just found it may
-// still extend it.
-const CollectGrace = 2
-
-// CollectFlows removes expired entries and returns their number. Packets may flow meanwhile.
-func (t *Table) CollectFlows(ctx context.Context) (int, error) {
-	now, err := BootSeconds()
-	if err != nil {
-		return 0, err
-	}
-	n4, err4 := collect[abi.CT4Key](ctx, t.node.Objs, 0, t.node.Objs.CT4, t.node.Objs.CT4Overflow, now)
-	n6, err6 := collect[abi.CT6Key](ctx, t.node.Objs, 1, t.node.Objs.CT6, t.node.Objs.CT6Overflow, now)
-	if err4 != nil {
-		err4 = fmt.Errorf("map ct4: %w", err4)
-	}
-	if err6 != nil {
-		err6 = fmt.Errorf("map ct6: %w", err6)
-	}
-	return n4 + n6, errors.Join(err4, err6, t.node.Objs.ForgetHolders())
-}
-
-// collect does the work of CollectFlows for one family: 0 is IPv4, 1 is IPv6.
-func collect[K comparable](ctx context.Context, o *bpf.Objects, family int, m, overflow *ebpf.Map, now uint32) (removed int, err error) {
-	count := o.Recount(family)
-	removed, err = removeExpired(ctx, m, now, flowExpiry, func(_ *K, v *abi.CTValue) error {
-		count.Add(v)
-		return nil
-	})
-	if err != nil {
-		return removed, err
-	}
-	count.End()
-	overflowed, left := o.Overflowed(family), 0
-	more, err := removeExpired(ctx, overflow, now, flowExpiry, func(k *K, v *abi.CTValue) error {
-		if !o.TryReserveFlow(v.Holder(), family) {
-			left++
-			return nil
-		}
-		// A concurrent change of the entry by a packet may be lost, but not a verdict: a
-		// new verdict comes with a new generation, and the copy has the old one.
-		home := *v
-		home.Flags &^= abi.CTOverflow
-		if err := m.Update(k, &home, ebpf.UpdateNoExist); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
-			return err
-		}
-		return overflow.Delete(k)
-	})
-	if err == nil && left == 0 {
-		o.MarkDrained(family, overflowed)
-	}
-	return removed + more, err
-}
-
-func flowExpiry(v *abi.CTValue) uint32 { return v.ExpiresSeconds }
-
-// removeExpired removes the expired entries of a map, and calls keep for the others.
-func removeExpired[K comparable, V any](ctx context.Context, m *ebpf.Map, now uint32, expiry func(*V) uint32, keep func(*K, *V) error) (removed int, err error) {
-	expired := func(v *V) bool { return int64(expiry(v))+CollectGrace < int64(now) }
-	err = bpfmap.EachBatch(ctx, m, func(keys []K, values []V) error {
+func eachRow[K, V any](ctx context.Context, m *ebpf.Map, fn func(*K, *V) error) error {
+	return bpfmap.EachBatch(ctx, m, func(keys []K, values []V) error {
 		for i := range keys {
-			k, v := &keys[i], &values[i]
-			var err error
-			if expired(v) {
-				err = m.Lookup(k, v)
-			}
-			if err == nil && !expired(v) {
-				err = keep(k, v)
-			} else if err == nil {
-				if err = m.Delete(k); err == nil {
-					removed++
-				}
-			}
-			if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+			if err := fn(&keys[i], &values[i]); err != nil {
 				return err
 			}
 		}
 		return nil
 	})
-	return removed, err
+}
+
+// hasNoRows reports whether a hash map is empty. After an error it returns false.
+func hasNoRows(m *ebpf.Map) bool {
+	key, err := m.NextKeyBytes(nil)
+	return key == nil && err == nil
+}
+
+// records returns the maps of conntrack, by family.
+func (t *Table) records() []*ebpf.Map { return []*ebpf.Map{t.node.Objs.CT4, t.node.Objs.CT6} }
+
+func (t *Table) links() *ebpf.Map { return t.node.Objs.Maps()["nat"] }
+
+// find reads a record.
+func (t *Table) find(k record.Key, r *record.Record) (found bool, err error) {
+	err = t.records()[k.Family()].Lookup(k.Bytes(), r)
+	return err == nil, unlessMissing(err)
+}
+
+func unlessMissing(err error) error {
+	if errors.Is(err, ebpf.ErrKeyNotExist) {
+		return nil
+	}
+	return err
+}
+
+func flow(k record.Key, r *record.Record, now uint32) datapath.Flow {
+	src := r.Opener()
+	dst := 1 - src
+	f := datapath.Flow{
+		Src: k.End(src), Dst: k.End(dst), Protocol: k.Protocol, SrcIdentity: r.SrcIdentity,
+		Denied: r.Has(abi.CTDenied), SeenReply: r.Has(abi.CTSeenReply), Refused: r.Has(record.Refused),
+		Proxy: r.Has(abi.CTProxy), Overflow: r.Has(abi.CTOverflow),
+		SrcTCP: r.Side[src].TCP, DstTCP: r.Side[dst].TCP,
+		SrcIfindex: int(r.Side[src].Ifindex), DstIfindex: int(r.Side[dst].Ifindex),
+		ExpiresIn: expiresIn(r, now),
+		Row:       r.Row, Generation: r.Generation,
+		Hidden: r.Has(abi.CTHidden),
+	}
+	if f.Hidden && r.Has(record.Forwarded) {
+		f.Client = r.Service.Addr()
+	}
+	return f
+}
+
+func expiresIn(r *record.Record, now uint32) time.Duration {
+	return time.Duration(int64(r.ExpiresSeconds)-int64(now)) * time.Second
 }
 
 // BootSeconds returns the current time on the clock of ExpiresSeconds.

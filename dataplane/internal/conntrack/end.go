@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/dataplane/internal/tracked"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // End removes all that the node remembers about the traffic of some addresses: the connections of the proxies,
@@ -23,11 +23,8 @@ func (t *Table) End(last map[abi.Addr]uint32) error {
 			translated[a.Addr()] = true
 		}
 	}
-	ct4 := func(k *abi.CT4Key, _ *abi.CTValue) bool {
-		return plain[netip.AddrFrom4(k.Addr[0])] || plain[netip.AddrFrom4(k.Addr[1])]
-	}
-	ct6 := func(k *abi.CT6Key, _ *abi.CTValue) bool { return addrs[k.Addr[0]] || addrs[k.Addr[1]] }
-	nat := func(k *abi.NATKey, v *abi.NATValue) bool { return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr] }
+	ct4 := func(k *abi.CT4Key, r *record.Record) bool { return involves(record.Key4(k), r, addrs) }
+	ct6 := func(k *abi.CT6Key, r *record.Record) bool { return involves(record.Key6(k), r, addrs) }
 	// This comes first, because the last packets of the proxies make flows. It must not keep containers from starting:
 	// some kernels cannot list sockets, and the programs judge each packet of a proxy.
 	if err := t.node.Do(func() error { return closeProxied(plain) }); err != nil {
@@ -35,14 +32,16 @@ func (t *Table) End(last map[abi.Addr]uint32) error {
 	}
 	all := t.node.Objs.Maps()
 	return errors.Join(
-		bpfmap.DeleteWhere(all, "nat_assured", func(k *abi.NATKey, v *datapath.NATCopy) bool { return nat(k, &v.Row) }), // first: it restores rows
-		bpfmap.DeleteWhere(all, "nat", nat),
 		bpfmap.DeleteWhere(all, "affinity", func(k *abi.AffinityKey, v *abi.AffinityValue) bool { return addrs[k.Client] || addrs[v.Addr] }),
 		bpfmap.DeleteWhere(all, "origins", func(k *abi.OriginKey, v *abi.OriginValue) bool { return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr] }),
 		t.node.Do(func() error { return tracked.Delete(translated) }),
-		bpfmap.DeleteWhere(all, "ct4", ct4), bpfmap.DeleteWhere(all, "ct4_overflow", ct4),
-		bpfmap.DeleteWhere(all, "ct6", ct6), bpfmap.DeleteWhere(all, "ct6_overflow", ct6),
+		bpfmap.DeleteWhere(all, "ct4", ct4), bpfmap.DeleteWhere(all, "ct6", ct6), // their links lead nowhere until they are collected
 	)
+}
+
+// involves reports whether a record has one of some addresses.
+func involves(k record.Key, r *record.Record, addrs map[abi.Addr]bool) bool {
+	return addrs[k.Addr[0]] || addrs[k.Addr[1]] || r.Has(record.Requested|record.Forwarded) && (addrs[r.Service] || addrs[r.Backend])
 }
 
 // closeProxied resets the connections that a proxy has for some addresses. The proxy would otherwise go on with the

@@ -2,7 +2,6 @@ package conntrack
 
 import (
 	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -16,6 +15,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/record"
 	"github.com/varve-net/varve/internal/system"
 )
 
@@ -114,10 +114,7 @@ func (t *Table) reportImportedFlow(ifindex int, c connection) {
 }
 
 func (t *Table) importFlow(s datapath.InterfaceSpec, ifindex int, c connection, now uint32, how ebpf.MapUpdateFlags) error {
-	ends, local := [2]netip.AddrPort{c.local, c.remote}, uint32(0)
-	if c.local.Compare(c.remote) > 0 {
-		ends, local = [2]netip.AddrPort{c.remote, c.local}, 1
-	}
+	k, local := record.KeyOf(c.local, c.remote, c.protocol)
 	v := abi.CTValue{
 		Generation: t.node.Objs.GenerationSum(abi.AddrFrom(c.local.Addr()), abi.AddrFrom(c.remote.Addr())) - 1,
 		Flags:      abi.CTSeenReply | local, ExpiresSeconds: now + t.settings.OtherSeconds,
@@ -135,17 +132,7 @@ func (t *Table) importFlow(s datapath.InterfaceSpec, ifindex int, c connection, 
 		}
 	}
 	v.Side[local].Ifindex, v.Side[local].MAC = uint32(ifindex), s.MAC
-	var ports [2][2]byte
-	for i, e := range ends {
-		binary.BigEndian.PutUint16(ports[i][:], e.Port())
-	}
-	m := t.node.Objs.CT4
-	var key any
-	if c.local.Addr().Is4() {
-		key = abi.CT4Key{Addr: [2][4]byte{ends[0].Addr().As4(), ends[1].Addr().As4()}, PortBE: ports, Protocol: c.protocol}
-	} else {
-		m, key = t.node.Objs.CT6, abi.CT6Key{Addr: [2][16]byte{ends[0].Addr().As16(), ends[1].Addr().As16()}, PortBE: ports, Protocol: c.protocol}
-	}
+	m, key := t.records()[k.Family()], k.Bytes()
 	err := m.Update(key, v, how)
 	var old abi.CTValue
 	// Replace an entry that has the wrong direction; the first packet that the programs saw was a reply.

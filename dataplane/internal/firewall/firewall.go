@@ -131,7 +131,7 @@ func (f *Firewall) applyRules() (changed []string, err error) {
 		from := abi.MasqueradeByRules
 		if f.bpfEnabled {
 			from = abi.MasqueradeFrom
-			c.ByPrograms = int(f.node.Objs.Maps()["nat"].MaxEntries()) / 2 // each connection needs two rows
+			c.ByPrograms = int(f.node.Objs.Maps()["nat"].MaxEntries()) / 2 // short flows get half of the links
 		}
 		wrote, err := bpfmap.Sync("masquerade", f.bpfRanges, masqueradeRows(c.Masquerade, from))
 		if err != nil {

@@ -3,6 +3,7 @@
 package kernel
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"maps"
@@ -25,6 +26,8 @@ type Node struct {
 	Guard *bpf.Guard // nil until the programs have taken over
 	Owner Owner
 	Log   *slog.Logger
+	// CopyConnections gives the programs the connections that only those of an older release know.
+	CopyConnections func(context.Context) error
 
 	PinDir string
 	// HostRecord is the path of the file with the changes of the host; empty: no file is written.
@@ -47,6 +50,17 @@ func (n *Node) WithPins(fn func() error) error {
 	n.Pins.Lock()
 	defer n.Pins.Unlock()
 	return n.Do(fn)
+}
+
+// Replace runs attach, which may replace programs of an older release. Their connections go on.
+func (n *Node) Replace(attach func() error) error {
+	if err := n.CopyConnections(context.Background()); err != nil {
+		return err
+	}
+	if err := attach(); err != nil {
+		return err
+	}
+	return n.CopyConnections(context.Background())
 }
 
 // Attached returns the interfaces that have the programs for containers.

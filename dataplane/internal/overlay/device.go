@@ -119,7 +119,7 @@ func (t *Tunnel) attachOverlay(l netlink.Link, o Spec) (what string, err error) 
 		if what = "had no programs"; attached {
 			what = "had other programs"
 		}
-		return t.node.Objs.AttachOverlay(want)
+		return t.node.Replace(func() error { return t.node.Objs.AttachOverlay(want) })
 	})
 	if err != nil || what == "" {
 		return "", err

@@ -75,10 +75,12 @@ const (
 )
 
 func (s *Set) attach(ifindex int, programs uplinkPrograms) error {
-	if programs == ethernetPrograms {
-		return s.programs.Attach(ifindex)
-	}
-	return s.programs.AttachAnyLink(ifindex)
+	return s.node.Replace(func() error {
+		if programs == ethernetPrograms {
+			return s.programs.Attach(ifindex)
+		}
+		return s.programs.AttachAnyLink(ifindex)
+	})
 }
 
 // wantedUplinks returns the programs for each interface that needs some.

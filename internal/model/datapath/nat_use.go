@@ -17,7 +17,7 @@ type NATRow struct {
 	Src, Dst, NewSrc, NewDst netip.AddrPort
 	// ExpiresIn is the remaining time. 0 or less: the row has expired.
 	ExpiresIn time.Duration
-	// Assured says that nat_assured has the row, so other flows cannot evict it.
+	// Assured says that the flow is established, so other flows cannot evict it.
 	Assured bool
 }
 
@@ -28,13 +28,13 @@ func (r NATRow) Compare(o NATRow) int {
 
 // NATLister is a kernel that can list its NAT rows.
 type NATLister interface {
-	// NATRows returns the rows of nat and nat_assured in no order, each key once.
+	// NATRows returns the rows in no order.
 	NATRows(ctx context.Context) ([]NATRow, error)
 }
 
 // NATUse says how much of the room for NAT is in use.
 type NATUse struct {
-	// Assured counts the rows of nat_assured. Unassured counts the live rows of nat that have no copy there.
+	// Assured counts the links of established flows. Unassured counts those of the others, unless they have ended.
 	Assured, Unassured MapUse
 	// Forwarded is the backend with the fewest free source ports for forwarded clients. Masqueraded is the
 	// destination with the fewest for containers.
@@ -45,7 +45,9 @@ type NATUse struct {
 type PortUse struct {
 	Protocol    uint8
 	Destination netip.AddrPort // for ICMP, the port is 0
-	// Container is valid if Used and Room are those of one container's quota.
+	// Container is never valid.
+	//
+	// Deprecated: A container has no quota of ports.
 	Container  netip.Addr
 	Used, Room int
 }
@@ -64,3 +66,13 @@ const lruSlack = 128
 func LRURoom(entries uint32, cpus int) uint32 {
 	return entries - min(max(uint32(cpus)*lruSlack, entries/8), entries/2)
 }
+
+// OldProxy says whether a DNS proxy of release 560ccace, or of an older one, needs the maps that it knows.
+type OldProxy int
+
+// Values of OldProxy.
+const (
+	NoOldProxy       OldProxy = iota
+	OldProxyMayRun            // it needs the maps that exist
+	OldProxyMayStart          // it needs them even if they have to be created
+)

@@ -18,8 +18,9 @@ type Flow struct {
 	SrcIdentity uint32
 	Denied      bool // judged again and denied: packets are dropped in both directions
 	SeenReply   bool
+	Refused     bool // the first answer was a RST, an ABORT or an ICMP error
 	Proxy       bool // Src talks to the DNS proxy, whatever address Dst shows
-	Overflow    bool // the owner has used up its share, so its other flows may replace this one
+	Overflow    bool // the owner has used up its share, so this flow stays only if it is established
 	// TCP flags that each side has sent: abi.TCPSyn and so on.
 	SrcTCP, DstTCP uint8
 	// Interface numbers of the host sides, if the source or the destination is a local
@@ -31,7 +32,7 @@ type Flow struct {
 	Generation uint32
 	// Hidden says that Src is not the address of the client: a node has replaced it.
 	Hidden bool
-	// Client is then the address of a client outside, if the map origins has it. Only Dataplane.Flows sets it.
+	// Client is then the address of a client outside, if it is known.
 	Client netip.Addr
 }
 

@@ -86,7 +86,7 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 		folder()
 	l.value("bpf.root", "/sys/fs/bpf", "where the nodes have the BPF file system").schema(isPath)
 	l.value("bpf.autoMount.enabled", "true", "false: it is mounted already, so no container is privileged")
-	add(l, &cfg.ConntrackMax, "bpf-ct-max", 0, "entries of each of the conntrack maps, one for IPv4 and one for IPv6 (0: the built-in size)").
+	add(l, &cfg.ConntrackMax, "bpf-ct-max", 0, "entries of each of the conntrack maps, one for IPv4 and one for IPv6 (0: by the machine's memory)").
 		noValue("another flag does the same")
 	add(l, &f.ctTCP, "bpf-ct-global-tcp-max", 0, "for compatibility with Cilium: conntrack entries for TCP; all protocols share the maps, so it is added to --bpf-ct-global-any-max").
 		helm("bpf.ctTcpMax").comment("conntrack entries; all protocols share the sum of ctTcpMax and ctAnyMax. 0: the built-in size").example(2097152)

@@ -1,0 +1,206 @@
+package conntrack
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+	"unsafe"
+
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/model/record"
+)
+
+// Release 560ccace and older ones keep a connection in several maps. This file takes them over (ADR 124).
+
+// released has the maps of such a release while its programs may still run.
+type released struct {
+	mu     sync.Mutex
+	maps   map[string]*ebpf.Map // nil: there are none; a release may lack some
+	copied map[record.Key]state // what the last copy has seen
+}
+
+// state is what a release's programs may change in a connection after it was copied.
+type state struct {
+	flags            uint32
+	tcp              [2]uint8
+	service          abi.Addr
+	first, node, dst [2]byte
+}
+
+func stateOf(r *record.Record) state {
+	return state{r.Flags & (partFlags | abi.CTSeenReply), [2]uint8{r.Side[0].TCP, r.Side[1].TCP}, r.Service, r.FirstPortBE, r.NodePortBE, r.BackendPortBE}
+}
+
+// partFlags say which parts a record has besides its verdict.
+const partFlags = record.Requested | record.Client | record.SNAT | record.Forwarded | record.Introduced
+
+// OpenReleased opens the maps of a release whose programs still run. It must come before the programs are loaded,
+// because it removes the records that are stale after a rollback.
+func (t *Table) OpenReleased() error {
+	dir := t.node.PinDir
+	if _, err := os.Stat(pins.MapPath(dir, "ct4")); err != nil {
+		return unlessGone(err)
+	}
+	used, err := pins.MapsInUse(dir, "ct4", pins.OfMap("ct4"))
+	if err != nil {
+		return err
+	}
+	if !used[pins.OfMap("ct4")] {
+		if err := t.unpin(pins.OfMap("ct4"), pins.OfMap("ct6"), pins.OfMap("nat"), "overflow", "overflow_use"); err != nil {
+			return err
+		}
+	}
+	if !used["ct4"] {
+		return nil
+	}
+	t.released.maps, t.released.copied = map[string]*ebpf.Map{}, map[record.Key]state{}
+	for _, name := range []string{"ct4", "ct6", "ct4_overflow", "ct6_overflow", "nat", "nat_assured", "origins"} {
+		if t.released.maps[name], err = ebpf.LoadPinnedMap(pins.MapPath(dir, name), nil); unlessGone(err) != nil {
+			return fmt.Errorf("map %s of the last release: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// CloseReleased closes these maps. Call it when no program uses them any more.
+func (t *Table) CloseReleased() (err error) {
+	t.released.mu.Lock()
+	defer t.released.mu.Unlock()
+	for _, m := range t.released.maps {
+		err = errors.Join(err, m.Close())
+	}
+	t.released.maps, t.released.copied = nil, nil
+	return err
+}
+
+// CopyReleased gives each connection in these maps a record. The release's programs go on until they are replaced. So
+// call it before and after each replacement.
+func (t *Table) CopyReleased(ctx context.Context) error {
+	t.released.mu.Lock()
+	defer t.released.mu.Unlock()
+	if t.released.maps == nil {
+		return nil
+	}
+	all, err := t.readReleased(ctx, t.released.maps)
+	if err != nil {
+		return fmt.Errorf("connections of the last release: %w", err)
+	}
+	for k, r := range all {
+		was, seen := t.released.copied[k]
+		if seen && was == stateOf(r) {
+			continue
+		}
+		err := t.copyRecord(k, r, seen)
+		if errors.Is(err, unix.E2BIG) {
+			return fmt.Errorf("%d connections of the last release do not fit; raise --%s and --%s: %w",
+				len(all), datapath.SizeFlag("ct4"), datapath.SizeFlag("nat"), err)
+		}
+		if err != nil {
+			return fmt.Errorf("connection of the last release from %s to %s: %w", k.End(r.Opener()), k.End(1-r.Opener()), err)
+		}
+		t.released.copied[k] = stateOf(r)
+	}
+	return nil
+}
+
+// copyRecord writes a record with its links. changed says that the release's programs have changed it since the last copy.
+func (t *Table) copyRecord(k record.Key, r *record.Record, changed bool) error {
+	var has record.Record
+	found, err := t.find(k, &has)
+	if err != nil {
+		return err
+	}
+	merged := *r
+	if found && !changed && has.Flags&partFlags|r.Flags&partFlags == has.Flags&partFlags {
+		return nil
+	}
+	if found && has.HasContainer() { // the program of that container is the first one to be replaced
+		merged.Head, merged.Pending, merged.Last, merged.Acked = has.Head, has.Pending, has.Last, has.Acked
+		if !r.Has(partFlags) {
+			return nil
+		}
+		merged.Flags = has.Flags&^partFlags | r.Flags&partFlags&^record.Introduced
+	}
+	if err := t.records()[k.Family()].Put(k.Bytes(), &merged); err != nil {
+		return err
+	}
+	link := record.LinkTo(k)
+	for _, key := range merged.Links(k.Protocol) {
+		if err := t.links().Put(&key, &link); err != nil {
+			return err
+		}
+		t.node.Objs.OverflowUse().Links.Add(1)
+	}
+	return nil
+}
+
+// ServeOldProxy keeps the pins ct4 and ct6 as a release's DNS proxy needs them: it does not start without them, and
+// reads there which addresses are in use. The caller must hold the node's Pins.
+func (t *Table) ServeOldProxy(ctx context.Context, need datapath.OldProxy) error {
+	if need == datapath.NoOldProxy {
+		return t.unpin("ct4", "ct6")
+	}
+	return errors.Join(
+		mirror[abi.CT4Key](ctx, t, "ct4", t.node.Objs.CT4, releasedCT4Size, need),
+		mirror[abi.CT6Key](ctx, t, "ct6", t.node.Objs.CT6, releasedCT4Size/2, need))
+}
+
+// releasedCT4Size is the default size of ct4 in the releases. After a rollback, they keep the size of the pin.
+const releasedCT4Size = 262144
+
+// mirror gives the map of a release the flows of containers.
+func mirror[K comparable](ctx context.Context, t *Table, name string, from *ebpf.Map, size uint32, need datapath.OldProxy) error {
+	path := pins.MapPath(t.node.PinDir, name)
+	to, err := ebpf.LoadPinnedMap(path, nil)
+	if errors.Is(err, fs.ErrNotExist) && need == datapath.OldProxyMayStart {
+		to, err = ebpf.NewMap(&ebpf.MapSpec{
+			Name: name, Type: ebpf.LRUHash, KeySize: from.KeySize(), ValueSize: uint32(unsafe.Sizeof(record.Head{})), MaxEntries: size,
+		})
+		if err == nil {
+			err = to.Pin(path)
+		}
+	}
+	defer to.Close()
+	if err != nil {
+		return unlessGone(err)
+	}
+	want := map[K]record.Head{}
+	err = eachRow(ctx, from, func(k *K, r *record.Record) error {
+		if r.HasContainer() {
+			r.Flags &= (record.Unjudged - 1) &^ abi.CTOverflow
+			want[*k] = r.Head
+		}
+		return nil
+	})
+	if err == nil {
+		_, err = bpfmap.Sync(name, to, want)
+	}
+	return err
+}
+
+// unpin removes the pins of maps, so that no repair restores them.
+func (t *Table) unpin(names ...string) error {
+	for _, name := range names {
+		t.node.Held.Forget(name)
+		if err := os.Remove(pins.MapPath(t.node.PinDir, name)); unlessGone(err) != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func unlessGone(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

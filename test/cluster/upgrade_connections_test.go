@@ -1,0 +1,169 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/timing"
+)
+
+// siteRule admits the client by its address, also through the proxy. The last port only makes the policy another one.
+const siteRule = `{"endpointSelector": {"matchLabels": {"site": "yes"}}, "ingress": [
+	{"fromEndpoints": [{}]},
+	{"fromCIDR": ["198.51.100.2/32", "2001:db8:c::2/128"], "toPorts": [{"ports": [{"port": "80"}, {"port": "%d"}]},
+		{"ports": [{"port": "8080", "protocol": "TCP"}], "rules": {"http": [{"path": "/"}]}}]}]}`
+
+// held are connections that stay open.
+type held struct {
+	*site
+
+	conns []net.Conn
+	edits int
+}
+
+// An upgrade keeps each kind of translated connection, also one that opens meanwhile, and also after a rollback.
+func TestUpgradeKeepsConnections(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"snat", "dsr"} {
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			older := testbin.Release(t, lastRelease())
+			h := held{site: newSite(newTestCluster(t), func(m *testcluster.Machine) []string {
+				m.Binary = older
+				return []string{"--bpf-lb-mode=" + mode, "--enable-bpf-masquerade"}
+			})}
+			n1, n2 := h.nodes[0], h.nodes[1]
+			pod := h.backend(n1, "b1")
+			h.backend(n2, "b2")
+			h.Echo(h.client, 80, siteClient...)
+			h.publish("")
+			for _, upgraded := range [][]*testcluster.Machine{{n1, n2}, {n2, n1}} {
+				h.edit()
+				h.openAll(pod.NS)
+				for _, m := range upgraded {
+					h.openDuring(pod.NS, func() { h.restartWith("", m) })
+					h.edit()
+					h.allWork("after the upgrade of " + m.Name)
+					h.hasOnlyNewMaps(m)
+				}
+				h.conns = nil // a rollback may reset them
+				h.restartWith(older, n1)
+				h.restartWith(older, n2)
+			}
+		})
+	}
+}
+
+// edit makes the nodes judge each flow again.
+func (h *held) edit() {
+	h.edits++
+	file := h.File("rule.json", `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "site"}, "spec": `+fmt.Sprintf(siteRule, h.edits)+"}")
+	h.Eventually("the leader knows what each node can read", func(ctx context.Context) error {
+		_, err := h.nodes[2].Varve(ctx, "policy", "apply", "-f", file)
+		return err
+	})
+	h.equal()
+}
+
+func (h *held) open(dial func(context.Context, netip.AddrPort) (net.Conn, error), to netip.AddrPort) error {
+	ctx, cancel := context.WithTimeout(h.Context(), 2*time.Second)
+	defer cancel()
+	conn, err := dial(ctx, to)
+	if err != nil {
+		return err
+	}
+	h.Cleanup(func() { _ = conn.Close() })
+	if err := speakOn(conn, 2*time.Second); err != nil {
+		return err
+	}
+	h.conns = append(h.conns, conn)
+	return nil
+}
+
+// openAll opens enough connections to reach both backends. So the container reaches itself, too.
+func (h *held) openAll(pod *testns.NS) {
+	const each = 8
+	for i, service := range siteAddrs {
+		for _, way := range []struct {
+			dial func(context.Context, netip.AddrPort) (net.Conn, error)
+			to   netip.AddrPort
+		}{
+			{h.client.DialTCP, netip.AddrPortFrom(service, 80)},
+			{h.client.DialTCP, netip.AddrPortFrom(service, whoPort)},
+			{h.client.DialUDP, netip.AddrPortFrom(service, 80)},
+			{pod.DialTCP, netip.AddrPortFrom(service, 80)},
+			{pod.DialTCP, netip.AddrPortFrom(siteClient[i], 80)},
+		} {
+			for range each {
+				h.Eventually("a connection to "+way.to.String(), func(context.Context) error { return h.open(way.dial, way.to) })
+			}
+		}
+	}
+}
+
+// openDuring opens connections while fn runs. One may fail to open, and then does not count.
+func (h *held) openDuring(pod *testns.NS, fn func()) {
+	ctx, cancel := context.WithCancel(h.Context())
+	var opening sync.WaitGroup
+	opening.Go(func() {
+		for range timing.Every(ctx, 100*time.Millisecond) {
+			failed := errors.Join(h.open(h.client.DialTCP, netip.AddrPortFrom(siteAddrs[0], 80)), h.open(pod.DialTCP, netip.AddrPortFrom(siteClient[0], 80)))
+			if failed != nil {
+				h.Logf("during the upgrade: %v", failed)
+			}
+		}
+	})
+	defer opening.Wait()
+	defer cancel()
+	fn()
+}
+
+func (h *held) allWork(when string) {
+	for _, conn := range h.conns {
+		if err := speakOn(conn, patience); err != nil {
+			h.Fatalf("%s, from %s to %s: %v", when, conn.LocalAddr(), conn.RemoteAddr(), err)
+		}
+	}
+}
+
+// speakOn exchanges a message with the echo server or the HTTP server of a backend.
+func speakOn(conn net.Conn, timeout time.Duration) error {
+	if netip.MustParseAddrPort(conn.RemoteAddr().String()).Port() != whoPort {
+		return testns.RoundTrip(conn, "varve", timeout)
+	}
+	_, err := conn.Write([]byte("HEAD / HTTP/1.1\r\nHost: site\r\n\r\n"))
+	if err := errors.Join(err, conn.SetReadDeadline(time.Now().Add(timeout))); err != nil {
+		return err
+	}
+	var status int
+	answer := make([]byte, 4096)
+	n, err := conn.Read(answer)
+	if _, _ = fmt.Sscanf(string(answer[:n]), "HTTP/1.1 %d", &status); status != 200 {
+		return errors.Join(err, fmt.Errorf("the answer is %q", answer[:n]))
+	}
+	return nil
+}
+
+func (h *held) hasOnlyNewMaps(m *testcluster.Machine) {
+	h.Eventually("the end of the old maps", func(context.Context) error {
+		for _, name := range []string{"ct4", "ct6", "ct4_overflow", "nat", "nat_assured", "tcp_numbers"} {
+			if _, err := os.Stat(pins.MapPath(filepath.Join(m.Dir, "bpf"), name)); !errors.Is(err, fs.ErrNotExist) {
+				return fmt.Errorf("%s is still pinned", name)
+			}
+		}
+		return nil
+	})
+}
