@@ -3,7 +3,9 @@ package releases
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
 	"os"
@@ -13,7 +15,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
+
 	"github.com/varve-net/varve/internal/model/pins"
+	conntrack "github.com/varve-net/varve/internal/model/record"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
@@ -165,4 +171,40 @@ func (w *mixedCluster) sendDatagrams(from, to *testcluster.Container, port uint1
 		receive(silence)
 		return sent, received
 	}
+}
+
+// An external proxy of the last release finds its maps, with today's flows, until it cannot come back any more.
+func TestMapsForAnOldProxy(t *testing.T) {
+	t.Parallel()
+	older := testbin.Release(t, fifthRelease)
+	r, proxy := newResolver(t, older, "external")
+	r.start(r.node, today, "--dns-proxy=external")
+	proxy.Stop()
+	r.node.Agent.Stop()
+	r.Must(os.Remove(r.pin("maps/ct4"))) // as after a boot
+	r.start(r.node, today, "--dns-proxy=external")
+	open, err := r.client.DialTCP(t.Context(), port80(site))
+	r.Must(err)
+	defer open.Close()
+	flow, _ := conntrack.KeyOf(netip.MustParseAddrPort(open.LocalAddr().String()), port80(site), unix.IPPROTO_TCP)
+	r.Eventually("the flow in the old map", func(context.Context) error {
+		old, err := ebpf.LoadPinnedMap(r.pin("maps/ct4"), nil)
+		if err != nil {
+			return err
+		}
+		defer old.Close()
+		return old.Lookup(flow.Bytes(), new(conntrack.Head))
+	})
+	proxy = r.startProxy(older)
+	r.resolve("again.good.test")
+
+	proxy.Stop()
+	r.startProxy(today)
+	r.VarveLine(r.node, "cluster upgrade finish")
+	r.Eventually("the end of the old map", func(context.Context) error {
+		if _, err := os.Stat(r.pin("maps/ct4")); !errors.Is(err, fs.ErrNotExist) {
+			return errors.Join(err, errors.New("it is still pinned"))
+		}
+		return nil
+	})
 }
