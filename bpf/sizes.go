@@ -95,7 +95,8 @@ func sizeMaps(spec *ebpf.CollectionSpec, requested map[string]uint32, dir string
 		if unpinnedMaps[name] || name[0] == '.' {
 			continue
 		}
-		if m.Name = pins.OfMap(name); dir != "" {
+		m.Name = pins.OfMap(name)
+		if dir != "" {
 			m.Pinning = ebpf.PinByName
 		}
 		if dir != "" && !fixedSizeMaps[name] {

@@ -6,7 +6,7 @@
  */
 #pragma once
 
-#include "maps/abi.h"
+#include "maps/abi_conntrack.h"
 
 /* For which clients a frontend is. */
 enum service_scope {

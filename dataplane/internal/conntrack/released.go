@@ -119,16 +119,18 @@ func (t *Table) copyRecord(k record.Key, r *record.Record, changed bool) error {
 	if err != nil {
 		return err
 	}
-	merged := *r
-	if found && !changed && has.Flags&partFlags|r.Flags&partFlags == has.Flags&partFlags {
+	parts := r.Flags & partFlags
+	if found && !changed && parts&^has.Flags == 0 {
 		return nil
 	}
+	merged := *r
 	if found && has.HasContainer() { // the program of that container is the first one to be replaced
-		merged.Head, merged.Pending, merged.Last, merged.Acked = has.Head, has.Pending, has.Last, has.Acked
-		if !r.Has(partFlags) {
+		if parts == 0 {
 			return nil
 		}
-		merged.Flags = has.Flags&^partFlags | r.Flags&partFlags&^record.Introduced
+		merged.Head = has.Head
+		merged.Pending, merged.Last, merged.Acked = has.Pending, has.Last, has.Acked
+		merged.Flags = has.Flags&^partFlags | parts&^record.Introduced
 	}
 	if err := t.records()[k.Family()].Put(k.Bytes(), &merged); err != nil {
 		return err

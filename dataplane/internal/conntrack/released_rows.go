@@ -132,9 +132,11 @@ func (j *rows) addService(k abi.NATKey, v natCopy) {
 		return // the client has gone on to another backend
 	}
 	r := j.translated(k.Dst, k.DstPortBE, k.Src, k.SrcPortBE, k.Protocol, 0)
-	r.Service, r.ServicePortBE, r.FirstPortBE, r.Set = key.Dst, key.DstPortBE, key.SrcPortBE, request.Set
-	if r.Flags |= record.Served; key.Hook == abi.NATFromClient {
-		r.Flags ^= record.Served | abi.CTService
+	noteRequest(r, key, request.Set)
+	if key.Hook == abi.NATFromClient {
+		r.Flags |= abi.CTService
+	} else {
+		r.Flags |= record.Served
 	}
 	j.follow(r, k.Protocol, request, v.Row.TCP)
 }
@@ -173,18 +175,28 @@ func (j *rows) addDirect(k abi.NATKey, row abi.NATValue) {
 		return // the next packet begins the search again
 	}
 	r := j.translated(k.Src, k.SrcPortBE, k.Dst, k.DstPortBE, k.Protocol, 0)
-	r.Service, r.ServicePortBE, r.FirstPortBE, r.Set = k.Dst, k.DstPortBE, k.SrcPortBE, row.Set
+	noteRequest(r, k, row.Set)
 	r.Backend, r.BackendPortBE = row.Addr, row.PortBE
-	if r.Flags |= record.Direct | record.OneWay; row.Source == hasMoved {
-		r.Flags ^= record.Direct | record.Moved
+	if row.Source == hasMoved {
+		r.Flags |= record.Moved | record.OneWay
+	} else {
+		r.Flags |= record.Direct | record.OneWay
 	}
 	j.follow(r, k.Protocol, row, 0)
+}
+
+// noteRequest writes the addresses of a client's packets to its service into r.
+func noteRequest(r *record.Record, request abi.NATKey, set uint64) {
+	r.Service, r.ServicePortBE = request.Dst, request.DstPortBE
+	r.FirstPortBE = request.SrcPortBE
+	r.Set = set
 }
 
 // translated returns the record of a flow from a client to a backend, with these addresses.
 func (j *rows) translated(client abi.Addr, from [2]byte, backend abi.Addr, to [2]byte, protocol, zone uint8) *record.Record {
 	r, side := j.claim(record.End(client, from), record.End(backend, to), protocol, zone)
-	r.Client, r.ClientPortBE, r.Backend, r.BackendPortBE = client, from, backend, to
+	r.Client, r.ClientPortBE = client, from
+	r.Backend, r.BackendPortBE = backend, to
 	r.Flags |= side * record.Client
 	return r
 }

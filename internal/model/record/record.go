@@ -1,4 +1,4 @@
-// Package record describes what the programs know about a connection: struct ct_value in bpf/include/maps/abi.h, which
+// Package record describes what the programs know about a connection: struct ct_value in bpf/include/maps/abi_conntrack.h, which
 // explains the fields. Package abi has the part that releases have promised.
 package record
 
