@@ -425,12 +425,17 @@ async function observe(period: Period, more: object, signal?: AbortSignal): Prom
 /** getFlows gets the last flows of all nodes. */
 export async function getFlows(period: Period, { dport, verdict, ...names }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
   const port = /^\s*(?:([a-z]\w*|\d{1,3}\/ip)|(\d{1,5})(?:\/(\w+))?)?\s*$/i.exec(dport);
-  if (!port) throw new CallError("invalid_argument", `"${dport}" is no port. Give a number, one with its protocol such as 53/udp, or a protocol such as gre.`);
+  const noPort = new CallError("invalid_argument", `"${dport}" is no port. Give a number, one with its protocol such as 53/udp, or a protocol such as gre.`);
+  if (!port) throw noPort;
   const one = (value?: string) => (value ? [value] : []);
   const map = { ...names, from: apiName(names.from), to: apiName(names.to), source: apiName(names.source), destination: apiName(names.destination) };
   if (map.party === outsideClients) Object.assign(map, { party: "", from: "world" });
   if (map.party === outsideServers) Object.assign(map, { party: "", to: "world" });
-  return observe(period, { last, filter: { map, ports: one(port[2]), protocols: one(port[1] ?? port[3]), verdicts: one(verdict) } }, signal);
+  try {
+    return await observe(period, { last, filter: { map, ports: one(port[2]), protocols: one(port[1] ?? port[3]), verdicts: one(verdict) } }, signal);
+  } catch (e) {
+    throw e instanceof CallError && e.message.includes("filter.protocols[") ? noPort : e; // only the agent knows their names
+  }
 }
 
 /** getCoverage says what the records of all nodes cover. It asks for the flows of an identity that nobody has. */
