@@ -2,6 +2,7 @@ package testleak
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -72,7 +73,14 @@ func task(t testing.TB, p Process, run func()) (left func(context.Context) error
 func watch(t testing.TB, p Process) (restarted func()) {
 	t.Helper()
 	needNoGC(t, p.Pid)
-	old := snapshot(t, p)
+	var old *Snapshot
+	await(t, "the agent reads the kernel's events", func(ctx context.Context) (err error) {
+		// It may be ready before that. One poller is the runtime's.
+		if old, err = p.Snapshot(ctx); err == nil && old.descriptors[descriptor{name: "anon_inode:[eventpoll]"}] < 2 {
+			return errors.New("the ring buffer has no poller")
+		}
+		return err
+	})
 	return func() {
 		t.Helper()
 		await(t, "the agent's old parts leave nothing behind", old.Left)
