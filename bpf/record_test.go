@@ -359,6 +359,66 @@ func TestMasqueradeUsesAllPorts(t *testing.T) {
 			return nil
 		})
 	}
+
+	// Now all have been idle for 31 s. With the default lifetime, they give way when the ports run out.
+	for _, lifetime := range []uint32{200, 60} {
+		w.config(func(c *abi.Config) { c.OtherSeconds = lifetime })
+		w.expireAllIn(lifetime - 31)
+		given := 0
+		w.inNode(func() error {
+			for i := range 15_000 {
+				if i%abi.OpenedAtOnce == 0 {
+					empty[abi.Addr](w, uplinks.collection.Maps["opening"])
+				}
+				f := frame{src: w.b.v4, dst: outside4, proto: udp, srcPort: uint16(3000 + i + 100*int(lifetime)), dstPort: 53}
+				if left, err := through(uplinks.collection.Programs["uplink_out"], at, f); err == nil && taken[left.srcPort] {
+					given++
+				}
+			}
+			return nil
+		})
+		if given > 0 != (lifetime == 60) {
+			t.Errorf("with a lifetime of %d s, %d ports of idle flows went to others", lifetime, given)
+		}
+	}
+}
+
+// expireAllIn lets all records of IPv4 expire in some seconds.
+func (w *testbed) expireAllIn(seconds uint32) {
+	w.t.Helper()
+	var now unix.Timespec
+	var k abi.CT4Key
+	var r record.Record
+	err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now)
+	all := map[abi.CT4Key]record.Record{}
+	for rows := w.o.CT4.Iterate(); rows.Next(&k, &r); {
+		r.ExpiresSeconds = uint32(now.Sec) + seconds
+		all[k] = r
+	}
+	for k, r := range all { // a write would disturb the iteration
+		err = errors.Join(err, w.o.CT4.Put(&k, &r))
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// nftables masquerades a SYN of a backend, so the client's RST is for another port.
+func TestSynOfABackendEndsNothing(t *testing.T) {
+	n := newEntryNode(t, family{outside: outside4, host: host4, remote: remote4, cidr: cidr4}, smallSizes())
+	n.inNode(func() error {
+		c, err := n.connect(1)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(c.fromBackend(syn, 12345, 0), c.fromClient(rst|ack, 0, 12346)); err != nil {
+			return err
+		}
+		if r := n.recordOf(c.inner); r.Ended() {
+			return errors.New("the connection has ended")
+		}
+		return nil
+	})
 }
 
 func TestSizesFollowTheMachine(t *testing.T) {

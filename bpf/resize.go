@@ -7,14 +7,17 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
+	"unsafe"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // The kernel cannot change the size of a map. So a copy replaces it, in three steps (ADR 57):
@@ -24,9 +27,6 @@ import (
 //     the programs. Those that still run have the old maps, which no longer change.
 //  3. RetireMaps frees the old maps. After that, old programs allow nothing.
 
-// oldMark is between a map's name and a number in the pin of a replaced map.
-const oldMark = "-old-"
-
 // isTable reports whether only the agent writes a map. A verdict depends on several of these
 // maps, so they are replaced together: no program sees new rows in one and old rows in another.
 func isTable(name string, m *ebpf.MapSpec) bool {
@@ -34,18 +34,21 @@ func isTable(name string, m *ebpf.MapSpec) bool {
 }
 
 // toReplace returns the pinned maps that must be replaced, and keeps spec from using their pins.
-// pinned has the sizes of the pins.
+// pinned has the sizes of the pins. Records and links are replaced together, too.
 func toReplace(spec *ebpf.CollectionSpec, pinned map[string]uint32) (names []string) {
-	resized := false
+	resized, connections := false, false
 	for name, size := range pinned {
-		resized = resized || spec.Maps[name].MaxEntries != size
+		if spec.Maps[name].MaxEntries != size {
+			resized, connections = true, connections || isConnections(name)
+		}
 	}
 	for name, size := range pinned {
-		if m := spec.Maps[name]; m.MaxEntries != size || resized && isTable(name, m) {
+		if m := spec.Maps[name]; m.MaxEntries != size || resized && isTable(name, m) || connections && isConnections(name) {
 			m.Pinning = ebpf.PinNone
 			names = append(names, name)
 		}
 	}
+	slices.Sort(names) // records before their links
 	return names
 }
 
@@ -64,7 +67,7 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("map %s: %w", name, err)
 		}
-		rows, err := addMissing(ctx, m, all[name])
+		rows, err := o.addMissing(ctx, m, name)
 		if rows > int(all[name].MaxEntries()) || errors.Is(err, unix.E2BIG) {
 			err = ErrTooSmall // an LRU map reports no error, but forgets connections
 		}
@@ -75,7 +78,7 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 	for _, name := range o.unpinned {
 		// The exchange leaves no moment without a pin, and keeps the old map for RetireMaps, even
 		// if this process dies.
-		aside := o.mapPin(fmt.Sprint(name, oldMark, time.Now().UnixNano()))
+		aside := o.mapPin(fmt.Sprint(name, pins.OldMark, time.Now().UnixNano()))
 		err := all[name].Pin(aside)
 		if err == nil {
 			err = unix.Renameat2(unix.AT_FDCWD, aside, unix.AT_FDCWD, o.mapPin(name), unix.RENAME_EXCHANGE)
@@ -97,7 +100,7 @@ func (o *Objects) RetireMaps(ctx context.Context) error {
 		return fmt.Errorf("pins: %w", err)
 	}
 	for _, pin := range entries {
-		if name, _, old := strings.Cut(pin.Name(), oldMark); old {
+		if name, _, old := strings.Cut(pin.Name(), pins.OldMark); old {
 			if err := o.retire(ctx, name, o.mapPin(pin.Name())); err != nil {
 				return fmt.Errorf("old map %s: %w", name, err)
 			}
@@ -121,9 +124,9 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 	case now == o.Endpoints:
 		err = denyAll(ctx, old)
 	case now != nil && old.Type() == ebpf.LRUHash && !isConnections(name):
-		_, err = addMissing(ctx, old, now) // flows that old programs have opened meanwhile
+		_, err = o.addMissing(ctx, old, name) // flows that old programs have opened meanwhile
 	case now != nil && isConnections(name) && old.Type() == now.Type():
-		if _, err = addMissing(ctx, old, now); errors.Is(err, unix.E2BIG) {
+		if _, err = o.addMissing(ctx, old, name); errors.Is(err, unix.E2BIG) {
 			err = nil // the map is full, and the status warns
 		}
 	}
@@ -153,15 +156,44 @@ func denyAll(ctx context.Context, endpoints *ebpf.Map) error {
 	})
 }
 
-// addMissing copies rows into a map, but overwrites none. It returns how many it has read.
-func addMissing(ctx context.Context, from, to *ebpf.Map) (rows int, err error) {
+// isInUse returns a function that reports whether a value of a map is worth a copy. While no agent runs, nobody removes
+// expired records and their links.
+func (o *Objects) isInUse(name string) (func(value []byte) bool, error) {
+	var now unix.Timespec
+	err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &now)
+	switch {
+	case name == "nat":
+		return func(value []byte) bool {
+			var link record.Link
+			_, _ = binary.Decode(value, binary.NativeEndian, &link) // addMissing has checked the size
+			k := link.Key()
+			return !errors.Is([]*ebpf.Map{o.CT4, o.CT6}[k.Family()].Lookup(k.Bytes(), new(record.Record)), ebpf.ErrKeyNotExist)
+		}, nil
+	case isConnections(name):
+		return func(value []byte) bool {
+			return int64(binary.NativeEndian.Uint32(value[unsafe.Offsetof(record.Head{}.ExpiresSeconds):])) > now.Sec
+		}, err
+	}
+	return func([]byte) bool { return true }, nil
+}
+
+// addMissing copies the rows in use into a map, but overwrites none. It returns how many there are.
+func (o *Objects) addMissing(ctx context.Context, from *ebpf.Map, name string) (rows int, err error) {
+	to := o.Maps()[name]
 	if from.Type() != to.Type() || from.KeySize() != to.KeySize() || from.ValueSize() != to.ValueSize() {
 		return 0, ErrIncompatiblePin
 	}
 	if from.Type() == ebpf.RingBuf || from.Type() == ebpf.Array { // the ring of flows starts again
 		return 0, nil
 	}
+	inUse, err := o.isInUse(name)
+	if err != nil {
+		return 0, err
+	}
 	err = each(ctx, from, func(key, value []byte) error {
+		if !inUse(value) {
+			return nil
+		}
 		rows++
 		if err := to.Update(key, value, ebpf.UpdateNoExist); !errors.Is(err, ebpf.ErrKeyExist) {
 			return err

@@ -2,6 +2,7 @@ package bpf
 
 import (
 	"errors"
+	"math"
 	"path/filepath"
 	"testing"
 
@@ -19,7 +20,13 @@ func TestResizeKeepsLinks(t *testing.T) {
 		}
 		t.Cleanup(func() { _ = o.Close() })
 		key := abi.NATKey{Protocol: 6}
-		if err := errors.Join(o.ReplaceMaps(t.Context()), old.Maps()["nat"].Put(key, record.Link{}), o.RetireMaps(t.Context())); err != nil {
+		flow := record.Key4(&abi.CT4Key{Protocol: 6})
+		err = errors.Join(
+			o.ReplaceMaps(t.Context()),
+			old.CT4.Put(flow.Bytes(), abi.CTValue{ExpiresSeconds: math.MaxInt32}),
+			old.Maps()["nat"].Put(key, record.LinkTo(flow)),
+			o.RetireMaps(t.Context()))
+		if err != nil {
 			t.Fatal(err)
 		}
 		if err := o.Maps()["nat"].Lookup(key, new(record.Link)); err != nil {

@@ -2,12 +2,16 @@ package bpf
 
 import (
 	"errors"
+	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
 // An accelerated socket keeps the program that it got first, with the old maps. A policy in the new maps must
@@ -30,7 +34,7 @@ func TestResizeUnderAcceleration(t *testing.T) {
 		if err := old.Endpoints.Lookup(abi.EndpointKey{Ifindex: n.b.ifindex}, &row); err != nil || row.Ingress != (abi.PolicyRef{Flags: abi.PolicyEnforced}) {
 			t.Errorf("the old map has the policy %+v, %v; want one that allows nothing", row.Ingress, err)
 		}
-		if left, _ := filepath.Glob(n.o.mapPin("*" + oldMark + "*")); len(left) > 0 {
+		if left, _ := filepath.Glob(n.o.mapPin("*" + pins.OldMark + "*")); len(left) > 0 {
 			t.Errorf("old maps are still pinned: %v", left)
 		}
 		speak(t, client, server)
@@ -49,18 +53,25 @@ func TestResizeUnderAcceleration(t *testing.T) {
 
 // A mistake in a setting must not end connections.
 func TestResizeKeepsConnections(t *testing.T) {
-	o := load(t, smallSizes())
-	for i := range byte(20) {
-		if err := o.CT4.Put(abi.CT4Key{Protocol: i}, abi.CTValue{}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	smaller, err := Load(Options{PinDir: filepath.Dir(o.dir), MapSizes: map[string]uint32{"ct4": 10}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer smaller.Close()
-	if err := smaller.ReplaceMaps(t.Context()); !errors.Is(err, ErrTooSmall) {
-		t.Errorf("error %v, want %v", err, ErrTooSmall)
+	for expires, want := range map[uint32]error{math.MaxInt32: ErrTooSmall, 1: nil} {
+		t.Run(fmt.Sprint(expires), func(t *testing.T) {
+			o := load(t, smallSizes())
+			for i := range byte(20) {
+				k := record.Key4(&abi.CT4Key{Protocol: i})
+				if err := errors.Join(o.CT4.Put(k.Bytes(), abi.CTValue{ExpiresSeconds: expires}), o.Maps()["nat"].Put(abi.NATKey{Protocol: i}, record.LinkTo(k))); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, name := range []string{"ct4", "nat"} {
+				smaller, err := Load(Options{PinDir: filepath.Dir(o.dir), MapSizes: map[string]uint32{name: 10}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer smaller.Close()
+				if err := smaller.ReplaceMaps(t.Context()); !errors.Is(err, want) {
+					t.Errorf("a small %s for records that expire at %d: error %v, want %v", name, expires, err, want)
+				}
+			}
+		})
 	}
 }

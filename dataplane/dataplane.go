@@ -229,6 +229,9 @@ func (d *Dataplane) takeOver() (err error) {
 	if err := d.objs.ReplaceMaps(context.Background()); err != nil {
 		return err
 	}
+	if err := d.flows.OpenResized(); err != nil {
+		return err
+	}
 	if d.head, err = openHead(d.config.PinDir); err != nil {
 		return err
 	}

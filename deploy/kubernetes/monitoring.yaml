@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "fa9bfa5e2446e1a4"
+        varve.net/configuration: "28ba9a61a24f9e02"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -309,6 +309,13 @@ data:
                 summary: "New connections get no source port at {{ $labels.instance }}"
                 description: "`varve status` on the node names the destination, and `varve observe --verdict DROPPED` the clients."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvenatdrops
+            - alert: VarveConntrackDrops
+              expr: increase(varve_drop_count_total{reason="conntrack full"}[5m]) > 0
+              labels: {severity: warning}
+              annotations:
+                summary: "New connections find no room in conntrack at {{ $labels.instance }}"
+                description: "`varve status` on the node names the container that has used up its quota."
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveconntrackdrops
             - alert: VarveKernelDiffers
               expr: increase(varve_digest_mismatch_total[15m]) > 0
               labels: {severity: critical}

@@ -101,6 +101,12 @@ groups:
         annotations:
           summary: "New connections get no source port at {{ $labels.instance }}"
           description: "`varve status` on the node names the destination, and `varve observe --verdict DROPPED` the clients."
+      - alert: VarveConntrackDrops
+        expr: increase(varve_drop_count_total{reason="conntrack full"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "New connections find no room in conntrack at {{ $labels.instance }}"
+          description: "`varve status` on the node names the container that has used up its quota."
       - alert: VarveKernelDiffers
         expr: increase(varve_digest_mismatch_total[15m]) > 0
         labels: {severity: critical}

@@ -67,6 +67,28 @@ func TestUpgradeKeepsConnections(t *testing.T) {
 	}
 }
 
+// While the programs are replaced, some of them have the old maps of conntrack, and some the new ones.
+func TestResizeKeepsConnections(t *testing.T) {
+	t.Parallel()
+	flags := []string{"--enable-bpf-masquerade", "--bpf-ct-max=8192"}
+	h := held{site: newSite(newTestCluster(t), everywhere(flags...))}
+	n1 := h.nodes[0]
+	pod := h.backend(n1, "b1")
+	h.backend(h.nodes[1], "b2")
+	h.Echo(h.client, 80, siteClient...)
+	h.publish("")
+	h.edit()
+	h.openAll(pod.NS)
+	for _, size := range []string{"--bpf-ct-max=65536", "--bpf-map-max=nat=16384", "--bpf-ct-max=4096"} {
+		h.openDuring(pod.NS, func() {
+			n1.Agent.Stop()
+			h.Start(n1, flags[0], byPackets, size)
+		})
+		h.edit()
+		h.allWork("after a start with " + size)
+	}
+}
+
 // edit makes the nodes judge each flow again.
 func (h *held) edit() {
 	h.edits++
@@ -119,10 +141,10 @@ func (h *held) openDuring(pod *testns.NS, fn func()) {
 	ctx, cancel := context.WithCancel(h.Context())
 	var opening sync.WaitGroup
 	opening.Go(func() {
-		for range timing.Every(ctx, 100*time.Millisecond) {
+		for range timing.Every(ctx, 25*time.Millisecond) {
 			failed := errors.Join(h.open(h.client.DialTCP, netip.AddrPortFrom(siteAddrs[0], 80)), h.open(pod.DialTCP, netip.AddrPortFrom(siteClient[0], 80)))
 			if failed != nil {
-				h.Logf("during the upgrade: %v", failed)
+				h.Logf("during the start: %v", failed)
 			}
 		}
 	})

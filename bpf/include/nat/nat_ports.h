@@ -52,12 +52,16 @@ static __always_inline const __u8 *nat_node(const struct service_config *cfg,
 	return p->ethertype == bpf_htons(ETHERTYPE_IPV4) ? cfg->source4 : cfg->source6;
 }
 
-/* Reports whether a flow without a handshake has not gone on after its reply, and is idle. */
+/*
+ * Reports whether a flow without a handshake has not gone on after its reply, and is idle. Whoever
+ * sets a longer lifetime than the default expects late replies.
+ */
 static __always_inline bool may_lose_port(const struct ct_value *ct, __u8 protocol)
 {
 	const struct config *cfg = config_get();
 
 	return cfg && !has_connections(protocol) && !(ct->flags & CT_ASSURED) &&
+	       cfg->other_seconds <= 2 * NAT_IDLE_SECONDS &&
 	       ct->expires - now_seconds() + NAT_IDLE_SECONDS <= cfg->other_seconds;
 }
 

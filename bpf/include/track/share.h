@@ -63,7 +63,7 @@ static __always_inline bool share_flow(__u32 holder, bool family, bool establish
 	s = holder_get(all, holder);
 	free = all->room[family] - all->flows[family];
 	if ((__s32)s->flows[family] >= (established ? 2 * free : free)) {
-		s->refused[SHARE_FLOWS]++;
+		s->refused[SHARE_FLOWS] += !established; /* once for each new flow */
 		__sync_fetch_and_add(&all->overflowed[family], !established);
 		return false;
 	}

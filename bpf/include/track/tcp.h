@@ -140,7 +140,9 @@ static __always_inline int tcp_follow(const struct packet *p, struct ct_value *c
 	if (p->tcp & CT_TCP_RST)
 		return tcp_resets(p, ct, own, peer) ? p->tcp : TCP_STRAY;
 	if (p->flags & PKT_OPENS) {
-		ct->pending[own] = tcp_pending(p->last, CT_TCP_SYN);
+		/* nftables would masquerade that of a backend, so no answer says anything. */
+		if (!(ct->flags & CT_SERVED) || own == !!(ct->flags & CT_CLIENT))
+			ct->pending[own] = tcp_pending(p->last, CT_TCP_SYN);
 		return TCP_STRAY;
 	}
 	if (p->tcp & CT_TCP_SYN)

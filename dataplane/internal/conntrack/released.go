@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"unsafe"
 
@@ -19,13 +22,15 @@ import (
 	"github.com/varve-net/varve/internal/model/record"
 )
 
-// Release 560ccace and older ones keep a connection in several maps. This file takes them over (ADR 124).
+// Release 560ccace and older ones keep a connection in several maps. This file takes them over (ADR 124), and
+// likewise the records of programs whose maps have got another size.
 
 // released has the maps of such a release while its programs may still run.
 type released struct {
-	mu     sync.Mutex
-	maps   map[string]*ebpf.Map // nil: there are none; a release may lack some
-	copied map[record.Key]state // what the last copy has seen
+	mu      sync.Mutex
+	maps    map[string]*ebpf.Map // nil: there are none; a release may lack some
+	resized []*ebpf.Map          // the maps of conntrack that larger or smaller ones have replaced
+	copied  map[record.Key]state // what the last copy has seen
 }
 
 // state is what a release's programs may change in a connection after it was copied.
@@ -62,7 +67,7 @@ func (t *Table) OpenReleased() error {
 	if !used["ct4"] {
 		return nil
 	}
-	t.released.maps, t.released.copied = map[string]*ebpf.Map{}, map[record.Key]state{}
+	t.released.maps = map[string]*ebpf.Map{}
 	for _, name := range []string{"ct4", "ct6", "ct4_overflow", "ct6_overflow", "nat", "nat_assured", "origins"} {
 		if t.released.maps[name], err = ebpf.LoadPinnedMap(pins.MapPath(dir, name), nil); unlessGone(err) != nil {
 			return fmt.Errorf("map %s of the last release: %w", name, err)
@@ -71,14 +76,33 @@ func (t *Table) OpenReleased() error {
 	return nil
 }
 
+// OpenResized opens the maps that [bpf.Objects.ReplaceMaps] has set aside, also in an earlier process.
+func (t *Table) OpenResized() error {
+	all, err := os.ReadDir(pins.MapPath(t.node.PinDir, ""))
+	if err != nil {
+		return err
+	}
+	for _, pin := range all {
+		if name, _, old := strings.Cut(pin.Name(), pins.OldMark); !old || name != "ct4" && name != "ct6" {
+			continue
+		}
+		m, err := ebpf.LoadPinnedMap(pins.MapPath(t.node.PinDir, pin.Name()), nil)
+		if err != nil {
+			return fmt.Errorf("map %s: %w", pin.Name(), err)
+		}
+		t.released.resized = append(t.released.resized, m)
+	}
+	return nil
+}
+
 // CloseReleased closes these maps. Call it when no program uses them any more.
 func (t *Table) CloseReleased() (err error) {
 	t.released.mu.Lock()
 	defer t.released.mu.Unlock()
-	for _, m := range t.released.maps {
+	for _, m := range slices.AppendSeq(t.released.resized, maps.Values(t.released.maps)) {
 		err = errors.Join(err, m.Close())
 	}
-	t.released.maps, t.released.copied = nil, nil
+	t.released.maps, t.released.resized, t.released.copied = nil, nil, nil
 	return err
 }
 
@@ -87,12 +111,15 @@ func (t *Table) CloseReleased() (err error) {
 func (t *Table) CopyReleased(ctx context.Context) error {
 	t.released.mu.Lock()
 	defer t.released.mu.Unlock()
-	if t.released.maps == nil {
+	if t.released.maps == nil && t.released.resized == nil {
 		return nil
 	}
-	all, err := t.readReleased(ctx, t.released.maps)
+	all, err := t.readOld(ctx)
 	if err != nil {
-		return fmt.Errorf("connections of the last release: %w", err)
+		return fmt.Errorf("connections of the last programs: %w", err)
+	}
+	if t.released.copied == nil {
+		t.released.copied = map[record.Key]state{}
 	}
 	for k, r := range all {
 		was, seen := t.released.copied[k]
@@ -101,15 +128,35 @@ func (t *Table) CopyReleased(ctx context.Context) error {
 		}
 		err := t.copyRecord(k, r, seen)
 		if errors.Is(err, unix.E2BIG) {
-			return fmt.Errorf("%d connections of the last release do not fit; raise --%s and --%s: %w",
+			return fmt.Errorf("%d connections of the last programs do not fit; raise --%s and --%s: %w",
 				len(all), datapath.SizeFlag("ct4"), datapath.SizeFlag("nat"), err)
 		}
 		if err != nil {
-			return fmt.Errorf("connection of the last release from %s to %s: %w", k.End(r.Opener()), k.End(1-r.Opener()), err)
+			return fmt.Errorf("connection of the last programs from %s to %s: %w", k.End(r.Opener()), k.End(1-r.Opener()), err)
 		}
 		t.released.copied[k] = stateOf(r)
 	}
 	return nil
+}
+
+// readOld returns the records of the old programs that have not expired.
+func (t *Table) readOld(ctx context.Context) (all map[record.Key]*record.Record, err error) {
+	all = map[record.Key]*record.Record{}
+	if t.released.maps != nil {
+		if all, err = t.readReleased(ctx, t.released.maps); err != nil {
+			return nil, err
+		}
+	}
+	now, err := BootSeconds()
+	if err != nil {
+		return nil, err
+	}
+	return all, eachRecord(ctx, t.released.resized, func(k record.Key, r *record.Record) error {
+		if r.ExpiresSeconds > now {
+			all[k] = new(*r)
+		}
+		return nil
+	})
 }
 
 // copyRecord writes a record with its links. changed says that the release's programs have changed it since the last copy.
@@ -120,17 +167,23 @@ func (t *Table) copyRecord(k record.Key, r *record.Record, changed bool) error {
 		return err
 	}
 	parts := r.Flags & partFlags
-	if found && !changed && parts&^has.Flags == 0 {
+	// The handshake may have ended since an earlier copy.
+	behind := found && r.Established(k.Protocol) && !has.Established(k.Protocol) && !has.Ended() && has.Opener() == r.Opener()
+	if found && !changed && !behind && parts&^has.Flags == 0 {
 		return nil
 	}
 	merged := *r
 	if found && has.HasContainer() { // the program of that container is the first one to be replaced
-		if parts == 0 {
+		if parts == 0 && !behind {
 			return nil
 		}
 		merged.Head = has.Head
 		merged.Pending, merged.Last, merged.Acked = has.Pending, has.Last, has.Acked
 		merged.Flags = has.Flags&^partFlags | parts&^record.Introduced
+		if behind {
+			merged.Flags |= r.Flags & (abi.CTSeenReply | record.Assured)
+			merged.Side[0].TCP, merged.Side[1].TCP, merged.ExpiresSeconds = r.Side[0].TCP, r.Side[1].TCP, r.ExpiresSeconds
+		}
 	}
 	if err := t.records()[k.Family()].Put(k.Bytes(), &merged); err != nil {
 		return err

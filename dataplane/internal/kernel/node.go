@@ -26,7 +26,7 @@ type Node struct {
 	Guard *bpf.Guard // nil until the programs have taken over
 	Owner Owner
 	Log   *slog.Logger
-	// CopyConnections gives the programs the connections that only those of an older release know.
+	// CopyConnections gives the programs the connections that only older ones know.
 	CopyConnections func(context.Context) error
 
 	PinDir string
@@ -52,7 +52,7 @@ func (n *Node) WithPins(fn func() error) error {
 	return n.Do(fn)
 }
 
-// Replace runs attach, which may replace programs of an older release. Their connections go on.
+// Replace runs attach, which may replace programs with other maps. Their connections go on.
 func (n *Node) Replace(attach func() error) error {
 	if err := n.CopyConnections(context.Background()); err != nil {
 		return err

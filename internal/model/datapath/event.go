@@ -55,5 +55,5 @@ func (o Overuse) String() string {
 	if o.Limit == 0 {
 		return fmt.Sprintf("has used up its share of %s: refused %d times", o.Resource, o.Refused)
 	}
-	return fmt.Sprintf("has used up its share of %s: %d of %d, refused %d times", o.Resource, o.Uses, o.Limit, o.Refused)
+	return fmt.Sprintf("has used up its share of %s: %d of %d, and wanted more %d times", o.Resource, o.Uses, o.Limit, o.Refused)
 }

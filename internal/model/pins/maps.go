@@ -17,6 +17,9 @@ import (
 // the name of the map.
 var renamed = map[string]string{"ct4": "ct4_2", "ct6": "ct6_2", "nat": "nat_2"}
 
+// OldMark is between a map's name and a number in the pin of a map that one of another size has replaced.
+const OldMark = "-old-"
+
 // OfMap returns the name of a map's pin.
 func OfMap(name string) string {
 	if pin, ok := renamed[name]; ok {
