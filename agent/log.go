@@ -22,6 +22,9 @@ import (
 // closeTimeout is how long closing the log may take.
 const closeTimeout = 10 * time.Second
 
+// smallState is up to how many rows a worker prepares for questions about the time before it joined. They take some 40 MiB.
+const smallState = 65536
+
 // replica is a node's copy of the log.
 type replica struct {
 	log          *raftlog.Log
@@ -63,9 +66,13 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		return nil, err
 	}
 	r.past = past.New(past.Config{Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger})
-	r.keeper = keeper.New(keeper.Config{
+	keep := keeper.Config{
 		Log: r.log, Past: r.past, Events: log.Revision(m.CheckpointEvents), MaxAge: m.HistoryMaxAge, MaxBytes: r.historyLimit, Logger: m.Logger,
-	})
+	}
+	if r.source != nil {
+		keep.MostRows = smallState
+	}
+	r.keeper = keeper.New(keep)
 	m.parts.Add(part.Task(r.keeper.Run, part.Check{Name: "retention", Run: func(ctx context.Context) (string, error) {
 		o, err := r.keeper.Forecast(ctx)
 		return o.String(), err

@@ -24,6 +24,8 @@ const (
 	// mostPrefixRows replaces mostSweepRows for the ipcache, which has every address of the cluster. So the cost of a
 	// pass does not grow with the cluster.
 	mostPrefixRows = sweepRows
+	// mostPlainRows does the same for the maps of services and nodes, which decide no verdict.
+	mostPlainRows = bpfmap.BatchRows
 )
 
 // rowChecker finds rows in the kernel that somebody else has changed. It reads each map in
@@ -43,16 +45,16 @@ type sweeper interface {
 func newRowChecker(s *Syncer) *rowChecker {
 	m := s.maps
 	c := &rowChecker{s: s, sweeps: []sweeper{
-		sweepByRow(m.Policy, func(r *rows) map[abi.PolicyKey]abi.PolicyValue { return r.policy }),
-		sweepByRow(m.Classes, func(r *rows) map[abi.ClassKey]abi.ClassValue { return r.classes }),
-		sweepByRow(m.Endpoints, func(r *rows) map[abi.EndpointKey]abi.EndpointValue { return r.endpoints }),
+		sweepByRow(m.Policy, mostSweepRows, func(r *rows) map[abi.PolicyKey]abi.PolicyValue { return r.policy }),
+		sweepByRow(m.Classes, mostSweepRows, func(r *rows) map[abi.ClassKey]abi.ClassValue { return r.classes }),
+		sweepByRow(m.Endpoints, mostSweepRows, func(r *rows) map[abi.EndpointKey]abi.EndpointValue { return r.endpoints }),
 		sweepBySum(m.IPCache, true, func(k abi.IPCacheKey) prefix { return prefix{PrefixLen: fullLength, Addr: k.Addr} }),
 		sweepBySum(m.IPCacheLPM, false, func(k abi.IPCacheLPMKey) prefix { return k }),
-		sweepByRow(m.Sets, func(r *rows) map[string]string { return r.sets }),
-		sweepByRow(m.Slots, func(r *rows) map[string]string { return r.slots }),
+		sweepByRow(m.Sets, mostPlainRows, func(r *rows) map[string]string { return r.sets }),
+		sweepByRow(m.Slots, mostPlainRows, func(r *rows) map[string]string { return r.slots }),
 	}}
 	for i, p := range m.Plain {
-		c.sweeps = append(c.sweeps, sweepByRow(p, func(r *rows) map[string]string { return r.plain[i] }))
+		c.sweeps = append(c.sweeps, sweepByRow(p, mostPlainRows, func(r *rows) map[string]string { return r.plain[i] }))
 	}
 	return c
 }
@@ -224,8 +226,8 @@ type byRow[K, V comparable] struct {
 	right []uint64 // hashes of the keys of correct rows
 }
 
-func sweepByRow[K, V comparable](m Map[K, V], want func(*rows) map[K]V) sweeper {
-	return &sweep[K, V]{m: m, compare: &byRow[K, V]{want: want}, most: mostSweepRows}
+func sweepByRow[K, V comparable](m Map[K, V], most int, want func(*rows) map[K]V) sweeper {
+	return &sweep[K, V]{m: m, compare: &byRow[K, V]{want: want}, most: most}
 }
 
 func (c *byRow[K, V]) count(have *rows) int { return len(c.want(have)) }

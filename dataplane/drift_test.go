@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
@@ -396,6 +397,32 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	o.Ranges = []netip.Prefix{o.Ranges[0], netip.MustParsePrefix("10.78.1.0/24")}
 	if found, _, err := w.EnsureOverlay(ctx, o); err != nil || len(found) != 1 {
 		t.Errorf("a new range: %v, %v", found, err)
+	}
+}
+
+// Each message of the kernel makes the agent, and other programs, read the host's network again.
+func TestACheckOfTheTunnelMakesNoNews(t *testing.T) {
+	t.Parallel()
+	w := newNode(t, nil)
+	w.wire(newNS(t, "outside"), "uplink", outsideNet)
+	o := Overlay{
+		Port: 8472, Addresses: []netip.Addr{outsideNet.Addr().Next()}, Gateway4: gateways.Gateway4,
+		Ranges: []netip.Prefix{netip.MustParsePrefix("10.78.0.0/24")},
+	}
+	_, _, err := w.EnsureOverlay(t.Context(), o)
+	w.check(err)
+	var news int
+	w.check(w.node.Do(func() (err error) {
+		if news, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_NONBLOCK|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE); err != nil {
+			return err
+		}
+		return unix.Bind(news, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: unix.RTMGRP_IPV4_IFADDR | unix.RTMGRP_IPV4_ROUTE})
+	}))
+	defer func() { w.check(unix.Close(news)) }()
+	_, _, err = w.EnsureOverlay(t.Context(), o)
+	w.check(err)
+	if n, err := unix.Read(news, make([]byte, 4096)); !errors.Is(err, unix.EAGAIN) {
+		t.Errorf("the kernel has sent %d bytes: %v", n, err)
 	}
 }
 

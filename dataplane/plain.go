@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"unsafe"
 
 	"github.com/cilium/ebpf"
 
@@ -89,10 +90,13 @@ func (m *BytesMap) Delete(keys []string) error {
 	return bpfmap.DeleteBatches(m.name, keys, func(batch []string) (int, error) { return m.m.BatchDelete(arraysOf(m.keys, batch), nil) })
 }
 
+// stringsOf copies the first arrays of a slice. The strings share one allocation.
 func stringsOf(arrays reflect.Value, n int) []string {
+	size := arrays.Type().Elem().Len()
+	all := string(unsafe.Slice((*byte)(arrays.UnsafePointer()), n*size))
 	out := make([]string, n)
 	for i := range out {
-		out[i] = string(arrays.Index(i).Bytes())
+		out[i] = all[i*size : (i+1)*size]
 	}
 	return out
 }

@@ -256,10 +256,14 @@ func (s *State) putList(l BackendList) {
 }
 
 func (s *State) putBackend(b Backend) {
-	key := backendKey(b.List.key(), b.Addr)
+	list, _ := tree(s.lists).Get(b.List.key())
+	b.List = list.row.Ref // a large cluster has many backends, so they share their strings
+	if n, ok := s.node(b.Node); ok {
+		b.Node = n.Name
+	}
+	key := backendKey(list.key, b.Addr)
 	if _, known := tree(s.backends).Get(key); !known {
-		l, _ := lookup(s.lists, b.List.key())
-		tree(s.listsByAddr).Set(listsByAddrKey(b.Addr, l.ServiceRef())+b.List.Name, b.List.key())
+		tree(s.listsByAddr).Set(listsByAddrKey(b.Addr, list.row.ServiceRef())+b.List.Name, list.key)
 	}
 	put(s, s.backends, &s.write.backends, key, b)
 	s.noteBackend(&b)

@@ -385,6 +385,7 @@ func (l *loader) name(pb *eventpb.SnapshotName) error {
 	if !ok {
 		return fmt.Errorf("endpoint %s does not exist", n.Endpoint)
 	}
+	n.Endpoint = e.Ref // shares the strings
 	revisions := []uint64{pb.Revision}
 	for i, x := range pb.Addresses {
 		a, err := parseAddr(x.Address)

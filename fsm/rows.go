@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"strings"
 
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -263,6 +264,9 @@ func (s *State) endpointCell(ref EndpointRef) (*cell[string, Endpoint], bool) {
 }
 
 func (s *State) putName(key string, n Name) {
+	if strings.HasSuffix(key, n.Name) {
+		n.Name = key[len(key)-len(n.Name):] // saves the memory of a copy
+	}
 	s.note(Change{Kind: ChangeName, namespace: n.Endpoint.Namespace, name: n.Endpoint.Name, within: n.Name})
 	put(s, s.names, &s.write.name, key, n)
 }

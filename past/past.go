@@ -17,6 +17,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
@@ -73,6 +74,7 @@ type Past struct {
 	replayLock chan struct{} // a lock of capacity 1; the replay that runs holds it
 	last       *fsm.State    // the state after the last replay, or nil; guarded by turn
 	views      *lru[log.Revision, fsm.View]
+	longest    atomic.Uint64 // see LongestReplay
 	tables     tablesCache
 }
 
@@ -168,6 +170,7 @@ func (p *Past) replayTo(ctx context.Context, revision, minSaved log.Revision) (f
 	if start := state.View(); slices.Contains(p.checkpointsBefore(revision), start.Revision()) {
 		p.views.put(start.Revision(), start) // a search for an earlier change begins there
 	}
+	p.longest.Store(max(p.longest.Load(), uint64(revision-state.View().Revision())))
 	for _, stop := range revisionsToKeep(state.View().Revision(), revision) {
 		if err := replay.Run(ctx, p.Log, stop, state); err != nil {
 			return fsm.View{}, err
@@ -181,6 +184,9 @@ func (p *Past) replayTo(ctx context.Context, revision, minSaved log.Revision) (f
 	p.last = state
 	return state.View(), nil
 }
+
+// LongestReplay returns the most events that a call of [Past.View] had to replay.
+func (p *Past) LongestReplay() log.Revision { return log.Revision(p.longest.Load()) }
 
 // nearest returns the State from which to replay to a revision. That is the State of the last replay if no other is
 // nearer, or else a new one from p.start. Continuing the old State costs nothing, and fsm.View.ChangesSince then

@@ -56,6 +56,9 @@ type Config struct {
 	// Archived returns the newest revision in all copies of the log, such as the archive; nil: there is none. Later
 	// records stay beyond MaxAge, and up to twice MaxBytes.
 	Archived func() log.Revision
+	// MostRows limits the state for which gaps between checkpoints are filled at once, since that needs a second state in
+	// memory. With more rows, they wait until a question about the past has met one. 0: no limit.
+	MostRows int
 	Logger   *slog.Logger
 	Now      func() time.Time // default: the system's clock; then MaxAge follows a jump ahead only after an hour
 }
@@ -359,7 +362,10 @@ func (k *Keeper) fill(ctx context.Context) (bool, error) {
 		if at <= from {
 			continue
 		}
-		if at-from > k.Events*3/2 {
+		if gap := k.Events * 3 / 2; at-from > gap {
+			if k.isLarge() && k.Past.LongestReplay() <= gap {
+				return false, nil
+			}
 			view, err := k.Past.ViewOnce(ctx, from+k.Events)
 			if errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrCompacted) {
 				// No replay can start here: a record on the way is damaged, or older
@@ -376,4 +382,16 @@ func (k *Keeper) fill(ctx context.Context) (bool, error) {
 		from = at
 	}
 	return false, nil
+}
+
+// isLarge reports whether the state has more than MostRows.
+func (k *Keeper) isLarge() bool {
+	view, rows := k.Log.View(), 0
+	for _, t := range fsm.Tables() {
+		if t.Owner != fsm.OwnerBookkeeping {
+			own, remote := t.Count(view)
+			rows += own + remote
+		}
+	}
+	return k.MostRows > 0 && rows > k.MostRows
 }

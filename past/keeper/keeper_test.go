@@ -406,3 +406,23 @@ func TestCutCheckpointsAreWrittenAgain(t *testing.T) {
 		r.Close()
 	}
 }
+
+// A checkpoint for a gap needs a second state in memory.
+func TestGapsOfALargeStateWaitForAQuestion(t *testing.T) {
+	for mostRows, atOnce := range map[int]bool{0: true, 1000: true, 50: false} {
+		b := newBench(t)
+		p := past.New(past.Config{Log: past.HistoryLog{History: b.h}, Cluster: "bench", Checkpoints: b.h})
+		k := New(Config{Log: b, Past: p, Events: 500, MostRows: mostRows, Logger: slog.New(slog.DiscardHandler)})
+		for _, step := range []struct {
+			ask  log.Revision
+			want bool
+		}{{1, atOnce}, {700, atOnce}, {2000, true}} {
+			if _, err := p.View(t.Context(), step.ask); err != nil {
+				t.Fatal(err)
+			}
+			if did, err := k.fill(t.Context()); did != step.want || err != nil {
+				t.Errorf("with at most %d rows, after a question about revision %d: filled %v: %v", mostRows, step.ask, did, err)
+			}
+		}
+	}
+}

@@ -29,9 +29,13 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// attachInterval is how often the node tries again to attach programs. The kernel reports new interfaces and
-// addresses at once.
-const attachInterval = 10 * time.Second
+const (
+	// attachInterval is how often the node tries again to attach programs. The kernel reports new interfaces and
+	// addresses at once.
+	attachInterval = 10 * time.Second
+	// rowsPerInterval is how many routes to other nodes and frontends a try may read for each interval, unless the last has failed.
+	rowsPerInterval = 1000
+)
 
 // Config says how a node serves services.
 type Config struct {
@@ -97,6 +101,7 @@ type Services struct {
 	inForce   fsm.View
 	host      abi.EndpointValue // the node's own row in force; zero: no policy selects it
 	frontends log.Hash          // their digest
+	rows      int               // frontends and ranges of other nodes
 	refuseErr error             // from followAddresses
 }
 
@@ -195,6 +200,7 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	}
 	before, first := s.inForce, !s.followed
 	s.inForce, s.followed = now.View, true
+	s.rows = projections.FrontendMap.In(t).Len() + projections.TunnelMap.In(t).Len()
 	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends || s.serving && entryMayDiffer(before, now.View) {
 		s.frontends = digest
 		timing.Wake(s.moved)
@@ -304,7 +310,7 @@ func (s *Services) checkMasquerade(context.Context) (string, error) {
 func (s *Services) run(ctx context.Context) {
 	t := time.NewTicker(attachInterval)
 	defer t.Stop()
-	for {
+	for ticks := 0; ; {
 		select {
 		case <-ctx.Done():
 			return
@@ -313,8 +319,11 @@ func (s *Services) run(ctx context.Context) {
 				s.Logger.Warn("some connections to removed backends could not be ended", "error", err)
 			}
 		case <-t.C:
-			s.update()
-			s.followAddresses()
+			if ticks++; s.isDue(ticks) {
+				ticks = 0
+				s.update()
+				s.followAddresses()
+			}
 		case <-s.changed:
 			s.update()
 			s.followAddresses()
@@ -322,6 +331,13 @@ func (s *Services) run(ctx context.Context) {
 			s.followAddresses()
 		}
 	}
+}
+
+// isDue reports whether the next try is due after some intervals.
+func (s *Services) isDue(intervals int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return intervals*rowsPerInterval > s.rows || errors.Join(s.err, s.guardErr, s.refuseErr) != nil
 }
 
 // update attaches the programs in use at the node's current interfaces and addresses.
@@ -354,8 +370,8 @@ func (s *Services) Clean() error {
 // disconnect ends the connections of sockets to removed backends.
 func (s *Services) disconnect(gone []abi.BackendKey) error {
 	var containers []string
-	for e := range s.State().Endpoints() {
-		if e.Node == s.Node && e.Netns != "" {
+	for _, e := range s.local.Of(s.State()) {
+		if e.Netns != "" {
 			containers = append(containers, e.Netns)
 		}
 	}

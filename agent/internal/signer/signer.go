@@ -3,6 +3,7 @@ package signer
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -60,9 +61,17 @@ type Signer struct {
 func (s *Signer) Newest() *witness.Head { return s.newest.Load() }
 
 // Head implements server.Signer. It signs the newest state that is in force.
-func (s *Signer) Head(ctx context.Context) (*witness.Head, error) {
+func (s *Signer) Head(ctx context.Context) (*witness.Head, error) { return s.headFrom(ctx, 0) }
+
+var errNoNews = errors.New("no new revision is in force")
+
+// headFrom is Head, but returns errNoNews for a revision before first. A head costs as much as the state has rows.
+func (s *Signer) headFrom(ctx context.Context, first log.Revision) (*witness.Head, error) {
 	var h witness.Head
 	err := s.Hold(ctx, func(view fsm.View, tables *projections.Tables) error {
+		if view.Revision() < first {
+			return errNoNews
+		}
 		h = past.HeadOf(view)
 		if tables != nil && tables.Revision == view.Revision() && !view.IsDraft() {
 			h.InForce = tables.Digest()
@@ -96,8 +105,8 @@ func (s *Signer) Run(ctx context.Context) error {
 
 // keep stores the current head if it is newer than after, and returns the newest stored revision.
 func (s *Signer) keep(ctx context.Context, after log.Revision) log.Revision {
-	h, err := s.Head(ctx)
-	if err == nil && h.Revision <= after {
+	h, err := s.headFrom(ctx, after+1)
+	if errors.Is(err, errNoNews) {
 		return after
 	}
 	if err == nil {

@@ -73,8 +73,9 @@ func (t *Tunnel) addressOverlay(l netlink.Link, gateway netip.Addr) error {
 	if !gateway.IsValid() {
 		return nil
 	}
-	err := t.node.Handle.AddrReplace(l, &netlink.Addr{IPNet: netlink.NewIPNet(gateway.AsSlice()), Scope: unix.RT_SCOPE_LINK})
-	if err != nil {
+	// The kernel would announce a replaced address at each check, and wake all who watch the host's network.
+	err := t.node.Handle.AddrAdd(l, &netlink.Addr{IPNet: netlink.NewIPNet(gateway.AsSlice()), Scope: unix.RT_SCOPE_LINK})
+	if err != nil && !errors.Is(err, unix.EEXIST) {
 		return fmt.Errorf("interface %s: address %s: %w", datapath.OverlayDevice, gateway, err)
 	}
 	return nil
