@@ -1,8 +1,11 @@
 package past
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 
 	"github.com/varve-net/varve/fsm"
@@ -20,6 +23,31 @@ type Source struct {
 	// Signed is the signed head that the file contains; nil if no node signed the file.
 	// Only a log can say who owns the key.
 	Signed *witness.Head
+
+	encoded *bytes.Buffer
+}
+
+// Encoded returns the checked bytes from which State was read, in the format of [fsm.View.WriteSnapshot]. It returns nil if
+// the file also has records.
+func (s *Source) Encoded() []byte { return cmp.Or(s.encoded, new(bytes.Buffer)).Bytes() }
+
+// copiedCheckpoints keeps what is read of the checkpoint that was opened last.
+type copiedCheckpoints struct {
+	HistoryLog
+	read bytes.Buffer
+}
+
+// OpenCheckpoint implements [Checkpoints].
+func (c *copiedCheckpoints) OpenCheckpoint(at log.Revision) (io.ReadCloser, error) {
+	r, err := c.HistoryLog.OpenCheckpoint(at)
+	if err != nil {
+		return nil, err
+	}
+	c.read.Reset()
+	return struct {
+		io.Reader
+		io.Closer
+	}{io.TeeReader(r, &c.read), r}, nil
 }
 
 // ReadSource reads the final state of a saved snapshot or of an export without a filter. It
@@ -39,6 +67,10 @@ func ReadSource(ctx context.Context, path string) (*Source, error) {
 		return nil, err
 	}
 	head, chain := a.History.Last()
+	copied := &copiedCheckpoints{HistoryLog: HistoryLog{a.History}}
+	if a.First() > head {
+		a.Checkpoints = copied
+	}
 	_, state, err := a.verify(ctx, a.History, head)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
@@ -47,7 +79,7 @@ func ReadSource(ctx context.Context, path string) (*Source, error) {
 	if view.Chain() != chain || view.Cluster() != header.Cluster || log.Revision(header.Last) != head {
 		return nil, fmt.Errorf("%s: %w", path, &log.CorruptError{Revision: head, What: "its state, its records and its description do not match"})
 	}
-	s := &Source{Header: header, State: state}
+	s := &Source{Header: header, State: state, encoded: &copied.read}
 	if s.Signed, err = SignedBy(a.History); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}

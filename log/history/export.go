@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -51,41 +52,22 @@ func (e *Exporter) write(b []byte) {
 	}
 }
 
-// State adds the state before the first record. write must write its bytes.
+// State adds the state before the first record. write must write its bytes. It runs in another goroutine, while this
+// one compresses them.
 func (e *Exporter) State(write func(io.Writer) error) error {
-	pieces := &pieceWriter{e: e}
-	if err := write(pieces); err != nil {
-		return err
+	r, w := io.Pipe()
+	written := make(chan error, 1)
+	go func() { written <- errors.Join(write(w), w.Close()) }()
+	header := blockHeader{kind: blockCheckpoint, first: log.Revision(e.header.First), before: e.block.chain, chain: e.block.chain}
+	for piece := make([]byte, blockTarget); e.err == nil; {
+		n, _ := io.ReadFull(r, piece) // the only error is the end
+		if n == 0 {
+			break
+		}
+		e.write(e.block.pack(header, piece[:n]))
 	}
-	pieces.flush()
-	return e.err
-}
-
-// pieceWriter splits a stream of bytes into blocks.
-type pieceWriter struct {
-	e   *Exporter
-	buf []byte
-}
-
-func (p *pieceWriter) Write(b []byte) (int, error) {
-	p.buf = append(p.buf, b...)
-	for len(p.buf) >= blockTarget {
-		rest := p.buf[blockTarget:]
-		p.buf = p.buf[:blockTarget]
-		p.flush()
-		p.buf = append(p.buf, rest...)
-	}
-	return len(b), p.e.err
-}
-
-func (p *pieceWriter) flush() {
-	e := p.e
-	if len(p.buf) > 0 {
-		e.write(e.block.pack(blockHeader{
-			kind: blockCheckpoint, first: log.Revision(e.header.First), before: e.block.chain, chain: e.block.chain,
-		}, p.buf))
-	}
-	p.buf = p.buf[:0]
+	r.CloseWithError(e.err)
+	return cmp.Or(<-written, e.err)
 }
 
 // Add writes the next record. If whole is false, it writes only what the chain needs.

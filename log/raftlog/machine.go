@@ -362,7 +362,7 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 		err = fmt.Errorf("history is durable up to revision %d, but the snapshot has %d", synced, s.view.Revision())
 	}
 	if err == nil {
-		err = s.view.WriteSnapshot(&reserveWriter{w: sink, c: &s.log.config})
+		err = s.log.encoder(s.view)(&reserveWriter{w: sink, c: &s.log.config})
 	}
 	if err != nil {
 		return errors.Join(err, sink.Cancel())

@@ -45,6 +45,9 @@ type Log struct {
 	feed    feed
 	view    atomic.Pointer[fsm.View]
 	seed    *fsm.State // the state with which an empty log begins, or nil
+	// seedBytes is nil, or the encoded state whose chain value is seedChain.
+	seedBytes []byte
+	seedChain log.Hash
 	// Open sets these: the revision of the newest snapshot, and the last one that was
 	// applied after it.
 	restored, opened log.Revision

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -19,6 +20,15 @@ import (
 // history that ends with the revision of the state. Without it the history begins after
 // that revision.
 func Seed(ctx context.Context, config Config, state *fsm.State, fill func(dir string) error) error {
+	return seedDir(ctx, config, state, nil, fill)
+}
+
+// SeedEncoded is [Seed] for a state that [fsm.ReadSnapshot] has read from encoded. It copies these bytes, unless they are nil.
+func SeedEncoded(ctx context.Context, config Config, state *fsm.State, encoded []byte) error {
+	return seedDir(ctx, config, state, encoded, nil)
+}
+
+func seedDir(ctx context.Context, config Config, state *fsm.State, encoded []byte, fill func(dir string) error) error {
 	view := state.View()
 	switch entries, err := os.ReadDir(config.Dir); {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
@@ -45,7 +55,7 @@ func Seed(ctx context.Context, config Config, state *fsm.State, fill func(dir st
 		err = errors.Join(os.MkdirAll(config.Dir, 0o750), fill(filepath.Join(config.Dir, historyDir)))
 	}
 	if err == nil {
-		err = seed(ctx, config, state, view)
+		err = seed(ctx, config, state, encoded)
 	}
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(config.Dir))
@@ -56,19 +66,31 @@ func Seed(ctx context.Context, config Config, state *fsm.State, fill func(dir st
 	return giveFinalName(filepath.Clean(target))
 }
 
-func seed(ctx context.Context, config Config, state *fsm.State, view fsm.View) error {
+func seed(ctx context.Context, config Config, state *fsm.State, encoded []byte) error {
+	view := state.View()
 	// Keep no trailing entries. A server that joins later must install the snapshot, because the entries alone do not
 	// give the state.
 	config.NoTrailingLogs = true
 	l, err := openWith(config, func(l *Log) error {
-		l.seed = state
+		l.seed, l.seedBytes, l.seedChain = state, encoded, view.Chain()
 		return l.open(ctx)
 	})
 	if err != nil {
 		return err
 	}
-	written := make(chan error, 1) // both files encode the whole state
-	go func() { written <- l.history.WriteCheckpoint(view.Revision(), view.WriteSnapshot) }()
+	written := make(chan error, 1) // both files have the whole state
+	go func() { written <- l.history.WriteCheckpoint(view.Revision(), l.encoder(view)) }()
 	err = errors.Join(l.Snapshot(ctx), <-written)
 	return errors.Join(err, l.Close(ctx))
+}
+
+// encoder returns what writes a state in the format of a snapshot.
+func (l *Log) encoder(view fsm.View) func(io.Writer) error {
+	if l.seedBytes == nil || view.Chain() != l.seedChain {
+		return view.WriteSnapshot
+	}
+	return func(w io.Writer) error {
+		_, err := w.Write(l.seedBytes)
+		return err
+	}
 }

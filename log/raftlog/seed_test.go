@@ -15,6 +15,12 @@ import (
 // A log made by Seed continues from the given state, also after restarts, snapshots and a
 // replay, and has nothing from before it.
 func TestSeed(t *testing.T) {
+	t.Run("encoded anew", func(t *testing.T) { testSeed(t, false) })
+	t.Run("copied", func(t *testing.T) { testSeed(t, true) })
+}
+
+func testSeed(t *testing.T, copied bool) {
+	t.Helper()
 	first := open(t, testConfig(t.TempDir()))
 	fill(t, first, "first", 20)
 	var file bytes.Buffer
@@ -31,7 +37,11 @@ func TestSeed(t *testing.T) {
 		return s
 	}
 	config := testConfig(filepath.Join(t.TempDir(), "log"))
-	if err := Seed(t.Context(), config, read(), nil); err != nil {
+	var encoded []byte
+	if copied {
+		encoded = file.Bytes()
+	}
+	if err := SeedEncoded(t.Context(), config, read(), encoded); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(config.Dir + ".new"); !os.IsNotExist(err) {

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -240,6 +241,7 @@ give --unverified.`,
 
 // restoreNew makes a new state directory from a file.
 func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string, heads []*witness.Head, unverified bool) error {
+	debug.SetGCPercent(400) // most memory is in use until the end
 	s, err := past.ReadSource(cmd.Context(), file)
 	if err != nil {
 		return fileError(file, err)
@@ -262,9 +264,9 @@ func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string,
 	if err != nil {
 		return err
 	}
-	err = raftlog.Seed(cmd.Context(), raftlog.Config{
+	err = raftlog.SeedEncoded(cmd.Context(), raftlog.Config{
 		Dir: filepath.Join(dir, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
-	}, s.State, nil)
+	}, s.State, s.Encoded())
 	if err != nil {
 		return err
 	}
