@@ -21,7 +21,7 @@ const streamDepth = 16
 // runAppend measures durable appends of clients in a separate process: events of 256 bytes to varve, values of 256
 // bytes to etcd. Both use the same disk and a unix socket, in alternating order.
 func runAppend(ctx context.Context, p *plan, out sink) error {
-	old, err := p.ofRelease()
+	old, err := p.ofRelease(releaseRow)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ import (
 // runDatapath sends packets from one namespace to another over each path. Both ends run on one CPU, because waking up
 // another CPU would take longer than everything else that is measured.
 func runDatapath(ctx context.Context, p *plan, out sink) (err error) {
-	old, err := p.ofRelease()
+	old, err := p.ofRelease(releaseRow)
 	if err != nil {
 		return err
 	}

@@ -62,8 +62,9 @@ func goSection(benchmarks func(*plan) []goBenchmark) func(context.Context, *plan
 	}
 }
 
-func largeBenchmarks(p *plan) []goBenchmark {
-	return []goBenchmark{{"./test/cluster", "LargeCluster$", 1, []string{fmt.Sprint("-large.nodes=", p.size(5000, 100)), fmt.Sprintf("-large.idle=%ds", p.size(60, 1))}}}
+// forwardedBenchmarks opens as many connections as come in three minutes at 10,000 a second.
+func forwardedBenchmarks(p *plan) []goBenchmark {
+	return []goBenchmark{{"./bpf", "Forwarded$", p.size(1_800_000, 1000), nil}}
 }
 
 func followerBenchmarks(p *plan) []goBenchmark {

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
@@ -27,6 +28,7 @@ var httpSection = section{
 		{"HTTP, 1 connection: requests/s", cell{httpRate, "1 connection", "varve"}, haproxyLogging, more},
 		{"64 connections: requests/s", cell{httpRate, "", "varve"}, haproxyLogging, more},
 		{"64 connections: 99th percentile, µs", cell{httpP99, "", "varve"}, haproxyLogging, less},
+		{"at half of varve's rate: 99th percentile, µs", cell{httpHalfP99, "", "varve"}, haproxyLogging, less},
 		{"64 connections, beside a proxy that records nothing: requests/s", cell{httpRate, "", "varve"}, "haproxy", more},
 	},
 	plots: []table{{httpRate, "HTTP requests per second", "bench-http.svg"}},
@@ -36,11 +38,12 @@ var httpSection = section{
 var httpConnections = []int{1, 64}
 
 const (
-	httpRate   = "requests/s"
-	httpMedian = "median, us"
-	httpP99    = "p99, us"
-	httpAdded  = "added p99, us"
-	httpCPU    = "CPU of its processes, us a request"
+	httpRate    = "requests/s"
+	httpMedian  = "median, us"
+	httpP99     = "p99, us"
+	httpHalfP99 = "p99 at half of varve's rate, us"
+	httpAdded   = "added p99, us"
+	httpCPU     = "CPU of its processes, us a request"
 
 	haproxyLogging = "haproxy with logging"
 )
@@ -68,9 +71,10 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 		defer down()
 	}
 	for round, out := range p.eachRound(out) {
+		var highest float64 // varve's rate with the most connections
 		for _, n := range httpConnections {
 			column := counted(n, "connection")
-			direct, err := p.httpLoad(ctx, subjects[0], n)
+			direct, err := p.httpLoad(ctx, subjects[0], n, 0)
 			if err != nil {
 				return err
 			}
@@ -87,7 +91,7 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 				if err != nil {
 					return err
 				}
-				l, err := p.httpLoad(ctx, s, n)
+				l, err := p.httpLoad(ctx, s, n, 0)
 				if err != nil {
 					return fmt.Errorf("%s, %s: %w", s.label, column, err)
 				}
@@ -107,8 +111,33 @@ func runHTTP(ctx context.Context, p *plan, out sink) error {
 				out.add(httpP99, column, s.label, l.P99Micros)
 				out.add(httpAdded, column, s.label, l.P99Micros-direct.P99Micros)
 				out.add(httpCPU, column, s.label, (after.processes-before.processes).Seconds()*1e6/float64(l.All))
+				if s.label == "varve" {
+					highest = float64(l.Requests) / l.Seconds
+				}
 			}
 		}
+		if err := p.httpAtRate(ctx, subjects, highest/2, out); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// httpAtRate gives each subject the same requests, at a rate that does not depend on its answers.
+func (p *plan) httpAtRate(ctx context.Context, subjects []*httpSubject, rate float64, out sink) error {
+	n := slices.Max(httpConnections)
+	for _, s := range subjects {
+		if out.spares(cell{metric: httpHalfP99, subject: s.label}) {
+			continue
+		}
+		l, err := p.httpLoad(ctx, s, n, rate)
+		if err == nil {
+			err = errors.Join(settle(ctx, s.processes), s.checkLog(l.All))
+		}
+		if err != nil {
+			return fmt.Errorf("%s at %.0f requests a second: %w", s.label, rate, err)
+		}
+		out.add(httpHalfP99, counted(n, "connection"), s.label, l.P99Micros)
 	}
 	return nil
 }
@@ -128,9 +157,9 @@ func (s *httpSubject) checkLog(requests int) error {
 	return os.Truncate(s.log, 0)
 }
 
-func (p *plan) httpLoad(ctx context.Context, s *httpSubject, connections int) (l HTTPLoad, err error) {
+func (p *plan) httpLoad(ctx context.Context, s *httpSubject, connections int, rate float64) (l HTTPLoad, err error) {
 	under := []string{"taskset", "-c", otherCPUs(), "nsenter", "--net=/run/netns/" + s.a()}
-	err = runSelfUnder(ctx, under, &l, "http-load", "-to", s.to, "-connections", strconv.Itoa(connections), "-seconds", fmt.Sprint(p.length.Seconds()))
+	err = runSelfUnder(ctx, under, &l, "http-load", "-to", s.to, "-connections", strconv.Itoa(connections), "-rate", fmt.Sprint(rate), "-seconds", fmt.Sprint(p.length.Seconds()))
 	if err == nil && l.Requests == 0 {
 		err = errors.New("nothing was answered")
 	}
@@ -225,7 +254,7 @@ func (p *plan) awaitPages(ctx context.Context, s *httpSubject) (err error) {
 	short := *p
 	short.length = 10 * time.Millisecond
 	for end := time.Now().Add(startLimit); time.Now().Before(end); {
-		if _, err = short.httpLoad(ctx, s, 1); err == nil {
+		if _, err = short.httpLoad(ctx, s, 1, 0); err == nil {
 			return nil
 		}
 		if serr := sleep(ctx, 50*time.Millisecond); serr != nil {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math/rand/v2"
 	"net/netip"
 	"runtime"
 	"time"
@@ -54,9 +55,13 @@ func (e *httpEnd) add(fd int) error {
 	return unix.EpollCtl(e.poll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(fd)})
 }
 
-// wait calls fn for each connection that has something to read.
-func (e *httpEnd) wait(fn func(fd int) error) error {
-	n, err := unix.EpollWait(e.poll, e.events, 1000)
+// wait calls fn for each connection that has something to read. It waits for one at most for a while.
+func (e *httpEnd) wait(most time.Duration, fn func(fd int) error) error {
+	if most < time.Second { // epoll_wait counts in milliseconds
+		_, _ = unix.Ppoll([]unix.PollFd{{Fd: int32(e.poll), Events: unix.POLLIN}}, new(unix.NsecToTimespec(max(0, most.Nanoseconds()))), nil)
+		most = 0
+	}
+	n, err := unix.EpollWait(e.poll, e.events, int(most.Milliseconds()))
 	if err != nil && !errors.Is(err, unix.EINTR) {
 		return err
 	}
@@ -83,7 +88,7 @@ func httpServerCommand(ctx context.Context, _ []string, stdout, _ io.Writer) err
 	}
 	fmt.Fprintln(stdout, readyLine)
 	for ctx.Err() == nil {
-		err := e.wait(func(fd int) error {
+		err := e.wait(time.Second, func(fd int) error {
 			if fd == l {
 				c, _, err := unix.Accept(l)
 				if err != nil {
@@ -104,13 +109,37 @@ func httpServerCommand(ctx context.Context, _ []string, stdout, _ io.Writer) err
 	return nil
 }
 
-// httpLoadCommand sends one request after the other on each of its connections.
+// arrivals lets requests come at random moments, at a mean rate. A request that finds no free connection waits, and that counts.
+type arrivals struct {
+	rate float64 // a second
+	rand *rand.Rand
+	next time.Time
+	free []int
+}
+
+// send sends the requests that are due, and returns how long it has nothing to do.
+func (a *arrivals) send(ask func(fd int, due time.Time) error) (time.Duration, error) {
+	for ; len(a.free) > 0; a.free = a.free[1:] {
+		if wait := time.Until(a.next); wait > 0 {
+			return wait, nil
+		}
+		if err := ask(a.free[0], a.next); err != nil {
+			return 0, err
+		}
+		a.next = a.next.Add(time.Duration(a.rand.ExpFloat64() / a.rate * float64(time.Second)))
+	}
+	return time.Second, nil
+}
+
+// httpLoadCommand sends one request after the other on each of its connections: at once, or with -rate as [arrivals] says.
 func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer) error {
 	fs := flag.NewFlagSet("http-load", flag.ContinueOnError)
 	fs.SetOutput(stderr)
 	to := fs.String("to", "", "the server's address")
 	connections := fs.Int("connections", 1, "number of connections")
 	seconds := fs.Float64("seconds", 1, "how long to measure")
+	paced := arrivals{rand: rand.New(rand.NewPCG(1, 1))}
+	fs.Float64Var(&paced.rate, "rate", 0, "requests a second (default: as many as are answered)")
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
@@ -123,8 +152,8 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 		return err
 	}
 	sent := map[int]time.Time{}
-	ask := func(fd int) error {
-		sent[fd] = time.Now()
+	ask := func(fd int, due time.Time) error {
+		sent[fd] = due
 		return send(fd, []byte(httpGet))
 	}
 	for range *connections {
@@ -135,7 +164,7 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 		if err := unix.Connect(fd, &unix.SockaddrInet4{Port: httpPort, Addr: addr.As4()}); err != nil {
 			return fmt.Errorf("%s: %w", addr, err)
 		}
-		if err := errors.Join(unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1), e.add(fd), ask(fd)); err != nil {
+		if err := errors.Join(unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1), e.add(fd), ask(fd, time.Now())); err != nil {
 			return err
 		}
 	}
@@ -145,7 +174,11 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 	took := make([]float64, 0, 1<<20) // growing it would delay requests
 	parts := map[int][]byte{}         // of answers that are not whole yet
 	for !measured(time.Since(begin), time.Duration(*seconds*float64(time.Second)), len(took)) {
-		err := e.wait(func(fd int) error {
+		pause, err := paced.send(ask)
+		if err != nil {
+			return err
+		}
+		err = e.wait(pause, func(fd int) error {
 			n, err := recv(fd, e.buf)
 			if err != nil || n == 0 {
 				return fmt.Errorf("the server closed a connection: %w", err)
@@ -164,14 +197,20 @@ func httpLoadCommand(_ context.Context, args []string, stdout, stderr io.Writer)
 				return fmt.Errorf("the answer is %q", answer)
 			}
 			l.All++
-			if now := time.Now(); len(cold) > 0 {
+			now := time.Now()
+			if len(cold) > 0 {
+				paced.next = now
 				if delete(cold, fd); len(cold) == 0 && now.After(begin) {
 					begin = now
 				}
 			} else if now.After(begin) {
 				took = append(took, float64(now.Sub(sent[fd]).Nanoseconds())/1e3)
 			}
-			return ask(fd)
+			if paced.rate == 0 || len(cold) > 0 {
+				return ask(fd, now)
+			}
+			paced.free = append(paced.free, fd)
+			return nil
 		})
 		if err != nil {
 			return err

@@ -15,11 +15,11 @@ import (
 )
 
 var idleSection = section{
-	name: "idle", run: runIdle, reference: releaseRow,
+	name: "idle", run: runIdle, reference: lastReleaseRow,
 	comparisons: []comparison{
-		{"An idle node with two pods: memory with BPF maps, MiB", cell{idleMemory, "", "varve"}, releaseRow, less},
-		{"its processes alone, MiB", cell{idleProcesses, "", "varve"}, releaseRow, less},
-		{"processor time, % of a core", cell{idleCPU, "", "varve"}, releaseRow, less},
+		{"An idle node with two pods: memory with BPF maps, MiB", cell{idleMemory, "", "varve"}, lastReleaseRow, less},
+		{"its processes alone, MiB", cell{idleProcesses, "", "varve"}, lastReleaseRow, less},
+		{"processor time, % of a core", cell{idleCPU, "", "varve"}, lastReleaseRow, less},
 	},
 }
 
@@ -43,11 +43,11 @@ type idleNode struct {
 
 // runIdle compares a node that has nothing to do with one of the release. Both run at the same time.
 func runIdle(ctx context.Context, p *plan, out sink) (err error) {
-	old, err := p.ofRelease()
+	old, err := p.ofRelease(lastReleaseRow)
 	if err != nil {
 		return err
 	}
-	nodes := []*idleNode{{path: &path{name: "idle", label: "varve"}}, {path: &path{name: "idlerel", label: releaseRow}}}
+	nodes := []*idleNode{{path: &path{name: "idle", label: "varve"}}, {path: &path{name: "idlerel", label: lastReleaseRow}}}
 	for i, of := range []*plan{p, old} {
 		defer func() { err = errors.Join(err, nodes[i].close()) }()
 		if err := nodes[i].open(ctx, of); err != nil {

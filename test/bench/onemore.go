@@ -37,7 +37,7 @@ type crowded struct {
 
 // runOneMore adds policies one at a time to a pod that has thousands, through the API of a running agent.
 func runOneMore(ctx context.Context, p *plan, out sink) (err error) {
-	old, err := p.ofRelease()
+	old, err := p.ofRelease(releaseRow)
 	if err != nil {
 		return err
 	}

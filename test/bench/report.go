@@ -37,21 +37,30 @@ func reportCommand(_ context.Context, args []string, _, stderr io.Writer) error 
 	return writeReport(*docs, r)
 }
 
-// writeReport replaces all figures of the document by those of one run.
+// writeReport replaces the figures of the sections that have run. If some have not, each that has names its run.
 func writeReport(docs string, r *Results) error {
-	parts := map[string]string{"ratios": ratiosText(r, sections...), "machine": machineText(r)}
-	for _, s := range sections {
-		if !slices.Contains(r.Tried, s.name) {
-			return fmt.Errorf("the run lacks the section %s, and the page shows one whole run; run `make bench` without ONLY", s.name)
-		}
-		parts[s.name] = sectionText(r, s)
-	}
 	path := filepath.Join(docs, "benchmarks.md")
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
 	text := string(b)
+	ran := slices.DeleteFunc(slices.Clone(sections), func(s section) bool { return !slices.Contains(r.Tried, s.name) })
+	parts, ownRun := map[string]string{"ratios": ratiosHead}, ""
+	if len(ran) == len(sections) {
+		parts["machine"] = machineText(r)
+	} else {
+		ownRun = fmt.Sprintf("Measured in a run of its own, which began %s, with varve %s and %s.\n\n", r.Started, r.Machine.Versions["varve"], counted(r.Rounds, "round"))
+	}
+	for _, s := range sections {
+		rows := ratiosOnPage(text, s)
+		if slices.Contains(r.Tried, s.name) {
+			rows = strings.Replace(ratioRows(r, s), "| ", rowMark(s), 1)
+			parts[s.name] = sectionText(r, s) + ownRun
+		}
+		parts["ratios"] += rows
+	}
+	parts["ratios"] += "\n"
 	for name, figures := range parts {
 		head, rest, ok := strings.Cut(text, begin(name)+"\n")
 		_, tail, ended := strings.Cut(rest, end)
@@ -62,7 +71,7 @@ func writeReport(docs string, r *Results) error {
 			return fmt.Errorf("%s: has no line %q with %q after it", path, begin(name), end)
 		}
 	}
-	for _, s := range sections {
+	for _, s := range ran {
 		for _, t := range s.plots {
 			if err := os.WriteFile(filepath.Join(docs, "img", t.file), []byte(plot(r, s, t)), 0o644); err != nil {
 				return err
@@ -74,24 +83,38 @@ func writeReport(docs string, r *Results) error {
 
 const notMeasured = "not measured"
 
-// ratiosText returns the table that compares varve with its peers.
-func ratiosText(r *Results, sections ...section) string {
-	var w strings.Builder
-	w.WriteString("| work | varve | peer | figure | ratio | range | |\n|---|--:|---|--:|--:|---|---|\n")
-	for _, s := range sections {
-		for _, c := range s.comparisons {
-			own, peer := c.find(r, s.name)
-			if own == nil || peer == nil {
-				fmt.Fprintf(&w, "| %s | %s | %s | | | | |\n", c.work, notMeasured, c.peer)
-				continue
-			}
-			each := ratios(own, peer)
-			low, high, _ := likelyRange(each)
-			fmt.Fprintf(&w, "| %s | %s | %s | %s | **%s** | %s to %s | %s |\n",
-				c.work, number(median(own.Values)), c.peer, number(median(peer.Values)), number(median(each)), number(low), number(high), c.verdict(each))
-		}
+// ratiosHead begins the table that compares varve with its peers.
+const ratiosHead = "| work | varve | peer | figure | ratio | range | |\n|---|--:|---|--:|--:|---|---|\n"
+
+// rowMark begins the first row of a section in that table.
+func rowMark(s section) string { return "| <!-- " + s.name + " -->" }
+
+// ratiosOnPage returns the rows that a section has in that table.
+func ratiosOnPage(page string, s section) string {
+	_, rows, found := strings.Cut(page, rowMark(s))
+	if !found {
+		return ""
 	}
-	return w.String() + "\n"
+	rows, _, _ = strings.Cut(rows, "\n\n")
+	rows, _, _ = strings.Cut(rows, "\n| <!-- ")
+	return rowMark(s) + rows + "\n"
+}
+
+// ratioRows returns a section's rows for that table.
+func ratioRows(r *Results, s section) string {
+	var w strings.Builder
+	for _, c := range s.comparisons {
+		own, peer := c.find(r, s.name)
+		if own == nil || peer == nil {
+			fmt.Fprintf(&w, "| %s | %s | %s | | | | |\n", c.work, notMeasured, c.peer)
+			continue
+		}
+		each := ratios(own, peer)
+		low, high, _ := likelyRange(each)
+		fmt.Fprintf(&w, "| %s | %s | %s | %s | **%s** | %s to %s | %s |\n",
+			c.work, number(median(own.Values)), c.peer, number(median(peer.Values)), number(median(each)), number(low), number(high), c.verdict(each))
+	}
+	return w.String()
 }
 
 func machineText(r *Results) string {
@@ -100,7 +123,7 @@ func machineText(r *Results) string {
 	for _, name := range slices.Sorted(maps.Keys(m.Versions)) {
 		versions = append(versions, name+" "+m.Versions[name])
 	}
-	text := fmt.Sprintf("All figures are from one run, which began %s and took %.0f minutes. Each comparison has %s of %g s; other figures may have fewer.\nMachine: %d cores of %s, %d MiB, Linux %s, %s.\nVersions: %s.\n\n",
+	text := fmt.Sprintf("Unless a section names another, the figures are from one run, which began %s and took %.0f minutes. Each comparison has %s of %g s; other figures may have fewer.\nMachine: %d cores of %s, %d MiB, Linux %s, %s.\nVersions: %s.\n\n",
 		r.Started, r.Seconds/60, counted(r.Rounds, "round"), r.RoundSeconds, m.CPUs, m.CPU, m.MemoryMB, m.Kernel, m.Disk, strings.Join(versions, ", "))
 	for _, name := range slices.Sorted(maps.Keys(r.Failed)) {
 		text += fmt.Sprintf("The section `%s` has failed.\n\n", name)
@@ -149,7 +172,7 @@ func writeAll(w io.Writer, r *Results, s section) {
 		})
 	}
 	if len(s.comparisons) > 0 {
-		fmt.Fprint(w, ratiosText(r, s))
+		fmt.Fprintln(w, ratiosHead+ratioRows(r, s))
 	}
 }
 

@@ -51,11 +51,19 @@ func TestAFailedSectionCostsOnlyItsFigures(t *testing.T) {
 	}
 }
 
-func TestThePageShowsOneWholeRun(t *testing.T) {
+func TestAPartOfARunReplacesOnlyItsFigures(t *testing.T) {
+	before, _ := os.ReadFile("../../docs/benchmarks.md")
+	if page, err := reportOf(t, new(Results)); err != nil || page != string(before) {
+		t.Fatalf("a run without sections has changed the page: %v", err)
+	}
 	r := complete()
-	r.Tried = r.Tried[1:]
-	if _, err := reportOf(t, r); err == nil {
-		t.Error("a part of a run was written into the page")
+	r.Tried, r.Started = []string{"append"}, "a Monday"
+	page, err := reportOf(t, r)
+	if err != nil || strings.Count(page, "which began a Monday") != 1 {
+		t.Errorf("the page does not name the run once: %v", err)
+	}
+	if got := strings.Count(page, "| 2.00 to 2.00 |"); got != 4 || strings.Count(page, "\n") > strings.Count(string(before), "\n")+2 {
+		t.Errorf("%d ratios are new, want the 4 of that section in their places:\n%s", got, page)
 	}
 }
 

@@ -72,6 +72,10 @@ var sections = []section{
 		},
 		tables: []table{{metric: rrRate, title: rrRate}, {metric: crrRate, title: crrRate}, {metric: survivors, title: survivors}},
 	},
+	{
+		name: "forwarded", run: goSection(forwardedBenchmarks),
+		figures: []figure{{"new connections a second, none refused and none lost", cell{"connections/s", "", "Forwarded"}}},
+	},
 	kubeProxySection,
 	{
 		name: "backends", run: goSection(backendBenchmarks),
@@ -166,16 +170,7 @@ var sections = []section{
 	},
 	agentSection,
 	idleSection,
-	{
-		name: "large", run: goSection(largeBenchmarks),
-		figures: []figure{
-			{"from joining until all is in force, s", cell{"s/join", "", "LargeCluster"}},
-			{"from a restart, s", cell{"s/start", "", "LargeCluster"}},
-			{"highest resident memory, MiB", cell{"MiB/highest", "", "LargeCluster"}},
-			{"a pod comes or goes elsewhere, µs of processor time", cell{"us/pod", "", "LargeCluster"}},
-			{"idle, % of a core", cell{"%cpu-idle", "", "LargeCluster"}},
-		},
-	},
+	largeSection,
 	{
 		name: "followers", run: goSection(followerBenchmarks),
 		figures: []figure{

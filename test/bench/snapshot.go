@@ -1,13 +1,14 @@
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -39,7 +40,7 @@ type snapshotter struct {
 	restore func(file, dir string) error
 }
 
-// runSnapshot saves and restores the state of an agent, and an etcd database of as many bytes.
+// runSnapshot saves and restores the state of an agent, and an etcd database with the same rows.
 func runSnapshot(ctx context.Context, p *plan, out sink) error {
 	dir := subdir(p.dir, "snapshot")
 	defer func() { _ = os.RemoveAll(dir) }()
@@ -51,7 +52,11 @@ func runSnapshot(ctx context.Context, p *plan, out sink) error {
 		return err
 	}}
 	first := filepath.Join(dir, "first")
-	if err := writeSnapshot(first, m); err != nil {
+	state, err := generate(m)
+	if err != nil {
+		return err
+	}
+	if err := writeSnapshot(first, state); err != nil {
 		return err
 	}
 	if err := varve.restore(first, filepath.Join(subdir(dir, "v"), "state")); err != nil {
@@ -72,14 +77,7 @@ func runSnapshot(ctx context.Context, p *plan, out sink) error {
 		return err
 	}
 	defer e.kill()
-	if err := varve.save(first); err != nil {
-		return err
-	}
-	saved, err := os.Stat(first)
-	if err != nil {
-		return err
-	}
-	if err := fillEtcd(ctx, socket, saved.Size()); err != nil {
+	if err := fillEtcd(ctx, socket, state); err != nil {
 		return err
 	}
 	both := []snapshotter{varve, etcdSnapshotter(ctx, socket)}
@@ -132,32 +130,40 @@ func etcdSnapshotter(ctx context.Context, socket string) snapshotter {
 	}
 }
 
-// fillEtcd writes keys until the database has size bytes.
-func fillEtcd(ctx context.Context, socket string, size int64) error {
+// fillEtcd puts each row of a state under a key, encoded as in varve's snapshot before that is compressed.
+func fillEtcd(ctx context.Context, socket string, state fsm.View) error {
+	var file bytes.Buffer
+	if err := state.WriteSnapshot(&file); err != nil {
+		return err
+	}
+	const magic, checksum, perTransaction = 8, 4, 128
+	var puts []clientv3.Op
+	for file.Next(magic); ; {
+		length, err := binary.ReadUvarint(&file)
+		if err != nil {
+			return err
+		}
+		if length == 0 {
+			break
+		}
+		file.Next(checksum)
+		puts = append(puts, clientv3.OpPut(etcdKey(len(puts)), string(file.Next(int(length)))))
+	}
 	c, err := dialEtcd(socket)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	const perTransaction, valueBytes = 128, 256
-	for key := 0; ; {
-		status, err := c.Status(ctx, c.Endpoints()[0])
-		if err != nil || status.DbSize >= size {
-			return err
-		}
-		puts := make([]clientv3.Op, perTransaction)
-		for i := range puts {
-			key++
-			puts[i] = clientv3.OpPut(etcdKey(key), strings.Repeat("v", valueBytes))
-		}
-		if _, err := c.Txn(ctx).Then(puts...).Commit(); err != nil {
+	for some := range slices.Chunk(puts, perTransaction) {
+		if _, err := c.Txn(ctx).Then(some...).Commit(); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
-// writeSnapshot writes the state after generated events to a file.
-func writeSnapshot(path string, m genhistory.Mix) error {
+// generate returns the state after generated events.
+func generate(m genhistory.Mix) (fsm.View, error) {
 	state := fsm.New(m.Cluster)
 	for e, err := range m.From(0) {
 		if joined := e.GetNodeJoined(); joined != nil {
@@ -171,17 +177,21 @@ func writeSnapshot(path string, m genhistory.Mix) error {
 			_, _, err = state.Apply(event)
 		}
 		if err != nil {
-			return err
+			return fsm.View{}, err
 		}
 	}
+	return state.View(), nil
+}
+
+// writeSnapshot writes a state to a file.
+func writeSnapshot(path string, view fsm.View) error {
 	f, err := os.Create(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	view := state.View()
 	last, chain := uint64(view.Revision()), view.Chain()
-	e, err := history.NewExporter(f, &eventpb.ArchiveHeader{Cluster: m.Cluster, First: last + 1, Last: last, Chain: chain[:]}, chain)
+	e, err := history.NewExporter(f, &eventpb.ArchiveHeader{Cluster: view.Cluster(), First: last + 1, Last: last, Chain: chain[:]}, chain)
 	if err != nil {
 		return err
 	}

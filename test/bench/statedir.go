@@ -43,7 +43,7 @@ type varveBinary struct{ row, path string }
 
 // bothBinaries returns this varve, and then the release.
 func (p *plan) bothBinaries() ([2]varveBinary, error) {
-	old, err := p.ofRelease()
+	old, err := p.ofRelease(releaseRow)
 	return [2]varveBinary{{ownRow, p.varve}, {releaseRow, old.varve}}, err
 }
 

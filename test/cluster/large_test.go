@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -23,33 +24,24 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/log/raftlog"
 )
-
-// 5,000 nodes with 150,000 pods are the limits up to which Kubernetes is tested.
-var largeNodes = flag.Int("large.nodes", 5000, "how many nodes, with 30 pods each, BenchmarkLargeCluster has")
 
 var largeIdle = flag.Duration("large.idle", time.Minute, "how long BenchmarkLargeCluster measures the idle agent; some checks run once a minute")
 
-const (
-	// podsOfApp is the number of pods with equal labels, and so one identity.
-	podsOfApp       = 30
-	largeNamespaces = 500
-	// churned is how many pods churn adds or removes; a multiple of 200.
-	churned = 3200
-)
+// churned is how many pods churn adds or removes; a multiple of 200.
+const churned = 3200
 
 // BenchmarkLargeCluster measures the agent of a worker in a cluster of the largest size for Kubernetes: its
 // memory, the time from its start until policy is in force, and the costs when a pod is added or removed on
-// another node: alone, and as one of 325 in a second.
+// another node: alone, and as one of 325 in a second. The worker has no pods of its own.
 func BenchmarkLargeCluster(b *testing.B) {
 	w := newTestCluster(b)
+	w.Patience = 10 * time.Minute
 	founder := w.machine("n1")
 	began := time.Now()
 	w.Must(writeLarge(b.Context(), founder.State()))
@@ -59,6 +51,9 @@ func BenchmarkLargeCluster(b *testing.B) {
 	worker := w.join("w1", "--voter=false")
 	b.ReportMetric(time.Since(began).Seconds(), "s/join")
 	w.equal()
+	awaitCheckpoints(b, worker)
+	joining := memoryOf(b, worker.Agent.Cmd.Process.Pid, "VmHWM")
+	b.ReportMetric(float64(joining)/1024, "MiB/joining")
 	pod := w.NewNS("t-pod")
 	for range b.N {
 		worker.Agent.Stop()
@@ -94,10 +89,16 @@ func BenchmarkLargeCluster(b *testing.B) {
 		awaitCheckpoints(b, worker)
 		idle := cost(func() { time.Sleep(*largeIdle) })
 		b.ReportMetric(100*idle.Seconds()/largeIdle.Seconds(), "%cpu-idle")
-		busy := cost(func() { w.churn(founder) }) // includes all that an idle agent does in this time
+		began = time.Now()
+		busy := cost(func() { // includes all that an idle agent does in this time
+			w.churn(founder)
+			w.equal()
+		})
+		b.ReportMetric(churned/time.Since(began).Seconds(), "pods/s")
 		b.ReportMetric(float64(busy.Microseconds())/churned, "us/pod-at-325/s")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmRSS"))/1024, "MiB/rss")
-		b.ReportMetric(float64(memoryOf(b, pid, "VmHWM"))/1024, "MiB/highest")
+		b.ReportMetric(float64(max(joining, memoryOf(b, pid, "VmHWM")))/1024, "MiB/highest")
+		b.ReportMetric(float64(mapsOf(b, pid))/(1<<20), "MiB/maps")
 	}
 	b.ReportMetric(0, "ns/op")
 }
@@ -123,77 +124,6 @@ func awaitCheckpoints(b *testing.B, m *testcluster.Machine) {
 			busy = time.Now()
 		}
 	}
-}
-
-// writeLarge makes the state directory of the first node of a large cluster.
-func writeLarge(ctx context.Context, dir string) (err error) {
-	id, err := cluster.LoadOrCreateIdentity(dir, "default", "n1")
-	if err != nil {
-		return err
-	}
-	if err := os.Mkdir(filepath.Join(dir, "facts"), 0o750); err != nil { // an agent takes a log without it for a copy
-		return err
-	}
-	l, err := raftlog.Open(ctx, raftlog.Config{Dir: filepath.Join(dir, "log"), Cluster: id.Cluster, Raft: cluster.RaftConfig(id)})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, l.Close(ctx)) }()
-	var group []*eventpb.Event
-	add := func(role eventpb.Role, node string, e *eventpb.Event) error {
-		if err := setSender(e, role, node); err != nil {
-			return err
-		}
-		if group = append(group, e); len(group) < 1000 {
-			return nil
-		}
-		results, err := l.Append(ctx, group...)
-		for _, r := range results {
-			if r.Outcome != log.OutcomeApplied {
-				return fmt.Errorf("revision %d: %s", r.Revision, r.Reason)
-			}
-		}
-		group = group[:0]
-		return err
-	}
-	err = add(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{Ipv4Pool: &eventpb.Pool{Cidr: "10.0.0.0/8"}}}})
-	for i := range *largeNodes {
-		node, addr := fmt.Sprintf("node-%d", i), []byte{100, 64, byte(i >> 8), byte(i)}
-		err = errors.Join(err, add(eventpb.Role_ROLE_NODE, node, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{
-			Name: node, ServerId: "server-" + node, Addresses: [][]byte{addr}, TunnelAddresses: [][]byte{addr}, Worker: true, Version: "devel",
-			EndpointCidrs: []string{fmt.Sprintf("10.%d.%d.0/24", 1+i>>8, i&255), fmt.Sprintf("fd00:10:244:%x::/64", 256+i)},
-		}}}))
-	}
-	for i := range 30 * *largeNodes {
-		pod := largePod(i, i/podsOfApp)
-		err = errors.Join(err, add(eventpb.Role_ROLE_NODE, pod.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}))
-	}
-	for len(group) > 0 && err == nil {
-		err = add(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: fmt.Sprintf("team-%d", len(group))}}})
-	}
-	return err
-}
-
-// largePod returns the pod with a number. Pods are given to the nodes in turn.
-func largePod(i, app int) *eventpb.EndpointCreated {
-	node, number := i%*largeNodes, i / *largeNodes + 2
-	ipv6 := []byte{0xfd, 0, 0, 0x10, 2, 0x44, byte(1 + node>>8), byte(node), 15: byte(number)}
-	return &eventpb.EndpointCreated{
-		Ref:         &eventpb.EndpointRef{Namespace: fmt.Sprintf("team-%d", app%largeNamespaces), Name: fmt.Sprintf("app-%d-%d", app, i)},
-		Incarnation: 1, Node: fmt.Sprintf("node-%d", node),
-		Addresses: [][]byte{{10, byte(1 + node>>8), byte(node), byte(number)}, ipv6}, Mac: []byte{2, 0, 0, byte(i >> 16), byte(i >> 8), byte(i)},
-		Labels: map[string]string{"app": fmt.Sprintf("app-%d", app), "tier": []string{"web", "api", "db"}[app%3]}, HostInterface: "vv0", ContainerInterface: "eth0",
-	}
-}
-
-// setSender fills in actor, origin and stream of an event.
-func setSender(e *eventpb.Event, role eventpb.Role, node string) (err error) {
-	e.Actor, e.Origin = &eventpb.Actor{Role: role, Name: "large"}, &eventpb.Origin{Cluster: "default", Node: node}
-	if role == eventpb.Role_ROLE_NODE {
-		e.Origin.ServerId = "server-" + node
-	}
-	e.Stream, err = log.StreamOf(e)
-	return err
 }
 
 // churn adds and removes pods on the simulated nodes, 325 a second. It appends the events every 100 ms, as
@@ -269,4 +199,22 @@ func memoryOf(b *testing.B, pid int, key string) int {
 		b.Fatal(err)
 	}
 	return kb
+}
+
+// mapsOf returns the bytes of the BPF maps that a process has open.
+func mapsOf(b *testing.B, pid int) (sum int) {
+	b.Helper()
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fdinfo/*", pid)) // fails only for a bad pattern
+	sizeAndID, seen := regexp.MustCompile(`memlock:\s+(\d+)\nmap_id:\s+(\d+)`), map[string]bool{}
+	for _, file := range files {
+		text, _ := os.ReadFile(file) // it may be closed meanwhile
+		if m := sizeAndID.FindStringSubmatch(string(text)); m != nil && !seen[m[2]] {
+			size, _ := strconv.Atoi(m[1])
+			sum, seen[m[2]] = sum+size, true
+		}
+	}
+	if sum == 0 {
+		b.Fatalf("process %d has no maps", pid)
+	}
+	return sum
 }
