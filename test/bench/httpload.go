@@ -55,7 +55,7 @@ func (e *httpEnd) add(fd int) error {
 	return unix.EpollCtl(e.poll, unix.EPOLL_CTL_ADD, fd, &unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(fd)})
 }
 
-// wait calls fn for each connection that has something to read. It waits for one at most for a while.
+// wait calls fn for each connection that has something to read. It waits for the first one no longer than most.
 func (e *httpEnd) wait(most time.Duration, fn func(fd int) error) error {
 	if most < time.Second { // epoll_wait counts in milliseconds
 		_, _ = unix.Ppoll([]unix.PollFd{{Fd: int32(e.poll), Events: unix.POLLIN}}, new(unix.NsecToTimespec(max(0, most.Nanoseconds()))), nil)

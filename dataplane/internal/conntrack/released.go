@@ -166,24 +166,12 @@ func (t *Table) copyRecord(k record.Key, r *record.Record, changed bool) error {
 	if err != nil {
 		return err
 	}
-	parts := r.Flags & partFlags
-	// The handshake may have ended since an earlier copy.
-	behind := found && r.Established(k.Protocol) && !has.Established(k.Protocol) && !has.Ended() && has.Opener() == r.Opener()
-	if found && !changed && !behind && parts&^has.Flags == 0 {
-		return nil
-	}
 	merged := *r
-	if found && has.HasContainer() { // the program of that container is the first one to be replaced
-		if parts == 0 && !behind {
-			return nil
-		}
-		merged.Head = has.Head
-		merged.Pending, merged.Last, merged.Acked = has.Pending, has.Last, has.Acked
-		merged.Flags = has.Flags&^partFlags | parts&^record.Introduced
-		if behind {
-			merged.Flags |= r.Flags & (abi.CTSeenReply | record.Assured)
-			merged.Side[0].TCP, merged.Side[1].TCP, merged.ExpiresSeconds = r.Side[0].TCP, r.Side[1].TCP, r.ExpiresSeconds
-		}
+	if found {
+		merged = merge(*r, has, k.Protocol, changed)
+	}
+	if found && merged == has {
+		return nil
 	}
 	if err := t.records()[k.Family()].Put(k.Bytes(), &merged); err != nil {
 		return err
@@ -196,6 +184,37 @@ func (t *Table) copyRecord(k record.Key, r *record.Record, changed bool) error {
 		t.node.Objs.OverflowUse().Links.Add(1)
 	}
 	return nil
+}
+
+// merge returns the record of a connection that old programs know as old, and today's as has.
+func merge(old, has record.Record, protocol uint8, changed bool) record.Record {
+	parts, open := old.Flags&partFlags, !old.Ended() && !has.Ended()
+	switch {
+	case open && old.HasContainer() && has.HasContainer() && old.Opener() != has.Opener():
+		// The first packet that today's program saw was a reply.
+		old.Flags |= abi.CTSeenReply
+		old.Pending, old.Last, old.Acked = has.Pending, has.Last, has.Acked
+		return withProgress(old, has)
+	case open && old.Established(protocol) && !has.Established(protocol) && old.Opener() == has.Opener():
+		has = withProgress(has, old) // the handshake has ended since an earlier copy
+	}
+	switch {
+	case !changed && parts&^has.Flags == 0, has.HasContainer() && parts == 0:
+		return has
+	case has.HasContainer(): // the program of that container is the first one to be replaced
+		old.Head, old.Pending, old.Last, old.Acked = has.Head, has.Pending, has.Last, has.Acked
+		old.Flags = has.Flags&^partFlags | parts&^record.Introduced
+	}
+	return old
+}
+
+// withProgress adds to a record the packets that another one of its connection has seen.
+func withProgress(r, other record.Record) record.Record {
+	r.Flags |= other.Flags & (abi.CTSeenReply | record.Assured)
+	r.Side[0].TCP |= other.Side[0].TCP
+	r.Side[1].TCP |= other.Side[1].TCP
+	r.ExpiresSeconds = max(r.ExpiresSeconds, other.ExpiresSeconds)
+	return r
 }
 
 // ServeOldProxy keeps the pins ct4 and ct6 as a release's DNS proxy needs them: it does not start without them, and
