@@ -139,6 +139,7 @@ func (w *testCluster) churn(leader *testcluster.Machine) {
 			i := events/200*100 + events%100
 			pod := largePod(30**largeNodes+i, i%*largeNodes)
 			pod.Incarnation = uint64(began.UnixNano())
+			pod.ContainerId, pod.CniNetwork = "", "" // the other nodes never report that they can read these fields
 			e := &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}
 			if events%200 >= 100 {
 				e.Payload = &eventpb.Event_EndpointDeleted{EndpointDeleted: &eventpb.EndpointDeleted{Ref: pod.Ref, Incarnation: pod.Incarnation}}
