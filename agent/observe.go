@@ -56,6 +56,7 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 	o.events = monitor.New(monitor.Config{
 		Node:     n.Node,
 		Kernel:   e.kernel.Events,
+		Reply:    e.kernel.Reply,
 		ProxyDir: proxyDir,
 		InForce:  e.loop.InForce,
 		Earlier:  e.loop.Earlier,

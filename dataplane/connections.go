@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/netip"
+	"time"
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
@@ -17,6 +18,16 @@ type Flow = datapath.Flow
 // is added or removed during the call, fn may get it once, twice or not at all.
 func (d *Dataplane) Flows(ctx context.Context, fn func(Flow) error) error {
 	return d.flows.Flows(ctx, fn)
+}
+
+// Reply returns what has come back for a connection that an event has reported.
+func (d *Dataplane) Reply(ctx context.Context, o datapath.Opening) (datapath.Reply, error) {
+	return d.flows.Reply(ctx, o)
+}
+
+// UnansweredForwards calls fn for each client that the node has forwarded to another machine, without a reply so far.
+func (d *Dataplane) UnansweredForwards(ctx context.Context, fn func(o datapath.Opening, idle time.Duration)) error {
+	return d.flows.UnansweredForwards(ctx, fn)
 }
 
 // EachFlow does the same as Flows, for a caller that has only the maps.

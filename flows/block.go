@@ -34,6 +34,7 @@ type block struct {
 	// encoded is set until [block.load] has decoded the flows. encodedFlows is their number, unless they are packed.
 	encoded      []byte
 	encodedFlows int
+	packed       bool
 }
 
 // ending says what happened after a block. The numbers are stored in files.
@@ -136,7 +137,12 @@ func (b *block) flowsProto() *flowpb.Block {
 				QueryType: uint32(r.QueryType), Rcode: uint32(r.RCode), QueryString: uint32(r.Query),
 			}
 		}
-		pb.Flows = append(pb.Flows, out)
+		f.encodeReplies(out)
+		if f.isLate() {
+			pb.Late = append(pb.Late, out)
+		} else {
+			pb.Flows = append(pb.Flows, out)
+		}
 	}
 	for _, text := range strings.all {
 		if !utf8.ValidString(text) { // protobuf would refuse the whole block
@@ -160,9 +166,17 @@ func decodeBlock(raw []byte) (*block, error) {
 	return b, b.load()
 }
 
+// The large fields of a [flowpb.Block].
+const (
+	fieldStrings   = 6
+	fieldAddresses = 7
+	fieldFlows     = 8
+	fieldPacked    = 11
+	fieldLate      = 16
+)
+
 // decodeHead reads all of a block but its flows, which is much faster. The block refers to raw until it is loaded.
 func decodeHead(raw []byte) (*block, error) {
-	const fieldStrings, fieldAddresses, fieldFlows, fieldPacked = 6, 7, 8, 11
 	var head []byte
 	flows := 0
 	for rest := raw; len(rest) > 0; {
@@ -170,7 +184,7 @@ func decodeHead(raw []byte) (*block, error) {
 		if size < 0 {
 			return nil, protowire.ParseError(size)
 		}
-		if field == fieldFlows {
+		if field == fieldFlows || field == fieldLate {
 			flows++
 		} else if field != fieldStrings && field != fieldAddresses && field != fieldPacked {
 			head = append(head, rest[:size]...)
@@ -184,7 +198,7 @@ func decodeHead(raw []byte) (*block, error) {
 	b := &block{
 		fromNS: pb.FromUnixNs, toNS: pb.ToUnixNs, gap: pb.Gap, ending: ending(pb.Ending), resumesNS: pb.ResumesUnixNs,
 		lost: pb.Lost, lostTotal: pb.LostTotal, overflowed: pb.Overflowed,
-		summed: pb.Summed, coarse: pb.Coarse, encoded: raw, encodedFlows: flows,
+		summed: pb.Summed, coarse: pb.Coarse, encoded: raw, encodedFlows: flows, packed: pb.Summed,
 	}
 	for _, p := range pb.Pieces {
 		b.pieces = append(b.pieces, piece{segment: p.Segment, from: p.From, to: p.To})
@@ -193,11 +207,21 @@ func decodeHead(raw []byte) (*block, error) {
 }
 
 // load decodes the flows, unless the block has them. The error is a [problemError].
-func (b *block) load() error {
+func (b *block) load() error { return b.loadOf(nil) }
+
+// loadOf is like load. If client is not nil, the block may lack the flows of other clients.
+func (b *block) loadOf(client func(pod string) bool) error {
 	if b.encoded == nil {
 		return nil
 	}
-	pb, err := unpack(b.encoded)
+	raw, err := b.unpack()
+	if client != nil {
+		raw = flowsOfClient(raw, client)
+	}
+	pb := new(flowpb.Block)
+	if err == nil {
+		err = proto.Unmarshal(raw, pb)
+	}
 	if err == nil {
 		err = b.setFlows(pb)
 	}
@@ -207,17 +231,21 @@ func (b *block) load() error {
 	return nil
 }
 
-// unpack returns the message that has the flows of an encoded block.
-func unpack(raw []byte) (*flowpb.Block, error) {
+// unpack returns the encoded message that has the flows of the block.
+func (b *block) unpack() ([]byte, error) {
+	if !b.packed {
+		return b.encoded, nil
+	}
 	pb := new(flowpb.Block)
-	if err := proto.Unmarshal(raw, pb); err != nil || !pb.Summed {
-		return pb, err
+	if err := proto.Unmarshal(b.encoded, pb); err != nil {
+		return nil, err
 	}
 	z, err := decompressor()
 	if err != nil {
 		return nil, err
 	}
-	if raw, err = z.DecodeAll(pb.Packed, nil); err != nil {
+	raw, err := z.DecodeAll(pb.Packed, nil)
+	if err != nil {
 		return nil, err
 	}
 	inner, err := decodeHead(raw)
@@ -227,7 +255,7 @@ func unpack(raw []byte) (*flowpb.Block, error) {
 	if inner.encodedFlows > MaxSummaryFlows { // few bytes from another node must not fill the memory
 		return nil, fmt.Errorf("a summary has %d rows", inner.encodedFlows)
 	}
-	return pb, proto.Unmarshal(raw, pb)
+	return raw, nil
 }
 
 func (b *block) setFlows(pb *flowpb.Block) error {
@@ -239,8 +267,8 @@ func (b *block) setFlows(pb *flowpb.Block) error {
 		}
 	}
 	texts := append([]string{""}, pb.Strings...)
-	b.flows = make([]Flow, len(pb.Flows))
-	for i, f := range pb.Flows {
+	b.flows = make([]Flow, len(pb.Flows)+len(pb.Late))
+	for i, f := range append(pb.Flows, pb.Late...) {
 		r := f.Request
 		indexes := []uint32{f.SourceName, f.DestinationName, r.GetProtocol(), r.GetMethod(), r.GetPath(), r.GetHost(), r.GetRule(), r.GetProblem()}
 		for _, index := range slices.Concat(indexes, f.Rules, f.DnsNames) {
@@ -268,6 +296,7 @@ func (b *block) setFlows(pb *flowpb.Block) error {
 			Context: f.Context,
 			Spread:  Spread{Varies(f.Varies), uint8(f.SourceBits), uint8(f.DestinationBits), uint16(f.FirstPort), uint16(f.LastPort)},
 		}
+		b.flows[i].decodeReplies(f)
 		for _, index := range f.DnsNames {
 			b.flows[i].DstNames = append(b.flows[i].DstNames, texts[index])
 		}

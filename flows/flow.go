@@ -84,6 +84,8 @@ type Flow struct {
 	Context uint32
 	// Spread is set in a row of a summary that joins different keys. Key is then that of the row's first flow.
 	Spread Spread
+	// Replies says what the server did with the connections. It is zero in older records.
+	Replies Replies
 }
 
 // MaxPause is how long before a period readers look for a clean stop; see [Gap.Stopped].

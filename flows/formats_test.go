@@ -58,7 +58,7 @@ func listing(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	laterFields := strings.NewReplacer(fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v", Spread{}), "", " Stopped:false", "", " Stopped:true", "")
+	laterFields := strings.NewReplacer(fmt.Sprintf(" DstNames:[] Context:0 Spread:%+v Replies:%+v", Spread{}, Replies{}), "", " Stopped:false", "", " Stopped:true", "")
 	return laterFields.Replace(b.String())
 }
 

@@ -179,6 +179,8 @@ type window struct {
 	endsStopped  *bool  // what the block after the period says of the last gap; nil: there was none
 	flow         func(*Flow) error
 	gap          func(Gap) error
+	withLate     bool
+	client       func(pod string) bool // nil: all
 }
 
 func (w *window) block(b *block) error {
@@ -195,7 +197,7 @@ func (w *window) block(b *block) error {
 		w.damage = ""
 		return nil
 	}
-	if err := b.load(); err != nil {
+	if err := b.loadOf(w.client); err != nil {
 		return err
 	}
 	// One block begins where the last one ended, unless nothing was recorded in between, or a file is lost.
@@ -213,7 +215,7 @@ func (w *window) block(b *block) error {
 	w.seenTo = max(w.seenTo, b.toNS)
 	for i := range b.flows {
 		f := &b.flows[i]
-		if f.LastNS < w.fromNS || f.FirstNS > w.toNS {
+		if f.LastNS < w.fromNS || f.FirstNS > w.toNS || f.isLate() && !w.withLate || w.client != nil && !w.client(f.SrcName) {
 			continue
 		}
 		if err := w.flow(f); err != nil {

@@ -21,6 +21,10 @@ func (s *Store) ReadFinest(ctx context.Context, fromNS, toNS int64, flow func(*F
 // and have joined nothing but pods.
 func (s *Store) ReadFast(ctx context.Context, fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) error {
 	snap := s.snapshot()
+	return newWindow(fromNS, toNS, flow, gap).readAll(ctx, snap, snap.hasLargeDetails(fromNS, toNS))
+}
+
+func (snap *snapshot) hasLargeDetails(fromNS, toNS int64) bool {
 	var size float64
 	for _, seg := range snap.segments {
 		part := 1.0
@@ -29,7 +33,7 @@ func (s *Store) ReadFast(ctx context.Context, fromNS, toNS int64, flow func(*Flo
 		}
 		size += part * float64(seg.end)
 	}
-	return newWindow(fromNS, toNS, flow, gap).readAll(ctx, snap, size > smallDetails)
+	return size > smallDetails
 }
 
 // readAll reports each block of the summaries or else its details, and then the details that have no summary yet.

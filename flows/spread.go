@@ -88,14 +88,18 @@ func replaceIDs(path, by string) string {
 
 // join adds another flow to a row. The one that came first is the example.
 func (f *Flow) join(other *Flow) {
-	sum := *f
-	if other.FirstRevision < f.FirstRevision || other.FirstRevision == f.FirstRevision && other.FirstNS < f.FirstNS {
-		sum = *other
+	sum, second := *f, other
+	earlier := other.FirstRevision < f.FirstRevision || other.FirstRevision == f.FirstRevision && other.FirstNS < f.FirstNS
+	if f.isLate() || earlier && !other.isLate() {
+		sum, second = *other, f
 	}
 	sum.Spread = spreadOf(f, other)
-	sum.FirstNS, sum.LastNS = min(f.FirstNS, other.FirstNS), max(f.LastNS, other.LastNS)
-	sum.LastRevision = max(f.LastRevision, other.LastRevision)
-	sum.Count, sum.LatencyNS = f.Count+other.Count, f.LatencyNS+other.LatencyNS
+	sum.Replies.Add(&second.Replies)
+	if !second.isLate() {
+		sum.FirstNS, sum.LastNS = min(f.FirstNS, other.FirstNS), max(f.LastNS, other.LastNS)
+		sum.LastRevision = max(f.LastRevision, other.LastRevision)
+		sum.Count, sum.LatencyNS = f.Count+other.Count, f.LatencyNS+other.LatencyNS
+	}
 	*f = sum
 }
 
@@ -148,7 +152,7 @@ func (f *Flow) rowKey() rowKey {
 		k.Src, k.SrcName = masked(f.Src, 0), Workload(f.SrcName)
 		k.spread.Varies, k.spread.SrcBits = k.spread.Varies&^VariesSrc, 0
 	}
-	if f.Context != 0 && f.DstName != "" {
+	if f.Context != 0 && f.DstName != "" && f.Replies.Failed().Count == 0 { // a backend that fails keeps its name
 		k.Dst, k.DstName = masked(f.Dst, 0), Workload(f.DstName)
 		k.spread.Varies, k.spread.DstBits = k.spread.Varies&^VariesDst, 0
 	}

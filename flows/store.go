@@ -45,7 +45,7 @@ const (
 const segmentParts = 16
 
 // maxFlows limits the distinct flows that are counted between two blocks. Each needs about
-// 250 bytes.
+// 450 bytes.
 const maxFlows = 100_000
 
 // followBuffer is how many flows can wait for a slow follower.
@@ -229,12 +229,15 @@ func (s *Store) Observe(f Flow, holder int) {
 	key := f.countKey()
 	have, ok := s.counts[key]
 	switch {
+	case ok && have.isLate():
+		f.Replies.Add(&have.Replies)
+		*have = f
 	case ok:
+		have.Replies.Add(&f.Replies)
 		have.LastNS, have.LastRevision = max(have.LastNS, f.LastNS), max(have.LastRevision, f.LastRevision)
 		have.Count += f.Count
 		have.LatencyNS += f.LatencyNS
-	case len(s.counts)+s.held[holder] >= maxFlows, // the holder already has as many flows as are still free
-		!s.requests.take(&f.Key, holder):
+	case s.isFull(holder), !s.requests.take(&f.Key, holder):
 		s.overflowed += f.Count
 	default:
 		f := f
@@ -242,6 +245,9 @@ func (s *Store) Observe(f Flow, holder int) {
 		s.held[holder]++
 	}
 }
+
+// isFull reports whether a holder has as many flows as are still free.
+func (s *Store) isFull(holder int) bool { return len(s.counts)+s.held[holder] >= maxFlows }
 
 // Overflow notes that events are missing, because there were too many different ones.
 func (s *Store) Overflow(events uint64) {

@@ -113,6 +113,9 @@ func (t *trend) note(b *block) {
 	defer t.mu.Unlock()
 	for i := range b.flows {
 		f := &b.flows[i]
+		if f.isLate() {
+			continue
+		}
 		at := t.slots[f.LastNS/slotNS]
 		if at == nil {
 			at = new(Slot)

@@ -45,6 +45,8 @@ type Block struct {
 	LostTotal uint64   `protobuf:"varint,10,opt,name=lost_total,json=lostTotal,proto3" json:"lost_total,omitempty"` // the kernel's count of lost events at the end of the period
 	// With gap: the end of the block at which recording had stopped cleanly. 0: it had not. 1: the record was empty.
 	ResumesUnixNs int64 `protobuf:"varint,15,opt,name=resumes_unix_ns,json=resumesUnixNs,proto3" json:"resumes_unix_ns,omitempty"`
+	// Rows with a count of 0. They have replies to connections that an earlier block has counted.
+	Late []*Flow `protobuf:"bytes,16,rep,name=late,proto3" json:"late,omitempty"`
 	// The rest is only in summaries of format 2.
 	Packed        []byte   `protobuf:"bytes,11,opt,name=packed,proto3" json:"packed,omitempty"`  // a Block with strings, addresses and flows, compressed with zstd
 	Pieces        []*Piece `protobuf:"bytes,12,rep,name=pieces,proto3" json:"pieces,omitempty"`  // the details that it sums up; only on their node
@@ -159,6 +161,13 @@ func (x *Block) GetResumesUnixNs() int64 {
 		return x.ResumesUnixNs
 	}
 	return 0
+}
+
+func (x *Block) GetLate() []*Flow {
+	if x != nil {
+		return x.Late
+	}
+	return nil
 }
 
 func (x *Block) GetPacked() []byte {
@@ -280,8 +289,14 @@ type Flow struct {
 	DestinationBits uint32 `protobuf:"varint,25,opt,name=destination_bits,json=destinationBits,proto3" json:"destination_bits,omitempty"`
 	FirstPort       uint32 `protobuf:"varint,26,opt,name=first_port,json=firstPort,proto3" json:"first_port,omitempty"`
 	LastPort        uint32 `protobuf:"varint,27,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The fields of flows.Replies.
+	AllAnswered   bool   `protobuf:"varint,28,opt,name=all_answered,json=allAnswered,proto3" json:"all_answered,omitempty"` // in the place of answered: it has the count, the last time and the last revision of the flow
+	Answered      *Tally `protobuf:"bytes,29,opt,name=answered,proto3" json:"answered,omitempty"`
+	Refused       *Tally `protobuf:"bytes,30,opt,name=refused,proto3" json:"refused,omitempty"`
+	Unanswered    *Tally `protobuf:"bytes,31,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
+	AtServer      bool   `protobuf:"varint,32,opt,name=at_server,json=atServer,proto3" json:"at_server,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Flow) Reset() {
@@ -503,6 +518,103 @@ func (x *Flow) GetLastPort() uint32 {
 	return 0
 }
 
+func (x *Flow) GetAllAnswered() bool {
+	if x != nil {
+		return x.AllAnswered
+	}
+	return false
+}
+
+func (x *Flow) GetAnswered() *Tally {
+	if x != nil {
+		return x.Answered
+	}
+	return nil
+}
+
+func (x *Flow) GetRefused() *Tally {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
+func (x *Flow) GetUnanswered() *Tally {
+	if x != nil {
+		return x.Unanswered
+	}
+	return nil
+}
+
+func (x *Flow) GetAtServer() bool {
+	if x != nil {
+		return x.AtServer
+	}
+	return false
+}
+
+// Tally counts the connections of a flow that had one result.
+type Tally struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Count uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
+	// How long before the flow's last time and last revision the last of them was opened.
+	EarlierNs        int64 `protobuf:"zigzag64,2,opt,name=earlier_ns,json=earlierNs,proto3" json:"earlier_ns,omitempty"`
+	EarlierRevisions int64 `protobuf:"zigzag64,3,opt,name=earlier_revisions,json=earlierRevisions,proto3" json:"earlier_revisions,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *Tally) Reset() {
+	*x = Tally{}
+	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tally) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tally) ProtoMessage() {}
+
+func (x *Tally) ProtoReflect() protoreflect.Message {
+	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tally.ProtoReflect.Descriptor instead.
+func (*Tally) Descriptor() ([]byte, []int) {
+	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Tally) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *Tally) GetEarlierNs() int64 {
+	if x != nil {
+		return x.EarlierNs
+	}
+	return 0
+}
+
+func (x *Tally) GetEarlierRevisions() int64 {
+	if x != nil {
+		return x.EarlierRevisions
+	}
+	return 0
+}
+
 // Request is an HTTP request, the start of a TLS connection, or a DNS question. All fields except status,
 // latency_ns, query_type, rcode and query_string are indexes of strings.
 type Request struct {
@@ -524,7 +636,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
+	mi := &file_flows_flowpb_flow_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +648,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
+	mi := &file_flows_flowpb_flow_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +661,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{3}
+	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Request) GetProtocol() uint32 {
@@ -633,7 +745,7 @@ var File_flows_flowpb_flow_proto protoreflect.FileDescriptor
 
 const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
-	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xc5\x03\n" +
+	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xee\x03\n" +
 	"\x05Block\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -651,7 +763,8 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
 	"lost_total\x18\n" +
 	" \x01(\x04R\tlostTotal\x12&\n" +
-	"\x0fresumes_unix_ns\x18\x0f \x01(\x03R\rresumesUnixNs\x12\x16\n" +
+	"\x0fresumes_unix_ns\x18\x0f \x01(\x03R\rresumesUnixNs\x12'\n" +
+	"\x04late\x18\x10 \x03(\v2\x13.varve.flow.v1.FlowR\x04late\x12\x16\n" +
 	"\x06packed\x18\v \x01(\fR\x06packed\x12,\n" +
 	"\x06pieces\x18\f \x03(\v2\x14.varve.flow.v1.PieceR\x06pieces\x12\x16\n" +
 	"\x06coarse\x18\r \x01(\bR\x06coarse\x12\x16\n" +
@@ -659,7 +772,7 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x05Piece\x12\x18\n" +
 	"\asegment\x18\x01 \x01(\x03R\asegment\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x03R\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x03R\x02to\"\xcf\x06\n" +
+	"\x02to\x18\x03 \x01(\x03R\x02to\"\xa7\b\n" +
 	"\x04Flow\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\rR\x06source\x12 \n" +
 	"\vdestination\x18\x02 \x01(\rR\vdestination\x12\x1f\n" +
@@ -691,7 +804,19 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"\x10destination_bits\x18\x19 \x01(\rR\x0fdestinationBits\x12\x1d\n" +
 	"\n" +
 	"first_port\x18\x1a \x01(\rR\tfirstPort\x12\x1b\n" +
-	"\tlast_port\x18\x1b \x01(\rR\blastPort\"\xa2\x02\n" +
+	"\tlast_port\x18\x1b \x01(\rR\blastPort\x12!\n" +
+	"\fall_answered\x18\x1c \x01(\bR\vallAnswered\x120\n" +
+	"\banswered\x18\x1d \x01(\v2\x14.varve.flow.v1.TallyR\banswered\x12.\n" +
+	"\arefused\x18\x1e \x01(\v2\x14.varve.flow.v1.TallyR\arefused\x124\n" +
+	"\n" +
+	"unanswered\x18\x1f \x01(\v2\x14.varve.flow.v1.TallyR\n" +
+	"unanswered\x12\x1b\n" +
+	"\tat_server\x18  \x01(\bR\batServer\"i\n" +
+	"\x05Tally\x12\x14\n" +
+	"\x05count\x18\x01 \x01(\x04R\x05count\x12\x1d\n" +
+	"\n" +
+	"earlier_ns\x18\x02 \x01(\x12R\tearlierNs\x12+\n" +
+	"\x11earlier_revisions\x18\x03 \x01(\x12R\x10earlierRevisions\"\xa2\x02\n" +
 	"\aRequest\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\rR\x06method\x12\x12\n" +
@@ -720,22 +845,27 @@ func file_flows_flowpb_flow_proto_rawDescGZIP() []byte {
 	return file_flows_flowpb_flow_proto_rawDescData
 }
 
-var file_flows_flowpb_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_flows_flowpb_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_flows_flowpb_flow_proto_goTypes = []any{
 	(*Block)(nil),   // 0: varve.flow.v1.Block
 	(*Piece)(nil),   // 1: varve.flow.v1.Piece
 	(*Flow)(nil),    // 2: varve.flow.v1.Flow
-	(*Request)(nil), // 3: varve.flow.v1.Request
+	(*Tally)(nil),   // 3: varve.flow.v1.Tally
+	(*Request)(nil), // 4: varve.flow.v1.Request
 }
 var file_flows_flowpb_flow_proto_depIdxs = []int32{
 	2, // 0: varve.flow.v1.Block.flows:type_name -> varve.flow.v1.Flow
-	1, // 1: varve.flow.v1.Block.pieces:type_name -> varve.flow.v1.Piece
-	3, // 2: varve.flow.v1.Flow.request:type_name -> varve.flow.v1.Request
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	2, // 1: varve.flow.v1.Block.late:type_name -> varve.flow.v1.Flow
+	1, // 2: varve.flow.v1.Block.pieces:type_name -> varve.flow.v1.Piece
+	4, // 3: varve.flow.v1.Flow.request:type_name -> varve.flow.v1.Request
+	3, // 4: varve.flow.v1.Flow.answered:type_name -> varve.flow.v1.Tally
+	3, // 5: varve.flow.v1.Flow.refused:type_name -> varve.flow.v1.Tally
+	3, // 6: varve.flow.v1.Flow.unanswered:type_name -> varve.flow.v1.Tally
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_flows_flowpb_flow_proto_init() }
@@ -749,7 +879,7 @@ func file_flows_flowpb_flow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flows_flowpb_flow_proto_rawDesc), len(file_flows_flowpb_flow_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

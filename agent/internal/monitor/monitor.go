@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -27,6 +28,8 @@ type Config struct {
 	Node string
 	// Kernel calls a function for each event of the BPF programs.
 	Kernel func(context.Context, func(dataplane.Event) error) error
+	// Reply asks conntrack what has come back for a connection. It may be nil.
+	Reply func(context.Context, datapath.Opening) (datapath.Reply, error)
 	// ProxyDir is the folder of the node's proxy; empty: it has none.
 	ProxyDir string
 	InForce  func() (fsm.View, *projections.Tables)
@@ -47,6 +50,7 @@ type Events struct {
 	contexts  *flowcontext.Tracker
 	late      late
 	probes    probes
+	replies   *replies
 	counter   atomic.Pointer[func(*explain.Event, flows.Flow)]
 }
 
@@ -58,12 +62,14 @@ func New(c Config) *Events {
 		explainer: explain.New(c.Node, c.InForce),
 		contexts:  flowcontext.New(c.Node),
 		probes:    probes{newest: c.Newest},
+		replies:   newReplies(c),
 	}
 }
 
 // Run reads the events of the kernel and of the proxy.
 func (x *Events) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { x.replies.run(ctx); return nil })
 	if x.cfg.ProxyDir != "" {
 		g.Go(func() error { x.followRequests(ctx); return nil })
 		g.Go(func() error { newQuestions(x).follow(ctx); return nil })
@@ -113,7 +119,15 @@ func (x *Events) count(e *explain.Event, f *flows.Flow, holder int) {
 
 func (x *Events) record(e *explain.Event, f *flows.Flow, holder int) {
 	x.contexts.Describe(f, e.View, e.Source.Endpoint, e.Dest.Endpoint)
+	allowed := f.Verdict != flows.Dropped
+	f.Replies.AtServer = allowed && e.Source.Endpoint != nil && e.Source.Endpoint.Node != x.cfg.Node
+	if allowed && e.Request != nil {
+		setReply(f, replyTo(&f.Request))
+	}
 	x.cfg.Recorded.Observe(*f, holder)
+	if allowed && e.Request == nil {
+		x.replies.add(e, f, holder)
+	}
 }
 
 // counts reports whether anybody takes flows.

@@ -28,6 +28,7 @@ type Table struct {
 
 	collecting sync.Mutex // two counts at the same time would correct twice
 	released   released
+	forwarders forwarders
 }
 
 // New returns the connections of a node. report gets an event for each connection that the table imports.
