@@ -121,7 +121,7 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	if j.announcer, err = self.Announce(ctx, self.Config{
 		Finder: n.finderOf(n.machine), Version: n.Version, Zone: n.Zone, Worker: n.Worker, KubeAPIServer: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
 		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), LBMode: n.lbMode(), Native: n.Native, TakesNative: h.tunnel.Native(), Log: n.log, Facts: j.facts, Keys: j.keys,
-		BeforeAppend: h.tunnel.AttachAtNewAddresses,
+		BeforeAppend: h.tunnel.AttachAtNewAddresses, Settings: n.recordedSettings(),
 	}); err != nil {
 		return j, err
 	}

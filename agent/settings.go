@@ -2,13 +2,18 @@ package agent
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 
 	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/model/edge"
@@ -55,6 +60,48 @@ func (c *Config) enforcement() fsm.Enforcement {
 		return fsm.EnforceDefault
 	}
 	return fsm.Enforcement(c.EnablePolicy)
+}
+
+// notInSettings matches the characters that the log may refuse in a setting.
+var notInSettings = regexp.MustCompile(`[^!-~]`)
+
+// recordedSettings returns the settings for the log that can break connections, and have no field of their own there.
+func (c *Config) recordedSettings() []string {
+	const maxValue = 200
+	services := cmp.Or(c.Services, new(dataplane.ServiceSpec))
+	var all []string
+	add := func(flag string, value any) {
+		all = append(all, fmt.Sprintf("%s=%.*s", flag, maxValue, notInSettings.ReplaceAllString(fmt.Sprint(value), "?")))
+	}
+	addCIDR := func(flag string, cidr netip.Prefix) {
+		if cidr.IsValid() {
+			add(flag, cidr)
+		}
+	}
+	add("enable-ipv4", c.EnableIPv4)
+	add("enable-ipv6", c.EnableIPv6)
+	add("routing-mode", map[bool]string{true: "native", false: "tunnel"}[c.Native])
+	add("auto-direct-node-routes", c.DirectRoutes)
+	add("tunnel-port", c.TunnelPort)
+	if !c.FindMTU {
+		add("mtu", c.MTU)
+	}
+	add("enable-ipv4-masquerade", c.IPv4Masquerade)
+	add("enable-ipv6-masquerade", c.IPv6Masquerade)
+	add("enable-bpf-masquerade", services.Masquerade)
+	addCIDR("ipv4-native-routing-cidr", c.IPv4NativeRouting)
+	addCIDR("ipv6-native-routing-cidr", c.IPv6NativeRouting)
+	add("enable-ip-masq-agent", c.MasqFile != "")
+	add("open-host-firewall", !c.LeaveHostFirewall)
+	add("kube-proxy-replacement", c.Services != nil)
+	add("bpf-lb-sock", services.Sockets)
+	add("bpf-lb-sock-hostns-only", services.HostSockets)
+	if len(services.Devices) > 0 {
+		add("devices", strings.Join(services.Devices, ","))
+	}
+	add("dns-proxy", c.DNSProxy)
+	add("sockops-enable", c.SockOps)
+	return all
 }
 
 // lbMode returns the mode for the log. Containers with IPVLAN get no packets from the tunnel.

@@ -63,7 +63,7 @@ func (s *State) nodeUpdated(c *change, u *eventpb.NodeUpdated) error {
 	}
 	n.Keys, n.PeerAddress, n.Version, n.Zone, n.Worker = old.Keys, old.PeerAddress, old.Version, old.Zone, old.Worker
 	n.Labels, n.Native, n.LocalAddresses, n.Enforcement, n.LBMode = old.Labels, old.Native, old.LocalAddresses, old.Enforcement, old.LBMode
-	n.Gateways = old.Gateways
+	n.Gateways, n.Settings = old.Gateways, old.Settings
 	return s.setNode(c, n, false)
 }
 

@@ -133,6 +133,12 @@ func canonNode(b []byte, n *Node) []byte {
 			b = appendAddr(b, a)
 		}
 	}
+	if len(n.Settings) > 0 {
+		b = appendUint(append(b, 22), uint64(len(n.Settings)))
+		for _, s := range n.Settings {
+			b = appendString(b, s)
+		}
+	}
 	if n.Encryption != nil {
 		b = n.Encryption.canon(append(b, 50))
 	}

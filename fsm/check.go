@@ -270,9 +270,9 @@ func nodeRow(j *eventpb.NodeJoined, exact bool) (Node, error) {
 	n := Node{
 		Name: j.GetName(), KubeAPIServer: j.GetKubeApiserver(), AuditMode: j.GetPolicyAuditMode(),
 		ServerID: j.GetServerId(), PeerAddress: j.GetPeerAddress(), Version: j.GetVersion(), Zone: j.GetZone(), Worker: j.GetWorker(), Labels: j.GetLabels(), Native: j.GetNative(),
-		Enforcement: Enforcement(j.GetEnablePolicy()), LBMode: j.GetLbMode(),
+		Enforcement: Enforcement(j.GetEnablePolicy()), LBMode: j.GetLbMode(), Settings: j.GetSettings(),
 	}
-	if err := cmp.Or(n.Enforcement.check(), edge.CheckLBMode(n.LBMode)); err != nil {
+	if err := cmp.Or(n.Enforcement.check(), edge.CheckLBMode(n.LBMode), checkSettings(n.Settings)); err != nil {
 		return Node{}, err
 	}
 	if err := checkLabels(n.Labels); err != nil {
@@ -326,6 +326,24 @@ func nodeRow(j *eventpb.NodeJoined, exact bool) (Node, error) {
 		n.EndpointCIDRs = append(n.EndpointCIDRs, p)
 	}
 	return n, nil
+}
+
+// Limits of [Node.Settings].
+const (
+	maxNodeSettings = 64
+	maxSettingText  = 256
+)
+
+func checkSettings(settings []string) error {
+	if len(settings) > maxNodeSettings {
+		return fmt.Errorf("settings: got %d, at most %d are allowed", len(settings), maxNodeSettings)
+	}
+	for i, s := range settings {
+		if err := checkText(s, maxSettingText, true); err != nil {
+			return fmt.Errorf("settings[%d]: %w", i, err)
+		}
+	}
+	return nil
 }
 
 // rangeOf parses a range of endpoint addresses.

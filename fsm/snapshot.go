@@ -120,11 +120,12 @@ func namespacePB(n *Namespace) *eventpb.SnapshotNamespace {
 	}
 }
 
-func nodePB(n *Node) *eventpb.SnapshotNode {
+// Event returns the event that describes the node, with all its ranges and without a key. It shares memory with the row.
+func (n *Node) Event() *eventpb.NodeJoined {
 	j := &eventpb.NodeJoined{
 		Name: n.Name, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.AuditMode, EnablePolicy: string(n.Enforcement),
 		ServerId: n.ServerID, PeerAddress: n.PeerAddress, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels, Native: n.Native, LbMode: n.LBMode,
-		Gateways: rawAddrs(n.Gateways),
+		Gateways: rawAddrs(n.Gateways), Settings: n.Settings,
 	}
 	for _, a := range n.Addresses {
 		j.Addresses = append(j.Addresses, a.AsSlice())
@@ -138,13 +139,17 @@ func nodePB(n *Node) *eventpb.SnapshotNode {
 	for _, a := range n.LocalAddresses {
 		j.LocalAddresses = append(j.LocalAddresses, a.AsSlice())
 	}
+	return j
+}
+
+func nodePB(n *Node) *eventpb.SnapshotNode {
 	var keys []*eventpb.SnapshotNodeKey
 	for _, k := range n.Keys {
 		keys = append(keys, &eventpb.SnapshotNodeKey{Key: k.Key[:], Revision: uint64(k.Revision)})
 	}
 	return &eventpb.SnapshotNode{
 		Keys:           keys,
-		Joined:         j,
+		Joined:         n.Event(),
 		Revision:       uint64(n.Revision),
 		JournalSeq:     n.JournalSeq,
 		NextEndpointId: n.NextEndpointID,

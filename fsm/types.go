@@ -149,6 +149,8 @@ type Node struct {
 	LocalAddresses []netip.Addr
 	// Gateways are the next hops of its default routes. Pools leave them out.
 	Gateways []netip.Addr
+	// Settings are as in [eventpb.NodeJoined].
+	Settings []string
 	// Encryption is nil if the node does not encrypt what it sends to other nodes. Changes
 	// of Encryption and OrchestratorLabels do not change Revision.
 	Encryption *Encryption

@@ -4196,7 +4196,9 @@ type NodeJoined struct {
 	Gateways [][]byte `protobuf:"bytes,21,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	// The fields with which a new cluster starts, as in UpgradeFinished. They count only if the
 	// log has no node yet.
-	Vocabulary    []string `protobuf:"bytes,22,rep,name=vocabulary,proto3" json:"vocabulary,omitempty"`
+	Vocabulary []string `protobuf:"bytes,22,rep,name=vocabulary,proto3" json:"vocabulary,omitempty"`
+	// Further settings of its agent on which traffic depends, each as FLAG=VALUE. Only audits read them.
+	Settings      []string `protobuf:"bytes,23,rep,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4381,6 +4383,13 @@ func (x *NodeJoined) GetGateways() [][]byte {
 func (x *NodeJoined) GetVocabulary() []string {
 	if x != nil {
 		return x.Vocabulary
+	}
+	return nil
+}
+
+func (x *NodeJoined) GetSettings() []string {
+	if x != nil {
+		return x.Settings
 	}
 	return nil
 }
@@ -14069,7 +14078,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tNamedPort\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bprotocol\x18\x02 \x01(\rR\bprotocol\x12\x12\n" +
-	"\x04port\x18\x03 \x01(\rR\x04port\"\xb4\x06\n" +
+	"\x04port\x18\x03 \x01(\rR\x04port\"\xd0\x06\n" +
 	"\n" +
 	"NodeJoined\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1c\n" +
@@ -14097,7 +14106,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\bgateways\x18\x15 \x03(\fR\bgateways\x12\x1e\n" +
 	"\n" +
 	"vocabulary\x18\x16 \x03(\tR\n" +
-	"vocabulary\x1a9\n" +
+	"vocabulary\x12\x1a\n" +
+	"\bsettings\x18\x17 \x03(\tR\bsettings\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb9\x01\n" +

@@ -34,8 +34,9 @@ type Config struct {
 	Worker, KubeAPIServer, PolicyAuditMode bool
 	Labels                                 map[string]string
 	Enforcement                            fsm.Enforcement
-	// LBMode is as in [eventpb.NodeJoined].
-	LBMode string
+	// LBMode and Settings are as in [eventpb.NodeJoined].
+	LBMode   string
+	Settings []string
 	// KeepsRanges says that the node keeps its earlier ranges while endpoints use them.
 	KeepsRanges bool
 	// Native is the setting. TakesNative is closed as soon as the node accepts packets without the tunnel.
@@ -198,7 +199,7 @@ func (n *Announcer) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 	joined := &eventpb.NodeJoined{
 		Name: n.Node, KubeApiserver: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode, EnablePolicy: string(n.Enforcement),
 		ServerId: n.ServerID, PeerAddress: own.peer, Version: n.Version, Zone: n.Zone, Worker: n.Worker, Labels: n.Labels,
-		Native: n.Native && (n.takesNative() || announcedNative(view, n.Node)),
+		Native: n.Native && (n.takesNative() || announcedNative(view, n.Node)), Settings: n.Settings,
 	}
 	if view.Corrected(fsm.CorrectionDirectServerReturn) || isEmpty(view) { // until then, some node may not read it
 		joined.LbMode = n.LBMode
@@ -256,6 +257,7 @@ func alreadyAnnounced(view fsm.View, j *eventpb.NodeJoined) bool {
 	sameRange := func(r netip.Prefix, text string) bool { return r.String() == text }
 	return n.KubeAPIServer == j.KubeApiserver && n.AuditMode == j.PolicyAuditMode && n.ServerID == j.ServerId && n.PeerAddress == j.PeerAddress &&
 		n.Version == j.Version && n.Zone == j.Zone && n.Worker == j.Worker && n.Native == j.Native && n.LBMode == j.LbMode && maps.Equal(n.Labels, j.Labels) &&
+		slices.Equal(n.Settings, j.Settings) &&
 		string(n.Enforcement) == j.EnablePolicy && slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) && slices.EqualFunc(n.Gateways, j.Gateways, sameAddress) &&
 		slices.EqualFunc(n.Addresses, j.Addresses, sameAddress) && slices.EqualFunc(n.TunnelAddresses, j.TunnelAddresses, sameAddress) && slices.EqualFunc(n.EndpointCIDRs[:len(n.EndpointCIDRs)-n.AddedRanges], j.EndpointCidrs, sameRange)
 }

@@ -31,6 +31,7 @@ func (w *kindsWriter) join(i int) {
 		EnablePolicy:    pick(w, "", "", "", "", "", "", "", "", "always", "never"),
 	}
 	joined.LbMode = []string{"dsr", "", "hybrid", "none"}[(i+len(joined.Labels["role"])+int(joined.Zone[0]))%4]
+	joined.Settings = []string{"enable-ipv4-masquerade=" + fmt.Sprint(joined.Zone == "a")}
 	if w.oneIn(2) {
 		joined.Corrections = fsm.View{}.MissingCorrections()
 		joined.Vocabulary = upgrade.Vocabulary()

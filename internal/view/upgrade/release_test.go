@@ -110,7 +110,7 @@ func TestAnUnfinishedUpgradeWritesOnlyWhatTheLastReleaseReads(t *testing.T) {
 		if i == 0 {
 			first := e.GetNodeJoined()
 			first.Vocabulary = slices.DeleteFunc(upgrade.Vocabulary(), func(field string) bool { return !known[field] })
-			first.Corrections = nil
+			first.Corrections, first.Settings = nil, nil
 		}
 		if enabled := e.GetCorrectionsEnabled(); enabled != nil && upgrade.Admit(state.View(), e) != nil {
 			known.keepOnly(enabled.Corrections) // the release's own corrections need not wait
