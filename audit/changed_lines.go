@@ -24,6 +24,9 @@ func changedLines(changes []*trial.Change, revision log.Revision) string {
 		if c.Pod != nil {
 			diff.WriteString(manifest.DiffFields(endpointStreams+c.Pod.Ref.String(), c.Pod.Before, c.Pod.After))
 		}
+		if c.Node != nil {
+			diff.WriteString(manifest.DiffFields("node/"+c.Node.Name, c.Node.Before, c.Node.After))
+		}
 	}
 	return diff.String()
 }
@@ -38,7 +41,7 @@ func (a *Auditor) flipLines(ctx context.Context, w *Why, view fsm.View) (string,
 			}
 		}
 	}
-	relabels := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet
+	relabels := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet || changesNode(e.Kind)
 	if !e.Kept || !relabels && undo.WhyNot(e.Kind) != "" {
 		return "", nil
 	}

@@ -38,6 +38,14 @@ type diagnoser struct {
 
 	// toService says that only a service can answer at the destination.
 	toService bool
+	// ports are those of the backends now.
+	ports []uint16
+	// avoidsServers says that the connection is allowed, and works only without the servers that fail.
+	avoidsServers bool
+	// oldest is the revision after which changes are tried.
+	oldest log.Revision
+	// undone are the changes that the remedy undoes.
+	undone []*trial.Change
 
 	changes []*trial.Change // the newest first
 	seen    map[string]log.Revision
@@ -78,11 +86,15 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	}
 	q.TimeNS = q.time(view)
 	d := &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, whole: view, now: now, seen: map[string]log.Revision{}, names: lookedUp{}}
+	d.oldest = a.Past.Oldest()
 	answer, err := d.ask(now)(q)
 	if err == nil && answer.Service != nil {
 		addr, _ := addrOf(q.To)
 		x, exists := now.Service(answer.Service.Ref)
 		d.toService = !exists || !slices.Contains(x.ExternalIPs, addr)
+		for _, b := range answer.Service.Backends {
+			d.ports = append(d.ports, b.Port)
+		}
 	}
 	return d, err
 }
@@ -91,7 +103,7 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	var state *trial.State
 	idle := map[*trial.Change]bool{} // undoing them changes nothing
-	at, oldest, done, tried, untried := d.now.Revision(), d.Past.Oldest(), 0, 0, false
+	at, oldest, done, tried, untried := d.now.Revision(), d.oldest, 0, 0, false
 	for span := d.firstSpan(); (at > oldest || state == nil) && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
 		from, names := at-min(at, span), len(d.names)
 		if d.flip != nil && state == nil && d.flip.Before == Allowed {
@@ -167,7 +179,7 @@ func (d *diagnoser) tryAlone(finding Finding, format string, args ...any) ([]*tr
 
 // mayMatter is false if an undoing has changed only policies that select no party.
 func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
-	return c.Pod != nil || slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
+	return c.Pod != nil || c.Node != nil || slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
 		ref, err := policy.ParseStream(x.Object().Stream)
 		return err != nil || d.keep.selects(was, ref) || d.keep.selects(is, ref)
 	})
@@ -209,10 +221,8 @@ func (d *diagnoser) read(after, until log.Revision) {
 // undo returns the state without some changes; nil if the log would refuse it.
 func (d *diagnoser) undo(changes []*trial.Change) *trial.State {
 	state := trial.New(d.now)
-	for _, c := range changes {
-		if state.Undo(c) != nil {
-			return nil
-		}
+	if state.UndoAll(changes) != nil {
+		return nil
 	}
 	return state
 }
@@ -230,9 +240,10 @@ func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bo
 	}
 	ask := d.ask(view)
 	works, err := d.names.works(q, ask)
-	if works && d.toService { // without the service, policy allows its address, but nobody has that
+	if works && (d.toService || d.avoidsServers) {
 		a, _ := ask(q)
-		works = a != nil && a.Service != nil
+		// Without the service, policy allows its address, but nobody has that.
+		works = a != nil && (a.Service != nil || !d.toService) && d.mayListen(a)
 	}
 	d.err = err
 	return works

@@ -24,12 +24,9 @@ func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
 		at = d.groupEnd(c.Revision)
 	}
 	var excerpt fsm.View
-	without := func(view fsm.View) *trial.State { // the pods that a rollout is about to replace
-		state := trial.New(view)
-		if after && c.Pod != nil {
-			d.err = cmp.Or(d.err, state.Remove(c.Pod.Replaces))
-		}
-		return state
+	var replaced []fsm.EndpointRef
+	if after {
+		replaced = c.Replaced()
 	}
 	for _, x := range d.changes {
 		if after && x.Revision <= at {
@@ -42,18 +39,41 @@ func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
 	}
 	// An excerpt lacks pods of other names, and earlier owners of an address.
 	if excerpt.Revision() != 0 && d.byName() {
-		state := without(excerpt)
+		state := d.without(excerpt, replaced)
 		if q, missing := d.predecessors(state.View()); missing == "" {
 			return d.works(state, q, d.keep)
 		}
 	}
+	return d.workedAt(at, replaced, !after)
+}
+
+// workedLater reports whether the connection worked for good at some time after a change. Its pods may be newer than that.
+func (d *diagnoser) workedLater(c *trial.Change) bool {
+	times := []log.Revision{d.q.workedAt()}
+	if d.flip != nil && d.flip.Before == Allowed {
+		times = append(times, d.groupStart(d.flip.Revision)-1)
+	}
+	return slices.ContainsFunc(slices.Compact(times), func(at log.Revision) bool {
+		return at > d.groupEnd(c.Revision) && at <= d.whole.Revision() && d.workedAt(at, c.Replaced(), false)
+	})
+}
+
+// without returns a copy of an excerpt that lacks the pods which a rollout is about to replace.
+func (d *diagnoser) without(excerpt fsm.View, replaced []fsm.EndpointRef) *trial.State {
+	state := trial.New(excerpt)
+	d.err = cmp.Or(d.err, state.Remove(replaced))
+	return state
+}
+
+// workedAt is workedAround for a revision. mayPause says that a workload without pods counts as working, if it had one before.
+func (d *diagnoser) workedAt(at log.Revision, replaced []fsm.EndpointRef, mayPause bool) bool {
 	view, err := d.Past.View(d.ctx, at)
 	if d.err = cmp.Or(d.err, err); d.err != nil {
 		return false
 	}
 	q, missing := d.predecessors(view)
 	if missing != "" {
-		return !after && d.ranBefore(missing, at) && !hasWorkload(view, missing)
+		return mayPause && d.ranBefore(missing, at) && !hasWorkload(view, missing)
 	}
 	keep, err := d.filterFor(d.ctx, q, view, at)
 	if d.err = err; err != nil {
@@ -62,7 +82,7 @@ func (d *diagnoser) workedAround(c *trial.Change, after bool) bool {
 	for ref := range d.keep.services {
 		keep.addService(ref)
 	}
-	return d.works(without(keep.excerpt(view).View()), q, keep)
+	return d.works(d.without(keep.excerpt(view).View(), replaced), q, keep)
 }
 
 // reactionTime is how long nodes and the leader may need to notice a change.

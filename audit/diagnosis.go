@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/effect"
 	"github.com/varve-net/varve/log"
 )
 
@@ -40,36 +41,43 @@ type Diagnosis struct {
 	Causes []Event
 	// AlsoUndone are other changes of the same objects. Revert undoes them too.
 	AlsoUndone []Event
-	// Revert is the command that undoes the changes of objects, and Relabel has those that undo the changes of endpoints.
+	// Revert is the command that undoes the changes of objects, and Relabel has those that undo the changes of endpoints and nodes.
 	Revert  string
 	Relabel []string
 	// Names are those by which the client's workload has known the destination. They are set with Causes.
 	Names []string
+	// Effect says what else the undoing does. Only [Auditor.Investigate] sets it and Allow, and only for the present.
+	Effect *effect.Effect
+	Allow  *Allow
 }
 
 // diagnose finds out why a connection is denied in a View. flip is the last one up to then; it may be nil. A trial may
 // read further back than the rest of an answer, so a damaged or missing record ends only the trial.
 func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip *Flip) (*Diagnosis, error) {
-	out, err := a.try(ctx, q, view, flip)
+	var out *Diagnosis
+	d, err := a.newDiagnoser(ctx, q, view, flip)
+	if err == nil {
+		out = d.diagnose()
+		d.addRemedies(out)
+		err = d.err
+	}
 	if err != nil && ctx.Err() == nil {
 		return &Diagnosis{Finding: FindingUnknown, Text: fmt.Sprintf("It is not known whether an undoing helps: %v.", err)}, nil
 	}
 	return out, err
 }
 
-func (a *Auditor) try(ctx context.Context, q Question, view fsm.View, flip *Flip) (*Diagnosis, error) {
-	d, err := a.newDiagnoser(ctx, q, view, flip)
-	if err != nil {
-		return nil, err
-	}
+// diagnose finds the causes and the commands. The result is of no use if d.err is set.
+func (d *diagnoser) diagnose() *Diagnosis {
+	flip := d.flip
 	undone, out := d.walk()
 	if d.err != nil || out != nil {
-		return out, d.err
+		return cmp.Or(out, new(Diagnosis))
 	}
 	all := d.changes
 	undone = trial.WithLater(trial.Fewest(undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
 	if !d.helps(undone) { // exactly what the commands will do
-		return &Diagnosis{Finding: FindingUnknown, Text: "It is not known whether an undoing helps: a revert of whole objects does not."}, d.err
+		return &Diagnosis{Finding: FindingUnknown, Text: "It is not known whether an undoing helps: a revert of whole objects does not."}
 	}
 	causes := trial.Fewest(undone, d.helps)
 	first, last := causes[len(causes)-1], causes[0]
@@ -78,21 +86,23 @@ func (a *Auditor) try(ctx context.Context, q Question, view fsm.View, flip *Flip
 	switch moved := d.addressMoved(last); {
 	case moved != 0:
 		out.Finding, out.Text = FindingFact, fmt.Sprintf("At revision %d, DNS has given the client another address, which policy denies. The earlier one is allowed.", moved)
-		return out, d.err
+		return out
 	case workedAtFlip && last.Revision >= flip.Revision && len(flip.Expired) == 0:
 	case workedAtFlip && d.reactsTo(last):
 		out.Text += " That assumes that the nodes then report what they did before."
-	case d.workedAround(last, true):
+	case d.workedAround(last, true), d.workedLater(last):
 		out.Finding, out.Text = FindingFact, fmt.Sprintf("Undoing %s would help. But the connection still worked after that, so something later has broken it, "+
 			"which cannot be undone.", revisionsText(causes))
-		return out, d.err
+		return out
+	case d.q.workedAt() != 0 && d.q.workedAt() < first.Revision:
 	case !workedAtFlip && !d.workedAround(first, false):
 		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text+
 			" But an undoing may open more than a new rule would."
 	}
+	undone = trial.WithReplicas(undone, all, d.whole)
 	d.describe(out, causes, undone)
 	d.addCommands(out, undone)
-	return out, d.err
+	return out
 }
 
 // describe adds the events.
@@ -121,25 +131,42 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 		out.Text += fmt.Sprintf(" But the log would refuse the revert: %s.", refusal)
 		return
 	}
-	ofWorkloads := d.q.workloads.HasWorkload()
-	if ofWorkloads {
-		d.addPods()
-	}
+	d.addPods()
 	state := d.undo(undone)
 	if state == nil {
 		return
 	}
-	if ofWorkloads && !d.works(state, d.q.between(d.q.workloads), d.keep) {
-		out.Text += " Other pods of the workload would then fail. For a command that repairs one pod, ask about that pod."
-		return
+	if !d.works(state, d.q.between(d.q.ofWorkloads(d.whole)), d.keep) {
+		if d.q.workloads.HasWorkload() {
+			out.Text += " Other pods of the workload would then fail. For a command that repairs one pod, ask about that pod."
+			return
+		}
+		out.Text += " The connection stays denied for other pods of the workload."
 	}
-	out.Revert = d.revertCommand(slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return c.Pod != nil }))
-	var notes []string
-	out.Relabel, notes = state.EndpointCommands()
-	out.Text = strings.Join(append([]string{out.Text}, notes...), " ")
-	if _, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints); supposed {
+	d.undone = undone
+	steps := state.Steps()
+	out.Revert = d.revertCommand(slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return len(c.Objects) == 0 }))
+	out.Relabel = steps.Commands
+	out.Text = strings.Join(append([]string{out.Text}, steps.Notes...), " ")
+	if steps.Manual {
+		out.withholdCommands()
+	}
+	after, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints)
+	if supposed {
 		out.Text += " That assumes that the pods which Kubernetes then selects are ready."
 	}
+	if !steps.Manual {
+		out.Text += d.listenNote(after)
+	}
+}
+
+// withholdCommands moves commands into the text, since they repair nothing by themselves.
+func (d *Diagnosis) withholdCommands() {
+	commands := slices.DeleteFunc(append([]string{d.Revert}, d.Relabel...), func(command string) bool { return command == "" })
+	if len(commands) > 0 {
+		d.Text += " Then run `" + strings.Join(commands, "` and `") + "`."
+	}
+	d.Revert, d.Relabel = "", nil
 }
 
 // revertCommand returns the command that undoes some changes of objects, and no others.

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -48,28 +49,38 @@ func (a *Auditor) event(ctx context.Context, revision log.Revision, roles ...str
 	if revision <= a.Past.Oldest() {
 		return out, nil
 	}
+	var payload *eventpb.Event
 	err := a.Past.Read(ctx, revision, revision, func(r log.Record) (err error) {
-		out, err = eventOf(&r)
+		out, payload, err = eventOf(&r)
 		out.Roles = roles
 		return err
 	})
+	if err == nil && changesNode(out.Kind) && out.Rejected == "" {
+		out.Text = cmp.Or(a.nodeChange(ctx, revision, payload), out.Text)
+	}
 	return out, err
 }
 
-// eventOf converts a record to an Event.
-func eventOf(r *log.Record) (Event, error) {
+// subjectOf returns the name in a stream.
+func subjectOf(stream string) string {
+	_, name, _ := strings.Cut(stream, "/")
+	return name
+}
+
+// eventOf converts a record to an Event, and also returns its content.
+func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	e, err := log.Unmarshal(r.Event)
 	if err != nil {
-		return Event{}, fmt.Errorf("revision %d: %w", r.Revision, err)
+		return Event{}, nil, fmt.Errorf("revision %d: %w", r.Revision, err)
 	}
 	kind, err := log.KindOf(e)
 	if err != nil {
-		return Event{}, fmt.Errorf("revision %d: %w", r.Revision, err)
+		return Event{}, nil, fmt.Errorf("revision %d: %w", r.Revision, err)
 	}
 	return Event{
 		Revision: r.Revision, Kept: true, TimeNS: r.TimeNS, Kind: kind, Stream: e.Stream,
 		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind),
-	}, nil
+	}, e, nil
 }
 
 // causes collects revisions, and what each has to do with an answer.
@@ -108,7 +119,7 @@ func groupText(c *eventpb.GroupChanged) string {
 
 // describe returns what an event says, in one line.
 func describe(e *eventpb.Event, kind log.Kind) string {
-	_, name, _ := strings.Cut(e.Stream, "/")
+	name := subjectOf(e.Stream)
 	switch p := e.Payload.(type) {
 	case *eventpb.Event_PolicySet:
 		return fmt.Sprintf("sets policy %s: %s", name, policytext.Rules(p.PolicySet))

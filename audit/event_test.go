@@ -13,7 +13,7 @@ func TestEveryKindOfEventHasAText(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range h.Records {
-		e, err := eventOf(&r)
+		e, _, err := eventOf(&r)
 		_, name, _ := strings.Cut(e.Stream, "/")
 		if err != nil || e.Text == "" || e.Text == e.Kind.String()+" "+name {
 			t.Errorf("%s: the text is %q; add a case to describe: %v", e.Kind, e.Text, err)

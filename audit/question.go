@@ -41,6 +41,7 @@ type Question struct {
 
 	workloads workload.Pair             // what was asked, if From and To are pods that stand for workloads
 	supposed  *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
+	inquiry   *inquiry                  // nil: there is no evidence
 }
 
 // Port is a port of the destination.

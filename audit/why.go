@@ -103,12 +103,20 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	}
 	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	chain.follow(answer)
+	if q.inquiry != nil {
+		if err := q.inquiry.gather(ctx, a, out, view); err != nil {
+			return nil, err
+		}
+	}
 	if out.Outcome == Denied {
 		if out.Diagnosis, err = a.diagnose(ctx, q, view, flip); err != nil {
 			return nil, err
 		}
 		if out.addCauses(chain.causes); flip != nil {
 			flip.blame(out.Diagnosis)
+		}
+		if err := a.blameFact(ctx, out, view); err != nil {
+			return nil, err
 		}
 	}
 	if flip != nil {
@@ -135,6 +143,28 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	}
 	out.Notes, err = a.Notes(ctx, view, view.TimeNS()-int64(noteSpan))
 	return out, err
+}
+
+// blameFact finds what has ended a connection that worked for earlier pods, if nobody can undo that.
+func (a *Auditor) blameFact(ctx context.Context, w *Why, view fsm.View) error {
+	worked := w.workedAt()
+	if worked == 0 || worked < a.Past.Oldest() || w.Flip == nil || w.Flip.Before != Absent || len(w.Diagnosis.Causes) > 0 || !w.Answer.Refused() {
+		return nil
+	}
+	var cause log.Revision
+	err := searcher{a, w.between(w.ofWorkloads(view))}.search(ctx, worked, w.Revision, 0, func(f Flip) error {
+		if f.Before == Allowed && f.After == Denied {
+			cause = f.Revision
+		}
+		return nil
+	})
+	if added := newBackends(view, w.Answer, worked, w.inquiry.report); cause == 0 && len(added) > 0 {
+		cause = slices.Min(added)
+	}
+	if cause != 0 && cause != w.Flip.Revision {
+		w.Flip.Blamed = cause
+	}
+	return ignoreDamage(ctx, err)
 }
 
 // addCauses says in the caveat and in the events that undoing the first cause is not enough.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 
+	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/log/eventpb"
@@ -79,14 +80,30 @@ func (p partyFinder) findPods(ctx context.Context, words string) error {
 	})
 }
 
+// asWorkload returns the party that stands for the workload of a pod.
+func asWorkload(pod string) string { return workload.Prefix + flows.Workload(pod) }
+
+// ofWorkloads returns the ends of a question, with a workload in the place of each pod.
+func (q Question) ofWorkloads(view fsm.View) workload.Pair {
+	widen := func(words string) string {
+		ref, _ := podOf(words)
+		if _, exists := view.Endpoint(ref); exists {
+			return asWorkload(ref.String())
+		}
+		return words
+	}
+	if q.workloads.HasWorkload() {
+		return q.workloads
+	}
+	return workload.Pair{From: widen(q.From), To: widen(q.To)}
+}
+
 // addPods adds all pods of the question's workloads to the state in which changes are undone.
 func (d *diagnoser) addPods() {
-	d.keep.workloads = nil // an end that was given as a pod stays alone
 	for _, words := range []string{d.q.workloads.From, d.q.workloads.To} {
-		if ref, ok := workload.Parse(words); ok {
-			for _, e := range workload.Pods(d.whole, ref) {
-				d.keep.addEndpoint(e.Ref)
-			}
+		for _, e := range podsOf(d.whole, words) {
+			d.keep.addEndpoint(e.Ref) // its name may be cut, so that the filter takes it for another workload
+			d.keep.workloads[flows.Workload(e.Ref.String())] = true
 		}
 	}
 	d.now = d.keep.excerpt(d.whole).View()

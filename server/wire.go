@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/server/internal/changes"
+	"github.com/varve-net/varve/server/internal/connections"
 	"github.com/varve-net/varve/server/internal/credential"
 	"github.com/varve-net/varve/server/internal/dnsproxy"
 	"github.com/varve-net/varve/server/internal/exportfile"
@@ -246,6 +247,8 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		Namer:    p.namer,
 		Proxy:    p.proxy,
 	}
+	waiter, _ := c.Monitor.(connections.Waiter)
+	forwarder, _ := c.Kernel.(connections.Forwarder)
 	s.audit = &auditapi.Service{
 		Node:          c.Node,
 		TunnelPort:    c.TunnelPort,
@@ -253,9 +256,18 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		Past:          c.Past,
 		InForce:       c.InForce,
 		ReplayCluster: s.whatIf.ReplayCluster,
-		Auditor:       p.auditor,
-		States:        p.states,
-		Witnesses:     p.witnesses,
+		Evidence: &connections.Reader{
+			Node:       c.Node,
+			Log:        c.Log,
+			Records:    p.records,
+			OtherNodes: c.OtherNodes,
+			Waiter:     waiter,
+			Forwarder:  forwarder,
+			Reached:    c.Reach,
+		},
+		Auditor:   p.auditor,
+		States:    p.states,
+		Witnesses: p.witnesses,
 	}
 }
 

@@ -64,6 +64,8 @@ type EdgeStats struct {
 	Request flows.Request
 	// LongerTime says that the counts include a flow that was summed up over a long time, and reaches out of the period.
 	LongerTime bool
+
+	failures *failures // nil: no result is known
 }
 
 // countSlack is how far a flow may reach out of a period. A node sums up flows for five seconds.
@@ -79,10 +81,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 	}
 	ways := map[row]*EdgeStats{} // avoids resolving the same names for each block
 	refused := map[flows.Link][]*EdgeStats{}
-	err := record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
-		if f.Request.Protocol != "" && f.Verdict != flows.Dropped {
-			return nil // its connection is counted already
-		}
+	err := record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
 		key := row{f.Key, f.Spread}
 		key.Row, key.Request = 0, flows.Request{}
 		line, known := ways[key]
@@ -97,7 +96,11 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 			}
 			ways[key] = line
 		}
-		if line != nil {
+		if line != nil && f.Replies != (flows.Replies{}) {
+			line.failures = cmp.Or(line.failures, new(failures))
+			line.failures.add(f, view)
+		}
+		if line != nil && (f.Request.Protocol == "" || f.Verdict == flows.Dropped) { // else its connection is counted already
 			line.add(f)
 			line.LongerTime = line.LongerTime || f.FirstNS < fromNS-countSlack || f.LastNS > toNS+countSlack
 		}
@@ -111,6 +114,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 	if err != nil {
 		return nil, err
 	}
+	maps.DeleteFunc(lines, func(_ Edge, l *EdgeStats) bool { return l.Allowed+l.Refused+l.Failed().Count == 0 })
 	type subject struct {
 		link    flows.Link
 		request string
@@ -162,12 +166,16 @@ func onOtherNode(view fsm.View, pod, node string) bool {
 }
 
 // Sample returns the newest flow of a way in a period. It prefers a broken one, then any
-// dropped one; these may be requests or DNS questions. It returns nil if there is none.
+// dropped one, then one that its server has failed; these may be requests or DNS questions. It returns nil if there is none.
 func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
-	const allowed, untracked, refused, broken = 0, 1, 2, 3
+	const allowed, failed, untracked, refused, broken = 0, 1, 2, 3, 4
 	best := allowed
-	err = record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
-		if f.Request.Protocol != "" && f.Verdict != flows.Dropped || !way.hasPortsOf(f) {
+	err = record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
+		fails := f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
+		if best == failed && f.Dst == found.Dst && f.Replies.Answered.LastNS > found.LastNS && way.hasPortsOf(f) && names.joins(f, way) {
+			best = allowed
+		}
+		if !fails && (f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Count == 0) || !way.hasPortsOf(f) {
 			return nil
 		}
 		if !names.joins(f, way) {
@@ -180,6 +188,8 @@ func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fr
 			rank = untracked
 		} else if f.Verdict == flows.Dropped {
 			rank = refused
+		} else if fails {
+			rank = failed
 		}
 		if rank >= best {
 			copied := *f

@@ -146,12 +146,12 @@ func (w *sharedCluster) replaceClient(old string, r *rand.Rand) string {
 	return string(name)
 }
 
-// expectFailure waits until all nodes enforce the log. Then no connection may work.
-func (w *sharedCluster) expectFailure(p path) {
+// awaitInForce waits until all nodes enforce the log.
+func (w *sharedCluster) awaitInForce() {
 	w.Helper()
 	testwait.Until(w, "the last change in force", func(ctx context.Context) error {
 		var newest uint64
-		for _, n := range []*testcluster.Machine{w.n1, w.n2} {
+		for _, n := range []*testcluster.Machine{w.n2, w.n1, w.n2} {
 			s, err := n.Status(ctx)
 			if err != nil {
 				return err
@@ -162,6 +162,12 @@ func (w *sharedCluster) expectFailure(p path) {
 		}
 		return nil
 	})
+}
+
+// expectFailure waits until all nodes enforce the log. Then no connection may work.
+func (w *sharedCluster) expectFailure(p path) {
+	w.Helper()
+	w.awaitInForce()
 	for range 3 {
 		if p.try(w.Context()) == nil {
 			w.Fatal("the connection works")

@@ -23,6 +23,7 @@ import (
 // story writes a state directory with one step every ten seconds, and returns it with the time of each step.
 //
 //	ok, drop     a flow from web-0 to db-0; ok:1 and drop:1 are from web-1
+//	refuse       as ok, and db-0 refuses the connections
 //	+anna        anna applies a policy that isolates db
 //	~anna        anna applies one that allows only web-0
 //	-anna        bob deletes anna's policy
@@ -81,6 +82,11 @@ func story(t *testing.T, steps string) (dir string, times []time.Time) {
 				f.Src, f.SrcName = newPod, "team-00/web-1"
 			}
 			f.FirstRevision, f.LastRevision = w.revisionAt(f.FirstNS), w.revisionAt(f.LastNS)
+			if step == "refuse" {
+				f.Replies.Refused = flows.Tally{Count: f.Count, LastNS: f.LastNS, Revision: f.LastRevision}
+			} else if f.Verdict == flows.Forwarded {
+				f.Replies.Answered = flows.Tally{Count: f.Count, LastNS: f.LastNS, Revision: f.LastRevision}
+			}
 			seen = append(seen, f)
 		}
 		other := s.flow(line{1, 0}, at, false, 1)
@@ -177,6 +183,30 @@ func TestRepairedLine(t *testing.T) {
 	says("Since", 4, "when carol changed policy team-00/carol")
 	b.waits(`!!document.querySelector(".line.broken")`, "to draw the broken line") // the map may come after the text
 	b.holds(`!/always refused|never worked/i.test(document.body.innerText)`, "knows that the line has worked")
+	for _, e := range b.errors {
+		t.Errorf("an error in the page: %s", e)
+	}
+}
+
+// A line whose connections are allowed, but refused by the server, is not drawn as healthy until one is answered.
+func TestFailingLine(t *testing.T) {
+	t.Parallel()
+	b := openBrowser(t, 1440, 900)
+	open := func(steps string) {
+		dir, _ := story(t, steps)
+		b.call("Page.navigate", map[string]any{"url": pageOf(t, clientOf(t, dir))}, nil)
+	}
+	open("ok refuse refuse")
+	b.sees("Some allowed connections fail")
+	b.waits(`document.querySelectorAll(".line.failing").length === 1`, "to draw the failing line")
+	b.clicks("#failing + .rows button", "team-00/db")
+	b.sees("✕ Allowed, but fails")
+	b.waits(`/4 refused.*nothing listens/is.test(document.querySelector("#evidence")?.innerText)`, "to show the evidence")
+	b.photographs("failing")
+
+	open("ok refuse ok")
+	b.sees("Nothing is broken")
+	b.holds(`!document.querySelector(".line.failing")`, "draws no failing line")
 	for _, e := range b.errors {
 		t.Errorf("an error in the page: %s", e)
 	}

@@ -25,6 +25,8 @@ export interface Way {
   allowed: number;
   refused: number;
   audited: number;
+  failed: number; // allowed, but refused by the server or unanswered; 0 if each server has answered since
+  failedAt: number;
   reason: string;
   refusedBy: "egress" | "ingress";
   since: number; // time of the first drop
@@ -38,6 +40,7 @@ export interface Refusal {
   kind: "request" | "server_name" | "dns_name";
   text: string; // "GET api:8080/orders", "api.example.com"
   flags: string; // of `varve audit why`
+  question: object; // the same for its API
 }
 
 /** Period has times in RFC 3339, or how long ago. An empty end means now. */
@@ -200,6 +203,21 @@ export interface Answer {
   events: LogEvent[];
   flip?: Flip;
   diagnosis?: Diagnosis;
+  evidence?: Evidence;
+}
+
+/** Evidence is what the flow records have of the connections in a question. */
+export interface Evidence {
+  text: string;
+  alarming: boolean; // it says something else than the verdict
+  backends: { name: string; address: string; answered: number; refused: number; unanswered: number; dropped: number; worked: number; failing: boolean }[];
+  changes: LogEvent[];
+}
+
+/** Effect says what else a remedy does. */
+export interface Effect {
+  text: string;
+  examples: string[];
 }
 
 /** Diagnosis says what a denied connection would need undone. */
@@ -210,6 +228,8 @@ export interface Diagnosis {
   alsoUndone: LogEvent[];
   commands: string[];
   names: string[]; // by which the client's workload has known the destination
+  effect?: Effect;
+  allow?: { command: string; effect?: Effect }; // the narrowest policy
 }
 
 /** Flip is a change of an Answer. */
@@ -358,7 +378,7 @@ function flags(q: Json): string {
   return `--method ${quote(q.method)} --path ${quote(q.path ?? "/")} --host ${quote(q.host ?? "")}`;
 }
 
-const refusal = (r: Json): Refusal | undefined => r && { kind: String(r.kind).toLowerCase() as Refusal["kind"], text: r.text ?? "", flags: flags(r.question ?? {}) };
+const refusal = (r: Json): Refusal | undefined => r && { kind: String(r.kind).toLowerCase() as Refusal["kind"], text: r.text ?? "", flags: flags(r.question ?? {}), question: r.question };
 
 /** request returns the HTTP request, TLS connection or DNS question of a flow. */
 function request(f: Json): Request {
@@ -463,6 +483,8 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
     allowed: num(l.allowed),
     refused: num(l.refused),
     audited: num(l.audited),
+    failed: num(l.failed),
+    failedAt: ms(l.failedUnixNs),
     reason: l.reason ?? "",
     refusedBy: l.refusedBy ?? "ingress",
     since: ms(l.refusedSinceUnixNs),
@@ -527,6 +549,28 @@ function diagnosis(d: Json): Diagnosis {
     alsoUndone: list(d.alsoUndone).map(logEvent),
     commands: d.commands ?? [],
     names: d.names ?? [],
+    effect: effect(d.effect),
+    allow: d.allow && { command: d.allow.command ?? "", effect: effect(d.allow.effect) },
+  };
+}
+
+const effect = (e: Json): Effect | undefined => e && { text: e.text ?? "", examples: list(e.examples) };
+
+function evidence(e: Json): Evidence {
+  return {
+    text: e.text ?? "",
+    alarming: e.failing === true || e.disagrees === true,
+    backends: list(e.backends).map((b) => ({
+      name: b.name ?? "",
+      address: b.address ?? "",
+      answered: num(b.answered),
+      refused: num(b.refused),
+      unanswered: num(b.unanswered),
+      dropped: num(b.dropped),
+      worked: ms(b.workedUnixNs),
+      failing: b.failing === true,
+    })),
+    changes: list(e.changes).map(logEvent),
   };
 }
 
@@ -541,7 +585,13 @@ function answer(why: Json): Answer {
     events: list(why.events).map(logEvent),
     flip: why.flip && flip(why.flip),
     diagnosis: why.diagnosis && diagnosis(why.diagnosis),
+    evidence: why.evidence && evidence(why.evidence),
   };
+}
+
+/** why asks about the ends and the request of an explanation. */
+export async function why({ from, to, refusal }: Explanation, port: string, at: string, signal?: AbortSignal): Promise<Answer> {
+  return answer(await call("AuditService/Why", { from, to, port, at, request: refusal?.question }, signal));
 }
 
 /** whyNoBackend asks as the host of the backends, which policies let in. So only the service itself changes the answer. */

@@ -116,7 +116,7 @@ const typing = (e: KeyboardEvent) => /TEXTAREA|INPUT|SELECT/.test((e.target as E
 
 /** nextDrop selects the next refused line. The broken ones come first. */
 function nextDrop(): void {
-  const bad = (picture.value?.lines ?? []).filter((l) => l.standing === "broken" || l.standing === "refused");
+  const bad = (picture.value?.lines ?? []).filter((l) => l.standing !== "ok" && l.standing !== "over");
   const rank = (l: Line) => (l.standing === "broken" ? 0 : 1);
   bad.sort((a, b) => rank(a) - rank(b) || b.count - a.count);
   const next = bad[(bad.findIndex((l) => l.from === view.value.from && l.to === view.value.to) + 1) % bad.length];

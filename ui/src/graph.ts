@@ -61,7 +61,7 @@ function remember(lines: Line[]): void {
     const k = known.get(l.id) ?? { id: l.id, from: l.from, to: l.to, ports: new Set(), weight: l.count, common: true, broken: 0 };
     for (const w of l.ways.slice(0, 20)) k.ports.add(w.port);
     k.common &&= l.common;
-    if (l.standing === "broken") k.broken = scenes;
+    if (l.standing === "broken" || l.standing === "failing") k.broken = scenes;
     known.set(l.id, k);
   }
 }

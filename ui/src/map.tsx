@@ -108,7 +108,7 @@ function Reduced({ graph, strokes }: { graph: Graph; strokes: Stroke[] }) {
   );
 }
 
-const order = { refused: 0, ok: 1, over: 1, pass: 2, undecided: 3, broken: 4 };
+const order = { refused: 0, ok: 1, over: 1, pass: 2, undecided: 3, failing: 4, broken: 5 };
 const looks = { allowed: "pass", denied: "broken", undecided: "undecided" } as const;
 
 /** strokesOf returns the links that have traffic at this moment, the most important one last. */
@@ -149,7 +149,7 @@ function go({ link, lines }: Pick<Stroke, "link" | "lines">): void {
   else show({ ...nothing, from: lines[0]!.from, to: lines[0]!.to }, true);
 }
 
-const words = { ok: "flows", over: "refused earlier, but no longer", refused: "refused", broken: "refused, and worked before", pass: "would pass", undecided: "undecided" };
+const words = { ok: "flows", over: "refused earlier, but no longer", refused: "refused", failing: "allowed, but failed", broken: "refused, and worked before", pass: "would pass", undecided: "undecided" };
 const thickness = (n: number) => Math.min(3, 0.8 + Math.log10(1 + n) * 0.5);
 
 function LineView(k: Stroke) {
@@ -192,6 +192,7 @@ export const Legend = () => (
   <ul class="legend">
     <li><svg width="30" height="12"><path class="way ok" d="M0 6h22" /><path class="arrow" d="M21 2.5l7 3.5-7 3.5z" /></svg>allowed</li>
     <li><svg width="30" height="12"><path class="way broken" d="M0 6h22" /><path class="bar broken" d="M25 0v12" /></svg>broken: worked before</li>
+    <li><svg width="30" height="12"><path class="way failing" d="M0 6h22" /><path class="arrow failing" d="M21 2.5l7 3.5-7 3.5z" /></svg>allowed, but fails</li>
     <li><svg width="30" height="12"><path class="way refused" d="M0 6h22" /><path class="bar refused" d="M25 1v10" /></svg>refused</li>
   </ul>
 );

@@ -1,7 +1,7 @@
 // The data of the map: spots for workloads and others, and one line between two spots for all ports.
 import type { LogEvent, Party, Traffic, Way } from "./api";
 
-export type Standing = "ok" | "over" | "refused" | "broken";
+export type Standing = "ok" | "over" | "refused" | "failing" | "broken";
 
 export interface Spot extends Party {
   ns: string; // namespace; "" for everything outside
@@ -37,9 +37,13 @@ export interface Scene {
   byId: Map<string, Line>;
 }
 
-export const standingOf = (w: Way): Standing => (w.refused === 0 ? "ok" : w.over ? "over" : w.worked > 0 ? "broken" : "refused");
+/** standingOf lets drops explain unanswered connections. Those from before a repair are no failure. */
+export function standingOf(w: Way): Standing {
+  if (w.refused === 0) return w.failed > 0 ? "failing" : "ok";
+  return w.over ? "over" : w.worked > 0 ? "broken" : "refused";
+}
 
-const rank: Record<Standing, number> = { ok: 0, over: 1, refused: 2, broken: 3 };
+const rank: Record<Standing, number> = { ok: 0, over: 1, refused: 2, failing: 3, broken: 4 };
 
 function spot(p: Party, gone: boolean): Spot {
   const slash = p.kind === "workload" ? p.name.indexOf("/") : -1;
@@ -76,7 +80,7 @@ function finish(l: Line): void {
   l.standing = standingOf(worst);
   l.refusedBy = worst.refusedBy;
   l.since = worst.since;
-  l.count = l.ways.reduce((sum, w) => sum + (l.standing === "ok" ? w.allowed : w.refused), 0);
+  l.count = l.ways.reduce((sum, w) => sum + (l.standing === "ok" ? w.allowed : l.standing === "failing" ? w.failed : w.refused), 0);
 }
 
 /** markCommon marks lines that most workloads have. There are so many that they would hide the others. */

@@ -7,6 +7,7 @@ import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
 import { coverage, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
 import { beginning, deed, ending } from "./events";
+import { Packets, useEvidence } from "./evidence";
 import { standingOf, type Cause, type Line, type Spot } from "./model";
 import { ServiceCards, ServiceRows } from "./services";
 import { nothing, show, view, write } from "./state";
@@ -26,7 +27,7 @@ export function Panel() {
   );
 }
 
-const chips = { ok: "✓ Allowed", refused: "✕ Refused", broken: "✕ Broken", drops: "✕ Had drops", repaired: "✓ Repaired", gone: "Gone" };
+const chips = { ok: "✓ Allowed", refused: "✕ Refused", failing: "✕ Allowed, but fails", broken: "✕ Broken", drops: "✕ Had drops", repaired: "✓ Repaired", gone: "Gone" };
 const chipOfEnd = (e?: Explanation) => (e?.ended?.after === "absent" ? "gone" : "repaired");
 
 /** isDenied reports whether the log denies a connection at this moment. Without that, the page knows only of earlier drops. */
@@ -78,8 +79,9 @@ function Overview() {
   const isAsked = (c: Line[]) => causeOf(c[0]!.ways[0]!).is !== "unasked";
   const [asked, unasked] = [broken.filter(isAsked), broken.filter((c) => !isAsked(c)).flat()];
   const refused = s.lines.filter((l) => l.standing === "refused").sort((a, b) => b.count - a.count);
+  const failing = s.lines.filter((l) => l.standing === "failing").sort((a, b) => b.count - a.count);
   const over = s.lines.flatMap((l) => l.ways.filter((w) => w.over).map((way) => ({ l, way }))).sort((a, b) => b.way.since - a.way.since);
-  const calm = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
+  const calm = failing.length ? "Some allowed connections fail" : traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
   const covered = broken.length || undecided.value ? null : coverage.value;
@@ -106,6 +108,12 @@ function Overview() {
       )}
       {asked.slice(0, 4).map((c) => <Broken key={c[0]!.id} lines={c} />)}
       <ServiceCards />
+      {failing.length > 0 && (
+        <>
+          <h2 id="failing">Allowed, but failing <small>in {counted()}</small></h2>
+          <ul class="rows">{failing.slice(0, 12).map((l) => <Row key={l.id} line={l} note={`${l.ways[0]!.port}: last at ${when(l.ways[0]!.failedAt)}`} />)}</ul>
+        </>
+      )}
       {asked.length > 4 && (
         <>
           <h2>Also broken <small>{asked.length - 4}</small></h2>
@@ -217,12 +225,13 @@ function LinePanel({ line }: { line: Line }) {
         {standing === "broken" && <>{beginning("Refused since", cause, way.since)} {refusals(way.refused, way.refusal)} in {counted()}.</>}
         {standing === "over" && <>{pastOutage(way, cause, e)} {refusals(way.refused, way.refusal)} in {counted()}.</>}
         {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {counted()}. It is not known to have worked before.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
+        {standing === "failing" && <>{count(way.failed)} connections failed in {counted()}, the last one at {when(way.failedAt)}.</>}
         {standing === "ok" && <>{count(way.allowed)} connections in {counted()}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
       </p>
       {line.ways.length > 1 ? (
         <div class="ports">
           {line.ways.slice(0, 12).map((w) => (
-            <button key={w.port} aria-pressed={w === way} onClick={() => show({ port: w.port })}>{w.refused > 0 && !w.over && "✕ "}{w.port}</button>
+            <button key={w.port} aria-pressed={w === way} onClick={() => show({ port: w.port })}>{!w.over && w.refused + w.failed > 0 && "✕ "}{w.port}</button>
           ))}
         </div>
       ) : (
@@ -259,12 +268,14 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
   const broken = standingOf(way) === "broken";
   const together = cases.value.find((c) => c.some((l) => l.from === way.from && l.to === way.to))?.filter((l) => l.from !== way.from || l.to !== way.to) ?? [];
   const flags = e.refusal?.flags ?? [...e.requests, ...e.questions].find((r) => r.denied)?.flags;
+  const present = useEvidence(e, way);
   const changed = e.policies.find((p) => p.name === e.before?.name);
   return (
     <>
       {e.problem && <p class="note">{e.problem}</p>}
       {e.explanation && <p class="answer">{e.ended && "At that time: "}{way.refused === 0 && e.outcome === "denied" && "This node let the packets pass, but the log says: "}{e.explanation}</p>}
       {e.caveat && <p class="note">{e.caveat}</p>}
+      <Packets evidence={present?.evidence} />
       {e.policies.map((p) => <Policy key={p.name} p={p} before={(broken || way.over) && p === changed ? e.before : undefined} />)}
       {e.enforcement && <p class="note">{e.enforcement}</p>}
       {!e.problem && !e.enforcement && !e.explanation && e.policies.length === 0 && (
@@ -281,7 +292,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
         <Copy text={location.origin + location.pathname + write({ ...view.value, at: view.value.at || Math.round(e.seen) })}>Copy link</Copy>
         <ShowFlows />
       </div>
-      {!e.ended && <Undo answer={e} />}
+      {!e.ended && <Undo answer={e} present={present} />}
       <Requests title="Requests" list={e.requests} />
       <Requests title="DNS questions" list={e.questions} />
       {e.events.length > 0 && (

@@ -1,10 +1,10 @@
 // What would repair a denied connection. The log has tried it.
-import type { Answer, LogEvent } from "./api";
+import type { Answer, Effect, LogEvent } from "./api";
 import { Command } from "./buttons";
 import { traffic } from "./data";
 import { full, when, who } from "./text";
 
-function Events({ list, marked }: { list: LogEvent[]; marked?: boolean }) {
+export function Events({ list, marked }: { list: LogEvent[]; marked?: boolean }) {
   return (
     <ol class="chain">
       {list.map((e) => (
@@ -23,7 +23,15 @@ export function Remedy({ commands }: { commands: string[] }) {
   return <>{commands.map((c) => <Command key={c} text={c} />)}</>;
 }
 
-export function Undo({ answer: { diagnosis: d, flip } }: { answer: Answer }) {
+function Effects({ effect }: { effect?: Effect }) {
+  if (!effect) return null;
+  return <p class="effect">{effect.text}{effect.examples.map((text) => <small key={text}>{text}</small>)}</p>;
+}
+
+/** Undo shows a diagnosis. present is the answer for the selected moment, if that is known. */
+export function Undo({ answer: { diagnosis: own, flip }, present }: { answer: Answer; present?: Answer | null }) {
+  const now = present?.diagnosis;
+  const d = own ?? now;
   if (!d) return null;
   return (
     <>
@@ -32,7 +40,15 @@ export function Undo({ answer: { diagnosis: d, flip } }: { answer: Answer }) {
       {d.causes.length > 0 && <Events list={d.causes} marked />}
       <Remedy commands={d.commands} />
       {d.alsoUndone.length > 0 && <><p class="faint">That also undoes:</p><Events list={d.alsoUndone} /></>}
-      {flip?.trigger && <><p class="faint">The trigger, but not the cause:</p><Events list={[flip.trigger]} /></>}
+      {String(now?.commands) === String(d.commands) && <Effects effect={now?.effect} />}
+      {own && flip?.trigger && <><p class="faint">The trigger, but not the cause:</p><Events list={[flip.trigger]} /></>}
+      {now?.allow && (
+        <>
+          <h2>Allow just this connection</h2>
+          <Command text={now.allow.command} />
+          <Effects effect={now.allow.effect} />
+        </>
+      )}
     </>
   );
 }

@@ -727,8 +727,13 @@ type Flow struct {
 	Untracked bool `protobuf:"varint,19,opt,name=untracked,proto3" json:"untracked,omitempty"`
 	// What differs among the flows of a summary's row: "source", "destination", "port", "path", "host" or "names".
 	// A path or a host that differs has "*" in the place of the difference. Empty: all fields are true of each flow.
-	Varies        []string `protobuf:"bytes,20,rep,name=varies,proto3" json:"varies,omitempty"`
-	LastPort      uint32   `protobuf:"varint,21,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"` // if the port varies: the highest one, and port is the lowest
+	Varies   []string `protobuf:"bytes,20,rep,name=varies,proto3" json:"varies,omitempty"`
+	LastPort uint32   `protobuf:"varint,21,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"` // if the port varies: the highest one, and port is the lowest
+	// What the server did with the connections or requests of an allowed flow. The result of the others is not known, or
+	// came after the flow was written. AuditService.Why counts those too.
+	Answered      uint64 `protobuf:"varint,22,opt,name=answered,proto3" json:"answered,omitempty"`
+	Refused       uint64 `protobuf:"varint,23,opt,name=refused,proto3" json:"refused,omitempty"`
+	Unanswered    uint64 `protobuf:"varint,24,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -906,6 +911,27 @@ func (x *Flow) GetVaries() []string {
 func (x *Flow) GetLastPort() uint32 {
 	if x != nil {
 		return x.LastPort
+	}
+	return 0
+}
+
+func (x *Flow) GetAnswered() uint64 {
+	if x != nil {
+		return x.Answered
+	}
+	return 0
+}
+
+func (x *Flow) GetRefused() uint64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *Flow) GetUnanswered() uint64 {
+	if x != nil {
+		return x.Unanswered
 	}
 	return 0
 }
@@ -1486,7 +1512,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x03gap\x18\x02 \x01(\v2\x11.varve.v1.FlowGapH\x00R\x03gap\x120\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
 	"\n" +
-	"\bresponse\"\xa1\x05\n" +
+	"\bresponse\"\xf7\x05\n" +
 	"\x04Flow\x12\"\n" +
 	"\rfirst_unix_ns\x18\x01 \x01(\x03R\vfirstUnixNs\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1511,7 +1537,12 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x03dns\x18\x12 \x01(\v2\x16.varve.v1.FlowQuestionR\x03dns\x12\x1c\n" +
 	"\tuntracked\x18\x13 \x01(\bR\tuntracked\x12\x16\n" +
 	"\x06varies\x18\x14 \x03(\tR\x06varies\x12\x1b\n" +
-	"\tlast_port\x18\x15 \x01(\rR\blastPort\"\x99\x01\n" +
+	"\tlast_port\x18\x15 \x01(\rR\blastPort\x12\x1a\n" +
+	"\banswered\x18\x16 \x01(\x04R\banswered\x12\x18\n" +
+	"\arefused\x18\x17 \x01(\x04R\arefused\x12\x1e\n" +
+	"\n" +
+	"unanswered\x18\x18 \x01(\x04R\n" +
+	"unanswered\"\x99\x01\n" +
 	"\fFlowQuestion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +

@@ -884,7 +884,11 @@ type TrafficLine struct {
 	WorkedUntilUnixNs int64 `protobuf:"varint,10,opt,name=worked_until_unix_ns,json=workedUntilUnixNs,proto3" json:"worked_until_unix_ns,omitempty"`
 	// Set if the fields 7 to 10 are about a request or a name, not about packets. If several were refused, it is the
 	// one that broke first.
-	Refusal       *TrafficRefusal `protobuf:"bytes,11,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Refusal *TrafficRefusal `protobuf:"bytes,11,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// Allowed connections that the server has refused or not answered. Both fields are set only if the last connection
+	// to one of the line's servers has failed so.
+	Failed        uint64 `protobuf:"varint,12,opt,name=failed,proto3" json:"failed,omitempty"`
+	FailedUnixNs  int64  `protobuf:"varint,13,opt,name=failed_unix_ns,json=failedUnixNs,proto3" json:"failed_unix_ns,omitempty"` // the last one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -994,6 +998,20 @@ func (x *TrafficLine) GetRefusal() *TrafficRefusal {
 		return x.Refusal
 	}
 	return nil
+}
+
+func (x *TrafficLine) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *TrafficLine) GetFailedUnixNs() int64 {
+	if x != nil {
+		return x.FailedUnixNs
+	}
+	return 0
 }
 
 type ExplainTrafficRequest struct {
@@ -1118,7 +1136,9 @@ type ExplainTrafficResponse struct {
 	Ended *AuditFlip `protobuf:"bytes,13,opt,name=ended,proto3" json:"ended,omitempty"`
 	// The changes that began earlier outages with recorded drops, the oldest first and at most 16. They are those since
 	// the beginning of the flow's TrafficBreak.
-	Earlier       []*AuditFlip `protobuf:"bytes,14,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	Earlier []*AuditFlip `protobuf:"bytes,14,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	// The explained flow is allowed, but its server has refused it or not answered. AuditService.Why says more.
+	Failed        bool `protobuf:"varint,15,opt,name=failed,proto3" json:"failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1249,6 +1269,13 @@ func (x *ExplainTrafficResponse) GetEarlier() []*AuditFlip {
 		return x.Earlier
 	}
 	return nil
+}
+
+func (x *ExplainTrafficResponse) GetFailed() bool {
+	if x != nil {
+		return x.Failed
+	}
+	return false
 }
 
 // PolicySource is a policy as YAML.
@@ -1476,7 +1503,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x04NAME\x10\x02\x12\v\n" +
 	"\aOUTSIDE\x10\x03\x12\b\n" +
 	"\x04NODE\x10\x04\x12\v\n" +
-	"\aSERVICE\x10\x05\"\xe2\x02\n" +
+	"\aSERVICE\x10\x05\"\xa0\x03\n" +
 	"\vTrafficLine\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x12\n" +
@@ -1490,7 +1517,9 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x15refused_since_unix_ns\x18\t \x01(\x03R\x12refusedSinceUnixNs\x12/\n" +
 	"\x14worked_until_unix_ns\x18\n" +
 	" \x01(\x03R\x11workedUntilUnixNs\x122\n" +
-	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\"\xb9\x01\n" +
+	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\x12\x16\n" +
+	"\x06failed\x18\f \x01(\x04R\x06failed\x12$\n" +
+	"\x0efailed_unix_ns\x18\r \x01(\x03R\ffailedUnixNs\"\xb9\x01\n" +
 	"\x15ExplainTrafficRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -1498,7 +1527,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x05 \x01(\rR\aseconds\x12\x1b\n" +
 	"\tthis_node\x18\x06 \x01(\bR\bthisNode\x12!\n" +
-	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xa3\x04\n" +
+	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xbb\x04\n" +
 	"\x16ExplainTrafficResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12 \n" +
@@ -1515,7 +1544,8 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\arefusal\x18\v \x01(\v2\x18.varve.v1.TrafficRefusalR\arefusal\x12,\n" +
 	"\tquestions\x18\f \x03(\v2\x0e.varve.v1.FlowR\tquestions\x12)\n" +
 	"\x05ended\x18\r \x01(\v2\x13.varve.v1.AuditFlipR\x05ended\x12-\n" +
-	"\aearlier\x18\x0e \x03(\v2\x13.varve.v1.AuditFlipR\aearlier\"\xab\x01\n" +
+	"\aearlier\x18\x0e \x03(\v2\x13.varve.v1.AuditFlipR\aearlier\x12\x16\n" +
+	"\x06failed\x18\x0f \x01(\bR\x06failed\"\xab\x01\n" +
 	"\fPolicySource\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.varve.event.v1.PolicyRefR\x03ref\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +

@@ -7,9 +7,24 @@ import (
 	"strings"
 )
 
-// EndpointCommands returns the commands that make endpoints as they are here. notes are sentences about them, and about
-// what no command changes.
-func (s *State) EndpointCommands() (commands, notes []string) {
+// Steps make endpoints and nodes as they are in a State.
+type Steps struct {
+	Commands []string
+	// Notes are sentences about the commands, and about what no command changes.
+	Notes []string
+	// Manual says that the commands alone are not enough.
+	Manual bool
+}
+
+// Steps returns the steps from the start of the State to its present.
+func (s *State) Steps() Steps {
+	var steps Steps
+	steps.addEndpoints(s)
+	steps.addNodes(s)
+	return steps
+}
+
+func (steps *Steps) addEndpoints(s *State) {
 	severalNodes := len(slices.Collect(s.start.Nodes())) > 1
 	for e := range s.View().Endpoints() {
 		now, ok := s.start.Endpoint(e.Ref)
@@ -17,35 +32,41 @@ func (s *State) EndpointCommands() (commands, notes []string) {
 			continue
 		}
 		if now.ServiceAccount != e.ServiceAccount || !slices.Equal(now.NamedPorts, e.NamedPorts) {
-			notes = append(notes, fmt.Sprintf("%s must get its earlier ports and service account: create it again with these.", e.Ref))
+			steps.Manual = true
+			steps.Notes = append(steps.Notes, fmt.Sprintf("%s must get its earlier ports and service account: create it again with these.", e.Ref))
 		}
 		local := now.AuditMode != e.AuditMode
 		if local {
-			commands = append(commands, fmt.Sprintf("varve endpoint config %s PolicyAuditMode=%s", e.Ref, map[bool]string{true: "Enabled", false: "Disabled"}[e.AuditMode]))
-			notes = append(notes, fmt.Sprintf("Only audit mode has let it pass at %s, so a rule that allows it is the better repair.", e.Ref))
+			mode := map[bool]string{true: "Enabled", false: "Disabled"}[e.AuditMode]
+			steps.Commands = append(steps.Commands, fmt.Sprintf("varve endpoint config %s PolicyAuditMode=%s", e.Ref, mode))
+			steps.Notes = append(steps.Notes, fmt.Sprintf("Only audit mode has let it pass at %s, so a rule that allows it is the better repair.", e.Ref))
 		}
-		var args []string
-		for _, key := range slices.Sorted(maps.Keys(e.Labels)) {
-			if has, ok := now.Labels[key]; !ok || has != e.Labels[key] {
-				args = append(args, key+"="+e.Labels[key])
-			}
-		}
-		for _, key := range slices.Sorted(maps.Keys(now.Labels)) {
-			if _, stays := e.Labels[key]; !stays {
-				args = append(args, key+"-")
-			}
-		}
+		args := strings.Join(labelArgs(now.Labels, e.Labels), " ")
 		switch {
-		case len(args) == 0:
+		case args == "":
 		case Orchestrated(s.start, now):
-			commands = append(commands, fmt.Sprintf("kubectl label pod %s -n %s --overwrite %s", e.Ref.Name, e.Ref.Namespace, strings.Join(args, " ")))
+			steps.Commands = append(steps.Commands, fmt.Sprintf("kubectl label pod %s -n %s --overwrite %s", e.Ref.Name, e.Ref.Namespace, args))
 		default:
 			local = true
-			commands = append(commands, fmt.Sprintf("varve endpoint label %s %s", e.Ref, strings.Join(args, " ")))
+			steps.Commands = append(steps.Commands, fmt.Sprintf("varve endpoint label %s %s", e.Ref, args))
 		}
 		if local && severalNodes {
-			notes = append(notes, fmt.Sprintf("Run `varve endpoint` for %s on node %s.", e.Ref, e.Node))
+			steps.Notes = append(steps.Notes, fmt.Sprintf("Run `varve endpoint` for %s on node %s.", e.Ref, e.Node))
 		}
 	}
-	return commands, notes
+}
+
+// labelArgs returns the arguments with which a command turns some labels into others.
+func labelArgs(now, wanted map[string]string) (args []string) {
+	for _, key := range slices.Sorted(maps.Keys(wanted)) {
+		if has, ok := now[key]; !ok || has != wanted[key] {
+			args = append(args, key+"="+wanted[key])
+		}
+	}
+	for _, key := range slices.Sorted(maps.Keys(now)) {
+		if _, stays := wanted[key]; !stays {
+			args = append(args, key+"-")
+		}
+	}
+	return args
 }

@@ -1,6 +1,13 @@
 package trial
 
-import "slices"
+import (
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/fsm"
+)
 
 // Fewest returns a part of some changes for which helps is true, and which needs each of its changes. helps must be true
 // for all of them. The newest change must come first. If several parts would do, Fewest prefers newer changes.
@@ -42,4 +49,27 @@ func WithLater(some, all []*Change) (out []*Change) {
 	}
 	slices.Reverse(out)
 	return out
+}
+
+// memberTime is how far apart the changes of two numbered pods may be, if they count as one. Such pods often exchange roles.
+const memberTime = int64(10 * time.Minute)
+
+// WithReplicas returns some changes, and those that have done the same to other pods of their workloads, and still hold
+// in a View. All lists have the newest change first.
+func WithReplicas(some, all []*Change, now fsm.View) []*Change {
+	return slices.DeleteFunc(slices.Clone(all), func(x *Change) bool {
+		return !slices.Contains(some, x) && !slices.ContainsFunc(some, func(c *Change) bool { return isReplica(x, c, now) })
+	})
+}
+
+func isReplica(x, of *Change, now fsm.View) bool {
+	if x.Pod == nil || of.Pod == nil || x.Pod.Ref == of.Pod.Ref || Lineage(x.Pod.Ref) != Lineage(of.Pod.Ref) {
+		return false
+	}
+	e, lives := now.Endpoint(x.Pod.Ref)
+	if !lives || Numbered(e.Ref) && max(x.TimeNS-of.TimeNS, of.TimeNS-x.TimeNS) > memberTime {
+		return false
+	}
+	holds := !proto.Equal(without(Traits(e), x.Pod.After, x.Pod.Before), Traits(e))
+	return holds && proto.Equal(without(x.Pod.After, of.Pod.After, of.Pod.Before), x.Pod.Before)
 }

@@ -58,6 +58,8 @@ func (h *History) Add(r *log.Record) error {
 	switch kind, name, _ := strings.Cut(stream, "/"); {
 	case kind == "endpoint":
 		c.Pod = h.podChange(was, fsm.ParseEndpointRef(name))
+	case kind == "node":
+		c.Node = nodeChange(was, h.view, name)
 	case undo.WhyNot(log.PeekKind(r.Event)) != "":
 	case kind == "edge": // a pool changes services, too
 		c.Objects = undo.Changes(h.view, was)
@@ -76,7 +78,7 @@ func (h *History) Add(r *log.Record) error {
 			c.Objects = []undo.Change{x}
 		}
 	}
-	if c.Pod != nil || len(c.Objects) > 0 {
+	if c.Pod != nil || c.Node != nil || len(c.Objects) > 0 {
 		h.add(c)
 	}
 	return nil

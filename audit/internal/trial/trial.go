@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
 )
 
 // Change is what one event has done to things that people choose.
@@ -27,6 +28,16 @@ type Change struct {
 	Was, Is fsm.View
 	// Pod is set if the event has given a workload other labels, ports or another service account.
 	Pod *PodChange
+	// Node is set if it has given a node other settings or labels.
+	Node *NodeChange
+}
+
+// Replaced returns the pods that the change begins to replace.
+func (c *Change) Replaced() []fsm.EndpointRef {
+	if c.Pod == nil {
+		return nil
+	}
+	return c.Pod.Replaces
 }
 
 // PodChange is a change of an endpoint, or the first endpoint of a workload that differs from the earlier ones.
@@ -82,6 +93,9 @@ func (s *State) Undo(c *Change) error {
 	if c.Pod != nil {
 		return s.undoPod(view, c)
 	}
+	if c.Node != nil {
+		return s.undoNode(view, c.Node)
+	}
 	var objects []*eventpb.Object
 	for _, x := range c.Objects {
 		o := x.Object()
@@ -95,6 +109,26 @@ func (s *State) Undo(c *Change) error {
 		}
 	}
 	return s.restore(objects)
+}
+
+// UndoAll takes changes back, in their order.
+func (s *State) UndoAll(changes []*Change) error {
+	for _, c := range changes {
+		if err := s.Undo(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// SetPolicies adds or replaces policies.
+func (s *State) SetPolicies(policies []*policy.Policy) error {
+	for _, p := range policies {
+		if err := s.fold(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // undoPod changes the endpoint, and those that may have inherited the change.

@@ -30,6 +30,7 @@ var textReaders = map[string]string{
 	"cluster/member.failure":  "a reported problem begins with the name of its check",
 	// The text is all that the log has.
 	"agent/internal/owners/placement.decide": "it does not append the reason for a missing owner twice",
+	"agent/internal/monitor.replyTo":         "the proxy's log has the error of a dial only as text",
 	// These only reword an error for people. Nothing else depends on the text.
 	"cmd/varve/internal/tree.tidy":                      "kustomize has the cause and the paths only in its text",
 	"cmd/varve/internal/exit.explainCall":               "it leaves out the code that connect puts before a message",

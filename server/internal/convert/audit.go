@@ -57,17 +57,7 @@ func Why(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 // addDiagnosis adds what undoing has shown.
 func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 	d := w.Diagnosis
-	out.Diagnosis = &varvev1.AuditDiagnosis{
-		Finding:    string(d.Finding),
-		Text:       d.Text,
-		Causes:     Events(d.Causes),
-		AlsoUndone: Events(d.AlsoUndone),
-		Commands:   d.Relabel,
-		Names:      d.Names,
-	}
-	if d.Revert != "" {
-		out.Diagnosis.Commands = append([]string{d.Revert}, d.Relabel...)
-	}
+	out.Diagnosis = diagnosis(d)
 	f := out.Flip
 	if f == nil {
 		return

@@ -33,6 +33,9 @@ func Flow(node string, f *flows.Flow) *varvev1.Flow {
 	if f.Verdict != flows.Forwarded {
 		out.DropReason, out.Untracked = f.Reason.String(), f.Untracked
 	}
+	out.Answered = f.Replies.Answered.Count
+	out.Refused = f.Replies.Refused.Count
+	out.Unanswered = f.Replies.Unanswered.Count
 	addSpread(out, f)
 	request := f.RequestPattern()
 	if latencyNS := f.LatencyNS / int64(max(1, f.Count)); f.Request.IsDNS() {

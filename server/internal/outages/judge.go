@@ -23,7 +23,7 @@ func logKnows(r abi.Reason) bool {
 // Judge returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
 func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, problem string) {
 	dropped, request := f.Verdict == flows.Dropped, f.Request.Kind() != ""
-	if request && !f.Reason.ByPolicy() {
+	if request && dropped && !f.Reason.ByPolicy() {
 		return nil, fmt.Sprintf("This is not caused by a policy. The proxy could not read what the client sent: %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
 	}
 	if dropped && !logKnows(f.Reason) {
@@ -39,7 +39,7 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 	switch {
 	case err != nil:
 		return nil, err.Error()
-	case request && why.Outcome == audit.Allowed:
+	case request && dropped && why.Outcome == audit.Allowed:
 		return nil, "The rules allow what the record has of this. It was refused for something else: " +
 			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
 	case dropped && why.Outcome == audit.Allowed:

@@ -14,8 +14,8 @@ func pod(app string) *varvev1.SeenParty {
 	return &varvev1.SeenParty{Namespace: "shop", Labels: map[string]string{"app": app}}
 }
 
-// suggested returns the policies for a connection that has worked, and for one to the same server that was refused.
-func suggested(t *testing.T, view fsm.View, from, to, refused *varvev1.SeenParty) string {
+// suggestedFor returns the policies for a connection that has worked, and for one to the same server that was refused.
+func suggestedFor(t *testing.T, view fsm.View, from, to, refused *varvev1.SeenParty) string {
 	t.Helper()
 	answer := &varvev1.SuggestNodeResponse{
 		Parties:     []*varvev1.SeenParty{from, to},
@@ -48,7 +48,7 @@ func TestASuggestionHoldsOnAnotherNode(t *testing.T) {
 		"each node's address":  {from: pod("web"), to: &varvev1.SeenParty{Entity: "host", Cidr: "169.254.20.10/32"}, want: "host"},
 		"the API server stays": {from: pod("web"), to: &varvev1.SeenParty{Entity: "kube-apiserver"}, want: "kube-apiserver"},
 	} {
-		manifest, got := suggested(t, fsm.View{}, c.from, c.to, c.refused), []string{}
+		manifest, got := suggestedFor(t, fsm.View{}, c.from, c.to, c.refused), []string{}
 		for _, entity := range []string{"host", "remote-node", "kube-apiserver"} {
 			for range strings.Count(manifest, "- "+entity+"\n") {
 				got = append(got, entity)
@@ -63,7 +63,7 @@ func TestASuggestionHoldsOnAnotherNode(t *testing.T) {
 func TestASuggestionHasFlaggersCanary(t *testing.T) {
 	state := fsm.New("test")
 	canaries := func() int {
-		return strings.Count(suggested(t, state.View(), pod("client"), pod("web-primary"), nil), "app: web\n")
+		return strings.Count(suggestedFor(t, state.View(), pod("client"), pod("web-primary"), nil), "app: web\n")
 	}
 	if got := canaries(); got != 0 {
 		t.Errorf("without Flagger's services, %d selectors have app=web", got)

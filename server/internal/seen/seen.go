@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/suggested"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/suggest"
@@ -188,7 +189,7 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 			labels = id.Labels
 		}
 	}
-	key := end{entity: entityOf(identity)}
+	key := end{entity: suggested.Entity(identity)}
 	switch {
 	case labels != nil:
 		key = end{labels: labels.String()}
@@ -205,7 +206,7 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 	}
 	p := &varvev1.SeenParty{Entity: key.entity, DnsName: key.name}
 	if labels != nil {
-		w := workloadOf(labels, n.view.Cluster())
+		w := suggested.Workload(labels, n.view.Cluster())
 		p.Namespace, p.Labels = w.Namespace, w.Labels
 	} else if key.addr.IsValid() {
 		p.Cidr = netip.PrefixFrom(addr, addr.BitLen()).String()
@@ -213,32 +214,6 @@ func (n *node) party(labels policy.Labels, identity uint32, addr netip.Addr, nam
 	i = uint32(len(n.answer.Parties))
 	n.parties[key], n.answer.Parties = i, append(n.answer.Parties, p)
 	return i
-}
-
-// entityOf returns the entity of a reserved identity; "" for the world, whose addresses are named one by one.
-func entityOf(identity uint32) string {
-	for _, l := range policy.ReservedLabels(identity) {
-		if l.Source == policy.SourceReserved && policy.Entity(l.Key).Valid() && !strings.HasPrefix(l.Key, "world") {
-			return l.Key
-		}
-	}
-	return ""
-}
-
-// workloadOf returns a workload's own labels, without the derived ones of its identity. A workload of another
-// cluster keeps the name of its cluster.
-func workloadOf(labels policy.Labels, cluster string) suggest.Workload {
-	w := suggest.Workload{Labels: map[string]string{}}
-	for _, l := range labels {
-		switch {
-		case l.Source != policy.SourceK8s:
-		case l.Key == policy.KeyNamespace:
-			w.Namespace = l.Value
-		case !strings.HasPrefix(l.Key, "io.cilium.k8s."), l.Key == policy.KeyCluster && l.Value != cmp.Or(cluster, policy.DefaultName):
-			w.Labels[l.Key] = l.Value
-		}
-	}
-	return w
 }
 
 // Cluster joins the connections of all nodes. The zero value is empty.
@@ -355,7 +330,7 @@ func (c *Cluster) Suggest(view fsm.View, namespace string) (*varvev1.SuggestResp
 	var known []suggest.Workload
 	for id := range view.Identities() {
 		if id.Refs > 0 {
-			known = append(known, workloadOf(id.Labels, view.Cluster()))
+			known = append(known, suggested.Workload(id.Labels, view.Cluster()))
 		}
 	}
 	var text bytes.Buffer

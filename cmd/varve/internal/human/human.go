@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 // Times returns a text for how often something was seen.
@@ -78,13 +80,10 @@ func Labels(labels map[string]string) string {
 
 // Plural returns a count with its noun: "1 policy", "2 policies".
 func Plural(n int, one string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	if strings.HasSuffix(one, "y") {
+	if n != 1 && strings.HasSuffix(one, "y") {
 		return fmt.Sprintf("%d %sies", n, strings.TrimSuffix(one, "y"))
 	}
-	return fmt.Sprintf("%d %ss", n, one)
+	return phrase.Count(n, one)
 }
 
 // Printable replaces line breaks and other control characters by spaces.

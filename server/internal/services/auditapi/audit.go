@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/past/inforce"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/connections"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/maprows"
 	"github.com/varve-net/varve/server/internal/states"
@@ -29,6 +30,7 @@ type Service struct {
 	InForce       func() ([]inforce.Record, error) // the digests of the tables that were in force; may be nil
 	ReplayCluster func(context.Context, *varvev1.AuditReplayRequest, func(*varvev1.ReplayUpdate)) (*varvev1.AuditReplayResponse, error)
 	Auditor       *audit.Auditor
+	Evidence      *connections.Reader
 	States        *states.Reader
 	Witnesses     *witnesses.Checker
 }

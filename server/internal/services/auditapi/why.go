@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	"connectrpc.com/connect"
@@ -14,6 +15,7 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
@@ -40,7 +42,7 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
 	}
 	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
-	why, err := auditor.Why(ctx, q, moment.Revision)
+	why, err := auditor.Investigate(ctx, q, moment.Revision, s.sources(ctx, req.Msg.At, moment))
 	if absent, ok := errors.AsType[*audit.AbsentError](err); ok && absent.LastSeen == 0 {
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
 		err = fmt.Errorf("%w%s", err, hints.Party(whole, q.From, q.To))
@@ -51,11 +53,39 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	resp := convert.Why(view, why)
+	resp := convert.Investigation(view, why)
 	resp.Caveat = s.States.Caveat(ctx, why.Answer, moment.AskedNS)
 	if text := s.States.Lockdown(view, why.Answer, moment.AskedNS); text != "" && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
 		resp.Outcome, resp.Reason, resp.Explanation, resp.Flip = audit.Denied.String(), string(verdict.ResultLockdown), text, nil
+		resp.Evidence.Text, resp.Evidence.Failing, resp.Evidence.Disagrees = why.Evidence.Counts, false, false
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// sources says which flows count for a moment. For a revision, they are those until the next one.
+func (s *Service) sources(ctx context.Context, at string, moment past.Moment) audit.Sources {
+	from := audit.Sources{Flows: s.Evidence.Source(), Whole: s.Auditor, UntilNS: moment.AskedNS}
+	_, err := strconv.ParseUint(strings.TrimSpace(at), 10, 64)
+	isRevision := err == nil
+	if at == "" || at == "now" || isRevision && moment.Revision == s.Past.Newest() {
+		from.Present, from.UntilNS = true, max(from.UntilNS, s.Evidence.Records.Now().UnixNano())
+		return from
+	}
+	if !isRevision {
+		return from
+	}
+	if next, err := s.Past.Record(ctx, moment.Revision+1); err == nil {
+		from.UntilNS = next.TimeNS
+	}
+	return from
+}
+
+// Connections implements AuditService.
+func (s *Service) Connections(ctx context.Context, req *connect.Request[varvev1.ConnectionsRequest]) (*connect.Response[varvev1.ConnectionsResponse], error) {
+	resp, err := s.Evidence.Answer(ctx, req.Msg)
+	if err != nil {
+		return nil, err
 	}
 	return connect.NewResponse(resp), nil
 }

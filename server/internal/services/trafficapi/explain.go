@@ -139,7 +139,11 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 		return s.explainExample(ctx, f, span)
 	}
 	q := outages.QuestionOf(f)
-	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node, Refusal: convert.Refusal(&f.Request)}
+	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node}
+	if f.Verdict == flows.Dropped {
+		out.Refusal = convert.Refusal(&f.Request)
+	}
+	out.Failed = f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
 	why, problem := s.Outages.Judge(ctx, f)
 	if why == nil {
 		out.Problem = problem
@@ -171,6 +175,7 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 const (
 	explainsNothing = iota
 	explainsAllowed
+	explainsFailed
 	explainsOther // another refusal than the one that the caller has asked about
 	explainsEnded
 	explainsOtherBroken
@@ -185,6 +190,8 @@ func explanationRank(e *varvev1.ExplainTrafficResponse, refusalText string) int 
 	switch {
 	case e == nil:
 		return explainsNothing
+	case e.Why.GetOutcome() == "allowed" && e.Failed:
+		return explainsFailed
 	case e.Why.GetOutcome() == "allowed":
 		return explainsAllowed
 	case other && broken:

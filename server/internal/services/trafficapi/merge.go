@@ -84,6 +84,8 @@ func (s *trafficMap) add(way traffic.Edge, l *traffic.EdgeStats) {
 		line.Reason, line.RefusedBy, line.RefusedSinceUnixNs, line.WorkedUntilUnixNs = l.Reason.String(), convert.Direction(l.Side), l.SinceNS, l.WorkedNS
 		line.Refusal = convert.Refusal(&l.Request)
 	}
+	failed := l.Failed()
+	line.Failed, line.FailedUnixNs = failed.Count, failed.LastNS
 	s.out.CountsLongerTime = s.out.CountsLongerTime || l.LongerTime
 	s.addLine(line)
 }
@@ -99,6 +101,8 @@ func (s *trafficMap) addLine(l *varvev1.TrafficLine) {
 	have.Allowed += l.Allowed
 	have.Refused += l.Refused
 	have.Audited += l.Audited
+	have.Failed += l.Failed
+	have.FailedUnixNs = max(have.FailedUnixNs, l.FailedUnixNs)
 	// Prefer the node on which the connection had worked before. If it had worked on both or on neither, prefer the
 	// node with the earlier first drop.
 	worked, has := l.WorkedUntilUnixNs != 0, have.WorkedUntilUnixNs != 0

@@ -41,7 +41,12 @@ end did not exist.
 
 For a denied connection, varve undoes earlier changes in a copy of the state. It prints an
 undo command only if that has repaired the connection, and the connection still fails.
-The commands in JSON are those for the moment of --at.
+It says what else that opens or closes, and adds the narrowest policy that allows the
+connection. The commands in JSON are those for the moment of --at.
+
+The flow records say how many such connections were answered, refused, unanswered or
+dropped. If an allowed connection fails, the answer says where it ends, and names the
+change behind that. The exit code is then 0.
 
 A Deployment or another workload stands for all its pods, and gets the worst of their
 verdicts. Write workload:NAME if an endpoint has the same name.
@@ -164,6 +169,7 @@ func showOther(out *output.Printer, o *varvev1.ClusterWhy, isPast bool) {
 func showWhy(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
 	showAnswer(out, w, r)
 	fmt.Fprintln(out.Stdout)
+	showBackends(out, w)
 	showSides(out, w)
 	showEvents(out, w.Events)
 	if len(w.Notes) > 0 {

@@ -1,6 +1,7 @@
 package auditcmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -24,6 +25,8 @@ const maxDiffLines = 24
 type remedy struct {
 	cluster  string // where they must run, if that is another cluster
 	withheld string // if set, it is printed instead of them
+	// present is the diagnosis for now, if the answer is about the past.
+	present *varvev1.AuditDiagnosis
 }
 
 // checkRemedy withholds the commands of an answer about the past, unless the same ones repair the connection now.
@@ -38,12 +41,14 @@ func checkRemedy(ctx context.Context, c *api.Client, req *varvev1.WhyRequest, th
 	switch {
 	case err != nil:
 		return remedy{withheld: "No undo command is offered, since the question has no answer now. Ask without --at to see why."}
-	case now.Msg.Outcome == "allowed":
+	case slices.Equal(now.Msg.Diagnosis.GetCommands(), commands):
+		return remedy{present: now.Msg.Diagnosis}
+	case now.Msg.Outcome == "allowed" && !now.Msg.Evidence.GetFailing():
 		return remedy{withheld: fmt.Sprintf("Nothing needs undoing: the connection is allowed now, at revision %d.", now.Msg.Revision)}
-	case !slices.Equal(now.Msg.Diagnosis.GetCommands(), commands):
-		return remedy{withheld: "It is denied now too, but more has changed. For the remedy, ask without --at."}
+	case now.Msg.Outcome == "allowed":
+		return remedy{withheld: "It fails now too, but more has changed. For the remedy, ask without --at."}
 	}
-	return remedy{}
+	return remedy{withheld: "It is denied now too, but more has changed. For the remedy, ask without --at."}
 }
 
 // showAnswer prints verdict, cause, author, changed lines and remedy, as one paragraph.
@@ -56,9 +61,17 @@ func showAnswer(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
 		}
 	}
 	if w.Reason == string(verdict.ResultLockdown) {
+		showEvidence(out, w.Evidence)
 		return // the log has no cause for it
 	}
-	showFlip(out, w)
+	if isAlarming(w.Evidence) {
+		showEvidence(out, w.Evidence)
+	} else {
+		defer showEvidence(out, w.Evidence)
+	}
+	if !w.Evidence.GetFailing() { // else the flip would look like the cause
+		showFlip(out, w)
+	}
 	if w.Diagnosis != nil {
 		showCauses(out, w)
 		showRemedy(out, w.Diagnosis, r)
@@ -97,7 +110,7 @@ func showCauses(out *output.Printer, w *varvev1.WhyResponse) {
 	d := w.Diagnosis
 	fmt.Fprintln(out.Stdout, d.Text)
 	for _, e := range d.Causes {
-		shown := e.Revision == w.Flip.GetEvent().GetRevision()
+		shown := e.Revision == w.Flip.GetEvent().GetRevision() && !w.Evidence.GetFailing()
 		if !shown || len(d.Causes) > 1 || len(e.Roles) > 0 {
 			fmt.Fprintln(out.Stdout, "  "+strings.Join(append([]string{eventSentence(out, e)}, e.Roles...), "; "))
 		}
@@ -108,11 +121,10 @@ func showCauses(out *output.Printer, w *varvev1.WhyResponse) {
 }
 
 func showRemedy(out *output.Printer, d *varvev1.AuditDiagnosis, r remedy) {
-	if len(d.Commands) == 0 {
-		return
-	}
 	if r.withheld != "" {
-		fmt.Fprintln(out.Stdout, r.withheld)
+		if len(d.Commands) > 0 {
+			fmt.Fprintln(out.Stdout, r.withheld)
+		}
 		return
 	}
 	what := "that change"
@@ -128,6 +140,9 @@ func showRemedy(out *output.Printer, d *varvev1.AuditDiagnosis, r remedy) {
 	for _, e := range d.AlsoUndone {
 		fmt.Fprintf(out.Stdout, "That also undoes %s\n", eventSentence(out, e))
 	}
+	present := cmp.Or(r.present, d)
+	showEffect(out, present.Effect)
+	showAllow(out, present.Allow)
 }
 
 // showChangedLines prints the diff of an event without its headers. It names only objects that the event does not.

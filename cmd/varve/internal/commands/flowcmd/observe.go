@@ -188,7 +188,22 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	if len(f.Varies) > 0 {
 		line += out.Colors.Dim.Sprintf(" (summary; varies: %s)", strings.Join(f.Varies, ", "))
 	}
-	return line + untrackedText(out, f.Untracked)
+	return line + failuresText(out, f) + untrackedText(out, f.Untracked)
+}
+
+// failuresText is the end of the line of allowed connections that have failed. A datagram may need no reply.
+func failuresText(out *output.Printer, f *varvev1.Flow) string {
+	var parts []string
+	if f.Refused > 0 {
+		parts = append(parts, fmt.Sprintf("%d refused by the server", f.Refused))
+	}
+	if f.Unanswered > 0 && f.Protocol != "UDP" {
+		parts = append(parts, fmt.Sprintf("%d unanswered", f.Unanswered))
+	}
+	if len(parts) == 0 || f.Request != nil || f.Dns != nil {
+		return ""
+	}
+	return out.Colors.Warn.Sprintf(" (%s)", strings.Join(parts, ", "))
 }
 
 // untrackedText is the end of the line of a drop that may be a reply.

@@ -1,0 +1,144 @@
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/varve-net/varve/audit/internal/allow"
+	"github.com/varve-net/varve/audit/internal/trial"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/effect"
+	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/suggest"
+	"github.com/varve-net/varve/verdict"
+)
+
+// Allow has the narrowest policies that allow a denied connection.
+type Allow struct {
+	Manifest string
+	Command  string // applies it
+	Effect   *effect.Effect
+}
+
+// addRemedies says what else the undoing does, and adds the narrowest policies. It does so only for the present.
+func (d *diagnoser) addRemedies(out *Diagnosis) {
+	in := d.q.inquiry
+	if in == nil || !in.Present || d.err != nil {
+		return
+	}
+	whole, err := in.Whole.Past.View(d.ctx, d.whole.Revision())
+	if d.err = err; err != nil {
+		return
+	}
+	if len(d.undone) > 0 {
+		out.Effect = d.effectOf(whole, func(state *trial.State) error { return state.UndoAll(d.undone) })
+	}
+	if in.question.Answer.Refused() {
+		out.Allow = d.narrowest(whole)
+	}
+}
+
+// effectOf returns what a change of the whole state does to other connections; nil if the log would refuse it.
+func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *effect.Effect {
+	state := trial.New(whole)
+	if change(state) != nil {
+		return nil
+	}
+	after, _, err := state.Settled(d.keep.services, d.keep.endpoints)
+	if err != nil {
+		return nil
+	}
+	asked := []*verdict.Answer{d.q.inquiry.question.Answer}
+	if repaired, err := d.ask(after)(d.q); err == nil {
+		asked = append(asked, repaired)
+	}
+	found, err := effect.Compare(d.ctx, whole, after, asked...)
+	d.err = cmp.Or(d.err, err)
+	return found
+}
+
+// maxRounds limits how often rules are added. Each round may show another obstacle: DNS, the other family, another pod.
+const maxRounds = 5
+
+// narrowest returns nil if no rule that allows helps.
+func (d *diagnoser) narrowest(whole fsm.View) *Allow {
+	q := d.q
+	if q.workloads.HasWorkload() {
+		d.addPods()
+		q = q.between(q.workloads)
+	}
+	rules := &allow.Rules{View: whole}
+	state := trial.New(d.now)
+	for range maxRounds {
+		had := rules.Len()
+		d.addRules(rules, q, d.ask(state.View()))
+		if rules.Len() == had {
+			return nil
+		}
+		manifest, err := rules.Manifest(d.q.inquiry.question.Answer)
+		if d.err = cmp.Or(d.err, err); err != nil {
+			return nil
+		}
+		policies, _, err := policy.Parse("the narrowest policy", []byte(manifest), policy.Options{Cluster: whole.Cluster()})
+		if err != nil || len(policies) == 0 { // no rule can name its protocol or its request
+			return nil
+		}
+		apply := func(state *trial.State) error { return state.SetPolicies(policies) }
+		if state = trial.New(d.now); apply(state) == nil && d.works(state, q, d.keep) {
+			return &Allow{Manifest: manifest, Command: d.applyCommand(manifest), Effect: d.effectOf(whole, apply)}
+		}
+	}
+	return nil
+}
+
+// addRules adds a rule for what denies a question now.
+func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
+	a, err := ask(q)
+	if err != nil {
+		return
+	}
+	name := ""
+	if a.Name != nil && a.Service == nil && a.To.Endpoint == nil {
+		name = a.Name.Asked
+	}
+	if a.Result == verdict.ResultDNSRefused && a.Name != nil || a.Result == verdict.ResultNoDNSRule {
+		addDNSRules(rules, a, ask)
+		return
+	}
+	for _, b := range evidence.Backends(a) {
+		if b.Egress.Reason != verdict.NotEvaluated {
+			rules.Add(b, name)
+		}
+	}
+}
+
+// addDNSRules lets the client of an answer look up its name at the cluster's DNS service.
+func addDNSRules(rules *allow.Rules, a *verdict.Answer, ask asker) {
+	query, err := ask(Question{
+		From:    a.From.String(),
+		To:      "service:kube-system/kube-dns",
+		Port:    Port{Protocol: policy.ProtoUDP, Number: 53},
+		DNSName: a.Name.Asked,
+	})
+	if err != nil {
+		return
+	}
+	for _, b := range evidence.Backends(query) {
+		if a.Result == verdict.ResultNoDNSRule { // a rule for one name would refuse the others
+			rules.AddEgress(b, "", &suggest.Content{DNS: []suggest.Name{{Pattern: "*"}}})
+		} else {
+			rules.Add(b, "")
+		}
+	}
+}
+
+func (d *diagnoser) applyCommand(manifest string) string {
+	apply := "varve policy apply -"
+	if slices.ContainsFunc(slices.Collect(d.now.Endpoints()), func(e *fsm.Endpoint) bool { return trial.Orchestrated(d.now, e) }) {
+		apply = "kubectl apply -f -"
+	}
+	return fmt.Sprintf("%s <<'EOF'\n%s\nEOF", apply, strings.TrimSpace(manifest))
+}

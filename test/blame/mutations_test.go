@@ -1,0 +1,246 @@
+package blame
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/varve-net/varve/internal/testkit/testcluster"
+)
+
+// mutation is a change that may break an application.
+type mutation struct {
+	text string
+	// place, if set, is what the answer must say instead of naming a revision, with finding.
+	place, finding string
+	// repair, if set, ends it.
+	repair func()
+	// quiet says that no harmless change may follow.
+	quiet bool
+}
+
+// mutate makes one random change. The text is empty if varve has refused it.
+func (a *application) mutate() mutation {
+	switch n := a.r.IntN(100); {
+	case n < 62:
+		return a.mutateObject()
+	case n < 76:
+		return a.relabel()
+	case n < 79:
+		a.labels["env"] = a.otherText(a.labels["env"])
+		a.setNamespace()
+		return mutation{text: "the namespace gets env=" + a.labels["env"]}
+	case n < 83:
+		return a.rollOut()
+	case n < 87:
+		return a.addStranger()
+	case n < 91:
+		return a.stopListener()
+	case n < 93:
+		return a.cutLink()
+	case n < 95:
+		return a.endAuditMode()
+	}
+	return a.changeSetting()
+}
+
+// field is a place in a manifest.
+type field struct {
+	path   string
+	value  any
+	set    func(any)
+	remove func()
+}
+
+// fieldsOf lists all values below one, and the maps and lists too.
+func fieldsOf(path string, value any, set func(any)) (all []field) {
+	switch v := value.(type) {
+	case map[string]any:
+		for _, key := range slices.Sorted(maps.Keys(v)) {
+			f := field{path + "." + key, v[key], func(x any) { v[key] = x }, func() { delete(v, key) }}
+			all = append(append(all, f), fieldsOf(f.path, f.value, f.set)...)
+		}
+	case []any:
+		for i := range v {
+			f := field{fmt.Sprintf("%s[%d]", path, i), v[i], func(x any) { v[i] = x }, func() { set(slices.Delete(slices.Clone(v), i, i+1)) }}
+			all = append(append(all, f), fieldsOf(f.path, f.value, f.set)...)
+		}
+	}
+	return all
+}
+
+// identifying are the fields that make another object, or are no choice.
+var identifying = []string{".apiVersion", ".kind", ".metadata", ".metadata.name", ".metadata.namespace"}
+
+func (a *application) mutateObject() mutation {
+	o := pick(a.r, a.objects...)
+	name := fmt.Sprint(o.content["kind"], " ", o.name())
+	if a.r.IntN(12) == 0 {
+		if a.remove(o) != nil {
+			return mutation{}
+		}
+		return mutation{text: "deletes " + name}
+	}
+	text, err := yaml.Marshal(o.content)
+	edited := &object{group: o.group}
+	a.Must(err, yaml.Unmarshal(text, &edited.content))
+	f := pick(a.r, slices.DeleteFunc(fieldsOf("", edited.content, nil), func(f field) bool { return slices.Contains(identifying, f.path) })...)
+	value := a.otherValue(f.value)
+	if value == nil || a.r.IntN(6) == 0 {
+		value = "nothing"
+		f.remove()
+	} else {
+		f.set(value)
+	}
+	if a.apply(edited) != nil {
+		return mutation{}
+	}
+	o.content = edited.content
+	return mutation{text: fmt.Sprintf("%s: %s from %v to %v", name, f.path, f.value, value)}
+}
+
+// otherValue returns nil for a map or a list.
+func (a *application) otherValue(value any) any {
+	switch v := value.(type) {
+	case int:
+		return v + 1
+	case bool:
+		return !v
+	case string:
+		return a.otherText(v)
+	}
+	return nil
+}
+
+func (a *application) otherText(text string) string {
+	others := map[string]string{"TCP": "UDP", "UDP": "TCP", "Pass": "Deny", "Deny": "Accept", "Ingress": "Egress", "Egress": "Ingress", "world": "cluster", "Admin": "Baseline"}
+	if number, err := strconv.Atoi(text); err == nil {
+		return strconv.Itoa(number + 2)
+	}
+	if cidr, err := netip.ParsePrefix(text); err == nil {
+		return netip.PrefixFrom(pick(a.r, cidr.Addr().Prev(), cidr.Addr().Next()), cidr.Bits()).String()
+	}
+	if addr, err := netip.ParseAddr(text); err == nil {
+		return addr.Next().Next().String()
+	}
+	if other, ok := others[text]; ok {
+		return other
+	}
+	return pick(a.r, text+"x", text+"x", "cron", "client", "back")
+}
+
+func (a *application) pickWorkload() *workload {
+	return a.workloads[pick(a.r, slices.Sorted(maps.Keys(a.workloads))...)]
+}
+
+// relabel changes one label of one pod, or of all pods of a workload.
+func (a *application) relabel() mutation {
+	x := a.pickWorkload()
+	key := pick(a.r, "app", "tier")
+	value := a.otherText(x.labels[key])
+	pods := pick(a.r, x.pods, x.pods[:1])
+	for _, p := range pods {
+		p.labels[key] = value
+		a.Must(a.run(p.node, "", "endpoint", "label", p.name, key+"="+value))
+	}
+	return mutation{text: fmt.Sprintf("%d pods of %s get %s=%s", len(pods), x.name, key, value)}
+}
+
+// rollOut replaces the pods of a workload with ones that have another label, or declare another port.
+func (a *application) rollOut() mutation {
+	x := a.pickWorkload()
+	key := pick(a.r, "app", "tier", "")
+	if key == "" {
+		x.port++
+	} else {
+		x.labels[key] = a.otherText(x.labels[key])
+	}
+	for _, p := range slices.Clone(x.pods) {
+		p.labels = x.labels
+		a.replace(x, p)
+	}
+	return mutation{text: fmt.Sprintf("rolls %s out with %v and port %d", x.name, x.labels, x.port)}
+}
+
+func (a *application) addStranger() mutation {
+	web := a.workloads["web"]
+	if web == nil || a.workloads["debug"] != nil {
+		return mutation{}
+	}
+	x := &workload{name: "debug", labels: maps.Clone(web.labels), port: 8080}
+	x.labels["role"] = "debug"
+	a.workloads[x.name] = x
+	return mutation{text: "adds " + a.addPod(x, pick(a.r, a.n1, a.n2), x.labels).name}
+}
+
+func (a *application) stopListener() mutation {
+	web := a.workloads["web"]
+	if web == nil {
+		return mutation{}
+	}
+	p := pick(a.r, web.pods...)
+	a.Must(ignoreClosed(p.listener.Close()))
+	return mutation{text: "stops the server of " + p.name, finding: "refused", place: "nothing listens on port 8080 of " + p.name, repair: func() { a.replace(web, p) }}
+}
+
+func (a *application) cutLink() mutation {
+	a.Must(a.n2.Lose(pick(a.r, testcluster.In, testcluster.Out), a.n1))
+	repair := func() {
+		a.Must(a.n2.LoseNone())
+		a.Healthy(a.n2)
+		a.Healthy(a.n1)
+	}
+	return mutation{text: "cuts the link", finding: "unreachable", place: "do not reach each other", repair: repair, quiet: true}
+}
+
+func (a *application) changeSetting() mutation {
+	node := pick(a.r, a.n1, a.n2)
+	flag := pick(a.r, "--enable-policy=always", "--enable-policy=always", "--enable-ipv4-masquerade=false", "--tunnel-port=8473",
+		"--kube-proxy-replacement=false", "--zone=b", "--mtu=1300")
+	a.restart(node, append(slices.Clone(a.flags[node]), flag)...)
+	return mutation{text: node.Name + " gets " + flag}
+}
+
+// endAuditMode first isolates the client in audit mode. Only its end counts as the change.
+func (a *application) endAuditMode() mutation {
+	if len(a.flags) > 0 {
+		return mutation{}
+	}
+	for _, node := range []*testcluster.Machine{a.n1, a.n2} {
+		a.restart(node, "--policy-audit-mode")
+	}
+	o := &object{group: policies}
+	a.Must(yaml.Unmarshal([]byte(strings.NewReplacer("NS", a.namespace, "front", "back", "Ingress", "Egress", "closed", "audited").Replace(defaultDeny)), &o.content))
+	a.objects = append(a.objects, o)
+	a.Must(a.apply(o))
+	if a.failingClient() != nil {
+		a.Fatal("the connection fails in audit mode")
+	}
+	for _, node := range []*testcluster.Machine{a.n1, a.n2} {
+		a.restart(node)
+	}
+	return mutation{text: "audit mode ends"}
+}
+
+// noise makes up to three changes that break nothing. spare is a text with the name of a pod that must stay.
+func (a *application) noise(spare string) {
+	for range a.r.IntN(4) {
+		switch x := a.pickWorkload(); a.r.IntN(3) {
+		case 0:
+			a.as(pick(a.r, users...), harmless(a.r))
+		case 1:
+			p := pick(a.r, x.pods...)
+			p.labels["build"] = fmt.Sprint(a.r.IntN(100))
+			a.Must(a.run(p.node, "", "endpoint", "label", p.name, "build="+p.labels["build"]))
+		default:
+			if p := pick(a.r, x.pods...); !strings.Contains(spare, p.name) {
+				a.replace(x, p)
+			}
+		}
+	}
+}
