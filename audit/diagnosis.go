@@ -99,10 +99,30 @@ func (d *diagnoser) diagnose() *Diagnosis {
 		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text+
 			" But an undoing may open more than a new rule would."
 	}
-	undone = trial.WithReplicas(undone, all, d.whole)
+	undone = d.withOtherNodes(trial.WithReplicas(undone, all, d.whole))
 	d.describe(out, causes, undone)
 	d.addCommands(out, undone)
 	return out
+}
+
+// withOtherNodes adds the same changes of further nodes, if other pods of the workloads need that.
+func (d *diagnoser) withOtherNodes(undone []*trial.Change) []*trial.Change {
+	alike := trial.OnOtherNodes(undone, d.changes)
+	if len(alike) == 0 {
+		return undone
+	}
+	d.addPods()
+	with := func(more []*trial.Change) []*trial.Change {
+		return slices.DeleteFunc(slices.Clone(d.changes), func(c *trial.Change) bool { return !slices.Contains(undone, c) && !slices.Contains(more, c) })
+	}
+	helps := func(more []*trial.Change) bool {
+		state := d.undo(with(more))
+		return state != nil && d.works(state, d.q.between(d.q.ofWorkloads(d.whole)), d.keep)
+	}
+	if helps(nil) || !helps(alike) {
+		return undone
+	}
+	return with(trial.Fewest(alike, helps))
 }
 
 // describe adds the events.

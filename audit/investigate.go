@@ -44,8 +44,15 @@ type inquiry struct {
 // Investigate is [Auditor.Why] with evidence. For the present, its diagnosis also says what else a remedy does.
 func (a *Auditor) Investigate(ctx context.Context, q Question, at log.Revision, from Sources) (*Investigation, error) {
 	out, in, err := a.investigate(ctx, q, at, from)
-	if err != nil || out.Answer.Refused() {
-		return out, err
+	if err != nil {
+		return nil, err
+	}
+	needsDNS := out.Answer.Name != nil && out.Answer.From.Endpoint != nil
+	if out.Answer.Refused() && needsDNS && out.Diagnosis != nil {
+		return out, in.blameDNS(ctx, out)
+	}
+	if out.Answer.Refused() {
+		return out, nil
 	}
 	if out.Behind == nil && out.Evidence.HasWrongServer() && out.Answer.Service == nil {
 		return out, in.blameService(ctx, out)
@@ -53,7 +60,7 @@ func (a *Auditor) Investigate(ctx context.Context, q Question, at log.Revision, 
 	if !out.Evidence.Failing && out.Answer.Service != nil {
 		err = in.blameOldAddress(ctx, out)
 	}
-	if !out.Evidence.Failing && out.Answer.Name != nil && out.Answer.From.Endpoint != nil && err == nil {
+	if !out.Evidence.Failing && needsDNS && err == nil {
 		err = in.blameDNS(ctx, out)
 	}
 	return out, err

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/log"
 )
 
 // blameDNS finds out whether the client's DNS server fails, or the servers that this one asks. It goes no further.
@@ -22,18 +24,42 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 	server := in.podOfDNS(servers[0])
 	if server != nil && out.Answer.Service == nil {
 		upstream, err := in.failingDNS(ctx, asWorkload(server.Ref.String()), evidence.LookupsOf(ctx, in.Flows, in.question, server).Servers)
-		if upstream != nil || err != nil {
-			out.adopt(upstream, evidence.DNS, fmt.Sprintf("%s cannot look up %s: its DNS server %s does not reach its own upstream", client.Ref, name, server.Ref))
+		intro := fmt.Sprintf("%s cannot look up %s: its DNS server %s does not reach its own upstream", client.Ref, name, server.Ref)
+		switch {
+		case err != nil:
 			return err
+		case upstream != nil && out.Answer.Refused():
+			out.Diagnosis.addObstacle(intro, cmp.Or(upstream.Diagnosis, upstream.Behind, new(Diagnosis)))
+		case upstream != nil:
+			out.adopt(upstream, evidence.DNS, intro)
+			return nil
 		}
 	}
+	if out.Answer.Refused() {
+		return nil
+	}
 	own, err := in.failingDNS(ctx, out.client(), servers)
-	out.adopt(own, evidence.DNS, fmt.Sprintf("%s may not be able to look up %s: its last DNS query has failed at", client.Ref, name))
+	out.adopt(own, evidence.DNS, fmt.Sprintf("%s may not be able to look up %s: it has last asked", client.Ref, name))
 	if own == nil && lookups.Error != "" {
 		out.Evidence.Finding, out.Evidence.Failing, out.Diagnosis = evidence.DNS, true, nil
 		out.Evidence.Problem = fmt.Sprintf("%s cannot look up %s: the DNS server has answered its last query with %s.", client.Ref, name, lookups.Error)
 	}
 	return err
+}
+
+// addObstacle adds the diagnosis of a second connection, which the first one needs.
+func (d *Diagnosis) addObstacle(problem string, other *Diagnosis) {
+	d.Allow = nil // it does not allow the second one
+	undone := slices.Concat(d.Causes, d.AlsoUndone)
+	remains := func(cause Event) bool {
+		return !slices.ContainsFunc(undone, func(e Event) bool { return e.Revision == cause.Revision })
+	}
+	if len(other.Causes) > 0 && !slices.ContainsFunc(other.Causes, remains) {
+		return
+	}
+	d.withholdCommands()
+	other.withholdCommands()
+	d.Text = strings.TrimSpace(fmt.Sprintf("%s That is not enough, since %s. %s", d.Text, problem, other.Text))
 }
 
 // podOfDNS returns the endpoint of a DNS server, or a successor; nil if it is outside the cluster.
@@ -57,29 +83,60 @@ func (in *inquiry) podOfDNS(s evidence.DNSServer) *fsm.Endpoint {
 
 // failingDNS investigates the last server that a client has asked, if the log denies all its servers, or they all fail.
 func (in *inquiry) failingDNS(ctx context.Context, client string, servers []evidence.DNSServer) (*Investigation, error) {
-	target := func(s evidence.DNSServer) (string, Port) {
-		if s.Service != (fsm.ServiceRef{}) {
-			return "service:" + s.Service.String(), Port{Protocol: s.Protocol, Number: 53}
-		}
-		return s.Addr.Addr().String(), Port{Protocol: s.Protocol, Number: s.Addr.Port()}
-	}
+	failed := map[string]bool{} // a failure at a service is newer than the answers of its backends
 	works := func(s evidence.DNSServer) bool {
-		if s.Fails {
+		to, port := in.dialledFor(ctx, s)
+		if s.Fails || failed[to] {
+			failed[to] = true
 			return false
 		}
-		to, port := target(s)
 		answer, err := in.Whole.Answer(ctx, Question{From: client, To: to, Port: port}, in.question.Answer.Revision)
 		return err != nil || answer.Allowed() && in.isCurrent(s)
 	}
 	if len(servers) == 0 || slices.ContainsFunc(servers, works) {
 		return nil, ctx.Err()
 	}
-	to, port := target(servers[0])
+	to, port := in.dialledFor(ctx, servers[0])
 	found, err := in.ask(ctx, client, to, port)
 	if found == nil || !found.Answer.Refused() && found.Evidence.FailedNS <= in.report.Worked.LastNS {
 		return nil, err
 	}
 	return found, nil
+}
+
+// dialledFor returns what the client dials to reach a DNS server: its service, an address that this has lost, or the server.
+func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (string, Port) {
+	now := in.question.View
+	x := s.ServiceIn(now)
+	if s.Pod != "" && s.Answered != 0 && (x == nil || x.Revision > s.Answered) {
+		x = cmp.Or(in.earlierService(ctx, s, s.Answered), x)
+	}
+	if s.Pod != "" && s.Answered > eventLag && x == nil {
+		x = in.earlierService(ctx, s, s.Answered-eventLag)
+	}
+	if dialled := now.ServicesWithAddress(s.Addr.Addr()); x == nil && len(dialled) > 0 { // no node has translated the address
+		x = dialled[0]
+	}
+	if x == nil {
+		return s.Addr.Addr().String(), Port{Protocol: s.Protocol, Number: s.Addr.Port()}
+	}
+	port := Port{Protocol: s.Protocol, Number: 53}
+	current, exists := now.Service(x.Ref)
+	for _, addr := range x.ClusterIPs {
+		if addr.Is4() == s.Addr.Addr().Is4() && (!exists || !slices.Contains(current.ClusterIPs, addr)) {
+			return addr.String(), port
+		}
+	}
+	return "service:" + x.Ref.String(), port
+}
+
+// earlierService returns the service of a DNS server at a revision; nil if it had none, or the log has lost that state.
+func (in *inquiry) earlierService(ctx context.Context, s evidence.DNSServer, at log.Revision) *fsm.Service {
+	view, err := in.Whole.Past.View(ctx, min(at, in.question.View.Revision()))
+	if err != nil {
+		return nil
+	}
+	return s.ServiceIn(view)
 }
 
 // isCurrent is false for a DNS server that was a pod or a port of one, and is none now.

@@ -260,6 +260,13 @@ func TestDNSLosesItsUpstream(t *testing.T) {
 	if found.Behind.Allow == nil || !strings.Contains(found.Behind.Allow.Manifest, "198.51.100.1/32") {
 		t.Errorf("the narrowest policy is %+v", found.Behind.Allow)
 	}
+
+	denied := r.apply(strings.NewReplacer("name: api", "name: client", "api}", "client}").Replace(apiIngress("egress: [{toEntities: [cluster]}]")))
+	d := r.expect(client+" shop.example.com 443", evidence.None, false).Diagnosis
+	wantCauses(t, d, denied)
+	if d.Revert != "" || !strings.Contains(d.Text, "That is not enough") || !strings.Contains(d.Text, fmt.Sprint("revert ", closed)) {
+		t.Errorf("a repair of the client alone is offered: %+v", d)
+	}
 }
 
 func TestAVerdictThatPacketsContradict(t *testing.T) {
@@ -457,5 +464,50 @@ func TestANewDNSRuleOpensTheNamesOfOtherRules(t *testing.T) {
 	allow := r.expect(client+" a.example.com 443", evidence.None, false).Diagnosis.Allow
 	if allow == nil || allow.Effect.Opens != 2 || !strings.Contains(allow.Effect.Examples[1], "b.example.com") {
 		t.Errorf("got %+v", allow)
+	}
+}
+
+func TestTheServiceOfTheDNSServerBreaks(t *testing.T) {
+	const service = `{apiVersion: v1, kind: Service, metadata: {name: dns}, spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}}`
+	for old, changed := range map[string]string{"app: dns": "app: other", "10.96.0.53": "10.96.0.54"} {
+		r := workingAPI(t)
+		r.must(r.pod("two", "default", "dns", 23, app("dns")))
+		r.serve(service)
+		r.connect(client, "dns", 53, answered)
+		r.expect(client+" shop.example.com 443", evidence.None, false)
+		broken := r.serve(strings.Replace(service, old, changed, 1))
+		wantCauses(t, r.expect(client+" shop.example.com 443", evidence.DNS, true, "it has last asked").Behind, broken)
+	}
+}
+
+func TestNoRuleIsOfferedForAPortThatNeverAnswered(t *testing.T) {
+	r := workingAPI(t)
+	r.apply(apiIngress("ingress: [{fromEntities: [all], toPorts: [{ports: [{port: '8080', protocol: TCP}]}]}]"))
+	r.connect(client, api2, 8080, answered)
+	moved := r.serve(serviceAt("10.96.0.60", 8081))
+	r.connect(client, api2, 8081, dropped)
+	d := r.expect(clientToAPI, evidence.Dropped, false).Diagnosis
+	wantCauses(t, d, moved)
+	if d.Allow != nil || !strings.Contains(d.Text, "has never answered on port 8081") {
+		t.Errorf("got %+v", d)
+	}
+	if d := r.expect(client+" "+api2+" 8081", evidence.Dropped, false).Diagnosis; d.Allow == nil {
+		t.Errorf("no rule for the backend itself: %+v", d)
+	}
+}
+
+func TestARemedyHasTheNodesOfAllReplicas(t *testing.T) {
+	r := workingAPI(t)
+	setAuditMode := func(on bool) {
+		for _, node := range []string{"one", "two"} {
+			r.setNode(node, func(j *eventpb.NodeJoined) { j.PolicyAuditMode = on })
+		}
+	}
+	setAuditMode(true)
+	r.apply(apiIngress("ingress: [{}]"))
+	setAuditMode(false)
+	d := r.expect(client+" "+api2+" 8080", evidence.Answered, false).Diagnosis
+	if len(d.Causes) != 1 || len(d.AlsoUndone) != 1 || strings.Count(d.Text, "--policy-audit-mode=true") != 2 || strings.Contains(d.Text, "stays denied") {
+		t.Errorf("got %+v", d)
 	}
 }

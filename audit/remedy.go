@@ -36,9 +36,28 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 	if len(d.undone) > 0 {
 		out.Effect = d.effectOf(whole, func(state *trial.State) error { return state.UndoAll(d.undone) })
 	}
-	if in.question.Answer.Refused() {
-		out.Allow = d.narrowest(whole)
+	if !in.question.Answer.Refused() {
+		return
 	}
+	out.Allow = d.narrowest(whole)
+	if b := d.untriedBackend(); b != nil && out.Allow != nil {
+		out.Allow = nil
+		out.Text += fmt.Sprintf(" A new rule may not help: %s has never answered on port %d. For such a rule, ask about that backend.", b.To, b.Port)
+	}
+}
+
+// untriedBackend returns a denied backend that has never answered, if a change has sent a working connection there; else nil.
+func (d *diagnoser) untriedBackend() *verdict.Answer {
+	in := d.q.inquiry
+	if in.question.Answer.Service == nil || in.report.Worked.Count == 0 {
+		return nil
+	}
+	for _, b := range in.question.Answer.Service.Backends {
+		if !b.Allowed() && (b.To.Endpoint != nil || len(d.undone) > 0) && in.seen.LastResult(b) != evidence.Answered {
+			return b
+		}
+	}
+	return nil
 }
 
 // effectOf returns what a change of the whole state does to other connections; nil if the log would refuse it.

@@ -100,3 +100,12 @@ func nodeFlags(n *fsm.Node) []string {
 		"--bpf-lb-mode=" + cmp.Or(n.LBMode, edge.ModeSNAT),
 	}
 }
+
+// OnOtherNodes returns the changes that have done to another node what one of some changes has done.
+func OnOtherNodes(some, all []*Change) []*Change {
+	return slices.DeleteFunc(slices.Clone(all), func(x *Change) bool {
+		return x.Node == nil || slices.Contains(some, x) || !slices.ContainsFunc(some, func(of *Change) bool {
+			return of.Node != nil && of.Node.Name != x.Node.Name && proto.Equal(without(x.Node.After, of.Node.After, of.Node.Before), x.Node.Before)
+		})
+	})
+}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -27,6 +28,7 @@ type DNSServer struct {
 	Service  fsm.ServiceRef // that has the server as a backend, or zero
 	LastNS   int64          // of the last query
 	Fails    bool           // that query was dropped, refused or not answered
+	Answered log.Revision   // of the last query that was answered, or 0
 }
 
 // Lookups are the recent DNS queries of a workload.
@@ -78,7 +80,10 @@ func dnsServersIn(records []*Record, view fsm.View) (all []DNSServer) {
 		}
 	}
 	for key, g := range sums {
-		s := DNSServer{Addr: key.Server, Protocol: key.Protocol, Pod: key.Pod, Service: dnsServiceAt(view, key)}
+		s := DNSServer{Addr: key.Server, Protocol: key.Protocol, Pod: key.Pod, Answered: g.Answered.Revision}
+		if x := s.ServiceIn(view); x != nil {
+			s.Service = x.Ref
+		}
 		s.LastNS = max(g.Answered.LastNS, g.Refused.LastNS, g.Unanswered.LastNS, g.Dropped.LastNS)
 		s.Fails = s.LastNS > g.Answered.LastNS
 		if s.LastNS != 0 && (s.Addr.Port() == dnsPort || s.Addr.Port() == dnsTLSPort || s.Service != (fsm.ServiceRef{})) {
@@ -89,14 +94,14 @@ func dnsServersIn(records []*Record, view fsm.View) (all []DNSServer) {
 	return all
 }
 
-// dnsServiceAt returns the service for DNS over UDP whose backend a server is.
-func dnsServiceAt(view fsm.View, key Key) fsm.ServiceRef {
+// ServiceIn returns the service for DNS over UDP whose backend the server is in a View, or nil.
+func (s DNSServer) ServiceIn(view fsm.View) *fsm.Service {
 	isDNS := func(p *eventpb.ServicePort) bool { return p.Port == dnsPort && p.Protocol == uint32(policy.ProtoUDP) }
-	for _, ref := range view.ServicesAt(key.Server.Addr(), key.Server.Port(), key.Protocol) {
+	for _, ref := range view.ServicesAt(s.Addr.Addr(), s.Addr.Port(), s.Protocol) {
 		x, ok := view.Service(ref)
-		if ok && key.Protocol == policy.ProtoUDP && slices.ContainsFunc(x.Set.Ports, isDNS) {
-			return ref
+		if ok && s.Protocol == policy.ProtoUDP && slices.ContainsFunc(x.Set.Ports, isDNS) {
+			return x
 		}
 	}
-	return fsm.ServiceRef{}
+	return nil
 }
