@@ -23,30 +23,55 @@ func (n node) bindSocket() (net.Listener, error) {
 
 // openServer makes the API, with the checks of all parts that were added until now.
 func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer, o *observers, c *membership) (*server.Server, error) {
+	cfg := n.serverConfig(listener, o, c)
+	cfg.Info.BootstrapWritten = uint64(e.written.Total())
+	cfg.Log, cfg.Projector, cfg.Endpoints = logWithFacts{n.log, e.facts}, e.loop, e.endpoints
+	cfg.InForce, cfg.NotInForce, cfg.LockedDown = e.digests.All, n.notInForce(e, c), e.gaps.LockedDown
+	cfg.Kernel, cfg.Firewalls, cfg.Speaker = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus, e.bgp
+	cfg.Monitor, cfg.Drift, cfg.Overuses, cfg.Reach = o.events, o.drift.Report, o.shares.List, o.reach.Report
+	cfg.Workloads, cfg.NodeRanges = n.Orchestrator, n.nodeRanges()
+	cfg.StatusOnly = slices.Concat(n.findingLines(), []server.Check{{Name: "owners", Run: c.owners.Status}}, cfg.StatusOnly)
+	cfg.DNSSocket, cfg.StaysOpen, cfg.NoProxies, cfg.NoServices = n.DNSSocket, n.staysOpen(), n.noProxies(), n.Services == nil
+	cfg.DNSNameError = slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError")
+	if o.names != nil {
+		cfg.Names = o.names
+	}
+	api, err := n.newServer(ctx, cfg, o)
+	if err != nil {
+		return nil, err
+	}
+	n.parts.Add(part.Func(api.Serve))
+	n.met.Bootstrapped(phaseOverall, time.Since(n.began))
+	api.RunChecks(ctx)
+	n.met.Ready(n.sources(e, o, c, api))
+	if n.PrometheusServeAddr != "" {
+		n.parts.Go(func(ctx context.Context) { measurePolicyDelay(ctx, n.met, n.log, e.loop, n.Logger) })
+	}
+	n.Logger.Info("enforcing", "revision", e.loop.Current().Revision, "rows_written", e.written.Total(), "took", time.Since(n.began), "socket", n.Socket)
+	return api, nil
+}
+
+// serverConfig returns those settings of the API that need no kernel.
+func (n node) serverConfig(listener net.Listener, o *observers, c *membership) server.Config {
 	info := server.Info{
 		Version: n.Version, Cluster: n.Cluster, Node: n.Node, ServerID: n.id.ServerID, PID: os.Getpid(), StartedUnixNS: n.began.UnixNano(),
-		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)), BootstrapWritten: uint64(e.written.Total()),
+		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)),
 	}
 	cfg := server.Config{
 		Listener: listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node, Info: info,
-		Log: logWithFacts{n.log, e.facts}, Past: n.past, Projector: e.loop, Endpoints: e.endpoints, InForce: e.digests.All, NotInForce: n.notInForce(e, c),
-		LockedDown: e.gaps.LockedDown,
-		Kernel:     watchedKernel{e.kernel, n.met}, Firewalls: e.kernel.FirewallStatus,
-		Monitor: o.events, Signer: o.heads, Flows: o.flows, Drift: o.drift.Report, Overuses: o.shares.List, Reach: o.reach.Report,
+		Past: n.past, Signer: o.heads, Flows: o.flows, TunnelPort: n.TunnelPort, Checks: inStatusOrder(n.parts.Checks()), Logger: n.Logger,
 		Members: c.Membership, Authority: c.Admitter.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
-		Workloads: n.Orchestrator, Checks: inStatusOrder(n.parts.Checks()), StatusOnly: append(n.findingLines(), server.Check{Name: "owners", Run: c.owners.Status}),
-		Speaker: e.bgp, DNSSocket: n.DNSSocket, TunnelPort: n.TunnelPort, StaysOpen: n.staysOpen(), NoProxies: n.noProxies(), Logger: n.Logger,
-		NoServices: n.Services == nil, NodeRanges: n.nodeRanges(),
-		DNSNameError: slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError"),
-	}
-	if o.names != nil {
-		cfg.Names = o.names
 	}
 	cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
 	cfg.SendLastFlows = o.archivedFlows.SendLast
 	if !n.archivesFlows() {
-		cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "copies", Run: o.archivedFlows.CopiesStatus})
+		cfg.StatusOnly = []server.Check{{Name: "copies", Run: o.archivedFlows.CopiesStatus}}
 	}
+	return cfg
+}
+
+// newServer adds the web UI and the check of credentials to cfg. The caller must serve the result.
+func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*server.Server, error) {
 	credentials := credentialFiles{n.credentials.Err}
 	if o.feed != nil {
 		credentials = append(credentials, o.feed.CredentialsErr)
@@ -67,13 +92,6 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	}
 	cfg.Checks = append(cfg.Checks, server.Check{Name: "credentials", Run: credentials.check})
 	api := server.New(cfg)
-	n.parts.Add(part.Func(api.Serve), part.Task(api.WatchHealth))
-	n.met.Bootstrapped(phaseOverall, time.Since(n.began))
-	api.RunChecks(ctx)
-	n.met.Ready(n.sources(e, o, c, api))
-	if n.PrometheusServeAddr != "" {
-		n.parts.Go(func(ctx context.Context) { measurePolicyDelay(ctx, n.met, n.log, e.loop, n.Logger) })
-	}
-	n.Logger.Info("enforcing", "revision", e.loop.Current().Revision, "rows_written", e.written.Total(), "took", time.Since(n.began), "socket", n.Socket)
+	n.parts.Add(part.Task(api.WatchHealth))
 	return api, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 // startSettings returns the settings that decide how the node starts. named says that one has given the node's name.
@@ -55,6 +56,9 @@ func (s start) enforceStored(ctx context.Context, cfg Config) (join.Config, *joi
 		return nil
 	}
 	stored := j.Read(ctx)
+	if stored.ID.Node == recorded.Node || cfg.Node == recorded.Node {
+		return j, stored, errRecordersLog
+	}
 	return j, stored, j.Enforce(ctx, stored)
 }
 

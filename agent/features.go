@@ -76,12 +76,20 @@ func (n node) hostParts(e *enforcer) []part.Part {
 // clusterParts returns the features that depend on this node's role in its cluster.
 func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 	e.l2.LeaderErr = c.reporter.Err
-	return []part.Part{
+	return append([]part.Part{
 		n.backendChecks(e, c),
 		n.backendFallback(e, c),
 		n.followGroups(c),
 		n.addressOwners(e, c),
 		n.followUpgrade(c),
+		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.voterLabel(), n.log.View)),
+		part.If(!n.votes, part.Status("voters", func(context.Context) (string, error) { return followerHealth(n.source.Health()) })),
+	}, n.logParts(c)...)
+}
+
+// logParts returns the parts that look after the log of an agent or a recorder.
+func (n node) logParts(c *membership) []part.Part {
+	return []part.Part{
 		part.If(n.votes, part.Task((&logtime.Mender{
 			Author: n.author(n.log), History: n.past, Now: time.Now, Logger: n.Logger,
 			Trusted: func() bool { return c.leads() && n.log.CheckClock() == nil },
@@ -91,8 +99,6 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 			return "no other node has signed a different past", c.Heads.Err()
 		}),
 		part.Status("clustermesh", func(context.Context) (string, error) { return otherClusters(n.log.View()) }),
-		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.voterLabel(), n.log.View)),
-		part.If(!n.votes, part.Status("voters", func(context.Context) (string, error) { return followerHealth(n.source.Health()) })),
 	}
 }
 

@@ -138,8 +138,8 @@ func (n node) serveAsVoter(c *membership) error {
 	return nil
 }
 
-// openMembership makes the parts with which this node is a member of its cluster.
-func (n node) openMembership(e *enforcer, o *observers) (*membership, error) {
+// openMembership makes the parts with which this node is a member of its cluster. rows has the sizes of its maps.
+func (n node) openMembership(o *observers, peerAddress string, rows map[string]int) (*membership, error) {
 	heads, err := n.headsOfOthers(o.heads)
 	if err != nil {
 		return nil, err
@@ -148,7 +148,7 @@ func (n node) openMembership(e *enforcer, o *observers) (*membership, error) {
 	var clusters *mesh.Mesh
 	if n.votes {
 		coordinator = &member.Coordinator{Log: n.log, Self: n.id.ServerID, Voters: n.Voters, Timers: n.Timers, Clock: &n.clock, Vocabularies: n.vocabularies, Logger: n.Logger}
-		clusters = n.newMesh(coordinator, e.kernel.Capacities())
+		clusters = n.newMesh(coordinator, rows)
 	}
 	gate, err := n.newAdmitter(coordinator)
 	if err != nil {
@@ -167,7 +167,7 @@ func (n node) openMembership(e *enforcer, o *observers) (*membership, error) {
 		}
 	}
 	c.Membership = &server.Membership{
-		Root: n.credentials.Authority(), Self: n.id.ServerID, Address: e.announcer.PeerAddress(),
+		Root: n.credentials.Authority(), Self: n.id.ServerID, Address: peerAddress,
 		Rotator: &member.Rotator{Admitter: gate, Credentials: n.credentials, Peers: n.peers, Coordinator: coordinator, StateDir: n.StateDir, Logger: n.Logger},
 		Report:  func(health map[string]error) member.Report { return n.report(health, o.reach) },
 		Peers:   n.peers, Admitter: gate, Coordinator: coordinator, Heads: heads, Mesh: clusters,

@@ -92,19 +92,24 @@ func (n node) openFlows(kernel *dataplane.Dataplane, recorded chan<- struct{}) (
 		}
 		return nil, nil
 	}
-	store, err := flows.Open(flows.Config{
-		Dir: filepath.Join(n.StateDir, "flows"), MaxBytes: n.FlowStoreMaxBytes, MaxAge: n.FlowStoreMaxAge, Logger: n.Logger,
-		Lost:         func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err },
-		SummaryEvery: archive.SummaryEvery(n.ArchiveInterval),
-		Changed:      flowarchive.PolicyChanged(n.past.Log),
-		AddNames:     func(all []flows.Flow) { flowcontext.AddNames(context.Background(), n.past, n.Node, all) },
-	})
+	config := n.flowsConfig()
+	config.Lost = func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err }
+	config.AddNames = func(all []flows.Flow) { flowcontext.AddNames(context.Background(), n.past, n.Node, all) }
+	store, err := flows.Open(config)
 	if err != nil {
 		return nil, err
 	}
 	n.parts.OnClose(store.Close)
 	n.parts.Go(func(ctx context.Context) { store.Run(ctx); close(recorded) })
 	return store, nil
+}
+
+func (n node) flowsConfig() flows.Config {
+	return flows.Config{
+		Dir: filepath.Join(n.StateDir, "flows"), MaxBytes: n.FlowStoreMaxBytes, MaxAge: n.FlowStoreMaxAge, Logger: n.Logger,
+		SummaryEvery: archive.SummaryEvery(n.ArchiveInterval),
+		Changed:      flowarchive.PolicyChanged(n.past.Log),
+	}
 }
 
 // checkArchive is the name of the archive's check.

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/metrics"
 )
@@ -49,6 +50,9 @@ func run(ctx context.Context, cfg Config, p process, restart func(error)) (err e
 	if err != nil {
 		return err
 	}
+	if recorded.Log(replica.log.View()) {
+		return errRecordersLog
+	}
 	trusted, err := m.checkPast(ctx, replica)
 	if err != nil {
 		return err
@@ -77,7 +81,7 @@ func run(ctx context.Context, cfg Config, p process, restart func(error)) (err e
 	if err != nil {
 		return err
 	}
-	c, err := n.openMembership(e, o)
+	c, err := n.openMembership(o, e.announcer.PeerAddress(), e.kernel.Capacities())
 	if err != nil {
 		return err
 	}

@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -25,14 +24,16 @@ import (
 type Event struct {
 	Revision log.Revision
 	// Kept is false if retention has removed the record. Then only its revision is known.
-	Kept     bool
-	TimeNS   int64
-	Kind     log.Kind
-	Stream   string
-	Actor    string // as authenticated
-	Node     string // that took the request, or that reported the fact
-	Rejected string // why it had no effect; empty: it was applied
-	Text     string // what the event says, in one line
+	Kept   bool
+	TimeNS int64
+	// EarliestNS is set if a recorder has found the change late. It has happened between this time and TimeNS.
+	EarliestNS int64
+	Kind       log.Kind
+	Stream     string
+	Actor      string // as authenticated
+	Node       string // that took the request, or that reported the fact
+	Rejected   string // why it had no effect; empty: it was applied
+	Text       string // what the event says, in one line
 	// Roles say what the event has to do with the answer.
 	Roles []string
 	// Diff has the lines that the event has changed, as a unified diff. Only the causes and the FlipEvent of a [Why] have it.
@@ -56,7 +57,9 @@ func (a *Auditor) event(ctx context.Context, revision log.Revision, roles ...str
 		return err
 	})
 	if err == nil && changesNode(out.Kind) && out.Rejected == "" {
-		out.Text = cmp.Or(a.nodeChange(ctx, revision, payload), out.Text)
+		if text := a.nodeChange(ctx, revision, payload); text != "" {
+			out.Text = text + spanText(payload)
+		}
 	}
 	return out, err
 }
@@ -79,8 +82,17 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	}
 	return Event{
 		Revision: r.Revision, Kept: true, TimeNS: r.TimeNS, Kind: kind, Stream: e.Stream,
-		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind),
+		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind) + spanText(e),
+		EarliestNS: e.EarliestUnixNs,
 	}, e, nil
+}
+
+// spanText returns the end of the text of an event that a recorder has found late; else "".
+func spanText(e *eventpb.Event) string {
+	if e.EarliestUnixNs == 0 {
+		return ""
+	}
+	return fmt.Sprintf(" (found late; it happened after %s)", time.Unix(0, e.EarliestUnixNs).UTC().Format(time.RFC3339))
 }
 
 // causes collects revisions, and what each has to do with an answer.

@@ -167,7 +167,7 @@ func (a *Auditor) changesSinceWorked(ctx context.Context, in *inquiry) (all []Ev
 		return nil, nil
 	}
 	if in.report.Finding != evidence.Refused && in.report.Finding != evidence.Stranger {
-		all, err = a.nodeEvents(ctx, in.seen.Nodes(), worked, view.Revision())
+		all, err = a.nodeEvents(ctx, in.seen.Nodes(), max(worked-1, a.Past.Oldest()), view.Revision()) // the log has a setting before the kernel
 	}
 	added := newBackends(view, in.question.Answer, worked, in.report)
 	if in.report.Finding == evidence.Unreachable || in.report.Finding == evidence.Dropped || len(added) == 0 || err != nil {

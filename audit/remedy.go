@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/effect"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/suggest"
 	"github.com/varve-net/varve/verdict"
@@ -36,7 +37,7 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 	if len(d.undone) > 0 {
 		out.Effect = d.effectOf(whole, func(state *trial.State) error { return state.UndoAll(d.undone) })
 	}
-	if !in.question.Answer.Refused() {
+	if !in.question.Answer.Refused() || lacksCilium(whole) {
 		return
 	}
 	out.Allow = d.narrowest(whole)
@@ -44,6 +45,19 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 		out.Allow = nil
 		out.Text += fmt.Sprintf(" A new rule may not help: %s has never answered on port %d. For such a rule, ask about that backend.", b.To, b.Port)
 	}
+}
+
+// lacksCilium reports whether a recorder's cluster may not enforce a CiliumNetworkPolicy, since it has none.
+func lacksCilium(view fsm.View) bool {
+	if !recorded.Log(view) {
+		return false
+	}
+	for p := range view.Policies() {
+		if kind := p.Policy.Ref.Kind; kind == policy.KindCiliumNetworkPolicy || kind == policy.KindCiliumClusterwideNetworkPolicy {
+			return false
+		}
+	}
+	return true
 }
 
 // untriedBackend returns a denied backend that has never answered, if a change has sent a working connection there; else nil.

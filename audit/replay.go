@@ -104,11 +104,12 @@ type groupKey struct {
 // replayRun is the state of one replay.
 type replayRun struct {
 	*Auditor
-	node     string
-	override PolicyOverride
-	nodeOnly bool // for ReplayFlows
-	open     []flows.Key
-	alone    bool // the records of other nodes are not read
+	againstRecord bool // as in NodeQuestion
+	node          string
+	override      PolicyOverride
+	nodeOnly      bool // for ReplayFlows
+	open          []flows.Key
+	alone         bool // the records of other nodes are not read
 	// onlyChange is [NodeQuestion.OnlyChange].
 	onlyChange bool
 	progress   func(judged, found int)

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/portless"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -59,6 +60,8 @@ type NodeQuestion struct {
 	// OnlyChange judges the flows that are older than today's policies only in the newest state. The result then has
 	// nothing that earlier changes have already done to them.
 	OnlyChange bool
+	// AgainstRecord ignores Override, and reports the connections whose recorded verdict the policies do not give.
+	AgainstRecord bool
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
 	Progress func(judged, found int)
 }
@@ -76,6 +79,7 @@ const progressStep = 1 << 13
 // Reason of their groups begins with "if applied now".
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
 	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress, open: q.Open, onlyChange: q.OnlyChange}
+	r.againstRecord = q.AgainstRecord
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
 	}
@@ -255,6 +259,10 @@ func (r *replayRun) judge(f *flowCount) error {
 		r.withoutState(f)
 		return nil
 	}
+	if r.againstRecord {
+		r.compareWithRecord(f, &q, was)
+		return nil
+	}
 	r.remember(f, &q, was)
 	if r.now.supersedes(f) {
 		r.count(r.shareOf(f, &q), f)
@@ -279,6 +287,24 @@ func (r *replayRun) judge(f *flowCount) error {
 		r.lasting = append(r.lasting, f)
 	}
 	return nil
+}
+
+// compareWithRecord reports a connection whose recorded verdict differs from that of the real policies.
+func (r *replayRun) compareWithRecord(f *flowCount, q *verdict.Question, real sides) {
+	if r.requests.all[f.request].Protocol != "" || f.revoked {
+		r.out.Skipped += f.events
+		r.share(ShareKey{}).Events += f.events
+		return
+	}
+	r.count(r.shareOf(f, q), f)
+	found := finding{was: f.outcome(), is: real.outcome(), by: real}
+	if found.was == found.is {
+		return
+	}
+	if egress := real[policy.Egress]; egress.ByName && !egress.Allowed {
+		found.undecided(missingDNSResponses)
+	}
+	r.addFinding(f, q, &found, "")
 }
 
 // evaluate compares the verdicts of both states on a flow.
@@ -316,7 +342,7 @@ func (r *replayRun) judgeLasting(at log.Revision) error {
 }
 
 func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
-	if r.nodeOnly {
+	if r.nodeOnly || r.node == recorded.Node { // a recorder has each connection once
 		return ShareKey{}
 	}
 	nodes := [2]string{r.real.nodeOf(q.From), r.real.nodeOf(q.To)}

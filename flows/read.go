@@ -90,7 +90,7 @@ func (s *Store) snapshotLocked() snapshot {
 	for _, seg := range s.segments {
 		out.segments = append(out.segments, *seg)
 	}
-	if s.readOnly {
+	if s.readOnly || s.isBlind() {
 		return out
 	}
 	out.pending = &block{fromNS: s.fromNS, toNS: s.now().UnixNano(), gap: s.gap, overflowed: s.overflowed, ending: endingRunning, resumesNS: s.resumesNS}

@@ -61,6 +61,9 @@ type Config struct {
 	Lost   func() (uint64, error)
 	Logger *slog.Logger
 
+	// Blind, if set, reports whether no flows can arrive at the moment. The record then has a gap.
+	Blind func() bool
+
 	// Changed switches summaries on. It is asked only about flows without a Context.
 	Changed PolicyChanged
 	// AddNames adds the DstNames that the log got only after some flows. It may be nil.
@@ -320,7 +323,42 @@ func (s *Store) write(must bool) {
 }
 
 func (s *Store) writeLocked(must bool) error {
+	return s.writeUntil(s.now().UnixNano(), must)
+}
+
+// isBlind reports whether the current block would only hide a gap. The caller must hold the lock.
+func (s *Store) isBlind() bool { return s.Blind != nil && len(s.counts) == 0 && s.Blind() }
+
+// Interrupt writes the counts in memory, and lets a gap follow. It must be called before Blind changes.
+func (s *Store) Interrupt() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	now := s.now().UnixNano()
+	if err := s.writeUntil(now, true); err != nil {
+		s.failed = err
+	}
+	s.fromNS, s.gap, s.resumesNS = now, true, 0
+}
+
+// Backfill writes the counts in memory as the block of an earlier period, which must follow all others. It must be
+// called before Run.
+func (s *Store) Backfill(fromNS, toNS int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.fromNS, s.resumesNS = fromNS, 0
+	s.gap = fromNS > s.newest().toNS
+	blind := s.Blind
+	s.Blind = nil
+	err := s.writeUntil(toNS, true)
+	s.fromNS, s.gap, s.Blind = s.now().UnixNano(), true, blind
+	return err
+}
+
+func (s *Store) writeUntil(now int64, must bool) error {
+	if s.isBlind() {
+		s.fromNS, s.gap, s.resumesNS = now, true, 0
+		return nil
+	}
 	lost, err := s.Lost()
 	if err != nil {
 		// Only the number of lost events is unknown. The next block will contain it.

@@ -41,5 +41,9 @@ helm package $work/chart --version "$DIST_VERSION" --app-version "$DIST_VERSION"
 mkdir $work/packed
 tar -xmzf "$work/varve-$DIST_VERSION.tgz" -C $work/packed
 (cd $work/packed && find varve -type f | sort | repack -T -) >"dist/varve-$DIST_VERSION.tgz"
+cp -rL deploy/helm/varve-recorder $work/packed
+sed -i -E "s,^(  repository:) \"\",\1 $image," $work/packed/varve-recorder/values.yaml
+sed -i -E "s,^(version|appVersion): .*,\1: $DIST_VERSION," $work/packed/varve-recorder/Chart.yaml
+(cd $work/packed && find varve-recorder -type f | sort | repack -T -) >"dist/varve-recorder-$DIST_VERSION.tgz"
 
 (cd dist && sha256sum varve* >SHA256SUMS && ls)

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/integrations/hubble"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
 	"github.com/varve-net/varve/integrations/hubble/peer/peerconnect"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/middleware"
 	"github.com/varve-net/varve/server/internal/services/logapi"
 )
@@ -86,6 +87,8 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	var routes http.Handler = mux
 	if c.Archive {
 		routes = middleware.RefuseInArchive(mux)
+	} else if c.Node == recorded.Node {
+		routes = middleware.RefuseInRecorder(mux)
 	}
 	return middleware.PlainContentType(middleware.LimitMessages(middleware.JSONLines(logapi.FlushOnRequest(routes))))
 }

@@ -16,10 +16,13 @@ import (
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/middleware"
 	"github.com/varve-net/varve/server/internal/natsapi"
+	"github.com/varve-net/varve/server/internal/nokernel"
 	"github.com/varve-net/varve/server/internal/services/logapi"
 )
 
@@ -39,8 +42,13 @@ type wiring struct {
 	endStreams context.CancelFunc
 }
 
-// New makes a server that is ready to Serve.
+// New makes a server that is ready to Serve. That of a recorder needs no Projector, Endpoints, Kernel or Monitor.
 func New(cfg Config) *Server {
+	if cfg.Node == recorded.Node && !cfg.Archive {
+		err := apierr.FailedPrecondition("%s", middleware.NoDatapath)
+		cfg.Projector, cfg.Endpoints = nokernel.Projector{View: cfg.Log.View}, nokernel.Endpoints{Err: err}
+		cfg.Kernel, cfg.Monitor = nokernel.Kernel{Err: err}, nokernel.Kernel{Err: err}
+	}
 	s := &Server{Config: cfg}
 	s.wired = sync.OnceValue(func() *wiring {
 		streams, endStreams := context.WithCancel(context.Background())

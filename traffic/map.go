@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/portless"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -162,7 +163,7 @@ func onOtherNode(view fsm.View, pod, node string) bool {
 		return false
 	}
 	e, ok := view.Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
-	return ok && e.Node != node
+	return ok && e.Node != node && node != recorded.Node
 }
 
 // Sample returns the newest flow of a way in a period. It prefers a broken one, then any

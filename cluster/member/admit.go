@@ -16,6 +16,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -122,6 +123,9 @@ func (g *Admitter) Admit(ctx context.Context, a JoinRequest, token *fsm.Credenti
 	}
 	if a.Cluster != "" && a.Cluster != g.Cluster {
 		return nil, fmt.Errorf("cluster-name: this cluster is %q, not %q; leave the name out, or join the other one", g.Cluster, a.Cluster)
+	}
+	if recorded.Log(g.Log.View()) {
+		return nil, errors.New("join: this is a recorder, and no agent can join its log; let the agents start a cluster of their own")
 	}
 	id := trust.IDOfKey(a.PublicKey)
 	if _, ok := g.Log.View().NodeByServer(id); !ok { // if the log has it already, the machine's answer got lost, and it asks again

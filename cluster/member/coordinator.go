@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -231,7 +232,7 @@ func (c *Coordinator) choose(view fsm.View, members map[string]raftlog.Member) m
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var all []candidate
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if _, known := c.awaited[n.ServerID]; !known {
 			c.awaited[n.ServerID] = time.Now()
 		}
@@ -327,7 +328,7 @@ func (c *Coordinator) Missing() (names []string) {
 	if _, leads := c.Leads(); !leads {
 		return nil
 	}
-	for n := range c.Log.View().Nodes() {
+	for n := range recorded.Members(c.Log.View()) {
 		r, _ := c.report(n.ServerID)
 		if !n.Left && n.ServerID != c.Self && time.Since(r.at) > c.Timers.standInAfter() && time.Since(c.awaitedSince(n.ServerID)) > c.Timers.standInAfter() {
 			names = append(names, n.Name)
@@ -352,7 +353,7 @@ func (c *Coordinator) States(own Report) ([]State, error) {
 	}
 	members := c.members()
 	var out []State
-	for n := range c.Log.View().Nodes() {
+	for n := range recorded.Members(c.Log.View()) {
 		if n.Left {
 			continue
 		}

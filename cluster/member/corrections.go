@@ -2,6 +2,7 @@ package member
 
 import (
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -21,7 +22,7 @@ func (rs *Vocabularies) NextCorrections(view fsm.View) *eventpb.Event {
 
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if id := rs.reported[n.ServerID]; !n.Left && n.ServerID != rs.self && n.ServerID != "" && id != ownID {
 			rs.byID[id].Trim(e) // an unknown vocabulary is nil, and leaves nothing
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 )
 
@@ -225,7 +226,7 @@ func (r *Rotator) Dependents(now fsm.Rotation) (names []string, quorum bool) {
 	ready := map[string]bool{
 		self: trust.Includes(r.Credentials.Authorities(), now.New) && trust.Includes(r.Admitter.Authority.Certificates(), now.New),
 	}
-	for n := range r.Admitter.Log.View().Nodes() {
+	for n := range recorded.Members(r.Admitter.Log.View()) {
 		if n.Left || n.ServerID == "" {
 			continue
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -143,7 +144,7 @@ func (rs *Vocabularies) findOlder() *[]olderNode {
 	least := sync.OnceValue(func() log.Vocabulary { return leastVocabulary(view) })
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if n.Left || n.ServerID == rs.self || n.ServerID == "" {
 			continue
 		}
@@ -171,7 +172,7 @@ func leastVocabulary(view fsm.View) log.Vocabulary {
 	v := maps.Clone(log.FirstVocabulary())
 	joined := (&eventpb.NodeJoined{}).ProtoReflect().Descriptor()
 	known := slices.Clone(v[string(joined.Name())])
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		for field, has := range map[protoreflect.Name]bool{"tunnel_addresses": len(n.TunnelAddresses) > 0, "labels": len(n.Labels) > 0, "native": n.Native, "lb_mode": n.LBMode != "", "local_addresses": len(n.LocalAddresses) > 0, "gateways": len(n.Gateways) > 0} {
 			if number := joined.Fields().ByName(field).Number(); has && !slices.Contains(known, number) {
 				known = append(known, number)

@@ -67,6 +67,7 @@ type Follower struct {
 	Logger *slog.Logger
 
 	blocks        map[string]block // the ipBlocks of NetworkPolicies in the log, by label
+	lostNode      bool             // a recorder has removed a node with its endpoints, and its pods may remain
 	blocksCurrent bool             // whether blocks is up to date with the log's policies
 
 	selected   selectedLabels // the labels of single pods that the log's policies need
@@ -83,6 +84,7 @@ type Follower struct {
 	local localNamespaces
 
 	stamps *stamps // nil without RecordUsers
+	sight  *sight  // nil unless it is a recorder
 
 	endpointFindings atomic.Pointer[[]finding] // about CiliumEndpoints; may be nil
 
@@ -136,52 +138,63 @@ func (f *Follower) follow(ctx context.Context) {
 		}
 		return
 	}
-	awake := make(chan struct{}, 1)
-	wake := func() { timing.Wake(awake) }
 	reports := newReporter(f.Client, f.Logger)
 	running.Go(func() { reports.run(ctx) })
-	epoch := f.Log.View().Epoch() + 1
-	f.stamps = f.watchStamps(ctx, &running)
-	var sources []*source
-	var services *source
-	listing := listing{Follower: f, epoch: epoch}
-	for _, k := range f.kinds(policies, reports) {
-		s := newSource(ctx, k, f.Log.View, wake)
+	c := f.watchKinds(ctx, &running, f.kinds(policies, reports))
+	pods := sourceNamed(c.sources, podsName)
+	running.Go(func() {
+		f.write(ctx, sourceNamed(c.sources, servicesResource.Resource), sourceNamed(c.sources, slicesResource.Resource))
+	})
+	running.Go(func() { f.writeEndpoints(ctx, pods) })
+	if f.Connects {
+		running.Go(func() { f.restartUnmanaged(ctx, pods) })
+	}
+	running.Go(func() { f.removeGone(ctx, sourceNamed(c.sources, nodesName), c.epoch) })
+	running.Go(func() { f.survey(ctx, c.sources, reports) })
+	statuses := f.newStatusWriter(c.sources)
+	running.Go(func() { statuses.run(ctx) })
+	running.Go(func() { statuses.enforcement.run(ctx) })
+	f.fence = f.newFence(c.listing.sources, c.wake)
+	running.Go(func() { f.fence.run(ctx) })
+	c.run(ctx, func(_ time.Time, err error) { statuses.afterCatchUp(err) })
+}
+
+// copying has the watches of a follower in one epoch.
+type copying struct {
+	listing
+	sources []*source
+	awake   chan struct{}
+}
+
+func (c *copying) wake() { timing.Wake(c.awake) }
+
+// watchKinds watches some kinds until ctx ends.
+func (f *Follower) watchKinds(ctx context.Context, running *sync.WaitGroup, kinds []kind) *copying {
+	c := &copying{listing: listing{Follower: f, epoch: f.Log.View().Epoch() + 1}, awake: make(chan struct{}, 1)}
+	f.stamps = f.watchStamps(ctx, running)
+	for _, k := range kinds {
+		s := newSource(ctx, k, f.Log.View, c.wake)
 		if !k.resource.Empty() || k.name == servicesResource.Resource {
 			s.stamps = f.stamps
 		}
-		sources = append(sources, s)
-		listing.add(s)
+		c.sources = append(c.sources, s)
+		c.add(s)
 		running.Go(func() { s.watch(ctx, f.Logger) })
-		switch k.name {
-		case servicesResource.Resource:
-			services = s
-		case slicesResource.Resource:
-			running.Go(func() { f.write(ctx, services, s) })
-		}
-		if k.name == podsName {
-			running.Go(func() { f.writeEndpoints(ctx, s) })
-		}
-		if k.name == podsName && f.Connects {
-			running.Go(func() { f.restartUnmanaged(ctx, s) })
-		}
-		if k.name == nodesName {
-			running.Go(func() { f.removeGone(ctx, s, epoch) })
-		}
 	}
-	running.Go(func() { f.survey(ctx, sources, reports) })
-	statuses := f.newStatusWriter(sources)
-	running.Go(func() { statuses.run(ctx) })
-	running.Go(func() { statuses.enforcement.run(ctx) })
-	f.fence = f.newFence(listing.sources, wake)
-	running.Go(func() { f.fence.run(ctx) })
+	return c
+}
+
+// run appends changes until ctx ends, or another node follows Kubernetes. It calls after with the result of each round.
+func (c *copying) run(ctx context.Context, after func(began time.Time, err error)) {
+	f := c.Follower
 	f.blocksCurrent, f.outer, f.held = false, nil, nil
-	began := time.Now()
+	start := time.Now()
 	retry := time.NewTicker(retryAfter)
 	defer retry.Stop()
 	for {
-		err := listing.around(ctx, func() error { return f.catchUp(ctx, sources, epoch, time.Since(began) > listTimeout) })
-		statuses.afterCatchUp(err)
+		began := time.Now()
+		err := c.around(ctx, func() error { return f.catchUp(ctx, c.sources, c.epoch, began.Sub(start) > listTimeout) })
+		after(began, err)
 		if errors.Is(err, errSuperseded) {
 			f.Logger.Warn("this node stops following Kubernetes", "error", err)
 			return
@@ -192,7 +205,7 @@ func (f *Follower) follow(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-awake:
+		case <-c.awake:
 			if err != nil {
 				<-retry.C
 			}
@@ -244,6 +257,10 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 			policiesAppended()
 			f.findSelected(s)
 		}
+		if s.name == podsName && f.lostNode {
+			s.each(func(name string, _ *desired) { s.dirty[name] = true })
+			f.lostNode = false
+		}
 		if s.name == podsName && !f.blocksCurrent {
 			f.findBlocks(s)
 			f.blocksCurrent = true
@@ -274,8 +291,13 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 	events := make([]*eventpb.Event, len(changes))
 	for i, c := range changes {
 		e := c.Event
-		e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: cmp.Or(c.actor, author.Nobody)}
-		e.Origin = &eventpb.Origin{Cluster: f.Cluster, Node: f.Node}
+		if e.Actor.GetRole() != eventpb.Role_ROLE_NODE {
+			e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: cmp.Or(c.actor, author.Nobody)}
+			e.Origin = &eventpb.Origin{Cluster: f.Cluster, Node: f.Node}
+		}
+		if e.GetNote() == nil {
+			e.EarliestUnixNs = unixNS(f.sight.lostAt(c.source.name))
+		}
 		e.Epoch = epoch
 		var err error
 		if e.Stream, err = log.StreamOf(e); err != nil {
@@ -315,8 +337,11 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 			if c.want != nil && c.want.object != nil {
 				c.want.object.report()
 			}
-			if c.GetNodeLabelled() != nil {
-				c.requeue() // its ranges may differ too
+			if c.GetNodeLabelled() != nil || c.source.inSteps {
+				c.requeue() // a node's ranges may differ too
+			}
+			if c.GetNodeLeft() != nil && c.source.inSteps {
+				f.lostNode = true
 			}
 			if c.want != nil && c.GetBackendsDeleted() != nil {
 				c.requeue() // this slice now belongs to another service, so it is compared again
@@ -332,9 +357,19 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 	return f.append(ctx, slices.Delete(slices.Clone(changes), bad, bad+1), epoch)
 }
 
+// maxRefusals is how often a recorder states a fact again.
+const maxRefusals = 3
+
 func (f *Follower) refused(c change, reason string) {
 	if set := c.GetEdgeSet(); set != nil && f.Log.View().CheckEdge(set) != nil {
 		c.requeue() // the conflict has come up since the comparison; the next one reports it
+		return
+	}
+	if c.Actor.GetRole() == eventpb.Role_ROLE_NODE && (c.want == nil || c.want.refusals < maxRefusals) {
+		if c.want != nil {
+			c.want.refusals++
+		}
+		c.requeue() // another change of its group may have taken the address
 		return
 	}
 	f.Logger.Warn("the log refuses an object of Kubernetes", "kind", c.source.name, "name", c.name, "reason", reason)

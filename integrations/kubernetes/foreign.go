@@ -61,18 +61,18 @@ func (d *discovery) find(ctx context.Context, group, kind string) (none schema.G
 	return none, nil
 }
 
-// foreignObjects returns a finding for each object of input.Ignored and of more, and for each such kind that it cannot
+// foreignObjects returns a finding for each object of some kinds, and for each such kind that it cannot
 // list. It asks anew which groups exist, since definitions come and go.
-func (c *Client) foreignObjects(ctx context.Context, more []input.IgnoredKinds) []finding {
+func (c *Client) foreignObjects(ctx context.Context, kinds []input.IgnoredKinds) []finding {
 	ctx, cancel := context.WithTimeout(ctx, requestsWithin)
 	defer cancel()
 	d, err := c.discover(ctx)
 	if err != nil {
-		return []finding{unchecked("API groups", err)}
+		return []finding{unchecked(allGroups, err)}
 	}
 	var found []finding
 	seen := map[string]bool{} // Calico shows its objects in two groups
-	for _, row := range append(input.Ignored(), more...) {
+	for _, row := range kinds {
 		for _, kind := range row.Kinds {
 			objects, err := d.references(ctx, row.Group, kind)
 			if err != nil {
@@ -89,6 +89,9 @@ func (c *Client) foreignObjects(ctx context.Context, more []input.IgnoredKinds) 
 	}
 	return found
 }
+
+// allGroups stands for the kind in a finding if the API server has not answered at all.
+const allGroups = "API groups"
 
 func unchecked(what string, err error) finding {
 	return finding{problemUnchecked, corev1.ObjectReference{Kind: what}, "cannot look for objects that varve would ignore: " + err.Error()}

@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -31,20 +32,11 @@ var inventoryKinds = map[string][]string{
 // ask something of the network. It only lists. Empty arguments mean what they mean to kubectl. It returns an error if
 // the cluster does not answer; kinds that it may not list are in [migrate.Installation.Unread].
 func Inventory(ctx context.Context, kubeconfig, kubeContext string, to *migrate.Installation) error {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath, rules.MigrationRules = kubeconfig, nil // these would move files
-	raw, err := rules.Load()
+	config, err := loadKubeconfig(kubeconfig, kubeContext)
 	if err != nil {
-		return fmt.Errorf("kubeconfig: %w", err)
+		return err
 	}
-	if len(raw.Clusters) == 0 {
-		return fmt.Errorf("kubeconfig: no cluster is in %v; give --kubeconfig", rules.GetLoadingPrecedence())
-	}
-	config, err := clientcmd.NewNonInteractiveClientConfig(*raw, kubeContext, &clientcmd.ConfigOverrides{}, rules).ClientConfig()
-	if err != nil {
-		return fmt.Errorf("kubeconfig: %w", err)
-	}
-	config.Timeout, config.WarningHandler = requestsWithin, rest.NoWarnings{}
+	config.Timeout = requestsWithin
 	c, err := NewClient(config, "")
 	if err != nil {
 		return fmt.Errorf("kubeconfig: %w", err)
@@ -65,6 +57,27 @@ func Inventory(ctx context.Context, kubeconfig, kubeContext string, to *migrate.
 		v.kinds(ctx, row.Group, row.Kinds)
 	}
 	return ctx.Err()
+}
+
+var errNoCluster = errors.New("kubeconfig: no cluster")
+
+// loadKubeconfig reads a kubeconfig. Empty arguments mean what they mean to kubectl.
+func loadKubeconfig(path, kubeContext string) (*rest.Config, error) {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath, rules.MigrationRules = path, nil // these would move files
+	raw, err := rules.Load()
+	if err != nil {
+		return nil, fmt.Errorf("kubeconfig: %w", err)
+	}
+	if len(raw.Clusters) == 0 {
+		return nil, fmt.Errorf("%w is in %v; give --kubeconfig", errNoCluster, rules.GetLoadingPrecedence())
+	}
+	config, err := clientcmd.NewNonInteractiveClientConfig(*raw, kubeContext, &clientcmd.ConfigOverrides{}, rules).ClientConfig()
+	if err != nil {
+		return nil, fmt.Errorf("kubeconfig: %w", err)
+	}
+	config.WarningHandler = rest.NoWarnings{}
+	return config, nil
 }
 
 type inventory struct {

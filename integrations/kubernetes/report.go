@@ -37,7 +37,7 @@ const (
 )
 
 // reporter writes the results of changes into the status and the events of Kubernetes' objects, where users
-// look for them. It writes only differences, and never delays the log.
+// look for them. It writes only differences, and never delays the log. The zero reporter writes nothing.
 type reporter struct {
 	client *Client
 	logger *slog.Logger
@@ -52,6 +52,9 @@ func newReporter(c *Client, logger *slog.Logger) *reporter {
 }
 
 func (r *reporter) enqueue(about string, write func(context.Context) error) {
+	if r.client == nil {
+		return
+	}
 	r.mu.Lock()
 	r.waiting[about] = write
 	r.mu.Unlock()

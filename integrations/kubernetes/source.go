@@ -45,6 +45,8 @@ type kind struct {
 	order func(a, b *desired) int
 	// oneByOne means that a change depends on the one before it, so that each is a group of its own.
 	oneByOne bool
+	// inSteps means that an object may need several events, so that it is compared again after each.
+	inSteps bool
 	// onlyEdits means that the objects enter and leave the log by what Kubernetes does with them. Only edits have authors.
 	onlyEdits bool
 	// read converts an object to what the log should have; nil if the log should not have it.
@@ -74,6 +76,9 @@ type desired struct {
 	// ranVarve says that varve runs on a Node, or has run there.
 	ranVarve bool
 	ranges   []netip.Prefix // the podCIDRs of a Node
+	// These are for a recorder. internal are the addresses of a Node for the log.
+	internal []netip.Addr
+	refusals int
 
 	// The source sets these. arrived is when it first got an object with this uid.
 	uid     types.UID

@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -47,7 +48,7 @@ func (f *Follower) survey(ctx context.Context, sources []*source, reports *repor
 func (s *survey) round(ctx context.Context, now time.Time) {
 	if now.Sub(s.listed) >= foreignEvery {
 		s.listed, s.published = now, nil
-		s.foreign = s.Client.foreignObjects(ctx, s.Edge.ignored())
+		s.foreign = s.Client.foreignObjects(ctx, append(input.Ignored(), s.Edge.ignored()...))
 	}
 	found := slices.Concat(s.foreign, s.watched(now), s.stamps.findings())
 	if more := s.endpointFindings.Load(); more != nil {
@@ -81,7 +82,7 @@ func (s *survey) watched(now time.Time) (found []finding) {
 		if err := source.forbidden.Load(); err != nil {
 			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, (*err).Error()})
 		} else if !source.optional && !source.ready() {
-			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, "their list has not arrived yet; if that lasts, the log of the agent on " + s.Node + " says why"})
+			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, s.notListedYet()})
 		}
 		source.each(func(name string, w *desired) {
 			if w.local && view.IsMeshed() {
@@ -103,6 +104,10 @@ func (s *survey) watched(now time.Time) (found []finding) {
 		})
 	}
 	return append(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName))...)
+}
+
+func (f *Follower) notListedYet() string {
+	return "their list has not arrived yet; if that lasts, the log of the agent on " + f.Node + " says why"
 }
 
 // withoutAddressSince returns when a Service of type LoadBalancer that has no address was last changed. For all

@@ -40,6 +40,9 @@ func inServedVersion[T any](c *Client, resource schema.GroupVersionResource, req
 	if resource == clusterPolicies && apierrors.IsNotFound(err) {
 		return request(c.objects.Resource(olderClusterPolicies))
 	}
+	if resource.Resource == "ciliumcidrgroups" && apierrors.IsNotFound(err) { // before Cilium 1.18
+		return request(c.objects.Resource(resource.GroupResource().WithVersion("v2alpha1")))
+	}
 	if resource.Group == admissionGroup && apierrors.IsNotFound(err) {
 		return request(c.objects.Resource(resource.GroupResource().WithVersion("v1beta1")))
 	}

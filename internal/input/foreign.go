@@ -1,6 +1,9 @@
 package input
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // IgnoredKinds are kinds of objects that ask the network for something that varve does not do.
 type IgnoredKinds struct {
@@ -63,6 +66,11 @@ func Ignored() (all []IgnoredKinds) {
 		all = append(all, n.ignored...)
 	}
 	return all
+}
+
+// ForeignPolicies returns those of [Ignored] that allow or deny traffic.
+func ForeignPolicies() []IgnoredKinds {
+	return slices.DeleteFunc(Ignored(), func(k IgnoredKinds) bool { return k.Remedy != remedyPolicy })
 }
 
 // ownerOf returns the other network to which a whole API group belongs, or "".

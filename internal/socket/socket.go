@@ -4,8 +4,21 @@ package socket
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 )
+
+// OfRecorder returns the default path of this user's recorder; "" if the user has no home directory.
+func OfRecorder() string {
+	state := os.Getenv("XDG_STATE_HOME")
+	if home, err := os.UserHomeDir(); !filepath.IsAbs(state) && err == nil {
+		state = filepath.Join(home, ".local", "state")
+	}
+	if !filepath.IsAbs(state) {
+		return ""
+	}
+	return filepath.Join(state, "varve", "recorder.sock")
+}
 
 // Default is the path of the agent's socket if the settings have no other.
 const Default = "/run/varve/varve.sock"

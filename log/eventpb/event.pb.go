@@ -675,6 +675,9 @@ type Event struct {
 	// of these programs has a higher epoch than the one before. After its first event, events
 	// with a lower epoch are rejected.
 	Epoch uint64 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Only for a change that a recorder has found after a time in which it did not follow its cluster. The change
+	// has happened between this time and time_unix_ns.
+	EarliestUnixNs int64 `protobuf:"varint,11,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3" json:"earliest_unix_ns,omitempty"`
 	// The field number says what the event is about: 16-31 policies and namespaces, 32-39
 	// endpoints, 40-47 nodes, 48-55 services, 56-63 DNS, 64-71 other clusters, 72-75
 	// encryption, 76-79 groups, 80-87 the edge, 96-103 configuration, 104-111 snapshots,
@@ -843,6 +846,13 @@ func (x *Event) GetSessionSeq() uint64 {
 func (x *Event) GetEpoch() uint64 {
 	if x != nil {
 		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Event) GetEarliestUnixNs() int64 {
+	if x != nil {
+		return x.EarliestUnixNs
 	}
 	return 0
 }
@@ -4197,7 +4207,8 @@ type NodeJoined struct {
 	// The fields with which a new cluster starts, as in UpgradeFinished. They count only if the
 	// log has no node yet.
 	Vocabulary []string `protobuf:"bytes,22,rep,name=vocabulary,proto3" json:"vocabulary,omitempty"`
-	// Further settings of its agent on which traffic depends, each as FLAG=VALUE. Only audits read them.
+	// Further settings of its agent on which traffic depends, each as FLAG=VALUE. No table depends on them.
+	// A node that a recorder has copied from Kubernetes has "agent=none".
 	Settings      []string `protobuf:"bytes,23,rep,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -13777,7 +13788,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xc7 \n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xf1 \n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -13793,7 +13804,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\vsession_seq\x18\t \x01(\x04R\n" +
 	"sessionSeq\x12\x14\n" +
 	"\x05epoch\x18\n" +
-	" \x01(\x04R\x05epoch\x12:\n" +
+	" \x01(\x04R\x05epoch\x12(\n" +
+	"\x10earliest_unix_ns\x18\v \x01(\x03R\x0eearliestUnixNs\x12:\n" +
 	"\n" +
 	"policy_set\x18\x10 \x01(\v2\x19.varve.event.v1.PolicySetH\x00R\tpolicySet\x12F\n" +
 	"\x0epolicy_deleted\x18\x11 \x01(\v2\x1d.varve.event.v1.PolicyDeletedH\x00R\rpolicyDeleted\x12C\n" +

@@ -27,6 +27,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server"
+	"github.com/varve-net/varve/server/internal/nokernel"
 )
 
 // Config has the settings of a Server.
@@ -92,8 +93,8 @@ func Serve(ctx context.Context, c Config) (*Server, error) {
 	}
 	own := server.Config{
 		Listener: s.pairs, Cluster: archive.Cluster, Node: node, Info: info,
-		Log: archivedLog{archive, view}, Projector: projector{archive, view, node}, Endpoints: endpoints{}, Kernel: kernel{},
-		Monitor: monitor{}, Past: archive.Past, Flows: recorded, Archive: true, Logger: c.Logger,
+		Log: archivedLog{archive, view}, Projector: projector{archive, view, node}, Endpoints: nokernel.Endpoints{Err: errArchive},
+		Kernel: nokernel.Kernel{Err: errNoKernel}, Monitor: nokernel.Kernel{Err: errNoKernel}, Past: archive.Past, Flows: recorded, Archive: true, Logger: c.Logger,
 	}
 	if nodes != nil {
 		own.OtherNodes = nodes.others(serving, own)

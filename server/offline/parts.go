@@ -8,10 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/endpoint"
-	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -98,52 +95,4 @@ func (p projector) Err() error {
 		return fmt.Errorf("the state at revision %d cannot be computed from this archive", head)
 	}
 	return nil
-}
-
-type endpoints struct{}
-
-func (endpoints) Add(context.Context, string, endpoint.Spec) (fsm.EndpointRef, bool, error) {
-	return fsm.EndpointRef{}, false, errArchive
-}
-
-func (endpoints) SetLabels(context.Context, string, fsm.EndpointRef, map[string]string, []string) error {
-	return errArchive
-}
-
-func (endpoints) Configure(context.Context, string, fsm.EndpointRef, endpoint.Options) error {
-	return errArchive
-}
-
-func (endpoints) Delete(context.Context, string, fsm.EndpointRef) (bool, error) {
-	return false, errArchive
-}
-
-func (endpoints) Detach(context.Context, string, endpoint.Attachment) (bool, error) {
-	return false, errArchive
-}
-
-func (endpoints) Collect(context.Context, string, string, []endpoint.Attachment) ([]fsm.EndpointRef, error) {
-	return nil, errArchive
-}
-
-func (endpoints) State(fsm.EndpointRef) string { return "" }
-
-type kernel struct{}
-
-func (kernel) KernelTables(context.Context) (*projections.Tables, error) { return nil, errNoKernel }
-
-func (kernel) Verify(context.Context, *projections.Tables) ([]datapath.Difference, error) {
-	return nil, errNoKernel
-}
-func (kernel) Flows(context.Context, func(datapath.Flow) error) error { return errNoKernel }
-func (kernel) Counters() ([]datapath.Counter, uint64, error)          { return nil, 0, errNoKernel }
-func (kernel) Capacities() map[string]int                             { return nil }
-func (kernel) MapUses() []datapath.MapUse                             { return nil }
-func (kernel) Ifindex(uint32) int                                     { return 0 }
-func (kernel) Names(context.Context) ([]datapath.NameRow, error)      { return nil, errNoKernel }
-
-type monitor struct{}
-
-func (monitor) Subscribe(context.Context, func(*explain.Event, uint64) error) error {
-	return errNoKernel
 }

@@ -201,7 +201,7 @@ func TestFailingLine(t *testing.T) {
 	b.waits(`document.querySelectorAll(".line.failing").length === 1`, "to draw the failing line")
 	b.clicks("#failing + .rows button", "team-00/db")
 	b.sees("✕ Allowed, but fails")
-	b.waits(`/4 refused.*nothing listens/is.test(document.querySelector("#evidence")?.innerText)`, "to show the evidence")
+	b.waits(`/nothing listens.*4 refused/is.test(document.querySelector("#evidence")?.innerText)`, "to show the evidence")
 	b.photographs("failing")
 
 	open("ok refuse ok")

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/traffic"
 )
@@ -79,7 +80,7 @@ func PolicyChanged(l traffic.Records) flows.PolicyChanged {
 }
 
 func (p *Part) members() (count int) {
-	for n := range p.cfg.View().Nodes() {
+	for n := range recorded.Members(p.cfg.View()) {
 		if !n.Left {
 			count++
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 const (
@@ -42,7 +43,7 @@ func ask(ctx context.Context, stateDir string, voters []member.Peer, view fsm.Vi
 		return nil
 	}
 	nodes := slices.Clone(voters)
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if p := (member.Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress}); !n.Left && len(nodes) < askAtMost && !slices.Contains(nodes, p) {
 			nodes = append(nodes, p)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -40,7 +41,7 @@ func (s *start) seedLog(ctx context.Context, state *fsm.State, fill func(dir str
 
 // mayVote returns the server ids of the nodes that may vote. A worker could have put itself among them.
 func mayVote(view fsm.View) (ids []string) {
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if !n.Left && !n.Worker {
 			ids = append(ids, n.ServerID)
 		}

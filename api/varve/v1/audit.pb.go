@@ -753,7 +753,9 @@ type AuditReplayRequest struct {
 	Manifests []*ReplayManifest `protobuf:"bytes,6,rep,name=manifests,proto3" json:"manifests,omitempty"`                // further manifests
 	ThisNode  bool              `protobuf:"varint,7,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"` // ask no other node
 	// Report only what the change itself does: a flow that is older than today's policies is judged in the newest state.
-	OnlyChange    bool `protobuf:"varint,8,opt,name=only_change,json=onlyChange,proto3" json:"only_change,omitempty"`
+	OnlyChange bool `protobuf:"varint,8,opt,name=only_change,json=onlyChange,proto3" json:"only_change,omitempty"`
+	// Test no change, but compare the recorded verdict of each connection (was) with the policies of its time (is).
+	AgainstRecord bool `protobuf:"varint,9,opt,name=against_record,json=againstRecord,proto3" json:"against_record,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -840,6 +842,13 @@ func (x *AuditReplayRequest) GetThisNode() bool {
 func (x *AuditReplayRequest) GetOnlyChange() bool {
 	if x != nil {
 		return x.OnlyChange
+	}
+	return false
+}
+
+func (x *AuditReplayRequest) GetAgainstRecord() bool {
+	if x != nil {
+		return x.AgainstRecord
 	}
 	return false
 }
@@ -2061,7 +2070,7 @@ type WhyResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Revision   uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	TimeUnixNs int64                  `protobuf:"varint,2,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"` // of the revision
-	Outcome    string                 `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`                            // allowed, denied
+	Outcome    string                 `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`                            // allowed, denied; from a recorder's log also undecided, and then caveat says why
 	From       *AuditParty            `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
 	To         *AuditParty            `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`
 	Port       string                 `protobuf:"bytes,6,opt,name=port,proto3" json:"port,omitempty"` // with the number of a named port at that time
@@ -3568,9 +3577,11 @@ type AuditEvent struct {
 	// the client has chosen the name, "unknown" if nothing does. Empty for other events.
 	AuthorKind string `protobuf:"bytes,12,opt,name=author_kind,json=authorKind,proto3" json:"author_kind,omitempty"`
 	// The lines that the event has changed, as a unified diff of YAML. Only the causes and flip.event of a WhyResponse have it.
-	Diff          string `protobuf:"bytes,13,opt,name=diff,proto3" json:"diff,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Diff string `protobuf:"bytes,13,opt,name=diff,proto3" json:"diff,omitempty"`
+	// Set if a recorder has found the change late. It has happened between this time and time_unix_ns.
+	EarliestUnixNs int64 `protobuf:"varint,14,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3" json:"earliest_unix_ns,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AuditEvent) Reset() {
@@ -3692,6 +3703,13 @@ func (x *AuditEvent) GetDiff() string {
 		return x.Diff
 	}
 	return ""
+}
+
+func (x *AuditEvent) GetEarliestUnixNs() int64 {
+	if x != nil {
+		return x.EarliestUnixNs
+	}
+	return 0
 }
 
 type AuditFlip struct {
@@ -4226,7 +4244,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\tR\x05value\x12\x14\n" +
 	"\x05rules\x18\x06 \x03(\tR\x05rules\x12,\n" +
-	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\x9d\x02\n" +
+	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\xc4\x02\n" +
 	"\x12AuditReplayRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x121\n" +
@@ -4236,7 +4254,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tmanifests\x18\x06 \x03(\v2\x18.varve.v1.ReplayManifestR\tmanifests\x12\x1b\n" +
 	"\tthis_node\x18\a \x01(\bR\bthisNode\x12\x1f\n" +
 	"\vonly_change\x18\b \x01(\bR\n" +
-	"onlyChange\"<\n" +
+	"onlyChange\x12%\n" +
+	"\x0eagainst_record\x18\t \x01(\bR\ragainstRecord\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\xe6\x04\n" +
@@ -4511,7 +4530,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\bR\x06byName\x12.\n" +
 	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12\x1b\n" +
-	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xc5\x02\n" +
+	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xef\x02\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
@@ -4529,7 +4548,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1f\n" +
 	"\vauthor_kind\x18\f \x01(\tR\n" +
 	"authorKind\x12\x12\n" +
-	"\x04diff\x18\r \x01(\tR\x04diff\"\xfe\x02\n" +
+	"\x04diff\x18\r \x01(\tR\x04diff\x12(\n" +
+	"\x10earliest_unix_ns\x18\x0e \x01(\x03R\x0eearliestUnixNs\"\xfe\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +

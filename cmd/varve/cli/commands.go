@@ -38,7 +38,7 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 		logcmd.Snapshot(conn, out),
 	)
 	section("run", "Run:",
-		m.agent, m.dnsProxy, m.demo, m.doctor, m.cni, m.cleanup,
+		m.recorder, m.agent, m.dnsProxy, m.demo, m.doctor, m.cni, m.cleanup,
 		statuscmd.Status(conn, out),
 	)
 	section("cluster", "Many machines:",
@@ -69,7 +69,7 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 	)
 	section("other", "Other:",
 		contextcmd.Context(conn, out),
-		migratecmd.Migrate(out),
+		migratecmd.Migrate(conn, out),
 		statuscmd.Version(out),
 		m.kubernetes,
 		manCommand(),

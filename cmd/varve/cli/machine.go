@@ -13,7 +13,7 @@ import (
 
 // machine has all parts of the command line that need the kernel of a node.
 type machine struct {
-	agent, dnsProxy, demo, doctor, cni, cleanup, kubernetes *cobra.Command
+	agent, recorder, dnsProxy, demo, doctor, cni, cleanup, kubernetes *cobra.Command
 	// create and recover are below `cluster`.
 	create, recover *cobra.Command
 	// newKernelEngine makes the engine "bpf" of `policy test`.
@@ -28,6 +28,7 @@ func withoutLinux(*output.Printer, string) machine {
 	kubernetes.Hidden = true
 	return machine{
 		agent:      needsLinux("agent", "Run the agent of this node"),
+		recorder:   needsLinux("recorder", "Record a Kubernetes cluster that has another CNI"),
 		dnsProxy:   needsLinux("dns-proxy", "Run the DNS proxy of this node"),
 		demo:       needsLinux("demo", "Show what varve does, with real packets (needs root)"),
 		doctor:     needsLinux("doctor", "Diagnose what keeps varve from working on this machine"),

@@ -19,6 +19,7 @@ var (
 func thisMachine(out *output.Printer, agentConfig string) machine {
 	return machine{
 		agent:      agentcmd.Agent(out, agentConfig, runAgent),
+		recorder:   agentcmd.Recorder(out),
 		dnsProxy:   agentcmd.DNSProxy(out, agentConfig, runDNSProxy),
 		demo:       agentcmd.Demo(out),
 		doctor:     agentcmd.Doctor(out, agentConfig),

@@ -50,7 +50,7 @@ func TestCommandsWithoutLinux(t *testing.T) {
 		}
 	}
 	compare(newApp(nil, io.Discard, io.Discard).root(), other.root())
-	if want := []string{"agent", "cleanup", "cluster create", "cluster recover", "cni", "demo", "dns-proxy", "doctor", "kubernetes"}; !slices.Equal(needLinux, want) {
+	if want := []string{"agent", "cleanup", "cluster create", "cluster recover", "cni", "demo", "dns-proxy", "doctor", "kubernetes", "recorder"}; !slices.Equal(needLinux, want) {
 		t.Errorf("%q need Linux, want %q", needLinux, want)
 	}
 }

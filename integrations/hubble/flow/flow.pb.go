@@ -939,6 +939,8 @@ func (*Layer7_Http) isLayer7_Record() {}
 type DNS struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	Query             string                 `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
+	Ips               []string               `protobuf:"bytes,2,rep,name=ips,proto3" json:"ips,omitempty"` // of a response
+	Ttl               uint32                 `protobuf:"varint,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	ObservationSource string                 `protobuf:"bytes,5,opt,name=observation_source,json=observationSource,proto3" json:"observation_source,omitempty"`
 	Rcode             uint32                 `protobuf:"varint,6,opt,name=rcode,proto3" json:"rcode,omitempty"`
 	Qtypes            []string               `protobuf:"bytes,7,rep,name=qtypes,proto3" json:"qtypes,omitempty"`
@@ -981,6 +983,20 @@ func (x *DNS) GetQuery() string {
 		return x.Query
 	}
 	return ""
+}
+
+func (x *DNS) GetIps() []string {
+	if x != nil {
+		return x.Ips
+	}
+	return nil
+}
+
+func (x *DNS) GetTtl() uint32 {
+	if x != nil {
+		return x.Ttl
+	}
+	return 0
 }
 
 func (x *DNS) GetObservationSource() string {
@@ -2600,9 +2616,11 @@ const file_integrations_hubble_flow_flow_proto_rawDesc = "" +
 	"\x03dns\x18d \x01(\v2\t.flow.DNSH\x00R\x03dns\x12 \n" +
 	"\x04http\x18e \x01(\v2\n" +
 	".flow.HTTPH\x00R\x04httpB\b\n" +
-	"\x06record\"x\n" +
+	"\x06record\"\x9c\x01\n" +
 	"\x03DNS\x12\x14\n" +
-	"\x05query\x18\x01 \x01(\tR\x05query\x12-\n" +
+	"\x05query\x18\x01 \x01(\tR\x05query\x12\x10\n" +
+	"\x03ips\x18\x02 \x03(\tR\x03ips\x12\x10\n" +
+	"\x03ttl\x18\x03 \x01(\rR\x03ttl\x12-\n" +
 	"\x12observation_source\x18\x05 \x01(\tR\x11observationSource\x12\x14\n" +
 	"\x05rcode\x18\x06 \x01(\rR\x05rcode\x12\x16\n" +
 	"\x06qtypes\x18\a \x03(\tR\x06qtypes\"`\n" +

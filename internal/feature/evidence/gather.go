@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -152,6 +153,9 @@ func (s *Seen) clientNodes() (nodes []string) {
 
 // Nodes returns the nodes of the client and of the servers.
 func (s *Seen) Nodes() []string {
+	if recorded.Log(s.q.View) {
+		return []string{recorded.Node}
+	}
 	nodes := s.clientNodes()
 	for _, e := range s.servers.endpoints {
 		if e != nil && e.Cluster() == "" {

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -93,8 +94,10 @@ func (s *Seen) Report() *Report {
 	}
 	if passed, ok := s.passedAnyway(); ok {
 		r.Disagrees = true
-		r.Problem = fmt.Sprintf("the packets disagree with the verdict: %s has answered a connection at %s. "+
-			"A node may not enforce the log; see `varve status` on %s.", serverText(passed.Pod, passed.Server), timeText(passed.Answered.LastNS), nodesText(s.Nodes()))
+		r.Problem = fmt.Sprintf("the packets disagree with the verdict: %s has answered a connection at %s.", serverText(passed.Pod, passed.Server), timeText(passed.Answered.LastNS))
+		if !recorded.Log(s.q.View) {
+			r.Problem += fmt.Sprintf(" A node may not enforce the log; see `varve status` on %s.", nodesText(s.Nodes()))
+		}
 	}
 	if from, to := s.unreached(); from != "" && !r.Failing && s.q.Answer.Allowed() {
 		r.Finding, r.Failing = Unreachable, true
@@ -110,6 +113,8 @@ func (s *Seen) explain(f failure) (Finding, string) {
 	// An ICMP error for a datagram may come from a router.
 	lost := crosses && !f.arrived && (f.finding == Unanswered || f.finding == Refused && s.q.Answer.Protocol == policy.ProtoUDP)
 	switch {
+	case f.finding == Dropped && f.reason.ByPolicy() && f.node == recorded.Node:
+		return Dropped, fmt.Sprintf("the packets disagree with the verdict: the cluster's CNI has dropped them at %s, for a policy.", when)
 	case f.finding == Dropped && f.reason.ByPolicy():
 		return Dropped, fmt.Sprintf("the packets disagree with the verdict: node %s has dropped them at %s (%s). "+
 			"It may be locked down, or not enforce the log; see `varve status` there.", f.node, when, f.reason)

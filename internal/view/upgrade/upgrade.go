@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -61,7 +62,7 @@ func previous(view fsm.View) string { return cmp.Or(view.FinishedUpgrade().Versi
 // OtherVersions returns the versions of the nodes that do not have a version, by name.
 func OtherVersions(view fsm.View, version string) map[string]string {
 	others := map[string]string{}
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if !n.Left && n.ServerID != "" && n.Version != version {
 			others[n.Name] = n.Version
 		}

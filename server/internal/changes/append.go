@@ -6,11 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
@@ -75,10 +78,23 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster rotate-ca` and `varve cluster retire-ca` append this event")
 	}
+	if e.EarliestUnixNs != 0 {
+		return nil, apierr.Invalid("earliest_unix_ns: only a recorder sets it; leave it out")
+	}
+	if wr.Node == recorded.Node && isCopied(stream) {
+		return nil, apierr.FailedPrecondition("%s: this is a recorder, whose state is a copy of the cluster; make the change with kubectl", stream)
+	}
 	if e.GetUpgradeFinished() != nil && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster upgrade finish` appends this event")
 	}
 	return e, checkCondition(e)
+}
+
+// isCopied reports whether a recorder takes the events of a stream only from Kubernetes.
+func isCopied(stream string) bool {
+	kind, _, _ := strings.Cut(stream, "/")
+	return slices.Contains([]string{"policy", "namespace", "service", "backends", "workload", "endpoint", "node", "dns", "edge", "export", "restore"}, kind) ||
+		stream == "note/"+recorded.NoteUnjudged || stream == "note/"+recorded.NoteAllJudged
 }
 
 // Append appends one event for a caller. It returns an error unless the event was applied, now or at an earlier

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/fanout"
 )
 
@@ -56,6 +57,9 @@ func (s *source) ask(ctx context.Context, q evidence.Query) []*evidence.Record {
 
 // nodesFor returns the nodes of a query, and the others if there are few. It leaves out dead ones, which would only take time.
 func (s *source) nodesFor(q evidence.Query, others []fanout.Node) []string {
+	if s.Node == recorded.Node {
+		return []string{s.Node}
+	}
 	names := slices.Clone(q.Nodes)
 	add := func(name string) {
 		if !slices.Contains(names, name) && !s.Log.View().Condition(name).Dead {

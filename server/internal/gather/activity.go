@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/projections"
@@ -121,7 +122,7 @@ func activityIn(view fsm.View, m moment, occupied func() map[string]bool) (a act
 	}
 	a.created = n.NextEndpointID - 1
 	if !n.Left {
-		a.hasEndpoints = m.isStart && a.created > 0 && occupied()[m.node]
+		a.hasEndpoints = m.isStart && (m.node == recorded.Node || a.created > 0 && occupied()[m.node])
 		_, _, a.hostPolicy = projections.HostOf(view, n)
 	}
 	return a

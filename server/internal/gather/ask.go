@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/flowrecord"
@@ -176,7 +177,7 @@ func (s *Nodes) Names(ctx context.Context) (names []string) {
 		defer cancel()
 		_ = s.Members.CatchUp(wait) // without a leader no node can join, and the nodes that are cut off are reported
 	}
-	for n := range s.Log.View().Nodes() {
+	for n := range recorded.Members(s.Log.View()) {
 		if !n.Left {
 			names = append(names, n.Name)
 		}
@@ -195,7 +196,7 @@ func (s *Nodes) errUnreachable() error {
 // Former returns the nodes that have left the cluster but may have flows in a period, and when they left.
 func (s *Nodes) Former(ctx context.Context, period *varvev1.FlowPeriod) map[string]int64 {
 	former := map[string]int64{}
-	for n := range s.Log.View().Nodes() {
+	for n := range recorded.Members(s.Log.View()) {
 		if !n.Left || n.Name == s.Node {
 			continue
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/projections"
@@ -79,9 +80,12 @@ func (ch *Checker) All(view fsm.View, tables *projections.Tables) []Check {
 		{"log", ch.checkLog(view)},
 		{member.CheckHistory, ch.checkHistory},
 		{"clock", ch.checkClock},
-		{"projection", ch.checkProjection(view, tables)},
 	}
-	if !ch.Archive { // it has no kernel
+	enforces := !recorded.Log(view)
+	if enforces {
+		checks = append(checks, Check{"projection", ch.checkProjection(view, tables)})
+	}
+	if enforces && !ch.Archive { // it has no kernel
 		checks = append(checks, Check{"endpoints", ch.checkEndpoints(view)}, Check{"maps", ch.checkMaps(tables)})
 	}
 	if ch.Overuses != nil {

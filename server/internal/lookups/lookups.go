@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
@@ -92,7 +93,7 @@ func (x *Index) Update(ctx context.Context, head fsm.View, fromNS int64) error {
 // addOlder adds the names that have been open since before a revision.
 func (x *Index) addOlder(head fsm.View, first log.Revision) {
 	for n := range head.Names() {
-		if e, ok := head.Endpoint(n.Endpoint); !ok || e.Node != x.Node {
+		if e, ok := head.Endpoint(n.Endpoint); !ok || !x.covers(e.Node) {
 			continue
 		}
 		for _, a := range n.Addresses {
@@ -103,10 +104,13 @@ func (x *Index) addOlder(head fsm.View, first log.Revision) {
 	}
 }
 
+// covers reports whether the record of x.Node has the flows of a node's endpoints.
+func (x *Index) covers(node string) bool { return node == x.Node || x.Node == recorded.Node }
+
 func (x *Index) record(r log.Record) error {
 	// Logs of earlier versions have a stream for each endpoint: dns/NAMESPACE/NAME.
 	rest, isDNS := bytes.CutPrefix(log.PeekStream(r.Event), []byte("dns/"))
-	if isDNS && r.Outcome == log.OutcomeApplied && (string(rest) == x.Node || bytes.ContainsRune(rest, '/')) {
+	if isDNS && r.Outcome == log.OutcomeApplied && (x.covers(string(rest)) || bytes.ContainsRune(rest, '/')) {
 		e, err := log.Unmarshal(r.Event)
 		if err != nil {
 			return fmt.Errorf("revision %d: %w", r.Revision, err)

@@ -6,7 +6,9 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/doubt"
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -14,6 +16,9 @@ import (
 
 // Caveat returns the caveat of an answer, with what kernels did otherwise at that time.
 func (r *Reader) Caveat(ctx context.Context, a *verdict.Answer, askedNS int64) string {
+	if r.isRecorder() {
+		return strings.TrimSpace(strings.Join([]string{r.Undecided(ctx, a, askedNS), doubt.Caveat, a.Caveat}, " "))
+	}
 	noted := fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)
 	caveat := strings.TrimSpace(noted + " " + a.Caveat)
 	if r.NotInForce == nil {
@@ -22,17 +27,35 @@ func (r *Reader) Caveat(ctx context.Context, a *verdict.Answer, askedNS int64) s
 	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + caveat)
 }
 
+func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
+
+// Undecided returns why a recorder cannot know what the cluster's CNI does with a connection; else "".
+func (r *Reader) Undecided(ctx context.Context, a *verdict.Answer, askedNS int64) string {
+	if !r.isRecorder() {
+		return ""
+	}
+	if r.NotInForce != nil {
+		if stale := r.NotInForce(a, askedNS); stale != "" {
+			return stale
+		}
+	}
+	return doubt.About(ctx, r.Past, a, askedNS)
+}
+
 // DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
 func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment) error {
-	doubt := fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS)
-	if doubt == "" && r.NotInForce != nil { // the log may not have this node's note yet
-		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}
-		doubt = r.NotInForce(&verdict.Answer{Question: here, Revision: at.Revision}, at.AskedNS)
+	why := fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS)
+	if r.isRecorder() {
+		why = doubt.Missed(ctx, r.Past, at.Revision, at.AskedNS)
 	}
-	if doubt == "" {
+	if why == "" && r.NotInForce != nil { // the log may not have this node's note yet
+		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}
+		why = r.NotInForce(&verdict.Answer{Question: here, Revision: at.Revision}, at.AskedNS)
+	}
+	if why == "" {
 		return absent
 	}
-	return fmt.Errorf("%w. %s", absent, doubt)
+	return fmt.Errorf("%w. %s", absent, why)
 }
 
 // WithBackends is [Reader.At], but the current state has the backends that this node uses, also if the log lacks them.

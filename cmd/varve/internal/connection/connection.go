@@ -5,6 +5,7 @@ package connection
 import (
 	"context"
 	"errors"
+	"io/fs"
 	"os"
 	"strings"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/server/offline"
 )
 
@@ -64,6 +66,18 @@ func (c *Connection) AddFlags(root *cobra.Command) {
 	_ = root.MarkPersistentFlagFilename("log")
 	_ = root.MarkPersistentFlagDirname("log-flows")
 	flags.BoolVar(&c.linearizable, "linearizable", false, "ask the cluster's leader first, so that the answer has every change that was acknowledged before (default: the node answers at once from its own copy of the log)")
+}
+
+// recordersSocket returns the default socket of this user's recorder, if only that one exists; else "".
+func recordersSocket() string {
+	own := socket.OfRecorder()
+	if _, err := os.Stat(api.DefaultSocket); os.Getenv(api.SocketEnv) != "" || !errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	if _, err := os.Stat(own); err != nil {
+		return ""
+	}
+	return own
 }
 
 // Client returns the client that Dial has made, or nil.
@@ -120,6 +134,9 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 		}
 		if c.linearizable {
 			options = append(options, api.WithLinearizable())
+		}
+		if address == "" && credentials == nil {
+			address = recordersSocket()
 		}
 		client, err := api.New(address, options...)
 		if err != nil {

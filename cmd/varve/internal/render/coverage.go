@@ -9,6 +9,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 // CoverageLines says, without colours, which nodes and which period an answer covers, and what it lacks.
@@ -56,7 +57,7 @@ func gapLine(out *output.Printer, node string, g *varvev1.FlowGap) string {
 	if lost := g.Lost + g.Overflowed; lost > 0 {
 		lacks = human.Plural(int(lost), "event") + " missing"
 	}
-	if g.Stopped {
+	if g.Stopped && node != recorded.Node {
 		lacks += " after the agent stopped"
 	}
 	return strings.TrimSpace(fmt.Sprintf("Gap on %s, %s to %s: %s %s", node, out.Time(g.FromUnixNs), out.Time(g.ToUnixNs), lacks, g.Damaged))

@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/convert"
@@ -141,7 +142,11 @@ func (s *Service) status(view fsm.View, tables *projections.Tables) *varvev1.Sta
 	for range s.Local.Of(view) {
 		resp.Endpoints++
 	}
-	if tables != nil {
+	if recorded.Log(view) {
+		for range view.Endpoints() {
+			resp.Endpoints++
+		}
+	} else if tables != nil {
 		resp.AppliedRevision = uint64(tables.Revision)
 		d := tables.Digest()
 		resp.TablesDigest = d[:]

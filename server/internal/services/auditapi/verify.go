@@ -9,6 +9,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past/inforce"
 	"github.com/varve-net/varve/projections"
@@ -22,6 +23,9 @@ const maxMismatches = 100
 func (s *Service) Verify(ctx context.Context, req *connect.Request[varvev1.AuditVerifyRequest]) (*connect.Response[varvev1.AuditVerifyResponse], error) {
 	if s.InForce == nil && len(req.Msg.Witnesses) > 0 {
 		return s.verifyHeads(ctx, req.Msg)
+	}
+	if s.Node == recorded.Node {
+		return nil, apierr.FailedPrecondition("a recorder has no datapath, and so no tables; `varve log verify` checks its log")
 	}
 	if s.InForce == nil {
 		return nil, apierr.FailedPrecondition("an archive has no record of the tables that were in force; ask an agent, without --log")

@@ -23,6 +23,9 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
+// undecided is the outcome where a recorder cannot know what the cluster's CNI does.
+const undecided = "undecided"
+
 // Why implements AuditService.
 func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
 	q, err := question(req.Msg.From, req.Msg.To, req.Msg.Port, req.Msg.Request)
@@ -55,6 +58,9 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 	}
 	resp := convert.Investigation(view, why)
 	resp.Caveat = s.States.Caveat(ctx, why.Answer, moment.AskedNS)
+	if s.States.Undecided(ctx, why.Answer, moment.AskedNS) != "" {
+		resp.Outcome = undecided
+	}
 	if text := s.States.Lockdown(view, why.Answer, moment.AskedNS); text != "" && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
 		resp.Outcome, resp.Reason, resp.Explanation, resp.Flip = audit.Denied.String(), string(verdict.ResultLockdown), text, nil
@@ -198,6 +204,10 @@ func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *v
 		return err
 	}
 	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(answer.Result), answer.Text
+	if why := s.States.Undecided(ctx, answer, q.TimeNS); why != "" {
+		resp.Outcome, resp.Explanation = undecided, answer.Text+" "+why
+		return nil
+	}
 	if !answer.Allowed() {
 		return nil
 	}

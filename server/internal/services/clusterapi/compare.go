@@ -13,6 +13,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 )
 
@@ -29,7 +30,7 @@ func (s *Service) Compare(ctx context.Context, _ *connect.Request[varvev1.Compar
 	out := &varvev1.CompareResponse{Node: s.Node}
 	g := new(errgroup.Group)
 	g.SetLimit(compareAtOnce)
-	for n := range s.Log.View().Nodes() {
+	for n := range recorded.Members(s.Log.View()) {
 		if n.Left || n.ServerID == s.Members.Self {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
@@ -185,7 +186,7 @@ func (s *Service) usesIn(ctx context.Context, history *unused.History, r *flowre
 	if err := r.Read(ctx, r.FromNS, r.ToNS, judge.Recorded, nil); err != nil {
 		return nil, apierr.FromStream(err)
 	}
-	if r.Node == s.Node && !s.Archive {
+	if r.Node == s.Node && !s.Archive && s.Node != recorded.Node {
 		// This node's clock may be behind that of the node that chose the period.
 		nowNS := max(r.ToNS, r.FromNS)
 		if err := s.Kernel.Flows(ctx, func(f datapath.Flow) error { return judge.Open(f, nowNS) }); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	yamlof "github.com/varve-net/varve/internal/feature/manifest"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -92,7 +93,7 @@ func (s *Service) restoreScope(ctx context.Context, r restoration, chosen *varve
 	if err != nil {
 		return nil, apierr.Invalid("scope.%v", err)
 	}
-	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), undo.Options{Scope: scope, Kubernetes: s.Workloads != nil && !r.whole, OtherLog: r.otherLog})
+	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), undo.Options{Scope: scope, Kubernetes: s.Workloads != nil && !r.whole || recorded.Log(r.have), OtherLog: r.otherLog})
 	for _, c := range r.plan.Changes {
 		if set := c.To.GetPolicy(); set != nil && r.otherLog {
 			if err := s.checkManifest(c.To.Stream, set); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -47,7 +48,7 @@ func (s *Service) Revert(ctx context.Context, req *connect.Request[varvev1.Rever
 	resp, err := s.carryOut(ctx, restoration{
 		have:    have,
 		want:    revert.Before,
-		plan:    undo.NewPlan(have, revert.Changes, undo.Options{Kubernetes: s.Workloads != nil}),
+		plan:    undo.NewPlan(have, revert.Changes, undo.Options{Kubernetes: s.Workloads != nil || recorded.Log(have)}),
 		reverts: revert.Last,
 		partial: revert.Partial,
 		vouched: "the log",

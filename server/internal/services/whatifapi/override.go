@@ -6,6 +6,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
 )
@@ -30,7 +31,10 @@ func (s *Service) parseWhatIf(req *varvev1.AuditReplayRequest) (audit.PolicyOver
 		}
 		what.Delete = append(what.Delete, ref)
 	}
-	if len(what.Set)+len(what.Delete) == 0 {
+	if req.AgainstRecord && (len(what.Set)+len(what.Delete) > 0 || s.Node != recorded.Node) {
+		return what, apierr.Invalid("against_record: only a recorder compares verdicts, and it takes no policies for that; ask one with --socket")
+	}
+	if len(what.Set)+len(what.Delete) == 0 && !req.AgainstRecord {
 		return what, apierr.Invalid("manifest, delete: both are empty; give policies to set or to delete")
 	}
 	return what, nil

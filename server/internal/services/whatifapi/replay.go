@@ -19,7 +19,9 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/doubt"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/dnsproxy"
 	"github.com/varve-net/varve/server/internal/fanout"
@@ -83,7 +85,7 @@ func (s *Service) ReplayNode(ctx context.Context, req *connect.Request[varvev1.R
 	}
 	defer done()
 	var sent time.Time
-	result, err := s.replayRecord(ctx, record, what, req.Msg.Change.GetOnlyChange(), false, func(judged, found int) {
+	result, err := s.replayRecord(ctx, record, what, req.Msg.Change, false, func(judged, found int) {
 		if time.Since(sent) >= progressPause {
 			sent = time.Now()
 			_ = stream.Send(&varvev1.ReplayNodeUpdate{Judged: uint64(judged), Found: uint64(found)}) // if the client is gone, ctx ends
@@ -119,7 +121,7 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 		Period:   period,
 		ThisNode: req.ThisNode,
 		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.ReplayNodeResult, error) {
-			return s.replayRecord(ctx, record, what, req.OnlyChange, req.ThisNode, progress.ofNode())
+			return s.replayRecord(ctx, record, what, req, req.ThisNode, progress.ofNode())
 		},
 		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.ReplayNodeResult, error) {
 			return replayAt(ctx, o, &varvev1.ReplayNodeRequest{Change: req, Period: period}, progress.ofNode())
@@ -138,6 +140,12 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 	out := shares.Sum(inOrder)
 	out.UndecidedGroups = append(out.UndecidedGroups, shares.Unjudged(req, s.Log.View())...)
 	out.UndecidedGroups = append(out.UndecidedGroups, shares.Gone(covered)...)
+	unjudged := doubt.Unjudged(ctx, s.Records.Past, s.Log.View())
+	for _, namespace := range slices.Sorted(maps.Keys(unjudged)) {
+		out.UndecidedGroups = append(out.UndecidedGroups, &varvev1.AuditReplayGroup{
+			From: "any", To: cmp.Or(namespace, "any"), Port: "any", Was: audit.Allowed.String(), Is: "undecided", Missing: []string{"meaning of " + unjudged[namespace]},
+		})
+	}
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
 	for _, n := range covered.Nodes {
 		out.Gaps = append(out.Gaps, n.Gaps...)
@@ -147,12 +155,13 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 }
 
 // replayRecord replays the flows of one node. alone says that no other node is asked.
-func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride, onlyChange, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride, req *varvev1.AuditReplayRequest, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
 	q, err := s.nodeQuestion(ctx, record)
 	if err != nil {
 		return nil, err
 	}
-	q.Override, q.OnlyChange, q.Alone, q.Progress = what, onlyChange, alone, progress
+	q.Override, q.OnlyChange, q.Alone, q.Progress = what, req.GetOnlyChange(), alone, progress
+	q.AgainstRecord = req.GetAgainstRecord()
 	r, err := s.Auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
@@ -177,7 +186,7 @@ func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (
 		return s.Proxy.Learned(ctx, e, addr, "")
 	}
 	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
-	if record.Node == s.Node && !s.Archive && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
+	if record.Node == s.Node && !s.Archive && s.Node != recorded.Node && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
 		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
 			return q, apierr.FromStream(fmt.Errorf("open connections: %w", err))
 		}

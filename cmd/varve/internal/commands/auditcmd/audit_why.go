@@ -95,6 +95,9 @@ cluster has followed.`,
 					return exit.ErrNo
 				}
 			}
+			if resp.Msg.Outcome == "undecided" {
+				return &exit.Error{Code: exit.Incomplete}
+			}
 			if resp.Msg.Outcome != "allowed" {
 				return exit.ErrNo
 			}

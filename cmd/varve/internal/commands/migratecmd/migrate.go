@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/fileargs"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
@@ -29,16 +30,16 @@ import (
 const formatValues = "values"
 
 // Migrate returns `varve migrate`.
-func Migrate(out *output.Printer) *cobra.Command {
+func Migrate(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("migrate", "Prepare the move from Cilium", "Prepare the move from Cilium to varve.", "  varve migrate check --values cilium.yaml manifests/")
-	cmd.AddCommand(migrateCheck(out))
+	cmd.AddCommand(migrateCheck(conn, out))
 	return cmd
 }
 
-func migrateCheck(out *output.Printer) *cobra.Command {
+func migrateCheck(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var values, files []string
-	var kubeconfig, kubeContext string
-	var live bool
+	var kubeconfig, kubeContext, since string
+	var live, recorder bool
 	cmd := &cobra.Command{
 		Use:   "check [MANIFESTS...]",
 		Short: "Say what of an installation of Cilium carries over to varve",
@@ -48,18 +49,24 @@ Say for each setting and object whether it carries over, is tuning that can go, 
 for something that varve lacks. Then print the values for varve's chart. The command
 changes nothing, and needs no agent.
 
+With --recorder, it also asks "varve recorder" where the verdicts in Cilium's flows
+differ from those that varve would give.
+
 The exit code is 1 if varve lacks something, or if something is invalid or unknown.
 With -o values, standard output has only the values, and the report goes to standard error.`,
 		Example: `
   varve migrate check --values cilium.yaml manifests/
-  varve migrate check --live
+  varve migrate check --live --recorder
   varve migrate check --values cilium.yaml -o values > varve.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			files = append(files, args...)
-			if live = live || kubeconfig != "" || kubeContext != ""; !live && len(values)+len(files) == 0 {
+			if live = live || kubeconfig != "" || kubeContext != ""; !live && !recorder && len(values)+len(files) == 0 {
 				return exit.Usagef("nothing to check; give --values FILE, files or folders of manifests, or --live")
 			}
-			if cmd.Flags().Changed("context") {
+			if since != "" && !recorder {
+				return exit.Usagef("--since: it has no effect; also give --recorder")
+			}
+			if cmd.Flags().Changed("context") && !recorder {
 				return exit.Usagef("--context: it names a context of varve; give --kube-context for one of Kubernetes")
 			}
 			in, err := readInstallation(cmd, values, files)
@@ -72,6 +79,9 @@ With -o values, standard output has only the values, and the report goes to stan
 				}
 			}
 			report, err := migrate.Check(in, helm.Files)
+			if err == nil && recorder {
+				err = compareVerdicts(cmd.Context(), conn, since, report)
+			}
 			if err == nil {
 				err = printMigration(out, report)
 			}
@@ -87,6 +97,8 @@ With -o values, standard output has only the values, and the report goes to stan
 	flags.BoolVar(&live, "live", false, "read the cluster that kubectl uses: Cilium's Helm release and ConfigMap, and the objects")
 	flags.StringVar(&kubeconfig, "kubeconfig", "", "read the cluster of this file (default with --live: $KUBECONFIG or ~/.kube/config)")
 	flags.StringVar(&kubeContext, "kube-context", "", "read the cluster of this context of Kubernetes (default with --live: the current one)")
+	flags.BoolVar(&recorder, "recorder", false, "compare Cilium's verdicts in the flows of a recorder with varve's")
+	flags.StringVar(&since, "since", "", "with --recorder: only flows since this time, such as 24h (default: all)")
 	_ = cmd.MarkFlagFilename("values", "yaml", "yml", "json")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
 	return fileargs.WithCharts(fileargs.WithVariables(out.WithFlag(cmd, formatValues)), fileargs.ChartsFlag, "")

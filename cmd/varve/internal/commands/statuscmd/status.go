@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 // waitInterval is how often `varve status --wait` asks the agent.
@@ -119,9 +120,14 @@ func showStatusHead(conn *connection.Connection, out *output.Printer, s *varvev1
 	}
 	g := output.NewGrid()
 	running := conn.Archive == ""
-	if running {
-		g.Add("Agent", fmt.Sprintf("%s, pid %d, up %s", s.Version, s.Pid, up))
-	} else {
+	process := fmt.Sprintf("%s, pid %d, up %s", s.Version, s.Pid, up)
+	switch {
+	case running && s.Node == recorded.Node:
+		g.Add("Recorder", process+"; it has no datapath")
+		running = false
+	case running:
+		g.Add("Agent", process)
+	default:
 		g.Add("Archive", conn.Archive+"; only a running agent knows its kernel and its health")
 	}
 	g.Add("Node", fmt.Sprintf("%s of cluster %s", s.Node, s.Cluster))

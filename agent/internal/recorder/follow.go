@@ -1,0 +1,168 @@
+// Package recorder has the parts that only a recorder has: its node in the log, and the follower of its cluster (ADR 137).
+package recorder
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/verdict"
+)
+
+// stateFile has a state.
+const stateFile = "recorder.json"
+
+const (
+	// saveEvery is how often the state is written. After a crash, time spans are longer by that.
+	saveEvery = 10 * time.Second
+	// retryPause is the time between two attempts to reach the cluster.
+	retryPause = 2 * time.Second
+)
+
+// state is what the log does not have, since it repeats.
+type state struct {
+	// Cluster is the result of [orchestrator.Recorder.ClusterID].
+	Cluster string `json:"cluster"`
+	// Seen is a time up to which the log has all changes.
+	Seen time.Time `json:"seen"`
+}
+
+// Follower is the part that copies the cluster into the log.
+type Follower struct {
+	Source   orchestrator.Recorder
+	StateDir string
+	Logger   *slog.Logger
+	orchestrator.RecordConfig
+
+	mu      sync.Mutex
+	state   state
+	contact error // why the cluster has not answered since the start
+	saved   error
+}
+
+// Load reads the state. A new recorder must reach its cluster, so that a wrong kubeconfig is an error.
+func (f *Follower) Load(ctx context.Context) error {
+	text, err := os.ReadFile(filepath.Join(f.StateDir, stateFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		f.state.Cluster, err = f.Source.ClusterID(ctx)
+		return err
+	}
+	if err != nil || json.Unmarshal(text, &f.state) != nil {
+		f.Logger.Warn("a file of the state directory is damaged; the time spans of changes begin with the last event", "file", stateFile)
+		f.state = state{}
+	}
+	return nil
+}
+
+// Run implements [part.Part]. It fails if the kubeconfig leads to another cluster than before.
+func (f *Follower) Run(ctx context.Context) error {
+	if err := f.identify(ctx); err != nil || ctx.Err() != nil {
+		return err
+	}
+	config := f.RecordConfig
+	config.Seen, _ = f.Current()
+	var running sync.WaitGroup
+	running.Go(func() { f.Source.Record(ctx, config) })
+	for range timing.Every(ctx, saveEvery) {
+		f.save()
+	}
+	f.save()
+	running.Wait()
+	return nil
+}
+
+// Resume must be called before the first event of this start. Without a stored time, the newest event's counts.
+func (f *Follower) Resume() {
+	if view := f.Log.View(); f.state.Seen.IsZero() && view.Epoch() > 0 {
+		f.state.Seen = time.Unix(0, view.TimeNS())
+	}
+}
+
+func (f *Follower) identify(ctx context.Context) error {
+	for range timing.Every(ctx, retryPause) {
+		id, err := f.Source.ClusterID(ctx)
+		f.mu.Lock()
+		known := f.state.Cluster
+		if f.contact = err; err == nil && known == "" {
+			f.state.Cluster = id
+		}
+		f.mu.Unlock()
+		if err == nil && known != "" && id != known {
+			return fmt.Errorf("%w: state-dir: %s has the log of another cluster; give another --state-dir, or that cluster's --kube-context", part.ErrConfig, f.StateDir)
+		}
+		if err == nil {
+			break
+		}
+	}
+	return nil
+}
+
+// Current returns a time up to which the log has all changes, and why that is not the present.
+func (f *Follower) Current() (time.Time, error) {
+	seen, err := f.Source.Seen()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if seen.After(f.state.Seen) {
+		f.state.Seen = seen
+	}
+	if f.contact != nil {
+		err = f.contact
+	}
+	return f.state.Seen, err
+}
+
+func (f *Follower) save() {
+	_, _ = f.Current() // it updates the state
+	f.mu.Lock()
+	now := f.state
+	f.mu.Unlock()
+	err := durable.Replace(filepath.Join(f.StateDir, stateFile), 0o640, func(w io.Writer) error { return json.NewEncoder(w).Encode(now) })
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.saved = err
+}
+
+// AwaitCurrent returns when the log has caught up with the cluster, or ctx has ended.
+func (f *Follower) AwaitCurrent(ctx context.Context) {
+	for range timing.Every(ctx, 20*time.Millisecond) {
+		if _, err := f.Current(); err == nil {
+			return
+		}
+	}
+}
+
+// Stale is NotInForce for the server. It returns a sentence if the log may lack changes from before a time.
+func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
+	seen, err := f.Current()
+	switch {
+	case err == nil || !seen.IsZero() && askedNS <= seen.UnixNano():
+		return ""
+	case seen.IsZero():
+		return fmt.Sprintf("The recorder does not have the whole cluster yet: %v.", err)
+	}
+	return fmt.Sprintf("The recorder may lack changes since %s: %v.", seen.UTC().Format(time.RFC3339), err)
+}
+
+// Checks implements [part.Checker].
+func (f *Follower) Checks() []part.Check {
+	return []part.Check{{Name: "kubernetes", Run: func(context.Context) (string, error) {
+		if _, err := f.Current(); err != nil {
+			return "", err
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return "this is a recorder; its log has all changes of the cluster", f.saved
+	}}}
+}

@@ -1,0 +1,238 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/varve-net/varve/agent/internal/corrections"
+	"github.com/varve-net/varve/agent/internal/gc"
+	"github.com/varve-net/varve/agent/internal/intake"
+	"github.com/varve-net/varve/agent/internal/join"
+	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/recorder"
+	"github.com/varve-net/varve/agent/internal/signer"
+	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/server"
+)
+
+// Recording has the settings that only a recorder has.
+type Recording struct {
+	Source orchestrator.Recorder
+	Hubble intake.Address
+	// HubbleFiles have the output of `hubble observe -o jsonpb`, the oldest first.
+	HubbleFiles []string
+}
+
+// firstList is how long a new recorder's API waits for the cluster's objects.
+const firstList = time.Minute
+
+// Record runs a recorder until ctx ends: the log, its audits and the API of a cluster whose network is not varve
+// (ADR 137). It needs no rights on its machine. Of cfg, it uses what concerns the log, the flow record and the API.
+func Record(ctx context.Context, cfg Config, r Recording) (err error) {
+	cfg.Node, cfg.BPFRoot = recorded.Node, filepath.Join(cfg.StateDir, "no-pins")
+	cfg.EnableIPv4, cfg.EnableIPv6 = true, false
+	if err := errors.Join(cfg.normalize(), r.check(&cfg)); err != nil {
+		return err
+	}
+	follower := &recorder.Follower{Source: r.Source, StateDir: cfg.StateDir, Logger: cfg.Logger}
+	if err := follower.Load(ctx); err != nil {
+		return err
+	}
+	s := start{parts: new(part.Set), began: time.Now()}
+	s.named, s.waits, s.ready = true, func() {}, func() {}
+	s.socket = &apiSocket{path: cfg.Socket, group: cfg.Group, readers: cfg.ReaderGroup, logger: cfg.Logger}
+	defer s.socket.close()
+	defer func() { err = errors.Join(err, s.parts.Close()) }()
+	s.parts.Go(gc.Start())
+	n, err := s.openRecordersLog(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	listener, err := n.bindSocket()
+	if err != nil {
+		return err
+	}
+	follower.Log, follower.Cluster = n.log, n.Cluster
+	follower.Resume()
+	n.parts.Add(follower)
+	return n.record(ctx, listener, follower, r)
+}
+
+func (r Recording) check(cfg *Config) error {
+	err := r.Hubble.Check()
+	for _, path := range r.HubbleFiles {
+		if info, failed := os.Stat(path); failed != nil || info.IsDir() {
+			err = errors.Join(err, fmt.Errorf("hubble-file: %s is no file; write one with `hubble observe -o jsonpb`", path))
+		}
+	}
+	if cfg.FlowStoreMaxBytes == 0 && (r.Hubble.Server != "" || len(r.HubbleFiles) > 0) {
+		err = errors.Join(err, errors.New("flow-store-max-bytes: 0 records no flows; leave it out, or give no Hubble"))
+	}
+	if id, failed := cluster.LoadIdentity(cfg.StateDir); failed == nil && id.Node != recorded.Node {
+		err = errors.Join(err, fmt.Errorf("state-dir: %s belongs to the agent of node %s; give another one", cfg.StateDir, id.Node))
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	return nil
+}
+
+// errRecordersLog is the error of an agent that would continue the log of a recorder.
+var errRecordersLog = fmt.Errorf("%w: state-dir, archive: this is the log of a recorder, which no agent can use; give the agent its own", ErrConfig)
+
+// openRecordersLog takes those steps of [run] that need no kernel.
+func (s start) openRecordersLog(ctx context.Context, cfg Config) (n node, err error) {
+	if s.met, err = openMetrics(cfg, s.parts); err != nil {
+		return n, err
+	}
+	settings := cfg.startSettings(true)
+	settings.Release = func() error { return nil }
+	settings.Enforce = func(context.Context, *join.Stored) error { return nil }
+	if n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx)); err != nil {
+		return n, err
+	}
+	if n.network, err = n.openNetwork(ctx); err != nil {
+		return n, err
+	}
+	replica, err := n.openLog(ctx, n.network)
+	if err != nil {
+		return n, err
+	}
+	if view := replica.log.View(); hasOtherNodes(view, n.Node) && !recorded.Log(view) {
+		return n, fmt.Errorf("%w: state-dir, archive: this is the log of agents; give the recorder its own", ErrConfig)
+	}
+	if n.trustedReplica, err = n.checkPast(ctx, replica); err != nil {
+		return n, err
+	}
+	return n, n.stateChecked()
+}
+
+// record adds the remaining parts of a recorder, and runs all.
+func (n node) record(ctx context.Context, listener net.Listener, follower *recorder.Follower, r Recording) error {
+	own, err := n.announceRecorder(ctx)
+	if err != nil {
+		return err
+	}
+	o := &observers{heads: &signer.Signer{Keys: own.Keys, Sync: n.log.History().SyncTo, Witnesses: n.witnesses, Announce: own.Announce}}
+	o.heads.Hold = func(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
+		return fn(n.log.View(), nil)
+	}
+	n.parts.Add(o.heads)
+	written := make(chan struct{})
+	if o.flows, err = n.takeFlows(follower, r, written); err != nil {
+		return err
+	}
+	if err := n.openArchive(o, written); err != nil {
+		return err
+	}
+	o.feed = n.openFeed()
+	c, err := n.openMembership(o, own.PeerAddress, map[string]int{"ipcache": remoteRows, "backends": remoteRows})
+	if err != nil {
+		return err
+	}
+	n.parts.Add(n.followUpgrade(c), corrections.Status(n.log.View))
+	n.parts.Add(&corrections.Switch{
+		Author: n.author(n.log), Leads: n.leads, Next: n.vocabularies.NextCorrections, AnnounceGateways: func(context.Context) error { return nil }, Logger: n.Logger,
+	})
+	n.parts.Add(n.logParts(c)...)
+	cfg := n.serverConfig(listener, o, c)
+	cfg.Log, cfg.NotInForce = n.log, follower.Stale
+	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: func(ctx context.Context) (string, error) { return r.Source.FindingSummary(ctx), nil }})
+	api, err := n.newServer(ctx, cfg, o)
+	if err != nil {
+		return err
+	}
+	n.parts.Add(part.Func(func(ctx context.Context) error {
+		if seen, _ := follower.Current(); seen.IsZero() { // an answer would only say that a pod does not exist
+			wait, cancel := context.WithTimeout(ctx, firstList)
+			defer cancel()
+			follower.AwaitCurrent(wait)
+		}
+		api.RunChecks(ctx)
+		n.Logger.Info("recording", "revision", n.log.View().Revision(), "took", time.Since(n.began), "socket", n.Socket)
+		return api.Serve(ctx)
+	}))
+	if err := n.serveOthers(c, api); err != nil {
+		return err
+	}
+	return n.serve(ctx, c)
+}
+
+// remoteRows stands for the sizes of maps, which limit what a recorder takes from connected clusters.
+const remoteRows = 1 << 19
+
+func (n node) announceRecorder(ctx context.Context) (own recorder.Node, err error) {
+	own = recorder.Node{Author: n.author(n.log), Version: n.Version, PeerAddress: n.finderOf(n.machine).PeerAddress()}
+	if n.backup != nil {
+		config := cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.id.ServerID}
+		facts, err := cluster.OpenFacts(config, filepath.Join(n.StateDir, "facts"), n.Logger)
+		if err != nil {
+			return own, err
+		}
+		if err := errors.Join(n.backup.Record(ctx, facts), facts.Close()); err != nil {
+			return own, err
+		}
+	}
+	own.Keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
+	return own, own.Announce(ctx)
+}
+
+// takeFlows opens the flow record, and adds the part that fills it. It closes written after the last flows are written.
+func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<- struct{}) (*flows.Store, error) {
+	if n.FlowStoreMaxBytes == 0 {
+		return nil, nil
+	}
+	relay := &intake.Relay{Address: r.Hubble, Log: n.log, Cluster: n.Cluster, Logger: n.Logger}
+	config := n.flowsConfig()
+	config.Lost, config.Blind = relay.Lost, relay.Blind
+	store, err := flows.Open(config)
+	if err != nil {
+		return nil, err
+	}
+	n.parts.OnClose(store.Close)
+	relay.Store = store
+	var files atomic.Pointer[string]
+	n.parts.Add(part.Func(func(ctx context.Context) error {
+		defer close(written)
+		if len(r.HubbleFiles) > 0 {
+			follower.AwaitCurrent(ctx)
+			reader := &intake.Files{Log: n.log, Cluster: n.Cluster, Past: n.past, Store: store}
+			reports, err := reader.Read(ctx, r.HubbleFiles)
+			if err != nil && ctx.Err() == nil {
+				return err
+			}
+			files.Store(new(strings.Join(reports, ". ")))
+			n.Logger.Info("the files of flows are read", "result", *files.Load())
+		}
+		last, stop := context.WithCancel(context.WithoutCancel(ctx))
+		go func() {
+			defer stop()
+			if r.Hubble.Server != "" {
+				relay.Run(ctx)
+			}
+			<-ctx.Done()
+		}()
+		store.Run(last)
+		return nil
+	}))
+	n.parts.Add(part.If(r.Hubble.Server != "", part.Status("hubble", relay.Check)))
+	n.parts.Add(part.If(len(r.HubbleFiles) > 0, part.Status("files", func(context.Context) (string, error) {
+		if files.Load() == nil {
+			return "", errors.New("the files of flows are not read yet")
+		}
+		return *files.Load(), nil
+	})))
+	return store, nil
+}

@@ -1,0 +1,41 @@
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ .Release.Name }}
+  namespace: {{ .Release.Namespace }}
+  {{- include "varve.metadata" (list $) }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ .Release.Namespace }}:{{ .Release.Name }}
+  {{- include "varve.metadata" (list $) }}
+rules:
+- {verbs: [get, list, watch], apiGroups: [""], resources: [namespaces, nodes, pods, services]}
+- {verbs: [list, watch], apiGroups: [discovery.k8s.io], resources: [endpointslices]}
+- {verbs: [list, watch], apiGroups: [networking.k8s.io], resources: [networkpolicies]}
+- {verbs: [list, watch], apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies, ciliumcidrgroups]}
+- {verbs: [list, watch], apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies, adminnetworkpolicies, baselineadminnetworkpolicies]}
+# Verdicts are undecided where a policy of another CNI may apply.
+- {verbs: [list], apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [networkpolicies, globalnetworkpolicies, hostendpoints]}
+- {verbs: [list], apiGroups: [crd.antrea.io], resources: [networkpolicies, clusternetworkpolicies]}
+- {verbs: [list], apiGroups: [k8s.ovn.org], resources: [egressfirewalls]}
+- {verbs: [list], apiGroups: [kubeovn.io], resources: [security-groups]}
+- {verbs: [list], apiGroups: [networking.gke.io], resources: [fqdnnetworkpolicies]}
+- {verbs: [list], apiGroups: [networking.k8s.aws], resources: [applicationnetworkpolicies, clusternetworkpolicies]}
+- {verbs: [list], apiGroups: [vpcresources.k8s.aws], resources: [securitygrouppolicies]}
+{{- if .Values.history.recordUsers }}
+- verbs: [list, watch]
+  apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingadmissionpolicies, mutatingadmissionpolicybindings]
+  resourceNames: [varve-authors]
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ .Release.Namespace }}:{{ .Release.Name }}
+  {{- include "varve.metadata" (list $) }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "{{ .Release.Namespace }}:{{ .Release.Name }}"}
+subjects:
+- {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }}}

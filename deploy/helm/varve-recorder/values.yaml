@@ -1,0 +1,33 @@
+# varve's image. `make image` builds it.
+image:
+  repository: ""
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The volume with the log and the flow record. It stays after `helm uninstall`.
+storage:
+  size: 10Gi
+  className: ""
+
+hubble:
+  # Hubble Relay, such as hubble-relay.kube-system:80 or tls://hubble-relay.kube-system:443. Empty: no flows.
+  address: ""
+  # With tls://: a Secret in this namespace with ca.crt, and with tls.crt and tls.key if clientCertificate is set.
+  secretName: ""
+  clientCertificate: false
+  serverName: ""
+
+history:
+  # Record the user behind each change. It installs an admission policy, which adds an annotation to changed objects.
+  recordUsers: false
+
+# Further flags of `varve recorder`, such as --archive=s3://BUCKET/PREFIX or --cluster-address=:4747.
+extraArgs: []
+# Secrets whose keys become environment variables, such as the credentials for S3.
+envFromSecrets: []
+
+resources:
+  requests: {cpu: 50m, memory: 128Mi}
+nodeSelector: {}
+tolerations: []

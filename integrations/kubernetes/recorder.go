@@ -1,0 +1,207 @@
+package kubernetes
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
+	"k8s.io/klog/v2"
+
+	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// recorder is a [Follower] that only reads, and also states what agents would state.
+type recorder struct {
+	follower *Follower
+	sight    sight
+
+	mu      sync.Mutex
+	summary string
+}
+
+// NewRecorder returns the recorder of a cluster. Empty arguments mean what they mean to kubectl, also in a pod.
+func NewRecorder(kubeconfig, kubeContext string, recordUsers bool, logger *slog.Logger) (orchestrator.Recorder, error) {
+	config, err := loadKubeconfig(kubeconfig, kubeContext)
+	if errors.Is(err, errNoCluster) && kubeconfig == "" {
+		if inPod, outside := rest.InClusterConfig(); outside == nil {
+			config, err = inPod, nil
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	klog.SetSlogLogger(logger)
+	return newRecorder(config, recordUsers, logger)
+}
+
+func newRecorder(config *rest.Config, recordUsers bool, logger *slog.Logger) (*recorder, error) {
+	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return onlyReads{next} })
+	client, err := NewClient(config, "")
+	if err != nil {
+		return nil, fmt.Errorf("kubeconfig: %w", err)
+	}
+	r := &recorder{summary: "not looked at yet"}
+	r.follower = &Follower{Client: client, Node: recorded.Node, RecordUsers: recordUsers, Logger: logger, sight: &r.sight}
+	return r, nil
+}
+
+// onlyReads keeps the promise to change nothing, also with an admin's kubeconfig.
+type onlyReads struct{ next http.RoundTripper }
+
+func (t onlyReads) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Method != http.MethodGet {
+		return nil, fmt.Errorf("%s: a recorder only reads", r.Method)
+	}
+	return t.next.RoundTrip(r)
+}
+
+// ClusterID returns the UID of kube-system.
+func (r *recorder) ClusterID(ctx context.Context) (string, error) {
+	c := r.follower.Client
+	var n corev1.Namespace
+	if err := c.core.Get().Resource("namespaces").Name(metav1.NamespaceSystem).Timeout(requestsWithin).Do(ctx).Into(&n); err != nil {
+		return "", fmt.Errorf("cluster %s: %w", c.config.Host, err)
+	}
+	return string(n.UID), nil
+}
+
+// Seen implements [orchestrator.Recorder].
+func (r *recorder) Seen() (time.Time, error) { return r.sight.seen() }
+
+// FindingSummary implements [orchestrator.Recorder].
+func (r *recorder) FindingSummary(context.Context) string {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.summary
+}
+
+// Record implements [orchestrator.Recorder].
+func (r *recorder) Record(ctx context.Context, c orchestrator.RecordConfig) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	f := r.follower
+	f.Log, f.Cluster = c.Log, c.Cluster
+	reports := new(reporter)
+	kinds := []kind{f.recordedNodes(), f.namespaces()}
+	for _, p := range policyKinds {
+		k := f.policies(p, reports)
+		k.mayBeAbsent = k.mayBeAbsent || p.resource.Group == ciliumGroup
+		kinds = append(kinds, k)
+	}
+	kinds = append(kinds, f.services(reports), f.slices(reports), f.recordedPods())
+	r.sight.follow(kinds, c.Seen)
+	copying := f.watchKinds(ctx, &running, kinds)
+	running.Go(func() { r.sight.noticePauses(ctx) })
+	running.Go(func() { r.survey(ctx, copying) })
+	copying.run(ctx, func(began time.Time, err error) {
+		if err == nil {
+			r.sight.settle(copying.sources, f.caughtUp, began)
+		}
+	})
+}
+
+// survey notes in the log which policies varve cannot judge, until ctx ends.
+func (r *recorder) survey(ctx context.Context, c *copying) {
+	f := r.follower
+	s := survey{Follower: f, sources: c.sources}
+	var noted map[string]string
+	var absent []string
+	since := r.sight.lostAt(podsName)
+	for range timing.Every(ctx, time.Second) {
+		now := time.Now()
+		if now.Sub(s.listed) >= foreignEvery {
+			s.listed, s.foreign = now, f.Client.foreignObjects(ctx, input.ForeignPolicies())
+			absent = f.Client.absentPolicyKinds(ctx)
+		}
+		found := slices.Concat(s.foreign, s.watched(now), f.stamps.findings())
+		found = slices.DeleteFunc(found, func(x finding) bool { return slices.Contains(absent, x.about.Kind) })
+		r.mu.Lock()
+		r.summary = describe(found)[keySummary]
+		r.mu.Unlock()
+		if slices.ContainsFunc(s.foreign, isUnanswered) {
+			s.listed = time.Time{}
+			continue
+		}
+		unjudged := unjudgedIn(slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() }))
+		if len(unjudged) > 0 && !maps.Equal(unjudged, noted) || len(unjudged) == 0 && recorded.HasUnjudged(f.Log.View()) {
+			if err := f.append(ctx, []change{{Event: noteOf(unjudged, since), source: c.sources[0]}}, c.epoch); err != nil {
+				continue // the follower's loop reports it
+			}
+		}
+		noted, since = unjudged, s.listed
+	}
+}
+
+// absentPolicyKinds returns the resources of policies that the API server is known not to serve. It refuses a list
+// for a lack of rights before it looks at that.
+func (c *Client) absentPolicyKinds(ctx context.Context) (resources []string) {
+	ctx, cancel := context.WithTimeout(ctx, requestsWithin)
+	defer cancel()
+	d, err := c.discover(ctx)
+	if err != nil {
+		return nil
+	}
+	for _, p := range policyKinds {
+		if served, err := d.find(ctx, p.resource.Group, p.kind.String()); served.Empty() && err == nil {
+			resources = append(resources, p.resource.Resource)
+		}
+	}
+	return resources
+}
+
+// isUnanswered reports whether a finding only says that the API server did not answer.
+func isUnanswered(f finding) bool { return f.about.Kind == allGroups }
+
+// maxUnjudged is how many namespaces a note names. With more, the doubt is about the whole cluster.
+const maxUnjudged = 256
+
+// unjudgedIn returns the content of [recorded.NoteUnjudged].
+func unjudgedIn(found []finding) map[string]string {
+	all := map[string]string{}
+	for i := range found {
+		f := &found[i]
+		var what string
+		switch {
+		case f.problem == problemIgnored:
+			what = fmt.Sprintf("%s of %s", f.object(), f.about.GroupVersionKind().Group)
+		case f.problem == problemInvalid, f.problem == problemReduced:
+			what = "all of " + f.object()
+		case f.problem == problemUnchecked:
+			what = fmt.Sprintf("the kind %s (the recorder may not list it)", f.about.Kind)
+		default:
+			continue
+		}
+		if first, ok := all[f.about.Namespace]; !ok || what < first {
+			all[f.about.Namespace] = what
+		}
+	}
+	if len(all) > maxUnjudged {
+		return map[string]string{"": slices.Min(slices.Collect(maps.Values(all)))}
+	}
+	return all
+}
+
+func noteOf(unjudged map[string]string, since time.Time) *eventpb.Event {
+	text, _ := json.Marshal(unjudged) // texts always have JSON
+	note := &eventpb.Note{Stream: recorded.NoteUnjudged, Json: string(text)}
+	if len(unjudged) == 0 {
+		note.Stream = recorded.NoteAllJudged
+	}
+	return &eventpb.Event{EarliestUnixNs: unixNS(since), Payload: &eventpb.Event_Note{Note: note}}
+}

@@ -1,0 +1,182 @@
+package kubernetes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/varve-net/varve/internal/timing"
+)
+
+const (
+	// deadWatch is how long a broken connection can look like a quiet one: client-go pings after 30 s, and waits 15 s.
+	deadWatch = 45 * time.Second
+	// backlogWithin is how long a new watch may take to deliver what has happened meanwhile.
+	backlogWithin = time.Second
+	// minPause is the shortest pause of the process that counts, as when a laptop sleeps.
+	minPause = 10 * time.Second
+)
+
+// sight knows since when the changes of each kind may have been missed. It is safe for concurrent use.
+type sight struct {
+	mu    sync.Mutex
+	kinds map[string]*kindSight
+	awake time.Time // when the process last ran
+}
+
+type kindSight struct {
+	current bool
+	// since is when it last was current; zero for a new log.
+	since time.Time
+	// back is when its watch began again; zero while it has none.
+	back time.Time
+	err  error
+}
+
+// follow changes kinds so that their requests are noted. seen is when they were last current.
+func (s *sight) follow(kinds []kind, seen time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.kinds, s.awake = map[string]*kindSight{}, wallClock()
+	for i := range kinds {
+		k := kinds[i]
+		s.kinds[k.name] = &kindSight{since: seen}
+		kinds[i].lister = &cache.ListWatch{
+			ListWithContextFunc: func(ctx context.Context, options metav1.ListOptions) (runtime.Object, error) {
+				began := wallClock()
+				list, err := k.lister.ListWithContext(ctx, options)
+				if err != nil && ctx.Err() == nil {
+					s.note(&k, began, err)
+				}
+				return list, err
+			},
+			WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
+				began := wallClock()
+				w, err := k.lister.WatchWithContext(ctx, options)
+				if ctx.Err() == nil && !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) { // an older server cannot stream lists
+					s.note(&k, began, err)
+				}
+				return w, err
+			},
+		}
+	}
+}
+
+// wallClock returns the time without the monotonic clock, which stands still while a machine sleeps.
+func wallClock() time.Time { return time.Now().Round(0) }
+
+// note takes the result of a request that began at some time.
+func (s *sight) note(k *kind, began time.Time, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.kinds[k.name]
+	if err == nil || k.mayBeAbsent && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err)) {
+		if x.err = nil; x.back.IsZero() {
+			x.back = wallClock()
+		}
+		return
+	}
+	x.lose(began.Add(-deadWatch))
+	x.back, x.err = time.Time{}, err
+}
+
+func (x *kindSight) lose(since time.Time) {
+	if x.current {
+		x.current, x.since = false, slices.MaxFunc([]time.Time{since, x.since}, time.Time.Compare)
+	}
+}
+
+// noticePauses finds out when the process did not run, until ctx ends.
+func (s *sight) noticePauses(ctx context.Context) {
+	for range timing.Every(ctx, time.Second) {
+		s.mu.Lock()
+		s.wakeUp()
+		s.mu.Unlock()
+	}
+}
+
+// wakeUp notes that the process runs. The caller must hold the lock.
+func (s *sight) wakeUp() {
+	now := wallClock()
+	if now.Sub(s.awake) >= minPause {
+		for _, x := range s.kinds {
+			x.lose(s.awake)
+			x.back = now.Add(deadWatch)
+		}
+	}
+	s.awake = now
+}
+
+// settle marks the kinds as current that a round of the follower has brought into the log.
+func (s *sight) settle(sources []*source, caughtUp map[string]bool, began time.Time) {
+	for _, source := range sources {
+		source.mu.Lock()
+		complete := caughtUp[source.name] && source.doubts == 0
+		source.mu.Unlock()
+		complete = complete && !source.waits()
+		s.mu.Lock()
+		if x := s.kinds[source.name]; complete && !x.current && !x.back.IsZero() && began.Sub(x.back) >= backlogWithin {
+			x.current, x.since = true, began.Round(0)
+		}
+		s.mu.Unlock()
+	}
+}
+
+// lostAt returns since when changes of a kind may have been missed; zero if none were, or that is not known. s may be nil.
+func (s *sight) lostAt(kind string) time.Time {
+	if s == nil {
+		return time.Time{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wakeUp()
+	if x := s.kinds[kind]; !x.current {
+		return x.since
+	}
+	return time.Time{}
+}
+
+// seen implements Seen of [orchestrator.Recorder].
+func (s *sight) seen() (until time.Time, why error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.kinds == nil {
+		return until, errors.New("the API server has not answered yet")
+	}
+	s.wakeUp()
+	until = s.awake
+	var failed error
+	for _, name := range slices.Sorted(maps.Keys(s.kinds)) {
+		x := s.kinds[name]
+		if x.current {
+			continue
+		}
+		if why = fmt.Errorf("the log is catching up with %s", name); x.since.Before(until) {
+			until = x.since
+		}
+		if x.err != nil {
+			failed = fmt.Errorf("cannot follow %s: %w", name, x.err)
+		}
+	}
+	if failed != nil {
+		return until, failed
+	}
+	return until, why
+}
+
+func unixNS(t time.Time) int64 {
+	if t.IsZero() {
+		return 0
+	}
+	return t.UnixNano()
+}

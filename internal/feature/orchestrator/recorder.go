@@ -1,0 +1,32 @@
+package orchestrator
+
+import (
+	"context"
+	"time"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
+)
+
+// Recorder copies a cluster into a log, with its nodes and the addresses of its pods. It only reads there (ADR 137).
+type Recorder interface {
+	// ClusterID returns a text that differs between clusters.
+	ClusterID(ctx context.Context) (string, error)
+	// Record appends changes until ctx ends.
+	Record(ctx context.Context, c RecordConfig)
+	// Seen returns a time up to which the log has all changes, or zero. The error says why that is not the present.
+	Seen() (time.Time, error)
+	// FindingSummary says in one line which objects varve would not serve as they are written.
+	FindingSummary(ctx context.Context) string
+}
+
+// RecordConfig is what [Recorder.Record] needs.
+type RecordConfig struct {
+	Log interface {
+		log.Appender
+		View() fsm.View
+	}
+	Cluster string
+	// Seen is the last result of [Recorder.Seen] before a restart.
+	Seen time.Time
+}
