@@ -83,16 +83,16 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	return Event{
 		Revision: r.Revision, Kept: true, TimeNS: r.TimeNS, Kind: kind, Stream: e.Stream,
 		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind) + spanText(e),
-		EarliestNS: e.EarliestUnixNs,
+		EarliestNS: e.GetEarliestUnixNs(),
 	}, e, nil
 }
 
 // spanText returns the end of the text of an event that a recorder has found late; else "".
 func spanText(e *eventpb.Event) string {
-	if e.EarliestUnixNs == 0 {
+	if e.GetEarliestUnixNs() == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (found late; it happened after %s)", time.Unix(0, e.EarliestUnixNs).UTC().Format(time.RFC3339))
+	return fmt.Sprintf(" (found late; it happened after %s)", time.Unix(0, e.GetEarliestUnixNs()).UTC().Format(time.RFC3339))
 }
 
 // causes collects revisions, and what each has to do with an answer.

@@ -51,6 +51,9 @@ func readHead(pinDir string) ([]byte, error) {
 
 // lookupPinned returns nil if the map or the key is missing.
 func lookupPinned(path string, key any) (value []byte, _ error) {
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) { // seccomp may forbid a recorder to ask bpf()
+		return nil, nil
+	}
 	m, err := ebpf.LoadPinnedMap(path, &ebpf.LoadPinOptions{ReadOnly: true})
 	if err == nil {
 		defer m.Close()

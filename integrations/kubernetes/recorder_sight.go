@@ -174,9 +174,9 @@ func (s *sight) seen() (until time.Time, why error) {
 	return until, why
 }
 
-func unixNS(t time.Time) int64 {
+func unixNS(t time.Time) *int64 {
 	if t.IsZero() {
-		return 0
+		return nil
 	}
-	return t.UnixNano()
+	return new(t.UnixNano())
 }

@@ -677,7 +677,7 @@ type Event struct {
 	Epoch uint64 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Only for a change that a recorder has found after a time in which it did not follow its cluster. The change
 	// has happened between this time and time_unix_ns.
-	EarliestUnixNs int64 `protobuf:"varint,11,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3" json:"earliest_unix_ns,omitempty"`
+	EarliestUnixNs *int64 `protobuf:"varint,11,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3,oneof" json:"earliest_unix_ns,omitempty"`
 	// The field number says what the event is about: 16-31 policies and namespaces, 32-39
 	// endpoints, 40-47 nodes, 48-55 services, 56-63 DNS, 64-71 other clusters, 72-75
 	// encryption, 76-79 groups, 80-87 the edge, 96-103 configuration, 104-111 snapshots,
@@ -851,8 +851,8 @@ func (x *Event) GetEpoch() uint64 {
 }
 
 func (x *Event) GetEarliestUnixNs() int64 {
-	if x != nil {
-		return x.EarliestUnixNs
+	if x != nil && x.EarliestUnixNs != nil {
+		return *x.EarliestUnixNs
 	}
 	return 0
 }
@@ -13788,7 +13788,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xf1 \n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\x8b!\n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -13804,8 +13804,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\vsession_seq\x18\t \x01(\x04R\n" +
 	"sessionSeq\x12\x14\n" +
 	"\x05epoch\x18\n" +
-	" \x01(\x04R\x05epoch\x12(\n" +
-	"\x10earliest_unix_ns\x18\v \x01(\x03R\x0eearliestUnixNs\x12:\n" +
+	" \x01(\x04R\x05epoch\x12-\n" +
+	"\x10earliest_unix_ns\x18\v \x01(\x03H\x02R\x0eearliestUnixNs\x88\x01\x01\x12:\n" +
 	"\n" +
 	"policy_set\x18\x10 \x01(\v2\x19.varve.event.v1.PolicySetH\x00R\tpolicySet\x12F\n" +
 	"\x0epolicy_deleted\x18\x11 \x01(\v2\x1d.varve.event.v1.PolicyDeletedH\x00R\rpolicyDeleted\x12C\n" +
@@ -13865,7 +13865,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
 	"ca_retired\x18v \x01(\v2\x19.varve.event.v1.CaRetiredH\x00R\tcaRetiredB\t\n" +
 	"\apayloadB\x14\n" +
-	"\x12_expected_revision\"r\n" +
+	"\x12_expected_revisionB\x13\n" +
+	"\x11_earliest_unix_ns\"r\n" +
 	"\x05Actor\x12(\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x14.varve.event.v1.RoleR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +

@@ -58,8 +58,8 @@ func (m *Event) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i -= size
 	}
-	if m.EarliestUnixNs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.EarliestUnixNs))
+	if m.EarliestUnixNs != nil {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.EarliestUnixNs))
 		i--
 		dAtA[i] = 0x58
 	}
@@ -13225,8 +13225,8 @@ func (m *Event) SizeVT() (n int) {
 	if m.Epoch != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Epoch))
 	}
-	if m.EarliestUnixNs != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.EarliestUnixNs))
+	if m.EarliestUnixNs != nil {
+		n += 1 + protohelpers.SizeOfVarint(uint64(*m.EarliestUnixNs))
 	}
 	if vtmsg, ok := m.Payload.(interface{ SizeVT() int }); ok {
 		n += vtmsg.SizeVT()
@@ -19118,7 +19118,7 @@ func (m *Event) UnmarshalVT(dAtA []byte) error {
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field EarliestUnixNs", wireType)
 			}
-			m.EarliestUnixNs = 0
+			var v int64
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -19128,11 +19128,12 @@ func (m *Event) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.EarliestUnixNs |= int64(b&0x7F) << shift
+				v |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
 			}
+			m.EarliestUnixNs = &v
 		case 16:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field PolicySet", wireType)
@@ -51066,7 +51067,7 @@ func (m *Event) UnmarshalVTUnsafe(dAtA []byte) error {
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field EarliestUnixNs", wireType)
 			}
-			m.EarliestUnixNs = 0
+			var v int64
 			for shift := uint(0); ; shift += 7 {
 				if shift >= 64 {
 					return protohelpers.ErrIntOverflow
@@ -51076,11 +51077,12 @@ func (m *Event) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.EarliestUnixNs |= int64(b&0x7F) << shift
+				v |= int64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
 			}
+			m.EarliestUnixNs = &v
 		case 16:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field PolicySet", wireType)

@@ -81,8 +81,7 @@ func (x *Files) Read(ctx context.Context, paths []string) (reports []string, err
 		x.recorded = max(x.Store.Stats().ToNS, x.clockNS)
 		report, err := x.readFile(ctx, path)
 		if err == nil {
-			x.in.record(ctx, math.MaxInt64-int64(podWithin))
-			x.in.record(ctx, math.MaxInt64)
+			x.in.finish(ctx)
 			err = errors.Join(x.endBlock(), names.write(ctx))
 		}
 		if err != nil {
@@ -201,6 +200,7 @@ func (x *Files) endBlock() error {
 	if x.fromNS == 0 {
 		return nil
 	}
+	x.clockNS = max(x.clockNS, x.fromNS+1) // an empty period has no lost events
 	err := x.Store.Backfill(x.fromNS, x.clockNS)
 	x.fromNS = x.clockNS
 	return err

@@ -4,6 +4,7 @@ package intake
 import (
 	"context"
 	"errors"
+	"math"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -91,6 +92,12 @@ func (in *intake) record(ctx context.Context, nowNS int64) {
 			in.unnamed = append(in.unnamed, waiter{connection: c, dueNS: nowNS + int64(podWithin)})
 		}
 	})
+}
+
+// finish writes all rows that wait.
+func (in *intake) finish(ctx context.Context) {
+	in.record(ctx, math.MaxInt64-int64(podWithin))
+	in.record(ctx, math.MaxInt64)
 }
 
 // write names the ends of a connection by pod and time, and records it. Unless must is set, it returns false while the

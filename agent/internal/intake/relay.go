@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"math"
 	"net"
 	"net/http"
 	"os"
@@ -76,7 +75,7 @@ func (r *Relay) Run(ctx context.Context) {
 	running.Go(func() { r.keepViews(ctx) })
 	running.Go(func() {
 		for range timing.Every(ctx, recordEvery) {
-			r.record(ctx, time.Now().UnixNano())
+			r.record(ctx)
 			if err := names.write(ctx); err != nil && ctx.Err() == nil {
 				r.Logger.Warn("the log lacks some DNS names from Hubble", "error", err)
 			}
@@ -84,8 +83,9 @@ func (r *Relay) Run(ctx context.Context) {
 	})
 	for pause := time.Duration(0); timing.Sleep(ctx, pause); pause = retryPause {
 		err := r.follow(ctx)
-		r.record(ctx, math.MaxInt64-int64(podWithin))
-		r.record(ctx, math.MaxInt64)
+		r.mu.Lock()
+		r.in.finish(ctx)
+		r.mu.Unlock()
 		if ctx.Err() == nil {
 			r.disconnect(err)
 		}
@@ -93,10 +93,10 @@ func (r *Relay) Run(ctx context.Context) {
 	running.Wait()
 }
 
-func (r *Relay) record(ctx context.Context, nowNS int64) {
+func (r *Relay) record(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.in.record(ctx, nowNS)
+	r.in.record(ctx, time.Now().UnixNano())
 	if len(r.missing) > 0 {
 		r.lost.Add(1)
 	}

@@ -3579,7 +3579,7 @@ type AuditEvent struct {
 	// The lines that the event has changed, as a unified diff of YAML. Only the causes and flip.event of a WhyResponse have it.
 	Diff string `protobuf:"bytes,13,opt,name=diff,proto3" json:"diff,omitempty"`
 	// Set if a recorder has found the change late. It has happened between this time and time_unix_ns.
-	EarliestUnixNs int64 `protobuf:"varint,14,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3" json:"earliest_unix_ns,omitempty"`
+	EarliestUnixNs *int64 `protobuf:"varint,14,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3,oneof" json:"earliest_unix_ns,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -3706,8 +3706,8 @@ func (x *AuditEvent) GetDiff() string {
 }
 
 func (x *AuditEvent) GetEarliestUnixNs() int64 {
-	if x != nil {
-		return x.EarliestUnixNs
+	if x != nil && x.EarliestUnixNs != nil {
+		return *x.EarliestUnixNs
 	}
 	return 0
 }
@@ -4530,7 +4530,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\bR\x06byName\x12.\n" +
 	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12\x1b\n" +
-	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\xef\x02\n" +
+	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\x89\x03\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
@@ -4548,8 +4548,9 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05owner\x18\v \x01(\tR\x05owner\x12\x1f\n" +
 	"\vauthor_kind\x18\f \x01(\tR\n" +
 	"authorKind\x12\x12\n" +
-	"\x04diff\x18\r \x01(\tR\x04diff\x12(\n" +
-	"\x10earliest_unix_ns\x18\x0e \x01(\x03R\x0eearliestUnixNs\"\xfe\x02\n" +
+	"\x04diff\x18\r \x01(\tR\x04diff\x12-\n" +
+	"\x10earliest_unix_ns\x18\x0e \x01(\x03H\x00R\x0eearliestUnixNs\x88\x01\x01B\x13\n" +
+	"\x11_earliest_unix_ns\"\xfe\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
 	"\x06before\x18\x02 \x01(\tR\x06before\x12\x14\n" +
@@ -4789,6 +4790,7 @@ func file_api_varve_v1_audit_proto_init() {
 		(*AuditDiffResponse_Row)(nil),
 		(*AuditDiffResponse_Count)(nil),
 	}
+	file_api_varve_v1_audit_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -37,7 +37,7 @@ var inabilities = []inability{
 	{
 		noAt:     actsHere,
 		noLog:    actsHere,
-		commands: "agent, dns-proxy, cni, cleanup, doctor, demo, demo cluster, demo clustermesh, cluster create, cluster recover, kubernetes",
+		commands: "agent, recorder, dns-proxy, cni, cleanup, doctor, demo, demo cluster, demo clustermesh, cluster create, cluster recover, kubernetes",
 	},
 	{
 		noAt:     "this command compares the cluster with the running agent; `varve node list --at` shows earlier versions",

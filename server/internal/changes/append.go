@@ -78,7 +78,7 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster rotate-ca` and `varve cluster retire-ca` append this event")
 	}
-	if e.EarliestUnixNs != 0 {
+	if e.EarliestUnixNs != nil {
 		return nil, apierr.Invalid("earliest_unix_ns: only a recorder sets it; leave it out")
 	}
 	if wr.Node == recorded.Node && isCopied(stream) {

@@ -134,7 +134,9 @@ func Event(e *audit.Event) *varvev1.AuditEvent {
 	if e.Kept {
 		out.TimeUnixNs, out.Kind, out.Stream, out.Actor, out.Node = e.TimeNS, e.Kind.String(), e.Stream, e.Actor, e.Node
 		out.Rejected, out.Text, out.AuthorKind = e.Rejected, e.Text, author.Kind(e.Actor)
-		out.EarliestUnixNs = e.EarliestNS
+	}
+	if e.EarliestNS != 0 {
+		out.EarliestUnixNs = &e.EarliestNS
 	}
 	return out
 }

@@ -6,11 +6,11 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/doubt"
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/doubt"
 	"github.com/varve-net/varve/verdict"
 )
 

@@ -98,7 +98,7 @@ With -o values, standard output has only the values, and the report goes to stan
 	flags.StringVar(&kubeconfig, "kubeconfig", "", "read the cluster of this file (default with --live: $KUBECONFIG or ~/.kube/config)")
 	flags.StringVar(&kubeContext, "kube-context", "", "read the cluster of this context of Kubernetes (default with --live: the current one)")
 	flags.BoolVar(&recorder, "recorder", false, "compare Cilium's verdicts in the flows of a recorder with varve's")
-	flags.StringVar(&since, "since", "", "with --recorder: only flows since this time, such as 24h (default: all)")
+	flags.Var(cmdline.TimeFlag(out, &since, ""), "since", "with --recorder: only flows since this `time`: "+cmdline.TimeHelp+" (default: all)")
 	_ = cmd.MarkFlagFilename("values", "yaml", "yml", "json")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
 	return fileargs.WithCharts(fileargs.WithVariables(out.WithFlag(cmd, formatValues)), fileargs.ChartsFlag, "")
