@@ -31,7 +31,7 @@ import (
 type Recording struct {
 	Source orchestrator.Recorder
 	Hubble intake.Address
-	// HubbleFiles have the output of `hubble observe -o jsonpb`, the oldest first.
+	// HubbleFiles have the output of `hubble observe -o jsonpb`.
 	HubbleFiles []string
 }
 
@@ -65,7 +65,9 @@ func Record(ctx context.Context, cfg Config, r Recording) (err error) {
 		return err
 	}
 	follower.Log, follower.Cluster = n.log, n.Cluster
-	follower.Resume()
+	if err := follower.Resume(ctx, n.log); err != nil {
+		return err
+	}
 	n.parts.Add(follower)
 	return n.record(ctx, listener, follower, r)
 }
@@ -208,7 +210,7 @@ func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<-
 		defer close(written)
 		if len(r.HubbleFiles) > 0 {
 			follower.AwaitCurrent(ctx)
-			reader := &intake.Files{Log: n.log, Cluster: n.Cluster, Past: n.past, Store: store}
+			reader := &intake.Files{Log: n.log, Cluster: n.Cluster, Past: n.past, Store: store, Marks: filepath.Join(n.StateDir, "flow-files")}
 			reports, err := reader.Read(ctx, r.HubbleFiles)
 			if err != nil && ctx.Err() == nil {
 				return err

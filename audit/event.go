@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/model/policytext"
 	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -89,8 +90,11 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 
 // spanText returns the end of the text of an event that a recorder has found late; else "".
 func spanText(e *eventpb.Event) string {
-	if e.GetEarliestUnixNs() == 0 {
+	switch e.GetEarliestUnixNs() {
+	case 0:
 		return ""
+	case recorded.BeforeTheLog:
+		return " (found when the recorder began; it may be older)"
 	}
 	return fmt.Sprintf(" (found late; it happened after %s)", time.Unix(0, e.GetEarliestUnixNs()).UTC().Format(time.RFC3339))
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/model/isolation"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -448,6 +449,8 @@ func (w *replayState) party(end flowEnd) (verdict.Party, bool) {
 func (w *replayState) sender(end flowEnd) (verdict.Party, bool) {
 	node := w.verdicts.NodeAt(end.addr)
 	switch {
+	case node == "" && (end.identity == abi.IdentityHost || end.identity == abi.IdentityRemoteNode) && recorded.Log(w.view):
+		return verdict.Party{Identity: end.identity}, true // another CNI gives a node more addresses than its Node has
 	case node == "":
 	case policy.EntityWorld.MatchesIdentity(end.identity):
 		return verdict.Party{Addr: netip.PrefixFrom(end.addr, 0).Masked().Addr()}, true

@@ -109,9 +109,17 @@ func (r *recorder) Record(ctx context.Context, c orchestrator.RecordConfig) {
 	copying := f.watchKinds(ctx, &running, kinds)
 	running.Go(func() { r.sight.noticePauses(ctx) })
 	running.Go(func() { r.survey(ctx, copying) })
+	var lost time.Time // since when changes may have been missed, until a note says so
 	copying.run(ctx, func(began time.Time, err error) {
-		if err == nil {
-			r.sight.settle(copying.sources, f.caughtUp, began)
+		if seen, behind := r.sight.seen(); behind != nil && (lost.IsZero() || seen.Before(lost)) {
+			lost = seen
+		}
+		if err != nil {
+			return
+		}
+		r.sight.settle(copying.sources, f.caughtUp, began)
+		if _, behind := r.sight.seen(); behind == nil && !lost.IsZero() && copying.noteLate(ctx, recorded.NoteResumed, "{}", lost) == nil {
+			lost = time.Time{}
 		}
 	})
 }
@@ -140,7 +148,7 @@ func (r *recorder) survey(ctx context.Context, c *copying) {
 		}
 		unjudged := unjudgedIn(slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() }))
 		if len(unjudged) > 0 && !maps.Equal(unjudged, noted) || len(unjudged) == 0 && recorded.HasUnjudged(f.Log.View()) {
-			if err := f.append(ctx, []change{{Event: noteOf(unjudged, since), source: c.sources[0]}}, c.epoch); err != nil {
+			if err := c.noteUnjudged(ctx, unjudged, since); err != nil {
 				continue // the follower's loop reports it
 			}
 		}
@@ -197,11 +205,16 @@ func unjudgedIn(found []finding) map[string]string {
 	return all
 }
 
-func noteOf(unjudged map[string]string, since time.Time) *eventpb.Event {
-	text, _ := json.Marshal(unjudged) // texts always have JSON
-	note := &eventpb.Note{Stream: recorded.NoteUnjudged, Json: string(text)}
+func (c *copying) noteUnjudged(ctx context.Context, unjudged map[string]string, since time.Time) error {
 	if len(unjudged) == 0 {
-		note.Stream = recorded.NoteAllJudged
+		return c.noteLate(ctx, recorded.NoteAllJudged, "{}", since)
 	}
-	return &eventpb.Event{EarliestUnixNs: unixNS(since), Payload: &eventpb.Event_Note{Note: note}}
+	text, _ := json.Marshal(unjudged) // texts always have JSON
+	return c.noteLate(ctx, recorded.NoteUnjudged, string(text), since)
+}
+
+// noteLate appends a note about something that has happened after some time.
+func (c *copying) noteLate(ctx context.Context, stream, text string, since time.Time) error {
+	e := &eventpb.Event{EarliestUnixNs: unixNS(since), Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: stream, Json: text}}}
+	return c.append(ctx, []change{{Event: e, source: c.sources[0], name: stream}}, c.epoch)
 }

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 const (
@@ -23,6 +25,8 @@ const (
 	deadWatch = 45 * time.Second
 	// backlogWithin is how long a new watch may take to deliver what has happened meanwhile.
 	backlogWithin = time.Second
+	// renewWithin is how long the next watch may take after the regular end of one.
+	renewWithin = 500 * time.Millisecond
 	// minPause is the shortest pause of the process that counts, as when a laptop sleeps.
 	minPause = 10 * time.Second
 )
@@ -40,7 +44,9 @@ type kindSight struct {
 	since time.Time
 	// back is when its watch began again; zero while it has none.
 	back time.Time
-	err  error
+	// ended is when its watch has ended; zero while it has one.
+	ended time.Time
+	err   error
 }
 
 // follow changes kinds so that their requests are noted. seen is when they were last current.
@@ -66,10 +72,31 @@ func (s *sight) follow(kinds []kind, seen time.Time) {
 				if ctx.Err() == nil && !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) { // an older server cannot stream lists
 					s.note(&k, began, err)
 				}
-				return w, err
+				if err != nil {
+					return nil, err
+				}
+				return notedWatch{w, sync.OnceFunc(func() { s.noteEnd(&k) })}, nil
 			},
 		}
 	}
+}
+
+// notedWatch calls ended when the reflector gives it up.
+type notedWatch struct {
+	watch.Interface
+	ended func()
+}
+
+func (w notedWatch) Stop() {
+	w.ended()
+	w.Interface.Stop()
+}
+
+func (s *sight) noteEnd(k *kind) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	x := s.kinds[k.name]
+	x.ended, x.back = wallClock(), time.Time{}
 }
 
 // wallClock returns the time without the monotonic clock, which stands still while a machine sleeps.
@@ -79,7 +106,9 @@ func wallClock() time.Time { return time.Now().Round(0) }
 func (s *sight) note(k *kind, began time.Time, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.wakeUp()
 	x := s.kinds[k.name]
+	x.ended = time.Time{}
 	if err == nil || k.mayBeAbsent && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err)) {
 		if x.err = nil; x.back.IsZero() {
 			x.back = wallClock()
@@ -108,10 +137,13 @@ func (s *sight) noticePauses(ctx context.Context) {
 // wakeUp notes that the process runs. The caller must hold the lock.
 func (s *sight) wakeUp() {
 	now := wallClock()
-	if now.Sub(s.awake) >= minPause {
-		for _, x := range s.kinds {
+	for _, x := range s.kinds {
+		if now.Sub(s.awake) >= minPause {
 			x.lose(s.awake)
 			x.back = now.Add(deadWatch)
+		}
+		if !x.ended.IsZero() && now.Sub(x.ended) >= renewWithin {
+			x.lose(x.ended.Add(-deadWatch))
 		}
 	}
 	s.awake = now
@@ -132,7 +164,7 @@ func (s *sight) settle(sources []*source, caughtUp map[string]bool, began time.T
 	}
 }
 
-// lostAt returns since when changes of a kind may have been missed; zero if none were, or that is not known. s may be nil.
+// lostAt returns since when changes of a kind may have been missed; zero if none were. s may be nil.
 func (s *sight) lostAt(kind string) time.Time {
 	if s == nil {
 		return time.Time{}
@@ -141,7 +173,7 @@ func (s *sight) lostAt(kind string) time.Time {
 	defer s.mu.Unlock()
 	s.wakeUp()
 	if x := s.kinds[kind]; !x.current {
-		return x.since
+		return cmp.Or(x.since, time.Unix(0, recorded.BeforeTheLog))
 	}
 	return time.Time{}
 }

@@ -124,6 +124,11 @@ func TestChangesAfterALostWatchHaveATimeSpan(t *testing.T) {
 	if earliest("3") != 0 {
 		t.Error("the span does not end")
 	}
+	r.sight.noteEnd(&r.pods.kind)
+	r.sight.kinds[podsName].ended = wallClock().Add(-renewWithin)
+	if earliest("4") == 0 {
+		t.Error("a watch that has ended without an error gives no span")
+	}
 }
 
 func TestARecorderOnlyReads(t *testing.T) {

@@ -676,7 +676,7 @@ type Event struct {
 	// with a lower epoch are rejected.
 	Epoch uint64 `protobuf:"varint,10,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Only for a change that a recorder has found after a time in which it did not follow its cluster. The change
-	// has happened between this time and time_unix_ns.
+	// has happened between this time and time_unix_ns. It is 1 for what the recorder has found at its first start.
 	EarliestUnixNs *int64 `protobuf:"varint,11,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3,oneof" json:"earliest_unix_ns,omitempty"`
 	// The field number says what the event is about: 16-31 policies and namespaces, 32-39
 	// endpoints, 40-47 nodes, 48-55 services, 56-63 DNS, 64-71 other clusters, 72-75

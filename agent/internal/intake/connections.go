@@ -32,6 +32,8 @@ func (t tuple) reversed() tuple { return tuple{t.dst, t.src, t.dstPort, t.srcPor
 type end struct {
 	addr netip.Addr
 	pod  string // as Hubble names it; may be empty
+	// node is the identity host or remote-node if Hubble says so, else 0. Cilium gives a node more addresses than its Node has.
+	node uint32
 }
 
 // connection is what several of Hubble's flows say about one connection, or one request.
@@ -104,7 +106,11 @@ func (all *connections) add(p *packet, nowNS int64) {
 
 // orient returns the tuple from the client to the server. It is false if nothing says who has opened the connection.
 func (all *connections) orient(p *packet) (t tuple, isReply, known bool) {
+	const firstEphemeral = 32768
+	fromServer := p.flags != nil && !p.flags.GetSYN() && p.srcPort != 0 && p.srcPort < firstEphemeral && p.dstPort >= firstEphemeral
 	switch {
+	case fromServer && p.reason == 0 && all.find(p.tuple) == nil: // Cilium takes a reply for a request if it has lost the connection
+		isReply = true
 	case p.isReply != nil:
 		isReply = *p.isReply
 	case p.flags.GetSYN():

@@ -74,6 +74,13 @@ func endOf(text string, e *flow.Endpoint) (end, error) {
 	if e.GetPodName() != "" && e.GetNamespace() != "" {
 		out.pod = e.GetNamespace() + "/" + e.GetPodName()
 	}
+	switch {
+	case out.pod != "":
+	case slices.Contains(e.GetLabels(), "reserved:host"):
+		out.node = abi.IdentityHost
+	case slices.Contains(e.GetLabels(), "reserved:remote-node"):
+		out.node = abi.IdentityRemoteNode
+	}
 	return out, nil
 }
 

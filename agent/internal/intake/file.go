@@ -1,57 +1,22 @@
 package intake
 
 import (
-	"bufio"
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math"
-	"os"
-	"strings"
+	"slices"
 	"time"
-
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
-	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/integrations/hubble/flow"
-	"github.com/varve-net/varve/integrations/hubble/observer"
 	"github.com/varve-net/varve/internal/feature/epoch"
-	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/past"
 )
 
-const (
-	// maxLine is the longest line of a file.
-	maxLine = 1 << 20
-	// blockTime is the period of one block of the record.
-	blockTime = 5 * time.Second
-	// namedBad is how many bad flows are named.
-	namedBad = 5
-)
-
-// badFlows counts the flows that cannot be read, and names the first ones.
-type badFlows struct {
-	count int
-	first []string
-}
-
-func (b *badFlows) add(place string, err error) {
-	if b.count++; b.count <= namedBad {
-		b.first = append(b.first, fmt.Sprintf("%s: %.200v", place, err))
-	}
-}
-
-func (b *badFlows) String() string {
-	if b.count == 0 {
-		return ""
-	}
-	return fmt.Sprintf("; %d cannot be read: %s", b.count, strings.Join(b.first, "; "))
-}
+// blockTime is the period of one block of the record.
+const blockTime = 5 * time.Second
 
 // Files reads the output of `hubble observe -o jsonpb` into a flow record that does not run yet.
 type Files struct {
@@ -59,141 +24,103 @@ type Files struct {
 	Cluster string
 	Past    *past.Past
 	Store   *flows.Store
+	// Marks is a folder that remembers which files were read.
+	Marks string
 
-	in       *intake
-	first    fsm.View // the first one with the whole cluster; it judges older flows
-	view     fsm.View // the last one that a flow needed
-	untilNS  int64    // when the next one begins
-	recorded int64    // the end of the record before the first file
-	fromNS   int64    // of the current block; 0: it has no flow
-	clockNS  int64    // the newest time of a flow
+	in      *intake
+	first   fsm.View // the first one with the whole cluster; it judges older flows
+	view    fsm.View // the last one that a flow needed
+	untilNS int64    // when the next one begins
+	endNS   int64    // of the record before the files
+	fromNS  int64    // of the current block; 0: nothing has been read
+	clockNS int64    // the newest time of a flow
 }
 
-// Read reads some files, the oldest first. It returns a sentence for each.
+// Read reads some files side by side, in the order of time. It returns a sentence for each.
 func (x *Files) Read(ctx context.Context, paths []string) (reports []string, err error) {
 	names := newNames(x.Log, x.Cluster)
-	x.in = newIntake(x.Store.Observe, x.viewsAt, names)
-	x.first = x.Log.View()
+	x.in, x.first, x.endNS = newIntake(x.Store.Observe, x.viewsAt, names), x.Log.View(), x.Store.Stats().ToNS
 	if listed, err := x.Past.View(ctx, max(x.first.StreamRevision("note/"+epoch.NoteListed), x.Past.Oldest())); err == nil {
 		x.first = listed
 	}
+	var all []*flowFile
 	for _, path := range paths {
-		x.recorded = max(x.Store.Stats().ToNS, x.clockNS)
-		report, err := x.readFile(ctx, path)
-		if err == nil {
-			x.in.finish(ctx)
-			err = errors.Join(x.endBlock(), names.write(ctx))
-		}
+		f, err := openFlowFile(path, x.Marks)
 		if err != nil {
-			return reports, fmt.Errorf("hubble-file: %s: %w", path, err)
+			return nil, fmt.Errorf("hubble-file: %w", err)
 		}
-		x.fromNS = 0
-		reports = append(reports, path+": "+report)
+		defer f.file.Close()
+		all = append(all, f)
 	}
-	return reports, nil
+	if err := x.merge(ctx, all); err != nil {
+		return nil, fmt.Errorf("hubble-file: %w", err)
+	}
+	x.in.finish(ctx)
+	err = errors.Join(x.endBlock(), names.write(ctx))
+	for _, f := range all {
+		reports = append(reports, f.String())
+		if f.flows+f.covered == 0 && f.bad.count > 0 {
+			err = errors.Join(err, fmt.Errorf("hubble-file: %s", f))
+		}
+		if err == nil && (f.flows > 0 || f.covered == 0) {
+			err = f.mark()
+		}
+	}
+	return reports, err
 }
 
-// fileCounts counts the lines of one file.
-type fileCounts struct {
-	flows, covered, early int
-	bad                   badFlows
-}
-
-func (c *fileCounts) String() string {
-	text := phrase.Count(c.flows, "flow")
-	if c.early > 0 {
-		text += fmt.Sprintf(", %d of them older than the log, so that its first state judges them", c.early)
+func (x *Files) merge(ctx context.Context, all []*flowFile) error {
+	for _, f := range all {
+		if err := f.advance(); err != nil {
+			return err
+		}
 	}
-	if c.covered > 0 {
-		text += fmt.Sprintf("; %d are left out, since the record has later flows", c.covered)
-	}
-	return text + c.bad.String()
-}
-
-func (x *Files) readFile(ctx context.Context, path string) (string, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer file.Close()
-	lines := bufio.NewReaderSize(transform.NewReader(file, unicode.BOMOverride(transform.Nop)), maxLine)
-	var counts fileCounts
-	for number := 1; ctx.Err() == nil; number++ {
-		line, bad := nextLine(lines)
-		if errors.Is(bad, io.EOF) {
-			return counts.String(), nil
+	open := slices.Clone(all)
+	for ctx.Err() == nil {
+		for _, f := range open {
+			if !f.known {
+				x.Store.Overflow(f.lost)
+			}
+			f.lost = 0
 		}
-		if bad != nil && !errors.Is(bad, errLongLine) {
-			return "", bad
+		if open = slices.DeleteFunc(open, func(f *flowFile) bool { return f.next == nil }); len(open) == 0 {
+			return nil
 		}
-		if bad == nil && len(line) > 0 {
-			bad = x.addLine(line, &counts)
+		f := slices.MinFunc(open, func(a, b *flowFile) int { return cmp.Compare(a.nextNS, b.nextNS) })
+		x.take(f)
+		if err := f.advance(); err != nil {
+			return err
 		}
-		if bad != nil {
-			counts.bad.add(fmt.Sprint("line ", number), bad)
-			x.Store.Overflow(1)
-		}
-		if x.clockNS-x.fromNS >= int64(blockTime) && x.fromNS != 0 {
+		if x.clockNS-x.fromNS >= int64(blockTime) {
 			x.in.record(ctx, x.clockNS)
 			if err := x.endBlock(); err != nil {
-				return "", err
+				return err
 			}
 		}
 	}
-	return "", ctx.Err()
+	return ctx.Err()
 }
 
-var errLongLine = errors.New("longer than 1 MiB")
-
-// nextLine returns a line without the space around it.
-func nextLine(from *bufio.Reader) ([]byte, error) {
-	line, more, err := from.ReadLine()
-	if !more {
-		return bytes.TrimSpace(line), err
-	}
-	for more && err == nil {
-		_, more, err = from.ReadLine()
-	}
-	return nil, errLongLine
-}
-
-// addLine takes a response of Hubble's API, or a flow by itself, as older clients print it.
-func (x *Files) addLine(line []byte, counts *fileCounts) error {
-	lenient := protojson.UnmarshalOptions{DiscardUnknown: true}
-	var m observer.GetFlowsResponse
-	if err := lenient.Unmarshal(line, &m); err != nil {
-		return errors.New("no flow in JSON; write the file with `hubble observe -o jsonpb`")
-	}
-	f := m.GetFlow()
-	switch {
-	case m.GetLostEvents() != nil:
-		x.Store.Overflow(max(1, m.GetLostEvents().GetNumEventsLost()))
-		return nil
-	case m.GetNodeStatus() != nil:
-		return nil
-	case f == nil:
-		if f = new(flow.Flow); lenient.Unmarshal(line, f) != nil || f.GetVerdict() == flow.Verdict_VERDICT_UNKNOWN {
-			return errors.New("JSON, but no flow")
+// take takes the next flow of a file. The record cannot take one before its end. That is a loss, unless it has that file.
+func (x *Files) take(f *flowFile) {
+	if f.nextNS <= x.endNS {
+		if f.covered++; f.known {
+			return
+		}
+		f.lost++
+	} else {
+		f.known = false
+		if err := x.in.add(f.next, max(x.clockNS, f.nextNS)); err != nil {
+			f.noteBad(err)
+			return
+		}
+		if f.flows++; f.nextNS < x.first.TimeNS() {
+			f.early++
 		}
 	}
-	at := f.GetTime().AsTime()
-	if at.After(time.Now()) {
-		return fmt.Errorf("time: %s is in the future", at.Format(time.RFC3339))
-	}
-	if f.GetTime() != nil && at.UnixNano() <= x.recorded && x.recorded != 0 {
-		counts.covered++
-		return nil
-	}
-	if err := x.in.add(f, max(x.clockNS, at.UnixNano())); err != nil {
-		return err
-	}
-	if counts.flows++; at.UnixNano() < x.first.TimeNS() {
-		counts.early++
-	}
-	if x.clockNS = max(x.clockNS, at.UnixNano()); x.fromNS == 0 {
+	if x.clockNS = max(x.clockNS, f.nextNS, x.endNS); x.fromNS == 0 {
 		x.fromNS = x.clockNS
 	}
-	return nil
 }
 
 func (x *Files) endBlock() error {

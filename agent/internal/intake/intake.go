@@ -61,7 +61,10 @@ func (in *intake) addRequest(l7 *flow.Layer7, p *packet, nowNS int64) {
 	if !ok {
 		return
 	}
-	isReply := p.isReply != nil && *p.isReply
+	isReply := l7.GetType() == flow.L7FlowType_RESPONSE
+	if p.isReply != nil {
+		isReply = *p.isReply
+	}
 	if isReply && request.Status == http.StatusForbidden && in.refused[p.reversed()] { // the proxy's own response
 		delete(in.refused, p.reversed())
 		return
@@ -171,6 +174,8 @@ func party(view fsm.View, e end, found *fsm.Endpoint) (name string, identity uin
 		return found.Ref.String(), found.Identity
 	case isNode(view, e.addr):
 		return "", abi.IdentityRemoteNode
+	case e.node != 0:
+		return "", e.node
 	case e.pod != "":
 		return e.pod, abi.IdentityUnknown
 	}

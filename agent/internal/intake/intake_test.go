@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/hubble/flow"
@@ -114,6 +115,8 @@ func TestEachConnectionIsRecordedOnce(t *testing.T) {
 		"web db 80 FORWARDED x1 refused":  {syn, `db:80 web:4000 RST+ACK "is_reply":true`},
 		"web db 80 DROPPED x1":            {syn, syn + " " + drop, syn + " " + drop},
 		"web db 81 FORWARDED x1 answered": {`db:81 web:4000 ACK "is_reply":true`, later, `web:4000 db:81 ACK "is_reply":false`},
+		"web db 82 FORWARDED x1 answered": {`db:82 web:40000 ACK "is_reply":false`},
+		"web db 81 FORWARDED x1 GET db/a": {"db:81 web:4000 ACK " + fmt.Sprintf(request, "RESPONSE", 200)},
 		"web db 80 DROPPED x1 untracked":  {"web:4000 db:80 ACK " + drop},
 		"web db 53 FORWARDED x1 answered": {`web:4000 db:53 udp "is_reply":false`, "db:53 web:4000 udp"},
 		"web db 80 AUDIT x1":              {syn + ` "verdict":"AUDIT"`, syn},
@@ -174,26 +177,59 @@ func TestAFileIsReadOnceAndItsBadLinesAreNamed(t *testing.T) {
 	l, began := shop(t), time.Now().Add(-time.Hour)
 	response := `db:53 web:4000 udp "is_reply":true,"l7":{"type":"RESPONSE","dns":{"query":"a.example.","ips":["198.51.100.7"],"qtypes":["A"]}}`
 	lines := []string{"\ufeff" + line(began, syn), "", "{", strings.Repeat("x", 2*maxLine), line(began.Add(time.Minute), response), `{"lost_events":{"num_events_lost":"7"}}`}
-	path := filepath.Join(t.TempDir(), "flows.json")
-	if err := os.WriteFile(path, []byte(strings.Join(lines, "\r\n")), 0o600); err != nil {
-		t.Fatal(err)
+	store, marks := openStore(t, flows.Config{Blind: func() bool { return true }}), t.TempDir()
+	read := func(texts ...string) string {
+		var paths []string
+		for _, text := range texts {
+			paths = append(paths, filepath.Join(t.TempDir(), "flows.json"))
+			if err := os.WriteFile(paths[len(paths)-1], []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		files := &Files{Log: l, Cluster: "default", Past: past.New(past.Config{Log: l, Cluster: "default"}), Store: store, Marks: marks}
+		reports, err := files.Read(t.Context(), paths)
+		return fmt.Sprint(reports, err)
 	}
-	store := openStore(t, flows.Config{Blind: func() bool { return true }})
-	files := &Files{Log: l, Cluster: "default", Past: past.New(past.Config{Log: l, Cluster: "default"}), Store: store}
-	reports, err := files.Read(t.Context(), []string{path, path})
-	if err != nil || !strings.Contains(reports[0], ": 2 flows") || !strings.Contains(reports[0], "2 cannot be read: line 3: no flow in JSON") ||
-		!strings.Contains(reports[0], "line 4: longer") || !strings.Contains(reports[1], "2 are left out") {
-		t.Errorf("got %q, %v", reports, err)
+	first, ofServer := strings.Join(lines, "\r\n"), line(began.Add(time.Millisecond), syn+" "+drop)
+	for _, step := range []struct {
+		files []string
+		want  string
+	}{
+		{[]string{first, ofServer}, "2 cannot be read: line 3: no flow in JSON; write the file with `hubble observe -o jsonpb`; line 4: longer"},
+		{[]string{first}, "0 flows; 2 are left out"},
+		{[]string{line(began, "web:1 db:2 SYN")}, "1 are left out"},
+		{[]string{"text"}, "] hubble-file: "},
+	} {
+		if got := read(step.files...); !strings.Contains(got, step.want) {
+			t.Errorf("got %q, want %q", got, step.want)
+		}
 	}
 	all, gaps := readAll(t, store, began)
-	if want := []string{"web db 80 FORWARDED x1", "web db 53 FORWARDED x1 dns a.example"}; !slices.Equal(all, want) {
+	if want := []string{"web db 80 DROPPED x1", "web db 53 FORWARDED x1 dns a.example"}; !slices.Equal(all, want) {
 		t.Errorf("got %q, want %q", all, want)
 	}
-	if len(gaps) != 3 || gaps[0].Overflowed != 2 || gaps[1].Overflowed != 7 || gaps[2].FromNS != gaps[1].ToNS {
-		t.Errorf("the gaps are %+v, want the bad lines, the lost events, and the time after the file", gaps)
+	var lost uint64
+	for _, g := range gaps {
+		lost += g.Overflowed
+	}
+	if lost != 2+7+1 || gaps[len(gaps)-1].Overflowed != 0 {
+		t.Errorf("the gaps are %+v, want the bad lines, the lost events, the late flow, and the time after the files", gaps)
 	}
 	if !isOpen(l.View(), learned{fsm.EndpointRef{Namespace: "shop", Name: "web"}, "a.example.", netip.MustParseAddr(ends["world"])}) {
 		t.Error("the log lacks the DNS response")
+	}
+}
+
+func TestANodeAtAnAddressOfCiliumStaysANode(t *testing.T) {
+	var got flows.Flow
+	in := intakeOf(shop(t), func(f flows.Flow, _ int) { got = f })
+	f := parse(t, line(time.Now(), "world:4000 db:80 SYN")).GetFlow()
+	f.Source.Labels = []string{"reserved:host"}
+	if err := in.add(f, 1); err != nil {
+		t.Fatal(err)
+	}
+	if in.finish(t.Context()); got.SrcIdentity != abi.IdentityHost {
+		t.Errorf("got %+v", got)
 	}
 }
 

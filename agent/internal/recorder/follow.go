@@ -18,6 +18,8 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -83,11 +85,25 @@ func (f *Follower) Run(ctx context.Context) error {
 	return nil
 }
 
-// Resume must be called before the first event of this start. Without a stored time, the newest event's counts.
-func (f *Follower) Resume() {
-	if view := f.Log.View(); f.state.Seen.IsZero() && view.Epoch() > 0 {
-		f.state.Seen = time.Unix(0, view.TimeNS())
+// Resume must be called before Run. Without a stored time, that of the last copied event counts.
+func (f *Follower) Resume(ctx context.Context, l log.Reader) error {
+	const most = 4096
+	view := f.Log.View()
+	if !f.state.Seen.IsZero() || view.Epoch() == 0 {
+		return nil
 	}
+	first := max(l.First(), view.Revision()-min(view.Revision(), most))
+	f.state.Seen = time.Unix(0, recorded.BeforeTheLog)
+	if first > view.Revision() {
+		return nil
+	}
+	return l.Read(ctx, first, view.Revision(), func(r log.Record) error {
+		e, err := log.Unmarshal(r.Event)
+		if e.GetEpoch() != 0 {
+			f.state.Seen = time.Unix(0, r.TimeNS)
+		}
+		return err
+	})
 }
 
 func (f *Follower) identify(ctx context.Context) error {

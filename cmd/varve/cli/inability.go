@@ -140,4 +140,4 @@ var commandsThatVerify = []string{"log verify", "audit verify"}
 var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audit at", "log verify"}
 
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
-var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff"}
+var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff", "migrate check"}

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/feature/sqltable"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 )
 
@@ -129,7 +130,7 @@ func (w *TableWriter) plan(ctx context.Context, previous *batch) error {
 
 // lateNodes returns the members whose flows do not reach the cut.
 func (w *TableWriter) lateNodes(b *batch, sinceNS int64) (late []nodeSpan) {
-	for n := range w.log.View().Nodes() {
+	for n := range recorded.Members(w.log.View()) {
 		fromNS := cmp.Or(b.FlowsNS[n.Name], sinceNS)
 		if !n.Left && fromNS < b.CutNS {
 			late = append(late, nodeSpan{n.Name, fromNS, b.CutNS})

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -129,7 +130,7 @@ func (c *Copy) Unpack(stateDir string) error {
 func (c *Copy) OtherVoters(view fsm.View, node string) []Voter {
 	voters := slices.Clone(c.Voters)
 	if voters == nil {
-		for n := range view.Nodes() {
+		for n := range recorded.Members(view) {
 			if !n.Left && !n.Worker {
 				voters = append(voters, Voter{Name: n.Name, ID: n.ServerID, Address: n.PeerAddress})
 			}
@@ -147,7 +148,7 @@ func (c *Copy) OtherVoters(view fsm.View, node string) []Voter {
 // if nobody does.
 func LockedOut(view fsm.View, node string) string {
 	var nodes, holders, clusters, all []string
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if !n.Left && n.Name != node {
 			nodes = append(nodes, n.Name)
 		}

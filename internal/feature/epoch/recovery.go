@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -30,7 +31,7 @@ func (r Recovery) removes(server string) bool { return r.Alone || slices.Contain
 
 // Keeps reports whether any other node than the server stays in the cluster.
 func (r Recovery) Keeps(view fsm.View, server string) bool {
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if !n.Left && n.ServerID != server && !r.removes(n.ServerID) {
 			return true
 		}
@@ -48,7 +49,7 @@ type Log interface {
 // name the caller. With epoch 0 it only removes them. After an error or a crash, call it again.
 func (r Recovery) Record(ctx context.Context, l Log, epoch uint64, node, server string) (removed []string, err error) {
 	view := l.View()
-	for n := range view.Nodes() {
+	for n := range recorded.Members(view) {
 		if !n.Left && n.ServerID != server && (r.removes(n.ServerID) || n.Name == node && n.ServerID != "") {
 			removed = append(removed, n.Name)
 		}

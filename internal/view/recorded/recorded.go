@@ -21,6 +21,12 @@ const (
 	NoteAllJudged = "kubernetes/all-judged"
 )
 
+// NoteResumed is the stream of the notes that end a time in which the recorder did not follow its cluster.
+const NoteResumed = "kubernetes/resumed"
+
+// BeforeTheLog is the earliest time, in Unix nanoseconds, of what a recorder has found at its first start.
+const BeforeTheLog = 1
+
 // Log reports whether a View is one of a recorder's log.
 func Log(view fsm.View) bool {
 	_, ok := view.Node(Node)

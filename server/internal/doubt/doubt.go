@@ -50,9 +50,12 @@ func Missed(ctx context.Context, p *past.Past, at log.Revision, askedNS int64) (
 	}
 	_ = p.Log.Read(ctx, at+1, last, func(r log.Record) error { // the question itself reports damage
 		e, err := log.Unmarshal(r.Event)
-		if why == "" && e.GetEarliestUnixNs() != 0 && e.GetEarliestUnixNs() < askedNS {
-			why = fmt.Sprintf("The recorder did not follow the cluster at that time. Revision %d and later ones may have happened by then: they lie between %s and %s.",
-				r.Revision, stamp(e.GetEarliestUnixNs()), stamp(r.TimeNS))
+		switch earliest := e.GetEarliestUnixNs(); {
+		case why != "" || earliest == 0 || earliest >= askedNS:
+		case earliest == recorded.BeforeTheLog:
+			why = "The recorder did not have the whole cluster yet."
+		default:
+			why = fmt.Sprintf("The recorder may have missed changes between %s and %s; see revision %d.", stamp(earliest), stamp(r.TimeNS), r.Revision)
 		}
 		return err
 	})

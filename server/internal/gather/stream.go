@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/fanin"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/fanout"
 )
@@ -23,7 +24,7 @@ import (
 // NameNode tells the client which node answers, and how many the cluster has.
 func (s *Nodes) NameNode(h http.Header) {
 	members := 0
-	for n := range s.Log.View().Nodes() {
+	for n := range recorded.Members(s.Log.View()) {
 		if !n.Left {
 			members++
 		}
@@ -73,7 +74,7 @@ func (c *Stream[T]) coverage(s *Nodes) *varvev1.Coverage {
 // sources returns this node, and the other members of the cluster.
 func (c *Stream[T]) sources(ctx context.Context, s *Nodes) []fanin.Source[T] {
 	all := map[string]fanin.Source[T]{}
-	for n := range s.Log.View().Nodes() {
+	for n := range recorded.Members(s.Log.View()) {
 		if !n.Left && fanout.AsksAll(ctx) {
 			all[n.Name] = fanin.Source[T]{Name: n.Name, Read: func(context.Context, fanin.Part, func(T) error) error { return s.errUnreachable() }}
 		}

@@ -51,7 +51,7 @@ func (f *Recorder) AddAll(cmd *cobra.Command) {
 	add(l, &hubble.CertFile, "hubble-cert-file", "", "with tls://: PEM file with a client certificate").file("pem", "crt")
 	add(l, &hubble.KeyFile, "hubble-key-file", "", "with tls://: PEM file with the key of --hubble-cert-file").file("pem", "key")
 	add(l, &hubble.ServerName, "hubble-server-name", "", "with tls://: the name in the relay's certificate, such as x.hubble-relay.cilium.io (default the host)")
-	l.array(&f.Recording.HubbleFiles, "hubble-file", "at the start, record the flows in this output of \"hubble observe -o jsonpb\"; repeatable, the oldest first").file()
+	l.array(&f.Recording.HubbleFiles, "hubble-file", "at the start, record the flows in this output of \"hubble observe -o jsonpb\"; repeatable").file()
 	l.heading("Common flags", "")
 	add(l, &f.shared.Config, settings.FileFlag, "", "YAML file with settings").file("yaml", "yml")
 	add(l, &cfg.StateDir, "state-dir", "", "directory of the log and the flow record (default ~/.local/state/varve/recorder)").folder()

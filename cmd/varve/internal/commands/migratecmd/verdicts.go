@@ -53,12 +53,16 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []migrate.Line) {
 	if r.TooOld > 0 {
 		add(migrate.Unknown, "", "%d connections are older than the log", r.TooOld)
 	}
+	fromNS := r.FromUnixNs
+	for _, n := range r.Coverage.GetNodes() {
+		fromNS = max(fromNS, n.RecordedFromUnixNs)
+	}
 	compared := r.Events - min(r.Events, r.Skipped)
 	switch same := compared - min(compared, r.DifferingEvents+r.UndecidedEvents); {
 	case r.Flows == 0:
 		add(migrate.Unknown, "", "no connection is recorded; start the recorder with --hubble or --hubble-file")
 	case same > 0:
-		add(migrate.Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared", same, period(r.FromUnixNs, r.ToUnixNs))
+		add(migrate.Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared", same, period(fromNS, r.ToUnixNs))
 	}
 	return lines
 }
