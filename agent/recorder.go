@@ -140,7 +140,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 		return err
 	}
 	o.feed = n.openFeed()
-	c, err := n.openMembership(o, own.PeerAddress, map[string]int{"ipcache": remoteRows, "backends": remoteRows})
+	c, err := n.openMembership(o, own.PeerAddress, nil)
 	if err != nil {
 		return err
 	}
@@ -171,9 +171,6 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	}
 	return n.serve(ctx, c)
 }
-
-// remoteRows stands for the sizes of maps, which limit what a recorder takes from connected clusters.
-const remoteRows = 1 << 19
 
 func (n node) announceRecorder(ctx context.Context) (own recorder.Node, err error) {
 	own = recorder.Node{Author: n.author(n.log), Version: n.Version, PeerAddress: n.finderOf(n.machine).PeerAddress()}

@@ -18,16 +18,16 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// recorded is a log with the flow records of its nodes.
-type recorded struct {
+// withFlows is a log with the flow records of its nodes.
+type withFlows struct {
 	*memory
 	flows     map[string][]flows.Flow
 	silent    string
 	unreached map[string][]string
 }
 
-func newRecorded(t *testing.T) *recorded {
-	return &recorded{memory: shop(t), flows: map[string][]flows.Flow{}}
+func newRecorded(t *testing.T) *withFlows {
+	return &withFlows{memory: shop(t), flows: map[string][]flows.Flow{}}
 }
 
 // Results of a connection. It is lost between the nodes, or dropped by the server's.
@@ -40,7 +40,7 @@ const (
 )
 
 // connect records a connection two seconds after the last thing, as the agents of both ends would. to is an endpoint or an address.
-func (r *recorded) connect(from, to string, port uint16, result string) {
+func (r *withFlows) connect(from, to string, port uint16, result string) {
 	r.t.Helper()
 	r.now += int64(2 * time.Second)
 	view := r.Log.View()
@@ -75,7 +75,7 @@ func (r *recorded) connect(from, to string, port uint16, result string) {
 	}
 }
 
-func (r *recorded) source(_ context.Context, q evidence.Query) (all []*evidence.Record) {
+func (r *withFlows) source(_ context.Context, q evidence.Query) (all []*evidence.Record) {
 	for _, node := range []string{"one", "two"} {
 		c := evidence.NewCollector(q)
 		c.Record.Node, c.Record.Unreached = node, r.unreached[node]
@@ -93,7 +93,7 @@ func (r *recorded) source(_ context.Context, q evidence.Query) (all []*evidence.
 }
 
 // expect asks about the present. The evidence must have a finding and some texts.
-func (r *recorded) expect(question string, finding evidence.Finding, failing bool, texts ...string) *Investigation {
+func (r *withFlows) expect(question string, finding evidence.Finding, failing bool, texts ...string) *Investigation {
 	r.t.Helper()
 	a := &Auditor{Past: r.memory}
 	found, err := a.Investigate(r.t.Context(), dialled(r.t.(*testing.T), question), r.Newest(), Sources{Flows: r.source, UntilNS: r.now, Present: true, Whole: a})
@@ -139,7 +139,7 @@ func apiIngress(spec string) string {
 
 func app(name string) map[string]string { return map[string]string{"app": name} }
 
-func workingAPI(t *testing.T) *recorded {
+func workingAPI(t *testing.T) *withFlows {
 	r := newRecorded(t)
 	r.must(r.pod("one", "default", client, 20, app("client")))
 	r.must(r.pod("one", "default", api1, 21, app("api")))
@@ -168,14 +168,14 @@ func TestEvidenceCountsEachConnectionOnce(t *testing.T) {
 func TestWhereAnAllowedConnectionEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		server, result string
-		prepare        func(*recorded)
+		prepare        func(*withFlows)
 		finding        evidence.Finding
 		text           string
 	}{
 		"no listener":   {api2, refused, nil, evidence.Refused, "nothing listens on port 8080 of default/" + api2},
 		"a mute server": {api2, unanswered, nil, evidence.Unanswered, "has arrived at its node"},
 		"a dead link":   {api2, lost, nil, evidence.Unreachable, "the nodes one and two do not reach each other"},
-		"a silent node": {api2, lost, func(r *recorded) { r.silent = "two" }, evidence.Unreachable, "The flows of node two are missing"},
+		"a silent node": {api2, lost, func(r *withFlows) { r.silent = "two" }, evidence.Unreachable, "The flows of node two are missing"},
 		"a stale node":  {api2, dropped, nil, evidence.Dropped, "the packets disagree with the verdict: node two"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -309,7 +309,7 @@ func TestAPolicyOlderThanItsClientIsNotBlamed(t *testing.T) {
 	}
 }
 
-func (r *recorded) setNode(name string, edit func(*eventpb.NodeJoined)) log.Revision {
+func (r *withFlows) setNode(name string, edit func(*eventpb.NodeJoined)) log.Revision {
 	n, _ := r.Log.View().Node(name)
 	joined := n.Event()
 	edit(joined)

@@ -14,6 +14,8 @@ import (
 // NoDatapath is why a recorder refuses calls about the kernel.
 const NoDatapath = "this is a recorder, which has no datapath; `varve observe` shows the flows that Hubble has reported"
 
+const noMesh = "this is a recorder, which has no datapath to connect; `varve log follow` keeps a copy of its log"
+
 const onlyItself = "this is a recorder: no agent can join its log, and its nodes are those of Kubernetes"
 
 // recorderRefusals has the reason for each call, or each whole service, that needs an agent.
@@ -25,6 +27,8 @@ var recorderRefusals = map[string]string{
 	varvev1connect.FlowServiceReadAllQuestionsProcedure:   NoDatapath,
 	varvev1connect.FlowServiceReadAllRequestsProcedure:    NoDatapath,
 	varvev1connect.ClusterServiceSpreadAddressesProcedure: NoDatapath,
+	varvev1connect.ClusterMeshServiceInviteProcedure:      noMesh,
+	varvev1connect.ClusterMeshServiceConnectProcedure:     noMesh,
 	varvev1connect.ClusterServiceCreateTokenProcedure:     onlyItself,
 	varvev1connect.ClusterServiceRemoveNodeProcedure:      onlyItself,
 	varvev1connect.ClusterServiceAddNodeRangeProcedure:    onlyItself,

@@ -65,7 +65,7 @@ func (f *Recorder) AddAll(cmd *cobra.Command) {
 
 func closePort(flag *pflag.Flag) {
 	flag.DefValue = agent.ClusterAddressOff
-	flag.Usage = "[ADDRESS]:PORT for remote clients, subscribers and other clusters, such as :4747"
+	flag.Usage = "[ADDRESS]:PORT for remote clients, subscribers and followers, such as :4747"
 }
 
 // Fill checks the settings, and completes Config and Recording.
