@@ -28,10 +28,12 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	cfg.Log, cfg.Projector, cfg.Endpoints = logWithFacts{n.log, e.facts}, e.loop, e.endpoints
 	cfg.InForce, cfg.NotInForce, cfg.LockedDown = e.digests.All, n.notInForce(e, c), e.gaps.LockedDown
 	cfg.Kernel, cfg.Firewalls, cfg.Speaker = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus, e.bgp
-	cfg.Monitor, cfg.Drift, cfg.Overuses, cfg.Reach = o.events, o.drift.Report, o.shares.List, o.reach.Report
+	cfg.Monitor, cfg.Drift = o.events, o.drift.Report
+	cfg.Overuses, cfg.Reach = o.shares.List, o.reach.Report
 	cfg.Workloads, cfg.NodeRanges = n.Orchestrator, n.nodeRanges()
 	cfg.StatusOnly = slices.Concat(n.findingLines(), []server.Check{{Name: "owners", Run: c.owners.Status}}, cfg.StatusOnly)
-	cfg.DNSSocket, cfg.StaysOpen, cfg.NoProxies, cfg.NoServices = n.DNSSocket, n.staysOpen(), n.noProxies(), n.Services == nil
+	cfg.DNSSocket, cfg.NoProxies = n.DNSSocket, n.noProxies()
+	cfg.StaysOpen, cfg.NoServices = n.staysOpen(), n.Services == nil
 	cfg.DNSNameError = slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError")
 	if o.names != nil {
 		cfg.Names = o.names

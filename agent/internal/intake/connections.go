@@ -200,7 +200,8 @@ type packet struct {
 
 func (p *packet) newConnection(isReply bool) *connection {
 	c := &connection{client: p.from, server: p.to}
-	c.Protocol, c.Port, c.Verdict, c.FirstNS = p.protocol, p.dstPort, flows.Forwarded, p.ns
+	c.Key = flows.Key{Protocol: p.protocol, Port: p.dstPort, Verdict: flows.Forwarded}
+	c.FirstNS = p.ns
 	c.Untracked = p.protocol == policy.ProtoTCP && !p.flags.GetSYN() && p.flags != nil && !(isReply && p.flags.GetRST())
 	if isReply {
 		c.client, c.server, c.Port = p.to, p.from, p.srcPort

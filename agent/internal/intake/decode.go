@@ -88,7 +88,8 @@ func (p *packet) setPorts(l4 *flow.Layer4) error {
 	var src, dst uint32
 	switch x := l4.GetProtocol().(type) {
 	case *flow.Layer4_TCP:
-		p.protocol, src, dst, p.flags = policy.ProtoTCP, x.TCP.GetSourcePort(), x.TCP.GetDestinationPort(), x.TCP.GetFlags()
+		p.protocol, src, dst = policy.ProtoTCP, x.TCP.GetSourcePort(), x.TCP.GetDestinationPort()
+		p.flags = x.TCP.GetFlags()
 	case *flow.Layer4_UDP:
 		p.protocol, src, dst = policy.ProtoUDP, x.UDP.GetSourcePort(), x.UDP.GetDestinationPort()
 	case *flow.Layer4_SCTP:

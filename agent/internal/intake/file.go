@@ -83,7 +83,8 @@ func (x *Files) merge(ctx context.Context, all []*flowFile) error {
 			}
 			f.lost = 0
 		}
-		if open = slices.DeleteFunc(open, func(f *flowFile) bool { return f.next == nil }); len(open) == 0 {
+		open = slices.DeleteFunc(open, func(f *flowFile) bool { return f.next == nil })
+		if len(open) == 0 {
 			return nil
 		}
 		f := slices.MinFunc(open, func(a, b *flowFile) int { return cmp.Compare(a.nextNS, b.nextNS) })
@@ -118,7 +119,8 @@ func (x *Files) take(f *flowFile) {
 			f.early++
 		}
 	}
-	if x.clockNS = max(x.clockNS, f.nextNS, x.endNS); x.fromNS == 0 {
+	x.clockNS = max(x.clockNS, f.nextNS, x.endNS)
+	if x.fromNS == 0 {
 		x.fromNS = x.clockNS
 	}
 }

@@ -115,7 +115,8 @@ func (f *flowFile) advance() error {
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err
 		}
-		if line = bytes.TrimSpace(line); bad == nil && len(line) > 0 {
+		line = bytes.TrimSpace(line)
+		if bad == nil && len(line) > 0 {
 			bad = f.parse(line)
 		}
 		if bad != nil {
@@ -140,7 +141,8 @@ func (f *flowFile) parse(line []byte) error {
 	case m.GetNodeStatus() != nil:
 		return nil
 	case next == nil:
-		if next = new(flow.Flow); lenient.Unmarshal(line, next) != nil || next.GetVerdict() == flow.Verdict_VERDICT_UNKNOWN {
+		next = new(flow.Flow)
+		if lenient.Unmarshal(line, next) != nil || next.GetVerdict() == flow.Verdict_VERDICT_UNKNOWN {
 			return errors.New("JSON, but no flow")
 		}
 	}
