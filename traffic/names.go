@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -154,7 +155,7 @@ func (n *Names) outside(identity uint32) Party {
 	switch {
 	case len(labels) == 0 || strings.HasPrefix(labels[0].Key, "world"):
 		return Party{"world", Outside}
-	case labels[0].Key == "host":
+	case labels[0].Key == "host" && n.node != recorded.Node:
 		return Party{"node " + n.node, Node}
 	default:
 		return Party{labels[0].Key, Outside}
