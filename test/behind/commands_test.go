@@ -116,7 +116,7 @@ const readers = `audit at, audit bisect, audit diff, audit provenance, audit rep
 	service exports, service get, service list, snapshot save, status, token list, ui, ui link`
 
 // local are the commands that need no node of this cluster, or only the files, processes and kernel of their machine.
-const local = `agent, cleanup, cluster create, cluster recover, cni, completion bash, completion fish, completion powershell, completion zsh,
+const local = `agent, recorder, cleanup, cluster create, cluster recover, cni, completion bash, completion fish, completion powershell, completion zsh,
 	context add, context delete, context list, context show, context use, demo, demo cluster, demo clustermesh, dns-proxy, migrate check,
 	monitoring install, monitoring manifests, policy test, snapshot inspect, ui demo, version`
 
