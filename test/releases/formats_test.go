@@ -45,6 +45,9 @@ var harmless = map[string]string{
 
 const skipped = "the release skips the field, and a block without it counts as one of the release"
 
+// replyField matches the fields for the results of connections. The release skips them, and no other field depends on them.
+var replyField = regexp.MustCompile(`^(archive )?flows: proto varve\.flow\.v1\.(Block\.late|Tally\.\w+|Flow\.(all_answered|answered|refused|unanswered|at_server))$`)
+
 // store is a kind of file.
 type store struct {
 	name string
@@ -141,7 +144,7 @@ func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
 			wrong = append(wrong, trait+" is gone")
 		}
 	}
-	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" })
+	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" || replyField.MatchString(trait) })
 	if len(wrong) > 0 {
 		slices.Sort(wrong)
 		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", lastRelease(), strings.Join(wrong, "\n  "), rule)
