@@ -66,7 +66,9 @@ type files map[string]string
 
 func (f files) writeTo(t *testing.T, dir string) string {
 	for name, content := range f {
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte(content+"\n"), 0o600))
+		next := filepath.Join(dir, "next") // a running feed would take a new file that is still empty for an empty key
+		must(t, os.WriteFile(next, []byte(content+"\n"), 0o600))
+		must(t, os.Rename(next, filepath.Join(dir, name)))
 	}
 	return dir
 }
