@@ -94,6 +94,12 @@ func (s *Server) Finish() {
 	_ = s.wired().http.Shutdown(grace) // the remaining calls end with the context of Serve
 }
 
+// HandlerFor returns a handler of the API for a caller whom the agent itself has authenticated. It asks lookup at each
+// request, and each second while a call runs.
+func (s *Server) HandlerFor(lookup func() (Actor, error)) http.Handler {
+	return s.handlerFor(&access.Peer{Lookup: lookup})
+}
+
 // handlerFor returns a handler that serves requests with the rights of p. If p has a certificate, the handler looks it up in
 // the log at each request.
 func (s *Server) handlerFor(p *access.Peer) http.Handler {

@@ -1710,15 +1710,17 @@ func (x *Actor) GetScope() *Scope {
 	return nil
 }
 
-// Scope says what a delegate may append. It has at least one entry.
+// Scope says what a delegate may append, or what a reader sees. It has at least one entry.
 type Scope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The delegate may set and delete the policies of these namespaces.
 	Namespaces []string `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// The delegate may append notes to these streams and to those below them, named as in Note.stream.
-	Streams       []string `protobuf:"bytes,2,rep,name=streams,proto3" json:"streams,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Streams []string `protobuf:"bytes,2,rep,name=streams,proto3" json:"streams,omitempty"`
+	// The reader sees only the connections of these namespaces. A delegate has none.
+	ReadNamespaces []string `protobuf:"bytes,3,rep,name=read_namespaces,json=readNamespaces,proto3" json:"read_namespaces,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Scope) Reset() {
@@ -1761,6 +1763,13 @@ func (x *Scope) GetNamespaces() []string {
 func (x *Scope) GetStreams() []string {
 	if x != nil {
 		return x.Streams
+	}
+	return nil
+}
+
+func (x *Scope) GetReadNamespaces() []string {
+	if x != nil {
+		return x.ReadNamespaces
 	}
 	return nil
 }
@@ -13870,12 +13879,13 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x05Actor\x12(\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x14.varve.event.v1.RoleR\x04role\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
-	"\x05scope\x18\x03 \x01(\v2\x15.varve.event.v1.ScopeR\x05scope\"A\n" +
+	"\x05scope\x18\x03 \x01(\v2\x15.varve.event.v1.ScopeR\x05scope\"j\n" +
 	"\x05Scope\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x01 \x03(\tR\n" +
 	"namespaces\x12\x18\n" +
-	"\astreams\x18\x02 \x03(\tR\astreams\"S\n" +
+	"\astreams\x18\x02 \x03(\tR\astreams\x12'\n" +
+	"\x0fread_namespaces\x18\x03 \x03(\tR\x0ereadNamespaces\"S\n" +
 	"\x06Origin\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x1b\n" +

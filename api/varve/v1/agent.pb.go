@@ -612,9 +612,11 @@ type StatusResponse struct {
 	Drift                *DriftStatus     `protobuf:"bytes,22,opt,name=drift,proto3" json:"drift,omitempty"`
 	Flows                *FlowStoreStatus `protobuf:"bytes,24,opt,name=flows,proto3" json:"flows,omitempty"`
 	// The id of the agent's state directory. A backup of the directory has the same id.
-	ServerId      string         `protobuf:"bytes,25,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
-	Reach         *ReachResponse `protobuf:"bytes,26,opt,name=reach,proto3" json:"reach,omitempty"`  // if requested
-	Epoch         uint64         `protobuf:"varint,27,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the node's log; it rises when the cluster is recovered
+	ServerId string         `protobuf:"bytes,25,opt,name=server_id,json=serverId,proto3" json:"server_id,omitempty"`
+	Reach    *ReachResponse `protobuf:"bytes,26,opt,name=reach,proto3" json:"reach,omitempty"`  // if requested
+	Epoch    uint64         `protobuf:"varint,27,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the node's log; it rises when the cluster is recovered
+	// Set if the caller sees only some namespaces. Then the answer has only version, cluster, node and revision.
+	Limit         *ReaderLimit `protobuf:"bytes,28,opt,name=limit,proto3,oneof" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -831,6 +833,65 @@ func (x *StatusResponse) GetEpoch() uint64 {
 	return 0
 }
 
+func (x *StatusResponse) GetLimit() *ReaderLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
+type ReaderLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespaces    []string               `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	AllNamespaces bool                   `protobuf:"varint,2,opt,name=all_namespaces,json=allNamespaces,proto3" json:"all_namespaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReaderLimit) Reset() {
+	*x = ReaderLimit{}
+	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReaderLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReaderLimit) ProtoMessage() {}
+
+func (x *ReaderLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReaderLimit.ProtoReflect.Descriptor instead.
+func (*ReaderLimit) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ReaderLimit) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+func (x *ReaderLimit) GetAllNamespaces() bool {
+	if x != nil {
+		return x.AllNamespaces
+	}
+	return false
+}
+
 // FlowStoreStatus is the status of the node's flow record.
 type FlowStoreStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -848,7 +909,7 @@ type FlowStoreStatus struct {
 
 func (x *FlowStoreStatus) Reset() {
 	*x = FlowStoreStatus{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -860,7 +921,7 @@ func (x *FlowStoreStatus) String() string {
 func (*FlowStoreStatus) ProtoMessage() {}
 
 func (x *FlowStoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -873,7 +934,7 @@ func (x *FlowStoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowStoreStatus.ProtoReflect.Descriptor instead.
 func (*FlowStoreStatus) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FlowStoreStatus) GetFromUnixNs() int64 {
@@ -947,7 +1008,7 @@ type DriftStatus struct {
 
 func (x *DriftStatus) Reset() {
 	*x = DriftStatus{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -959,7 +1020,7 @@ func (x *DriftStatus) String() string {
 func (*DriftStatus) ProtoMessage() {}
 
 func (x *DriftStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -972,7 +1033,7 @@ func (x *DriftStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriftStatus.ProtoReflect.Descriptor instead.
 func (*DriftStatus) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DriftStatus) GetFound() uint64 {
@@ -1027,7 +1088,7 @@ type DriftCount struct {
 
 func (x *DriftCount) Reset() {
 	*x = DriftCount{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1100,7 @@ func (x *DriftCount) String() string {
 func (*DriftCount) ProtoMessage() {}
 
 func (x *DriftCount) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1113,7 @@ func (x *DriftCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriftCount.ProtoReflect.Descriptor instead.
 func (*DriftCount) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DriftCount) GetKind() string {
@@ -1083,7 +1144,7 @@ type Drift struct {
 
 func (x *Drift) Reset() {
 	*x = Drift{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1095,7 +1156,7 @@ func (x *Drift) String() string {
 func (*Drift) ProtoMessage() {}
 
 func (x *Drift) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1108,7 +1169,7 @@ func (x *Drift) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drift.ProtoReflect.Descriptor instead.
 func (*Drift) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Drift) GetTimeUnixNs() int64 {
@@ -1159,7 +1220,7 @@ type TableStatus struct {
 
 func (x *TableStatus) Reset() {
 	*x = TableStatus{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1171,7 +1232,7 @@ func (x *TableStatus) String() string {
 func (*TableStatus) ProtoMessage() {}
 
 func (x *TableStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1184,7 +1245,7 @@ func (x *TableStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableStatus.ProtoReflect.Descriptor instead.
 func (*TableStatus) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *TableStatus) GetName() string {
@@ -1235,7 +1296,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1308,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1321,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Difference) GetTable() string {
@@ -1314,7 +1375,7 @@ type DumpRequest struct {
 
 func (x *DumpRequest) Reset() {
 	*x = DumpRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1387,7 @@ func (x *DumpRequest) String() string {
 func (*DumpRequest) ProtoMessage() {}
 
 func (x *DumpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1400,7 @@ func (x *DumpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpRequest.ProtoReflect.Descriptor instead.
 func (*DumpRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DumpRequest) GetMap() Map {
@@ -1387,7 +1448,7 @@ type DumpResponse struct {
 
 func (x *DumpResponse) Reset() {
 	*x = DumpResponse{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1399,7 +1460,7 @@ func (x *DumpResponse) String() string {
 func (*DumpResponse) ProtoMessage() {}
 
 func (x *DumpResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1412,7 +1473,7 @@ func (x *DumpResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpResponse.ProtoReflect.Descriptor instead.
 func (*DumpResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DumpResponse) GetEndpoints() []*EndpointRow {
@@ -1491,7 +1552,7 @@ type MapTable struct {
 
 func (x *MapTable) Reset() {
 	*x = MapTable{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1564,7 @@ func (x *MapTable) String() string {
 func (*MapTable) ProtoMessage() {}
 
 func (x *MapTable) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +1577,7 @@ func (x *MapTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapTable.ProtoReflect.Descriptor instead.
 func (*MapTable) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MapTable) GetMap() string {
@@ -1559,7 +1620,7 @@ type MapRow struct {
 
 func (x *MapRow) Reset() {
 	*x = MapRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1571,7 +1632,7 @@ func (x *MapRow) String() string {
 func (*MapRow) ProtoMessage() {}
 
 func (x *MapRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1584,7 +1645,7 @@ func (x *MapRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRow.ProtoReflect.Descriptor instead.
 func (*MapRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MapRow) GetKey() string {
@@ -1631,7 +1692,7 @@ type FQDNRow struct {
 
 func (x *FQDNRow) Reset() {
 	*x = FQDNRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1643,7 +1704,7 @@ func (x *FQDNRow) String() string {
 func (*FQDNRow) ProtoMessage() {}
 
 func (x *FQDNRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1656,7 +1717,7 @@ func (x *FQDNRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FQDNRow.ProtoReflect.Descriptor instead.
 func (*FQDNRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FQDNRow) GetEndpoint() string {
@@ -1713,7 +1774,7 @@ type FQDNClass struct {
 
 func (x *FQDNClass) Reset() {
 	*x = FQDNClass{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1786,7 @@ func (x *FQDNClass) String() string {
 func (*FQDNClass) ProtoMessage() {}
 
 func (x *FQDNClass) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1799,7 @@ func (x *FQDNClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FQDNClass.ProtoReflect.Descriptor instead.
 func (*FQDNClass) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FQDNClass) GetClass() string {
@@ -1788,7 +1849,7 @@ type EndpointRow struct {
 
 func (x *EndpointRow) Reset() {
 	*x = EndpointRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1861,7 @@ func (x *EndpointRow) String() string {
 func (*EndpointRow) ProtoMessage() {}
 
 func (x *EndpointRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1874,7 @@ func (x *EndpointRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointRow.ProtoReflect.Descriptor instead.
 func (*EndpointRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *EndpointRow) GetIfindex() uint32 {
@@ -1906,7 +1967,7 @@ type IPCacheRow struct {
 
 func (x *IPCacheRow) Reset() {
 	*x = IPCacheRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +1979,7 @@ func (x *IPCacheRow) String() string {
 func (*IPCacheRow) ProtoMessage() {}
 
 func (x *IPCacheRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +1992,7 @@ func (x *IPCacheRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IPCacheRow.ProtoReflect.Descriptor instead.
 func (*IPCacheRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *IPCacheRow) GetPrefix() string {
@@ -1987,7 +2048,7 @@ type PolicyRow struct {
 
 func (x *PolicyRow) Reset() {
 	*x = PolicyRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2060,7 @@ func (x *PolicyRow) String() string {
 func (*PolicyRow) ProtoMessage() {}
 
 func (x *PolicyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2073,7 @@ func (x *PolicyRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRow.ProtoReflect.Descriptor instead.
 func (*PolicyRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PolicyRow) GetTable() string {
@@ -2100,7 +2161,7 @@ type ConntrackRow struct {
 
 func (x *ConntrackRow) Reset() {
 	*x = ConntrackRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2173,7 @@ func (x *ConntrackRow) String() string {
 func (*ConntrackRow) ProtoMessage() {}
 
 func (x *ConntrackRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2186,7 @@ func (x *ConntrackRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConntrackRow.ProtoReflect.Descriptor instead.
 func (*ConntrackRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ConntrackRow) GetProtocol() string {
@@ -2194,7 +2255,7 @@ type NATRow struct {
 
 func (x *NATRow) Reset() {
 	*x = NATRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2206,7 +2267,7 @@ func (x *NATRow) String() string {
 func (*NATRow) ProtoMessage() {}
 
 func (x *NATRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2219,7 +2280,7 @@ func (x *NATRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NATRow.ProtoReflect.Descriptor instead.
 func (*NATRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NATRow) GetProtocol() string {
@@ -2289,7 +2350,7 @@ type ClassRow struct {
 
 func (x *ClassRow) Reset() {
 	*x = ClassRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2301,7 +2362,7 @@ func (x *ClassRow) String() string {
 func (*ClassRow) ProtoMessage() {}
 
 func (x *ClassRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2314,7 +2375,7 @@ func (x *ClassRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClassRow.ProtoReflect.Descriptor instead.
 func (*ClassRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ClassRow) GetScope() string {
@@ -2346,7 +2407,7 @@ type CountersRequest struct {
 
 func (x *CountersRequest) Reset() {
 	*x = CountersRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2419,7 @@ func (x *CountersRequest) String() string {
 func (*CountersRequest) ProtoMessage() {}
 
 func (x *CountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2371,7 +2432,7 @@ func (x *CountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountersRequest.ProtoReflect.Descriptor instead.
 func (*CountersRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 type CountersResponse struct {
@@ -2384,7 +2445,7 @@ type CountersResponse struct {
 
 func (x *CountersResponse) Reset() {
 	*x = CountersResponse{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2457,7 @@ func (x *CountersResponse) String() string {
 func (*CountersResponse) ProtoMessage() {}
 
 func (x *CountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2470,7 @@ func (x *CountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountersResponse.ProtoReflect.Descriptor instead.
 func (*CountersResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CountersResponse) GetCounters() []*Counter {
@@ -2439,7 +2500,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2512,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2525,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Counter) GetReason() string {
@@ -2514,7 +2575,7 @@ type MonitorRequest struct {
 
 func (x *MonitorRequest) Reset() {
 	*x = MonitorRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2526,7 +2587,7 @@ func (x *MonitorRequest) String() string {
 func (*MonitorRequest) ProtoMessage() {}
 
 func (x *MonitorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2539,7 +2600,7 @@ func (x *MonitorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitorRequest.ProtoReflect.Descriptor instead.
 func (*MonitorRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MonitorRequest) GetTypes() []string {
@@ -2596,7 +2657,7 @@ type DatapathEvent struct {
 
 func (x *DatapathEvent) Reset() {
 	*x = DatapathEvent{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2608,7 +2669,7 @@ func (x *DatapathEvent) String() string {
 func (*DatapathEvent) ProtoMessage() {}
 
 func (x *DatapathEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2621,7 +2682,7 @@ func (x *DatapathEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatapathEvent.ProtoReflect.Descriptor instead.
 func (*DatapathEvent) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DatapathEvent) GetTimeUnixNs() int64 {
@@ -2869,7 +2930,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02ok\x18\x02 \x01(\bR\x02ok\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12 \n" +
-	"\vnanoseconds\x18\x04 \x01(\x04R\vnanoseconds\"\xc9\a\n" +
+	"\vnanoseconds\x18\x04 \x01(\x04R\vnanoseconds\"\x85\b\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -2899,7 +2960,14 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x05flows\x18\x18 \x01(\v2\x19.varve.v1.FlowStoreStatusR\x05flows\x12\x1b\n" +
 	"\tserver_id\x18\x19 \x01(\tR\bserverId\x12-\n" +
 	"\x05reach\x18\x1a \x01(\v2\x17.varve.v1.ReachResponseR\x05reach\x12\x14\n" +
-	"\x05epoch\x18\x1b \x01(\x04R\x05epoch\"\xea\x01\n" +
+	"\x05epoch\x18\x1b \x01(\x04R\x05epoch\x120\n" +
+	"\x05limit\x18\x1c \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x05limit\x88\x01\x01B\b\n" +
+	"\x06_limit\"T\n" +
+	"\vReaderLimit\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x01 \x03(\tR\n" +
+	"namespaces\x12%\n" +
+	"\x0eall_namespaces\x18\x02 \x01(\bR\rallNamespaces\"\xea\x01\n" +
 	"\x0fFlowStoreStatus\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -3120,7 +3188,7 @@ func file_api_varve_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_varve_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_api_varve_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_api_varve_v1_agent_proto_goTypes = []any{
 	(Map)(0),                 // 0: varve.v1.Map
 	(*OpenPageRequest)(nil),  // 1: varve.v1.OpenPageRequest
@@ -3133,34 +3201,35 @@ var file_api_varve_v1_agent_proto_goTypes = []any{
 	(*StatusRequest)(nil),    // 8: varve.v1.StatusRequest
 	(*Check)(nil),            // 9: varve.v1.Check
 	(*StatusResponse)(nil),   // 10: varve.v1.StatusResponse
-	(*FlowStoreStatus)(nil),  // 11: varve.v1.FlowStoreStatus
-	(*DriftStatus)(nil),      // 12: varve.v1.DriftStatus
-	(*DriftCount)(nil),       // 13: varve.v1.DriftCount
-	(*Drift)(nil),            // 14: varve.v1.Drift
-	(*TableStatus)(nil),      // 15: varve.v1.TableStatus
-	(*Difference)(nil),       // 16: varve.v1.Difference
-	(*DumpRequest)(nil),      // 17: varve.v1.DumpRequest
-	(*DumpResponse)(nil),     // 18: varve.v1.DumpResponse
-	(*MapTable)(nil),         // 19: varve.v1.MapTable
-	(*MapRow)(nil),           // 20: varve.v1.MapRow
-	(*FQDNRow)(nil),          // 21: varve.v1.FQDNRow
-	(*FQDNClass)(nil),        // 22: varve.v1.FQDNClass
-	(*EndpointRow)(nil),      // 23: varve.v1.EndpointRow
-	(*IPCacheRow)(nil),       // 24: varve.v1.IPCacheRow
-	(*PolicyRow)(nil),        // 25: varve.v1.PolicyRow
-	(*ConntrackRow)(nil),     // 26: varve.v1.ConntrackRow
-	(*NATRow)(nil),           // 27: varve.v1.NATRow
-	(*ClassRow)(nil),         // 28: varve.v1.ClassRow
-	(*CountersRequest)(nil),  // 29: varve.v1.CountersRequest
-	(*CountersResponse)(nil), // 30: varve.v1.CountersResponse
-	(*Counter)(nil),          // 31: varve.v1.Counter
-	(*MonitorRequest)(nil),   // 32: varve.v1.MonitorRequest
-	(*DatapathEvent)(nil),    // 33: varve.v1.DatapathEvent
-	nil,                      // 34: varve.v1.MapRow.CellsEntry
-	(*Moment)(nil),           // 35: varve.v1.Moment
-	(*LearnedAddress)(nil),   // 36: varve.v1.LearnedAddress
-	(*HTTPRequest)(nil),      // 37: varve.v1.HTTPRequest
-	(*FlowQuestion)(nil),     // 38: varve.v1.FlowQuestion
+	(*ReaderLimit)(nil),      // 11: varve.v1.ReaderLimit
+	(*FlowStoreStatus)(nil),  // 12: varve.v1.FlowStoreStatus
+	(*DriftStatus)(nil),      // 13: varve.v1.DriftStatus
+	(*DriftCount)(nil),       // 14: varve.v1.DriftCount
+	(*Drift)(nil),            // 15: varve.v1.Drift
+	(*TableStatus)(nil),      // 16: varve.v1.TableStatus
+	(*Difference)(nil),       // 17: varve.v1.Difference
+	(*DumpRequest)(nil),      // 18: varve.v1.DumpRequest
+	(*DumpResponse)(nil),     // 19: varve.v1.DumpResponse
+	(*MapTable)(nil),         // 20: varve.v1.MapTable
+	(*MapRow)(nil),           // 21: varve.v1.MapRow
+	(*FQDNRow)(nil),          // 22: varve.v1.FQDNRow
+	(*FQDNClass)(nil),        // 23: varve.v1.FQDNClass
+	(*EndpointRow)(nil),      // 24: varve.v1.EndpointRow
+	(*IPCacheRow)(nil),       // 25: varve.v1.IPCacheRow
+	(*PolicyRow)(nil),        // 26: varve.v1.PolicyRow
+	(*ConntrackRow)(nil),     // 27: varve.v1.ConntrackRow
+	(*NATRow)(nil),           // 28: varve.v1.NATRow
+	(*ClassRow)(nil),         // 29: varve.v1.ClassRow
+	(*CountersRequest)(nil),  // 30: varve.v1.CountersRequest
+	(*CountersResponse)(nil), // 31: varve.v1.CountersResponse
+	(*Counter)(nil),          // 32: varve.v1.Counter
+	(*MonitorRequest)(nil),   // 33: varve.v1.MonitorRequest
+	(*DatapathEvent)(nil),    // 34: varve.v1.DatapathEvent
+	nil,                      // 35: varve.v1.MapRow.CellsEntry
+	(*Moment)(nil),           // 36: varve.v1.Moment
+	(*LearnedAddress)(nil),   // 37: varve.v1.LearnedAddress
+	(*HTTPRequest)(nil),      // 38: varve.v1.HTTPRequest
+	(*FlowQuestion)(nil),     // 39: varve.v1.FlowQuestion
 }
 var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	5,  // 0: varve.v1.ReachResponse.nodes:type_name -> varve.v1.NodeReach
@@ -3168,49 +3237,50 @@ var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	7,  // 2: varve.v1.ReachedNode.host:type_name -> varve.v1.Path
 	7,  // 3: varve.v1.ReachedNode.endpoint:type_name -> varve.v1.Path
 	9,  // 4: varve.v1.StatusResponse.checks:type_name -> varve.v1.Check
-	15, // 5: varve.v1.StatusResponse.tables:type_name -> varve.v1.TableStatus
-	16, // 6: varve.v1.StatusResponse.differences:type_name -> varve.v1.Difference
-	12, // 7: varve.v1.StatusResponse.drift:type_name -> varve.v1.DriftStatus
-	11, // 8: varve.v1.StatusResponse.flows:type_name -> varve.v1.FlowStoreStatus
+	16, // 5: varve.v1.StatusResponse.tables:type_name -> varve.v1.TableStatus
+	17, // 6: varve.v1.StatusResponse.differences:type_name -> varve.v1.Difference
+	13, // 7: varve.v1.StatusResponse.drift:type_name -> varve.v1.DriftStatus
+	12, // 8: varve.v1.StatusResponse.flows:type_name -> varve.v1.FlowStoreStatus
 	4,  // 9: varve.v1.StatusResponse.reach:type_name -> varve.v1.ReachResponse
-	13, // 10: varve.v1.DriftStatus.kinds:type_name -> varve.v1.DriftCount
-	14, // 11: varve.v1.DriftStatus.last:type_name -> varve.v1.Drift
-	14, // 12: varve.v1.DriftStatus.open:type_name -> varve.v1.Drift
-	0,  // 13: varve.v1.DumpRequest.map:type_name -> varve.v1.Map
-	23, // 14: varve.v1.DumpResponse.endpoints:type_name -> varve.v1.EndpointRow
-	24, // 15: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
-	25, // 16: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
-	26, // 17: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
-	28, // 18: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
-	35, // 19: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
-	21, // 20: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
-	19, // 21: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
-	27, // 22: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
-	20, // 23: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
-	34, // 24: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
-	22, // 25: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
-	31, // 26: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
-	14, // 27: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
-	36, // 28: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
-	37, // 29: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
-	38, // 30: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
-	8,  // 31: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
-	1,  // 32: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
-	3,  // 33: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
-	17, // 34: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
-	29, // 35: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
-	32, // 36: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
-	10, // 37: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
-	2,  // 38: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
-	4,  // 39: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
-	18, // 40: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
-	30, // 41: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
-	33, // 42: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
-	37, // [37:43] is the sub-list for method output_type
-	31, // [31:37] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	11, // 10: varve.v1.StatusResponse.limit:type_name -> varve.v1.ReaderLimit
+	14, // 11: varve.v1.DriftStatus.kinds:type_name -> varve.v1.DriftCount
+	15, // 12: varve.v1.DriftStatus.last:type_name -> varve.v1.Drift
+	15, // 13: varve.v1.DriftStatus.open:type_name -> varve.v1.Drift
+	0,  // 14: varve.v1.DumpRequest.map:type_name -> varve.v1.Map
+	24, // 15: varve.v1.DumpResponse.endpoints:type_name -> varve.v1.EndpointRow
+	25, // 16: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
+	26, // 17: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
+	27, // 18: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
+	29, // 19: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
+	36, // 20: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
+	22, // 21: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
+	20, // 22: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
+	28, // 23: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
+	21, // 24: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
+	35, // 25: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
+	23, // 26: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
+	32, // 27: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
+	15, // 28: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
+	37, // 29: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
+	38, // 30: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
+	39, // 31: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
+	8,  // 32: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
+	1,  // 33: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
+	3,  // 34: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
+	18, // 35: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
+	30, // 36: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
+	33, // 37: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
+	10, // 38: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
+	2,  // 39: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
+	4,  // 40: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
+	19, // 41: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
+	31, // 42: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
+	34, // 43: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
+	38, // [38:44] is the sub-list for method output_type
+	32, // [32:38] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_agent_proto_init() }
@@ -3222,13 +3292,14 @@ func file_api_varve_v1_agent_proto_init() {
 	file_api_varve_v1_http_proto_init()
 	file_api_varve_v1_moment_proto_init()
 	file_api_varve_v1_policy_proto_init()
+	file_api_varve_v1_agent_proto_msgTypes[9].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_agent_proto_rawDesc), len(file_api_varve_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   34,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

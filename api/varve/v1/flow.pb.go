@@ -359,7 +359,10 @@ type FlowFilter struct {
 	// For DNS questions: regular expressions for a part of the name, which ends with a dot.
 	DnsQueries []string `protobuf:"bytes,15,rep,name=dns_queries,json=dnsQueries,proto3" json:"dns_queries,omitempty"`
 	// If it is set, also when it is empty, the flows have FlowParty.map_name.
-	Map           *MapFilter `protobuf:"bytes,16,opt,name=map,proto3" json:"map,omitempty"`
+	Map *MapFilter `protobuf:"bytes,16,opt,name=map,proto3" json:"map,omitempty"`
+	// Only flows that a reader of these namespaces sees: those with an end there, without the requests and DNS queries
+	// that another namespace's client has recorded.
+	SeenBy        []string `protobuf:"bytes,17,rep,name=seen_by,json=seenBy,proto3" json:"seen_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -502,6 +505,13 @@ func (x *FlowFilter) GetDnsQueries() []string {
 func (x *FlowFilter) GetMap() *MapFilter {
 	if x != nil {
 		return x.Map
+	}
+	return nil
+}
+
+func (x *FlowFilter) GetSeenBy() []string {
+	if x != nil {
+		return x.SeenBy
 	}
 	return nil
 }
@@ -1475,7 +1485,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12,\n" +
 	"\x06filter\x18\x05 \x01(\v2\x14.varve.v1.FlowFilterR\x06filter\x12\x1b\n" +
 	"\tall_nodes\x18\x06 \x01(\bR\ballNodes\x12\x1b\n" +
-	"\twith_gaps\x18\a \x01(\bR\bwithGaps\"\xdc\x03\n" +
+	"\twith_gaps\x18\a \x01(\bR\bwithGaps\"\xf5\x03\n" +
 	"\n" +
 	"FlowFilter\x12\x1a\n" +
 	"\bverdicts\x18\x01 \x03(\tR\bverdicts\x12\x1b\n" +
@@ -1498,7 +1508,8 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\rhttp_statuses\x18\x0e \x03(\tR\fhttpStatuses\x12\x1f\n" +
 	"\vdns_queries\x18\x0f \x03(\tR\n" +
 	"dnsQueries\x12%\n" +
-	"\x03map\x18\x10 \x01(\v2\x13.varve.v1.MapFilterR\x03map\"\xa7\x01\n" +
+	"\x03map\x18\x10 \x01(\v2\x13.varve.v1.MapFilterR\x03map\x12\x17\n" +
+	"\aseen_by\x18\x11 \x03(\tR\x06seenBy\"\xa7\x01\n" +
 	"\tMapFilter\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +

@@ -73,7 +73,7 @@ func (x TrafficRefusal_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TrafficRefusal_Kind.Descriptor instead.
 func (TrafficRefusal_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{4, 0}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type TrafficParty_Kind int32
@@ -131,22 +131,206 @@ func (x TrafficParty_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TrafficParty_Kind.Descriptor instead.
 func (TrafficParty_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{9, 0}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{12, 0}
+}
+
+type GetWorkloadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // as the map names it: "shop/web"
+	At            string                 `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetWorkloadRequest) Reset() {
+	*x = GetWorkloadRequest{}
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetWorkloadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetWorkloadRequest) ProtoMessage() {}
+
+func (x *GetWorkloadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetWorkloadRequest.ProtoReflect.Descriptor instead.
+func (*GetWorkloadRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *GetWorkloadRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *GetWorkloadRequest) GetAt() string {
+	if x != nil {
+		return x.At
+	}
+	return ""
+}
+
+type GetWorkloadResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	At            *Moment                `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	Groups        []*WorkloadPods        `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`     // empty: it has no pods at the moment
+	Policies      []*PolicySource        `protobuf:"bytes,3,rep,name=policies,proto3" json:"policies,omitempty"` // those that the groups name, sorted by name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetWorkloadResponse) Reset() {
+	*x = GetWorkloadResponse{}
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetWorkloadResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetWorkloadResponse) ProtoMessage() {}
+
+func (x *GetWorkloadResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetWorkloadResponse.ProtoReflect.Descriptor instead.
+func (*GetWorkloadResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *GetWorkloadResponse) GetAt() *Moment {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *GetWorkloadResponse) GetGroups() []*WorkloadPods {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *GetWorkloadResponse) GetPolicies() []*PolicySource {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+// WorkloadPods has those pods of a workload that have the same identity.
+type WorkloadPods struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Pods           []string               `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`                                            // "shop/web-0"
+	Labels         []string               `protobuf:"bytes,2,rep,name=labels,proto3" json:"labels,omitempty"`                                        // "k8s:app=web"
+	Policies       []string               `protobuf:"bytes,3,rep,name=policies,proto3" json:"policies,omitempty"`                                    // that select them, "cnp/shop/db"
+	HiddenPolicies uint32                 `protobuf:"varint,4,opt,name=hidden_policies,json=hiddenPolicies,proto3" json:"hidden_policies,omitempty"` // how many more select them, which the caller may not see
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *WorkloadPods) Reset() {
+	*x = WorkloadPods{}
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadPods) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadPods) ProtoMessage() {}
+
+func (x *WorkloadPods) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadPods.ProtoReflect.Descriptor instead.
+func (*WorkloadPods) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *WorkloadPods) GetPods() []string {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+func (x *WorkloadPods) GetLabels() []string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *WorkloadPods) GetPolicies() []string {
+	if x != nil {
+		return x.Policies
+	}
+	return nil
+}
+
+func (x *WorkloadPods) GetHiddenPolicies() uint32 {
+	if x != nil {
+		return x.HiddenPolicies
+	}
+	return 0
 }
 
 type TimelineRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Since         string                 `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // empty: an hour ago
-	Until         string                 `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
-	Parts         uint32                 `protobuf:"varint,3,opt,name=parts,proto3" json:"parts,omitempty"`                       // number of parts into which the time is divided; 0: 120, at most 1000
-	ThisNode      bool                   `protobuf:"varint,4,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"` // ask no other node
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Since    string                 `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // empty: an hour ago
+	Until    string                 `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	Parts    uint32                 `protobuf:"varint,3,opt,name=parts,proto3" json:"parts,omitempty"`                       // number of parts into which the time is divided; 0: 120, at most 1000
+	ThisNode bool                   `protobuf:"varint,4,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"` // ask no other node
+	// Parts and breaks are only about connections with an end in these namespaces; empty: about all. Such parts are summed
+	// up from the flow records, which takes longer.
+	Namespaces    []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TimelineRequest) Reset() {
 	*x = TimelineRequest{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[0]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -158,7 +342,7 @@ func (x *TimelineRequest) String() string {
 func (*TimelineRequest) ProtoMessage() {}
 
 func (x *TimelineRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[0]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -171,7 +355,7 @@ func (x *TimelineRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineRequest.ProtoReflect.Descriptor instead.
 func (*TimelineRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{0}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *TimelineRequest) GetSince() string {
@@ -202,6 +386,13 @@ func (x *TimelineRequest) GetThisNode() bool {
 	return false
 }
 
+func (x *TimelineRequest) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
 type TimelineResponse struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	FromUnixNs         int64                  `protobuf:"varint,1,opt,name=from_unix_ns,json=fromUnixNs,proto3" json:"from_unix_ns,omitempty"`
@@ -216,13 +407,14 @@ type TimelineResponse struct {
 	ChangesOmitted uint64          `protobuf:"varint,15,opt,name=changes_omitted,json=changesOmitted,proto3" json:"changes_omitted,omitempty"` // how many older changes in the time range are not in changes
 	// Set if the node has lost its leader, so that newer changes may be missing: why.
 	LeaderLost    string `protobuf:"bytes,16,opt,name=leader_lost,json=leaderLost,proto3" json:"leader_lost,omitempty"`
+	OfNamespaces  *bool  `protobuf:"varint,17,opt,name=of_namespaces,json=ofNamespaces,proto3,oneof" json:"of_namespaces,omitempty"` // the agent has honoured TimelineRequest.namespaces
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TimelineResponse) Reset() {
 	*x = TimelineResponse{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[1]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -234,7 +426,7 @@ func (x *TimelineResponse) String() string {
 func (*TimelineResponse) ProtoMessage() {}
 
 func (x *TimelineResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[1]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -247,7 +439,7 @@ func (x *TimelineResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimelineResponse.ProtoReflect.Descriptor instead.
 func (*TimelineResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{1}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *TimelineResponse) GetFromUnixNs() int64 {
@@ -313,6 +505,13 @@ func (x *TimelineResponse) GetLeaderLost() string {
 	return ""
 }
 
+func (x *TimelineResponse) GetOfNamespaces() bool {
+	if x != nil && x.OfNamespaces != nil {
+		return *x.OfNamespaces
+	}
+	return false
+}
+
 type TrafficPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Allowed       uint64                 `protobuf:"varint,1,opt,name=allowed,proto3" json:"allowed,omitempty"` // flows
@@ -324,7 +523,7 @@ type TrafficPart struct {
 
 func (x *TrafficPart) Reset() {
 	*x = TrafficPart{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[2]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -336,7 +535,7 @@ func (x *TrafficPart) String() string {
 func (*TrafficPart) ProtoMessage() {}
 
 func (x *TrafficPart) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[2]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -349,7 +548,7 @@ func (x *TrafficPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficPart.ProtoReflect.Descriptor instead.
 func (*TrafficPart) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{2}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *TrafficPart) GetAllowed() uint64 {
@@ -391,7 +590,7 @@ type TrafficBreak struct {
 
 func (x *TrafficBreak) Reset() {
 	*x = TrafficBreak{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[3]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -403,7 +602,7 @@ func (x *TrafficBreak) String() string {
 func (*TrafficBreak) ProtoMessage() {}
 
 func (x *TrafficBreak) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[3]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -416,7 +615,7 @@ func (x *TrafficBreak) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficBreak.ProtoReflect.Descriptor instead.
 func (*TrafficBreak) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{3}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *TrafficBreak) GetFrom() string {
@@ -484,7 +683,7 @@ type TrafficRefusal struct {
 
 func (x *TrafficRefusal) Reset() {
 	*x = TrafficRefusal{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[4]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -496,7 +695,7 @@ func (x *TrafficRefusal) String() string {
 func (*TrafficRefusal) ProtoMessage() {}
 
 func (x *TrafficRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[4]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -509,7 +708,7 @@ func (x *TrafficRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficRefusal.ProtoReflect.Descriptor instead.
 func (*TrafficRefusal) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{4}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *TrafficRefusal) GetKind() TrafficRefusal_Kind {
@@ -544,7 +743,7 @@ type SilentNode struct {
 
 func (x *SilentNode) Reset() {
 	*x = SilentNode{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[5]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -556,7 +755,7 @@ func (x *SilentNode) String() string {
 func (*SilentNode) ProtoMessage() {}
 
 func (x *SilentNode) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[5]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -569,7 +768,7 @@ func (x *SilentNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SilentNode.ProtoReflect.Descriptor instead.
 func (*SilentNode) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{5}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SilentNode) GetNode() string {
@@ -597,7 +796,7 @@ type TrafficMapRequest struct {
 
 func (x *TrafficMapRequest) Reset() {
 	*x = TrafficMapRequest{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[6]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +808,7 @@ func (x *TrafficMapRequest) String() string {
 func (*TrafficMapRequest) ProtoMessage() {}
 
 func (x *TrafficMapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[6]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +821,7 @@ func (x *TrafficMapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficMapRequest.ProtoReflect.Descriptor instead.
 func (*TrafficMapRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{6}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TrafficMapRequest) GetAt() string {
@@ -663,7 +862,7 @@ type TrafficMapResponse struct {
 
 func (x *TrafficMapResponse) Reset() {
 	*x = TrafficMapResponse{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[7]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -675,7 +874,7 @@ func (x *TrafficMapResponse) String() string {
 func (*TrafficMapResponse) ProtoMessage() {}
 
 func (x *TrafficMapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[7]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -688,7 +887,7 @@ func (x *TrafficMapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficMapResponse.ProtoReflect.Descriptor instead.
 func (*TrafficMapResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TrafficMapResponse) GetAt() *Moment {
@@ -760,7 +959,7 @@ type EmptyService struct {
 
 func (x *EmptyService) Reset() {
 	*x = EmptyService{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -772,7 +971,7 @@ func (x *EmptyService) String() string {
 func (*EmptyService) ProtoMessage() {}
 
 func (x *EmptyService) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[8]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -785,7 +984,7 @@ func (x *EmptyService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EmptyService.ProtoReflect.Descriptor instead.
 func (*EmptyService) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EmptyService) GetName() string {
@@ -820,7 +1019,7 @@ type TrafficParty struct {
 
 func (x *TrafficParty) Reset() {
 	*x = TrafficParty{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +1031,7 @@ func (x *TrafficParty) String() string {
 func (*TrafficParty) ProtoMessage() {}
 
 func (x *TrafficParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[9]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +1044,7 @@ func (x *TrafficParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficParty.ProtoReflect.Descriptor instead.
 func (*TrafficParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TrafficParty) GetName() string {
@@ -895,7 +1094,7 @@ type TrafficLine struct {
 
 func (x *TrafficLine) Reset() {
 	*x = TrafficLine{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -907,7 +1106,7 @@ func (x *TrafficLine) String() string {
 func (*TrafficLine) ProtoMessage() {}
 
 func (x *TrafficLine) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[10]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -920,7 +1119,7 @@ func (x *TrafficLine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrafficLine.ProtoReflect.Descriptor instead.
 func (*TrafficLine) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TrafficLine) GetFrom() uint32 {
@@ -1030,7 +1229,7 @@ type ExplainTrafficRequest struct {
 
 func (x *ExplainTrafficRequest) Reset() {
 	*x = ExplainTrafficRequest{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1042,7 +1241,7 @@ func (x *ExplainTrafficRequest) String() string {
 func (*ExplainTrafficRequest) ProtoMessage() {}
 
 func (x *ExplainTrafficRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[11]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1055,7 +1254,7 @@ func (x *ExplainTrafficRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainTrafficRequest.ProtoReflect.Descriptor instead.
 func (*ExplainTrafficRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ExplainTrafficRequest) GetFrom() string {
@@ -1145,7 +1344,7 @@ type ExplainTrafficResponse struct {
 
 func (x *ExplainTrafficResponse) Reset() {
 	*x = ExplainTrafficResponse{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1157,7 +1356,7 @@ func (x *ExplainTrafficResponse) String() string {
 func (*ExplainTrafficResponse) ProtoMessage() {}
 
 func (x *ExplainTrafficResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[12]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1170,7 +1369,7 @@ func (x *ExplainTrafficResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainTrafficResponse.ProtoReflect.Descriptor instead.
 func (*ExplainTrafficResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ExplainTrafficResponse) GetFrom() string {
@@ -1292,7 +1491,7 @@ type PolicySource struct {
 
 func (x *PolicySource) Reset() {
 	*x = PolicySource{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1304,7 +1503,7 @@ func (x *PolicySource) String() string {
 func (*PolicySource) ProtoMessage() {}
 
 func (x *PolicySource) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[13]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1317,7 +1516,7 @@ func (x *PolicySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySource.ProtoReflect.Descriptor instead.
 func (*PolicySource) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PolicySource) GetRef() *eventpb.PolicyRef {
@@ -1368,7 +1567,7 @@ type PolicyMark struct {
 
 func (x *PolicyMark) Reset() {
 	*x = PolicyMark{}
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1579,7 @@ func (x *PolicyMark) String() string {
 func (*PolicyMark) ProtoMessage() {}
 
 func (x *PolicyMark) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_traffic_proto_msgTypes[14]
+	mi := &file_api_varve_v1_traffic_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1592,7 @@ func (x *PolicyMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyMark.ProtoReflect.Descriptor instead.
 func (*PolicyMark) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_traffic_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PolicyMark) GetFirst() uint32 {
@@ -1428,12 +1627,27 @@ var File_api_varve_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/varve/v1/traffic.proto\x12\bvarve.v1\x1a\x18api/varve/v1/audit.proto\x1a\x17api/varve/v1/flow.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"p\n" +
+	"\x1aapi/varve/v1/traffic.proto\x12\bvarve.v1\x1a\x18api/varve/v1/audit.proto\x1a\x17api/varve/v1/flow.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"8\n" +
+	"\x12GetWorkloadRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
+	"\x02at\x18\x02 \x01(\tR\x02at\"\x9b\x01\n" +
+	"\x13GetWorkloadResponse\x12 \n" +
+	"\x02at\x18\x01 \x01(\v2\x10.varve.v1.MomentR\x02at\x12.\n" +
+	"\x06groups\x18\x02 \x03(\v2\x16.varve.v1.WorkloadPodsR\x06groups\x122\n" +
+	"\bpolicies\x18\x03 \x03(\v2\x16.varve.v1.PolicySourceR\bpolicies\"\x7f\n" +
+	"\fWorkloadPods\x12\x12\n" +
+	"\x04pods\x18\x01 \x03(\tR\x04pods\x12\x16\n" +
+	"\x06labels\x18\x02 \x03(\tR\x06labels\x12\x1a\n" +
+	"\bpolicies\x18\x03 \x03(\tR\bpolicies\x12'\n" +
+	"\x0fhidden_policies\x18\x04 \x01(\rR\x0ehiddenPolicies\"\x90\x01\n" +
 	"\x0fTimelineRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x14\n" +
 	"\x05parts\x18\x03 \x01(\rR\x05parts\x12\x1b\n" +
-	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"\x8a\x03\n" +
+	"\tthis_node\x18\x04 \x01(\bR\bthisNode\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x05 \x03(\tR\n" +
+	"namespaces\"\xc6\x03\n" +
 	"\x10TimelineResponse\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1446,7 +1660,9 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x06silent\x18\a \x03(\v2\x14.varve.v1.SilentNodeR\x06silent\x12'\n" +
 	"\x0fchanges_omitted\x18\x0f \x01(\x04R\x0echangesOmitted\x12\x1f\n" +
 	"\vleader_lost\x18\x10 \x01(\tR\n" +
-	"leaderLost\"Y\n" +
+	"leaderLost\x12(\n" +
+	"\rof_namespaces\x18\x11 \x01(\bH\x00R\fofNamespaces\x88\x01\x01B\x10\n" +
+	"\x0e_of_namespaces\"Y\n" +
 	"\vTrafficPart\x12\x18\n" +
 	"\aallowed\x18\x01 \x01(\x04R\aallowed\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\x04R\arefused\x12\x16\n" +
@@ -1561,7 +1777,9 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x0eTrafficService\x12F\n" +
 	"\bTimeline\x12\x19.varve.v1.TimelineRequest\x1a\x1a.varve.v1.TimelineResponse\"\x03\x90\x02\x01\x12E\n" +
 	"\x03Map\x12\x1b.varve.v1.TrafficMapRequest\x1a\x1c.varve.v1.TrafficMapResponse\"\x03\x90\x02\x01\x12Q\n" +
-	"\aExplain\x12\x1f.varve.v1.ExplainTrafficRequest\x1a .varve.v1.ExplainTrafficResponse\"\x03\x90\x02\x01B1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
+	"\aExplain\x12\x1f.varve.v1.ExplainTrafficRequest\x1a .varve.v1.ExplainTrafficResponse\"\x03\x90\x02\x012Z\n" +
+	"\x0fWorkloadService\x12G\n" +
+	"\x03Get\x12\x1c.varve.v1.GetWorkloadRequest\x1a\x1d.varve.v1.GetWorkloadResponse\"\x03\x90\x02\x01B1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
 
 var (
 	file_api_varve_v1_traffic_proto_rawDescOnce sync.Once
@@ -1576,69 +1794,77 @@ func file_api_varve_v1_traffic_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_traffic_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_varve_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_api_varve_v1_traffic_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(TrafficRefusal_Kind)(0),       // 0: varve.v1.TrafficRefusal.Kind
 	(TrafficParty_Kind)(0),         // 1: varve.v1.TrafficParty.Kind
-	(*TimelineRequest)(nil),        // 2: varve.v1.TimelineRequest
-	(*TimelineResponse)(nil),       // 3: varve.v1.TimelineResponse
-	(*TrafficPart)(nil),            // 4: varve.v1.TrafficPart
-	(*TrafficBreak)(nil),           // 5: varve.v1.TrafficBreak
-	(*TrafficRefusal)(nil),         // 6: varve.v1.TrafficRefusal
-	(*SilentNode)(nil),             // 7: varve.v1.SilentNode
-	(*TrafficMapRequest)(nil),      // 8: varve.v1.TrafficMapRequest
-	(*TrafficMapResponse)(nil),     // 9: varve.v1.TrafficMapResponse
-	(*EmptyService)(nil),           // 10: varve.v1.EmptyService
-	(*TrafficParty)(nil),           // 11: varve.v1.TrafficParty
-	(*TrafficLine)(nil),            // 12: varve.v1.TrafficLine
-	(*ExplainTrafficRequest)(nil),  // 13: varve.v1.ExplainTrafficRequest
-	(*ExplainTrafficResponse)(nil), // 14: varve.v1.ExplainTrafficResponse
-	(*PolicySource)(nil),           // 15: varve.v1.PolicySource
-	(*PolicyMark)(nil),             // 16: varve.v1.PolicyMark
-	(*AuditEvent)(nil),             // 17: varve.v1.AuditEvent
-	(*RequestQuestion)(nil),        // 18: varve.v1.RequestQuestion
-	(*Moment)(nil),                 // 19: varve.v1.Moment
-	(*WhyResponse)(nil),            // 20: varve.v1.WhyResponse
-	(*Flow)(nil),                   // 21: varve.v1.Flow
-	(*AuditFlip)(nil),              // 22: varve.v1.AuditFlip
-	(*eventpb.PolicyRef)(nil),      // 23: varve.event.v1.PolicyRef
+	(*GetWorkloadRequest)(nil),     // 2: varve.v1.GetWorkloadRequest
+	(*GetWorkloadResponse)(nil),    // 3: varve.v1.GetWorkloadResponse
+	(*WorkloadPods)(nil),           // 4: varve.v1.WorkloadPods
+	(*TimelineRequest)(nil),        // 5: varve.v1.TimelineRequest
+	(*TimelineResponse)(nil),       // 6: varve.v1.TimelineResponse
+	(*TrafficPart)(nil),            // 7: varve.v1.TrafficPart
+	(*TrafficBreak)(nil),           // 8: varve.v1.TrafficBreak
+	(*TrafficRefusal)(nil),         // 9: varve.v1.TrafficRefusal
+	(*SilentNode)(nil),             // 10: varve.v1.SilentNode
+	(*TrafficMapRequest)(nil),      // 11: varve.v1.TrafficMapRequest
+	(*TrafficMapResponse)(nil),     // 12: varve.v1.TrafficMapResponse
+	(*EmptyService)(nil),           // 13: varve.v1.EmptyService
+	(*TrafficParty)(nil),           // 14: varve.v1.TrafficParty
+	(*TrafficLine)(nil),            // 15: varve.v1.TrafficLine
+	(*ExplainTrafficRequest)(nil),  // 16: varve.v1.ExplainTrafficRequest
+	(*ExplainTrafficResponse)(nil), // 17: varve.v1.ExplainTrafficResponse
+	(*PolicySource)(nil),           // 18: varve.v1.PolicySource
+	(*PolicyMark)(nil),             // 19: varve.v1.PolicyMark
+	(*Moment)(nil),                 // 20: varve.v1.Moment
+	(*AuditEvent)(nil),             // 21: varve.v1.AuditEvent
+	(*RequestQuestion)(nil),        // 22: varve.v1.RequestQuestion
+	(*WhyResponse)(nil),            // 23: varve.v1.WhyResponse
+	(*Flow)(nil),                   // 24: varve.v1.Flow
+	(*AuditFlip)(nil),              // 25: varve.v1.AuditFlip
+	(*eventpb.PolicyRef)(nil),      // 26: varve.event.v1.PolicyRef
 }
 var file_api_varve_v1_traffic_proto_depIdxs = []int32{
-	4,  // 0: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
-	17, // 1: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
-	5,  // 2: varve.v1.TimelineResponse.breaks:type_name -> varve.v1.TrafficBreak
-	7,  // 3: varve.v1.TimelineResponse.silent:type_name -> varve.v1.SilentNode
-	6,  // 4: varve.v1.TrafficBreak.refusal:type_name -> varve.v1.TrafficRefusal
-	0,  // 5: varve.v1.TrafficRefusal.kind:type_name -> varve.v1.TrafficRefusal.Kind
-	18, // 6: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
-	19, // 7: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
-	11, // 8: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
-	12, // 9: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
-	7,  // 10: varve.v1.TrafficMapResponse.silent:type_name -> varve.v1.SilentNode
-	10, // 11: varve.v1.TrafficMapResponse.empty_services:type_name -> varve.v1.EmptyService
-	1,  // 12: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
-	6,  // 13: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
-	20, // 14: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
-	15, // 15: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
-	15, // 16: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
-	21, // 17: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
-	6,  // 18: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
-	21, // 19: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
-	22, // 20: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
-	22, // 21: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
-	23, // 22: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
-	16, // 23: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
-	2,  // 24: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
-	8,  // 25: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
-	13, // 26: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
-	3,  // 27: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
-	9,  // 28: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
-	14, // 29: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
-	27, // [27:30] is the sub-list for method output_type
-	24, // [24:27] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	20, // 0: varve.v1.GetWorkloadResponse.at:type_name -> varve.v1.Moment
+	4,  // 1: varve.v1.GetWorkloadResponse.groups:type_name -> varve.v1.WorkloadPods
+	18, // 2: varve.v1.GetWorkloadResponse.policies:type_name -> varve.v1.PolicySource
+	7,  // 3: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
+	21, // 4: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
+	8,  // 5: varve.v1.TimelineResponse.breaks:type_name -> varve.v1.TrafficBreak
+	10, // 6: varve.v1.TimelineResponse.silent:type_name -> varve.v1.SilentNode
+	9,  // 7: varve.v1.TrafficBreak.refusal:type_name -> varve.v1.TrafficRefusal
+	0,  // 8: varve.v1.TrafficRefusal.kind:type_name -> varve.v1.TrafficRefusal.Kind
+	22, // 9: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
+	20, // 10: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
+	14, // 11: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
+	15, // 12: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
+	10, // 13: varve.v1.TrafficMapResponse.silent:type_name -> varve.v1.SilentNode
+	13, // 14: varve.v1.TrafficMapResponse.empty_services:type_name -> varve.v1.EmptyService
+	1,  // 15: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
+	9,  // 16: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
+	23, // 17: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
+	18, // 18: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
+	18, // 19: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
+	24, // 20: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
+	9,  // 21: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
+	24, // 22: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
+	25, // 23: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
+	25, // 24: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
+	26, // 25: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
+	19, // 26: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
+	5,  // 27: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
+	11, // 28: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
+	16, // 29: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
+	2,  // 30: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
+	6,  // 31: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
+	12, // 32: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
+	17, // 33: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
+	3,  // 34: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
+	31, // [31:35] is the sub-list for method output_type
+	27, // [27:31] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_traffic_proto_init() }
@@ -1650,15 +1876,16 @@ func file_api_varve_v1_traffic_proto_init() {
 	file_api_varve_v1_flow_proto_init()
 	file_api_varve_v1_moment_proto_init()
 	file_api_varve_v1_policy_proto_init()
+	file_api_varve_v1_traffic_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_traffic_proto_rawDesc), len(file_api_varve_v1_traffic_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   15,
+			NumMessages:   18,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_api_varve_v1_traffic_proto_goTypes,
 		DependencyIndexes: file_api_varve_v1_traffic_proto_depIdxs,

@@ -25,6 +25,8 @@ const _ = connect.IsAtLeastVersion1_13_0
 const (
 	// TrafficServiceName is the fully-qualified name of the TrafficService service.
 	TrafficServiceName = "varve.v1.TrafficService"
+	// WorkloadServiceName is the fully-qualified name of the WorkloadService service.
+	WorkloadServiceName = "varve.v1.WorkloadService"
 )
 
 // These constants are the fully-qualified names of the RPCs defined in this package. They're
@@ -41,6 +43,8 @@ const (
 	TrafficServiceMapProcedure = "/varve.v1.TrafficService/Map"
 	// TrafficServiceExplainProcedure is the fully-qualified name of the TrafficService's Explain RPC.
 	TrafficServiceExplainProcedure = "/varve.v1.TrafficService/Explain"
+	// WorkloadServiceGetProcedure is the fully-qualified name of the WorkloadService's Get RPC.
+	WorkloadServiceGetProcedure = "/varve.v1.WorkloadService/Get"
 )
 
 // TrafficServiceClient is a client for the varve.v1.TrafficService service.
@@ -179,4 +183,78 @@ func (UnimplementedTrafficServiceHandler) Map(context.Context, *connect.Request[
 
 func (UnimplementedTrafficServiceHandler) Explain(context.Context, *connect.Request[v1.ExplainTrafficRequest]) (*connect.Response[v1.ExplainTrafficResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.TrafficService.Explain is not implemented"))
+}
+
+// WorkloadServiceClient is a client for the varve.v1.WorkloadService service.
+type WorkloadServiceClient interface {
+	// Get returns the labels of a workload's pods at a moment, and the policies that select them.
+	Get(context.Context, *connect.Request[v1.GetWorkloadRequest]) (*connect.Response[v1.GetWorkloadResponse], error)
+}
+
+// NewWorkloadServiceClient constructs a client for the varve.v1.WorkloadService service. By
+// default, it uses the Connect protocol with the binary Protobuf Codec, asks for gzipped responses,
+// and sends uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the
+// connect.WithGRPC() or connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewWorkloadServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) WorkloadServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	workloadServiceMethods := v1.File_api_varve_v1_traffic_proto.Services().ByName("WorkloadService").Methods()
+	return &workloadServiceClient{
+		get: connect.NewClient[v1.GetWorkloadRequest, v1.GetWorkloadResponse](
+			httpClient,
+			baseURL+WorkloadServiceGetProcedure,
+			connect.WithSchema(workloadServiceMethods.ByName("Get")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// workloadServiceClient implements WorkloadServiceClient.
+type workloadServiceClient struct {
+	get *connect.Client[v1.GetWorkloadRequest, v1.GetWorkloadResponse]
+}
+
+// Get calls varve.v1.WorkloadService.Get.
+func (c *workloadServiceClient) Get(ctx context.Context, req *connect.Request[v1.GetWorkloadRequest]) (*connect.Response[v1.GetWorkloadResponse], error) {
+	return c.get.CallUnary(ctx, req)
+}
+
+// WorkloadServiceHandler is an implementation of the varve.v1.WorkloadService service.
+type WorkloadServiceHandler interface {
+	// Get returns the labels of a workload's pods at a moment, and the policies that select them.
+	Get(context.Context, *connect.Request[v1.GetWorkloadRequest]) (*connect.Response[v1.GetWorkloadResponse], error)
+}
+
+// NewWorkloadServiceHandler builds an HTTP handler from the service implementation. It returns the
+// path on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewWorkloadServiceHandler(svc WorkloadServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	workloadServiceMethods := v1.File_api_varve_v1_traffic_proto.Services().ByName("WorkloadService").Methods()
+	workloadServiceGetHandler := connect.NewUnaryHandler(
+		WorkloadServiceGetProcedure,
+		svc.Get,
+		connect.WithSchema(workloadServiceMethods.ByName("Get")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/varve.v1.WorkloadService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case WorkloadServiceGetProcedure:
+			workloadServiceGetHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedWorkloadServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedWorkloadServiceHandler struct{}
+
+func (UnimplementedWorkloadServiceHandler) Get(context.Context, *connect.Request[v1.GetWorkloadRequest]) (*connect.Response[v1.GetWorkloadResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.WorkloadService.Get is not implemented"))
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/internal/feature/tenant"
 )
 
 // Actor is an authenticated caller.
@@ -33,7 +34,16 @@ type Actor struct {
 	MayRestore bool
 
 	scope *eventpb.Scope // what a delegate may append; nil for other roles
+	limit *tenant.Limit  // what a reader sees; nil: everything
 }
+
+// Reader returns an actor who may only read, and only within a limit, unless that is nil.
+func Reader(name string, limit *tenant.Limit) Actor {
+	return Actor{Role: eventpb.Role_ROLE_READER, Name: name, limit: limit}
+}
+
+// LimitFrom returns what the caller of a handler sees; nil: everything.
+func LimitFrom(ctx context.Context) *tenant.Limit { return ActorFrom(ctx).limit }
 
 // Proto converts the actor to the message in events.
 func (a Actor) Proto() *eventpb.Actor {
@@ -49,6 +59,8 @@ type Peer struct {
 	Certificate *x509.Certificate   // nil over the unix socket
 	Shown       []*x509.Certificate // the whole chain, which begins with certificate
 	ReadOnly    bool                // the client has a reader's rights, whatever its certificate allows
+	// Lookup returns the present rights of a client without a certificate, if they can change. It must not block.
+	Lookup func() (Actor, error)
 }
 
 type peerKey struct{}
@@ -186,8 +198,8 @@ func (a Authenticator) Authenticate(h http.Handler) http.Handler {
 		http.Error(w, err.Error(), http.StatusForbidden)
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if p, ok := PeerFrom(r.Context()); ok && p.Certificate != nil {
-			a.serveWithCertificate(w, r, p, serve)
+		if p, ok := PeerFrom(r.Context()); ok && (p.Certificate != nil || p.Lookup != nil) {
+			a.serveWhilePermitted(w, r, p, serve)
 			return
 		}
 		serve(w, r)

@@ -1,6 +1,7 @@
 package access
 
 import (
+	"errors"
 	"cmp"
 	"context"
 	"crypto/tls"
@@ -21,6 +22,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/internal/feature/tenant"
 )
 
 // CertificateOf returns the client's certificate, or nil if c is not a TLS connection.
@@ -62,7 +64,12 @@ func CertificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
 	}
 	a := Actor{Role: known.Role, Name: fmt.Sprintf("tls:name=%s,id=%s", known.Name, id), ID: id}
 	switch known.Role {
-	case eventpb.Role_ROLE_ADMIN, eventpb.Role_ROLE_READER:
+	case eventpb.Role_ROLE_ADMIN:
+		return a, nil
+	case eventpb.Role_ROLE_READER:
+		if known.Scope != nil {
+			a.limit = tenant.Of(known.Scope.ReadNamespaces...)
+		}
 		return a, nil
 	case eventpb.Role_ROLE_DELEGATE:
 		a.scope = known.Scope
@@ -75,31 +82,40 @@ func CertificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
 	}
 }
 
-// certRecheckInterval is how often the server checks whether the certificate of a running call is still valid.
-const certRecheckInterval = time.Second
+// recheckInterval is how often the server checks whether the caller of a running call still has its rights.
+const recheckInterval = time.Second
 
-// serveWithCertificate answers a call over TCP. It ends the call if the certificate becomes invalid meanwhile.
-func (a Authenticator) serveWithCertificate(w http.ResponseWriter, r *http.Request, p *Peer, serve http.HandlerFunc) {
-	c := p.Certificate
-	now := &Peer{Certificate: c, ReadOnly: p.ReadOnly}
+var errNarrowed = connect.NewError(connect.CodePermissionDenied, errors.New("you have lost the right to see a namespace; ask again"))
+
+// serveWhilePermitted answers a caller whose rights can change. It ends the call if the caller loses some meanwhile.
+func (a Authenticator) serveWhilePermitted(w http.ResponseWriter, r *http.Request, p *Peer, serve http.HandlerFunc) {
+	lookup := p.Lookup
+	if p.Certificate != nil {
+		lookup = func() (Actor, error) { return a.LookupCertificate(p.Certificate) }
+	}
+	now := &Peer{Certificate: p.Certificate, ReadOnly: p.ReadOnly, Lookup: p.Lookup}
 	if r.TLS != nil {
 		now.Shown = r.TLS.PeerCertificates
 	}
-	now.Actor, now.err = a.LookupCertificate(c)
+	now.Actor, now.err = lookup()
 	if p.ReadOnly {
-		now.Actor = Actor{Role: eventpb.Role_ROLE_READER, Name: now.Actor.Name, ID: now.Actor.ID}
+		now.Actor = Actor{Role: eventpb.Role_ROLE_READER, Name: now.Actor.Name, ID: now.Actor.ID, limit: now.Actor.limit}
 	}
 	ctx, end := context.WithCancelCause(WithPeer(r.Context(), now))
 	defer end(nil)
 	var look *time.Timer
 	look = time.AfterFunc(time.Hour, func() {
-		if _, err := a.LookupCertificate(c); err != nil {
+		actor, err := lookup()
+		switch {
+		case err != nil:
 			end(err)
-		} else if ctx.Err() == nil { // Stop has no effect while this function runs
-			look.Reset(certRecheckInterval)
+		case !actor.limit.Covers(now.Actor.limit):
+			end(errNarrowed)
+		case ctx.Err() == nil: // Stop has no effect while this function runs
+			look.Reset(recheckInterval)
 		}
 	})
-	look.Reset(certRecheckInterval) // start the timer only now, because the function uses the variable
+	look.Reset(recheckInterval) // start the timer only now, because the function uses the variable
 	defer look.Stop()
 	serve(w, r.WithContext(ctx))
 }
@@ -114,11 +130,16 @@ var forDelegates = []string{
 	varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceDeleteProcedure,
 }
 
+// ForTenants are the methods that a reader with a limit may call. Each needs a filter in server/internal/redact.
+var ForTenants = []string{}
+
 // Permit returns an error if an actor may not call a method.
 func (a Authenticator) Permit(actor Actor, procedure string) error {
 	isNode, forNodes := actor.Role == eventpb.Role_ROLE_NODE, strings.HasPrefix(procedure, PeerService)
 	method := path.Base(procedure)
 	switch {
+	case actor.limit != nil && !slices.Contains(ForTenants, procedure):
+		return Denied("you see only %s, so you may not call %s; you may use `audit why`, `observe`, `audit replay` and `ui`", actor.limit, method)
 	case forNodes && !isNode:
 		return Denied("only nodes of the cluster may call %s", method)
 	case forNodes, ReadsOnly(procedure):
@@ -127,6 +148,8 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 		return Denied("nodes may not call %s", method)
 	case actor.Role == eventpb.Role_ROLE_READER && actor.ID != "":
 		return Denied("you may only read: %s needs the certificate of an admin", method)
+	case actor.Role == eventpb.Role_ROLE_READER && !strings.HasPrefix(actor.Name, "unix:"):
+		return Denied("you may only read: %s needs the rights of an admin", method)
 	case actor.Role == eventpb.Role_ROLE_READER:
 		return Denied("you may only read: to call %s, run as root or join the group %q", method, a.Group)
 	case actor.Role == eventpb.Role_ROLE_DELEGATE && !slices.Contains(forDelegates, procedure):
