@@ -18,10 +18,10 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/internal/feature/tenant"
 )
 
 // Actor is an authenticated caller.

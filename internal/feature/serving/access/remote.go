@@ -1,11 +1,11 @@
 package access
 
 import (
-	"errors"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -20,9 +20,9 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/internal/feature/tenant"
 )
 
 // CertificateOf returns the client's certificate, or nil if c is not a TLS connection.
