@@ -27,7 +27,7 @@ var serviceNames = []string{
 	varvev1connect.NodeServiceName, varvev1connect.FQDNServiceName, varvev1connect.HTTPServiceName, varvev1connect.SnapshotServiceName,
 	varvev1connect.ClusterServiceName, varvev1connect.PeerServiceName, varvev1connect.ClusterMeshServiceName,
 	varvev1connect.CertificateServiceName, varvev1connect.TrafficServiceName, varvev1connect.ServiceServiceName,
-	varvev1connect.WhatIfServiceName, varvev1connect.BGPServiceName, varvev1connect.TableServiceName,
+	varvev1connect.WhatIfServiceName, varvev1connect.BGPServiceName, varvev1connect.TableServiceName, varvev1connect.WorkloadServiceName,
 	observerconnect.ObserverName, peerconnect.PeerName,
 }
 
@@ -62,6 +62,7 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	mux.Handle(varvev1connect.NewWhatIfServiceHandler(w.services.whatIf, opts))
 	mux.Handle(varvev1connect.NewBGPServiceHandler(w.services.bgp, opts))
 	mux.Handle(varvev1connect.NewTrafficServiceHandler(w.services.traffic, opts))
+	mux.Handle(varvev1connect.NewWorkloadServiceHandler(w.services.workload, opts))
 	mux.Handle(varvev1connect.NewTableServiceHandler(w.services.table, opts))
 
 	if c.Members != nil || c.Archive {

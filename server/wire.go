@@ -43,6 +43,7 @@ import (
 	"github.com/varve-net/varve/server/internal/services/tableapi"
 	"github.com/varve-net/varve/server/internal/services/trafficapi"
 	"github.com/varve-net/varve/server/internal/services/whatifapi"
+	"github.com/varve-net/varve/server/internal/services/workloadapi"
 	"github.com/varve-net/varve/server/internal/states"
 	"github.com/varve-net/varve/server/internal/witnesses"
 	"github.com/varve-net/varve/server/internal/workers"
@@ -156,6 +157,7 @@ type services struct {
 	audit       *auditapi.Service
 	bgp         *bgpapi.Service
 	traffic     *trafficapi.Service
+	workload    *workloadapi.Service
 	table       *tableapi.Service
 	mesh        *meshapi.Service
 	export      *meshapi.Exporter
@@ -315,6 +317,7 @@ func (s *services) wireFlows(c Config, p *shared) {
 		Namer:      p.namer,
 		Outages:    &outages.Finder{Flows: c.Flows, Auditor: p.auditor, States: p.states},
 	}
+	s.workload = &workloadapi.Service{States: p.states}
 	s.table = &tableapi.Service{Cluster: c.Cluster, States: p.states, Records: p.records, AllNodes: p.allNodes}
 }
 

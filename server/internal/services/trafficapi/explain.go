@@ -220,20 +220,12 @@ func (s *Service) previousPolicy(ctx context.Context, why *audit.Why) *varvev1.P
 	if source == nil {
 		return nil
 	}
-	return sourceProto(source)
+	return convert.PolicySource(source)
 }
 
 func sourceProtos(all []*traffic.Source) (out []*varvev1.PolicySource) {
 	for _, s := range all {
-		out = append(out, sourceProto(s))
-	}
-	return out
-}
-
-func sourceProto(s *traffic.Source) *varvev1.PolicySource {
-	out := &varvev1.PolicySource{Ref: s.Ref.PB(), Name: s.Ref.String(), Revision: uint64(s.Revision), Yaml: s.YAML}
-	for _, m := range s.Marks {
-		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: uint32(m.First), Last: uint32(m.Last), Allows: m.Allows, Text: m.Text})
+		out = append(out, convert.PolicySource(s))
 	}
 	return out
 }
