@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"net"
 	"net/http"
+	"regexp"
 	"strings"
 	"sync"
 	"time"
@@ -26,7 +27,7 @@ var built embed.FS
 var (
 	readMethods = []string{
 		"AgentService/Status", "TrafficService/Timeline", "TrafficService/Map", "TrafficService/Explain", "AuditService/Replay",
-		"AuditService/Why", "FlowService/Observe",
+		"AuditService/Why", "FlowService/Observe", "WorkloadService/Get",
 	}
 	writeMethods = []string{"PolicyService/Apply"}
 )
@@ -146,7 +147,20 @@ func Loopback(address string) bool {
 	return host == "localhost" || ip != nil && ip.IsLoopback()
 }
 
+// namespaceName matches the name of a namespace. Such a name needs no escaping in a URL or in HTML.
+var namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+
+// login starts a session. With "&namespace=shop" after the link, the page opens with that namespace chosen.
 func (s *Server) login(w http.ResponseWriter, r *http.Request) {
+	target := "/"
+	namespace := r.FormValue("namespace")
+	if namespace != "" {
+		if !namespaceName.MatchString(namespace) {
+			http.Error(w, "The namespace in this link is invalid. Use at most 63 lower-case letters, digits and hyphens.", http.StatusBadRequest)
+			return
+		}
+		target += "#ns=" + namespace
+	}
 	s.mu.Lock()
 	link, ok := find(s.links, r.FormValue("token"), s.now())
 	var session string
@@ -164,7 +178,8 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) {
 	// The page loads the next one by itself, since after an HTTP redirect the browser would not send the
 	// cookie: the link was opened by another program, and for SameSite=Strict that is another site.
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
-	_, _ = w.Write([]byte(`<!doctype html><meta http-equiv="refresh" content="0; url=/"><title>varve</title><link rel="icon" href="/icon.svg"><a href="/">Go on</a>`))
+	_, _ = w.Write([]byte(`<!doctype html><meta http-equiv="refresh" content="0; url=` + target + `"><title>varve</title>` +
+		`<link rel="icon" href="/icon.svg"><a href="` + target + `">Go on</a>`))
 }
 
 // withSession answers a browser that has a session, with the handler for its rights. Others get an error.

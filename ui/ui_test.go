@@ -90,6 +90,10 @@ func TestWhoGetsIn(t *testing.T) {
 	old := s.Link(Rights{API: api})
 	now = now.Add(linkTime)
 	expect("an old link", 401, "GET", old, nil)
+	if page := expect("a link with a namespace", 200, "GET", s.Link(Rights{API: api})+"&namespace=shop", nil); !strings.Contains(page, `url=/#ns=shop"`) {
+		t.Errorf("a link with a namespace leads to %q", page)
+	}
+	expect("a link with an invalid namespace", 400, "GET", s.Link(Rights{API: api})+"&namespace=a%22b", nil)
 	expect("a link", 200, "GET", s.Link(Rights{API: api}), nil)
 	if page := expect("the page", 200, "GET", "/", nil); !strings.Contains(page, "app.js") {
 		t.Errorf("the page is %q", page)

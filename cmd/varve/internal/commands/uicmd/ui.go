@@ -18,7 +18,9 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server"
 	"github.com/varve-net/varve/ui"
 )
@@ -44,7 +46,7 @@ To see another node, name it with --server or --context, or forward the port: "s
 12000:127.0.0.1:12000 NODE". With --log the web UI shows an archive. If a node's agent
 runs with --ui-serve-addr, the node serves the web UI itself, and "varve ui link" prints
 its URL.`,
-		Example: "  varve ui\n  varve ui --listen 127.0.0.1:8080 --allow-changes\n  varve ui --log /var/lib/varve",
+		Example: "  varve ui\n  varve ui -n shop\n  varve ui --listen 127.0.0.1:8080 --allow-changes\n  varve ui --log /var/lib/varve",
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return serve(cmd, conn, out, listen, changes, "")
@@ -53,13 +55,31 @@ its URL.`,
 	cmd.Flags().StringVar(&listen, "listen", defaultUI, "address of this machine to serve the web UI on")
 	cmd.Flags().BoolVar(&changes, "allow-changes", false, "let the web UI apply policies, with your permissions")
 	cmd.AddCommand(uiLinkCommand(conn, out), demoCommand(conn, out))
+	namespaced.WithFlag(conn, out, cmd, "")
+	cmd.Flags().Lookup("namespace").Usage = "open the web UI with this namespace chosen"
 	return cmd
+}
+
+// namespaceParameter returns the end of a login URL that chooses the namespace of the flag -n; "" if there is none.
+func namespaceParameter(cmd *cobra.Command) (string, error) {
+	flag := cmd.Flags().Lookup("namespace")
+	if flag == nil || flag.Value.String() == "" {
+		return "", nil
+	}
+	if err := policy.CheckNamespace(flag.Value.String()); err != nil {
+		return "", exit.Usagef("--namespace: %v", err)
+	}
+	return "&namespace=" + flag.Value.String(), nil
 }
 
 // serve serves the web UI until the command is stopped. It prints intro before the first link.
 func serve(cmd *cobra.Command, conn *connection.Connection, out *output.Printer, listen string, changes bool, intro string) error {
 	if !ui.Loopback(listen) {
 		return exit.Usagef("--listen %s: the page is not encrypted, so it works only on this machine; give 127.0.0.1:PORT, and use `ssh -L` from others", listen)
+	}
+	namespace, err := namespaceParameter(cmd)
+	if err != nil {
+		return err
 	}
 	client, err := conn.Dial(cmd.Context())
 	if err != nil {
@@ -73,7 +93,7 @@ func serve(cmd *cobra.Command, conn *connection.Connection, out *output.Printer,
 		return fmt.Errorf("--listen: %w", err)
 	}
 	page, rights := ui.New(l.Addr().String(), false), ui.Rights{API: client.Proxy(), Changes: changes}
-	link := func() { fmt.Fprintf(out.Stdout, "http://%s%s\n", l.Addr(), page.Link(rights)) }
+	link := func() { fmt.Fprintf(out.Stdout, "http://%s%s%s\n", l.Addr(), page.Link(rights), namespace) }
 	fmt.Fprintln(out.Stderr, intro+"Open this link in a browser. Press Enter for a new link, Ctrl-C to stop.")
 	link()
 	go func() {
