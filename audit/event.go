@@ -315,7 +315,7 @@ func credentialText(c *eventpb.CredentialIssued) string {
 		text += " to " + c.Name
 	}
 	if c.Scope != nil {
-		text += ", who may change " + phrase.Scope(c.Scope.Namespaces, c.Scope.Streams)
+		text += ", who " + phrase.Rights(c.Scope)
 	}
 	if c.ExpiresUnixNs != 0 {
 		text += ", until " + timeText(c.ExpiresUnixNs)

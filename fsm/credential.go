@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -24,7 +25,7 @@ type Credential struct {
 	ExpiresNS  int64    // nanoseconds since the Unix epoch; 0: never
 	Worker     bool     // a node that joins with it never votes
 	Revision   log.Revision
-	// Scope says what a delegate may append; nil for other roles. Do not change it.
+	// Scope says what a delegate may append, or what a reader sees; else it is nil. Do not change it.
 	Scope *eventpb.Scope
 }
 
@@ -134,8 +135,13 @@ const maxScope = 64
 
 // CheckScope returns an error unless a credential with the role may have the scope.
 func CheckScope(role eventpb.Role, s *eventpb.Scope) error {
-	switch namespaces, streams := len(s.GetNamespaces()), len(s.GetStreams()); {
-	case role != eventpb.Role_ROLE_DELEGATE && s != nil:
+	namespaces, streams, seen := len(s.GetNamespaces()), len(s.GetStreams()), len(s.GetReadNamespaces())
+	switch {
+	case seen > 0 && (role != eventpb.Role_ROLE_READER || namespaces+streams > 0):
+		return errors.New("scope: only a reader has read_namespaces, and then nothing else")
+	case seen > maxScope:
+		return fmt.Errorf("scope: %d namespaces, at most %d are allowed; make several certificates", seen, maxScope)
+	case role != eventpb.Role_ROLE_DELEGATE && s != nil && seen == 0:
 		return fmt.Errorf("scope: only a delegate has one, but the role is %v", role)
 	case role == eventpb.Role_ROLE_DELEGATE && namespaces+streams == 0:
 		return errors.New("scope: a delegate needs at least one namespace or stream")
@@ -143,7 +149,7 @@ func CheckScope(role eventpb.Role, s *eventpb.Scope) error {
 		return fmt.Errorf("scope: %d namespaces and %d streams, at most %d of each are allowed; make several certificates", namespaces, streams, maxScope)
 	}
 	var errs []error
-	for _, name := range s.GetNamespaces() {
+	for _, name := range slices.Concat(s.GetNamespaces(), s.GetReadNamespaces()) {
 		errs = append(errs, policy.CheckNamespace(name))
 	}
 	for _, name := range s.GetStreams() {
@@ -165,6 +171,9 @@ func canonCredential(b []byte, x *Credential) []byte {
 	if x.Scope != nil { // other roles keep the digests of earlier releases
 		b = appendString(b, strings.Join(x.Scope.Namespaces, " "))
 		b = appendString(b, strings.Join(x.Scope.Streams, " "))
+	}
+	if seen := x.Scope.GetReadNamespaces(); len(seen) > 0 {
+		b = appendString(b, strings.Join(seen, " "))
 	}
 	return appendUint(b, uint64(x.Revision))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/integrations/hubble/peer/peerconnect"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/middleware"
+	"github.com/varve-net/varve/server/internal/redact"
 	"github.com/varve-net/varve/server/internal/services/logapi"
 )
 
@@ -42,7 +43,7 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 			return []connect.HandlerOption{connect.WithReadMaxBytes(middleware.MaxRequestBytes)}
 		}),
 		connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{}),
-		connect.WithInterceptors(middleware.Stopping{Streams: streams}, w.shared.guard.Interceptor()),
+		connect.WithInterceptors(middleware.Stopping{Streams: streams}, redact.Interceptor{}, w.shared.guard.Interceptor()),
 	)
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewLogServiceHandler(w.services.log, opts))
@@ -91,5 +92,5 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	} else if c.Node == recorded.Node {
 		routes = middleware.RefuseInRecorder(mux)
 	}
-	return middleware.PlainContentType(middleware.LimitMessages(middleware.JSONLines(logapi.FlushOnRequest(routes))))
+	return middleware.PlainContentType(redact.RefuseOthers(middleware.LimitMessages(middleware.JSONLines(logapi.FlushOnRequest(routes)))))
 }

@@ -32,6 +32,21 @@ func Scope(namespaces, streams []string) string {
 	return strings.Join(parts, " and ")
 }
 
+// limits is the part of eventpb.Scope that [Rights] reads.
+type limits interface {
+	GetNamespaces() []string
+	GetStreams() []string
+	GetReadNamespaces() []string
+}
+
+// Rights says what the owner of a credential with a scope may do: "may change policies in shop", "sees only shop".
+func Rights(scope limits) string {
+	if seen := scope.GetReadNamespaces(); len(seen) > 0 {
+		return "sees only " + strings.Join(seen, ", ")
+	}
+	return "may change " + Scope(scope.GetNamespaces(), scope.GetStreams())
+}
+
 // List joins the first names, and counts the others.
 func List(names []string, most int) string {
 	if len(names) <= most {

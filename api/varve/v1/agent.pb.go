@@ -840,58 +840,6 @@ func (x *StatusResponse) GetLimit() *ReaderLimit {
 	return nil
 }
 
-type ReaderLimit struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Namespaces    []string               `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	AllNamespaces bool                   `protobuf:"varint,2,opt,name=all_namespaces,json=allNamespaces,proto3" json:"all_namespaces,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ReaderLimit) Reset() {
-	*x = ReaderLimit{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ReaderLimit) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ReaderLimit) ProtoMessage() {}
-
-func (x *ReaderLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ReaderLimit.ProtoReflect.Descriptor instead.
-func (*ReaderLimit) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *ReaderLimit) GetNamespaces() []string {
-	if x != nil {
-		return x.Namespaces
-	}
-	return nil
-}
-
-func (x *ReaderLimit) GetAllNamespaces() bool {
-	if x != nil {
-		return x.AllNamespaces
-	}
-	return false
-}
-
 // FlowStoreStatus is the status of the node's flow record.
 type FlowStoreStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -909,7 +857,7 @@ type FlowStoreStatus struct {
 
 func (x *FlowStoreStatus) Reset() {
 	*x = FlowStoreStatus{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -921,7 +869,7 @@ func (x *FlowStoreStatus) String() string {
 func (*FlowStoreStatus) ProtoMessage() {}
 
 func (x *FlowStoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -934,7 +882,7 @@ func (x *FlowStoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowStoreStatus.ProtoReflect.Descriptor instead.
 func (*FlowStoreStatus) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FlowStoreStatus) GetFromUnixNs() int64 {
@@ -1008,7 +956,7 @@ type DriftStatus struct {
 
 func (x *DriftStatus) Reset() {
 	*x = DriftStatus{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1020,7 +968,7 @@ func (x *DriftStatus) String() string {
 func (*DriftStatus) ProtoMessage() {}
 
 func (x *DriftStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1033,7 +981,7 @@ func (x *DriftStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriftStatus.ProtoReflect.Descriptor instead.
 func (*DriftStatus) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DriftStatus) GetFound() uint64 {
@@ -1088,7 +1036,7 @@ type DriftCount struct {
 
 func (x *DriftCount) Reset() {
 	*x = DriftCount{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1100,7 +1048,7 @@ func (x *DriftCount) String() string {
 func (*DriftCount) ProtoMessage() {}
 
 func (x *DriftCount) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1113,7 +1061,7 @@ func (x *DriftCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DriftCount.ProtoReflect.Descriptor instead.
 func (*DriftCount) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DriftCount) GetKind() string {
@@ -1144,7 +1092,7 @@ type Drift struct {
 
 func (x *Drift) Reset() {
 	*x = Drift{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1104,7 @@ func (x *Drift) String() string {
 func (*Drift) ProtoMessage() {}
 
 func (x *Drift) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1117,7 @@ func (x *Drift) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Drift.ProtoReflect.Descriptor instead.
 func (*Drift) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Drift) GetTimeUnixNs() int64 {
@@ -1220,7 +1168,7 @@ type TableStatus struct {
 
 func (x *TableStatus) Reset() {
 	*x = TableStatus{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1180,7 @@ func (x *TableStatus) String() string {
 func (*TableStatus) ProtoMessage() {}
 
 func (x *TableStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1193,7 @@ func (x *TableStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TableStatus.ProtoReflect.Descriptor instead.
 func (*TableStatus) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TableStatus) GetName() string {
@@ -1296,7 +1244,7 @@ type Difference struct {
 
 func (x *Difference) Reset() {
 	*x = Difference{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1256,7 @@ func (x *Difference) String() string {
 func (*Difference) ProtoMessage() {}
 
 func (x *Difference) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1269,7 @@ func (x *Difference) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Difference.ProtoReflect.Descriptor instead.
 func (*Difference) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Difference) GetTable() string {
@@ -1375,7 +1323,7 @@ type DumpRequest struct {
 
 func (x *DumpRequest) Reset() {
 	*x = DumpRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1335,7 @@ func (x *DumpRequest) String() string {
 func (*DumpRequest) ProtoMessage() {}
 
 func (x *DumpRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1348,7 @@ func (x *DumpRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpRequest.ProtoReflect.Descriptor instead.
 func (*DumpRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *DumpRequest) GetMap() Map {
@@ -1448,7 +1396,7 @@ type DumpResponse struct {
 
 func (x *DumpResponse) Reset() {
 	*x = DumpResponse{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1408,7 @@ func (x *DumpResponse) String() string {
 func (*DumpResponse) ProtoMessage() {}
 
 func (x *DumpResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1421,7 @@ func (x *DumpResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DumpResponse.ProtoReflect.Descriptor instead.
 func (*DumpResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DumpResponse) GetEndpoints() []*EndpointRow {
@@ -1552,7 +1500,7 @@ type MapTable struct {
 
 func (x *MapTable) Reset() {
 	*x = MapTable{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1512,7 @@ func (x *MapTable) String() string {
 func (*MapTable) ProtoMessage() {}
 
 func (x *MapTable) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1525,7 @@ func (x *MapTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapTable.ProtoReflect.Descriptor instead.
 func (*MapTable) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MapTable) GetMap() string {
@@ -1620,7 +1568,7 @@ type MapRow struct {
 
 func (x *MapRow) Reset() {
 	*x = MapRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1632,7 +1580,7 @@ func (x *MapRow) String() string {
 func (*MapRow) ProtoMessage() {}
 
 func (x *MapRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1645,7 +1593,7 @@ func (x *MapRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapRow.ProtoReflect.Descriptor instead.
 func (*MapRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MapRow) GetKey() string {
@@ -1692,7 +1640,7 @@ type FQDNRow struct {
 
 func (x *FQDNRow) Reset() {
 	*x = FQDNRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1704,7 +1652,7 @@ func (x *FQDNRow) String() string {
 func (*FQDNRow) ProtoMessage() {}
 
 func (x *FQDNRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1717,7 +1665,7 @@ func (x *FQDNRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FQDNRow.ProtoReflect.Descriptor instead.
 func (*FQDNRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FQDNRow) GetEndpoint() string {
@@ -1774,7 +1722,7 @@ type FQDNClass struct {
 
 func (x *FQDNClass) Reset() {
 	*x = FQDNClass{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1786,7 +1734,7 @@ func (x *FQDNClass) String() string {
 func (*FQDNClass) ProtoMessage() {}
 
 func (x *FQDNClass) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1799,7 +1747,7 @@ func (x *FQDNClass) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FQDNClass.ProtoReflect.Descriptor instead.
 func (*FQDNClass) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FQDNClass) GetClass() string {
@@ -1849,7 +1797,7 @@ type EndpointRow struct {
 
 func (x *EndpointRow) Reset() {
 	*x = EndpointRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1809,7 @@ func (x *EndpointRow) String() string {
 func (*EndpointRow) ProtoMessage() {}
 
 func (x *EndpointRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1822,7 @@ func (x *EndpointRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndpointRow.ProtoReflect.Descriptor instead.
 func (*EndpointRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *EndpointRow) GetIfindex() uint32 {
@@ -1967,7 +1915,7 @@ type IPCacheRow struct {
 
 func (x *IPCacheRow) Reset() {
 	*x = IPCacheRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +1927,7 @@ func (x *IPCacheRow) String() string {
 func (*IPCacheRow) ProtoMessage() {}
 
 func (x *IPCacheRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +1940,7 @@ func (x *IPCacheRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IPCacheRow.ProtoReflect.Descriptor instead.
 func (*IPCacheRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *IPCacheRow) GetPrefix() string {
@@ -2048,7 +1996,7 @@ type PolicyRow struct {
 
 func (x *PolicyRow) Reset() {
 	*x = PolicyRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2060,7 +2008,7 @@ func (x *PolicyRow) String() string {
 func (*PolicyRow) ProtoMessage() {}
 
 func (x *PolicyRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2073,7 +2021,7 @@ func (x *PolicyRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRow.ProtoReflect.Descriptor instead.
 func (*PolicyRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PolicyRow) GetTable() string {
@@ -2161,7 +2109,7 @@ type ConntrackRow struct {
 
 func (x *ConntrackRow) Reset() {
 	*x = ConntrackRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2173,7 +2121,7 @@ func (x *ConntrackRow) String() string {
 func (*ConntrackRow) ProtoMessage() {}
 
 func (x *ConntrackRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2186,7 +2134,7 @@ func (x *ConntrackRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConntrackRow.ProtoReflect.Descriptor instead.
 func (*ConntrackRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ConntrackRow) GetProtocol() string {
@@ -2255,7 +2203,7 @@ type NATRow struct {
 
 func (x *NATRow) Reset() {
 	*x = NATRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2215,7 @@ func (x *NATRow) String() string {
 func (*NATRow) ProtoMessage() {}
 
 func (x *NATRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2228,7 @@ func (x *NATRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NATRow.ProtoReflect.Descriptor instead.
 func (*NATRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NATRow) GetProtocol() string {
@@ -2350,7 +2298,7 @@ type ClassRow struct {
 
 func (x *ClassRow) Reset() {
 	*x = ClassRow{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2362,7 +2310,7 @@ func (x *ClassRow) String() string {
 func (*ClassRow) ProtoMessage() {}
 
 func (x *ClassRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2375,7 +2323,7 @@ func (x *ClassRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClassRow.ProtoReflect.Descriptor instead.
 func (*ClassRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ClassRow) GetScope() string {
@@ -2407,7 +2355,7 @@ type CountersRequest struct {
 
 func (x *CountersRequest) Reset() {
 	*x = CountersRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2367,7 @@ func (x *CountersRequest) String() string {
 func (*CountersRequest) ProtoMessage() {}
 
 func (x *CountersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2432,7 +2380,7 @@ func (x *CountersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountersRequest.ProtoReflect.Descriptor instead.
 func (*CountersRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 type CountersResponse struct {
@@ -2445,7 +2393,7 @@ type CountersResponse struct {
 
 func (x *CountersResponse) Reset() {
 	*x = CountersResponse{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2457,7 +2405,7 @@ func (x *CountersResponse) String() string {
 func (*CountersResponse) ProtoMessage() {}
 
 func (x *CountersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2470,7 +2418,7 @@ func (x *CountersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CountersResponse.ProtoReflect.Descriptor instead.
 func (*CountersResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CountersResponse) GetCounters() []*Counter {
@@ -2500,7 +2448,7 @@ type Counter struct {
 
 func (x *Counter) Reset() {
 	*x = Counter{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2512,7 +2460,7 @@ func (x *Counter) String() string {
 func (*Counter) ProtoMessage() {}
 
 func (x *Counter) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2525,7 +2473,7 @@ func (x *Counter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counter.ProtoReflect.Descriptor instead.
 func (*Counter) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Counter) GetReason() string {
@@ -2575,7 +2523,7 @@ type MonitorRequest struct {
 
 func (x *MonitorRequest) Reset() {
 	*x = MonitorRequest{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +2535,7 @@ func (x *MonitorRequest) String() string {
 func (*MonitorRequest) ProtoMessage() {}
 
 func (x *MonitorRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +2548,7 @@ func (x *MonitorRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MonitorRequest.ProtoReflect.Descriptor instead.
 func (*MonitorRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *MonitorRequest) GetTypes() []string {
@@ -2657,7 +2605,7 @@ type DatapathEvent struct {
 
 func (x *DatapathEvent) Reset() {
 	*x = DatapathEvent{}
-	mi := &file_api_varve_v1_agent_proto_msgTypes[33]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2669,7 +2617,7 @@ func (x *DatapathEvent) String() string {
 func (*DatapathEvent) ProtoMessage() {}
 
 func (x *DatapathEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_agent_proto_msgTypes[33]
+	mi := &file_api_varve_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2682,7 +2630,7 @@ func (x *DatapathEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DatapathEvent.ProtoReflect.Descriptor instead.
 func (*DatapathEvent) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_api_varve_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DatapathEvent) GetTimeUnixNs() int64 {
@@ -2962,12 +2910,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x05reach\x18\x1a \x01(\v2\x17.varve.v1.ReachResponseR\x05reach\x12\x14\n" +
 	"\x05epoch\x18\x1b \x01(\x04R\x05epoch\x120\n" +
 	"\x05limit\x18\x1c \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x05limit\x88\x01\x01B\b\n" +
-	"\x06_limit\"T\n" +
-	"\vReaderLimit\x12\x1e\n" +
-	"\n" +
-	"namespaces\x18\x01 \x03(\tR\n" +
-	"namespaces\x12%\n" +
-	"\x0eall_namespaces\x18\x02 \x01(\bR\rallNamespaces\"\xea\x01\n" +
+	"\x06_limit\"\xea\x01\n" +
 	"\x0fFlowStoreStatus\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -3188,7 +3131,7 @@ func file_api_varve_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_varve_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_api_varve_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_api_varve_v1_agent_proto_goTypes = []any{
 	(Map)(0),                 // 0: varve.v1.Map
 	(*OpenPageRequest)(nil),  // 1: varve.v1.OpenPageRequest
@@ -3201,31 +3144,31 @@ var file_api_varve_v1_agent_proto_goTypes = []any{
 	(*StatusRequest)(nil),    // 8: varve.v1.StatusRequest
 	(*Check)(nil),            // 9: varve.v1.Check
 	(*StatusResponse)(nil),   // 10: varve.v1.StatusResponse
-	(*ReaderLimit)(nil),      // 11: varve.v1.ReaderLimit
-	(*FlowStoreStatus)(nil),  // 12: varve.v1.FlowStoreStatus
-	(*DriftStatus)(nil),      // 13: varve.v1.DriftStatus
-	(*DriftCount)(nil),       // 14: varve.v1.DriftCount
-	(*Drift)(nil),            // 15: varve.v1.Drift
-	(*TableStatus)(nil),      // 16: varve.v1.TableStatus
-	(*Difference)(nil),       // 17: varve.v1.Difference
-	(*DumpRequest)(nil),      // 18: varve.v1.DumpRequest
-	(*DumpResponse)(nil),     // 19: varve.v1.DumpResponse
-	(*MapTable)(nil),         // 20: varve.v1.MapTable
-	(*MapRow)(nil),           // 21: varve.v1.MapRow
-	(*FQDNRow)(nil),          // 22: varve.v1.FQDNRow
-	(*FQDNClass)(nil),        // 23: varve.v1.FQDNClass
-	(*EndpointRow)(nil),      // 24: varve.v1.EndpointRow
-	(*IPCacheRow)(nil),       // 25: varve.v1.IPCacheRow
-	(*PolicyRow)(nil),        // 26: varve.v1.PolicyRow
-	(*ConntrackRow)(nil),     // 27: varve.v1.ConntrackRow
-	(*NATRow)(nil),           // 28: varve.v1.NATRow
-	(*ClassRow)(nil),         // 29: varve.v1.ClassRow
-	(*CountersRequest)(nil),  // 30: varve.v1.CountersRequest
-	(*CountersResponse)(nil), // 31: varve.v1.CountersResponse
-	(*Counter)(nil),          // 32: varve.v1.Counter
-	(*MonitorRequest)(nil),   // 33: varve.v1.MonitorRequest
-	(*DatapathEvent)(nil),    // 34: varve.v1.DatapathEvent
-	nil,                      // 35: varve.v1.MapRow.CellsEntry
+	(*FlowStoreStatus)(nil),  // 11: varve.v1.FlowStoreStatus
+	(*DriftStatus)(nil),      // 12: varve.v1.DriftStatus
+	(*DriftCount)(nil),       // 13: varve.v1.DriftCount
+	(*Drift)(nil),            // 14: varve.v1.Drift
+	(*TableStatus)(nil),      // 15: varve.v1.TableStatus
+	(*Difference)(nil),       // 16: varve.v1.Difference
+	(*DumpRequest)(nil),      // 17: varve.v1.DumpRequest
+	(*DumpResponse)(nil),     // 18: varve.v1.DumpResponse
+	(*MapTable)(nil),         // 19: varve.v1.MapTable
+	(*MapRow)(nil),           // 20: varve.v1.MapRow
+	(*FQDNRow)(nil),          // 21: varve.v1.FQDNRow
+	(*FQDNClass)(nil),        // 22: varve.v1.FQDNClass
+	(*EndpointRow)(nil),      // 23: varve.v1.EndpointRow
+	(*IPCacheRow)(nil),       // 24: varve.v1.IPCacheRow
+	(*PolicyRow)(nil),        // 25: varve.v1.PolicyRow
+	(*ConntrackRow)(nil),     // 26: varve.v1.ConntrackRow
+	(*NATRow)(nil),           // 27: varve.v1.NATRow
+	(*ClassRow)(nil),         // 28: varve.v1.ClassRow
+	(*CountersRequest)(nil),  // 29: varve.v1.CountersRequest
+	(*CountersResponse)(nil), // 30: varve.v1.CountersResponse
+	(*Counter)(nil),          // 31: varve.v1.Counter
+	(*MonitorRequest)(nil),   // 32: varve.v1.MonitorRequest
+	(*DatapathEvent)(nil),    // 33: varve.v1.DatapathEvent
+	nil,                      // 34: varve.v1.MapRow.CellsEntry
+	(*ReaderLimit)(nil),      // 35: varve.v1.ReaderLimit
 	(*Moment)(nil),           // 36: varve.v1.Moment
 	(*LearnedAddress)(nil),   // 37: varve.v1.LearnedAddress
 	(*HTTPRequest)(nil),      // 38: varve.v1.HTTPRequest
@@ -3237,45 +3180,45 @@ var file_api_varve_v1_agent_proto_depIdxs = []int32{
 	7,  // 2: varve.v1.ReachedNode.host:type_name -> varve.v1.Path
 	7,  // 3: varve.v1.ReachedNode.endpoint:type_name -> varve.v1.Path
 	9,  // 4: varve.v1.StatusResponse.checks:type_name -> varve.v1.Check
-	16, // 5: varve.v1.StatusResponse.tables:type_name -> varve.v1.TableStatus
-	17, // 6: varve.v1.StatusResponse.differences:type_name -> varve.v1.Difference
-	13, // 7: varve.v1.StatusResponse.drift:type_name -> varve.v1.DriftStatus
-	12, // 8: varve.v1.StatusResponse.flows:type_name -> varve.v1.FlowStoreStatus
+	15, // 5: varve.v1.StatusResponse.tables:type_name -> varve.v1.TableStatus
+	16, // 6: varve.v1.StatusResponse.differences:type_name -> varve.v1.Difference
+	12, // 7: varve.v1.StatusResponse.drift:type_name -> varve.v1.DriftStatus
+	11, // 8: varve.v1.StatusResponse.flows:type_name -> varve.v1.FlowStoreStatus
 	4,  // 9: varve.v1.StatusResponse.reach:type_name -> varve.v1.ReachResponse
-	11, // 10: varve.v1.StatusResponse.limit:type_name -> varve.v1.ReaderLimit
-	14, // 11: varve.v1.DriftStatus.kinds:type_name -> varve.v1.DriftCount
-	15, // 12: varve.v1.DriftStatus.last:type_name -> varve.v1.Drift
-	15, // 13: varve.v1.DriftStatus.open:type_name -> varve.v1.Drift
+	35, // 10: varve.v1.StatusResponse.limit:type_name -> varve.v1.ReaderLimit
+	13, // 11: varve.v1.DriftStatus.kinds:type_name -> varve.v1.DriftCount
+	14, // 12: varve.v1.DriftStatus.last:type_name -> varve.v1.Drift
+	14, // 13: varve.v1.DriftStatus.open:type_name -> varve.v1.Drift
 	0,  // 14: varve.v1.DumpRequest.map:type_name -> varve.v1.Map
-	24, // 15: varve.v1.DumpResponse.endpoints:type_name -> varve.v1.EndpointRow
-	25, // 16: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
-	26, // 17: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
-	27, // 18: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
-	29, // 19: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
+	23, // 15: varve.v1.DumpResponse.endpoints:type_name -> varve.v1.EndpointRow
+	24, // 16: varve.v1.DumpResponse.ipcache:type_name -> varve.v1.IPCacheRow
+	25, // 17: varve.v1.DumpResponse.policies:type_name -> varve.v1.PolicyRow
+	26, // 18: varve.v1.DumpResponse.flows:type_name -> varve.v1.ConntrackRow
+	28, // 19: varve.v1.DumpResponse.classes:type_name -> varve.v1.ClassRow
 	36, // 20: varve.v1.DumpResponse.at:type_name -> varve.v1.Moment
-	22, // 21: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
-	20, // 22: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
-	28, // 23: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
-	21, // 24: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
-	35, // 25: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
-	23, // 26: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
-	32, // 27: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
-	15, // 28: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
+	21, // 21: varve.v1.DumpResponse.names:type_name -> varve.v1.FQDNRow
+	19, // 22: varve.v1.DumpResponse.tables:type_name -> varve.v1.MapTable
+	27, // 23: varve.v1.DumpResponse.nat:type_name -> varve.v1.NATRow
+	20, // 24: varve.v1.MapTable.rows:type_name -> varve.v1.MapRow
+	34, // 25: varve.v1.MapRow.cells:type_name -> varve.v1.MapRow.CellsEntry
+	22, // 26: varve.v1.FQDNRow.classes:type_name -> varve.v1.FQDNClass
+	31, // 27: varve.v1.CountersResponse.counters:type_name -> varve.v1.Counter
+	14, // 28: varve.v1.DatapathEvent.drift:type_name -> varve.v1.Drift
 	37, // 29: varve.v1.DatapathEvent.facts:type_name -> varve.v1.LearnedAddress
 	38, // 30: varve.v1.DatapathEvent.request:type_name -> varve.v1.HTTPRequest
 	39, // 31: varve.v1.DatapathEvent.dns:type_name -> varve.v1.FlowQuestion
 	8,  // 32: varve.v1.AgentService.Status:input_type -> varve.v1.StatusRequest
 	1,  // 33: varve.v1.AgentService.OpenPage:input_type -> varve.v1.OpenPageRequest
 	3,  // 34: varve.v1.AgentService.Reach:input_type -> varve.v1.ReachRequest
-	18, // 35: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
-	30, // 36: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
-	33, // 37: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
+	17, // 35: varve.v1.DatapathService.Dump:input_type -> varve.v1.DumpRequest
+	29, // 36: varve.v1.DatapathService.Counters:input_type -> varve.v1.CountersRequest
+	32, // 37: varve.v1.DatapathService.Monitor:input_type -> varve.v1.MonitorRequest
 	10, // 38: varve.v1.AgentService.Status:output_type -> varve.v1.StatusResponse
 	2,  // 39: varve.v1.AgentService.OpenPage:output_type -> varve.v1.OpenPageResponse
 	4,  // 40: varve.v1.AgentService.Reach:output_type -> varve.v1.ReachResponse
-	19, // 41: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
-	31, // 42: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
-	34, // 43: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
+	18, // 41: varve.v1.DatapathService.Dump:output_type -> varve.v1.DumpResponse
+	30, // 42: varve.v1.DatapathService.Counters:output_type -> varve.v1.CountersResponse
+	33, // 43: varve.v1.DatapathService.Monitor:output_type -> varve.v1.DatapathEvent
 	38, // [38:44] is the sub-list for method output_type
 	32, // [32:38] is the sub-list for method input_type
 	32, // [32:32] is the sub-list for extension type_name
@@ -3299,7 +3242,7 @@ func file_api_varve_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_agent_proto_rawDesc), len(file_api_varve_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   35,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -755,7 +755,8 @@ type AuditReplayRequest struct {
 	// Report only what the change itself does: a flow that is older than today's policies is judged in the newest state.
 	OnlyChange bool `protobuf:"varint,8,opt,name=only_change,json=onlyChange,proto3" json:"only_change,omitempty"`
 	// Test no change, but compare the recorded verdict of each connection (was) with the policies of its time (is).
-	AgainstRecord bool `protobuf:"varint,9,opt,name=against_record,json=againstRecord,proto3" json:"against_record,omitempty"`
+	AgainstRecord bool         `protobuf:"varint,9,opt,name=against_record,json=againstRecord,proto3" json:"against_record,omitempty"`
+	SeenBy        *ReaderLimit `protobuf:"bytes,10,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"` // test only connections with an end in these namespaces
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -851,6 +852,13 @@ func (x *AuditReplayRequest) GetAgainstRecord() bool {
 		return x.AgainstRecord
 	}
 	return false
+}
+
+func (x *AuditReplayRequest) GetSeenBy() *ReaderLimit {
+	if x != nil {
+		return x.SeenBy
+	}
+	return nil
 }
 
 // ReplayManifest is one file with policies.
@@ -4244,7 +4252,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\tR\x05value\x12\x14\n" +
 	"\x05rules\x18\x06 \x03(\tR\x05rules\x12,\n" +
-	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\xc4\x02\n" +
+	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\x85\x03\n" +
 	"\x12AuditReplayRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x121\n" +
@@ -4255,7 +4263,11 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\tthis_node\x18\a \x01(\bR\bthisNode\x12\x1f\n" +
 	"\vonly_change\x18\b \x01(\bR\n" +
 	"onlyChange\x12%\n" +
-	"\x0eagainst_record\x18\t \x01(\bR\ragainstRecord\"<\n" +
+	"\x0eagainst_record\x18\t \x01(\bR\ragainstRecord\x123\n" +
+	"\aseen_by\x18\n" +
+	" \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01B\n" +
+	"\n" +
+	"\b_seen_by\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\xe6\x04\n" +
@@ -4662,21 +4674,22 @@ var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*Correction)(nil),          // 42: varve.v1.Correction
 	(*Moment)(nil),              // 43: varve.v1.Moment
 	(*eventpb.PolicyRef)(nil),   // 44: varve.event.v1.PolicyRef
-	(*FlowGap)(nil),             // 45: varve.v1.FlowGap
-	(*Coverage)(nil),            // 46: varve.v1.Coverage
-	(*Testimony)(nil),           // 47: varve.v1.Testimony
-	(*Namespace)(nil),           // 48: varve.v1.Namespace
-	(*Node)(nil),                // 49: varve.v1.Node
-	(*Identity)(nil),            // 50: varve.v1.Identity
-	(*Endpoint)(nil),            // 51: varve.v1.Endpoint
-	(*Policy)(nil),              // 52: varve.v1.Policy
-	(*TableStatus)(nil),         // 53: varve.v1.TableStatus
-	(*DumpResponse)(nil),        // 54: varve.v1.DumpResponse
-	(*KnownAddress)(nil),        // 55: varve.v1.KnownAddress
-	(*RequestQuestion)(nil),     // 56: varve.v1.RequestQuestion
-	(*VerdictService)(nil),      // 57: varve.v1.VerdictService
-	(*NameVerdict)(nil),         // 58: varve.v1.NameVerdict
-	(*LearnedAddress)(nil),      // 59: varve.v1.LearnedAddress
+	(*ReaderLimit)(nil),         // 45: varve.v1.ReaderLimit
+	(*FlowGap)(nil),             // 46: varve.v1.FlowGap
+	(*Coverage)(nil),            // 47: varve.v1.Coverage
+	(*Testimony)(nil),           // 48: varve.v1.Testimony
+	(*Namespace)(nil),           // 49: varve.v1.Namespace
+	(*Node)(nil),                // 50: varve.v1.Node
+	(*Identity)(nil),            // 51: varve.v1.Identity
+	(*Endpoint)(nil),            // 52: varve.v1.Endpoint
+	(*Policy)(nil),              // 53: varve.v1.Policy
+	(*TableStatus)(nil),         // 54: varve.v1.TableStatus
+	(*DumpResponse)(nil),        // 55: varve.v1.DumpResponse
+	(*KnownAddress)(nil),        // 56: varve.v1.KnownAddress
+	(*RequestQuestion)(nil),     // 57: varve.v1.RequestQuestion
+	(*VerdictService)(nil),      // 58: varve.v1.VerdictService
+	(*NameVerdict)(nil),         // 59: varve.v1.NameVerdict
+	(*LearnedAddress)(nil),      // 60: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
@@ -4690,85 +4703,86 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	36, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
 	44, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
 	9,  // 10: varve.v1.AuditReplayRequest.manifests:type_name -> varve.v1.ReplayManifest
-	11, // 11: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
-	45, // 12: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
-	46, // 13: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
-	11, // 14: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
-	14, // 15: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
-	47, // 16: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	43, // 17: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
-	20, // 18: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
-	48, // 19: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
-	49, // 20: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
-	50, // 21: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
-	51, // 22: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
-	52, // 23: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
-	53, // 24: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
-	54, // 25: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
-	19, // 26: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
-	36, // 27: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
-	17, // 28: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
-	18, // 29: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
-	55, // 30: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
-	56, // 31: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
-	34, // 32: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
-	34, // 33: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
-	35, // 34: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
-	36, // 35: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
-	37, // 36: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
-	36, // 37: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
-	32, // 38: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
-	33, // 39: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	57, // 40: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
-	58, // 41: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
-	31, // 42: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
-	23, // 43: varve.v1.WhyResponse.evidence:type_name -> varve.v1.AuditEvidence
-	24, // 44: varve.v1.AuditEvidence.backends:type_name -> varve.v1.AuditBackend
-	36, // 45: varve.v1.AuditEvidence.changes:type_name -> varve.v1.AuditEvent
-	25, // 46: varve.v1.AuditAllow.effect:type_name -> varve.v1.AuditEffect
-	29, // 47: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
-	45, // 48: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
-	30, // 49: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
-	30, // 50: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
-	30, // 51: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
-	30, // 52: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
-	36, // 53: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
-	36, // 54: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
-	25, // 55: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
-	26, // 56: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
-	32, // 57: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	22, // 58: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	59, // 59: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	36, // 60: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	59, // 61: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	36, // 62: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	56, // 63: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	37, // 64: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	42, // 65: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	43, // 66: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	15, // 67: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	40, // 68: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	12, // 69: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	21, // 70: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	27, // 71: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
-	38, // 72: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 73: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 74: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 75: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	16, // 76: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	41, // 77: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	13, // 78: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	22, // 79: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	28, // 80: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
-	39, // 81: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 82: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 83: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 84: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	76, // [76:85] is the sub-list for method output_type
-	67, // [67:76] is the sub-list for method input_type
-	67, // [67:67] is the sub-list for extension type_name
-	67, // [67:67] is the sub-list for extension extendee
-	0,  // [0:67] is the sub-list for field type_name
+	45, // 11: varve.v1.AuditReplayRequest.seen_by:type_name -> varve.v1.ReaderLimit
+	11, // 12: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
+	46, // 13: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
+	47, // 14: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
+	11, // 15: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
+	14, // 16: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
+	48, // 17: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	43, // 18: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
+	20, // 19: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
+	49, // 20: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
+	50, // 21: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
+	51, // 22: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
+	52, // 23: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
+	53, // 24: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
+	54, // 25: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
+	55, // 26: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
+	19, // 27: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
+	36, // 28: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
+	17, // 29: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
+	18, // 30: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
+	56, // 31: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
+	57, // 32: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
+	34, // 33: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
+	34, // 34: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
+	35, // 35: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
+	36, // 36: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
+	37, // 37: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
+	36, // 38: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
+	32, // 39: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
+	33, // 40: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
+	58, // 41: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
+	59, // 42: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
+	31, // 43: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
+	23, // 44: varve.v1.WhyResponse.evidence:type_name -> varve.v1.AuditEvidence
+	24, // 45: varve.v1.AuditEvidence.backends:type_name -> varve.v1.AuditBackend
+	36, // 46: varve.v1.AuditEvidence.changes:type_name -> varve.v1.AuditEvent
+	25, // 47: varve.v1.AuditAllow.effect:type_name -> varve.v1.AuditEffect
+	29, // 48: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
+	46, // 49: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
+	30, // 50: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
+	30, // 51: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
+	30, // 52: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
+	30, // 53: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
+	36, // 54: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
+	36, // 55: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
+	25, // 56: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
+	26, // 57: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
+	32, // 58: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	22, // 59: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	60, // 60: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	36, // 61: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	60, // 62: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	36, // 63: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	57, // 64: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	37, // 65: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	42, // 66: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	43, // 67: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	15, // 68: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	40, // 69: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	12, // 70: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	21, // 71: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	27, // 72: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
+	38, // 73: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 74: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 75: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 76: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	16, // 77: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	41, // 78: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	13, // 79: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	22, // 80: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	28, // 81: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
+	39, // 82: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 83: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 84: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 85: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	77, // [77:86] is the sub-list for method output_type
+	68, // [68:77] is the sub-list for method input_type
+	68, // [68:68] is the sub-list for extension type_name
+	68, // [68:68] is the sub-list for extension extendee
+	0,  // [0:68] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }
@@ -4790,6 +4804,7 @@ func file_api_varve_v1_audit_proto_init() {
 		(*AuditDiffResponse_Row)(nil),
 		(*AuditDiffResponse_Count)(nil),
 	}
+	file_api_varve_v1_audit_proto_msgTypes[8].OneofWrappers = []any{}
 	file_api_varve_v1_audit_proto_msgTypes[36].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

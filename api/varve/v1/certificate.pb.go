@@ -31,7 +31,7 @@ type CreateCertificateRequest struct {
 	Role       eventpb.Role `protobuf:"varint,2,opt,name=role,proto3,enum=varve.event.v1.Role" json:"role,omitempty"`
 	LifetimeNs int64        `protobuf:"varint,3,opt,name=lifetime_ns,json=lifetimeNs,proto3" json:"lifetime_ns,omitempty"` // 0: 30 days
 	PublicKey  []byte       `protobuf:"bytes,4,opt,name=public_key,json=publicKey,proto3" json:"public_key,omitempty"`     // ECDSA P-256, PKIX
-	// What the owner may append. Give it with ROLE_DELEGATE, and only then.
+	// What a delegate may append, or what a reader sees. Other roles have none.
 	Scope         *eventpb.Scope `protobuf:"bytes,5,opt,name=scope,proto3" json:"scope,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -169,7 +169,7 @@ type Certificate struct {
 	Role          eventpb.Role           `protobuf:"varint,3,opt,name=role,proto3,enum=varve.event.v1.Role" json:"role,omitempty"`
 	ExpiresUnixNs int64                  `protobuf:"varint,4,opt,name=expires_unix_ns,json=expiresUnixNs,proto3" json:"expires_unix_ns,omitempty"`
 	Revision      uint64                 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"` // revision at which it was issued
-	Scope         *eventpb.Scope         `protobuf:"bytes,6,opt,name=scope,proto3" json:"scope,omitempty"`        // only with ROLE_DELEGATE
+	Scope         *eventpb.Scope         `protobuf:"bytes,6,opt,name=scope,proto3" json:"scope,omitempty"`        // of a delegate, or of a reader with a limit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

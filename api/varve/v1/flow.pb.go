@@ -360,9 +360,8 @@ type FlowFilter struct {
 	DnsQueries []string `protobuf:"bytes,15,rep,name=dns_queries,json=dnsQueries,proto3" json:"dns_queries,omitempty"`
 	// If it is set, also when it is empty, the flows have FlowParty.map_name.
 	Map *MapFilter `protobuf:"bytes,16,opt,name=map,proto3" json:"map,omitempty"`
-	// Only flows that a reader of these namespaces sees: those with an end there, without the requests and DNS queries
-	// that another namespace's client has recorded.
-	SeenBy        []string `protobuf:"bytes,17,rep,name=seen_by,json=seenBy,proto3" json:"seen_by,omitempty"`
+	// Only the flows that such a reader sees. For a caller with a limit, the agent sets it.
+	SeenBy        *ReaderLimit `protobuf:"bytes,17,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -509,9 +508,70 @@ func (x *FlowFilter) GetMap() *MapFilter {
 	return nil
 }
 
-func (x *FlowFilter) GetSeenBy() []string {
+func (x *FlowFilter) GetSeenBy() *ReaderLimit {
 	if x != nil {
 		return x.SeenBy
+	}
+	return nil
+}
+
+// ReaderLimit has the namespaces that a reader sees.
+type ReaderLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Namespaces    []string               `protobuf:"bytes,1,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	AllNamespaces bool                   `protobuf:"varint,2,opt,name=all_namespaces,json=allNamespaces,proto3" json:"all_namespaces,omitempty"`
+	SinceUnixNs   map[string]int64       `protobuf:"bytes,3,rep,name=since_unix_ns,json=sinceUnixNs,proto3" json:"since_unix_ns,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // when a namespace was created; the reader sees nothing older of that name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReaderLimit) Reset() {
+	*x = ReaderLimit{}
+	mi := &file_api_varve_v1_flow_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReaderLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReaderLimit) ProtoMessage() {}
+
+func (x *ReaderLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_flow_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReaderLimit.ProtoReflect.Descriptor instead.
+func (*ReaderLimit) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ReaderLimit) GetNamespaces() []string {
+	if x != nil {
+		return x.Namespaces
+	}
+	return nil
+}
+
+func (x *ReaderLimit) GetAllNamespaces() bool {
+	if x != nil {
+		return x.AllNamespaces
+	}
+	return false
+}
+
+func (x *ReaderLimit) GetSinceUnixNs() map[string]int64 {
+	if x != nil {
+		return x.SinceUnixNs
 	}
 	return nil
 }
@@ -534,7 +594,7 @@ type MapFilter struct {
 
 func (x *MapFilter) Reset() {
 	*x = MapFilter{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[5]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -546,7 +606,7 @@ func (x *MapFilter) String() string {
 func (*MapFilter) ProtoMessage() {}
 
 func (x *MapFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[5]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -559,7 +619,7 @@ func (x *MapFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MapFilter.ProtoReflect.Descriptor instead.
 func (*MapFilter) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{5}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MapFilter) GetFrom() string {
@@ -625,7 +685,7 @@ type ObserveResponse struct {
 
 func (x *ObserveResponse) Reset() {
 	*x = ObserveResponse{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[6]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -637,7 +697,7 @@ func (x *ObserveResponse) String() string {
 func (*ObserveResponse) ProtoMessage() {}
 
 func (x *ObserveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[6]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -650,7 +710,7 @@ func (x *ObserveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObserveResponse.ProtoReflect.Descriptor instead.
 func (*ObserveResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{6}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ObserveResponse) GetResponse() isObserveResponse_Response {
@@ -750,7 +810,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[7]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -762,7 +822,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[7]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -775,7 +835,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{7}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Flow) GetFirstUnixNs() int64 {
@@ -962,7 +1022,7 @@ type FlowQuestion struct {
 
 func (x *FlowQuestion) Reset() {
 	*x = FlowQuestion{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[8]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -974,7 +1034,7 @@ func (x *FlowQuestion) String() string {
 func (*FlowQuestion) ProtoMessage() {}
 
 func (x *FlowQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[8]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -987,7 +1047,7 @@ func (x *FlowQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowQuestion.ProtoReflect.Descriptor instead.
 func (*FlowQuestion) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{8}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *FlowQuestion) GetName() string {
@@ -1047,7 +1107,7 @@ type FlowParty struct {
 
 func (x *FlowParty) Reset() {
 	*x = FlowParty{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1059,7 +1119,7 @@ func (x *FlowParty) String() string {
 func (*FlowParty) ProtoMessage() {}
 
 func (x *FlowParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[9]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1072,7 +1132,7 @@ func (x *FlowParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowParty.ProtoReflect.Descriptor instead.
 func (*FlowParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{9}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FlowParty) GetAddress() string {
@@ -1135,7 +1195,7 @@ type FlowGap struct {
 
 func (x *FlowGap) Reset() {
 	*x = FlowGap{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1147,7 +1207,7 @@ func (x *FlowGap) String() string {
 func (*FlowGap) ProtoMessage() {}
 
 func (x *FlowGap) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[10]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1160,7 +1220,7 @@ func (x *FlowGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowGap.ProtoReflect.Descriptor instead.
 func (*FlowGap) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{10}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *FlowGap) GetFromUnixNs() int64 {
@@ -1235,7 +1295,7 @@ type Coverage struct {
 
 func (x *Coverage) Reset() {
 	*x = Coverage{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1247,7 +1307,7 @@ func (x *Coverage) String() string {
 func (*Coverage) ProtoMessage() {}
 
 func (x *Coverage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[11]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1260,7 +1320,7 @@ func (x *Coverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Coverage.ProtoReflect.Descriptor instead.
 func (*Coverage) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{11}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Coverage) GetFromUnixNs() int64 {
@@ -1315,7 +1375,7 @@ type NodeCoverage struct {
 
 func (x *NodeCoverage) Reset() {
 	*x = NodeCoverage{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1387,7 @@ func (x *NodeCoverage) String() string {
 func (*NodeCoverage) ProtoMessage() {}
 
 func (x *NodeCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[12]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1400,7 @@ func (x *NodeCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeCoverage.ProtoReflect.Descriptor instead.
 func (*NodeCoverage) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NodeCoverage) GetNode() string {
@@ -1411,7 +1471,7 @@ type FlowProgress struct {
 
 func (x *FlowProgress) Reset() {
 	*x = FlowProgress{}
-	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1483,7 @@ func (x *FlowProgress) String() string {
 func (*FlowProgress) ProtoMessage() {}
 
 func (x *FlowProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_flow_proto_msgTypes[13]
+	mi := &file_api_varve_v1_flow_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1496,7 @@ func (x *FlowProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowProgress.ProtoReflect.Descriptor instead.
 func (*FlowProgress) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_flow_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *FlowProgress) GetNodesDone() uint32 {
@@ -1485,7 +1545,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12,\n" +
 	"\x06filter\x18\x05 \x01(\v2\x14.varve.v1.FlowFilterR\x06filter\x12\x1b\n" +
 	"\tall_nodes\x18\x06 \x01(\bR\ballNodes\x12\x1b\n" +
-	"\twith_gaps\x18\a \x01(\bR\bwithGaps\"\xf5\x03\n" +
+	"\twith_gaps\x18\a \x01(\bR\bwithGaps\"\x9d\x04\n" +
 	"\n" +
 	"FlowFilter\x12\x1a\n" +
 	"\bverdicts\x18\x01 \x03(\tR\bverdicts\x12\x1b\n" +
@@ -1508,8 +1568,19 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\rhttp_statuses\x18\x0e \x03(\tR\fhttpStatuses\x12\x1f\n" +
 	"\vdns_queries\x18\x0f \x03(\tR\n" +
 	"dnsQueries\x12%\n" +
-	"\x03map\x18\x10 \x01(\v2\x13.varve.v1.MapFilterR\x03map\x12\x17\n" +
-	"\aseen_by\x18\x11 \x03(\tR\x06seenBy\"\xa7\x01\n" +
+	"\x03map\x18\x10 \x01(\v2\x13.varve.v1.MapFilterR\x03map\x123\n" +
+	"\aseen_by\x18\x11 \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01B\n" +
+	"\n" +
+	"\b_seen_by\"\xe0\x01\n" +
+	"\vReaderLimit\x12\x1e\n" +
+	"\n" +
+	"namespaces\x18\x01 \x03(\tR\n" +
+	"namespaces\x12%\n" +
+	"\x0eall_namespaces\x18\x02 \x01(\bR\rallNamespaces\x12J\n" +
+	"\rsince_unix_ns\x18\x03 \x03(\v2&.varve.v1.ReaderLimit.SinceUnixNsEntryR\vsinceUnixNs\x1a>\n" +
+	"\x10SinceUnixNsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xa7\x01\n" +
 	"\tMapFilter\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x14\n" +
@@ -1626,57 +1697,61 @@ func file_api_varve_v1_flow_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_flow_proto_rawDescData
 }
 
-var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*ReadAllRequestsResponse)(nil),  // 0: varve.v1.ReadAllRequestsResponse
 	(*ReadAllQuestionsResponse)(nil), // 1: varve.v1.ReadAllQuestionsResponse
 	(*ExportFlowsRequest)(nil),       // 2: varve.v1.ExportFlowsRequest
 	(*ObserveRequest)(nil),           // 3: varve.v1.ObserveRequest
 	(*FlowFilter)(nil),               // 4: varve.v1.FlowFilter
-	(*MapFilter)(nil),                // 5: varve.v1.MapFilter
-	(*ObserveResponse)(nil),          // 6: varve.v1.ObserveResponse
-	(*Flow)(nil),                     // 7: varve.v1.Flow
-	(*FlowQuestion)(nil),             // 8: varve.v1.FlowQuestion
-	(*FlowParty)(nil),                // 9: varve.v1.FlowParty
-	(*FlowGap)(nil),                  // 10: varve.v1.FlowGap
-	(*Coverage)(nil),                 // 11: varve.v1.Coverage
-	(*NodeCoverage)(nil),             // 12: varve.v1.NodeCoverage
-	(*FlowProgress)(nil),             // 13: varve.v1.FlowProgress
-	(*HTTPRequest)(nil),              // 14: varve.v1.HTTPRequest
-	(*Question)(nil),                 // 15: varve.v1.Question
-	(*ReadRequestsRequest)(nil),      // 16: varve.v1.ReadRequestsRequest
-	(*ReadQuestionsRequest)(nil),     // 17: varve.v1.ReadQuestionsRequest
-	(*ExportChunk)(nil),              // 18: varve.v1.ExportChunk
+	(*ReaderLimit)(nil),              // 5: varve.v1.ReaderLimit
+	(*MapFilter)(nil),                // 6: varve.v1.MapFilter
+	(*ObserveResponse)(nil),          // 7: varve.v1.ObserveResponse
+	(*Flow)(nil),                     // 8: varve.v1.Flow
+	(*FlowQuestion)(nil),             // 9: varve.v1.FlowQuestion
+	(*FlowParty)(nil),                // 10: varve.v1.FlowParty
+	(*FlowGap)(nil),                  // 11: varve.v1.FlowGap
+	(*Coverage)(nil),                 // 12: varve.v1.Coverage
+	(*NodeCoverage)(nil),             // 13: varve.v1.NodeCoverage
+	(*FlowProgress)(nil),             // 14: varve.v1.FlowProgress
+	nil,                              // 15: varve.v1.ReaderLimit.SinceUnixNsEntry
+	(*HTTPRequest)(nil),              // 16: varve.v1.HTTPRequest
+	(*Question)(nil),                 // 17: varve.v1.Question
+	(*ReadRequestsRequest)(nil),      // 18: varve.v1.ReadRequestsRequest
+	(*ReadQuestionsRequest)(nil),     // 19: varve.v1.ReadQuestionsRequest
+	(*ExportChunk)(nil),              // 20: varve.v1.ExportChunk
 }
 var file_api_varve_v1_flow_proto_depIdxs = []int32{
-	14, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
-	11, // 1: varve.v1.ReadAllRequestsResponse.coverage:type_name -> varve.v1.Coverage
-	15, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
-	11, // 3: varve.v1.ReadAllQuestionsResponse.coverage:type_name -> varve.v1.Coverage
+	16, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
+	12, // 1: varve.v1.ReadAllRequestsResponse.coverage:type_name -> varve.v1.Coverage
+	17, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
+	12, // 3: varve.v1.ReadAllQuestionsResponse.coverage:type_name -> varve.v1.Coverage
 	4,  // 4: varve.v1.ObserveRequest.filter:type_name -> varve.v1.FlowFilter
-	5,  // 5: varve.v1.FlowFilter.map:type_name -> varve.v1.MapFilter
-	7,  // 6: varve.v1.ObserveResponse.flow:type_name -> varve.v1.Flow
-	10, // 7: varve.v1.ObserveResponse.gap:type_name -> varve.v1.FlowGap
-	11, // 8: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
-	9,  // 9: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
-	9,  // 10: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
-	14, // 11: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
-	8,  // 12: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
-	12, // 13: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
-	10, // 14: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
-	3,  // 15: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
-	2,  // 16: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
-	16, // 17: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
-	17, // 18: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
-	6,  // 19: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
-	18, // 20: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
-	0,  // 21: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
-	1,  // 22: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
-	19, // [19:23] is the sub-list for method output_type
-	15, // [15:19] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	6,  // 5: varve.v1.FlowFilter.map:type_name -> varve.v1.MapFilter
+	5,  // 6: varve.v1.FlowFilter.seen_by:type_name -> varve.v1.ReaderLimit
+	15, // 7: varve.v1.ReaderLimit.since_unix_ns:type_name -> varve.v1.ReaderLimit.SinceUnixNsEntry
+	8,  // 8: varve.v1.ObserveResponse.flow:type_name -> varve.v1.Flow
+	11, // 9: varve.v1.ObserveResponse.gap:type_name -> varve.v1.FlowGap
+	12, // 10: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
+	10, // 11: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
+	10, // 12: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
+	16, // 13: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
+	9,  // 14: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
+	13, // 15: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
+	11, // 16: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
+	3,  // 17: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
+	2,  // 18: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
+	18, // 19: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
+	19, // 20: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
+	7,  // 21: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
+	20, // 22: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
+	0,  // 23: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
+	1,  // 24: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
+	21, // [21:25] is the sub-list for method output_type
+	17, // [17:21] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_flow_proto_init() }
@@ -1695,7 +1770,8 @@ func file_api_varve_v1_flow_proto_init() {
 		(*ReadAllQuestionsResponse_Question)(nil),
 		(*ReadAllQuestionsResponse_Coverage)(nil),
 	}
-	file_api_varve_v1_flow_proto_msgTypes[6].OneofWrappers = []any{
+	file_api_varve_v1_flow_proto_msgTypes[4].OneofWrappers = []any{}
+	file_api_varve_v1_flow_proto_msgTypes[7].OneofWrappers = []any{
 		(*ObserveResponse_Flow)(nil),
 		(*ObserveResponse_Gap)(nil),
 		(*ObserveResponse_Coverage)(nil),
@@ -1706,7 +1782,7 @@ func file_api_varve_v1_flow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_flow_proto_rawDesc), len(file_api_varve_v1_flow_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -323,7 +323,8 @@ type TimelineRequest struct {
 	ThisNode bool                   `protobuf:"varint,4,opt,name=this_node,json=thisNode,proto3" json:"this_node,omitempty"` // ask no other node
 	// Parts and breaks are only about connections with an end in these namespaces; empty: about all. Such parts are summed
 	// up from the flow records, which takes longer.
-	Namespaces    []string `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	Namespaces    []string     `protobuf:"bytes,5,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	SeenBy        *ReaderLimit `protobuf:"bytes,6,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"` // as in FlowFilter
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -393,6 +394,13 @@ func (x *TimelineRequest) GetNamespaces() []string {
 	return nil
 }
 
+func (x *TimelineRequest) GetSeenBy() *ReaderLimit {
+	if x != nil {
+		return x.SeenBy
+	}
+	return nil
+}
+
 type TimelineResponse struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	FromUnixNs         int64                  `protobuf:"varint,1,opt,name=from_unix_ns,json=fromUnixNs,proto3" json:"from_unix_ns,omitempty"`
@@ -407,7 +415,7 @@ type TimelineResponse struct {
 	ChangesOmitted uint64          `protobuf:"varint,15,opt,name=changes_omitted,json=changesOmitted,proto3" json:"changes_omitted,omitempty"` // how many older changes in the time range are not in changes
 	// Set if the node has lost its leader, so that newer changes may be missing: why.
 	LeaderLost    string `protobuf:"bytes,16,opt,name=leader_lost,json=leaderLost,proto3" json:"leader_lost,omitempty"`
-	OfNamespaces  *bool  `protobuf:"varint,17,opt,name=of_namespaces,json=ofNamespaces,proto3,oneof" json:"of_namespaces,omitempty"` // the agent has honoured TimelineRequest.namespaces
+	OfNamespaces  *bool  `protobuf:"varint,17,opt,name=of_namespaces,json=ofNamespaces,proto3,oneof" json:"of_namespaces,omitempty"` // the agent has honoured namespaces and seen_by of the request
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1012,7 +1020,7 @@ type TrafficParty struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Kind          TrafficParty_Kind      `protobuf:"varint,2,opt,name=kind,proto3,enum=varve.v1.TrafficParty_Kind" json:"kind,omitempty"`
-	Pods          uint32                 `protobuf:"varint,3,opt,name=pods,proto3" json:"pods,omitempty"` // number of the workload's pods at the moment; 0 if it has none any more
+	Pods          uint32                 `protobuf:"varint,3,opt,name=pods,proto3" json:"pods,omitempty"` // number of the workload's pods at the moment; 0 if it has none any more, or the caller may not know
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1639,7 +1647,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x04pods\x18\x01 \x03(\tR\x04pods\x12\x16\n" +
 	"\x06labels\x18\x02 \x03(\tR\x06labels\x12\x1a\n" +
 	"\bpolicies\x18\x03 \x03(\tR\bpolicies\x12'\n" +
-	"\x0fhidden_policies\x18\x04 \x01(\rR\x0ehiddenPolicies\"\x90\x01\n" +
+	"\x0fhidden_policies\x18\x04 \x01(\rR\x0ehiddenPolicies\"\xd1\x01\n" +
 	"\x0fTimelineRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x14\n" +
@@ -1647,7 +1655,10 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\tthis_node\x18\x04 \x01(\bR\bthisNode\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
-	"namespaces\"\xc6\x03\n" +
+	"namespaces\x123\n" +
+	"\aseen_by\x18\x06 \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01B\n" +
+	"\n" +
+	"\b_seen_by\"\xc6\x03\n" +
 	"\x10TimelineResponse\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1817,54 +1828,56 @@ var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(*PolicySource)(nil),           // 18: varve.v1.PolicySource
 	(*PolicyMark)(nil),             // 19: varve.v1.PolicyMark
 	(*Moment)(nil),                 // 20: varve.v1.Moment
-	(*AuditEvent)(nil),             // 21: varve.v1.AuditEvent
-	(*RequestQuestion)(nil),        // 22: varve.v1.RequestQuestion
-	(*WhyResponse)(nil),            // 23: varve.v1.WhyResponse
-	(*Flow)(nil),                   // 24: varve.v1.Flow
-	(*AuditFlip)(nil),              // 25: varve.v1.AuditFlip
-	(*eventpb.PolicyRef)(nil),      // 26: varve.event.v1.PolicyRef
+	(*ReaderLimit)(nil),            // 21: varve.v1.ReaderLimit
+	(*AuditEvent)(nil),             // 22: varve.v1.AuditEvent
+	(*RequestQuestion)(nil),        // 23: varve.v1.RequestQuestion
+	(*WhyResponse)(nil),            // 24: varve.v1.WhyResponse
+	(*Flow)(nil),                   // 25: varve.v1.Flow
+	(*AuditFlip)(nil),              // 26: varve.v1.AuditFlip
+	(*eventpb.PolicyRef)(nil),      // 27: varve.event.v1.PolicyRef
 }
 var file_api_varve_v1_traffic_proto_depIdxs = []int32{
 	20, // 0: varve.v1.GetWorkloadResponse.at:type_name -> varve.v1.Moment
 	4,  // 1: varve.v1.GetWorkloadResponse.groups:type_name -> varve.v1.WorkloadPods
 	18, // 2: varve.v1.GetWorkloadResponse.policies:type_name -> varve.v1.PolicySource
-	7,  // 3: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
-	21, // 4: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
-	8,  // 5: varve.v1.TimelineResponse.breaks:type_name -> varve.v1.TrafficBreak
-	10, // 6: varve.v1.TimelineResponse.silent:type_name -> varve.v1.SilentNode
-	9,  // 7: varve.v1.TrafficBreak.refusal:type_name -> varve.v1.TrafficRefusal
-	0,  // 8: varve.v1.TrafficRefusal.kind:type_name -> varve.v1.TrafficRefusal.Kind
-	22, // 9: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
-	20, // 10: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
-	14, // 11: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
-	15, // 12: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
-	10, // 13: varve.v1.TrafficMapResponse.silent:type_name -> varve.v1.SilentNode
-	13, // 14: varve.v1.TrafficMapResponse.empty_services:type_name -> varve.v1.EmptyService
-	1,  // 15: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
-	9,  // 16: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
-	23, // 17: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
-	18, // 18: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
-	18, // 19: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
-	24, // 20: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
-	9,  // 21: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
-	24, // 22: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
-	25, // 23: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
-	25, // 24: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
-	26, // 25: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
-	19, // 26: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
-	5,  // 27: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
-	11, // 28: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
-	16, // 29: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
-	2,  // 30: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
-	6,  // 31: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
-	12, // 32: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
-	17, // 33: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
-	3,  // 34: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
-	31, // [31:35] is the sub-list for method output_type
-	27, // [27:31] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	21, // 3: varve.v1.TimelineRequest.seen_by:type_name -> varve.v1.ReaderLimit
+	7,  // 4: varve.v1.TimelineResponse.parts:type_name -> varve.v1.TrafficPart
+	22, // 5: varve.v1.TimelineResponse.changes:type_name -> varve.v1.AuditEvent
+	8,  // 6: varve.v1.TimelineResponse.breaks:type_name -> varve.v1.TrafficBreak
+	10, // 7: varve.v1.TimelineResponse.silent:type_name -> varve.v1.SilentNode
+	9,  // 8: varve.v1.TrafficBreak.refusal:type_name -> varve.v1.TrafficRefusal
+	0,  // 9: varve.v1.TrafficRefusal.kind:type_name -> varve.v1.TrafficRefusal.Kind
+	23, // 10: varve.v1.TrafficRefusal.question:type_name -> varve.v1.RequestQuestion
+	20, // 11: varve.v1.TrafficMapResponse.at:type_name -> varve.v1.Moment
+	14, // 12: varve.v1.TrafficMapResponse.parties:type_name -> varve.v1.TrafficParty
+	15, // 13: varve.v1.TrafficMapResponse.lines:type_name -> varve.v1.TrafficLine
+	10, // 14: varve.v1.TrafficMapResponse.silent:type_name -> varve.v1.SilentNode
+	13, // 15: varve.v1.TrafficMapResponse.empty_services:type_name -> varve.v1.EmptyService
+	1,  // 16: varve.v1.TrafficParty.kind:type_name -> varve.v1.TrafficParty.Kind
+	9,  // 17: varve.v1.TrafficLine.refusal:type_name -> varve.v1.TrafficRefusal
+	24, // 18: varve.v1.ExplainTrafficResponse.why:type_name -> varve.v1.WhyResponse
+	18, // 19: varve.v1.ExplainTrafficResponse.policies:type_name -> varve.v1.PolicySource
+	18, // 20: varve.v1.ExplainTrafficResponse.before:type_name -> varve.v1.PolicySource
+	25, // 21: varve.v1.ExplainTrafficResponse.requests:type_name -> varve.v1.Flow
+	9,  // 22: varve.v1.ExplainTrafficResponse.refusal:type_name -> varve.v1.TrafficRefusal
+	25, // 23: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
+	26, // 24: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
+	26, // 25: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
+	27, // 26: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
+	19, // 27: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
+	5,  // 28: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
+	11, // 29: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
+	16, // 30: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
+	2,  // 31: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
+	6,  // 32: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
+	12, // 33: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
+	17, // 34: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
+	3,  // 35: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
+	32, // [32:36] is the sub-list for method output_type
+	28, // [28:32] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_traffic_proto_init() }
@@ -1876,6 +1889,7 @@ func file_api_varve_v1_traffic_proto_init() {
 	file_api_varve_v1_flow_proto_init()
 	file_api_varve_v1_moment_proto_init()
 	file_api_varve_v1_policy_proto_init()
+	file_api_varve_v1_traffic_proto_msgTypes[3].OneofWrappers = []any{}
 	file_api_varve_v1_traffic_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/varve-net/varve/policy"
 )
 
 // Limit has the namespaces that a reader sees. A nil Limit is no limit. It must not change after its first use.
@@ -42,6 +44,39 @@ func (l *Limit) Sees(namespace string, atNS int64) bool {
 func (l *Limit) Owns(name string, atNS int64) bool {
 	namespace, rest, ok := strings.Cut(name, "/")
 	return ok && !strings.ContainsAny(namespace, ": ") && !strings.Contains(rest, "/") && l.Sees(namespace, atNS)
+}
+
+// OwnsStream reports whether all events of a stream are about one object that the reader sees.
+func (l *Limit) OwnsStream(stream string, atNS int64) bool {
+	switch kind, name, _ := strings.Cut(stream, "/"); kind {
+	case "policy":
+		ref, err := policy.ParseStream(stream)
+		return err == nil && policy.KindNamespaced(ref.Kind) && l.Sees(ref.Namespace, atNS)
+	case "namespace":
+		return l.Sees(name, atNS)
+	case "endpoint", "service", "backends", "export", "dns":
+		return l.Owns(name, atNS)
+	}
+	return false
+}
+
+// SeesFlow reports whether the reader sees a flow between two pods or workloads; "" is any other party. clientsContent
+// says that the flow is a request or a DNS query that the client's proxy has recorded. It may never have reached the server.
+func (l *Limit) SeesFlow(client, server string, clientsContent bool, atNS int64) bool {
+	return l == nil || l.Owns(client, atNS) || l.Owns(server, atNS) && !clientsContent
+}
+
+// NewestNS returns when the newest namespace was created that existed at a time; 0 if that is not known.
+func (l *Limit) NewestNS(atNS int64) (newest int64) {
+	if l == nil {
+		return 0
+	}
+	for _, sinceNS := range l.SinceNS {
+		if sinceNS <= atNS {
+			newest = max(newest, sinceNS)
+		}
+	}
+	return newest
 }
 
 // Covers reports whether the reader sees all that other allows.

@@ -4,11 +4,13 @@ package policyref
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"connectrpc.com/connect"
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
@@ -93,6 +95,9 @@ func Find(ctx context.Context, conn *connection.Connection, cmd *cobra.Command, 
 				return nil, err
 			}
 			resp, err := c.Policies.List(ctx, calls.BeforeChangeIf(change, &varvev1.ListPoliciesRequest{At: at}))
+			if connect.CodeOf(err) == connect.CodePermissionDenied {
+				return nil, fmt.Errorf("policy %s: write KIND/NAMESPACE/NAME, since its kind cannot be looked up: %w", arg, err)
+			}
 			if err != nil {
 				return nil, err
 			}

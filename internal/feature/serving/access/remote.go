@@ -130,16 +130,11 @@ var forDelegates = []string{
 	varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceDeleteProcedure,
 }
 
-// ForTenants are the methods that a reader with a limit may call. Each needs a filter in server/internal/redact.
-var ForTenants = []string{}
-
 // Permit returns an error if an actor may not call a method.
 func (a Authenticator) Permit(actor Actor, procedure string) error {
 	isNode, forNodes := actor.Role == eventpb.Role_ROLE_NODE, strings.HasPrefix(procedure, PeerService)
 	method := path.Base(procedure)
 	switch {
-	case actor.limit != nil && !slices.Contains(ForTenants, procedure):
-		return Denied("you see only %s, so you may not call %s; you may use `audit why`, `observe`, `audit replay` and `ui`", actor.limit, method)
 	case forNodes && !isNode:
 		return Denied("only nodes of the cluster may call %s", method)
 	case forNodes, ReadsOnly(procedure):

@@ -9,10 +9,12 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/convert"
 )
 
 // flowFilter keeps flows that match every field that is set.
@@ -26,6 +28,7 @@ type flowFilter struct {
 	anyPath           *flows.RequestFilter // requests without the paths
 	kinds             []string             // of requests; a flow matches if it has one of these or of the protocols
 	questions         flows.QuestionFilter // nil: all flows
+	seenBy            *tenant.Limit        // nil: all flows
 }
 
 // ends has the pods and prefixes that one end of a flow must match.
@@ -35,7 +38,7 @@ type ends struct {
 }
 
 func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
-	out := flowFilter{ports: f.GetPorts(), identities: f.GetIdentities()}
+	out := flowFilter{ports: f.GetPorts(), identities: f.GetIdentities(), seenBy: convert.LimitOf(f.GetSeenBy())}
 	for i, v := range f.GetVerdicts() {
 		all := []flows.Verdict{flows.Forwarded, flows.Dropped, flows.Audited}
 		n := slices.IndexFunc(all, func(known flows.Verdict) bool { return strings.EqualFold(known.String(), v) })
@@ -120,7 +123,7 @@ func (f *flowFilter) match(flow *flows.Flow) bool {
 	if varies&(flows.VariesPath|flows.VariesPathIDs) != 0 {
 		requests = f.anyPath
 	}
-	return oneOf(f.verdicts, flow.Verdict) && f.matchPort(flow) &&
+	return convert.SeenBy(f.seenBy, flow) && oneOf(f.verdicts, flow.Verdict) && f.matchPort(flow) &&
 		(len(f.protocols)+len(f.kinds) == 0 || slices.Contains(f.protocols, flow.Protocol) || slices.Contains(f.kinds, flow.Request.Kind())) &&
 		(f.questions == nil || anyName || f.questions.Match(&flow.Request)) &&
 		(len(f.reasons) == 0 || flow.Verdict == flows.Dropped && oneOf(f.reasons, flow.Reason)) &&

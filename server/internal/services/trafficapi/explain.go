@@ -53,7 +53,7 @@ func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.Expl
 			To:          req.Msg.To,
 			Port:        req.Msg.Port,
 			At:          states.Stamp(span.ToNS),
-			Seconds:     req.Msg.Seconds,
+			Seconds:     secondsOf(span),
 			RefusalText: req.Msg.RefusalText,
 			ThisNode:    true,
 		}

@@ -16,6 +16,8 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -72,7 +74,15 @@ func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.Tim
 	if err := s.Members.CheckLeader(); err != nil {
 		out.LeaderLost = err.Error()
 	}
-	for _, slot := range s.Flows.Slots(from, to, int(parts)) {
+	selected := selectionOf(req.Msg)
+	if !selected.isAll() {
+		out.OfNamespaces = new(true)
+	}
+	slots, err := selected.parts(ctx, s.Flows, from, to, int(parts))
+	if err != nil {
+		return nil, apierr.FromStream(err)
+	}
+	for _, slot := range slots {
 		out.Parts = append(out.Parts, &varvev1.TrafficPart{Allowed: slot.Allowed, Refused: slot.Refused, Broken: slot.Broken})
 	}
 	names, err := s.Namer.Names(ctx, s.Node, from, s.Log.View())
@@ -80,7 +90,7 @@ func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.Tim
 		return nil, apierr.FromPast(ctx, err)
 	}
 	s.Flows.Outages(from, to, func(l flows.Link, outage flows.Outage) {
-		if !outage.Broken() {
+		if !outage.Broken() || !selected.hasOutage(l, &outage) {
 			return
 		}
 		a, b := names.At(outage.ToNS).LinkEnds(l)
@@ -91,12 +101,17 @@ func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.Tim
 	})
 	out.Breaks = limitRequestBreaks(out.Breaks)
 	if !req.Msg.ThisNode {
-		if out.Changes, out.ChangesOmitted, err = s.changesIn(ctx, from, to); err != nil {
+		if out.Changes, out.ChangesOmitted, err = s.changesIn(ctx, from, to, selected.reader); err != nil {
 			return nil, err
 		}
 		request := &varvev1.TimelineRequest{Since: states.Stamp(from), Until: states.Stamp(to), Parts: parts, ThisNode: true}
+		request.Namespaces, request.SeenBy = req.Msg.Namespaces, req.Msg.SeenBy
 		out.Silent = askTraffic(ctx, s.OtherNodes, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TimelineResponse], error) {
-			return c.Timeline(ctx, connect.NewRequest(request))
+			more, err := c.Timeline(ctx, connect.NewRequest(request))
+			if err == nil && more.Msg.GetOfNamespaces() != out.GetOfNamespaces() {
+				return nil, errors.New("its agent is too old to select namespaces; upgrade it")
+			}
+			return more, err
 		}, func(more *varvev1.TimelineResponse) { addTimeline(out, more) })
 	}
 	slices.SortFunc(out.Breaks, func(a, b *varvev1.TrafficBreak) int {
@@ -105,8 +120,8 @@ func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.Tim
 	return connect.NewResponse(out), nil
 }
 
-// changesIn returns the newest changes in a time range, and the number of the others.
-func (s *Service) changesIn(ctx context.Context, fromNS, toNS int64) (events []*varvev1.AuditEvent, omitted uint64, err error) {
+// changesIn returns the newest changes in a time range that a reader sees, and the number of the others.
+func (s *Service) changesIn(ctx context.Context, fromNS, toNS int64, reader *tenant.Limit) (events []*varvev1.AuditEvent, omitted uint64, err error) {
 	last, err := s.States.RevisionAt(ctx, toNS)
 	if err != nil {
 		return nil, 0, apierr.FromPast(ctx, err)
@@ -118,8 +133,15 @@ func (s *Service) changesIn(ctx context.Context, fromNS, toNS int64) (events []*
 	if err != nil {
 		return nil, 0, apierr.FromPast(ctx, err)
 	}
+	sees, err := s.revisionsSeenBy(ctx, reader, first+1, last)
+	if err != nil {
+		return nil, 0, apierr.FromPast(ctx, err)
+	}
 	counts := map[*fsm.Table]int{}
 	err = s.Changes.Each(ctx, first+1, last, func(revision log.Revision, t *fsm.Table) {
+		if !sees(revision) {
+			return
+		}
 		switch counts[t]++; {
 		case t.Owner == fsm.OwnerBookkeeping:
 		case counts[t] <= maxReported, counts[t] <= maxApplied && t.Owner == fsm.OwnerApplied:
@@ -167,7 +189,7 @@ func (s *Service) Map(ctx context.Context, req *connect.Request[varvev1.TrafficM
 		for e := range span.View.Endpoints() {
 			sheet.party(traffic.Party{Name: flows.Workload(e.Ref.String()), Kind: traffic.Workload}).Pods++
 		}
-		request := &varvev1.TrafficMapRequest{At: states.Stamp(span.ToNS), Seconds: req.Msg.Seconds, ThisNode: true}
+		request := &varvev1.TrafficMapRequest{At: states.Stamp(span.ToNS), Seconds: secondsOf(span), ThisNode: true}
 		out.Silent = askTraffic(ctx, s.OtherNodes, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TrafficMapResponse], error) {
 			return c.Map(ctx, connect.NewRequest(request))
 		}, func(more *varvev1.TrafficMapResponse) { sheet.merge(more) })
@@ -199,7 +221,9 @@ func (s *Service) span(ctx context.Context, at string, seconds uint32) (*outages
 		toNS = min(toNS, c.AskedNS)
 	}
 	out := &outages.Span{View: c.View, ToNS: toNS}
-	out.FromNS = out.ToNS - int64(cmp.Or(seconds, defaultSeconds))*int64(time.Second)
+	// A line has no time, so the period must not reach back to an earlier namespace with the name of the caller's.
+	longest := max(1, (toNS-access.LimitFrom(ctx).NewestNS(toNS))/int64(time.Second))
+	out.FromNS = out.ToNS - min(int64(cmp.Or(seconds, defaultSeconds)), longest)*int64(time.Second)
 	views := []fsm.View{out.View}
 	// A node or a service may have had an address only at the beginning of the time range.
 	if first, err := s.States.RevisionAt(ctx, out.FromNS); err == nil {
@@ -212,4 +236,8 @@ func (s *Service) span(ctx context.Context, at string, seconds uint32) (*outages
 	}
 	out.Names.Deleted = deletedServiceAt(s.Auditor.Lookups(ctx), out.View)
 	return out, nil
+}
+
+func secondsOf(span *outages.Span) uint32 {
+	return uint32((span.ToNS - span.FromNS) / int64(time.Second))
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/dnsproxy"
 	"github.com/varve-net/varve/server/internal/doubt"
 	"github.com/varve-net/varve/server/internal/fanout"
@@ -162,6 +163,7 @@ func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, w
 	}
 	q.Override, q.OnlyChange, q.Alone, q.Progress = what, req.GetOnlyChange(), alone, progress
 	q.AgainstRecord = req.GetAgainstRecord()
+	narrow(&q, convert.LimitOf(req.GetSeenBy()))
 	r, err := s.Auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)

@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // Certificate returns `varve certificate`.
@@ -50,7 +51,7 @@ func roleName(r eventpb.Role) string { return strings.ToLower(strings.TrimPrefix
 func certificateCreate(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var role, target string
 	var lifetime time.Duration
-	var namespaces, streams []string
+	var namespaces, streams, seen []string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a client certificate for a person or a program",
@@ -62,10 +63,12 @@ context add', or with curl's --cert and --cacert.
 
 Roles: a reader changes nothing. An admin may do everything except restore snapshots. A
 restorer may do that as well. A delegate reads everything, and changes only what
---policies-in and --notes-in name.`,
+--policies-in and --notes-in name. A reader with --namespaces sees only the connections
+of these namespaces, with audit why, observe, audit replay and the web UI.`,
 		Example: `  varve certificate create anna
   varve certificate create grafana --role reader --expires 365d -o /etc/grafana/varve.pem
-  varve certificate create shop-ci --policies-in shop,shop-test --notes-in deploy/shop`,
+  varve certificate create shop-ci --policies-in shop,shop-test --notes-in deploy/shop
+  varve certificate create shop-team --namespaces shop,shop-test`,
 		Args: cmdline.OneArg("NAME"),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			var scope *eventpb.Scope
@@ -83,6 +86,12 @@ restorer may do that as well. A delegate reads everything, and changes only what
 			if role != "delegate" && limited {
 				return exit.Usagef("--policies-in and --notes-in make a delegate's certificate; leave out --role %s", role)
 			}
+			if cmd.Flags().Changed("namespaces") {
+				if len(seen) == 0 || limited || cmd.Flags().Changed("role") && role != "reader" {
+					return exit.Usagef("--namespaces makes a reader's certificate; give at least one namespace, and no other role")
+				}
+				role, scope = "reader", &eventpb.Scope{ReadNamespaces: seen}
+			}
 			req := &varvev1.CreateCertificateRequest{Name: args[0], Role: roles[role], LifetimeNs: int64(lifetime), Scope: scope}
 			return issue(cmd.Context(), c, out, req, target, trust.Save)
 		}),
@@ -91,6 +100,7 @@ restorer may do that as well. A delegate reads everything, and changes only what
 	cmdline.AddChoiceFlag(cmd, &role, "role", "admin", "what the certificate allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
 	flags.StringSliceVar(&namespaces, "policies-in", nil, "make a delegate who may apply and delete the policies of these namespaces")
 	flags.StringSliceVar(&streams, "notes-in", nil, "make a delegate who may append notes to these streams, and to those below them")
+	flags.StringSliceVar(&seen, "namespaces", nil, "make a reader who sees only the connections of these namespaces")
 	flags.Var(cmdline.Lifetime(&lifetime, 30*24*time.Hour), "expires", "how long the certificate is valid, such as 12h or 365d")
 	flags.StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
 	return cmd
@@ -109,6 +119,10 @@ func issue(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1
 	resp, err := c.Certificates.Create(ctx, connect.NewRequest(req))
 	if err != nil {
 		return err
+	}
+	if !proto.Equal(resp.Msg.Certificate.GetScope(), req.Scope) { // an agent of an earlier release ignores the field
+		_, err := c.Certificates.Revoke(ctx, connect.NewRequest(&varvev1.RevokeCertificateRequest{Id: resp.Msg.Certificate.GetId()}))
+		return errors.Join(errors.New("the agent is too old to limit a certificate; upgrade it"), err)
 	}
 	bundle, err := key.Bundle(resp.Msg.Der, resp.Msg.Authority)
 	if err != nil {
@@ -145,7 +159,9 @@ func certificateList(conn *connection.Connection, out *output.Printer) *cobra.Co
 				g := output.NewGrid("ID", "NAME", "ROLE", "REVISION", "EXPIRES").Optional("REVISION")
 				for _, x := range r.Certificates {
 					role := roleName(x.Role)
-					if x.Scope != nil {
+					if seen := x.Scope.GetReadNamespaces(); len(seen) > 0 {
+						role += " for " + strings.Join(seen, ", ")
+					} else if x.Scope != nil {
 						role += " for " + phrase.Scope(x.Scope.Namespaces, x.Scope.Streams)
 					}
 					g.Add(x.Id, x.Name, role, human.Number(x.Revision), out.Time(x.ExpiresUnixNs))

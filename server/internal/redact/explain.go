@@ -1,0 +1,88 @@
+package redact
+
+import (
+	"slices"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/tenant"
+	"github.com/varve-net/varve/policy"
+)
+
+func checkExplain(l *tenant.Limit, req *varvev1.ExplainTrafficRequest) error {
+	if !present(l).ownsLine(req) {
+		return errForeign(l)
+	}
+	return nil
+}
+
+// ownsLine reports whether the reader's map can have a line.
+func (s sight) ownsLine(req *varvev1.ExplainTrafficRequest) bool {
+	return s.owns(req.From) || s.owns(req.To) || req.From == "world" && s.owns(bareName(req.To))
+}
+
+func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev1.ExplainTrafficResponse) (*varvev1.ExplainTrafficResponse, error) {
+	s := sight{l, e.SeenUnixNs}
+	if !s.ownsLine(req) {
+		return nil, errForeign(l)
+	}
+	visible := func(f *varvev1.Flow) *varvev1.Flow { return flow(l, f) }
+	out := &varvev1.ExplainTrafficResponse{
+		From:       s.end(e.From, req.From),
+		To:         s.end(e.To, req.To),
+		SeenUnixNs: e.SeenUnixNs,
+		Node:       e.Node,
+		Failed:     e.Failed,
+		Why:        why(l, e.Why),
+		Requests:   each(e.Requests, visible),
+		Questions:  each(e.Questions, visible),
+	}
+	passedEgress := slices.ContainsFunc(out.Why.GetSides(), func(side *varvev1.AuditSide) bool { return side.Direction == "egress" && side.Allowed })
+	out.Refusal = s.refusal(e.Refusal, req.From, passedEgress)
+	if out.Why == nil {
+		out.Problem = "The log has no explanation that you may see; an admin who asks the same sees more."
+		return out, nil
+	}
+	then, ownClient := sightOf(l, e.Why), s.owns(req.From)
+	out.Enforcement = then.cleanStart(e.Enforcement, "")
+	out.Policies = then.policies(e.Policies, e.Why.Outcome == denied)
+	out.Ended = then.flip(e.Ended, ownClient)
+	out.Earlier = each(e.Earlier, func(f *varvev1.AuditFlip) *varvev1.AuditFlip { return then.flip(f, ownClient) })
+	if e.Before != nil && then.ownsEvent(e.Why.GetFlip().GetEvent()) {
+		out.Before = then.policy(e.Before, false)
+	}
+	return out, nil
+}
+
+// end returns one end of an explained flow: a pod or an address. For a foreign workload it returns the name of its box.
+func (s sight) end(name, box string) string {
+	if s.clean(box) || s.owns(name) {
+		return name
+	}
+	return box
+}
+
+func (s sight) policies(all []*varvev1.PolicySource, deny bool) []*varvev1.PolicySource {
+	return each(all, func(p *varvev1.PolicySource) *varvev1.PolicySource { return s.policy(p, deny) })
+}
+
+// policy returns an own policy whole. Of a foreign one it returns the name if it denies, and else nil.
+func (s sight) policy(p *varvev1.PolicySource, denies bool) *varvev1.PolicySource {
+	ref, err := policy.RefFromPB(p.Ref)
+	own := err == nil && s.ownsPolicy(ref)
+	if !own && !denies {
+		return nil
+	}
+	out := &varvev1.PolicySource{Ref: p.Ref, Name: p.Name, Revision: p.Revision}
+	if !own {
+		return out
+	}
+	out.Yaml = p.Yaml
+	for _, m := range p.Marks {
+		substitute := "This denies the connection, or does not allow it."
+		if m.Allows {
+			substitute = "This admits the other end."
+		}
+		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: m.First, Last: m.Last, Allows: m.Allows, Text: s.cleanOr(m.Text, substitute)})
+	}
+	return out
+}
