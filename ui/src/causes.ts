@@ -1,6 +1,8 @@
 // What broke each connection. The log answers that, as for `varve audit why`. Nothing here looks at what else happened at that time.
 import { computed, effect, signal } from "@preact/signals";
-import { explain, outsideServers, type Break, type Explanation, type Flip, type LogEvent, type Way } from "./api";
+import { outsideServers, type LogEvent } from "./api-common";
+import type { Break, Way } from "./api-traffic";
+import { explain, type Explanation, type Flip } from "./api-why";
 import { corrections, moment, picture, timeline, traffic } from "./data";
 import type { Cause, Line } from "./model";
 import { losses } from "./services";

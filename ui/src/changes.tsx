@@ -1,6 +1,6 @@
 // The lists of changes in the panel.
 import { useState } from "preact/hooks";
-import type { LogEvent } from "./api";
+import type { LogEvent } from "./api-common";
 import { blamed, changes } from "./causes";
 import { timeline } from "./data";
 import { isPolicy, nameOf, topicOf, verbOf } from "./events";

@@ -1,5 +1,6 @@
 // Says on which flow records an answer rests.
-import type { Coverage, Silent } from "./api";
+import type { Silent } from "./api-common";
+import type { Coverage } from "./api-flows";
 import { long, when } from "./text";
 
 /** names lists the first few names. */

@@ -1,7 +1,9 @@
 // The server's answers, which are updated when the view changes.
 import { computed, effect, signal } from "@preact/signals";
-import { about, CallError, getCoverage, getMap, getPlan, getTimeline } from "./api";
-import type { About, Coverage, Party, Period, Plan, Timeline, Traffic, Way } from "./api";
+import { CallError } from "./api-call";
+import { getCoverage, type Coverage, type Period } from "./api-flows";
+import { about, type About } from "./api-status";
+import { getMap, getPlan, getTimeline, type Party, type Plan, type Timeline, type Traffic, type Way } from "./api-traffic";
 import { sketch } from "./geometry";
 import { choose, type Graph } from "./graph";
 import { scene, type Line, type Scene } from "./model";

@@ -1,5 +1,6 @@
 // Short texts for the events of the log.
-import type { Flip, LogEvent } from "./api";
+import type { LogEvent } from "./api-common";
+import type { Flip } from "./api-why";
 import type { Cause } from "./model";
 import { when, who } from "./text";
 

@@ -1,6 +1,7 @@
 // What has happened to the packets of a connection, from the flow records.
 import { useEffect, useState } from "preact/hooks";
-import { why, type Answer, type Evidence, type Explanation, type Way } from "./api";
+import type { Way } from "./api-traffic";
+import { why, type Answer, type Evidence, type Explanation } from "./api-why";
 import { moment } from "./data";
 import { count, when } from "./text";
 import { Events } from "./undo";

@@ -1,5 +1,5 @@
 // Turns the server's plan of the map into rectangles and paths that fill a window.
-import type { Plan, Sketch } from "./api";
+import type { Plan, Sketch } from "./api-traffic";
 import type { Box, Graph, Link } from "./graph";
 import { width } from "./text";
 

@@ -1,6 +1,6 @@
 // Chooses the boxes and links of the map. The choice rests on all that was seen during this visit, not on one
 // moment, so that the map stays as it is while the slider moves.
-import { outsideClients } from "./api";
+import { outsideClients } from "./api-common";
 import type { Line, Scene, Spot } from "./model";
 
 /** Box is one spot, or all spots of a namespace that have no box of their own. */

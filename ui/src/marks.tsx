@@ -1,5 +1,5 @@
 // The marks of changes above the slider.
-import type { LogEvent } from "./api";
+import type { LogEvent } from "./api-common";
 import { blamed } from "./causes";
 import { isPolicy, nameOf, objectOf } from "./events";
 import { clock, full, who, width } from "./text";

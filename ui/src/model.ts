@@ -1,5 +1,6 @@
 // The data of the map: spots for workloads and others, and one line between two spots for all ports.
-import type { LogEvent, Party, Traffic, Way } from "./api";
+import type { LogEvent } from "./api-common";
+import type { Party, Traffic, Way } from "./api-traffic";
 
 export type Standing = "ok" | "over" | "refused" | "failing" | "broken";
 

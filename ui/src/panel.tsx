@@ -1,5 +1,8 @@
 import { useEffect, useState } from "preact/hooks";
-import { explain, type Explanation, type Request, type Source, type Way } from "./api";
+import type { Source } from "./api-common";
+import type { Request } from "./api-flows";
+import type { Way } from "./api-traffic";
+import { explain, type Explanation } from "./api-why";
 import { Close, Command, Copy } from "./buttons";
 import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided } from "./causes";
 import { Changes } from "./changes";

@@ -1,7 +1,9 @@
 // Services without a backend. The client's own network stack refuses connections to them, so no flow shows such a failure.
 // A deleted service counts too, while clients still dial it.
 import { computed, effect, signal } from "@preact/signals";
-import { whyNoBackend, type Answer, type EmptyService, type LogEvent } from "./api";
+import type { LogEvent } from "./api-common";
+import type { EmptyService } from "./api-traffic";
+import { whyNoBackend, type Answer } from "./api-why";
 import { timeline, traffic } from "./data";
 import { deed } from "./events";
 import { full, when } from "./text";

@@ -1,6 +1,6 @@
 // The state of the page is in its address, so that users can bookmark a view or send it to others.
 import { computed, signal } from "@preact/signals";
-import { asClient, asServer } from "./api";
+import { asClient, asServer } from "./api-common";
 
 /** The filters of the table, as the user has typed them. The keys are also those in the address. */
 export const noFilters = { node: "", source: "", destination: "", dport: "", verdict: "", text: "" };

@@ -1,7 +1,7 @@
 // The table of the flows of all nodes, in the time that the map shows.
 import { computed } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { getFlows, type Flow, type FlowFilter, type Flows } from "./api";
+import { getFlows, type Flow, type FlowFilter, type Flows } from "./api-flows";
 import { Covered, SilentNodes } from "./coverage";
 import { period, picture, traffic } from "./data";
 import { noFilters, nothing, show, view, type Filters } from "./state";

@@ -1,5 +1,5 @@
 // Functions that format numbers, times and names for people.
-import type { Refusal } from "./api";
+import type { Refusal } from "./api-common";
 
 /** full formats a number with all digits, in groups of three. */
 export const full = (n: number): string => String(Math.round(n)).replace(/\B(?=(\d{3})+$)/g, "\u2009");

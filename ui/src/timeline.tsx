@@ -1,5 +1,5 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import type { Timeline } from "./api";
+import type { Timeline } from "./api-traffic";
 import { blamed, changes } from "./causes";
 import { now, timeline, traffic } from "./data";
 import { isPolicy } from "./events";

@@ -1,5 +1,6 @@
 // What would repair a denied connection. The log has tried it.
-import type { Answer, Effect, LogEvent } from "./api";
+import type { LogEvent } from "./api-common";
+import type { Answer, Effect } from "./api-why";
 import { Command } from "./buttons";
 import { traffic } from "./data";
 import { full, when, who } from "./text";

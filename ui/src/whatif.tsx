@@ -1,6 +1,6 @@
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import { apply, replay, type Change, type Group, type Verdicts } from "./api";
+import { apply, replay, type Change, type Group, type Verdicts } from "./api-policy";
 import { Close, Command } from "./buttons";
 import { Covered, GoneFlows, SilentNodes } from "./coverage";
 import { moment, picture, supposed } from "./data";

@@ -1,0 +1,153 @@
+// The map and the timeline.
+import { call, list, ms, num, post } from "./api-call";
+import { asClient, asServer, logEvent, outsideClients, outsideServers, refusal, type LogEvent, type Refusal, type Silent } from "./api-common";
+
+export type Kind = "workload" | "name" | "outside" | "node" | "service";
+
+export interface Party {
+  name: string; // "shop/web", "api.example.com", "world (clients)", "node one"
+  kind: Kind;
+  pods: number;
+}
+
+export interface Way {
+  pair: number; // number of the pair of workloads, the same for all ports
+  from: string;
+  to: string;
+  port: string; // "5432/tcp"
+  allowed: number;
+  refused: number;
+  audited: number;
+  failed: number; // allowed, but refused by the server or unanswered; 0 if each server has answered since
+  failedAt: number;
+  reason: string;
+  refusedBy: "egress" | "ingress";
+  since: number; // time of the first drop
+  worked: number; // last time that it worked before the drops; 0: never
+  over?: boolean; // the log says that its last outage has ended
+  refusal?: Refusal; // set if a proxy has refused something on the open connection
+}
+
+/** Sketch and Plan are Graph and Plan of the Go package ui/internal/layout. */
+export interface Sketch {
+  boxes: { group: string; height: number }[];
+  lines: { from: number; to: number }[];
+}
+
+export interface Plan {
+  boxes: { column: number; top: number }[];
+  lines: number[][];
+  frames: { group: string; first: number; last: number; top: number; bottom: number }[];
+}
+
+export interface Traffic {
+  past: boolean; // it is not about the present
+  revision: number;
+  from: number;
+  to: number;
+  parties: Party[];
+  ways: Way[];
+  silent: Silent[];
+  emptyServices: EmptyService[];
+  countsLongerTime: boolean; // a summary has summed up flows that reach out of the period
+}
+
+/** EmptyService is a service without a ready backend, or a deleted one that clients still dial. */
+export interface EmptyService {
+  name: string;
+  port: string;
+  revision: number; // of its last change
+}
+
+export interface Part {
+  allowed: number;
+  refused: number;
+  broken: number;
+}
+
+export interface Break {
+  from: string;
+  to: string;
+  port: string;
+  since: number;
+  until: number;
+  drops: number;
+  refusal?: Refusal;
+}
+
+export interface Timeline {
+  from: number;
+  to: number;
+  recorded: number;
+  parts: Part[];
+  changes: LogEvent[];
+  omitted: number; // older changes that are not listed
+  leaderLost: string; // why newer changes may be missing; empty if the node has a leader
+  breaks: Break[];
+}
+
+/** getPlan lets the page's server arrange the map. */
+export async function getPlan(sketch: Sketch): Promise<Plan> {
+  const r = await (await post("layout", "application/json", JSON.stringify(sketch))).json();
+  return { boxes: list(r.boxes), lines: list(r.lines), frames: list(r.frames) };
+}
+
+/** getMap gets the traffic of a moment. at is a time in RFC 3339, or "" for now. */
+export async function getMap(at: string, seconds: number, signal?: AbortSignal): Promise<Traffic> {
+  const r = await call("TrafficService/Map", { at, seconds }, signal);
+  const parties: Party[] = list(r.parties).map((p) => ({
+    name: p.name ?? "",
+    kind: String(p.kind ?? "").toLowerCase() as Kind,
+    pods: num(p.pods),
+  }));
+  const ways = list(r.lines).map((l): Way => ({
+    pair: num(l.from) * parties.length + num(l.to),
+    from: asClient(parties[num(l.from)]?.name),
+    to: asServer(parties[num(l.to)]?.name),
+    port: l.port ?? "",
+    allowed: num(l.allowed),
+    refused: num(l.refused),
+    audited: num(l.audited),
+    failed: num(l.failed),
+    failedAt: ms(l.failedUnixNs),
+    reason: l.reason ?? "",
+    refusedBy: l.refusedBy ?? "ingress",
+    since: ms(l.refusedSinceUnixNs),
+    worked: ms(l.workedUntilUnixNs),
+    refusal: refusal(l.refusal),
+  }));
+  const outside = [outsideClients, outsideServers].filter((name) => ways.some((w) => w.from === name || w.to === name));
+  return {
+    past: at !== "",
+    revision: num(r.at?.revision),
+    from: ms(r.fromUnixNs),
+    to: ms(r.toUnixNs),
+    parties: parties.flatMap((p) => (p.name === "world" ? outside.map((name) => ({ ...p, name })) : p)),
+    ways,
+    countsLongerTime: r.countsLongerTime === true,
+    emptyServices: list(r.emptyServices).map((s) => ({ name: s.name ?? "", port: s.port ?? "", revision: num(s.revision) })),
+    silent: list(r.silent).map((s) => ({ node: s.node ?? "", reason: s.reason ?? "" })),
+  };
+}
+
+export async function getTimeline(since: string, until: string, parts: number, signal?: AbortSignal): Promise<Timeline> {
+  const r = await call("TrafficService/Timeline", { since, until, parts }, signal);
+  return {
+    from: ms(r.fromUnixNs),
+    to: ms(r.toUnixNs),
+    recorded: ms(r.recordedFromUnixNs),
+    parts: list(r.parts).map((p) => ({ allowed: num(p.allowed), refused: num(p.refused), broken: num(p.broken) })),
+    changes: list(r.changes).map(logEvent),
+    omitted: num(r.changesOmitted),
+    leaderLost: r.leaderLost ?? "",
+    breaks: list(r.breaks).map((b) => ({
+      from: asClient(b.from),
+      to: asServer(b.to),
+      port: b.port ?? "",
+      since: ms(b.fromUnixNs),
+      until: ms(b.toUnixNs),
+      drops: num(b.drops),
+      refusal: refusal(b.refusal),
+    })),
+  };
+}
