@@ -93,7 +93,7 @@ var (
 	}
 )
 
-func openTown(t *testing.T, binary string) *liveCluster {
+func newLiveCluster(t *testing.T, binary string) *liveCluster {
 	t.Helper()
 	w := &liveCluster{
 		Kit:   testcluster.NewKitOf(t, binary),
@@ -103,6 +103,12 @@ func openTown(t *testing.T, binary string) *liveCluster {
 	}
 	w.Patience = patience
 	w.Settings = testcluster.BusyMachine
+	return w
+}
+
+func openTown(t *testing.T, binary string) *liveCluster {
+	t.Helper()
+	w := newLiveCluster(t, binary)
 	w.outside(w.Switch())
 	n1 := w.machine("n1")
 	w.Start(n1, append(metrics, "--cluster-name", "ams", "--ui-serve-addr", n1.Addr.String()+":12000")...)

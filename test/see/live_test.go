@@ -50,7 +50,7 @@ func TestWhileAgentsDie(t *testing.T) {
 	b.hasRows("n2", "analytics/")
 	b.run(`location.hash = ""`)
 
-	w.gitops("db-strict")
+	w.applyAs("gitops", "testdata/db-strict.yaml")
 	b.sees("can’t reach shop/db")
 	b.sees("when gitops changed policy shop/db")
 	w.observed.waits("a drop", func(r *observer.GetFlowsResponse) bool {
@@ -152,10 +152,11 @@ func (w *liveCluster) servedByANode() {
 }
 
 // page starts `varve ui`, and returns the printed link.
-func (w *liveCluster) page() string {
+func (w *liveCluster) page(flags ...string) string {
 	w.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	cmd := exec.CommandContext(ctx, w.Binary, "--socket", w.nodes["n1"].Socket(), "ui", "--listen", "127.0.0.1:0", "--allow-changes")
+	args := []string{"--socket", w.nodes["n1"].Socket(), "ui", "--listen", "127.0.0.1:0", "--allow-changes"}
+	cmd := exec.CommandContext(ctx, w.Binary, append(args, flags...)...)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -167,13 +168,13 @@ func (w *liveCluster) page() string {
 	return strings.TrimSpace(link)
 }
 
-// gitops applies a policy from another machine, with a certificate that has the user's name.
-func (w *liveCluster) gitops(policy string) {
+// applyAs applies a file over the network, with a new certificate that has the user's name.
+func (w *liveCluster) applyAs(user, file string) {
 	w.Helper()
-	credential := filepath.Join(w.TempDir(), "gitops.pem")
-	w.Varve(w.nodes["n1"], "certificate", "create", "gitops", "-o", credential)
+	credential := filepath.Join(w.TempDir(), "user.pem")
+	w.Varve(w.nodes["n1"], "certificate", "create", user, "-o", credential)
 	n1 := w.nodes["n1"]
-	w.Exec(n1.NS, "env", "VARVE_CREDENTIAL="+credential, w.Binary, "--server", n1.Addr.String(), "policy", "apply", "-f", "testdata/"+policy+".yaml")
+	w.Exec(n1.NS, "env", "VARVE_CREDENTIAL="+credential, w.Binary, "--server", n1.Addr.String(), "policy", "apply", "-f", file)
 }
 
 // observation has the flows that `hubble observe --follow` receives.

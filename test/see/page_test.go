@@ -2,6 +2,7 @@ package main
 
 import (
 	"log/slog"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"strings"
@@ -46,12 +47,18 @@ func clientOf(t *testing.T, dir string) *api.Client {
 // pageOf serves the page, and returns a link to it.
 func pageOf(t *testing.T, c *api.Client) string {
 	t.Helper()
+	return pageFor(t, c.Proxy())
+}
+
+// pageFor is pageOf for a handler of the API.
+func pageFor(t testing.TB, calls http.Handler) string {
+	t.Helper()
 	web := httptest.NewUnstartedServer(nil)
 	page := ui.New(web.Listener.Addr().String(), false)
 	web.Config.Handler = page.Handler()
 	web.Start()
 	t.Cleanup(web.Close)
-	return web.URL + page.Link(ui.Rights{API: c.Proxy()})
+	return web.URL + page.Link(ui.Rights{API: calls})
 }
 
 // The page must show which connections fail, whose change caused it, which rule is missing, and what

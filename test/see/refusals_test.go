@@ -15,7 +15,7 @@ import (
 func (w *liveCluster) showsRefusals(b *browser) {
 	w.Helper()
 	w.apply("images")
-	w.fetchesLogo()
+	w.fetches("shop/frontend", "shop/images", "http://images/logo")
 	b.run(`location.hash = "flows&text=logo"`)
 	b.hasRows("shop/frontend", "shop/images", "GET /logo")
 	b.sees("GET /logo → 404")
@@ -44,12 +44,12 @@ func (w *liveCluster) applyChanged(policy, old, changed string) {
 	w.Varve(w.nodes["n1"], "policy", "apply", "-f", file)
 }
 
-// fetchesLogo lets shop/frontend send a request to shop/images, until the test ends.
-func (w *liveCluster) fetchesLogo() {
+// fetches lets a client send a request to port 80 of a server, until the test ends.
+func (w *liveCluster) fetches(from, to, url string) {
 	w.Helper()
-	at := netip.AddrPortFrom(w.addrs["shop/images"], 80)
+	at := netip.AddrPortFrom(w.addrs[to], 80)
 	var listener net.Listener
-	err := w.homes["shop/images"].Do(func() (err error) {
+	err := w.homes[to].Do(func() (err error) {
 		listener, err = net.Listen("tcp", at.String())
 		return err
 	})
@@ -60,12 +60,12 @@ func (w *liveCluster) fetchesLogo() {
 	client := &http.Client{Timeout: time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return w.homes["shop/frontend"].DialTCP(ctx, at)
+			return w.homes[from].DialTCP(ctx, at)
 		},
 	}}
 	w.talks.Go(func() {
 		for ; w.Context().Err() == nil; time.Sleep(300 * time.Millisecond) {
-			if answer, err := client.Get("http://images/logo"); err == nil {
+			if answer, err := client.Get(url); err == nil {
 				answer.Body.Close()
 			}
 		}

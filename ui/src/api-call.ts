@@ -11,6 +11,9 @@ export class CallError extends Error {
   }
 }
 
+/** isRefusal tells whether a call has failed because of who the user is. */
+export const isRefusal = (e: unknown): e is CallError => e instanceof CallError && ["unauthenticated", "permission_denied"].includes(e.code);
+
 // eslint-disable-next-line @typescript-eslint/no-explicit-any -- the result of JSON.parse
 export type Json = any;
 
@@ -23,7 +26,8 @@ export async function post(path: string, type: string, body: BodyInit, signal?: 
     throw new CallError("unreachable", "varve ui does not answer. Start it again, and open the printed link.");
   }
   if (answer.ok) return answer;
-  const error = await answer.json().catch(() => ({}));
+  const noSession = answer.status === 401 ? { code: "unauthenticated", message: "This browser has no session any more." } : {};
+  const error = await answer.json().catch(() => noSession);
   throw new CallError(error.code ?? String(answer.status), error.message ?? answer.statusText);
 }
 

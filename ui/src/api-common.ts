@@ -26,7 +26,7 @@ export interface LogEvent {
   time: number;
   kind: string;
   stream: string;
-  actor: string;
+  actor: string; // "" if the user may not see it; then stream may be empty too
   text: string;
   roles: string[];
   kept: boolean;
@@ -43,7 +43,7 @@ export interface Mark {
 export interface Source {
   name: string;
   revision: number;
-  yaml: string;
+  yaml: string; // "" if the user may not see it, or the log lacks it
   marks: Mark[];
 }
 

@@ -21,7 +21,7 @@ export interface Coverage {
 export interface FlowEnd {
   party: string; // its name on the map
   pod: string;
-  address: string;
+  address: string; // "" for several pods, and for those that the user may not see
 }
 
 export interface Flow {
@@ -43,7 +43,7 @@ export interface Flows {
 }
 
 /** FlowFilter has the selection on the map, and the table's own filters. */
-export type FlowFilter = Record<"from" | "to" | "party" | "node" | "source" | "destination" | "dport" | "verdict" | "text", string>;
+export type FlowFilter = Record<"ns" | "from" | "to" | "party" | "node" | "source" | "destination" | "dport" | "verdict" | "text", string>;
 
 export interface Request {
   text: string; // "GET /orders"
@@ -90,7 +90,7 @@ export function coverage(c: Json): Coverage {
 }
 
 function flow(f: Json): Flow {
-  const end = (p: Json, named: typeof asClient): FlowEnd => ({ party: named(p?.mapName), pod: p?.pod ?? "", address: p?.address || p?.cidr || (p?.workload ? "several pods" : "") });
+  const end = (p: Json, named: typeof asClient): FlowEnd => ({ party: named(p?.mapName || p?.workload), pod: p?.pod ?? "", address: p?.address || p?.cidr || "" });
   const r = f.request || f.dns ? request(f) : null;
   return {
     time: ms(f.lastUnixNs),
@@ -118,7 +118,7 @@ async function observe(period: Period, more: object, signal?: AbortSignal): Prom
 }
 
 /** getFlows gets the last flows of all nodes. */
-export async function getFlows(period: Period, { dport, verdict, ...names }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
+export async function getFlows(period: Period, { ns, dport, verdict, ...names }: FlowFilter, last: number, signal?: AbortSignal): Promise<Flows> {
   const port = /^\s*(?:([a-z]\w*|\d{1,3}\/ip)|(\d{1,5})(?:\/(\w+))?)?\s*$/i.exec(dport);
   const noPort = new CallError("invalid_argument", `"${dport}" is no port. Give a number, one with its protocol such as 53/udp, or a protocol such as gre.`);
   if (!port) throw noPort;
@@ -127,7 +127,7 @@ export async function getFlows(period: Period, { dport, verdict, ...names }: Flo
   if (map.party === outsideClients) Object.assign(map, { party: "", from: "world" });
   if (map.party === outsideServers) Object.assign(map, { party: "", to: "world" });
   try {
-    return await observe(period, { last, filter: { map, ports: one(port[2]), protocols: one(port[1] ?? port[3]), verdicts: one(verdict) } }, signal);
+    return await observe(period, { last, filter: { map, pods: one(ns && `${ns}/`), ports: one(port[2]), protocols: one(port[1] ?? port[3]), verdicts: one(verdict) } }, signal);
   } catch (e) {
     throw e instanceof CallError && e.message.includes("filter.protocols[") ? noPort : e; // only the agent knows their names
   }

@@ -1,13 +1,18 @@
 // Who answers, and what the user may see.
-import { call } from "./api-call";
+import { call, list } from "./api-call";
 
 export interface About {
   cluster: string;
-  node: string;
-  version: string;
+  limit?: Limit; // not set: the user sees everything
+}
+
+/** Limit says which namespaces a limited reader sees. Such a reader never sees what belongs to the whole cluster. */
+export interface Limit {
+  namespaces: string[];
+  all: boolean;
 }
 
 export async function about(): Promise<About> {
   const r = await call("AgentService/Status", {});
-  return { cluster: r.cluster ?? "", node: r.node ?? "", version: r.version ?? "" };
+  return { cluster: r.cluster ?? "", limit: r.limit && { namespaces: list(r.limit.namespaces), all: r.limit.allNamespaces ?? false } };
 }

@@ -80,6 +80,7 @@ export interface Timeline {
   to: number;
   recorded: number;
   parts: Part[];
+  partsOfAll: boolean; // an older agent has ignored the namespace
   changes: LogEvent[];
   omitted: number; // older changes that are not listed
   leaderLost: string; // why newer changes may be missing; empty if the node has a leader
@@ -130,13 +131,14 @@ export async function getMap(at: string, seconds: number, signal?: AbortSignal):
   };
 }
 
-export async function getTimeline(since: string, until: string, parts: number, signal?: AbortSignal): Promise<Timeline> {
-  const r = await call("TrafficService/Timeline", { since, until, parts }, signal);
+export async function getTimeline(since: string, until: string, parts: number, ns: string, signal?: AbortSignal): Promise<Timeline> {
+  const r = await call("TrafficService/Timeline", { since, until, parts, namespaces: ns ? [ns] : [] }, signal);
   return {
     from: ms(r.fromUnixNs),
     to: ms(r.toUnixNs),
     recorded: ms(r.recordedFromUnixNs),
     parts: list(r.parts).map((p) => ({ allowed: num(p.allowed), refused: num(p.refused), broken: num(p.broken) })),
+    partsOfAll: ns !== "" && !r.ofNamespaces,
     changes: list(r.changes).map(logEvent),
     omitted: num(r.changesOmitted),
     leaderLost: r.leaderLost ?? "",

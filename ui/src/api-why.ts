@@ -48,7 +48,7 @@ export interface Diagnosis {
   commands: string[];
   names: string[]; // by which the client's workload has known the destination
   effect?: Effect;
-  allow?: { command: string; effect?: Effect }; // the narrowest policy
+  allow?: { manifest: string; command: string; effect?: Effect }; // the narrowest policy
 }
 
 /** Flip is a change of an Answer. */
@@ -103,7 +103,7 @@ function diagnosis(d: Json): Diagnosis {
     commands: d.commands ?? [],
     names: d.names ?? [],
     effect: effect(d.effect),
-    allow: d.allow && { command: d.allow.command ?? "", effect: effect(d.allow.effect) },
+    allow: d.allow && { manifest: d.allow.manifest ?? "", command: d.allow.command ?? "", effect: effect(d.allow.effect) },
   };
 }
 
@@ -143,7 +143,7 @@ function answer(why: Json): Answer {
 }
 
 /** why asks about the ends and the request of an explanation. */
-export async function why({ from, to, refusal }: Explanation, port: string, at: string, signal?: AbortSignal): Promise<Answer> {
+export async function why({ from, to, refusal }: Pick<Explanation, "from" | "to" | "refusal">, port: string, at: string, signal?: AbortSignal): Promise<Answer> {
   return answer(await call("AuditService/Why", { from, to, port, at, request: refusal?.question }, signal));
 }
 

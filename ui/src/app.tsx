@@ -3,11 +3,14 @@ import { render } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { fitMap, zoomBy } from "./camera";
 import { changes, startAsking } from "./causes";
-import { loading, now, picture, problem, server, start, timeline } from "./data";
+import { loading, namespace, namespaces, now, parties, picture, problem, start, timeline } from "./data";
 import { nameOf, objectOf, verbOf } from "./events";
 import { Legend, Picture } from "./map";
-import type { Line, Spot } from "./model";
+import type { Line } from "./model";
+import { namespaceOf } from "./namespace";
 import { Panel } from "./panel";
+import { Limited, LoginEnded, pick, Picker } from "./picker";
+import { isForeign, loginEnded, server } from "./reader";
 import { startAskingAboutServices } from "./services";
 import { nothing, show, view } from "./state";
 import { Table } from "./table";
@@ -32,7 +35,7 @@ interface Hit {
   go: () => void;
 }
 
-/** find searches for workloads, names, changes and times of day. */
+/** find searches for namespaces, workloads, names, changes and times of day. */
 function find(words: string): Hit[] {
   const q = words.trim().toLowerCase();
   if (!q) return [];
@@ -45,16 +48,28 @@ function find(words: string): Hit[] {
     const ms = at.getTime();
     hits.push({ text: `Go to ${clock(ms)}`, note: at.toDateString(), go: () => goTo(ms) });
   }
-  const rank = (s: Spot) => (s.short === q ? 0 : s.short.startsWith(q) ? 1 : 2);
-  const spots = picture.value?.spots.filter((s) => s.name.toLowerCase().includes(q)) ?? [];
-  for (const s of spots.sort((a, b) => rank(a) - rank(b)).slice(0, 7)) {
-    hits.push({ text: s.name, note: s.kind, go: () => show({ ...nothing, party: s.name }, true) });
+  const short = (name: string) => name.slice(name.indexOf("/") + 1);
+  const rank = (name: string) => (short(name) === q ? 0 : short(name).startsWith(q) ? 2 : 4) + (isOnMap(name) ? 0 : 1);
+  const found = parties.value.filter((p) => p.name.toLowerCase().includes(q));
+  for (const p of found.sort((a, b) => rank(a.name) - rank(b.name) || (a.name < b.name ? -1 : 1)).slice(0, 7)) {
+    hits.push({ text: p.name, note: p.kind, go: () => select(p.name) });
+  }
+  for (const ns of namespaces.value?.filter((name) => name.includes(q)).slice(0, 3) ?? []) {
+    hits.push({ text: ns, note: "namespace", go: () => pick(ns) });
   }
   const lastChanges = new Map(changes.value.filter((c) => nameOf(c).toLowerCase().includes(q)).map((c) => [objectOf(c), c]));
   for (const [text, c] of [...lastChanges].sort(([, a], [, b]) => b.revision - a.revision).slice(0, 4)) {
     hits.push({ text, note: `${verbOf(c)} ${clock(c.time)}`, go: () => move(c.time + 1) });
   }
   return hits;
+}
+
+const isOnMap = (name: string) => picture.value?.byName.has(name);
+
+/** select selects a box. If the map of the chosen namespace lacks it, select changes the namespace. */
+function select(name: string): void {
+  const home = isForeign(name) ? "" : namespaceOf(name);
+  show({ ...nothing, party: name, ns: isOnMap(name) ? namespace.value : home }, true);
 }
 
 function goTo(at: number): void {
@@ -130,6 +145,7 @@ const keys: [string, string, () => void][] = [
   ["[", "previous change or failure", () => step(-1)],
   ["]", "next change or failure", () => step(1)],
   ["n", "now", () => show({ at: 0, end: 0 })],
+  ["s", "choose a namespace", () => document.getElementById("namespace")!.focus()],
   ["w", "what if", whatIf],
   ["f", "table of flows", table],
   ["+", "zoom in", () => zoomBy(1.5)],
@@ -163,16 +179,20 @@ function App() {
     addEventListener("keydown", press);
     return () => removeEventListener("keydown", press);
   }, []);
+  if (loginEnded.value) return <LoginEnded />;
   const s = picture.value;
-  const workloads = s?.spots.filter((p) => p.kind === "workload" && !p.gone).length ?? 0;
+  const isOwn = (name: string) => (namespace.value ? namespaceOf(name) === namespace.value : !isForeign(name));
+  const workloads = s?.spots.filter((p) => p.kind === "workload" && !p.gone && isOwn(p.name)).length ?? 0;
   return (
     <>
       <header>
-        <button class="logo" onClick={() => show({ ...nothing, at: 0, end: 0, ns: "" }, true)} aria-label="varve, back to now">
+        <button class="logo" onClick={() => show({ ...nothing, at: 0, end: 0 }, true)} aria-label="varve, back to now">
           <img src="icon.svg" alt="" width="22" height="22" />
           varve
         </button>
+        <Picker />
         <span class="scope">{server.value?.cluster}{s && `, ${workloads} workloads`}</span>
+        <Limited />
         <Search />
         <button class="btn" aria-pressed={view.value.table} onClick={table}>Flows</button>
         <button class="btn" aria-pressed={view.value.whatIf} onClick={whatIf}>What if</button>

@@ -5,6 +5,7 @@ import type { Break, Way } from "./api-traffic";
 import { explain, type Explanation, type Flip } from "./api-why";
 import { corrections, moment, picture, timeline, traffic } from "./data";
 import type { Cause, Line } from "./model";
+import { loginEnded } from "./reader";
 import { losses } from "./services";
 
 /** A question can need a search through the log, and a call to each node. So a large outage must not cause one for each line. */
@@ -100,7 +101,7 @@ async function ask(q: Question): Promise<void> {
 
 /** repeat asks a few questions again: those that failed, and those whose answer newer events may have changed. */
 function repeat(): void {
-  if (document.hidden) return;
+  if (document.hidden || loginEnded.value) return;
   repeats = [...answers.peek()].filter(([key, a]) => a.error || questions.peek().get(key)?.outdated(a)).map(([key]) => key);
   repeats = repeats.filter((key) => questions.peek().has(key)).slice(0, most.repeats);
   askNext();

@@ -6,7 +6,7 @@ import { timeline } from "./data";
 import { isPolicy, nameOf, topicOf, verbOf } from "./events";
 import { losses } from "./services";
 import { view } from "./state";
-import { full, when, who } from "./text";
+import { firstFew, full, when, who } from "./text";
 import { move } from "./timeline";
 
 export function Changes() {
@@ -18,7 +18,7 @@ export function Changes() {
       {policies.length ? <List events={policies} /> : <p>{timeline.value ? "None in the time shown." : "Not known yet."}</p>}
       <Section title="Other changes" events={changes.value.filter((c) => !isPolicy(c) && !c.reported)} />
       <Section title="Reported by nodes and Kubernetes" events={changes.value.filter((c) => !isPolicy(c) && c.reported)} />
-      {omitted > 0 && <p class="covered">{full(omitted)} older {omitted === 1 ? "change" : "changes"} of this time {omitted === 1 ? "is" : "are"} not shown. To see them, move the slider there and choose a shorter time.</p>}
+      {omitted > 0 && <p class="covered">{full(omitted)} older {omitted === 1 ? "change" : "changes"} of this time{view.value.ns && ", maybe in other namespaces,"} {omitted === 1 ? "is" : "are"} not shown. To see them, move the slider there and choose a shorter time.</p>}
     </>
   );
 }
@@ -76,7 +76,7 @@ function Run({ events }: { events: LogEvent[] }) {
         <button aria-expanded={open} onClick={() => setOpen(!open)}>
           <span class="n">{open ? "▾" : "▸"} {full(events.length)} × {topicOf(last)} {verbOf(last)}</span>
           <span class="r">{when(last.time)}</span>
-          <small>{who(last.actor)}: {names.slice(0, 2).join(", ")}{names.length > 2 && ` and ${full(names.length - 2)} more`}</small>
+          <small>{last.actor && `${who(last.actor)}: `}{firstFew(names, 2)}</small>
         </button>
       </li>
       {open && events.map((e) => <Change key={e.revision} event={e} inner />)}
@@ -85,12 +85,13 @@ function Run({ events }: { events: LogEvent[] }) {
 }
 
 function Change({ event: e, inner = false }: { event: LogEvent; inner?: boolean }) {
+  const act = [isPolicy(e) && verbOf(e), e.actor && `by ${who(e.actor)}`].filter(Boolean).join(" ");
   return (
     <li class={`${e.time > (view.value.at || Infinity) ? "later" : ""} ${inner ? "inner" : ""}`}>
       <button title={e.text} onClick={() => move(e.time + 1)}>
-        <span class="n">{isPolicy(e) ? nameOf(e) : e.text}</span>
+        <span class="n">{isPolicy(e) && e.stream ? nameOf(e) : e.text}</span>
         <span class="r">{when(e.time)}</span>
-        <small>{isPolicy(e) && `${verbOf(e)} `}by {who(e.actor)}, revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · {losses.value.some((l) => l.revision === e.revision) ? "took the last backend" : "drops began"}</b>}</small>
+        <small>{act && `${act}, `}revision {full(e.revision)}{blamed.value.has(e.revision) && <b class="bad"> · {losses.value.some((l) => l.revision === e.revision) ? "took the last backend" : "drops began"}</b>}</small>
       </button>
     </li>
   );

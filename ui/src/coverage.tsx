@@ -1,10 +1,9 @@
 // Says on which flow records an answer rests.
 import type { Silent } from "./api-common";
 import type { Coverage } from "./api-flows";
-import { long, when } from "./text";
+import { firstFew, long, when } from "./text";
 
-/** names lists the first few names. */
-const names = (all: string[]) => all.slice(0, 5).join(", ") + (all.length > 5 ? ` and ${all.length - 5} more` : "");
+const names = (all: string[]) => firstFew(all, 5);
 
 export function SilentNodes({ nodes }: { nodes: Silent[] }) {
   if (!nodes.length) return null;

@@ -1,19 +1,24 @@
 // The server's answers, which are updated when the view changes.
-import { computed, effect, signal } from "@preact/signals";
-import { CallError } from "./api-call";
+import { computed, effect, signal, untracked } from "@preact/signals";
+import { CallError, isRefusal } from "./api-call";
 import { getCoverage, type Coverage, type Period } from "./api-flows";
-import { about, type About } from "./api-status";
 import { getMap, getPlan, getTimeline, type Party, type Plan, type Timeline, type Traffic, type Way } from "./api-traffic";
 import { sketch } from "./geometry";
 import { choose, type Graph } from "./graph";
 import { scene, type Line, type Scene } from "./model";
-import { chosen, view } from "./state";
+import { namespaceOf, timelineOf, trafficOf } from "./namespace";
+import { checkLogin, limit, loginEnded, onlyNamespace, seesNamespace, server } from "./reader";
+import { chosen, show, view } from "./state";
 
-export const traffic = signal<Traffic | null>(null);
-export const timeline = signal<Timeline | null>(null);
+/** namespace is the chosen one; "" for all. traffic, timeline and picture have only what is about it. */
+export const namespace = computed(() => view.value.ns);
+
+const allTraffic = signal<Traffic | null>(null);
+const loadedTimeline = signal<Timeline | null>(null);
+export const traffic = computed(() => (allTraffic.value && namespace.value ? trafficOf(allTraffic.value, namespace.value) : allTraffic.value));
+export const timeline = computed(() => (loadedTimeline.value && namespace.value ? timelineOf(loadedTimeline.value, namespace.value) : loadedTimeline.value));
 export const coverage = signal<Coverage | null>(null); // of the last map in which nothing was broken
 export const arranged = signal<{ graph: Graph; plan: Plan } | null>(null);
-export const server = signal<About | null>(null);
 export const problem = signal("");
 export const loading = signal(false); // true if loading takes longer than a moment
 
@@ -39,11 +44,34 @@ export const now = (): number => newest || Date.now();
 let newest = 0;
 
 const seen = new Map<string, Party>();
+const seenPeers = new Set<string>(); // "NAMESPACE PARTY"
+
+/** parties are all that were seen during this visit, in all namespaces. */
+export const parties = computed<Party[]>(() => {
+  for (const p of allTraffic.value?.parties ?? []) seen.set(p.name, p);
+  return [...seen.values()];
+});
+
+/** partiesOf returns the parties in a namespace, and those that it was seen to have connections with. */
+function partiesOf(ns: string, ways: Way[]): Party[] {
+  for (const w of ways) seenPeers.add(`${ns} ${w.from}`).add(`${ns} ${w.to}`);
+  return parties.value.filter((p) => namespaceOf(p.name) === ns || seenPeers.has(`${ns} ${p.name}`));
+}
+
+/** namespaces are those that the user can choose; null until that is known. */
+export const namespaces = computed<string[] | null>(() => {
+  const [l, t] = [limit.value, allTraffic.value];
+  if (l && !l.all) return l.namespaces;
+  return t && [...new Set([...parties.value, ...t.emptyServices].map((p) => namespaceOf(p.name)))].filter(Boolean).sort();
+});
+
 /** corrections has what the log knows better than the flow record. */
 export const corrections = signal(new Map<Way, Partial<Way>>());
 export const picture = computed<Scene | null>(() => {
   const [t, better] = [traffic.value, corrections.value];
-  return t && scene({ ...t, ways: t.ways.map((w) => (better.has(w) ? { ...w, ...better.get(w) } : w)) }, seen);
+  if (!t) return null;
+  const ways = t.ways.map((w) => (better.has(w) ? { ...w, ...better.get(w) } : w));
+  return scene({ ...t, ways }, namespace.value ? partiesOf(namespace.value, ways) : parties.value);
 });
 
 /** latest runs a task for the newest wish, one at a time. While the slider moves, there are more wishes than answers, so older ones are skipped. */
@@ -64,6 +92,7 @@ function latest<T>(task: (wish: T) => Promise<void>): (wish: T) => void {
         if (problem.peek() === failure) problem.value = ""; // the problem of another task stays
       } catch (e) {
         problem.value = failure = e instanceof CallError ? e.message : String(e);
+        if (isRefusal(e)) await checkLogin();
       }
     }
     clearTimeout(late);
@@ -82,8 +111,7 @@ const loadMap = latest(async ({ at, span }: { at: number; span: number }) => {
     if (at) kept.set(key, t);
     if (kept.size > 200) kept.delete(kept.keys().next().value!);
   }
-  traffic.value = t;
-  if (!picture.value?.lines.some((l) => l.standing === "broken")) loadCoverage(period());
+  allTraffic.value = t;
 });
 
 const loadCoverage = latest(async (p: Period) => {
@@ -114,27 +142,45 @@ function rearrange(): (() => void) | undefined {
   return () => clearTimeout(wait);
 }
 
-const loadTimeline = latest(async ({ end, range }: { end: number; range: number }) => {
-  const t = await getTimeline(end ? new Date(end - range * 1000).toISOString() : `${range}s`, moment(end), Math.min(120, range / 10)); // the record has parts of 10 s
+/** The agents read all flows of its time for the timeline of a namespace. So the longer that takes, the later it is updated. */
+let timelineRestsUntil = 0;
+
+const loadTimeline = latest(async ({ end, range, ns }: { end: number; range: number; ns: string }) => {
+  const since = end ? new Date(end - range * 1000).toISOString() : `${range}s`;
+  const parts = Math.min(120, range / 10); // the record has parts of 10 s
+  const began = performance.now();
+  timelineRestsUntil = Infinity;
+  const rest = () => (timelineRestsUntil = ns || limit.peek() ? began + 5 * (performance.now() - began) : 0);
+  const t = await getTimeline(since, moment(end), parts, ns).finally(rest);
   if (!end) newest = t.to;
-  timeline.value = t;
+  loadedTimeline.value = t;
 });
 
 const place = computed(() => ({ at: view.value.at, span: seconds() }));
-const span = computed(() => ({ end: view.value.end, range: view.value.range }));
+const span = computed(() => ({ end: view.value.end, range: view.value.range, ns: seesNamespace(namespace.value) ? namespace.value : "" }));
+
+const anyBroken = computed(() => picture.value?.lines.some((l) => l.standing === "broken"));
+
+/** checkCoverage asks what the records cover, since the page may say that nothing is broken only if all nodes answer. */
+function checkCoverage(): void {
+  if (traffic.value && !anyBroken.value) loadCoverage(untracked(period));
+}
 
 export function start(): void {
-  about().then(
-    (a) => (server.value = a),
-    () => undefined, // loading the map shows the same problem
-  );
+  void checkLogin();
+  effect(() => {
+    if (onlyNamespace.value && !namespace.value) untracked(() => show({ ns: onlyNamespace.value }));
+  });
   effect(() => loadMap(place.value));
   effect(() => loadTimeline(span.value));
   effect(rearrange);
+  effect(checkCoverage);
   const again = () => {
     if (document.hidden) return;
+    if (limit.value || loginEnded.value || !server.value) void checkLogin(); // only a limited reader's status is cheap
+    if (loginEnded.value) return;
     if (!place.value.at) loadMap(place.value);
-    if (!span.value.end) loadTimeline(span.value);
+    if (!span.value.end && performance.now() > timelineRestsUntil) loadTimeline(span.value);
   };
   setInterval(again, 5000);
   document.addEventListener("visibilitychange", again);

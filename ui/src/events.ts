@@ -2,17 +2,22 @@
 import type { LogEvent } from "./api-common";
 import type { Flip } from "./api-why";
 import type { Cause } from "./model";
-import { when, who } from "./text";
+import { full, when, who } from "./text";
 
-/** topicOf returns the kind of object that an event changes: "policy", "service". */
-export const topicOf = (e: LogEvent): string => e.stream.split("/")[0]!;
+/** topicOf returns the kind of object that an event changes: "policy", "service". An event that the user may not see has only a kind. */
+export const topicOf = (e: LogEvent): string => (e.stream ? e.stream.split("/") : e.kind.split("-"))[0]!;
 
 export const isPolicy = (e: LogEvent): boolean => topicOf(e) === "policy";
 
 /** nameOf returns the name of the object that an event changes: "shop/db" for the stream "policy/cnp/shop/db". */
-export const nameOf = (e: LogEvent): string => e.stream.replace(/^policy\/[a-z]+\/|^[^/]*\//, "");
+export const nameOf = (e: LogEvent): string => e.stream.replace(/^policy\/[a-z]+\/|^[^/]*\//, "") || "outside your namespaces";
 
-export const objectOf = (e: LogEvent): string => `${topicOf(e)} ${nameOf(e)}`;
+export const objectOf = (e: LogEvent): string => (e.stream ? `${topicOf(e)} ${nameOf(e)}` : "something outside your namespaces");
+
+export const textOf = (e: LogEvent): string => (e.kept ? e.text : "an event that the log has deleted");
+
+/** originOf has the time, author and revision of an event, as far as they are known. */
+export const originOf = (e: LogEvent): string => [e.time && when(e.time), e.actor && who(e.actor), `revision ${full(e.revision)}`].filter(Boolean).join(" · ");
 
 export const verbOf = (e: LogEvent): string => /-(created|deleted)$/.exec(e.kind)?.[1] ?? "changed";
 

@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import type { Way } from "./api-traffic";
 import { why, type Answer, type Evidence, type Explanation } from "./api-why";
 import { moment } from "./data";
+import { askedAs } from "./reader";
 import { count, when } from "./text";
 import { Events } from "./undo";
 
@@ -13,7 +14,7 @@ export function useEvidence(e: Explanation, way: Way): Answer | null | undefined
   const [found, setFound] = useState<{ key: string; answer: Answer | null }>();
   useEffect(() => {
     const ending = new AbortController();
-    why(e, way.port.replace(/-\d+/, ""), at, ending.signal).then(
+    why({ from: askedAs(e.from), to: askedAs(e.to), refusal: e.refusal }, way.port.replace(/-\d+/, ""), at, ending.signal).then(
       (answer) => setFound({ key, answer }),
       () => ending.signal.aborted || setFound({ key, answer: null }),
     );

@@ -2,6 +2,7 @@
 // moment, so that the map stays as it is while the slider moves.
 import { outsideClients } from "./api-common";
 import type { Line, Scene, Spot } from "./model";
+import { touches } from "./namespace";
 
 /** Box is one spot, or all spots of a namespace that have no box of their own. */
 export interface Box {
@@ -76,7 +77,8 @@ export function choose(scene: Scene, wish: Wish): Graph {
   const workloads = scene.spots.filter((s) => s.ns);
   const namespaces = [...new Set(workloads.map((s) => s.ns))];
   const urgency = (k: Known) => (wish.lines.has(k.id) ? scenes + 1 : k.broken);
-  const sorted = [...known.values()].sort((a, b) => urgency(b) - urgency(a) || b.weight - a.weight || byId(a, b));
+  const wished = [...known.values()].filter((k) => !wish.ns || touches(k, wish.ns));
+  const sorted = wished.sort((a, b) => urgency(b) - urgency(a) || b.weight - a.weight || byId(a, b));
   const lines = sorted.filter((k) => !k.common || wish.all || urgency(k));
   const folding = workloads.length > most.workloads;
   const reduced = folding || lines.length > most.lines;
@@ -98,7 +100,7 @@ export function choose(scene: Scene, wish: Wish): Graph {
     ...(folding ? named.filter((name) => open && nsOf(name) === open).slice(0, most.opened) : workloads.map((s) => s.name)),
   ]);
 
-  const focus = `${open}/`;
+  const focus = `${wish.ns}/`;
   const before = shownBefore.get(focus);
   const first = new Set(urgent.map((k) => k.id));
   const merged = merge(near, (name) => (shown.has(name) ? name : `${nsOf(name)}/`));

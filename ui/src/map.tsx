@@ -6,6 +6,7 @@ import { arranged, picture, selected, supposed } from "./data";
 import { draw, fontSize, label, portRows, portWidth, tip, type Drawing, type Rect, type Route } from "./geometry";
 import type { Box, Graph, Link } from "./graph";
 import type { Line, Scene, Standing } from "./model";
+import { limit, onlyNamespace, seesNamespace } from "./reader";
 import { chosen, nothing, show } from "./state";
 import { count, fit, full } from "./text";
 
@@ -66,7 +67,7 @@ export function Picture() {
             </Lens>
           </svg>
         )}
-        {s && s.spots.length === 0 && <p class="empty">There are no containers yet. `varve endpoint add` connects one.</p>}
+        {s && s.spots.length === 0 && <p class="empty">{v.ns || limit.value ? "No workload to show." : "There are no containers yet. `varve endpoint add` connects one."}</p>}
         <Hint />
       </div>
       {a?.graph.reduced && <Reduced graph={a.graph} strokes={strokes} />}
@@ -100,7 +101,7 @@ function Reduced({ graph, strokes }: { graph: Graph; strokes: Stroke[] }) {
   const drawn = strokes.reduce((sum, k) => sum + k.lines.length, 0);
   return (
     <p class="reduced">
-      {(ns || party) && <button onClick={() => show({ ...nothing, ns: party ? ns : "" }, true)}>← {party && ns ? ns : "Whole cluster"}</button>}
+      {(party || (ns && !onlyNamespace.value)) && <button onClick={() => show({ ...nothing, ns: party ? ns : "" }, true)}>← {party && ns ? ns : "All namespaces"}</button>}
       {graph.focus === party
         ? `Only the connections of ${party}.`
         : `Broken and busy lines only: ${full(drawn)} of ${full(picture.value!.lines.length)} connections. Click ${folded ? "a namespace to open it, or " : ""}a workload for its lines.`}
@@ -145,7 +146,7 @@ function callers(s: Scene, broken: Line): Set<string> {
 /** go selects the line of a stroke. If it stands for several, it opens the namespace at one of its ends. */
 function go({ link, lines }: Pick<Stroke, "link" | "lines">): void {
   const ns = [link.from, link.to].find((id) => id.length > 1 && id.endsWith("/"))?.slice(0, -1);
-  if (lines.length > 1 && ns) show({ ...nothing, ns }, true);
+  if (lines.length > 1 && ns && seesNamespace(ns)) show({ ...nothing, ns }, true);
   else show({ ...nothing, from: lines[0]!.from, to: lines[0]!.to }, true);
 }
 
@@ -213,7 +214,7 @@ function rolesOf(strokes: Stroke[]): Map<string, string> {
 
 function BoxView({ box, at, scene, framed, roles }: { box: Box; at: Rect; scene: Scene; framed: boolean; roles: string }) {
   const spot = scene.byName.get(box.id);
-  const pick = () => show(spot ? { ...nothing, party: box.id } : box.ns && box.ns !== chosen().ns ? { ...nothing, ns: box.ns } : { table: true }, true);
+  const pick = () => show(spot ? { ...nothing, party: box.id } : box.ns && box.ns !== chosen().ns && seesNamespace(box.ns) ? { ...nothing, ns: box.ns } : { table: true }, true);
   const rows = portRows(box);
   const left = rows.length ? portWidth : 0;
   const high = at.h / rows.length;

@@ -56,7 +56,7 @@ function labels(marks: Mark[], w: number): Map<Mark, Label> {
 }
 
 function hint({ events }: Mark): string {
-  const lines = events.slice(0, 8).map((e) => `${clock(e.time)} ${who(e.actor)} ${e.text}${blamed.value.has(e.revision) ? " (broke a connection)" : ""}`);
+  const lines = events.slice(0, 8).map((e) => `${clock(e.time)} ${e.actor && `${who(e.actor)} `}${e.text}${blamed.value.has(e.revision) ? " (broke a connection)" : ""}`);
   return [...lines, ...(events.length > 8 ? [`and ${full(events.length - 8)} more`] : [])].join("\n");
 }
 

@@ -52,12 +52,12 @@ function spot(p: Party, gone: boolean): Spot {
 }
 
 /**
- * scene makes the data of the map for a moment. Spots that were seen before stay on the map even if they are gone, so that the others do not move.
+ * scene makes the data of the map for a moment. Its spots are the parties that were seen during this visit.
+ * They stay on the map even if they are gone, so that the others do not move.
  */
-export function scene(t: Traffic, seen: Map<string, Party>): Scene {
+export function scene(t: Traffic, seen: Party[]): Scene {
   const present = new Set(t.parties.map((p) => p.name));
-  for (const p of t.parties) seen.set(p.name, p);
-  const spots = [...seen.values()].map((p) => spot(p, !present.has(p.name)));
+  const spots = seen.map((p) => spot(p, !present.has(p.name)));
   spots.sort((a, b) => (a.name < b.name ? -1 : 1));
 
   const lines = new Map<number, Line>();

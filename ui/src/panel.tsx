@@ -3,25 +3,30 @@ import type { Source } from "./api-common";
 import type { Request } from "./api-flows";
 import type { Way } from "./api-traffic";
 import { explain, type Explanation } from "./api-why";
-import { Close, Command, Copy } from "./buttons";
+import { Close, Command, Copy, Name, ShowFlows } from "./buttons";
 import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided } from "./causes";
 import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
-import { coverage, moment, now, picture, seconds, selected, timeline, traffic } from "./data";
-import { beginning, deed, ending } from "./events";
+import { coverage, moment, namespace, now, picture, seconds, selected, timeline, traffic } from "./data";
+import { beginning, deed, ending, originOf, textOf } from "./events";
 import { Packets, useEvidence } from "./evidence";
-import { standingOf, type Cause, type Line, type Spot } from "./model";
+import { standingOf, type Cause, type Line } from "./model";
+import { touches } from "./namespace";
+import { isUnknown, UnknownNamespace } from "./picker";
+import { askedAs } from "./reader";
 import { ServiceCards, ServiceRows } from "./services";
 import { nothing, show, view, write } from "./state";
 import { move } from "./timeline";
-import { clock, count, full, long, refusals, when, who } from "./text";
+import { clock, count, full, long, refusals, when } from "./text";
 import { Undo } from "./undo";
 import { suppose, WhatIf } from "./whatif";
+import { SpotPanel } from "./workload";
 
 export function Panel() {
   const v = view.value;
   const line = selected.value;
+  if (isUnknown.value && !v.whatIf) return <aside id="panel"><UnknownNamespace /></aside>;
   const spot = v.party ? picture.value?.byName.get(v.party) : undefined;
   return (
     <aside id="panel" class={v.whatIf ? "whatif" : ""}>
@@ -38,16 +43,6 @@ const isDenied = (e?: Explanation) => e?.outcome === "denied" && !e.ended;
 
 const Chip = ({ standing }: { standing: keyof typeof chips }) => <span class={`chip ${standing}`}>{chips[standing]}</span>;
 
-function Name({ of }: { of: string }) {
-  const slash = of.indexOf("/");
-  return (
-    <span class="name">
-      <i>{of.slice(0, slash + 1)}</i>
-      {of.slice(slash + 1)}
-    </span>
-  );
-}
-
 function Row({ line, way, note }: { line: Line; way?: Way; note?: string }) {
   return (
     <li>
@@ -62,12 +57,13 @@ function Row({ line, way, note }: { line: Line; way?: Way; note?: string }) {
 
 /** Missing is shown if the selected line does not exist at this moment. */
 function Missing() {
-  const { from, to } = view.value;
+  const { from, to, ns } = view.value;
+  const unseen = picture.value ? `No packet was seen in the ${long(seconds() * 1000)} before this moment.` : "Loading.";
   return (
     <>
       <div class="top"><span class="chip ok">Nothing seen</span><Close /></div>
       <h1><Name of={from} /> → <Name of={to} /></h1>
-      <p>{picture.value ? `No packet was seen in the ${long(seconds() * 1000)} before this moment.` : "Loading."}</p>
+      <p>{ns && !touches({ from, to }, ns) ? `It has no end in ${ns}. Choose another namespace.` : unseen}</p>
     </>
   );
 }
@@ -91,7 +87,7 @@ function Overview() {
   const silent = [...new Map([...(covered?.silent ?? []), ...traffic.value!.silent].map((n) => [n.node, n])).values()];
   return (
     <>
-      {broken.length === 0 && <h1>{silent.length ? "Incomplete: something may be broken" : covered ? calm : "Asking all nodes …"}</h1>}
+      {broken.length === 0 && <h1>{silent.length ? "Incomplete: something may be broken" : covered ? calm + (namespace.value && ` in ${namespace.value}`) : "Asking all nodes …"}</h1>}
       <SilentNodes nodes={silent} />
       {covered && (
         <>
@@ -144,6 +140,7 @@ function Overview() {
         </>
       )}
       <Changes />
+      {t?.partsOfAll && <p class="covered">The bars of the timeline count all namespaces, since an agent is too old to tell them apart.</p>}
     </>
   );
 }
@@ -171,8 +168,6 @@ function headline({ from, to, refusal }: Way, denied: boolean): string {
       return `${from} ${cannot} reach ${to}`;
   }
 }
-
-const ShowFlows = () => (view.value.table ? null : <button class="btn" onClick={() => show({ table: true })}>Show its flows</button>);
 
 function Broken({ lines }: { lines: Line[] }) {
   const line = lines[0]!;
@@ -272,6 +267,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
   const together = cases.value.find((c) => c.some((l) => l.from === way.from && l.to === way.to))?.filter((l) => l.from !== way.from || l.to !== way.to) ?? [];
   const flags = e.refusal?.flags ?? [...e.requests, ...e.questions].find((r) => r.denied)?.flags;
   const present = useEvidence(e, way);
+  const editable = e.policies.find((p) => p.yaml);
   const changed = e.policies.find((p) => p.name === e.before?.name);
   return (
     <>
@@ -288,10 +284,10 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
         </>
       )}
       <div class="acts">
-        {broken && e.before && (
+        {broken && e.before?.yaml && (
           <button class="btn primary" onClick={() => suppose(e.before!.yaml)}>What if the change is reverted?</button>
         )}
-        {!broken && !way.over && e.policies[0] && <button class="btn" onClick={() => suppose(e.policies[0]!.yaml)}>What if the policy were different?</button>}
+        {!(broken && e.before?.yaml) && !way.over && editable && <button class="btn" onClick={() => suppose(editable.yaml)}>What if the policy were different?</button>}
         <Copy text={location.origin + location.pathname + write({ ...view.value, at: view.value.at || Math.round(e.seen) })}>Copy link</Copy>
         <ShowFlows />
       </div>
@@ -304,8 +300,8 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
           <ol class="chain">
             {e.events.map((ev) => (
               <li key={ev.revision} class={[e.flip?.event, ...causesIn(e)].some((c) => c?.revision === ev.revision) ? "cause" : ""}>
-                {ev.kept ? ev.text : "an event that the log has deleted"}
-                <small>{ev.time ? `${when(ev.time)} · ${who(ev.actor)} · ` : ""}revision {full(ev.revision)}</small>
+                {textOf(ev)}
+                <small>{originOf(ev)}</small>
               </li>
             ))}
           </ol>
@@ -318,14 +314,15 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
         </>
       )}
       <h2>Ask the same in a shell</h2>
-      <Command text={`varve audit why --from ${e.from} --to ${e.to} --port ${way.port.replace(/-\d+/, "")}${flags ? ` ${flags}` : ""}${e.revision ? ` --at ${e.revision}` : ""}`} />
+      <Command text={`varve audit why --from ${askedAs(e.from)} --to ${askedAs(e.to)} --port ${way.port.replace(/-\d+/, "")}${flags ? ` ${flags}` : ""}${e.revision ? ` --at ${e.revision}` : ""}`} />
     </>
   );
 }
 
 /** Policy shows the important lines of a policy with those around them, and the last change. */
 function Policy({ p, before }: { p: Source; before?: Source }) {
-  const lines: CodeLine[] = difference(before?.yaml ?? p.yaml, p.yaml);
+  if (!p.yaml) return <><h2>The rule <small>{p.name}</small></h2><p>This policy is outside your namespaces, so you cannot see its rules.</p></>;
+  const lines: CodeLine[] = difference(before?.yaml || p.yaml, p.yaml);
   for (const m of p.marks) {
     const inside = lines.filter((l) => l.number >= m.first && l.number <= m.last && l.change !== "-");
     for (const l of inside) l.mark = m.allows ? "good" : "bad";
@@ -333,47 +330,8 @@ function Policy({ p, before }: { p: Source; before?: Source }) {
   }
   return (
     <>
-      <h2>{before ? "What changed" : "The rule"} <small>{p.name}, revision {full(p.revision)}</small></h2>
+      <h2>{before?.yaml ? "What changed" : "The rule"} <small>{p.name}, revision {full(p.revision)}</small></h2>
       <Code lines={lines} />
-    </>
-  );
-}
-
-// ---- One workload --------------------------------------------------------------
-
-function SpotPanel({ spot }: { spot: Spot }) {
-  const lines = picture.value!.lines;
-  const kinds = { workload: spot.pods === 1 ? "1 pod" : `${spot.pods} pods`, name: "DNS name", outside: "outside the cluster", node: "a node", service: "the address of a service" };
-  const part = (title: string, list: Line[], other: (l: Line) => string) =>
-    list.length > 0 && (
-      <>
-        <h2>{title} <small>{list.length}</small></h2>
-        <ul class="rows">
-          {[...list].sort((a, b) => Number(a.standing === "ok") - Number(b.standing === "ok") || b.count - a.count).slice(0, 60).map((l) => (
-            <li key={l.id}>
-              <button onClick={() => show({ ...nothing, from: l.from, to: l.to }, true)}>
-                <span class="n">{other(l)}</span>
-                <span class={`r ${l.standing}`}>{l.standing === "ok" ? count(l.count) : l.standing === "over" ? "no longer refused" : `✕ ${l.standing}`}</span>
-              </button>
-            </li>
-          ))}
-        </ul>
-      </>
-    );
-  return (
-    <>
-      <div class="top"><small>{spot.gone ? "not there at this moment" : kinds[spot.kind]}</small><Close /></div>
-      <h1><Name of={spot.name} /></h1>
-      <div class="acts"><ShowFlows /></div>
-      {part("Called by", lines.filter((l) => l.to === spot.name), (l) => l.from)}
-      {part("Calls", lines.filter((l) => l.from === spot.name), (l) => l.to)}
-      {!lines.some((l) => l.from === spot.name || l.to === spot.name) && <p>It had no connections in the {long(seconds() * 1000)} before this moment.</p>}
-      {spot.kind === "workload" && (
-        <>
-          <h2>Ask the same in a shell</h2>
-          <Command text={`varve observe --since ${Math.round(seconds() / 60)}m --pod ${spot.name}`} />
-        </>
-      )}
     </>
   );
 }

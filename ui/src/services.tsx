@@ -6,6 +6,7 @@ import type { EmptyService } from "./api-traffic";
 import { whyNoBackend, type Answer } from "./api-why";
 import { timeline, traffic } from "./data";
 import { deed } from "./events";
+import { isForeign, limit } from "./reader";
 import { full, when } from "./text";
 import { Remedy } from "./undo";
 
@@ -26,7 +27,7 @@ async function ask(services: EmptyService[], revision: number): Promise<void> {
   if (asking || !services.length) return;
   asking = true;
   const wanted = new Set(services.map(keyOf));
-  for (const s of services.filter((s) => !answers.peek().get(keyOf(s)))) {
+  for (const s of services.filter((s) => !isForeign(s.name) && !answers.peek().get(keyOf(s)))) {
     const answer = await whyNoBackend(s, revision).catch(() => null);
     answers.value = new Map([...answers.peek()].filter(([key]) => wanted.has(key))).set(keyOf(s), answer);
   }
@@ -47,6 +48,7 @@ const isDeleted = (s: EmptyService) => answers.value.get(keyOf(s))?.flip?.reason
 export const losses = computed<LogEvent[]>(() => listed().flatMap((s) => lossOf(s) ?? []));
 
 function since(s: EmptyService): string {
+  if (isForeign(s.name)) return "It belongs to another namespace. Ask its owner.";
   const [event, answer] = [lossOf(s), answers.value.get(keyOf(s))];
   if (event) return `Since ${when(event.time)}, when ${deed(event)}. ${answer!.explanation}`;
   if (answer?.flip?.reason === "no-backend") return `It has had none since it was created at ${when(answer.flip.time)}.`;
@@ -82,7 +84,7 @@ export function ServiceRows() {
       <p>No client can reach them. The flow record shows only the clients of deleted services.</p>
       <ul class="rows">
         {rows.map((s) => <li key={s.name}><div><span class="n">{s.name}</span><small>{since(s)}</small></div></li>)}
-        {all.length > mostAsked && <li><small>And {full(all.length - mostAsked)} more: see <code>varve service list</code>.</small></li>}
+        {all.length > mostAsked && <li><small>And {full(all.length - mostAsked)} more{!limit.value && <>: see <code>varve service list</code></>}.</small></li>}
       </ul>
     </>
   );

@@ -14,7 +14,7 @@ export interface View {
   to: string;
   port: string;
   party: string; // selected workload
-  ns: string; // opened namespace
+  ns: string; // chosen namespace; "": all
   whatIf: boolean;
   all: boolean; // also show common lines, such as DNS
   table: boolean; // show the table of flows

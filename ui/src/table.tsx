@@ -1,9 +1,11 @@
 // The table of the flows of all nodes, in the time that the map shows.
 import { computed } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { getFlows, type Flow, type FlowFilter, type Flows } from "./api-flows";
+import { getFlows, type Flow, type FlowEnd, type FlowFilter, type Flows } from "./api-flows";
 import { Covered, SilentNodes } from "./coverage";
 import { period, picture, traffic } from "./data";
+import { namespaceOf } from "./namespace";
+import { isForeign } from "./reader";
 import { noFilters, nothing, show, view, type Filters } from "./state";
 import { clock, count, when } from "./text";
 
@@ -13,7 +15,8 @@ const verdicts = ["forwarded", "dropped", "audit"];
 /** filter joins the typed filters and the selection on the map. It is JSON, so that it changes only if a value does. */
 const filter = computed(() => {
   const v = view.value;
-  const f: FlowFilter = { ...v.filters, from: v.from, to: v.to, party: v.party || (!v.from && v.ns ? `${v.ns}/` : "") };
+  const isWithin = v.from || namespaceOf(v.party) === v.ns; // then flows of a Service's address count too, which have no pod there
+  const f: FlowFilter = { ...v.filters, from: v.from, to: v.to, party: v.party, ns: isWithin ? "" : v.ns };
   return JSON.stringify(f);
 });
 
@@ -51,11 +54,11 @@ export function Table() {
   const field = (key: keyof Filters, title: string, list?: string) => (
     <input name={key} type="search" aria-label={title} placeholder={title} list={list} value={v.filters[key]} onInput={set(key)} />
   );
-  const selection = v.from ? `${v.from} → ${v.to}` : v.party || v.ns;
+  const selection = v.from ? `${v.from} → ${v.to}` : v.party;
   return (
     <section id="flows" aria-label="Flows">
       <div class="filters">
-        {selection && <button class="btn" aria-pressed="true" title="Show the flows of all" onClick={() => show({ ...nothing, ns: "" }, true)}>{selection} ✕</button>}
+        {selection && <button class="btn" aria-pressed="true" title="Show the flows of all" onClick={() => show(nothing, true)}>{selection} ✕</button>}
         {field("node", "Node", "nodes")}
         {field("source", "Source", "parties")}
         {field("destination", "Destination", "parties")}
@@ -91,13 +94,19 @@ export function Table() {
   );
 }
 
+function End({ end: { party, pod, address } }: { end: FlowEnd }) {
+  const note = address || (namespaceOf(party) && !isForeign(party) ? "several pods" : "");
+  return <td title={`${pod || party} ${note}`}>{pod || <>{party} <small>{note}</small></>}</td>;
+}
+
 function Row({ flow: f }: { flow: Flow }) {
   const explain = () => show({ ...nothing, from: f.from.party, to: f.to.party, port: f.port }, true);
   return (
     <tr class={f.verdict} tabIndex={0} onClick={explain} onKeyDown={(e) => e.key === "Enter" && explain()}>
       <td title={when(f.time)}>{clock(f.time)}</td>
       <td title={f.node}>{f.node}</td>
-      {[f.from, f.to].map((end, i) => <td key={i} title={`${end.pod || end.party} ${end.address}`}>{end.pod || <>{end.party} <small>{end.address}</small></>}</td>)}
+      <End end={f.from} />
+      <End end={f.to} />
       <td>{f.port}</td>
       <td class="verdict">{f.verdict === "dropped" && "✕ "}{f.verdict} <small>{f.direction}</small></td>
       <td title={f.reason}>{f.reason}</td>

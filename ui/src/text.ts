@@ -7,6 +7,9 @@ export const full = (n: number): string => String(Math.round(n)).replace(/\B(?=(
 export const count = (n: number): string =>
   n < 10_000 ? full(n) : n < 1e6 ? `${Math.round(n / 1000)}k` : `${(n / 1e6).toFixed(1)}M`;
 
+/** firstFew lists the first names, and counts the others. */
+export const firstFew = (all: string[], most: number): string => all.slice(0, most).join(", ") + (all.length > most ? ` and ${full(all.length - most)} more` : "");
+
 const units = {
   packet: ["packet", "dropped"],
   request: ["request", "denied"],

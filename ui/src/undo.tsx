@@ -2,24 +2,27 @@
 import type { LogEvent } from "./api-common";
 import type { Answer, Effect } from "./api-why";
 import { Command } from "./buttons";
+import { Code, difference } from "./code";
 import { traffic } from "./data";
-import { full, when, who } from "./text";
+import { originOf, textOf } from "./events";
+import { limit } from "./reader";
 
 export function Events({ list, marked }: { list: LogEvent[]; marked?: boolean }) {
   return (
     <ol class="chain">
       {list.map((e) => (
         <li key={e.revision} class={marked ? "cause" : ""}>
-          {e.text}
-          <small>{when(e.time)} · {who(e.actor)} · revision {full(e.revision)}</small>
+          {textOf(e)}
+          <small>{originOf(e)}</small>
         </li>
       ))}
     </ol>
   );
 }
 
-/** Remedy shows commands only for the present. One that was tried in the past may break what works now. */
+/** Remedy shows commands only for the present. One that was tried in the past may break what works now. A limited reader may run none. */
 export function Remedy({ commands }: { commands: string[] }) {
+  if (limit.value) return null;
   if (commands.length > 0 && traffic.value?.past) return <p class="faint">This is the past. If it still fails, go back to now for the command that repairs it.</p>;
   return <>{commands.map((c) => <Command key={c} text={c} />)}</>;
 }
@@ -46,7 +49,7 @@ export function Undo({ answer: { diagnosis: own, flip }, present }: { answer: An
       {now?.allow && (
         <>
           <h2>Allow just this connection</h2>
-          <Command text={now.allow.command} />
+          {limit.value ? <Code lines={difference(now.allow.manifest, now.allow.manifest)} /> : <Command text={now.allow.command} />}
           <Effects effect={now.allow.effect} />
         </>
       )}

@@ -3,7 +3,8 @@ import { useEffect, useState } from "preact/hooks";
 import { apply, replay, type Change, type Group, type Verdicts } from "./api-policy";
 import { Close, Command } from "./buttons";
 import { Covered, GoneFlows, SilentNodes } from "./coverage";
-import { moment, picture, supposed } from "./data";
+import { moment, namespace, picture, supposed } from "./data";
+import { limit } from "./reader";
 import { nothing, show, view } from "./state";
 import { span } from "./timeline";
 import { count, full } from "./text";
@@ -16,11 +17,11 @@ export function suppose(yaml: string): void {
   show({ ...nothing, whatIf: true }, true);
 }
 
-const blank = `apiVersion: cilium.io/v2
+const example = (ns: string) => `apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy
 metadata:
   name: web
-  namespace: shop
+  namespace: ${ns}
 spec:
   endpointSelector:
     matchLabels:
@@ -36,6 +37,7 @@ export function WhatIf() {
   const [error, setError] = useState("");
   const [busy, setBusy] = useState(false);
   const manifest = text.value;
+  const blank = example(namespace.value || limit.value?.namespaces[0] || "shop");
   const { range, end } = view.value;
   useEffect(() => {
     if (!manifest.trim()) return;
