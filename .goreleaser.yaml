@@ -38,11 +38,13 @@ archives:
   builds_info: {owner: root, group: root, mode: 0755, mtime: "{{ .Env.DIST_DATE }}"}
   files:
   - {src: ".bin/dist/tar/**/*", dst: ., info: &file {owner: root, group: root, mode: 0644, mtime: "{{ .Env.DIST_DATE }}"}}
+  - &plugin {src: deploy/kubernetes/kubectl-varve, strip_parent: true, info: {owner: root, group: root, mode: 0755, mtime: "{{ .Env.DIST_DATE }}"}}
 - <<: *archive
   id: darwin
   ids: [varve-darwin]
   files:
   - {src: ".bin/dist/tar/share/**/*", dst: share, info: *file}
+  - *plugin
 
 nfpms:
 - formats: [deb, rpm]
@@ -66,6 +68,8 @@ nfpms:
   - {src: .bin/dist/package/share/zsh/site-functions/_varve, dst: /usr/share/zsh/site-functions/_varve, packager: rpm}
   - {src: .bin/dist/package/share/zsh/site-functions/_varve, dst: /usr/share/zsh/vendor-completions/_varve, packager: deb}
   - {src: .bin/dist/package/share/doc/varve/config.yaml, dst: /etc/varve/config.yaml, type: config|noreplace}
+  - {src: varve, dst: /usr/bin/kubectl-varve, type: symlink}
+  - {src: varve, dst: /usr/bin/kubectl_complete-varve, type: symlink}
   - {src: deploy/package/networkmanager.conf, dst: /usr/lib/NetworkManager/conf.d/varve.conf, file_info: {mode: 0644}}
   scripts:
     postinstall: deploy/package/postinstall

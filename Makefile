@@ -74,6 +74,7 @@ PREFIX ?= /usr/local
 .PHONY: install
 install: build ## Install the programs, units, man pages and completions below PREFIX (default /usr/local) and DESTDIR
 	install -D -m 755 -t $(DESTDIR)$(PREFIX)/bin varve varve-cni varve-bgp
+	for name in kubectl-varve kubectl_complete-varve; do ln -sf varve $(DESTDIR)$(PREFIX)/bin/$$name; done
 	hack/files.sh ./varve $(PREFIX) $(DESTDIR)$(PREFIX)
 
 GORELEASER := $(BIN)/goreleaser-$(GORELEASER_VERSION)/bin
@@ -258,6 +259,7 @@ test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and te
 	test/kube/rollback
 	test/kube/sockmap
 	test/kube/recorder
+	test/kube/teams
 	test/kube/switches
 
 .PHONY: test-distro

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/page"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/portal"
 	"github.com/varve-net/varve/server"
 )
 
@@ -40,6 +41,9 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	}
 	api, err := n.newServer(ctx, cfg, o)
 	if err != nil {
+		return nil, err
+	}
+	if err := n.openPortal(ctx, api, n.Orchestrator); err != nil {
 		return nil, err
 	}
 	n.parts.Add(part.Func(api.Serve))
@@ -96,4 +100,16 @@ func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*
 	api := server.New(cfg)
 	n.parts.Add(part.Task(api.WatchHealth))
 	return api, nil
+}
+
+// openPortal adds the part at which the orchestrator's users log in, if the settings ask for it.
+func (n node) openPortal(ctx context.Context, api *server.Server, orchestrator any) error {
+	if n.LoginAddress == "" {
+		return nil
+	}
+	p, err := portal.Open(ctx, portal.Config{Address: n.LoginAddress, Orchestrator: orchestrator, API: api.HandlerFor, Logger: n.Logger})
+	if err == nil {
+		n.parts.Add(p)
+	}
+	return err
 }

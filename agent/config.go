@@ -206,6 +206,8 @@ type Config struct {
 
 	// UI is where the node serves the page of `varve ui` to browsers; nil: nowhere.
 	UI *UI
+	// LoginAddress is the unix socket or loopback address at which users of Kubernetes log in; empty: nowhere.
+	LoginAddress string
 
 	// Orchestrator is the system that starts the cluster's containers, such as Kubernetes; nil: none. With
 	// PodRanges, it also gives each node its address ranges.

@@ -156,6 +156,9 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	if err != nil {
 		return err
 	}
+	if err := n.openPortal(ctx, api, r.Source); err != nil {
+		return err
+	}
 	n.parts.Add(part.Func(func(ctx context.Context) error {
 		if seen, _ := follower.Current(); seen.IsZero() { // an answer would only say that a pod does not exist
 			wait, cancel := context.WithTimeout(ctx, firstList)

@@ -62,6 +62,7 @@ type options struct {
 	unary     bool
 	noSession bool
 	dial      func(context.Context) (net.Conn, error)
+	transport http.RoundTripper
 	remote    *trust.Credentials // nil: over a unix socket
 }
 
@@ -73,6 +74,10 @@ func WithCredentials(c *trust.Credentials) Option { return func(o *options) { o.
 func WithDialer(dial func(context.Context) (net.Conn, error)) Option {
 	return func(o *options) { o.dial = dial }
 }
+
+// WithTransport makes the client send its requests with t, which must speak HTTP/2, and ignore its address. The caller
+// closes the connections of t.
+func WithTransport(t http.RoundTripper) Option { return func(o *options) { o.transport = t } }
 
 // WithGRPC makes the client speak gRPC instead of the Connect protocol. The agent supports both.
 func WithGRPC() Option {
@@ -152,6 +157,9 @@ type route struct {
 }
 
 func (o *options) route(address string) (*route, error) {
+	if o.transport != nil {
+		return &route{address: "varve", url: "http://varve", transport: &transports{given: o.transport}}, nil
+	}
 	if o.remote != nil {
 		return remoteRoute(address, o.remote)
 	}

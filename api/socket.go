@@ -47,6 +47,7 @@ func (e *DialError) Unwrap() error { return e.Err }
 type transports struct {
 	credentials *trust.Credentials // nil for a unix socket
 	newPool     func() pool
+	given       http.RoundTripper // if set, it replaces the pools
 
 	mu    sync.Mutex
 	pools []pool            // new calls use the last one; streams may still run in the others
@@ -96,6 +97,9 @@ func (t *transports) current() pool {
 
 // RoundTrip implements http.RoundTripper.
 func (t *transports) RoundTrip(r *http.Request) (*http.Response, error) {
+	if t.given != nil {
+		return t.given.RoundTrip(r)
+	}
 	if host, ok := r.Context().Value(hostKey{}).(string); ok {
 		r = r.Clone(r.Context())
 		r.URL.Host, r.Host = host, host

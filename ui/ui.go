@@ -3,14 +3,17 @@
 package ui
 
 import (
+	"cmp"
 	"crypto/rand"
 	"crypto/subtle"
 	"embed"
 	"encoding/json"
 	"io/fs"
+	"maps"
 	"net"
 	"net/http"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -58,6 +61,8 @@ type Rights struct {
 	API http.Handler
 	// Changes allows the page to apply policies.
 	Changes bool
+	// Owner names who has made the link. If there are too many links or sessions, the owner with the most loses one.
+	Owner string
 }
 
 type admission struct {
@@ -201,19 +206,18 @@ func (s *Server) withSession(to func(Rights) http.Handler) http.Handler {
 	})
 }
 
-// admit makes a new secret with these rights. It deletes those that have expired, and the oldest if there are
-// too many.
+// admit makes a new secret with these rights. It deletes those that have expired, and the oldest of the owner with
+// the most if there are too many.
 func admit(all map[string]admission, r Rights, now time.Time, long time.Duration) string {
-	oldest := ""
-	for secret, a := range all {
-		if !now.Before(a.until) {
-			delete(all, secret)
-		} else if oldest == "" || a.until.Before(all[oldest].until) {
-			oldest = secret
-		}
-	}
+	maps.DeleteFunc(all, func(_ string, a admission) bool { return !now.Before(a.until) })
 	if len(all) >= maxSessions {
-		delete(all, oldest)
+		counts := map[string]int{}
+		for _, a := range all {
+			counts[a.Owner]++
+		}
+		delete(all, slices.MinFunc(slices.Collect(maps.Keys(all)), func(x, y string) int {
+			return cmp.Or(counts[all[y].Owner]-counts[all[x].Owner], all[x].until.Compare(all[y].until))
+		}))
 	}
 	secret := rand.Text()
 	all[secret] = admission{r, now.Add(long)}

@@ -117,3 +117,14 @@ func TestWhoGetsIn(t *testing.T) {
 		t.Errorf("content security policy: %q", csp)
 	}
 }
+
+func TestManySessionsOfOneOwnerEndNoOther(t *testing.T) {
+	all, now := map[string]admission{}, time.Now()
+	first := admit(all, Rights{Owner: "anna"}, now, time.Hour)
+	for range 2 * maxSessions {
+		admit(all, Rights{Owner: "eve"}, now.Add(time.Second), time.Hour)
+	}
+	if _, ok := find(all, first, now); !ok || len(all) != maxSessions {
+		t.Errorf("the first session is kept: %t; %d sessions exist", ok, len(all))
+	}
+}

@@ -23,5 +23,11 @@ func main() {
 	if run, ok := plugins[filepath.Base(os.Args[0])]; ok {
 		os.Exit(run(ctx))
 	}
+	switch filepath.Base(os.Args[0]) {
+	case "kubectl-varve":
+		os.Exit(cli.RunKubectl(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
+	case "kubectl_complete-varve": // kubectl asks it for completions
+		os.Exit(cli.RunKubectl(ctx, append([]string{"__complete"}, os.Args[1:]...), os.Stdin, os.Stdout, os.Stderr))
+	}
 	os.Exit(cli.Run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }

@@ -28,6 +28,7 @@ import (
 type recorder struct {
 	follower *Follower
 	sight    sight
+	writable *rest.Config // without onlyReads
 
 	mu      sync.Mutex
 	summary string
@@ -49,12 +50,13 @@ func NewRecorder(kubeconfig, kubeContext string, recordUsers bool, logger *slog.
 }
 
 func newRecorder(config *rest.Config, recordUsers bool, logger *slog.Logger) (*recorder, error) {
+	writable := rest.CopyConfig(config)
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return onlyReads{next} })
 	client, err := NewClient(config, "")
 	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
-	r := &recorder{summary: "not looked at yet"}
+	r := &recorder{summary: "not looked at yet", writable: writable}
 	r.follower = &Follower{Client: client, Node: recorded.Node, RecordUsers: recordUsers, Logger: logger, sight: &r.sight}
 	return r, nil
 }

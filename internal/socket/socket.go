@@ -26,6 +26,9 @@ const Default = "/run/varve/varve.sock"
 // Env is the environment variable with the socket's address. Clients use it if no address is given.
 const Env = "VARVE_SOCKET"
 
+// RelayGreeting is what `varve kubernetes relay` prints when it has connected to the socket.
+const RelayGreeting = "varve relay\n"
+
 // maxPath is the longest path that the kernel allows for a unix socket: the size of sun_path without the
 // final zero (unix(7)).
 const maxPath = 107

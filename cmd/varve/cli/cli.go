@@ -38,6 +38,8 @@ type app struct {
 	agentConfig string
 	// newMachine makes the commands that need Linux, or their substitutes.
 	newMachine func(out *output.Printer, agentConfig string) machine
+	// rename writes the commands in a text as the user must type them.
+	rename func(string) string
 
 	// unknownCmdErr is the error if `varve help` was called for a command that does not exist.
 	unknownCmdErr error
@@ -54,24 +56,35 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 		conn:        connection.New(out),
 		agentConfig: "/etc/varve/config.yaml",
 		newMachine:  thisMachine,
+		rename:      func(text string) string { return text },
 	}
 }
 
 func (a *app) run(ctx context.Context, args []string) int {
-	root := a.root()
+	return a.report(ctx, a.execute(ctx, a.root(), args))
+}
+
+// execute runs a command line, and releases what it has used.
+func (a *app) execute(ctx context.Context, root *cobra.Command, args []string) error {
 	root.SetArgs(cmdline.MomentArgs(args))
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		err = a.unknownCmdErr
 	}
-	if err = errors.Join(err, a.conn.Close(), a.stdin.removeCopy()); err == nil {
+	err = errors.Join(err, a.conn.Close(), a.stdin.removeCopy())
+	if err != nil && !a.running {
+		return exit.Usagef("%w; see `%s --help`", err, cmd.CommandPath())
+	}
+	return err
+}
+
+// report prints an error, which may be nil, and returns the exit code.
+func (a *app) report(ctx context.Context, err error) int {
+	if err == nil {
 		return exit.Yes
 	}
-	if !a.running {
-		err = exit.Usagef("%w; see `%s --help`", err, cmd.CommandPath())
-	}
 	message, code := exit.Explain(ctx, err)
-	for line := range strings.Lines(a.stdin.nameIn(message)) {
+	for line := range strings.Lines(a.rename(a.stdin.nameIn(message))) {
 		fmt.Fprintf(a.out.Stderr, "varve: %s\n", strings.TrimRight(line, "\n"))
 	}
 	return code

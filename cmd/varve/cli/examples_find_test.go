@@ -193,6 +193,11 @@ func argumentsOfVarve(words []string) []string {
 	}
 	for i, word := range words {
 		if path.Base(word) == "varve" && launcherRE.MatchString(strings.Join(words[:i], " ")) && !slices.Contains(words[:i], "install") {
+			if i > 0 && words[i-1] == "kubectl" {
+				if p, root := newPlugin(nil, io.Discard, io.Discard); p.line.Parse(root, words[i+1:]) == nil {
+					return p.line.Args("default")
+				}
+			}
 			return words[i+1:]
 		}
 	}

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"testing"
@@ -102,6 +103,9 @@ func (s *sandbox) checkSnippet(example snippet) error {
 func (s *sandbox) checkFlags(flags []string) error {
 	name, _, _ := strings.Cut(strings.TrimLeft(flags[0], "-"), "=")
 	if name == "" || name == "help" || strings.HasSuffix(name, "*") || slices.Contains(flagsOfOthers, name) {
+		return nil
+	}
+	if _, plugin := newPlugin(nil, io.Discard, io.Discard); s.root.Flag(name) == nil && plugin.Flag(name) != nil {
 		return nil
 	}
 	err := errors.New("no command has this flag")

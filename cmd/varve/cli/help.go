@@ -83,7 +83,7 @@ type versionWriter struct {
 }
 
 func (v versionWriter) Write(p []byte) (int, error) {
-	if string(p) != "varve version "+v.root.Version+"\n" {
+	if string(p) != v.root.DisplayName()+" version "+v.root.Version+"\n" {
 		return v.w.Write(p)
 	}
 	if _, err := fmt.Fprintln(v.w, "varve", v.root.Version); err != nil {

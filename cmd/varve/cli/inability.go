@@ -108,7 +108,7 @@ var inabilities = []inability{
 
 // commandName returns the path of a command without the program, such as "audit replay".
 func commandName(cmd *cobra.Command) string {
-	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().Name()+" ")
+	return strings.TrimPrefix(cmd.CommandPath(), cmd.Root().CommandPath()+" ")
 }
 
 // inabilityOf returns the entry for a command or for its nearest group, or the zero value.

@@ -22,6 +22,14 @@ history:
   # Record the user behind each change. It installs an admission policy, which adds an annotation to changed objects.
   recordUsers: false
 
+access:
+  # RBAC decides who sees a namespace with `kubectl varve`. Only one release in a cluster can have this.
+  enabled: false
+  # The groups that may log in, such as system:authenticated.
+  groups: []
+  # Who has the role view, edit or admin in a namespace sees its connections.
+  aggregateToView: true
+
 # Further flags of `varve recorder`, such as --archive=s3://BUCKET/PREFIX or --cluster-address=:4747.
 extraArgs: []
 # Secrets whose keys become environment variables, such as the credentials for S3.

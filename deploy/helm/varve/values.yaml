@@ -199,6 +199,10 @@ manageExistingContainers: false # apply policy to pods that another CNI has conn
 
 k8sServiceHost: "" # an address or a DNS name of the API server that works without Services. It is needed if no kube-proxy runs
 k8sServicePort: 443
+access:
+  enabled: false # RBAC decides who sees a namespace with `kubectl varve`; see docs/operations/kubernetes.md
+  groups: [] # the groups that may log in, such as system:authenticated
+  aggregateToView: true # who has the role view, edit or admin in a namespace sees its connections
 k8s:
   apiServerURLs: "" # several addresses, tried before k8sServiceHost: "https://192.0.2.1:6443 https://192.0.2.2:6443"
 k8sClientRateLimit: # for each API group. Announcements make no requests, so there is no need to raise it

@@ -81,9 +81,12 @@ func Lookup(view fsm.View, words string) Name {
 	return Name{Ref: ref, IsWorkload: prefixed || !exists}
 }
 
-// Matches reports whether the name means the pod NAMESPACE/NAME.
+// Matches reports whether the name means the pod NAMESPACE/NAME. "NAMESPACE/" means all pods in it.
 func (n Name) Matches(pod string) bool {
 	ref := fsm.ParseEndpointRef(pod)
+	if n.Ref.Name == "" && n.Ref.Namespace != "" {
+		return ref.Namespace == n.Ref.Namespace
+	}
 	return ref == n.Ref || n.IsWorkload && Has(n.Ref, ref)
 }
 

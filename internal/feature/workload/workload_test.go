@@ -36,3 +36,10 @@ func TestHas(t *testing.T) {
 		}
 	}
 }
+
+func TestNamespaceMatchesItsPods(t *testing.T) {
+	name := Name{Ref: fsm.ParseEndpointRef("shop/")}
+	if !name.Matches("shop/web") || name.Matches("bank/web") {
+		t.Error("shop/ must match the pods of shop, and no others")
+	}
+}

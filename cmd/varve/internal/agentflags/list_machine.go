@@ -35,6 +35,10 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 	add(l, &f.recordUsers, "k8s-record-users", false, "with --kubernetes: record the users who change policies, Services and namespaces; needs the admission policy of the Helm value history.recordUsers").
 		helm("history.recordUsers").
 		comment("name the user, not the field manager, who changes a policy, Service or namespace; see docs/operations/kubernetes.md").example(true)
+	add(l, &cfg.LoginAddress, "login-address", "", "unix socket, or 127.0.0.1:PORT, at which users of Kubernetes log in with kubectl varve; the Helm value access.enabled sets it (empty: nowhere)")
+	l.value("access.enabled", "false", "RBAC decides who sees a namespace with `kubectl varve`; see docs/operations/kubernetes.md")
+	l.value("access.groups", "[]", "the groups that may log in, such as system:authenticated").schema("items: {type: string, minLength: 1}").needs("access.enabled=true")
+	l.value("access.aggregateToView", "true", "who has the role view, edit or admin in a namespace sees its connections").needs("access.enabled=true")
 	add(l, &f.edge.apiURLs, "k8s-api-server-urls", nil, "with --kubernetes: URLs of the API server, separated by commas or spaces; they are tried before the pod's own address for it").
 		noValue("a variable has it, for all pods")
 	l.value("k8s.apiServerURLs", `""`, `several addresses, tried before k8sServiceHost: "https://192.0.2.1:6443 https://192.0.2.2:6443"`).

@@ -21,7 +21,7 @@ import (
 var sharedWithRecorder = strings.Fields(`cluster-name cluster-address log-level log-format
 	history-max-age history-max-bytes witness-file archive archive-interval archive-flows-max-age archive-parquet
 	jetstream jetstream-credentials jetstream-subject flow-store-max-bytes flow-store-max-age
-	ui-serve-addr ui-tls-cert-file ui-tls-key-file`)
+	ui-serve-addr ui-tls-cert-file ui-tls-key-file login-address`)
 
 // Recorder are the settings of `varve recorder`.
 type Recorder struct {

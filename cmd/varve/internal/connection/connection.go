@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/http"
 	"os"
 	"strings"
 
@@ -34,6 +35,8 @@ type Connection struct {
 	WithFlows bool
 	// OnlyLog says that the command reads no flows, not even those of a state directory.
 	OnlyLog bool
+	// Kubernetes, if set before AddFlags, opens the way to the default agent. Then varve's contexts are not used.
+	Kubernetes func(context.Context) (http.RoundTripper, error)
 
 	node         string // node that --log-node names
 	flows        string // folder that --log-flows names
@@ -56,10 +59,12 @@ func (c *Connection) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.Socket, "socket", "", "the agent's unix socket (default $"+api.SocketEnv+" or "+api.DefaultSocket+")")
 	flags.StringVar(&c.Server, "server", "", "connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+" (default $"+contexts.ServerEnv+")")
-	flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+contexts.ContextEnv+", then the one chosen with 'varve context use')")
-	_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
-		return contexts.Names(prefix), cobra.ShellCompDirectiveNoFileComp
-	})
+	if c.Kubernetes == nil {
+		flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+contexts.ContextEnv+", then the one chosen with 'varve context use')")
+		_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+			return contexts.Names(prefix), cobra.ShellCompDirectiveNoFileComp
+		})
+	}
 	flags.StringVar(&c.Archive, "log", "", "answer from an exported log (- is standard input), a state directory, a cluster's archive (s3://BUCKET/PREFIX or a folder) or an archive of varve bugtool instead of asking an agent")
 	flags.StringVar(&c.node, "log-node", "", "with --log: answer as the agent of this node (default: the node that wrote the archive)")
 	flags.StringVar(&c.flows, "log-flows", "", "with --log: read flows from this copy of a node's folder \"flows\" (default: the one in the state directory)")
@@ -135,7 +140,13 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 		if c.linearizable {
 			options = append(options, api.WithLinearizable())
 		}
-		if address == "" && credentials == nil {
+		if c.Kubernetes != nil && credentials == nil {
+			transport, err := c.Kubernetes(ctx)
+			if err != nil {
+				return nil, err
+			}
+			options = append(options, api.WithTransport(transport))
+		} else if address == "" && credentials == nil {
 			address = recordersSocket()
 		}
 		client, err := api.New(address, options...)
@@ -155,7 +166,7 @@ func (c *Connection) target() (address string, credentials *trust.Credentials, e
 	}
 	server, name := c.Server, c.Context
 	if server == "" && name == "" {
-		if c.Socket != "" {
+		if c.Socket != "" || c.Kubernetes != nil {
 			return c.Socket, nil, nil
 		}
 		server, name = os.Getenv(contexts.ServerEnv), os.Getenv(contexts.ContextEnv)

@@ -33,6 +33,9 @@ spec:
         command: [/varve, recorder, --state-dir=/var/lib/varve/recorder, --socket=/run/varve/varve.sock]
         args:
         - --k8s-record-users={{ .Values.history.recordUsers }}
+        {{- if .Values.access.enabled }}
+        - --login-address=127.0.0.1:12000
+        {{- end }}
         {{- with $hubble.address }}
         - {{ print "--hubble=" . | quote }}
         {{- end }}

@@ -149,6 +149,14 @@
   warn: true
   needs:
     k8sServiceHost: "..."
+- values: [access.groups]
+  warn: false
+  needs:
+    access.enabled: "true"
+- values: [access.aggregateToView]
+  warn: false
+  needs:
+    access.enabled: "true"
 - values: [ipvlan.masterDevice]
   warn: false
   needs:

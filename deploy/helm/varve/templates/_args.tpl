@@ -48,6 +48,9 @@ agent
 --ui-tls-cert-file=/etc/ui-tls/tls.crt
 --ui-tls-key-file=/etc/ui-tls/tls.key
 {{- end }}
+{{- if .Values.access.enabled }}
+--login-address=/run/varve/login/login.sock
+{{- end }}
 {{- if .Values.groups.machines }}
 --groups-file=/etc/groups/groups.yaml
 {{- end }}

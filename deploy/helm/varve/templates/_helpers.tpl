@@ -67,3 +67,12 @@ imagePullSecrets:
 securityContext:
   {{- mergeOverwrite $context (.Values.podSecurityContext | default dict) | toYaml | nindent 2 }}
 {{- end }}
+
+{{- /* Where users log in, and whose account checks them. The recorder's chart has its own, and shares access.yaml. */}}
+{{- define "varve.login" }}
+namespace: {{ .Values.namespaceOverride | default .Release.Namespace | quote }}
+account: varve
+pod: varve-ui-0
+service: varve-ui
+selector: {k8s-app: varve-ui}
+{{- end }}

@@ -27,6 +27,8 @@
     dnsProxy.terminationGracePeriodSeconds: [300, --linger=298s]
     dnsProxy.resources: [{limits: {memory: 77Mi}}, 77Mi]
     archive.claimName: [shared, "claimName: shared"]
+    access.enabled: [true, --login-address=]
+    access.groups: [[developers], developers]
     hubble.ui.enabled: [true, status.hostIP]
     hubble.ui.port: [12001, "(HOST_IP)]:12001"]
     hubble.ui.tls.secretName: [page, "secretName: page"]
@@ -121,3 +123,6 @@
     encryption.ipsec.keyFile: [other, "works only with encryption.enabled=true"]
 - set:
     bpf.memoryRequestMiB: [300, "memory: 556Mi"]
+- with: {access.enabled: true}
+  set:
+    access.aggregateToView: [false, "!aggregate-to-view"]

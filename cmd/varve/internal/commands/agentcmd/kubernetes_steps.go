@@ -48,7 +48,7 @@ func Kubernetes(out *output.Printer) *cobra.Command {
 	}
 	finish.Flags().BoolVar(&forget, "forget", false, "the history is deleted, so delete what leads to it, too")
 	cmd := &cobra.Command{Use: "kubernetes", Short: "Steps of the Helm chart", Hidden: true}
-	cmd.AddCommand(finish, &cobra.Command{
+	cmd.AddCommand(finish, relayCommand(out), &cobra.Command{
 		Use: "proxy-started SOCKET", Short: "Check that the DNS proxy of this pod has started", Args: cobra.ExactArgs(1), Hidden: true,
 		RunE: func(cmd *cobra.Command, args []string) error { return process.Started(cmd.Context(), args[0]) },
 	}, &cobra.Command{

@@ -19,6 +19,11 @@ import (
 	"github.com/varve-net/varve/internal/input"
 )
 
+// BugtoolFile returns the default name of an archive.
+func BugtoolFile(now time.Time) string {
+	return "varve-bugtool-" + now.UTC().Format("20060102-150405") + ".tar.gz"
+}
+
 // Bugtool returns `varve bugtool`. doctor writes the findings about this machine; it may be nil.
 func Bugtool(conn *connection.Connection, out *output.Printer, doctor func(ctx context.Context, socket string, w io.Writer) error) *cobra.Command {
 	var file, flowsSince string
@@ -45,7 +50,7 @@ With --log FILE, commands that read the state, the events or the flows answer fr
 				opts.Doctor = func(ctx context.Context, w io.Writer) error { return doctor(ctx, c.Address(), w) }
 			}
 			if file == "" {
-				file = "varve-bugtool-" + opts.Now.UTC().Format("20060102-150405") + ".tar.gz"
+				file = BugtoolFile(opts.Now)
 			}
 			var missing []string
 			err := out.WriteFile(file, func(w io.Writer) (err error) {

@@ -1,0 +1,160 @@
+package cli
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/cmd/varve/internal/commands/statuscmd"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/kubectl"
+	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
+	"github.com/varve-net/varve/integrations/kubernetes"
+	"github.com/varve-net/varve/internal/input"
+)
+
+// commandInText finds where an example or a quoted command begins.
+var commandInText = regexp.MustCompile("(?m)(^ +|`|\\| )varve ")
+
+// RunKubectl is [Run] for the plugin `kubectl varve`.
+func RunKubectl(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	p, root := newPlugin(stdin, stdout, stderr)
+	return p.report(ctx, p.runLine(ctx, root, args))
+}
+
+// plugin is one run of `kubectl varve`.
+type plugin struct {
+	*app
+	stdin *replayableInput
+	line  kubectl.Line
+	route kubectl.Route
+	// noCluster is the error of the kubeconfig. It matters only to commands that need the cluster.
+	noCluster error
+	oldPod    bool
+}
+
+func newPlugin(stdin io.Reader, stdout, stderr io.Writer) (*plugin, *cobra.Command) {
+	p := &plugin{stdin: &replayableInput{from: stdin}}
+	p.app = newApp(p.stdin, stdout, stderr)
+	p.rename = func(text string) string { return commandInText.ReplaceAllString(text, "${1}kubectl varve ") }
+	p.conn.Kubernetes = p.open
+	root := p.root()
+	root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl varve"}
+	p.renameInHelp(root)
+	p.line.AddFlags(root)
+	return p, root
+}
+
+func (p *plugin) renameInHelp(cmd *cobra.Command) {
+	cmd.Long, cmd.Example = p.rename(cmd.Long), p.rename(cmd.Example)
+	for _, sub := range cmd.Commands() {
+		p.renameInHelp(sub)
+	}
+}
+
+func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string) error {
+	completes := len(args) > 1 && args[0] == cobra.ShellCompRequestCmd
+	words := args
+	if completes {
+		words = args[1 : len(args)-1]
+	}
+	if err := p.line.Parse(root, words); err != nil {
+		return exit.Usagef("%w", err)
+	}
+	p.route = kubectl.Route{Line: &p.line, Home: os.Getenv("VARVE_NAMESPACE"), Warn: p.out.Warn}
+	defer p.route.Close()
+	namespace := namespaced.Default
+	if p.route.Cluster, p.noCluster = kubernetes.NewKubectl(p.line.Flags); p.noCluster == nil {
+		namespace = p.route.Cluster.Namespace
+	}
+	p.line.SetDefaultNamespace(namespace)
+	switch {
+	case completes:
+		return p.execute(ctx, root, args)
+	case p.line.Command() == "bugtool" && p.line.Value("help")+p.line.Value("log")+p.line.Value("server") == "":
+		return p.bugtool(ctx, p.line.Args(namespace))
+	case p.line.RunsInPod():
+		return p.runInPod(ctx, p.line.PodArgs(namespace), p.out.Stdout)
+	}
+	p.stdin.keeps = p.line.Value("log") == ""
+	err := p.execute(ctx, root, p.line.Args(namespace))
+	if p.oldPod {
+		return p.runInPod(ctx, p.line.PodArgs(namespace), p.out.Stdout)
+	}
+	if err == nil && p.line.Command() == "ui link" {
+		p.keepLogin(ctx)
+	}
+	return err
+}
+
+// open is called when a command needs the API.
+func (p *plugin) open(ctx context.Context) (http.RoundTripper, error) {
+	if p.noCluster != nil {
+		return nil, p.noCluster
+	}
+	transport, err := p.route.Open(ctx)
+	p.oldPod = errors.Is(err, kubectl.ErrOldPod)
+	p.stdin.keeps = false
+	return transport, err
+}
+
+func (p *plugin) runInPod(ctx context.Context, args []string, stdout io.Writer) error {
+	if p.noCluster != nil {
+		return p.noCluster
+	}
+	code, err := p.route.Exec(ctx, args, io.MultiReader(&p.stdin.kept, p.stdin.from), stdout, p.out.Stderr)
+	if err != nil {
+		return fmt.Errorf("this command line runs in varve's pod: %w", err)
+	}
+	if code != exit.Yes {
+		return &exit.Error{Code: code}
+	}
+	return nil
+}
+
+// bugtool collects in the pod, so that the archive is about the node, and writes it here.
+func (p *plugin) bugtool(ctx context.Context, args []string) error {
+	file := cmp.Or(p.line.Value("file"), statuscmd.BugtoolFile(p.out.Now()))
+	err := p.out.WriteFile(file, func(w io.Writer) error { return p.runInPod(ctx, append(args, "--file=-"), w) })
+	if err == nil && file != input.StdinPath {
+		fmt.Fprintln(p.out.Stdout, file)
+	}
+	return err
+}
+
+// keepLogin waits while the link of a user who has logged in is used.
+func (p *plugin) keepLogin(ctx context.Context) {
+	forward := p.route.ForwardCommand(ctx)
+	if forward == "" {
+		return
+	}
+	if p.line.Flags.Context != "" {
+		forward = strings.Replace(forward, "kubectl", "kubectl --context "+p.line.Flags.Context, 1)
+	}
+	fmt.Fprintf(p.out.Stderr, "Run this in another terminal, and open the link:\n  %s\nYou stay logged in until you press Ctrl-C.\n", forward)
+	<-ctx.Done()
+}
+
+// replayableInput keeps what a command reads before it connects, in case it must run again in the pod.
+type replayableInput struct {
+	from  io.Reader
+	keeps bool
+	kept  bytes.Buffer
+}
+
+func (r *replayableInput) Read(p []byte) (int, error) {
+	n, err := r.from.Read(p)
+	if r.keeps {
+		r.kept.Write(p[:n])
+	}
+	return n, err
+}

@@ -1,0 +1,1 @@
+../../varve/templates/access.yaml
