@@ -184,10 +184,16 @@ func (h *linkHistory) over(last *Outage, f *Flow) bool {
 	return h.workedNS > last.ToNS+recoveryTime || h.workedNS > last.ToNS && f.FirstNS > last.ToNS+10*recoveryTime
 }
 
-// forget removes the tenth of the links that have been idle longest.
+// forget removes the tenth of the links that have been idle longest. If most links have never worked, as in a port
+// scan, it removes only those.
 func (t *trend) forget() {
-	byAge := slices.SortedFunc(maps.Keys(t.links), func(a, b Link) int { return cmp.Compare(t.links[a].lastNS, t.links[b].lastNS) })
-	for _, l := range byAge[:len(byAge)/10] {
+	byAge := slices.Collect(maps.Keys(t.links))
+	neverWorked := slices.DeleteFunc(slices.Clone(byAge), func(l Link) bool { return t.links[l].workedNS != 0 })
+	if len(neverWorked) > len(byAge)/2 {
+		byAge = neverWorked
+	}
+	slices.SortFunc(byAge, func(a, b Link) int { return cmp.Compare(t.links[a].lastNS, t.links[b].lastNS) })
+	for _, l := range byAge[:len(t.links)/10] {
 		delete(t.links, l)
 	}
 }

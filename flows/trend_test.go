@@ -86,3 +86,16 @@ func TestOutageEndsWhenItsPodsWork(t *testing.T) {
 		}
 	}
 }
+
+func TestAScanDoesNotEvictWhatHasWorked(t *testing.T) {
+	worked := Flow{Key: Key{SrcName: "shop/web", DstName: "shop/db", Port: 5432, Verdict: Forwarded}, LastNS: 1, Count: 1}
+	b := &block{flows: []Flow{worked}}
+	for port := range uint16(maxLinks + 1) {
+		b.flows = append(b.flows, Flow{Key: Key{SrcName: "lab/scan", DstName: "shop/db", Port: port, Verdict: Dropped}, LastNS: 2, Count: 1})
+	}
+	trend := newTrend()
+	trend.note(b)
+	if trend.links[worked.Link()] == nil || len(trend.links) > maxLinks {
+		t.Errorf("%d links, and that which has worked is %v", len(trend.links), trend.links[worked.Link()])
+	}
+}
