@@ -98,6 +98,7 @@ func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*
 	}
 	cfg.Checks = append(cfg.Checks, server.Check{Name: "credentials", Run: credentials.check})
 	api := server.New(cfg)
+	n.addDropEvents(api)
 	n.parts.Add(part.Task(api.WatchHealth))
 	return api, nil
 }

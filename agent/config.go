@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/socket"
@@ -203,6 +204,9 @@ type Config struct {
 	// PrometheusServeAddr is the TCP address of /metrics and /healthz, which have no authentication. Empty:
 	// none.
 	PrometheusServeAddr string
+
+	// DropEvents gets a warning for each pod whose connections are dropped, while this node is the leader; nil: none.
+	DropEvents orchestrator.PodWarner
 
 	// UI is where the node serves the page of `varve ui` to browsers; nil: nowhere.
 	UI *UI
@@ -440,6 +444,7 @@ func (c *Config) check() error {
 		err := archive.Check(c.Archive)
 		refuse(err != nil, "archive: %w", err)
 	}
+	refuse(c.DropEvents != nil && c.FlowStoreMaxBytes == 0, "hubble-drop-events: it needs the flow record; leave out flow-store-max-bytes=0")
 	refuse(c.ArchiveParquet && c.Archive == "", "archive-parquet: it has no effect; also give archive, such as s3://BUCKET/PREFIX")
 	refuse(c.ArchiveFlowsMaxAge < 0, "archive-flows-max-age: %s; give a time such as 720h, or 0 to archive no flows", c.ArchiveFlowsMaxAge)
 	refuse(c.ArchiveInterval < 100*time.Millisecond || c.ArchiveInterval > archive.DefaultInterval, "archive-interval: %s; give 100ms to %s", c.ArchiveInterval, archive.DefaultInterval)

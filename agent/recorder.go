@@ -82,6 +82,9 @@ func (r Recording) check(cfg *Config) error {
 	if cfg.FlowStoreMaxBytes == 0 && (r.Hubble.Server != "" || len(r.HubbleFiles) > 0) {
 		err = errors.Join(err, errors.New("flow-store-max-bytes: 0 records no flows; leave it out, or give no Hubble"))
 	}
+	if cfg.DropEvents != nil && r.Hubble.Server == "" {
+		err = errors.Join(err, errors.New("hubble-drop-events: the recorder sees no drops; also give hubble"))
+	}
 	if id, failed := cluster.LoadIdentity(cfg.StateDir); failed == nil && id.Node != recorded.Node {
 		err = errors.Join(err, fmt.Errorf("state-dir: %s belongs to the agent of node %s; give another one", cfg.StateDir, id.Node))
 	}

@@ -29,6 +29,7 @@ type recorder struct {
 	follower *Follower
 	sight    sight
 	writable *rest.Config // without onlyReads
+	writer   *Client      // only for PodWarner
 
 	mu      sync.Mutex
 	summary string
@@ -51,12 +52,16 @@ func NewRecorder(kubeconfig, kubeContext string, recordUsers bool, logger *slog.
 
 func newRecorder(config *rest.Config, recordUsers bool, logger *slog.Logger) (*recorder, error) {
 	writable := rest.CopyConfig(config)
+	writer, err := NewClient(config, "")
+	if err != nil {
+		return nil, fmt.Errorf("kubeconfig: %w", err)
+	}
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper { return onlyReads{next} })
 	client, err := NewClient(config, "")
 	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
-	r := &recorder{summary: "not looked at yet", writable: writable}
+	r := &recorder{summary: "not looked at yet", writable: writable, writer: writer}
 	r.follower = &Follower{Client: client, Node: recorded.Node, RecordUsers: recordUsers, Logger: logger, sight: &r.sight}
 	return r, nil
 }
@@ -80,6 +85,9 @@ func (r *recorder) ClusterID(ctx context.Context) (string, error) {
 	}
 	return string(n.UID), nil
 }
+
+// PodWarner implements [orchestrator.Recorder].
+func (r *recorder) PodWarner() orchestrator.PodWarner { return r.writer.PodWarner() }
 
 // Seen implements [orchestrator.Recorder].
 func (r *recorder) Seen() (time.Time, error) { return r.sight.seen() }

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -207,26 +208,41 @@ func (o *reportTarget) condition(status metav1.ConditionStatus, reason, message 
 // event creates an Event for the object. The Event's name is computed from its text, so that the same one is
 // created only once.
 func (o *reportTarget) event(reason, message string) {
-	const most = 1024 // the API server allows this many bytes
-	if len(message) > most {
-		message = strings.ToValidUTF8(message[:most-3], "") + "..."
-	}
-	sum := sha256.Sum256([]byte(string(o.ref.UID) + reason + message))
-	namespace := o.ref.Namespace
-	if namespace == "" {
-		namespace = metav1.NamespaceDefault
-	}
-	now := metav1.NewTime(time.Now())
-	e := &corev1.Event{
-		ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("%s.%x", o.ref.Name, sum[:8]), Namespace: namespace}, InvolvedObject: o.ref,
-		Type: corev1.EventTypeWarning, Reason: reason, Message: message, Source: corev1.EventSource{Component: userAgent}, ReportingController: "varve.net/varve",
-		FirstTimestamp: now, LastTimestamp: now, Count: 1,
-	}
+	e := newWarning(o.ref, reason, message, cut(message, maxEventBytes))
 	o.enqueue("event "+e.Name, func(ctx context.Context) error {
-		err := o.client.core.Post().Namespace(namespace).Resource("events").Body(e).Do(ctx).Error()
+		err := o.client.core.Post().Namespace(e.Namespace).Resource("events").Body(e).Do(ctx).Error()
 		if errors.IsAlreadyExists(err) {
 			return nil
 		}
 		return err
 	})
+}
+
+// maxEventBytes is the longest message that the API server allows.
+const maxEventBytes = 1024
+
+// newWarning returns an Event of the type Warning. Its name follows from the object, the reason and id.
+func newWarning(about corev1.ObjectReference, reason, message, id string) *corev1.Event {
+	sum := sha256.Sum256([]byte(string(about.UID) + reason + id))
+	now := metav1.NewTime(time.Now())
+	return &corev1.Event{
+		ObjectMeta:          metav1.ObjectMeta{Name: fmt.Sprintf("%s.%x", about.Name, sum[:8]), Namespace: cmp.Or(about.Namespace, metav1.NamespaceDefault)},
+		InvolvedObject:      about,
+		Type:                corev1.EventTypeWarning,
+		Reason:              reason,
+		Message:             cut(message, maxEventBytes),
+		Source:              corev1.EventSource{Component: userAgent},
+		ReportingController: "varve.net/varve",
+		FirstTimestamp:      now,
+		LastTimestamp:       now,
+		Count:               1,
+	}
+}
+
+// cut shortens a text to at most maxBytes.
+func cut(text string, maxBytes int) string {
+	if len(text) <= maxBytes {
+		return text
+	}
+	return strings.ToValidUTF8(text[:maxBytes-3], "") + "..."
 }

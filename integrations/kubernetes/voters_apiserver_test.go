@@ -67,7 +67,7 @@ type roleRule struct{ APIGroups, Resources, Verbs []string }
 // installRights returns the rules of the roles.
 func (s rightsCluster) installRights(label string) (rules []roleRule) {
 	text, err := exec.CommandContext(s.Context(), "helm", "template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0",
-		"--set=disableEndpointCRD=false,clustermesh.mcsapi.enabled=true,archive.secretName=bucket,cluster.voterLabel="+label,
+		"--set=disableEndpointCRD=false,hubble.dropEvents.enabled=true,clustermesh.mcsapi.enabled=true,archive.secretName=bucket,cluster.voterLabel="+label,
 		"-s=templates/rights.yaml", "-s=templates/admission.yaml", "-s=templates/voters.yaml", "-s=templates/configmaps.yaml").Output()
 	s.check(err)
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
@@ -153,7 +153,7 @@ func (s rightsCluster) callFor(verb, group, resource string) apiCall {
 		"services":                  {homePath + kind, "a", "{metadata: {name: a}, spec: {ports: [{port: 80}]}}"},
 		"endpointslices":            {slicesPath, "a", "{metadata: {name: a}, addressType: IPv4}"},
 		"pods":                      {homePath + kind, "a", "{metadata: {name: a, labels: {k8s-app: kube-dns}}, spec: {containers: [{name: a, image: a}]}}"},
-		"events":                    {homePath + kind, "a", "{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: v1, namespace: kube-system}}"},
+		"events":                    {homePath + kind, "a", "{metadata: {name: a}, reason: PacketDrop, involvedObject: {apiVersion: v1, namespace: kube-system}}"},
 		"secrets":                   {homePath + kind, secretName, "metadata: {name: varve-cluster}"},
 		"configmaps":                {homePath + kind, findingsMap, "metadata: {name: varve-findings}"},
 		"leases":                    {leasesPath, followerLease, "metadata: {name: varve-follower}"},
@@ -203,6 +203,7 @@ func TestAWorkerHasAWorkersRights(t *testing.T) {
 
 	s.tryRoles(rules, voter, worker)
 	s.tryOwnRights(worker)
+	s.tryDropEvents(voter, worker)
 	s.trySecrets(voter, worker)
 	s.tryList(voter, worker)
 	s.tryVoterLabel(worker)
@@ -237,6 +238,7 @@ func (s rightsCluster) tryOwnRights(worker *Client) {
 	s.check(worker.NetworkReady(s.Context(), "worker"))
 	s.wantRefused(worker, apiCall{"patch", "/api/v1/nodes/voter", "{}"}, "only its own Node")
 	s.wantAllowed(worker, apiCall{"create", leasesPath, "metadata: {name: varve-warner}"})
+	s.wantRefused(worker, apiCall{"create", homePath + "events", "{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: v1, namespace: kube-system}}"}, onlyVoters)
 	s.wantAllowed(worker, apiCall{
 		"create", homePath + "events", "{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: cilium.io/v2, namespace: kube-system}}",
 	})

@@ -17,6 +17,9 @@ hubble:
   secretName: ""
   clientCertificate: false
   serverName: ""
+  dropEvents:
+    # Give pods whose connections are dropped a Warning event with the cause. The recorder may then create and patch events.
+    enabled: false
 
 history:
   # Record the user behind each change. It installs an admission policy, which adds an annotation to changed objects.

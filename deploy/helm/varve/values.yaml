@@ -145,6 +145,8 @@ hubble: # each agent answers Hubble's clients for the whole cluster, so there is
     maxAge: 168h # how long the details of flows are kept; summaries stay for at least 35 days, unless this is below 7 days
   metrics:
     enabled: [] # Hubble flow metrics at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md
+  dropEvents:
+    enabled: false # give pods whose connections are dropped a Warning event with the cause; see docs/operations/kubernetes.md
   ui:
     enabled: false # each node serves the web UI on its own IP, to those who have a URL from `varve ui link`
     port: 12000
@@ -209,6 +211,8 @@ k8sClientRateLimit: # for each API group. Announcements make no requests, so the
   qps: 0 # most requests a second to each API group (0: 50, and no limit for writing the addresses of Services)
   burst: 0 # requests that may come at once, before k8sClientRateLimit.qps applies (0: 100)
 disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes.md
+rbac:
+  aggregateToUserRoles: false # let Kubernetes' role view read CiliumNetworkPolicies, and its role admin write them; see docs/operations/kubernetes.md
 operator:
   unmanagedPodWatcher:
     restart: true # lets varve restart pods of the cluster's DNS that another CNI has connected

@@ -95,6 +95,7 @@ settings:
   enable-ztunnel: encryption.enabled encryption.type=ztunnel
   encrypt-node: encryption.nodeEncryption
   force-device-detection: forceDeviceDetection
+  hubble-drop-events: hubble.dropEventEmitter.enabled
   hubble-metrics: hubble.metrics.enabled
   hubble-metrics-server-enable-tls: hubble.metrics.tls.enabled
   ipam: ipam.mode
@@ -209,7 +210,8 @@ rules:
 - {values: [authentication.mutual.spire], settings: [mesh-auth-mutual-enabled], usedBy: [authentication], feature: "workloads do not authenticate each other; use a service mesh"}
 - {values: [hubble.export.static, hubble.export.dynamic], settings: [hubble-export-file-path, hubble-flowlogs-config-path], feature: "flows are written to no file for other programs; use `varve observe --follow -o jsonpb`"}
 - {values: [hubble.redact], settings: [hubble-redact-enabled], feature: "varve does not redact recorded requests; hubble.enabled=false records no flows"}
-- {values: [hubble.dropEventEmitter], settings: [hubble-drop-events], feature: "drops are no events of Kubernetes; use `varve observe`"}
+- {values: [hubble.dropEventEmitter.enabled], to: hubble.dropEvents.enabled, note: "the events have the reason PacketDrop, but other messages"}
+- {values: [hubble.dropEventEmitter], settings: [hubble-drop-events-*], tuning: "varve reports drops of all reasons with their policies, and repeats an event at most every two minutes"}
 - values: [hubble.metrics.enabled]
   note: they are served with varve's own metrics, at prometheus.port
   else: the values leave it out; varve serves drop, flow, dns, httpV2 (in place of http), tcp, icmp and port-distribution, without exemplars and the kinds of workloads, see docs/reference/metrics.md

@@ -18,6 +18,8 @@ type Recorder interface {
 	Seen() (time.Time, error)
 	// FindingSummary says in one line which objects varve would not serve as they are written.
 	FindingSummary(ctx context.Context) string
+	// PodWarner returns the only way to write to the cluster, for a user who has asked for that.
+	PodWarner() PodWarner
 }
 
 // RecordConfig is what [Recorder.Record] needs.

@@ -55,6 +55,7 @@ type Agent struct {
 	kube                 bool
 	ipam                 string
 	recordUsers          bool   // value of --k8s-record-users
+	dropEvents           bool   // value of --hubble-drop-events
 	noEndpointCRD        bool   // value of --disable-endpoint-crd
 	cidrMatch            string // value of --policy-cidr-match-mode
 	edge                 edgeFlags
@@ -125,6 +126,9 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 		return err
 	}
 	client.SelectVoters(f.voters.label)
+	if f.dropEvents {
+		cfg.DropEvents = client.PodWarner()
+	}
 	cfg.Orchestrator = kubernetesAgent{
 		Client:          client,
 		logger:          cfg.Logger,
@@ -296,6 +300,9 @@ func (f *Agent) fillContainers(cfg *agent.Config) error {
 		return fmt.Errorf("ipam: %q; give %s, or with --kubernetes %s", f.ipam, ipamPool, ipamKubernetes)
 	}
 	cfg.PodRanges = f.ipam == ipamKubernetes
+	if f.dropEvents && !f.kube {
+		return errors.New("hubble-drop-events: works only with --kubernetes")
+	}
 	if f.recordUsers && !f.kube {
 		return errors.New("k8s-record-users: works only with --kubernetes")
 	}

@@ -61,6 +61,7 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 	add(l, &f.noEndpointCRD, "disable-endpoint-crd", true, "with --kubernetes: false keeps a CiliumEndpoint for each pod; needs the RBAC rules of the Helm value disableEndpointCRD=false").
 		helm("disableEndpointCRD").comment("false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes.md").
 		example(false)
+	l.value("rbac.aggregateToUserRoles", "false", "let Kubernetes' role view read CiliumNetworkPolicies, and its role admin write them; see docs/operations/kubernetes.md")
 	l.value("operator.unmanagedPodWatcher.restart", "true", "lets varve restart pods of the cluster's DNS that another CNI has connected")
 
 	l.heading("Datapath tuning", "")

@@ -59,6 +59,9 @@ func (f *Agent) addRecords(l *list, cfg *agent.Config, df *Proxy, proxy *dns.Con
 		helm("hubble.metrics.enabled").
 		comment(`Hubble flow metrics at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md`).schema(isHubbleMetrics).
 		needs("prometheus.enabled=true")
+	add(l, &f.dropEvents, "hubble-drop-events", false, "with --kubernetes: give pods whose connections are dropped a Warning event with the cause; needs the RBAC rules of the Helm value hubble.dropEvents.enabled").
+		helm("hubble.dropEvents.enabled").comment("give pods whose connections are dropped a Warning event with the cause; see docs/operations/kubernetes.md").
+		example(true).needs("hubble.enabled=true")
 	l.value("hubble.ui.enabled", "false", "each node serves the web UI on its own IP, to those who have a URL from `varve ui link`")
 	l.value("hubble.ui.port", "12000", "").schema(isPort).needs("hubble.ui.enabled=true")
 	l.value("hubble.ui.tls.secretName", `""`, `a Secret of the type kubernetes.io/tls; "": the node's own certificate`).needs("hubble.ui.enabled=true")

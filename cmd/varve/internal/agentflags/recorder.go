@@ -52,6 +52,7 @@ func (f *Recorder) AddAll(cmd *cobra.Command) {
 	add(l, &hubble.KeyFile, "hubble-key-file", "", "with tls://: PEM file with the key of --hubble-cert-file").file("pem", "key")
 	add(l, &hubble.ServerName, "hubble-server-name", "", "with tls://: the name in the relay's certificate, such as x.hubble-relay.cilium.io (default the host)")
 	l.array(&f.Recording.HubbleFiles, "hubble-file", "at the start, record the flows in this output of \"hubble observe -o jsonpb\"; repeatable").file()
+	add(l, &f.shared.dropEvents, "hubble-drop-events", false, "give pods whose connections are dropped a Warning event with the cause; it needs the right to create and patch events")
 	l.heading("Common flags", "")
 	add(l, &f.shared.Config, settings.FileFlag, "", "YAML file with settings").file("yaml", "yml")
 	add(l, &cfg.StateDir, "state-dir", "", "directory of the log and the flow record (default ~/.local/state/varve/recorder)").folder()
@@ -93,5 +94,8 @@ func (f *Recorder) Fill(stderr io.Writer) (err error) {
 		return err
 	}
 	f.Recording.Source, err = kubernetes.NewRecorder(f.kubeconfig, f.kubeContext, f.recordUsers, cfg.Logger)
+	if err == nil && f.shared.dropEvents {
+		cfg.DropEvents = f.Recording.Source.PodWarner()
+	}
 	return err
 }

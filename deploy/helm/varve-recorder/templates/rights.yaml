@@ -24,6 +24,9 @@ rules:
 - {verbs: [list], apiGroups: [networking.gke.io], resources: [fqdnnetworkpolicies]}
 - {verbs: [list], apiGroups: [networking.k8s.aws], resources: [applicationnetworkpolicies, clusternetworkpolicies]}
 - {verbs: [list], apiGroups: [vpcresources.k8s.aws], resources: [securitygrouppolicies]}
+{{- if (.Values.hubble.dropEvents).enabled }}
+- {verbs: [create, patch], apiGroups: [""], resources: [events]}
+{{- end }}
 {{- if .Values.history.recordUsers }}
 - verbs: [list, watch]
   apiGroups: [admissionregistration.k8s.io]

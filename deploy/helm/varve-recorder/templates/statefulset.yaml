@@ -50,6 +50,10 @@ spec:
         - --hubble-cert-file=/etc/hubble/tls.crt
         - --hubble-key-file=/etc/hubble/tls.key
         {{- end }}
+        {{- if ($hubble.dropEvents).enabled }}
+        {{- $_ := required "hubble.dropEvents.enabled needs hubble.address" $hubble.address }}
+        - --hubble-drop-events
+        {{- end }}
         {{- range .Values.extraArgs }}
         - {{ quote . }}
         {{- end }}

@@ -105,6 +105,10 @@
   warn: false
   needs:
     prometheus.enabled: "true"
+- values: [hubble.dropEvents.enabled]
+  warn: false
+  needs:
+    hubble.enabled: "true"
 - values: [hubble.ui.port]
   warn: false
   needs:

@@ -192,6 +192,9 @@
 --hubble-metrics={{ include "varve.text" . }}
 {{- end }}
 {{- end }}
+{{- if hasKey .changed "hubble.dropEvents.enabled" }}
+--hubble-drop-events={{ .Values.hubble.dropEvents.enabled }}
+{{- end }}
 {{- if true }}
 --cni={{ .Values.cni.install }}
 {{- end }}

@@ -89,7 +89,7 @@ rules:
   verbs: [patch]
 - apiGroups: [""]
   resources: [events]
-  verbs: [create]
+  verbs: [create{{ if .Values.hubble.dropEvents.enabled }}, patch{{ end }}]
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]

@@ -68,6 +68,12 @@ spec:
       apiVersions: ["*"]
       operations: [CREATE]
       resources: [events, customresourcedefinitions]
+    {{- if .Values.hubble.dropEvents.enabled }}
+    - apiGroups: [""]
+      apiVersions: ["*"]
+      operations: [UPDATE]
+      resources: [events]
+    {{- end }}
     - apiGroups: ["", discovery.k8s.io]
       apiVersions: ["*"]
       operations: [CREATE, UPDATE, DELETE]
@@ -92,6 +98,13 @@ spec:
   - message: only a node that may vote can do this; see the Helm value cluster.voterLabel
     reason: Forbidden
     expression: variables.node != '' && (variables.listed == '*' || variables.node in variables.listed.split(' ') || variables.warns)
+  {{- if .Values.hubble.dropEvents.enabled }}
+  - message: varve may change only events of dropped packets, and not their reason
+    reason: Forbidden
+    expression: >-
+      request.resource.resource != 'events' || request.operation != 'UPDATE' ||
+      [dyn(object), dyn(oldObject)].all(e, e.?reason.orValue('') == 'PacketDrop')
+  {{- end }}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

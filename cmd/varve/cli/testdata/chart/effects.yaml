@@ -29,6 +29,7 @@
     archive.claimName: [shared, "claimName: shared"]
     access.enabled: [true, --login-address=]
     access.groups: [[developers], developers]
+    rbac.aggregateToUserRoles: [true, aggregate-to-admin]
     hubble.ui.enabled: [true, status.hostIP]
     hubble.ui.port: [12001, "(HOST_IP)]:12001"]
     hubble.ui.tls.secretName: [page, "secretName: page"]
