@@ -76,7 +76,7 @@ func ShowVerdictService(out *output.Printer, s *varvev1.VerdictService) {
 		if b.Allowed {
 			verdict = Verdict(out, "allow")
 		}
-		g.Add(b.Address, human.OrDash(b.Name), verdict)
+		g.Add(human.OrDash(b.Address), human.OrDash(b.Name), verdict)
 	}
 	out.PrintGrid(g, "")
 }

@@ -102,6 +102,9 @@ func showFlip(out *output.Printer, w *varvev1.WhyResponse) {
 
 func eventSentence(out *output.Printer, e *varvev1.AuditEvent) string {
 	cells := eventCells(out, e)
+	if e.Kept && e.Actor == "" { // the reader may not see the author
+		return fmt.Sprintf("revision %s, %s: %s", cells[0], cells[1], cells[3])
+	}
 	return fmt.Sprintf("revision %s, %s, by %s: %s", cells[0], cells[1], cells[2], cells[3])
 }
 

@@ -163,7 +163,7 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 		ports += fmt.Sprint("-", f.LastPort)
 	}
 	switch {
-	case hasPorts(f.Protocol) && (f.LastPort != 0 || slices.Contains(f.Varies, "destination")):
+	case hasPorts(f.Protocol) && (f.LastPort != 0 || slices.Contains(f.Varies, "destination") || f.Destination.Workload != ""):
 		to = net.JoinHostPort(cmp.Or(to, "*"), ports)
 	case hasPorts(f.Protocol):
 		to = endpointText(out, "", f.Destination.Address, f.Port, f.Protocol)

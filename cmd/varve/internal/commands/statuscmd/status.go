@@ -36,7 +36,8 @@ func Status(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Short: "Show the health of the agent and its tables",
 		Long: `
 Show the agent's checks, its log, and its tables in the kernel. The exit code is 1 if a
-check fails or a map differs.
+check fails or a map differs. A reader who sees only some namespaces gets their names, and
+the exit code 4.
 
 --verify reads every BPF map back and compares it with what the log asks for. --wait waits
 until all checks pass. --verbose shows which nodes reach which others, and one endpoint on
@@ -65,6 +66,9 @@ each: the latency of the last answer, and how many of the last ten probes were l
 			}
 			if err != nil {
 				return err
+			}
+			if resp.Msg.Limit != nil {
+				return showLimit(out, resp.Msg)
 			}
 			if err := out.Print(resp.Msg, func() { showStatus(conn, out, resp.Msg, req.Verify) }); err != nil {
 				return err

@@ -1,0 +1,41 @@
+package cli
+
+import (
+	"slices"
+	"testing"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+func TestStatusOfATeamClaimsNoHealth(t *testing.T) {
+	t.Parallel()
+	f := startFakeAgent(t)
+	f.on(v1c.AgentServiceStatusProcedure, &varvev1.StatusResponse{Limit: &varvev1.ReaderLimit{Namespaces: []string{"a", "b"}}})
+	says(t, exit.Incomplete, "a, b", "", "status", "--socket", f.socket)
+}
+
+func TestNamespacesNeverMakeAWiderCertificate(t *testing.T) {
+	t.Parallel()
+	f := startFakeAgent(t)
+	create := []string{"certificate", "create", "team", "-o", "-", "--socket", f.socket}
+	for _, flags := range [][]string{{"--namespaces", ""}, {"--namespaces", "a", "--role", "admin"}, {"--namespaces", "a", "--policies-in", "a"}} {
+		says(t, exit.Usage, "--namespaces makes a reader's certificate", "", slices.Concat(create, flags)...)
+	}
+	f.on(v1c.CertificateServiceCreateProcedure, &varvev1.CreateCertificateResponse{Certificate: &varvev1.Certificate{Id: "wide"}})
+	f.fail(v1c.CertificateServiceRevokeProcedure, connect.CodeNotFound, "it was asked to revoke")
+	got := varve(t, f, "", "certificate", "create", "team", "-o", "-", "--namespaces", "a")
+	if got.code == exit.Yes || got.stdout != "" || last[*varvev1.RevokeCertificateRequest](t, f).Id != "wide" {
+		t.Errorf("from an agent that ignores the limit: %+v", got)
+	}
+	f.fail(v1c.CertificateServiceCreateProcedure, connect.CodeFailedPrecondition, "no vote")
+	says(t, exit.No, "no vote", "", append(create, "--namespaces", "a,b")...)
+	req := last[*varvev1.CreateCertificateRequest](t, f)
+	if req.Role != eventpb.Role_ROLE_READER || !slices.Equal(req.Scope.GetReadNamespaces(), []string{"a", "b"}) {
+		t.Errorf("it has asked for %v", req)
+	}
+}
