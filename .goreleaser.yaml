@@ -38,7 +38,7 @@ archives:
   builds_info: {owner: root, group: root, mode: 0755, mtime: "{{ .Env.DIST_DATE }}"}
   files:
   - {src: ".bin/dist/tar/**/*", dst: ., info: &file {owner: root, group: root, mode: 0644, mtime: "{{ .Env.DIST_DATE }}"}}
-  - &plugin {src: deploy/kubernetes/kubectl-varve, strip_parent: true, info: {owner: root, group: root, mode: 0755, mtime: "{{ .Env.DIST_DATE }}"}}
+  - &plugin {src: deploy/package/kubectl-varve, strip_parent: true, info: {owner: root, group: root, mode: 0755, mtime: "{{ .Env.DIST_DATE }}"}}
 - <<: *archive
   id: darwin
   ids: [varve-darwin]
