@@ -134,6 +134,14 @@ func (k *teams) dial(from, to string, request flows.Request) {
 	}
 }
 
+// drop records that B's client has sent something to A that was dropped, but not by a policy.
+func (k *teams) drop(port uint16, reason abi.Reason, request flows.Request) {
+	key := flows.Key{SrcName: clientPod, DstName: apiPod, Protocol: policy.ProtoTCP, Port: port, Verdict: flows.Dropped, Reason: reason, Request: request}
+	key.Direction = abi.Egress
+	now, revision := k.flows.Now().UnixNano(), k.log.View().Revision()
+	k.flows.Observe(flows.Flow{Key: key, FirstNS: now, LastNS: now, Count: 1, FirstRevision: revision, LastRevision: revision}, 0)
+}
+
 // step records the traffic of the present state.
 func (k *teams) step() {
 	k.t.Helper()
@@ -228,6 +236,8 @@ func newTeams(t *testing.T) *teams {
 	k.step()
 
 	k.change(authorB, teamNamespace("b", "other-"+marker))
+	k.drop(81, abi.Malformed, flows.Request{})
+	k.drop(82, abi.Malformed, flows.Request{Protocol: "http/1.1", Problem: marker})
 	k.step()
 	return k
 }

@@ -180,6 +180,8 @@ func TestWhatATeamIsTold(t *testing.T) {
 		{"a foreign pod that does not exist", why, ask("10.1.0.22", "b/none", 0), []string{refused}, nil},
 		{"an own service with a foreign backend", why, ask("b/client", "service:a/bait", 0), []string{refused}, nil},
 		{"an own policy", explain, fields{"from": "b/client", "to": "a/api", "port": "80/tcp"}, []string{`"from":"b/client"`}, nil},
+		{"a drop without a policy", explain, fields{"from": "b/client", "to": "a/api", "port": "81/tcp"}, []string{"dropped for this reason"}, nil},
+		{"a foreign proxy's problem", explain, fields{"from": "b/client", "to": "a/api", "port": "82/tcp"}, []string{"could not read"}, []string{marker}},
 		{"a foreign line", explain, fields{"from": "b/client", "to": "b/db", "port": "80/tcp"}, []string{refused}, nil},
 		{"the map", varvev1connect.TrafficServiceMapProcedure, fields{}, []string{"a/web", "b/db", "b/client"}, []string{"coredns"}},
 		{"the timeline", varvev1connect.TrafficServiceTimelineProcedure, fields{}, []string{"sets policy cnp/a/api", `"to":"b/db"`}, []string{"cnp/b/"}},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/bpf/abi"
@@ -24,10 +25,10 @@ func logKnows(r abi.Reason) bool {
 func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, problem string) {
 	dropped, request := f.Verdict == flows.Dropped, f.Request.Kind() != ""
 	if request && dropped && !f.Reason.ByPolicy() {
-		return nil, fmt.Sprintf("This is not caused by a policy. The proxy could not read what the client sent: %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
+		return nil, fmt.Sprintf(unreadable+": %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
 	}
 	if dropped && !logKnows(f.Reason) {
-		return nil, fmt.Sprintf("This is not caused by a policy. The packets were dropped for this reason: %s.", f.Reason)
+		return nil, fmt.Sprintf(otherReason+": %s.", f.Reason)
 	}
 	q := QuestionOf(f)
 	why, err := fi.why(ctx, f, q)
@@ -40,7 +41,7 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 	case err != nil:
 		return nil, err.Error()
 	case request && dropped && why.Outcome == audit.Allowed:
-		return nil, "The rules allow what the record has of this. It was refused for something else: " +
+		return nil, unrecorded + ": " +
 			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
 	case dropped && why.Outcome == audit.Allowed:
 		return nil, fi.droppedAnyway(ctx, f, why)
@@ -50,6 +51,28 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 	return why, ""
 }
 
+// The beginnings of the problems that Judge returns.
+const (
+	unreadable  = "This is not caused by a policy. The proxy could not read what the client sent"
+	otherReason = "This is not caused by a policy. The packets were dropped for this reason"
+	unrecorded  = "The rules allow what the record has of this. It was refused for something else"
+	lockedDown  = "A lockdown dropped these packets, although the rules allow them"
+	unexplained = "The log does not explain this drop"
+)
+
+// WithoutDetails returns a problem of [Finder.Judge] without anything about pods, rules or requests; "" if nothing is left.
+func WithoutDetails(problem string) string {
+	if problem == untrackedProblem || strings.HasPrefix(problem, otherReason) || strings.HasPrefix(problem, unexplained) {
+		return problem
+	}
+	for _, beginning := range []string{unreadable, unrecorded, lockedDown} {
+		if strings.HasPrefix(problem, beginning) {
+			return beginning + "."
+		}
+	}
+	return ""
+}
+
 // droppedAnyway says what this node knows about the drop of a flow that the log allows.
 func (fi *Finder) droppedAnyway(ctx context.Context, f *flows.Flow, why *audit.Why) string {
 	view, err := fi.Auditor.Past.View(ctx, why.Revision)
@@ -57,9 +80,9 @@ func (fi *Finder) droppedAnyway(ctx context.Context, f *flows.Flow, why *audit.W
 		return err.Error()
 	}
 	if text := fi.States.Lockdown(view, why.Answer, f.LastNS); text != "" {
-		return "A lockdown dropped these packets, although the rules allow them. " + text
+		return lockedDown + ". " + text
 	}
-	return fmt.Sprintf("The log does not explain this drop (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
+	return fmt.Sprintf(unexplained+" (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
 }
 
 // QuestionOf returns the question that the log answers about a flow.

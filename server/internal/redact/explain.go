@@ -1,11 +1,13 @@
 package redact
 
 import (
+	"cmp"
 	"slices"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/outages"
 )
 
 func checkExplain(l *tenant.Limit, req *varvev1.ExplainTrafficRequest) error {
@@ -39,7 +41,7 @@ func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev
 	passedEgress := slices.ContainsFunc(out.Why.GetSides(), func(side *varvev1.AuditSide) bool { return side.Direction == "egress" && side.Allowed })
 	out.Refusal = s.refusal(e.Refusal, req.From, passedEgress)
 	if out.Why == nil {
-		out.Problem = "The log has no explanation that you may see; an admin who asks the same sees more."
+		out.Problem = cmp.Or(outages.WithoutDetails(e.Problem), "The log has no explanation that you may see; an admin who asks the same sees more.")
 		return out, nil
 	}
 	then, ownClient := sightOf(l, e.Why), s.owns(req.From)
