@@ -98,6 +98,11 @@ func TestANewServiceBreaksNothing(t *testing.T) {
 	if why := expectBlame(t, m, "web db.default.svc.cluster.local 80", verdict.ResultPolicy, created); why.Flip.Before != Absent {
 		t.Errorf("before the service, its name was %s", why.Flip.Before)
 	}
+	const doubt = "may never have worked. For what denies it, ask about db.default.svc.cluster.local."
+	why, err := (&Auditor{Past: m}).Why(t.Context(), dialled(t, "web db.default 80"), m.Newest())
+	if err != nil || !strings.Contains(why.Answer.Caveat, doubt) {
+		t.Errorf("for a short name: %+v, %v", why, err)
+	}
 }
 
 func TestTheAddressOfADeletedEndpoint(t *testing.T) {

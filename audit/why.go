@@ -101,6 +101,9 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if q.supposed != nil {
 		answer.Caveat = strings.TrimSpace(answer.Caveat + " The client has no valid address of the name. This is the answer for those that it last got.")
 	}
+	if err := a.doubtShortName(ctx, q, answer, flip); err != nil {
+		return nil, err
+	}
 	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	chain.follow(answer)
 	if q.inquiry != nil {
