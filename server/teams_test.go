@@ -208,6 +208,18 @@ func TestWhatATeamIsTold(t *testing.T) {
 	}
 }
 
+func TestATeamLearnsThatItBlocksDNS(t *testing.T) {
+	t.Parallel()
+	k := newTeams(t)
+	k.setPolicy("anna", cnp("a", "no-egress", "{endpointSelector: {matchLabels: {app: api}}, egress: [{toEndpoints: [{}]}]}"))
+	for _, to := range []string{"api.a", "db.b"} { // only the second is denied itself
+		_, text := post(t, k.reader(tenant.Of("a")), varvev1connect.AuditServiceWhyProcedure, fields{"from": "a/api", "to": to, "port": "80"})
+		if !strings.Contains(text, "service kube-system/kube-dns does not get the query") || hasMarker(text) {
+			t.Errorf("to %s: %s", to, text)
+		}
+	}
+}
+
 // A team's counts are those of the flows that it can list.
 func TestCountsOfATeam(t *testing.T) {
 	t.Parallel()

@@ -71,6 +71,9 @@ var (
 	portOrMask = regexp.MustCompile(`^(\d+(-\d+)?/(?i:tcp|udp|sctp|icmp|icmpv6)|[0-9a-f]{1,4}/\d{1,3})$`)
 )
 
+// clusterDNS is the one foreign service that sentences may name. Each pod depends on it.
+const clusterDNS = "kube-system/kube-dns"
+
 // namesIn returns the names of objects in a text, with their positions.
 func namesIn(text string) (names []string, starts []int) {
 	for _, at := range objectName.FindAllStringSubmatchIndex(text, -1) {
@@ -88,7 +91,7 @@ func (s sight) firstForeign(text string, known ...string) int {
 	for i, name := range names {
 		ref, isPolicy := policyOf(name)
 		own := isPolicy && s.ownsPolicy(ref) || !isPolicy && s.owns(name)
-		if !own && !slices.Contains(known, name) {
+		if !own && name != clusterDNS && !slices.Contains(known, name) {
 			return starts[i]
 		}
 	}

@@ -71,7 +71,7 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 		Evidence:    s.evidence(w, ownClient),
 		Diagnosis:   s.diagnosis(w),
 	}
-	out.Explanation = s.cleanOr(w.Explanation, explanation(out))
+	out.Explanation = s.cleanStart(w.Explanation, explanation(out))
 	out.Events = each(w.Events, func(e *varvev1.AuditEvent) *varvev1.AuditEvent {
 		if s.ownsEvent(e) || slices.ContainsFunc(out.Sides, func(side *varvev1.AuditSide) bool { return deniesBy(side, e.Stream) }) {
 			return s.event(e, true)
