@@ -32,7 +32,8 @@ import (
 func selfSignedUser(t *testing.T, name, group string) rest.TLSClientConfig {
 	t.Helper()
 	public, key, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: name, Organization: []string{group}}, NotAfter: time.Now().Add(time.Hour)}
+	subject := pkix.Name{CommonName: name, Organization: []string{group}} //nolint:misspell // the field of package pkix
+	template := &x509.Certificate{Subject: subject, NotAfter: time.Now().Add(time.Hour)}
 	certificate, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
 	if err != nil {
 		t.Fatal(err)

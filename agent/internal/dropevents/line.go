@@ -28,6 +28,7 @@ type line struct {
 	lineKey
 	newest   port // of the newest drop
 	newestNS int64
+	backend  bool // the server is a service's backend on a dropped port
 }
 
 // port is a destination port with its protocol.
@@ -89,6 +90,7 @@ func noticesOf(s *sample, uidOf func(pod string) string) []*notice {
 		}
 		l := cmp.Or(lines[key], &line{lineKey: key})
 		lines[key] = l
+		l.backend = l.backend || len(f.Services) > 0
 		if f.LastUnixNs >= l.newestNS {
 			l.newest, l.newestNS = to, f.LastUnixNs
 		}

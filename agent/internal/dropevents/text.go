@@ -37,6 +37,9 @@ func warningOf(n *notice, a *varvev1.ExplainTrafficResponse) orchestrator.PodWar
 		sentences = append(sentences, "Example: "+strconv.QuoteToASCII(clip(a.Refusal.Text, maxClientBytes))+".")
 	}
 	sentences = append(sentences, causeText(n, a))
+	if n.line.backend && !n.broken && a.Why != nil { // the answer is about the pods
+		sentences = append(sentences, "It is not known to have worked on this port. A Service's target port may have changed: ask with --to service:NAMESPACE/NAME.")
+	}
 	if a.Ended.GetAfter() == audit.Allowed.String() {
 		sentences = append(sentences, "It is allowed again since "+timeText(a.Ended.TimeUnixNs)+".")
 	}
