@@ -9,7 +9,7 @@ import (
 )
 
 // doubtShortName adds a caveat if a flip says only that a short name, such as db.shop, has become that of a service.
-// Before, the name counted as one outside the cluster, although it may have led nowhere.
+// Without the service, the name counts as one outside the cluster, although it may lead nowhere.
 func (a *Auditor) doubtShortName(ctx context.Context, q Question, answer *verdict.Answer, flip *Flip) error {
 	if flip == nil || flip.Before != Allowed || flip.After != Denied || answer.Service == nil || answer.Name == nil {
 		return nil

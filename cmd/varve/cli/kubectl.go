@@ -73,7 +73,8 @@ func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string
 	p.route = kubectl.Route{Line: &p.line, Home: os.Getenv("VARVE_NAMESPACE"), Warn: p.out.Warn}
 	defer p.route.Close()
 	namespace := namespaced.Default
-	if p.route.Cluster, p.noCluster = kubernetes.NewKubectl(p.line.Flags); p.noCluster == nil {
+	p.route.Cluster, p.noCluster = kubernetes.NewKubectl(p.line.Flags)
+	if p.noCluster == nil {
 		namespace = p.route.Cluster.Namespace
 	}
 	p.line.SetDefaultNamespace(namespace)

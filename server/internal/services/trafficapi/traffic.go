@@ -221,7 +221,7 @@ func (s *Service) span(ctx context.Context, at string, seconds uint32) (*outages
 		toNS = min(toNS, c.AskedNS)
 	}
 	out := &outages.Span{View: c.View, ToNS: toNS}
-	// A line has no time, so the period must not reach back to an earlier namespace with the name of the caller's.
+	// The caller's namespace may have the name of a deleted one. A line sums up the whole period, so that must begin later.
 	longest := max(1, (toNS-access.LimitFrom(ctx).NewestNS(toNS))/int64(time.Second))
 	out.FromNS = out.ToNS - min(int64(cmp.Or(seconds, defaultSeconds)), longest)*int64(time.Second)
 	views := []fsm.View{out.View}
