@@ -26,8 +26,10 @@ import (
 const (
 	// interval is the pause between two rounds.
 	interval = 15 * time.Second
-	// callTimeout is how long one call of the API or of the orchestrator may take.
-	callTimeout = 10 * time.Second
+	// readTimeout is how long one call of the API may take. During a port scan it reads many flows.
+	readTimeout = time.Minute
+	// writeTimeout is how long the orchestrator may take for one event.
+	writeTimeout = 10 * time.Second
 )
 
 // Config has the settings of a [Reporter].
@@ -142,13 +144,13 @@ type answer struct {
 
 // explain asks about a line, as a reader of one namespace.
 func (r *Reporter) explain(ctx context.Context, q question, since time.Time) answer {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	response, err := trafficClient(r.api(tenant.Of(q.namespace))).Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{
 		From:    q.line.from,
 		To:      q.line.to,
 		Port:    q.line.newest.String(),
-		Seconds: uint32((time.Since(since) + callTimeout).Seconds()),
+		Seconds: uint32((time.Since(since) + interval).Seconds()),
 	}))
 	if err != nil {
 		return answer{err: fmt.Errorf("explain the drop: %w", err)}
@@ -158,7 +160,7 @@ func (r *Reporter) explain(ctx context.Context, q question, since time.Time) ans
 
 // write creates an event, or raises its count.
 func (r *Reporter) write(ctx context.Context, w orchestrator.PodWarning) error {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	w.Count = r.counts[w.ID].count + 1
 	count, err := r.Pods.WarnPod(ctx, w)

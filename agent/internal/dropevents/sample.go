@@ -24,8 +24,6 @@ const (
 	maxFloodCalls = 3
 	// maxBrokenPorts limits the ports for which a call looks for connections that worked before.
 	maxBrokenPorts = 20
-	// sampleTimeout is longer than the API waits for a silent node.
-	sampleTimeout = time.Minute
 )
 
 // sample has dropped flows of all nodes. A flow may be there several times.
@@ -95,7 +93,7 @@ func (s *sampler) lookBehindFloods(ctx context.Context, view fsm.View, newest []
 
 // observe adds the newest drops that match a filter to the sample, and returns them.
 func (s *sampler) observe(ctx context.Context, filter *varvev1.FlowFilter) (found []*varvev1.Flow, err error) {
-	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	filter.Verdicts = []string{flows.Dropped.String()}
 	filter.Map = cmp.Or(filter.Map, new(varvev1.MapFilter)) // for the names of the ends
@@ -121,7 +119,7 @@ func (s *sampler) observe(ctx context.Context, filter *varvev1.FlowFilter) (foun
 
 // findBroken notes the connections that worked before, and returns the ports of those that broke last.
 func (s *sampler) findBroken(ctx context.Context) (ports []uint32, err error) {
-	ctx, cancel := context.WithTimeout(ctx, sampleTimeout)
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	timeline, err := trafficClient(s.api).Timeline(ctx, connect.NewRequest(&varvev1.TimelineRequest{Since: s.since, Parts: 1}))
 	if err != nil {
