@@ -37,6 +37,7 @@ type Change struct {
 func Combine(sides [2]*Side, cluster fsm.View, enforcement fsm.Enforcement) (*Change, error) {
 	c := &Change{sides: sides, base: cluster, Undecided: undecided(sides)}
 	c.Complete = !sides[0].incomplete && !sides[1].incomplete && len(sides[0].opaque)+len(sides[1].opaque) == 0
+	c.Unread = unreadOf(sides)
 	c.Cluster, c.Enforcement = cluster.Cluster(), enforcement
 	c.L7NeedsIsolation = cluster.Revision() == 0 || cluster.Corrected(fsm.CorrectionL7WithoutIsolation) // a new cluster has it
 	if len(sides[0].places)+len(sides[1].places)+len(sides[0].opaque)+len(sides[1].opaque) == 0 && !sides[0].incomplete && !sides[1].incomplete {

@@ -34,7 +34,8 @@ spec: {template: {metadata: {labels: {app: web}}, spec: {serviceAccountName: a, 
 		if Parse(sources) != nil {
 			return
 		}
-		c, err := Combine(Environments(sources)[0].Sides, fsm.New("default").View(), "")
+		environments, _ := Environments(sources)
+		c, err := Combine(environments[0].Readings[0].Sides, fsm.New("default").View(), "")
 		if err == nil && len(c.Set)+len(c.Deleted)+len(c.Undecided) > 0 && len(sources[0].gaps) == 0 {
 			t.Errorf("set %v, deleted %v, undecided %q", c.Set, c.Deleted, c.Undecided)
 		}

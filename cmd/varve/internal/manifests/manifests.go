@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/cmd/varve/internal/tree"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/model/reduce"
@@ -38,27 +39,23 @@ type Side struct {
 	backends   map[string]*eventpb.BackendsChanged
 	// opaque has the names of objects whose effect is not known in full, by their content.
 	opaque     map[string]string
-	stray      bool // it is a root that is not known to be deployed
+	stray      bool        // it is a root that is not known to be deployed
+	target     tree.Target // of a root
+	unread     []policydiff.Unread
 	vague      []vague
-	incomplete bool             // a gap may have policies
-	names      map[string]bool  // of all objects, as the files have them
-	places     map[string]place // by the name of the object
+	incomplete bool               // a gap may have policies
+	names      map[string]bool    // of all objects, as the files have them
+	places     map[string][]place // the copies, by the name of the object
 	passed     input.PassedOver
 	warnings   []string
 	twice      []string // warnings that only the new side needs
-}
-
-// place is where an object is, with a digest of its content.
-type place struct {
-	file   string
-	digest [sha256.Size]byte
 }
 
 func newSide(options Options) *Side {
 	return &Side{
 		options: options, policies: map[policy.Ref]*policy.Policy{}, workloads: map[workloadKey]*workload{},
 		namespaces: map[string]map[string]string{}, nodes: map[string]map[string]string{}, services: map[string]*eventpb.ServiceSet{},
-		backends: map[string]*eventpb.BackendsChanged{}, opaque: map[string]string{}, places: map[string]place{}, names: map[string]bool{},
+		backends: map[string]*eventpb.BackendsChanged{}, opaque: map[string]string{}, places: map[string][]place{}, names: map[string]bool{},
 	}
 }
 
@@ -80,8 +77,7 @@ func (s *Side) add(file string, o input.Object) (err error) {
 	case core && o.Kind == "Namespace":
 		err = s.addNamespace(file, o)
 	case core && o.Kind == "Node":
-		s.claim(file, tree.NameOf(o), o)
-		s.nodes[o.Name], err = labelsOf(o.Node)
+		err = s.addNode(file, o)
 	case o.Class == input.Other:
 		s.addMaker(o)
 		s.passed.Add(o, input.Policy)
@@ -99,28 +95,31 @@ func (s *Side) add(file string, o input.Object) (err error) {
 	return nil
 }
 
-// claim notes the file of an object. Of two objects with one name the later one counts, but a change of either must be seen.
-func (s *Side) claim(file, name string, o input.Object) {
-	digest := sha256.Sum256([]byte(content(o.Node, false) + tree.Canonical(tree.At(o.Node, "metadata", "labels"), false)))
-	if earlier, twice := s.places[name]; twice && earlier.digest != digest {
-		s.twice = append(s.twice, fmt.Sprintf("%s: %s replaces the one in %s; compare one environment at a time", file, name, earlier.file))
-		s.opaque[name+string(earlier.digest[:])] = name + ": it is there twice, and only the later one is compared"
-	}
-	s.places[name] = place{file, digest}
+func (s *Side) addNode(file string, o input.Object) error {
+	labels, err := labelsOf(o.Node)
+	name := o.Name
+	s.claim(tree.NameOf(o), place{file: file, digest: digestOf(o), put: func(s *Side) { s.nodes[name] = labels }})
+	return err
 }
 
-// addNamespace joins the labels of a namespace, which several applications may bring.
+// addNamespace adds each label as an object of its own, since several applications may bring one namespace.
 func (s *Side) addNamespace(file string, o input.Object) error {
 	labels, err := labelsOf(o.Node)
-	name := "Namespace " + o.Name
-	for key, earlier := range s.namespaces[o.Name] {
-		if value, twice := labels[key]; !twice {
-			labels[key] = earlier
-		} else if value != earlier && !strings.HasPrefix(key, "kustomize.toolkit.fluxcd.io/") {
-			s.opaque[name+" "+key+"="+earlier] = name + ": it has two values of the label " + key + "; keep one"
+	name := o.Name
+	create := func(s *Side) {
+		if s.namespaces[name] == nil {
+			s.namespaces[name] = map[string]string{}
 		}
 	}
-	s.namespaces[o.Name], s.places[name] = labels, place{file, sha256.Sum256(fmt.Append(nil, labels))}
+	s.claim("Namespace "+name, place{file: file, namespace: name, class: namespacePart, put: create})
+	for key, value := range labels {
+		put := func(s *Side) {
+			create(s)
+			s.namespaces[name][key] = value
+		}
+		digest := sha256.Sum256([]byte(value))
+		s.claim(labelPrefix+key+" of Namespace "+name, place{file: file, namespace: name, class: namespacePart, digest: digest, put: put})
+	}
 	return err
 }
 
@@ -174,8 +173,8 @@ func (s *Side) addPolicy(file string, o input.Object) error {
 		}
 		s.addOpaque(o, true)
 	}
-	s.claim(file, p.Ref.String(), o)
-	s.policies[p.Ref] = p
+	put := func(s *Side) { s.policies[p.Ref] = p }
+	s.claim(p.Ref.String(), place{file: file, namespace: p.Ref.Namespace, digest: digestOf(o), put: put})
 	return nil
 }
 
@@ -191,13 +190,15 @@ func jsonOf(o input.Object) ([]byte, error) {
 func (s *Side) addService(file string, o input.Object) (err error) {
 	namespace := cmp.Or(o.Namespace, policy.DefaultName)
 	key := namespace + "/" + o.Name
-	s.claim(file, o.Kind+" "+key, o)
+	claim := func(put func(*Side)) {
+		s.claim(o.Kind+" "+key, place{file: file, namespace: namespace, digest: digestOf(o), put: put})
+	}
 	if o.Kind == "Service" {
 		set := &eventpb.ServiceSet{Ref: &eventpb.ServiceRef{Namespace: namespace, Name: o.Name}, Type: eventpb.ServiceType_CLUSTER_IP, Headless: true}
 		if set.Labels, err = labelsOf(o.Node); err == nil {
 			set.Selector, err = stringMap(input.Field(input.Field(o.Node, "spec"), "selector"))
 		}
-		s.services[key] = set
+		claim(func(s *Side) { s.services[key] = set })
 		return err
 	}
 	var parsed service.Manifests
@@ -209,9 +210,11 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 		s.warnf("%s is left out: %v", tree.NameOf(o), err)
 		s.addOpaque(o, true)
 	}
-	for _, list := range parsed.Lists {
-		s.backends[key] = list
-	}
+	claim(func(s *Side) {
+		for _, list := range parsed.Lists {
+			s.backends[key] = list
+		}
+	})
 	return nil
 }
 

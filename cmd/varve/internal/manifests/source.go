@@ -20,21 +20,24 @@ type Source struct {
 	tree    *tree.Tree
 	roots   []string
 	sides   map[string]*Side // by root
-	gaps    []gap
-	unknown map[string]bool // the variables without a value that matter
-	notes   []string
-	kept    [][2]string // root and name of the policies that stay in a cluster when they are removed
+	// deployers has the paths that the objects of Flux and Argo CD deploy, by the folder of their root and their name.
+	deployers map[string]map[string]string
+	gaps      []gap
+	unknown   map[string]bool // the variables without a value that matter
+	notes     []string
+	kept      [][2]string // root and name of the policies that stay in a cluster when they are removed
 }
 
 // gap is something that is not compared.
 type gap struct {
 	tree.Part
-	invalid error // if it is a policy with a mistake
+	invalid  error // if it is a policy with a mistake
+	noPolicy bool  // it is one object of another kind
 }
 
 // Read reads a file, a folder, "-", REVISION or REVISION:PATH. A name that exists on the disk is no revision.
 func Read(ctx context.Context, name string, options Options) (*Source, error) {
-	s := &Source{options: options, sides: map[string]*Side{}, unknown: map[string]bool{}}
+	s := &Source{options: options, sides: map[string]*Side{}, unknown: map[string]bool{}, deployers: map[string]map[string]string{}}
 	path := name
 	if _, err := os.Lstat(name); name != input.StdinPath && errors.Is(err, os.ErrNotExist) {
 		c, err := checkOut(ctx, name)
@@ -95,12 +98,13 @@ func (s *Source) keepHidden(old *Source) {
 		if p.Gap != tree.None || !hidden[[2]string{p.Root, p.Paths[0]}] {
 			continue
 		}
-		side := s.side(p)
+		root, own := s.side(p), newSide(s.options)
 		for o, err := range p.Objects() {
-			if err == nil && !side.names[tree.NameOf(o)] && !side.addWithVariables(p, o, s.unknown) {
-				_ = side.add(p.Name, o) // the old side has reported it
+			if err == nil && !root.names[tree.NameOf(o)] && !own.addWithVariables(p, o, s.unknown) {
+				_ = own.add(p.Name, o) // the old side has reported it
 			}
 		}
+		root.addPart(p, own)
 	}
 }
 
@@ -109,20 +113,28 @@ func (s *Source) side(p tree.Part) *Side {
 		s.sides[p.Root], s.roots = newSide(s.options), append(s.roots, p.Root)
 		s.sides[p.Root].stray = p.Stray != ""
 	}
+	target := &s.sides[p.Root].target
+	target.Cluster = p.Target.Cluster
+	target.Deployed = target.Deployed || p.Target.Deployed
 	return s.sides[p.Root]
 }
 
 // add returns the problems of a part. Each is also a gap.
 func (s *Source) add(p tree.Part) (problems []error) {
 	if p.Gap != tree.None {
-		if s.gaps = append(s.gaps, gap{Part: p}); p.Gap == tree.Broken {
+		s.gaps = append(s.gaps, gap{Part: p})
+		if p.Gap < tree.Aside {
+			s.side(p) // it may be all that a cluster has
+		}
+		if p.Gap == tree.Broken {
 			return []error{p.Err}
 		}
 		return nil
 	}
-	side := s.side(p)
+	root, side := s.side(p), newSide(s.options)
+	defer root.addPart(p, side)
 	for o, err := range p.Objects() {
-		g := gap{Part: tree.Part{Gap: tree.Broken, Root: p.Root, Paths: p.Paths, Subject: p.Name[strings.LastIndexAny(p.Name, "/:")+1:]}}
+		g := gap{Part: tree.Part{Gap: tree.Broken, Root: p.Root, Stray: p.Stray, Paths: p.Paths, Subject: p.Name[strings.LastIndexAny(p.Name, "/:")+1:]}}
 		switch {
 		case err != nil:
 			g.Digest = string(p.Text)
@@ -131,11 +143,14 @@ func (s *Source) add(p tree.Part) (problems []error) {
 				err = side.add(p.Name, o)
 			}
 			if err == nil {
-				if side.names[tree.NameOf(o)] = true; p.Kept && o.Class == input.Policy {
+				s.noteDeployer(p, o)
+				if root.names[tree.NameOf(o)] = true; p.Kept && o.Class == input.Policy {
 					s.kept = append(s.kept, [2]string{p.Root, tree.NameOf(o)})
 				}
 				continue
 			}
+			g.Target.Namespace = o.Namespace
+			g.noPolicy = o.Class != input.Policy
 			if g.Digest = tree.Canonical(o.Node, false); o.Class == input.Policy {
 				g.invalid = err
 			}

@@ -49,7 +49,11 @@ func (s *Side) addWithVariables(p tree.Part, o input.Object, all map[string]bool
 	s.addVague(o.Node, p.Variables)
 	rest := mapRules(o.Node, func(rule *yaml.Node, context string) bool { return !note(rule, o.Namespace+context) })
 	elsewhere, _ := p.Variables.In(tree.With(rest, nil, "metadata", "name")) // all rules depend on these
-	if !filled(o.Node) && !filled(rest) || elsewhere != nil {
+	whole := filled(o.Node)
+	if !whole {
+		s.addUnread(o, elsewhere == nil)
+	}
+	if !whole && !filled(rest) || elsewhere != nil {
 		note(tree.With(o.Node, nil, "metadata", "annotations"), "")
 	}
 	return true

@@ -2,6 +2,7 @@ package manifests
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"strings"
@@ -50,8 +51,13 @@ func (s *Side) addWorkload(file string, o input.Object) (err error) {
 	for _, owner := range tree.Items(metadata, "ownerReferences") {
 		w.owners = append(w.owners, workloadKey{key.namespace, tree.Text(owner, "name"), tree.Text(owner, "kind")})
 	}
-	s.claim(file, fmt.Sprintf("%s %s/%s", key.kind, key.namespace, key.name), o)
-	s.workloads[key] = w
+	s.claim(fmt.Sprintf("%s %s/%s", key.kind, key.namespace, key.name), place{
+		file:      file,
+		namespace: key.namespace,
+		class:     workloadObject,
+		digest:    sha256.Sum256(fmt.Appendf(nil, "%#v", *w)), // another image makes no other copy
+		put:       func(s *Side) { s.workloads[key] = w },
+	})
 	return nil
 }
 

@@ -3,6 +3,7 @@ package policydiff
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/policy"
 )
@@ -104,4 +105,35 @@ func (c *comparison) effectOf(a [2]access) effect {
 		return effect{kind: Audited}
 	}
 	return effect{kind: Unaudited}
+}
+
+// conditional returns the effect as one that depends on a condition.
+func (e effect) conditional() effect {
+	switch e.kind {
+	case Opened, WouldOpen:
+		e.kind = WouldOpen
+	case Closed, WouldClose:
+		e.kind = WouldClose
+	case Audited:
+		return effect{kind: WouldChange, before: "allowed", after: "by audit mode", ports: e.ports}
+	case Unaudited:
+		return effect{kind: WouldChange, before: "by audit mode", after: "allowed", ports: e.ports}
+	default:
+		e.kind = WouldChange
+	}
+	return e
+}
+
+// Under returns the change as one that happens only if some conditions hold.
+func (c Change) Under(conditions []string) Change {
+	if c.If != "" {
+		conditions = append(slices.Clone(conditions), c.If)
+	}
+	c.If = strings.Join(conditions, ", and ")
+	if c.Kind != Kept {
+		e := effect{kind: c.Kind, before: c.Before, after: c.After}.conditional()
+		c.Kind = e.kind
+		c.Before, c.After = e.before, e.after
+	}
+	return c
 }

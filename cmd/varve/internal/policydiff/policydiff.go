@@ -52,6 +52,8 @@ type Input struct {
 	L7NeedsIsolation bool
 	// Complete says that nothing was left unread that may have policies. What one end refuses then stays closed.
 	Complete bool
+	// Unread has the parts that may have more policies, sorted by name.
+	Unread []Unread
 	// KnownOnly keeps stand-ins out of the result.
 	KnownOnly bool
 
@@ -144,7 +146,7 @@ type Change struct {
 	Named, ExceptNamed []policy.Port
 	// Before and After say for people what may pass inside the connections; "" if that does not matter.
 	Before, After string
-	// If says for people what other policies must do for a change of the kinds WouldOpen, WouldClose and WouldChange.
+	// If says for people what must hold, such as what other policies do, for a change of the kinds WouldOpen, WouldClose and WouldChange.
 	If string
 }
 

@@ -203,18 +203,7 @@ func (p *probe) addRows(c *comparison, st statement, d difference, condition str
 	p.use(d)
 	subjects := newSet(len(p.parties), d.subjects...)
 	for _, e := range c.effectsIn(st, d) {
-		switch e.kind {
-		case Opened:
-			e.kind = WouldOpen
-		case Closed:
-			e.kind = WouldClose
-		case Audited:
-			e.kind, e.before, e.after = WouldChange, "allowed", "by audit mode"
-		case Unaudited:
-			e.kind, e.before, e.after = WouldChange, "by audit mode", "allowed"
-		default:
-			e.kind = WouldChange
-		}
+		e = e.conditional()
 		row := &conditionalRow{e, condition, d.name, st.direction(), subjects, d.peers}
 		row = p.rows.values[p.rows.add(fmt.Sprintf("%s %q %q", row.key(), subjects.key(), d.peers.key()), row)]
 		row.ports = row.ports.union(e.ports)

@@ -58,10 +58,14 @@ func (r *root) application(it item, parent *build) (builds []*build) {
 		builds = append(builds, &build{items: []item{{it.path, objects[0]}}})
 	}
 	cluster := cmp.Or(Text(spec, "destination", "name"), Text(spec, "destination", "server"))
-	if cluster == "in-cluster" || strings.Contains(cluster, "kubernetes.default.svc") || strings.Contains(cluster, "{{") {
+	each := strings.Contains(cluster, "{{")
+	if cluster == "in-cluster" || strings.Contains(cluster, "kubernetes.default.svc") || each {
 		cluster = ""
 	}
 	builds = append(builds, &build{gaps: []Part{r.setting(it, clusterChange, "", cluster)}})
+	if each {
+		cluster = EachCluster
+	}
 	for _, b := range builds {
 		b.by, b.namespace, b.cluster = &it, namespace, cluster
 	}

@@ -41,6 +41,7 @@ func (r *reader) chart(rel release, gap Part) *build {
 	}
 	if path == "" || r.ChartsShared {
 		gap.Err.Remedy = cmp.Or(gap.Err.Remedy, r.chartRemedy(rel))
+		gap.Target = Target{Namespace: rel.namespace, Release: rel.name, Rendered: path != ""}
 		b.gaps = append(b.gaps, gap)
 	}
 	return b
@@ -155,6 +156,7 @@ func (s *stager) helmCharts() (resources []string) {
 		}
 		if path == "" || s.ChartsShared {
 			s.addGap(Chart, c.Name, "is a chart that is not rendered", s.chartRemedy(rel), content...)
+			s.gaps[len(s.gaps)-1].Target = Target{Entry: c.Name, Namespace: rel.namespace, Release: rel.name, Rendered: path != ""}
 		}
 	}
 	s.k.HelmCharts, s.k.HelmGlobals = nil, nil

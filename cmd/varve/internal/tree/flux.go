@@ -51,7 +51,8 @@ func (r *root) flux(it item, parent *build) *build {
 	}
 	dir := r.folderOf(it, parent, spec.Path)
 	if dir == "" {
-		return &build{gaps: []Part{r.notAtHand(it, spec.Path, r.isForeign(it, parent, ref, spec.Path), content)}}
+		gap := r.notAtHand(it, spec.Path, r.isForeign(it, parent, ref, spec.Path), content)
+		return &build{gaps: []Part{gap}, namespace: spec.TargetNamespace, cluster: fluxCluster(it)}
 	}
 	edit := func(k *types.Kustomization) {
 		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(spec.TargetNamespace, k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix), cmp.Or(spec.NameSuffix, k.NameSuffix)
@@ -87,6 +88,7 @@ func (r *root) flux(it item, parent *build) *build {
 		b = r.render(r.newStage(dir, it.path, k, 0))
 		b.excluded = excluded
 	}
+	b.cluster = fluxCluster(it)
 	var versions []string
 	for _, s := range source {
 		b.sources, versions = append(b.sources, Text(s.Node, "spec", "url")), append(versions, Canonical(At(s.Node, "spec", "ref"), false))

@@ -58,7 +58,11 @@ func isEncrypted(o input.Object) bool {
 func isCiphertext(text string) bool { return strings.HasPrefix(text, "ENC[") }
 
 func (r *reader) encrypted(path string, o input.Object) Part {
-	return r.gap(Encrypted, path, o.Line, "is encrypted", "decrypt it first, or encrypt only the data of Secrets", without(o.Node, "sops"))
+	p := r.gap(Encrypted, path, o.Line, "is encrypted", "decrypt it first, or encrypt only the data of Secrets", without(o.Node, "sops"))
+	if !isCiphertext(o.Namespace) {
+		p.Target.Namespace = o.Namespace
+	}
+	return p
 }
 
 func nodesOf(items []item) []*yaml.Node {

@@ -25,6 +25,7 @@ func (r *root) parts() (all []Part) {
 		}
 		for _, p := range append(parts, v.overridden...) {
 			p.Root, p.Named = r.relative(r.dir), r.kind == namedFile && (b.by == nil || r.Checkout == nil)
+			p.Target = b.targetOf(p)
 			if len(r.builds) == 1 && r.kind == plainFiles {
 				p.Stray = p.Paths[0]
 			} else if len(r.builds) == 1 && r.kind != namedFile {

@@ -33,7 +33,7 @@ type build struct {
 
 	by        *item  // the object of Flux or Argo CD; nil for a unit
 	namespace string // for objects that name none
-	cluster   string // where Argo CD deploys it, unless that is its own cluster
+	cluster   string // as in [Target]
 	sources   []string
 	depth     int
 }

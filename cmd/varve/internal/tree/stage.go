@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -160,6 +161,7 @@ func (r *reader) newStage(dir, path string, k *types.Kustomization, depth int) *
 	}
 	for i := range s.gaps {
 		s.gaps[i].Digest = digest(s.gaps[i].Digest, s.effects)
+		s.gaps[i].Target.Namespace = cmp.Or(k.Namespace, s.gaps[i].Target.Namespace)
 	}
 	return s.stage
 }
@@ -217,6 +219,7 @@ func (s *stager) addGap(gap Gap, name, problem, remedy string, content ...string
 		}
 	}
 	s.gaps = append(s.gaps, s.gap(gap, s.path, line, fmt.Sprintf("%.200q %s", name, problem), remedy, append(content, name)...))
+	s.gaps[len(s.gaps)-1].Target.Entry = name
 }
 
 func (s *stager) ref(path string) string { return "./" + relative(s.home, path) }

@@ -71,6 +71,8 @@ type Part struct {
 	Subject, Digest string
 	// Root names the root, relative to the argument.
 	Root string
+	// Target says where the part is deployed.
+	Target Target
 	// Named says that the file is an argument itself.
 	Named bool
 	// Paths has the file, or the files that a gap hides, relative to the argument.

@@ -22,7 +22,8 @@ type diffReport struct {
 	*policydiff.Result
 	change      *manifests.Change
 	environment string                       // "" if the input has only one
-	others      []*diffReport                // of more environments
+	others      []*diffReport                // of more environments and readings
+	notAlone    bool                         // other reports have other parties
 	invalid     error                        // about policies that the new side brings
 	replay      *varvev1.AuditReplayResponse // nil if no flows were tested
 }
@@ -72,11 +73,12 @@ func (r *diffReport) undecided() []string { return slices.Concat(r.change.Undeci
 
 // diffSection is a table of the report. Its title and header are ours; its cells may have users' text.
 type diffSection struct {
-	title  string
-	header []string
-	rows   [][]string
-	more   string // says what the rows leave out
-	opens  bool   // its rows let more pass, or may
+	title    string
+	header   []string
+	rows     [][]string
+	cautions []string // for each row of changes, what may reverse it; "" if nothing does
+	more     string   // says what the rows leave out
+	opens    bool     // its rows let more pass, or may
 }
 
 // diffLimits says how much the tables of a report show.
@@ -119,7 +121,7 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 		} else if slices.ContainsFunc(shown, func(c policydiff.Change) bool { return c.After != "" }) {
 			s.header = append(s.header, "ONLY")
 		}
-		if changes[0].If != "" {
+		if slices.ContainsFunc(shown, func(c policydiff.Change) bool { return c.If != "" }) {
 			s.header = append(s.header, "IF")
 		}
 		for _, c := range shown {
@@ -128,6 +130,7 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 				row = append(row, human.OrDash(map[string]string{"BEFORE": c.Before, "AFTER": c.After, "ONLY": c.After, "IF": c.If}[column]))
 			}
 			s.rows = append(s.rows, row)
+			s.cautions = append(s.cautions, r.caution(c, limits))
 		}
 		if rest := changes[len(shown):]; len(rest) > 0 {
 			servers := make(policydiff.Set, len(rest[0].To))
@@ -198,6 +201,7 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 		compared += ", and " + human.Plural(n, "stand-in") + " for pods that are not known; their labels are in {braces}"
 	}
 	lines = append(lines, compared+".")
+	lines = append(lines, r.unreadLines()...)
 	if p := r.replay; p != nil {
 		tested := fmt.Sprintf("Tested %s; %d would have been judged differently.", human.Plural(int(p.Flows), "recorded flow"), p.DifferingFlows)
 		if p.UndecidedFlows > 0 {
@@ -246,7 +250,7 @@ type diffParties struct {
 }
 
 func (r *diffReport) partiesOf(s policydiff.Set) diffParties {
-	out := diffParties{AllExcept: 2*s.Len() > len(r.Parties) && r.environment == "", Names: []string{}}
+	out := diffParties{AllExcept: 2*s.Len() > len(r.Parties) && r.environment == "" && !r.notAlone, Names: []string{}}
 	for i := range r.Parties {
 		if s.Has(i) != out.AllExcept {
 			out.Names = append(out.Names, r.Parties[i].Name)
@@ -283,6 +287,7 @@ func (r *diffReport) json() (_ []byte, err error) {
 			Before           string                `json:"before,omitempty"`
 			After            string                `json:"after,omitempty"`
 			Environment      string                `json:"environment,omitempty"`
+			MayBeReversedBy  []string              `json:"mayBeReversedBy,omitempty"`
 		}
 	)
 	doc := struct {
@@ -290,12 +295,14 @@ func (r *diffReport) json() (_ []byte, err error) {
 		Changes   []change        `json:"changes"`
 		Undecided []string        `json:"undecided"`
 		Warnings  []string        `json:"warnings"`
+		Unread    []string        `json:"unread,omitempty"`
 		Opened    []string        `json:"portlessOpened,omitempty"`
 		Closed    []string        `json:"portlessClosed,omitempty"`
 		Parties   []party         `json:"parties"`
 		Replay    json.RawMessage `json:"replay,omitempty"`
 	}{Differs: r.differs(), Changes: []change{}, Undecided: append([]string{}, r.undecided()...), Warnings: append([]string{}, r.change.Warnings...)}
 	doc.Opened, doc.Closed = r.portless()
+	doc.Unread = r.unread()
 	listed := map[string]bool{}
 	for _, one := range r.all() {
 		for _, p := range one.Parties {
@@ -315,6 +322,7 @@ func (r *diffReport) json() (_ []byte, err error) {
 			Kind: c.Kind, From: r.partiesOf(c.From), To: r.partiesOf(c.To), DNSName: c.Name, Before: c.Before, After: c.After, If: c.If,
 			Ports: []ports{}, NamedPorts: named(c.Named), ExceptNamedPorts: named(c.ExceptNamed), Environment: r.environment,
 		}
+		out.MayBeReversedBy, _ = r.MayReverse(c, r.change.Unread)
 		for _, p := range c.Ports {
 			name := strings.ToLower(policy.ProtocolName(p.Protocol))
 			if p.Protocol == policydiff.OtherProtocols {
