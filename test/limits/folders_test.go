@@ -86,3 +86,19 @@ func TestEnvironments(t *testing.T) {
 		}
 	}
 }
+
+func TestCopiesThatDiffer(t *testing.T) {
+	const pod = "{apiVersion: v1, kind: Pod, metadata: {name: a, labels: {copy: c%d}}, spec: {}}"
+	for n, undecided := range map[int]bool{16: false, 17: true} {
+		files := map[string]string{}
+		for i := range n {
+			files[fmt.Sprint(i, ".yaml")] = fmt.Sprintf(pod, i)
+		}
+		before := writeFolder(t, files)
+		files["policy.yaml"] = linesOf(1, numberedPolicy)
+		out, _ := exec.CommandContext(t.Context(), binary, "policy", "diff", before, writeFolder(t, files)).CombinedOutput()
+		if !strings.Contains(string(out), "Closes") || strings.Contains(string(out), "over 16 ways") != undecided {
+			t.Errorf("%d copies: %s", n, out)
+		}
+	}
+}
