@@ -172,7 +172,7 @@ test-programs: deps-go
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/feature/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(dir $(TRAEFIK))gateway-api,true)); fi; \
-	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/manifest|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
+	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/(manifest|charts|tree)|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(PROMETHEUS)/prometheus,true)); fi; \
 	if grep -q /test/sql <<<"$$packages"; then $(if $(MICROMAMBA),$(MAKE) -s $(DUCKDB)/duckdb $(if $(WITHOUT_TRINO),,$(TRINO)/trino-server),true); fi; \
@@ -211,7 +211,7 @@ $(HELM)/helm:
 	hack/program.sh $(@D) kubernetes-helm $(HELM_VERSION) helm.sh/helm/v3/cmd/helm
 
 .PHONY: test-unit
-test-unit: deps-go ## Run the tests that need neither root nor the kernel; PKG chooses some
+test-unit: deps-go $(HELM)/helm ## Run the tests that need neither root nor the kernel; PKG chooses some
 	@packages=$$(hack/unit-packages.sh $(PKG)); \
 	$(go_test) -tags unit $$packages | $(TEST_REPORT)
 

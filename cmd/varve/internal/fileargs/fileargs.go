@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/charts"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
@@ -26,7 +27,13 @@ func WithRecursive(cmd *cobra.Command) *cobra.Command {
 
 // WithTree adds the flags of a command that reads manifests with Find.
 func WithTree(cmd *cobra.Command) *cobra.Command {
-	return WithCharts(WithVariables(WithRecursive(cmd)), ChartsFlag, "")
+	return WithHelm(WithCharts(WithVariables(WithRecursive(cmd)), ChartsFlag, ""))
+}
+
+// WithHelm adds the flag that renders charts.
+func WithHelm(cmd *cobra.Command) *cobra.Command {
+	cmd.Flags().Bool("helm", false, "fetch the charts that the manifests name, and render them with the helm in $PATH")
+	return cmd
 }
 
 // ChartsFlag names the folder with the rendered output of charts.
@@ -64,6 +71,13 @@ func Options(cmd *cobra.Command, chartsFlag string) (tree.Options, error) {
 			}
 			options.Variables[match[1]] = match[2]
 		}
+	}
+	if useHelm, _ := cmd.Flags().GetBool("helm"); useHelm {
+		helm, err := charts.New()
+		if err != nil {
+			return options, exit.Usagef("--helm: %w", err)
+		}
+		options.Helm = helm
 	}
 	return options, nil
 }

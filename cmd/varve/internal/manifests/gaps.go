@@ -64,6 +64,9 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 				if side == 1 && g.Gap != tree.Unlisted {
 					same[g.Gap] = append(same[g.Gap], g.Subject)
 				}
+				if side == 1 && g.Unrendered != "" {
+					warnings = append(warnings, g.Err.Error())
+				}
 			case listed[g.Subject]:
 			case g.Gap == tree.Unlisted:
 				warnings, subjects = append(warnings, g.Err.Error()), append(subjects, g.Subject)
@@ -77,7 +80,11 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 	}
 	for kind, subjects := range same {
 		slices.Sort(subjects)
-		warnings = append(warnings, fmt.Sprintf("not read, and the same on both sides: %s (%s)", gapNames[kind], phrase.List(slices.Compact(subjects), 3)))
+		warning := fmt.Sprintf("not read, and the same on both sides: %s (%s)", gapNames[kind], phrase.List(slices.Compact(subjects), 3))
+		if kind == tree.Chart && sources[1].options.Helm == nil {
+			warning += "; --helm renders them"
+		}
+		warnings = append(warnings, warning)
 	}
 	for _, kept := range sources[0].kept {
 		if side := sources[1].sides[kept[0]]; side == nil || !side.names[kept[1]] {

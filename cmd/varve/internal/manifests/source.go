@@ -81,6 +81,8 @@ func Parse(sources [2]*Source) error {
 	}
 	wg.Wait()
 	sources[1].keepHidden(sources[0])
+	sources[1].keepUnrendered(sources[0])
+	sources[0].keepUnrendered(sources[1])
 	return errors.Join(slices.Concat(errs[:]...)...)
 }
 
@@ -94,14 +96,33 @@ func (s *Source) keepHidden(old *Source) {
 			}
 		}
 	}
-	for _, p := range old.tree.Parts {
-		if p.Gap != tree.None || !hidden[[2]string{p.Root, p.Paths[0]}] {
+	s.take(old, func(p tree.Part) bool { return hidden[[2]string{p.Root, p.Paths[0]}] })
+}
+
+// keepUnrendered takes the objects of the releases that Helm has rendered only for the other side. They are undecided,
+// not added or removed.
+func (s *Source) keepUnrendered(other *Source) {
+	failed := map[string][]string{} // by root
+	for _, g := range s.gaps {
+		if g.Unrendered != "" {
+			failed[g.Root] = append(failed[g.Root], g.Unrendered)
+		}
+	}
+	s.take(other, func(p tree.Part) bool {
+		return slices.ContainsFunc(p.Releases, func(release string) bool { return slices.Contains(failed[p.Root], release) })
+	})
+}
+
+// take adds the objects that s lacks from some parts of the other side.
+func (s *Source) take(other *Source, wanted func(tree.Part) bool) {
+	for _, p := range other.tree.Parts {
+		if p.Gap != tree.None || !wanted(p) {
 			continue
 		}
 		root, own := s.side(p), newSide(s.options)
 		for o, err := range p.Objects() {
 			if err == nil && !root.names[tree.NameOf(o)] && !own.addWithVariables(p, o, s.unknown) {
-				_ = own.add(p.Name, o) // the old side has reported it
+				_ = own.add(p.Name, o) // the other side has reported it
 			}
 		}
 		root.addPart(p, own)

@@ -27,7 +27,9 @@ func (r *root) applicationSet(it item, parent *build) (builds []*build) {
 	applications, problem := g.applications()
 	if problem != "" { // the folders that it deploys are then read by themselves
 		gap := r.about(it, Remote, problem+" is not read", "", append(g.content, Canonical(At(it.Node, "spec"), false))...)
-		return []*build{r.chart(release{it.Namespace, it.Name}, gap)}
+		rel := release{it.Namespace, it.Name}
+		gap.Err.Remedy = r.outputRemedy(rel)
+		return []*build{r.chart(rel, gap)}
 	}
 	for _, application := range applications {
 		builds = append(builds, r.deploy(application, parent)...)

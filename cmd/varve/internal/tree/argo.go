@@ -89,21 +89,26 @@ func (r *root) argoSource(it item, parent *build, node *yaml.Node, namespace str
 	case dir == "":
 		return &build{gaps: []Part{r.notAtHand(it, source.Path, foreign, content)}}
 	case kustomizationIn(dir) != "" && At(node, "directory") == nil:
-		b = r.render(r.stageFolder(dir, 0, source.edit(dir)))
+		b = r.render(r.stageFolder(dir, nesting{}, source.edit(dir)))
 	default:
 		r.argoFiles(b, dir, dir, source)
 	}
 	if At(node, "plugin") != nil {
 		b.gaps = append(b.gaps, r.about(it, Remote, "its plugin is not run", "give the plugin's output", Canonical(At(node, "plugin"), false)))
 	}
-	for _, name := range []string{".argocd-source.yaml", ".argocd-source-" + it.Name + ".yaml"} {
-		if path := filepath.Join(dir, name); isFile(path) {
+	for _, path := range argoOverrides(it, dir) {
+		if isFile(path) {
 			b.used = append(b.used, path)
 			b.gaps = append(b.gaps, r.gap(Remote, path, 0, "overrides of Argo CD are not read", "write them into the Application", r.content(path)))
 		}
 	}
 	b.sources, b.gaps = []string{source.RepoURL}, append(b.gaps, r.setting(it, versionChange, versionRemedy, cmp.Or(Text(node, "targetRevision"), "HEAD")))
 	return b
+}
+
+// argoOverrides returns the files in a folder that may change an Application's source.
+func argoOverrides(it item, dir string) []string {
+	return []string{filepath.Join(dir, ".argocd-source.yaml"), filepath.Join(dir, ".argocd-source-"+it.Name+".yaml")}
 }
 
 // edit does what Argo CD does with `kustomize edit`.

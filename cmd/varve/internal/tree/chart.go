@@ -29,6 +29,13 @@ func (r *reader) outputOfChart(rel release) string {
 }
 
 func (r *reader) chartRemedy(rel release) string {
+	if r.Helm == nil && r.outputOfChart(rel) == "" {
+		return "give --helm, or " + r.outputRemedy(rel)
+	}
+	return r.outputRemedy(rel)
+}
+
+func (r *reader) outputRemedy(rel release) string {
 	return fmt.Sprintf("write its rendered output to DIR/%s, and give %s", rel.file(), cmp.Or(r.ChartsFlags, "--charts DIR"))
 }
 
@@ -57,16 +64,23 @@ const notRendered = "its chart is not rendered"
 func (r *reader) localChart(dir string) *build {
 	gap := r.gap(Chart, filepath.Join(dir, chartFile), 0, "the folder is a Helm chart", "", r.content(dir))
 	if dir == r.dir && r.Checkout == nil {
-		gap.Err.Remedy = fmt.Sprintf("give the output of `helm template %q`", r.given)
+		gap.Err.Remedy = fmt.Sprintf("give --helm, or the output of `helm template %q`", r.given)
 	}
-	b := r.chart(release{name: filepath.Base(dir)}, gap)
+	rel := release{name: filepath.Base(dir)}
+	b := &build{}
+	if !r.renders(rel, false) {
+		b = r.chart(rel, gap)
+	} else if j := r.folderJob(dir); j != nil {
+		gap.Err.Problem = "the chart is not rendered"
+		b = r.helmBuild(j, filepath.Join(dir, chartFile), rel, gap)
+	}
 	b.used = []string{dir}
 	return b
 }
 
 // chartOf returns the parts for a HelmRelease of Flux or a HelmChart of k3s, and nothing for other objects.
 func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
-	if !is(it.Object, "helm.toolkit.fluxcd.io/", "HelmRelease") && !is(it.Object, "helm.cattle.io/", "HelmChart", "HelmChartConfig") {
+	if !is(it.Object, fluxHelmGroup, "HelmRelease") && !is(it.Object, k3sGroup, "HelmChart", "HelmChartConfig") {
 		return nil
 	}
 	spec := At(it.Node, "spec")
@@ -86,6 +100,7 @@ func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
 	if path := Text(spec, "chart", "spec", "chart"); Text(ref, "kind") != "HelmRepository" && path != "" && !r.isForeign(it, parent, ref, path) {
 		if dir := r.folderOf(it, parent, path); dir != "" {
 			content = append(content, r.content(dir))
+			r.namedCharts[dir] = r.Helm != nil
 			for _, name := range Items(spec, "chart", "spec", "valuesFiles") {
 				content = append(content, r.content(filepath.Join(cmp.Or(r.top, r.reader.dir), name.Value)))
 			}
@@ -93,8 +108,55 @@ func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
 	}
 	gap := r.about(it, Chart, notRendered, "", content...)
 	gap.OfCilium = isCilium(it.Name) || isCilium(Text(spec, "chart")) || isCilium(Text(spec, "chart", "spec", "chart"))
+	switch {
+	case !r.renders(rel, gap.OfCilium):
+	case it.Kind != "HelmChartConfig":
+		return r.startRelease(it, parent, rel, unknown, gap)
+	case len(r.k3sObjects(it, "HelmChart")) > 0: // that one has its values
+		return nil
+	}
 	b := r.chart(rel, gap)
 	return append(r.finishChart(b), b.gaps...)
+}
+
+// startRelease starts Helm for a HelmRelease or a HelmChart. The gap stands for its output until that is needed.
+func (r *root) startRelease(it item, parent *build, rel release, unknown Unknown, gap Part) (parts []Part) {
+	var j *job
+	if it.Kind == "HelmRelease" {
+		j, parts = r.fluxJob(it, parent, rel)
+	} else {
+		j = r.k3sJob(it, parent, rel)
+	}
+	j.needValues(Canonical(At(it.Node, "spec"), false), unknown)
+	r.finder.builds++
+	if r.finder.builds > maxBuilds || parent.depth >= maxNesting {
+		j.failf("releases lead to over the limit of %d others, or of %d levels", maxBuilds, maxNesting)
+	}
+	wait := r.start(j, it.path)
+	waiting := gap
+	waiting.rendered = func() []Part {
+		b := &build{namespace: rel.namespace, releases: r.releasesOf(parent, it.path), sources: parent.sources, depth: parent.depth + 1}
+		path, err := wait()
+		switch {
+		case err != nil:
+		case it.Kind == "HelmRelease":
+			b.items, err = r.postRender(it, path)
+		default:
+			b.items, _ = r.items(path) // a rendering has no gaps
+		}
+		if err != nil {
+			return []Part{r.failed(gap, rel, j, err)}
+		}
+		r.register(b.items)
+		made := r.finish(b, b.items, r.variablesOf(b))
+		for _, o := range b.items {
+			if IsDeployer(o.Object) {
+				made = append(made, r.about(o, Remote, "a release makes it, so it is not followed", "read what it deploys by itself", Canonical(At(o.Node, "spec"), false)))
+			}
+		}
+		return made
+	}
+	return append(parts, waiting)
 }
 
 // finishChart returns the part with a chart's rendered output, if there is one.
@@ -127,7 +189,14 @@ func (r *root) argoChart(it item, parent *build, source *yaml.Node, dir string, 
 	rel := release{Text(it.Node, "spec", "destination", "namespace"), cmp.Or(Text(source, "helm", "releaseName"), it.Name)}
 	gap := r.about(it, Chart, notRendered, "", append(content, rel.name)...)
 	gap.OfCilium = isCilium(Text(source, "chart"))
-	b := r.chart(rel, gap)
+	var b *build
+	if r.renders(rel, gap.OfCilium) {
+		j, settings := r.argoJob(it, parent, source, dir, rel)
+		b = r.helmBuild(j, it.path, rel, gap)
+		b.gaps = settings
+	} else {
+		b = r.chart(rel, gap)
+	}
 	b.used = used
 	return b
 }
@@ -138,6 +207,7 @@ func (s *stager) helmCharts() (resources []string) {
 	if s.k.HelmGlobals != nil {
 		home = cmp.Or(s.k.HelmGlobals.ChartHome, home)
 	}
+	var started []func()
 	for _, c := range s.k.HelmCharts {
 		content := []string{string(marshal(c))}
 		names := append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
@@ -149,15 +219,31 @@ func (s *stager) helmCharts() (resources []string) {
 			content, s.used = append(content, s.content(path)), append(s.used, path)
 		}
 		rel := release{cmp.Or(c.Namespace, s.k.Namespace), cmp.Or(c.ReleaseName, c.Name)}
+		gap := s.gapFor(Chart, c.Name, "is a chart that is not rendered", s.chartRemedy(rel), content...)
+		if s.renders(rel, false) {
+			j := s.kustomizeJob(c, home)
+			wait := s.start(j, s.path)
+			started = append(started, func() {
+				if path, err := wait(); err != nil {
+					s.gaps = append(s.gaps, s.failed(gap, rel, j, err))
+				} else {
+					resources = append(resources, s.addRendering(path))
+				}
+			})
+			continue
+		}
 		path := s.outputOfChart(rel)
 		if path != "" {
 			s.addResource(path)
 			resources = append(resources, s.ref(path))
 		}
 		if path == "" || s.ChartsShared {
-			s.addGap(Chart, c.Name, "is a chart that is not rendered", s.chartRemedy(rel), content...)
-			s.gaps[len(s.gaps)-1].Target = Target{Entry: c.Name, Namespace: rel.namespace, Release: rel.name, Rendered: path != ""}
+			gap.Target = Target{Entry: c.Name, Namespace: rel.namespace, Release: rel.name, Rendered: path != ""}
+			s.gaps = append(s.gaps, gap)
 		}
+	}
+	for _, finish := range started {
+		finish()
 	}
 	s.k.HelmCharts, s.k.HelmGlobals = nil, nil
 	return resources

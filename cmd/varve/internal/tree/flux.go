@@ -73,7 +73,7 @@ func (r *root) flux(it item, parent *build) *build {
 	}
 	var b *build
 	if kustomizationIn(dir) != "" {
-		b = r.render(r.stageFolder(dir, 0, edit))
+		b = r.render(r.stageFolder(dir, nesting{}, edit))
 	} else {
 		var excluded []string
 		ignored := r.ignoredBy(dir, source)
@@ -85,7 +85,7 @@ func (r *root) flux(it item, parent *build) *build {
 			return true
 		})}
 		edit(k)
-		b = r.render(r.newStage(dir, it.path, k, 0))
+		b = r.render(r.newStage(dir, it.path, k, nesting{}))
 		b.excluded = excluded
 	}
 	b.cluster = fluxCluster(it)

@@ -28,6 +28,9 @@ func (r *root) itemsOf(b *build) []item {
 
 // items returns the objects of a file, and gaps for what it cannot read.
 func (r *reader) items(path string) (items []item, gaps []Part) {
+	if out := r.renderings[path]; out != nil {
+		return slices.Clone(out.items), nil
+	}
 	f := r.read(path)
 	objects, problem := f.parse()
 	if problem != nil {

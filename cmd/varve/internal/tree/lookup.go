@@ -15,7 +15,7 @@ import (
 )
 
 // referredKinds are those that objects of Flux and of k3s refer to.
-var referredKinds = []string{"ConfigMap", "Secret", "GitRepository", "OCIRepository", "HelmRepository", "HelmChart", "Bucket", "SealedSecret", "ExternalSecret"}
+var referredKinds = []string{"ConfigMap", "Secret", "GitRepository", "OCIRepository", "HelmRepository", "HelmChart", "HelmChartConfig", "Bucket", "SealedSecret", "ExternalSecret"}
 
 func (r *root) register(items []item) {
 	for _, it := range items {

@@ -8,6 +8,40 @@ import (
 	"github.com/varve-net/varve/internal/input"
 )
 
+// parts returns what all roots deploy. Helm renders their releases side by side.
+func (f *finder) parts() (all []Part) {
+	byRoot := make([][]Part, len(f.roots))
+	for i, r := range f.roots {
+		byRoot[i] = r.parts()
+	}
+	for i := range byRoot {
+		byRoot[i] = withRendered(byRoot[i])
+	}
+	for i, r := range f.roots {
+		if r.kind != chartFolder || !f.namedCharts[r.dir] {
+			all = append(all, byRoot[i]...)
+		}
+	}
+	return all
+}
+
+// withRendered replaces each gap that waits for Helm.
+func withRendered(parts []Part) (all []Part) {
+	for _, gap := range parts {
+		if gap.rendered == nil {
+			all = append(all, gap)
+			continue
+		}
+		for _, p := range withRendered(gap.rendered()) {
+			p.Root, p.Named = gap.Root, gap.Named
+			p.Stray, p.Kept = gap.Stray, gap.Kept
+			p.Target.Deployed, p.Target.Cluster = gap.Target.Deployed, gap.Target.Cluster
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
 // parts returns what a root deploys.
 func (r *root) parts() (all []Part) {
 	seen := map[[4]string]bool{}
@@ -95,9 +129,17 @@ func (r *root) finish(b *build, items []item, v *variables) (parts []Part) {
 			if own[i] = b.deployed(it); it.Kind == "CustomResourceDefinition" { // no command reads its schema, which is large
 				own[i].Node = With(it.Node, nil, "spec", "versions")
 			}
+			if out := r.renderings[path]; out != nil {
+				own[i] = (&build{namespace: out.namespace}).deployed(own[i])
+			}
 			charts = append(charts, r.chartOf(own[i], b, v.unknown)...)
 		}
-		parts = append(parts, Part{File: input.File{Name: r.shown(path), Text: input.Write(nodesOf(own))}, Variables: v.unknown, Paths: []string{r.relative(path)}})
+		parts = append(parts, Part{
+			File:      input.File{Name: r.shown(path), Text: input.Write(nodesOf(own))},
+			Variables: v.unknown,
+			Paths:     []string{r.relative(r.ownerOf(path))},
+			Releases:  r.releasesOf(b, path),
+		})
 		if f := r.files[path]; f != nil && !slices.Contains(b.plain, path) {
 			for _, w := range f.warnings {
 				r.notef("%s", w.In(r.shown(path)))

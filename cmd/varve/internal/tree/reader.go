@@ -54,6 +54,9 @@ func (f *finder) newReader(path string) *reader {
 }
 
 func (r *reader) mayRead(path string) bool {
+	if r.top != "" && within(filepath.Join(r.top, ".git"), path) { // CI keeps its token there
+		return false
+	}
 	return slices.ContainsFunc(r.allowed, func(dir string) bool { return within(dir, path) })
 }
 

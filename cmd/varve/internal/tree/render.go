@@ -130,6 +130,9 @@ func inBatches(ctx context.Context, s *stage, lenient bool) (all []rendered, err
 		count += s.free / batchObjects
 	}
 	box.add(s, count)
+	if box.ambiguous {
+		return nil, errors.New("it includes a base with helmCharts in two namespaces; name each overlay by itself")
+	}
 	for box.batch = 0; box.batch < count; box.batch++ {
 		objects, err := watch(ctx, func() ([]rendered, error) { return kustomize(box, s) })
 		if err != nil {

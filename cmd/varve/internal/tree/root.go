@@ -35,6 +35,7 @@ type build struct {
 	namespace string // for objects that name none
 	cluster   string // as in [Target]
 	sources   []string
+	releases  []string // whose output leads to it
 	depth     int
 }
 
@@ -156,7 +157,7 @@ func (u *unit) follow(entries []string) *root {
 	first := &build{}
 	switch u.kind {
 	case kustomization:
-		first = u.render(u.stageFolder(u.dir, 0, nil))
+		first = u.render(u.stageFolder(u.dir, nesting{}, nil))
 	case chartFolder:
 		first = u.localChart(u.dir)
 	default:
@@ -239,6 +240,7 @@ func (r *root) deploy(it item, parent *build) (builds []*build) {
 	for _, b := range builds {
 		b.by, b.depth, b.cluster = cmp.Or(b.by, &it), parent.depth+1, cmp.Or(b.cluster, parent.cluster)
 		b.sources = append(b.sources, parent.sources...)
+		b.releases = r.releasesOf(parent, it.path)
 	}
 	return builds
 }

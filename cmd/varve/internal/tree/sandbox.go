@@ -17,10 +17,13 @@ type sandbox struct {
 	batches map[string]map[int][][]byte // the objects of each resource in each batch
 	batch   int
 	lenient bool
+	// ambiguous says that a folder is staged in two ways, since its charts get two namespaces.
+	ambiguous bool
 }
 
 func (box *sandbox) add(s *stage, batches int) {
-	if box.stages[s.home] != nil {
+	if earlier := box.stages[s.home]; earlier != nil {
+		box.ambiguous = box.ambiguous || earlier.digest != s.digest
 		return
 	}
 	box.stages[s.home] = s

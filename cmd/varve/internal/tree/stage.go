@@ -73,12 +73,18 @@ func (s *stage) rank(rank map[string]int) {
 	}
 }
 
+// nesting is what a kustomization gets from those that include it.
+type nesting struct {
+	depth     int
+	namespace string // for charts that name none; only set for Helm
+}
+
 // stager makes a stage.
 type stager struct {
 	*reader
 	*stage
 	k       *types.Kustomization
-	depth   int
+	nesting nesting
 	inputs  []string // the resources
 	changes []string // the patches and the like
 }
@@ -108,8 +114,9 @@ func (r *reader) readKustomization(dir string) (*types.Kustomization, *input.Err
 }
 
 // stageFolder stages a folder's kustomization. edit may change it first, as Flux and Argo CD do.
-func (r *reader) stageFolder(dir string, depth int, edit func(*types.Kustomization)) *stage {
-	s, known := r.stages[dir]
+func (r *reader) stageFolder(dir string, n nesting, edit func(*types.Kustomization)) *stage {
+	key := dir + "\x00" + n.namespace
+	s, known := r.stages[key]
 	if s != nil && edit == nil {
 		return s
 	}
@@ -118,7 +125,7 @@ func (r *reader) stageFolder(dir string, depth int, edit func(*types.Kustomizati
 	switch {
 	case edit == nil && known:
 		problem = &input.Error{Problem: "includes itself", Remedy: "take the folder out of its own resources"}
-	case depth > maxNesting:
+	case n.depth > maxNesting:
 		problem = &input.Error{Problem: fmt.Sprintf("kustomizations include each other over the limit of %d levels", maxNesting)}
 	}
 	if problem != nil {
@@ -130,15 +137,15 @@ func (r *reader) stageFolder(dir string, depth int, edit func(*types.Kustomizati
 	}
 	if edit != nil {
 		edit(k)
-		return r.newStage(dir, path, k, depth)
+		return r.newStage(dir, path, k, n)
 	}
-	r.stages[dir] = nil
-	r.stages[dir] = r.newStage(dir, path, k, depth)
-	return r.stages[dir]
+	r.stages[key] = nil
+	r.stages[key] = r.newStage(dir, path, k, n)
+	return r.stages[key]
 }
 
-func (r *reader) newStage(dir, path string, k *types.Kustomization, depth int) *stage {
-	s := &stager{reader: r, k: k, depth: depth, stage: &stage{home: dir, path: path, served: map[string][]byte{}, resources: map[string][]staged{}}}
+func (r *reader) newStage(dir, path string, k *types.Kustomization, n nesting) *stage {
+	s := &stager{reader: r, k: k, nesting: n, stage: &stage{home: dir, path: path, served: map[string][]byte{}, resources: map[string][]staged{}}}
 	if own := kustomizationIn(dir); own != "" {
 		s.used = []string{dir, realPath(own)}
 	}
@@ -212,19 +219,28 @@ func (s *stager) locate(name string) string {
 
 // addGap adds a gap for a name in the kustomization.
 func (s *stager) addGap(gap Gap, name, problem, remedy string, content ...string) {
+	s.gaps = append(s.gaps, s.gapFor(gap, name, problem, remedy, content...))
+}
+
+func (s *stager) gapFor(gap Gap, name, problem, remedy string, content ...string) Part {
 	line := 0
 	if f := s.files[realPath(s.path)]; f != nil {
 		if before, _, ok := strings.Cut(string(f.text), name); ok {
 			line = 1 + strings.Count(before, "\n")
 		}
 	}
-	s.gaps = append(s.gaps, s.gap(gap, s.path, line, fmt.Sprintf("%.200q %s", name, problem), remedy, append(content, name)...))
-	s.gaps[len(s.gaps)-1].Target.Entry = name
+	p := s.gap(gap, s.path, line, fmt.Sprintf("%.200q %s", name, problem), remedy, append(content, name)...)
+	p.Target.Entry = name
+	return p
 }
 
 func (s *stager) ref(path string) string { return "./" + relative(s.home, path) }
 
 func (s *stager) resource(name string) string {
+	if s.renderings[name] != nil {
+		s.addResource(name)
+		return s.ref(name)
+	}
 	path := s.locate(name)
 	switch {
 	case path == "":
@@ -273,7 +289,11 @@ func (s *stager) include(name, dir string) string {
 		s.addGap(Broken, name, "is no folder with a kustomization", "add a kustomization.yaml, or list its files", s.content(dir))
 		return ""
 	}
-	child := s.stageFolder(dir, s.depth+1, nil)
+	inner := nesting{depth: s.nesting.depth + 1}
+	if s.Helm != nil {
+		inner.namespace = cmp.Or(s.k.Namespace, s.nesting.namespace)
+	}
+	child := s.stageFolder(dir, inner, nil)
 	if !s.spend((len(child.gaps) + len(child.odd) + len(child.used)) << 8) { // bases that include each other twice double these on each level
 		return ""
 	}

@@ -1,5 +1,5 @@
 // Package tree reads files, folders and repositories as the tools that deploy them do: kustomize, Flux and Argo CD.
-// It fetches nothing and runs no program. What it cannot read is a [Part] with a [Gap].
+// Without [Options.Helm] it fetches nothing and runs no program. What it cannot read is a [Part] with a [Gap].
 //
 //	arguments --walk--> units --stage, render--> builds --Flux, Argo CD--> more builds --variables--> parts
 //
@@ -14,7 +14,9 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync"
 
+	"github.com/varve-net/varve/cmd/varve/internal/charts"
 	"github.com/varve-net/varve/internal/input"
 )
 
@@ -33,6 +35,10 @@ type Options struct {
 	Charts, ChartsFlags string
 	// ChartsShared says that Charts also stands for another revision. A release is then a gap beside its output.
 	ChartsShared bool
+	// Helm renders the releases that Charts lacks. It may be nil.
+	Helm *charts.Helm
+	// SkipCilium keeps Helm from rendering a gap with [Part.OfCilium].
+	SkipCilium bool
 	// Checkout is set if the paths are in a copy of a git revision.
 	Checkout *Checkout
 	// Aside also returns the parts with the gaps [Aside], [Unlisted] and [Setting], and takes a folder without manifests.
@@ -85,6 +91,13 @@ type Part struct {
 	OfCilium bool
 	// Variables of the text that have no value.
 	Variables Unknown
+	// Unrendered names the release, if the gap is one that Helm was to render. Releases has such names of those that
+	// lead to a file.
+	Unrendered string
+	Releases   []string
+
+	// rendered waits for Helm, and returns the parts that replace this gap.
+	rendered func() []Part
 }
 
 // Tree is what [Find] has read.
@@ -101,7 +114,8 @@ type Tree struct {
 // Find reads files, standard input and folders. docs/policy/manifests.md has the rules. The error is for an argument that
 // cannot be read at all, or for input past a limit.
 func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
-	f := &finder{ctx: ctx, Options: opt, files: map[string]*file{}}
+	f := &finder{ctx: ctx, Options: opt, files: map[string]*file{}, renderings: map[string]*rendering{}, namedCharts: map[string]bool{}}
+	defer f.jobs.Wait()
 	var units []*unit
 	var readers []*reader
 	for _, path := range paths {
@@ -119,8 +133,8 @@ func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	}
 	f.roots = rootsOf(units)
 	t, used := &Tree{Managed: isManaged(f.roots), Deployed: map[string]bool{}}, map[string]bool{}
+	t.Parts = f.parts()
 	for _, root := range f.roots {
-		t.Parts = append(t.Parts, root.parts()...)
 		for _, path := range slices.Concat(root.used, root.entries) {
 			used[path] = true
 		}
@@ -152,6 +166,10 @@ type finder struct {
 	roots       []*root
 	notes       []string
 	err         error // ends the work
+
+	jobs        sync.WaitGroup
+	renderings  map[string]*rendering // by their paths
+	namedCharts map[string]bool       // folders that a release or another chart uses
 }
 
 func (f *finder) notef(format string, args ...any) {
@@ -173,7 +191,7 @@ func (f *finder) spend(bytes int) bool {
 // refers to are no gaps: the command takes just that file.
 func (t *Tree) Files(wanted input.Class) (files []input.File) {
 	for _, p := range t.Parts {
-		if p.Named && (p.Gap == Chart || p.Gap == Missing || p.Gap == Remote) {
+		if p.Named && p.Unrendered == "" && (p.Gap == Chart || p.Gap == Missing || p.Gap == Remote) {
 			continue
 		}
 		if problem := p.undecided(wanted); problem != nil {
@@ -203,6 +221,7 @@ func (p Part) undecided(wanted input.Class) *input.Error {
 // gap returns a part that is not read. Its subject is the name of its file, unless the caller knows a better one.
 func (r *reader) gap(gap Gap, path string, line int, problem, remedy string, content ...string) Part {
 	name := r.shown(path)
+	path = r.ownerOf(path)
 	return Part{
 		File: input.File{Name: name, Err: &input.Error{Source: name, Line: line, Problem: problem, Remedy: remedy}},
 		Gap:  gap, Subject: r.relative(path), Digest: digest(content...), Paths: []string{r.relative(path)},

@@ -120,7 +120,7 @@ func TestFolders(t *testing.T) {
 		"settings of other tools in a repository": {
 			files: files{"Taskfile.yaml": "tasks: {}", "tsconfig.json": "{// x\n", "a/kustomization.yaml": "resources: [a.yaml]", "a/a.yaml": np("a")}, options: recursive, want: "a/a.yaml:2 /a",
 		},
-		"chart": {files: files{"Chart.yaml": "", "templates/a.yaml": ""}, want: "Chart.yaml: the folder is a Helm chart; give the output of `helm template \".\"`"},
+		"chart": {files: files{"Chart.yaml": "", "templates/a.yaml": ""}, want: "Chart.yaml: the folder is a Helm chart; give --helm, or the output of `helm template \".\"`"},
 		"an encrypted policy, and an encrypted Secret": {
 			files: files{"a.yaml": np("a") + "spec: 'ENC[x]'\nsops: {mac: x}", "b.yaml": np("b") + "sops: {mac: 'ENC[x]'}\n--- " + secret},
 			want:  "a.yaml:2: is encrypted; decrypt it first, or encrypt only the data of Secrets\nb.yaml:2 /b",
@@ -182,7 +182,7 @@ func TestKustomize(t *testing.T) {
 		"a chart, and its rendered output": {
 			files:   files{"a/kustomization.yaml": "namespace: shop\nhelmCharts:\n- {name: db, repo: x}\n- {name: web, repo: x}", "out/shop/web.yaml": np("web")},
 			options: Options{Charts: "out"},
-			want:    "out/shop/web.yaml:2 shop/web\na/kustomization.yaml:3: \"db\" is a chart that is not rendered; write its rendered output to DIR/shop/db.yaml, and give --charts DIR",
+			want:    "out/shop/web.yaml:2 shop/web\na/kustomization.yaml:3: \"db\" is a chart that is not rendered; give --helm, or write its rendered output to DIR/shop/db.yaml, and give --charts DIR",
 		},
 		"a patch by itself": {
 			files: files{"kustomization.yaml": "patches: [{path: x/p.yaml}]", "x/p.yaml": np("a")}, path: "x",
@@ -250,7 +250,7 @@ func TestFlux(t *testing.T) {
 		"a release, and one with its output": {
 			files:   files{"a/a.yaml": helm + "--- " + strings.ReplaceAll(helm, "db", "web"), "out/web.yaml": np("web")},
 			options: Options{Charts: "out"},
-			want:    "a/a.yaml:1: HelmRelease shop/db: its chart is not rendered; write its rendered output to DIR/shop/db.yaml, and give --charts DIR\nout/web.yaml:2 shop/web",
+			want:    "a/a.yaml:1: HelmRelease shop/db: its chart is not rendered; give --helm, or write its rendered output to DIR/shop/db.yaml, and give --charts DIR\nout/web.yaml:2 shop/web",
 		},
 	})
 }
@@ -299,7 +299,7 @@ func TestArgo(t *testing.T) {
 		},
 		"a chart": {
 			files: files{"app.yaml": app("db", "source: {chart: db}, destination: {namespace: shop}")},
-			want:  "app.yaml:1: Application db: its chart is not rendered; write its rendered output to DIR/shop/db.yaml, and give --charts DIR",
+			want:  "app.yaml:1: Application db: its chart is not rendered; give --helm, or write its rendered output to DIR/shop/db.yaml, and give --charts DIR",
 		},
 	})
 }

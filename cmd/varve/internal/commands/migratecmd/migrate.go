@@ -101,7 +101,7 @@ With -o values, standard output has only the values, and the report goes to stan
 	flags.Var(cmdline.TimeFlag(out, &since, ""), "since", "with --recorder: only flows since this `time`: "+cmdline.TimeHelp+" (default: all)")
 	_ = cmd.MarkFlagFilename("values", "yaml", "yml", "json")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return fileargs.WithCharts(fileargs.WithVariables(out.WithFlag(cmd, formatValues)), fileargs.ChartsFlag, "")
+	return fileargs.WithCharts(fileargs.WithHelm(fileargs.WithVariables(out.WithFlag(cmd, formatValues))), fileargs.ChartsFlag, "")
 }
 
 func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrate.Installation, err error) {
@@ -120,7 +120,10 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 		return in, err
 	}
 	options.Recursive = true
-	t, err := tree.Find(cmd.Context(), values, options)
+	options.SkipCilium = true
+	forValues := options
+	forValues.Helm = nil
+	t, err := tree.Find(cmd.Context(), values, forValues)
 	if err != nil {
 		return in, fmt.Errorf("--values: %w", err)
 	}
@@ -138,7 +141,7 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 		// A file of values often lies among the manifests. Cilium's own chart is what the check is about.
 		info, err := os.Stat(p.Name)
 		isValues := err == nil && slices.ContainsFunc(given, func(other os.FileInfo) bool { return os.SameFile(info, other) })
-		if !isValues && (p.Gap != tree.Chart || !p.Named && !p.OfCilium) {
+		if !isValues && (p.Gap != tree.Chart || p.Unrendered != "" || !p.Named && !p.OfCilium) {
 			in.Manifests = append(in.Manifests, p.File)
 		}
 	}

@@ -51,7 +51,8 @@ func policyDiff(conn *connection.Connection, out *output.Printer) *cobra.Command
 Compare two versions of manifests by their meaning, and show which connections open and
 close. Each side is a file, a folder, - for standard input, a git REVISION, or
 REVISION:PATH. It needs no agent and no root. Folders are read as kustomize, Flux and
-Argo CD read them. What changes and cannot be read, such as a chart, is listed.
+Argo CD read them. What changes and cannot be read, such as a chart without --helm,
+is listed.
 
 The workloads are those in the manifests. Where a selector matches none, a stand-in such
 as shop/{app=web} takes their place. With --cluster, --socket, --server, --context or
@@ -84,6 +85,7 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 				}
 			}
 			for i := range o.sides {
+				o.sides[i].Helm = o.sides[0].Helm // so that a range of versions means the same on both sides
 				o.sides[i].ChartsFlags = "--old-charts DIR --new-charts DIR, with a folder for each side"
 				o.sides[i].ChartsShared = filepath.Clean(o.sides[0].Charts) == filepath.Clean(o.sides[1].Charts)
 			}
@@ -120,7 +122,7 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 	for _, name := range []string{"since", "cluster-name", "enable-policy"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}
-	fileargs.WithCharts(fileargs.WithCharts(fileargs.WithVariables(cmd), chartFlags[0], " of OLD"), chartFlags[1], " of NEW")
+	fileargs.WithCharts(fileargs.WithCharts(fileargs.WithHelm(fileargs.WithVariables(cmd)), chartFlags[0], " of OLD"), chartFlags[1], " of NEW")
 	return cmdline.WithAt(out, out.WithFlag(cmd, formatMarkdown), &o.at)
 }
 
