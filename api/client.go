@@ -52,6 +52,7 @@ type Client struct {
 	url       string // base URL of requests
 	transport *transports
 	shared    *sharedLog
+	servers   *servers // nil unless there are several
 }
 
 // Option changes how a Client calls.
@@ -64,11 +65,34 @@ type options struct {
 	dial      func(context.Context) (net.Conn, error)
 	transport http.RoundTripper
 	remote    *trust.Credentials // nil: over a unix socket
+	oneNode   bool
+	report    func(server string, skipped []error)
+	times     serverTimes
 }
 
 // WithCredentials makes the client call over TCP with TLS. The address is HOST or HOST:PORT of any node. If
 // only a voter can answer a call, the client repeats it at a voter. For streams, the caller has to do this.
+//
+// The address may name several nodes of one cluster, with commas. The client then uses the first that has a leader, and
+// stays there until it fails. It never reads a state that is older than its own writes. After a failure:
+//
+//   - A read goes to the next server, unless it has delivered a message or follows new ones.
+//   - A write with a field request_id goes to the next server, and is recorded once. It gets a random id if it has none.
+//   - Another write goes there only if the first server has certainly done nothing. See [ServersError].
+//
+// Calls that change one node, such as those for endpoints, are refused. An upload stays in memory until its answer.
 func WithCredentials(c *trust.Credentials) Option { return func(o *options) { o.remote = c } }
+
+// WithOneNode makes a client with several servers stay with the first that answers a call, also if it fails later. So all
+// answers are about one node. After the first answer, calls may also change that node.
+func WithOneNode() Option { return func(o *options) { o.oneNode = true } }
+
+// WithServerReport makes a client with several servers call report before it uses another one, also before the first.
+// skipped has the failures that have led there. If no server has a leader, it also has that of the chosen one. report
+// must not use the client, and is never called concurrently.
+func WithServerReport(report func(server string, skipped []error)) Option {
+	return func(o *options) { o.report = report }
+}
 
 // WithDialer makes the client connect with dial, and ignore its address.
 func WithDialer(dial func(context.Context) (net.Conn, error)) Option {
@@ -106,7 +130,7 @@ func WithConnect(opts ...connect.ClientOption) Option {
 //
 // New does not connect. If the agent is down, calls fail with an error in which errors.As finds a *DialError.
 func New(address string, opts ...Option) (*Client, error) {
-	o := options{connect: []connect.ClientOption{connect.WithCodec(Codec())}}
+	o := options{connect: []connect.ClientOption{connect.WithCodec(Codec())}, times: defaultServerTimes}
 	for _, opt := range opts {
 		opt(&o)
 	}
@@ -118,6 +142,16 @@ func New(address string, opts ...Option) (*Client, error) {
 	log := varvev1connect.NewLogServiceClient(h, url, c...)
 	shared := &sharedLog{LogServiceClient: log, session: newSession(log), unary: o.unary}
 	shared.session.disabled = o.noSession
+	if at.servers != nil {
+		shared.unary = o.unary || o.noSession // only separate requests get request ids
+		for _, server := range at.servers.order {
+			node, err := New(server, opts...)
+			if err != nil {
+				return nil, err
+			}
+			at.servers.single = append(at.servers.single, node)
+		}
+	}
 	return &Client{
 		Log:          shared,
 		Policies:     varvev1connect.NewPolicyServiceClient(h, url, c...),
@@ -145,6 +179,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		url:          at.url,
 		transport:    at.transport,
 		shared:       shared,
+		servers:      at.servers,
 	}, nil
 }
 
@@ -154,6 +189,7 @@ type route struct {
 	url       string // base URL of requests
 	transport *transports
 	options   []connect.ClientOption
+	servers   *servers // nil unless there are several
 }
 
 func (o *options) route(address string) (*route, error) {
@@ -161,7 +197,7 @@ func (o *options) route(address string) (*route, error) {
 		return &route{address: "varve", url: "http://varve", transport: &transports{given: o.transport}}, nil
 	}
 	if o.remote != nil {
-		return remoteRoute(address, o.remote)
+		return o.remoteRoute(address)
 	}
 	path, err := socket.Path(address)
 	if err != nil {
@@ -179,7 +215,7 @@ func (o *options) route(address string) (*route, error) {
 	}, nil
 }
 
-// Address returns the path of the agent's socket, or its HOST:PORT.
+// Address returns the path of the agent's socket, or its HOST:PORT. Several are separated by commas.
 func (c *Client) Address() string { return c.address }
 
 // AddEndpoint connects a container. If the agent restarts during the call, the client asks again. This is
@@ -198,4 +234,12 @@ func (c *Client) AddEndpoint(ctx context.Context, req *varvev1.AddEndpointReques
 }
 
 // Close closes all connections that are not in use.
-func (c *Client) Close() { c.shared.close(c.transport.closeIdle) }
+func (c *Client) Close() {
+	c.shared.close(c.transport.closeIdle)
+	if c.servers == nil {
+		return
+	}
+	for _, node := range c.servers.single {
+		node.Close()
+	}
+}

@@ -59,6 +59,7 @@ const (
 // Follow calls fn for each record after a position, in order and once, and then for each new one. The servers are nodes
 // of one cluster. Follow reads from the one with the newest log, and continues at another if that one fails, is cut off
 // or falls behind. It never returns to an older epoch. A new epoch that has all records up to the position is no error.
+// A client with several servers stands for all of them.
 //
 // Follow checks the hash chain. With a filter it can check only records that directly follow the position; the server
 // compares the position at each connection. For events that are newer than this package, it trusts Record.Leaf.
@@ -70,7 +71,14 @@ func Follow(ctx context.Context, servers []*Client, o FollowOptions, fn func(*va
 	if len(servers) == 0 {
 		return errors.New("follow: no servers; give at least one")
 	}
-	f := &follower{FollowOptions: o, at: o.From, servers: slices.Clone(servers), fn: fn}
+	f := &follower{FollowOptions: o, at: o.From, fn: fn}
+	for _, c := range servers {
+		if c.servers == nil {
+			f.servers = append(f.servers, c)
+		} else {
+			f.servers = append(f.servers, c.servers.single...)
+		}
+	}
 	backoff := timing.Backoff{First: minFollowPause, Max: maxFollowPause}
 	for {
 		began := time.Now()

@@ -17,8 +17,12 @@ func (c *Client) Proxy() http.Handler {
 	if err != nil {
 		panic(err) // cannot happen: this package makes only two kinds of URLs
 	}
+	var transport http.RoundTripper = c.transport
+	if c.servers != nil {
+		transport = failoverTransport{servers: c.servers, next: c.transport}
+	}
 	return &httputil.ReverseProxy{
-		Transport: c.transport,
+		Transport: transport,
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.SetURL(to)
 			r.Out.Header = http.Header{"Content-Type": r.In.Header["Content-Type"]}

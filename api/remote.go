@@ -8,24 +8,57 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
+	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/greeting"
 )
 
-func remoteRoute(address string, c *trust.Credentials) (*route, error) {
-	hostPort, err := HostPort(address)
+func (o *options) remoteRoute(address string) (*route, error) {
+	all, err := HostPorts(address)
 	if err != nil {
 		return nil, err
 	}
-	return &route{
-		address: hostPort, url: "https://" + hostPort, transport: remoteTransports(c),
-		options: []connect.ClientOption{connect.WithInterceptors(voterRetry{})},
-	}, nil
+	r := &route{address: strings.Join(all, ","), url: "https://" + all[0]}
+	if len(all) == 1 {
+		r.transport = remoteTransports(o.remote)
+		r.options = []connect.ClientOption{connect.WithInterceptors(voterRetry{})}
+		return r, nil
+	}
+	r.transport = pingedTransports(o.remote, o.times)
+	r.servers = &servers{
+		probes:  varvev1connect.NewAuditServiceClient(&http.Client{Transport: r.transport}, r.url),
+		times:   o.times,
+		oneNode: o.oneNode,
+		report:  o.report,
+		order:   all,
+		wrote:   map[string]time.Time{},
+	}
+	r.options = []connect.ClientOption{connect.WithInterceptors(r.servers)}
+	return r, nil
+}
+
+// HostPorts is HostPort for addresses that are separated by commas. It leaves out those that occur again.
+func HostPorts(addresses string) (all []string, _ error) {
+	for address := range strings.SplitSeq(addresses, ",") {
+		if address != addresses {
+			address = strings.TrimSpace(address)
+		}
+		hostPort, err := HostPort(address)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(all, hostPort) {
+			all = append(all, hostPort)
+		}
+	}
+	return all, nil
 }
 
 // HostPort adds the default port of a node to an address without a port.
@@ -50,6 +83,21 @@ func remoteTransports(c *trust.Credentials) *transports {
 			unary:   &http.Transport{DialTLSContext: tlsDialer(c, "http/1.1"), MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
 			streams: &http.Transport{DialTLSContext: tlsDialer(c, "h2"), Protocols: protocols, DisableCompression: true},
 		}
+	}}
+}
+
+// pingedTransports sends all calls over HTTP/2, whose pings tell a server that hangs from a call that takes long.
+func pingedTransports(c *trust.Credentials, times serverTimes) *transports {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP2(true)
+	return &transports{credentials: c, newPool: func() pool {
+		t := &http.Transport{
+			DialTLSContext:     tlsDialer(c, "h2"),
+			Protocols:          protocols,
+			DisableCompression: true,
+			HTTP2:              &http.HTTP2Config{SendPingTimeout: times.idle, PingTimeout: times.ping},
+		}
+		return pool{unary: t, streams: t}
 	}}
 }
 
@@ -87,7 +135,8 @@ func dialTLS(ctx context.Context, network, address string, config *tls.Config) (
 	return secure, nil
 }
 
-// voterRetry is an interceptor that repeats a call at a voter if the first node may not make this change.
+// voterRetry is the interceptor of a client with one server. It repeats a call at a voter if that server may not make
+// this change. The next call goes to that server again, since the user has chosen it.
 type voterRetry struct{}
 
 var _ connect.Interceptor = voterRetry{}
@@ -95,11 +144,16 @@ var _ connect.Interceptor = voterRetry{}
 // hostKey is the context key for a host that replaces the client's address in one call.
 type hostKey struct{}
 
+// atServer returns a context whose calls go to a server.
+func atServer(ctx context.Context, server string) context.Context {
+	return context.WithValue(ctx, hostKey{}, server)
+}
+
 func (voterRetry) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, r connect.AnyRequest) (connect.AnyResponse, error) {
 		resp, err := next(ctx, r)
 		for _, voter := range Voters(err) {
-			if resp, err = next(context.WithValue(ctx, hostKey{}, voter), r); !errors.As(err, new(*DialError)) {
+			if resp, err = next(atServer(ctx, voter), r); !errors.As(err, new(*DialError)) {
 				break
 			}
 		}

@@ -231,11 +231,20 @@ func (s *session) resolveResults(t ticket, attempt int, results []*varvev1.Appen
 				return fmt.Errorf("%w: %w", errNotSent, connect.NewError(connect.CodeAborted, errors.New("nothing was recorded: "+r.Reason)))
 			}
 			return connect.NewError(connect.CodeAborted, fmt.Errorf("it may or may not have been recorded: %s", r.Reason))
-		case r.Outcome == varvev1.Outcome_OUTCOME_REPEAT && attempt > 0 && !own(i):
-			if r.Outcome = varvev1.Outcome_OUTCOME_APPLIED; r.Reason != "" {
-				r.Outcome = varvev1.Outcome_OUTCOME_REJECTED
-			}
+		case attempt > 0 && !own(i):
+			restoreFirstOutcome(r)
 		}
 	}
 	return nil
+}
+
+// restoreFirstOutcome changes the result of a repeated event to that of its first attempt.
+func restoreFirstOutcome(r *varvev1.AppendResult) {
+	if r.Outcome != varvev1.Outcome_OUTCOME_REPEAT {
+		return
+	}
+	r.Outcome = varvev1.Outcome_OUTCOME_APPLIED
+	if r.Reason != "" {
+		r.Outcome = varvev1.Outcome_OUTCOME_REJECTED
+	}
 }

@@ -42,6 +42,16 @@ const EpochHeader = "Varve-Epoch"
 // TailHeader is in the response to Read if its tail counts the records that match. Older nodes count all revisions.
 const TailHeader = "Varve-Tail"
 
+// UnchangedHeader is in an error of a call that has certainly changed nothing, so that another node may get it.
+const UnchangedHeader = "Varve-Unchanged"
+
+// Probe is the value of the header Varve-Linearizable with which a client chooses among its servers. Older nodes take it
+// for a linearizable read, which differs only in its error.
+const Probe = "probe"
+
+// GeneratedID begins the request ids that a client with several servers makes by itself.
+const GeneratedID = "auto-"
+
 // NoAddress begins the message of a check while the node has no address for another container.
 const NoAddress = "no address is left"
 

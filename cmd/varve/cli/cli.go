@@ -141,6 +141,7 @@ func (a *app) prepareCommand(cmd *cobra.Command) {
 			a.conn.WholeLog = slices.Contains(commandsThatVerify, commandName(c))
 			a.conn.OnlyLog = slices.Contains(commandsOfTheLog, commandName(c))
 			a.conn.WithFlows = slices.Contains(commandsWithFlows, commandName(c))
+			a.conn.OneNode = isOfOneNode(c)
 			if why := inabilityOf(c).noLog; why != "" && a.conn.Archive != "" {
 				return exit.Usagef("--log: %s", why)
 			}

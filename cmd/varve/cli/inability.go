@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -141,3 +142,18 @@ var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audi
 
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
 var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff", "migrate check"}
+
+// commandsOfOneNode are those whose answer depends on the node that gives it. With several servers, they say which one
+// that is, and stay there. A group stands for all its commands.
+var commandsOfOneNode = []string{
+	"audit at", "audit diff", "audit provenance", "audit verify", "bgp", "bpf", "bugtool", "encrypt status", "fqdn", "http",
+	"log backup", "log head", "log verify", "monitor", "observe", "status", "ui link",
+}
+
+// isOfOneNode reports whether commandsOfOneNode has a command, or it has got --this-node.
+func isOfOneNode(cmd *cobra.Command) bool {
+	if cmd.Flags().Changed("this-node") {
+		return true
+	}
+	return cmd.HasParent() && (slices.Contains(commandsOfOneNode, commandName(cmd)) || isOfOneNode(cmd.Parent()))
+}

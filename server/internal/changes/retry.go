@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -40,6 +42,13 @@ func (wr *Writer) Begin(ctx context.Context, id string) (Attempt, error) {
 	var err error
 	a.View, err = wr.viewOrNewest(ctx, a.first-1)
 	return a, err
+}
+
+// RefusesMissing reports whether the deletion of a missing object ends with "not found", and is not recorded. Otherwise
+// the log decides, so that each retry gets the first answer. An id that the client has made by itself asks for that only
+// if the log knows it.
+func RefusesMissing(view fsm.View, id string) bool {
+	return id == "" || strings.HasPrefix(id, socket.GeneratedID) && view.RequestRevision(id) == 0
 }
 
 // ViewAfter returns the state that an answer describes: the current one, or for a retry that after the first attempt.

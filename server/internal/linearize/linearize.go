@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/internal/feature/catchup"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/membership"
@@ -64,10 +65,14 @@ func (l interceptor) wait(ctx context.Context, h http.Header, writes bool) error
 	}
 	ctx, cancel := context.WithTimeout(ctx, fanout.ReachTimeout)
 	defer cancel()
-	if err := l.guard.Members.CatchUp(ctx); err != nil {
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("linearizable: the leader does not answer; without --linearizable, this node answers from its own copy of the log: %w", err))
+	err := l.guard.Members.CatchUp(ctx)
+	switch {
+	case err == nil:
+		return nil
+	case h.Get(api.LinearizableHeader) == socket.Probe:
+		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("node %s may lack changes of the cluster, and cannot catch up: %s", l.guard.Node, apierr.Message(err)))
 	}
-	return nil
+	return connect.NewError(connect.CodeUnavailable, fmt.Errorf("linearizable: the leader does not answer; without --linearizable, this node answers from its own copy of the log: %w", err))
 }
 
 // ConfirmView catches up before a change is decided from this node's View. Its error is for the caller of the change.
@@ -78,7 +83,9 @@ func (g *Guard) ConfirmView(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, catchup.Timeout)
 	defer cancel()
 	if err := g.Members.CatchUp(wait); err != nil {
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("nothing was changed: node %s may lack changes of the cluster, and cannot catch up: %s", g.Node, apierr.Message(err)))
+		refusal := connect.NewError(connect.CodeUnavailable, fmt.Errorf("nothing was changed: node %s may lack changes of the cluster, and cannot catch up: %s", g.Node, apierr.Message(err)))
+		refusal.Meta().Set(socket.UnchangedHeader, "true")
+		return refusal
 	}
 	if p, ok := access.PeerFrom(ctx); ok && p.Certificate != nil { // the new events may have revoked it
 		_, err := access.CertificateActor(g.Log.View(), p.Certificate)

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -26,7 +25,7 @@ import (
 // Connection is the way to the API for one run of the program. It dials at most once. The caller must call Close.
 type Connection struct {
 	Socket  string // the agent's unix socket
-	Server  string // HOST[:PORT] of a remote agent, instead of the socket
+	Server  string // HOST[:PORT] of remote agents, with commas, instead of the socket
 	Context string // name of a saved context
 	Archive string // file or directory that --log names
 	// WholeLog makes Dial download all of a cluster's archive, with its signed heads.
@@ -35,6 +34,8 @@ type Connection struct {
 	WithFlows bool
 	// OnlyLog says that the command reads no flows, not even those of a state directory.
 	OnlyLog bool
+	// OneNode says that the command's answer is about the node that gives it, so that it must not go on at another.
+	OneNode bool
 	// Kubernetes, if set before AddFlags, opens the way to the default agent. Then varve's contexts are not used.
 	Kubernetes func(context.Context) (http.RoundTripper, error)
 
@@ -58,7 +59,8 @@ func New(out *output.Printer) *Connection { return &Connection{out: out} }
 func (c *Connection) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.Socket, "socket", "", "the agent's unix socket (default $"+api.SocketEnv+" or "+api.DefaultSocket+")")
-	flags.StringVar(&c.Server, "server", "", "connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+" (default $"+contexts.ServerEnv+")")
+	flags.Var((*serverList)(&c.Server), "server", "connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+
+		"; with commas or repeated, to the first node that works (default $"+contexts.ServerEnv+")")
 	if c.Kubernetes == nil {
 		flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+contexts.ContextEnv+", then the one chosen with 'varve context use')")
 		_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
@@ -135,7 +137,10 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 		}
 		options := []api.Option{api.WithoutSession()}
 		if credentials != nil {
-			options = append(options, api.WithCredentials(credentials))
+			options = append(options, api.WithCredentials(credentials), api.WithServerReport(c.reportServer))
+		}
+		if c.OneNode {
+			options = append(options, api.WithOneNode())
 		}
 		if c.linearizable {
 			options = append(options, api.WithLinearizable())
@@ -175,27 +180,4 @@ func (c *Connection) target() (address string, credentials *trust.Credentials, e
 		}
 	}
 	return contexts.Open(name, server, func(err error) { c.out.Warn(err.Error()) })
-}
-
-// DialServers returns a client for each of the servers, which are separated by commas. The caller must close them.
-func (c *Connection) DialServers(ctx context.Context) (all []*api.Client, _ error) {
-	if c.Archive == "" {
-		addresses, credentials, err := c.target()
-		if err == nil && credentials != nil && strings.Contains(addresses, ",") {
-			for address := range strings.SplitSeq(addresses, ",") {
-				client, err := api.New(strings.TrimSpace(address), api.WithoutSession(), api.WithCredentials(credentials))
-				if err != nil {
-					return all, exit.Usagef("--server: %w", err)
-				}
-				all = append(all, client)
-			}
-			return all, nil
-		}
-	}
-	client, err := c.Dial(ctx)
-	if err != nil {
-		return nil, err
-	}
-	c.client = nil
-	return []*api.Client{client}, nil
 }

@@ -43,7 +43,7 @@ type File struct {
 
 // Remote is one context.
 type Remote struct {
-	Server     string `yaml:"server"`
+	Server     string `yaml:"server"`     // several are separated by commas
 	Credential string `yaml:"credential"` // content of the file that varve certificate create writes
 }
 

@@ -68,6 +68,7 @@ func Explain(ctx context.Context, err error) (string, int) {
 		return explainAll(ctx, joined.Unwrap())
 	}
 	var exit *Error
+	var servers *api.ServersError
 	var dial *api.DialError
 	var ce *connect.Error
 	switch {
@@ -75,6 +76,9 @@ func Explain(ctx context.Context, err error) (string, int) {
 		return exit.Error(), exit.Code
 	case ctx.Err() != nil:
 		return "interrupted", Failure
+	case errors.As(err, &servers):
+		causes, _ := explainAll(ctx, servers.Causes)
+		return causes + "\n" + servers.Summary(), Failure
 	case errors.As(err, &dial):
 		return explainDial(dial, runtime.GOOS), Failure
 	case errors.As(err, &ce):

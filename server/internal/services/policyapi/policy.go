@@ -243,7 +243,7 @@ func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.Delet
 	if err != nil {
 		return nil, apierr.Invalid("ref: %v", err)
 	}
-	if _, ok := s.Log.View().Policy(ref); !ok && req.Msg.RequestId == "" {
+	if _, ok := s.Log.View().Policy(ref); !ok && changes.RefusesMissing(s.Log.View(), req.Msg.RequestId) {
 		return nil, apierr.NotFound("%s does not exist; `varve policy list` shows what does%s", ref, hints.Policies(s.Log.View(), ref))
 	}
 	r, err := s.Writer.Append(ctx, &eventpb.Event{

@@ -116,7 +116,7 @@ func (s *Service) ListEdge(ctx context.Context, req *connect.Request[varvev1.Lis
 // DeleteEdge implements ServiceService.
 func (s *Service) DeleteEdge(ctx context.Context, req *connect.Request[varvev1.DeleteEdgeRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {
 	ref := req.Msg.GetRef()
-	if _, ok := s.Log.View().EdgeObject(ref.GetKind(), ref.GetName()); !ok && req.Msg.RequestId == "" {
+	if _, ok := s.Log.View().EdgeObject(ref.GetKind(), ref.GetName()); !ok && changes.RefusesMissing(s.Log.View(), req.Msg.RequestId) {
 		return nil, apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s", edge.Name(ref), hints.EdgeObjects(s.Log.View(), ref))
 	}
 	results, err := s.Writer.AppendAs(ctx, access.ActorFrom(ctx), &eventpb.Event{

@@ -143,7 +143,7 @@ func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.Delet
 		return nil, err
 	}
 	view := try.View
-	if _, ok := view.Service(ref); !ok && req.Msg.RequestId == "" {
+	if _, ok := view.Service(ref); !ok && changes.RefusesMissing(try.Now, req.Msg.RequestId) {
 		return nil, apierr.NotFound("service %s does not exist; `varve service list` shows what does%s", ref, hints.Services(view, ref))
 	}
 	payloads := []*eventpb.Event{{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: req.Msg.Ref}}}}

@@ -25,7 +25,7 @@ import (
 // Context returns `varve context`.
 func Context(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("context", "Save how to connect to other machines, under a name", `
-A context is the address of a server with your credential for it. Every command calls the
+A context is the address of one or more servers with your credential. Every command calls a
 server of --context, $`+contexts.ContextEnv+` or the context in use; without one, the agent of this
 machine, which is the context "`+contexts.Local+`". Contexts are kept in varve/config.yaml in your
 configuration folder.`, `
@@ -167,13 +167,13 @@ func contextUse(out *output.Printer) *cobra.Command {
 func contextAdd(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
-		Use:   "add NAME --server HOST[:PORT] --credential FILE",
+		Use:   "add NAME --server HOST[:PORT][,...] --credential FILE",
 		Short: "Save a server and a credential under a name",
 		Long: `
-Save a server and a credential under a name. The server is any node of the cluster. The
-credential is a file that 'varve certificate create' wrote; you can delete the file
-afterwards.`,
-		Example: `  varve context add prod --server 192.0.2.11 --credential anna.pem
+Save a server and a credential under a name. The server is any node of the cluster. If you
+give several, commands use the first that works. The credential is a file that
+'varve certificate create' wrote; you can delete the file afterwards.`,
+		Example: `  varve context add prod --server 192.0.2.11,192.0.2.12,192.0.2.13 --credential anna.pem
   ssh root@192.0.2.11 varve certificate create anna -o - | varve context add prod --server 192.0.2.11 --credential -`,
 		Args: cmdline.OneArg("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -205,7 +205,7 @@ func newRemote(conn *connection.Connection, stdin io.Reader, name, file string) 
 	if conn.Server == "" || file == "" {
 		return nil, exit.Usagef("--server, --credential: give both")
 	}
-	server, err := api.HostPort(conn.Server)
+	servers, err := api.HostPorts(conn.Server)
 	if err != nil {
 		return nil, exit.Usagef("--server: %w", err)
 	}
@@ -213,7 +213,7 @@ func newRemote(conn *connection.Connection, stdin io.Reader, name, file string) 
 	if err != nil {
 		return nil, exit.Usagef("--credential: %w", err)
 	}
-	r := &contexts.Remote{Server: server, Credential: string(b)}
+	r := &contexts.Remote{Server: strings.Join(servers, ","), Credential: string(b)}
 	_, err = r.Credentials()
 	return r, err
 }

@@ -125,14 +125,11 @@ func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {
 			if err := checkFilter(filter); err != nil {
 				return err
 			}
-			servers, err := conn.DialServers(cmd.Context())
-			for _, c := range servers {
-				defer c.Close()
-			}
+			c, err := conn.Dial(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return tailLog(cmd.Context(), out, servers, filter, lines, follow)
+			return tailLog(cmd.Context(), out, c, filter, lines, follow)
 		},
 	}
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "also show each new record, until interrupted, or until no node of --server has answered for 30s")
@@ -141,22 +138,15 @@ func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	return out.WithFlag(cmd)
 }
 
-// tailLog prints the last records of the server with the newest log. With follow, it then prints new ones.
-func tailLog(ctx context.Context, out *output.Printer, servers []*api.Client, filter *varvev1.Filter, lines uint64, follow bool) error {
-	first := servers[0]
-	if len(servers) > 1 {
-		newest, silent := newestServer(ctx, servers)
-		if first = newest.client; first == nil {
-			return silent
-		}
-	}
+// tailLog prints the last records. With follow, it then prints new ones.
+func tailLog(ctx context.Context, out *output.Printer, c *api.Client, filter *varvev1.Filter, lines uint64, follow bool) error {
 	printer := recordPrinter{out: out}
-	at, err := lastRecords(ctx, first, filter, lines, printer.print)
+	at, err := lastRecords(ctx, c, filter, lines, printer.print)
 	if err != nil || !follow {
 		return err
 	}
 	save := func(next api.Position) error { at = next; return nil }
-	err = calls.StreamEnd(ctx, api.Follow(ctx, servers, api.FollowOptions{From: at, Filter: filter, Save: save, OnRetry: retryTail(ctx, out)}, printer.print))
+	err = calls.StreamEnd(ctx, api.Follow(ctx, []*api.Client{c}, api.FollowOptions{From: at, Filter: filter, Save: save, OnRetry: retryTail(ctx, out)}, printer.print))
 	if errors.Is(err, api.ErrNewEpoch) || errors.Is(err, api.ErrOtherLog) || errors.Is(err, api.ErrGap) { // the error says where to go on
 		fmt.Fprintf(out.Stderr, "the output ends at revision %d\n", at.Revision)
 	} else if err != nil {

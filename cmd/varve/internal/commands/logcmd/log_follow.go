@@ -46,6 +46,8 @@ const (
 	// saved state.
 	followCheckpointEvents = 50_000
 	followRetry            = 2 * time.Second
+	// followAnswer is how long the command waits for an answer beside the records.
+	followAnswer = 10 * time.Second
 )
 
 func logFollow(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -61,8 +63,8 @@ exit code 1. That happens if a new epoch lacks events of the copy. Then keep DIR
 start a new copy.
 
 Every user who may read the log can do this, also from another machine with --server.
---server may name several nodes, with commas: when one fails or falls behind, the command
-continues at another. It takes nothing from a node of an older epoch than it has seen.
+With several servers, the command continues at another when one fails or falls
+behind. It takes nothing from a node of an older epoch than it has seen.
 
 Commands that read the state or the events answer from DIR with --log. DIR has no flows,
 so 'varve observe' and 'varve audit replay' also need --log-flows. Signed heads of the
@@ -80,14 +82,11 @@ If the nodes have deleted records that the copy lacks, the command takes them fr
 					return exit.Usagef("--archive: %w", err)
 				}
 			}
-			servers, err := conn.DialServers(cmd.Context())
-			for _, c := range servers {
-				defer c.Close()
-			}
+			c, err := conn.Dial(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return followLog(cmd.Context(), out, servers, from, filepath.Clean(args[0]))
+			return followLog(cmd.Context(), out, c, from, filepath.Clean(args[0]))
 		},
 	}
 	cmd.Flags().StringVar(&location, "archive", "", "the cluster's archive (s3://BUCKET/PREFIX or a folder), for records that the nodes have deleted")
@@ -107,20 +106,20 @@ type logCopy struct {
 }
 
 // followLog keeps the copy in dir up to date. from is the archive of the cluster, or nil.
-func followLog(ctx context.Context, out *output.Printer, servers []*api.Client, from *archive.Archive, dir string) (err error) {
+func followLog(ctx context.Context, out *output.Printer, c *api.Client, from *archive.Archive, dir string) (err error) {
 	lock, err := durable.Lock(dir)
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	l, err := openCopy(ctx, out, servers, dir)
+	l, err := openCopy(ctx, out, c, dir)
 	if err != nil {
 		return calls.StreamEnd(ctx, err)
 	}
 	defer func() { err = errors.Join(err, l.close()) }()
 	fmt.Fprintf(out.Stderr, "%s has the log up to revision %d, waiting for new records\n", dir, l.state.View().Revision())
 	for {
-		server, err := followServers(ctx, out, l, servers)
+		server, err := followServers(ctx, out, l, c)
 		if errors.Is(err, api.ErrGap) && from != nil {
 			if err = l.catchUp(ctx, server, from); err == nil {
 				fmt.Fprintf(out.Stderr, "the node has deleted records; %s has them from %s, up to revision %d\n", dir, from, l.state.View().Revision())
@@ -160,17 +159,13 @@ func sayRetry(ctx context.Context, out *output.Printer, err error) {
 }
 
 // openCopy opens the copy. If there is none, it makes one that begins with the node's oldest record.
-func openCopy(ctx context.Context, out *output.Printer, servers []*api.Client, dir string) (*logCopy, error) {
+func openCopy(ctx context.Context, out *output.Printer, c *api.Client, dir string) (*logCopy, error) {
 	begin, err := mayBeginCopy(dir)
 	if err != nil {
 		return nil, err
 	}
 	if begin {
-		s, silent := newestServer(ctx, servers)
-		if s.client == nil {
-			return nil, silent
-		}
-		if err := beginCopy(ctx, out, s.client, dir); err != nil {
+		if err := beginCopy(ctx, out, c, dir); err != nil {
 			return nil, err
 		}
 	}
@@ -279,7 +274,7 @@ func beginCopy(ctx context.Context, out *output.Printer, c *api.Client, dir stri
 var errStopReading = errors.New("found")
 
 // followServers adds new records to the copy, until ctx ends or something fails for good. It returns the last server.
-func followServers(ctx context.Context, out *output.Printer, l *logCopy, servers []*api.Client) (*api.Client, error) {
+func followServers(ctx context.Context, out *output.Printer, l *logCopy, c *api.Client) (*api.Client, error) {
 	seen, err := epoch.Load(l.dir)
 	if err != nil {
 		return nil, err
@@ -304,7 +299,7 @@ func followServers(ctx context.Context, out *output.Printer, l *logCopy, servers
 	every(followHeads, func() error { return l.saveHead(ctx, server.Load()) })
 	tasks.Go(func() error {
 		failed := false
-		return api.Follow(ctx, servers, api.FollowOptions{
+		return api.Follow(ctx, []*api.Client{c}, api.FollowOptions{
 			From: api.Position{Revision: uint64(view.Revision()), Chain: chain[:], Epoch: max(seen.Epoch, view.Recovery().Epoch)},
 			Save: func(at api.Position) error {
 				if at.Epoch <= seen.Epoch {
@@ -313,8 +308,8 @@ func followServers(ctx context.Context, out *output.Printer, l *logCopy, servers
 				seen = epoch.File{Epoch: at.Epoch}
 				return seen.Save(l.dir)
 			},
-			OnConnect: func(c *api.Client, node string) {
-				if server.Store(c); len(servers) > 1 || failed {
+			OnConnect: func(from *api.Client, node string) {
+				if server.Store(from); from != c || failed { // from is one of several
 					fmt.Fprintf(out.Stderr, "following node %s\n", node)
 				}
 			},
