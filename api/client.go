@@ -45,6 +45,7 @@ type Client struct {
 	WhatIf     varvev1connect.WhatIfServiceClient
 	BGP        varvev1connect.BGPServiceClient
 	Tables     varvev1connect.TableServiceClient
+	Objects    varvev1connect.ObjectServiceClient // applies manifests of all kinds as one change
 	// Certificates makes and revokes certificates for calls over TCP.
 	Certificates varvev1connect.CertificateServiceClient
 
@@ -161,6 +162,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		Identities:   varvev1connect.NewIdentityServiceClient(h, url, c...),
 		Agent:        varvev1connect.NewAgentServiceClient(h, url, c...),
 		Datapath:     varvev1connect.NewDatapathServiceClient(h, url, c...),
+		Objects:      varvev1connect.NewObjectServiceClient(h, url, c...),
 		Snapshots:    varvev1connect.NewSnapshotServiceClient(h, url, c...),
 		Nodes:        varvev1connect.NewNodeServiceClient(h, url, c...),
 		Cluster:      varvev1connect.NewClusterServiceClient(h, url, c...),

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -262,8 +263,11 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 		return "makes each node use new keys for the packets that it sends"
 	case *eventpb.Event_SnapshotStaged:
 		st := p.SnapshotStaged
+		if st.Set != "" {
+			return fmt.Sprintf("stages part %d of an apply of the set %s: %s", st.Part, st.Set, objectsText(st.Objects, st.Set))
+		}
 		if len(st.Objects) > 0 {
-			return fmt.Sprintf("stages part %d of restore %s: %s", st.Part, name, objectsText(st.Objects))
+			return fmt.Sprintf("stages part %d of restore %s: %s", st.Part, name, objectsText(st.Objects, st.Set))
 		}
 		return fmt.Sprintf("stages part %d of restore %s: namespaces: %d, policies: %d", st.Part, name, len(st.Namespaces), len(st.Policies))
 	case *eventpb.Event_SnapshotRestored:
@@ -428,13 +432,15 @@ func recoveredText(r *eventpb.ClusterRecovered) string {
 	return fmt.Sprintf("node %s begins epoch %d, because %s; %s", r.Node, r.Epoch, r.Reason, lost)
 }
 
-// restoredText describes a restore of objects, or a revert.
+// restoredText describes a restore of objects, a revert or an apply.
 func restoredText(r *eventpb.ObjectsRestored) string {
-	from, what := r.GetSource().GetRevision(), objectsText(r.Objects)
+	from, what := r.GetSource().GetRevision(), objectsText(r.Objects, r.Applied.GetSet())
 	if r.Parts > 0 {
 		what = fmt.Sprintf("the objects in the %d parts of restore %s", r.Parts, r.Restore)
 	}
 	switch {
+	case r.Applied != nil:
+		return "applies " + appliedText(r.Applied) + ": " + what
 	case r.Reverts == from+1 && strings.HasPrefix(r.Restore, undo.PartialPrefix):
 		return fmt.Sprintf("reverts a part of revision %d: %s", r.Reverts, what)
 	case r.Reverts == from+1:
@@ -449,12 +455,36 @@ func restoredText(r *eventpb.ObjectsRestored) string {
 	return fmt.Sprintf("restores objects as of revision %d: %s", from, what)
 }
 
-func objectsText(objects []*eventpb.Object) string {
+func appliedText(a *eventpb.Applied) string {
+	text := "the set " + a.Set
+	if a.Commit != "" {
+		text += " from commit " + a.Commit
+	}
+	if a.Uncommitted {
+		text += " with uncommitted changes"
+	}
+	return text
+}
+
+// keepsValue reports whether an object of an apply only joins or leaves its set.
+func keepsValue(o *eventpb.Object, set string) bool {
+	before := slices.DeleteFunc(slices.Clone(o.Sets), func(s string) bool { return s == set })
+	if len(before) == len(o.Sets) {
+		before = slices.Sorted(slices.Values(append(before, set)))
+	}
+	return bytes.Equal(o.Replaces, fsm.ObjectDigest(&eventpb.Object{Value: o.Value, Sets: before}))
+}
+
+// objectsText describes the objects of a restore, or of an apply of a set.
+func objectsText(objects []*eventpb.Object, set string) string {
 	var out []string
 	for _, o := range objects[:min(len(objects), maxListedChanges)] {
-		if o.GetValue() == nil {
+		switch {
+		case o.GetValue() == nil:
 			out = append(out, "deletes "+o.GetStream())
-		} else {
+		case set != "" && keepsValue(o, set):
+			out = append(out, "keeps "+o.GetStream())
+		default:
 			out = append(out, "sets "+o.GetStream())
 		}
 	}

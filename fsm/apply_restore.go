@@ -87,6 +87,9 @@ func (s *State) snapshotRestored(c *change, r *eventpb.SnapshotRestored) error {
 		}
 	}
 	s.restorePolicies(c, parts)
+	for _, stream := range tree(s.members).Keys() {
+		s.endMembership(stream)
+	}
 	s.unstage()
 	return nil
 }

@@ -276,6 +276,9 @@ func canonPart(b []byte, p *part) []byte {
 	for _, o := range p.set.Objects {
 		b = appendString(append(b, 0), string(encodeObject(o)))
 	}
+	if p.set.Set != "" {
+		b = appendString(append(b, 1), p.set.Set)
+	}
 	return b
 }
 

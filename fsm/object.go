@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/model/setname"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -23,7 +24,7 @@ type objects struct {
 	// late says that restore checks an object against those of other tables, so these must come first.
 	late bool
 	// check, if not nil, is called for each object that was set, when all objects are restored.
-	check func(t *tables, o *eventpb.Object) error
+	check func(t *tables, c *change, o *eventpb.Object) error
 }
 
 // Objects yields all that people have applied, table by table. Never write to an object's value.
@@ -34,7 +35,7 @@ func (v View) Objects() iter.Seq[*eventpb.Object] {
 				continue
 			}
 			for o := range table.objects.all(v.tables()) {
-				if o != nil && !yield(withKind(o, table)) {
+				if o != nil && !yield(v.tables().completed(o, table)) {
 					return
 				}
 			}
@@ -48,22 +49,28 @@ func (v View) Object(kind, stream string) *eventpb.Object {
 	if err != nil {
 		return nil
 	}
-	return withKind(table.objects.find(v.tables(), stream), table)
+	return v.tables().object(table, stream)
 }
 
-func withKind(o *eventpb.Object, table *Table) *eventpb.Object {
+func (t *tables) object(table *Table, stream string) *eventpb.Object {
+	return t.completed(table.objects.find(t, stream), table)
+}
+
+// completed adds to an object what its own table does not have. o may be nil.
+func (t *tables) completed(o *eventpb.Object, table *Table) *eventpb.Object {
 	if o != nil {
 		o.Kind = table.Kind
+		o.Sets = t.setsOf(o.Stream)
 	}
 	return o
 }
 
-// ObjectDigest returns the digest of an object's value. It is empty if o is nil or has no value.
+// ObjectDigest returns the digest of an object's value and sets. It is empty if o is nil or has no value.
 func ObjectDigest(o *eventpb.Object) []byte {
 	if o.GetValue() == nil {
 		return nil
 	}
-	sum := log.RowHash("object", nil, encodeObject(&eventpb.Object{Value: o.Value}))
+	sum := log.RowHash("object", nil, encodeObject(&eventpb.Object{Value: o.Value, Sets: o.Sets}))
 	return sum[:]
 }
 
@@ -119,6 +126,11 @@ func (s *State) objectsRestored(c *change, r *eventpb.ObjectsRestored) error {
 	if err != nil {
 		return fmt.Errorf("restore %.80s: %w", r.Restore, err)
 	}
+	if c.applying = r.Applied != nil; c.applying {
+		if err := cmp.Or(setname.Check(r.Applied.Set), setname.CheckCommit(r.Applied.Commit)); err != nil {
+			return fmt.Errorf("applied: %w", err)
+		}
+	}
 	var list []*eventpb.Object
 	for _, p := range parts {
 		if len(p.set.Objects) == 0 {
@@ -148,6 +160,8 @@ func (s *State) objectsRestored(c *change, r *eventpb.ObjectsRestored) error {
 type restoreStep struct {
 	*eventpb.Object
 	table *Table
+	// onlySets says that the value stays. Its row keeps its revision then, so that audits do not blame this event.
+	onlySets bool
 }
 
 // rank orders the steps: deletions make room first.
@@ -175,23 +189,46 @@ func (s *State) restoreSteps(c *change, list []*eventpb.Object) ([]restoreStep, 
 		if o.CreatedRevision >= uint64(c.rev) {
 			return nil, fmt.Errorf("%.300s: created_revision: %d is not in the past", o.Stream, o.CreatedRevision)
 		}
+		if err := checkSets(o); err != nil {
+			return nil, fmt.Errorf("%.300s: %w", o.Stream, err)
+		}
 		// An Excerpt may lack the object.
-		now := table.objects.find(&s.tables, o.Stream)
+		now := s.object(table, o.Stream)
 		if !c.folded && !bytes.Equal(ObjectDigest(now), o.Replaces) {
 			return nil, fmt.Errorf("%.300s: it has changed in the meantime; run the command again", o.Stream)
 		}
 		if now != nil || o.Value != nil {
-			steps = append(steps, restoreStep{o, table})
+			steps = append(steps, restoreStep{o, table, changesOnlySets(now, o)})
 		}
 	}
 	slices.SortStableFunc(steps, func(a, b restoreStep) int { return cmp.Compare(a.rank(), b.rank()) })
 	return steps, nil
 }
 
+func changesOnlySets(now, next *eventpb.Object) bool {
+	if now == nil || slices.Equal(now.Sets, next.Sets) || cmp.Or(next.CreatedRevision, now.CreatedRevision) != now.CreatedRevision {
+		return false
+	}
+	return bytes.Equal(encodeObject(&eventpb.Object{Value: now.Value}), encodeObject(&eventpb.Object{Value: next.Value}))
+}
+
 // restoreObjects leaves the state half changed if it fails.
 func (s *State) restoreObjects(c *change, steps []restoreStep) error {
-	c.restoring = true
 	for _, x := range steps {
+		s.setMembership(x.Stream, x.Sets)
+	}
+	steps = slices.DeleteFunc(steps, func(x restoreStep) bool { return x.onlySets })
+	for _, x := range steps {
+		s.reserveNamed(c, x.GetService().GetSet(), 1)
+	}
+	c.restoring = true
+	s.resolveLater = true
+	defer func() {
+		s.resolveLater = false
+		s.resolveAgain(anyPeer)
+	}()
+	for _, x := range steps {
+		s.reserveNamed(c, x.GetService().GetSet(), -1)
 		own := new(eventpb.Object) // Views share the staged parts
 		err := own.UnmarshalVT(encodeObject(x.Object))
 		if err == nil {
@@ -210,7 +247,7 @@ func (s *State) restoreObjects(c *change, steps []restoreStep) error {
 	}
 	for _, x := range steps {
 		if check := x.table.objects.check; check != nil && x.Value != nil && !c.folded {
-			if err := check(&s.tables, x.Object); err != nil {
+			if err := check(&s.tables, c, x.Object); err != nil {
 				return fmt.Errorf("%.300s: %w", x.Stream, err)
 			}
 		}
@@ -232,6 +269,9 @@ func ObjectEvents(r *eventpb.ObjectsRestored, partBytes int) []*eventpb.Event {
 			staged.Add(hash)
 		}
 		b.end()
+		for _, e := range b.events {
+			e.GetSnapshotStaged().Set = r.Applied.GetSet()
+		}
 		r.Objects = nil
 	}
 	sum := staged.Sum()

@@ -188,14 +188,15 @@ func (s *State) restoreService(c *change, o *eventpb.Object) error {
 }
 
 // checkRestoredService returns an error unless a service has got its addresses back, and has taken none from another.
-func (t *tables) checkRestoredService(o *eventpb.Object) error {
+// In an apply, the pools decide which addresses a load balancer keeps and shares.
+func (t *tables) checkRestoredService(c *change, o *eventpb.Object) error {
 	x, _ := lookup(t.services, refKeyIn(o.Stream))
 	wanted, err := parseAddrs(o.GetService().Set.LoadBalancerIps, maxServiceAddresses)
 	if err != nil {
 		return err
 	}
 	for _, a := range wanted {
-		if slices.Contains(x.LoadBalancerIPs, a) {
+		if c.applying || slices.Contains(x.LoadBalancerIPs, a) {
 			continue
 		}
 		if others := t.servicesWith(a); len(others) > 0 {
@@ -204,7 +205,7 @@ func (t *tables) checkRestoredService(o *eventpb.Object) error {
 		return fmt.Errorf("no pool gives it its address %s; restore the pool too", a)
 	}
 	for other, f := range t.rivalsOf(x) {
-		if slices.Contains(o.SharesWith, other.String()) {
+		if slices.Contains(o.SharesWith, other.String()) || c.applying && f.Kind == FrontendLoadBalancer {
 			continue
 		}
 		if f.Kind == FrontendNode {
@@ -299,7 +300,7 @@ func edgeObjects() objects {
 		}
 		return err
 	}
-	check := func(t *tables, o *eventpb.Object) error {
+	check := func(t *tables, _ *change, o *eventpb.Object) error {
 		if tree(t.edge).Len() > maxEdgeObjects {
 			return errTooManyEdgeObjects
 		}

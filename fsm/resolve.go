@@ -84,6 +84,9 @@ func requirement(key, value string) *eventpb.Requirement {
 // resolveAgain resolves policies again after services or groups have changed. It does so only for policies that refer
 // to a peer for which match returns true.
 func (s *State) resolveAgain(match func(*policy.Peer) bool) {
+	if s.resolveLater {
+		return
+	}
 	for _, key := range tree(s.policiesWithRefs).Keys() {
 		row, ok := lookup(s.policies, key)
 		if ok && row.RefersTo(match) {

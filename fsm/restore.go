@@ -112,6 +112,8 @@ func (l *loader) add(r *eventpb.SnapshotRecord) error {
 		return recordError("announcer", fmt.Sprintf("%x", p.Announcer.GetAddress()), l.announcer(p.Announcer))
 	case *eventpb.SnapshotRecord_Condition:
 		return recordError("condition", p.Condition.GetAssessed().GetName(), l.condition(p.Condition))
+	case *eventpb.SnapshotRecord_Member:
+		return recordError("member", p.Member.GetStream(), l.member(p.Member))
 	case *eventpb.SnapshotRecord_Export:
 		return recordError("export", p.Export.GetExport().GetService().GetRef().GetName(), l.export(p.Export))
 	case *eventpb.SnapshotRecord_Workload:
@@ -153,6 +155,7 @@ const (
 	sectionEdge
 	sectionAnnouncers
 	sectionConditions
+	sectionMembers
 )
 
 // next checks that the record comes after the previous one. key must not be empty.

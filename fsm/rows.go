@@ -86,6 +86,7 @@ type writers struct {
 	cluster    tableWriter[string, Cluster]
 	group      tableWriter[string, Group]
 	export     tableWriter[string, Export]
+	member     tableWriter[string, member]
 }
 
 func newWriters() (w writers) {

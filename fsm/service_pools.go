@@ -57,6 +57,15 @@ func (i *serviceIndex) count(x *Service, by int) {
 	}
 }
 
+// reserveNamed counts the addresses and ports that a service of an apply names, or ends that. So the pools do not give
+// them to a service that comes earlier in the same event. set may be nil.
+func (s *State) reserveNamed(c *change, set *eventpb.ServiceSet, by int) {
+	if c.applying && set != nil {
+		named, _ := parseAddrs(set.ClusterIps, maxServiceAddresses) // serviceSet reports a wrong one
+		s.pools().count(&Service{ClusterIPs: named, Set: set}, by)
+	}
+}
+
 // setMember adds a key to a set, or removes it.
 func setMember(set sorted[string, struct{}], key string, is bool) {
 	if is {

@@ -25,6 +25,9 @@ type State struct {
 	ranges         *rangeIndex   // nil until needed
 	serviceUsage   *serviceIndex // nil until needed
 
+	// resolveLater is set while many objects change in one event. Policies are resolved once, at its end.
+	resolveLater bool
+
 	write   writers
 	epoch   *epoch // the one since the last View
 	scratch []byte
@@ -71,6 +74,8 @@ type change struct {
 	// restoring says that several objects change in one step. Pools give out no addresses until all have changed;
 	// reallocate says that they must do so then.
 	restoring, reallocate bool
+	// applying says that these objects come from manifests. Their services may still need addresses and ports.
+	applying bool
 	// decoded has the results of decoding the event.
 	decoded *Decoded
 }
@@ -155,6 +160,7 @@ func (s *State) ApplyDecoded(d *Decoded) (log.Record, log.Result, error) {
 		s.followerEpoch = max(s.followerEpoch, e.Epoch)
 		s.freeExpiredIdentities(c.rev, c.now)
 		s.collectStaged(c.now)
+		s.endMembership(e.Stream)
 	}
 	return record, log.Result{Outcome: record.Outcome, Revision: c.rev, Head: c.rev, Reason: record.Reason, Rejection: codeOf(rejection)}, nil
 }

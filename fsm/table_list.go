@@ -37,6 +37,7 @@ var tableList = []*Table{
 	caTable,
 	forgottenStreamsTable,
 	upgradeTable,
+	memberTable,
 }
 
 // indexList has the indexes of the state.

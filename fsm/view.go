@@ -55,7 +55,9 @@ type tables struct {
 	edge       table[string, EdgeObject] // by EdgeObject.String
 	announcers table[string, Announcer]  // by addressKey
 	conditions table[string, Condition]  // by node
-	waiting    sorted[string, struct{}]  // index of the services that lack an address of a pool
+
+	members table[string, member]    // by the stream of the object
+	waiting sorted[string, struct{}] // index of the services that lack an address of a pool
 
 	credentials table[string, Credential]
 	settings    *Settings               // nil until somebody sets them

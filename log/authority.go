@@ -17,7 +17,7 @@ import (
 //   - a node appends facts about itself and asks for more ranges, nothing else;
 //   - a restorer restores objects of an earlier state, nothing else;
 //   - admins and nodes open sessions and write notes;
-//   - a delegate opens sessions, and appends the policies and notes of its scope;
+//   - a delegate opens sessions, and appends the policies and notes of its scope, also as an apply;
 //   - a reader, or an unknown role, appends nothing.
 //
 // The server that authenticated the client has set actor and origin. An event that
@@ -74,21 +74,68 @@ func authorizeDelegate(e *eventpb.Event, k Kind) error {
 		}
 		what = fmt.Sprintf("a note to %.300q", stream)
 	case KindPolicySet, KindPolicyDeleted:
-		ref := cmp.Or(e.GetPolicySet().GetRef(), e.GetPolicyDeleted().GetRef())
-		switch kind := ref.GetKind(); {
-		case kind != eventpb.PolicyKind_NETWORK_POLICY && kind != eventpb.PolicyKind_CILIUM_NETWORK_POLICY:
-			what += fmt.Sprintf(" for %.300q, which is cluster-wide", ref.GetName())
-		case !slices.Contains(scope.GetNamespaces(), ref.GetNamespace()):
-			what += fmt.Sprintf(" for %.300q in the namespace %.80q", ref.GetName(), ref.GetNamespace())
-			if ref.GetNamespace() == "default" {
-				what += " (that of a manifest without metadata.namespace)"
-			}
-		case e.GetPolicySet().GetUid() != "":
-			return fmt.Errorf("%w: policy_set.uid: marks a copy of an object of Kubernetes; leave it out", ErrForbidden)
-		default:
-			return nil
+		return authorizePolicy(scope, what, cmp.Or(e.GetPolicySet().GetRef(), e.GetPolicyDeleted().GetRef()), e.GetPolicySet())
+	case KindSnapshotStaged:
+		if part := e.GetSnapshotStaged(); part.GetSet() != "" && len(part.Namespaces)+len(part.Policies) == 0 {
+			return authorizeObjects(scope, part.Objects)
+		}
+	case KindObjectsRestored:
+		if r := e.GetObjectsRestored(); r.GetApplied() != nil {
+			return authorizeObjects(scope, r.Objects)
 		}
 	}
+	return outOfScope(scope, what)
+}
+
+// authorizeObjects checks the objects of an apply.
+func authorizeObjects(scope *eventpb.Scope, objects []*eventpb.Object) error {
+	for _, o := range objects {
+		ref := o.GetPolicy().GetRef()
+		if o.GetValue() == nil {
+			ref = namespacedPolicyOf(o.GetStream())
+		}
+		if ref == nil || o.Kind != "policy" {
+			return outOfScope(scope, fmt.Sprintf("a change of %.300q", o.GetStream()))
+		}
+		if err := authorizePolicy(scope, "a change", ref, o.GetPolicy()); err != nil {
+			return err
+		}
+		if stream, _ := StreamOf(&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: ref}}}); stream != o.Stream {
+			return outOfScope(scope, fmt.Sprintf("a change of %.300q", o.Stream))
+		}
+	}
+	return nil
+}
+
+// namespacedPolicyOf returns the policy of a stream, or nil unless it is one of a namespace.
+func namespacedPolicyOf(stream string) *eventpb.PolicyRef {
+	kinds := map[string]eventpb.PolicyKind{"np": eventpb.PolicyKind_NETWORK_POLICY, "cnp": eventpb.PolicyKind_CILIUM_NETWORK_POLICY}
+	parts := strings.Split(stream, "/")
+	if len(parts) != 4 || parts[0] != "policy" {
+		return nil
+	}
+	return &eventpb.PolicyRef{Kind: kinds[parts[1]], Namespace: parts[2], Name: parts[3]}
+}
+
+// authorizePolicy checks the change of one policy. set is nil if it is deleted.
+func authorizePolicy(scope *eventpb.Scope, what string, ref *eventpb.PolicyRef, set *eventpb.PolicySet) error {
+	switch kind := ref.GetKind(); {
+	case kind != eventpb.PolicyKind_NETWORK_POLICY && kind != eventpb.PolicyKind_CILIUM_NETWORK_POLICY:
+		what += fmt.Sprintf(" for %.300q, which is cluster-wide", ref.GetName())
+	case !slices.Contains(scope.GetNamespaces(), ref.GetNamespace()):
+		what += fmt.Sprintf(" for %.300q in the namespace %.80q", ref.GetName(), ref.GetNamespace())
+		if ref.GetNamespace() == "default" {
+			what += " (that of a manifest without metadata.namespace)"
+		}
+	case set.GetUid() != "":
+		return fmt.Errorf("%w: policy_set.uid: marks a copy of an object of Kubernetes; leave it out", ErrForbidden)
+	default:
+		return nil
+	}
+	return outOfScope(scope, what)
+}
+
+func outOfScope(scope *eventpb.Scope, what string) error {
 	return fmt.Errorf("%w: this certificate may not append %s; it may change only %s; ask an admin to make the change, or for another certificate",
 		ErrForbidden, what, phrase.Scope(scope.GetNamespaces(), scope.GetStreams()))
 }

@@ -41,7 +41,7 @@ type kit struct {
 	server *Server
 }
 
-func newKit(t *testing.T, change ...func(*Config)) *kit {
+func newKit(t testing.TB, change ...func(*Config)) *kit {
 	t.Helper()
 	dir := t.TempDir()
 	id, err := cluster.LoadOrCreateIdentity(dir, testCluster, testNode)
@@ -96,7 +96,7 @@ func newKit(t *testing.T, change ...func(*Config)) *kit {
 }
 
 // node appends an event as the node itself.
-func (k *kit) node(t *testing.T, e *eventpb.Event) {
+func (k *kit) node(t testing.TB, e *eventpb.Event) {
 	t.Helper()
 	k.fact(t, testNode, e)
 }
@@ -107,7 +107,7 @@ func (k *kit) elsewhere(t *testing.T, e *eventpb.Event) {
 	k.fact(t, "n2", e)
 }
 
-func (k *kit) fact(t *testing.T, node string, e *eventpb.Event) {
+func (k *kit) fact(t testing.TB, node string, e *eventpb.Event) {
 	t.Helper()
 	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"}
 	e.Origin = &eventpb.Origin{Cluster: testCluster, Node: node}

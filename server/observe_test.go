@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/flows"
 )
 
-func openFlows(t *testing.T) *flows.Store {
+func openFlows(t testing.TB) *flows.Store {
 	t.Helper()
 	s, err := flows.Open(flows.Config{Dir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

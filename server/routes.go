@@ -29,7 +29,7 @@ var serviceNames = []string{
 	varvev1connect.ClusterServiceName, varvev1connect.PeerServiceName, varvev1connect.ClusterMeshServiceName,
 	varvev1connect.CertificateServiceName, varvev1connect.TrafficServiceName, varvev1connect.ServiceServiceName,
 	varvev1connect.WhatIfServiceName, varvev1connect.BGPServiceName, varvev1connect.TableServiceName, varvev1connect.WorkloadServiceName,
-	observerconnect.ObserverName, peerconnect.PeerName,
+	varvev1connect.ObjectServiceName, observerconnect.ObserverName, peerconnect.PeerName,
 }
 
 // routes returns the handler of all calls of authenticated clients. Their streams end with the context.
@@ -53,6 +53,7 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	mux.Handle(varvev1connect.NewNamespaceServiceHandler(w.services.namespace, opts))
 	mux.Handle(varvev1connect.NewIdentityServiceHandler(w.services.identity, opts))
 	mux.Handle(varvev1connect.NewSnapshotServiceHandler(w.services.snapshot, opts))
+	mux.Handle(varvev1connect.NewObjectServiceHandler(w.services.object, opts))
 	mux.Handle(varvev1connect.NewNodeServiceHandler(w.services.node, opts))
 	mux.Handle(varvev1connect.NewServiceServiceHandler(w.services.service, opts))
 	mux.Handle(varvev1connect.NewCertificateServiceHandler(w.services.certificate, opts))

@@ -35,6 +35,7 @@ import (
 	"github.com/varve-net/varve/server/internal/services/fqdnapi"
 	"github.com/varve-net/varve/server/internal/services/logapi"
 	"github.com/varve-net/varve/server/internal/services/meshapi"
+	"github.com/varve-net/varve/server/internal/services/objectapi"
 	"github.com/varve-net/varve/server/internal/services/peerapi"
 	"github.com/varve-net/varve/server/internal/services/policyapi"
 	"github.com/varve-net/varve/server/internal/services/ruleapi"
@@ -44,6 +45,7 @@ import (
 	"github.com/varve-net/varve/server/internal/services/trafficapi"
 	"github.com/varve-net/varve/server/internal/services/whatifapi"
 	"github.com/varve-net/varve/server/internal/services/workloadapi"
+	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 	"github.com/varve-net/varve/server/internal/witnesses"
 	"github.com/varve-net/varve/server/internal/workers"
@@ -147,6 +149,7 @@ type services struct {
 	namespace   *endpointapi.Namespaces
 	identity    *endpointapi.Identities
 	snapshot    *snapshotapi.Service
+	object      *objectapi.Service
 	service     *serviceapi.Service
 	certificate *certificateapi.Service
 	agent       *agentapi.Service
@@ -206,7 +209,7 @@ func (s *services) wireLog(c Config, p *shared) {
 		Guard:     p.guard,
 		Preflight: p.preflight,
 		Files:     p.files,
-		Logger:    c.Logger,
+		Staged:    &staged.Appender{Writer: p.writer, Logger: c.Logger},
 	}
 }
 
@@ -224,6 +227,18 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		Writer:     p.writer,
 		Preflight:  p.preflight,
 		Proxy:      p.proxy,
+	}
+	s.object = &objectapi.Service{
+		Cluster:    c.Cluster,
+		Kubernetes: c.Workloads != nil,
+		StaysOpen:  c.StaysOpen,
+		NoProxies:  c.NoProxies,
+		Log:        c.Log,
+		OtherNodes: c.OtherNodes,
+		States:     p.states,
+		Writer:     p.writer,
+		Staged:     &staged.Appender{Writer: p.writer, Logger: c.Logger},
+		Preflight:  p.preflight,
 	}
 	s.rule = &ruleapi.Service{
 		Node:     c.Node,

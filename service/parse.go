@@ -84,6 +84,15 @@ func Parse(source string, data []byte) (Manifests, error) {
 	return p.out, nil
 }
 
+// ParseObject is [Parse] for one object. It keeps the lines that the object has in its file.
+func ParseObject(source string, o input.Object) (Manifests, error) {
+	p := parser{source: source}
+	if p.object(o); len(p.errs) > 0 {
+		return Manifests{}, errors.Join(p.errs...)
+	}
+	return p.out, nil
+}
+
 const supportedKinds = "use Service of v1 or EndpointSlice of discovery.k8s.io/v1, or Cilium's kinds for pools, L2 announcements and BGP"
 
 type parser struct {

@@ -144,6 +144,7 @@ type PassedOver struct {
 	kinds   map[string]int
 	total   int
 	sibling Class // of objects that another command takes; Unknown if there are none
+	applied bool  // only `varve apply` takes some of them
 }
 
 // Add counts an object and returns true, if a command that takes the class wanted may pass over it.
@@ -158,6 +159,8 @@ func (p *PassedOver) Add(o Object, wanted Class) bool {
 	p.total++
 	if o.Class != Other {
 		p.sibling = o.Class
+	} else if IsApplied(o) {
+		p.applied = true
 	}
 	return true
 }
@@ -171,6 +174,7 @@ func (p *PassedOver) Merge(other PassedOver) {
 		p.kinds[kind] += n
 	}
 	p.total, p.sibling = p.total+other.total, cmp.Or(p.sibling, other.sibling)
+	p.applied = p.applied || other.applied
 }
 
 // AddFile counts the objects of a file and returns true, if [PassedOver.Add] takes them all. Else it counts nothing.
@@ -187,7 +191,7 @@ func (p *PassedOver) AddFile(f File, wanted Class) bool {
 			if !o.Class.passedOverBy(wanted) {
 				return false
 			}
-			all = append(all, Object{Kind: o.Kind, Class: o.Class})
+			all = append(all, Object{APIVersion: o.APIVersion, Kind: o.Kind, Class: o.Class})
 		}
 	}
 	for _, o := range all {
@@ -210,10 +214,14 @@ func (p *PassedOver) Warning() *Error {
 		noun = "object of another kind"
 	}
 	remedies := map[Class]string{Policy: "`varve policy apply` takes the policies", Service: "`varve service apply` takes the services"}
+	remedy := cmp.Or(remedies[p.sibling], "varve does not apply such objects")
+	if p.applied {
+		remedy = "`varve apply` also takes Namespaces, Nodes and ServiceExports"
+	}
 	return &Error{
 		Path:    PassedOverPath,
 		Problem: fmt.Sprintf("passed over %d %s (%s)", p.total, noun, phrase.List(counts, 20)),
-		Remedy:  cmp.Or(remedies[p.sibling], "varve does not apply such objects"),
+		Remedy:  remedy,
 	}
 }
 

@@ -7944,6 +7944,7 @@ type SnapshotStaged struct {
 	Digest []byte `protobuf:"bytes,5,opt,name=digest,proto3" json:"digest,omitempty"`
 	// For ObjectsRestored, in place of namespaces and policies. The digest then covers these.
 	Objects       []*Object `protobuf:"bytes,6,rep,name=objects,proto3" json:"objects,omitempty"`
+	Set           string    `protobuf:"bytes,7,opt,name=set,proto3" json:"set,omitempty"` // only for an apply: as in Applied
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8020,8 +8021,15 @@ func (x *SnapshotStaged) GetObjects() []*Object {
 	return nil
 }
 
+func (x *SnapshotStaged) GetSet() string {
+	if x != nil {
+		return x.Set
+	}
+	return ""
+}
+
 // ObjectsRestored sets and deletes objects that people have applied: all of them in one step,
-// or none. It is a restore or a revert. Other objects stay.
+// or none. It is a restore, a revert, or an apply of manifests. Other objects stay.
 type ObjectsRestored struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Restore string                 `protobuf:"bytes,1,opt,name=restore,proto3" json:"restore,omitempty"` // as in SnapshotStaged
@@ -8031,8 +8039,10 @@ type ObjectsRestored struct {
 	Objects []*Object       `protobuf:"bytes,4,rep,name=objects,proto3" json:"objects,omitempty"`
 	Source  *SnapshotSource `protobuf:"bytes,5,opt,name=source,proto3" json:"source,omitempty"` // the state that the objects come from
 	// For a revert: it undoes the events after source.revision, up to this one.
-	Reverts       uint64 `protobuf:"varint,6,opt,name=reverts,proto3" json:"reverts,omitempty"`
-	OtherLog      bool   `protobuf:"varint,7,opt,name=other_log,json=otherLog,proto3" json:"other_log,omitempty"` // the source is a state of another log
+	Reverts  uint64 `protobuf:"varint,6,opt,name=reverts,proto3" json:"reverts,omitempty"`
+	OtherLog bool   `protobuf:"varint,7,opt,name=other_log,json=otherLog,proto3" json:"other_log,omitempty"` // the source is a state of another log
+	// For an apply. Its objects come from manifests, and source is the state with which these were compared.
+	Applied       *Applied `protobuf:"bytes,8,opt,name=applied,proto3" json:"applied,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8116,6 +8126,74 @@ func (x *ObjectsRestored) GetOtherLog() bool {
 	return false
 }
 
+func (x *ObjectsRestored) GetApplied() *Applied {
+	if x != nil {
+		return x.Applied
+	}
+	return nil
+}
+
+// Applied says which manifests `varve apply` has applied.
+type Applied struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Set           string                 `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
+	Commit        string                 `protobuf:"bytes,2,opt,name=commit,proto3" json:"commit,omitempty"`            // of git, as the client names it: 7 to 64 hexadecimal digits, or empty
+	Uncommitted   bool                   `protobuf:"varint,3,opt,name=uncommitted,proto3" json:"uncommitted,omitempty"` // the files differ from that commit
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Applied) Reset() {
+	*x = Applied{}
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Applied) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Applied) ProtoMessage() {}
+
+func (x *Applied) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Applied.ProtoReflect.Descriptor instead.
+func (*Applied) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *Applied) GetSet() string {
+	if x != nil {
+		return x.Set
+	}
+	return ""
+}
+
+func (x *Applied) GetCommit() string {
+	if x != nil {
+		return x.Commit
+	}
+	return ""
+}
+
+func (x *Applied) GetUncommitted() bool {
+	if x != nil {
+		return x.Uncommitted
+	}
+	return false
+}
+
 // Object is what people have applied of one row of the state.
 type Object struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -8142,14 +8220,16 @@ type Object struct {
 	CreatedRevision uint64 `protobuf:"varint,33,opt,name=created_revision,json=createdRevision,proto3" json:"created_revision,omitempty"`
 	// The services that have one of this service's cluster IPs or frontends too, as NAMESPACE/NAME.
 	// The event is rejected if any other service has one.
-	SharesWith    []string `protobuf:"bytes,34,rep,name=shares_with,json=sharesWith,proto3" json:"shares_with,omitempty"`
+	SharesWith []string `protobuf:"bytes,34,rep,name=shares_with,json=sharesWith,proto3" json:"shares_with,omitempty"`
+	// The sets that have the object, sorted. They count as a part of its value.
+	Sets          []string `protobuf:"bytes,35,rep,name=sets,proto3" json:"sets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Object) Reset() {
 	*x = Object{}
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8161,7 +8241,7 @@ func (x *Object) String() string {
 func (*Object) ProtoMessage() {}
 
 func (x *Object) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8174,7 +8254,7 @@ func (x *Object) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Object.ProtoReflect.Descriptor instead.
 func (*Object) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Object) GetKind() string {
@@ -8300,6 +8380,13 @@ func (x *Object) GetSharesWith() []string {
 	return nil
 }
 
+func (x *Object) GetSets() []string {
+	if x != nil {
+		return x.Sets
+	}
+	return nil
+}
+
 type isObject_Value interface {
 	isObject_Value()
 }
@@ -8369,7 +8456,7 @@ type ServiceObject struct {
 
 func (x *ServiceObject) Reset() {
 	*x = ServiceObject{}
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8381,7 +8468,7 @@ func (x *ServiceObject) String() string {
 func (*ServiceObject) ProtoMessage() {}
 
 func (x *ServiceObject) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8394,7 +8481,7 @@ func (x *ServiceObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceObject.ProtoReflect.Descriptor instead.
 func (*ServiceObject) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ServiceObject) GetSet() *ServiceSet {
@@ -8428,7 +8515,7 @@ type SnapshotRestored struct {
 
 func (x *SnapshotRestored) Reset() {
 	*x = SnapshotRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8440,7 +8527,7 @@ func (x *SnapshotRestored) String() string {
 func (*SnapshotRestored) ProtoMessage() {}
 
 func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8453,7 +8540,7 @@ func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRestored.ProtoReflect.Descriptor instead.
 func (*SnapshotRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SnapshotRestored) GetRestore() string {
@@ -8497,7 +8584,7 @@ type SnapshotSource struct {
 
 func (x *SnapshotSource) Reset() {
 	*x = SnapshotSource{}
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8509,7 +8596,7 @@ func (x *SnapshotSource) String() string {
 func (*SnapshotSource) ProtoMessage() {}
 
 func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8522,7 +8609,7 @@ func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSource.ProtoReflect.Descriptor instead.
 func (*SnapshotSource) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SnapshotSource) GetRevision() uint64 {
@@ -8564,7 +8651,7 @@ type SnapshotAbandoned struct {
 
 func (x *SnapshotAbandoned) Reset() {
 	*x = SnapshotAbandoned{}
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8576,7 +8663,7 @@ func (x *SnapshotAbandoned) String() string {
 func (*SnapshotAbandoned) ProtoMessage() {}
 
 func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8589,7 +8676,7 @@ func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAbandoned.ProtoReflect.Descriptor instead.
 func (*SnapshotAbandoned) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SnapshotAbandoned) GetRestore() string {
@@ -8623,7 +8710,7 @@ type BackupRestored struct {
 
 func (x *BackupRestored) Reset() {
 	*x = BackupRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8635,7 +8722,7 @@ func (x *BackupRestored) String() string {
 func (*BackupRestored) ProtoMessage() {}
 
 func (x *BackupRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8648,7 +8735,7 @@ func (x *BackupRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRestored.ProtoReflect.Descriptor instead.
 func (*BackupRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *BackupRestored) GetNode() string {
@@ -8703,7 +8790,7 @@ type ClusterRecovered struct {
 
 func (x *ClusterRecovered) Reset() {
 	*x = ClusterRecovered{}
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8715,7 +8802,7 @@ func (x *ClusterRecovered) String() string {
 func (*ClusterRecovered) ProtoMessage() {}
 
 func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8728,7 +8815,7 @@ func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecovered.ProtoReflect.Descriptor instead.
 func (*ClusterRecovered) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ClusterRecovered) GetEpoch() uint64 {
@@ -8799,7 +8886,7 @@ type Head struct {
 
 func (x *Head) Reset() {
 	*x = Head{}
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8811,7 +8898,7 @@ func (x *Head) String() string {
 func (*Head) ProtoMessage() {}
 
 func (x *Head) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8824,7 +8911,7 @@ func (x *Head) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Head.ProtoReflect.Descriptor instead.
 func (*Head) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Head) GetCluster() string {
@@ -8908,7 +8995,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8920,7 +9007,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8933,7 +9020,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SignedHead) GetHead() []byte {
@@ -8963,7 +9050,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8975,7 +9062,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8988,7 +9075,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SessionOpened) GetClient() string {
@@ -9021,7 +9108,7 @@ type CredentialIssued struct {
 
 func (x *CredentialIssued) Reset() {
 	*x = CredentialIssued{}
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9033,7 +9120,7 @@ func (x *CredentialIssued) String() string {
 func (*CredentialIssued) ProtoMessage() {}
 
 func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9046,7 +9133,7 @@ func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialIssued.ProtoReflect.Descriptor instead.
 func (*CredentialIssued) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CredentialIssued) GetId() string {
@@ -9122,7 +9209,7 @@ type CredentialRevoked struct {
 
 func (x *CredentialRevoked) Reset() {
 	*x = CredentialRevoked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9134,7 +9221,7 @@ func (x *CredentialRevoked) String() string {
 func (*CredentialRevoked) ProtoMessage() {}
 
 func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9147,7 +9234,7 @@ func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRevoked.ProtoReflect.Descriptor instead.
 func (*CredentialRevoked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *CredentialRevoked) GetId() string {
@@ -9169,7 +9256,7 @@ type CaRotated struct {
 
 func (x *CaRotated) Reset() {
 	*x = CaRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9181,7 +9268,7 @@ func (x *CaRotated) String() string {
 func (*CaRotated) ProtoMessage() {}
 
 func (x *CaRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9194,7 +9281,7 @@ func (x *CaRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRotated.ProtoReflect.Descriptor instead.
 func (*CaRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *CaRotated) GetOldCertificate() []byte {
@@ -9222,7 +9309,7 @@ type CaRetired struct {
 
 func (x *CaRetired) Reset() {
 	*x = CaRetired{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9234,7 +9321,7 @@ func (x *CaRetired) String() string {
 func (*CaRetired) ProtoMessage() {}
 
 func (x *CaRetired) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9247,7 +9334,7 @@ func (x *CaRetired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRetired.ProtoReflect.Descriptor instead.
 func (*CaRetired) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CaRetired) GetRotation() uint64 {
@@ -9276,7 +9363,7 @@ type TimeSetBack struct {
 
 func (x *TimeSetBack) Reset() {
 	*x = TimeSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9288,7 +9375,7 @@ func (x *TimeSetBack) String() string {
 func (*TimeSetBack) ProtoMessage() {}
 
 func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9301,7 +9388,7 @@ func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSetBack.ProtoReflect.Descriptor instead.
 func (*TimeSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *TimeSetBack) GetFirst() uint64 {
@@ -9332,7 +9419,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9344,7 +9431,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9357,7 +9444,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Note) GetStream() string {
@@ -9398,7 +9485,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9410,7 +9497,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9423,7 +9510,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -9534,7 +9621,7 @@ type SnapshotUpgrade struct {
 
 func (x *SnapshotUpgrade) Reset() {
 	*x = SnapshotUpgrade{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9546,7 +9633,7 @@ func (x *SnapshotUpgrade) String() string {
 func (*SnapshotUpgrade) ProtoMessage() {}
 
 func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9559,7 +9646,7 @@ func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotUpgrade.ProtoReflect.Descriptor instead.
 func (*SnapshotUpgrade) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *SnapshotUpgrade) GetFinished() *UpgradeFinished {
@@ -9587,7 +9674,7 @@ type SnapshotForgotten struct {
 
 func (x *SnapshotForgotten) Reset() {
 	*x = SnapshotForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9599,7 +9686,7 @@ func (x *SnapshotForgotten) String() string {
 func (*SnapshotForgotten) ProtoMessage() {}
 
 func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9612,7 +9699,7 @@ func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotForgotten.ProtoReflect.Descriptor instead.
 func (*SnapshotForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *SnapshotForgotten) GetRevision() uint64 {
@@ -9641,7 +9728,7 @@ type SnapshotRotation struct {
 
 func (x *SnapshotRotation) Reset() {
 	*x = SnapshotRotation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9653,7 +9740,7 @@ func (x *SnapshotRotation) String() string {
 func (*SnapshotRotation) ProtoMessage() {}
 
 func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9666,7 +9753,7 @@ func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRotation.ProtoReflect.Descriptor instead.
 func (*SnapshotRotation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotRotation) GetRotated() *CaRotated {
@@ -9701,7 +9788,7 @@ type SnapshotRecovery struct {
 
 func (x *SnapshotRecovery) Reset() {
 	*x = SnapshotRecovery{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9713,7 +9800,7 @@ func (x *SnapshotRecovery) String() string {
 func (*SnapshotRecovery) ProtoMessage() {}
 
 func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9726,7 +9813,7 @@ func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
 func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotRecovery) GetEpoch() uint64 {
@@ -9757,7 +9844,7 @@ type SnapshotSetBack struct {
 
 func (x *SnapshotSetBack) Reset() {
 	*x = SnapshotSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9769,7 +9856,7 @@ func (x *SnapshotSetBack) String() string {
 func (*SnapshotSetBack) ProtoMessage() {}
 
 func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9782,7 +9869,7 @@ func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSetBack.ProtoReflect.Descriptor instead.
 func (*SnapshotSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotSetBack) GetRevision() uint64 {
@@ -9823,7 +9910,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9835,7 +9922,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9848,7 +9935,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -9893,6 +9980,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_Edge
 	//	*SnapshotRecord_Announcer
 	//	*SnapshotRecord_Condition
+	//	*SnapshotRecord_Member
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9900,7 +9988,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9912,7 +10000,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9925,7 +10013,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -10151,6 +10239,15 @@ func (x *SnapshotRecord) GetCondition() *SnapshotCondition {
 	return nil
 }
 
+func (x *SnapshotRecord) GetMember() *SnapshotMember {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Member); ok {
+			return x.Member
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -10251,6 +10348,10 @@ type SnapshotRecord_Condition struct {
 	Condition *SnapshotCondition `protobuf:"bytes,57,opt,name=condition,proto3,oneof"`
 }
 
+type SnapshotRecord_Member struct {
+	Member *SnapshotMember `protobuf:"bytes,58,opt,name=member,proto3,oneof"`
+}
+
 func (*SnapshotRecord_Namespace) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Node) isSnapshotRecord_Record() {}
@@ -10299,6 +10400,61 @@ func (*SnapshotRecord_Announcer) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Condition) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_Member) isSnapshotRecord_Record() {}
+
+// SnapshotMember says in which sets an object is.
+type SnapshotMember struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stream        string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Sets          []string               `protobuf:"bytes,2,rep,name=sets,proto3" json:"sets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotMember) Reset() {
+	*x = SnapshotMember{}
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotMember) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotMember) ProtoMessage() {}
+
+func (x *SnapshotMember) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotMember.ProtoReflect.Descriptor instead.
+func (*SnapshotMember) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+}
+
+func (x *SnapshotMember) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *SnapshotMember) GetSets() []string {
+	if x != nil {
+		return x.Sets
+	}
+	return nil
+}
+
 type SnapshotNamespace struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Set           *NamespaceSet          `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
@@ -10309,7 +10465,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10321,7 +10477,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10334,7 +10490,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -10369,7 +10525,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10381,7 +10537,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10394,7 +10550,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -10477,7 +10633,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10489,7 +10645,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10502,7 +10658,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -10532,7 +10688,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10544,7 +10700,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10557,7 +10713,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -10610,7 +10766,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10622,7 +10778,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10635,7 +10791,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -10701,7 +10857,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10713,7 +10869,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10726,7 +10882,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -10775,7 +10931,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10787,7 +10943,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10800,7 +10956,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -10835,7 +10991,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10847,7 +11003,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10860,7 +11016,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -10897,7 +11053,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10909,7 +11065,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10922,7 +11078,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -10973,7 +11129,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10985,7 +11141,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10998,7 +11154,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -11040,7 +11196,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11052,7 +11208,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11065,7 +11221,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -11101,7 +11257,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11113,7 +11269,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11126,7 +11282,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -11163,7 +11319,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11175,7 +11331,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11188,7 +11344,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -11232,7 +11388,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11244,7 +11400,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11257,7 +11413,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -11298,7 +11454,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11310,7 +11466,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11323,7 +11479,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -11350,7 +11506,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11362,7 +11518,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11375,7 +11531,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -11402,7 +11558,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11414,7 +11570,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11427,7 +11583,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -11456,7 +11612,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11468,7 +11624,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11481,7 +11637,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -11525,7 +11681,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11537,7 +11693,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11550,7 +11706,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -11598,7 +11754,7 @@ type SnapshotBackend struct {
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11610,7 +11766,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11623,7 +11779,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -11697,7 +11853,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11709,7 +11865,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11722,7 +11878,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -11774,7 +11930,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11786,7 +11942,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11799,7 +11955,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -11855,7 +12011,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11867,7 +12023,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11880,7 +12036,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -11923,7 +12079,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11935,7 +12091,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11948,7 +12104,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -12017,7 +12173,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12029,7 +12185,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12042,7 +12198,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -12069,7 +12225,7 @@ type EdgeRef struct {
 
 func (x *EdgeRef) Reset() {
 	*x = EdgeRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12081,7 +12237,7 @@ func (x *EdgeRef) String() string {
 func (*EdgeRef) ProtoMessage() {}
 
 func (x *EdgeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12094,7 +12250,7 @@ func (x *EdgeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRef.ProtoReflect.Descriptor instead.
 func (*EdgeRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *EdgeRef) GetKind() EdgeKind {
@@ -12132,7 +12288,7 @@ type EdgeSet struct {
 
 func (x *EdgeSet) Reset() {
 	*x = EdgeSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12144,7 +12300,7 @@ func (x *EdgeSet) String() string {
 func (*EdgeSet) ProtoMessage() {}
 
 func (x *EdgeSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12157,7 +12313,7 @@ func (x *EdgeSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeSet.ProtoReflect.Descriptor instead.
 func (*EdgeSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *EdgeSet) GetRef() *EdgeRef {
@@ -12233,7 +12389,7 @@ type EdgeDeleted struct {
 
 func (x *EdgeDeleted) Reset() {
 	*x = EdgeDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12245,7 +12401,7 @@ func (x *EdgeDeleted) String() string {
 func (*EdgeDeleted) ProtoMessage() {}
 
 func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12258,7 +12414,7 @@ func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDeleted.ProtoReflect.Descriptor instead.
 func (*EdgeDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *EdgeDeleted) GetRef() *EdgeRef {
@@ -12280,7 +12436,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12292,7 +12448,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12305,7 +12461,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *AddressPool) GetBlocks() []*AddressBlock {
@@ -12348,7 +12504,7 @@ type AddressBlock struct {
 
 func (x *AddressBlock) Reset() {
 	*x = AddressBlock{}
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12360,7 +12516,7 @@ func (x *AddressBlock) String() string {
 func (*AddressBlock) ProtoMessage() {}
 
 func (x *AddressBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12373,7 +12529,7 @@ func (x *AddressBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressBlock.ProtoReflect.Descriptor instead.
 func (*AddressBlock) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *AddressBlock) GetCidr() string {
@@ -12410,7 +12566,7 @@ type L2Policy struct {
 
 func (x *L2Policy) Reset() {
 	*x = L2Policy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12422,7 +12578,7 @@ func (x *L2Policy) String() string {
 func (*L2Policy) ProtoMessage() {}
 
 func (x *L2Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12435,7 +12591,7 @@ func (x *L2Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use L2Policy.ProtoReflect.Descriptor instead.
 func (*L2Policy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *L2Policy) GetServiceSelector() *Selector {
@@ -12483,7 +12639,7 @@ type BgpCluster struct {
 
 func (x *BgpCluster) Reset() {
 	*x = BgpCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12495,7 +12651,7 @@ func (x *BgpCluster) String() string {
 func (*BgpCluster) ProtoMessage() {}
 
 func (x *BgpCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12508,7 +12664,7 @@ func (x *BgpCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCluster.ProtoReflect.Descriptor instead.
 func (*BgpCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *BgpCluster) GetNodeSelector() *Selector {
@@ -12537,7 +12693,7 @@ type BgpInstance struct {
 
 func (x *BgpInstance) Reset() {
 	*x = BgpInstance{}
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12549,7 +12705,7 @@ func (x *BgpInstance) String() string {
 func (*BgpInstance) ProtoMessage() {}
 
 func (x *BgpInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12562,7 +12718,7 @@ func (x *BgpInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstance.ProtoReflect.Descriptor instead.
 func (*BgpInstance) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *BgpInstance) GetName() string {
@@ -12607,7 +12763,7 @@ type BgpPeer struct {
 
 func (x *BgpPeer) Reset() {
 	*x = BgpPeer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12619,7 +12775,7 @@ func (x *BgpPeer) String() string {
 func (*BgpPeer) ProtoMessage() {}
 
 func (x *BgpPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12632,7 +12788,7 @@ func (x *BgpPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeer.ProtoReflect.Descriptor instead.
 func (*BgpPeer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *BgpPeer) GetName() string {
@@ -12689,7 +12845,7 @@ type BgpPeerConfig struct {
 
 func (x *BgpPeerConfig) Reset() {
 	*x = BgpPeerConfig{}
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12701,7 +12857,7 @@ func (x *BgpPeerConfig) String() string {
 func (*BgpPeerConfig) ProtoMessage() {}
 
 func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12714,7 +12870,7 @@ func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerConfig.ProtoReflect.Descriptor instead.
 func (*BgpPeerConfig) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *BgpPeerConfig) GetHoldSeconds() uint32 {
@@ -12797,7 +12953,7 @@ type BgpFamily struct {
 
 func (x *BgpFamily) Reset() {
 	*x = BgpFamily{}
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12809,7 +12965,7 @@ func (x *BgpFamily) String() string {
 func (*BgpFamily) ProtoMessage() {}
 
 func (x *BgpFamily) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12822,7 +12978,7 @@ func (x *BgpFamily) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpFamily.ProtoReflect.Descriptor instead.
 func (*BgpFamily) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *BgpFamily) GetIpv6() bool {
@@ -12850,7 +13006,7 @@ type Bfd struct {
 
 func (x *Bfd) Reset() {
 	*x = Bfd{}
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12862,7 +13018,7 @@ func (x *Bfd) String() string {
 func (*Bfd) ProtoMessage() {}
 
 func (x *Bfd) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12875,7 +13031,7 @@ func (x *Bfd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bfd.ProtoReflect.Descriptor instead.
 func (*Bfd) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *Bfd) GetTransmitMs() uint32 {
@@ -12908,7 +13064,7 @@ type BgpAdvertisements struct {
 
 func (x *BgpAdvertisements) Reset() {
 	*x = BgpAdvertisements{}
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12920,7 +13076,7 @@ func (x *BgpAdvertisements) String() string {
 func (*BgpAdvertisements) ProtoMessage() {}
 
 func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12933,7 +13089,7 @@ func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisements.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisements) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BgpAdvertisements) GetItems() []*BgpAdvertisement {
@@ -12963,7 +13119,7 @@ type BgpAdvertisement struct {
 
 func (x *BgpAdvertisement) Reset() {
 	*x = BgpAdvertisement{}
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12975,7 +13131,7 @@ func (x *BgpAdvertisement) String() string {
 func (*BgpAdvertisement) ProtoMessage() {}
 
 func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12988,7 +13144,7 @@ func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisement.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisement) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *BgpAdvertisement) GetPodCidr() bool {
@@ -13070,7 +13226,7 @@ type BgpCommunity struct {
 
 func (x *BgpCommunity) Reset() {
 	*x = BgpCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13082,7 +13238,7 @@ func (x *BgpCommunity) String() string {
 func (*BgpCommunity) ProtoMessage() {}
 
 func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13095,7 +13251,7 @@ func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCommunity.ProtoReflect.Descriptor instead.
 func (*BgpCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *BgpCommunity) GetValue() uint32 {
@@ -13116,7 +13272,7 @@ type BgpLargeCommunity struct {
 
 func (x *BgpLargeCommunity) Reset() {
 	*x = BgpLargeCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13128,7 +13284,7 @@ func (x *BgpLargeCommunity) String() string {
 func (*BgpLargeCommunity) ProtoMessage() {}
 
 func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13141,7 +13297,7 @@ func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpLargeCommunity.ProtoReflect.Descriptor instead.
 func (*BgpLargeCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *BgpLargeCommunity) GetAsn() uint32 {
@@ -13174,7 +13330,7 @@ type BgpOverride struct {
 
 func (x *BgpOverride) Reset() {
 	*x = BgpOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13186,7 +13342,7 @@ func (x *BgpOverride) String() string {
 func (*BgpOverride) ProtoMessage() {}
 
 func (x *BgpOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13199,7 +13355,7 @@ func (x *BgpOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpOverride.ProtoReflect.Descriptor instead.
 func (*BgpOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BgpOverride) GetInstances() []*BgpInstanceOverride {
@@ -13223,7 +13379,7 @@ type BgpInstanceOverride struct {
 
 func (x *BgpInstanceOverride) Reset() {
 	*x = BgpInstanceOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13235,7 +13391,7 @@ func (x *BgpInstanceOverride) String() string {
 func (*BgpInstanceOverride) ProtoMessage() {}
 
 func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13248,7 +13404,7 @@ func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstanceOverride.ProtoReflect.Descriptor instead.
 func (*BgpInstanceOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *BgpInstanceOverride) GetName() string {
@@ -13297,7 +13453,7 @@ type BgpPeerOverride struct {
 
 func (x *BgpPeerOverride) Reset() {
 	*x = BgpPeerOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13309,7 +13465,7 @@ func (x *BgpPeerOverride) String() string {
 func (*BgpPeerOverride) ProtoMessage() {}
 
 func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13322,7 +13478,7 @@ func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerOverride.ProtoReflect.Descriptor instead.
 func (*BgpPeerOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *BgpPeerOverride) GetName() string {
@@ -13357,7 +13513,7 @@ type AddressesMoved struct {
 
 func (x *AddressesMoved) Reset() {
 	*x = AddressesMoved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13369,7 +13525,7 @@ func (x *AddressesMoved) String() string {
 func (*AddressesMoved) ProtoMessage() {}
 
 func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13382,7 +13538,7 @@ func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressesMoved.ProtoReflect.Descriptor instead.
 func (*AddressesMoved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *AddressesMoved) GetMoves() []*AddressMove {
@@ -13403,7 +13559,7 @@ type AddressMove struct {
 
 func (x *AddressMove) Reset() {
 	*x = AddressMove{}
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13415,7 +13571,7 @@ func (x *AddressMove) String() string {
 func (*AddressMove) ProtoMessage() {}
 
 func (x *AddressMove) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13428,7 +13584,7 @@ func (x *AddressMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressMove.ProtoReflect.Descriptor instead.
 func (*AddressMove) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *AddressMove) GetAddresses() [][]byte {
@@ -13466,7 +13622,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13478,7 +13634,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13491,7 +13647,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *Allocation) GetReported() [][]byte {
@@ -13541,7 +13697,7 @@ type AllocatedAddress struct {
 
 func (x *AllocatedAddress) Reset() {
 	*x = AllocatedAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13553,7 +13709,7 @@ func (x *AllocatedAddress) String() string {
 func (*AllocatedAddress) ProtoMessage() {}
 
 func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13566,7 +13722,7 @@ func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocatedAddress.ProtoReflect.Descriptor instead.
 func (*AllocatedAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *AllocatedAddress) GetAddress() []byte {
@@ -13608,7 +13764,7 @@ type SnapshotEdge struct {
 
 func (x *SnapshotEdge) Reset() {
 	*x = SnapshotEdge{}
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13620,7 +13776,7 @@ func (x *SnapshotEdge) String() string {
 func (*SnapshotEdge) ProtoMessage() {}
 
 func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13633,7 +13789,7 @@ func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEdge.ProtoReflect.Descriptor instead.
 func (*SnapshotEdge) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *SnapshotEdge) GetSet() *EdgeSet {
@@ -13667,7 +13823,7 @@ type SnapshotCondition struct {
 
 func (x *SnapshotCondition) Reset() {
 	*x = SnapshotCondition{}
-	mi := &file_log_eventpb_event_proto_msgTypes[158]
+	mi := &file_log_eventpb_event_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13679,7 +13835,7 @@ func (x *SnapshotCondition) String() string {
 func (*SnapshotCondition) ProtoMessage() {}
 
 func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[158]
+	mi := &file_log_eventpb_event_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13692,7 +13848,7 @@ func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCondition.ProtoReflect.Descriptor instead.
 func (*SnapshotCondition) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *SnapshotCondition) GetAssessed() *NodeAssessed {
@@ -13723,7 +13879,7 @@ type SnapshotAnnouncer struct {
 
 func (x *SnapshotAnnouncer) Reset() {
 	*x = SnapshotAnnouncer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[159]
+	mi := &file_log_eventpb_event_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13735,7 +13891,7 @@ func (x *SnapshotAnnouncer) String() string {
 func (*SnapshotAnnouncer) ProtoMessage() {}
 
 func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[159]
+	mi := &file_log_eventpb_event_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13748,7 +13904,7 @@ func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnnouncer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnnouncer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *SnapshotAnnouncer) GetAddress() []byte {
@@ -14432,7 +14588,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0eNodeRangeAdded\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
 	"\rendpoint_cidr\x18\x02 \x01(\tR\fendpointCidr\x12\x12\n" +
-	"\x04ipv6\x18\x03 \x01(\bR\x04ipv6\"\xfd\x01\n" +
+	"\x04ipv6\x18\x03 \x01(\bR\x04ipv6\"\x8f\x02\n" +
 	"\x0eSnapshotStaged\x12\x18\n" +
 	"\arestore\x18\x01 \x01(\tR\arestore\x12\x12\n" +
 	"\x04part\x18\x02 \x01(\rR\x04part\x12<\n" +
@@ -14441,7 +14597,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"namespaces\x125\n" +
 	"\bpolicies\x18\x04 \x03(\v2\x19.varve.event.v1.PolicySetR\bpolicies\x12\x16\n" +
 	"\x06digest\x18\x05 \x01(\fR\x06digest\x120\n" +
-	"\aobjects\x18\x06 \x03(\v2\x16.varve.event.v1.ObjectR\aobjects\"\xfa\x01\n" +
+	"\aobjects\x18\x06 \x03(\v2\x16.varve.event.v1.ObjectR\aobjects\x12\x10\n" +
+	"\x03set\x18\a \x01(\tR\x03set\"\xad\x02\n" +
 	"\x0fObjectsRestored\x12\x18\n" +
 	"\arestore\x18\x01 \x01(\tR\arestore\x12\x14\n" +
 	"\x05parts\x18\x02 \x01(\rR\x05parts\x12\x16\n" +
@@ -14449,7 +14606,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\aobjects\x18\x04 \x03(\v2\x16.varve.event.v1.ObjectR\aobjects\x126\n" +
 	"\x06source\x18\x05 \x01(\v2\x1e.varve.event.v1.SnapshotSourceR\x06source\x12\x18\n" +
 	"\areverts\x18\x06 \x01(\x04R\areverts\x12\x1b\n" +
-	"\tother_log\x18\a \x01(\bR\botherLog\"\xbc\x05\n" +
+	"\tother_log\x18\a \x01(\bR\botherLog\x121\n" +
+	"\aapplied\x18\b \x01(\v2\x17.varve.event.v1.AppliedR\aapplied\"U\n" +
+	"\aApplied\x12\x10\n" +
+	"\x03set\x18\x01 \x01(\tR\x03set\x12\x16\n" +
+	"\x06commit\x18\x02 \x01(\tR\x06commit\x12 \n" +
+	"\vuncommitted\x18\x03 \x01(\bR\vuncommitted\"\xd0\x05\n" +
 	"\x06Object\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12<\n" +
@@ -14467,7 +14629,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\breplaces\x18  \x01(\fR\breplaces\x12)\n" +
 	"\x10created_revision\x18! \x01(\x04R\x0fcreatedRevision\x12\x1f\n" +
 	"\vshares_with\x18\" \x03(\tR\n" +
-	"sharesWithB\a\n" +
+	"sharesWith\x12\x12\n" +
+	"\x04sets\x18# \x03(\tR\x04setsB\a\n" +
 	"\x05value\"y\n" +
 	"\rServiceObject\x12,\n" +
 	"\x03set\x18\x01 \x01(\v2\x1a.varve.event.v1.ServiceSetR\x03set\x12:\n" +
@@ -14583,7 +14746,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"lastUnixNs\"H\n" +
 	"\x12SnapshotCorrection\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xd6\v\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x90\f\n" +
 	"\x0eSnapshotRecord\x12A\n" +
 	"\tnamespace\x18\x01 \x01(\v2!.varve.event.v1.SnapshotNamespaceH\x00R\tnamespace\x122\n" +
 	"\x04node\x18\x02 \x01(\v2\x1c.varve.event.v1.SnapshotNodeH\x00R\x04node\x12>\n" +
@@ -14611,8 +14774,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x05group\x186 \x01(\v2\x1d.varve.event.v1.SnapshotGroupH\x00R\x05group\x122\n" +
 	"\x04edge\x187 \x01(\v2\x1c.varve.event.v1.SnapshotEdgeH\x00R\x04edge\x12A\n" +
 	"\tannouncer\x188 \x01(\v2!.varve.event.v1.SnapshotAnnouncerH\x00R\tannouncer\x12A\n" +
-	"\tcondition\x189 \x01(\v2!.varve.event.v1.SnapshotConditionH\x00R\tconditionB\b\n" +
-	"\x06record\"_\n" +
+	"\tcondition\x189 \x01(\v2!.varve.event.v1.SnapshotConditionH\x00R\tcondition\x128\n" +
+	"\x06member\x18: \x01(\v2\x1e.varve.event.v1.SnapshotMemberH\x00R\x06memberB\b\n" +
+	"\x06record\"<\n" +
+	"\x0eSnapshotMember\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x12\n" +
+	"\x04sets\x18\x02 \x03(\tR\x04sets\"_\n" +
 	"\x11SnapshotNamespace\x12.\n" +
 	"\x03set\x18\x01 \x01(\v2\x1c.varve.event.v1.NamespaceSetR\x03set\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\x98\x04\n" +
@@ -14972,7 +15139,7 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 }
 
 var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 171)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 173)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -15070,92 +15237,94 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(*NodeRangeAdded)(nil),         // 93: varve.event.v1.NodeRangeAdded
 	(*SnapshotStaged)(nil),         // 94: varve.event.v1.SnapshotStaged
 	(*ObjectsRestored)(nil),        // 95: varve.event.v1.ObjectsRestored
-	(*Object)(nil),                 // 96: varve.event.v1.Object
-	(*ServiceObject)(nil),          // 97: varve.event.v1.ServiceObject
-	(*SnapshotRestored)(nil),       // 98: varve.event.v1.SnapshotRestored
-	(*SnapshotSource)(nil),         // 99: varve.event.v1.SnapshotSource
-	(*SnapshotAbandoned)(nil),      // 100: varve.event.v1.SnapshotAbandoned
-	(*BackupRestored)(nil),         // 101: varve.event.v1.BackupRestored
-	(*ClusterRecovered)(nil),       // 102: varve.event.v1.ClusterRecovered
-	(*Head)(nil),                   // 103: varve.event.v1.Head
-	(*SignedHead)(nil),             // 104: varve.event.v1.SignedHead
-	(*SessionOpened)(nil),          // 105: varve.event.v1.SessionOpened
-	(*CredentialIssued)(nil),       // 106: varve.event.v1.CredentialIssued
-	(*CredentialRevoked)(nil),      // 107: varve.event.v1.CredentialRevoked
-	(*CaRotated)(nil),              // 108: varve.event.v1.CaRotated
-	(*CaRetired)(nil),              // 109: varve.event.v1.CaRetired
-	(*TimeSetBack)(nil),            // 110: varve.event.v1.TimeSetBack
-	(*Note)(nil),                   // 111: varve.event.v1.Note
-	(*SnapshotHeader)(nil),         // 112: varve.event.v1.SnapshotHeader
-	(*SnapshotUpgrade)(nil),        // 113: varve.event.v1.SnapshotUpgrade
-	(*SnapshotForgotten)(nil),      // 114: varve.event.v1.SnapshotForgotten
-	(*SnapshotRotation)(nil),       // 115: varve.event.v1.SnapshotRotation
-	(*SnapshotRecovery)(nil),       // 116: varve.event.v1.SnapshotRecovery
-	(*SnapshotSetBack)(nil),        // 117: varve.event.v1.SnapshotSetBack
-	(*SnapshotCorrection)(nil),     // 118: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 119: varve.event.v1.SnapshotRecord
-	(*SnapshotNamespace)(nil),      // 120: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 121: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 122: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 123: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 124: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 125: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 126: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 127: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 128: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 129: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 130: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 131: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 132: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 133: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 134: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 135: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 136: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 137: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 138: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 139: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 140: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 141: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 142: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 143: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 144: varve.event.v1.SnapshotGroup
-	(*EdgeRef)(nil),                // 145: varve.event.v1.EdgeRef
-	(*EdgeSet)(nil),                // 146: varve.event.v1.EdgeSet
-	(*EdgeDeleted)(nil),            // 147: varve.event.v1.EdgeDeleted
-	(*AddressPool)(nil),            // 148: varve.event.v1.AddressPool
-	(*AddressBlock)(nil),           // 149: varve.event.v1.AddressBlock
-	(*L2Policy)(nil),               // 150: varve.event.v1.L2Policy
-	(*BgpCluster)(nil),             // 151: varve.event.v1.BgpCluster
-	(*BgpInstance)(nil),            // 152: varve.event.v1.BgpInstance
-	(*BgpPeer)(nil),                // 153: varve.event.v1.BgpPeer
-	(*BgpPeerConfig)(nil),          // 154: varve.event.v1.BgpPeerConfig
-	(*BgpFamily)(nil),              // 155: varve.event.v1.BgpFamily
-	(*Bfd)(nil),                    // 156: varve.event.v1.Bfd
-	(*BgpAdvertisements)(nil),      // 157: varve.event.v1.BgpAdvertisements
-	(*BgpAdvertisement)(nil),       // 158: varve.event.v1.BgpAdvertisement
-	(*BgpCommunity)(nil),           // 159: varve.event.v1.BgpCommunity
-	(*BgpLargeCommunity)(nil),      // 160: varve.event.v1.BgpLargeCommunity
-	(*BgpOverride)(nil),            // 161: varve.event.v1.BgpOverride
-	(*BgpInstanceOverride)(nil),    // 162: varve.event.v1.BgpInstanceOverride
-	(*BgpPeerOverride)(nil),        // 163: varve.event.v1.BgpPeerOverride
-	(*AddressesMoved)(nil),         // 164: varve.event.v1.AddressesMoved
-	(*AddressMove)(nil),            // 165: varve.event.v1.AddressMove
-	(*Allocation)(nil),             // 166: varve.event.v1.Allocation
-	(*AllocatedAddress)(nil),       // 167: varve.event.v1.AllocatedAddress
-	(*SnapshotEdge)(nil),           // 168: varve.event.v1.SnapshotEdge
-	(*SnapshotCondition)(nil),      // 169: varve.event.v1.SnapshotCondition
-	(*SnapshotAnnouncer)(nil),      // 170: varve.event.v1.SnapshotAnnouncer
-	nil,                            // 171: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 172: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 173: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 174: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 175: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 176: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 177: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 178: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 179: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 180: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	nil,                            // 181: varve.event.v1.EdgeSet.LabelsEntry
+	(*Applied)(nil),                // 96: varve.event.v1.Applied
+	(*Object)(nil),                 // 97: varve.event.v1.Object
+	(*ServiceObject)(nil),          // 98: varve.event.v1.ServiceObject
+	(*SnapshotRestored)(nil),       // 99: varve.event.v1.SnapshotRestored
+	(*SnapshotSource)(nil),         // 100: varve.event.v1.SnapshotSource
+	(*SnapshotAbandoned)(nil),      // 101: varve.event.v1.SnapshotAbandoned
+	(*BackupRestored)(nil),         // 102: varve.event.v1.BackupRestored
+	(*ClusterRecovered)(nil),       // 103: varve.event.v1.ClusterRecovered
+	(*Head)(nil),                   // 104: varve.event.v1.Head
+	(*SignedHead)(nil),             // 105: varve.event.v1.SignedHead
+	(*SessionOpened)(nil),          // 106: varve.event.v1.SessionOpened
+	(*CredentialIssued)(nil),       // 107: varve.event.v1.CredentialIssued
+	(*CredentialRevoked)(nil),      // 108: varve.event.v1.CredentialRevoked
+	(*CaRotated)(nil),              // 109: varve.event.v1.CaRotated
+	(*CaRetired)(nil),              // 110: varve.event.v1.CaRetired
+	(*TimeSetBack)(nil),            // 111: varve.event.v1.TimeSetBack
+	(*Note)(nil),                   // 112: varve.event.v1.Note
+	(*SnapshotHeader)(nil),         // 113: varve.event.v1.SnapshotHeader
+	(*SnapshotUpgrade)(nil),        // 114: varve.event.v1.SnapshotUpgrade
+	(*SnapshotForgotten)(nil),      // 115: varve.event.v1.SnapshotForgotten
+	(*SnapshotRotation)(nil),       // 116: varve.event.v1.SnapshotRotation
+	(*SnapshotRecovery)(nil),       // 117: varve.event.v1.SnapshotRecovery
+	(*SnapshotSetBack)(nil),        // 118: varve.event.v1.SnapshotSetBack
+	(*SnapshotCorrection)(nil),     // 119: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 120: varve.event.v1.SnapshotRecord
+	(*SnapshotMember)(nil),         // 121: varve.event.v1.SnapshotMember
+	(*SnapshotNamespace)(nil),      // 122: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 123: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 124: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 125: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 126: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 127: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 128: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 129: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 130: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 131: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 132: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 133: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 134: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 135: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 136: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 137: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 138: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 139: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 140: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 141: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 142: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 143: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 144: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 145: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 146: varve.event.v1.SnapshotGroup
+	(*EdgeRef)(nil),                // 147: varve.event.v1.EdgeRef
+	(*EdgeSet)(nil),                // 148: varve.event.v1.EdgeSet
+	(*EdgeDeleted)(nil),            // 149: varve.event.v1.EdgeDeleted
+	(*AddressPool)(nil),            // 150: varve.event.v1.AddressPool
+	(*AddressBlock)(nil),           // 151: varve.event.v1.AddressBlock
+	(*L2Policy)(nil),               // 152: varve.event.v1.L2Policy
+	(*BgpCluster)(nil),             // 153: varve.event.v1.BgpCluster
+	(*BgpInstance)(nil),            // 154: varve.event.v1.BgpInstance
+	(*BgpPeer)(nil),                // 155: varve.event.v1.BgpPeer
+	(*BgpPeerConfig)(nil),          // 156: varve.event.v1.BgpPeerConfig
+	(*BgpFamily)(nil),              // 157: varve.event.v1.BgpFamily
+	(*Bfd)(nil),                    // 158: varve.event.v1.Bfd
+	(*BgpAdvertisements)(nil),      // 159: varve.event.v1.BgpAdvertisements
+	(*BgpAdvertisement)(nil),       // 160: varve.event.v1.BgpAdvertisement
+	(*BgpCommunity)(nil),           // 161: varve.event.v1.BgpCommunity
+	(*BgpLargeCommunity)(nil),      // 162: varve.event.v1.BgpLargeCommunity
+	(*BgpOverride)(nil),            // 163: varve.event.v1.BgpOverride
+	(*BgpInstanceOverride)(nil),    // 164: varve.event.v1.BgpInstanceOverride
+	(*BgpPeerOverride)(nil),        // 165: varve.event.v1.BgpPeerOverride
+	(*AddressesMoved)(nil),         // 166: varve.event.v1.AddressesMoved
+	(*AddressMove)(nil),            // 167: varve.event.v1.AddressMove
+	(*Allocation)(nil),             // 168: varve.event.v1.Allocation
+	(*AllocatedAddress)(nil),       // 169: varve.event.v1.AllocatedAddress
+	(*SnapshotEdge)(nil),           // 170: varve.event.v1.SnapshotEdge
+	(*SnapshotCondition)(nil),      // 171: varve.event.v1.SnapshotCondition
+	(*SnapshotAnnouncer)(nil),      // 172: varve.event.v1.SnapshotAnnouncer
+	nil,                            // 173: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 174: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 175: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 176: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 177: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 178: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 179: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 180: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 181: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 182: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	nil,                            // 183: varve.event.v1.EdgeSet.LabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
 	12,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
@@ -15192,26 +15361,26 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	86,  // 31: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
 	78,  // 32: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
 	80,  // 33: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
-	146, // 34: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
-	147, // 35: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
-	164, // 36: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
+	148, // 34: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
+	149, // 35: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
+	166, // 36: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
 	88,  // 37: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
 	93,  // 38: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
 	90,  // 39: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
 	89,  // 40: varve.event.v1.Event.upgrade_finished:type_name -> varve.event.v1.UpgradeFinished
 	94,  // 41: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
-	98,  // 42: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
-	100, // 43: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
-	101, // 44: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
-	102, // 45: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
+	99,  // 42: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
+	101, // 43: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
+	102, // 44: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
+	103, // 45: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
 	95,  // 46: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
-	105, // 47: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
-	111, // 48: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
-	106, // 49: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
-	107, // 50: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
-	110, // 51: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
-	108, // 52: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
-	109, // 53: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
+	106, // 47: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
+	112, // 48: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
+	107, // 49: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
+	108, // 50: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
+	111, // 51: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
+	109, // 52: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
+	110, // 53: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
 	0,   // 54: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
 	13,  // 55: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
 	1,   // 56: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
@@ -15248,30 +15417,30 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	9,   // 87: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
 	35,  // 88: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
 	10,  // 89: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	171, // 90: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	173, // 90: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
 	38,  // 91: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	172, // 92: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	174, // 92: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
 	44,  // 93: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
 	3,   // 94: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
 	38,  // 95: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	173, // 96: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	175, // 96: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
 	44,  // 97: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
 	3,   // 98: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
 	38,  // 99: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
 	38,  // 100: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	174, // 101: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	176, // 101: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
 	44,  // 102: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
 	38,  // 103: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	175, // 104: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	177, // 104: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
 	91,  // 105: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	176, // 106: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	178, // 106: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
 	50,  // 107: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
 	4,   // 108: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	177, // 109: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	178, // 110: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	179, // 109: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	180, // 110: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
 	52,  // 111: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
 	5,   // 112: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	179, // 113: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	181, // 113: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
 	53,  // 114: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
 	50,  // 115: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
 	54,  // 116: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
@@ -15314,117 +15483,119 @@ var file_log_eventpb_event_proto_depIdxs = []int32{
 	91,  // 153: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
 	36,  // 154: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
 	16,  // 155: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
-	96,  // 156: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
-	96,  // 157: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
-	99,  // 158: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
-	36,  // 159: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
-	16,  // 160: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
-	97,  // 161: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
-	56,  // 162: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
-	71,  // 163: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
-	146, // 164: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
-	88,  // 165: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
-	48,  // 166: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
-	68,  // 167: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
-	51,  // 168: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
-	166, // 169: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
-	99,  // 170: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
-	6,   // 171: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
-	0,   // 172: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
-	13,  // 173: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
-	118, // 174: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	116, // 175: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
-	117, // 176: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
-	115, // 177: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
-	114, // 178: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
-	113, // 179: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
-	89,  // 180: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
-	108, // 181: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
-	120, // 182: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	121, // 183: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	123, // 184: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	124, // 185: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	127, // 186: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	128, // 187: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	125, // 188: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	132, // 189: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	129, // 190: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	131, // 191: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	133, // 192: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	134, // 193: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	136, // 194: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	137, // 195: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	138, // 196: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	139, // 197: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	135, // 198: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	140, // 199: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	141, // 200: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	142, // 201: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	144, // 202: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	168, // 203: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
-	170, // 204: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
-	169, // 205: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
-	36,  // 206: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	45,  // 207: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	122, // 208: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	180, // 209: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	87,  // 210: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	39,  // 211: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	38,  // 212: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	126, // 213: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	16,  // 214: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	130, // 215: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	94,  // 216: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	106, // 217: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	42,  // 218: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	88,  // 219: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	51,  // 220: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	166, // 221: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
-	54,  // 222: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	57,  // 223: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	54,  // 224: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	59,  // 225: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	57,  // 226: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	77,  // 227: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	68,  // 228: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	73,  // 229: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	78,  // 230: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	7,   // 231: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
-	145, // 232: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
-	181, // 233: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
-	148, // 234: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
-	150, // 235: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
-	151, // 236: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
-	154, // 237: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
-	157, // 238: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
-	161, // 239: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
-	145, // 240: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
-	149, // 241: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
-	34,  // 242: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 243: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 244: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
-	34,  // 245: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
-	152, // 246: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
-	153, // 247: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
-	155, // 248: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
-	156, // 249: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
-	34,  // 250: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
-	158, // 251: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
-	34,  // 252: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
-	159, // 253: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
-	160, // 254: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
-	162, // 255: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
-	163, // 256: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
-	165, // 257: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
-	167, // 258: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
-	167, // 259: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
-	146, // 260: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
-	49,  // 261: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
-	262, // [262:262] is the sub-list for method output_type
-	262, // [262:262] is the sub-list for method input_type
-	262, // [262:262] is the sub-list for extension type_name
-	262, // [262:262] is the sub-list for extension extendee
-	0,   // [0:262] is the sub-list for field type_name
+	97,  // 156: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
+	97,  // 157: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
+	100, // 158: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
+	96,  // 159: varve.event.v1.ObjectsRestored.applied:type_name -> varve.event.v1.Applied
+	36,  // 160: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
+	16,  // 161: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
+	98,  // 162: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
+	56,  // 163: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
+	71,  // 164: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
+	148, // 165: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
+	88,  // 166: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
+	48,  // 167: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
+	68,  // 168: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
+	51,  // 169: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
+	168, // 170: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
+	100, // 171: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
+	6,   // 172: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
+	0,   // 173: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
+	13,  // 174: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
+	119, // 175: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	117, // 176: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	118, // 177: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
+	116, // 178: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
+	115, // 179: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
+	114, // 180: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
+	89,  // 181: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
+	109, // 182: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
+	122, // 183: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	123, // 184: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	125, // 185: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	126, // 186: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	129, // 187: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	130, // 188: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	127, // 189: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	134, // 190: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	131, // 191: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	133, // 192: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	135, // 193: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	136, // 194: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	138, // 195: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	139, // 196: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	140, // 197: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	141, // 198: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	137, // 199: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	142, // 200: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	143, // 201: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	144, // 202: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	146, // 203: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	170, // 204: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
+	172, // 205: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
+	171, // 206: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
+	121, // 207: varve.event.v1.SnapshotRecord.member:type_name -> varve.event.v1.SnapshotMember
+	36,  // 208: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	45,  // 209: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	124, // 210: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	182, // 211: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	87,  // 212: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	39,  // 213: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	38,  // 214: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	128, // 215: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	16,  // 216: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	132, // 217: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	94,  // 218: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	107, // 219: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	42,  // 220: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	88,  // 221: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	51,  // 222: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	168, // 223: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
+	54,  // 224: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	57,  // 225: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	54,  // 226: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	59,  // 227: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	57,  // 228: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	77,  // 229: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	68,  // 230: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	73,  // 231: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	78,  // 232: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	7,   // 233: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
+	147, // 234: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
+	183, // 235: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
+	150, // 236: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
+	152, // 237: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
+	153, // 238: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
+	156, // 239: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
+	159, // 240: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
+	163, // 241: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
+	147, // 242: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
+	151, // 243: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
+	34,  // 244: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 245: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 246: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
+	34,  // 247: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
+	154, // 248: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
+	155, // 249: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
+	157, // 250: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
+	158, // 251: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
+	34,  // 252: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
+	160, // 253: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
+	34,  // 254: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
+	161, // 255: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
+	162, // 256: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
+	164, // 257: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
+	165, // 258: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
+	167, // 259: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
+	169, // 260: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
+	169, // 261: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
+	148, // 262: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
+	49,  // 263: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
+	264, // [264:264] is the sub-list for method output_type
+	264, // [264:264] is the sub-list for method input_type
+	264, // [264:264] is the sub-list for extension type_name
+	264, // [264:264] is the sub-list for extension extendee
+	0,   // [0:264] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -15498,7 +15669,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Peer_Nodes)(nil),
 		(*Peer_Network)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[85].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[86].OneofWrappers = []any{
 		(*Object_Namespace)(nil),
 		(*Object_Policy)(nil),
 		(*Object_Service)(nil),
@@ -15509,7 +15680,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Object_NodeLabels)(nil),
 		(*Object_Cluster)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[108].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[109].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -15534,15 +15705,16 @@ func file_log_eventpb_event_proto_init() {
 		(*SnapshotRecord_Edge)(nil),
 		(*SnapshotRecord_Announcer)(nil),
 		(*SnapshotRecord_Condition)(nil),
+		(*SnapshotRecord_Member)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[147].OneofWrappers = []any{}
+	file_log_eventpb_event_proto_msgTypes[149].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   171,
+			NumMessages:   173,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -31,6 +31,9 @@ type call struct {
 // calls has each command that writes. The names say what the node believes: it has the objects that are called "old",
 // and lacks those that are called "new". The cluster has it the other way round.
 var calls = []call{
+	{"apply", "OLD-POLICY", leader},
+	{"apply", "NEW-POLICY --prune", leader},
+	{"apply", "NEW-POLICY --dry-run", nothing},
 	{"policy apply", "OLD-POLICY", leader},
 	{"policy apply", "OLD-POLICY OLD-POLICY", leader},
 	{"policy apply", "NEW-POLICY", leader},
@@ -109,7 +112,7 @@ const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, 
 const readers = `audit at, audit bisect, audit diff, audit provenance, audit replay, audit verify, audit why, bgp peers, bgp routes,
 	bpf backends list, bpf class list, bpf ct list, bpf endpoint list, bpf fqdn list, bpf frontends list, bpf ipcache list, bpf l2_addresses list,
 	bpf lb list, bpf metrics list, bpf nat list, bpf policy list, bpf short_ipv6 list, bpf snat_nodes list, bpf source_ranges list, bpf tunnels list, bugtool, certificate list, cluster corrections,
-	cluster upgrade,
+	cluster upgrade, diff, get,
 	cluster status, clustermesh describe, clustermesh status, doctor, encrypt status, endpoint get, endpoint list, fqdn cache list, fqdn log,
 	http log, identity list, log backup, log export, log follow, log head, log read, log tail, log verify, monitor, namespace list, node list,
 	observe, policy diff, policy get, policy list, policy suggest, policy unused, policy validate, policy verdict, service edge list,

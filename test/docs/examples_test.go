@@ -84,3 +84,34 @@ func TestExampleWorkflow(t *testing.T) {
 		t.Errorf("the job passes a broken policy:\n%s", out)
 	}
 }
+
+// The jobs for Linux hosts show a change, fail for a broken file, and apply the merge.
+func TestExampleApplyWorkflow(t *testing.T) {
+	t.Parallel()
+	var workflow struct {
+		Jobs map[string]struct{ Steps []struct{ Run string } }
+	}
+	if err := yaml.Unmarshal([]byte(read(t, "../examples/ci/apply.yml")), &workflow); err != nil {
+		t.Fatal(err)
+	}
+	s := newExampleStage(t)
+	s.flags = []string{"--bpf-lb-sock=false", "--dns-proxy", "external"}
+	s.start()
+	s.env = []string{"PULL_REQUEST=7", "RUNNER_TEMP=" + t.TempDir(), "GIT_CONFIG_GLOBAL=" + os.DevNull}
+	s.succeeds("varve certificate create diff --role reader && varve certificate create apply")
+	for name, job := range workflow.Jobs {
+		s.write([]string{"# " + name + ".sh", `gh() { cat "$5"; }`, "export VARVE_SERVER=127.0.0.1:1,127.0.0.1 CREDENTIAL=$(cat " + name + ".pem)", job.Steps[1].Run})
+	}
+	const commit = " && git add cluster && git -c user.name=test -c user.email=test@example.com commit -qm change && "
+	s.succeeds("git init -q && cp -r examples/policies cluster" + commit + "bash -e apply.sh")
+	for _, step := range [][2]string{
+		{"rm cluster/web-to-db.yaml" + commit + "bash -e diff.sh", "web-to-db deleted`"},
+		{"bash -e apply.sh", "1 deleted"},
+		{"varve log tail -o json | grep $(git rev-parse HEAD)", `"applied"`},
+		{"echo 'a: [' > cluster/broken.yaml; bash -e diff.sh || echo the job fails", "the job fails"},
+	} {
+		if out := s.succeeds(step[0]); !strings.Contains(out, step[1]) {
+			t.Errorf("%s, want %q:\n%s", step[0], step[1], out)
+		}
+	}
+}

@@ -24,6 +24,8 @@ export const verbOf = (e: LogEvent): string => /-(created|deleted)$/.exec(e.kind
 /** actOf says what an event did: "changed policy shop/db". */
 export function actOf(e: LogEvent): string {
   if (topicOf(e) !== "restore") return `${verbOf(e)} ${objectOf(e)}`;
+  const applied = /^applies (the set [^ :]+(?: from commit [0-9a-f]{7,12})?)/.exec(e.text);
+  if (applied) return `applied ${applied[1]}`;
   return e.text.startsWith("reverts") ? "reverted a change" : "restored an earlier state";
 }
 

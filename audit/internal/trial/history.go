@@ -66,7 +66,7 @@ func (h *History) Add(r *log.Record) error {
 	case kind == "restore":
 		many := objectsOf(r) != 1
 		for _, x := range undo.Changes(h.view, was) {
-			if h.matters(was, x.Object()) {
+			if !x.OnlySets() && h.matters(was, x.Object()) {
 				one := *c
 				one.Objects, one.OfRestore = []undo.Change{x}, many
 				h.add(&one)

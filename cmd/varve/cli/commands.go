@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/commands/logcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/meshcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/migratecmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/objectcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/policycmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/servicecmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/statuscmd"
@@ -48,6 +49,11 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 		meshcmd.ClusterMesh(conn, out),
 		accesscmd.Token(conn, out),
 		accesscmd.Certificate(conn, out),
+	)
+	section("folder", "A folder of manifests:",
+		objectcmd.Apply(conn, out),
+		policycmd.Diff(conn, out),
+		objectcmd.Get(conn, out),
 	)
 	section("change", "Connect and protect:",
 		endpointcmd.Endpoint(conn, out),

@@ -49,7 +49,7 @@ func newSandbox(t *testing.T) *sandbox {
 		log:       storePast(t).late,
 		flows:     flows,
 		root:      newApp(nil, io.Discard, io.Discard).root(),
-		manifests: map[string]string{"audit": policy, "policy": policy, "service": tempFile(t, storedServices)},
+		manifests: map[string]string{"apply": policy, "diff": policy, "audit": policy, "policy": policy, "service": tempFile(t, storedServices)},
 	}
 	t.Chdir(s.dir)
 	t.Setenv("NOTIFY_SOCKET", "")
@@ -176,7 +176,7 @@ func (s *sandbox) confine(cmd *cobra.Command, args []string) {
 			s.t.Fatal(err)
 		}
 	}
-	takesPaths := strings.Contains(cmd.Use, "FILE") && !strings.Contains(cmd.Use, "POLICY...") || strings.HasSuffix(cmd.Use, "DIR")
+	takesPaths := strings.Contains(cmd.Use, "FILE") && !strings.Contains(cmd.Use, "POLICY...") || strings.HasSuffix(strings.TrimSuffix(cmd.Use, "..."), "DIR")
 	for i := range args {
 		if takesPaths || strings.HasSuffix(cmd.Use, "OLD NEW") {
 			args[i] = place

@@ -33,7 +33,7 @@ var inabilities = []inability{
 			"cluster corrections enable, clustermesh connect, clustermesh disconnect, clustermesh export, clustermesh invite, node add-range, node hand-over, node remove, " +
 			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
 			"service apply, service delete, service export, service spread, service edge delete, log append, log append note, log confirm-backup, log revert, " +
-			"cluster upgrade finish",
+			"cluster upgrade finish, apply",
 	},
 	{
 		noAt:     actsHere,
@@ -78,7 +78,7 @@ var inabilities = []inability{
 	},
 	{
 		noAt:     "this command checks whether a policy can be applied now; `varve policy diff --at` compares manifests with an earlier state",
-		commands: "policy validate",
+		commands: "policy validate, diff",
 	},
 	{
 		noAt:     "the log does not have the health of a node; `varve audit at` shows an earlier state and its tables",
@@ -141,7 +141,7 @@ var commandsThatVerify = []string{"log verify", "audit verify"}
 var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audit at", "log verify"}
 
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
-var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff", "migrate check"}
+var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff", "diff", "migrate check"}
 
 // commandsOfOneNode are those whose answer depends on the node that gives it. With several servers, they say which one
 // that is, and stay there. A group stands for all its commands.

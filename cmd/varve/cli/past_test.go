@@ -33,6 +33,9 @@ const (
 )
 
 var logCases = map[string]logCase{
+	"apply":                  {args: "POLICY", refuses: readOnly},
+	"diff":                   {args: "SERVICES", shows: "5 unchanged"},
+	"get":                    {shows: "guard"},
 	"audit at":               {args: "now", shows: "guard"},
 	"audit bisect":           {args: "--from default/early --to 10.0.0.11 --port 80", shows: "guard"},
 	"audit diff":             {args: "1 now", shows: "guard"},

@@ -60,6 +60,7 @@ var Pure = []Purity{
 	{"internal/model/mtu", noWorld},
 	{"internal/model/policytext", noWorld},
 	{"internal/model/portless", noWorld},
+	{"internal/model/setname", noWorld},
 	{"internal/model/stored", noWorld},
 	{"internal/view/targetport", noWorld},
 	{"internal/feature/bgp/plan", noWorld},

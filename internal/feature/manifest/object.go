@@ -3,6 +3,7 @@ package manifest
 import (
 	"encoding/json"
 	"net/netip"
+	"slices"
 
 	"github.com/varve-net/varve/internal/model/stored"
 	"github.com/varve-net/varve/log/eventpb"
@@ -19,7 +20,9 @@ func OfObject(o *eventpb.Object) string {
 	case *eventpb.Object_Policy:
 		value = json.RawMessage(stored.Manifest(v.Policy))
 	case *eventpb.Object_Service:
-		value = service.ToKubernetes(v.Service.Set)
+		value = serviceObject(v.Service.Set)
+	case *eventpb.Object_NodeLabels:
+		value = object{"apiVersion": "v1", "kind": "Node", "metadata": object{"name": v.NodeLabels.Name, "labels": v.NodeLabels.Labels}}
 	case *eventpb.Object_Backends:
 		value = sliceObject(v.Backends)
 	case *eventpb.Object_Export:
@@ -32,6 +35,15 @@ func OfObject(o *eventpb.Object) string {
 	}
 	text, _ := toYAML(value) // "" for a policy that was appended without a manifest
 	return text
+}
+
+func serviceObject(set *eventpb.ServiceSet) *service.Service {
+	s := service.ToKubernetes(set)
+	lacksNodePort := slices.ContainsFunc(set.Ports, func(p *eventpb.ServicePort) bool { return p.NodePort == 0 })
+	if set.Type == eventpb.ServiceType_LOAD_BALANCER && lacksNodePort {
+		s.Spec.AllocateLoadBalancerNodePorts = new(false)
+	}
+	return s
 }
 
 func sliceObject(list *eventpb.BackendsChanged) object {

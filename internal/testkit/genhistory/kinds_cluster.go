@@ -107,6 +107,22 @@ func (w *kindsWriter) restoreObjects() {
 	}
 }
 
+// applyObjects puts some objects into a set, as an apply does with those that it finds unchanged.
+func (w *kindsWriter) applyObjects() {
+	var plan undo.Plan
+	set := pick(w, "default", "shop")
+	for o := range w.view().Objects() {
+		if pick(w, true, false, false) && !slices.Equal(o.Sets, []string{set}) {
+			plan.Changes = append(plan.Changes, undo.Change{From: o, To: &eventpb.Object{Kind: o.Kind, Stream: o.Stream, Value: o.Value, Sets: []string{set}}})
+		}
+	}
+	last := plan.Event(fmt.Sprintf("apply-%032x", len(w.Views)), w.view())
+	last.Applied = &eventpb.Applied{Set: set, Commit: "0123abc"}
+	for _, e := range fsm.ObjectEvents(last, pick(w, 2000, 100_000)) {
+		w.restorer(e)
+	}
+}
+
 func (w *kindsWriter) abandonRestore() {
 	w.restorer(&eventpb.Event{Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{
 		Restore: w.stage().GetSnapshotRestored().Restore, Reason: "interrupted",

@@ -12,8 +12,8 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// ofKubernetes reports whether the follower of Kubernetes manages an object. o may be nil.
-func ofKubernetes(now fsm.View, o *eventpb.Object) bool {
+// OfKubernetes reports whether the follower of Kubernetes manages an object. o may be nil.
+func OfKubernetes(now fsm.View, o *eventpb.Object) bool {
 	switch v := o.GetValue().(type) {
 	case *eventpb.Object_Policy:
 		return v.Policy.Uid != ""
@@ -21,7 +21,10 @@ func ofKubernetes(now fsm.View, o *eventpb.Object) bool {
 		return edge.FromKubernetes(v.Service.Set)
 	case *eventpb.Object_Backends:
 		x, ok := now.Service(fsm.ServiceRef{Namespace: v.Backends.Ref.Namespace, Name: v.Backends.Service})
-		return !ok || edge.FromKubernetes(x.Set)
+		if !ok {
+			return len(o.Sets) == 0
+		}
+		return edge.FromKubernetes(x.Set)
 	case *eventpb.Object_Edge:
 		return v.Edge.FromKubernetes
 	case *eventpb.Object_Namespace, *eventpb.Object_Export, *eventpb.Object_NodeLabels:

@@ -48,7 +48,7 @@ type Revert struct {
 	Before  fsm.View
 	Last    log.Revision
 	Changes []Change
-	// OfRestore says that the event was a restore, and no revert.
+	// OfRestore says that the event was a restore, and neither a revert nor an apply.
 	OfRestore bool
 	// Stay has the reason for each stream of the group whose event cannot be undone.
 	Stay [][2]string
@@ -136,9 +136,10 @@ func revertOf(ctx context.Context, past Past, now fsm.View, revision log.Revisio
 	if why := WhyNot(e.kind); why != "" {
 		return nil, fmt.Errorf("%w: revision %d is %s of %s: %s", ErrRefused, revision, e.kind, e.Stream, why)
 	}
-	r := &Revert{Last: revision, OfRestore: e.GetSnapshotRestored() != nil || e.GetObjectsRestored() != nil && e.GetObjectsRestored().Reverts == 0}
+	objects := e.GetObjectsRestored()
+	r := &Revert{Last: revision, OfRestore: e.GetSnapshotRestored() != nil || objects != nil && objects.Reverts == 0 && objects.Applied == nil}
 	first := revision
-	if !alone && e.Actor.GetRole() != eventpb.Role_ROLE_RESTORER {
+	if !alone && objects == nil && e.Actor.GetRole() != eventpb.Role_ROLE_RESTORER {
 		if first, err = r.endOfGroup(ctx, past, e, past.Oldest()+1); err != nil {
 			return nil, err
 		}

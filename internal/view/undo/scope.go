@@ -37,7 +37,7 @@ func Kinds() (names []string) {
 }
 
 // NewScope reads the flags of a restore. Without all and only, the scope has policies and namespaces. A stream or a
-// namespace must match an object of one of the views, so that a typing mistake is noticed.
+// namespace must match an object of one of the views, if there are any, so that a typing mistake is noticed.
 func NewScope(all bool, only, except []string, views ...fsm.View) (*Scope, error) {
 	s := &Scope{outside: "--only does not choose it"}
 	switch {
@@ -85,6 +85,9 @@ func parseTerm(text string, views []fsm.View) (term, error) {
 	if name, ok := strings.CutPrefix(text, namespaceStreams); ok && name != "" {
 		t = func(o *eventpb.Object) bool { return namespaceOf(o) == name }
 	}
+	if len(views) == 0 {
+		return t, nil
+	}
 	for _, v := range views {
 		for o := range v.Objects() {
 			if t(o) {
@@ -106,8 +109,8 @@ func namespaceOf(o *eventpb.Object) string {
 	)
 }
 
-// excludes says why an object is not in the scope, or returns "".
-func (s *Scope) excludes(o *eventpb.Object) string {
+// Excludes says why an object is not in the scope, or returns "".
+func (s *Scope) Excludes(o *eventpb.Object) string {
 	matches := func(terms []term) bool { return slices.ContainsFunc(terms, func(t term) bool { return t(o) }) }
 	switch {
 	case s == nil:

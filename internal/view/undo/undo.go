@@ -26,7 +26,12 @@ func (c Change) Action() string {
 	return "set"
 }
 
-// Same reports whether two objects have the same value. Either may be nil.
+// OnlySets reports whether the object keeps its value, and only joins or leaves sets.
+func (c Change) OnlySets() bool {
+	return !slices.Equal(c.From.GetSets(), c.To.GetSets()) && Same(&eventpb.Object{Value: c.From.GetValue()}, &eventpb.Object{Value: c.To.GetValue()})
+}
+
+// Same reports whether two objects have the same value and sets. Either may be nil.
 func Same(a, b *eventpb.Object) bool { return bytes.Equal(fsm.ObjectDigest(a), fsm.ObjectDigest(b)) }
 
 // Changes returns what gives one state the objects of another: first the objects to set, then those to delete.
@@ -85,8 +90,8 @@ func NewPlan(now fsm.View, changes []Change, o Options) *Plan {
 		if o.OtherLog && Same(c.From, c.To) {
 			continue
 		}
-		reason := cmp.Or(obstacle(now, c), o.Scope.excludes(c.Object()))
-		if reason == "" && o.Kubernetes && (ofKubernetes(now, c.From) || ofKubernetes(now, c.To)) {
+		reason := cmp.Or(obstacle(now, c), o.Scope.Excludes(c.Object()))
+		if reason == "" && o.Kubernetes && (OfKubernetes(now, c.From) || OfKubernetes(now, c.To)) {
 			reason, p.ForKubernetes = "Kubernetes manages it", append(p.ForKubernetes, c)
 		}
 		if reason == "" {
@@ -129,6 +134,7 @@ func (p *Plan) Event(restore string, source fsm.View) *eventpb.ObjectsRestored {
 			Value:      c.To.GetValue(),
 			Replaces:   fsm.ObjectDigest(c.From),
 			SharesWith: c.To.GetSharesWith(),
+			Sets:       c.To.GetSets(),
 		}
 		if !p.otherLog {
 			o.CreatedRevision = c.To.GetCreatedRevision()

@@ -78,6 +78,9 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster rotate-ca` and `varve cluster retire-ca` append this event")
 	}
+	if (e.GetSnapshotStaged() != nil || e.GetObjectsRestored() != nil) && actor.Role == eventpb.Role_ROLE_DELEGATE && !wr.checked {
+		return nil, access.Denied("payload: only `varve apply` appends this event for a team")
+	}
 	if e.EarliestUnixNs != nil {
 		return nil, apierr.Invalid("earliest_unix_ns: only a recorder sets it; leave it out")
 	}
@@ -131,6 +134,14 @@ func (wr *Writer) AppendChecked(ctx context.Context, e *eventpb.Event) (log.Resu
 	allowed := *wr
 	allowed.checked = true
 	return allowed.Append(ctx, e)
+}
+
+// CompleteChecked is like EventOf, for an event that only its own call may append, after its checks.
+func (wr *Writer) CompleteChecked(actor access.Actor, e *eventpb.Event) error {
+	allowed := *wr
+	allowed.checked = true
+	_, err := allowed.EventOf(actor, e)
+	return err
 }
 
 // NewestOf returns the highest revision in results.

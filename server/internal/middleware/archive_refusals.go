@@ -36,6 +36,7 @@ var archiveRefusals = map[string]string{
 	varvev1connect.ClusterMeshServiceConnectProcedure:     onlyRead,
 	varvev1connect.ClusterMeshServiceDisconnectProcedure:  onlyRead,
 	varvev1connect.ClusterMeshServiceExportProcedure:      onlyRead,
+	varvev1connect.ObjectServiceApplyProcedure:            onlyRead,
 	varvev1connect.LogServiceConfirmBackupProcedure:       onlyRead,
 	varvev1connect.LogServiceBackupKeysProcedure:          "only a running voter has the keys; ask one, without --log",
 	varvev1connect.ClusterServiceUpgradeProcedure:         onlyAgents,

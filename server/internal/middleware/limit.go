@@ -30,7 +30,8 @@ func LimitMessages(h http.Handler) http.Handler {
 		case varvev1connect.LogServiceAppendStreamProcedure, varvev1connect.SnapshotServiceRestoreProcedure:
 		case varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceValidateProcedure,
 			varvev1connect.ServiceServiceApplyProcedure, varvev1connect.AuditServiceReplayProcedure,
-			varvev1connect.WhatIfServiceReplayProcedure, varvev1connect.WhatIfServiceReplayNodeProcedure:
+			varvev1connect.WhatIfServiceReplayProcedure, varvev1connect.WhatIfServiceReplayNodeProcedure,
+			varvev1connect.ObjectServiceApplyProcedure, varvev1connect.ObjectServicePlanProcedure:
 			r.Body = &limitedBody{ReadCloser: r.Body, limit: maxManifestRequestBytes}
 		default:
 			r.Body = &limitedBody{ReadCloser: r.Body, limit: MaxRequestBytes}

@@ -74,7 +74,7 @@ func (p *Plan) service(set *eventpb.ServiceSet) {
 			}
 		}
 	}
-	p.checkTargetPorts(ref, set)
+	p.Response.Warnings = append(p.Response.Warnings, TargetPortWarnings(p.view, set)...)
 	if p.view.SameService(set) {
 		a.Action = varvev1.AppliedService_UNCHANGED
 		return
@@ -82,13 +82,23 @@ func (p *Plan) service(set *eventpb.ServiceSet) {
 	p.append(a, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}})
 }
 
-// checkTargetPorts warns of target ports that the selected endpoints do not declare.
-func (p *Plan) checkTargetPorts(ref fsm.ServiceRef, set *eventpb.ServiceSet) {
-	if len(set.Selector) == 0 || set.Headless {
-		return
+// CheckLimits refuses a service that the nodes would serve more widely than it says.
+func CheckLimits(view fsm.View, set *eventpb.ServiceSet) error {
+	if !view.Corrected(fsm.CorrectionServiceLimits) && (edge.LimitsOf(set).Any() || len(set.SourceRanges) > 0 && len(set.ExternalIps) > 0) {
+		return fmt.Errorf("service %s/%s: its annotations, or source ranges for external IPs, need the correction %s; "+
+			"upgrade all nodes first, and see `varve cluster corrections`", set.Ref.Namespace, set.Ref.Name, fsm.CorrectionServiceLimits)
 	}
+	return nil
+}
+
+// TargetPortWarnings names the target ports that the selected endpoints do not declare.
+func TargetPortWarnings(view fsm.View, set *eventpb.ServiceSet) (warnings []string) {
+	if len(set.Selector) == 0 || set.Headless {
+		return nil
+	}
+	ref := fsm.ServiceRef{Namespace: set.Ref.Namespace, Name: set.Ref.Name}
 	var backends []*fsm.Endpoint
-	for e := range p.view.EndpointsIn(ref.Namespace) {
+	for e := range view.EndpointsIn(ref.Namespace) {
 		selected := true
 		for key, want := range set.Selector {
 			value, ok := e.Labels[key]
@@ -100,9 +110,10 @@ func (p *Plan) checkTargetPorts(ref fsm.ServiceRef, set *eventpb.ServiceSet) {
 	}
 	for _, port := range set.Ports {
 		if warning := targetport.Warning(ref, port, backends); warning != "" {
-			p.warn("%s", warning)
+			warnings = append(warnings, warning)
 		}
 	}
+	return warnings
 }
 
 func (p *Plan) list(whole *eventpb.BackendsChanged) {

@@ -188,6 +188,7 @@ func (c *Change) addNodes(labels [2]map[string]map[string]string) {
 		for name, own := range labels[side] {
 			f := &policydiff.Form{Node: &fsm.Node{Labels: own}}
 			if n, ok := c.base.Node(name); ok {
+				n = cmp.Or(c.sides[side].relabelledNodes[name], n)
 				f.Node.KubeAPIServer, f.Node.Enforcement, f.Addr = n.KubeAPIServer, n.Enforcement, mainAddress(n)
 				if maps.Equal(own, n.AllLabels()) {
 					f.Node.OrchestratorLabels = n.OrchestratorLabels

@@ -34,6 +34,7 @@ func (s *Source) keyed() map[string]gap {
 
 var gapNames = map[tree.Gap]string{
 	tree.Chart: "charts", tree.Remote: "remote sources, plugins and generators", tree.Encrypted: "encrypted files", tree.Broken: "invalid files and objects", tree.Aside: "files that nothing deploys",
+	tree.Paused: "objects that Flux or Argo CD skip",
 }
 
 // compareGaps returns the gaps that change, and warnings about the others.
@@ -88,7 +89,7 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 	}
 	for _, kept := range sources[0].kept {
 		if side := sources[1].sides[kept[0]]; side == nil || !side.names[kept[1]] {
-			changed = append(changed, kept[1]+": it is removed, but stays in the cluster, since its Kustomization has prune: false; delete it there")
+			changed = append(changed, kept[1]+": it is removed, but stays in the cluster, since it is protected from pruning, as by prune: false; delete it there")
 		}
 	}
 	unknown := maps.Clone(sources[0].unknown)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/cmd/varve/internal/tree"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/model/reduce"
 	"github.com/varve-net/varve/log/eventpb"
@@ -35,8 +36,10 @@ type Side struct {
 	workloads  map[workloadKey]*workload
 	namespaces map[string]map[string]string
 	nodes      map[string]map[string]string
-	services   map[string]*eventpb.ServiceSet
-	backends   map[string]*eventpb.BackendsChanged
+	// relabelledNodes are nodes of the cluster with the labels that an apply gives them.
+	relabelledNodes map[string]*fsm.Node
+	services        map[string]*eventpb.ServiceSet
+	backends        map[string]*eventpb.BackendsChanged
 	// opaque has the names of objects whose effect is not known in full, by their content.
 	opaque     map[string]string
 	stray      bool        // it is a root that is not known to be deployed
@@ -56,6 +59,7 @@ func newSide(options Options) *Side {
 		options: options, policies: map[policy.Ref]*policy.Policy{}, workloads: map[workloadKey]*workload{},
 		namespaces: map[string]map[string]string{}, nodes: map[string]map[string]string{}, services: map[string]*eventpb.ServiceSet{},
 		backends: map[string]*eventpb.BackendsChanged{}, opaque: map[string]string{}, places: map[string][]place{}, names: map[string]bool{},
+		relabelledNodes: map[string]*fsm.Node{},
 	}
 }
 

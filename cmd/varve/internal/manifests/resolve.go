@@ -143,6 +143,11 @@ func (c *Change) viewOf(side int) fsm.View {
 			try(name, &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: set.Ref}}})
 		}
 	}
+	for name, list := range c.sides[1-side].backends {
+		if _, exists := c.base.BackendList(fsm.BackendsRef{Namespace: list.Ref.Namespace, Name: list.Ref.Name}); exists {
+			try(name, &eventpb.Event{Payload: &eventpb.Event_BackendsDeleted{BackendsDeleted: &eventpb.BackendsDeleted{Ref: list.Ref}}})
+		}
+	}
 	for name, set := range own.services {
 		try(name, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}})
 	}

@@ -165,7 +165,7 @@ func (s *Source) add(p tree.Part) (problems []error) {
 			}
 			if err == nil {
 				s.noteDeployer(p, o)
-				if root.names[tree.NameOf(o)] = true; p.Kept && o.Class == input.Policy {
+				if root.names[tree.NameOf(o)] = true; (p.Kept || input.IsProtected(o)) && o.Class == input.Policy {
 					s.kept = append(s.kept, [2]string{p.Root, tree.NameOf(o)})
 				}
 				continue

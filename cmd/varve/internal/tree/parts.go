@@ -123,7 +123,13 @@ func (r *root) finish(b *build, items []item, v *variables) (parts []Part) {
 	var charts []Part
 	for _, path := range paths {
 		v.unknown = Unknown{}
-		own := slices.DeleteFunc(v.inItems(byPath[path]), b.skips)
+		own := v.inItems(byPath[path])
+		for _, it := range own {
+			if b.skips(it) && input.IsApplied(it.Object) {
+				charts = append(charts, r.pause(it))
+			}
+		}
+		own = slices.DeleteFunc(own, b.skips)
 		slices.SortStableFunc(own, func(x, y item) int { return cmp.Compare(x.Line, y.Line) })
 		for i, it := range own {
 			if own[i] = b.deployed(it); it.Kind == "CustomResourceDefinition" { // no command reads its schema, which is large
@@ -161,6 +167,13 @@ func (b *build) skips(it item) bool {
 		return says(fluxGroup+"/ssa", "Ignore") || says(fluxGroup+"/reconcile", "disabled")
 	}
 	return says("argocd.argoproj.io/hook", "Skip")
+}
+
+// pause returns the gap for an object that its tool skips. The cluster keeps what it has of it.
+func (r *root) pause(it item) Part {
+	p := r.gap(Paused, it.path, it.Line, NameOf(it.Object)+" is skipped, as its annotation asks, so a cluster keeps what it has of it", "", NameOf(it.Object))
+	p.Subject = NameOf(it.Object)
+	return p
 }
 
 // deployed returns an object with the namespace and the labels that its tool gives it.

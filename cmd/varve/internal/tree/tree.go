@@ -41,7 +41,7 @@ type Options struct {
 	SkipCilium bool
 	// Checkout is set if the paths are in a copy of a git revision.
 	Checkout *Checkout
-	// Aside also returns the parts with the gaps [Aside], [Unlisted] and [Setting], and takes a folder without manifests.
+	// Aside also returns the parts with the gaps from [Aside] on, and takes a folder without manifests.
 	Aside bool
 }
 
@@ -65,6 +65,7 @@ const (
 	Missing       // an object names a folder of its repository, and that is not at hand
 	Aside         // nothing that was read deploys it, but it may hold policy
 	Unlisted      // the kustomization in its folder does not list it
+	Paused        // the object tells Flux or Argo CD to skip it
 	Setting       // it says where or from which version something is deployed; only a change of it matters
 )
 
@@ -107,6 +108,8 @@ type Tree struct {
 	// are some, and that all are known.
 	Deployed map[string]bool
 	Managed  bool
+	// Paused names the objects with that gap.
+	Paused []*input.Error
 	// Notes tell the user what was left out, and why.
 	Notes []string
 }
@@ -146,6 +149,11 @@ func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	}
 	for _, r := range readers {
 		t.Parts = append(t.Parts, r.leftOut(used)...)
+	}
+	for _, p := range t.Parts {
+		if p.Gap == Paused {
+			t.Paused = append(t.Paused, p.Err)
+		}
 	}
 	if !opt.Aside {
 		t.Parts = slices.DeleteFunc(t.Parts, func(p Part) bool { return p.Gap >= Aside })
@@ -194,7 +202,7 @@ func (t *Tree) Files(wanted input.Class) (files []input.File) {
 		if p.Named && p.Unrendered == "" && (p.Gap == Chart || p.Gap == Missing || p.Gap == Remote) {
 			continue
 		}
-		if problem := p.undecided(wanted); problem != nil {
+		if problem := p.Undecided(func(o input.Object) bool { return wanted != input.Unknown && o.Class == wanted }); problem != nil {
 			p.File = input.File{Name: p.Name, Err: problem}
 		}
 		files = append(files, p.File)
@@ -202,12 +210,13 @@ func (t *Tree) Files(wanted input.Class) (files []input.File) {
 	return files
 }
 
-func (p Part) undecided(wanted input.Class) *input.Error {
-	if len(p.Variables) == 0 || wanted == input.Unknown {
+// Undecided returns an error if a wanted object depends on a variable without a value.
+func (p Part) Undecided(wanted func(input.Object) bool) *input.Error {
+	if len(p.Variables) == 0 {
 		return nil
 	}
 	for o, err := range p.Objects() {
-		if err != nil || o.Class != wanted {
+		if err != nil || !wanted(o) {
 			continue
 		}
 		if names, line := p.Variables.In(o.Node); names != nil {

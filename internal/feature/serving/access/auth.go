@@ -33,14 +33,18 @@ type Actor struct {
 	// this.
 	MayRestore bool
 
-	scope *eventpb.Scope // what a delegate may append; nil for other roles
-	limit *tenant.Limit  // what a reader sees; nil: everything
+	holder string         // see [Holder]
+	scope  *eventpb.Scope // what a delegate may append; nil for other roles
+	limit  *tenant.Limit  // what a reader sees; nil: everything
 }
 
 // Reader returns an actor who may only read, and only within a limit, unless that is nil.
 func Reader(name string, limit *tenant.Limit) Actor {
 	return Actor{Role: eventpb.Role_ROLE_READER, Name: name, limit: limit}
 }
+
+// Holder returns the name in an actor's certificate, or "". A renewal keeps it.
+func Holder(a Actor) string { return a.holder }
 
 // LimitFrom returns what the caller of a handler sees; nil: everything.
 func LimitFrom(ctx context.Context) *tenant.Limit { return ActorFrom(ctx).limit }

@@ -165,7 +165,7 @@ func TestDelegateIsRefusedEverythingElse(t *testing.T) {
 		}
 	}
 	slices.Sort(open)
-	if got, want := strings.Join(open, " "), "LogService/Append LogService/AppendStream PolicyService/Apply PolicyService/Delete session_opened"; got != want {
+	if got, want := strings.Join(open, " "), "LogService/Append LogService/AppendStream ObjectService/Apply PolicyService/Apply PolicyService/Delete session_opened"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

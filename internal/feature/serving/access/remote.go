@@ -62,7 +62,7 @@ func CertificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
 		}
 		return Actor{}, err
 	}
-	a := Actor{Role: known.Role, Name: fmt.Sprintf("tls:name=%s,id=%s", known.Name, id), ID: id}
+	a := Actor{Role: known.Role, Name: fmt.Sprintf("tls:name=%s,id=%s", known.Name, id), ID: id, holder: known.Name}
 	switch known.Role {
 	case eventpb.Role_ROLE_ADMIN:
 		return a, nil
@@ -127,7 +127,7 @@ const PeerService = "/varve.v1.PeerService/"
 // which log.Authorize checks against the scope.
 var forDelegates = []string{
 	varvev1connect.LogServiceAppendProcedure, varvev1connect.LogServiceAppendStreamProcedure,
-	varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceDeleteProcedure,
+	varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceDeleteProcedure, varvev1connect.ObjectServiceApplyProcedure,
 }
 
 // Permit returns an error if an actor may not call a method.

@@ -16,8 +16,8 @@ import (
 	"github.com/varve-net/varve/internal/model/stored"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/advise"
 	"github.com/varve-net/varve/server/findings"
+	"github.com/varve-net/varve/server/internal/advice"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/convert"
@@ -64,7 +64,7 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyP
 		return nil, err
 	}
 	view := try.View
-	resp := &varvev1.ApplyPolicyResponse{Warnings: append(findings.Warnings(warnings), s.adviceOn(view, req.Msg.Source, policies)...)}
+	resp := &varvev1.ApplyPolicyResponse{Warnings: append(findings.Warnings(warnings), advice.Policies(view, req.Msg.Source, policies, s.NoProxies)...)}
 	var events []*eventpb.Event
 	var setting []*policy.Policy
 	var changed []*varvev1.AppliedPolicy
@@ -92,10 +92,8 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyP
 			return nil, err
 		}
 	}
-	if slices.ContainsFunc(policies, func(p *policy.Policy) bool {
-		return slices.ContainsFunc(p.Specs, func(spec policy.Spec) bool { return spec.Nodes })
-	}) {
-		resp.StaysOpen, resp.Warnings = s.StaysOpen, append(resp.Warnings, bgpWarning(view, req.Msg.Source)...)
+	if advice.SelectNodes(policies) {
+		resp.StaysOpen, resp.Warnings = s.StaysOpen, append(resp.Warnings, advice.BGP(view, req.Msg.Source)...)
 	}
 	if req.Msg.DryRun {
 		return connect.NewResponse(resp), nil
@@ -136,31 +134,6 @@ func (s *Service) parse(source, manifest string) ([]*policy.Policy, []policy.War
 	return policies, warnings, err
 }
 
-// adviceOn returns warnings about new policies that follow from the state and from this node.
-func (s *Service) adviceOn(view fsm.View, source string, policies []*policy.Policy) []*varvev1.PolicyWarning {
-	out := findings.Advice(source, advise.Warnings(view, policies))
-	out = append(out, unenforcedWarning(view, source)...)
-	if s.NoProxies == "" {
-		return out
-	}
-	for _, p := range policies {
-		for i, spec := range p.Specs {
-			if slices.ContainsFunc(spec.Rules, needsProxy) {
-				out = append(out, &varvev1.PolicyWarning{
-					Source: source, Path: fmt.Sprintf("%s specs[%d]", p.Ref, i),
-					Problem: "its rules for DNS names or requests keep connections closed there: " + s.NoProxies, Remedy: "use ports and addresses, or run these containers on another node",
-				})
-			}
-		}
-	}
-	return out
-}
-
-func needsProxy(r policy.Rule) bool {
-	return slices.ContainsFunc(r.Ports, func(p policy.Port) bool { return p.DNS != nil || p.L7 != nil }) ||
-		slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.FQDN != policy.FQDNSelector{} })
-}
-
 // Validate implements PolicyService.
 func (s *Service) Validate(ctx context.Context, req *connect.Request[varvev1.ValidatePolicyRequest]) (*connect.Response[varvev1.ValidatePolicyResponse], error) {
 	policies, warnings, err := s.parse(req.Msg.Source, req.Msg.Manifest)
@@ -185,7 +158,7 @@ func (s *Service) Validate(ctx context.Context, req *connect.Request[varvev1.Val
 			resp.Valid = append(resp.Valid, p.Set.Ref)
 		}
 		resp.Revision = uint64(view.Revision())
-		resp.Warnings = append(resp.Warnings, s.adviceOn(view, req.Msg.Source, policies)...)
+		resp.Warnings = append(resp.Warnings, advice.Policies(view, req.Msg.Source, policies, s.NoProxies)...)
 	}
 	return connect.NewResponse(resp), nil
 }

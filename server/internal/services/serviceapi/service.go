@@ -41,8 +41,10 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyS
 		return nil, err
 	}
 	view := try.View
-	if err := checkLimits(view, manifests.Services); err != nil {
-		return nil, err
+	for _, set := range manifests.Services {
+		if err := serviceplan.CheckLimits(view, set); err != nil {
+			return nil, connect.NewError(connect.CodeFailedPrecondition, err)
+		}
 	}
 	p := serviceplan.New(view, manifests)
 	var events []*eventpb.Event
@@ -166,17 +168,6 @@ func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.Delet
 		return nil, err
 	}
 	return connect.NewResponse(&varvev1.DeleteServiceResponse{Revision: uint64(revision)}), nil
-}
-
-// checkLimits refuses services that the nodes would serve more widely than they say.
-func checkLimits(view fsm.View, services []*eventpb.ServiceSet) error {
-	for _, set := range services {
-		if !view.Corrected(fsm.CorrectionServiceLimits) && (edge.LimitsOf(set).Any() || len(set.SourceRanges) > 0 && len(set.ExternalIps) > 0) {
-			return connect.NewError(connect.CodeFailedPrecondition, fmt.Errorf("service %s/%s: its annotations, or source ranges for external IPs, need the correction %s; "+
-				"upgrade all nodes first, and see `varve cluster corrections`", set.Ref.Namespace, set.Ref.Name, fsm.CorrectionServiceLimits))
-		}
-	}
-	return nil
 }
 
 func serviceProto(view fsm.View, x *fsm.Service) *varvev1.Service {

@@ -8,8 +8,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -23,16 +23,11 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/staged"
 )
 
-const (
-	// restorePart is the size of the part that one event stages.
-	restorePart = 256 << 10
-	// maxSnapshotBytes is the largest file that a client may upload.
-	maxSnapshotBytes = 1 << 30
-	// abandonTimeout is how long removing the staged parts may take.
-	abandonTimeout = 10 * time.Second
-)
+// maxSnapshotBytes is the largest file that a client may upload.
+const maxSnapshotBytes = 1 << 30
 
 var errRestoring = errors.New("another snapshot is being restored; try again when that is done")
 
@@ -131,9 +126,9 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 	if resp.Warnings = r.plan.Warnings(r.have, r.want, after); r.dryRun {
 		return connect.NewResponse(resp), nil
 	}
-	revision, err := s.restore(ctx, r, events)
+	revision, err := s.Staged.Append(ctx, access.ActorFrom(ctx), events)
 	if err != nil {
-		return nil, err
+		return nil, r.explain(err)
 	}
 	resp.Restore = events[0].Stream[len("restore/"):]
 	resp.Revision = uint64(revision)
@@ -149,39 +144,24 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 func (r restoration) events() []*eventpb.Event {
 	id := make([]byte, 16)
 	rand.Read(id) // never fails
-	if r.whole {
-		return r.want.RestoreEvents(hex.EncodeToString(id), restorePart)
+	inSets := func(c undo.Change) bool { return len(c.From.GetSets())+len(c.To.GetSets()) > 0 }
+	if r.whole && !slices.ContainsFunc(r.plan.Changes, inSets) { // snapshot-restored has no sets
+		return r.want.RestoreEvents(hex.EncodeToString(id), staged.PartBytes)
 	}
 	last := r.plan.Event(hex.EncodeToString(id), r.want)
 	if last.Reverts = uint64(r.reverts); r.partial {
 		last.Restore = undo.PartialPrefix + last.Restore
 	}
-	return fsm.ObjectEvents(last, restorePart)
+	return fsm.ObjectEvents(last, staged.PartBytes)
 }
 
 // rehearse makes the events of a restore, and applies them to a copy of the state. So if the log would reject
 // them, or this node's maps are too small, it returns an error before anything is recorded.
 func (s *Service) rehearse(actor access.Actor, r restoration) (events []*eventpb.Event, after fsm.View, err error) {
-	actor.Role = eventpb.Role_ROLE_RESTORER
 	events = r.events()
-	state := fsm.Resume(r.have)
-	for i, e := range events {
-		if events[i], err = s.Writer.EventOf(actor, e); err != nil {
-			return nil, after, err
-		}
-		b, err := log.Marshal(events[i])
-		if err != nil {
-			return nil, after, r.refused(fmt.Errorf("%s: %w", describePart(e), err))
-		}
-		_, result, err := state.Apply(b)
-		if err != nil {
-			return nil, after, connect.NewError(connect.CodeInternal, err)
-		}
-		if result.Outcome != log.OutcomeApplied {
-			return nil, after, r.refused(errors.New(result.Reason))
-		}
+	if after, err = s.Staged.Rehearse(actor, r.have, events); err != nil {
+		return nil, after, r.explain(err)
 	}
-	after = state.View()
 	if r.whole && after.DeclaredDigest() != r.want.DeclaredDigest() {
 		return nil, after, connect.NewError(connect.CodeInternal, fmt.Errorf("the restore would give the digest %s, but the file has %s", after.DeclaredDigest(), r.want.DeclaredDigest()))
 	}
@@ -193,6 +173,14 @@ func (s *Service) rehearse(actor access.Actor, r restoration) (events []*eventpb
 	return events, after, s.Preflight.State(after)
 }
 
+// explain adds to a refusal that nothing was changed.
+func (r restoration) explain(err error) error {
+	if errors.As(err, new(*staged.Refusal)) {
+		return r.refused(err)
+	}
+	return err
+}
+
 func (r restoration) refused(err error) error {
 	switch {
 	case r.reverts != 0:
@@ -201,68 +189,6 @@ func (r restoration) refused(err error) error {
 		return apierr.FailedPrecondition("the restore is refused, nothing was changed: %w", err)
 	}
 	return apierr.FailedPrecondition("the restore is refused, nothing was changed: %w (--except STREAM leaves an object out)", err)
-}
-
-// describePart describes a staged part for messages.
-func describePart(e *eventpb.Event) string {
-	staged := e.GetSnapshotStaged()
-	if p := staged.GetPolicies(); len(p) == 1 {
-		return "policy " + p[0].GetRef().GetName()
-	}
-	if o := staged.GetObjects(); len(o) == 1 {
-		return o[0].Stream
-	}
-	return fmt.Sprintf("part %d", staged.GetPart())
-}
-
-// restore appends the events: first the parts, and last the event that puts them in force. If there is an
-// error, it removes the staged parts, and nothing is in force.
-func (s *Service) restore(ctx context.Context, r restoration, events []*eventpb.Event) (log.Revision, error) {
-	for i, e := range events {
-		last := i == len(events)-1
-		if last {
-			// Finish even if the client disconnects, so that the result is known.
-			ctx = context.WithoutCancel(ctx)
-		}
-		results, err := s.Log.Append(ctx, e)
-		if err == nil && results[0].Outcome == log.OutcomeApplied {
-			if last {
-				return results[0].Revision, nil
-			}
-			continue
-		}
-		if err == nil {
-			err = r.refused(fmt.Errorf("rejected at revision %d: %s", results[0].Revision, results[0].Reason))
-		} else {
-			err = apierr.FromLog(fmt.Errorf("%s of %d: %w", describePart(e), len(events)-1, err))
-		}
-		if i > 0 {
-			s.abandon(ctx, e, err)
-		}
-		return 0, err
-	}
-	return 0, nil
-}
-
-// abandon removes the parts that were staged before an event failed.
-func (s *Service) abandon(ctx context.Context, failed *eventpb.Event, cause error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonTimeout)
-	defer cancel()
-	name := failed.Stream[len("restore/"):]
-	e := &eventpb.Event{
-		Actor: failed.Actor, Origin: failed.Origin, Stream: failed.Stream,
-		Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{Restore: name, Reason: truncateReason(apierr.Message(cause))}},
-	}
-	if _, err := s.Log.Append(ctx, e); err != nil {
-		s.Logger.Warn("a failed restore could not be ended; it expires 10 minutes after its last part", "restore", name, "error", err)
-	}
-}
-
-// maxAbandonReason is the longest reason that is recorded, in bytes.
-const maxAbandonReason = 512
-
-func truncateReason(text string) string {
-	return strings.ToValidUTF8(text[:min(len(text), maxAbandonReason)], "")
 }
 
 // restoreOptions are the options in the first message of a restore.

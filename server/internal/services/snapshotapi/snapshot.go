@@ -4,7 +4,6 @@ package snapshotapi
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"sync"
 
 	"connectrpc.com/connect"
@@ -20,6 +19,7 @@ import (
 	"github.com/varve-net/varve/server/internal/exportfile"
 	"github.com/varve-net/varve/server/internal/linearize"
 	"github.com/varve-net/varve/server/internal/preflight"
+	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 )
 
@@ -41,7 +41,7 @@ type Service struct {
 	Guard     *linearize.Guard
 	Preflight *preflight.Checker
 	Files     *exportfile.Writer
-	Logger    *slog.Logger
+	Staged    *staged.Appender
 
 	restoring sync.Mutex // locked while a snapshot is restored
 }

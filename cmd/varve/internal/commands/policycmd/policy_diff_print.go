@@ -35,7 +35,7 @@ func printDiff(out *output.Printer, r *diffReport) error {
 		// What opens gets the room first.
 		limits := diffLimits{rows: 2 * diffRows, openingRows: 8 * diffRows, names: diffNames}
 		text := diffMarkdown(out, r, limits)
-		for ; len(text) > maxComment && limits.openingRows > 0; text = diffMarkdown(out, r, limits) {
+		for ; len(text) > maxComment-r.reserved && limits.openingRows > 0; text = diffMarkdown(out, r, limits) {
 			if limits.rows > diffNames || limits.rows >= limits.openingRows {
 				limits.rows /= 2
 			} else {

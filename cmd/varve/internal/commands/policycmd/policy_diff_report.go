@@ -26,6 +26,7 @@ type diffReport struct {
 	notAlone    bool                         // other reports have other parties
 	invalid     error                        // about policies that the new side brings
 	replay      *varvev1.AuditReplayResponse // nil if no flows were tested
+	reserved    int                          // bytes of a comment that another text takes
 }
 
 func (r *diffReport) differs() bool {

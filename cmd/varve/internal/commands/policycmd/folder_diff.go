@@ -1,0 +1,220 @@
+package policycmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/folder"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
+	"github.com/varve-net/varve/cmd/varve/internal/manifests"
+	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
+	"github.com/varve-net/varve/internal/phrase"
+)
+
+// maxObjectsComment is the room in a comment for the objects. The connections get the rest.
+const maxObjectsComment = 15_000
+
+// folderDiff is the answer of `varve diff`.
+type folderDiff struct {
+	plan        *varvev1.ApplyObjectsResponse
+	connections *diffReport // nil if no object changes
+}
+
+// Diff returns `varve diff`.
+func Diff(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var files folder.Flags
+	var o diffOptions
+	cmd := &cobra.Command{
+		Use:   "diff DIR...",
+		Short: "Show what applying a folder would change in the cluster",
+		Long: `
+Show what 'varve apply' with the same flags would do: the objects that change, and the
+connections that open and close. It changes nothing, and a reader's certificate is enough.
+Where a selector matches no endpoint, a stand-in such as shop/{app=web} takes its place.
+
+Exit codes, as for kubectl diff: 0 no object changes, 1 some do, 2 the apply would be
+refused, 3 the cluster cannot be asked.`,
+		Example: `
+  varve diff cluster/
+  varve diff --prune cluster/ -o markdown
+  varve diff --prune cluster/ --since 7d`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var d *folderDiff
+			f, err := files.Read(out, cmd, args)
+			if err == nil {
+				d, err = diffFolder(cmd.Context(), conn, out, f.Request, o)
+			}
+			if err == nil {
+				err = d.print(out)
+			}
+			if err != nil {
+				message, code := exit.Explain(cmd.Context(), err)
+				return &exit.Error{Code: max(code, exit.Usage), Err: errors.New(message)} // 1 means only that something changes
+			}
+			if d.connections != nil {
+				return exit.ErrNo
+			}
+			return nil
+		},
+	}
+	files.AddTo(cmd)
+	cmd.Flags().Var(cmdline.TimeFlag(out, &o.since, ""), "since", "also test the recorded flows since this `time`: "+cmdline.TimeHelp)
+	cmd.Flags().BoolVar(&o.knownOnly, "known-only", false, "make no stand-ins for selectors")
+	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)
+	return out.WithFlag(cmd, formatMarkdown)
+}
+
+func diffFolder(ctx context.Context, conn *connection.Connection, out *output.Printer, req *varvev1.ApplyObjectsRequest, o diffOptions) (*folderDiff, error) {
+	c, err := conn.Dial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.Objects.Plan(ctx, connect.NewRequest(req))
+	if err != nil {
+		return nil, err
+	}
+	d := &folderDiff{plan: resp.Msg}
+	changed := slices.DeleteFunc(slices.Clone(d.plan.Objects), func(o *varvev1.AppliedObject) bool { return !folder.Changes(o) })
+	if len(changed) == 0 {
+		return d, nil
+	}
+	cluster, err := clusterView(ctx, conn, strconv.FormatUint(d.plan.BaseRevision, 10))
+	if err != nil {
+		return nil, err
+	}
+	sides, err := manifests.Planned(cluster, changed)
+	if err != nil {
+		return nil, err
+	}
+	change, err := manifests.Combine(sides, cluster, usualEnforcement(cluster))
+	if err != nil {
+		return nil, err
+	}
+	change.KnownOnly = o.knownOnly
+	change.Warnings = append(folder.Warnings(d.plan), change.Warnings...)
+	change.Undecided = append(change.Undecided, beyondPolicy(changed)...)
+	d.connections = &diffReport{change: change}
+	if d.connections.Result, err = policydiff.Compare(change.Input); err != nil || o.since == "" {
+		return d, err
+	}
+	return d, replayChange(ctx, conn, out, d.connections, cluster, o.since)
+}
+
+// beyondPolicy names the changes that can open or close connections whatever policies say, such as new source ranges.
+func beyondPolicy(changed []*varvev1.AppliedObject) []string {
+	var streams []string
+	for _, o := range changed {
+		if kind, _, _ := strings.Cut(o.Stream, "/"); kind != "policy" && kind != "namespace" && kind != "node" {
+			streams = append(streams, o.Stream)
+		}
+	}
+	if streams == nil {
+		return nil
+	}
+	return []string{phrase.List(streams, diffNames) + ": may change which clients reach a Service; the rows cover only policies, so review the manifests"}
+}
+
+func (d *folderDiff) print(out *output.Printer) error {
+	if d.connections == nil {
+		folder.Warn(out, d.plan)
+	}
+	switch out.Format {
+	case output.Table:
+		for _, line := range d.objectLines() {
+			fmt.Fprintln(out.Stdout, line)
+		}
+		fmt.Fprintf(out.Stdout, "Set %s: %s.\n", d.plan.Set, folder.Counts(d.plan.Objects))
+	case formatMarkdown:
+		fmt.Fprint(out.Stdout, d.objectsMarkdown())
+	default:
+		return d.printJSON(out)
+	}
+	if d.connections == nil {
+		return nil
+	}
+	fmt.Fprintln(out.Stdout)
+	d.connections.reserved = maxObjectsComment
+	return printDiff(out, d.connections)
+}
+
+// objectLines has a line for each object that is not unchanged, and its diff.
+func (d *folderDiff) objectLines() (lines []string) {
+	for _, o := range d.plan.Objects {
+		if !folder.Changes(o) && o.Reason == "" {
+			continue
+		}
+		lines = append(lines, "# "+folder.Line(o))
+		for line := range strings.Lines(o.Diff) {
+			lines = append(lines, human.Printable(strings.TrimSuffix(line, "\n")))
+		}
+	}
+	return lines
+}
+
+// objectsMarkdown lists the objects, those that are deleted first. The diffs follow if they all fit.
+func (d *folderDiff) objectsMarkdown() string {
+	var b markdown
+	fmt.Fprintf(&b, "### Objects of the set %s\n\n%s.\n\n", b.codeSpan(d.plan.Set), folder.Counts(d.plan.Objects))
+	omitted := 0
+	for _, action := range []string{"deleted", "configured", "created", "kept"} {
+		for _, o := range d.plan.Objects {
+			switch {
+			case o.Action != action:
+			case b.Len() > maxObjectsComment/2:
+				omitted++
+			default:
+				b.WriteString("- " + b.codeSpan(folder.Line(o)) + "\n")
+			}
+		}
+	}
+	if omitted > 0 {
+		fmt.Fprintf(&b, "- and %d more; the same command without `-o markdown` lists all\n", omitted)
+	}
+	// Each line of a diff begins with a character of its own, so only a fence after a space could end the block.
+	diffs := strings.ReplaceAll(strings.Join(d.objectLines(), "\n"), "```", "'''")
+	if d.connections != nil && b.Len()+len(diffs) < maxObjectsComment {
+		b.WriteString("\n<details><summary>Manifests</summary>\n\n```diff\n" + diffs + "\n```\n\n</details>\n")
+	}
+	return b.String()
+}
+
+func (d *folderDiff) printJSON(out *output.Printer) (err error) {
+	type object struct {
+		Stream string `json:"stream"`
+		Action string `json:"action"`
+		Reason string `json:"reason,omitempty"`
+		Diff   string `json:"diff,omitempty"`
+	}
+	doc := struct {
+		Differs     bool            `json:"differs"`
+		Set         string          `json:"set"`
+		Objects     []object        `json:"objects"`
+		Connections json.RawMessage `json:"connections"`
+	}{Differs: d.connections != nil, Set: d.plan.Set}
+	for _, o := range d.plan.Objects {
+		doc.Objects = append(doc.Objects, object{o.Stream, o.Action, o.Reason, o.Diff})
+	}
+	if d.connections != nil {
+		if doc.Connections, err = d.connections.json(); err != nil {
+			return err
+		}
+	}
+	text, err := json.Marshal(doc)
+	if err != nil {
+		return err
+	}
+	return out.PrintJSON(text)
+}
