@@ -103,14 +103,14 @@ func TestExampleApplyWorkflow(t *testing.T) {
 		s.write([]string{"# " + name + ".sh", `gh() { cat "$5"; }`, "export VARVE_SERVER=127.0.0.1:1,127.0.0.1 CREDENTIAL=$(cat " + name + ".pem)", job.Steps[1].Run})
 	}
 	const commit = " && git add cluster && git -c user.name=test -c user.email=test@example.com commit -qm change && "
-	s.succeeds("git init -q && cp -r examples/policies cluster" + commit + "bash -e apply.sh")
 	for _, step := range [][2]string{
-		{"rm cluster/web-to-db.yaml" + commit + "bash -e diff.sh", "web-to-db deleted`"},
+		{"git init -q && cp -r examples/policies cluster" + commit + "bash -e apply.sh", "5 created"},
+		{"rm cluster/web-to-db.yaml" + commit + "bash -e diff.sh", "`policy/cnp/shop/db deleted`"},
 		{"bash -e apply.sh", "1 deleted"},
 		{"varve log tail -o json | grep $(git rev-parse HEAD)", `"applied"`},
 		{"echo 'a: [' > cluster/broken.yaml; bash -e diff.sh || echo the job fails", "the job fails"},
 	} {
-		if out := s.succeeds(step[0]); !strings.Contains(out, step[1]) {
+		if out := s.run(step[0] + "; echo $?"); !strings.Contains(out, step[1]) || !strings.HasSuffix(out, "\n0\n") {
 			t.Errorf("%s, want %q:\n%s", step[0], step[1], out)
 		}
 	}
