@@ -126,7 +126,8 @@ func (s *State) objectsRestored(c *change, r *eventpb.ObjectsRestored) error {
 	if err != nil {
 		return fmt.Errorf("restore %.80s: %w", r.Restore, err)
 	}
-	if c.applying = r.Applied != nil; c.applying {
+	c.applying = r.Applied != nil
+	if c.applying {
 		if err := cmp.Or(setname.Check(r.Applied.Set), setname.CheckCommit(r.Applied.Commit)); err != nil {
 			return fmt.Errorf("applied: %w", err)
 		}

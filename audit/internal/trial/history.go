@@ -73,7 +73,7 @@ func (h *History) Add(r *log.Record) error {
 			}
 		}
 	default:
-		x := undo.Change{From: ObjectOf(h.view, stream), To: ObjectOf(was, stream)}
+		x := undo.Change{From: undo.ObjectOf(h.view, stream), To: undo.ObjectOf(was, stream)}
 		if !undo.Same(x.From, x.To) && h.matters(was, x.Object()) {
 			c.Objects = []undo.Change{x}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/selector"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -93,26 +94,14 @@ func lacksPort(view fsm.View, x *fsm.Service, p *eventpb.ServicePort) bool {
 // selecting returns the objects with which a service selects its backends by itself.
 func selecting(view fsm.View, x *fsm.Service) (objects []*eventpb.Object) {
 	for l := range view.BackendListsOf(x.Ref) {
-		if o := ObjectOf(view, "backends/"+fsm.EndpointRef(l.Ref).String()); o != nil {
+		if o := undo.ObjectOf(view, "backends/"+fsm.EndpointRef(l.Ref).String()); o != nil {
 			objects = append(objects, &eventpb.Object{Kind: o.Kind, Stream: o.Stream})
 		}
 	}
-	o := proto.CloneOf(ObjectOf(view, "service/"+x.Ref.String()))
+	o := proto.CloneOf(undo.ObjectOf(view, "service/"+x.Ref.String()))
 	o.GetService().Set.SelectEndpoints = true
 	return append(objects, o)
 }
-
-// ObjectOf returns the object of a stream, or nil.
-func ObjectOf(view fsm.View, stream string) *eventpb.Object {
-	for _, table := range objectTables {
-		if o := view.Object(table.Kind, stream); o != nil {
-			return o
-		}
-	}
-	return nil
-}
-
-var objectTables = slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !t.HasObjects() })
 
 // check lets the health checks fail whose probes policy denies, and lets those pass whose probes were denied or
 // different at the start.

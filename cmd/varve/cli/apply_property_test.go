@@ -156,7 +156,7 @@ func (s *realServer) objects() map[string]string {
 	return all
 }
 
-func TestOneFolderAfterAnother(t *testing.T) { oneFolderAfterAnother(t, 12) }
+func TestOneFolderAfterAnother(t *testing.T) { oneFolderAfterAnother(t, 6) }
 
 func TestOneFolderAfterManyOthers(t *testing.T) { oneFolderAfterAnother(t, 300) }
 

@@ -34,6 +34,18 @@ func (c Change) OnlySets() bool {
 // Same reports whether two objects have the same value and sets. Either may be nil.
 func Same(a, b *eventpb.Object) bool { return bytes.Equal(fsm.ObjectDigest(a), fsm.ObjectDigest(b)) }
 
+// ObjectOf returns the object of a stream, or nil.
+func ObjectOf(view fsm.View, stream string) *eventpb.Object {
+	for _, table := range objectTables {
+		if o := view.Object(table.Kind, stream); o != nil {
+			return o
+		}
+	}
+	return nil
+}
+
+var objectTables = slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !t.HasObjects() })
+
 // Changes returns what gives one state the objects of another: first the objects to set, then those to delete.
 func Changes(from, to fsm.View) (changes []Change) {
 	for o := range to.Objects() {

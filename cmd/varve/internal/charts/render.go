@@ -123,7 +123,7 @@ func write(dir string, files Files, values []byte) error {
 		}
 		name = filepath.Join("chart", name)
 		if err := errors.Join(root.MkdirAll(filepath.Dir(name), 0o700), root.WriteFile(name, data, 0o600)); err != nil {
-			return fmt.Errorf("%.200q cannot be copied: %.200q", name, err)
+			return fmt.Errorf("%.200q cannot be copied: %.200q", name, err.Error())
 		}
 	}
 	return root.WriteFile("values.yaml", withoutLookup(values), 0o600)

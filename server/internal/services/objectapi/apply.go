@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/setname"
 	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -78,24 +79,12 @@ func (s *Service) Plan(ctx context.Context, req *connect.Request[varvev1.ApplyOb
 	}
 	for _, result := range o.response.Objects {
 		if result.Action != applyplan.Unchanged && result.Action != applyplan.Kept {
-			result.Before = objectOf(have, result.Stream)
-			result.After = objectOf(o.after, result.Stream)
+			result.Before = undo.ObjectOf(have, result.Stream)
+			result.After = undo.ObjectOf(o.after, result.Stream)
 			result.Diff = manifest.DiffObject(result.Stream, result.Before, result.After)
 		}
 	}
 	return connect.NewResponse(o.response), nil
-}
-
-// objectOf returns the object of a stream, or nil.
-func objectOf(view fsm.View, stream string) *eventpb.Object {
-	for _, table := range fsm.Tables() {
-		if table.HasObjects() {
-			if o := view.Object(table.Kind, stream); o != nil {
-				return o
-			}
-		}
-	}
-	return nil
 }
 
 // Apply implements ObjectService.
