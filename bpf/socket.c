@@ -221,6 +221,13 @@ static __always_inline void answer_itself(const struct bpf_sock *sk, struct slot
 	backend->port = bpf_htons(sk->src_port);
 }
 
+/* Reports whether client.h translates the datagrams of a socket that stays connected to p. */
+static __always_inline bool can_leave_to_packets(const struct service_config *cfg,
+						 const struct peer *p, __u64 netns)
+{
+	return p->protocol == PROTO_UDP && netns != cfg->netns && (cfg->flags & SERVICES_PACKETS);
+}
+
 /*
  * Replaces a service in p with a backend. *changed says whether p was a service. It returns
  * the return value for the program.
@@ -258,6 +265,11 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 		forget(v, p);
 		return PROCEED;
 	}
+	/* A host port leads to one pod, which gets replaced. Only packets can follow that. */
+	if (connects && (f->flags & FRONTEND_HOST_PORT) && can_leave_to_packets(cfg, p, netns)) {
+		note_peer(ctx, p, false);
+		return PROCEED;
+	}
 	*changed = true;
 	if (!connects && v && recall(v, f, p))
 		return PROCEED;
@@ -267,8 +279,8 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 			return refuse(f);
 		answer_itself(sk, &backend);
 	} else if (!choose(f, p->protocol, &client, &backend)) {
-		if (!connects || p->protocol != PROTO_UDP || netns == cfg->netns ||
-		    !(cfg->flags & SERVICES_PACKETS) || (f->flags & FRONTEND_ELSEWHERE))
+		if (!connects || !can_leave_to_packets(cfg, p, netns) ||
+		    (f->flags & FRONTEND_ELSEWHERE))
 			return refuse(f);
 		/* client.h refuses its datagrams, and translates them once there is a backend. */
 		note_peer(ctx, p, false);

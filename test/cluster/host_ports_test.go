@@ -207,3 +207,34 @@ func (e *edge) newestEndpointWins(ports []string) {
 	e.Prints(e.n1, "status", "which service default/web has")
 	e.each("the node port", e.fromOutside()[:1], echoPort, answers)
 }
+
+// Clients of statsd connect their socket once, and never again.
+func TestConnectedSocketFollowsAHostPort(t *testing.T) {
+	t.Parallel()
+	e := &edge{testCluster: newTestCluster(t)}
+	e.n1 = e.machine("n1")
+	cgroup := e.NewCgroup()
+	e.Start(e.n1, "--cgroup-root", cgroup.Path())
+	client := e.run(e.n1, "client")
+	e.published(e.n1, "one", "40070:70/udp")
+	at := netip.AddrPortFrom(n1Addrs[0], publishedPort)
+	dial := func(from *testns.NS) (conn net.Conn) {
+		e.Must(cgroup.Do(func() (err error) {
+			conn, err = from.DialUDP(e.Context(), at)
+			return err
+		}))
+		return conn
+	}
+	e.Eventually("the node's sockets have the host port", func(context.Context) error {
+		conn := dial(e.n1.NS)
+		defer conn.Close()
+		return wantReply(conn, "one ")
+	})
+	conn := dial(client.NS)
+	defer conn.Close()
+	e.Must(wantReply(conn, "one "))
+
+	e.Varve(e.n1, "endpoint", "delete", "one")
+	e.published(e.n1, "next", "40070:70/udp")
+	e.Eventually("the socket reaches the successor", func(context.Context) error { return wantReply(conn, "next ") })
+}
