@@ -45,7 +45,7 @@ type Config struct {
 	// Tunnel is the interface to other nodes of the cluster; empty: there is none.
 	Tunnel string
 	// Ranges are the ranges of the containers' addresses. Nobody outside may send packets
-	// from these ranges, or from an address of the host to these ranges.
+	// from these ranges, unless the host routes that address there, or from an address of the host to these ranges.
 	Ranges     []netip.Prefix
 	Masquerade []Masquerade
 	Sources    []Source

@@ -45,7 +45,7 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	in(matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, "lo\x00"), verdict(expr.VerdictAccept))
 	in(matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, c.Interfaces), verdict(expr.VerdictAccept))
 	for _, r := range c.Ranges {
-		in(address(source, expr.CmpOpEq, r), verdict(expr.VerdictDrop))
+		in(address(source, expr.CmpOpEq, r), noRouteBack(), verdict(expr.VerdictDrop))
 		in(address(destination, expr.CmpOpEq, r), []expr.Any{
 			&expr.Fib{Register: 1, FlagSADDR: true, ResultADDRTYPE: true},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)},
@@ -115,6 +115,12 @@ func writeTable(conn *nftables.Conn, c Config) error {
 		return err
 	}
 	return conn.Flush()
+}
+
+// noRouteBack matches packets unless the route to their source leads out of the interface at which they came in. In the
+// node's ranges, only another network has such a route: an endpoint's leads to its own interface, and the rest is unreachable.
+func noRouteBack() []expr.Any {
+	return slices.Concat([]expr.Any{&expr.Fib{Register: 1, FlagSADDR: true, FlagIIF: true, ResultOIF: true}}, compare(expr.CmpOpEq, 0))
 }
 
 // translate adds the rules that replace the source of packets from a range that match leaving. If they also match busy,
