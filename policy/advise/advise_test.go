@@ -94,3 +94,17 @@ func TestWarnings(t *testing.T) {
 		})
 	}
 }
+
+func TestSelectorOfTheEntityIngressMatchesItsPods(t *testing.T) {
+	s := fsm.New("default")
+	w := testevent.Writer{T: t, Cluster: "default", State: s}
+	w.Node("n", testevent.Node("n"), testevent.Endpoint("n", "web", 1))
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_PolicyConfigured{PolicyConfigured: &eventpb.PolicyConfigured{Ingress: &eventpb.Selector{
+		Requirements: []*eventpb.Requirement{{Key: "k8s:io.kubernetes.pod.namespace", Operator: eventpb.Requirement_IN, Values: []string{"default"}}},
+	}}}})
+	given := parse(t, "apiVersion: cilium.io/v2\nkind: CiliumClusterwideNetworkPolicy\nmetadata: {name: p}\n"+
+		`spec: {endpointSelector: {matchExpressions: [{key: "reserved:ingress", operator: Exists}]}, ingress: [{fromEntities: [world]}]}`)
+	if got := Warnings(s.View(), given); len(got) > 0 {
+		t.Errorf("got %v, want no warning", got)
+	}
+}
