@@ -49,6 +49,9 @@ func (k *kubeCluster) runPod(m *testcluster.Machine, name string) *container {
 	}
 	k.VarveJSON(m, &got, "endpoint", "get", "kube-system/"+name)
 	c := &container{NS: ns, node: m, name: name, addrs: []netip.Addr{got.Endpoint.IPv4, got.Endpoint.IPv6}}
+	if !got.Endpoint.IPv6.IsValid() { // Kubernetes has only IPv4
+		c.addrs = c.addrs[:1]
+	}
 	k.Echo(ns, 80, c.addrs...)
 	return c
 }
