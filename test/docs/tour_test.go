@@ -64,7 +64,7 @@ func TestTheQuickTour(t *testing.T) {
 	if answer == nil {
 		t.Fatal("README.md does not show the answer of `audit why`")
 	}
-	hold(t, readme, front[:answer[2]]+tablesRE.ReplaceAllString(why, "...\n")+front[answer[3]:])
+	hold(t, readme, front[:answer[2]]+restRE.ReplaceAllString(why, "...\n")+front[answer[3]:])
 	hold(t, tour, string(text[:at[4]])+once(string(got))+string(text[at[5]:]))
 	if t.Failed() {
 		t.Log(s.run("cat removal"))
@@ -74,12 +74,11 @@ func TestTheQuickTour(t *testing.T) {
 var (
 	// answerRE finds the tour's answer on the first screen of the README.
 	answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit why[^\n]*\n(.*?)```")
-	// tablesRE finds the tables below it, which are too wide for the README.
-	tablesRE = regexp.MustCompile(`(?s)\nDIRECTION.*`)
+	// restRE finds the part of it that is too long and too wide for the README.
+	restRE = regexp.MustCompile(`(?s)To allow just this connection.*`)
 )
 
-// once leaves out lines that repeat. On a busy machine curl tries for seconds until the server listens, and each second
-// has its own flow.
+// once leaves out lines that repeat. TCP sends a dropped packet again, and each second has its own flow.
 func once(text string) string {
 	return strings.Join(slices.CompactFunc(strings.Split(text, "\n"), func(a, b string) bool { return normal(a) == normal(b) }), "\n")
 }
