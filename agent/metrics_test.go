@@ -122,7 +122,7 @@ func TestMetricsOfAnAgent(t *testing.T) {
 	for _, line := range []string{
 		`varve_log_revision 1`, `varve_log_apply_lag 0`, `varve_nodes_all_num 1`, `varve_policy 0`,
 		`varve_endpoint_state{endpoint_state="ready"} 0`, `varve_endpoint_regenerations_total{outcome="success"} 1`,
-		`varve_log_append_total{outcome="applied"} 1`, `varve_log_commit_seconds_count 1`,
+		`varve_log_append_total{outcome="applied"} 1`,
 		`varve_agent_bootstrap_seconds_count{outcome="success",scope="overall"} 1`,
 		`varve_bpf_map_pressure{map_name="nat_assured"} 0`, `varve_nat_port_pressure{type="forwarded"} 0`,
 		`varve_bpf_map_pressure{map_name="policy"} 0`, `varve_drop_count_total{direction="EGRESS",reason="policy denied"} 0`,
@@ -130,6 +130,12 @@ func TestMetricsOfAnAgent(t *testing.T) {
 		if !strings.Contains(body, "\n"+line+"\n") {
 			t.Errorf("no line %s", line)
 		}
+	}
+	// If the disk is slow, the node sends its event again. That repeat may need a Raft entry of its own.
+	entries := count(t, body, `varve_log_commit_seconds_count`)
+	repeats := count(t, body, `varve_log_append_total{outcome="repeat"}`)
+	if entries < 1 || entries > 1+repeats {
+		t.Errorf("%d Raft entries for one event and %d repeats", entries, repeats)
 	}
 	if t.Failed() {
 		t.Log(body)
@@ -150,4 +156,14 @@ func TestMetricsOfAnAgent(t *testing.T) {
 	if _, _, err := get("/healthz"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("after its end: %v", err)
 	}
+}
+
+// count returns the value of a counter in a scrape.
+func count(t *testing.T, scrape, series string) (n int) {
+	t.Helper()
+	_, rest, _ := strings.Cut(scrape, "\n"+series+" ")
+	if _, err := fmt.Sscanln(rest, &n); err != nil {
+		t.Errorf("no count for %s: %v", series, err)
+	}
+	return n
 }
