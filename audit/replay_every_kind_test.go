@@ -63,8 +63,9 @@ func applied(t *testing.T, records []log.Record, what PolicyOverride) fsm.View {
 // A replay reads only a part of the log. It finds each flow that a change cuts in the whole state.
 func TestReplayOfEveryKindOfChange(t *testing.T) {
 	t.Parallel()
+	const wantedKinds = 4
 	cuts := map[policy.Kind]int{}
-	for seed := range uint64(2 * everyKindSeeds) {
+	for seed := uint64(0); seed < 2*everyKindSeeds || len(cuts) < wantedKinds && seed < maxSeeds; seed++ {
 		h, err := genhistory.EveryKind(seed, 300)
 		if err != nil {
 			t.Fatal(err)
@@ -120,7 +121,7 @@ func TestReplayOfEveryKindOfChange(t *testing.T) {
 			}
 		}
 	}
-	if t.Log(cuts); len(cuts) < 4 {
+	if t.Log(cuts); len(cuts) < wantedKinds {
 		t.Errorf("only these kinds have cut a flow, so the test proves little: %v", cuts)
 	}
 }

@@ -38,10 +38,15 @@ func drawRecord(m *memory, r *rand.Rand) *recording {
 	return record
 }
 
+// maxSeeds limits a test that checks histories until it has seen enough cases. Each new kind of event changes all
+// histories, so a fixed number of them may lack a case.
+const maxSeeds = 40
+
 func TestReplayEqualsOneWithoutShortCuts(t *testing.T) {
 	t.Parallel()
+	const wanted = 10
 	differing := 0
-	for seed := range uint64(3) {
+	for seed := uint64(0); differing < wanted && seed < maxSeeds; seed++ {
 		h, err := genhistory.EveryKind(seed, 400)
 		if err != nil {
 			t.Fatal(err)
@@ -68,7 +73,7 @@ func TestReplayEqualsOneWithoutShortCuts(t *testing.T) {
 			}
 		}
 	}
-	if t.Log(differing); differing < 5 {
+	if t.Log(differing); differing < wanted {
 		t.Errorf("only %d replays with one state have found a difference, so the test proves little", differing)
 	}
 }
