@@ -28,7 +28,7 @@ func TestReleaseStopsAfterTheFinish(t *testing.T) {
 		t.Skip("no field was added since the last release, so a finish does not stop it")
 	}
 	s.restart(today)
-	questions, _ := rollbackQuestions(s.write("upgraded"))
+	questions, _ := s.rollbackQuestions(s.write("upgraded"))
 	answers := s.answers(today, questions)
 	s.restart(old)
 

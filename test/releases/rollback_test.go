@@ -26,7 +26,7 @@ func TestRollbackKeepsStoredData(t *testing.T) {
 			saved := s.write("upgraded")
 			s.awaitFile("n1/state/flows/*", "/upgraded")
 			s.awaitFile("n1/state/flows/*", "upgraded.good.test")
-			ofAgents, ofFiles := rollbackQuestions(saved)
+			ofAgents, ofFiles := s.rollbackQuestions(saved)
 			answers := s.answers(today, ofAgents)
 			s.end("unshipped", end)
 			if name == "killed" {
@@ -62,8 +62,10 @@ func TestRollbackKeepsStoredData(t *testing.T) {
 	}
 }
 
-// rollbackQuestions ask about all stores, up to a revision.
-func rollbackQuestions(saved uint64) (ofAgents, ofFiles []question) {
+// rollbackQuestions ask about all stores, up to a revision. Events are appended first, since the evidence for the
+// newest revision ends now, and so differs in each answer.
+func (s *writers) rollbackQuestions(saved uint64) (ofAgents, ofFiles []question) {
+	s.notes(s.node)
 	fill := strings.NewReplacer("SAVED", fmt.Sprint(saved), "END", time.Now().UTC().Format(time.RFC3339Nano)).Replace
 	aboutLog := fill(`
 		log read --to SAVED
