@@ -46,7 +46,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 	began := time.Now()
 	w.Must(writeLarge(b.Context(), founder.State()))
 	b.Logf("the log was written in %s", time.Since(began).Round(time.Millisecond))
-	w.Start(founder)
+	w.Start(founder, "--bpf-lb-sock=false") // both agents share a cgroup, so it would translate the worker's probes
 	began = time.Now()
 	worker := w.join("w1", "--voter=false")
 	b.ReportMetric(time.Since(began).Seconds(), "s/join")
@@ -137,8 +137,9 @@ func (w *testCluster) churn(leader *testcluster.Machine) {
 		for ; events < min(churned, int(perSecond*at/time.Second)); events++ {
 			// A hundred pods come, then the same hundred go.
 			i := events/200*100 + events%100
-			pod := largePod(30**largeNodes+i, i%*largeNodes)
-			pod.Incarnation = uint64(began.UnixNano())
+			place := i % (200 * *largeNodes) // few nodes use their addresses again
+			pod := largePod(podsOfApp**largeNodes+place, i%*largeNodes)
+			pod.Incarnation = uint64(began.UnixNano()) + uint64(i)
 			pod.ContainerId, pod.CniNetwork = "", "" // the other nodes never report that they can read these fields
 			e := &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}
 			if events%200 >= 100 {
