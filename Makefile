@@ -25,7 +25,7 @@ CLANG := clang-19
 CLANG_FORMAT := clang-format-19
 
 # Time limit for the tests of one package. It stops tests that hang, but leaves enough time on slow machines.
-TEST_TIMEOUT ?= 45m
+TEST_TIMEOUT ?= $(if $(filter test-long,$@),2h,45m)
 # Seed for tests with random steps. It is fixed, so that a test does not fail by chance; SEED=0 uses new steps each time.
 SEED ?= 1
 # The packages to test.

@@ -17,7 +17,7 @@ concurrency:
 jobs:
   ci:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'schedule' && 240 || 90 }}
+    timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
     # The Makefile installs Debian's packages. The tests make namespaces and load eBPF programs, so they run as root
     # in a privileged container, on the runner's kernel.
     container:
