@@ -56,7 +56,7 @@ machine can join again with a new token.`,
 		Args:              cmdline.OneArg("NAME"),
 		ValidArgsFunction: complete.First(conn, nodeNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return calls.AndPrint(out, cmd, c.Cluster.RemoveNode, &varvev1.RemoveNodeRequest{Name: args[0]}, func(r *varvev1.RemoveNodeResponse) {
+			return calls.AndPrint(out, cmd, remover{c}.remove, &varvev1.RemoveNodeRequest{Name: args[0]}, func(r *varvev1.RemoveNodeResponse) {
 				fmt.Fprintf(out.Stdout, "node %s %s at revision %d\n", args[0], out.Colors.Good.Sprint("removed"), r.Revision)
 			})
 		}),
