@@ -99,6 +99,29 @@ func TestRevertSeveral(t *testing.T) {
 	}
 }
 
+func TestRevertKeepsLaterChanges(t *testing.T) {
+	k := newKit(t)
+	applied := func(app string, port int) uint64 {
+		return k.applyServices(t, fmt.Sprintf(
+			"{apiVersion: v1, kind: Service, metadata: {name: s}, spec: {selector: {app: %s}, ports: [{port: %d}]}}", app, port))
+	}
+	revert := func(keepLater bool, revision uint64) string {
+		req := &varvev1.RevertRequest{Revision: revision, KeepLater: keepLater}
+		return restoredText(k.Snapshots.Revert(t.Context(), connect.NewRequest(req)))
+	}
+	applied("web", 80)
+	guilty, later := applied("typo", 80), applied("typo", 81)
+	// An older agent ignores the field, and so gives this answer.
+	restoredIs(t, revert(false, guilty), "...keep the later changes with --keep-later")
+	restoredIs(t, revert(true, guilty), "set service/default/s")
+	restoredIs(t, revert(true, guilty), "")
+	if applied("web", 81) != later+1 {
+		t.Error("want one event, which gives the old selector and the new port")
+	}
+	applied("web", 82)
+	restoredIs(t, revert(true, later), "...a later change has also changed service.set.ports[0].port")
+}
+
 func TestRestoreScopes(t *testing.T) {
 	k := newKit(t)
 	k.applyPolicy(t, "p", "web")

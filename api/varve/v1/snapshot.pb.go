@@ -275,8 +275,11 @@ type RevertRequest struct {
 	DryRun   bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only return what would change
 	Alone    bool                   `protobuf:"varint,3,opt,name=alone,proto3" json:"alone,omitempty"`                 // leave the other events of its group in force
 	// Several revisions, instead of revision. One event undoes them all, as if the newest came first.
-	Revisions     []uint64 `protobuf:"varint,4,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
-	Only          []string `protobuf:"bytes,5,rep,name=only,proto3" json:"only,omitempty"` // streams of the objects to revert; empty: all
+	Revisions []uint64 `protobuf:"varint,4,rep,packed,name=revisions,proto3" json:"revisions,omitempty"`
+	Only      []string `protobuf:"bytes,5,rep,name=only,proto3" json:"only,omitempty"` // streams of the objects to revert; empty: all
+	// Take back only the fields that the revisions have changed, and keep later changes of the same objects. An older
+	// agent ignores this field, and refuses if there are later changes.
+	KeepLater     bool `protobuf:"varint,6,opt,name=keep_later,json=keepLater,proto3" json:"keep_later,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -344,6 +347,13 @@ func (x *RevertRequest) GetOnly() []string {
 		return x.Only
 	}
 	return nil
+}
+
+func (x *RevertRequest) GetKeepLater() bool {
+	if x != nil {
+		return x.KeepLater
+	}
+	return false
 }
 
 type RestoreSnapshotResponse struct {
@@ -607,13 +617,15 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"\x10RestoreAtRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\x12,\n" +
 	"\x05scope\x18\x02 \x01(\v2\x16.varve.v1.RestoreScopeR\x05scope\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\x8c\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xab\x01\n" +
 	"\rRevertRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x14\n" +
 	"\x05alone\x18\x03 \x01(\bR\x05alone\x12\x1c\n" +
 	"\trevisions\x18\x04 \x03(\x04R\trevisions\x12\x12\n" +
-	"\x04only\x18\x05 \x03(\tR\x04only\"\x98\x03\n" +
+	"\x04only\x18\x05 \x03(\tR\x04only\x12\x1d\n" +
+	"\n" +
+	"keep_later\x18\x06 \x01(\bR\tkeepLater\"\x98\x03\n" +
 	"\x17RestoreSnapshotResponse\x12+\n" +
 	"\x11snapshot_revision\x18\x01 \x01(\x04R\x10snapshotRevision\x122\n" +
 	"\astreams\x18\x02 \x03(\v2\x18.varve.v1.RestoredStreamR\astreams\x12\x1a\n" +

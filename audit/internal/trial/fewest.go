@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/undo"
 )
 
 // Fewest returns a part of some changes for which helps is true, and which needs each of its changes. helps must be true
@@ -70,6 +71,6 @@ func isReplica(x, of *Change, now fsm.View) bool {
 	if !lives || Numbered(e.Ref) && max(x.TimeNS-of.TimeNS, of.TimeNS-x.TimeNS) > memberTime {
 		return false
 	}
-	holds := !proto.Equal(without(Traits(e), x.Pod.After, x.Pod.Before), Traits(e))
-	return holds && proto.Equal(without(x.Pod.After, of.Pod.After, of.Pod.Before), x.Pod.Before)
+	holds := !proto.Equal(undo.Without(Traits(e), x.Pod.After, x.Pod.Before), Traits(e))
+	return holds && proto.Equal(undo.Without(x.Pod.After, of.Pod.After, of.Pod.Before), x.Pod.Before)
 }

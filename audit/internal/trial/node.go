@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -59,11 +60,11 @@ func (s *State) undoNode(view fsm.View, c *NodeChange) error {
 		return nil
 	}
 	if c.ByOrchestrator {
-		labels := without(&eventpb.NodeJoined{Labels: n.OrchestratorLabels}, c.After, c.Before).Labels
+		labels := undo.Without(&eventpb.NodeJoined{Labels: n.OrchestratorLabels}, c.After, c.Before).Labels
 		labelled := &eventpb.NodeLabelled{Name: c.Name, Labels: labels}
 		return s.fold(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: labelled}})
 	}
-	joined := without(n.Event(), c.After, c.Before)
+	joined := undo.Without(n.Event(), c.After, c.Before)
 	joined.EndpointCidrs = joined.EndpointCidrs[:len(joined.EndpointCidrs)-n.AddedRanges]
 	return s.fold(eventpb.Role_ROLE_NODE, c.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
 }
@@ -105,7 +106,7 @@ func nodeFlags(n *fsm.Node) []string {
 func OnOtherNodes(some, all []*Change) []*Change {
 	return slices.DeleteFunc(slices.Clone(all), func(x *Change) bool {
 		return x.Node == nil || slices.Contains(some, x) || !slices.ContainsFunc(some, func(of *Change) bool {
-			return of.Node != nil && of.Node.Name != x.Node.Name && proto.Equal(without(x.Node.After, of.Node.After, of.Node.Before), x.Node.Before)
+			return of.Node != nil && of.Node.Name != x.Node.Name && proto.Equal(undo.Without(x.Node.After, of.Node.After, of.Node.Before), x.Node.Before)
 		})
 	})
 }

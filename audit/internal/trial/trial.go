@@ -110,7 +110,7 @@ func (s *State) Undo(c *Change) error {
 		case undo.Same(now, x.From):
 			objects = append(objects, x.To)
 		case now != nil && x.From != nil:
-			objects = append(objects, without(now, x.From, x.To))
+			objects = append(objects, undo.Without(now, x.From, x.To))
 		}
 	}
 	return s.restore(objects)
@@ -144,7 +144,7 @@ func (s *State) undoPod(view fsm.View, c *Change) error {
 			continue
 		}
 		now := Traits(e)
-		if next := without(now, c.Pod.After, c.Pod.Before); !proto.Equal(now, next) {
+		if next := undo.Without(now, c.Pod.After, c.Pod.Before); !proto.Equal(now, next) {
 			if err := s.setTraits(view, e, next); err != nil {
 				return err
 			}

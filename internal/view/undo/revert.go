@@ -55,7 +55,8 @@ type Revert struct {
 	// Partial says that some changes between Before and Last stay in force.
 	Partial bool
 
-	index map[string]int // of each stream in Changes
+	index  map[string]int // of each stream in Changes
+	merged bool           // an object keeps a later change
 }
 
 // PartialPrefix begins the name of a restore that is a Partial revert.
@@ -68,9 +69,12 @@ type Request struct {
 	Alone bool
 	// Only has the streams of the objects to revert; empty: all.
 	Only []string
+	// KeepLater keeps later changes of the same objects, as [Change.KeepingLater] does.
+	KeepLater bool
 }
 
-// NewRevert returns what undoes some events. It refuses if another event has changed one of their objects since.
+// NewRevert returns what undoes some events. It refuses if another event has changed one of their objects since;
+// with KeepLater, only if the two changes conflict.
 func NewRevert(ctx context.Context, past Past, now fsm.View, req Request) (all *Revert, err error) {
 	for _, revision := range slices.Backward(slices.Sorted(slices.Values(req.Revisions))) {
 		if all != nil && revision > all.Before.Revision() {
@@ -89,7 +93,7 @@ func NewRevert(ctx context.Context, past Past, now fsm.View, req Request) (all *
 			r.Changes = slices.DeleteFunc(r.Changes, func(c Change) bool { return !slices.Contains(req.Only, c.Object().Stream) })
 			all.Partial = all.Partial || len(r.Changes) < whole
 		}
-		if err := all.add(ctx, past, now, r); err != nil {
+		if err := all.add(ctx, past, now, r, req.KeepLater); err != nil {
 			return nil, err
 		}
 	}
@@ -98,26 +102,36 @@ func NewRevert(ctx context.Context, past Past, now fsm.View, req Request) (all *
 			return nil, fmt.Errorf("%w: only: these events have not changed %.300q; --dry-run without --only lists the streams", ErrRefused, stream)
 		}
 	}
-	if len(req.Revisions) > 1 {
+	if len(req.Revisions) > 1 || all.merged {
 		all.Changes = slices.DeleteFunc(all.Changes, func(c Change) bool { return Same(c.From, c.To) })
 	}
 	return all, nil
 }
 
 // add also undoes an earlier group.
-func (r *Revert) add(ctx context.Context, past Past, now fsm.View, earlier *Revert) error {
+func (r *Revert) add(ctx context.Context, past Past, now fsm.View, earlier *Revert, keepLater bool) error {
 	for _, c := range earlier.Changes {
 		o := c.Object()
+		have, until := now.Object(o.Kind, o.Stream), now.Revision()
 		i, again := r.index[o.Stream]
-		switch {
-		case again && Same(c.From, r.Changes[i].To):
+		if again {
+			have, until = r.Changes[i].To, r.Before.Revision()
+		}
+		if !Same(c.From, have) {
+			if !keepLater {
+				return earlier.changedSince(ctx, past, until, c, "keep the later changes with --keep-later, revert them first")
+			}
+			to, err := c.KeepingLater(have, now.Cluster())
+			if err != nil {
+				return earlier.changedSince(ctx, past, until, c, err.Error()+"; revert the later changes first")
+			}
+			c = Change{From: have, To: to}
+			r.merged = true
+		}
+		if again {
 			r.Changes[i].To = c.To
-		case !again && Same(c.From, now.Object(o.Kind, o.Stream)):
+		} else {
 			r.index[o.Stream], r.Changes = len(r.Changes), append(r.Changes, c)
-		case again:
-			return earlier.changedSince(ctx, past, r.Before.Revision(), c)
-		default:
-			return earlier.changedSince(ctx, past, now.Revision(), c)
 		}
 	}
 	r.Before, r.OfRestore, r.Stay = earlier.Before, r.OfRestore || earlier.OfRestore, append(r.Stay, earlier.Stay...)
@@ -220,7 +234,7 @@ func (r *Revert) endOfGroup(ctx context.Context, past Past, e event, limit log.R
 }
 
 // changedSince returns the error for an object that has changed since the group. It searches the event that did it.
-func (r *Revert) changedSince(ctx context.Context, past Past, until log.Revision, c Change) error {
+func (r *Revert) changedSince(ctx context.Context, past Past, until log.Revision, c Change, advice string) error {
 	o := c.Object()
 	same, differs := r.Last, until
 	for same+1 < differs {
@@ -239,6 +253,8 @@ func (r *Revert) changedSince(ctx context.Context, past Past, until log.Revision
 	if err != nil {
 		return err
 	}
-	return fmt.Errorf("%w: %s has changed since: at revision %d (%s, %s) by %s; revert the later changes first, or overwrite them with `varve snapshot restore --at %d --only %s`",
-		ErrRefused, o.Stream, differs, e.kind, time.Unix(0, e.timeNS).UTC().Format(time.RFC3339), e.Actor.GetName(), r.Before.Revision(), o.Stream)
+	return fmt.Errorf("%w: %s has changed since: at revision %d (%s, %s) by %s; "+
+		"%s, or overwrite them with `varve snapshot restore --at %d --only %s`",
+		ErrRefused, o.Stream, differs, e.kind, time.Unix(0, e.timeNS).UTC().Format(time.RFC3339), e.Actor.GetName(),
+		advice, r.Before.Revision(), o.Stream)
 }

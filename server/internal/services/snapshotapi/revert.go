@@ -33,7 +33,8 @@ func (s *Service) Revert(ctx context.Context, req *connect.Request[varvev1.Rever
 		}
 		revisions = append(revisions, log.Revision(r))
 	}
-	revert, err := undo.NewRevert(ctx, s.Past, have, undo.Request{Revisions: revisions, Alone: req.Msg.Alone, Only: req.Msg.Only})
+	what := undo.Request{Revisions: revisions, Alone: req.Msg.Alone, Only: req.Msg.Only, KeepLater: req.Msg.KeepLater}
+	revert, err := undo.NewRevert(ctx, s.Past, have, what)
 	if errors.Is(err, undo.ErrRefused) {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}

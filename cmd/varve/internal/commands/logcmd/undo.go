@@ -27,11 +27,19 @@ Undo the event of a revision, and the other events of its group, such as all of 
 apply. One new event gives their objects the values that they had before. A restore or
 a revert can be reverted too. Several revisions are undone together, all or none.
 
-varve refuses if one of the objects has changed since, and says who changed it. Facts of
-nodes and credentials cannot be reverted. Kubernetes would overwrite its own objects, so
-for these varve prints the manifests to apply there, and the commands for the rest.`,
-		Example: "  varve log revert 4711 --dry-run\n  varve log revert 4711\n  varve log revert 4711 | kubectl apply -f -",
-		Args:    cmdline.AtLeast(1, "one REVISION, or several"),
+varve refuses if one of the objects has changed since, and says who changed it. With
+--keep-later, varve takes back only the fields that the revisions have changed, and
+refuses only if a later event has changed one of these fields.
+
+Facts of nodes and credentials cannot be reverted. Kubernetes would overwrite its own
+objects, so for these varve prints the manifests to apply there, and the commands for
+the rest.`,
+		Example: `
+  varve log revert 4711 --dry-run
+  varve log revert 4711
+  varve log revert 4711 --keep-later
+  varve log revert 4711 | kubectl apply -f -`,
+		Args: cmdline.AtLeast(1, "one REVISION, or several"),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			for _, arg := range args {
 				revision, err := strconv.ParseUint(arg, 10, 64)
@@ -67,6 +75,7 @@ for these varve prints the manifests to apply there, and the commands for the re
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what would change, and change nothing")
 	cmd.Flags().BoolVar(&req.Alone, "alone", false, "undo only these events, not the others of their groups")
+	cmd.Flags().BoolVar(&req.KeepLater, "keep-later", false, "keep later changes of the same objects, and undo only the changed fields")
 	cmd.Flags().StringSliceVar(&req.Only, "only", nil, "undo only the changes of these objects, such as policy/cnp/shop/db (default all)")
 	return out.WithFlag(cmd)
 }
