@@ -88,7 +88,11 @@ func changeOf(t *testing.T, m clientMethod) proto.Message {
 
 // The first node takes each write, and dies. The second must get it only with the same request id.
 func TestALostAnswerNeverDoublesAWrite(t *testing.T) {
-	ofOneNode := []string{varvev1connect.ClusterServiceHandOverProcedure, varvev1connect.LogServiceBackupKeysProcedure, varvev1connect.LogServiceConfirmBackupProcedure}
+	ofOneNode := []string{
+		varvev1connect.ClusterServiceHandOverProcedure, varvev1connect.LogServiceBackupKeysProcedure,
+		varvev1connect.LogServiceConfirmBackupProcedure, varvev1connect.EndpointServiceAddProcedure,
+		varvev1connect.EndpointServiceCollectProcedure, varvev1connect.EndpointServiceDeleteProcedure,
+	}
 	for _, m := range writers(t) {
 		if m.IsStreamingServer() {
 			continue // TestAnAppenderGoesOn has it
@@ -102,7 +106,7 @@ func TestALostAnswerNeverDoublesAWrite(t *testing.T) {
 				t.Errorf("the caller's request has become %v", request)
 			}
 			switch {
-			case m.Parent().Name() == "EndpointService" || slices.Contains(ofOneNode, m.procedure()):
+			case slices.Contains(ofOneNode, m.procedure()):
 				f.wantCalls(0, 0, 0)
 				if connect.CodeOf(err) != connect.CodeInvalidArgument {
 					t.Errorf("got %v, want a refusal", err)

@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/connections"
 	"github.com/varve-net/varve/server/internal/credential"
@@ -296,6 +297,11 @@ func (s *services) wireWorkloads(c Config, p *shared) {
 		Endpoints: c.Endpoints,
 		States:    p.states,
 		Guard:     p.guard,
+		Access:    p.access,
+		Writer:    p.writer,
+	}
+	if !c.Archive && c.Node != recorded.Node { // the nodes in their logs take no calls
+		s.endpoint.OtherNodes = c.OtherNodes
 	}
 	s.namespace = &endpointapi.Namespaces{States: p.states, Writer: p.writer}
 	s.identity = &endpointapi.Identities{States: p.states}

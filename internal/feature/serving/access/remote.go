@@ -130,6 +130,10 @@ var forDelegates = []string{
 	varvev1connect.PolicyServiceApplyProcedure, varvev1connect.PolicyServiceDeleteProcedure, varvev1connect.ObjectServiceApplyProcedure,
 }
 
+// forwarded are the changing methods that a node may call for its user. Their handler refuses a worker. Root on any
+// other node is an admin of the cluster anyway.
+var forwarded = []string{varvev1connect.EndpointServiceSetLabelsProcedure, varvev1connect.EndpointServiceConfigureProcedure}
+
 // Permit returns an error if an actor may not call a method.
 func (a Authenticator) Permit(actor Actor, procedure string) error {
 	isNode, forNodes := actor.Role == eventpb.Role_ROLE_NODE, strings.HasPrefix(procedure, PeerService)
@@ -138,6 +142,8 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 	case forNodes && !isNode:
 		return Denied("only nodes of the cluster may call %s", method)
 	case forNodes, ReadsOnly(procedure):
+		return nil
+	case isNode && slices.Contains(forwarded, procedure):
 		return nil
 	case isNode:
 		return Denied("nodes may not call %s", method)
@@ -156,8 +162,8 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 	}
 }
 
-// isNodeLocal returns whether a method changes only the called node. All other changing methods change the
-// state of the cluster.
+// isNodeLocal returns whether a method changes only the called node, if that is a worker. All other changing
+// methods change the state of the cluster.
 func isNodeLocal(procedure string) bool {
 	return procedure == varvev1connect.LogServiceConfirmBackupProcedure || strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") ||
 		procedure == varvev1connect.ClusterServiceHandOverProcedure || strings.HasPrefix(procedure, ProfilesPath)

@@ -20,7 +20,9 @@ import (
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/convert"
+	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/hints"
 	"github.com/varve-net/varve/server/internal/linearize"
 	"github.com/varve-net/varve/server/internal/states"
@@ -44,12 +46,15 @@ type Endpoints interface {
 
 // Service implements EndpointService.
 type Service struct {
-	Node      string
-	Log       states.Source
-	Projector Projector
-	Endpoints Endpoints
-	States    *states.Reader
-	Guard     *linearize.Guard
+	Node       string
+	Log        states.Source
+	Projector  Projector
+	Endpoints  Endpoints
+	States     *states.Reader
+	Guard      *linearize.Guard
+	OtherNodes fanout.Nodes // nil: no change is forwarded
+	Access     access.Authenticator
+	Writer     *changes.Writer
 }
 
 func endpointRef(namespace, name string) (fsm.EndpointRef, error) {
@@ -228,13 +233,8 @@ func (s *Service) SetLabels(ctx context.Context, req *connect.Request[varvev1.Se
 	if err != nil {
 		return nil, err
 	}
-	if err := s.confirmUnlessLocal(ctx, ref); err != nil {
-		return nil, err
-	}
-	if err := s.Endpoints.SetLabels(ctx, access.ActorFrom(ctx).Name, ref, req.Msg.Set, req.Msg.Remove); err != nil {
-		return nil, endpointError(err)
-	}
-	ep, err := s.endpoint(ref)
+	local := func(author string) error { return s.Endpoints.SetLabels(ctx, author, ref, req.Msg.Set, req.Msg.Remove) }
+	ep, err := change(ctx, s, ref, req, local, client.SetLabels)
 	if err != nil {
 		return nil, err
 	}
@@ -254,15 +254,13 @@ func (s *Service) Configure(ctx context.Context, req *connect.Request[varvev1.Co
 		}
 		o.SockOps = new(eventpb.SockOps(*choice))
 	}
-	if o != (endpoint.Options{}) {
-		if err := s.confirmUnlessLocal(ctx, ref); err != nil {
-			return nil, err
-		}
-		if err := s.Endpoints.Configure(ctx, access.ActorFrom(ctx).Name, ref, o); err != nil {
-			return nil, endpointError(err)
-		}
+	var ep *varvev1.Endpoint
+	if o == (endpoint.Options{}) {
+		ep, err = s.endpoint(ref)
+	} else {
+		local := func(author string) error { return s.Endpoints.Configure(ctx, author, ref, o) }
+		ep, err = change(ctx, s, ref, req, local, client.Configure)
 	}
-	ep, err := s.endpoint(ref)
 	if err != nil {
 		return nil, err
 	}

@@ -136,7 +136,8 @@ func endpointLabel(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Short: "Set and remove labels of an endpoint",
 		Long: `
 Set labels (KEY=VALUE) and remove them (KEY-). The command returns when the
-identity that follows from them is in force.`,
+identity that follows from them is in force. It works at the endpoint's node,
+and at each node that may vote.`,
 		Example: `
   varve endpoint label web tier=front
   varve endpoint label web -n shop app=web old-`,
@@ -175,7 +176,7 @@ func endpointConfig(conn *connection.Connection, out *output.Printer) *cobra.Com
 		Short: "Show and set options of an endpoint",
 		Long: `
 Show the options of an endpoint, or set some. The command returns when they are in
-force. Options:
+force. It sets them at the endpoint's node, and at each node that may vote. Options:
 
   PolicyAuditMode   packets that policy would drop pass, and are reported: by
                     varve monitor as "audited", and in policy_audit_count_total
