@@ -15,27 +15,30 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	upgradeview "github.com/varve-net/varve/internal/view/upgrade"
 )
 
 // versions are the binaries of an upgrade. In the newer one, services are a new feature.
 type versions struct {
 	olderName    string
 	older, newer string
+	released     bool // the older one is a release
+	readsAll     bool // the older one knows every field, so the finish does not stop it
 }
 
-func lastRelease() string { return testbin.Releases()[len(testbin.Releases())-1] }
-
-// rollbacks are the subtests of TestUpgrade in which all nodes go back. Beside the last release there is a build that
+// rollbacks are the subtests of TestUpgrade in which all nodes go back. Beside the releases there is a build that
 // really lacks the new feature, and that records its vocabulary.
 func rollbacks(t *testing.T) {
 	t.Helper()
 	for name, nodes := range map[string]int{"one node": 1, "three and a worker": 4} {
-		for _, older := range []string{lastRelease(), "v0.9.0"} {
+		for _, older := range append(testbin.RollbackReleases(), "v0.9.0") {
 			t.Run("back to "+older+" with "+name, func(t *testing.T) {
 				t.Parallel()
 				v := versions{olderName: older, newer: testbin.BuildNewer(t, "v9.0.0", "Event.service_set")}
-				if older == lastRelease() {
+				v.released = slices.Contains(testbin.Releases(), older)
+				if v.released {
 					v.older = testbin.Release(t, older)
+					v.readsAll = testbin.ReleaseReads(t, older, upgradeview.Vocabulary())
 				} else {
 					v.older = testbin.BuildOlder(t, older, "varve.event.v1.Event.service_set")
 				}
@@ -110,6 +113,11 @@ func rollback(t *testing.T, v versions, nodes int) {
 	w.PrintsMatch(first, "no upgrade is under way", "cluster", "upgrade", "finish")
 	w.together()
 	for _, m := range slices.Compact([]*testcluster.Machine{first, last}) {
+		if v.readsAll {
+			roll(v.older, m)
+			roll(v.newer, m)
+			continue
+		}
 		w.wantTooOld(v.older, m)
 		if v.olderName != "560ccace" && strings.Contains(m.Agent.Log(), "taking it from a voter") {
 			t.Errorf("%s does not stop at its own history", m.Name)
@@ -119,7 +127,7 @@ func rollback(t *testing.T, v versions, nodes int) {
 	}
 	load.finish()
 
-	if v.olderName == lastRelease() {
+	if v.released && !v.readsAll {
 		w.wantJoinRefused(v.older)
 	}
 }

@@ -37,10 +37,18 @@ type held struct {
 // An upgrade keeps each kind of translated connection, also one that opens meanwhile, and also after a rollback.
 func TestUpgradeKeepsConnections(t *testing.T) {
 	t.Parallel()
+	for _, release := range testbin.RollbackReleases() {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			upgradeWithConnections(t, testbin.Release(t, release))
+		})
+	}
+}
+
+func upgradeWithConnections(t *testing.T, older string) {
 	for _, mode := range []string{"snat", "dsr"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
-			older := testbin.Release(t, lastRelease())
 			h := held{site: newSite(newTestCluster(t), func(m *testcluster.Machine) []string {
 				m.Binary = older
 				return []string{"--bpf-lb-mode=" + mode, "--enable-bpf-masquerade"}

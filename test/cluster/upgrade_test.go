@@ -84,7 +84,8 @@ func upgrade(t *testing.T, older string) {
 	step(w.nodes[3], "")
 	w.corrected(w.nodes[1], known...)
 	step(w.nodes[0], "")
-	w.corrected(w.nodes[3], fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes]...) // those of 560ccace need no finish
+	// The corrections of 560ccace need no finish. A later release has created the cluster with its own.
+	w.corrected(w.nodes[3], fsm.Corrections()[:max(int(fsm.CorrectionPoolsAroundNodes), len(known))]...)
 	w.PrintsMatch(w.nodes[0], "is finished", "cluster", "upgrade", "finish")
 	w.corrected(w.nodes[3], fsm.Corrections()...)
 	load.finish()

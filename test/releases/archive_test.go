@@ -25,6 +25,8 @@ type recording struct {
 	Archive bool `json:",omitempty"`
 	// LostPeer says that the snapshot has a node that may vote, and is not in Machines.
 	LostPeer bool `json:",omitempty"`
+	// TypedWhy says that only the typed fields count in the answers of `audit why`. See [withoutWhyWording].
+	TypedWhy bool `json:",omitempty"`
 	// Inputs are further files that the questions name.
 	Inputs  []string `json:",omitempty"`
 	Answers []answer

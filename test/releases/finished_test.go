@@ -2,7 +2,6 @@ package releases
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -13,20 +12,18 @@ import (
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/internal/view/upgrade"
 )
 
-// After the finish, the last release stops with a clear error. Today's agents then continue with all data.
+// After the finish, the newest release that lacks a field stops with a clear error. Today's agents then continue with all data.
 func TestReleaseStopsAfterTheFinish(t *testing.T) {
 	t.Parallel()
-	old := testbin.Release(t, lastRelease())
-	s := startWriters(openOneVoter(t), old)
-	const file = "n1/state/vocabularies.json"
-	var vocabularies map[string]string
-	s.Must(json.Unmarshal([]byte(s.files(file)[file]), &vocabularies))
-	if vocabularies[lastRelease()] == log.CurrentVocabulary().String() {
-		t.Skip("no field was added since the last release, so a finish does not stop it")
-	}
+	lacking := slices.DeleteFunc(testbin.RollbackReleases(), func(release string) bool {
+		return testbin.ReleaseReads(t, release, upgrade.Vocabulary())
+	})
+	release := lacking[len(lacking)-1]
+	old := testbin.Release(t, release)
+	s := startWriters(openOneVoter(t, release), old)
 	s.restart(today)
 	questions, _ := s.rollbackQuestions(s.write("upgraded"))
 	answers := s.answers(today, questions)

@@ -250,6 +250,9 @@ func (r *reader) flows(b []byte) {
 	for _, body := range bodies(frame.Plain, b[16:]) {
 		block := new(flowpb.Block)
 		r.message(body, block)
+		if packed := block.Packed; len(packed) > 0 {
+			r.message(decompress(packed), block)
+		}
 		for _, f := range block.Flows {
 			r.note("verdict %d", f.Verdict)
 			r.note("direction %d", f.Direction)

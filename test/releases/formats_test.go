@@ -20,33 +20,7 @@ const rule = `Until an upgrade is finished, the last release must be able to tak
 Then add what remains to "harmless" in formats_test.go, with the reason. Never edit formats.txt.`
 
 // harmless has the differences from the last release that do not keep it from taking over, each with the reason.
-var harmless = map[string]string{
-	"internal/owned: word summary":         "the release never opens summaries, and each one names its details",
-	"unknown file: upgrade.json":           "the release never opens it",
-	"unknown file: log/snapshots/permTest": "the release creates and removes it at each start",
-	"internal/owned: word apiservers":      "the release never opens apiservers.json",
-	"internal/owned: word fallback":        "the release never opens fallback.json, which expires when the log moves on",
-	"internal/owned: word create":          "the file exists only before a machine becomes a node",
-	"internal/owned: word upgrade":         "the name of upgrade.json",
-	"internal/owned: word jetstream":       "the release writes jetstream.json too",
-
-	"unknown file: flows/N.summary":                            "the release never opens summaries",
-	"flows: proto varve.flow.v1.Block.ending":                  skipped,
-	"flows: proto varve.flow.v1.Block.lost_total":              skipped,
-	"flows: proto varve.flow.v1.Block.resumes_unix_ns":         skipped,
-	"flows: proto varve.flow.v1.Flow.context":                  skipped,
-	"flows: proto varve.flow.v1.Flow.dns_names":                skipped,
-	"archive flows: proto varve.flow.v1.Block.ending":          skipped,
-	"archive flows: proto varve.flow.v1.Block.resumes_unix_ns": skipped,
-
-	"internal/owned: word flow-copies": "the release never opens the copies, and a voter fetches what it has missed",
-	"flow copies: path " + flowCopy:    "the same",
-}
-
-const skipped = "the release skips the field, and a block without it counts as one of the release"
-
-// replyField matches the fields for the results of connections. The release skips them, and no other field depends on them.
-var replyField = regexp.MustCompile(`^(archive )?flows: proto varve\.flow\.v1\.(Block\.late|Tally\.\w+|Flow\.(all_answered|answered|refused|unanswered|at_server))$`)
+var harmless = map[string]string{}
 
 // store is a kind of file.
 type store struct {
@@ -71,6 +45,7 @@ var stores = []store{
 	{name: "snapshot", path: `log/snapshots/[\d-]+/state\.bin`, read: (*reader).snapshot},
 	{name: "snapshot meta", path: `log/snapshots/[\d-]+/meta\.json`, read: (*reader).json},
 	{name: "snapshot sum", path: `log/snapshots/[\d-]+/meta\.json\.sha256`, read: text(`\w{64}  meta\.json\n`)},
+	{name: "snapshot probe", path: `log/snapshots/permTest`, read: text(``), rare: true},
 	{name: "history", path: `log/history/\d{20}\.history`, read: (*reader).history},
 	{name: "checkpoint", path: `log/history/\d{20}\.checkpoint`, read: compressed((*reader).snapshot)},
 	{name: "anchors", path: `log/history/anchors`, read: records(44)},
@@ -88,7 +63,8 @@ var stores = []store{
 	{name: "dns log", path: `dns/log/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "request log", path: `dns/requests/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "flows", path: `flows/\d{20}\.flows`, read: (*reader).flows},
-	{name: "flow copies", path: flowCopy, read: func(*reader, []byte) {}, rare: true},
+	{name: "flow summaries", path: `flows/\d{20}\.summary`, read: (*reader).flows},
+	{name: "flow copies", path: flowCopy, read: compressed((*reader).flows), rare: true},
 	{name: "heads", path: `heads(-of-others)?`, read: (*reader).heads},
 	{name: "digests", path: `tables-[01]\.digests`, read: records(64)},
 	{name: "keys", path: `(keys/)?(authority\.pem|node\.pem|signing\.key)`, read: (*reader).pem},
@@ -102,6 +78,9 @@ var stores = []store{
 	{name: "owner", path: `owner\.json`, read: (*reader).json, goType: "internal/feature/epoch.Owner", rare: true},
 	{name: "gaps", path: `gaps\.json`, read: (*reader).json, goType: "agent/internal/reconcile.gap", rare: true},
 	{name: "jetstream", path: `jetstream\.json`, read: (*reader).json, goType: "agent/internal/jetstream.memory", rare: true},
+	{name: "upgrade", path: `upgrade\.json`, read: (*reader).json, goType: "agent/internal/upgrades.mark", rare: true},
+	{name: "fallback", path: `fallback\.json`, read: (*reader).json, goType: "agent/internal/fallback.stored", rare: true},
+	{name: "API servers", path: `apiservers\.json`, read: (*reader).json, rare: true},
 	{name: "archive alive", path: `archive/varve-archive-1/alive`, read: (*reader).json, goType: "internal/feature/archive.alive"},
 	{name: "archive log", path: logObject + `\.records`, read: compressed((*reader).archived), goType: "internal/feature/archive.header"},
 	{name: "archive checkpoint", path: logObject + `\.checkpoint`, read: compressed((*reader).snapshot)},
@@ -119,6 +98,7 @@ var proofs = []string{
 	"flows: proto varve.flow.v1.Flow.reason",
 	"flows: proto varve.flow.v1.Request.method",
 	"flows: proto varve.flow.v1.Request.query_type",
+	"flow summaries: proto varve.flow.v1.Flow.request",
 	"archive flows: proto varve.flow.v1.Flow.request",
 }
 
@@ -144,7 +124,7 @@ func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
 			wrong = append(wrong, trait+" is gone")
 		}
 	}
-	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" || replyField.MatchString(trait) })
+	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" })
 	if len(wrong) > 0 {
 		slices.Sort(wrong)
 		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", lastRelease(), strings.Join(wrong, "\n  "), rule)
@@ -192,7 +172,7 @@ func recordFormats(t *testing.T) {
 
 // formatsOf lets a binary write to every store. It returns the traits of the changed files, and of the binary's source.
 func formatsOf(t *testing.T, binary, source string) traits {
-	w := openOneVoter(t)
+	w := openOneVoter(t, lastRelease())
 	stored := []string{"*/state", archiveDir, backupDir, snapshotFile, exportFile}
 	before := w.files(stored...)
 	s := startWriters(w, binary)

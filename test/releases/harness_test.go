@@ -30,6 +30,8 @@ const (
 	fourthRelease = "8f5b229b"
 	// fifthRelease adds delegates, reverts, rotations of the CA, dead nodes and six corrections.
 	fifthRelease = "560ccace"
+	// sixthRelease adds summaries of flows, published ports, sets of objects, and the vocabulary of an upgrade.
+	sixthRelease = "2a528011"
 )
 
 // today is the binary of this source.

@@ -32,6 +32,9 @@ func scenarios(release string) map[string]scenario {
 	if release == fifthRelease {
 		return map[string]scenario{"operated": playOperated}
 	}
+	if release == sixthRelease {
+		return map[string]scenario{"summarized": playSummarized}
+	}
 	all := map[string]scenario{"node": playNode, "cluster": playCluster}
 	if release != secondRelease {
 		all["archived"] = playArchived

@@ -13,14 +13,23 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
-// The last release takes over all that today's agents have stored during an unfinished upgrade.
+// A release takes over all that today's agents have stored during an unfinished upgrade.
 func TestRollbackKeepsStoredData(t *testing.T) {
 	t.Parallel()
-	old := testbin.Release(t, lastRelease())
+	for _, release := range testbin.RollbackReleases() {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			rollBackTo(t, release)
+		})
+	}
+}
+
+func rollBackTo(t *testing.T, release string) {
+	old := testbin.Release(t, release)
 	for name, end := range map[string]func(*testbin.Process){"stopped": (*testbin.Process).Stop, "killed": (*testbin.Process).Kill} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := startWriters(openOneVoter(t), old)
+			s := startWriters(openOneVoter(t, release), old)
 			s.write("before")
 			s.restart(today)
 			saved := s.write("upgraded")
@@ -112,7 +121,7 @@ func (w *mixedCluster) wantAnswers(binary string, todays []answer) {
 	w.Helper()
 	for _, a := range todays {
 		other := w.answers(binary, []question{a.question})[0]
-		wrong := differences("", other.Output, a.Output)
+		wrong := differences("", withoutWhyWording(a.Command, other.Output), a.Output)
 		if len(wrong) > 0 {
 			w.Errorf("varve %s (agent %q) differs from %s:\n%.3000s", a.Command, a.Agent, binary, strings.Join(wrong, "\n"))
 		}

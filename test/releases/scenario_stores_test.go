@@ -22,7 +22,7 @@ func lastRelease() string {
 	return all[len(all)-1]
 }
 
-// writers are a voter that runs on the stored data of the last release, and a worker that has joined it.
+// writers are a voter that runs on the stored data of a release, and a worker that has joined it.
 type writers struct {
 	*resolver
 	worker                  *testcluster.Machine
@@ -31,17 +31,17 @@ type writers struct {
 	api                     netip.AddrPort
 }
 
-// openOneVoter returns a cluster with the data of a scenario of the last release that has stored only one machine.
-func openOneVoter(t *testing.T) *mixedCluster {
-	for _, name := range slices.Sorted(maps.Keys(scenarios(lastRelease()))) {
+// openOneVoter returns a cluster with the data of a scenario of a release that has stored only one machine.
+func openOneVoter(t *testing.T, release string) *mixedCluster {
+	for _, name := range slices.Sorted(maps.Keys(scenarios(release))) {
 		w := newMixedCluster(t)
-		r := w.open(archivePath(lastRelease(), name))
+		r := w.open(archivePath(release, name))
 		if len(r.Machines) == 1 {
 			w.Must(os.MkdirAll(filepath.Join(w.Dir, archiveDir), 0o700))
 			return w
 		}
 	}
-	t.Fatalf("release %s needs a scenario that stores only one machine", lastRelease())
+	t.Fatalf("release %s needs a scenario that stores only one machine", release)
 	return nil
 }
 

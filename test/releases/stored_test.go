@@ -187,7 +187,11 @@ func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 		}
 		asked++
 		got, said := w.ask(today, "Asia/Kathmandu", want.question)
-		wrong := differences("", corrected(want), got.Output)
+		output := corrected(want)
+		if r.TypedWhy {
+			output = withoutWhyWording(want.Command, output)
+		}
+		wrong := differences("", output, got.Output)
 		if got.ExitCode != want.ExitCode {
 			wrong = append(wrong, fmt.Sprintf("exit code %d, want %d", got.ExitCode, want.ExitCode))
 		}

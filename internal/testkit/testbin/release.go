@@ -7,12 +7,41 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 )
 
 // Releases returns the commits that were released, the oldest first.
-func Releases() []string { return []string{"0b9c3835", "1d09b2af", "13108a6c", "8f5b229b", "560ccace"} }
+func Releases() []string {
+	return []string{"0b9c3835", "1d09b2af", "13108a6c", "8f5b229b", "560ccace", "2a528011"}
+}
+
+// RollbackReleases returns the releases that can take over again while an upgrade is unfinished, the oldest first.
+func RollbackReleases() []string {
+	all := Releases()
+	return all[slices.Index(all, "560ccace"):]
+}
+
+// ReleaseReads reports whether a release knows all given fields of events, such as "NodeJoined.zone". It reads the
+// baseline of `make check-api`.
+func ReleaseReads(t testing.TB, commit string, fields []string) bool {
+	t.Helper()
+	root, err := outputIn("", "go", "list", "-m", "-f", "{{.Dir}}", module)
+	if err != nil {
+		t.Fatal(err)
+	}
+	baseline, err := os.ReadFile(filepath.Join(root, "hack/apicheck/releases", commit, "protobuf.txt"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, field := range fields {
+		if !bytes.Contains(baseline, []byte("proto varve.event.v1."+field+"\t")) {
+			return false
+		}
+	}
+	return true
+}
 
 // Release is like [BuildRelease], and ends the test after an error.
 func Release(t testing.TB, commit string) string {

@@ -92,9 +92,14 @@ func (used names) addSnapshot(t *testing.T, view fsm.View) {
 	}
 }
 
-// The last release has created a cluster. Today's version offers it events of every kind, but does not finish the upgrade.
-func TestAnUnfinishedUpgradeWritesOnlyWhatTheLastReleaseReads(t *testing.T) {
-	release := testbin.Releases()[len(testbin.Releases())-1]
+// A release has created a cluster. Today's version offers it events of every kind, but does not finish the upgrade.
+func TestAnUnfinishedUpgradeWritesOnlyWhatTheReleaseReads(t *testing.T) {
+	for _, release := range testbin.RollbackReleases() {
+		t.Run(release, func(t *testing.T) { wantReadableFor(t, release) })
+	}
+}
+
+func wantReadableFor(t *testing.T, release string) {
 	known := namesOf(t, release)
 	history, err := genhistory.EveryKind(1, 1000)
 	if err != nil {
