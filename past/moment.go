@@ -53,8 +53,13 @@ func (p *Past) Resolve(ctx context.Context, text string) (Moment, error) {
 	if err != nil {
 		return Moment{}, err
 	}
+	// The CLI sends the end of a printed millisecond. In an archive, now is the time of the last record, which lies within it.
+	endOfMillisecond := now.Truncate(time.Millisecond).Add(time.Millisecond - time.Nanosecond)
+	if at.Equal(endOfMillisecond) {
+		at = now
+	}
 	if at.After(now) {
-		return Moment{}, fmt.Errorf("%s: %w; it is %s", text, ErrFuture, now.UTC().Format(time.RFC3339))
+		return Moment{}, fmt.Errorf("%s: %w; it is %s", text, ErrFuture, now.UTC().Format(units.EventTime))
 	}
 	m, err := p.until(ctx, at.UnixNano(), now.UnixNano())
 	return m.askedAt(at.UnixNano()), err
@@ -154,7 +159,8 @@ func (p *Past) until(ctx context.Context, ns, nowNS int64) (Moment, error) {
 	if last.Revision < head {
 		// The time of a lost record is unknown, so the answer could be one of these.
 		if next, err = p.moment(ctx, last.Revision+1); errors.Is(err, log.ErrCorrupt) && last.Revision >= first {
-			return Moment{}, fmt.Errorf("the last revision at %s is unknown, because records are lost; name a revision: %w", time.Unix(0, ns).UTC().Format(time.RFC3339), err)
+			return Moment{}, fmt.Errorf("the last revision at %s is unknown, because records are lost; name a revision: %w",
+				time.Unix(0, ns).UTC().Format(units.EventTime), err)
 		}
 	}
 	if last.Revision < first && first > 1 {
@@ -164,7 +170,7 @@ func (p *Past) until(ctx context.Context, ns, nowNS int64) (Moment, error) {
 		}
 		if err != nil || times.latest(last) > ns || first <= head && next.TimeNS == 0 { // or the first record is lost
 			return Moment{}, fmt.Errorf("%s is before the oldest revision kept, %d: %w",
-				time.Unix(0, ns).UTC().Format(time.RFC3339), min(first, head), log.ErrCompacted)
+				time.Unix(0, ns).UTC().Format(units.EventTime), min(first, head), log.ErrCompacted)
 		}
 	}
 	return last, times.check(ns, last, next)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/units"
 	"github.com/varve-net/varve/log"
 )
 
@@ -44,7 +45,7 @@ func (t times) latest(m Moment) int64 {
 func (t times) check(ns int64, last, next Moment) error {
 	unknown := func(why string, args ...any) error {
 		return fmt.Errorf("the last revision at %s is unknown, because %w: %s; name a revision, `varve log read` lists them",
-			time.Unix(0, ns).UTC().Format(time.RFC3339), ErrClock, fmt.Sprintf(why, args...))
+			time.Unix(0, ns).UTC().Format(units.EventTime), ErrClock, fmt.Sprintf(why, args...))
 	}
 	if t.latest(next) < next.TimeNS {
 		return unknown("revision %d has a time that was in the future", next.Revision)

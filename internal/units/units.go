@@ -14,6 +14,9 @@ import (
 // Day is the unit d. It has 24 hours, also if daylight saving time begins or ends.
 const Day = 24 * time.Hour
 
+// EventTime is the layout for the time of an event or a revision. It has milliseconds, so that --at finds the event.
+const EventTime = "2006-01-02T15:04:05.000Z07:00"
+
 var (
 	errDuration = errors.New("is no duration; write for example 90s, 1h30m or 7d")
 	errTooLong  = errors.New("is too long; give at most 65535d")

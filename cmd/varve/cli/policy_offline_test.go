@@ -262,7 +262,8 @@ func TestRequests(t *testing.T) {
 		if diff := cmp.Diff(want, asked, protocmp.Transform()); diff != "" {
 			t.Errorf("request (-want +got):\n%s", diff)
 		}
-		if first, _, _ := strings.Cut(got.stdout, "\n"); got.code != exit.No || first != "denied  web -> db, port 443/tcp, at revision 17 of 2001-09-09T01:46:40Z" {
+		first, _, _ := strings.Cut(got.stdout, "\n")
+		if got.code != exit.No || first != "denied  web -> db, port 443/tcp, at revision 17 of 2001-09-09T01:46:40.000Z" {
 			t.Errorf("got %+v", got)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/units"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -255,6 +256,6 @@ func (r *Revert) changedSince(ctx context.Context, past Past, until log.Revision
 	}
 	return fmt.Errorf("%w: %s has changed since: at revision %d (%s, %s) by %s; "+
 		"%s, or overwrite them with `varve snapshot restore --at %d --only %s`",
-		ErrRefused, o.Stream, differs, e.kind, time.Unix(0, e.timeNS).UTC().Format(time.RFC3339), e.Actor.GetName(),
+		ErrRefused, o.Stream, differs, e.kind, time.Unix(0, e.timeNS).UTC().Format(units.EventTime), e.Actor.GetName(),
 		advice, r.Before.Revision(), o.Stream)
 }

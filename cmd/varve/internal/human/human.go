@@ -10,6 +10,7 @@ import (
 	"unicode"
 
 	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/units"
 )
 
 // Times returns a text for how often something was seen.
@@ -31,8 +32,8 @@ func FirstOf(all []string, what string) []string {
 	return append(all[:maxListed:maxListed], fmt.Sprintf("and %d %s", len(all)-maxListed, what))
 }
 
-// UTC formats a time, given in nanoseconds since 1970, in UTC.
-func UTC(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
+// UTC formats a time, given in nanoseconds since 1970, in UTC and with milliseconds.
+func UTC(ns int64) string { return time.Unix(0, ns).UTC().Format(units.EventTime) }
 
 // Until returns a text for how long an address stays open, or "" if the log does not have the end yet.
 func Until(ns int64) string {

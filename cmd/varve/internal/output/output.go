@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/pbjson"
+	"github.com/varve-net/varve/internal/units"
 	"github.com/varve-net/varve/internal/yamltext"
 )
 
@@ -129,7 +130,7 @@ func (p *Printer) PrintItem(m proto.Message) error {
 
 // Time formats a time, given in nanoseconds since 1970, in the printer's zone.
 func (p *Printer) Time(ns int64) string {
-	return time.Unix(0, ns).In(p.Zone).Format("2006-01-02T15:04:05.000Z07:00")
+	return time.Unix(0, ns).In(p.Zone).Format(units.EventTime)
 }
 
 // RevisionAt returns a text with a revision and its time.
@@ -137,7 +138,7 @@ func (p *Printer) RevisionAt(revision uint64, ns int64) string {
 	if ns == 0 {
 		return fmt.Sprintf("revision %d", revision)
 	}
-	return fmt.Sprintf("revision %d of %s", revision, time.Unix(0, ns).In(p.Zone).Format(time.RFC3339))
+	return fmt.Sprintf("revision %d of %s", revision, p.Time(ns))
 }
 
 // WriteFile writes to standard output or to a file. The file appears only when it is complete: after an

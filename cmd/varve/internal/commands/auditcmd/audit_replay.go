@@ -104,7 +104,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 	flags.StringSliceVar(&deletes, "delete", nil, "test what happens without this policy")
 	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
 		"test flows seen since this `time`: "+cmdline.TimeHelp+" (default all recorded flows)")
-	flags.Var(cmdline.TimeFlag(out, &req.Until, ""), "until", "test flows seen until this `time`")
+	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "test flows seen until this `time`")
 	flags.BoolVar(&req.ThisNode, "this-node", false, "test only the flows that this node has recorded")
 	_ = cmd.RegisterFlagCompletionFunc("delete", complete.Each(conn, complete.Policies))
 	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)

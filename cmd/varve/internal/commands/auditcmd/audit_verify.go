@@ -51,7 +51,7 @@ such heads; by default those in the cluster's archive.`),
 			return nil
 		}),
 	}
-	cmd.Flags().Var(cmdline.MomentFlag(out, &req.Since), "since", "only from this revision or time on: "+cmdline.MomentHelp)
+	cmd.Flags().Var(cmdline.FirstMomentFlag(out, &req.Since), "since", "only from this revision or time on: "+cmdline.MomentHelp)
 	cmd.Flags().Var(cmdline.MomentFlag(out, &req.Until), "until", "only up to this revision or time")
 	for _, flag := range []string{"since", "until"} {
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.NoFileCompletions)

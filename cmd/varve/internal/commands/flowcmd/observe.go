@@ -88,7 +88,7 @@ end of the record.`,
 	flags.SortFlags = false
 	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
 		"only flows seen since this `time`: "+cmdline.TimeHelp)
-	flags.Var(cmdline.TimeFlag(out, &req.Until, ""), "until", "only flows seen until this `time`")
+	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "only flows seen until this `time`")
 	flags.Uint64Var(&req.Last, "last", 0, "only this many of the newest flows")
 	flags.BoolVarP(&req.Follow, "follow", "f", false, "after the recorded flows, show each new one")
 	addAllNodes(cmd, &req.AllNodes, "flows")

@@ -59,7 +59,7 @@ are gone: then the policies may lack connections.`,
 	flags := cmd.Flags()
 	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
 		"only flows seen since this `time`: "+cmdline.TimeHelp+" (default the whole record)")
-	flags.Var(cmdline.TimeFlag(out, &req.Until, ""), "until", "only flows seen until this `time`")
+	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "only flows seen until this `time`")
 	flags.BoolVar(&req.ThisNode, "this-node", false, "only the flows that this node has recorded")
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), "")
 }
