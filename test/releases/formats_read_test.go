@@ -295,6 +295,15 @@ func (r *reader) json(b []byte) {
 	}
 }
 
+// upgradeMark reads upgrade.json. Only its keys count: its "version" is that of the binary, not that of the format.
+func (r *reader) upgradeMark(b []byte) {
+	var mark map[string]any
+	orPanic(json.Unmarshal(b, &mark))
+	for key := range mark {
+		r.note("key %s", key)
+	}
+}
+
 func (r *reader) keys(value any) {
 	switch value := value.(type) {
 	case []any:

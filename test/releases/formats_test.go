@@ -78,7 +78,7 @@ var stores = []store{
 	{name: "owner", path: `owner\.json`, read: (*reader).json, goType: "internal/feature/epoch.Owner", rare: true},
 	{name: "gaps", path: `gaps\.json`, read: (*reader).json, goType: "agent/internal/reconcile.gap", rare: true},
 	{name: "jetstream", path: `jetstream\.json`, read: (*reader).json, goType: "agent/internal/jetstream.memory", rare: true},
-	{name: "upgrade", path: `upgrade\.json`, read: (*reader).json, goType: "agent/internal/upgrades.mark", rare: true},
+	{name: "upgrade", path: `upgrade\.json`, read: (*reader).upgradeMark, goType: "agent/internal/upgrades.mark", rare: true},
 	{name: "fallback", path: `fallback\.json`, read: (*reader).json, goType: "agent/internal/fallback.stored", rare: true},
 	{name: "API servers", path: `apiservers\.json`, read: (*reader).json, rare: true},
 	{name: "archive alive", path: `archive/varve-archive-1/alive`, read: (*reader).json, goType: "internal/feature/archive.alive"},
