@@ -38,7 +38,7 @@ FAILFAST ?=
 TEST_PACKAGES ?= $(shell nproc)
 TEST_PARALLEL ?= 2
 
-PROTOS := log/eventpb/event.proto flows/flowpb/flow.proto $(wildcard api/varve/v1/*.proto) $(wildcard integrations/hubble/*/*.proto)
+PROTOS := log/eventpb/event.proto flows/flowpb/flow.proto api/findingpb/finding.proto $(wildcard api/varve/v1/*.proto) $(wildcard integrations/hubble/*/*.proto)
 # Files that `make generate` writes.
 GENERATED := '*.pb.go' '*.connect.go' '*_bpfel.go' '*_bpfel.o' '*_bpfeb.go' '*_bpfeb.o'
 # $(call sources,PATTERNS) lists files, committed or not.
@@ -330,7 +330,7 @@ proto: deps-generate ## Generate Go from the protobuf files
 	  --go-vtproto_out=. --go-vtproto_opt=paths=source_relative,features=marshal+unmarshal+unmarshal_unsafe+size log/eventpb/event.proto
 	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative \
 	  --connect-go_out=. --connect-go_opt=paths=source_relative api/varve/v1/*.proto
-	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative flows/flowpb/flow.proto
+	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative flows/flowpb/flow.proto api/findingpb/finding.proto
 	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative \
 	  --connect-go_out=. --connect-go_opt=paths=source_relative integrations/hubble/*/*.proto
 	@# Faster encoding, without reflection, for the messages of appends.

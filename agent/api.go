@@ -31,6 +31,7 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	cfg.Kernel, cfg.Firewalls, cfg.Speaker = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus, e.bgp
 	cfg.Monitor, cfg.Drift = o.events, o.drift.Report
 	cfg.Overuses, cfg.Reach = o.shares.List, o.reach.Report
+	cfg.Probe = o.reach.ProbeNow
 	cfg.Workloads, cfg.NodeRanges = n.Orchestrator, n.nodeRanges()
 	cfg.StatusOnly = slices.Concat(n.findingLines(), []server.Check{{Name: "owners", Run: c.owners.Status}}, cfg.StatusOnly)
 	cfg.DNSSocket, cfg.NoProxies = n.DNSSocket, n.noProxies()

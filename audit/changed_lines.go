@@ -7,19 +7,25 @@ import (
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/manifest"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 )
 
-// changedLines returns what the changes of one revision have done, as a unified diff.
-func changedLines(changes []*trial.Change, revision log.Revision) string {
+// addLines gives an event the lines that it has changed, as a unified diff, and says if it has added its object.
+func (e *Event) addLines(changes []*trial.Change) {
 	var diff strings.Builder
 	for _, c := range changes {
-		if c.Revision != revision {
+		if c.Revision != e.Revision {
 			continue
 		}
 		for _, x := range c.Objects { // they lead back
 			diff.WriteString(manifest.DiffObject(x.Object().Stream, x.To, x.From))
+			if x.To == nil && x.Object().Stream == e.Stream {
+				act := finding.Act(e.Kind.String(), e.Stream)
+				act.Kind = finding.Added
+				e.Act = finding.Text(act)
+			}
 		}
 		if c.Pod != nil {
 			diff.WriteString(manifest.DiffFields(endpointStreams+c.Pod.Ref.String(), c.Pod.Before, c.Pod.After))
@@ -31,27 +37,29 @@ func changedLines(changes []*trial.Change, revision log.Revision) string {
 			diff.WriteString(manifest.DiffFields("cluster/policy", c.Settings.Before, c.Settings.After))
 		}
 	}
-	return diff.String()
+	e.Diff = diff.String()
 }
 
-// flipLines returns the lines that the event of an answer's flip has changed; "" if the event states a fact.
-func (a *Auditor) flipLines(ctx context.Context, w *Why, view fsm.View) (string, error) {
+// addFlipLines is [Event.addLines] for the event of an answer's flip, unless that states a fact.
+func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error {
 	e := w.FlipEvent
 	if w.Diagnosis != nil {
 		for _, cause := range w.Diagnosis.Causes {
 			if cause.Revision == e.Revision {
-				return cause.Diff, nil
+				e.Diff, e.Act = cause.Diff, cause.Act
+				return nil
 			}
 		}
 	}
 	relabels := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
 	if !e.Kept || !relabels && undo.WhyNot(e.Kind) != "" {
-		return "", nil
+		return nil
 	}
 	d, err := a.newDiagnoser(ctx, w.Question, view, w.Flip)
 	if err != nil {
-		return "", err
+		return err
 	}
 	d.read(e.Revision-1, e.Revision)
-	return changedLines(d.changes, e.Revision), d.err
+	e.addLines(d.changes)
+	return d.err
 }

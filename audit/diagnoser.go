@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -13,6 +12,8 @@ import (
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -46,6 +47,8 @@ type diagnoser struct {
 	oldest log.Revision
 	// undone are the changes that the remedy undoes.
 	undone []*trial.Change
+	// keepsLater says that undoing takes back only the changed fields of objects, as `varve log revert --keep-later` does.
+	keepsLater bool
 
 	changes []*trial.Change // the newest first
 	seen    map[string]log.Revision
@@ -61,9 +64,11 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	if err != nil {
 		return nil, err
 	}
-	if to, _ := verdict.ParseParty(view, q.To); to.Addr.IsValid() && to.Endpoint == nil && len(keep.services) == 0 {
+	to, _ := q.to.Find(view)
+	isOutside := to.Addr.IsValid() && to.Endpoint == nil && len(keep.services) == 0
+	if _, needsLookup := q.lookup(); isOutside || needsLookup {
 		// The client may know the address by a name, so its DNS server matters.
-		dns, err := a.filterFor(ctx, Question{From: q.From, To: "name.invalid."}, view, view.Revision())
+		dns, err := a.filterFor(ctx, Question{}.Between(q.from, party.OfDNSName("name.invalid.")), view, view.Revision())
 		if err != nil {
 			return nil, err
 		}
@@ -89,9 +94,8 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	d.oldest = a.Past.Oldest()
 	answer, err := d.ask(now)(q)
 	if err == nil && answer.Service != nil {
-		addr, _ := addrOf(q.To)
 		x, exists := now.Service(answer.Service.Ref)
-		d.toService = !exists || !slices.Contains(x.ExternalIPs, addr)
+		d.toService = !exists || !slices.Contains(x.ExternalIPs, q.to.Addr)
 		for _, b := range answer.Service.Backends {
 			d.ports = append(d.ports, b.Port)
 		}
@@ -135,27 +139,28 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 				return slices.DeleteFunc(slices.Clone(d.changes[:done+1]), func(c *trial.Change) bool { return idle[c] }), nil
 			}
 			if tried++; tried == maxTried {
-				return d.tryAlone(FindingUnknown, "It is not known whether an undoing helps: those of the changes since revision %d do not.", c.Revision)
+				return d.tryAlone(FindingUnknown, &finding.Finding{Kind: finding.TooManyTried, Revisions: numbers(c.Revision)})
 			}
 		}
 	}
 	if oldest > 0 && !d.workedAfter(at) {
-		return d.tryAlone(FindingUnknown, "No undoing of a change since revision %d helps. The log has deleted earlier ones.", oldest+1)
+		return d.tryAlone(FindingUnknown, &finding.Finding{Kind: finding.Compacted, Revisions: numbers(oldest + 1)})
 	}
-	return d.tryAlone(FindingNoUndoing, "No revert helps, nor other labels.")
+	return d.tryAlone(FindingNoUndoing, &finding.Finding{Kind: finding.NoUndoing})
 }
 
 func (d *diagnoser) nothingToUndo() *Diagnosis {
-	if a, err := d.ask(d.now)(d.q); err == nil && (a.Service != nil || len(d.names) == 0 && a.Name == nil) {
-		return &Diagnosis{Finding: FindingNoUndoing, Text: "Nothing needs undoing. The backends or the owner of the address have not followed the last change."}
+	a, err := d.ask(d.now)(d.q)
+	if err == nil && (a.Service != nil || (len(d.names) == 0 && a.Name == nil)) {
+		return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.NotFollowed})
 	}
-	q := d.q
-	q.To = d.searched
-	if a, err := d.ask(d.now)(q); d.searched != "" && len(d.names) == 0 && (err != nil || a.Refused()) {
-		return &Diagnosis{Finding: FindingNoUndoing, Text: fmt.Sprintf("The client's next query does not help. Its DNS server has answered for %s, with a search domain, "+
-			"as the plugin autopath of CoreDNS does. Allow that name too.", strings.TrimSuffix(d.searched, "."))}
+	if d.searched != "" && len(d.names) == 0 {
+		if a, err := d.ask(d.now)(d.q.toward(party.OfDNSName(d.searched))); err != nil || a.Refused() {
+			searched := []string{strings.TrimSuffix(d.searched, ".")}
+			return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.Autopath, Client: d.q.From, Found: searched})
+		}
 	}
-	return &Diagnosis{Finding: FindingNotLookedUp, Text: "Nothing needs undoing. The client's next DNS query opens the address."}
+	return newDiagnosis(FindingNotLookedUp, &finding.Finding{Kind: finding.NextQuery})
 }
 
 // workedAfter reports whether the connection has worked for good after a revision, so that no earlier change is a cause.
@@ -168,13 +173,13 @@ func (d *diagnoser) workedAfter(revision log.Revision) bool {
 
 // tryAlone returns the newest change that helps by itself: a later one may only have followed a fact. If there is none,
 // it returns a diagnosis.
-func (d *diagnoser) tryAlone(finding Finding, format string, args ...any) ([]*trial.Change, *Diagnosis) {
+func (d *diagnoser) tryAlone(word Finding, otherwise *finding.Finding) ([]*trial.Change, *Diagnosis) {
 	for _, c := range d.changes[:min(len(d.changes), maxTriedAlone)] {
 		if some := []*trial.Change{c}; !d.workedAfter(c.Revision) && d.helps(trial.WithLater(some, d.changes)) {
 			return some, nil
 		}
 	}
-	return nil, &Diagnosis{Finding: finding, Text: fmt.Sprintf(format, args...)}
+	return nil, newDiagnosis(word, otherwise)
 }
 
 // mayMatter is false if an undoing has changed only policies that select no party.
@@ -221,10 +226,17 @@ func (d *diagnoser) read(after, until log.Revision) {
 // undo returns the state without some changes; nil if the log would refuse it.
 func (d *diagnoser) undo(changes []*trial.Change) *trial.State {
 	state := trial.New(d.now)
-	if state.UndoAll(changes) != nil {
+	if d.undoIn(state, changes) != nil {
 		return nil
 	}
 	return state
+}
+
+func (d *diagnoser) undoIn(state *trial.State, changes []*trial.Change) error {
+	if d.keepsLater {
+		return state.UndoKeepingLater(changes)
+	}
+	return state.UndoAll(changes)
 }
 
 // helps reports whether the connection works without some changes.

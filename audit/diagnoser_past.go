@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 )
@@ -100,8 +101,7 @@ func (d *diagnoser) reactsTo(c *trial.Change) bool {
 // for the same name between a change and then; otherwise 0.
 func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 	for _, name := range slices.Sorted(maps.Keys(d.names)) {
-		q := d.q
-		q.To = name
+		q := d.q.toward(party.OfDNSName(name))
 		var moved log.Revision
 		var earlier lookedUp
 		_, err := d.findNames(d.ctx, q, d.readFrom, d.whole, func(at log.Revision, got lookedUp) {
@@ -116,7 +116,8 @@ func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 		if d.err = cmp.Or(d.err, err); d.err != nil || earlier == nil {
 			continue
 		}
-		q.To, q.supposed = earlier[name][0].String(), nil
+		q = q.toward(party.OfAddress(earlier[name][0]))
+		q.supposed = nil
 		if works, err := earlier.works(q, d.ask(d.now)); err != nil || works {
 			d.err = err
 			return moved
@@ -127,9 +128,8 @@ func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 
 // byName reports whether the question gives no endpoint by its address.
 func (d *diagnoser) byName() bool {
-	return !slices.ContainsFunc([]string{d.q.From, d.q.To}, func(party string) bool {
-		addr, ok := addrOf(party)
-		return ok && len(d.now.ServicesWithAddress(addr)) == 0
+	return !slices.ContainsFunc([]party.Name{d.q.from, d.q.to}, func(n party.Name) bool {
+		return n.Kind == party.Address && len(d.now.ServicesWithAddress(n.Addr)) == 0
 	})
 }
 
@@ -137,15 +137,19 @@ func (d *diagnoser) byName() bool {
 func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
 	q = d.q
 	q.TimeNS = view.TimeNS()
-	for _, party := range []*string{&q.From, &q.To} {
-		ref, _ := podOf(*party)
-		if e, exists := d.now.Endpoint(ref); exists {
-			if *party = d.predecessor(view, e); *party == "" {
-				return q, flows.Workload(ref.String())
-			}
+	ends := q.pair()
+	for _, n := range []*party.Name{&ends.From, &ends.To} {
+		e, exists := d.now.Endpoint(n.Ref)
+		if !exists || n.Kind != party.Pod {
+			continue
 		}
+		earlier := d.predecessor(view, e)
+		if earlier == "" {
+			return q, flows.Workload(n.Ref.String())
+		}
+		*n = party.OfPod(fsm.ParseEndpointRef(earlier))
 	}
-	return q, ""
+	return q.between(ends), ""
 }
 
 func hasWorkload(view fsm.View, workload string) bool {

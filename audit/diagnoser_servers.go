@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/audit/internal/trial"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 )
@@ -45,19 +45,22 @@ func (d *diagnoser) hasGivenUp(b *verdict.Answer) bool {
 	})
 }
 
-// listenNote returns a sentence if a remedy sends connections to a server that may not listen.
-func (d *diagnoser) listenNote(after fsm.View) string {
-	a, err := d.ask(after)(d.q)
-	if err != nil || d.q.inquiry == nil {
-		return ""
+// listenNotes says if a remedy sends connections to a server that may not listen. a is the answer after it.
+func (d *diagnoser) listenNotes(a *verdict.Answer) []*finding.Finding {
+	if d.q.inquiry == nil {
+		return nil
 	}
 	for _, b := range evidence.Backends(a) {
 		if d.q.inquiry.seen.LastResult(b) == evidence.Refused {
-			return fmt.Sprintf(" That assumes that %s listens on port %d. The last connection there was refused.", b.To, b.Port)
+			return finding.Of(aboutServer(finding.AssumesRefuser, b))
 		}
 		if d.isMoved(b) && d.q.workedAt() != 0 && b.To.Endpoint.Created > d.q.workedAt() {
-			return fmt.Sprintf(" That assumes that %s listens on port %d. It is newer than the last connection that worked.", b.To, b.Port)
+			return finding.Of(aboutServer(finding.AssumesNewer, b))
 		}
 	}
-	return ""
+	return nil
+}
+
+func aboutServer(kind string, a *verdict.Answer) *finding.Finding {
+	return &finding.Finding{Kind: kind, Server: a.To.String(), Port: fmt.Sprint(a.Port)}
 }

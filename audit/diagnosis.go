@@ -8,10 +8,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/audit/internal/trial"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/effect"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/verdict"
 )
 
 // Finding says what has come of undoing changes. The words are part of the API, and never change.
@@ -36,7 +39,9 @@ const (
 // Diagnosis is the result of undoing changes in a copy of the state, for a denied connection (ADR 107).
 type Diagnosis struct {
 	Finding Finding
-	Text    string
+	// Findings say what the trial has shown and assumes. Text has their sentences.
+	Findings []*findingpb.Finding
+	Text     string
 	// Causes are the changes without which the connection would work, by revision. Each one is needed.
 	Causes []Event
 	// AlsoUndone are other changes of the same objects. Revert undoes them too.
@@ -49,6 +54,20 @@ type Diagnosis struct {
 	// Effect says what else the undoing does. Only [Auditor.Investigate] sets it and Allow, and only for the present.
 	Effect *effect.Effect
 	Allow  *Allow
+
+	// matched are the rules that allow the connection without the causes.
+	matched []verdict.Rule
+}
+
+func newDiagnosis(word Finding, all ...*finding.Finding) *Diagnosis {
+	d := &Diagnosis{Finding: word}
+	d.add(all...)
+	return d
+}
+
+func (d *Diagnosis) add(more ...*finding.Finding) {
+	d.Findings = append(d.Findings, more...)
+	d.Text = finding.Text(d.Findings...)
 }
 
 // diagnose finds out why a connection is denied in a View. flip is the last one up to then; it may be nil. A trial may
@@ -63,7 +82,7 @@ func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip 
 		err = d.err
 	}
 	if err != nil && ctx.Err() == nil {
-		return &Diagnosis{Finding: FindingUnknown, Text: fmt.Sprintf("It is not known whether an undoing helps: %v.", err)}, nil
+		return newDiagnosis(FindingUnknown, &finding.Finding{Kind: finding.TrialFailed, Detail: err.Error()}), nil
 	}
 	return out, err
 }
@@ -78,32 +97,41 @@ func (d *diagnoser) diagnose() *Diagnosis {
 	all := d.changes
 	undone = trial.WithLater(trial.Fewest(undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
 	if !d.helps(undone) { // exactly what the commands will do
-		return &Diagnosis{Finding: FindingUnknown, Text: "It is not known whether an undoing helps: a revert of whole objects does not."}
+		return newDiagnosis(FindingUnknown, &finding.Finding{Kind: finding.WholeObjects})
 	}
 	causes := trial.Fewest(undone, d.helps)
 	first, last := causes[len(causes)-1], causes[0]
-	out = &Diagnosis{Finding: FindingBroken, Text: fmt.Sprintf("Without %s, the connection works.", revisionsText(causes))}
+	revisions := numbers(revisionsOf(causes)...)
+	worksWithout := &finding.Finding{Kind: finding.WorksWithout, Revisions: revisions}
+	out = newDiagnosis(FindingBroken, worksWithout)
 	workedAtFlip := flip != nil && flip.Before == Allowed
 	switch moved := d.addressMoved(last); {
 	case moved != 0:
-		out.Finding, out.Text = FindingFact, fmt.Sprintf("At revision %d, DNS has given the client another address, which policy denies. The earlier one is allowed.", moved)
-		return out
+		return newDiagnosis(FindingFact, &finding.Finding{Kind: finding.AddressMoved, Revisions: numbers(moved)})
 	case workedAtFlip && last.Revision >= flip.Revision && len(flip.Expired) == 0:
 	case workedAtFlip && d.reactsTo(last):
-		out.Text += " That assumes that the nodes then report what they did before."
+		out.add(&finding.Finding{Kind: finding.AssumesReports})
 	case d.workedAround(last, true), d.workedLater(last):
-		out.Finding, out.Text = FindingFact, fmt.Sprintf("Undoing %s would help. But the connection still worked after that, so something later has broken it, "+
-			"which cannot be undone.", revisionsText(causes))
-		return out
+		return newDiagnosis(FindingFact, &finding.Finding{Kind: finding.WorkedAfter, Revisions: revisions})
 	case d.q.workedAt() != 0 && d.q.workedAt() < first.Revision:
 	case !workedAtFlip && !d.workedAround(first, false):
-		out.Finding, out.Text = FindingNeverWorked, "The connection is not known to have worked before. "+out.Text+
-			" But an undoing may open more than a new rule would."
+		out = newDiagnosis(FindingNeverWorked, &finding.Finding{Kind: finding.NeverWorked}, worksWithout)
+		out.add(&finding.Finding{Kind: finding.MayOpenMore})
 	}
-	undone = d.withOtherNodes(trial.WithReplicas(undone, all, d.whole))
+	undone = d.withOtherNodes(trial.WithReplicas(d.guiltyPart(causes, undone), all, d.whole))
 	d.describe(out, causes, undone)
 	d.addCommands(out, undone)
 	return out
+}
+
+// guiltyPart returns only the causes, if a revert can keep the later changes of their objects. Otherwise it returns all.
+func (d *diagnoser) guiltyPart(causes, all []*trial.Change) []*trial.Change {
+	d.keepsLater = len(causes) < len(all)
+	if d.keepsLater && d.helps(causes) {
+		return causes
+	}
+	d.keepsLater = false
+	return all
 }
 
 // withOtherNodes adds the same changes of further nodes, if other pods of the workloads need that.
@@ -116,14 +144,17 @@ func (d *diagnoser) withOtherNodes(undone []*trial.Change) []*trial.Change {
 	with := func(more []*trial.Change) []*trial.Change {
 		return slices.DeleteFunc(slices.Clone(d.changes), func(c *trial.Change) bool { return !slices.Contains(undone, c) && !slices.Contains(more, c) })
 	}
-	helps := func(more []*trial.Change) bool {
-		state := d.undo(with(more))
-		return state != nil && d.works(state, d.q.between(d.q.ofWorkloads(d.whole)), d.keep)
-	}
+	helps := func(more []*trial.Change) bool { return d.helpsAllPods(with(more)) }
 	if helps(nil) || !helps(alike) {
 		return undone
 	}
 	return with(trial.Fewest(alike, helps))
+}
+
+// helpsAllPods is helps for all pods of the question's workloads. It needs addPods.
+func (d *diagnoser) helpsAllPods(changes []*trial.Change) bool {
+	state := d.undo(changes)
+	return state != nil && d.works(state, d.q.between(d.q.ofWorkloads(d.whole)), d.keep)
 }
 
 // describe adds the events.
@@ -138,7 +169,7 @@ func (d *diagnoser) describe(out *Diagnosis, causes, undone []*trial.Change) {
 			e.Roles = []string{"it has other labels or ports than the earlier endpoints of its workload"}
 			fallthrough
 		default:
-			e.Diff = changedLines(causes, revision)
+			e.addLines(causes)
 			out.Causes = append(out.Causes, e)
 		}
 	}
@@ -149,43 +180,53 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	refusal, err := trial.Refusal(d.whole, undone)
 	d.err = cmp.Or(d.err, err)
 	if refusal != "" {
-		out.Text += fmt.Sprintf(" But the log would refuse the revert: %s.", refusal)
+		out.add(&finding.Finding{Kind: finding.RevertRefused, Detail: refusal})
 		return
 	}
 	d.addPods()
-	state := d.undo(undone)
-	if state == nil {
+	switch {
+	case d.undo(undone) == nil:
 		return
-	}
-	if !d.works(state, d.q.between(d.q.ofWorkloads(d.whole)), d.keep) {
-		if d.q.workloads.HasWorkload() {
-			out.Text += " Other pods of the workload would then fail. For a command that repairs one pod, ask about that pod."
-			return
-		}
-		out.Text += " The connection stays denied for other pods of the workload."
+	case d.helpsAllPods(undone):
+		undone = trial.FewestTraits(undone, d.helpsAllPods)
+	case d.q.workloads.HasWorkload():
+		out.add(&finding.Finding{Kind: finding.OthersFail})
+		return
+	default:
+		out.add(&finding.Finding{Kind: finding.OthersStay})
 	}
 	d.undone = undone
+	state := d.undo(undone)
 	steps := state.Steps()
 	out.Revert = d.revertCommand(slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return len(c.Objects) == 0 }))
 	out.Relabel = steps.Commands
-	out.Text = strings.Join(append([]string{out.Text}, steps.Notes...), " ")
+	out.add(steps.Notes...)
 	if steps.Manual {
 		out.withholdCommands()
 	}
 	after, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints)
 	if supposed {
-		out.Text += " That assumes that the pods which Kubernetes then selects are ready."
+		out.add(&finding.Finding{Kind: finding.AssumesReady})
 	}
+	repaired, err := d.ask(after)(d.q)
+	if err != nil {
+		return
+	}
+	out.matched = slices.Concat(repaired.Egress.Rules, repaired.Ingress.Rules)
 	if !steps.Manual {
-		out.Text += d.listenNote(after)
+		out.add(d.listenNotes(repaired)...)
+	}
+	if lookup, needed := d.q.lookup(); needed && !d.works(state, lookup, d.keep) {
+		out.add(&finding.Finding{Kind: finding.LookupStays})
 	}
 }
 
-// withholdCommands moves commands into the text, since they repair nothing by themselves.
+// withholdCommands moves commands into the findings, since they repair nothing by themselves.
 func (d *Diagnosis) withholdCommands() {
-	commands := slices.DeleteFunc(append([]string{d.Revert}, d.Relabel...), func(command string) bool { return command == "" })
-	if len(commands) > 0 {
-		d.Text += " Then run `" + strings.Join(commands, "` and `") + "`."
+	for _, command := range append([]string{d.Revert}, d.Relabel...) {
+		if command != "" {
+			d.add(&finding.Finding{Kind: finding.ThenRun, Command: command})
+		}
 	}
 	d.Revert, d.Relabel = "", nil
 }
@@ -201,6 +242,9 @@ func (d *diagnoser) revertCommand(changes []*trial.Change) string {
 		return d.groupStart(r) < r && !slices.Contains(revisions, r-1) || d.groupEnd(r) > r && !slices.Contains(revisions, r+1)
 	}) {
 		command += " --alone"
+	}
+	if d.keepsLater {
+		command += " --keep-later"
 	}
 	if !slices.ContainsFunc(changes, func(c *trial.Change) bool { return c.OfRestore }) {
 		return command
@@ -221,15 +265,6 @@ func revisionsOf(changes []*trial.Change) (out []log.Revision) {
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
-}
-
-// revisionsText returns "revision 5" or "revisions 5, 7 and 9".
-func revisionsText(changes []*trial.Change) string {
-	all := strings.Fields(strings.Trim(fmt.Sprint(revisionsOf(changes)), "[]"))
-	if n := len(all) - 1; n > 0 {
-		return fmt.Sprintf("revisions %s and %s", strings.Join(all[:n], ", "), all[n])
-	}
-	return "revision " + all[0]
 }
 
 // blame sets the cause of a flip.

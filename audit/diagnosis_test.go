@@ -39,7 +39,7 @@ func (m *memory) together(fn ...func()) {
 func (m *memory) run(t *testing.T, d *Diagnosis) {
 	t.Helper()
 	if words, ok := strings.CutPrefix(d.Revert, "varve log revert "); ok {
-		req := undo.Request{Alone: strings.Contains(words, "--alone")}
+		req := undo.Request{Alone: strings.Contains(words, "--alone"), KeepLater: strings.Contains(words, "--keep-later")}
 		for word := range strings.FieldsSeq(words) {
 			if n, err := strconv.Atoi(word); err == nil {
 				req.Revisions = append(req.Revisions, log.Revision(n))
@@ -115,8 +115,8 @@ func TestAnUndoneChangeIsNoCause(t *testing.T) {
 	m.apply(fromWeb("typo", "80"))
 	port = m.apply(fromWeb("typo", "81"))
 	m.apply(fromWeb("web", "81"))
-	if d := expectRepair(t, m, "web db-2 80", port).Diagnosis; len(d.AlsoUndone) != 2 {
-		t.Errorf("%s also undoes %+v, want two changes", d.Revert, d.AlsoUndone)
+	if d := expectRepair(t, m, "web db-2 80", port).Diagnosis; len(d.AlsoUndone) != 0 {
+		t.Errorf("%s also undoes %+v, want no other change", d.Revert, d.AlsoUndone)
 	}
 }
 
@@ -129,7 +129,7 @@ func TestEachOfOverlappingBreaksIsACause(t *testing.T) {
 	m.apply(strings.Replace(fromWeb("other", "22"), "name: db", "name: harmless", 1))
 	port := m.apply(fromWeb("web", "81"))
 	d := expectCauses(t, m, "web 10.96.0.50 80", FindingBroken, selector, label, port).Diagnosis
-	if want := fmt.Sprintf("varve log revert %d %d", selector, port); d.Revert != want || !slices.Equal(d.Relabel, []string{"varve endpoint label default/web app=web more-"}) {
+	if want := fmt.Sprintf("varve log revert %d %d", selector, port); d.Revert != want || !slices.Equal(d.Relabel, []string{"varve endpoint label default/web app=web"}) {
 		t.Errorf("the commands are %q and %q", d.Revert, d.Relabel)
 	}
 }
@@ -192,7 +192,8 @@ func TestDamageEndsOnlyTheTrial(t *testing.T) {
 	m.must(m.namespace("more", nil))
 	created := m.must(m.pod("one", "default", "stranger", 9, map[string]string{"app": "stranger"}))
 	m.Fault = memlog.Lacks(1, created-3)
-	d, err := (&Auditor{Past: m, span: 1}).diagnose(t.Context(), dialled(t, "stranger db-2 80"), m.Log.View(), nil)
+	q, _ := dialled(t, "stranger db-2 80").parse()
+	d, err := (&Auditor{Past: m, span: 1}).diagnose(t.Context(), q, m.Log.View(), nil)
 	if err != nil || d.Finding != FindingUnknown || !strings.Contains(d.Text, log.ErrCorrupt.Error()) {
 		t.Errorf("got %+v, %v", d, err)
 	}
@@ -314,8 +315,8 @@ func TestARollingUpdateIsACause(t *testing.T) {
 	m.serve(dbService("clusterIP: 10.96.0.50, selector: {app: api}, ports: [{port: 80}]"))
 	rollout := m.must(m.pod("one", "default", "api-5c6d7f8b9c-k2k4z", 11, map[string]string{"app": "new"}))
 	m.must(m.remove("default", "api-7d9f8b6c5d-x2x4z"))
-	if d := expectRepair(t, m, "web 10.96.0.50 80", rollout).Diagnosis; !strings.Contains(d.Text, "on node one") {
-		t.Errorf("the text does not name the node: %s", d.Text)
+	if d := expectRepair(t, m, "web 10.96.0.50 80", rollout).Diagnosis; len(d.Relabel) != 1 {
+		t.Errorf("want one command for the new pod: %q", d.Relabel)
 	}
 }
 

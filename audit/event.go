@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/policytext"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/internal/view/recorded"
@@ -36,7 +37,8 @@ type Event struct {
 	Node       string // that took the request, or that reported the fact
 	Rejected   string // why it had no effect; empty: it was applied
 	Text       string // what the event says, in one line
-	// Roles say what the event has to do with the answer.
+	Act        string // what its author has done, in a few words: "changed policy shop/db"
+	// Roles say what the event has to do with the answer. They name only what the event itself has, since teams may see them.
 	Roles []string
 	// Diff has the lines that the event has changed, as a unified diff. Only the causes and the FlipEvent of a [Why] have it.
 	Diff string
@@ -85,8 +87,23 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	return Event{
 		Revision: r.Revision, Kept: true, TimeNS: r.TimeNS, Kind: kind, Stream: e.Stream,
 		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind) + spanText(e),
-		EarliestNS: e.GetEarliestUnixNs(),
+		EarliestNS: e.GetEarliestUnixNs(), Act: finding.Text(actOf(e, kind)),
 	}, e, nil
+}
+
+func actOf(e *eventpb.Event, kind log.Kind) *finding.Finding {
+	restored := e.GetObjectsRestored()
+	switch {
+	case restored.GetApplied() != nil:
+		const shortHash = 12
+		commit := restored.Applied.Commit
+		return &finding.Finding{Kind: finding.Applied, Name: restored.Applied.Set, Detail: commit[:min(len(commit), shortHash)]}
+	case restored.GetReverts() != 0:
+		return &finding.Finding{Kind: finding.Reverted}
+	case restored != nil, kind == log.KindSnapshotRestored:
+		return &finding.Finding{Kind: finding.Restored}
+	}
+	return finding.Act(kind.String(), e.Stream)
 }
 
 // spanText returns the end of the text of an event that a recorder has found late; else "".

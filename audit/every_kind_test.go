@@ -91,6 +91,7 @@ func (*wholeStates) Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) 
 // answer returns nil if a party is absent.
 func (w *wholeStates) answer(q Question, at log.Revision, timeNS int64) *verdict.Answer {
 	view := w.views[at]
+	q, _ = q.parse()
 	resolved, err := q.resolve(view)
 	if err != nil {
 		return nil

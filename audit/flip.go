@@ -99,7 +99,8 @@ var errFound = errors.New("found")
 // goes back in spans of growing length. In each span it looks at the stream name of every
 // record, and folds and judges only the records that the filter keeps.
 func (a *Auditor) LastFlip(ctx context.Context, q Question, at log.Revision) (*Flip, error) {
-	if err := q.check(); err != nil {
+	q, err := q.parse()
+	if err != nil {
 		return nil, err
 	}
 	flip, err := searcher{a, q}.last(ctx, at)
@@ -148,7 +149,8 @@ func (a *Auditor) end(ctx context.Context, q Question, at log.Revision) (int64, 
 
 // NextFlip finds the first flip after one revision and up to another. Nil: there is none.
 func (a *Auditor) NextFlip(ctx context.Context, q Question, after, until log.Revision) (*Flip, error) {
-	if err := q.check(); err != nil {
+	q, err := q.parse()
+	if err != nil {
 		return nil, err
 	}
 	end, err := a.end(ctx, q, until)
@@ -178,7 +180,8 @@ func (a *Auditor) NextFlip(ctx context.Context, q Question, after, until log.Rev
 
 // Flips calls fn for every flip after one revision and up to another, in order.
 func (a *Auditor) Flips(ctx context.Context, q Question, after, until log.Revision, fn func(Flip) error) error {
-	if err := q.check(); err != nil {
+	q, err := q.parse()
+	if err != nil {
 		return err
 	}
 	end, err := a.end(ctx, q, until)

@@ -20,6 +20,7 @@ import (
 func simpleOutcome(t *testing.T, m *memory, q Question, at log.Revision, timeNS int64) Outcome {
 	t.Helper()
 	view := m.Views[at]
+	q, _ = q.parse()
 	resolved, err := q.resolve(view)
 	if errors.Is(err, ErrAbsent) {
 		return Absent

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
-	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -33,12 +35,23 @@ type Investigation struct {
 	Behind *Diagnosis
 }
 
+// All returns all that was found, without a rank.
+func (i *Investigation) All() []*findingpb.Finding {
+	all := slices.Concat(i.Why.All(), i.Evidence.Findings)
+	if i.Behind != nil {
+		all = append(finding.Without(all, finding.Trial), i.Behind.Findings...)
+	}
+	return all
+}
+
 // inquiry is the state of one investigation.
 type inquiry struct {
 	Sources
 	question evidence.Question
 	seen     *evidence.Seen
 	report   *evidence.Report
+	// For a service that is given by its name: the log denies the look-up that its client needs, and the client's queries fail.
+	lookupDenied, queriesFail bool
 }
 
 // Investigate is [Auditor.Why] with evidence. For the present, its diagnosis also says what else a remedy does.
@@ -57,10 +70,10 @@ func (a *Auditor) Investigate(ctx context.Context, q Question, at log.Revision, 
 	if out.Behind == nil && out.Evidence.HasWrongServer() && out.Answer.Service == nil {
 		return out, in.blameService(ctx, out)
 	}
-	if !out.Evidence.Failing && out.Answer.Service != nil {
+	if !out.Evidence.Failing {
 		err = in.blameOldAddress(ctx, out)
 	}
-	if !out.Evidence.Failing && needsDNS && err == nil {
+	if !out.Evidence.Failing && (needsDNS || in.queriesFail) && err == nil {
 		err = in.blameDNS(ctx, out)
 	}
 	return out, err
@@ -88,19 +101,23 @@ func (a *Auditor) investigate(ctx context.Context, q Question, at log.Revision, 
 }
 
 // client returns the source of the question, as it was given.
-func (i *Investigation) client() string { return cmp.Or(i.workloads.From, i.From) }
+func (i *Investigation) client() party.Name { return cmp.Or(i.workloads.From, i.from) }
 
-// adopt makes the failure of another connection the problem of this one. other may be nil.
-func (i *Investigation) adopt(other *Investigation, finding evidence.Finding, intro string) {
-	if other == nil {
-		return
+// about returns a finding about the connection, with what stops it.
+func (i *Investigation) about(kind string) *finding.Finding {
+	f := i.headline()
+	f.Kind = kind
+	f.Because = finding.In(finding.Brief(finding.Rank(i.All())), finding.Verdict, finding.Rule, finding.Failure)
+	return f
+}
+
+// adopt makes the failure of another connection the problem of this one.
+func (i *Investigation) adopt(other *Investigation, what evidence.Finding, why ...*finding.Finding) {
+	sinceNS := other.Evidence.FailingSinceNS
+	if other.Answer.Refused() && other.Flip != nil {
+		sinceNS = other.Flip.TimeNS
 	}
-	reason := "There, " + other.Evidence.Problem
-	if other.Answer.Refused() {
-		reason = other.Answer.Text
-	}
-	i.Evidence.Finding, i.Evidence.Failing = finding, true
-	i.Evidence.Problem = fmt.Sprintf("%s %s, port %s. %s", intro, other.To, other.Port, reason)
+	i.Evidence.Fail(what, sinceNS, why...)
 	i.Behind, i.Changes = cmp.Or(other.Diagnosis, other.Behind), other.Changes
 	if other.FlipEvent != nil && other.Answer.Refused() && len(i.Behind.Causes) == 0 {
 		i.Changes = []Event{*other.FlipEvent}
@@ -113,15 +130,15 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 	in.question = evidence.Question{
 		View:       view,
 		Answer:     w.Answer,
-		ClientPods: podsOf(view, w.workloads.From),
-		ServerPods: podsOf(view, w.workloads.To),
+		ClientPods: w.workloads.From.Pods(view),
+		ServerPods: w.workloads.To.Pods(view),
 		UntilNS:    in.UntilNS,
 		Present:    in.Present,
 		WereBackends: func(groups []*evidence.Group) (map[*evidence.Group]log.Revision, error) {
 			return a.wereBackends(ctx, w.Answer, groups)
 		},
 	}
-	in.question.Dialled, _ = addrOf(w.To)
+	in.question.Dialled = w.to.Addr
 	if name := w.Answer.Name; name != nil && w.Answer.Service == nil && name.Query == verdict.QueryAllowed {
 		after := max(a.Past.Oldest(), view.Revision()-min(view.Revision(), a.firstSpan()))
 		_, err := a.findNames(ctx, w.Question, after, view, func(_ log.Revision, got lookedUp) {
@@ -138,15 +155,8 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 		return fmt.Errorf("evidence: %w", err)
 	}
 	in.report = in.seen.Report()
-	return nil
-}
-
-// podsOf returns nil if a party is no workload.
-func podsOf(view fsm.View, words string) []*fsm.Endpoint {
-	if ref, ok := workload.Parse(words); ok {
-		return workload.Pods(view, ref)
-	}
-	return nil
+	in.checkNamesake(w)
+	return in.checkLookup(ctx, w)
 }
 
 // workedAt returns the last revision at which such a connection was answered; 0 if none is known.
@@ -170,7 +180,9 @@ func (a *Auditor) changesSinceWorked(ctx context.Context, in *inquiry) (all []Ev
 		all, err = a.nodeEvents(ctx, in.seen.Nodes(), max(worked-1, a.Past.Oldest()), view.Revision()) // the log has a setting before the kernel
 	}
 	added := newBackends(view, in.question.Answer, worked, in.report)
-	if in.report.Finding == evidence.Unreachable || in.report.Finding == evidence.Dropped || len(added) == 0 || err != nil {
+	notTheServer := finding.First(in.report.Findings, finding.Lost) != nil ||
+		slices.Contains([]evidence.Finding{evidence.Unreachable, evidence.MTU, evidence.Dropped}, in.report.Finding)
+	if notTheServer || len(added) == 0 || err != nil {
 		return all[max(0, len(all)-maxChanges):], err
 	}
 	e, err := a.event(ctx, slices.Min(added), "brings the server that has never answered")

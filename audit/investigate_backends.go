@@ -12,6 +12,8 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -153,9 +155,17 @@ func (d *diagnoser) removeStrangers(answer *verdict.Answer) *Diagnosis {
 	if len(changes) == 0 || !d.helps(changes) {
 		return nil
 	}
-	out := &Diagnosis{Finding: FindingBroken, Text: "Without the label " + key + "=" + x.Set.Selector[key] + " of " +
-		flows.Workload(changes[0].Pod.Ref.String()) + ", the connection works. New pods of that workload need other labels, or the service a narrower selector."}
-	for _, revision := range revisionsOf(changes) {
+	out := newDiagnosis(FindingBroken, &finding.Finding{
+		Kind:    finding.StrangerLabel,
+		Subject: flows.Workload(changes[0].Pod.Ref.String()),
+		Found:   []string{key + "=" + x.Set.Selector[key]},
+	})
+	// The first pod of the workload is the cause, also if another one has replaced it.
+	revisions := revisionsOf(changes)
+	if first := d.seen[flows.Workload(changes[0].Pod.Ref.String())]; first > d.oldest {
+		revisions[0] = min(revisions[0], first)
+	}
+	for _, revision := range revisions {
 		out.Causes = append(out.Causes, d.eventAt(revision))
 	}
 	d.addCommands(out, changes)
@@ -175,9 +185,9 @@ func (in *inquiry) blameService(ctx context.Context, out *Investigation) error {
 				if _, leads := backendsOf(view, ref, a.Protocol, uint16(p.Port))[netip.AddrPortFrom(addr, a.Port)]; !leads {
 					continue
 				}
-				behind, err := in.ask(ctx, out.client(), "service:"+ref.String(), Port{Protocol: a.Protocol, Number: uint16(p.Port)})
+				behind, err := in.ask(ctx, out.client(), party.OfService(ref), Port{Protocol: a.Protocol, Number: uint16(p.Port)})
 				if behind != nil && behind.Behind != nil {
-					out.Evidence.Problem += " Service " + ref.String() + " leads there."
+					out.Evidence.Explain(&finding.Finding{Kind: finding.ServiceLeads, Service: ref.String()})
 					out.Behind, out.Changes = behind.Behind, nil
 				}
 				return err
@@ -187,30 +197,10 @@ func (in *inquiry) blameService(ctx context.Context, out *Investigation) error {
 	return nil
 }
 
-// blameOldAddress finds out whether the client still dials an address that the service has lost.
-func (in *inquiry) blameOldAddress(ctx context.Context, out *Investigation) error {
-	a := out.Answer
-	for _, addr := range in.seen.FailingElsewhere() {
-		released, err := in.Whole.Lookups(ctx).Released(in.question.View, addr)
-		if err != nil {
-			return ignoreDamage(ctx, err)
-		}
-		if len(released) == 0 || released[0].Service != a.Service.Ref {
-			continue
-		}
-		old, err := in.ask(ctx, out.client(), addr.String(), Port{Protocol: a.Protocol, Number: a.Service.Port})
-		if old != nil && old.Answer.Refused() {
-			out.adopt(old, evidence.OldAddress, "the client still dials")
-		}
-		return err
-	}
-	return nil
-}
-
 // ask investigates another connection at the same moment. It returns nil if one of its ends does not exist.
-func (in *inquiry) ask(ctx context.Context, from, to string, port Port) (*Investigation, error) {
+func (in *inquiry) ask(ctx context.Context, from, to party.Name, port Port) (*Investigation, error) {
 	answer := in.question.Answer
-	q := Question{From: from, To: to, Port: port, TimeNS: answer.TimeNS, TunnelPort: answer.TunnelPort}
+	q := Question{Port: port, TimeNS: answer.TimeNS, TunnelPort: answer.TunnelPort}.Between(from, to)
 	out, _, err := in.Whole.investigate(ctx, q, answer.Revision, in.Sources)
 	return out, ignoreAbsent(err)
 }

@@ -3,35 +3,39 @@ package audit
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 )
 
 // blameDNS finds out whether the client's DNS server fails, or the servers that this one asks. It goes no further.
 func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 	client := out.Answer.From.Endpoint
-	lookups := evidence.LookupsOf(ctx, in.Flows, in.question, client)
+	name := out.neededName()
+	lookups := evidence.LookupsOf(ctx, in.Flows, in.question, client, name)
 	servers := lookups.Servers
 	if len(servers) == 0 {
 		return nil
 	}
-	name := strings.TrimSuffix(out.Answer.Name.Asked, ".")
+	cannot := &finding.Finding{Kind: finding.UpstreamFails, Client: client.Ref.String(), Name: strings.TrimSuffix(name, ".")}
 	server := in.podOfDNS(servers[0])
 	if server != nil && out.Answer.Service == nil {
-		upstream, err := in.failingDNS(ctx, asWorkload(server.Ref.String()), evidence.LookupsOf(ctx, in.Flows, in.question, server).Servers)
-		intro := fmt.Sprintf("%s cannot look up %s: its DNS server %s does not reach its own upstream", client.Ref, name, server.Ref)
-		switch {
-		case err != nil:
+		upstream, err := in.failingDNS(ctx, asWorkload(server.Ref.String()), evidence.LookupsOf(ctx, in.Flows, in.question, server, name).Servers)
+		if err != nil {
 			return err
-		case upstream != nil && out.Answer.Refused():
-			out.Diagnosis.addObstacle(intro, cmp.Or(upstream.Diagnosis, upstream.Behind, new(Diagnosis)))
-		case upstream != nil:
-			out.adopt(upstream, evidence.DNS, intro)
+		}
+		if upstream != nil {
+			cannot.Because = finding.Of(upstream.about(finding.Upstream))
+			if out.Answer.Refused() {
+				out.Diagnosis.addObstacle(cannot, cmp.Or(upstream.Diagnosis, upstream.Behind, new(Diagnosis)))
+			} else {
+				out.adopt(upstream, evidence.DNS, cannot)
+			}
 			return nil
 		}
 	}
@@ -39,16 +43,21 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 		return nil
 	}
 	own, err := in.failingDNS(ctx, out.client(), servers)
-	out.adopt(own, evidence.DNS, fmt.Sprintf("%s may not be able to look up %s: it has last asked", client.Ref, name))
-	if own == nil && lookups.Error != "" {
-		out.Evidence.Finding, out.Evidence.Failing, out.Diagnosis = evidence.DNS, true, nil
-		out.Evidence.Problem = fmt.Sprintf("%s cannot look up %s: the DNS server has answered its last query with %s.", client.Ref, name, lookups.Error)
+	switch {
+	case own != nil:
+		asked := own.about(finding.LookupFails)
+		asked.Name = cannot.Name
+		out.adopt(own, evidence.DNS, asked)
+	case lookups.Error != "":
+		cannot.Kind, cannot.Reason = finding.LookupError, lookups.Error
+		out.Evidence.Fail(evidence.DNS, 0, cannot)
+		out.Diagnosis = nil
 	}
 	return err
 }
 
 // addObstacle adds the diagnosis of a second connection, which the first one needs.
-func (d *Diagnosis) addObstacle(problem string, other *Diagnosis) {
+func (d *Diagnosis) addObstacle(problem *finding.Finding, other *Diagnosis) {
 	d.Allow = nil // it does not allow the second one
 	undone := slices.Concat(d.Causes, d.AlsoUndone)
 	remains := func(cause Event) bool {
@@ -59,7 +68,7 @@ func (d *Diagnosis) addObstacle(problem string, other *Diagnosis) {
 	}
 	d.withholdCommands()
 	other.withholdCommands()
-	d.Text = strings.TrimSpace(fmt.Sprintf("%s That is not enough, since %s. %s", d.Text, problem, other.Text))
+	d.add(&finding.Finding{Kind: finding.Obstacle, Because: append(finding.Of(problem), other.Findings...)})
 }
 
 // podOfDNS returns the endpoint of a DNS server, or a successor; nil if it is outside the cluster.
@@ -75,22 +84,22 @@ func (in *inquiry) podOfDNS(s evidence.DNSServer) *fsm.Endpoint {
 			}
 		}
 	}
-	if pods := podsOf(view, asWorkload(s.Pod)); s.Pod != "" && len(pods) > 0 {
+	if pods := asWorkload(s.Pod).Pods(view); s.Pod != "" && len(pods) > 0 {
 		return pods[0]
 	}
 	return nil
 }
 
 // failingDNS investigates the last server that a client has asked, if the log denies all its servers, or they all fail.
-func (in *inquiry) failingDNS(ctx context.Context, client string, servers []evidence.DNSServer) (*Investigation, error) {
-	failed := map[string]bool{} // a failure at a service is newer than the answers of its backends
+func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []evidence.DNSServer) (*Investigation, error) {
+	failed := map[party.Name]bool{} // a failure at a service is newer than the answers of its backends
 	works := func(s evidence.DNSServer) bool {
 		to, port := in.dialledFor(ctx, s)
 		if s.Fails || failed[to] {
 			failed[to] = true
 			return false
 		}
-		answer, err := in.Whole.Answer(ctx, Question{From: client, To: to, Port: port}, in.question.Answer.Revision)
+		answer, err := in.Whole.Answer(ctx, Question{Port: port}.Between(client, to), in.question.Answer.Revision)
 		return err != nil || answer.Allowed() && in.isCurrent(s)
 	}
 	if len(servers) == 0 || slices.ContainsFunc(servers, works) {
@@ -105,7 +114,7 @@ func (in *inquiry) failingDNS(ctx context.Context, client string, servers []evid
 }
 
 // dialledFor returns what the client dials to reach a DNS server: its service, an address that this has lost, or the server.
-func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (string, Port) {
+func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (party.Name, Port) {
 	now := in.question.View
 	x := s.ServiceIn(now)
 	if s.Pod != "" && s.Answered != 0 && (x == nil || x.Revision > s.Answered) {
@@ -118,16 +127,16 @@ func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (string
 		x = dialled[0]
 	}
 	if x == nil {
-		return s.Addr.Addr().String(), Port{Protocol: s.Protocol, Number: s.Addr.Port()}
+		return party.OfAddress(s.Addr.Addr()), Port{Protocol: s.Protocol, Number: s.Addr.Port()}
 	}
 	port := Port{Protocol: s.Protocol, Number: 53}
 	current, exists := now.Service(x.Ref)
 	for _, addr := range x.ClusterIPs {
 		if addr.Is4() == s.Addr.Addr().Is4() && (!exists || !slices.Contains(current.ClusterIPs, addr)) {
-			return addr.String(), port
+			return party.OfAddress(addr), port
 		}
 	}
-	return "service:" + x.Ref.String(), port
+	return party.OfService(x.Ref), port
 }
 
 // earlierService returns the service of a DNS server at a revision; nil if it had none, or the log has lost that state.

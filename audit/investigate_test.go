@@ -24,6 +24,7 @@ type withFlows struct {
 	flows     map[string][]flows.Flow
 	silent    string
 	unreached map[string][]string
+	faults    []evidence.PathFault // that node one finds
 }
 
 func newRecorded(t *testing.T) *withFlows {
@@ -79,6 +80,9 @@ func (r *withFlows) source(_ context.Context, q evidence.Query) (all []*evidence
 	for _, node := range []string{"one", "two"} {
 		c := evidence.NewCollector(q)
 		c.Record.Node, c.Record.Unreached = node, r.unreached[node]
+		if node == "one" && slices.Contains(q.Probe, node) {
+			c.Record.Faults = r.faults
+		}
 		for _, f := range r.flows[node] {
 			if node != r.silent && f.LastNS >= q.FromNS && (q.ToNS == 0 || f.FirstNS <= q.ToNS) {
 				c.Add(&f)
@@ -157,12 +161,16 @@ func TestEvidenceCountsEachConnectionOnce(t *testing.T) {
 	r.connect(client, api2, 8080, answered)
 	r.connect(client, api2, 9000, refused)
 	r.connect("web", api2, 8080, refused)
-	found := r.expect(clientToAPI, evidence.Answered, false, "3 answered, 1 refused by the server, 0 unanswered, 0 packets dropped")
+	found := r.expect(clientToAPI, evidence.Answered, false, "Last 5 minutes: 3 answered, 1 refused by the server. The last one was answered.")
 	if b := found.Evidence.Backends; len(b) != 2 || b[1].Name != "default/"+api2 || b[1].Answered.Count != 2 || found.Behind != nil {
 		t.Errorf("got the backends %+v and %+v", b, found.Behind)
 	}
 	r.now += int64(3 * time.Hour)
-	r.expect(clientToAPI, evidence.Answered, false, "in the day before: 3 answered")
+	r.expect(clientToAPI, evidence.Answered, false, "Last day: 3 answered")
+}
+
+func probesFind(fault string) func(*withFlows) {
+	return func(r *withFlows) { r.faults = []evidence.PathFault{{Node: "two", Fault: fault, MTU: 1450}} }
 }
 
 func TestWhereAnAllowedConnectionEnds(t *testing.T) {
@@ -172,11 +180,13 @@ func TestWhereAnAllowedConnectionEnds(t *testing.T) {
 		finding        evidence.Finding
 		text           string
 	}{
-		"no listener":   {api2, refused, nil, evidence.Refused, "nothing listens on port 8080 of default/" + api2},
-		"a mute server": {api2, unanswered, nil, evidence.Unanswered, "has arrived at its node"},
-		"a dead link":   {api2, lost, nil, evidence.Unreachable, "the nodes one and two do not reach each other"},
-		"a silent node": {api2, lost, func(r *withFlows) { r.silent = "two" }, evidence.Unreachable, "The flows of node two are missing"},
-		"a stale node":  {api2, dropped, nil, evidence.Dropped, "the packets disagree with the verdict: node two"},
+		"no listener":      {api2, refused, nil, evidence.Refused, "nothing listens on port 8080 of default/" + api2},
+		"a mute server":    {api2, unanswered, nil, evidence.Unanswered, "has arrived at its node"},
+		"a dead link":      {api2, lost, probesFind(evidence.Silent), evidence.Unreachable, "The nodes one and two do not reach each other"},
+		"a firewall":       {api2, lost, probesFind(evidence.Blocked), evidence.Unreachable, "Probably a firewall drops the tunnel"},
+		"a missing record": {api2, lost, nil, evidence.Unanswered, "It is not known whether it has arrived at node two"},
+		"a silent node":    {api2, lost, func(r *withFlows) { r.silent = "two" }, evidence.Unanswered, "The flows of node two are missing"},
+		"a stale node":     {api2, dropped, nil, evidence.Dropped, "The packets disagree with the verdict: node two"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := workingAPI(t)
@@ -189,7 +199,7 @@ func TestWhereAnAllowedConnectionEnds(t *testing.T) {
 			if found := r.expect(clientToAPI, c.finding, true, c.text); found.Behind != nil || found.Changes != nil || found.Outcome != Allowed {
 				t.Errorf("it is %s, and blames %+v, %+v", found.Outcome, found.Behind, found.Changes)
 			}
-			r.silent = ""
+			r.silent, r.faults = "", nil
 			r.connect(client, c.server, 8080, answered)
 			r.expect(clientToAPI, evidence.Answered, false)
 		})
@@ -232,6 +242,15 @@ func TestTheChangeBehindAFailingServer(t *testing.T) {
 		r.run(t, found.Behind)
 		r.expect(clientToAPI, evidence.Answered, false)
 	})
+	t.Run("a replaced stranger", func(t *testing.T) {
+		r := workingAPI(t)
+		labels := map[string]string{"app": "api", "role": "debug"}
+		created := r.must(r.pod("two", "default", "debug-7d9f8b6c5d-bbbbb", 23, labels))
+		r.must(r.remove("default", "debug-7d9f8b6c5d-bbbbb"))
+		r.must(r.pod("two", "default", "debug-7d9f8b6c5d-ccccc", 24, labels))
+		r.connect(client, "debug-7d9f8b6c5d-ccccc", 8080, refused)
+		wantCauses(t, r.expect(clientToAPI, evidence.Stranger, true).Behind, created)
+	})
 	t.Run("a new replica is no stranger", func(t *testing.T) {
 		r := workingAPI(t)
 		created := r.must(r.pod("two", "default", "api-7d9f8b6c5d-ddddd", 23, app("api")))
@@ -255,7 +274,7 @@ func TestDNSLosesItsUpstream(t *testing.T) {
 	r.connect("dns", "198.51.100.1", 53, answered)
 	r.expect(client+" shop.example.com 443", evidence.None, false)
 	closed := r.apply(strings.ReplaceAll(apiIngress("egress: [{toEntities: [cluster]}]"), "api}", "dns}"))
-	found := r.expect(client+" shop.example.com 443", evidence.DNS, true, "its DNS server default/dns does not reach its own upstream 198.51.100.1")
+	found := r.expect(client+" shop.example.com 443", evidence.DNS, true, "Its DNS server default/dns does not reach its own upstream 198.51.100.1")
 	wantCauses(t, found.Behind, closed)
 	if found.Behind.Allow == nil || !strings.Contains(found.Behind.Allow.Manifest, "198.51.100.1/32") {
 		t.Errorf("the narrowest policy is %+v", found.Behind.Allow)
@@ -273,11 +292,11 @@ func TestAVerdictThatPacketsContradict(t *testing.T) {
 	r := workingAPI(t)
 	r.apply(apiIngress("ingress: [{}]"))
 	r.connect(client, api2, 8080, dropped)
-	if r.expect(clientToAPI, evidence.Dropped, false, "1 packet dropped").Evidence.Disagrees {
+	if r.expect(clientToAPI, evidence.Dropped, false, "2 answered, then 1 packet dropped").Evidence.Disagrees {
 		t.Error("a drop contradicts a denial")
 	}
 	r.connect(client, api2, 8080, answered)
-	if !r.expect(clientToAPI, evidence.Answered, false, "the packets disagree with the verdict").Evidence.Disagrees {
+	if !r.expect(clientToAPI, evidence.Answered, false, "The packets disagree with the verdict").Evidence.Disagrees {
 		t.Error("an answer does not contradict a denial")
 	}
 	r.connect(client, api2, 8080, dropped)
@@ -303,7 +322,7 @@ func TestAPolicyOlderThanItsClientIsNotBlamed(t *testing.T) {
 	const next = "client-7d9f8b6c5d-ccccc"
 	r.must(r.remove("default", client))
 	r.must(r.pod("two", "default", next, 21, app("client")))
-	found := r.expect(next+" 10.96.0.1 443", evidence.Answered, false, "for the pods of its workload")
+	found := r.expect(next+" 10.96.0.1 443", evidence.Answered, false, "for the workload default/client")
 	if d := found.Diagnosis; d.Finding != FindingFact || d.Revert != "" || found.FlipEvent.Revision != moved || d.Allow == nil {
 		t.Errorf("got %+v, and it blames %+v", d, found.FlipEvent)
 	}
@@ -339,7 +358,7 @@ func TestSettingsOfANodeAreChanges(t *testing.T) {
 	r.connect(client, api2, 8080, answered)
 	r.setNode("two", func(j *eventpb.NodeJoined) { j.Settings = []string{"tunnel-port=8473"} })
 	r.connect(client, api2, 8080, lost)
-	changes := r.expect(clientToAPI, evidence.Unreachable, true).Changes
+	changes := r.expect(clientToAPI, evidence.Unanswered, true).Changes
 	if len(changes) != 1 || changes[0].Text != "node two changes tunnel-port=8472 to tunnel-port=8473" {
 		t.Errorf("the changes are %+v", changes)
 	}
@@ -373,7 +392,7 @@ func TestARevertToAPortThatWasGivenUpIsNoRemedy(t *testing.T) {
 	rollout := r.must(r.pod("one", "default", api2, 22, app("api"), http(9090)))
 	r.must(r.remove("default", api1))
 	d := r.expect("web service:api 80", evidence.None, false).Diagnosis
-	if wantCauses(t, d, target, rollout); d.Revert != "" || d.Allow == nil || !strings.Contains(d.Allow.Manifest, `"9090"`) {
+	if wantCauses(t, d, target, rollout); d.Revert != "" || d.Allow == nil || !strings.Contains(d.Allow.Manifest, "port: 9090") {
 		t.Errorf("got %+v with %+v", d, d.Allow)
 	}
 }

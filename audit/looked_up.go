@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -40,7 +41,7 @@ func (a *Auditor) askerOf(ctx context.Context, view fsm.View, verdicts *verdict.
 // works reports whether a connection works for a client that looks its names up again, whatever it still knows.
 func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	names := slices.Sorted(maps.Keys(l))
-	_, byAddress := addrOf(q.To)
+	byAddress := q.to.Kind == party.Address
 	a, err := ask(q, func(q *verdict.Question) { q.NotLearned = names })
 	if err != nil || byAddress && a.Allowed() {
 		return err == nil, ignoreAbsent(err)
@@ -50,9 +51,8 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	}
 	for _, name := range names {
 		if byAddress {
-			query := q
-			query.To = name
-			if a, err = ask(query); ignoreAbsent(err) != nil {
+			a, err = ask(q.toward(party.OfDNSName(name)))
+			if ignoreAbsent(err) != nil {
 				return false, err
 			}
 		}
@@ -93,8 +93,9 @@ type nameFinder struct {
 // newNameFinder begins with what the endpoints of an earlier View knew.
 func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lookedUp)) *nameFinder {
 	f := &nameFinder{found: lookedUp{}, each: each}
-	from, err := verdict.ParseParty(now, q.From)
-	if f.to, _ = verdict.ParseParty(now, q.To); err != nil || from.Endpoint == nil || f.to.Endpoint != nil {
+	from, err := q.from.Find(now)
+	f.to, _ = q.to.Find(now)
+	if err != nil || from.Endpoint == nil || f.to.Endpoint != nil {
 		return f
 	}
 	f.workload = flows.Workload(from.Endpoint.Ref.String())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -18,15 +19,15 @@ import (
 // some time in the span, in the order of [verdict.Reach]. view is the state at the beginning of the span.
 func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last log.Revision) (*recordFilter, error) {
 	p := partyFinder{Auditor: a, recordFilter: newRecordFilter(nil), view: view, last: last}
-	for _, words := range []string{q.From, q.To} {
-		if ref, ok := podOf(words); ok {
-			p.addEndpoint(ref)
+	for _, n := range []party.Name{q.from, q.to} {
+		if n.Kind == party.Pod {
+			p.addEndpoint(n.Ref)
 		}
-		if err := p.findPods(ctx, words); err != nil {
+		if err := p.findPods(ctx, n); err != nil {
 			return nil, err
 		}
 	}
-	to, _ := verdict.ParseParty(fsm.View{}, q.To) // an endpoint or a node is the zero Party
+	to := q.to.Party // an endpoint or a node is the zero Party
 	if to.Addr.IsValid() {
 		p.addrs[to.Addr] = true
 	}
@@ -55,8 +56,8 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 	if len(p.addrs) <= maxSearched {
 		p.dnsTerms = append(p.namesAsBytes(), p.addrsAsBytes()...)
 	}
-	if from, ok := addrOf(q.From); ok {
-		p.addrs[from] = true
+	if q.from.Kind == party.Address {
+		p.addrs[q.from.Addr] = true
 	}
 	return p.recordFilter, p.findEndpoints(ctx)
 }
@@ -158,7 +159,7 @@ func (p partyFinder) findLearned(ctx context.Context) error {
 
 // findServices adds the services that ever had one of the addresses, or the port as a node port.
 func (p partyFinder) findServices(ctx context.Context, q Question) error {
-	toNode, err := p.mayBeNode(ctx, q.To)
+	toNode, err := p.mayBeNode(ctx, q.to)
 	if err != nil || !toNode && len(p.addrs) == 0 {
 		return err
 	}
@@ -174,15 +175,15 @@ func (p partyFinder) findServices(ctx context.Context, q Question) error {
 }
 
 // mayBeNode reports whether a party may be a node that is given by its name.
-func (p partyFinder) mayBeNode(ctx context.Context, words string) (bool, error) {
-	if isNode(words) {
+func (p partyFinder) mayBeNode(ctx context.Context, n party.Name) (bool, error) {
+	if n.Kind == party.Node {
 		return true, nil
 	}
-	if ref, ok := podOf(words); !ok || ref.Name != words {
+	if n.Kind != party.Pod || n.Ref.Name != n.Node {
 		return false, nil
 	}
 	view, err := p.Past.View(ctx, p.last) // the row of a node stays when it leaves
-	_, ok := view.Node(words)
+	_, ok := view.Node(n.Node)
 	return ok, err
 }
 

@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -39,7 +38,8 @@ type Question struct {
 	// IPVersion is as in [verdict.Question].
 	IPVersion uint8
 
-	workloads workload.Pair             // what was asked, if From and To are pods that stand for workloads
+	from, to  party.Name                // From and To, parsed
+	workloads party.Pair                // what was asked, if From and To are pods that stand for workloads
 	supposed  *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
 	inquiry   *inquiry                  // nil: there is no evidence
 }
@@ -101,30 +101,38 @@ func (p Port) String() string {
 	return name + "/" + strings.ToLower(policy.ProtocolName(p.Protocol))
 }
 
-// check finds the errors of a question that do not depend on the revision.
-func (q Question) check() error {
-	for _, side := range []struct{ name, words string }{{"from", q.From}, {"to", q.To}} {
-		if side.words == "" {
-			return fmt.Errorf("%w: %s: empty", ErrQuestion, side.name)
-		}
-		if ref, ok := workload.Parse(side.words); ok {
-			if ref.Namespace == "" || ref.Name == "" {
-				return fmt.Errorf("%w: %s: %q; give workload:NAME or workload:NAMESPACE/NAME", ErrQuestion, side.name, side.words)
-			}
-			continue
-		}
-		party, err := verdict.ParseParty(fsm.View{}, side.words)
-		if _, isPod := podOf(side.words); err != nil && !isPod && !isNode(side.words) {
-			return fmt.Errorf("%w: %s: %w", ErrQuestion, side.name, err)
-		}
-		if party.Name != "" && side.name == "from" {
-			return fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", ErrQuestion, q.From)
-		}
-		if party.IsService() && side.name == "from" {
-			return fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", ErrQuestion, q.From)
-		}
+// Between returns the question for parties that are parsed already.
+func (q Question) Between(from, to party.Name) Question {
+	q.from, q.From = from, from.String()
+	q.to, q.To = to, to.String()
+	return q
+}
+
+// toward returns the question for another destination.
+func (q Question) toward(to party.Name) Question { return q.Between(q.from, to) }
+
+// parse reads From and To, unless they came from Between. It finds the errors that do not depend on the revision. Each
+// exported method calls it, and all others use only its result.
+func (q Question) parse() (_ Question, err error) {
+	if q.From == "" || q.From != q.from.String() {
+		q.from, err = party.Parse(q.From)
 	}
-	return nil
+	if err != nil {
+		return q, fmt.Errorf("%w: from: %w", ErrQuestion, err)
+	}
+	if q.from.Name != "" {
+		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", ErrQuestion, q.From)
+	}
+	if q.from.IsService() {
+		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", ErrQuestion, q.From)
+	}
+	if q.To == "" || q.To != q.to.String() {
+		q.to, err = party.Parse(q.To)
+	}
+	if err != nil {
+		return q, fmt.Errorf("%w: to: %w", ErrQuestion, err)
+	}
+	return q, nil
 }
 
 // resolve finds the parties and the port of the question in a View. The error is ErrAbsent
@@ -132,10 +140,10 @@ func (q Question) check() error {
 func (q Question) resolve(view fsm.View) (verdict.Question, error) {
 	var out verdict.Question
 	var err error
-	if out.From, err = verdict.ParseParty(view, q.From); err != nil {
+	if out.From, err = q.from.Find(view); err != nil {
 		return out, absent{fmt.Errorf("from: %w", err)}
 	}
-	if out.To, err = verdict.ParseParty(view, q.To); err != nil {
+	if out.To, err = q.to.Find(view); err != nil {
 		return out, absent{fmt.Errorf("to: %w", err)}
 	}
 	out.Protocol, out.Port = q.Port.Protocol, q.Port.Number
@@ -188,7 +196,7 @@ func (a absent) Unwrap() error { return a.error }
 // error is ErrAbsent if a party or its port did not exist.
 func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS int64, by func(verdict.Question) (*verdict.Answer, error)) (*verdict.Answer, error) {
 	if q.pair().HasWorkload() {
-		choice, err := workload.Worst(view, q.pair(), func(p workload.Pair) (*verdict.Answer, error) {
+		choice, err := party.Worst(view, q.pair(), func(p party.Pair) (*verdict.Answer, error) {
 			return a.reach(ctx, view, q.between(p), timeNS, by)
 		})
 		return choice.Answer, markAbsent(err)
@@ -234,33 +242,6 @@ func outcomeOf(answer *verdict.Answer) Outcome {
 	return Denied
 }
 
-// podOf returns the endpoint that the text of a party names, if it names one.
-func podOf(party string) (fsm.EndpointRef, bool) {
-	if _, isAddr := addrOf(party); isAddr || strings.Contains(party, ":") {
-		return fsm.EndpointRef{}, false
-	}
-	ref := fsm.ParseEndpointRef(party)
-	if !strings.Contains(party, "/") {
-		if strings.Contains(party, ".") {
-			return fsm.EndpointRef{}, false
-		}
-		ref.Namespace = "default"
-	}
-	return ref, ref.Name != "" && ref.Namespace != ""
-}
-
-// isNode reports whether the text of a party is node:NAME.
-func isNode(party string) bool {
-	name, ok := strings.CutPrefix(party, "node:")
-	return ok && name != ""
-}
-
-// addrOf parses the text of a party as an address; false if it is not an address.
-func addrOf(party string) (netip.Addr, bool) {
-	addr, err := netip.ParseAddr(party)
-	return addr.Unmap().WithZone(""), err == nil
-}
-
 // Outcome returns what happened to the connection at a revision.
 func (a *Auditor) Outcome(ctx context.Context, q Question, at log.Revision) (Outcome, error) {
 	answer, err := a.Answer(ctx, q, at)
@@ -281,7 +262,8 @@ func (a *Auditor) Answer(ctx context.Context, q Question, at log.Revision) (*ver
 
 // trace is [Auditor.Answer], and also returns what is needed to find the events behind the answer.
 func (a *Auditor) trace(ctx context.Context, q Question, at log.Revision) (*causeTracer, *verdict.Answer, error) {
-	if err := q.check(); err != nil {
+	q, err := q.parse()
+	if err != nil {
 		return nil, nil, err
 	}
 	view, err := a.Past.View(ctx, at)

@@ -11,6 +11,8 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/effect"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/nodeblocks"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
@@ -24,6 +26,8 @@ type Allow struct {
 	Manifest string
 	Command  string // applies it
 	Effect   *effect.Effect
+	// Kind is NetworkPolicy if that is enough, since a team may not be allowed to create other kinds.
+	Kind string
 }
 
 // addRemedies says what else the undoing does, and adds the narrowest policies. It does so only for the present.
@@ -37,15 +41,20 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 		return
 	}
 	if len(d.undone) > 0 {
-		out.Effect = d.effectOf(whole, func(state *trial.State) error { return state.UndoAll(d.undone) })
+		out.Effect = d.effectOf(whole, func(state *trial.State) error { return d.undoIn(state, d.undone) })
 	}
-	if !in.question.Answer.Refused() || lacksCilium(whole) {
+	if !in.question.Answer.Refused() {
 		return
 	}
-	out.Allow = d.narrowest(whole)
+	// A NetworkPolicy isolates all that it selects, which may be more than is isolated now.
+	out.Allow = d.narrowest(whole, allow.NetworkPolicy)
+	isolatesMore := out.Allow != nil && (out.Allow.Effect == nil || out.Allow.Effect.Closes > 0)
+	if (out.Allow == nil || isolatesMore) && !lacksCilium(whole) {
+		out.Allow = cmp.Or(d.narrowest(whole, allow.CiliumNetworkPolicy), out.Allow)
+	}
 	if b := d.untriedBackend(); b != nil && out.Allow != nil {
 		out.Allow = nil
-		out.Text += fmt.Sprintf(" A new rule may not help: %s has never answered on port %d. For such a rule, ask about that backend.", b.To, b.Port)
+		out.add(aboutServer(finding.UntriedPort, b))
 	}
 }
 
@@ -58,7 +67,7 @@ func (d *diagnoser) addSetting(out *Diagnosis) {
 	if d.works(state, d.q, d.keep) || state.MatchNodes() != nil || !d.works(state, d.q, d.keep) {
 		return
 	}
-	out.Text += " A rule has the node's address in a CIDR, but a CIDR matches no nodes. To make the connection work, " + nodeblocks.Remedy + "."
+	out.add(&finding.Finding{Kind: finding.MatchNodes, Reason: nodeblocks.Remedy})
 }
 
 // lacksCilium reports whether a recorder's cluster may not enforce a CiliumNetworkPolicy, since it has none.
@@ -111,17 +120,23 @@ func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *e
 const maxRounds = 5
 
 // narrowest returns nil if no rule that allows helps.
-func (d *diagnoser) narrowest(whole fsm.View) *Allow {
+func (d *diagnoser) narrowest(whole fsm.View, kind allow.Kind) *Allow {
 	q := d.q
 	if q.workloads.HasWorkload() {
 		d.addPods()
 		q = q.between(q.workloads)
 	}
-	rules := &allow.Rules{View: whole}
+	questions := []Question{q}
+	if lookup, needed := q.lookup(); needed {
+		questions = append(questions, lookup)
+	}
+	rules := &allow.Rules{View: whole, Kind: kind}
 	state := trial.New(d.now)
 	for range maxRounds {
 		had := rules.Len()
-		d.addRules(rules, q, d.ask(state.View()))
+		for _, q := range questions {
+			d.addRules(rules, q, d.ask(state.View()))
+		}
 		if rules.Len() == had {
 			return nil
 		}
@@ -130,12 +145,14 @@ func (d *diagnoser) narrowest(whole fsm.View) *Allow {
 			return nil
 		}
 		policies, _, err := policy.Parse("the narrowest policy", []byte(manifest), policy.Options{Cluster: whole.Cluster()})
-		if err != nil || len(policies) == 0 { // no rule can name its protocol or its request
+		if err != nil || len(policies) == 0 { // no rule of this kind can name its peer, its protocol or its request
 			return nil
 		}
 		apply := func(state *trial.State) error { return state.SetPolicies(policies) }
-		if state = trial.New(d.now); apply(state) == nil && d.works(state, q, d.keep) {
-			return &Allow{Manifest: manifest, Command: d.applyCommand(manifest), Effect: d.effectOf(whole, apply)}
+		state = trial.New(d.now)
+		fails := func(q Question) bool { return !d.works(state, q, d.keep) }
+		if apply(state) == nil && !slices.ContainsFunc(questions, fails) {
+			return &Allow{Manifest: manifest, Command: d.applyCommand(manifest), Effect: d.effectOf(whole, apply), Kind: string(kind)}
 		}
 	}
 	return nil
@@ -152,7 +169,7 @@ func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
 		name = a.Name.Asked
 	}
 	if a.Result == verdict.ResultDNSRefused && a.Name != nil || a.Result == verdict.ResultNoDNSRule {
-		addDNSRules(rules, a, ask)
+		addDNSRules(rules, q, a, ask)
 		return
 	}
 	for _, b := range evidence.Backends(a) {
@@ -162,22 +179,20 @@ func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
 	}
 }
 
-// addDNSRules lets the client of an answer look up its name at the cluster's DNS service.
-func addDNSRules(rules *allow.Rules, a *verdict.Answer, ask asker) {
-	query, err := ask(Question{
-		From:    a.From.String(),
-		To:      "service:kube-system/kube-dns",
-		Port:    Port{Protocol: policy.ProtoUDP, Number: 53},
-		DNSName: a.Name.Asked,
-	})
-	if err != nil {
-		return
-	}
-	for _, b := range evidence.Backends(query) {
-		if a.Result == verdict.ResultNoDNSRule { // a rule for one name would refuse the others
-			rules.AddEgress(b, "", &suggest.Content{DNS: []suggest.Name{{Pattern: "*"}}})
-		} else {
-			rules.Add(b, "")
+// addDNSRules lets the client of an answer look up its name at the cluster's DNS service. A long response needs TCP.
+func addDNSRules(rules *allow.Rules, q Question, a *verdict.Answer, ask asker) {
+	for _, protocol := range []uint8{policy.ProtoUDP, policy.ProtoTCP} {
+		lookup := Question{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
+		query, err := ask(lookup.Between(q.from, party.OfService(dnsServiceOf(a))))
+		if err != nil {
+			return
+		}
+		for _, b := range evidence.Backends(query) {
+			if a.Result == verdict.ResultNoDNSRule { // a rule for one name would refuse the others
+				rules.AddEgress(b, "", &suggest.Content{DNS: []suggest.Name{{Pattern: "*"}}})
+			} else {
+				rules.Add(b, "")
+			}
 		}
 	}
 }

@@ -60,11 +60,14 @@ type ReplayGroup struct {
 	LastPort uint16 // if not 0, a summary has joined some ports from Port to this one
 	Was, Is  Outcome
 	Reason   string // what decides under the PolicyOverride
-	Flows    uint64 // distinct
-	Events   uint64
-	FirstNS  int64
-	LastNS   int64
-	Samples  []string // some of the flows, "shop/web 10.0.0.5 -> shop/db 10.0.0.6"
+	// Rules and Service are the rules, the policies and the service that Reason names.
+	Rules   []string
+	Service string
+	Flows   uint64 // distinct
+	Events  uint64
+	FirstNS int64
+	LastNS  int64
+	Samples []string // some of the flows, "shop/web 10.0.0.5 -> shop/db 10.0.0.6"
 	// First holds the parties and the port of one of the flows.
 	First flows.Key
 	// Missing is set if the flows are undecided. It says what the record lacks, such as "query string". Is is then
@@ -100,6 +103,7 @@ type groupKey struct {
 	was, is  Outcome
 	reason   string
 	missing  string
+	service  string // that reason names
 }
 
 // replayRun is the state of one replay.

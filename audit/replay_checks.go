@@ -84,7 +84,8 @@ func (r *replayRun) judgeChecks(all []healthCheck) error {
 		f.src, f.dst, f.request = r.parties.of(c.node), r.parties.of(c.backend), r.requests.of(flows.Request{})
 		f.protocol, f.port = q.Protocol, q.Port
 		reason := fmt.Sprintf("%sthe health check of service %s fails: %s", ifAppliedNow, c.service.Ref, is.reason())
-		r.addToGroup(groupKey{from: "node " + r.node, to: r.real.workload(q.To), reason: reason}, &f, &finding{was: Allowed, is: Denied})
+		key := groupKey{from: "node " + r.node, to: r.real.workload(q.To), reason: reason, service: c.service.Ref.String()}
+		r.addToGroup(key, &f, &flowResult{was: Allowed, is: Denied, by: is})
 	}
 	return nil
 }

@@ -29,8 +29,8 @@ const (
 	missingClient         = "address of the client"
 )
 
-// finding is the result for one flow.
-type finding struct {
+// flowResult is the result for one flow.
+type flowResult struct {
 	was, is Outcome
 	by      sides // the verdicts of the other policies
 	// missing says what the record lacks. If it is set, the flow may have either outcome.
@@ -39,10 +39,10 @@ type finding struct {
 	unexplained bool
 }
 
-func (x *finding) differs() bool { return x.was != x.is }
+func (x *flowResult) differs() bool { return x.was != x.is }
 
 // undecided marks the finding as one that lacks something.
-func (x *finding) undecided(missing ...string) {
+func (x *flowResult) undecided(missing ...string) {
 	if x.missing, x.is = missing, Denied; x.was == Denied {
 		x.is = Allowed
 	}
@@ -79,31 +79,31 @@ func (r *replayRun) askReal(f *flowCount, q *verdict.Question) (was sides, ok bo
 }
 
 // compare judges a flow under the other policies. q and was are from [replayRun.askReal].
-func (r *replayRun) compare(f *flowCount, q *verdict.Question, was sides) (finding, error) {
+func (r *replayRun) compare(f *flowCount, q *verdict.Question, was sides) (flowResult, error) {
 	src, dst := r.ends(f)
 	supposed := *q
 	is, ok, err := r.supposed.ask(&supposed, src, dst)
 	if !ok {
-		return finding{was: f.outcome(), is: Absent}, err
+		return flowResult{was: f.outcome(), is: Absent}, err
 	}
 	if !is[policy.Egress].ByName || q.From.Endpoint == nil {
 		return r.compareContent(f, q, &supposed, was, is)
 	}
 	other, missing, err := r.learn(f, &supposed, was[policy.Egress], is[policy.Egress].Learned)
 	if err != nil {
-		return finding{}, err
+		return flowResult{}, err
 	}
-	var found []finding
+	var found []flowResult
 	for _, x := range []*verdict.Question{&supposed, other} {
 		if x == nil {
 			return found[0], nil
 		}
 		if is, _, err = r.supposed.ask(x, src, dst); err != nil {
-			return finding{}, err
+			return flowResult{}, err
 		}
 		one, err := r.compareContent(f, q, x, was, is)
 		if err != nil {
-			return finding{}, err
+			return flowResult{}, err
 		}
 		found = append(found, one)
 	}
@@ -118,7 +118,7 @@ func (r *replayRun) compare(f *flowCount, q *verdict.Question, was sides) (findi
 
 // compareContent continues [replayRun.compare] with what the connection has carried. was and is are the verdicts on
 // the connection, as the questions q and supposed ask for them.
-func (r *replayRun) compareContent(f *flowCount, q, supposed *verdict.Question, was, is sides) (finding, error) {
+func (r *replayRun) compareContent(f *flowCount, q, supposed *verdict.Question, was, is sides) (flowResult, error) {
 	request := &r.requests.all[f.request]
 	switch {
 	case request.Protocol == "":
@@ -134,31 +134,31 @@ func (r *replayRun) compareContent(f *flowCount, q, supposed *verdict.Question, 
 }
 
 // compareWith compares the verdicts on a request, a server name or a DNS query.
-func (r *replayRun) compareWith(f *flowCount, q, supposed verdict.Question, content *verdict.Question) (finding, error) {
+func (r *replayRun) compareWith(f *flowCount, q, supposed verdict.Question, content *verdict.Question) (flowResult, error) {
 	src, dst := r.ends(f)
 	for _, x := range []*verdict.Question{&q, &supposed} {
 		x.Request, x.ServerName, x.DNSName = content.Request, content.ServerName, content.DNSName
 	}
 	was, _, err := r.real.ask(&q, src, dst)
 	if err != nil {
-		return finding{}, err
+		return flowResult{}, err
 	}
 	is, _, err := r.supposed.ask(&supposed, src, dst)
 	if err != nil {
-		return finding{}, err
+		return flowResult{}, err
 	}
 	return r.compareSides(f, &q, was, is), nil
 }
 
 // compareSides compares verdicts in the directions that count.
-func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is sides) finding {
+func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is sides) flowResult {
 	explained := r.explained(f, q, &was)
 	for d := range is {
 		if was[d] == nil {
 			is[d] = nil
 		}
 	}
-	out := finding{was: was.outcome(), is: is.outcome(), by: is, unexplained: !explained}
+	out := flowResult{was: was.outcome(), is: is.outcome(), by: is, unexplained: !explained}
 	if explained {
 		r.doubtAudited(f, &out, q, was)
 		return out
@@ -174,7 +174,7 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 }
 
 // doubtAudited makes a flow undecided if the changed policies would deny it once an endpoint or a node leaves audit mode.
-func (r *replayRun) doubtAudited(f *flowCount, x *finding, q *verdict.Question, was sides) {
+func (r *replayRun) doubtAudited(f *flowCount, x *flowResult, q *verdict.Question, was sides) {
 	for d, side := range x.by {
 		if x.was == Allowed && x.is == Allowed && r.isAudited(f, q, d, side) && (!was[d].Audited || (sides{side}).mention(r.changed)) {
 			enforced := *side
@@ -203,7 +203,7 @@ func (r *replayRun) isAudited(f *flowCount, q *verdict.Question, direction int, 
 }
 
 // compareConnection judges a connection. If a proxy saw its content, that is in other flows.
-func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, was, is sides) (finding, error) {
+func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, was, is sides) (flowResult, error) {
 	out := r.compareSides(f, supposed, was, is)
 	if out.unexplained || out.was != Allowed || out.is != Allowed {
 		return out, nil
@@ -257,17 +257,17 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 }
 
 // compareRequest judges an HTTP request. It tries each query and header that the request may have had.
-func (r *replayRun) compareRequest(f *flowCount, q, supposed *verdict.Question, was, is sides) (finding, error) {
+func (r *replayRun) compareRequest(f *flowCount, q, supposed *verdict.Question, was, is sides) (flowResult, error) {
 	all, err := r.rules.variantsOf(&r.requests.all[f.request], was, is)
 	if err != nil {
-		return finding{}, err
+		return flowResult{}, err
 	}
 	if all.missing != nil {
 		return r.compareUnknownRequest(f, q, supposed, was, is, all.missing)
 	}
-	results := make([]*finding, all.count)
-	var out *finding
-	unexplained, open := finding{was: f.outcome(), is: f.outcome(), unexplained: true}, false
+	results := make([]*flowResult, all.count)
+	var out *flowResult
+	unexplained, open := flowResult{was: f.outcome(), is: f.outcome(), unexplained: true}, false
 	for i := range results {
 		request := all.request(i)
 		if request == nil {
@@ -297,12 +297,12 @@ func (r *replayRun) compareRequest(f *flowCount, q, supposed *verdict.Question, 
 }
 
 // compareUnknownRequest judges a request whose variants cannot be listed.
-func (r *replayRun) compareUnknownRequest(f *flowCount, q, supposed *verdict.Question, was, is sides, missing []string) (finding, error) {
+func (r *replayRun) compareUnknownRequest(f *flowCount, q, supposed *verdict.Question, was, is sides, missing []string) (flowResult, error) {
 	worst, err := r.compareWith(f, *q, *supposed, &verdict.Question{Request: unreadable})
 	if err != nil {
 		return worst, err
 	}
-	out := finding{was: f.outcome(), is: f.outcome(), by: is}
+	out := flowResult{was: f.outcome(), is: f.outcome(), by: is}
 	before, after := was.requests(), is.requests()
 	keeps := func(d policy.Direction) bool { // it allows at least what it did
 		return after[d] == nil || before[d] != nil && sameRules(policy.MergeL7(before[d], after[d]), after[d])

@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
@@ -177,6 +178,24 @@ func (s sides) reason() string {
 	return strings.Join(reasons, "; ")
 }
 
+// named returns the rules and policies that reason names.
+func (s sides) named() (names []string) {
+	for _, side := range s {
+		if side == nil || (side.Allowed && side.Reason != verdict.ByRule) {
+			continue
+		}
+		own := finding.Strings(side.Rules...)
+		for _, i := range side.Isolated {
+			own = append(own, i.Policy.String())
+		}
+		if !side.Allowed {
+			return own
+		}
+		names = append(names, own...)
+	}
+	return names
+}
+
 // ask returns the verdicts of a state on a flow, and sets the parties of q. It is false if they did not exist.
 func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bool, err error) {
 	w.refresh()
@@ -297,7 +316,7 @@ func (r *replayRun) compareWithRecord(f *flowCount, q *verdict.Question, real si
 		return
 	}
 	r.count(r.shareOf(f, q), f)
-	found := finding{was: f.outcome(), is: real.outcome(), by: real}
+	found := flowResult{was: f.outcome(), is: real.outcome(), by: real}
 	if found.was == found.is {
 		return
 	}
@@ -308,11 +327,11 @@ func (r *replayRun) compareWithRecord(f *flowCount, q *verdict.Question, real si
 }
 
 // evaluate compares the verdicts of both states on a flow.
-func (r *replayRun) evaluate(f *flowCount) (*verdict.Question, finding, error) {
+func (r *replayRun) evaluate(f *flowCount) (*verdict.Question, flowResult, error) {
 	q := new(verdict.Question)
 	was, ok, err := r.askReal(f, q)
 	if !ok {
-		return q, finding{unexplained: true}, err
+		return q, flowResult{unexplained: true}, err
 	}
 	found, err := r.compare(f, q, was)
 	return q, found, err
@@ -354,7 +373,7 @@ func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
 	return ShareKey{nodes[0], nodes[1], f.atServer}
 }
 
-func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *finding, prefix string) {
+func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *flowResult, prefix string) {
 	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: prefix + found.by.reason()}
 	src, dst := r.ends(f)
 	if f.spread.Varies&flows.VariesSrc != 0 && key.from == src.name { // no label names its workload
@@ -372,7 +391,7 @@ func (r *replayRun) withoutState(f *flowCount) {
 		return
 	}
 	src, dst := r.ends(f)
-	found := finding{was: f.outcome()}
+	found := flowResult{was: f.outcome()}
 	found.undecided(missingState)
 	r.addToGroup(groupKey{from: cmp.Or(flows.Workload(src.name), "world"), to: cmp.Or(flows.Workload(dst.name), "world")}, f, &found)
 }
@@ -435,7 +454,7 @@ func (r *replayRun) checkNodeTraffic() {
 	}
 }
 
-func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
+func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *flowResult) {
 	src, dst := r.ends(f)
 	key.protocol, key.port, key.was, key.is, key.missing = f.protocol, f.port, found.was, found.is, strings.Join(found.missing, ",")
 	if f.spread.Varies&flows.VariesPort != 0 {
@@ -449,6 +468,7 @@ func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *finding) {
 	}
 	if !ok {
 		g = &ReplayGroup{From: key.from, To: key.to, Protocol: f.protocol, Port: key.port, LastPort: key.lastPort, Was: key.was, Is: key.is, Reason: key.reason, FirstNS: f.firstNS}
+		g.Rules, g.Service = found.by.named(), key.service
 		g.First = flows.Key{Src: src.addr, Dst: dst.addr, SrcName: src.name, DstName: dst.name, Protocol: f.protocol, Port: f.port}
 		for _, missing := range found.missing {
 			g.Missing = appendOnce(g.Missing, missing)

@@ -315,7 +315,7 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 }
 
 // evaluateNow compares the verdicts of both newest states on a flow.
-func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, finding, error) {
+func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, flowResult, error) {
 	var names []string
 	if r.parties.all[f.dst].name == "" {
 		names = r.now.names[[2]uint32{f.src, f.dst}]
@@ -349,7 +349,7 @@ func (r *replayRun) doubtClient(f *flowCount) {
 	if !ok || slices.EqualFunc(r.real.ingressPolicies(server.Endpoint), r.supposed.ingressPolicies(server.Endpoint), same) {
 		return
 	}
-	found := finding{was: Allowed}
+	found := flowResult{was: Allowed}
 	found.undecided(missingClient)
 	key := groupKey{from: "world", to: r.real.workload(server), reason: ifAppliedNow + openConnection + "the server's ingress rules change"}
 	key.share = ShareKey{ServerNode: r.real.nodeOf(server), AtServer: true}
@@ -373,14 +373,14 @@ func (w *replayState) ingressPolicies(e *fsm.Endpoint) (out []*policy.Policy) {
 
 // compareNow judges a flow whose client has just asked for some DNS names. If the real policies deny it, the result has
 // their verdicts and does not differ, unless it is a drop that was not judged at its own revision.
-func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question, finding, error) {
+func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question, flowResult, error) {
 	src, dst := r.ends(f)
 	q := &verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS}
 	for _, name := range names {
 		q.ExtraLearned = append(q.ExtraLearned, verdict.LearnedAddress{Name: name, Addr: dst.addr, ExpiresNS: fsm.UntilClosed})
 	}
 	was, ok, err := r.real.ask(q, src, dst)
-	denied := finding{was: Denied, is: Denied, by: was}
+	denied := flowResult{was: Denied, is: Denied, by: was}
 	if !ok || was.outcome() == Denied && (f.allowed || !r.now.supersedes(f)) {
 		return q, denied, err
 	}
@@ -390,7 +390,7 @@ func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question,
 	}
 	found, err := r.compare(&working, q, was)
 	if found.unexplained {
-		return q, finding{was: Denied, is: Denied}, err
+		return q, flowResult{was: Denied, is: Denied}, err
 	}
 	return q, found, err
 }

@@ -73,10 +73,10 @@ func (v *variants) request(i int) *policy.HTTPRequest {
 }
 
 // deciding returns the fields on which a result depends. results has one for each variant, or nil.
-func (v *variants) deciding(results []*finding) (names []string) {
+func (v *variants) deciding(results []*flowResult) (names []string) {
 	stride := 1
 	for _, field := range v.fields {
-		first, depends := map[int]*finding{}, false
+		first, depends := map[int]*flowResult{}, false
 		for i, result := range results {
 			others := i - i/stride%len(field.values)*stride // is equal for variants that differ only in this field
 			if first[others] == nil {

@@ -139,7 +139,7 @@ func (r *replayRun) podsNow(f *flowCount, direction int) []uint32 {
 }
 
 // evaluateRowNow is [replayRun.evaluateNow] for all flows that a row may have.
-func (r *replayRun) evaluateRowNow(f *flowCount) (q *verdict.Question, found finding, err error) {
+func (r *replayRun) evaluateRowNow(f *flowCount) (q *verdict.Question, found flowResult, err error) {
 	clients, servers := r.podsNow(f, 0), r.podsNow(f, 1)
 	for i := range len(clients) * len(servers) {
 		variant := *f

@@ -23,10 +23,10 @@ const (
 )
 
 // evaluation gives the result for one flow, in the past or in the present.
-type evaluation func(*flowCount) (*verdict.Question, finding, error)
+type evaluation func(*flowCount) (*verdict.Question, flowResult, error)
 
 // doubt makes the result of a row undecided if one of its flows may have another result.
-func (x *finding) doubt(other *finding, missing ...string) {
+func (x *flowResult) doubt(other *flowResult, missing ...string) {
 	same := x.is == other.is && (x.missing == nil) == (other.missing == nil)
 	if other.unexplained || x.differs() == other.differs() && (!x.differs() || same) {
 		return
@@ -43,7 +43,7 @@ func (x *finding) doubt(other *finding, missing ...string) {
 
 // doubtRow completes the result for the example of a summary's row. It tries one flow for each case that the rules can
 // tell apart. q is the question about the example.
-func (r *replayRun) doubtRow(f *flowCount, q *verdict.Question, found *finding, evaluate evaluation) error {
+func (r *replayRun) doubtRow(f *flowCount, q *verdict.Question, found *flowResult, evaluate evaluation) error {
 	if f.spread.Varies == 0 || !r.isCoarse(f) && !r.real.hasPodCIDRs() && !r.supposed.hasPodCIDRs() {
 		return nil
 	}

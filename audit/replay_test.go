@@ -204,6 +204,7 @@ func TestReplayTellsWhatItLacks(t *testing.T) {
 		ToNS: 1 << 62, Flows: 3, Events: 13, Skipped: 1, Unexplained: 1, TooOld: 1, Gaps: record.gaps,
 		Groups: []ReplayGroup{{
 			From: "shop/app=web", To: "shop/app=db", Protocol: 6, Port: 8080, Was: Allowed, Is: Denied, Reason: "ingress: cnp/shop/lockdown ingressDeny[0]",
+			Rules: []string{"cnp/shop/lockdown ingressDeny[0]"},
 			Flows: 1, Events: 10, FirstNS: 5e9, LastNS: 5e9, Samples: []string{"shop/web 10.0.0.5 -> shop/db 10.0.0.6"},
 			First: flows.Key{Src: netip.MustParseAddr("10.0.0.5"), Dst: netip.MustParseAddr("10.0.0.6"), SrcName: "shop/web", DstName: "shop/db", Protocol: 6, Port: 8080},
 		}},

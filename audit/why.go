@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/author"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -40,6 +42,37 @@ type Why struct {
 	// Notes are the notes that users wrote in the hour before the last change or, if there
 	// was no change, before the time of the question.
 	Notes []Event
+	// Findings name the rules that decide, or the nearest miss. [Why.All] has the others too.
+	Findings []*findingpb.Finding
+}
+
+// All returns all that was found, without a rank.
+func (w *Why) All() []*findingpb.Finding {
+	all := slices.Concat(finding.Of(w.headline()), w.Answer.Conclusion, w.Findings, w.Answer.Assumptions)
+	if w.Diagnosis != nil {
+		all = append(all, w.Diagnosis.Findings...)
+	}
+	return all
+}
+
+// assumeFirst adds to the beginning of the caveat.
+func (w *Why) assumeFirst(more ...*finding.Finding) {
+	w.Answer.Assumptions = slices.Concat(more, w.Answer.Assumptions)
+	w.Answer.Caveat = finding.Text(w.Answer.Assumptions...)
+}
+
+// assume adds to its end.
+func (w *Why) assume(more ...*finding.Finding) {
+	w.Answer.Assumptions = slices.Concat(w.Answer.Assumptions, more)
+	w.Answer.Caveat = finding.Text(w.Answer.Assumptions...)
+}
+
+// numbers returns revisions as a finding has them.
+func numbers(revisions ...log.Revision) (all []uint64) {
+	for _, r := range revisions {
+		all = append(all, uint64(r))
+	}
+	return all
 }
 
 // AbsentError says that a party did not exist at the revision of the question.
@@ -64,7 +97,8 @@ func (e *AbsentError) Unwrap() error { return e.Err }
 // Why answers a question at a revision. The error is an *AbsentError if a party or its port
 // did not exist then.
 func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, error) {
-	if err := q.check(); err != nil {
+	q, err := q.parse()
+	if err != nil {
 		return nil, err
 	}
 	view, err := a.Past.View(ctx, at)
@@ -98,13 +132,13 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 		q.supposed = &known
 		return a.Why(ctx, q, at)
 	}
+	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	if q.supposed != nil {
-		answer.Caveat = strings.TrimSpace(answer.Caveat + " The client has no valid address of the name. This is the answer for those that it last got.")
+		out.assume(&finding.Finding{Kind: finding.LastAddresses})
 	}
-	if err := a.doubtShortName(ctx, q, answer, flip); err != nil {
+	if err := a.doubtShortName(ctx, out); err != nil {
 		return nil, err
 	}
-	out := &Why{Question: q, Revision: at, TimeNS: view.TimeNS(), AskedNS: q.time(view), Outcome: outcomeOf(answer), Answer: answer, Flip: flip, HeldFrom: a.Past.Oldest()}
 	chain.follow(answer)
 	if q.inquiry != nil {
 		if err := q.inquiry.gather(ctx, a, out, view); err != nil {
@@ -122,12 +156,15 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 			return nil, err
 		}
 	}
+	if err := a.addRules(ctx, out, view); err != nil {
+		return nil, err
+	}
 	if flip != nil {
 		if out.FlipEvent, out.Trigger, err = a.FlipEvents(ctx, flip); err != nil {
 			return nil, err
 		}
 		out.FlipEvent.Roles, out.HeldFrom = []string{fmt.Sprintf("changes it from %s to %s", flip.Before, flip.After)}, flip.Revision
-		if out.FlipEvent.Diff, err = a.flipLines(ctx, out, view); err != nil {
+		if err := a.addFlipLines(ctx, out, view); err != nil {
 			return nil, err
 		}
 		if flip.Blamed != 0 {
@@ -177,8 +214,12 @@ func (w *Why) addCauses(c causes) {
 	}
 	first := w.Diagnosis.Causes[0].Revision
 	for _, e := range w.Diagnosis.Causes[1:] {
-		w.Answer.Caveat = strings.TrimSpace(fmt.Sprintf("%s Undoing revision %d is not enough. Without it, revision %d, by %s, would have denied the connection: %s.",
-			w.Answer.Caveat, first, e.Revision, author.Text(e.Actor), e.Text))
+		w.assume(&finding.Finding{
+			Kind:      finding.NotEnough,
+			Revisions: numbers(first, e.Revision),
+			Author:    author.Text(e.Actor),
+			Detail:    e.Text,
+		})
 		if len(c[e.Revision]) == 0 {
 			c.add(e.Revision, "would deny it without revision %d, too", first)
 		}
@@ -240,8 +281,8 @@ func (c *causeTracer) follow(answer *verdict.Answer) {
 	}
 	c.settings(answer)
 	c.learned(answer)
-	c.side("egress", abi.Egress, answer.Egress, answer.From, answer.To)
-	c.side("ingress", abi.Ingress, answer.Ingress, answer.To, answer.From)
+	c.side("egress", abi.Egress, answer.Egress, answer.From)
+	c.side("ingress", abi.Ingress, answer.Ingress, answer.To)
 }
 
 // party adds the events behind a party: its endpoint, identity and namespace.
@@ -334,7 +375,7 @@ func untilText(expiresNS int64) string {
 }
 
 // side adds the events that decided one direction.
-func (c *causeTracer) side(name string, d abi.Direction, s verdict.Side, subject, other verdict.Party) {
+func (c *causeTracer) side(name string, d abi.Direction, s verdict.Side, subject verdict.Party) {
 	for _, r := range s.PassedBy {
 		c.add(r.Revision, "%s: rule %s passes it on", name, r.RuleRef)
 	}
@@ -370,12 +411,12 @@ func (c *causeTracer) side(name string, d abi.Direction, s verdict.Side, subject
 		if d == abi.Ingress {
 			scope = row.Value.Ingress.Scope
 		}
-		c.class(name, t, abi.ClassKey{Scope: scope, Peer: s.Peer}, other)
+		c.class(name, t, abi.ClassKey{Scope: scope, Peer: s.Peer})
 	}
 }
 
 // class adds the events that put a peer into the class of the deciding row.
-func (c *causeTracer) class(name string, t *projections.Tables, key abi.ClassKey, other verdict.Party) {
+func (c *causeTracer) class(name string, t *projections.Tables, key abi.ClassKey) {
 	row, ok := t.Classes.Get(key)
 	if !ok {
 		key.Peer = uint64(uint32(key.Peer)) // ingress scopes know an endpoint by this part
@@ -385,7 +426,7 @@ func (c *causeTracer) class(name string, t *projections.Tables, key abi.ClassKey
 	}
 	for _, revision := range t.ClassCause(row).Events {
 		if _, known := c.causes[revision]; !known {
-			c.add(revision, "%s: the rules select %s as a peer", name, other)
+			c.add(revision, "%s: the rules select the other end as a peer", name)
 		}
 	}
 }

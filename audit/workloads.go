@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -13,23 +14,18 @@ import (
 
 // A party may be a workload. A search for flips follows it through its rollouts. Causes are found for one pair of its pods.
 
-func (q Question) pair() workload.Pair { return workload.Pair{From: q.From, To: q.To} }
+func (q Question) pair() party.Pair { return party.Pair{From: q.from, To: q.to} }
 
-// between returns the question for other parties.
-func (q Question) between(p workload.Pair) Question {
-	q.From = p.From
-	q.To = p.To
-	return q
-}
+func (q Question) between(p party.Pair) Question { return q.Between(p.From, p.To) }
 
 // choosePods returns the pods that stand for the workloads of a question in a View. The error is ErrAbsent if there are none.
-func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (workload.Choice, error) {
+func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (party.Choice, error) {
 	if !q.pair().HasWorkload() {
-		return workload.Choice{Pair: q.pair()}, nil
+		return party.Choice{Pair: q.pair()}, nil
 	}
 	verdicts := verdict.NewCache(a.Options)
 	verdicts.Follow(view)
-	choice, err := workload.Worst(view, q.pair(), func(p workload.Pair) (*verdict.Answer, error) {
+	choice, err := party.Worst(view, q.pair(), func(p party.Pair) (*verdict.Answer, error) {
 		return a.reach(ctx, view, q.between(p), q.time(view), verdicts.Reach)
 	})
 	return choice, markAbsent(err)
@@ -46,16 +42,16 @@ func (a *Auditor) whyOfPods(ctx context.Context, q Question, view fsm.View) (*Wh
 	if err != nil {
 		return nil, err
 	}
-	why.Answer.Caveat = strings.TrimSpace(choice.Note + " " + why.Answer.Caveat)
+	why.assumeFirst(choice.Notes...)
 	return why, nil
 }
 
 // clients returns the endpoints that the source of a question means in a View.
 func (q Question) clients(view fsm.View) []*fsm.Endpoint {
-	if ref, ok := workload.Parse(q.From); ok {
-		return workload.Pods(view, ref)
+	if q.from.Kind == party.Workload {
+		return q.from.Pods(view)
 	}
-	from, err := verdict.ParseParty(view, q.From)
+	from, err := q.from.Find(view)
 	if err != nil || from.Endpoint == nil {
 		return nil
 	}
@@ -63,9 +59,9 @@ func (q Question) clients(view fsm.View) []*fsm.Endpoint {
 }
 
 // findPods adds all pods that a party has at some time, if it is a workload.
-func (p partyFinder) findPods(ctx context.Context, words string) error {
-	ref, ok := workload.Parse(words)
-	if !ok {
+func (p partyFinder) findPods(ctx context.Context, n party.Name) error {
+	ref := n.Ref
+	if n.Kind != party.Workload {
 		return nil
 	}
 	for _, e := range workload.Pods(p.view, ref) {
@@ -81,27 +77,28 @@ func (p partyFinder) findPods(ctx context.Context, words string) error {
 }
 
 // asWorkload returns the party that stands for the workload of a pod.
-func asWorkload(pod string) string { return workload.Prefix + flows.Workload(pod) }
+func asWorkload(pod string) party.Name {
+	return party.OfWorkload(fsm.ParseEndpointRef(flows.Workload(pod)))
+}
 
 // ofWorkloads returns the ends of a question, with a workload in the place of each pod.
-func (q Question) ofWorkloads(view fsm.View) workload.Pair {
-	widen := func(words string) string {
-		ref, _ := podOf(words)
-		if _, exists := view.Endpoint(ref); exists {
-			return asWorkload(ref.String())
+func (q Question) ofWorkloads(view fsm.View) party.Pair {
+	widen := func(n party.Name) party.Name {
+		if _, exists := view.Endpoint(n.Ref); exists && n.Kind == party.Pod {
+			return asWorkload(n.Ref.String())
 		}
-		return words
+		return n
 	}
 	if q.workloads.HasWorkload() {
 		return q.workloads
 	}
-	return workload.Pair{From: widen(q.From), To: widen(q.To)}
+	return party.Pair{From: widen(q.from), To: widen(q.to)}
 }
 
 // addPods adds all pods of the question's workloads to the state in which changes are undone.
 func (d *diagnoser) addPods() {
-	for _, words := range []string{d.q.workloads.From, d.q.workloads.To} {
-		for _, e := range podsOf(d.whole, words) {
+	for _, n := range []party.Name{d.q.workloads.From, d.q.workloads.To} {
+		for _, e := range n.Pods(d.whole) {
 			d.keep.addEndpoint(e.Ref) // its name may be cut, so that the filter takes it for another workload
 			d.keep.workloads[flows.Workload(e.Ref.String())] = true
 		}

@@ -11,6 +11,9 @@ import (
 type Miss struct {
 	Key  string // of the label
 	Text string // for people, as the rest of a sentence: "has no label db-access"
+	// Operator and Values are those of the requirement. The values are separated by commas.
+	Operator eventpb.Requirement_Operator
+	Values   string
 }
 
 // Misses returns the requirements that a set of labels does not meet. Nil means that s
@@ -18,7 +21,7 @@ type Miss struct {
 func (s Selector) Misses(ls Labels) (all []Miss) {
 	for i := range s.reqs {
 		if r := &s.reqs[i]; !r.matches(ls) {
-			all = append(all, Miss{r.key, r.miss(ls)})
+			all = append(all, Miss{Key: r.key, Text: r.miss(ls), Operator: r.op, Values: strings.Join(r.values, ",")})
 		}
 	}
 	return all

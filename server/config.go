@@ -103,6 +103,8 @@ type Config struct {
 	Page func(api http.Handler, allowChanges bool) string
 	// Reach returns which other nodes this one reaches; nil if there are no probes.
 	Reach func() []*varvev1.ReachedNode
+	// Probe probes some nodes now, and returns the paths that have a fault; nil if there are no probes.
+	Probe func(ctx context.Context, nodes []string) []*varvev1.PathFault
 	// TunnelPort is the UDP port of the tunnel between nodes.
 	TunnelPort int
 	// NoServices says that this node leaves services to kube-proxy or another program.

@@ -169,12 +169,13 @@ func TestWhatATeamIsTold(t *testing.T) {
 		want, never     []string
 	}{
 		{"a foreign deny", why, ask("a/web", "b/db", 1),
-			[]string{"The ingress of b/db is denied by cnp/b/guard.", "sets policy cnp/b/guard, outside your namespaces", "k8s:app=web"},
+			[]string{"The ingress policy of b/db denies it: rule cnp/b/guard.", "somebody changed policy b/guard", "sets policy cnp/b/guard, outside your namespaces", "k8s:app=web"},
 			[]string{"ingressDeny", "10.1.0.21", "log revert"}},
 		{"a foreign allow", why, ask("a/web", "service:b/db", 0), []string{`"outcome":"allowed"`}, []string{"cnp/b/", "10.1.0.21"}},
-		{"a cluster-wide deny", why, ask("a/web", "b/db", 3), []string{"denied by clnp/fence."}, []string{"Admin"}},
-		{"an own deny", why, ask("a/web", "a/api", 2), []string{`"actor":"anna"`, "isolated by cnp/a/api", "app: other"}, []string{"log revert"}},
+		{"a cluster-wide deny", why, ask("a/web", "b/db", 3), []string{"denies it: rule clnp/fence."}, []string{"Admin"}},
+		{"an own deny", why, ask("a/web", "a/api", 2), []string{`"actor":"anna"`, "isolated by cnp/a/api", "app: other", "wants a client with app=other", "The client has app=web"}, []string{"log revert"}},
 		{"a foreign client", why, ask("b/client", "service:a/api", 2), []string{`"actor":"anna"`, `"name":"b/client"`}, []string{"client-0"}},
+		{"the kinds of kubectl", why, ask("a/deploy/web", "b/deploy/db", 1), []string{"a/web -> b/db:80"}, nil},
 		{"a typing mistake", why, ask("a/wep", "a/api", 0), []string{"a/web"}, nil},
 		{"a deleted pod", why, ask("a/web", "b/gone-0", 4), []string{"ask with --at"}, []string{"; by "}},
 		{"foreign addresses", why, ask("10.1.0.22", "10.1.0.21", 0), []string{refused}, nil},

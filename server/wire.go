@@ -282,6 +282,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 			Waiter:     waiter,
 			Forwarder:  forwarder,
 			Reached:    c.Reach,
+			Probe:      c.Probe,
 		},
 		Auditor:   p.auditor,
 		States:    p.states,

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/yamltext"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -60,14 +61,14 @@ func Deciding(view fsm.View, a *verdict.Answer) []*Source {
 			continue
 		}
 		for _, r := range side.PassedBy {
-			all.markRule(view, r.RuleRef, Mark{Allows: side.Allowed, Text: fmt.Sprintf("This leaves %s to the next tier.", other)})
+			all.markRule(view, r.RuleRef, Mark{Allows: side.Allowed, Text: markText(finding.MarkPasses, other)})
 		}
 		for _, r := range side.Rules {
-			verb := "admits"
+			kind := finding.MarkAdmits
 			if r.Section.Denies() {
-				verb = "denies"
+				kind = finding.MarkDenies
 			}
-			all.markRule(view, r.RuleRef, Mark{Allows: !r.Section.Denies(), Text: fmt.Sprintf("This %s %s.", verb, other)})
+			all.markRule(view, r.RuleRef, Mark{Allows: !r.Section.Denies(), Text: markText(kind, other)})
 		}
 		if side.Reason == verdict.ProtocolClosed {
 			all.markSelecting(view, side.Isolated, subject)
@@ -75,29 +76,29 @@ func Deciding(view fsm.View, a *verdict.Answer) []*Source {
 		if side.Reason != verdict.DefaultDeny {
 			continue
 		}
-		near, ok := verdict.Nearest(view, side.Isolated, d, other, a.Protocol, a.Port)
+		near, ok := a.NearestMiss(view, d)
 		for _, i := range side.Isolated {
 			if source := all.get(view, i.Policy); source != nil && (!ok || near.Rule.Policy != i.Policy) {
-				source.mark(specPath(view, i.Policy, i.Spec), Mark{Text: fmt.Sprintf("This isolates %s, and no rule allows %s.", subject, other)})
+				source.mark(specPath(view, i.Policy, i.Spec), Mark{Text: markText(finding.MarkIsolates, subject)})
 			}
 		}
 		if ok {
-			var texts []string
-			for _, m := range near.Missing {
-				texts = append(texts, m.Text)
-			}
-			all.markRule(view, near.Rule, Mark{Text: fmt.Sprintf("%s %s, so no rule allows it.", other, strings.Join(texts, " and "))}, near.Missing...)
+			all.markRule(view, near.Rule, Mark{Text: finding.Text(near.Findings...)}, near.Missing...)
 		}
 	}
 	slices.SortFunc(all.list, func(a, b *Source) int { return strings.Compare(a.Ref.String(), b.Ref.String()) })
 	return all.list
 }
 
+func markText(kind string, p verdict.Party) string {
+	return finding.Text(&finding.Finding{Kind: kind, Subject: p.String()})
+}
+
 type sources struct{ list []*Source }
 
 // markSelecting marks the specs that close protocols without ports for a subject.
 func (s *sources) markSelecting(view fsm.View, specs []verdict.Isolation, subject verdict.Party) {
-	text := fmt.Sprintf("This selects %s, and no rule can allow a protocol without ports.", subject)
+	text := markText(finding.MarkSelects, subject)
 	for _, i := range specs {
 		if source := s.get(view, i.Policy); source != nil {
 			source.mark(specPath(view, i.Policy, i.Spec), Mark{Text: text})

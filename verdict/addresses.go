@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -48,9 +48,11 @@ func (r resolver) otherAddresses(q Question, a *Answer) (*Answer, error) {
 	if shown.Name.Judged = denied[0]; shown.Service == nil {
 		shown.To = name
 	}
-	shown.assume("%s", a.Caveat)
-	return shown.conclude(ResultSomeBackends, "%d of the %d addresses of %s are denied (%s), so some connections fail. %s",
-		len(denied), len(denied)+passes, name, list(denied), shown.Text), nil
+	shown.assume(a.Assumptions...)
+	some := ofClient(finding.SomeAddresses, q, name.Name)
+	some.Count, some.Total = uint64(len(denied)), uint64(len(denied)+passes)
+	some.Found = finding.Strings(denied...)
+	return shown.narrow(ResultSomeBackends, some, shown), nil
 }
 
 // overIPv6 returns the question for IPv6. It returns false unless the destination is an endpoint or a node by name, and
@@ -85,18 +87,25 @@ func (r resolver) families(q Question) (*Answer, error) {
 	case err != nil:
 		return nil, err
 	case v4.Allowed() && !v6.Allowed():
-		return v6.conclude(ResultIPv6Denied, "Only IPv6 is denied, to %s; IPv4 is allowed. %s", v6.To.Addr, v6.Text), nil
+		return v6.narrow(ResultIPv6Denied, overAddress(finding.OnlyIPv6, v6), v6), nil
 	case !v4.Allowed() && v6.Allowed():
-		return v4.conclude(ResultIPv4Denied, "Only IPv4 is denied; IPv6, to %s, is allowed. %s", q6.To.Addr, v4.Text), nil
+		return v4.narrow(ResultIPv4Denied, overAddress(finding.OnlyIPv4, v6), v4), nil
 	case v4.Result != v6.Result:
-		v4.assumeIPv4(q6.To.Addr, v6)
+		v4.assumeIPv4(v6)
 	}
 	return v4, nil
 }
 
+// overAddress returns a finding about the address in an answer for IPv6.
+func overAddress(kind string, v6 *Answer) *finding.Finding {
+	return &finding.Finding{Kind: kind, Server: v6.To.String(), Found: finding.Strings(v6.To.Addr)}
+}
+
 // assumeIPv4 adds the answer for an IPv6 address, which has the same outcome for another reason.
-func (a *Answer) assumeIPv4(addr netip.Addr, v6 *Answer) {
-	a.assume("This is the answer for IPv4. Over IPv6, to %s, it is %s. %s", addr, v6.outcome(), v6.Text)
+func (a *Answer) assumeIPv4(v6 *Answer) {
+	other := overAddress(finding.OverIPv6, v6)
+	other.Reason, other.Because = v6.outcome(), v6.Conclusion
+	a.assume(other)
 	for _, s := range []*Side{&v6.Egress, &v6.Ingress} {
 		for _, rule := range s.Rules {
 			a.cite(rule.Revision, "over IPv6, rule %s decides", rule)
@@ -114,43 +123,47 @@ func (r resolver) chosenFrontends(q Question, x *fsm.Service, c client, frontend
 		return a, err
 	}
 	if c.scope != abi.ScopeOutside || x.Set.Type != eventpb.ServiceType_LOAD_BALANCER || frontends[0].Kind == fsm.FrontendLoadBalancer {
-		a.assume("%s is taken for its %s.", q.To, frontendsText(frontends))
+		a.assume(ofFrontends(finding.Frontend, x, frontends))
 		return a, nil
 	}
 	lacks := r.unanswered(q, x.Ref)
 	lacks.cite(x.Revision, "service %s gets its addresses", x.Ref)
-	lacks.conclude(ResultNoService, "Service %s has no load balancer address for this client.", x.Ref)
+	noVIP := ofService(finding.NoVIP, x.Ref)
 	if x.Allocation != nil {
 		for _, lost := range x.Allocation.Released {
 			lacks.cite(lost.Revision, "service %s loses %s", x.Ref, lost.Addr)
 		}
-		if x.Allocation.Message != "" {
-			lacks.Text = fmt.Sprintf("%s: %s.", strings.TrimSuffix(lacks.Text, "."), x.Allocation.Message)
-		}
+		noVIP.Detail = x.Allocation.Message
 	}
-	lacks.assume("A connection to its %s is %s.", frontendsText(frontends), a.outcome())
+	lacks.conclude(ResultNoService, noVIP)
 	if !a.Allowed() {
-		lacks.assume("%s", a.Text)
-	} else if frontends[0].Kind == fsm.FrontendNode {
-		lacks.assume("A load balancer whose address the log does not have may lead there.")
+		shut := ofFrontends(finding.FrontendShut, x, frontends)
+		shut.Because = a.Conclusion
+		lacks.assume(shut)
+		return lacks, nil
+	}
+	lacks.assume(ofFrontends(finding.FrontendOpen, x, frontends))
+	if frontends[0].Kind == fsm.FrontendNode {
+		lacks.assume(&finding.Finding{Kind: finding.OtherBalancer})
 	}
 	return lacks, nil
 }
 
-// frontendsText names frontends of one kind and port.
-func frontendsText(frontends []fsm.Frontend) string {
-	var addrs []netip.Addr
+// ofFrontends returns a finding about frontends of one kind and port.
+func ofFrontends(kind string, x *fsm.Service, frontends []fsm.Frontend) *finding.Finding {
+	out := ofService(kind, x.Ref)
 	for _, f := range frontends {
-		addrs = append(addrs, f.Addr)
+		out.Wanted = append(out.Wanted, f.Addr.String())
 	}
 	switch f := frontends[0]; f.Kind {
 	case fsm.FrontendCluster:
-		return "cluster IP " + list(addrs)
+		out.Reason = "cluster IP"
 	case fsm.FrontendLoadBalancer:
-		return "load balancer address " + list(addrs)
+		out.Reason = "load balancer address"
 	case fsm.FrontendExternal:
-		return "external IP " + list(addrs)
+		out.Reason = "external IP"
 	default:
-		return fmt.Sprintf("node port %d", f.Port)
+		out.Reason, out.Wanted = "node port", []string{fmt.Sprint(f.Port)}
 	}
+	return out
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -37,14 +38,14 @@ func (r resolver) alias(q Question) (a *Answer, err error) {
 	default:
 		q.To = Party{Name: asked}
 		if a, err = askName(r.view, q, r.address); err == nil {
-			a.assume("Service %s is an alias of %s; the log knows its addresses only from the client's DNS queries.", chain[0].Ref, target.To)
+			a.assume(wantedBy(finding.Alias, chain[0], target.To.String()))
 		}
 	}
 	if errors.Is(err, ErrParty) {
 		a, err = r.unanswered(q, chain[0].Ref), nil
 		a.Name = new(Name)
 		last := chain[len(chain)-1]
-		a.conclude(ResultNoService, "Service %s is an alias of %s, and that name leads to no address.", last.Ref, last.Set.ExternalName)
+		a.conclude(ResultNoService, wantedBy(finding.DeadAlias, last, last.Set.ExternalName))
 	}
 	if err != nil {
 		return nil, err

@@ -2,12 +2,12 @@ package verdict
 
 import (
 	"errors"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -59,30 +59,33 @@ func (r resolver) clusterDNS(q Question, a *Answer) (*lookup, error) {
 	proxied := query.Egress.DNSRules != nil
 	if !proxied && r.asksOtherServer(e, q.To.inCluster()) {
 		if !query.Allowed() {
-			a.assume("If %s asks service %s, DNS queries fail. %s", q.From, ref, query.Text)
+			a.assume(&finding.Finding{Kind: finding.IfClusterDNS, Client: q.From.String(), Service: ref.String(), Because: query.Conclusion})
 		}
 		return nil, nil
 	}
 	if query.Audited() {
-		a.assume("Only audit mode lets the DNS query pass. %s", query.Text)
+		a.assume(&finding.Finding{Kind: finding.AuditedQuery, Because: query.Conclusion})
 	}
-	if !strings.Contains(a.Caveat, query.Caveat) {
-		a.assume("About the DNS query: %s", query.Caveat)
+	isNew := func(f *finding.Finding) bool { return finding.First(a.Assumptions, f.Kind) == nil }
+	if slices.ContainsFunc(query.Assumptions, isNew) {
+		a.assume(&finding.Finding{Kind: finding.AboutQuery, Because: query.Assumptions})
 	}
 	l := &lookup{Query: QueryUnchecked}
 	switch {
 	case query.Egress.Reason == ByDNSName:
 		l.Query = QueryRefused
-		l.citeRules(a.Name.Asked, query.Egress.Rules)
+		l.citeRules(q, a.Name.Asked, query.Egress.Rules)
 	case !query.Allowed():
 		l.Query, l.evidence = QueryDropped, query.Evidence
 		l.cite(policy.Egress, &query.Egress, q.From)
 		l.cite(policy.Ingress, &query.Ingress, query.To)
-		l.why = fmt.Sprintf("cannot look up %s, because service %s does not get the query. %s", strings.TrimSuffix(a.Name.Asked, "."), ref, query.Text)
-		a.assume("The client is taken to ask service %s over UDP, as is the default of Kubernetes.", ref)
+		lost := ofClient(finding.NoDNSService, q, a.Name.Asked)
+		lost.Service = ref.String()
+		l.why = append(finding.Of(lost), query.Conclusion...)
+		a.assume(ofService(finding.AsksService, ref))
 	case proxied:
 		l.Query = QueryAllowed
-		l.citeRules(a.Name.Asked, query.Egress.Rules)
+		l.citeRules(q, a.Name.Asked, query.Egress.Rules)
 		l.allows = func(name string) (bool, error) { return hasName(*query.Egress.DNSRules, name) }
 	}
 	return l, nil

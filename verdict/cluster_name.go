@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/service/clusterset"
 )
@@ -180,7 +181,7 @@ func (r resolver) member(q Question, x *fsm.Service, members []*fsm.Backend) (*A
 	}
 	a := r.unanswered(q, x.Ref)
 	a.cite(members[0].Revision, "%s is a backend of service %s", members[0].Addr, x.Ref)
-	return a.conclude(ResultNoBackend, "%s has no address, because that backend of service %s is not ready.", q.To, x.Ref), nil
+	return a.conclude(ResultNoBackend, &finding.Finding{Kind: finding.MemberNotReady, Name: q.To.String(), Service: x.Ref.String()}), nil
 }
 
 // learnedName answers from the client's queries. Without them, a name in the cluster's domain stands for nobody, unless

@@ -1,6 +1,9 @@
 package verdict
 
-import "github.com/varve-net/varve/ipsec"
+import (
+	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/ipsec"
+)
 
 // betweenNodes denies an allowed connection between two containers if their nodes lack the keys to carry it.
 func (r resolver) betweenNodes(a *Answer) *Answer {
@@ -17,7 +20,7 @@ func (r resolver) betweenNodes(a *Answer) *Answer {
 		return a
 	}
 	if why := ipsec.Drops(me, other); why != "" {
-		a.conclude(ResultNotEncrypted, "Policy allows it, but nodes %s and %s send each other nothing in clear text, and cannot encrypt: %s.", me.Name, other.Name, why)
+		a.conclude(ResultNotEncrypted, &finding.Finding{Kind: finding.NotEncrypted, Nodes: []string{me.Name, other.Name}, Detail: why})
 	}
 	return a
 }

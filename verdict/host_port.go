@@ -1,12 +1,12 @@
 package verdict
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 // hostFrontendAt finds the host port that a node serves at an address. node may be nil.
@@ -32,16 +32,21 @@ func (r resolver) hostPort(q Question, c client, node *fsm.Node, f fsm.HostFront
 	}
 	a.HostPort = f.At
 	a.cite(claim.Endpoint.Created, "endpoint %s gets host port %s", claim.Endpoint.Ref, claim.HostPort)
-	a.Text += fmt.Sprintf(" %s is a host port, and leads to port %s of %s.", f.At, portText(q.Port, q.Protocol), claim.Endpoint.Ref)
+	a.add(&finding.Finding{
+		Kind:       finding.HostPort,
+		Port:       f.At.String(),
+		TargetPort: portText(q.Port, q.Protocol),
+		Subject:    claim.Endpoint.Ref.String(),
+	})
 	// As in the frontends of package projections.
 	translated := c.node != nil && (c.node.Name == node.Name || slices.Contains(node.Addresses, f.At.Addr()))
 	switch {
 	case q.KubeProxyNode == node.Name:
-		a.assume("Node %s now runs with --kube-proxy-replacement=false, so it does not serve this host port.", node.Name)
+		a.assume(ofNode(finding.NoHostPorts, node.Name))
 	case q.From.Endpoint != nil && !translated && c.scope == abi.ScopeInside:
-		a.assume("The node of %s does not translate this address. So its egress rules must allow %s, and it may count as its node there.", q.From, f.At)
+		a.assume(&finding.Finding{Kind: finding.Untranslated, Client: q.From.String(), Port: f.At.String()})
 	case q.From.Endpoint == nil && c.node != nil && c.node.Name == node.Name && a.Allowed():
-		a.assume("With --bpf-lb-sock=false, a node's own processes do not reach its host ports; the log does not have that setting.")
+		a.assume(&finding.Finding{Kind: finding.NoSocketHostPort})
 	}
 	return a, nil
 }

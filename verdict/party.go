@@ -116,6 +116,9 @@ func (p Party) ofNodeAt(addr netip.Addr) Party {
 	return p
 }
 
+// PartyAt returns the party that has an address in a View.
+func PartyAt(view fsm.View, addr netip.Addr) Party { return partyAt(view, addr) }
+
 // partyAt returns the party that has an address.
 func partyAt(view fsm.View, addr netip.Addr) Party {
 	if e, ok := view.EndpointAt(addr); ok {

@@ -7,6 +7,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -48,20 +49,25 @@ func (r resolver) pingAt(q Question, c client, n *fsm.Node, x *fsm.Service, f fs
 		}
 	}
 	owner, owned := r.view.Announcer(f.Addr)
+	byNode := func(kind, node string) *finding.Finding {
+		return &finding.Finding{Kind: kind, Nodes: []string{node}, Server: f.Addr.String(), Service: x.Ref.String()}
+	}
 	switch {
 	case c.node != nil && owned && owner.Node == c.node.Name:
-		return a.conclude(ResultNoPort, "Node %s owns %s of service %s, and answers only pings from other machines.", owner.Node, f.Addr, x.Ref)
+		return a.conclude(ResultNoPort, byNode(finding.PingOfOwner, owner.Node))
 	case !limits.ServedOn(n.PeerLabels()):
-		return a.conclude(ResultNoService, "Only nodes with the labels %s serve service %s, and the ping reaches none of them.", limits.Nodes, x.Ref)
+		elsewhere := wantedBy(finding.OtherNodes, x, limits.Nodes)
+		elsewhere.Reason = "ping"
+		return a.conclude(ResultNoService, elsewhere)
 	case choice.Ranges && limits.Deny == inRanges(from, x.SourceRanges):
-		return a.conclude(ResultSourceRange, "The loadBalancerSourceRanges of service %s do not admit the client.", x.Ref)
+		return a.conclude(ResultSourceRange, ofService(finding.PingRange, x.Ref))
 	case choice.Local && len(choice.Backends) == 0:
-		return a.conclude(ResultNoLocalBackend, "Service %s has the traffic policy Local, and no backend on node %s.", x.Ref, n.Name)
+		return a.conclude(ResultNoLocalBackend, noLocalBackend(x, n))
 	}
 	if choice.Ranges && limits.Deny && !from.Addr.IsValid() {
-		a.assume("The client must not be in %s, which service %s refuses.", list(x.SourceRanges), x.Ref)
+		a.assume(wantedBy(finding.NotInRange, x, finding.Strings(x.SourceRanges...)...))
 	}
-	return a.conclude(ResultAllowed, "Node %s announces %s of service %s, and answers the ping itself.", n.Name, f.Addr, x.Ref)
+	return a.conclude(ResultAllowed, byNode(finding.PingAnswered, n.Name))
 }
 
 // pingPolicy adds the client's egress policy to the answer for a ping that a node would answer.
@@ -70,11 +76,11 @@ func (r resolver) pingPolicy(q Question, c client, answered *Answer) (*Answer, e
 	if err != nil || !a.Allowed() {
 		return a, err
 	}
-	a.Text += " " + answered.Text
+	a.add(answered.Conclusion...)
 	a.Evidence = append(a.Evidence, answered.Evidence...)
-	a.assume("%s", answered.Caveat)
+	a.assume(answered.Assumptions...)
 	if c.scope == abi.ScopeInside {
-		a.assume("The ping leaves the client's node with the address of that node, and the network must lead it to one that announces %s.", q.To.Addr)
+		a.assume(&finding.Finding{Kind: finding.PingLeaves, Server: q.To.Addr.String()})
 	}
 	return a, nil
 }

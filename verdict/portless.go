@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
 )
@@ -135,5 +136,5 @@ func (r resolver) assumePortless(a *Answer) {
 	if !portless.Is(a.Protocol) || !a.Allowed() || from == nil || a.To.Endpoint != nil || isOwnNode(r.view, from, a.To, a.To.Addr) {
 		return
 	}
-	a.assume("If node %s masquerades this destination with --enable-bpf-masquerade, it drops the protocol; the log does not know that setting.", from.Node)
+	a.assume(ofNode(finding.Masqueraded, from.Node))
 }

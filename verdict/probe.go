@@ -7,6 +7,7 @@ import (
 	"net/netip"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -39,8 +40,8 @@ func (p Probe) Question(view fsm.View) (Question, bool, error) {
 	return Question{}, false, fmt.Errorf("health check of %s by node %s: %w", p.Backend, p.Node, ErrParty)
 }
 
-// probe adds a failed health check to an answer, if policy denies its probes. Then it returns sentences that say so.
-func (r resolver) probe(a *Answer, p Probe) (string, error) {
+// probe adds a failed health check to an answer, if policy denies its probes. Then it returns findings that say so.
+func (r resolver) probe(a *Answer, p Probe) ([]*finding.Finding, error) {
 	q, checked, err := p.Question(r.view)
 	var got *Answer
 	if checked {
@@ -48,9 +49,9 @@ func (r resolver) probe(a *Answer, p Probe) (string, error) {
 	}
 	switch {
 	case errors.Is(err, ErrParty), errors.Is(err, ErrFamily):
-		return "", nil
+		return nil, nil
 	case err != nil || !checked || got.Allowed():
-		return "", err
+		return nil, err
 	}
 	a.Service.Blocked = append(a.Service.Blocked, p)
 	s := &got.Egress
@@ -63,5 +64,7 @@ func (r resolver) probe(a *Answer, p Probe) (string, error) {
 	for _, i := range s.Isolated {
 		a.cite(i.Revision, "policy %s stops the health check of %s", i.Policy, p.Backend)
 	}
-	return fmt.Sprintf(" The probes of node %s cannot reach port %d. %s", p.Node, q.Port, got.Text), nil
+	denied := ofNode(finding.ProbesDenied, p.Node)
+	denied.Port = fmt.Sprint(q.Port)
+	return append(finding.Of(denied), got.Conclusion...), nil
 }

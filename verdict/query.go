@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -33,7 +34,7 @@ const dnsPort = 53
 // lookup is the verdict on a client's DNS query.
 type lookup struct {
 	Query
-	why      string // the query is refused or dropped
+	why      []*finding.Finding // the query is refused or dropped
 	evidence []Evidence
 	// allows reports whether the proxy lets a query for another name pass.
 	allows func(name string) (bool, error)
@@ -52,22 +53,26 @@ func (r resolver) lookUp(q Question, a *Answer) error {
 		return err
 	}
 	a.Name.Query = l.Query
-	name := strings.TrimSuffix(a.Name.Asked, ".")
+	bySelected := func(kind string) *finding.Finding {
+		f := ofClient(kind, q, a.Name.Asked)
+		f.Allowing = finding.Strings(a.Name.Selected...)
+		return f
+	}
 	allows := func(rule Rule) bool { return !rule.Section.Denies() && !rule.Section.Passes() }
 	waits := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid() && slices.ContainsFunc(a.Name.Selected, allows)
 	switch {
 	case l.Query == QueryRefused, l.Query == QueryDropped && (a.Allowed() || waits):
 		if a.Allowed() {
-			a.assume("A connection to an address that %s already knows is allowed.", q.From)
+			a.assume(ofClient(finding.KnownAddress, q, ""))
 		}
 		a.Evidence = append(a.Evidence, l.evidence...)
-		a.conclude(ResultDNSRefused, "%s %s", q.From, l.why)
+		a.conclude(ResultDNSRefused, l.why...)
 	case l.Query == QueryDropped:
-		a.assume("Besides, %s %s", q.From, l.why)
+		a.assume(&finding.Finding{Kind: finding.LookupDenied, Because: l.why})
 	case waits && l.Query == QueryUnchecked:
-		a.conclude(ResultNoDNSRule, "%s allows %s, but %s has no DNS rule, so varve never sees its addresses.", ruleNames(a.Name.Selected), name, q.From)
+		a.conclude(ResultNoDNSRule, bySelected(finding.NoDNSRule))
 	case waits:
-		a.conclude(ResultNotLookedUp, "%s allows %s, but %s knows no valid address of it. Its next DNS query opens the addresses.", ruleNames(a.Name.Selected), name, q.From)
+		a.conclude(ResultNotLookedUp, bySelected(finding.NotLookedUp))
 	}
 	return nil
 }
@@ -96,10 +101,12 @@ func (l *lookup) search(q Question, a *Answer) error {
 			continue
 		case needsDomain:
 			l.Query = QueryRefused
-			l.why = fmt.Sprintf("cannot look up %s: its DNS rules refuse %s, which is tried first. glibc and musl then stop searching.", strings.TrimSuffix(dialled, "."), tried)
-			a.assume("Go's resolver still finds the name, and so does each resolver if the proxy has --tofqdns-dns-reject-response-code nameError.")
+			stops := ofClient(finding.SearchStops, q, dialled)
+			stops.Found = []string{tried}
+			l.why = finding.Of(stops)
+			a.assume(&finding.Finding{Kind: finding.GoResolver})
 		default:
-			a.assume("With the search domains of Kubernetes, musl (Alpine) does not find the name, because DNS rules refuse %s.", tried)
+			a.assume(&finding.Finding{Kind: finding.Musl, Client: q.From.String(), Found: []string{tried}})
 		}
 		break
 	}
@@ -120,11 +127,13 @@ func (l *lookup) cite(d policy.Direction, s *Side, subject Party) {
 }
 
 // citeRules adds the DNS rules that the proxy asks, and says that they refuse a name.
-func (l *lookup) citeRules(name string, rules []Rule) {
+func (l *lookup) citeRules(q Question, name string, rules []Rule) {
 	for _, rule := range rules {
 		l.evidence = append(l.evidence, Evidence{rule.Revision, fmt.Sprintf("egress: rule %s decides about DNS queries", rule)})
 	}
-	l.why = fmt.Sprintf("may not look up %s: the DNS query is refused under %s.", strings.TrimSuffix(name, "."), ruleNames(rules))
+	refused := ofClient(finding.NameRefused, q, name)
+	refused.Denying = finding.Strings(rules...)
+	l.why = finding.Of(refused)
 }
 
 // anyServer judges a query by the client's rules alone, because its server is not known.
@@ -140,13 +149,15 @@ func (r resolver) anyServer(q Question, a *Answer) (*lookup, error) {
 	case closed != nil:
 		l.Query = QueryDropped
 		l.cite(policy.Egress, closed, q.From)
-		l.why = fmt.Sprintf("cannot look up %s, because its egress policy closes port %d/UDP: %s.", strings.TrimSuffix(a.Name.Asked, "."), dnsPort, closed.denial())
+		shut := ofClient(finding.DNSPortShut, q, a.Name.Asked)
+		shut.Port, shut.Because = portText(dnsPort, policy.ProtoUDP), finding.Of(closed.Denial())
+		l.why = finding.Of(shut)
 	case query == QueryRefused:
-		l.citeRules(a.Name.Asked, rules)
+		l.citeRules(q, a.Name.Asked, rules)
 	case q.To.inCluster(): // the client has the search domains of Kubernetes
 		l.allows = func(name string) (bool, error) {
 			query, rules, err := r.query(q, name)
-			l.citeRules(name, rules)
+			l.citeRules(q, name, rules)
 			return query != QueryRefused, err
 		}
 	}
@@ -191,12 +202,12 @@ func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
 	}
 	if deniesAll && !tierOpens || !opens && world.Egress.Reason != ByRule {
 		if opensTCP {
-			a.assume("A rule opens the port of DNS for TCP. Clients ask over UDP, unless they are set up otherwise.")
+			a.assume(&finding.Finding{Kind: finding.DNSOverTCP})
 		}
 		return &world.Egress, nil
 	}
 	if a.Allowed() && a.Name.Query == QueryUnchecked {
-		a.assume("%s must also reach its DNS server, which the log does not know.", q.From)
+		a.assume(ofClient(finding.UnknownDNS, q, ""))
 	}
 	return nil, nil
 }

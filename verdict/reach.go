@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -77,7 +78,7 @@ func (r resolver) reach(q Question) (*Answer, error) {
 		return nil, err
 	}
 	if q.To.Name != dialled.Name {
-		a.assume("%s is taken for %s, as with the search domains of Kubernetes.", dialled, q.To)
+		a.assume(&finding.Finding{Kind: finding.SearchDomain, Client: q.From.String(), Found: finding.Strings(dialled), Name: q.To.String()})
 	}
 	if hostless {
 		a.assumeHost(q.Request.Host)
@@ -123,7 +124,7 @@ func (r resolver) name(q Question) (*Answer, error) {
 		return nil, err
 	}
 	if a.Service == nil && !a.Name.Judged.IsValid() && (a.Allowed() || a.Result == ResultPolicy) {
-		a.assume("The log has no valid address for %s. This is the answer for an address outside the cluster that no rule names.", q.To)
+		a.assume(&finding.Finding{Kind: finding.NoAddress, Name: q.To.String()})
 	}
 	return a, nil
 }
@@ -203,9 +204,9 @@ func (r resolver) address(q Question) (*Answer, error) {
 		return a, nil
 	}
 	if settings := r.view.Settings(); node != nil && hasPorts(q.Protocol) {
-		a.assume("If this is a host port of portmap or Docker, the policy of the container behind it applies too; the log does not know those.")
+		a.assume(&finding.Finding{Kind: finding.Portmap})
 	} else if node == nil && (settings.ServiceIPv4.Contains(to) || settings.ServiceIPv6.Contains(to)) {
-		a.assume("%s is in the range of cluster IPs, but no service has it. This is the answer for a machine with that address.", to)
+		a.assume(&finding.Finding{Kind: finding.UnusedIP, Server: to.String()})
 	}
 	return a, nil
 }
@@ -220,15 +221,17 @@ func (r resolver) loopback(q Question) (*Answer, error) {
 			return r.service(q, x, c, []fsm.Frontend{f})
 		}
 		a.cite(x.Revision, "service %s gets its node port", x.Ref)
-		a.assume("If a server in %s listens on that port, the connection reaches it.", q.From)
-		return a.conclude(ResultNoService, "%s is the own loopback of %s, and never leads to a service. Dial the address of a node for node port %d of service %s.",
-			q.To, q.From, q.Port, x.Ref), nil
+		a.assume(ofClient(finding.OwnListener, q, ""))
+		f := ofService(finding.OwnLoopback, x.Ref)
+		f.Client, f.Server = q.From.String(), q.To.String()
+		f.Port = fmt.Sprint(q.Port)
+		return a.conclude(ResultNoService, f), nil
 	}
 	if f, ok := r.hostFrontendAt(q.To.Addr, q, c.node); ok && q.From.Endpoint == nil {
 		return r.hostPort(q, c, c.node, f)
 	}
-	a.assume("%s is the client's own loopback. Only a server in the client answers there, and no service does.", q.To)
-	return a.conclude(ResultAllowed, "It does not leave %s, so no policy applies.", q.From), nil
+	a.assume(&finding.Finding{Kind: finding.IsLoopback, Server: q.To.String()})
+	return a.conclude(ResultAllowed, ofClient(finding.Loopback, q, "")), nil
 }
 
 // vacant ends the answer if the destination, which is no endpoint and no node, is in a node's range for containers.
@@ -237,9 +240,9 @@ func (r resolver) vacant(a *Answer) {
 	for n := range r.view.Nodes() {
 		if !n.Left && slices.ContainsFunc(n.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) && addr != p.Addr().Next() }) {
 			if a.Allowed() {
-				a.assume("If something outside the log has that address, policy allows the connection to it.")
+				a.assume(&finding.Finding{Kind: finding.OtherOwner})
 			}
-			a.conclude(ResultNoEndpoint, "No endpoint has %s, which is in the range of node %s.", addr, n.Name)
+			a.conclude(ResultNoEndpoint, &finding.Finding{Kind: finding.NoEndpoint, Server: addr.String(), Nodes: []string{n.Name}})
 			return
 		}
 	}
@@ -255,11 +258,11 @@ func (r resolver) unassigned(a *Answer, c client) {
 	}
 	a.cite(pool.Revision, "%s has %s", pool, addr)
 	if c.scope != abi.ScopeOutside {
-		a.assume("%s is in %s, but no service has it. This is the answer for a machine with that address.", addr, pool)
+		a.assume(&finding.Finding{Kind: finding.UnusedPoolIP, Server: addr.String(), Name: pool.String()})
 		return
 	}
-	a.assume("If something outside the log has that address, policy allows the connection to it.")
-	a.conclude(ResultNoService, "%s is in %s, but no service has it.", addr, pool)
+	a.assume(&finding.Finding{Kind: finding.OtherOwner})
+	a.conclude(ResultNoService, &finding.Finding{Kind: finding.Unassigned, Server: addr.String(), Name: pool.String()})
 }
 
 // policy is the last step.
@@ -281,11 +284,11 @@ func (r resolver) policy(q Question) (*Answer, error) {
 	a.Ingress = arrives.Ingress
 	a.cite(own.Revision, "ingress: at other nodes, %s has the address of its node %s", a.From, own.Name)
 	if source.Identity != 0 {
-		a.assume("Other nodes do not know the address of %s, so it counts as unmanaged there.", a.From)
+		a.assume(&finding.Finding{Kind: finding.Unmanaged, Subject: a.From.String()})
 		return a.concludePolicy(), nil
 	}
 	if a.concludePolicy(); a.Egress.Allowed && (!a.Ingress.Allowed || a.Ingress.Audited) {
-		a.Text += fmt.Sprintf(" There, %s counts as remote-node: it has the address of its node %s.", a.From, own.Name)
+		a.add(&finding.Finding{Kind: finding.AsRemoteNode, Subject: a.From.String(), Nodes: []string{own.Name}})
 	}
 	return a, nil
 }
@@ -327,7 +330,12 @@ func (r resolver) isNamed(a *Answer, own *fsm.Node, source *Party) bool {
 		return false
 	}
 	if !slices.Contains(other.TunnelAddresses, a.To.Addr) {
-		a.assume("If %s is not on the link that joins the nodes %s and %s, %s counts as remote-node there.", a.To.Addr, own.Name, other.Name, a.From)
+		a.assume(&finding.Finding{
+			Kind:    finding.OtherLink,
+			Server:  a.To.Addr.String(),
+			Nodes:   []string{own.Name, other.Name},
+			Subject: a.From.String(),
+		})
 	}
 	if a.From.Endpoint.Private() {
 		*source = Party{Identity: abi.IdentityUnmanaged}
@@ -347,7 +355,7 @@ func (r resolver) released(a *Answer, node *fsm.Node) {
 	for _, addr := range addrs {
 		all, err := a.Lookups.Released(r.view, addr)
 		if err != nil && addr == a.To.Addr {
-			a.assume("It is not known whether a service had this address: %v.", err)
+			a.assume(&finding.Finding{Kind: finding.UnknownOwner, Detail: err.Error()})
 		}
 		for _, f := range all {
 			whole := node == nil && f.Kind != fsm.FrontendExternal // nothing else was at that address
@@ -355,14 +363,14 @@ func (r resolver) released(a *Answer, node *fsm.Node) {
 				continue
 			}
 			if a.Allowed() {
-				a.assume("If something outside the log answers there now, policy allows the connection to it.")
+				a.assume(&finding.Finding{Kind: finding.OtherListener})
 			}
 			a.cite(f.Revision, "service %s loses %s, port %s", f.Service, a.To.Addr, portText(f.Port, f.Protocol))
-			what := "has lost this address and port"
+			what := finding.AddressLost
 			if _, exists := r.view.Service(f.Service); !exists {
-				what = "had this address, and was deleted"
+				what = finding.AddressDeleted
 			}
-			a.conclude(ResultNoService, "Service %s %s.", f.Service, what)
+			a.conclude(ResultNoService, ofService(what, f.Service))
 			return
 		}
 	}
@@ -383,15 +391,12 @@ func (r resolver) unanswered(q Question, service fsm.ServiceRef) *Answer {
 func (r resolver) noPort(q Question, x *fsm.Service) *Answer {
 	a := r.unanswered(q, x.Ref)
 	a.cite(x.Revision, "service %s gets its ports", x.Ref)
-	has := "no port"
-	for i, p := range x.Set.Ports {
-		if text := portText(uint16(p.Port), uint8(p.Protocol)); i == 0 {
-			has = text
-		} else {
-			has += ", " + text
-		}
+	f := ofService(finding.NoPort, x.Ref)
+	f.Port = portText(q.Port, q.Protocol)
+	for _, p := range x.Set.Ports {
+		f.Wanted = append(f.Wanted, portText(uint16(p.Port), uint8(p.Protocol)))
 	}
-	return a.conclude(ResultNoPort, "Service %s has no port %s; it has %s.", x.Ref, portText(q.Port, q.Protocol), has)
+	return a.conclude(ResultNoPort, f)
 }
 
 // noService answers for the name of a service that does not exist.
@@ -408,7 +413,7 @@ func (r resolver) noService(q Question) (*Answer, error) {
 	}
 	a := r.unanswered(q, q.To.Service)
 	a.cite(deleted, "service %s is deleted", q.To.Service)
-	return a.conclude(ResultNoService, "Service %s was deleted.", q.To.Service), nil
+	return a.conclude(ResultNoService, ofService(finding.ServiceDeleted, q.To.Service)), nil
 }
 
 func hasPorts(protocol uint8) bool {

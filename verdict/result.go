@@ -5,6 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/api/findingpb"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -75,10 +78,36 @@ type Evidence struct {
 	Text     string       // what the row has to do with the answer
 }
 
-// conclude sets the result and its text.
-func (a *Answer) conclude(r Result, format string, args ...any) *Answer {
-	a.Result, a.Text = r, fmt.Sprintf(format, args...)
+// conclude sets the result, and the findings that explain it.
+func (a *Answer) conclude(r Result, why ...*finding.Finding) *Answer {
+	a.Result, a.Conclusion = r, why
+	a.Text = finding.Text(why...)
 	return a
+}
+
+// narrow gives an answer another result. A finding says why, before those of the earlier result.
+func (a *Answer) narrow(r Result, why *finding.Finding, earlier *Answer) *Answer {
+	return a.conclude(r, append(finding.Of(why), earlier.Conclusion...)...)
+}
+
+// add continues the conclusion.
+func (a *Answer) add(more ...*finding.Finding) {
+	a.conclude(a.Result, slices.Concat(a.Conclusion, more)...)
+}
+
+// ofService returns a finding that names only a service.
+func ofService(kind string, ref fsm.ServiceRef) *finding.Finding {
+	return &finding.Finding{Kind: kind, Service: ref.String()}
+}
+
+// ofNode returns a finding that names only a node.
+func ofNode(kind, node string) *finding.Finding {
+	return &finding.Finding{Kind: kind, Nodes: []string{node}}
+}
+
+// ofClient returns a finding about the client of a question, and a DNS name, which may be "".
+func ofClient(kind string, q Question, name string) *finding.Finding {
+	return &finding.Finding{Kind: kind, Client: q.From.String(), Name: strings.TrimSuffix(name, ".")}
 }
 
 // outcome is "allowed" or "denied".
@@ -94,9 +123,10 @@ func (a *Answer) cite(revision log.Revision, format string, args ...any) {
 	a.Evidence = append(a.Evidence, Evidence{revision, fmt.Sprintf(format, args...)})
 }
 
-// assume adds a sentence to the caveat.
-func (a *Answer) assume(format string, args ...any) {
-	a.Caveat = strings.TrimSpace(a.Caveat + " " + fmt.Sprintf(format, args...))
+// assume adds to the caveat.
+func (a *Answer) assume(more ...*finding.Finding) {
+	a.Assumptions = slices.Concat(a.Assumptions, more)
+	a.Caveat = finding.Text(a.Assumptions...)
 }
 
 // assumeHost says which host a request without one has got, if a rule looks at it.
@@ -107,65 +137,74 @@ func (a *Answer) assumeHost(host string) {
 	switch {
 	case !looks(a.Egress) && !looks(a.Ingress):
 	case host != "":
-		a.assume("The request is taken to have the host %s, which the client dials; --host gives another.", host)
+		a.assume(&finding.Finding{Kind: finding.HostHeader, Name: host})
 	case !a.Allowed():
-		a.assume("A rule looks at the host, and this request has none. Give --host, or ask about the name that the client dials.")
+		a.assume(&finding.Finding{Kind: finding.NoHostHeader})
 	}
 }
 
+// allowed is the conclusion of most answers, so they share it.
+var allowed = finding.Of(&finding.Finding{Kind: finding.Allowed})
+
 // concludePolicy sets the result that follows from the two sides.
 func (a *Answer) concludePolicy() *Answer {
-	a.conclude(ResultAllowed, "Policy allows it.")
+	a.conclude(ResultAllowed, allowed...)
 	for _, d := range []struct {
 		name    policy.Direction
 		subject Party
 		*Side
 	}{{policy.Egress, a.From, &a.Egress}, {policy.Ingress, a.To, &a.Ingress}} {
-		whose := fmt.Sprintf("The %s policy of %s", d.name, d.subject)
+		about := func(kind string) *finding.Finding {
+			return &finding.Finding{Kind: kind, Direction: d.name.String(), Subject: d.subject.String()}
+		}
 		switch {
 		case !d.Allowed && d.Reason == ByRequest:
-			return a.conclude(ResultRequestRefused, "%s refuses the request: %s opens the port only for %s.", whose, ruleNames(d.Rules), d.Requests)
+			f := about(finding.RequestRefused)
+			f.Denying, f.Wanted = finding.Strings(d.Rules...), finding.Strings(d.Requests)
+			return a.conclude(ResultRequestRefused, f)
 		case !d.Allowed && d.Reason == ByDNSName:
-			return a.conclude(ResultDNSRefused, "%s refuses the DNS query: %s allows only %s.", whose, ruleNames(d.Rules), d.Names)
+			f := about(finding.QueryRefused)
+			f.Denying, f.Wanted = finding.Strings(d.Rules...), finding.Strings(d.Names)
+			return a.conclude(ResultDNSRefused, f)
 		case !d.Allowed && d.Reason.closesProtocol():
-			return a.conclude(ResultProtocol, "The %s of %s drops %s: %s.", d.name, d.subject, portText(a.Port, a.Protocol), d.Reason)
+			f := about(finding.ProtocolDrops)
+			f.Port, f.Reason = portText(a.Port, a.Protocol), string(d.Reason)
+			return a.conclude(ResultProtocol, f)
 		case !d.Allowed:
-			return a.conclude(ResultPolicy, "%s denies it: %s.", whose, d.denial())
+			f := about(finding.Denied)
+			f.Because = finding.Of(d.Denial())
+			return a.conclude(ResultPolicy, f)
 		case d.Audited && a.Result != ResultSomeRequests:
-			a.conclude(ResultAudited, "%s would deny it (%s), but audit mode lets it pass.", whose, d.denial())
+			f := about(finding.Audited)
+			f.Because = finding.Of(d.Denial())
+			a.conclude(ResultAudited, f)
 		case d.Requests != nil && d.RequestAnswer == nil && !d.Audited:
-			a.conclude(ResultSomeRequests, "%s has HTTP or TLS rules on this port: %s opens it only for %s.", whose, ruleNames(d.Rules), d.Requests)
+			f := about(finding.SomeRequests)
+			f.Allowing, f.Wanted = finding.Strings(d.Rules...), finding.Strings(d.Requests)
+			a.conclude(ResultSomeRequests, f)
 		case d.Reason == Elsewhere:
-			a.assume("The policies of cluster %s are not in this log.", d.subject.Endpoint.Cluster())
+			a.assume(&finding.Finding{Kind: finding.OtherCluster, Name: d.subject.Endpoint.Cluster()})
 		}
 	}
 	return a
 }
 
-// denial says in a few words what denies one direction.
-func (s *Side) denial() string {
+// Denial says what denies one direction, or would without audit mode.
+func (s *Side) Denial() *findingpb.Finding {
 	if s.Reason == ByRule {
-		return "rule " + ruleNames(s.Rules)
+		return &finding.Finding{Kind: finding.ByRule, Denying: finding.Strings(s.Rules...)}
 	}
 	var names []string
 	for _, i := range s.Isolated {
 		names = append(names, i.Policy.String())
 	}
 	if len(names) == 0 {
-		return string(s.Reason)
+		return &finding.Finding{Kind: finding.ByOtherwise, Reason: string(s.Reason)}
 	}
 	if s.Reason == ProtocolClosed {
-		return "it is selected by " + strings.Join(names, ", ") + ", and no rule can allow a protocol without ports"
+		return &finding.Finding{Kind: finding.ByProtocol, Denying: names}
 	}
-	return "it is isolated by " + strings.Join(names, ", ") + ", and no rule allows the connection"
-}
-
-func ruleNames(rules []Rule) string {
-	var names []string
-	for _, r := range rules {
-		names = append(names, r.String())
-	}
-	return strings.Join(names, ", ")
+	return &finding.Finding{Kind: finding.ByIsolation, Denying: names}
 }
 
 // portText returns a port as people write it: "80/TCP".

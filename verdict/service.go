@@ -1,7 +1,6 @@
 package verdict
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -11,6 +10,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/targetport"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -75,7 +75,7 @@ func (r resolver) serviceByName(q Question) (*Answer, error) {
 	}
 	a := r.unanswered(q, x.Ref)
 	a.cite(x.Revision, "service %s gets its addresses", x.Ref)
-	return a.conclude(ResultNoService, "Service %s has no address at which nodes serve this port.", x.Ref), nil
+	return a.conclude(ResultNoService, ofService(finding.NoFrontend, x.Ref)), nil
 }
 
 // unbalanced answers for a service whose backends the client or another proxy chooses. If port is nil, the client
@@ -106,7 +106,7 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	if _, ok := r.view.AdvertisesClusterIPs(x); !ok && c.scope == abi.ScopeOutside && frontends[0].Kind == fsm.FrontendCluster {
 		a := r.unanswered(q, x.Ref)
 		a.cite(x.Revision, "service %s gets its addresses", x.Ref)
-		return a.conclude(ResultNotAnnounced, "Nodes serve the cluster IP of service %s only to clients in the cluster, because no BGP advertisement covers it.", x.Ref), nil
+		return a.conclude(ResultNotAnnounced, ofService(finding.OnlyInside, x.Ref)), nil
 	}
 	limits := edge.LimitsIf(r.view.Corrected(fsm.CorrectionServiceLimits), x.Set)
 	excluded := func(n *fsm.Node) bool { return !limits.ServedOn(n.PeerLabels()) }
@@ -134,17 +134,17 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	var err error
 	switch {
 	case !served:
-		a = r.unanswered(q, x.Ref).conclude(ResultNoService, "Only nodes with the labels %s serve service %s, and the connection reaches none of them.", limits.Nodes, x.Ref)
+		a = r.unanswered(q, x.Ref).conclude(ResultNoService, wantedBy(finding.OtherNodes, x, limits.Nodes))
 		a.cite(x.Revision, "service %s selects its nodes", x.Ref)
 	case last.Ranges && limits.Deny && inRanges(q.From, x.SourceRanges):
-		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, "Service %s refuses clients from %s (loadBalancerSourceRanges).", x.Ref, list(x.SourceRanges))
+		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, wantedBy(finding.RangeRefuses, x, finding.Strings(x.SourceRanges...)...))
 		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
 	case last.Ranges && !limits.Deny && !inRanges(q.From, x.SourceRanges):
-		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, "Service %s takes clients only from %s (loadBalancerSourceRanges).", x.Ref, list(x.SourceRanges))
+		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, wantedBy(finding.RangeLacks, x, finding.Strings(x.SourceRanges...)...))
 		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
 	case len(chosen) == 0:
 		if a, err = r.noBackend(q, x); err == nil && last.Elsewhere && len(best.nodes) == 1 {
-			a.conclude(ResultNoLocalBackend, "Service %s has the traffic policy Local, and no backend on node %s.", x.Ref, best.nodes[0].Name)
+			a.conclude(ResultNoLocalBackend, noLocalBackend(x, best.nodes[0]))
 		}
 	default:
 		a, err = r.backends(q, x, c, chosen)
@@ -154,21 +154,23 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	}
 	a.Evidence = append(a.Evidence, best.evidence...)
 	if a.Allowed() && last.Ranges && limits.Deny && !q.From.Addr.IsValid() {
-		a.assume("The client must not be in %s, which service %s refuses.", list(x.SourceRanges), x.Ref)
+		a.assume(wantedBy(finding.NotInRange, x, finding.Strings(x.SourceRanges...)...))
 	}
 	switch {
 	case a.Allowed() && best.unannounced != "":
-		a.conclude(ResultNotAnnounced, "No node announces %s of service %s: %s.", bestAddr, x.Ref, best.unannounced)
-		a.assume("If a route outside the log leads to a node, the connection is allowed.")
+		f := ofService(finding.NotAnnounced, x.Ref)
+		f.Server, f.Detail = bestAddr.String(), best.unannounced
+		a.conclude(ResultNotAnnounced, f)
+		a.assume(&finding.Finding{Kind: finding.OtherRoute})
 	case a.Allowed() && best.assumed:
-		a.assume("varve does not announce %s; a load balancer or a route must lead it to a node.", bestAddr)
+		a.assume(&finding.Finding{Kind: finding.NeedsRoute, Server: bestAddr.String()})
 	case a.Allowed() && q.From.Endpoint == nil && c.node != nil:
-		a.assume("With --bpf-lb-sock=false, a node's own processes reach no service; the log does not have that setting.")
+		a.assume(&finding.Finding{Kind: finding.NoSocketLB})
 	}
 	for _, n := range best.nodes {
 		if found := r.view.Condition(n.Name); found.Wrong != "" && best.unannounced == "" && !best.assumed {
 			a.cite(found.Revision, "node %s does not follow the log", n.Name)
-			a.assume("Node %s does not follow the log, and %s. So it may treat the connection otherwise.", n.Name, found.Wrong)
+			a.assume(&finding.Finding{Kind: finding.NodeBehind, Nodes: []string{n.Name}, Detail: found.Wrong})
 		}
 	}
 	return a, r.kubeProxy(q, a, best.nodes, frontends[0])
@@ -180,10 +182,10 @@ func (r resolver) kubeProxy(q Question, a *Answer, nodes []*fsm.Node, f fsm.Fron
 		return nil
 	}
 	if !slices.ContainsFunc(nodes, func(n *fsm.Node) bool { return n.Name == q.KubeProxyNode }) {
-		a.assume("This may depend on kube-proxy: node %s now runs with --kube-proxy-replacement=false, and the log does not have that setting of other nodes.", q.KubeProxyNode)
+		a.assume(ofNode(finding.MaybeKubeProxy, q.KubeProxyNode))
 		return nil
 	}
-	a.assume("This depends on kube-proxy: node %s now runs with --kube-proxy-replacement=false, so varve does not translate the addresses of services there.", q.KubeProxyNode)
+	a.assume(ofNode(finding.KubeProxy, q.KubeProxyNode))
 	if q.From.Endpoint == nil || f.Kind == fsm.FrontendNode {
 		return nil
 	}
@@ -194,7 +196,7 @@ func (r resolver) kubeProxy(q Question, a *Answer, nodes []*fsm.Node, f fsm.Fron
 		if dialled.Egress.Allowed {
 			decides = "allows"
 		}
-		a.assume("The egress policy of %s then sees %s instead of a backend, and %s that.", q.From, f.Addr, decides)
+		a.assume(&finding.Finding{Kind: finding.SeesFrontend, Client: q.From.String(), Server: f.Addr.String(), Reason: decides})
 	}
 	return err
 }
@@ -243,7 +245,10 @@ func (r resolver) backends(q Question, x *fsm.Service, c client, chosen []projec
 	a.checkTargetPort(x)
 	a.cite(judged.Revision, "%s is a backend of service %s", judged.Addr, x.Ref)
 	if n := len(denied); n > 0 && n < len(about.Backends) {
-		a.conclude(ResultSomeBackends, "%d of the %d backends of service %s are denied (%s), so some connections fail. %s", n, len(about.Backends), x.Ref, list(denied), shown.Text)
+		f := ofService(finding.SomeBackends, x.Ref)
+		f.Count, f.Total = uint64(n), uint64(len(about.Backends))
+		f.Found = finding.Strings(denied...)
+		a.narrow(ResultSomeBackends, f, shown)
 	}
 	return &a, nil
 }
@@ -259,7 +264,7 @@ func (a *Answer) checkTargetPort(x *fsm.Service) {
 	}
 	port := &eventpb.ServicePort{Protocol: uint32(a.Protocol), TargetPort: uint32(a.Port)}
 	if warning := targetport.Warning(x.Ref, port, backends); warning != "" {
-		a.assume("The backends may refuse the connection: %s.", warning)
+		a.assume(&finding.Finding{Kind: finding.Undeclared, Service: x.Ref.String(), Server: a.To.String(), Detail: warning})
 	}
 }
 
@@ -286,34 +291,47 @@ func (r resolver) noBackend(q Question, x *fsm.Service) (*Answer, error) {
 	for l := range r.view.BackendListsOf(x.Ref) {
 		a.cite(l.Revision, "the backends of service %s change", x.Ref)
 	}
-	var states []string
-	var blocked string
+	var states, blocked []*finding.Finding
 	for l, b := range r.view.BackendsOf(x.Ref) {
-		state := "does not serve this port, address family or node"
+		state := &finding.Finding{Kind: finding.BackendUnfit, Service: x.Ref.String(), Found: finding.Strings(b.Addr)}
 		switch {
 		case b.Dead:
 			node := r.view.MachineOf(l, b)
-			state = "is on node " + node + ", which is dead"
+			state.Kind, state.Nodes = finding.BackendDead, []string{node}
 			a.cite(b.Revision, "the machine of node %s does not answer", node)
 		case b.FailedBy != "":
-			state = "fails its health check"
+			state.Kind = finding.BackendUnhealthy
 			why, err := r.probe(a, Probe{x.Ref, b.Addr, b.FailedBy, b.Revision})
 			if err != nil {
 				return nil, err
 			}
-			blocked = cmp.Or(blocked, why)
+			if blocked == nil {
+				blocked = why
+			}
 		case !b.Ready:
-			state = "is not ready"
+			state.Kind = finding.BackendNotReady
 		}
-		states = append(states, b.Addr.String()+" "+state)
+		states = append(states, state)
 	}
 	switch {
 	case len(states) > 0:
-		return a.conclude(ResultNoBackend, "Service %s has no ready backend: %s.%s", x.Ref, list(states), blocked), nil
+		f := ofService(finding.NoReadyBackend, x.Ref)
+		f.Because = states[:min(len(states), maxListed)]
+		f.Count = uint64(len(states) - len(f.Because))
+		return a.conclude(ResultNoBackend, append(finding.Of(f), blocked...)...), nil
 	case x.Set.SelectEndpoints && len(x.Set.Selector) > 0:
-		return a.conclude(ResultNoBackend, "Service %s has no backend: its selector matches no endpoint.", x.Ref), nil
+		return a.conclude(ResultNoBackend, ofService(finding.SelectsNothing, x.Ref)), nil
 	}
-	return a.conclude(ResultNoBackend, "Service %s has no backend.", x.Ref), nil
+	return a.conclude(ResultNoBackend, ofService(finding.NoBackend, x.Ref)), nil
+}
+
+// wantedBy returns a finding about what a service asks for.
+func wantedBy(kind string, x *fsm.Service, wanted ...string) *finding.Finding {
+	return &finding.Finding{Kind: kind, Service: x.Ref.String(), Wanted: wanted}
+}
+
+func noLocalBackend(x *fsm.Service, n *fsm.Node) *finding.Finding {
+	return &finding.Finding{Kind: finding.NoLocalBackend, Service: x.Ref.String(), Nodes: []string{n.Name}}
 }
 
 // list joins the first few items, and counts the others.

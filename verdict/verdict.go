@@ -15,6 +15,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/portless"
@@ -122,6 +123,8 @@ type Answer struct {
 	Text   string
 	// Caveat says what the answer assumes because the log cannot know it. It is often empty.
 	Caveat string
+	// Conclusion and Assumptions are what Text and Caveat say, with fields. Do not change them.
+	Conclusion, Assumptions []*findingpb.Finding
 	// Service is set if the client dials a service. If it has backends, the Question and both sides are those of
 	// Service.Judged.
 	Service *Service

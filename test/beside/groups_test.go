@@ -36,7 +36,7 @@ func TestGroups(t *testing.T) {
 	h.adopt(client)
 	h.policy("client", `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toGroups": [{"aws": {"labels": {"Name": "db"}}}]}]}`)
 	h.reaches("a machine on the second page", client.NS, h.world.Addr, true)
-	h.Prints(h.node, "audit why --from client --to "+db+" --port 80", "i-3 (db), which is in group")
+	h.Prints(h.node, "audit why -o wide --from client --to "+db+" --port 80", "i-3 (db), which is in group")
 
 	ec2.Fail("UnauthorizedOperation")
 	h.Prints(h.node, "status", "no new answer, so the last one is used for")
@@ -44,7 +44,7 @@ func TestGroups(t *testing.T) {
 	ec2.Set(machines[:2]...)
 	ec2.Fail("")
 	h.reaches("a machine that has left", client.NS, h.world.Addr, false)
-	h.Prints(h.node, "audit why --from client --to 192.0.2.202 --port 80", "192.0.2.202")
+	h.Prints(h.node, "audit why -o wide --from client --to 192.0.2.202 --port 80", "192.0.2.202")
 
 	database := testec2.Machine{ID: "eni-1", Name: "RDS", Private: db, Groups: []string{"sg-1"}}
 	ec2.Set(database)
@@ -53,11 +53,11 @@ func TestGroups(t *testing.T) {
 	ec2.Deny("DescribeNetworkInterfaces")
 	ec2.Set(database, testec2.Machine{ID: "i-5", Name: "new", Private: "192.0.2.205", Groups: []string{"sg-1"}})
 	h.Prints(h.node, "status", "allow ec2:DescribeNetworkInterfaces")
-	h.Prints(h.node, "audit why --from client --to 192.0.2.205 --port 80", "i-5 (new), which is in group")
-	h.Prints(h.node, "audit why --from client --to "+db+" --port 80", "eni-1 (RDS), which is in group")
+	h.Prints(h.node, "audit why -o wide --from client --to 192.0.2.205 --port 80", "i-5 (new), which is in group")
+	h.Prints(h.node, "audit why -o wide --from client --to "+db+" --port 80", "eni-1 (RDS), which is in group")
 
 	h.Must(os.WriteFile(file, []byte("databases: {old: ["+db+"]}"), 0o600))
 	h.policy("client", `{"endpointSelector": {"matchLabels": {"app": "client"}}, "egress": [{"toGroups": [{"file": {"name": "databases"}}]}]}`)
 	h.reaches("a machine of the file", client.NS, h.world.Addr, true)
-	h.Prints(h.node, "audit why --from client --to "+db+" --port 80", "belongs to machine old")
+	h.Prints(h.node, "audit why -o wide --from client --to "+db+" --port 80", "belongs to machine old")
 }

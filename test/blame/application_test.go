@@ -30,6 +30,8 @@ type application struct {
 	// The question that a user would ask, and the connection itself.
 	to, port string
 	dial     func(context.Context, *pod) error
+	// clusterDNS says that the pods and the Service of DNS are those of Kubernetes.
+	clusterDNS bool
 
 	workloads map[string]*workload
 	objects   []*object
@@ -50,6 +52,7 @@ type pod struct {
 	node     *testcluster.Machine
 	labels   map[string]string
 	listener net.Listener
+	addr     netip.Addr
 }
 
 // object is a manifest that the test can edit field by field.
@@ -58,7 +61,11 @@ type object struct {
 	content map[string]any
 }
 
-func (o *object) name() string { return fmt.Sprint(o.content["metadata"].(map[string]any)["name"]) }
+func (o *object) name() string { return o.metadata("name") }
+
+func (o *object) metadata(key string) string {
+	return fmt.Sprint(o.content["metadata"].(map[string]any)[key])
+}
 
 const (
 	webService = `{apiVersion: v1, kind: Service, metadata: {name: web, namespace: NS},
@@ -80,6 +87,11 @@ const (
   addressType: IPv4, ports: [{port: 8080, protocol: TCP}], endpoints: [{addresses: [192.0.2.3], conditions: {ready: true}}]}`
 	dnsService = `{apiVersion: v1, kind: Service, metadata: {name: dns, namespace: NS},
   spec: {clusterIP: VIP, selector: {app: dns}, ports: [{port: 53, protocol: UDP, targetPort: 53}]}}`
+	// With the name kube-dns, its deletion would break the look-ups of all later applications.
+	kubeDNSService = `{apiVersion: v1, kind: Service, metadata: {name: cluster-dns, namespace: kube-system, labels: {k8s-app: kube-dns}},
+  spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP, targetPort: 53}]}}`
+	toKubeDNS = `{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system, app: dns}}],
+  toPorts: [{ports: [{port: "53", protocol: UDP}]}]}`
 	dnsEgress = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: dns, namespace: NS}, spec: {podSelector: {matchLabels: {app: dns}},
   policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 192.0.2.3/32}}], ports: [{port: 53, protocol: UDP}]}]}}`
 )
@@ -133,7 +145,7 @@ func (a *application) choosePath(vip netip.Addr, pods func(string, string, ...*t
 	a.port = "80"
 	a.dial = func(ctx context.Context, from *pod) error { return httpGet(ctx, from.NS, netip.AddrPortFrom(vip, 80)) }
 	maybe(tierRule)
-	switch a.r.IntN(5) {
+	switch a.r.IntN(6) {
 	case 0:
 		a.to = pick(a.r, vip.String(), "service:"+a.namespace+"/db")
 		maybe(egress(toOutside))
@@ -150,6 +162,19 @@ func (a *application) choosePath(vip netip.Addr, pods func(string, string, ...*t
 		maybe(egress(toName))
 		maybe(dnsEgress)
 		return append(manifests, dnsService)
+	case 2: // the client looks up its Service
+		a.clusterDNS = true
+		pods("dns", "back", pick(a.r, a.n1, a.n2))
+		pods("web", "front", a.n1, a.n2)
+		a.to = "service:" + a.namespace + "/web"
+		a.dial = func(ctx context.Context, from *pod) error {
+			query := new(dns.Msg).SetQuestion("web."+a.namespace+".svc.cluster.local.", dns.TypeA)
+			if _, err := lookUp(ctx, from.NS, netip.MustParseAddr("10.96.0.53"), query); err != nil {
+				return err
+			}
+			return httpGet(ctx, from.NS, netip.AddrPortFrom(vip, 80))
+		}
+		return []string{egress(toWeb + ", " + toKubeDNS), webService, kubeDNSService}
 	}
 	pods("web", "front", a.n1, a.n2)
 	a.to = pick(a.r, vip.String(), "service:"+a.namespace+"/web")
@@ -194,7 +219,7 @@ func (a *application) apply(o *object) error {
 // remove deletes a policy, or a service with its EndpointSlice.
 func (a *application) remove(o *object) error {
 	if o.group == services {
-		return a.run(a.n1, "", services, "delete", a.namespace+"/"+o.name())
+		return a.run(a.n1, "", services, "delete", o.metadata("namespace")+"/"+o.name())
 	}
 	manifest, err := yaml.Marshal(o.content)
 	a.Must(err)
@@ -218,11 +243,17 @@ func (a *application) addPod(x *workload, node *testcluster.Machine, labels map[
 		name = append(name, "bcdfghjklmnpqrstvwxz"[a.r.IntN(20)])
 	}
 	p := &pod{NS: a.NewNS(string(name)), name: a.namespace + "/" + string(name), node: node, labels: maps.Clone(labels)}
+	if x.name == "dns" && a.clusterDNS {
+		p.name = "kube-system/" + string(name)
+	}
 	a.Must(a.run(node, "", "endpoint", "add", p.name, "--netns", p.Path(), "--labels", strings.Join(labelList(labels), ","), "--port", fmt.Sprintf("http=%d/tcp", x.port)))
 	switch x.name {
 	case "web":
+		got, err := node.Client.Endpoints.Get(a.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: a.namespace, Name: string(name)}))
+		a.Must(err)
+		p.addr = netip.MustParseAddr(got.Msg.Endpoint.Ipv4)
 		a.Must(p.Do(func() (err error) { p.listener, err = net.Listen("tcp4", ":8080"); return err }))
-		server := &http.Server{Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), ReadHeaderTimeout: time.Second}
+		server := &http.Server{Handler: http.HandlerFunc(sendPage), ReadHeaderTimeout: time.Second}
 		go func() { _ = server.Serve(p.listener) }() // it ends with the listener
 		a.Cleanup(func() { a.Must(ignoreClosed(server.Close())) })
 	case "dns":
@@ -237,6 +268,9 @@ func (a *application) addPod(x *workload, node *testcluster.Machine, labels map[
 	x.pods = append(x.pods, p)
 	return p
 }
+
+// sendPage answers with more than fits into one packet.
+func sendPage(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 3000)) } // the client notices a loss
 
 func ignoreClosed(err error) error {
 	if errors.Is(err, net.ErrClosed) {

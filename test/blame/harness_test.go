@@ -112,7 +112,8 @@ func httpGet(ctx context.Context, from *testns.NS, to netip.AddrPort) error {
 	if resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%w: %s", errRefused, resp.Status)
 	}
-	return errors.Join(err, resp.Body.Close())
+	_, readErr := io.Copy(io.Discard, resp.Body)
+	return errors.Join(err, readErr, resp.Body.Close())
 }
 
 var revisionRE = regexp.MustCompile(`revision (\d+)`)

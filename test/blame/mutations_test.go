@@ -1,6 +1,7 @@
 package blame
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,14 +11,18 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
 // mutation is a change that may break an application.
 type mutation struct {
 	text string
-	// place, if set, is what the answer must say instead of naming a revision, with finding.
-	place, finding string
+	// place, if set, has the kind and the fields of what the answer must say instead of naming a revision, with finding.
+	place   *finding.Finding
+	finding string
+	// miss, if set, is a value that the nearest miss must have, if a default deny drops the connection.
+	miss string
 	// repair, if set, ends it.
 	repair func()
 	// quiet says that no harmless change may follow.
@@ -27,22 +32,28 @@ type mutation struct {
 // mutate makes one random change. The text is empty if varve has refused it.
 func (a *application) mutate() mutation {
 	switch n := a.r.IntN(100); {
-	case n < 62:
+	case n < 52:
 		return a.mutateObject()
-	case n < 76:
+	case n < 55:
+		return a.allowServicePort()
+	case n < 67:
 		return a.relabel()
-	case n < 79:
+	case n < 71:
 		a.labels["env"] = a.otherText(a.labels["env"])
 		a.setNamespace()
-		return mutation{text: "the namespace gets env=" + a.labels["env"]}
-	case n < 83:
+		return mutation{text: "the namespace gets env=" + a.labels["env"], miss: "env=" + a.labels["env"]}
+	case n < 75:
 		return a.rollOut()
-	case n < 87:
+	case n < 79:
 		return a.addStranger()
-	case n < 91:
+	case n < 83:
 		return a.stopListener()
-	case n < 93:
+	case n < 86:
 		return a.cutLink()
+	case n < 89:
+		return a.loseLargePackets()
+	case n < 93:
+		return a.keepOldAddress()
 	case n < 95:
 		return a.endAuditMode()
 	}
@@ -101,7 +112,26 @@ func (a *application) mutateObject() mutation {
 		return mutation{}
 	}
 	o.content = edited.content
-	return mutation{text: fmt.Sprintf("%s: %s from %v to %v", name, f.path, f.value, value)}
+	m := mutation{text: fmt.Sprintf("%s: %s from %v to %v", name, f.path, f.value, value)}
+	inRule := strings.Contains(f.path, "gress[") && !strings.Contains(name, "Cluster") && value != "nothing"
+	if inRule && (strings.Contains(f.path, ".matchLabels.") || strings.HasSuffix(f.path, ".port") || strings.HasSuffix(f.path, ".protocol")) {
+		m.miss = fmt.Sprint(value)
+	}
+	return m
+}
+
+// allowServicePort lets the server's policy allow the port of its Service, in the place of the target port.
+func (a *application) allowServicePort() mutation {
+	for _, o := range a.objects {
+		for _, f := range fieldsOf("", o.content, nil) {
+			if o.name() == "web" && f.path == ".spec.ingress[0].ports[0].port" {
+				f.set(80)
+				a.Must(a.apply(o))
+				return mutation{text: "the policy allows the port of the Service", miss: "80/TCP"}
+			}
+		}
+	}
+	return mutation{}
 }
 
 // otherValue returns nil for a map or a list.
@@ -148,7 +178,7 @@ func (a *application) relabel() mutation {
 		p.labels[key] = value
 		a.Must(a.run(p.node, "", "endpoint", "label", p.name, key+"="+value))
 	}
-	return mutation{text: fmt.Sprintf("%d pods of %s get %s=%s", len(pods), x.name, key, value)}
+	return mutation{text: fmt.Sprintf("%d pods of %s get %s=%s", len(pods), x.name, key, value), miss: key + "=" + value}
 }
 
 // rollOut replaces the pods of a workload with ones that have another label, or declare another port.
@@ -185,17 +215,42 @@ func (a *application) stopListener() mutation {
 	}
 	p := pick(a.r, web.pods...)
 	a.Must(ignoreClosed(p.listener.Close()))
-	return mutation{text: "stops the server of " + p.name, finding: "refused", place: "nothing listens on port 8080 of " + p.name, repair: func() { a.replace(web, p) }}
+	place := &finding.Finding{Kind: finding.NoListener, Server: p.name}
+	return mutation{text: "stops the server of " + p.name, finding: "refused", place: place, repair: func() { a.replace(web, p) }}
 }
 
 func (a *application) cutLink() mutation {
 	a.Must(a.n2.Lose(pick(a.r, testcluster.In, testcluster.Out), a.n1))
-	repair := func() {
-		a.Must(a.n2.LoseNone())
-		a.Healthy(a.n2)
-		a.Healthy(a.n1)
+	place := &finding.Finding{Kind: finding.NodesApart}
+	return mutation{text: "cuts the link", finding: "unreachable", place: place, repair: a.repairLink, quiet: true}
+}
+
+func (a *application) repairLink() {
+	a.Must(a.n2.LoseNone())
+	a.Healthy(a.n2)
+	a.Healthy(a.n1)
+}
+
+func (a *application) loseLargePackets() mutation {
+	a.Must(a.n2.LoseLarge(testcluster.In, 1400), a.n2.LoseLarge(testcluster.Out, 1400))
+	return mutation{text: "large packets get lost", finding: "mtu", place: &finding.Finding{Kind: finding.MTU}, repair: a.repairLink, quiet: true}
+}
+
+// keepOldAddress lets the clients dial the address of a pod, which is then replaced.
+func (a *application) keepOldAddress() mutation {
+	web := a.workloads["web"]
+	if web == nil || len(web.pods) > 2 {
+		return mutation{}
 	}
-	return mutation{text: "cuts the link", finding: "unreachable", place: "do not reach each other", repair: repair, quiet: true}
+	old := pick(a.r, web.pods...)
+	web.pods = slices.DeleteFunc(web.pods, func(p *pod) bool { return p == old })
+	a.addPod(web, old.node, old.labels)
+	a.deletePod(old)
+	a.dial = func(ctx context.Context, from *pod) error {
+		return httpGet(ctx, from.NS, netip.AddrPortFrom(old.addr, 8080))
+	}
+	place := &finding.Finding{Kind: finding.OldAddress, Subject: old.name}
+	return mutation{text: "the client keeps the address of " + old.name, finding: "old-address", place: place, quiet: true}
 }
 
 func (a *application) changeSetting() mutation {

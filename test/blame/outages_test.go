@@ -1,19 +1,18 @@
 package blame
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 )
@@ -24,13 +23,18 @@ var outages = flag.Int("outages", 200, "how many outages TestRandomOutages expla
 const maxMutations = 25
 
 // An application gets random changes until real packets fail. `audit why` must name the last change or the place, or
-// say that it does not know. Each of its remedies must make the packets pass.
+// say that it does not know. Its answer must be short, and say in its first line that the client fails. Each of its remedies
+// must make the packets pass.
 func TestRandomOutages(t *testing.T) {
 	seed := testseed.Get(t)
 	w := newSharedCluster(t)
 	var s score
 	for number := 0; s.outages < *outages && number < 2**outages; number++ {
 		t.Run(fmt.Sprint(number), func(t *testing.T) {
+			if number%40 == 7 {
+				newRoutedApplication(w.with(t), number).masqueradeAndAsk(&s)
+				return
+			}
 			a := newApplication(w.with(t), rand.New(rand.NewPCG(seed, uint64(number))), number)
 			defer a.close()
 			a.breakAndAsk(&s)
@@ -82,7 +86,7 @@ func (a *application) breakAndAsk(s *score) {
 		a.Logf("revisions %d to %d: %s", first, last, m.text)
 		client := a.failingClient()
 		if client != nil && !m.quiet {
-			a.noise(m.place)
+			a.noise(m.place.GetServer())
 			client = a.failingClient()
 		}
 		if client != nil {
@@ -99,7 +103,10 @@ func (a *application) breakAndAsk(s *score) {
 
 // judge asks at the client's node, compares the answer with a mutation, and tries its remedies.
 func (a *application) judge(s *score, m mutation, client *pod, isBreak func(*varvev1.AuditEvent) bool) {
-	question := &varvev1.WhyRequest{From: pick(a.r, client.name, a.namespace+"/client"), To: a.to, Port: a.port}
+	question := &varvev1.WhyRequest{From: client.name, To: a.to, Port: a.port}
+	if a.workloads["client"] != nil {
+		question.From = pick(a.r, client.name, a.namespace+"/client", a.namespace+"/deploy/client")
+	}
 	began := time.Now()
 	why := a.why(question, "--socket", client.node.Socket())
 	s.times = append(s.times, time.Since(began))
@@ -108,28 +115,29 @@ func (a *application) judge(s *score, m mutation, client *pod, isBreak func(*var
 	blames := len(d.GetCauses()) > 0
 	names := slices.ContainsFunc(d.GetCauses(), isBreak) ||
 		!blames && (why.Outcome == "denied" && isBreak(why.Flip.GetEvent()) || slices.ContainsFunc(e.GetChanges(), isBreak))
-	if m.place != "" {
-		names = !blames && e.GetFinding() == m.finding && strings.Contains(e.GetText(), m.place)
+	if m.place != nil {
+		names = !blames && (e.GetFinding() == m.finding || e.GetFinding() == "dns") && hasPlace(finding.Brief(why.Findings), m.place)
 	}
-	answer := fmt.Sprintf("%v: %s %s\n%v\n%v\n%v", question, why.Outcome, why.Explanation, why.Flip.GetEvent(), d, e)
+	short := a.shortAnswer(question, client.node)
+	answer := fmt.Sprintf("%v:\n%s%v\n%v\n%v", question, short, why.Flip.GetEvent(), d, e)
+	a.checkSize(why, short)
+	fails := a.checkFirstLine(question, client.node, why, short)
+	misses := a.checkMiss(m, why, answer)
 	switch {
-	case names:
+	case names && fails && misses:
 		s.right++
-	case blames, m.place != "" && e.GetFailing() && e.Finding != m.finding && e.Finding != "unanswered" && e.Finding != "dns":
+		a.Logf("right:\n%s", short)
+	case !names && blames, !names && m.place != nil && e.GetFailing() && !slices.Contains([]string{m.finding, "unanswered", "dns"}, e.Finding):
 		a.Errorf("wrong cause for %q: %s", m.text, answer)
 	default:
 		s.unknown++
 		a.Logf("unknown: %s", answer)
 	}
-	a.tryRemedies(s, d, answer)
+	a.tryRemedies(s, why, answer)
 }
 
-var (
-	restartRE  = regexp.MustCompile(`Start the agent of node (\S+) with (.*?) again`)
-	endpointRE = regexp.MustCompile(`^varve endpoint \w+ (\S+)`)
-)
-
-func (a *application) tryRemedies(s *score, d *varvev1.AuditDiagnosis, answer string) {
+func (a *application) tryRemedies(s *score, why *varvev1.WhyResponse, answer string) {
+	d := why.GetDiagnosis()
 	if manifest := d.GetAllow().GetManifest(); manifest != "" {
 		s.policies++
 		a.Must(a.run(a.n1, manifest, "policy", "apply", "-"))
@@ -138,31 +146,22 @@ func (a *application) tryRemedies(s *score, d *varvev1.AuditDiagnosis, answer st
 		}
 		a.Must(a.run(a.n1, manifest, "policy", "delete", "-f", "-"))
 	}
-	restarts := restartRE.FindAllStringSubmatch(d.GetText(), -1)
-	for _, found := range restarts {
-		node := map[string]*testcluster.Machine{"n1": a.n1, "n2": a.n2}[found[1]]
-		a.restart(node, append(slices.Clone(a.flags[node]), strings.Fields(found[2])...)...)
+	commands, restarts := d.GetCommands(), 0
+	for _, f := range why.Findings {
+		if f.Kind == finding.RestartAgent {
+			node := map[string]*testcluster.Machine{"n1": a.n1, "n2": a.n2}[f.Nodes[0]]
+			a.restart(node, append(slices.Clone(a.flags[node]), strings.Fields(f.Command)...)...)
+			restarts++
+		}
 	}
-	for _, command := range d.GetCommands() {
-		a.Must(a.run(cmp.Or(a.nodeOf(endpointRE.FindStringSubmatch(command)), a.n1), "", strings.Fields(command)[1:]...))
+	for _, command := range commands {
+		a.Must(a.run(pick(a.r, a.n1, a.n2), "", strings.Fields(command)[1:]...))
 	}
-	if len(restarts)+len(d.GetCommands()) == 0 {
+	if restarts+len(commands) == 0 {
 		return
 	}
 	s.reverts++
 	if p := a.failingClient(); p != nil {
 		a.Errorf("%s fails after the remedy: %s", p.name, answer)
 	}
-}
-
-// nodeOf returns the node of the pod in a match of endpointRE; nil without one.
-func (a *application) nodeOf(match []string) *testcluster.Machine {
-	for _, x := range a.workloads {
-		for _, p := range x.pods {
-			if match != nil && p.name == match[1] {
-				return p.node
-			}
-		}
-	}
-	return nil
 }

@@ -39,7 +39,7 @@ func TestEnforcementModes(t *testing.T) {
 	w.isolated(b, a)
 	w.speaks("the local host", n2.NS, b.addrs...)
 	w.Prints(n1, "policy verdict --from a --to b --port 80", "default deny: its node has "+always)
-	w.Prints(n1, "audit why --from b --to a --port 80", "egress: node n2 has "+always)
+	w.Prints(n1, "audit why -o wide --from b --to a --port 80", "egress: node n2 has "+always)
 	w.Prints(n2, "observe --pod b", "default deny, ingress by "+always, "default deny, egress by "+always)
 	w.Eventually("the page names the mode", func(ctx context.Context) error {
 		r, err := n2.Client.Traffic.Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{From: "default/a", To: "default/b", Port: "80/TCP", Seconds: 3600}))
@@ -75,7 +75,7 @@ func TestEnforcementModes(t *testing.T) {
 	w.isolated(b, a) // n1 still enforces
 	w.Prints(n1, "policy verdict --from a --to b --port 80", "not enforced: its node has "+never)
 	w.Prints(n1, fmt.Sprint("policy verdict --from a --to b --port 80 --at ", status.Revision), always)
-	w.Prints(n1, "audit why --from a --to b --port 80", "from denied to allowed", "ingress: node n2 has "+never)
+	w.Prints(n1, "audit why -o wide --from a --to b --port 80", "from denied to allowed", "ingress: node n2 has "+never)
 	w.Prints(n2, "status --verify", "NO POLICY IS ENFORCED on this node")
 	w.Prints(n1, "status", "NO POLICY IS ENFORCED on 1 of the other nodes")
 	r, err := n1.Client.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: fmt.Sprintf(policy, "web")}))

@@ -85,7 +85,7 @@ func (e *edge) wantNoArrival(w *rawWay) {
 // wantAnswer checks the outcome and a text of `policy verdict` and `audit why`.
 func (e *edge) wantAnswer(from, to, protocol, outcome, text string) {
 	e.Helper()
-	for _, command := range [][]string{{"policy", "verdict"}, {"audit", "why"}} {
+	for _, command := range [][]string{{"policy", "verdict"}, {"audit", "why", "-o", "wide"}} {
 		out, err := e.n1.Varve(e.Context(), append(command, "--from", from, "--to", to, "--port", protocol)...)
 		if !strings.HasPrefix(out, outcome) || !strings.Contains(out, text) {
 			e.Error(errors.Join(fmt.Errorf("%s, want %s and %q:\n%s", command, outcome, text, out), err))

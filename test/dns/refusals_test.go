@@ -107,7 +107,7 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 		`hubble_http_requests_total{.*destination_workload="two",method="GET",protocol="HTTP/2",reporter="server",.*status="200"} 3$`,
 	)
 	s.shows("by cnp/default/client egress[0]", "observe", "--dns-query", `^n1\.domain\.com\.$`, "--verdict", "DROPPED")
-	s.shows("Last changed from allowed to denied", "audit", "why", "--from", "client", "--to", resolver.ref, "--port", "53/udp", "--dns-name", "n1.domain.com")
+	s.shows("denied since", "audit", "why", "--from", "client", "--to", resolver.ref, "--port", "53/udp", "--dns-name", "n1.domain.com")
 	s.shows("no rule allows the name", "audit", "replay", "--since", "1h", s.edited("refusals.yaml", "domain", "other"))
 }
 

@@ -54,7 +54,7 @@ func TestTheQuickTour(t *testing.T) {
 		t.Errorf("the installed agent and its machine had\n%s\nand now have\n%s", before, after)
 	}
 	why := s.run("cat why")
-	if !strings.Contains(why, "cnp/default/web") || !strings.Contains(why, "app=stranger") {
+	if !strings.Contains(why, "Policy default/web") || !strings.Contains(why, "app=stranger") {
 		t.Errorf("the answer names neither policy nor label:\n%s", why)
 	}
 	got, err := os.ReadFile(out.Name())
@@ -64,19 +64,15 @@ func TestTheQuickTour(t *testing.T) {
 	if answer == nil {
 		t.Fatal("README.md does not show the answer of `audit why`")
 	}
-	hold(t, readme, front[:answer[2]]+restRE.ReplaceAllString(why, "...\n")+front[answer[3]:])
+	hold(t, readme, front[:answer[2]]+why+front[answer[3]:])
 	hold(t, tour, string(text[:at[4]])+once(string(got))+string(text[at[5]:]))
 	if t.Failed() {
 		t.Log(s.run("cat removal"))
 	}
 }
 
-var (
-	// answerRE finds the tour's answer on the first screen of the README.
-	answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit why[^\n]*\n(.*?)```")
-	// restRE finds the part of it that is too long and too wide for the README.
-	restRE = regexp.MustCompile(`(?s)To allow just this connection.*`)
-)
+// answerRE finds the tour's answer on the first screen of the README.
+var answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit why[^\n]*\n(.*?)```")
 
 // once leaves out lines that repeat. TCP sends a dropped packet again, and each second has its own flow.
 func once(text string) string {

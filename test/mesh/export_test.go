@@ -94,7 +94,7 @@ func TestExportedServices(t *testing.T) {
 	w.Eventually("a policy of the other cluster", func(context.Context) error { return refused(client, web.Addrs()...) })
 	archive := filepath.Join(t.TempDir(), "west.varve")
 	w.Varve(west, "log", "export", "-f", archive)
-	out, err := east.Varve(t.Context(), "audit", "why", "--from", "client", "--to", "west/default/web", "--port", "80", "--other", "west="+archive)
+	out, err := east.Varve(t.Context(), "audit", "why", "--from", "client", "--to", "west/default/web", "--port", "80", "-o", "wide", "--other", "west="+archive)
 	if err == nil || !strings.Contains(out, "proven: this cluster was told") || !strings.Contains(out, "isolated by cnp/default/nobody") {
 		t.Errorf("why a connection is refused in the other cluster: %v\n%s", err, out)
 	}

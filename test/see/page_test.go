@@ -76,7 +76,7 @@ func TestFindTheCause(t *testing.T) {
 	b.run(`location.hash = ""`)
 	b.clicks(".card", "team-03/db")
 	b.sees("changed policy team-03/db")
-	b.sees("team-03/web-0 has no label tier=core, so no rule allows it.")
+	b.sees("wants a client with tier=core. The client has no label tier.")
 	if at := b.run("location.hash"); !strings.Contains(at.(string), "from=team-03/web&to=team-03/db") {
 		t.Errorf("the address is %v", at)
 	}

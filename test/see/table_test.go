@@ -18,7 +18,7 @@ func (b *browser) filtersFlows() {
 	b.waits(`!window.old && document.querySelector("[name=dport]").value === "5432/tcp"`, "to keep its filters")
 	b.hasRows("team-03/web-0", "dropped")
 	b.clicks("#flows tbody tr", "")
-	b.sees("team-03/web-0 has no label tier=core")
+	b.sees("wants a client with tier=core")
 
 	b.run(`location.hash = "flows"`)
 	b.clicks(`.spot[aria-label="team-03/db"]`, "")

@@ -87,7 +87,7 @@ func apiServerOutside(t *testing.T, flag string) {
 	n.apply(fmt.Sprintf(apiService, "198.51.100.2"))
 	passes("allowed", true)
 	n.Varve(n.machine, "policy", "verdict", "--from", "client", "--to", "10.96.0.1", "--port", "443/tcp")
-	says("belongs to the entity kube-apiserver", "audit why --from client --to 198.51.100.2 --port 6443")
+	says("belongs to the entity kube-apiserver", "audit why -o wide --from client --to 198.51.100.2 --port 6443")
 	says("by cnp/default/api egress[0]", "observe")
 
 	rules(`ingress: [{fromEntities: [world]}], egress: [{toCIDR: [0.0.0.0/0]}],

@@ -28,6 +28,7 @@ export interface LogEvent {
   stream: string;
   actor: string; // "" if the user may not see it; then stream may be empty too
   text: string;
+  act: string; // "changed policy shop/db"; "" from an agent of an earlier release
   roles: string[];
   kept: boolean;
   reported: boolean; // by a node, Kubernetes or the leader, not applied by a user; known only on the timeline
@@ -55,6 +56,7 @@ export function logEvent(e: Json): LogEvent {
     stream: e.stream ?? "",
     actor: e.actor ?? "",
     text: e.text ?? "",
+    act: e.act ?? "",
     roles: list(e.roles),
     kept: e.kept ?? false,
     reported: e.owner === "reported",

@@ -11,12 +11,19 @@ export interface Side {
   reason: string;
 }
 
+/** Finding is one statement of the short answer. The server has ranked them, and made their sentences. */
+export interface Finding {
+  part: string; // "rule", "failure"
+  text: string;
+}
+
 /** Answer is that of `varve audit why`. */
 export interface Answer {
   outcome: string;
   reason: string; // "policy", "no-backend"
   explanation: string;
   caveat: string; // what the log cannot know
+  brief: Finding[]; // empty from an agent of an earlier release
   revision: number;
   sides: Side[];
   events: LogEvent[];
@@ -133,6 +140,7 @@ function answer(why: Json): Answer {
     reason: why.reason ?? "",
     explanation: why.explanation ?? "",
     caveat: why.caveat ?? "",
+    brief: list(why.findings).filter((f) => f.brief).map((f) => ({ part: f.part ?? "", text: f.text ?? "" })),
     revision: num(why.revision),
     sides: list(why.sides).map((s) => ({ direction: s.direction ?? "", subject: s.subject ?? "", allowed: s.allowed ?? false, reason: s.reason ?? "" })),
     events: list(why.events).map(logEvent),

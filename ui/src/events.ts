@@ -22,12 +22,7 @@ export const originOf = (e: LogEvent): string => [e.time && when(e.time), e.acto
 export const verbOf = (e: LogEvent): string => /-(created|deleted)$/.exec(e.kind)?.[1] ?? "changed";
 
 /** actOf says what an event did: "changed policy shop/db". */
-export function actOf(e: LogEvent): string {
-  if (topicOf(e) !== "restore") return `${verbOf(e)} ${objectOf(e)}`;
-  const applied = /^applies (the set [^ :]+(?: from commit [0-9a-f]{7,12})?)/.exec(e.text);
-  if (applied) return `applied ${applied[1]}`;
-  return e.text.startsWith("reverts") ? "reverted a change" : "restored an earlier state";
-}
+export const actOf = (e: LogEvent): string => e.act || `${verbOf(e)} ${objectOf(e)}`;
 
 /** deed says who did what to break a connection: "anna changed policy shop/db". */
 export const deed = (e: LogEvent): string => `${who(e.actor)} ${topicOf(e) === "dns" ? "closed the address of a DNS name" : actOf(e)}`;

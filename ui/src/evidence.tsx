@@ -23,6 +23,14 @@ export function useEvidence(e: Explanation, way: Way): Answer | null | undefined
   return found?.key === key ? found.answer : undefined;
 }
 
+const sentences = (a: Answer | null | undefined, ...parts: string[]): string[] => (a?.brief ?? []).filter((f) => parts.includes(f.part)).map((f) => f.text);
+
+/** mismatch says what stops a connection or lets it pass, as `varve audit why` does. present knows if an allowed one fails. */
+export function mismatch(e: Explanation, present?: Answer | null): string {
+  const failure = e.outcome === "allowed" ? sentences(present, "lookup", "failure") : [];
+  return (failure.length > 0 ? failure : sentences(e, "verdict", "rule", "lookup")).join(" ") || e.explanation;
+}
+
 export function Packets({ evidence }: { evidence?: Evidence }) {
   if (!evidence) return null;
   return (

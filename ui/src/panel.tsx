@@ -10,7 +10,7 @@ import { Code, difference, type CodeLine } from "./code";
 import { Covered, SilentNodes } from "./coverage";
 import { coverage, moment, namespace, now, picture, seconds, selected, timeline, traffic } from "./data";
 import { beginning, deed, ending, originOf, textOf } from "./events";
-import { Packets, useEvidence } from "./evidence";
+import { mismatch, Packets, useEvidence } from "./evidence";
 import { standingOf, type Cause, type Line } from "./model";
 import { touches } from "./namespace";
 import { isUnknown, UnknownNamespace } from "./picker";
@@ -272,7 +272,7 @@ function Because({ e, way }: { e: Explanation; way: Way }) {
   return (
     <>
       {e.problem && <p class="note">{e.problem}</p>}
-      {e.explanation && <p class="answer">{e.ended && "At that time: "}{way.refused === 0 && e.outcome === "denied" && "This node let the packets pass, but the log says: "}{e.explanation}</p>}
+      {e.explanation && <p class="answer">{e.ended && "At that time: "}{way.refused === 0 && e.outcome === "denied" && "This node let the packets pass, but the log says: "}{mismatch(e, present)}</p>}
       {e.caveat && <p class="note">{e.caveat}</p>}
       <Packets evidence={present?.evidence} />
       {e.policies.map((p) => <Policy key={p.name} p={p} before={(broken || way.over) && p === changed ? e.before : undefined} />)}

@@ -28,7 +28,6 @@ type line struct {
 	lineKey
 	newest   port // of the newest drop
 	newestNS int64
-	backend  bool // the server is a service's backend on a dropped port
 }
 
 // port is a destination port with its protocol.
@@ -90,7 +89,6 @@ func noticesOf(s *sample, uidOf func(pod string) string) []*notice {
 		}
 		l := cmp.Or(lines[key], &line{lineKey: key})
 		lines[key] = l
-		l.backend = l.backend || len(f.Services) > 0
 		if f.LastUnixNs >= l.newestNS {
 			l.newest, l.newestNS = to, f.LastUnixNs
 		}
@@ -145,8 +143,8 @@ func isNoise(f *varvev1.Flow, broken bool) bool {
 // maxNamedPorts is how many ports an event names.
 const maxNamedPorts = 5
 
-// portsText returns the lowest ports of a notice.
-func (n *notice) portsText() string {
+// lowestPorts lists the first ports of a notice, and counts the others.
+func (n *notice) lowestPorts() (text string, more uint64) {
 	ports := slices.SortedFunc(maps.Keys(n.ports), func(a, b port) int {
 		return cmp.Or(cmp.Compare(a.number, b.number), cmp.Compare(a.protocol, b.protocol))
 	})
@@ -154,9 +152,5 @@ func (n *notice) portsText() string {
 	for _, p := range ports[:min(len(ports), maxNamedPorts)] {
 		names = append(names, p.String())
 	}
-	text := strings.Join(names, ", ")
-	if len(ports) > maxNamedPorts {
-		text += fmt.Sprintf(" and at least %d more", len(ports)-maxNamedPorts)
-	}
-	return text
+	return strings.Join(names, ", "), uint64(len(ports) - len(names))
 }

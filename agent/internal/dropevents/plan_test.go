@@ -36,7 +36,7 @@ func uidOfAll(pod string) string {
 
 func describe(notices []*notice) (all []string) {
 	for _, n := range notices {
-		all = append(all, n.pod+" "+n.portsText())
+		all = append(all, n.pod+" "+portsOf(n))
 	}
 	return all
 }
@@ -145,4 +145,12 @@ func TestWhatAClientChoosesStaysText(t *testing.T) {
 			t.Errorf("path %.20q: %q, %q", path, w.Message, w.Advice)
 		}
 	}
+}
+
+func portsOf(n *notice) string {
+	text, more := n.lowestPorts()
+	if more > 0 {
+		text += fmt.Sprintf(" and at least %d more", more)
+	}
+	return text
 }

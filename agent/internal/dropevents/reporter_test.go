@@ -177,19 +177,23 @@ func TestBothEndsLearnWhatTheirNamespaceMaySee(t *testing.T) {
 	k.see(k.flow("a/web-0", "b/db-"+marker, 5433), k.flow("a/web-0", "b/db-"+marker, 5432), request, egress, full)
 
 	got := k.play()
+	const closed, isolated = "The ingress policy of ", " denies it: it is isolated by cnp/b/closed, and no rule allows the connection. "
 	const see = " See: kubectl varve audit why "
 	want := map[string][]string{
 		"a/web-0": {
-			"Dropped packets from c/api on 81/tcp. No egress rule of cnp/c/paths allows it. Cause: policy-set policy/cnp/c/paths at TIME (revision 9)." +
-				see + "-n a --from c/api --to a/web-0 --port 81/tcp",
-			"Dropped packets to b/db on 5432/tcp, 5433/tcp. No ingress rule of cnp/b/closed allows it. Cause: policy-set policy/cnp/b/closed at TIME (revision 6)." +
-				see + "-n a --from a/web-0 --to b/db --port 5432/tcp",
-			"Dropped packets to world (198.51.100.7) on 443/tcp. No policy causes that. Reason: conntrack full." +
+			"Dropped packets from c/api on 81/tcp since TIME. " +
+				"The egress policy of c/api denies it: it is isolated by cnp/c/paths, and no rule allows the connection. " +
+				"Cause: somebody changed policy c/paths (revision 9)." + see + "-n a --from c/api --to a/web-0 --port 81/tcp",
+			"Dropped packets to b/db on 5432/tcp, 5433/tcp since TIME. " + closed + "b/db" + isolated +
+				"Cause: somebody changed policy b/closed (revision 6)." + see + "-n a --from a/web-0 --to b/db --port 5432/tcp",
+			"Dropped packets to world (198.51.100.7) on 443/tcp. " +
+				"This is not caused by a policy. The packets were dropped for this reason: conntrack full." +
 				see + "-n a --from a/web-0 --to 198.51.100.7 --port 443/tcp",
 		},
 		"b/db-" + marker: {
-			"Dropped packets from a/web on 5432/tcp, 5433/tcp. No ingress rule of cnp/b/closed allows it. " +
-				"Cause: policy-set policy/cnp/b/closed at TIME by kubernetes/user:zqzqz (revision 6)." + see + "-n b --from a/web --to b/db-zqzqz --port 5432/tcp",
+			"Dropped packets from a/web on 5432/tcp, 5433/tcp since TIME. " + closed + "b/db-zqzqz" + isolated +
+				"Cause: kubernetes/user:zqzqz (authenticated) added policy b/closed (revision 6)." +
+				see + "-n b --from a/web --to b/db-zqzqz --port 5432/tcp",
 		},
 	}
 	for pod, texts := range want {
@@ -197,7 +201,7 @@ func TestBothEndsLearnWhatTheirNamespaceMaySee(t *testing.T) {
 			t.Errorf("%s: (-want +got)\n%s", pod, diff)
 		}
 	}
-	if text := fmt.Sprint(got["c/api-"+marker]); !strings.Contains(text, `Denied HTTP requests to a/web on 80/tcp. Example: "GET web/zqzqz".`) {
+	if text := fmt.Sprint(got["c/api-"+marker]); !strings.Contains(text, `Denied HTTP requests to a/web on 80/tcp since TIME. Example: "GET web/zqzqz".`) {
 		t.Errorf("the client reads %s", text)
 	}
 	if text := fmt.Sprint(got["a/web-0"]); strings.Contains(text, marker) {
@@ -233,7 +237,7 @@ func TestAScanHidesNoOtherDrop(t *testing.T) {
 	if len(k.warnings) > maxEvents || k.calls > sampleCalls+maxQuestions {
 		t.Errorf("%d events and %d calls of the API", len(k.warnings), k.calls)
 	}
-	for pod, want := range map[string]string{"a/web": "to a/db on 5432/tcp", "a/db": "from scan/nmap on", "a/front": "from world", "scan/web": "by kubernetes/user:bob"} {
+	for pod, want := range map[string]string{"a/web": "to a/db on 5432/tcp", "a/db": "from scan/nmap on", "a/front": "from world", "scan/web": "Cause: kubernetes/user:bob"} {
 		if text := fmt.Sprint(got[pod]); !strings.Contains(text, want) {
 			t.Errorf("%s reads %s, want %q", pod, text, want)
 		}

@@ -38,7 +38,8 @@ type Round struct {
 	TunnelLost   bool // a native node also pings through the tunnel, and that got no answer
 }
 
-func (r Round) fault() Fault {
+// Fault says what is wrong if all rounds are like this one.
+func (r Round) Fault() Fault {
 	switch {
 	case r.Large && r.TunnelLost:
 		return NoTunnel
@@ -63,17 +64,17 @@ type Peer struct {
 
 // Note adds the result of a round.
 func (p *Peer) Note(r Round, now time.Time) {
-	if r.fault() == None {
+	if r.Fault() == None {
 		*p = Peer{answered: true}
 		return
 	}
 	if p.lost++; p.lost == 1 {
 		p.first, p.agreed = now, Silent
 	}
-	if r.fault() == p.newest {
+	if r.Fault() == p.newest {
 		p.agreed = p.newest
 	}
-	p.newest, p.last, p.answered = r.fault(), now, p.answered || r.Small
+	p.newest, p.last, p.answered = r.Fault(), now, p.answered || r.Small
 }
 
 // Suspect reports whether the last round was lost.

@@ -10,6 +10,7 @@
 package varvev1
 
 import (
+	findingpb "github.com/varve-net/varve/api/findingpb"
 	eventpb "github.com/varve-net/varve/log/eventpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -1102,7 +1103,8 @@ type AuditReplayGroup struct {
 	MapFrom string `protobuf:"bytes,12,opt,name=map_from,json=mapFrom,proto3" json:"map_from,omitempty"`
 	MapTo   string `protobuf:"bytes,13,opt,name=map_to,json=mapTo,proto3" json:"map_to,omitempty"`
 	// What the record lacks, if the flows are undecided: "HTTP requests", "query string", "header x-team".
-	Missing       []string `protobuf:"bytes,14,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing       []string      `protobuf:"bytes,14,rep,name=missing,proto3" json:"missing,omitempty"`
+	Named         *ReplayReason `protobuf:"bytes,15,opt,name=named,proto3" json:"named,omitempty"` // not set by an agent of release 2a528011 or earlier
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1235,6 +1237,66 @@ func (x *AuditReplayGroup) GetMissing() []string {
 	return nil
 }
 
+func (x *AuditReplayGroup) GetNamed() *ReplayReason {
+	if x != nil {
+		return x.Named
+	}
+	return nil
+}
+
+// ReplayReason has the objects that AuditReplayGroup.because names.
+type ReplayReason struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Rules         []string               `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"` // rules and policies
+	Service       string                 `protobuf:"bytes,2,opt,name=service,proto3" json:"service,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplayReason) Reset() {
+	*x = ReplayReason{}
+	mi := &file_api_varve_v1_audit_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplayReason) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplayReason) ProtoMessage() {}
+
+func (x *ReplayReason) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_audit_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplayReason.ProtoReflect.Descriptor instead.
+func (*ReplayReason) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ReplayReason) GetRules() []string {
+	if x != nil {
+		return x.Rules
+	}
+	return nil
+}
+
+func (x *ReplayReason) GetService() string {
+	if x != nil {
+		return x.Service
+	}
+	return ""
+}
+
 type AuditVerifyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Since string                 `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // a moment; empty: the oldest that was recorded
@@ -1248,7 +1310,7 @@ type AuditVerifyRequest struct {
 
 func (x *AuditVerifyRequest) Reset() {
 	*x = AuditVerifyRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[12]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1322,7 @@ func (x *AuditVerifyRequest) String() string {
 func (*AuditVerifyRequest) ProtoMessage() {}
 
 func (x *AuditVerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[12]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1335,7 @@ func (x *AuditVerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditVerifyRequest.ProtoReflect.Descriptor instead.
 func (*AuditVerifyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AuditVerifyRequest) GetSince() string {
@@ -1314,7 +1376,7 @@ type AuditVerifyResponse struct {
 
 func (x *AuditVerifyResponse) Reset() {
 	*x = AuditVerifyResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[13]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1326,7 +1388,7 @@ func (x *AuditVerifyResponse) String() string {
 func (*AuditVerifyResponse) ProtoMessage() {}
 
 func (x *AuditVerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[13]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1339,7 +1401,7 @@ func (x *AuditVerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditVerifyResponse.ProtoReflect.Descriptor instead.
 func (*AuditVerifyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AuditVerifyResponse) GetNode() string {
@@ -1405,7 +1467,7 @@ type AuditMismatch struct {
 
 func (x *AuditMismatch) Reset() {
 	*x = AuditMismatch{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[14]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1417,7 +1479,7 @@ func (x *AuditMismatch) String() string {
 func (*AuditMismatch) ProtoMessage() {}
 
 func (x *AuditMismatch) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[14]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1430,7 +1492,7 @@ func (x *AuditMismatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditMismatch.ProtoReflect.Descriptor instead.
 func (*AuditMismatch) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *AuditMismatch) GetRevision() uint64 {
@@ -1481,7 +1543,7 @@ type AuditAtRequest struct {
 
 func (x *AuditAtRequest) Reset() {
 	*x = AuditAtRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[15]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1555,7 @@ func (x *AuditAtRequest) String() string {
 func (*AuditAtRequest) ProtoMessage() {}
 
 func (x *AuditAtRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[15]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1568,7 @@ func (x *AuditAtRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditAtRequest.ProtoReflect.Descriptor instead.
 func (*AuditAtRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *AuditAtRequest) GetAt() string {
@@ -1559,7 +1621,7 @@ type AuditAtResponse struct {
 
 func (x *AuditAtResponse) Reset() {
 	*x = AuditAtResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[16]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1571,7 +1633,7 @@ func (x *AuditAtResponse) String() string {
 func (*AuditAtResponse) ProtoMessage() {}
 
 func (x *AuditAtResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[16]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1584,7 +1646,7 @@ func (x *AuditAtResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditAtResponse.ProtoReflect.Descriptor instead.
 func (*AuditAtResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *AuditAtResponse) GetAt() *Moment {
@@ -1723,7 +1785,7 @@ type AuditStateTable struct {
 
 func (x *AuditStateTable) Reset() {
 	*x = AuditStateTable{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1797,7 @@ func (x *AuditStateTable) String() string {
 func (*AuditStateTable) ProtoMessage() {}
 
 func (x *AuditStateTable) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[17]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1810,7 @@ func (x *AuditStateTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditStateTable.ProtoReflect.Descriptor instead.
 func (*AuditStateTable) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AuditStateTable) GetName() string {
@@ -1806,7 +1868,7 @@ type AuditStateRow struct {
 
 func (x *AuditStateRow) Reset() {
 	*x = AuditStateRow{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +1880,7 @@ func (x *AuditStateRow) String() string {
 func (*AuditStateRow) ProtoMessage() {}
 
 func (x *AuditStateRow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[18]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +1893,7 @@ func (x *AuditStateRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditStateRow.ProtoReflect.Descriptor instead.
 func (*AuditStateRow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AuditStateRow) GetName() string {
@@ -1883,7 +1945,7 @@ type LearnedName struct {
 
 func (x *LearnedName) Reset() {
 	*x = LearnedName{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +1957,7 @@ func (x *LearnedName) String() string {
 func (*LearnedName) ProtoMessage() {}
 
 func (x *LearnedName) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[19]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +1970,7 @@ func (x *LearnedName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LearnedName.ProtoReflect.Descriptor instead.
 func (*LearnedName) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LearnedName) GetEndpoint() string {
@@ -1956,7 +2018,7 @@ type AuditCount struct {
 
 func (x *AuditCount) Reset() {
 	*x = AuditCount{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1968,7 +2030,7 @@ func (x *AuditCount) String() string {
 func (*AuditCount) ProtoMessage() {}
 
 func (x *AuditCount) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[20]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1981,7 +2043,7 @@ func (x *AuditCount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditCount.ProtoReflect.Descriptor instead.
 func (*AuditCount) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AuditCount) GetWhat() string {
@@ -2011,7 +2073,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2023,7 +2085,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[21]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2036,7 +2098,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WhyRequest) GetFrom() string {
@@ -2108,15 +2170,18 @@ type WhyResponse struct {
 	// What the connection would need undone; set if it is denied. Then flip.event is the first of its causes, unless the
 	// connection has never worked. It is also set if evidence.failing is, and a change has caused that. Then it has nothing
 	// to do with flip.
-	Diagnosis     *AuditDiagnosis `protobuf:"bytes,20,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
-	Evidence      *AuditEvidence  `protobuf:"bytes,21,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	Diagnosis *AuditDiagnosis `protobuf:"bytes,20,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
+	Evidence  *AuditEvidence  `protobuf:"bytes,21,opt,name=evidence,proto3" json:"evidence,omitempty"`
+	// All that varve has found, the most important first. The fields explanation, caveat, diagnosis.text and evidence.text
+	// have the sentences of some. An agent of release 2a528011 or earlier sends none.
+	Findings      []*findingpb.Finding `protobuf:"bytes,22,rep,name=findings,proto3" json:"findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2193,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[22]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2206,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WhyResponse) GetRevision() uint64 {
@@ -2291,6 +2356,13 @@ func (x *WhyResponse) GetEvidence() *AuditEvidence {
 	return nil
 }
 
+func (x *WhyResponse) GetFindings() []*findingpb.Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
 // AuditEvidence is what the flow records have of the connections in a question. It never changes the outcome.
 type AuditEvidence struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2298,7 +2370,8 @@ type AuditEvidence struct {
 	// "none": none is recorded. "answered": the server has answered. "dropped": varve has dropped their packets.
 	// "refused": nothing listens on the port. "stranger": a backend of another workload fails.
 	// "unreachable": packets are lost between two nodes. "unanswered": no reply has come.
-	// "dns": the client's look-up of the name fails. "old-address": it dials an address that the service has lost.
+	// "dns": the client's look-up of the name fails. "old-address": it dials an address that the server has lost.
+	// "mtu": only small packets pass between two nodes.
 	Finding        string          `protobuf:"bytes,1,opt,name=finding,proto3" json:"finding,omitempty"`
 	Text           string          `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`                                  // the evidence in sentences
 	Failing        bool            `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"`                           // no rule denies the connection, but it fails
@@ -2309,15 +2382,16 @@ type AuditEvidence struct {
 	WorkedUnixNs   int64           `protobuf:"varint,8,opt,name=worked_unix_ns,json=workedUnixNs,proto3" json:"worked_unix_ns,omitempty"` // when the last answered connection was opened; 0: none is recorded
 	WorkedRevision uint64          `protobuf:"varint,9,opt,name=worked_revision,json=workedRevision,proto3" json:"worked_revision,omitempty"`
 	// Changes since then that may be behind a failure. Unlike causes, they could not be tried.
-	Changes       []*AuditEvent `protobuf:"bytes,10,rep,name=changes,proto3" json:"changes,omitempty"`
-	Incomplete    []string      `protobuf:"bytes,11,rep,name=incomplete,proto3" json:"incomplete,omitempty"` // a sentence for each node whose record lacks a part of the period
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Changes            []*AuditEvent `protobuf:"bytes,10,rep,name=changes,proto3" json:"changes,omitempty"`
+	Incomplete         []string      `protobuf:"bytes,11,rep,name=incomplete,proto3" json:"incomplete,omitempty"`                                                // a sentence for each node whose record lacks a part of the period
+	FailingSinceUnixNs int64         `protobuf:"varint,12,opt,name=failing_since_unix_ns,json=failingSinceUnixNs,proto3" json:"failing_since_unix_ns,omitempty"` // the first failure after the last success, as far as the record has it; 0: not known
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *AuditEvidence) Reset() {
 	*x = AuditEvidence{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2403,7 @@ func (x *AuditEvidence) String() string {
 func (*AuditEvidence) ProtoMessage() {}
 
 func (x *AuditEvidence) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[23]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2416,7 @@ func (x *AuditEvidence) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvidence.ProtoReflect.Descriptor instead.
 func (*AuditEvidence) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AuditEvidence) GetFinding() string {
@@ -2422,6 +2496,13 @@ func (x *AuditEvidence) GetIncomplete() []string {
 	return nil
 }
 
+func (x *AuditEvidence) GetFailingSinceUnixNs() int64 {
+	if x != nil {
+		return x.FailingSinceUnixNs
+	}
+	return 0
+}
+
 // AuditBackend has the connections to one server.
 type AuditBackend struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2441,7 +2522,7 @@ type AuditBackend struct {
 
 func (x *AuditBackend) Reset() {
 	*x = AuditBackend{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2453,7 +2534,7 @@ func (x *AuditBackend) String() string {
 func (*AuditBackend) ProtoMessage() {}
 
 func (x *AuditBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[24]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2466,7 +2547,7 @@ func (x *AuditBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditBackend.ProtoReflect.Descriptor instead.
 func (*AuditBackend) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AuditBackend) GetName() string {
@@ -2550,13 +2631,14 @@ type AuditEffect struct {
 	Examples      []string               `protobuf:"bytes,5,rep,name=examples,proto3" json:"examples,omitempty"`                                 // "opens shop/cron -> shop/db on 5432/tcp"
 	Text          string                 `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
 	OtherServers  uint32                 `protobuf:"varint,7,opt,name=other_servers,json=otherServers,proto3" json:"other_servers,omitempty"` // connections to a service that get other backends, or another target port
+	Changes       []*findingpb.Finding   `protobuf:"bytes,8,rep,name=changes,proto3" json:"changes,omitempty"`                                // the examples, with fields
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AuditEffect) Reset() {
 	*x = AuditEffect{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2568,7 +2650,7 @@ func (x *AuditEffect) String() string {
 func (*AuditEffect) ProtoMessage() {}
 
 func (x *AuditEffect) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[25]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2581,7 +2663,7 @@ func (x *AuditEffect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEffect.ProtoReflect.Descriptor instead.
 func (*AuditEffect) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{25}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AuditEffect) GetOpens() uint32 {
@@ -2633,19 +2715,27 @@ func (x *AuditEffect) GetOtherServers() uint32 {
 	return 0
 }
 
+func (x *AuditEffect) GetChanges() []*findingpb.Finding {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
 // AuditAllow has the narrowest policies that allow a denied connection. They have been tried in a copy of the state.
 type AuditAllow struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Manifest      string                 `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"`
 	Command       string                 `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"` // applies the manifest
 	Effect        *AuditEffect           `protobuf:"bytes,3,opt,name=effect,proto3" json:"effect,omitempty"`
+	Kind          string                 `protobuf:"bytes,4,opt,name=kind,proto3" json:"kind,omitempty"` // of the policies: "NetworkPolicy", or "CiliumNetworkPolicy" if that is not enough
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AuditAllow) Reset() {
 	*x = AuditAllow{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2657,7 +2747,7 @@ func (x *AuditAllow) String() string {
 func (*AuditAllow) ProtoMessage() {}
 
 func (x *AuditAllow) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[26]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2670,7 +2760,7 @@ func (x *AuditAllow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditAllow.ProtoReflect.Descriptor instead.
 func (*AuditAllow) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{26}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *AuditAllow) GetManifest() string {
@@ -2694,6 +2784,13 @@ func (x *AuditAllow) GetEffect() *AuditEffect {
 	return nil
 }
 
+func (x *AuditAllow) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
 type ConnectionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The client. With a pod, all pods of its workload count. Without a pod and without addresses, all other clients do.
@@ -2707,13 +2804,14 @@ type ConnectionsRequest struct {
 	Patient       bool     `protobuf:"varint,7,opt,name=patient,proto3" json:"patient,omitempty"`                         // wait about a second for the reply to a new connection to one of servers
 	AllClients    bool     `protobuf:"varint,8,opt,name=all_clients,json=allClients,proto3" json:"all_clients,omitempty"` // all clients count, but no other servers
 	DnsName       string   `protobuf:"bytes,9,opt,name=dns_name,json=dnsName,proto3" json:"dns_name,omitempty"`           // for lookup_unix_ns; with a dot at its end
+	Probe         []string `protobuf:"bytes,10,rep,name=probe,proto3" json:"probe,omitempty"`                             // nodes that this one probes now
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConnectionsRequest) Reset() {
 	*x = ConnectionsRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2725,7 +2823,7 @@ func (x *ConnectionsRequest) String() string {
 func (*ConnectionsRequest) ProtoMessage() {}
 
 func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[27]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2738,7 +2836,7 @@ func (x *ConnectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsRequest.ProtoReflect.Descriptor instead.
 func (*ConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{27}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ConnectionsRequest) GetPod() string {
@@ -2804,6 +2902,76 @@ func (x *ConnectionsRequest) GetDnsName() string {
 	return ""
 }
 
+func (x *ConnectionsRequest) GetProbe() []string {
+	if x != nil {
+		return x.Probe
+	}
+	return nil
+}
+
+// PathFault says that the probes of another node are lost.
+type PathFault struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// "silent": nothing answers. "blocked": the machine answers, but not on the path of containers.
+	// "too-large": small packets pass, and those of the size mtu do not.
+	Fault         string `protobuf:"bytes,2,opt,name=fault,proto3" json:"fault,omitempty"`
+	Mtu           uint32 `protobuf:"varint,3,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PathFault) Reset() {
+	*x = PathFault{}
+	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PathFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PathFault) ProtoMessage() {}
+
+func (x *PathFault) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PathFault.ProtoReflect.Descriptor instead.
+func (*PathFault) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *PathFault) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *PathFault) GetFault() string {
+	if x != nil {
+		return x.Fault
+	}
+	return ""
+}
+
+func (x *PathFault) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
+}
+
 type ConnectionsResponse struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Groups             []*ConnectionGroup     `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
@@ -2812,15 +2980,16 @@ type ConnectionsResponse struct {
 	Truncated          bool                   `protobuf:"varint,4,opt,name=truncated,proto3" json:"truncated,omitempty"` // it lacks some other servers
 	Unreached          []string               `protobuf:"bytes,5,rep,name=unreached,proto3" json:"unreached,omitempty"`  // the nodes that answer none of this node's probes now
 	// The client's last DNS query for the name that the proxy has passed on, and the code of its response.
-	LookupUnixNs  int64  `protobuf:"varint,6,opt,name=lookup_unix_ns,json=lookupUnixNs,proto3" json:"lookup_unix_ns,omitempty"`
-	Rcode         uint32 `protobuf:"varint,7,opt,name=rcode,proto3" json:"rcode,omitempty"`
+	LookupUnixNs  int64        `protobuf:"varint,6,opt,name=lookup_unix_ns,json=lookupUnixNs,proto3" json:"lookup_unix_ns,omitempty"`
+	Rcode         uint32       `protobuf:"varint,7,opt,name=rcode,proto3" json:"rcode,omitempty"`
+	Faults        []*PathFault `protobuf:"bytes,8,rep,name=faults,proto3" json:"faults,omitempty"` // of the nodes in probe
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConnectionsResponse) Reset() {
 	*x = ConnectionsResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2832,7 +3001,7 @@ func (x *ConnectionsResponse) String() string {
 func (*ConnectionsResponse) ProtoMessage() {}
 
 func (x *ConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[28]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2845,7 +3014,7 @@ func (x *ConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*ConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{28}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ConnectionsResponse) GetGroups() []*ConnectionGroup {
@@ -2897,29 +3066,38 @@ func (x *ConnectionsResponse) GetRcode() uint32 {
 	return 0
 }
 
+func (x *ConnectionsResponse) GetFaults() []*PathFault {
+	if x != nil {
+		return x.Faults
+	}
+	return nil
+}
+
 // ConnectionGroup has the connections from a client to one port of one server.
 type ConnectionGroup struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Own           bool                   `protobuf:"varint,1,opt,name=own,proto3" json:"own,omitempty"`                           // from the pod itself, and not from others of its workload
-	AtServer      bool                   `protobuf:"varint,2,opt,name=at_server,json=atServer,proto3" json:"at_server,omitempty"` // the client is an endpoint of another node
-	Protocol      uint32                 `protobuf:"varint,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	Server        string                 `protobuf:"bytes,4,opt,name=server,proto3" json:"server,omitempty"`    // address and port
-	Pod           string                 `protobuf:"bytes,5,opt,name=pod,proto3" json:"pod,omitempty"`          // at the address
-	Several       bool                   `protobuf:"varint,6,opt,name=several,proto3" json:"several,omitempty"` // a summary has joined other pods of that workload
-	DnsNames      []string               `protobuf:"bytes,7,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`
-	Opened        uint64                 `protobuf:"varint,8,opt,name=opened,proto3" json:"opened,omitempty"`
-	Answered      *ConnectionTally       `protobuf:"bytes,9,opt,name=answered,proto3" json:"answered,omitempty"`
-	Refused       *ConnectionTally       `protobuf:"bytes,10,opt,name=refused,proto3" json:"refused,omitempty"`
-	Unanswered    *ConnectionTally       `protobuf:"bytes,11,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
-	Dropped       *ConnectionTally       `protobuf:"bytes,12,opt,name=dropped,proto3" json:"dropped,omitempty"`
-	DropReason    uint32                 `protobuf:"varint,13,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"` // of the last drop
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	Own                   bool                   `protobuf:"varint,1,opt,name=own,proto3" json:"own,omitempty"`                           // from the pod itself, and not from others of its workload
+	AtServer              bool                   `protobuf:"varint,2,opt,name=at_server,json=atServer,proto3" json:"at_server,omitempty"` // the client is an endpoint of another node
+	Protocol              uint32                 `protobuf:"varint,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
+	Server                string                 `protobuf:"bytes,4,opt,name=server,proto3" json:"server,omitempty"`    // address and port
+	Pod                   string                 `protobuf:"bytes,5,opt,name=pod,proto3" json:"pod,omitempty"`          // at the address
+	Several               bool                   `protobuf:"varint,6,opt,name=several,proto3" json:"several,omitempty"` // a summary has joined other pods of that workload
+	DnsNames              []string               `protobuf:"bytes,7,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`
+	Opened                uint64                 `protobuf:"varint,8,opt,name=opened,proto3" json:"opened,omitempty"`
+	Answered              *ConnectionTally       `protobuf:"bytes,9,opt,name=answered,proto3" json:"answered,omitempty"`
+	Refused               *ConnectionTally       `protobuf:"bytes,10,opt,name=refused,proto3" json:"refused,omitempty"`
+	Unanswered            *ConnectionTally       `protobuf:"bytes,11,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
+	Dropped               *ConnectionTally       `protobuf:"bytes,12,opt,name=dropped,proto3" json:"dropped,omitempty"`
+	DropReason            uint32                 `protobuf:"varint,13,opt,name=drop_reason,json=dropReason,proto3" json:"drop_reason,omitempty"`                                        // of the last drop
+	FailingSinceUnixNs    int64                  `protobuf:"varint,14,opt,name=failing_since_unix_ns,json=failingSinceUnixNs,proto3" json:"failing_since_unix_ns,omitempty"`            // the first failure after the last answer; 0: none
+	NoFailureBeforeUnixNs int64                  `protobuf:"varint,15,opt,name=no_failure_before_unix_ns,json=noFailureBeforeUnixNs,proto3" json:"no_failure_before_unix_ns,omitempty"` // 0: there is no failure, or its time is not known
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
 }
 
 func (x *ConnectionGroup) Reset() {
 	*x = ConnectionGroup{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2931,7 +3109,7 @@ func (x *ConnectionGroup) String() string {
 func (*ConnectionGroup) ProtoMessage() {}
 
 func (x *ConnectionGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[29]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2944,7 +3122,7 @@ func (x *ConnectionGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionGroup.ProtoReflect.Descriptor instead.
 func (*ConnectionGroup) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{29}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ConnectionGroup) GetOwn() bool {
@@ -3038,6 +3216,20 @@ func (x *ConnectionGroup) GetDropReason() uint32 {
 	return 0
 }
 
+func (x *ConnectionGroup) GetFailingSinceUnixNs() int64 {
+	if x != nil {
+		return x.FailingSinceUnixNs
+	}
+	return 0
+}
+
+func (x *ConnectionGroup) GetNoFailureBeforeUnixNs() int64 {
+	if x != nil {
+		return x.NoFailureBeforeUnixNs
+	}
+	return 0
+}
+
 type ConnectionTally struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Count         uint64                 `protobuf:"varint,1,opt,name=count,proto3" json:"count,omitempty"`
@@ -3049,7 +3241,7 @@ type ConnectionTally struct {
 
 func (x *ConnectionTally) Reset() {
 	*x = ConnectionTally{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3253,7 @@ func (x *ConnectionTally) String() string {
 func (*ConnectionTally) ProtoMessage() {}
 
 func (x *ConnectionTally) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[30]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3266,7 @@ func (x *ConnectionTally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionTally.ProtoReflect.Descriptor instead.
 func (*ConnectionTally) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{30}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ConnectionTally) GetCount() uint64 {
@@ -3126,7 +3318,7 @@ type AuditDiagnosis struct {
 
 func (x *AuditDiagnosis) Reset() {
 	*x = AuditDiagnosis{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3330,7 @@ func (x *AuditDiagnosis) String() string {
 func (*AuditDiagnosis) ProtoMessage() {}
 
 func (x *AuditDiagnosis) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[31]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3343,7 @@ func (x *AuditDiagnosis) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditDiagnosis.ProtoReflect.Descriptor instead.
 func (*AuditDiagnosis) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{31}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AuditDiagnosis) GetFinding() string {
@@ -3222,7 +3414,7 @@ type KnownCluster struct {
 
 func (x *KnownCluster) Reset() {
 	*x = KnownCluster{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3234,7 +3426,7 @@ func (x *KnownCluster) String() string {
 func (*KnownCluster) ProtoMessage() {}
 
 func (x *KnownCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[32]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3247,7 +3439,7 @@ func (x *KnownCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KnownCluster.ProtoReflect.Descriptor instead.
 func (*KnownCluster) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{32}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *KnownCluster) GetName() string {
@@ -3285,7 +3477,7 @@ type ClusterWhy struct {
 
 func (x *ClusterWhy) Reset() {
 	*x = ClusterWhy{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3489,7 @@ func (x *ClusterWhy) String() string {
 func (*ClusterWhy) ProtoMessage() {}
 
 func (x *ClusterWhy) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[33]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3502,7 @@ func (x *ClusterWhy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterWhy.ProtoReflect.Descriptor instead.
 func (*ClusterWhy) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{33}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ClusterWhy) GetCluster() *KnownCluster {
@@ -3356,7 +3548,7 @@ type AuditParty struct {
 
 func (x *AuditParty) Reset() {
 	*x = AuditParty{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[34]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3368,7 +3560,7 @@ func (x *AuditParty) String() string {
 func (*AuditParty) ProtoMessage() {}
 
 func (x *AuditParty) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[34]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3381,7 +3573,7 @@ func (x *AuditParty) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditParty.ProtoReflect.Descriptor instead.
 func (*AuditParty) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{34}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AuditParty) GetName() string {
@@ -3448,7 +3640,7 @@ type AuditSide struct {
 
 func (x *AuditSide) Reset() {
 	*x = AuditSide{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[35]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3460,7 +3652,7 @@ func (x *AuditSide) String() string {
 func (*AuditSide) ProtoMessage() {}
 
 func (x *AuditSide) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[35]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3473,7 +3665,7 @@ func (x *AuditSide) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditSide.ProtoReflect.Descriptor instead.
 func (*AuditSide) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{35}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *AuditSide) GetDirection() string {
@@ -3588,13 +3780,14 @@ type AuditEvent struct {
 	Diff string `protobuf:"bytes,13,opt,name=diff,proto3" json:"diff,omitempty"`
 	// Set if a recorder has found the change late. It has happened between this time and time_unix_ns.
 	EarliestUnixNs *int64 `protobuf:"varint,14,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3,oneof" json:"earliest_unix_ns,omitempty"`
+	Act            string `protobuf:"bytes,15,opt,name=act,proto3" json:"act,omitempty"` // what its author has done, in a few words: "changed policy shop/db"
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *AuditEvent) Reset() {
 	*x = AuditEvent{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[36]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3606,7 +3799,7 @@ func (x *AuditEvent) String() string {
 func (*AuditEvent) ProtoMessage() {}
 
 func (x *AuditEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[36]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3619,7 +3812,7 @@ func (x *AuditEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEvent.ProtoReflect.Descriptor instead.
 func (*AuditEvent) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{36}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AuditEvent) GetRevision() uint64 {
@@ -3720,6 +3913,13 @@ func (x *AuditEvent) GetEarliestUnixNs() int64 {
 	return 0
 }
 
+func (x *AuditEvent) GetAct() string {
+	if x != nil {
+		return x.Act
+	}
+	return ""
+}
+
 type AuditFlip struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // revision of the event, or the one in force when addresses expired
@@ -3747,7 +3947,7 @@ type AuditFlip struct {
 
 func (x *AuditFlip) Reset() {
 	*x = AuditFlip{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[37]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3759,7 +3959,7 @@ func (x *AuditFlip) String() string {
 func (*AuditFlip) ProtoMessage() {}
 
 func (x *AuditFlip) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[37]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +3972,7 @@ func (x *AuditFlip) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditFlip.ProtoReflect.Descriptor instead.
 func (*AuditFlip) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{37}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *AuditFlip) GetRevision() uint64 {
@@ -3868,7 +4068,7 @@ type BisectRequest struct {
 
 func (x *BisectRequest) Reset() {
 	*x = BisectRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[38]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +4080,7 @@ func (x *BisectRequest) String() string {
 func (*BisectRequest) ProtoMessage() {}
 
 func (x *BisectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[38]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +4093,7 @@ func (x *BisectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BisectRequest.ProtoReflect.Descriptor instead.
 func (*BisectRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{38}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *BisectRequest) GetFrom() string {
@@ -3959,7 +4159,7 @@ type BisectResponse struct {
 
 func (x *BisectResponse) Reset() {
 	*x = BisectResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[39]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4171,7 @@ func (x *BisectResponse) String() string {
 func (*BisectResponse) ProtoMessage() {}
 
 func (x *BisectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[39]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4184,7 @@ func (x *BisectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BisectResponse.ProtoReflect.Descriptor instead.
 func (*BisectResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{39}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *BisectResponse) GetFlips() []*AuditFlip {
@@ -4038,7 +4238,7 @@ type CorrectionsRequest struct {
 
 func (x *CorrectionsRequest) Reset() {
 	*x = CorrectionsRequest{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[40]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4050,7 +4250,7 @@ func (x *CorrectionsRequest) String() string {
 func (*CorrectionsRequest) ProtoMessage() {}
 
 func (x *CorrectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[40]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4063,7 +4263,7 @@ func (x *CorrectionsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsRequest.ProtoReflect.Descriptor instead.
 func (*CorrectionsRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{40}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CorrectionsRequest) GetAt() string {
@@ -4084,7 +4284,7 @@ type CorrectionsResponse struct {
 
 func (x *CorrectionsResponse) Reset() {
 	*x = CorrectionsResponse{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[41]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4096,7 +4296,7 @@ func (x *CorrectionsResponse) String() string {
 func (*CorrectionsResponse) ProtoMessage() {}
 
 func (x *CorrectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[41]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4109,7 +4309,7 @@ func (x *CorrectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CorrectionsResponse.ProtoReflect.Descriptor instead.
 func (*CorrectionsResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{41}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CorrectionsResponse) GetCorrections() []*Correction {
@@ -4145,7 +4345,7 @@ type Correction struct {
 
 func (x *Correction) Reset() {
 	*x = Correction{}
-	mi := &file_api_varve_v1_audit_proto_msgTypes[42]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4157,7 +4357,7 @@ func (x *Correction) String() string {
 func (*Correction) ProtoMessage() {}
 
 func (x *Correction) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_audit_proto_msgTypes[42]
+	mi := &file_api_varve_v1_audit_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4170,7 +4370,7 @@ func (x *Correction) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Correction.ProtoReflect.Descriptor instead.
 func (*Correction) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{42}
+	return file_api_varve_v1_audit_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Correction) GetName() string {
@@ -4198,7 +4398,7 @@ var File_api_varve_v1_audit_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x18api/varve/v1/audit.proto\x12\bvarve.v1\x1a\x18api/varve/v1/agent.proto\x1a\x1bapi/varve/v1/endpoint.proto\x1a\x17api/varve/v1/flow.proto\x1a\x17api/varve/v1/fqdn.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"\xa0\x01\n" +
+	"\x18api/varve/v1/audit.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/agent.proto\x1a\x1bapi/varve/v1/endpoint.proto\x1a\x17api/varve/v1/flow.proto\x1a\x17api/varve/v1/fqdn.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"\xa0\x01\n" +
 	"\x10AuditDiffRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -4290,7 +4490,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\bcoverage\x18\r \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12E\n" +
 	"\x10undecided_groups\x18\x0e \x03(\v2\x1a.varve.v1.AuditReplayGroupR\x0fundecidedGroups\x12'\n" +
 	"\x0fundecided_flows\x18\x0f \x01(\x04R\x0eundecidedFlows\x12)\n" +
-	"\x10undecided_events\x18\x10 \x01(\x04R\x0fundecidedEvents\"\xe0\x02\n" +
+	"\x10undecided_events\x18\x10 \x01(\x04R\x0fundecidedEvents\"\x8e\x03\n" +
 	"\x10AuditReplayGroup\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -4307,7 +4507,11 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\asamples\x18\v \x03(\tR\asamples\x12\x19\n" +
 	"\bmap_from\x18\f \x01(\tR\amapFrom\x12\x15\n" +
 	"\x06map_to\x18\r \x01(\tR\x05mapTo\x12\x18\n" +
-	"\amissing\x18\x0e \x03(\tR\amissing\"^\n" +
+	"\amissing\x18\x0e \x03(\tR\amissing\x12,\n" +
+	"\x05named\x18\x0f \x01(\v2\x16.varve.v1.ReplayReasonR\x05named\">\n" +
+	"\fReplayReason\x12\x14\n" +
+	"\x05rules\x18\x01 \x03(\tR\x05rules\x12\x18\n" +
+	"\aservice\x18\x02 \x01(\tR\aservice\"^\n" +
 	"\x12AuditVerifyRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x1c\n" +
@@ -4386,7 +4590,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\tR\x04port\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x123\n" +
-	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xb8\x06\n" +
+	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xef\x06\n" +
 	"\vWhyResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12 \n" +
 	"\ftime_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -4410,7 +4614,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\aservice\x18\x12 \x01(\v2\x18.varve.v1.VerdictServiceR\aservice\x12)\n" +
 	"\x04name\x18\x13 \x01(\v2\x15.varve.v1.NameVerdictR\x04name\x126\n" +
 	"\tdiagnosis\x18\x14 \x01(\v2\x18.varve.v1.AuditDiagnosisR\tdiagnosis\x123\n" +
-	"\bevidence\x18\x15 \x01(\v2\x17.varve.v1.AuditEvidenceR\bevidence\"\x88\x03\n" +
+	"\bevidence\x18\x15 \x01(\v2\x17.varve.v1.AuditEvidenceR\bevidence\x125\n" +
+	"\bfindings\x18\x16 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\xbb\x03\n" +
 	"\rAuditEvidence\x12\x18\n" +
 	"\afinding\x18\x01 \x01(\tR\afinding\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x18\n" +
@@ -4427,7 +4632,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x03(\v2\x14.varve.v1.AuditEventR\achanges\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\v \x03(\tR\n" +
-	"incomplete\"\x98\x02\n" +
+	"incomplete\x121\n" +
+	"\x15failing_since_unix_ns\x18\f \x01(\x03R\x12failingSinceUnixNs\"\x98\x02\n" +
 	"\fAuditBackend\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
@@ -4441,7 +4647,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x0eworked_unix_ns\x18\b \x01(\x03R\fworkedUnixNs\x12\x18\n" +
 	"\afailing\x18\t \x01(\bR\afailing\x12\x16\n" +
 	"\x06former\x18\n" +
-	" \x01(\bR\x06former\"\xd2\x01\n" +
+	" \x01(\bR\x06former\"\x87\x02\n" +
 	"\vAuditEffect\x12\x14\n" +
 	"\x05opens\x18\x01 \x01(\rR\x05opens\x12\x16\n" +
 	"\x06closes\x18\x02 \x01(\rR\x06closes\x12%\n" +
@@ -4449,12 +4655,14 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\bat_least\x18\x04 \x01(\bR\aatLeast\x12\x1a\n" +
 	"\bexamples\x18\x05 \x03(\tR\bexamples\x12\x12\n" +
 	"\x04text\x18\x06 \x01(\tR\x04text\x12#\n" +
-	"\rother_servers\x18\a \x01(\rR\fotherServers\"q\n" +
+	"\rother_servers\x18\a \x01(\rR\fotherServers\x123\n" +
+	"\achanges\x18\b \x03(\v2\x19.varve.finding.v1.FindingR\achanges\"\x85\x01\n" +
 	"\n" +
 	"AuditAllow\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x18\n" +
 	"\acommand\x18\x02 \x01(\tR\acommand\x12-\n" +
-	"\x06effect\x18\x03 \x01(\v2\x15.varve.v1.AuditEffectR\x06effect\"\x9d\x02\n" +
+	"\x06effect\x18\x03 \x01(\v2\x15.varve.v1.AuditEffectR\x06effect\x12\x12\n" +
+	"\x04kind\x18\x04 \x01(\tR\x04kind\"\xb3\x02\n" +
 	"\x12ConnectionsRequest\x12\x10\n" +
 	"\x03pod\x18\x01 \x01(\tR\x03pod\x12)\n" +
 	"\x10client_addresses\x18\x02 \x03(\tR\x0fclientAddresses\x12\x1a\n" +
@@ -4467,7 +4675,13 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\apatient\x18\a \x01(\bR\apatient\x12\x1f\n" +
 	"\vall_clients\x18\b \x01(\bR\n" +
 	"allClients\x12\x19\n" +
-	"\bdns_name\x18\t \x01(\tR\adnsName\"\x9a\x02\n" +
+	"\bdns_name\x18\t \x01(\tR\adnsName\x12\x14\n" +
+	"\x05probe\x18\n" +
+	" \x03(\tR\x05probe\"G\n" +
+	"\tPathFault\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
+	"\x05fault\x18\x02 \x01(\tR\x05fault\x12\x10\n" +
+	"\x03mtu\x18\x03 \x01(\rR\x03mtu\"\xc7\x02\n" +
 	"\x13ConnectionsResponse\x121\n" +
 	"\x06groups\x18\x01 \x03(\v2\x19.varve.v1.ConnectionGroupR\x06groups\x121\n" +
 	"\x15recorded_from_unix_ns\x18\x02 \x01(\x03R\x12recordedFromUnixNs\x12%\n" +
@@ -4475,7 +4689,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\ttruncated\x18\x04 \x01(\bR\ttruncated\x12\x1c\n" +
 	"\tunreached\x18\x05 \x03(\tR\tunreached\x12$\n" +
 	"\x0elookup_unix_ns\x18\x06 \x01(\x03R\flookupUnixNs\x12\x14\n" +
-	"\x05rcode\x18\a \x01(\rR\x05rcode\"\xd2\x03\n" +
+	"\x05rcode\x18\a \x01(\rR\x05rcode\x12+\n" +
+	"\x06faults\x18\b \x03(\v2\x13.varve.v1.PathFaultR\x06faults\"\xbf\x04\n" +
 	"\x0fConnectionGroup\x12\x10\n" +
 	"\x03own\x18\x01 \x01(\bR\x03own\x12\x1b\n" +
 	"\tat_server\x18\x02 \x01(\bR\batServer\x12\x1a\n" +
@@ -4493,7 +4708,9 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"unanswered\x123\n" +
 	"\adropped\x18\f \x01(\v2\x19.varve.v1.ConnectionTallyR\adropped\x12\x1f\n" +
 	"\vdrop_reason\x18\r \x01(\rR\n" +
-	"dropReason\"e\n" +
+	"dropReason\x121\n" +
+	"\x15failing_since_unix_ns\x18\x0e \x01(\x03R\x12failingSinceUnixNs\x128\n" +
+	"\x19no_failure_before_unix_ns\x18\x0f \x01(\x03R\x15noFailureBeforeUnixNs\"e\n" +
 	"\x0fConnectionTally\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -4542,7 +4759,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	" \x01(\bR\x06byName\x12.\n" +
 	"\x05facts\x18\v \x03(\v2\x18.varve.v1.LearnedAddressR\x05facts\x12\x1a\n" +
 	"\brequests\x18\f \x01(\tR\brequests\x12\x1b\n" +
-	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\x89\x03\n" +
+	"\tpassed_by\x18\r \x03(\tR\bpassedBy\"\x9b\x03\n" +
 	"\n" +
 	"AuditEvent\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x12\n" +
@@ -4561,7 +4778,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\vauthor_kind\x18\f \x01(\tR\n" +
 	"authorKind\x12\x12\n" +
 	"\x04diff\x18\r \x01(\tR\x04diff\x12-\n" +
-	"\x10earliest_unix_ns\x18\x0e \x01(\x03H\x00R\x0eearliestUnixNs\x88\x01\x01B\x13\n" +
+	"\x10earliest_unix_ns\x18\x0e \x01(\x03H\x00R\x0eearliestUnixNs\x88\x01\x01\x12\x10\n" +
+	"\x03act\x18\x0f \x01(\tR\x03actB\x13\n" +
 	"\x11_earliest_unix_ns\"\xfe\x02\n" +
 	"\tAuditFlip\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x16\n" +
@@ -4627,7 +4845,7 @@ func file_api_varve_v1_audit_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_audit_proto_rawDescData
 }
 
-var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*AuditDiffRequest)(nil),    // 0: varve.v1.AuditDiffRequest
 	(*AuditDiffResponse)(nil),   // 1: varve.v1.AuditDiffResponse
@@ -4641,148 +4859,155 @@ var file_api_varve_v1_audit_proto_goTypes = []any{
 	(*ReplayManifest)(nil),      // 9: varve.v1.ReplayManifest
 	(*AuditReplayResponse)(nil), // 10: varve.v1.AuditReplayResponse
 	(*AuditReplayGroup)(nil),    // 11: varve.v1.AuditReplayGroup
-	(*AuditVerifyRequest)(nil),  // 12: varve.v1.AuditVerifyRequest
-	(*AuditVerifyResponse)(nil), // 13: varve.v1.AuditVerifyResponse
-	(*AuditMismatch)(nil),       // 14: varve.v1.AuditMismatch
-	(*AuditAtRequest)(nil),      // 15: varve.v1.AuditAtRequest
-	(*AuditAtResponse)(nil),     // 16: varve.v1.AuditAtResponse
-	(*AuditStateTable)(nil),     // 17: varve.v1.AuditStateTable
-	(*AuditStateRow)(nil),       // 18: varve.v1.AuditStateRow
-	(*LearnedName)(nil),         // 19: varve.v1.LearnedName
-	(*AuditCount)(nil),          // 20: varve.v1.AuditCount
-	(*WhyRequest)(nil),          // 21: varve.v1.WhyRequest
-	(*WhyResponse)(nil),         // 22: varve.v1.WhyResponse
-	(*AuditEvidence)(nil),       // 23: varve.v1.AuditEvidence
-	(*AuditBackend)(nil),        // 24: varve.v1.AuditBackend
-	(*AuditEffect)(nil),         // 25: varve.v1.AuditEffect
-	(*AuditAllow)(nil),          // 26: varve.v1.AuditAllow
-	(*ConnectionsRequest)(nil),  // 27: varve.v1.ConnectionsRequest
-	(*ConnectionsResponse)(nil), // 28: varve.v1.ConnectionsResponse
-	(*ConnectionGroup)(nil),     // 29: varve.v1.ConnectionGroup
-	(*ConnectionTally)(nil),     // 30: varve.v1.ConnectionTally
-	(*AuditDiagnosis)(nil),      // 31: varve.v1.AuditDiagnosis
-	(*KnownCluster)(nil),        // 32: varve.v1.KnownCluster
-	(*ClusterWhy)(nil),          // 33: varve.v1.ClusterWhy
-	(*AuditParty)(nil),          // 34: varve.v1.AuditParty
-	(*AuditSide)(nil),           // 35: varve.v1.AuditSide
-	(*AuditEvent)(nil),          // 36: varve.v1.AuditEvent
-	(*AuditFlip)(nil),           // 37: varve.v1.AuditFlip
-	(*BisectRequest)(nil),       // 38: varve.v1.BisectRequest
-	(*BisectResponse)(nil),      // 39: varve.v1.BisectResponse
-	(*CorrectionsRequest)(nil),  // 40: varve.v1.CorrectionsRequest
-	(*CorrectionsResponse)(nil), // 41: varve.v1.CorrectionsResponse
-	(*Correction)(nil),          // 42: varve.v1.Correction
-	(*Moment)(nil),              // 43: varve.v1.Moment
-	(*eventpb.PolicyRef)(nil),   // 44: varve.event.v1.PolicyRef
-	(*ReaderLimit)(nil),         // 45: varve.v1.ReaderLimit
-	(*FlowGap)(nil),             // 46: varve.v1.FlowGap
-	(*Coverage)(nil),            // 47: varve.v1.Coverage
-	(*Testimony)(nil),           // 48: varve.v1.Testimony
-	(*Namespace)(nil),           // 49: varve.v1.Namespace
-	(*Node)(nil),                // 50: varve.v1.Node
-	(*Identity)(nil),            // 51: varve.v1.Identity
-	(*Endpoint)(nil),            // 52: varve.v1.Endpoint
-	(*Policy)(nil),              // 53: varve.v1.Policy
-	(*TableStatus)(nil),         // 54: varve.v1.TableStatus
-	(*DumpResponse)(nil),        // 55: varve.v1.DumpResponse
-	(*KnownAddress)(nil),        // 56: varve.v1.KnownAddress
-	(*RequestQuestion)(nil),     // 57: varve.v1.RequestQuestion
-	(*VerdictService)(nil),      // 58: varve.v1.VerdictService
-	(*NameVerdict)(nil),         // 59: varve.v1.NameVerdict
-	(*LearnedAddress)(nil),      // 60: varve.v1.LearnedAddress
+	(*ReplayReason)(nil),        // 12: varve.v1.ReplayReason
+	(*AuditVerifyRequest)(nil),  // 13: varve.v1.AuditVerifyRequest
+	(*AuditVerifyResponse)(nil), // 14: varve.v1.AuditVerifyResponse
+	(*AuditMismatch)(nil),       // 15: varve.v1.AuditMismatch
+	(*AuditAtRequest)(nil),      // 16: varve.v1.AuditAtRequest
+	(*AuditAtResponse)(nil),     // 17: varve.v1.AuditAtResponse
+	(*AuditStateTable)(nil),     // 18: varve.v1.AuditStateTable
+	(*AuditStateRow)(nil),       // 19: varve.v1.AuditStateRow
+	(*LearnedName)(nil),         // 20: varve.v1.LearnedName
+	(*AuditCount)(nil),          // 21: varve.v1.AuditCount
+	(*WhyRequest)(nil),          // 22: varve.v1.WhyRequest
+	(*WhyResponse)(nil),         // 23: varve.v1.WhyResponse
+	(*AuditEvidence)(nil),       // 24: varve.v1.AuditEvidence
+	(*AuditBackend)(nil),        // 25: varve.v1.AuditBackend
+	(*AuditEffect)(nil),         // 26: varve.v1.AuditEffect
+	(*AuditAllow)(nil),          // 27: varve.v1.AuditAllow
+	(*ConnectionsRequest)(nil),  // 28: varve.v1.ConnectionsRequest
+	(*PathFault)(nil),           // 29: varve.v1.PathFault
+	(*ConnectionsResponse)(nil), // 30: varve.v1.ConnectionsResponse
+	(*ConnectionGroup)(nil),     // 31: varve.v1.ConnectionGroup
+	(*ConnectionTally)(nil),     // 32: varve.v1.ConnectionTally
+	(*AuditDiagnosis)(nil),      // 33: varve.v1.AuditDiagnosis
+	(*KnownCluster)(nil),        // 34: varve.v1.KnownCluster
+	(*ClusterWhy)(nil),          // 35: varve.v1.ClusterWhy
+	(*AuditParty)(nil),          // 36: varve.v1.AuditParty
+	(*AuditSide)(nil),           // 37: varve.v1.AuditSide
+	(*AuditEvent)(nil),          // 38: varve.v1.AuditEvent
+	(*AuditFlip)(nil),           // 39: varve.v1.AuditFlip
+	(*BisectRequest)(nil),       // 40: varve.v1.BisectRequest
+	(*BisectResponse)(nil),      // 41: varve.v1.BisectResponse
+	(*CorrectionsRequest)(nil),  // 42: varve.v1.CorrectionsRequest
+	(*CorrectionsResponse)(nil), // 43: varve.v1.CorrectionsResponse
+	(*Correction)(nil),          // 44: varve.v1.Correction
+	(*Moment)(nil),              // 45: varve.v1.Moment
+	(*eventpb.PolicyRef)(nil),   // 46: varve.event.v1.PolicyRef
+	(*ReaderLimit)(nil),         // 47: varve.v1.ReaderLimit
+	(*FlowGap)(nil),             // 48: varve.v1.FlowGap
+	(*Coverage)(nil),            // 49: varve.v1.Coverage
+	(*Testimony)(nil),           // 50: varve.v1.Testimony
+	(*Namespace)(nil),           // 51: varve.v1.Namespace
+	(*Node)(nil),                // 52: varve.v1.Node
+	(*Identity)(nil),            // 53: varve.v1.Identity
+	(*Endpoint)(nil),            // 54: varve.v1.Endpoint
+	(*Policy)(nil),              // 55: varve.v1.Policy
+	(*TableStatus)(nil),         // 56: varve.v1.TableStatus
+	(*DumpResponse)(nil),        // 57: varve.v1.DumpResponse
+	(*KnownAddress)(nil),        // 58: varve.v1.KnownAddress
+	(*RequestQuestion)(nil),     // 59: varve.v1.RequestQuestion
+	(*VerdictService)(nil),      // 60: varve.v1.VerdictService
+	(*NameVerdict)(nil),         // 61: varve.v1.NameVerdict
+	(*findingpb.Finding)(nil),   // 62: varve.finding.v1.Finding
+	(*LearnedAddress)(nil),      // 63: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
-	36, // 1: varve.v1.AuditDiffResponse.event:type_name -> varve.v1.AuditEvent
+	38, // 1: varve.v1.AuditDiffResponse.event:type_name -> varve.v1.AuditEvent
 	3,  // 2: varve.v1.AuditDiffResponse.state:type_name -> varve.v1.AuditStateChange
 	4,  // 3: varve.v1.AuditDiffResponse.row:type_name -> varve.v1.AuditRowChange
 	5,  // 4: varve.v1.AuditDiffResponse.count:type_name -> varve.v1.AuditDiffCount
-	43, // 5: varve.v1.AuditSpan.from:type_name -> varve.v1.Moment
-	43, // 6: varve.v1.AuditSpan.to:type_name -> varve.v1.Moment
-	43, // 7: varve.v1.ProvenanceResponse.at:type_name -> varve.v1.Moment
-	36, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
-	44, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
+	45, // 5: varve.v1.AuditSpan.from:type_name -> varve.v1.Moment
+	45, // 6: varve.v1.AuditSpan.to:type_name -> varve.v1.Moment
+	45, // 7: varve.v1.ProvenanceResponse.at:type_name -> varve.v1.Moment
+	38, // 8: varve.v1.ProvenanceResponse.events:type_name -> varve.v1.AuditEvent
+	46, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
 	9,  // 10: varve.v1.AuditReplayRequest.manifests:type_name -> varve.v1.ReplayManifest
-	45, // 11: varve.v1.AuditReplayRequest.seen_by:type_name -> varve.v1.ReaderLimit
+	47, // 11: varve.v1.AuditReplayRequest.seen_by:type_name -> varve.v1.ReaderLimit
 	11, // 12: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
-	46, // 13: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
-	47, // 14: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
+	48, // 13: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
+	49, // 14: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
 	11, // 15: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
-	14, // 16: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
-	48, // 17: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	43, // 18: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
-	20, // 19: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
-	49, // 20: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
-	50, // 21: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
-	51, // 22: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
-	52, // 23: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
-	53, // 24: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
-	54, // 25: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
-	55, // 26: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
-	19, // 27: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
-	36, // 28: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
-	17, // 29: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
-	18, // 30: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
-	56, // 31: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
-	57, // 32: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
-	34, // 33: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
-	34, // 34: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
-	35, // 35: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
-	36, // 36: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
-	37, // 37: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
-	36, // 38: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
-	32, // 39: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
-	33, // 40: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	58, // 41: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
-	59, // 42: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
-	31, // 43: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
-	23, // 44: varve.v1.WhyResponse.evidence:type_name -> varve.v1.AuditEvidence
-	24, // 45: varve.v1.AuditEvidence.backends:type_name -> varve.v1.AuditBackend
-	36, // 46: varve.v1.AuditEvidence.changes:type_name -> varve.v1.AuditEvent
-	25, // 47: varve.v1.AuditAllow.effect:type_name -> varve.v1.AuditEffect
-	29, // 48: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
-	46, // 49: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
-	30, // 50: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
-	30, // 51: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
-	30, // 52: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
-	30, // 53: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
-	36, // 54: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
-	36, // 55: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
-	25, // 56: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
-	26, // 57: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
-	32, // 58: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	22, // 59: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	60, // 60: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	36, // 61: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	60, // 62: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	36, // 63: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	57, // 64: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	37, // 65: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	42, // 66: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	43, // 67: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	15, // 68: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	40, // 69: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	12, // 70: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	21, // 71: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	27, // 72: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
-	38, // 73: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 74: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 75: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 76: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	16, // 77: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	41, // 78: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	13, // 79: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	22, // 80: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	28, // 81: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
-	39, // 82: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 83: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 84: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 85: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	77, // [77:86] is the sub-list for method output_type
-	68, // [68:77] is the sub-list for method input_type
-	68, // [68:68] is the sub-list for extension type_name
-	68, // [68:68] is the sub-list for extension extendee
-	0,  // [0:68] is the sub-list for field type_name
+	12, // 16: varve.v1.AuditReplayGroup.named:type_name -> varve.v1.ReplayReason
+	15, // 17: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
+	50, // 18: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	45, // 19: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
+	21, // 20: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
+	51, // 21: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
+	52, // 22: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
+	53, // 23: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
+	54, // 24: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
+	55, // 25: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
+	56, // 26: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
+	57, // 27: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
+	20, // 28: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
+	38, // 29: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
+	18, // 30: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
+	19, // 31: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
+	58, // 32: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
+	59, // 33: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
+	36, // 34: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
+	36, // 35: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
+	37, // 36: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
+	38, // 37: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
+	39, // 38: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
+	38, // 39: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
+	34, // 40: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
+	35, // 41: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
+	60, // 42: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
+	61, // 43: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
+	33, // 44: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
+	24, // 45: varve.v1.WhyResponse.evidence:type_name -> varve.v1.AuditEvidence
+	62, // 46: varve.v1.WhyResponse.findings:type_name -> varve.finding.v1.Finding
+	25, // 47: varve.v1.AuditEvidence.backends:type_name -> varve.v1.AuditBackend
+	38, // 48: varve.v1.AuditEvidence.changes:type_name -> varve.v1.AuditEvent
+	62, // 49: varve.v1.AuditEffect.changes:type_name -> varve.finding.v1.Finding
+	26, // 50: varve.v1.AuditAllow.effect:type_name -> varve.v1.AuditEffect
+	31, // 51: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
+	48, // 52: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
+	29, // 53: varve.v1.ConnectionsResponse.faults:type_name -> varve.v1.PathFault
+	32, // 54: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
+	32, // 55: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
+	32, // 56: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
+	32, // 57: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
+	38, // 58: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
+	38, // 59: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
+	26, // 60: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
+	27, // 61: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
+	34, // 62: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	23, // 63: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	63, // 64: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	38, // 65: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	63, // 66: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	38, // 67: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	59, // 68: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	39, // 69: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	44, // 70: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	45, // 71: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	16, // 72: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	42, // 73: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	13, // 74: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	22, // 75: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	28, // 76: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
+	40, // 77: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 78: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 79: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 80: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	17, // 81: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	43, // 82: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	14, // 83: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	23, // 84: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	30, // 85: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
+	41, // 86: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 87: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 88: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 89: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	81, // [81:90] is the sub-list for method output_type
+	72, // [72:81] is the sub-list for method input_type
+	72, // [72:72] is the sub-list for extension type_name
+	72, // [72:72] is the sub-list for extension extendee
+	0,  // [0:72] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }
@@ -4805,14 +5030,14 @@ func file_api_varve_v1_audit_proto_init() {
 		(*AuditDiffResponse_Count)(nil),
 	}
 	file_api_varve_v1_audit_proto_msgTypes[8].OneofWrappers = []any{}
-	file_api_varve_v1_audit_proto_msgTypes[36].OneofWrappers = []any{}
+	file_api_varve_v1_audit_proto_msgTypes[38].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_audit_proto_rawDesc), len(file_api_varve_v1_audit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   43,
+			NumMessages:   45,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -9,6 +9,7 @@
 package varvev1
 
 import (
+	findingpb "github.com/varve-net/varve/api/findingpb"
 	eventpb "github.com/varve-net/varve/log/eventpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -1345,7 +1346,9 @@ type ExplainTrafficResponse struct {
 	// the beginning of the flow's TrafficBreak.
 	Earlier []*AuditFlip `protobuf:"bytes,14,rep,name=earlier,proto3" json:"earlier,omitempty"`
 	// The explained flow is allowed, but its server has refused it or not answered. AuditService.Why says more.
-	Failed        bool `protobuf:"varint,15,opt,name=failed,proto3" json:"failed,omitempty"`
+	Failed bool `protobuf:"varint,15,opt,name=failed,proto3" json:"failed,omitempty"`
+	// The content of problem (the part "failure") and of enforcement (the part "caveat").
+	Findings      []*findingpb.Finding `protobuf:"bytes,16,rep,name=findings,proto3" json:"findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1483,6 +1486,13 @@ func (x *ExplainTrafficResponse) GetFailed() bool {
 		return x.Failed
 	}
 	return false
+}
+
+func (x *ExplainTrafficResponse) GetFindings() []*findingpb.Finding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
 }
 
 // PolicySource is a policy as YAML.
@@ -1635,7 +1645,7 @@ var File_api_varve_v1_traffic_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\n" +
-	"\x1aapi/varve/v1/traffic.proto\x12\bvarve.v1\x1a\x18api/varve/v1/audit.proto\x1a\x17api/varve/v1/flow.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"8\n" +
+	"\x1aapi/varve/v1/traffic.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/audit.proto\x1a\x17api/varve/v1/flow.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"8\n" +
 	"\x12GetWorkloadRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02at\x18\x02 \x01(\tR\x02at\"\x9b\x01\n" +
@@ -1754,7 +1764,7 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x12\x18\n" +
 	"\aseconds\x18\x05 \x01(\rR\aseconds\x12\x1b\n" +
 	"\tthis_node\x18\x06 \x01(\bR\bthisNode\x12!\n" +
-	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xbb\x04\n" +
+	"\frefusal_text\x18\a \x01(\tR\vrefusalText\"\xf2\x04\n" +
 	"\x16ExplainTrafficResponse\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12 \n" +
@@ -1772,7 +1782,8 @@ const file_api_varve_v1_traffic_proto_rawDesc = "" +
 	"\tquestions\x18\f \x03(\v2\x0e.varve.v1.FlowR\tquestions\x12)\n" +
 	"\x05ended\x18\r \x01(\v2\x13.varve.v1.AuditFlipR\x05ended\x12-\n" +
 	"\aearlier\x18\x0e \x03(\v2\x13.varve.v1.AuditFlipR\aearlier\x12\x16\n" +
-	"\x06failed\x18\x0f \x01(\bR\x06failed\"\xab\x01\n" +
+	"\x06failed\x18\x0f \x01(\bR\x06failed\x125\n" +
+	"\bfindings\x18\x10 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\xab\x01\n" +
 	"\fPolicySource\x12+\n" +
 	"\x03ref\x18\x01 \x01(\v2\x19.varve.event.v1.PolicyRefR\x03ref\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -1834,7 +1845,8 @@ var file_api_varve_v1_traffic_proto_goTypes = []any{
 	(*WhyResponse)(nil),            // 24: varve.v1.WhyResponse
 	(*Flow)(nil),                   // 25: varve.v1.Flow
 	(*AuditFlip)(nil),              // 26: varve.v1.AuditFlip
-	(*eventpb.PolicyRef)(nil),      // 27: varve.event.v1.PolicyRef
+	(*findingpb.Finding)(nil),      // 27: varve.finding.v1.Finding
+	(*eventpb.PolicyRef)(nil),      // 28: varve.event.v1.PolicyRef
 }
 var file_api_varve_v1_traffic_proto_depIdxs = []int32{
 	20, // 0: varve.v1.GetWorkloadResponse.at:type_name -> varve.v1.Moment
@@ -1863,21 +1875,22 @@ var file_api_varve_v1_traffic_proto_depIdxs = []int32{
 	25, // 23: varve.v1.ExplainTrafficResponse.questions:type_name -> varve.v1.Flow
 	26, // 24: varve.v1.ExplainTrafficResponse.ended:type_name -> varve.v1.AuditFlip
 	26, // 25: varve.v1.ExplainTrafficResponse.earlier:type_name -> varve.v1.AuditFlip
-	27, // 26: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
-	19, // 27: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
-	5,  // 28: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
-	11, // 29: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
-	16, // 30: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
-	2,  // 31: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
-	6,  // 32: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
-	12, // 33: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
-	17, // 34: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
-	3,  // 35: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
-	32, // [32:36] is the sub-list for method output_type
-	28, // [28:32] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	27, // 26: varve.v1.ExplainTrafficResponse.findings:type_name -> varve.finding.v1.Finding
+	28, // 27: varve.v1.PolicySource.ref:type_name -> varve.event.v1.PolicyRef
+	19, // 28: varve.v1.PolicySource.marks:type_name -> varve.v1.PolicyMark
+	5,  // 29: varve.v1.TrafficService.Timeline:input_type -> varve.v1.TimelineRequest
+	11, // 30: varve.v1.TrafficService.Map:input_type -> varve.v1.TrafficMapRequest
+	16, // 31: varve.v1.TrafficService.Explain:input_type -> varve.v1.ExplainTrafficRequest
+	2,  // 32: varve.v1.WorkloadService.Get:input_type -> varve.v1.GetWorkloadRequest
+	6,  // 33: varve.v1.TrafficService.Timeline:output_type -> varve.v1.TimelineResponse
+	12, // 34: varve.v1.TrafficService.Map:output_type -> varve.v1.TrafficMapResponse
+	17, // 35: varve.v1.TrafficService.Explain:output_type -> varve.v1.ExplainTrafficResponse
+	3,  // 36: varve.v1.WorkloadService.Get:output_type -> varve.v1.GetWorkloadResponse
+	33, // [33:37] is the sub-list for method output_type
+	29, // [29:33] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_traffic_proto_init() }

@@ -20,10 +20,20 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
+// Kind is that of the policies.
+type Kind string
+
+// Kinds.
+const (
+	NetworkPolicy       Kind = "NetworkPolicy"
+	CiliumNetworkPolicy Kind = "CiliumNetworkPolicy"
+)
+
 // Rules collects what the policies must allow.
 type Rules struct {
 	// View is the whole state.
 	View fsm.View
+	Kind Kind
 
 	egress, ingress []suggest.Flow
 	namespaces      []string
@@ -126,7 +136,8 @@ type document struct {
 	} `yaml:"spec"`
 }
 
-// Manifest returns the policies in YAML. Their names are free, and say which answer they are for.
+// Manifest returns the policies in YAML. Their names are free, and say which answer they are for. It returns ""
+// if policies of that kind cannot have the rules.
 func (r *Rules) Manifest(a *verdict.Answer) (string, error) {
 	var known []suggest.Workload
 	for id := range r.View.Identities() {
@@ -142,7 +153,15 @@ func (r *Rules) Manifest(a *verdict.Answer) (string, error) {
 	for _, direction := range []policy.Direction{policy.Egress, policy.Ingress} {
 		for _, d := range r.documents(direction, known) {
 			d.Metadata.Name = r.freeName(fmt.Sprint(nameFor(a), "-", direction), d.Metadata.Namespace, taken)
-			if err := enc.Encode(d); err != nil {
+			var object any = d
+			if r.Kind == NetworkPolicy {
+				plain, fits := networkPolicyOf(d)
+				if !fits {
+					return "", nil
+				}
+				object = plain
+			}
+			if err := enc.Encode(object); err != nil {
 				return "", fmt.Errorf("policy %s: %w", d.Metadata.Name, err)
 			}
 		}
@@ -189,9 +208,13 @@ func nameFor(a *verdict.Answer) string {
 }
 
 func (r *Rules) freeName(base, namespace string, taken map[suggest.Metadata]bool) string {
+	kind := policy.KindCiliumNetworkPolicy
+	if r.Kind == NetworkPolicy {
+		kind = policy.KindNetworkPolicy
+	}
 	at := suggest.Metadata{Name: base, Namespace: namespace}
 	for n := 2; ; n++ {
-		_, exists := r.View.Policy(policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: namespace, Name: at.Name})
+		_, exists := r.View.Policy(policy.Ref{Kind: kind, Namespace: namespace, Name: at.Name})
 		if !exists && !taken[at] {
 			taken[at] = true
 			return at.Name

@@ -5,13 +5,15 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 // Steps make endpoints and nodes as they are in a State.
 type Steps struct {
 	Commands []string
-	// Notes are sentences about the commands, and about what no command changes.
-	Notes []string
+	// Notes are about the commands, and about what no command changes.
+	Notes []*finding.Finding
 	// Manual says that the commands alone are not enough.
 	Manual bool
 }
@@ -26,7 +28,6 @@ func (s *State) Steps() Steps {
 }
 
 func (steps *Steps) addEndpoints(s *State) {
-	severalNodes := len(slices.Collect(s.start.Nodes())) > 1
 	for e := range s.View().Endpoints() {
 		now, ok := s.start.Endpoint(e.Ref)
 		if !ok {
@@ -34,13 +35,12 @@ func (steps *Steps) addEndpoints(s *State) {
 		}
 		if now.ServiceAccount != e.ServiceAccount || !slices.Equal(now.NamedPorts, e.NamedPorts) {
 			steps.Manual = true
-			steps.Notes = append(steps.Notes, fmt.Sprintf("%s must get its earlier ports and service account: create it again with these.", e.Ref))
+			steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.CreateAgain, Subject: e.Ref.String()})
 		}
-		local := now.AuditMode != e.AuditMode
-		if local {
+		if now.AuditMode != e.AuditMode {
 			mode := map[bool]string{true: "Enabled", false: "Disabled"}[e.AuditMode]
 			steps.Commands = append(steps.Commands, fmt.Sprintf("varve endpoint config %s PolicyAuditMode=%s", e.Ref, mode))
-			steps.Notes = append(steps.Notes, fmt.Sprintf("Only audit mode has let it pass at %s, so a rule that allows it is the better repair.", e.Ref))
+			steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.OnlyAudited, Subject: e.Ref.String()})
 		}
 		args := strings.Join(labelArgs(now.Labels, e.Labels), " ")
 		switch {
@@ -48,11 +48,7 @@ func (steps *Steps) addEndpoints(s *State) {
 		case Orchestrated(s.start, now):
 			steps.Commands = append(steps.Commands, fmt.Sprintf("kubectl label pod %s -n %s --overwrite %s", e.Ref.Name, e.Ref.Namespace, args))
 		default:
-			local = true
 			steps.Commands = append(steps.Commands, fmt.Sprintf("varve endpoint label %s %s", e.Ref, args))
-		}
-		if local && severalNodes {
-			steps.Notes = append(steps.Notes, fmt.Sprintf("Run `varve endpoint` for %s on node %s.", e.Ref, e.Node))
 		}
 	}
 }

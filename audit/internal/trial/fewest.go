@@ -1,6 +1,7 @@
 package trial
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/view/undo"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // Fewest returns a part of some changes for which helps is true, and which needs each of its changes. helps must be true
@@ -29,6 +31,45 @@ func Fewest(all []*Change, helps func([]*Change) bool) []*Change {
 		leaveOut(all)
 	}
 	return all
+}
+
+// FewestTraits returns some changes without the labels, ports and service accounts of pods whose undoing is not needed.
+func FewestTraits(changes []*Change, helps func([]*Change) bool) []*Change {
+	leaveOut := func(keep func(before, after *eventpb.EndpointUpdated)) {
+		fewer, differs := slices.Clone(changes), false
+		for i, c := range changes {
+			if c.Pod == nil {
+				continue
+			}
+			pod := *c.Pod
+			pod.Before = proto.CloneOf(pod.Before)
+			keep(pod.Before, pod.After)
+			differs = differs || !proto.Equal(pod.Before, c.Pod.Before)
+			fewer[i] = new(*c)
+			fewer[i].Pod = &pod
+		}
+		if differs && helps(fewer) {
+			changes = fewer
+		}
+	}
+	keys := map[string]string{}
+	for _, c := range changes {
+		if c.Pod != nil {
+			maps.Copy(keys, c.Pod.Before.Labels)
+			maps.Copy(keys, c.Pod.After.Labels)
+		}
+	}
+	leaveOut(func(before, after *eventpb.EndpointUpdated) { before.ServiceAccount = after.ServiceAccount })
+	leaveOut(func(before, after *eventpb.EndpointUpdated) { before.NamedPorts = after.NamedPorts })
+	for _, key := range slices.Sorted(maps.Keys(keys)) {
+		leaveOut(func(before, after *eventpb.EndpointUpdated) {
+			delete(before.Labels, key)
+			if value, has := after.Labels[key]; has {
+				proto.Merge(before, &eventpb.EndpointUpdated{Labels: map[string]string{key: value}})
+			}
+		})
+	}
+	return changes
 }
 
 // WithLater returns some changes, and the later ones of the same objects, without which the log refuses a revert. All

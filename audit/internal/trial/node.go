@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -83,10 +84,11 @@ func (steps *Steps) addNodes(s *State) {
 		flags := slices.DeleteFunc(nodeFlags(n), func(flag string) bool { return slices.Contains(have, flag) })
 		if len(flags) > 0 {
 			steps.Manual = true
-			steps.Notes = append(steps.Notes, fmt.Sprintf("Start the agent of node %s with %s again.", n.Name, strings.Join(flags, " ")))
+			restart := &finding.Finding{Kind: finding.RestartAgent, Nodes: []string{n.Name}, Command: strings.Join(flags, " ")}
+			steps.Notes = append(steps.Notes, restart)
 		}
 		if n.AuditMode && !now.AuditMode {
-			steps.Notes = append(steps.Notes, "Only audit mode has let it pass, so a rule that allows it is the better repair.")
+			steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.OnlyAudited})
 		}
 	}
 }

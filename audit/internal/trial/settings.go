@@ -1,11 +1,10 @@
 package trial
 
 import (
-	"strings"
-
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -60,5 +59,5 @@ func (steps *Steps) addSettings(s *State) {
 		names = append(names, "ingressEntity (--ingress-entity-*)")
 	}
 	steps.Manual = true
-	steps.Notes = append(steps.Notes, "Give the agents the earlier "+strings.Join(names, " and ")+" again: "+s.View().PolicySettings().String()+".")
+	steps.Notes = append(steps.Notes, &finding.Finding{Kind: finding.OldSettings, Wanted: names, Detail: s.View().PolicySettings().String()})
 }

@@ -42,7 +42,8 @@ func TestApplyNamesTheCommit(t *testing.T) {
 	writeFiles(t, top, map[string]string{"other.yaml": "a: c", "prod/comment.md": "text"})
 	s.want(exit.Yes, "apply "+dir, "policy/np/shop/a created", "commit "+commit[:12]+": 1 created")
 	s.want(exit.Yes, "log tail", "restore/apply-"+commit[:7])
-	s.want(exit.No, "audit why --from shop/web --to shop/db --port 80", "applies the set default from commit "+commit+": sets policy/np/shop/a")
+	s.want(exit.No, "audit why --from shop/web --to shop/db --port 80", "applied the set default from commit "+commit[:12])
+	s.want(exit.No, "audit why --from shop/web --to shop/db --port 80 -o wide", "from commit "+commit+": sets policy/np/shop/a")
 
 	writeFiles(t, top, map[string]string{"base/p.yaml": closedIn("shop", "b")})
 	s.want(exit.Yes, "apply "+dir, "with uncommitted changes", "policy/np/shop/a kept")
@@ -173,13 +174,13 @@ func TestAnAdoptionIsNoCause(t *testing.T) {
 	s.want(exit.Yes, "policy apply "+dir)
 	s.want(exit.Yes, "diff "+dir, "1 unchanged")
 	s.want(exit.Yes, "apply "+dir, "policy/np/shop/a unchanged")
-	if why := s.want(exit.No, "audit why --from shop/web --to shop/db --port 80"); strings.Contains(why.stdout, "applies the set") {
+	if why := s.want(exit.No, "audit why --from shop/web --to shop/db --port 80 -o wide"); strings.Contains(why.stdout, "applies the set") {
 		t.Errorf("it blames the apply:\n%s", why.stdout)
 	}
 	s.want(exit.Yes, "apply "+dir, "nothing was recorded")
 	writeFiles(t, dir, map[string]string{"q.yaml": closedIn("bank", "b")})
 	s.want(exit.Yes, "apply --prune --set new "+dir, "the set new is new", "name it with --set: default")
-	s.want(exit.No, "audit why --from shop/web --to bank/db --port 80", "sets policy/np/bank/b, keeps policy/np/shop/a")
+	s.want(exit.No, "audit why --from shop/web --to bank/db --port 80 -o wide", "sets policy/np/bank/b, keeps policy/np/shop/a")
 }
 
 func TestApplyGivesANamespaceToObjectsWithout(t *testing.T) {

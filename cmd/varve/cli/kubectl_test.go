@@ -23,6 +23,7 @@ func TestKubectlLines(t *testing.T) {
 		{"default", "observe -nshop", "observe --all-nodes --pod=shop/"},
 		{"default", "--context prod -n shop monitor --as anna", "monitor --endpoint=shop/"},
 		{"bank", "-n shop audit why --from web --to service:db", "audit why --from=shop/web --to=service:shop/db"},
+		{"bank", "-n shop audit why --from deploy/web --to bank/db", "audit why --from=shop/deploy/web --to=bank/db"},
 		{"shop", "audit why --from node:n1 --to example.com", "audit why --from=node:n1 --to=example.com"},
 		{"shop", "policy verdict --from 192.0.2.1 --to=2001:db8::1", "policy verdict --from=192.0.2.1 --to=2001:db8::1"},
 		{"shop", "fqdn cache list web --at -2h", "fqdn cache list shop/web --at -2h"},

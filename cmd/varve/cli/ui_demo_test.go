@@ -30,7 +30,7 @@ func TestTheQuestionsOfTheRecordedIncidentHaveAnswers(t *testing.T) {
 		}
 	}
 	answers := [][]string{
-		{"default deny: isolated by np/shop/db", "by tls:name=db-team", "the connection works"},
+		{"Policy shop/db wants a client with tier=backend", "Cause: tls:name=db-team", "Undo: varve log revert"},
 		{"tls:name=db-team", "allowed denied"},
 		{"shop/app=billing shop/app=db 5432/tcp denied allowed"},
 	}

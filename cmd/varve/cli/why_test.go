@@ -98,24 +98,29 @@ func TestWhyBeginsWithTheAnswer(t *testing.T) {
 	t.Parallel()
 	s := newStory(t)
 	s.allow("db", "web", 81)
-	s.want("audit why"+betweenPods, 1, "denied", "The ingress policy of default/db-0", "by revision 5, ", ", by ",
+	s.want("audit why"+betweenPods, 1, "denied since ", oldWeb+" -> default/db-0:80", "Policy default/db wants port 81/TCP.",
+		"The connection goes to port 80/TCP.", "Cause: ", " changed policy default/db (revision 5).", "- - port: 80 + - port: 81",
+		"Undo: varve log revert 5 (", "!DIRECTION", "!apiVersion")
+	s.want("audit why -o wide"+betweenPods, 1, "denied", "The ingress policy of default/db-0", "by revision 5, ", ", by ",
 		"- - port: 80 + - port: 81", "To undo that change: varve log revert 5", "DIRECTION", "REVISION")
 	s.allow("db", "web", 80)
-	s.want("audit why"+betweenPods, 0, "allowed", "by revision 6, ", "- - port: 81 + - port: 80", "DIRECTION")
+	s.want("audit why"+betweenPods, 0, "allowed since ", "np/default/db ingress[0] allows it", "(revision 6)", "- - port: 81 + - port: 80")
+	s.want("audit why -o wide"+betweenPods, 0, "allowed", "by revision 6, ", "- - port: 81 + - port: 80", "DIRECTION")
 
 	var many []int
 	for port := range 100 {
 		many = append(many, 1000+port)
 	}
 	s.allow("db", "web", many...)
-	s.want("audit why"+betweenPods, 1, "- - port: 80", "more lines: varve audit diff 6 7", "varve log revert 7", "!port: 1099")
+	s.want("audit why"+betweenPods, 1, "and 95 more", "- - port: 80", "see -o wide", "varve log revert 7", "!port: 1099")
+	s.want("audit why -o wide"+betweenPods, 1, "- - port: 80", "more lines: varve audit diff 6 7", "varve log revert 7", "!port: 1099")
 }
 
 func TestUndoIsOfferedOnlyForWhatFails(t *testing.T) {
 	t.Parallel()
 	s := newStory(t)
 	s.serve("db")
-	for _, command := range []string{"audit why", "audit why -o json", "audit bisect -o json"} {
+	for _, command := range []string{"audit why -o wide", "audit why -o json", "audit bisect -o json"} {
 		s.want(command+" --port 80 --to service:db --from "+oldWeb, 0, "sets service", "!log revert")
 	}
 
@@ -141,7 +146,7 @@ func TestAWorkloadStandsForItsPods(t *testing.T) {
 	s := newStory(t)
 	s.start(otherWeb, "web")
 	s.start("web-admin-6c9f5d7b8d-q8w2r", "admin")
-	for _, command := range []string{"audit why", "policy verdict"} {
+	for _, command := range []string{"audit why -o wide", "policy verdict"} {
 		s.want(command+betweenWorkloads, 0, "allowed", otherWeb, "db-0", "default/web has 2 pods. All have the same result.")
 	}
 	s.want("endpoint get web", 0, "default/web-7d4b9c6f5d-", "has 2 pods")
@@ -152,8 +157,9 @@ func TestAWorkloadStandsForItsPods(t *testing.T) {
 	s.start(newWeb, "typo") // revision 7
 	s.start("web-7d4b9c6f5d-zzzzz", "web")
 	s.want("policy verdict"+betweenWorkloads, 1, "denied", newWeb, "The results differ")
-	s.want("audit why"+betweenWorkloads, 1, "denied", newWeb, "The results differ", "- app: web + app: typo", "label default/"+newWeb+" app=web")
-	s.want("audit why --at 4"+betweenWorkloads, 0, oldWeb, "!pods")
+	s.want("audit why"+betweenWorkloads, 1, "denied", "default/web -> default/db:80", "- app: web + app: typo", "label default/"+newWeb+" app=web",
+		"The results differ", newWeb)
+	s.want("audit why -o wide --at 4"+betweenWorkloads, 0, oldWeb, "!pods")
 
 	for _, pod := range []string{newWeb, oldWeb, otherWeb, "web-7d4b9c6f5d-zzzzz"} {
 		s.stop(pod)
@@ -168,11 +174,11 @@ func TestTheNameOfAnEndpointKeepsItsMeaning(t *testing.T) {
 	s := newStory(t)
 	s.want("endpoint get db", 1, "does not exist")
 	s.start("db", "unprotected")
-	s.want("audit why --from web --to db --port 22", 0, "!db-0")
-	s.want("audit why --from web --to workload:db --port 22", 1, "db-0")
+	s.want("audit why --from web --to db --port 22 -o wide", 0, "!db-0")
+	s.want("audit why --from web --to workload:db --port 22 -o wide", 1, "db-0")
 	s.stop("db")
 	s.want("audit why"+betweenWorkloads, 1, "endpoint default/db", "ask with --at 5")
-	s.want("audit why --from web --to workload:default/db --port 80", 0, "db-0")
+	s.want("audit why --from web --to workload:default/db --port 80 -o wide", 0, "db-0")
 
 	// A pod always reaches itself, which says nothing about its workload.
 	s.start("db-1", "db")
@@ -188,7 +194,7 @@ func TestNoUndoThatTheLogWouldRefuse(t *testing.T) {
 	const why = "audit why --from web --to service:db --port 80"
 	s.want(why, 1, "varve log revert 6")
 	s.serve("other")
-	s.want(why, 1, "by revision 6", "default/other has its address 10.96.0.31", "!log revert")
+	s.want(why, 1, "(revision 6)", "default/other has its address 10.96.0.31", "!log revert")
 }
 
 func TestUndoRepairsTheWholeWorkload(t *testing.T) {
@@ -201,17 +207,34 @@ func TestUndoRepairsTheWholeWorkload(t *testing.T) {
 
 	// The old policy would shut out the new pods.
 	s.allow("db", "typo", 80)
-	s.want("audit why"+betweenWorkloads, 1, "Other pods of the workload would then fail", "!log revert")
-	s.want("audit why"+betweenPods, 1, "varve log revert 7")
+	s.want("audit why -o wide"+betweenWorkloads, 1, "Other pods of the workload would then fail", "!log revert")
+	s.want("audit why -o wide"+betweenPods, 1, "varve log revert 7")
 
 	s.stop(oldWeb)
-	s.want("audit why"+betweenWorkloads, 0, "from denied to allowed by revision 8")
+	s.want("audit why"+betweenWorkloads, 0, "allowed since", "(revision 8)")
 }
 
 func TestAWordIsNoRollout(t *testing.T) {
 	t.Parallel()
 	s := newStory(t)
 	s.start("web-https", "other") // as the random suffix of a DaemonSet's pod might be
-	s.want("audit why"+betweenWorkloads, 0, "!web-https")
-	s.want("audit why --from web-https --to db --port 80", 1, "not known to have worked", "!endpoint label")
+	s.want("audit why -o wide"+betweenWorkloads, 0, "!web-https")
+	s.want("audit why --from web-https --to db --port 80", 1, "Allow: varve policy apply", "kind: NetworkPolicy", "not known to have worked", "!endpoint label")
+}
+
+func TestKubectlsKindsNameWorkloads(t *testing.T) {
+	t.Parallel()
+	s := newStory(t)
+	s.start("db", "unprotected")
+	s.serve("db")
+	for _, from := range []string{"deploy/web", "deployment.apps/web", "default/deploy/web"} {
+		s.want("audit why --port 22 --to sts/db --from "+from, 1, "denied since", "default/web -> default/db:22")
+		s.want("policy verdict --port 22/tcp --to pod/db --from "+from, 0, oldWeb)
+	}
+	s.want("audit why --from deploy/web --to svc/db --port 80", 0, "default/web -> service default/db:80")
+	s.want("endpoint get deploy/web", 0, oldWeb)
+	s.want("audit why --from deploy/wbe --to db --port 80", 1, "did you mean default/web?")
+
+	s.fact(testevent.Endpoint("alpha", "web", 99, func(e *eventpb.EndpointCreated) { e.Ref.Namespace = "deploy" }))
+	s.want("audit why --from deploy/web --to db-0 --port 80", 1, "deploy/web -> default/db-0:80")
 }

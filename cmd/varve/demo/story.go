@@ -10,6 +10,9 @@ import (
 	"strings"
 
 	"github.com/miekg/dns"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 )
 
 // story is the demo for a new user. It runs each command that it prints, and checks the effect with packets.
@@ -124,12 +127,11 @@ func (t *story) audit(ctx context.Context) error {
 	if !answeredNo(err) {
 		return fmt.Errorf("audit why: want exit code 1 for a denied connection%s", errSuffix(err))
 	}
-	answer, _, _ := strings.Cut(out, "\n\n")
-	t.quote(answer + "\n...")
-	for _, fact := range []string{"denied", "revert " + t.badRevision, "deploy-bot", "bakend"} {
-		t.record(strings.Contains(answer, fact), fmt.Sprintf("audit why must say %q", fact))
+	t.quote(out)
+	for _, fact := range []string{"denied since", "revert " + t.badRevision, "deploy-bot", "bakend"} {
+		t.record(strings.Contains(out, fact), fmt.Sprintf("audit why must say %q", fact))
 	}
-	undo, err := extract(answer, `To undo that change: (varve .*)`)
+	undo, err := t.undoCommand(ctx, why)
 	if err != nil {
 		return err
 	}
@@ -137,6 +139,16 @@ func (t *story) audit(ctx context.Context) error {
 		return err
 	}
 	return t.wantDatabaseFor(ctx, "backend")
+}
+
+// undoCommand returns the command that an answer offers.
+func (t *story) undoCommand(ctx context.Context, why string) (string, error) {
+	out, err := t.output(ctx, why+" -o json")
+	var answer varvev1.WhyResponse
+	if !answeredNo(err) || protojson.Unmarshal([]byte(out), &answer) != nil || len(answer.Diagnosis.GetCommands()) != 1 {
+		return "", fmt.Errorf("audit why: want one command that undoes the change%s", errSuffix(err))
+	}
+	return answer.Diagnosis.Commands[0], nil
 }
 
 func (t *story) restore(ctx context.Context) error {

@@ -55,6 +55,8 @@ var Pure = []Purity{
 	{"internal/phrase", noWorld},
 	{"internal/selector", noWorld},
 	{"internal/model/edge", noWorld},
+	{"api/findingpb", noWorld},
+	{"internal/model/finding", onlyFormatsTimes()},
 	{"internal/model/isolation", noWorld},
 	{"internal/model/labelindex", noWorld},
 	{"internal/model/mtu", noWorld},
@@ -189,3 +191,10 @@ func (im Imports) reach(pkg string) map[string][]string {
 
 // Packages lists the scanned packages, sorted.
 func (im Imports) Packages() []string { return slices.Sorted(maps.Keys(im)) }
+
+// onlyFormatsTimes is noWorld for a package that writes the times which it is given.
+func onlyFormatsTimes() map[string]string {
+	forbidden := maps.Clone(noWorld)
+	delete(forbidden, "time")
+	return forbidden
+}

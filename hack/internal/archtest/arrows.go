@@ -10,7 +10,7 @@ const (
 	// pureHelpers are the helpers that pure packages may use. All files are read with internal/input.
 	pureHelpers = "internal/input internal/nearest internal/phrase internal/selector "
 	events      = pureHelpers + "log log/eventpb "
-	model       = events + "policy internal/model "
+	model       = events + "policy api/findingpb internal/model "
 	state       = model + "fsm internal/view "
 	tables      = state + "projections bpf/abi "
 	verdicts    = tables + "verdict service/clusterset ipsec "
@@ -20,7 +20,7 @@ const (
 const (
 	helpers = pureHelpers + "internal "
 	kernel  = tables + helpers + "ipsec bpf dataplane "
-	client  = events + helpers + "api cluster/trust "
+	client  = events + helpers + "api api/findingpb cluster/trust "
 	// member is what a node needs to take part in a cluster.
 	member = state + client + "cluster log/raftlog log/history log/journal internal/feature "
 )
@@ -36,6 +36,7 @@ var Forbidden = slices.Concat(
 	only("internal/view", "these packages read a View, and know no node", tables+helpers),
 	only("internal/feature", "agents and commands share these features, so they need no agent and no BPF", verdicts+client+"service past flows policy/suggest log/raftlog log/history"),
 	only("log/eventpb", "the encoding of events must never depend on other packages", ""),
+	only("api/findingpb", "pure packages import it", ""),
 	only("log", "the log does not know what its events mean", events),
 	only("log/raftlog", "replication only passes entries to the state; it does not know what they cause", state+helpers+"log/history"),
 	only("log/history", "the history only stores bytes", events+helpers),

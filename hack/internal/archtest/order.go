@@ -26,6 +26,7 @@ var Order = []Level{
 	{Folder: "log"},
 	{Folder: "policy"},
 	{"bpf/abi", "the model uses its constants, and the loader returns values of the model"},
+	{"api/findingpb", "verdicts and evidence are made of the findings that the API returns"},
 	{"internal/model", "it describes events, policies and rows"},
 	{Folder: "bpf"},
 	{Folder: "fsm"},

@@ -11,8 +11,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -25,6 +27,8 @@ type Effect struct {
 	OtherRequests, OtherServers int
 	AtLeast                     bool
 	Examples                    []string
+	// Changes are the examples, with fields.
+	Changes []*findingpb.Finding
 }
 
 // Limits of a comparison.
@@ -360,13 +364,18 @@ func (c *comparison) effect(complete bool) *Effect {
 	e.OtherServers = len(c.found[otherServers])
 	ofNode := false
 	for _, what := range []change{closes, opens, otherServers, otherRequests} {
-		var all []string
+		var all []*finding.Finding
 		for key, ports := range c.found[what] {
-			all = append(all, fmt.Sprintf("%s %s -> %s: %s", what, key.from, key.to, ports))
+			all = append(all, &finding.Finding{Kind: finding.Example, Reason: string(what), Client: key.from, Server: key.to, Port: ports})
 			ofNode = ofNode || strings.HasPrefix(key.from, "node ") || strings.HasPrefix(key.to, "node ")
 		}
-		slices.Sort(all)
-		e.Examples = append(e.Examples, all[:min(len(all), maxExamples)]...)
+		slices.SortFunc(all, func(a, b *finding.Finding) int {
+			return cmp.Or(cmp.Compare(a.Client, b.Client), cmp.Compare(a.Server, b.Server))
+		})
+		e.Changes = append(e.Changes, all[:min(len(all), maxExamples)]...)
+	}
+	for _, f := range e.Changes {
+		e.Examples = append(e.Examples, finding.Text(f))
 	}
 	e.AtLeast = !complete || c.skippedNodes && ofNode
 	return e
@@ -374,22 +383,12 @@ func (c *comparison) effect(complete bool) *Effect {
 
 // String returns a sentence without the examples.
 func (e *Effect) String() string {
-	switch none := e.Opens+e.Closes+e.OtherRequests+e.OtherServers == 0; {
-	case none && e.AtLeast:
-		return "It is not known what else that opens or closes: there are too many connections to try."
-	case none:
-		return "That opens and closes no other connection."
+	counts := finding.Effect{
+		Opens:         uint64(e.Opens),
+		Closes:        uint64(e.Closes),
+		OtherServers:  uint64(e.OtherServers),
+		OtherRequests: uint64(e.OtherRequests),
+		AtLeast:       e.AtLeast,
 	}
-	text := "That also opens "
-	if e.AtLeast {
-		text += "at least "
-	}
-	text += fmt.Sprintf("%s, and closes %d.", phrase.Count(e.Opens, "other connection"), e.Closes)
-	if e.OtherServers > 0 {
-		text += fmt.Sprintf(" It sends %d to other backends or ports.", e.OtherServers)
-	}
-	if e.OtherRequests > 0 {
-		text += fmt.Sprintf(" On %d, it allows other requests.", e.OtherRequests)
-	}
-	return text
+	return finding.Text(&finding.Finding{Kind: finding.Effects, Because: counts.Findings()})
 }

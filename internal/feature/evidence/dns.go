@@ -29,6 +29,8 @@ type DNSServer struct {
 	LastNS   int64          // of the last query
 	Fails    bool           // that query was dropped, refused or not answered
 	Answered log.Revision   // of the last query that was answered, or 0
+	// FailingSinceNS is the time of the first query that failed after that one.
+	FailingSinceNS int64
 }
 
 // Lookups are the recent DNS queries of a workload.
@@ -40,9 +42,9 @@ type Lookups struct {
 	Error string
 }
 
-// LookupsOf reads the DNS queries of a pod's workload. q must be about a name.
-func LookupsOf(ctx context.Context, source Source, q Question, client *fsm.Endpoint) (found Lookups) {
-	query := Query{Pod: client.Ref.String(), Nodes: []string{client.Node}, Patient: q.Present, DNSName: q.Answer.Name.Asked}
+// LookupsOf reads the DNS queries of a pod's workload. name is the one that the connection needs.
+func LookupsOf(ctx context.Context, source Source, q Question, client *fsm.Endpoint, name string) (found Lookups) {
+	query := Query{Pod: client.Ref.String(), Nodes: []string{client.Node}, Patient: q.Present, DNSName: name}
 	if !q.Present {
 		query.ToNS = q.UntilNS
 	}
@@ -77,6 +79,7 @@ func dnsServersIn(records []*Record, view fsm.View) (all []DNSServer) {
 			sums[key].Refused.Add(g.Refused)
 			sums[key].Unanswered.Add(g.Unanswered)
 			sums[key].Dropped.Add(g.Dropped)
+			sums[key].FailingSinceNS = max(sums[key].FailingSinceNS, g.FailingSinceNS)
 		}
 	}
 	for key, g := range sums {
@@ -86,6 +89,7 @@ func dnsServersIn(records []*Record, view fsm.View) (all []DNSServer) {
 		}
 		s.LastNS = max(g.Answered.LastNS, g.Refused.LastNS, g.Unanswered.LastNS, g.Dropped.LastNS)
 		s.Fails = s.LastNS > g.Answered.LastNS
+		s.FailingSinceNS = g.FailingSinceNS
 		if s.LastNS != 0 && (s.Addr.Port() == dnsPort || s.Addr.Port() == dnsTLSPort || s.Service != (fsm.ServiceRef{})) {
 			all = append(all, s)
 		}

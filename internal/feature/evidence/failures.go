@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -31,6 +32,7 @@ type failure struct {
 	last     flows.Tally
 	node     string     // that has recorded it
 	reason   abi.Reason // of a drop
+	sinceNS  int64      // the first failure after the last success
 	arrived  bool       // the server's node has seen it fail too
 }
 
@@ -126,6 +128,12 @@ func (s *Seen) failureOf(rows []row) failure {
 		consider(Dropped, drops, h.worked, h.dropped.node)
 		f.reason = h.dropped.Reason
 	}
+	f.sinceNS = f.last.LastNS
+	for _, r := range rows {
+		if r.FailingSinceNS > max(h.worked, s.q.SinceNS) {
+			f.sinceNS = min(f.sinceNS, r.FailingSinceNS)
+		}
+	}
 	return f
 }
 
@@ -189,20 +197,33 @@ func (s *Seen) passedAnyway() (row, bool) {
 	return row{}, false
 }
 
-// unreached returns a node of the client whose probes of a server's node are lost, unless connections still pass.
-func (s *Seen) unreached() (from, to string) {
+// isLost reports whether only the client's node has seen a connection between two nodes fail.
+func (s *Seen) isLost(f failure) bool {
+	crosses := f.endpoint != nil && f.endpoint.Cluster() == "" && f.node != "" && f.node != f.endpoint.Node
+	// An ICMP error for a datagram may come from a router.
+	noReply := f.finding == Unanswered || (f.finding == Refused && s.q.Answer.Protocol == policy.ProtoUDP)
+	return crosses && noReply && !f.arrived
+}
+
+// brokenPath returns what the probes say of a path between a client's node and a server's node, or nil. Small packets
+// may pass. If others are lost, the path counts only when no connection still passes.
+func (s *Seen) brokenPath() *finding.Finding {
 	for _, from := range s.clientNodes() {
 		for _, to := range s.Nodes() {
 			between := func(r row) bool {
 				e := s.servers.endpoints[serverAt(r.Pod, r.Server)]
 				return r.node == from && e != nil && e.Node == to
 			}
-			if s.hasServer(to) && s.losesProbes(from, to) && s.answered(between).LastNS < s.q.UntilNS-probeTime {
-				return from, to
+			fault := s.probeFault(from, to)
+			if fault == nil || !s.hasServer(to) {
+				continue
+			}
+			if fault.Kind == finding.MTU || s.answered(between).LastNS < s.q.UntilNS-probeTime {
+				return fault
 			}
 		}
 	}
-	return "", ""
+	return nil
 }
 
 func (s *Seen) hasServer(node string) bool {
@@ -214,13 +235,40 @@ func (s *Seen) hasServer(node string) bool {
 	return false
 }
 
-// losesProbes reports whether one of two nodes does not reach the other now.
-func (s *Seen) losesProbes(a, b string) bool {
-	loses := func(from, to string) bool {
-		r := s.probes[from]
-		return r != nil && slices.Contains(r.Unreached, to)
+// Faults of a path, as in [varvev1.PathFault].
+const (
+	Silent   = "silent"
+	Blocked  = "blocked"
+	TooLarge = "too-large"
+)
+
+var faultKinds = map[string]string{Silent: finding.NodesApart, Blocked: finding.TunnelBlocked, TooLarge: finding.MTU}
+
+// probeFault returns what the probes of two nodes say of the path between them now; nil if they pass.
+func (s *Seen) probeFault(a, b string) *finding.Finding {
+	if !s.q.Present {
+		return nil
 	}
-	return s.q.Present && (loses(a, b) || loses(b, a))
+	for _, ends := range [][2]string{{a, b}, {b, a}} {
+		r := cmp.Or(s.probes[ends[0]], new(Record))
+		for _, fault := range r.Faults {
+			spared := fault.Fault == TooLarge && s.sendsLessThan(fault.MTU)
+			if kind := faultKinds[fault.Fault]; kind != "" && fault.Node == ends[1] && !spared {
+				return &finding.Finding{Kind: kind, Nodes: []string{a, b}, Count: uint64(fault.MTU)}
+			}
+		}
+		if slices.Contains(r.Unreached, ends[1]) {
+			return &finding.Finding{Kind: finding.NodesApart, Nodes: []string{a, b}}
+		}
+	}
+	return nil
+}
+
+// sendsLessThan reports whether the client, or each server, has an MTU of its own that is smaller than the probes.
+func (s *Seen) sendsLessThan(mtu uint32) bool {
+	isSmall := func(e *fsm.Endpoint) bool { return e != nil && e.MTU != 0 && uint32(e.MTU) < mtu }
+	isLarge := func(b *verdict.Answer) bool { return !isSmall(b.To.Endpoint) }
+	return isSmall(s.q.Answer.From.Endpoint) || !slices.ContainsFunc(Backends(s.q.Answer), isLarge)
 }
 
 // isStranger reports whether a backend belongs to a workload that has never answered, beside one that has.

@@ -58,6 +58,8 @@ type Seen struct {
 	records map[string]*Record // of that period
 	probes  map[string]*Record // of the first period
 	found   bool
+	// masked has the drops at a server that came with the address of the client's node.
+	masked map[netip.AddrPort]*Group
 }
 
 // row is a Group of one node.
@@ -75,6 +77,9 @@ func Gather(ctx context.Context, source Source, q Question) (*Seen, error) {
 	if !ok {
 		return s, nil
 	}
+	if query.Patient && len(query.Nodes) > 1 {
+		query.Probe = query.Nodes
+	}
 	for _, p := range periods {
 		query.FromNS = q.UntilNS - int64(p.length)
 		records := source(ctx, query)
@@ -86,10 +91,45 @@ func Gather(ctx context.Context, source Source, q Question) (*Seen, error) {
 			break
 		}
 		query.ToNS = query.FromNS - 1
-		query.Patient = false
+		query.Patient, query.Probe = false, nil
 	}
 	s.askOtherClients(ctx, source)
+	s.askForMasked(ctx, source)
 	return s, ctx.Err()
+}
+
+// askForMasked looks for the packets that a server's node seems to lack. After SNAT, they have the address of the node that
+// has sent them.
+func (s *Seen) askForMasked(ctx context.Context, source Source) {
+	const (
+		maxAsked = 3
+		slack    = int64(2 * time.Second) // conntrack counts in seconds
+	)
+	lost := slices.DeleteFunc(s.failures(), func(f failure) bool { return !s.isLost(f) })
+	s.masked = map[netip.AddrPort]*Group{}
+	for _, f := range lost[:min(len(lost), maxAsked)] {
+		sender, known := s.q.View.Node(f.node)
+		if !known {
+			continue
+		}
+		query := Query{
+			Clients:  slices.Concat(sender.Addresses, sender.LocalAddresses, sender.TunnelAddresses),
+			Protocol: s.q.Answer.Protocol,
+			Servers:  []netip.Addr{f.at.Addr()},
+			FromNS:   f.last.LastNS - slack,
+			Nodes:    []string{f.endpoint.Node},
+		}
+		if !s.q.Present {
+			query.ToNS = s.q.UntilNS
+		}
+		for _, r := range source(ctx, query) {
+			for _, g := range r.Groups {
+				if r.Node == f.endpoint.Node && g.Server == f.at && g.Dropped.LastNS >= query.FromNS {
+					s.masked[f.at] = g
+				}
+			}
+		}
+	}
 }
 
 // askOtherClients adds what the failing servers have done for all clients in the last hour.
@@ -271,14 +311,15 @@ func (s *Seen) PodHasAnswered(a *verdict.Answer) bool {
 	return s.answered(func(r row) bool { return !r.Several && serverAt(r.Pod, r.Server) == serverOf(a.To, a.Port) }).Count > 0
 }
 
-// FailingElsewhere returns the addresses without an endpoint at which the client has failed since the service last answered.
-func (s *Seen) FailingElsewhere() (addrs []netip.Addr) {
+// FailingElsewhere returns the other addresses at which the client has failed on some ports since the server last answered.
+// Their tallies have the times.
+func (s *Seen) FailingElsewhere(ports ...uint16) (all []*Group) {
 	worked := s.Worked().LastNS
 	for _, r := range s.rows {
 		failed := max(r.Refused.LastNS, r.Unanswered.LastNS, r.Dropped.LastNS)
-		if r.role == roleOther && r.Pod == "" && r.Server.Port() == s.q.Answer.Service.Port && failed > max(worked, r.Answered.LastNS) {
-			addrs = append(addrs, r.Server.Addr())
+		if r.role == roleOther && slices.Contains(ports, r.Server.Port()) && failed > max(worked, r.Answered.LastNS) {
+			all = append(all, r.Group)
 		}
 	}
-	return addrs
+	return all
 }

@@ -3,6 +3,7 @@
 package evidence
 
 import (
+	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
 )
 
 // Query selects the connections of one client. [varvev1.ConnectionsRequest] explains the fields.
@@ -24,6 +26,8 @@ type Query struct {
 	DNSName      string
 	// Nodes are those of the client and of the servers.
 	Nodes []string
+	// Probe are the nodes that probe each other now.
+	Probe []string
 }
 
 // Source returns a Record for each node that it has asked.
@@ -42,6 +46,14 @@ type Record struct {
 	// LookupNS is the time of the last DNS query for the name that a proxy has passed on, and RCode the code of its response.
 	LookupNS int64
 	RCode    uint16
+	// Faults are the paths to the nodes in Query.Probe on which probes were lost.
+	Faults []PathFault
+}
+
+// PathFault says that the probes of another node are lost. [varvev1.PathFault] explains the fields.
+type PathFault struct {
+	Node, Fault string
+	MTU         uint32
 }
 
 // Key is equal for the connections of a Group. [varvev1.ConnectionGroup] explains the fields.
@@ -59,6 +71,8 @@ type Group struct {
 	Opened                                 uint64
 	Answered, Refused, Unanswered, Dropped flows.Tally
 	Reason                                 abi.Reason // of the last drop
+	FailingSinceNS                         int64      // the first failure after the last answer; 0: none
+	NoFailureBeforeNS                      int64      // 0: there is no failure, or its time is not known
 }
 
 // maxOtherGroups limits the groups of servers that a Query does not list.
@@ -93,6 +107,19 @@ func (c *Collector) IsAsked(f *flows.Flow) bool {
 	return c.isOfClient(f) && (c.servers[f.Dst] || c.query.Protocol == 0 && f.Port == dnsPort)
 }
 
+// IsToNobody reports whether a flow goes from the client to an address in a node's range that no pod has.
+func (c *Collector) IsToNobody(f *flows.Flow, view fsm.View) bool {
+	if f.DstName != "" || !c.isOfClient(f) {
+		return false
+	}
+	for n := range view.Nodes() {
+		if slices.ContainsFunc(n.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(f.Dst) }) {
+			return true
+		}
+	}
+	return false
+}
+
 func (c *Collector) isOfClient(f *flows.Flow) bool {
 	switch {
 	case !c.MayBeClient(f.SrcName), c.query.Protocol != 0 && f.Protocol != c.query.Protocol:
@@ -120,6 +147,7 @@ func (c *Collector) Add(f *flows.Flow) {
 		}
 		g.Dropped.Add(drops)
 		g.Opened += f.Count - drops.Count
+		g.noteFailure(f, drops)
 		return
 	}
 	if f.Request.Protocol == "" {
@@ -132,6 +160,25 @@ func (c *Collector) Add(f *flows.Flow) {
 	g.Answered.Add(c.clip(f, f.Replies.Answered))
 	g.Refused.Add(c.clip(f, f.Replies.Refused))
 	g.Unanswered.Add(c.clip(f, f.Replies.Unanswered))
+	g.noteFailure(f, c.clip(f, f.Replies.Failed()))
+}
+
+// noteFailure updates FailingSinceNS after a flow was added. Of a flow that has had answers too, only the last failure is known.
+func (g *Group) noteFailure(f *flows.Flow, failed flows.Tally) {
+	if failed.Count > 0 {
+		g.NoFailureBeforeNS = min(f.FirstNS, cmp.Or(g.NoFailureBeforeNS, f.FirstNS))
+	}
+	if g.FailingSinceNS <= g.Answered.LastNS {
+		g.FailingSinceNS = 0
+	}
+	if failed.LastNS <= g.Answered.LastNS {
+		return
+	}
+	first := failed.LastNS
+	if f.FirstNS > g.Answered.LastNS {
+		first = min(first, f.FirstNS)
+	}
+	g.FailingSinceNS = min(first, cmp.Or(g.FailingSinceNS, first))
 }
 
 // Forget takes back a connection that was opened too recently to have a result.

@@ -7,13 +7,12 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
+	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -31,12 +30,15 @@ const (
 	Unanswered  Finding = "unanswered"
 	DNS         Finding = "dns"
 	OldAddress  Finding = "old-address"
+	MTU         Finding = "mtu"
 )
 
 // Report is the evidence for a question. [varvev1.AuditEvidence] explains the fields.
 type Report struct {
 	Finding Finding
-	// Problem says where connections end, or how they contradict the verdict. It continues the word "But". Counts says what was recorded.
+	// Findings say where connections end or how they contradict the verdict, and then what was recorded.
+	Findings []*findingpb.Finding
+	// Problem and Counts have the sentences for these two.
 	Problem, Counts    string
 	Failing, Disagrees bool
 	FromNS, ToNS       int64
@@ -46,6 +48,8 @@ type Report struct {
 	// FailedNS is the time of the last failure, and Failed its server, if that is an endpoint.
 	FailedNS int64
 	Failed   *fsm.Endpoint
+	// FailingSinceNS is the first failure after the last success; 0 if it is not known.
+	FailingSinceNS int64
 
 	wrong []server
 }
@@ -59,12 +63,21 @@ type Backend struct {
 }
 
 // Text returns all in sentences.
-func (r *Report) Text() string {
-	parts := append([]string{r.Counts}, r.Incomplete...)
-	if r.Problem != "" {
-		parts = slices.Insert(parts, 0, "But "+r.Problem)
-	}
-	return strings.Join(parts, " ")
+func (r *Report) Text() string { return finding.Text(r.Findings...) }
+
+// Fail says that the connection fails, and why. That replaces earlier reasons.
+func (r *Report) Fail(what Finding, sinceNS int64, why ...*findingpb.Finding) {
+	r.Finding, r.Failing = what, true
+	r.FailingSinceNS = sinceNS
+	r.Findings = finding.Without(r.Findings, finding.Failure)
+	r.Explain(why...)
+}
+
+// Explain adds to the reasons of a failure.
+func (r *Report) Explain(more ...*findingpb.Finding) {
+	problems := append(finding.In(r.Findings, finding.Failure), more...)
+	r.Findings = slices.Concat(problems, finding.In(r.Findings, finding.Evidence))
+	r.Problem = finding.Text(problems...)
 }
 
 // HasWrongServer reports whether a server fails whose workload has never answered on that port.
@@ -82,80 +95,85 @@ func (s *Seen) Report() *Report {
 	s.addCounts(r, failures)
 	s.addIncomplete(r)
 	for _, f := range slices.Backward(failures) {
-		r.Finding, r.Problem = s.explain(f)
-		r.Failing, r.FailedNS, r.Failed = true, f.last.LastNS, f.endpoint
+		what, why := s.explain(f)
+		r.Fail(what, min(f.sinceNS, cmp.Or(r.FailingSinceNS, f.sinceNS)), why)
+		r.FailedNS, r.Failed = f.last.LastNS, f.endpoint
 		r.Disagrees = f.finding == Dropped && f.reason.ByPolicy()
-		if r.Finding != Dropped && r.Finding != Unreachable && !s.hasAnswered(f.server) {
+		// A connection that may not have arrived says nothing about its server.
+		if what != Dropped && !s.isLost(f) && !s.hasAnswered(f.server) {
 			r.wrong = append(r.wrong, f.server.workload())
 		}
 	}
 	if others := len(failures) - 1; others > 0 {
-		r.Problem += fmt.Sprintf(" Connections fail at %s too.", phrase.Count(others, "other backend"))
+		r.Explain(&finding.Finding{Kind: finding.OtherBackends, Count: uint64(others)})
 	}
 	if passed, ok := s.passedAnyway(); ok {
-		r.Disagrees = true
-		r.Problem = fmt.Sprintf("the packets disagree with the verdict: %s has answered a connection at %s.", serverText(passed.Pod, passed.Server), timeText(passed.Answered.LastNS))
+		f := aboutServer(finding.PassesDenied, passed.Pod, passed.Server)
+		f.TimeUnixNs = passed.Answered.LastNS
 		if !recorded.Log(s.q.View) {
-			r.Problem += fmt.Sprintf(" A node may not enforce the log; see `varve status` on %s.", nodesText(s.Nodes()))
+			f.Nodes = s.Nodes()
 		}
+		r.Disagrees = true
+		r.Explain(f)
 	}
-	if from, to := s.unreached(); from != "" && !r.Failing && s.q.Answer.Allowed() {
-		r.Finding, r.Failing = Unreachable, true
-		r.Problem = fmt.Sprintf("the nodes %s and %s do not reach each other: their probes are lost. See `varve status` on %[1]s.", from, to)
+	if fault := s.brokenPath(); fault != nil && !r.Failing && s.q.Answer.Allowed() {
+		r.Fail(findingOf(fault), 0, fault)
 	}
 	return r
 }
 
+func findingOf(pathFault *finding.Finding) Finding {
+	if pathFault.Kind == finding.MTU {
+		return MTU
+	}
+	return Unreachable
+}
+
+// aboutServer returns a finding about a port of a pod, or of an address.
+func aboutServer(kind, pod string, at netip.AddrPort) *finding.Finding {
+	return &finding.Finding{Kind: kind, Server: cmp.Or(pod, at.Addr().String()), Port: fmt.Sprint(at.Port())}
+}
+
 // explain says where the connections to a server end.
-func (s *Seen) explain(f failure) (Finding, string) {
-	to, when := serverText(f.server.pod, f.at), timeText(f.last.LastNS)
-	crosses := f.endpoint != nil && f.endpoint.Cluster() == "" && f.node != "" && f.node != f.endpoint.Node
-	// An ICMP error for a datagram may come from a router.
-	lost := crosses && !f.arrived && (f.finding == Unanswered || f.finding == Refused && s.q.Answer.Protocol == policy.ProtoUDP)
+func (s *Seen) explain(f failure) (Finding, *finding.Finding) {
+	about := func(kind string) *finding.Finding { return aboutServer(kind, f.server.pod, f.at) }
 	switch {
 	case f.finding == Dropped && f.reason.ByPolicy() && f.node == recorded.Node:
-		return Dropped, fmt.Sprintf("the packets disagree with the verdict: the cluster's CNI has dropped them at %s, for a policy.", when)
-	case f.finding == Dropped && f.reason.ByPolicy():
-		return Dropped, fmt.Sprintf("the packets disagree with the verdict: node %s has dropped them at %s (%s). "+
-			"It may be locked down, or not enforce the log; see `varve status` there.", f.node, when, f.reason)
+		return Dropped, about(finding.CNIDrops)
 	case f.finding == Dropped:
-		return Dropped, fmt.Sprintf("node %s has dropped the packets to %s at %s, for this reason: %s.", f.node, to, when, f.reason)
-	case lost:
-		return s.explainLoss(f, fmt.Sprintf("The last connection to %s has left node %s at %s, and got no reply.", to, f.node, when))
+		drop := about(finding.NodeDrops)
+		if f.reason.ByPolicy() {
+			drop.Kind = finding.DropsAllowed
+		}
+		drop.Nodes, drop.Reason = []string{f.node}, f.reason.String()
+		return Dropped, drop
+	case s.isLost(f):
+		return s.explainLoss(f)
 	case s.isStranger(f):
-		return Stranger, fmt.Sprintf("one backend is a stranger: the service has caught %s, which belongs to another workload than those that answer. "+
-			"Nothing has ever answered on its port %d; the last connection failed at %s.", f.server.pod, f.at.Port(), when)
+		return Stranger, about(finding.Stranger)
 	case f.finding == Refused && f.endpoint == nil:
-		return Refused, fmt.Sprintf("nothing listens at %s, or a firewall rejects it: the last connection was refused at %s.", to, when)
+		return Refused, about(finding.Rejected)
 	case f.finding == Refused:
-		return Refused, fmt.Sprintf("nothing listens on port %d of %s: it has refused the last connection at %s.", f.at.Port(), f.server.pod, when)
+		return Refused, about(finding.NoListener)
 	case f.endpoint == nil || f.endpoint.Cluster() != "":
-		return Unanswered, fmt.Sprintf("%s does not answer: the last connection has left its client at %s. The server is down, or the path there or back is broken.", to, when)
+		return Unanswered, about(finding.NoReply)
 	}
-	return Unanswered, fmt.Sprintf("%s does not answer: the last connection has arrived at its node at %s, and got no reply.", to, when)
+	return Unanswered, about(finding.MuteServer)
 }
 
-// explainLoss explains a connection between two nodes that only the client's node has seen fail.
-func (s *Seen) explainLoss(f failure, left string) (Finding, string) {
-	there := f.endpoint.Node
-	r := s.records[there]
-	var proof string
-	switch {
-	case s.losesProbes(f.node, there):
-		proof = "Their probes are lost too."
-	case r != nil && r.Silent && s.q.Present:
-		proof = fmt.Sprintf("The agent of %s does not answer either.", there)
-	case r != nil && r.Problem == "" && !lacks(r, f.last.LastNS):
-		proof = fmt.Sprintf("Either it has not arrived at node %s, or its reply was lost.", there)
-	default:
-		return Unanswered, fmt.Sprintf("a connection fails. %s It is not known whether it has arrived at node %s.", left, there)
+// explainLoss explains a connection between two nodes that only the client's node has seen fail. Only lost probes prove
+// that the network is at fault: a record may lack a connection for many reasons.
+func (s *Seen) explainLoss(f failure) (Finding, *finding.Finding) {
+	lost := aboutServer(finding.Lost, f.server.pod, f.at)
+	lost.Nodes = []string{f.node, f.endpoint.Node}
+	if g := s.masked[f.at]; g != nil {
+		lost.Kind, lost.Reason = finding.DropsAsNode, g.Reason.String()
+		return Dropped, lost
 	}
-	return Unreachable, fmt.Sprintf("the nodes %s and %s do not reach each other. %s %s See `varve status` on both.", f.node, there, left, proof)
-}
-
-// lacks reports whether a record is incomplete at a time.
-func lacks(r *Record, ns int64) bool {
-	return slices.ContainsFunc(r.Gaps, func(g flows.Gap) bool { return g.FromNS <= ns+clockSlack && ns-clockSlack <= g.ToNS })
+	if fault := s.probeFault(f.node, f.endpoint.Node); fault != nil {
+		return findingOf(fault), fault
+	}
+	return Unanswered, lost
 }
 
 // addCounts adds the backends, the sums, and the finding of the last connection.
@@ -193,7 +211,8 @@ func (s *Seen) addCounts(r *Report, failures []failure) {
 		return cmp.Or(cmp.Compare(a.rank(), b.rank()), strings.Compare(a.Name, b.Name), a.Address.Compare(b.Address))
 	})
 	r.Finding = sum.lastResult()
-	r.Counts = s.countsText(&sum, r.Worked, rows)
+	r.Findings = s.counts(&sum, r.Worked, rows)
+	r.Counts = finding.Text(r.Findings...)
 }
 
 // isRepeated reports whether a node has forwarded the connections of a row, and the backend's node has seen them fail too.
@@ -239,39 +258,63 @@ func (g *Group) lastResult() Finding {
 	return Unanswered
 }
 
-func (s *Seen) countsText(sum *Group, worked flows.Tally, rows []row) string {
+// counts says what was recorded, and what came last.
+func (s *Seen) counts(sum *Group, worked flows.Tally, rows []row) []*finding.Finding {
+	a := s.q.Answer
 	settled := sum.Answered.Count + sum.Refused.Count + sum.Unanswered.Count
 	if settled+sum.Dropped.Count+sum.Opened == 0 {
-		return s.noEvidenceText()
+		return finding.Of(&finding.Finding{Kind: s.whyNoEvidence()})
 	}
-	whose := ""
-	if s.q.ClientPods == nil && s.q.Answer.From.Endpoint != nil && slices.ContainsFunc(rows, func(x row) bool { return !x.Own }) {
-		whose = ", for the pods of its workload"
+	counts := &finding.Finding{Kind: finding.Counts, Reason: s.counted.text}
+	if s.q.ClientPods == nil && a.From.Endpoint != nil && slices.ContainsFunc(rows, func(x row) bool { return !x.Own }) {
+		counts.Subject = flows.Workload(a.From.String())
 	}
-	text := fmt.Sprintf("Recorded in the %s before%s: %d answered, %d refused by the server, %d unanswered, %s dropped.", s.counted.text, whose,
-		sum.Answered.Count, sum.Refused.Count, sum.Unanswered.Count, phrase.Count(int(sum.Dropped.Count), "packet"))
+	add := func(kind string, t flows.Tally) {
+		if t.Count > 0 {
+			counts.Because = append(counts.Because, &finding.Finding{Kind: kind, Count: t.Count})
+		}
+	}
+	add(finding.CountAnswered, sum.Answered)
+	add(finding.CountRefused, sum.Refused)
+	// The client's node counts as unanswered what the server's node has dropped.
+	if sum.lastResult() != Dropped {
+		add(finding.CountNoReply, sum.Unanswered)
+	}
+	add(finding.CountDropped, sum.Dropped)
+	failedEarlier := func(x row) bool {
+		return x.Refused.Count+x.Unanswered.Count+x.Dropped.Count > 0 && x.NoFailureBeforeNS <= sum.Answered.LastNS
+	}
+	inOrder := len(counts.Because) == 2 && sum.Answered.Count > 0 && !slices.ContainsFunc(rows, failedEarlier)
+	switch {
+	case inOrder, len(counts.Because) < 2:
+	case sum.lastResult() == Answered:
+		counts.Kind = finding.CountsThenAnswer
+	default:
+		counts.Kind = finding.CountsThenFailure
+	}
+	all := finding.Of(counts)
 	if sum.Opened > settled {
-		text += " The record lacks the result or the time of further ones."
+		all = append(all, &finding.Finding{Kind: finding.Unsettled})
 	}
-	if a := s.q.Answer; a.Request != nil || a.ServerName != "" || a.DNSName != "" {
-		text += " That includes all requests on this port."
+	if a.Request != nil || a.ServerName != "" || a.DNSName != "" {
+		all = append(all, &finding.Finding{Kind: finding.AllRequests})
 	}
 	if worked.Count == 0 {
-		return text + " None is known to have worked."
+		return append(all, &finding.Finding{Kind: finding.NoneWorked})
 	}
-	return text + fmt.Sprintf(" One last worked at %s, at revision %d.", timeText(worked.LastNS), worked.Revision)
+	return append(all, &finding.Finding{Kind: finding.LastWorked, TimeUnixNs: worked.LastNS, Revisions: []uint64{uint64(worked.Revision)}})
 }
 
-func (s *Seen) noEvidenceText() string {
+func (s *Seen) whyNoEvidence() (kind string) {
 	a := s.q.Answer
 	read := slices.ContainsFunc(slices.Collect(maps.Values(s.records)), func(r *Record) bool { return r.Problem == "" })
 	switch {
 	case !read:
-		return "There is no evidence: no flow record was read."
+		return finding.NoRecord
 	case a.Name != nil && a.Service == nil && a.Name.Query != verdict.QueryAllowed:
-		return "There is no evidence: without a DNS rule, varve does not see the addresses of the name. Ask about an address."
+		return finding.NoFlowsForName
 	}
-	return "There is no evidence: no such connection is recorded."
+	return finding.NoFlows
 }
 
 // addIncomplete names the nodes whose records lack a part of the period.
@@ -279,31 +322,22 @@ func (s *Seen) addIncomplete(r *Report) {
 	for _, node := range s.Nodes() {
 		record := s.records[node]
 		isGap := func(g flows.Gap) bool { return !g.Stopped && g.ToNS > record.BeginsNS }
+		f := &finding.Finding{Nodes: []string{node}}
 		switch {
 		case record == nil:
+			continue
+		case record.Silent:
+			f.Kind, f.Detail = finding.FlowsMissing, "its agent does not answer"
 		case record.Problem != "":
-			r.Incomplete = append(r.Incomplete, fmt.Sprintf("The flows of node %s are missing: %s.", node, record.Problem))
+			f.Kind, f.Detail = finding.FlowsMissing, record.Problem
 		case slices.ContainsFunc(record.Gaps, isGap):
-			r.Incomplete = append(r.Incomplete, fmt.Sprintf("The flow record of node %s has gaps in that time.", node))
+			f.Kind = finding.FlowGaps
 		case record.Truncated && r.Worked.Count == 0:
-			r.Incomplete = append(r.Incomplete, fmt.Sprintf("On node %s, the client has too many other servers to find earlier ones.", node))
+			f.Kind = finding.FlowsTruncated
+		default:
+			continue
 		}
+		r.Findings = append(r.Findings, f)
+		r.Incomplete = append(r.Incomplete, finding.Text(f))
 	}
 }
-
-func serverText(pod string, at netip.AddrPort) string {
-	if pod == "" {
-		return at.String()
-	}
-	return fmt.Sprintf("%s (%s)", pod, at)
-}
-
-func nodesText(nodes []string) string {
-	const most = 4
-	if len(nodes) == 0 {
-		return "each node"
-	}
-	return phrase.List(nodes, most)
-}
-
-func timeText(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }

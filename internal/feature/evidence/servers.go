@@ -54,6 +54,7 @@ type servers struct {
 	name      string // by which the client knows further addresses
 	world     bool   // each address outside counts
 	dialled   netip.Addr
+	vacant    netip.AddrPort // what is dialled, if that is in a node's range and no pod has it
 }
 
 func serversOf(q *Question) *servers {
@@ -83,6 +84,9 @@ func serversOf(q *Question) *servers {
 			all.add(verdict.Party{Endpoint: e, Addr: addr}, a.Port)
 		}
 	default:
+		if a.Result == verdict.ResultNoEndpoint {
+			all.vacant = netip.AddrPortFrom(q.Dialled, a.Port)
+		}
 		all.world = a.To.Identity == abi.IdentityWorld
 	}
 	return all
@@ -128,6 +132,8 @@ func (all *servers) roleOf(g *Group, view fsm.View) role {
 		return roleOther
 	case listed && !g.Several, outside && (all.world || slices.Contains(g.Names, all.name)):
 		return roleCurrent
+	case g.Pod != "" && all.vacant == g.Server:
+		return roleFormer
 	case g.Pod == "" || !all.workloads[s.workload()]:
 		return roleOther
 	case g.Several:

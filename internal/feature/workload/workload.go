@@ -77,6 +77,9 @@ type Name struct {
 // Lookup reads a name as [Parse] does. Without the prefix, it means an endpoint if the View has one of that name.
 func Lookup(view fsm.View, words string) Name {
 	ref, prefixed := Parse(words)
+	if plain, kind := CutKind(view, ref); kind != OfService && !prefixed {
+		ref, prefixed = plain, kind == OfPods
+	}
 	_, exists := view.Endpoint(ref)
 	return Name{Ref: ref, IsWorkload: prefixed || !exists}
 }

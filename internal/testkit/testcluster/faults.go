@@ -55,7 +55,30 @@ func (m *Machine) Lose(way Way, of ...*Machine) error {
 	})
 }
 
-// LoseNone ends the effect of Lose.
+// LoseLarge drops the UDP packets of a machine that are longer than some bytes, without an error for the sender.
+func (m *Machine) LoseLarge(way Way, bytes uint32) error {
+	return m.firewall(func(c *nftables.Conn) {
+		table := c.AddTable(m.lossy())
+		chain := c.AddChain(&nftables.Chain{
+			Name:     way.name,
+			Table:    table,
+			Type:     nftables.ChainTypeFilter,
+			Hooknum:  way.hook,
+			Priority: nftables.ChainPriorityFilter,
+			Device:   m.Port(),
+		})
+		c.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{
+			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_UDP}}, // the tunnel, and not the log
+			&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
+			&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: 4, Size: 4},
+			&expr.Cmp{Op: expr.CmpOpGt, Register: 1, Data: binary.BigEndian.AppendUint32(nil, bytes)},
+			&expr.Verdict{Kind: expr.VerdictDrop},
+		}})
+	})
+}
+
+// LoseNone ends the effect of Lose and LoseLarge.
 func (m *Machine) LoseNone() error {
 	return m.firewall(func(c *nftables.Conn) { c.DelTable(m.lossy()) })
 }

@@ -5,10 +5,12 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/server/internal/fanout"
@@ -31,6 +33,8 @@ type Reader struct {
 	Waiter     Waiter                        // may be nil
 	Forwarder  Forwarder                     // may be nil
 	Reached    func() []*varvev1.ReachedNode // may be nil
+	// Probe is as in server.Config. It may be nil.
+	Probe func(ctx context.Context, nodes []string) []*varvev1.PathFault
 }
 
 const (
@@ -54,6 +58,11 @@ func (r *Reader) Own(ctx context.Context, q evidence.Query) (*evidence.Record, e
 		return &c.Record, r.read(ctx, c, q)
 	}
 	c.Record.Unreached = r.unreached()
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	if r.Probe != nil && slices.Contains(q.Probe, r.Node) {
+		probing.Go(func() { c.Record.Faults = faultsOf(r.Probe(ctx, q.Probe[:min(len(q.Probe), maxAsked)])) })
+	}
 	if q.Pod == "" && !q.AllClients && q.Patient && r.Forwarder != nil {
 		if err := r.addForwarded(ctx, c); err != nil {
 			return nil, err
@@ -61,7 +70,7 @@ func (r *Reader) Own(ctx context.Context, q evidence.Query) (*evidence.Record, e
 	}
 	for began, done := time.Now(), false; ; timing.Sleep(ctx, pollPause) {
 		err := r.Waiter.WithWaiting(ctx, func(waiting []flows.Flow) error {
-			done = !q.Patient || time.Since(began) >= overdue || !isUndecided(c, waiting)
+			done = !q.Patient || time.Since(began) >= overdue || !isUndecided(c, waiting, r.Log.View())
 			if !done {
 				return ctx.Err()
 			}
@@ -78,9 +87,9 @@ func (r *Reader) Own(ctx context.Context, q evidence.Query) (*evidence.Record, e
 func isOverdue(f *flows.Flow) bool { return time.Since(time.Unix(0, f.LastNS)) >= overdue }
 
 // isUndecided reports whether the oldest connection of a query without a reply may still get one.
-func isUndecided(c *evidence.Collector, waiting []flows.Flow) bool {
+func isUndecided(c *evidence.Collector, waiting []flows.Flow, view fsm.View) bool {
 	for i := range waiting {
-		if c.IsAsked(&waiting[i]) {
+		if c.IsAsked(&waiting[i]) || c.IsToNobody(&waiting[i], view) {
 			return !isOverdue(&waiting[i])
 		}
 	}

@@ -43,6 +43,7 @@ func requestOf(q evidence.Query) *varvev1.ConnectionsRequest {
 		Patient:         q.Patient,
 		AllClients:      q.AllClients,
 		DnsName:         q.DNSName,
+		Probe:           q.Probe,
 	}
 }
 
@@ -53,6 +54,7 @@ func queryOf(req *varvev1.ConnectionsRequest) (q evidence.Query, err error) {
 	}
 	q = evidence.Query{Pod: req.Pod, Protocol: uint8(req.Protocol), FromNS: req.FromUnixNs, ToNS: req.ToUnixNs, Patient: req.Patient}
 	q.AllClients, q.DNSName = req.AllClients, req.DnsName
+	q.Probe = req.Probe
 	if q.Clients, err = addrsOf("client_addresses", req.ClientAddresses); err != nil {
 		return q, err
 	}
@@ -77,24 +79,29 @@ func responseOf(r *evidence.Record) *varvev1.ConnectionsResponse {
 	}
 	out := &varvev1.ConnectionsResponse{RecordedFromUnixNs: r.BeginsNS, Truncated: r.Truncated, Unreached: r.Unreached}
 	out.LookupUnixNs, out.Rcode = r.LookupNS, uint32(r.RCode)
+	for _, f := range r.Faults {
+		out.Faults = append(out.Faults, &varvev1.PathFault{Node: f.Node, Fault: f.Fault, Mtu: f.MTU})
+	}
 	for _, g := range r.Gaps {
 		out.Gaps = append(out.Gaps, convert.Gap(g))
 	}
 	for _, g := range r.Groups {
 		out.Groups = append(out.Groups, &varvev1.ConnectionGroup{
-			Own:        g.Own,
-			AtServer:   g.AtServer,
-			Protocol:   uint32(g.Protocol),
-			Server:     g.Server.String(),
-			Pod:        g.Pod,
-			Several:    g.Several,
-			DnsNames:   g.Names,
-			Opened:     g.Opened,
-			Answered:   tally(g.Answered),
-			Refused:    tally(g.Refused),
-			Unanswered: tally(g.Unanswered),
-			Dropped:    tally(g.Dropped),
-			DropReason: uint32(g.Reason),
+			Own:                   g.Own,
+			AtServer:              g.AtServer,
+			Protocol:              uint32(g.Protocol),
+			Server:                g.Server.String(),
+			Pod:                   g.Pod,
+			Several:               g.Several,
+			DnsNames:              g.Names,
+			Opened:                g.Opened,
+			Answered:              tally(g.Answered),
+			Refused:               tally(g.Refused),
+			Unanswered:            tally(g.Unanswered),
+			Dropped:               tally(g.Dropped),
+			DropReason:            uint32(g.Reason),
+			FailingSinceUnixNs:    g.FailingSinceNS,
+			NoFailureBeforeUnixNs: g.NoFailureBeforeNS,
 		})
 	}
 	return out
@@ -106,21 +113,31 @@ func recordOf(node string, resp *varvev1.ConnectionsResponse) *evidence.Record {
 	}
 	r := &evidence.Record{Node: node, BeginsNS: resp.RecordedFromUnixNs, Truncated: resp.Truncated, Unreached: resp.Unreached}
 	r.LookupNS, r.RCode = resp.LookupUnixNs, uint16(resp.Rcode)
+	r.Faults = faultsOf(resp.Faults)
 	for _, g := range resp.Gaps {
 		r.Gaps = append(r.Gaps, flows.Gap{FromNS: g.FromUnixNs, ToNS: g.ToUnixNs, Stopped: g.Stopped})
 	}
 	for _, g := range resp.Groups {
 		server, _ := netip.ParseAddrPort(g.Server) // a packet that is not IP has none
 		r.Groups = append(r.Groups, &evidence.Group{
-			Key:        evidence.Key{Own: g.Own, AtServer: g.AtServer, Several: g.Several, Protocol: uint8(g.Protocol), Server: server, Pod: g.Pod},
-			Names:      g.DnsNames,
-			Opened:     g.Opened,
-			Answered:   tally(g.Answered),
-			Refused:    tally(g.Refused),
-			Unanswered: tally(g.Unanswered),
-			Dropped:    tally(g.Dropped),
-			Reason:     abi.Reason(g.DropReason),
+			Key:               evidence.Key{Own: g.Own, AtServer: g.AtServer, Several: g.Several, Protocol: uint8(g.Protocol), Server: server, Pod: g.Pod},
+			Names:             g.DnsNames,
+			Opened:            g.Opened,
+			Answered:          tally(g.Answered),
+			Refused:           tally(g.Refused),
+			Unanswered:        tally(g.Unanswered),
+			Dropped:           tally(g.Dropped),
+			Reason:            abi.Reason(g.DropReason),
+			FailingSinceNS:    g.FailingSinceUnixNs,
+			NoFailureBeforeNS: g.NoFailureBeforeUnixNs,
 		})
 	}
 	return r
+}
+
+func faultsOf(faults []*varvev1.PathFault) (all []evidence.PathFault) {
+	for _, f := range faults {
+		all = append(all, evidence.PathFault{Node: f.Node, Fault: f.Fault, MTU: f.Mtu})
+	}
+	return all
 }

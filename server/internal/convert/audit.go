@@ -11,12 +11,20 @@ import (
 	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/server/internal/answer"
 	"github.com/varve-net/varve/server/internal/outages"
 	"github.com/varve-net/varve/verdict"
 )
 
 // Why converts an answer to the API's message.
 func Why(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
+	out := unranked(view, w)
+	answer.Complete(out)
+	return out
+}
+
+// unranked returns a message that lacks [answer.Complete].
+func unranked(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 	port := audit.Port{Protocol: w.Answer.Protocol, Number: w.Answer.Port}
 	if w.Answer.Service != nil {
 		port.Number = w.Answer.Service.Port
@@ -30,12 +38,11 @@ func Why(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 		Port: port.String(), HeldFrom: uint64(w.HeldFrom),
 		Sides:  []*varvev1.AuditSide{sideProto("egress", w.Answer.From, w.Answer.Egress), sideProto("ingress", w.Answer.To, w.Answer.Ingress)},
 		Events: Events(w.Events), Notes: Events(w.Notes),
-		Flip:        Flip(w.Flip, w.FlipEvent, w.Trigger),
-		Reason:      string(w.Answer.Result),
-		Explanation: w.Answer.Text,
-		Caveat:      w.Answer.Caveat,
-		Service:     ServiceVerdict(w.Answer),
-		Name:        NameVerdict(w.Answer, w.AskedNS),
+		Flip:     Flip(w.Flip, w.FlipEvent, w.Trigger),
+		Reason:   string(w.Answer.Result),
+		Findings: w.All(),
+		Service:  ServiceVerdict(w.Answer),
+		Name:     NameVerdict(w.Answer, w.AskedNS),
 	}
 	if w.Diagnosis != nil {
 		addDiagnosis(out, w)
@@ -137,6 +144,7 @@ func Event(e *audit.Event) *varvev1.AuditEvent {
 	if e.Kept {
 		out.TimeUnixNs, out.Kind, out.Stream, out.Actor, out.Node = e.TimeNS, e.Kind.String(), e.Stream, e.Actor, e.Node
 		out.Rejected, out.Text, out.AuthorKind = e.Rejected, e.Text, author.Kind(e.Actor)
+		out.Act = e.Act
 	}
 	if e.EarliestNS != 0 {
 		out.EarliestUnixNs = &e.EarliestNS

@@ -7,24 +7,25 @@ import (
 	"github.com/varve-net/varve/internal/feature/effect"
 )
 
-// Investigation converts an answer with its evidence.
+// Investigation converts an answer with its evidence. The caller adds what the node knows, and calls [answer.Complete].
 func Investigation(view fsm.View, found *audit.Investigation) *varvev1.WhyResponse {
-	out := Why(view, found.Why)
+	out := unranked(view, found.Why)
+	out.Findings = found.All()
 	if found.Behind != nil {
 		out.Diagnosis = diagnosis(found.Behind)
 	}
 	r := found.Evidence
 	out.Evidence = &varvev1.AuditEvidence{
-		Finding:        string(r.Finding),
-		Text:           r.Text(),
-		Failing:        r.Failing,
-		Disagrees:      r.Disagrees,
-		FromUnixNs:     r.FromNS,
-		ToUnixNs:       r.ToNS,
-		WorkedUnixNs:   r.Worked.LastNS,
-		WorkedRevision: uint64(r.Worked.Revision),
-		Changes:        Events(found.Changes),
-		Incomplete:     r.Incomplete,
+		Finding:            string(r.Finding),
+		Failing:            r.Failing,
+		Disagrees:          r.Disagrees,
+		FromUnixNs:         r.FromNS,
+		ToUnixNs:           r.ToNS,
+		WorkedUnixNs:       r.Worked.LastNS,
+		WorkedRevision:     uint64(r.Worked.Revision),
+		Changes:            Events(found.Changes),
+		Incomplete:         r.Incomplete,
+		FailingSinceUnixNs: r.FailingSinceNS,
 	}
 	for _, b := range r.Backends {
 		backend := &varvev1.AuditBackend{
@@ -49,7 +50,6 @@ func Investigation(view fsm.View, found *audit.Investigation) *varvev1.WhyRespon
 func diagnosis(d *audit.Diagnosis) *varvev1.AuditDiagnosis {
 	out := &varvev1.AuditDiagnosis{
 		Finding:    string(d.Finding),
-		Text:       d.Text,
 		Causes:     Events(d.Causes),
 		AlsoUndone: Events(d.AlsoUndone),
 		Commands:   d.Relabel,
@@ -60,7 +60,12 @@ func diagnosis(d *audit.Diagnosis) *varvev1.AuditDiagnosis {
 		out.Commands = append([]string{d.Revert}, d.Relabel...)
 	}
 	if d.Allow != nil {
-		out.Allow = &varvev1.AuditAllow{Manifest: d.Allow.Manifest, Command: d.Allow.Command, Effect: effectProto(d.Allow.Effect)}
+		out.Allow = &varvev1.AuditAllow{
+			Manifest: d.Allow.Manifest,
+			Command:  d.Allow.Command,
+			Effect:   effectProto(d.Allow.Effect),
+			Kind:     d.Allow.Kind,
+		}
 	}
 	return out
 }
@@ -76,6 +81,7 @@ func effectProto(e *effect.Effect) *varvev1.AuditEffect {
 		OtherServers:  uint32(e.OtherServers),
 		AtLeast:       e.AtLeast,
 		Examples:      e.Examples,
+		Changes:       e.Changes,
 		Text:          e.String(),
 	}
 }

@@ -5,13 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
@@ -19,14 +18,11 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// Caveat belongs to each answer of a recorder.
-const Caveat = "A recorder says what the policies mean, not what the cluster's CNI did."
-
-// About returns why an answer from a recorder's log is undecided, or "".
-func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) string {
+// About returns why an answer from a recorder's log is undecided, or nil.
+func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) *finding.Finding {
 	view, err := p.View(ctx, a.Revision)
 	if err != nil {
-		return fmt.Sprintf("It is not known whether other kinds of policies apply: %v.", err)
+		return &finding.Finding{Kind: finding.UnknownKinds, Detail: err.Error()}
 	}
 	why := Missed(ctx, p, a.Revision, askedNS)
 	unjudged := Unjudged(ctx, p, view)
@@ -34,7 +30,7 @@ func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) 
 		why = cmp.Or(why, mayApply(unjudged, b), byDesign(view, b))
 	}
 	if a.Service != nil && a.From.Endpoint == nil && a.From.Node == nil && isNetworkPolicy(&a.Ingress) {
-		why = cmp.Or(why, "CNIs differ here: a client outside the cluster may reach the backend with the address of a node.")
+		why = cmp.Or(why, &finding.Finding{Kind: finding.DifferInSNAT})
 	}
 	return why
 }
@@ -42,27 +38,28 @@ func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) 
 // lookAhead is how many later records may lie before the first change that was found late.
 const lookAhead = 64
 
-// Missed returns a sentence if a change that was found after a revision may have happened before a time; else "".
-func Missed(ctx context.Context, p *past.Past, at log.Revision, askedNS int64) (why string) {
+// Missed returns a finding if a change that was found after a revision may have happened before a time; else nil.
+func Missed(ctx context.Context, p *past.Past, at log.Revision, askedNS int64) (why *finding.Finding) {
 	last := min(at+lookAhead, p.Newest())
 	if at >= last {
-		return ""
+		return nil
 	}
 	_ = p.Log.Read(ctx, at+1, last, func(r log.Record) error { // the question itself reports damage
 		e, err := log.Unmarshal(r.Event)
 		switch earliest := e.GetEarliestUnixNs(); {
-		case why != "" || earliest == 0 || earliest >= askedNS:
+		case why != nil || earliest == 0 || earliest >= askedNS:
 		case earliest == recorded.BeforeTheLog:
-			why = "The recorder did not have the whole cluster yet."
+			why = &finding.Finding{Kind: finding.NotListed}
 		default:
-			why = fmt.Sprintf("The recorder may have missed changes between %s and %s; see revision %d.", stamp(earliest), stamp(r.TimeNS), r.Revision)
+			why = &finding.Finding{Kind: finding.MissedChanges, Revisions: []uint64{uint64(r.Revision)}}
+			why.Because = finding.Of(moment(earliest), moment(r.TimeNS))
 		}
 		return err
 	})
 	return why
 }
 
-func stamp(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
+func moment(ns int64) *finding.Finding { return &finding.Finding{Kind: finding.At, TimeUnixNs: ns} }
 
 // Unjudged returns the content of the note [recorded.NoteUnjudged] that holds in a View; nil if none does.
 func Unjudged(ctx context.Context, p *past.Past, view fsm.View) (byNamespace map[string]string) {
@@ -81,7 +78,7 @@ func Unjudged(ctx context.Context, p *past.Past, view fsm.View) (byNamespace map
 	return byNamespace
 }
 
-func mayApply(unjudged map[string]string, a *verdict.Answer) string {
+func mayApply(unjudged map[string]string, a *verdict.Answer) *finding.Finding {
 	found := unjudged[""]
 	for _, e := range []*fsm.Endpoint{a.From.Endpoint, a.To.Endpoint} {
 		if e != nil {
@@ -89,15 +86,15 @@ func mayApply(unjudged map[string]string, a *verdict.Answer) string {
 		}
 	}
 	if found == "" {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("varve cannot judge %s, which may apply.", found)
+	return &finding.Finding{Kind: finding.Unjudged, Detail: found}
 }
 
-// byDesign returns a sentence if a NetworkPolicy leaves the verdict to the CNI, or only the CNI knows the DNS responses.
-func byDesign(view fsm.View, a *verdict.Answer) string {
+// byDesign returns a finding if a NetworkPolicy leaves the verdict to the CNI, or only the CNI knows the DNS responses.
+func byDesign(view fsm.View, a *verdict.Answer) *finding.Finding {
 	if a.Egress.ByName && !a.Egress.Allowed {
-		return "A DNS response may have opened the address. The recorder sees only those that Hubble reports."
+		return &finding.Finding{Kind: finding.UnseenDNS}
 	}
 	hasPorts := slices.Contains([]uint8{policy.ProtoTCP, policy.ProtoUDP, policy.ProtoSCTP}, a.Protocol)
 	peers := [...]verdict.Party{policy.Egress: a.To, policy.Ingress: a.From}
@@ -106,16 +103,16 @@ func byDesign(view fsm.View, a *verdict.Answer) string {
 			continue
 		}
 		if !hasPorts {
-			return "CNIs differ here: a NetworkPolicy says nothing about other protocols than TCP, UDP and SCTP."
+			return &finding.Finding{Kind: finding.DifferInProtocols}
 		}
 		for _, isolation := range side.Isolated {
 			p, ok := view.Policy(isolation.Policy)
 			if ok && p.Policy.Ref.Kind == policy.KindNetworkPolicy && hasBlockFor(p.Policy, policy.Direction(d), insideAddresses(view, peers[d]), a) {
-				return fmt.Sprintf("CNIs differ here: an ipBlock of %s has the address of %s. With varve and Cilium, an ipBlock selects no pods and no nodes.", isolation.Policy, peers[d])
+				return &finding.Finding{Kind: finding.DifferInBlocks, Denying: finding.Strings(isolation.Policy), Subject: peers[d].String()}
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
 // isNetworkPolicy reports whether a NetworkPolicy has decided a side.

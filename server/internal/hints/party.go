@@ -1,43 +1,49 @@
 package hints
 
 import (
+	"math"
 	"slices"
-	"strings"
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/verdict"
 )
 
 // Party returns the end of an error message about the first of some parties that does not exist. It suggests
 // endpoints, workloads, nodes and services. It is "" if none has a similar name.
-func Party(view fsm.View, parties ...string) string {
-	for _, words := range parties {
-		if ref, ok := workload.Parse(words); ok && len(workload.Pods(view, ref)) > 0 {
-			continue
-		}
-		p, err := verdict.ParseParty(view, words)
-		if _, exists := view.Service(p.Service); err == nil && (exists || !p.IsService() || p.Name != "") {
+// limit, which may be nil, has the namespaces whose names it may suggest.
+func Party(view fsm.View, limit *tenant.Limit, parties ...party.Name) string {
+	for _, n := range parties {
+		p, err := n.Find(view)
+		_, isService := view.Service(p.Service)
+		exists := err == nil && (isService || !p.IsService() || p.Name != "")
+		if exists || len(n.Pods(view)) > 0 {
 			continue
 		}
 		var known []string
 		for e := range view.AllEndpoints() {
-			known = append(known, e.Ref.String(), flows.Workload(e.Ref.String()))
+			if limit == nil || limit.Owns(e.Ref.String(), math.MaxInt64) {
+				known = append(known, e.Ref.String(), flows.Workload(e.Ref.String()))
+			}
 		}
-		for n := range view.Nodes() {
-			if !n.Left {
-				known = append(known, verdict.Party{Node: n}.String())
+		for node := range view.Nodes() {
+			if !node.Left {
+				known = append(known, verdict.Party{Node: node}.String())
 			}
 		}
 		for x := range view.Services() {
-			known = append(known, verdict.Party{Service: x.Ref}.String())
+			if limit == nil || limit.Owns(x.Ref.String(), math.MaxInt64) {
+				known = append(known, verdict.Party{Service: x.Ref}.String())
+			}
 		}
+		words := n.String()
 		if p.IsService() {
 			words = p.String()
-		} else if !strings.ContainsAny(words, "/:") {
-			words = "default/" + words
+		} else if n.Kind == party.Pod || n.Kind == party.Workload {
+			words = n.Ref.String()
 		}
 		return nearest.Hint(words, slices.Values(known))
 	}

@@ -3,18 +3,13 @@ package outages
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"strings"
 
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/lookups"
 )
-
-const untrackedProblem = "These packets continue a connection that has no conntrack entry, so policy took them for a new one. " +
-	"If they are replies, no rule is missing: the entry has expired (--bpf-ct-timeout-regular-tcp) or was evicted (--bpf-ct-max), or the connection is closed. " +
-	"If they are the client's, `varve audit why` names the rule."
 
 // logKnows reports whether the reason for a drop follows from the log.
 func logKnows(r abi.Reason) bool {
@@ -22,13 +17,13 @@ func logKnows(r abi.Reason) bool {
 }
 
 // Judge returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
-func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, problem string) {
+func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, problem *finding.Finding) {
 	dropped, request := f.Verdict == flows.Dropped, f.Request.Kind() != ""
 	if request && dropped && !f.Reason.ByPolicy() {
-		return nil, fmt.Sprintf(unreadable+": %s.", cmp.Or(f.Request.Problem, f.Reason.String()))
+		return nil, &finding.Finding{Kind: finding.Unreadable, Detail: cmp.Or(f.Request.Problem, f.Reason.String())}
 	}
 	if dropped && !logKnows(f.Reason) {
-		return nil, fmt.Sprintf(otherReason+": %s.", f.Reason)
+		return nil, &finding.Finding{Kind: finding.NotPolicy, Reason: f.Reason.String()}
 	}
 	q := QuestionOf(f)
 	why, err := fi.why(ctx, f, q)
@@ -39,50 +34,33 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 	}
 	switch {
 	case err != nil:
-		return nil, err.Error()
+		return nil, Failed(err)
 	case request && dropped && why.Outcome == audit.Allowed:
-		return nil, unrecorded + ": " +
-			cmp.Or(f.Request.Problem, "the record lacks queries, headers, and TLS connections without a server name") + "."
+		const lacks = "the record lacks queries, headers, and TLS connections without a server name"
+		return nil, &finding.Finding{Kind: finding.Unrecorded, Detail: cmp.Or(f.Request.Problem, lacks)}
 	case dropped && why.Outcome == audit.Allowed:
 		return nil, fi.droppedAnyway(ctx, f, why)
 	case f.Untracked && !fi.Flows.Broken(f): // if connections to this port have worked, the packets are a client's
-		return nil, untrackedProblem
+		return nil, &finding.Finding{Kind: finding.Untracked}
 	}
-	return why, ""
+	return why, nil
 }
 
-// The beginnings of the problems that Judge returns.
-const (
-	unreadable  = "This is not caused by a policy. The proxy could not read what the client sent"
-	otherReason = "This is not caused by a policy. The packets were dropped for this reason"
-	unrecorded  = "The rules allow what the record has of this. It was refused for something else"
-	lockedDown  = "A lockdown dropped these packets, although the rules allow them"
-	unexplained = "The log does not explain this drop"
-)
-
-// WithoutDetails returns a problem of [Finder.Judge] without anything about pods, rules or requests; "" if nothing is left.
-func WithoutDetails(problem string) string {
-	if problem == untrackedProblem || strings.HasPrefix(problem, otherReason) || strings.HasPrefix(problem, unexplained) {
-		return problem
-	}
-	for _, beginning := range []string{unreadable, unrecorded, lockedDown} {
-		if strings.HasPrefix(problem, beginning) {
-			return beginning + "."
-		}
-	}
-	return ""
+// Failed returns the problem that the log could not be asked.
+func Failed(err error) *finding.Finding {
+	return &finding.Finding{Kind: finding.NoAnswer, Detail: err.Error()}
 }
 
 // droppedAnyway says what this node knows about the drop of a flow that the log allows.
-func (fi *Finder) droppedAnyway(ctx context.Context, f *flows.Flow, why *audit.Why) string {
+func (fi *Finder) droppedAnyway(ctx context.Context, f *flows.Flow, why *audit.Why) *finding.Finding {
 	view, err := fi.Auditor.Past.View(ctx, why.Revision)
 	if err != nil {
-		return err.Error()
+		return Failed(err)
 	}
-	if text := fi.States.Lockdown(view, why.Answer, f.LastNS); text != "" {
-		return lockedDown + ". " + text
+	if locked := fi.States.Lockdown(view, why.Answer, f.LastNS); locked != nil {
+		return &finding.Finding{Kind: finding.LockedDown, Because: finding.Of(locked)}
 	}
-	return fmt.Sprintf(unexplained+" (%s): it allows the connection at revision %d.", f.Reason, why.Revision)
+	return &finding.Finding{Kind: finding.Unexplained, Reason: f.Reason.String(), Revisions: []uint64{uint64(why.Revision)}}
 }
 
 // QuestionOf returns the question that the log answers about a flow.

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/verdict"
 )
 
 // errForeign is the same for all foreign connections, so that it does not tell which ends exist.
@@ -27,41 +28,45 @@ type connectionRequest interface {
 
 // failure returns what the reader may see of a handler's error. It has no details.
 func failure(l *tenant.Limit, req any, err error) error {
-	s, code, text := present(l), connect.CodeOf(err), apierr.Message(err)
-	var asked []string
+	code, text := connect.CodeOf(err), apierr.Message(err)
+	ownFrom, ownTo := false, false
 	if ends, ok := req.(connectionRequest); ok {
-		asked = []string{bareName(ends.GetFrom()), bareName(ends.GetTo())}
-		if code == connect.CodeNotFound && !slices.ContainsFunc(asked, s.owns) {
+		ownFrom, ownTo = present(l).mayOwn(ends.GetFrom()), present(l).mayOwn(ends.GetTo())
+		if code == connect.CodeNotFound && !ownFrom && !ownTo {
 			return errForeign(l)
 		}
 	}
-	if absent, ok := errors.AsType[*audit.AbsentError](err); ok && (absent.LastSeen != 0 || !s.clean(text, asked...)) {
-		text = absence(s, absent, asked)
-	}
-	switch code {
-	case connect.CodeUnknown, connect.CodeInternal, connect.CodeDataLoss:
+	absent, isAbsent := errors.AsType[*audit.AbsentError](err)
+	_, isReplay := req.(*varvev1.AuditReplayRequest)
+	switch {
+	case isAbsent:
+		text = absence(absent, text, ownFrom && ownTo)
+	case code == connect.CodeInvalidArgument && isReplay: // it is about the caller's own files
+		return err
+	case code == connect.CodeUnavailable:
+		text = "the agent cannot answer now, so try again; an admin who asks the same sees why"
+	case !slices.Contains(aboutTheRequest, code):
 		text = "the agent has failed to answer; an admin who asks the same sees why"
-	case connect.CodeInvalidArgument:
-		if _, isReplay := req.(*varvev1.AuditReplayRequest); isReplay { // it is about the caller's own files
-			return err
-		}
-		fallthrough
-	default:
-		if !s.clean(text, asked...) {
-			text = "there is no answer, for a reason outside your namespaces; an admin who asks the same sees it"
-		}
 	}
 	return connect.NewError(code, errors.New(text))
 }
 
-// absence words an AbsentError without its event and without suggestions.
-func absence(s sight, absent *audit.AbsentError, asked []string) string {
+// aboutTheRequest are the codes of errors that name only what the caller has given, nodes, and revisions.
+var aboutTheRequest = []connect.Code{
+	connect.CodeInvalidArgument, connect.CodeNotFound, connect.CodeOutOfRange, connect.CodeFailedPrecondition, connect.CodeResourceExhausted,
+	connect.CodeCanceled, connect.CodeDeadlineExceeded, connect.CodePermissionDenied, connect.CodeUnimplemented,
+}
+
+// absence words an AbsentError without its event. whole is its text, whose suggestions the handler has limited.
+func absence(absent *audit.AbsentError, whole string, ownEnds bool) string {
 	text := absent.Err.Error()
-	if !s.clean(text, asked...) {
+	// A missing party has the name that was asked for. A missing port or family has that of a pod.
+	if !errors.Is(absent, verdict.ErrParty) && !ownEnds {
 		text = fmt.Sprintf("an end or the port does not exist at revision %d", absent.At)
+		whole = text
 	}
 	if absent.LastSeen == 0 {
-		return text
+		return whole
 	}
 	return fmt.Sprintf("%s; ask with --at %d", text, absent.LastSeen)
 }

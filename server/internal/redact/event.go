@@ -1,11 +1,11 @@
 package redact
 
 import (
-	"slices"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 func (s sight) ownsEvent(e *varvev1.AuditEvent) bool {
@@ -29,11 +29,12 @@ func (s sight) event(e *varvev1.AuditEvent, denies bool) *varvev1.AuditEvent {
 	case !e.Kept:
 	case !s.ownsEvent(e) || e.Rejected != "":
 		out.Stream, out.Text = foreignChange(e, denies)
+		out.Act = finding.Text(finding.Act(e.Kind, out.Stream))
 	default:
 		out.Stream, out.Text = e.Stream, e.Text
 		out.Actor, out.AuthorKind = e.Actor, e.AuthorKind
 		out.Node = e.Node
-		out.Roles = slices.DeleteFunc(slices.Clone(e.Roles), func(role string) bool { return !s.clean(role) })
+		out.Roles, out.Act = e.Roles, e.Act
 		if s.ownsDiff(e.Diff) {
 			out.Diff = e.Diff
 		}
@@ -97,9 +98,11 @@ func (s sight) flip(f *varvev1.AuditFlip, ownClient bool) *varvev1.AuditFlip {
 		After:        f.After,
 		ReasonBefore: f.ReasonBefore,
 		Reason:       f.Reason,
-		Explanation:  sight{s.limit, f.TimeUnixNs}.cleanOr(f.Explanation, reasonText(f.Reason)),
 		Event:        s.event(f.Event, f.After == denied),
 		Trigger:      s.event(f.Trigger, false),
+	}
+	if f.Explanation != "" {
+		out.Explanation = resultText(f.Reason)
 	}
 	if ownClient {
 		out.Expired = f.Expired

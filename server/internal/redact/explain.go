@@ -1,13 +1,13 @@
 package redact
 
 import (
-	"cmp"
 	"slices"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/tenant"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/server/internal/outages"
+	"github.com/varve-net/varve/server/internal/answer"
 )
 
 func checkExplain(l *tenant.Limit, req *varvev1.ExplainTrafficRequest) error {
@@ -40,13 +40,19 @@ func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev
 	}
 	passedEgress := slices.ContainsFunc(out.Why.GetSides(), func(side *varvev1.AuditSide) bool { return side.Direction == "egress" && side.Allowed })
 	out.Refusal = s.refusal(e.Refusal, req.From, passedEgress)
+	findings := s.findings(e.Findings, "")
+	if out.Why == nil && len(finding.In(findings, finding.Failure)) == 0 {
+		findings = append(findings, &finding.Finding{Kind: finding.NoAnswer})
+	}
+	answer.Explain(out, findings...)
 	if out.Why == nil {
-		out.Problem = cmp.Or(outages.WithoutDetails(e.Problem), "The log has no explanation that you may see; an admin who asks the same sees more.")
 		return out, nil
 	}
 	then, ownClient := sightOf(l, e.Why), s.owns(req.From)
-	out.Enforcement = then.cleanStart(e.Enforcement, "")
 	out.Policies = then.policies(e.Policies, e.Why.Outcome == denied)
+	if then.isForeign(e.Why.From.GetEndpoint()) || then.isForeign(e.Why.To.GetEndpoint()) {
+		shortenMarks(out.Policies)
+	}
 	out.Ended = then.flip(e.Ended, ownClient)
 	out.Earlier = each(e.Earlier, func(f *varvev1.AuditFlip) *varvev1.AuditFlip { return then.flip(f, ownClient) })
 	if e.Before != nil && then.ownsEvent(e.Why.GetFlip().GetEvent()) {
@@ -57,7 +63,7 @@ func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev
 
 // end returns one end of an explained flow: a pod or an address. For a foreign workload it returns the name of its box.
 func (s sight) end(name, box string) string {
-	if s.clean(box) || s.owns(name) {
+	if !s.isForeign(box) || s.owns(name) {
 		return name
 	}
 	return box
@@ -80,11 +86,19 @@ func (s sight) policy(p *varvev1.PolicySource, denies bool) *varvev1.PolicySourc
 	}
 	out.Yaml = p.Yaml
 	for _, m := range p.Marks {
-		substitute := "This denies the connection, or does not allow it."
-		if m.Allows {
-			substitute = "This admits the other end."
-		}
-		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: m.First, Last: m.Last, Allows: m.Allows, Text: s.cleanOr(m.Text, substitute)})
+		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: m.First, Last: m.Last, Allows: m.Allows, Text: m.Text})
 	}
 	return out
+}
+
+// shortenMarks takes the ends of the connection out of the marks, with their labels.
+func shortenMarks(policies []*varvev1.PolicySource) {
+	for _, p := range policies {
+		for _, m := range p.Marks {
+			m.Text = finding.Text(&finding.Finding{Kind: finding.MarkDenies})
+			if m.Allows {
+				m.Text = finding.Text(&finding.Finding{Kind: finding.MarkAdmits})
+			}
+		}
+	}
 }

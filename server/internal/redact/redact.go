@@ -1,8 +1,8 @@
 // Package redact limits the API for a reader who sees only some namespaces (ADR 138).
 //
 // Such a reader may make only the calls in the table filters. Each reply is built again from the fields that are named
-// here, so a new call is refused and a new field is empty, until somebody adds it. Sentences pass only as far as they
-// name nothing foreign.
+// here, so a new call is refused and a new field is empty, until somebody adds it. Sentences are made again from the
+// fields that pass.
 package redact
 
 import (

@@ -138,8 +138,8 @@ func group(l *tenant.Limit, req *varvev1.AuditReplayRequest, g *varvev1.AuditRep
 		out.To = g.To
 	}
 	out.Because = s.because(g)
-	out.Samples = slices.DeleteFunc(slices.Clone(g.Samples), func(sample string) bool { return !s.clean(sample) })
-	if len(out.Samples) == 0 {
+	out.Samples = g.Samples
+	if s.isForeign(g.MapFrom) || s.isForeign(g.MapTo) {
 		out.Samples = []string{out.From + " -> " + out.To}
 	}
 	for _, what := range g.Missing {
@@ -150,15 +150,12 @@ func group(l *tenant.Limit, req *varvev1.AuditReplayRequest, g *varvev1.AuditRep
 
 // because names the reader's own policies, and those that would deny.
 func (s sight) because(g *varvev1.AuditReplayGroup) string {
-	if s.clean(g.Because) {
+	named := g.Named
+	aboutTheReplay := named == nil && g.Flows == 0
+	if aboutTheReplay || (named != nil && !s.hasForeignRule(named.Rules) && !s.isForeign(named.Service)) {
 		return g.Because
 	}
-	names, _ := namesIn(g.Because)
-	text := cmp.Or(strings.Join(s.rules(names, g.Is == denied), ", "), "a policy outside your namespaces")
-	if lead, _, ok := strings.Cut(g.Because, ": "); ok && s.clean(lead) {
-		return lead + ": " + text
-	}
-	return text
+	return cmp.Or(strings.Join(s.rules(named.GetRules(), g.Is == denied), ", "), "a policy outside your namespaces")
 }
 
 // missing hides a name from a rule that may be foreign.

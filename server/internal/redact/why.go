@@ -1,15 +1,16 @@
 package redact
 
 import (
-	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/tenant"
 	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/answer"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -26,9 +27,16 @@ func bareName(end string) string {
 	return end
 }
 
+// mayOwn reports whether an end of a question may be the reader's, also as [NAMESPACE/]KIND/NAME.
+func (s sight) mayOwn(end string) bool {
+	ref := fsm.ParseEndpointRef(bareName(end))
+	withoutKind, _ := workload.CutKind(fsm.View{}, ref)
+	return s.owns(ref.String()) || s.owns(withoutKind.String())
+}
+
 // checkWhy saves the work for two foreign names. What an address or a DNS name means, only the answer shows.
 func checkWhy(l *tenant.Limit, req *varvev1.WhyRequest) error {
-	foreign := func(end string) bool { return strings.Contains(end, "/") && !present(l).owns(bareName(end)) }
+	foreign := func(end string) bool { return strings.Contains(end, "/") && !present(l).mayOwn(end) }
 	if foreign(req.From) && foreign(req.To) {
 		return errForeign(l)
 	}
@@ -65,13 +73,15 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 		From:        s.party(w.From),
 		To:          s.party(w.To),
 		Sides:       each(w.Sides, func(side *varvev1.AuditSide) *varvev1.AuditSide { return s.side(side, ownClient) }),
-		Caveat:      s.cleanStart(w.Caveat, "The answer assumes something about objects outside your namespaces; an admin who asks the same sees what."),
 		Flip:        s.flip(w.Flip, ownClient),
 		Service:     s.service(w.Service),
 		Evidence:    s.evidence(w, ownClient),
 		Diagnosis:   s.diagnosis(w),
 	}
-	out.Explanation = s.cleanStart(w.Explanation, explanation(out))
+	out.Findings = s.whyFindings(w.Findings, w.Service.GetName(), w.Reason)
+	if slices.ContainsFunc(w.Diagnosis.GetCauses(), func(e *varvev1.AuditEvent) bool { return !s.ownsEvent(e) }) {
+		out.Findings = append(out.Findings, &finding.Finding{Kind: finding.AskOwner})
+	}
 	out.Events = each(w.Events, func(e *varvev1.AuditEvent) *varvev1.AuditEvent {
 		if s.ownsEvent(e) || slices.ContainsFunc(out.Sides, func(side *varvev1.AuditSide) bool { return deniesBy(side, e.Stream) }) {
 			return s.event(e, true)
@@ -84,6 +94,7 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 	if w.Name != nil && ownClient {
 		out.Name = s.name(w.Name)
 	}
+	answer.Complete(out)
 	return out
 }
 
@@ -114,7 +125,7 @@ func (s sight) party(p *varvev1.AuditParty) *varvev1.AuditParty {
 
 // subject returns the name of a side's party.
 func (s sight) subject(name string) string {
-	if _, err := netip.ParseAddr(name); err == nil || !strings.Contains(name, "/") || strings.Contains(name, ":") {
+	if !s.isForeign(name) || strings.ContainsAny(name, ": ") {
 		return name
 	}
 	return s.workload(name)
@@ -156,7 +167,7 @@ func (s sight) service(x *varvev1.VerdictService) *varvev1.VerdictService {
 			Name:        s.workload(b.Name),
 			Allowed:     b.Allowed,
 			Reason:      b.Reason,
-			Explanation: s.cleanOr(b.Explanation, reasonText(b.Reason)),
+			Explanation: resultText(b.Reason),
 		}
 		if s.ownsBackend(x, b.Name) {
 			backend.Address = b.Address
@@ -182,43 +193,4 @@ func (s sight) name(n *varvev1.NameVerdict) *varvev1.NameVerdict {
 		}
 	}
 	return out
-}
-
-// explanation words a redacted answer.
-func explanation(w *varvev1.WhyResponse) string {
-	text := reasonText(w.Reason)
-	for _, side := range w.Sides {
-		names := slices.Concat(side.Rules, side.IsolatedBy)
-		if !side.Allowed && len(names) > 0 {
-			text += fmt.Sprintf(" The %s of %s is denied by %s.", side.Direction, side.Subject, strings.Join(names, ", "))
-		}
-	}
-	return strings.TrimSpace(text)
-}
-
-// reasonText returns a sentence without names for a reason; "" for "absent".
-func reasonText(reason string) string { return reasonTexts[verdict.Result(reason)] }
-
-var reasonTexts = map[verdict.Result]string{
-	verdict.ResultAllowed:        "Policy allows it.",
-	verdict.ResultAudited:        "Policy would deny it, but audit mode lets it pass.",
-	verdict.ResultSomeRequests:   "The port has HTTP or TLS rules, so only some requests pass.",
-	verdict.ResultPolicy:         "Policy denies it.",
-	verdict.ResultRequestRefused: "HTTP or TLS rules refuse the request.",
-	verdict.ResultDNSRefused:     "Policy refuses the client's DNS query.",
-	verdict.ResultNoDNSRule:      "A rule allows the name, but the client has no DNS rule, so varve never sees its addresses.",
-	verdict.ResultNotLookedUp:    "A rule allows the name, but the client knows no valid address of it. Its next DNS query opens the addresses.",
-	verdict.ResultSomeBackends:   "Policy denies some of the backends or addresses, so some connections fail.",
-	verdict.ResultIPv4Denied:     "Only IPv4 is denied.",
-	verdict.ResultIPv6Denied:     "Only IPv6 is denied.",
-	verdict.ResultNoService:      "No service has this name or address for the client.",
-	verdict.ResultNoEndpoint:     "No pod has the address.",
-	verdict.ResultNoPort:         "The service does not have this port.",
-	verdict.ResultNoBackend:      "The service has no ready backend.",
-	verdict.ResultNoLocalBackend: "The service has the traffic policy Local, and no backend on that node.",
-	verdict.ResultSourceRange:    "The source ranges of the service do not admit the client.",
-	verdict.ResultNotAnnounced:   "No node announces the address.",
-	verdict.ResultNotEncrypted:   "Policy allows it, but the two nodes cannot encrypt, and send nothing in clear text.",
-	verdict.ResultProtocol:       "This protocol cannot pass between the two ends.",
-	verdict.ResultLockdown:       "The policy of one end does not fit into the BPF maps, so its node denies all.",
 }

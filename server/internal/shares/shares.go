@@ -45,7 +45,7 @@ func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplay
 		From: g.From, To: g.To, Port: anything,
 		Was: g.Was.String(), Is: g.Is.String(), Because: g.Reason,
 		Flows: g.Flows, Events: g.Events, FirstUnixNs: g.FirstNS, LastUnixNs: g.LastNS, Samples: g.Samples,
-		Missing: g.Missing,
+		Missing: g.Missing, Named: &varvev1.ReplayReason{Rules: g.Rules, Service: g.Service},
 	}
 	if len(g.Missing) > 0 {
 		out.Is = undecided
@@ -205,6 +205,7 @@ func sumGroups(all []*ends) []*varvev1.AuditReplayGroup {
 			if sum.Flows == 0 {
 				sum.From, sum.To, sum.Port, sum.Was, sum.Is, sum.Because = g.From, g.To, g.Port, g.Was, g.Is, g.Because
 				sum.MapFrom, sum.MapTo, sum.FirstUnixNs, sum.Missing = g.MapFrom, g.MapTo, g.FirstUnixNs, g.Missing
+				sum.Named = g.Named
 			}
 			sum.Flows, sum.Events = sum.Flows+g.Flows, sum.Events+g.Events
 			for _, sample := range g.Samples {

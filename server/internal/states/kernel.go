@@ -3,10 +3,12 @@ package states
 import (
 	"context"
 	"fmt"
-	"strings"
+	"slices"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
@@ -14,48 +16,60 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// Caveat returns the caveat of an answer, with what kernels did otherwise at that time.
-func (r *Reader) Caveat(ctx context.Context, a *verdict.Answer, askedNS int64) string {
-	if r.isRecorder() {
-		return strings.TrimSpace(strings.Join([]string{r.Undecided(ctx, a, askedNS), doubt.Caveat, a.Caveat}, " "))
+// Doubts says what kernels did otherwise than the log at the time of an answer, or what a recorder cannot know.
+func (r *Reader) Doubts(ctx context.Context, a *verdict.Answer, askedNS int64) []*finding.Finding {
+	all := finding.Of(r.Undecided(ctx, a, askedNS), &finding.Finding{Kind: finding.Recorder})
+	if !r.isRecorder() {
+		all = finding.Of(r.notInForce(a, askedNS), nodesWords(fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)))
 	}
-	noted := fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)
-	caveat := strings.TrimSpace(noted + " " + a.Caveat)
+	return slices.DeleteFunc(all, func(f *finding.Finding) bool { return f == nil })
+}
+
+func (r *Reader) notInForce(a *verdict.Answer, askedNS int64) *finding.Finding {
 	if r.NotInForce == nil {
-		return caveat
+		return nil
 	}
-	return strings.TrimSpace(r.NotInForce(a, askedNS) + " " + caveat)
+	return nodesWords(r.NotInForce(a, askedNS))
+}
+
+// nodesWords returns nil for "".
+func nodesWords(text string) *finding.Finding {
+	if text == "" {
+		return nil
+	}
+	return &finding.Finding{Kind: finding.NotInForce, Detail: text}
 }
 
 func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
 
-// Undecided returns why a recorder cannot know what the cluster's CNI does with a connection; else "".
-func (r *Reader) Undecided(ctx context.Context, a *verdict.Answer, askedNS int64) string {
+// Undecided returns why a recorder cannot know what the cluster's CNI does with a connection; else nil.
+func (r *Reader) Undecided(ctx context.Context, a *verdict.Answer, askedNS int64) *finding.Finding {
 	if !r.isRecorder() {
-		return ""
+		return nil
 	}
-	if r.NotInForce != nil {
-		if stale := r.NotInForce(a, askedNS); stale != "" {
-			return stale
-		}
+	if stale := r.notInForce(a, askedNS); stale != nil {
+		return stale
 	}
 	return doubt.About(ctx, r.Past, a, askedNS)
 }
 
 // DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
 func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment) error {
-	why := fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS)
+	why := nodesWords(fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS))
 	if r.isRecorder() {
 		why = doubt.Missed(ctx, r.Past, at.Revision, at.AskedNS)
 	}
-	if why == "" && r.NotInForce != nil { // the log may not have this node's note yet
+	if why == nil { // the log may not have this node's note yet
 		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}
-		why = r.NotInForce(&verdict.Answer{Question: here, Revision: at.Revision}, at.AskedNS)
+		why = r.notInForce(&verdict.Answer{Question: here, Revision: at.Revision}, at.AskedNS)
 	}
-	if why == "" {
+	if why == nil {
 		return absent
 	}
-	return fmt.Errorf("%w. %s", absent, why)
+	if access.LimitFrom(ctx) != nil {
+		why.Detail = "" // a node's words may name any object
+	}
+	return fmt.Errorf("%w. %s", absent, finding.Text(why))
 }
 
 // WithBackends is [Reader.At], but the current state has the backends that this node uses, also if the log lacks them.
@@ -71,11 +85,11 @@ func (r *Reader) WithBackends(ctx context.Context, at string) (*State, error) {
 	return c, nil
 }
 
-// Lockdown returns a sentence if a lockdown on this node dropped the connection at that time, else "". For a service,
+// Lockdown returns a finding if a lockdown on this node dropped the connection at that time, else nil. For a service,
 // one locked backend is enough, as one denied backend is.
-func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) string {
+func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) *finding.Finding {
 	if r.LockedDown == nil {
-		return ""
+		return nil
 	}
 	answers := []*verdict.Answer{a}
 	if a.Service != nil {
@@ -87,11 +101,11 @@ func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) strin
 		}
 		for i, e := range [...]*fsm.Endpoint{policy.Egress: each.From.Endpoint, policy.Ingress: each.To.Endpoint} {
 			if direction := policy.Direction(i); e != nil && !inAuditMode(view, e) && r.LockedDown(e, direction, a.Revision, askedNS) {
-				return fmt.Sprintf("The %s policy of %s does not fit into the BPF maps of node %s, which denies all its %[1]s.", direction, e.Ref, e.Node)
+				return &finding.Finding{Kind: finding.Lockdown, Direction: direction.String(), Subject: e.Ref.String(), Nodes: []string{e.Node}}
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
 func inAuditMode(view fsm.View, e *fsm.Endpoint) bool {

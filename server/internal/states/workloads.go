@@ -4,40 +4,40 @@ import (
 	"bytes"
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/feature/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/hints"
-	"github.com/varve-net/varve/verdict"
 )
 
-// MarkWorkloads gives [workload.Prefix] to each end of a connection that names a workload in a View.
-func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends ...*string) error {
-	for _, words := range ends {
-		isWorkload, err := r.namesWorkload(ctx, view, *words)
+// MarkWorkloads finds out which ends of a connection name workloads in a View, also as deploy/NAME.
+func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends party.Pair) (party.Pair, error) {
+	for _, n := range []*party.Name{&ends.From, &ends.To} {
+		*n = n.AsKubectl(view)
+		isWorkload, err := r.namesWorkload(ctx, view, *n)
 		if err != nil {
-			return apierr.FromPast(ctx, err)
+			return ends, apierr.FromPast(ctx, err)
 		}
 		if isWorkload {
-			*words = workload.Prefix + *words
+			*n = party.OfWorkload(n.Ref)
 		}
 	}
-	return nil
+	return ends, nil
 }
 
 // namesWorkload reports whether a name without a prefix is that of a workload, which may have no pod any more.
 // People call unrelated endpoints db and db-2. So the name of a deleted endpoint keeps its meaning, unless an
 // orchestrator now runs such a workload.
-func (r *Reader) namesWorkload(ctx context.Context, view fsm.View, words string) (bool, error) {
-	_, err := verdict.ParseParty(view, words)
-	_, wasNode := view.Node(words)
-	if err == nil || wasNode || words == "" || strings.Contains(words, ":") {
+func (r *Reader) namesWorkload(ctx context.Context, view fsm.View, n party.Name) (bool, error) {
+	_, err := n.Find(view)
+	_, wasNode := view.Node(n.Node)
+	if err == nil || wasNode || n.Kind != party.Pod {
 		return false, nil
 	}
-	ref, _ := workload.Parse(words)
+	ref := n.Ref
 	pods := workload.Pods(view, ref)
 	if slices.ContainsFunc(pods, func(e *fsm.Endpoint) bool { return e.WorkloadUID != "" || workload.Generated(ref, e.Ref) }) {
 		return true, nil

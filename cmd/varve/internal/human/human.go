@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/internal/units"
 )
@@ -88,11 +88,4 @@ func Plural(n int, one string) string {
 }
 
 // Printable replaces line breaks and other control characters by spaces.
-func Printable(text string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return ' '
-	}, text)
-}
+func Printable(text string) string { return finding.Printable(text) }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/integrations/kubernetes"
+	"github.com/varve-net/varve/internal/feature/workload"
 )
 
 // takesName is in the help of each flag whose value is the name of a pod, workload or service.
@@ -224,7 +225,10 @@ func qualify(namespace string, w word) string {
 	names := strings.Split(w.value, ",")
 	for i, name := range names {
 		kind, bare, hasKind := strings.Cut(name, ":")
+		word, rest, _ := strings.Cut(name, "/")
 		switch {
+		case workload.KindOf(word) != workload.NoKind && rest != "" && !strings.Contains(rest, "/"):
+			names[i] = namespace + "/" + name
 		case name == "" || strings.Contains(name, "/"):
 		case hasKind && (kind == "service" || kind == "workload"):
 			names[i] = kind + ":" + namespace + "/" + bare

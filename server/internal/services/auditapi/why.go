@@ -13,10 +13,14 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/answer"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/hints"
@@ -28,7 +32,7 @@ const undecided = "undecided"
 
 // Why implements AuditService.
 func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
-	q, err := question(req.Msg.From, req.Msg.To, req.Msg.Port, req.Msg.Request)
+	q, err := parseQuestion(req.Msg)
 	if err != nil {
 		return nil, err
 	}
@@ -45,10 +49,10 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
 	}
 	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
-	why, err := auditor.Investigate(ctx, q, moment.Revision, s.sources(ctx, req.Msg.At, moment))
+	why, err := auditor.Investigate(ctx, q.Question, moment.Revision, s.sources(ctx, req.Msg.At, moment))
 	if absent, ok := errors.AsType[*audit.AbsentError](err); ok && absent.LastSeen == 0 {
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
-		err = fmt.Errorf("%w%s", err, hints.Party(whole, q.From, q.To))
+		err = fmt.Errorf("%w%s", err, hints.Party(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
 	}
 	if errors.Is(err, audit.ErrAbsent) {
 		err = s.States.DoubtAbsence(ctx, err, moment)
@@ -57,15 +61,18 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		return nil, apierr.FromPast(ctx, err)
 	}
 	resp := convert.Investigation(view, why)
-	resp.Caveat = s.States.Caveat(ctx, why.Answer, moment.AskedNS)
-	if s.States.Undecided(ctx, why.Answer, moment.AskedNS) != "" {
+	resp.Findings = append(s.States.Doubts(ctx, why.Answer, moment.AskedNS), resp.Findings...)
+	if s.States.Undecided(ctx, why.Answer, moment.AskedNS) != nil {
 		resp.Outcome = undecided
 	}
-	if text := s.States.Lockdown(view, why.Answer, moment.AskedNS); text != "" && why.Answer.Allowed() {
+	if locked := s.States.Lockdown(view, why.Answer, moment.AskedNS); locked != nil && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
-		resp.Outcome, resp.Reason, resp.Explanation, resp.Flip = audit.Denied.String(), string(verdict.ResultLockdown), text, nil
-		resp.Evidence.Text, resp.Evidence.Failing, resp.Evidence.Disagrees = why.Evidence.Counts, false, false
+		resp.Outcome, resp.Reason = audit.Denied.String(), string(verdict.ResultLockdown)
+		resp.Flip = nil
+		resp.Evidence.Failing, resp.Evidence.Disagrees = false, false
+		resp.Findings = append(finding.Without(resp.Findings, finding.Verdict, finding.Rule, finding.Failure), locked)
 	}
+	answer.Complete(resp)
 	return connect.NewResponse(resp), nil
 }
 
@@ -97,39 +104,39 @@ func (s *Service) Connections(ctx context.Context, req *connect.Request[varvev1.
 }
 
 // prepare marks the workloads in a question, and returns its Auditor.
-func (s *Service) prepare(ctx context.Context, q *audit.Question, at log.Revision) (*audit.Auditor, error) {
-	asked := *q
-	auditor := s.auditorFor(asked, at)
+func (s *Service) prepare(ctx context.Context, q *question, at log.Revision) (*audit.Auditor, error) {
+	auditor := s.auditorFor(q.ends, at)
 	view, err := auditor.Past.View(ctx, at)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
 	}
-	if err := s.States.MarkWorkloads(ctx, view, &q.From, &q.To); err != nil {
+	marked, err := s.States.MarkWorkloads(ctx, view, q.ends)
+	if err != nil {
 		return nil, err
 	}
-	if *q != asked {
-		return s.auditorFor(*q, at), nil
+	if marked != q.ends {
+		auditor = s.auditorFor(marked, at)
 	}
+	q.ends, q.Question = marked, q.Between(marked.From, marked.To)
 	return auditor, nil
 }
 
 // auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
-// the states of their namespaces. An address, a name or a service may lead to any namespace.
-func (s *Service) auditorFor(q audit.Question, at log.Revision) *audit.Auditor {
-	var pods []fsm.EndpointRef
-	for _, party := range []string{q.From, q.To} {
-		ref := fsm.ParseEndpointRef(party)
-		if policy.CheckNamespace(ref.Namespace) != nil || strings.Contains(party, ":") {
+// the states of their namespaces. An address, a name or a service may lead to any namespace, and so may deploy/NAME.
+func (s *Service) auditorFor(ends party.Pair, at log.Revision) *audit.Auditor {
+	for _, n := range []party.Name{ends.From, ends.To} {
+		isQualified := n.Kind == party.Pod && n.Ref.String() == n.String()
+		if !isQualified || policy.CheckNamespace(n.Ref.Namespace) != nil || workload.KindOf(n.Ref.Namespace) != workload.NoKind {
 			return s.Auditor
 		}
-		pods = append(pods, ref)
 	}
-	return &audit.Auditor{Past: s.Past.Narrow(at, pods...), KubeProxyNode: s.Auditor.KubeProxyNode, DNSNameError: s.Auditor.DNSNameError}
+	past := s.Past.Narrow(at, ends.From.Ref, ends.To.Ref)
+	return &audit.Auditor{Past: past, KubeProxyNode: s.Auditor.KubeProxyNode, DNSNameError: s.Auditor.DNSNameError}
 }
 
 // Bisect implements AuditService.
 func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.BisectRequest]) (*connect.Response[varvev1.BisectResponse], error) {
-	q, err := question(req.Msg.From, req.Msg.To, req.Msg.Port, req.Msg.Request)
+	q, err := parseQuestion(req.Msg)
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +161,7 @@ func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.Bisec
 	if err != nil {
 		return nil, err
 	}
-	flips, err := flipsOf(ctx, auditor, req.Msg, q, since, at)
+	flips, err := flipsOf(ctx, auditor, req.Msg, q.Question, since, at)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
@@ -169,7 +176,7 @@ func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.Bisec
 		}
 		resp.Flips = append(resp.Flips, convert.Flip(&f, cause, trigger))
 	}
-	if err := addRevert(ctx, auditor, resp, q); err != nil {
+	if err := addRevert(ctx, auditor, resp, q.Question); err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	return connect.NewResponse(resp), nil
@@ -193,19 +200,20 @@ func addRevert(ctx context.Context, auditor *audit.Auditor, resp *varvev1.Bisect
 }
 
 // addResult adds the result at the end of a search to the response.
-func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q audit.Question, at log.Revision) error {
-	answer, err := auditor.Answer(ctx, q, at)
+func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q question, at log.Revision) error {
+	answer, err := auditor.Answer(ctx, q.Question, at)
 	if errors.Is(err, audit.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
-		resp.Outcome, resp.Reason, resp.Explanation = audit.Absent.String(), audit.Absent.String(), err.Error()+hints.Party(view, q.From, q.To)
+		resp.Outcome, resp.Reason = audit.Absent.String(), audit.Absent.String()
+		resp.Explanation = err.Error() + hints.Party(view, nil, q.ends.From, q.ends.To)
 		return viewErr
 	}
 	if err != nil {
 		return err
 	}
 	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(answer.Result), answer.Text
-	if why := s.States.Undecided(ctx, answer, q.TimeNS); why != "" {
-		resp.Outcome, resp.Explanation = undecided, answer.Text+" "+why
+	if why := s.States.Undecided(ctx, answer, q.TimeNS); why != nil {
+		resp.Outcome, resp.Explanation = undecided, answer.Text+" "+finding.Text(why)
 		return nil
 	}
 	if !answer.Allowed() {
@@ -215,8 +223,8 @@ func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *v
 	if err != nil {
 		return err
 	}
-	if text := s.States.Lockdown(view, answer, q.TimeNS); text != "" {
-		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), text
+	if locked := s.States.Lockdown(view, answer, q.TimeNS); locked != nil {
+		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), finding.Text(locked)
 	} else {
 		resp.Outcome = audit.Allowed.String()
 	}
@@ -242,15 +250,34 @@ func flipsOf(ctx context.Context, auditor *audit.Auditor, req *varvev1.BisectReq
 	return flips, err
 }
 
-func question(from, to, port string, request *varvev1.RequestQuestion) (q audit.Question, err error) {
-	if port == "" {
+// question is a request with its words parsed.
+type question struct {
+	audit.Question
+	ends party.Pair
+}
+
+// questionRequest is the request of Why or Bisect.
+type questionRequest interface {
+	GetFrom() string
+	GetTo() string
+	GetPort() string
+	GetRequest() *varvev1.RequestQuestion
+}
+
+func parseQuestion(req questionRequest) (q question, err error) {
+	if req.GetPort() == "" {
 		return q, apierr.Invalid("port: empty; give e.g. 80, 53/udp, http or 8/icmp")
 	}
-	q.From, q.To = from, to
-	if q.Port, err = audit.ParsePort(port); err != nil {
+	if q.Port, err = audit.ParsePort(req.GetPort()); err != nil {
 		return q, apierr.Invalid("%v", err)
 	}
-	q.DNSName = request.GetDnsName()
-	q.Request, q.ServerName, err = convert.RequestAsked(request, q.Port.Protocol)
+	if q.ends.From, err = party.Parse(req.GetFrom()); err != nil {
+		return q, apierr.Invalid("%v: from: %v", audit.ErrQuestion, err)
+	}
+	if q.ends.To, err = party.Parse(req.GetTo()); err != nil {
+		return q, apierr.Invalid("%v: to: %v", audit.ErrQuestion, err)
+	}
+	q.DNSName = req.GetRequest().GetDnsName()
+	q.Request, q.ServerName, err = convert.RequestAsked(req.GetRequest(), q.Port.Protocol)
 	return q, err
 }

@@ -3,13 +3,14 @@ package policyapi
 import (
 	"context"
 	"errors"
-	"strings"
+	"slices"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
-	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/hints"
@@ -24,12 +25,15 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	if err != nil {
 		return nil, err
 	}
-	pair := workload.Pair{From: req.Msg.From, To: req.Msg.To}
-	if err := s.States.MarkWorkloads(ctx, c.View, &pair.From, &pair.To); err != nil {
+	pair, err := parseEnds(req.Msg)
+	if err != nil {
 		return nil, err
 	}
-	choice, err := workload.Worst(c.View, pair, func(p workload.Pair) (*verdict.Answer, error) {
-		return s.reach(ctx, c, tables, &varvev1.VerdictRequest{From: p.From, To: p.To, Port: req.Msg.Port, Request: req.Msg.Request})
+	if pair, err = s.States.MarkWorkloads(ctx, c.View, pair); err != nil {
+		return nil, err
+	}
+	choice, err := party.Worst(c.View, pair, func(p party.Pair) (*verdict.Answer, error) {
+		return s.reach(ctx, c, tables, p, req.Msg)
 	})
 	if errors.Is(err, verdict.ErrParty) {
 		return nil, apierr.NotFound("%v", err)
@@ -38,8 +42,7 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 		return nil, err
 	}
 	a := choice.Answer
-	a.Caveat = strings.TrimSpace(choice.Note + " " + a.Caveat)
-	to := choice.To
+	to := choice.To.String()
 	if a.Service != nil && a.Service.Judged.IsValid() || a.HostPort.IsValid() {
 		to = a.To.Addr.String()
 	}
@@ -47,7 +50,7 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 		Allowed:     a.Allowed(),
 		Audited:     a.Audited(),
 		Revision:    uint64(a.Revision),
-		From:        convert.VerdictParty(c.View, choice.From, a.From),
+		From:        convert.VerdictParty(c.View, choice.From.String(), a.From),
 		To:          convert.VerdictParty(c.View, to, a.To),
 		Port:        audit.Port{Protocol: a.Protocol, Number: a.Port}.String(),
 		Egress:      convert.DirectionVerdict(a.Egress),
@@ -57,13 +60,30 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 		Service:     convert.ServiceVerdict(a),
 		Reason:      string(a.Result),
 		Explanation: a.Text,
-		Caveat:      s.States.Caveat(ctx, a, c.AskedNS),
+		Caveat:      finding.Text(slices.Concat(s.States.Doubts(ctx, a, c.AskedNS), choice.Notes, a.Assumptions)...),
 	}), nil
 }
 
-// reach answers a request that names no workload.
-func (s *Service) reach(ctx context.Context, c *states.State, tables verdict.TablesOf, req *varvev1.VerdictRequest) (*verdict.Answer, error) {
-	q, err := s.verdictQuestion(ctx, c, req)
+func parseEnds(req *varvev1.VerdictRequest) (ends party.Pair, err error) {
+	for _, side := range []struct {
+		field, words string
+		name         *party.Name
+	}{{"from", req.From, &ends.From}, {"to", req.To, &ends.To}} {
+		if side.words == "" {
+			return ends, apierr.Invalid("%s: empty; name an endpoint or an address", side.field)
+		}
+		if *side.name, err = party.Parse(side.words); err != nil {
+			return ends, apierr.NotFound("%s: %v", side.field, err)
+		}
+	}
+	return ends, nil
+}
+
+// reach answers a request for two ends that are no workloads.
+func (s *Service) reach(
+	ctx context.Context, c *states.State, tables verdict.TablesOf, ends party.Pair, req *varvev1.VerdictRequest,
+) (*verdict.Answer, error) {
+	q, err := s.verdictQuestion(ctx, c, ends, req)
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +94,7 @@ func (s *Service) reach(ctx context.Context, c *states.State, tables verdict.Tab
 	}
 	switch {
 	case errors.Is(err, verdict.ErrParty) && q.To.IsService() && q.From.Name == "" && !q.From.IsService():
-		return nil, apierr.NotFound("%v%s", err, hints.Party(c.View, req.To))
+		return nil, apierr.NotFound("%v%s", err, hints.Party(c.View, nil, ends.To))
 	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
 		return nil, apierr.Invalid("%v", err)
 	case err != nil:
@@ -82,24 +102,21 @@ func (s *Service) reach(ctx context.Context, c *states.State, tables verdict.Tab
 	}
 	// The present is judged by the tables in force. There, a lockdown looks like a default deny.
 	mayBeLocked := a.Allowed() || c.IsCurrent() && (a.Result == verdict.ResultPolicy || a.Result == verdict.ResultSomeBackends)
-	if text := s.States.Lockdown(c.View, a, c.AskedNS); text != "" && mayBeLocked {
-		a.Result, a.Text = verdict.ResultLockdown, text
+	if locked := s.States.Lockdown(c.View, a, c.AskedNS); locked != nil && mayBeLocked {
+		a.Result, a.Text = verdict.ResultLockdown, finding.Text(locked)
 	}
 	return a, nil
 }
 
 // verdictQuestion converts a request.
-func (s *Service) verdictQuestion(ctx context.Context, c *states.State, req *varvev1.VerdictRequest) (q verdict.Question, err error) {
-	for _, side := range []struct {
-		field, words string
-		party        *verdict.Party
-	}{{"from", req.From, &q.From}, {"to", req.To, &q.To}} {
-		if side.words == "" {
-			return q, apierr.Invalid("%s: empty; name an endpoint or an address", side.field)
-		}
-		if *side.party, err = verdict.ParseParty(c.View, side.words); err != nil {
-			return q, apierr.NotFound("%s: %v%s", side.field, err, hints.Party(c.View, side.words))
-		}
+func (s *Service) verdictQuestion(
+	ctx context.Context, c *states.State, ends party.Pair, req *varvev1.VerdictRequest,
+) (q verdict.Question, err error) {
+	if q.From, err = ends.From.Find(c.View); err != nil {
+		return q, apierr.NotFound("from: %v%s", err, hints.Party(c.View, nil, ends.From))
+	}
+	if q.To, err = ends.To.Find(c.View); err != nil {
+		return q, apierr.NotFound("to: %v%s", err, hints.Party(c.View, nil, ends.To))
 	}
 	if q.Protocol, q.Port, err = verdict.ParsePort(req.Port); err != nil {
 		return q, apierr.Invalid("%v", err)

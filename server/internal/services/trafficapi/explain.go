@@ -15,7 +15,9 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/server/internal/answer"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/outages"
@@ -126,9 +128,8 @@ func (s *Service) explainExample(ctx context.Context, row *flows.Flow, span *out
 	first.Spread = flows.Spread{}
 	out, err := s.explainAt(ctx, &first, span)
 	if err == nil {
-		note := fmt.Sprintf("Only a summary of these flows is left. This explains the first one, from %s to %s on port %s.",
-			out.From, out.To, traffic.PortText(row.Protocol, row.Port))
-		out.Enforcement = strings.TrimSpace(note + " " + out.Enforcement)
+		port := traffic.PortText(row.Protocol, row.Port)
+		answer.Explain(out, &finding.Finding{Kind: finding.OnlySummary, Client: out.From, Server: out.To, Port: port})
 	}
 	return out, err
 }
@@ -146,25 +147,26 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 	out.Failed = f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
 	why, problem := s.Outages.Judge(ctx, f)
 	if why == nil {
-		out.Problem = problem
+		answer.Explain(out, problem)
 		return out, nil
 	}
 	var err error
 	if f.Verdict == flows.Dropped {
 		if why, err = s.addOutages(ctx, out, f, why, span); err != nil {
-			out.Problem, out.Ended, out.Earlier = err.Error(), nil, nil
+			out.Ended, out.Earlier = nil, nil
+			answer.Explain(out, outages.Failed(err))
 			return out, ctx.Err()
 		}
 		out.From, out.To = why.Question.From, why.Question.To
 	}
 	view, err := s.Past.View(ctx, why.Revision)
 	if err != nil {
-		out.Problem = err.Error()
+		answer.Explain(out, outages.Failed(err))
 		return out, ctx.Err()
 	}
 	out.Why = convert.Why(view, why)
 	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
-	out.Enforcement = enforcementNote(why.Answer)
+	answer.Explain(out, enforcementNotes(why.Answer)...)
 	if why.FlipEvent != nil {
 		out.Before = s.previousPolicy(ctx, why)
 	}
@@ -266,25 +268,25 @@ func (s *Service) stillRefused(ctx context.Context, way traffic.Edge, f *flows.F
 	case other != nil:
 		return s.explainAt(ctx, other, span)
 	case errors.Is(err, outages.ErrTooMany):
-		ended.Problem, ended.Why, ended.Ended = "The log allows some of these connections again. There are too many to ask about each.", nil, nil
+		ended.Why, ended.Ended = nil, nil
+		answer.Explain(ended, &finding.Finding{Kind: finding.TooManyDrops})
 		return ended, nil
 	}
 	return ended, err
 }
 
-// enforcementNote says in sentences where a node's enforcement mode decides an answer; "" if it does not.
-func enforcementNote(a *verdict.Answer) string {
-	var notes []string
+// enforcementNotes say where a node's enforcement mode decides an answer.
+func enforcementNotes(a *verdict.Answer) (notes []*finding.Finding) {
 	for _, end := range []struct {
-		reason         verdict.Reason
-		subject, other verdict.Party
-	}{{a.Egress.Reason, a.From, a.To}, {a.Ingress.Reason, a.To, a.From}} {
+		reason  verdict.Reason
+		subject verdict.Party
+	}{{a.Egress.Reason, a.From}, {a.Ingress.Reason, a.To}} {
 		if end.reason == verdict.AlwaysEnforced {
-			notes = append(notes, fmt.Sprintf("%s is isolated, because its node has %s, and no rule allows %s.", end.subject, fsm.EnforceAlways.Setting(), end.other))
+			notes = append(notes, &finding.Finding{Kind: finding.AlwaysEnforced, Subject: end.subject.String(), Reason: fsm.EnforceAlways.Setting()})
 		}
 		if end.reason == verdict.NeverEnforced && a.Allowed() {
-			notes = append(notes, fmt.Sprintf("No policy is enforced for %s, because its node has %s.", end.subject, fsm.EnforceNever.Setting()))
+			notes = append(notes, &finding.Finding{Kind: finding.NeverEnforced, Subject: end.subject.String(), Reason: fsm.EnforceNever.Setting()})
 		}
 	}
-	return strings.Join(notes, " ")
+	return notes
 }

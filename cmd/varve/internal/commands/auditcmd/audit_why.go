@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -34,22 +35,17 @@ func auditWhy(conn *connection.Connection, out *output.Printer) *cobra.Command {
 		Use:   "why --from PARTY --to PARTY --port PORT",
 		Short: "Show whether a connection was allowed, and whose change decided it",
 		Long: `
-Tell whether a connection was allowed, at any revision. The answer begins with the verdict,
-the change that caused it, its author and the changed lines. The rules of both directions
-and the events behind them follow. The exit code is 1 if the connection was denied, or one
-end did not exist.
+Tell whether a connection was allowed, at any revision. The first line says what the client
+experiences, and since when. Then come the rule that decides or nearly allows it, the
+change with its author, one remedy with its side effects, and what the packets did.
+-o wide has all rules, events, assumptions and remedies. The exit code is 1 if the
+connection was denied, or one end did not exist. It is 0 for "allowed, but failing".
 
-For a denied connection, varve undoes earlier changes in a copy of the state. It prints an
-undo command only if that has repaired the connection, and the connection still fails.
-It says what else that opens or closes, and adds the narrowest policy that allows the
-connection. The commands in JSON are those for the moment of --at.
-
-The flow records say how many such connections were answered, refused, unanswered or
-dropped. If an allowed connection fails, the answer says where it ends, and names the
-change behind that. The exit code is then 0.
+varve has tried each remedy in a copy of the state. With --at, it prints one only if that
+also repairs the present. The commands in JSON are those for the moment of --at.
 
 A Deployment or another workload stands for all its pods, and gets the worst of their
-verdicts. Write workload:NAME if an endpoint has the same name.
+verdicts. Write deploy/NAME or workload:NAME if an endpoint has the same name.
 
 Addresses that --from learned from DNS count until they expire. With --method, --path,
 --host, --header or --server-name, the question is about a request on the connection; with
@@ -64,7 +60,7 @@ For a connection to another cluster, this cluster's log has only its own policie
 cluster has followed.`,
 		Example: `
   varve audit why --from web --to db --port 5432
-  varve audit why --from web --to service:shop/db --port 5432
+  varve audit why --from shop/deploy/web --to service:shop/db --port 5432 -o wide
   varve audit why --from web --to api --port 80 --method DELETE --path /orders/1
   varve audit why --from web --to 192.0.2.53 --port 53/udp --dns-name api.example.com
   varve audit why --from web --to db --port 5432 --at 2026-03-01T03:00:00Z -o json
@@ -163,13 +159,18 @@ func showOther(out *output.Printer, o *varvev1.ClusterWhy, isPast bool) {
 	}
 	r := remedy{cluster: o.Cluster.Name}
 	if isPast {
-		r.withheld = "For a command that repairs it, ask without --at."
+		r.withheld = &finding.Finding{Kind: finding.AskPresent}
 	}
 	showWhy(out, o.Why, r)
 }
 
-// showWhy prints the answer, and then the tables on which it rests.
+// showWhy prints the short answer. With -o wide it prints all, and then the tables on which that rests. So it does for an
+// agent that sends no findings.
 func showWhy(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
+	if !out.Wide && len(w.Findings) > 0 {
+		showBrief(out, w, r)
+		return
+	}
 	showAnswer(out, w, r)
 	fmt.Fprintln(out.Stdout)
 	showBackends(out, w)

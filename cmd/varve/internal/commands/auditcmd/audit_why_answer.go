@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -23,10 +24,10 @@ const maxDiffLines = 24
 
 // remedy says how the commands of a diagnosis are offered.
 type remedy struct {
-	cluster  string // where they must run, if that is another cluster
-	withheld string // if set, it is printed instead of them
-	// present is the diagnosis for now, if the answer is about the past.
-	present *varvev1.AuditDiagnosis
+	cluster  string           // where they must run, if that is another cluster
+	withheld *finding.Finding // if set, it is printed instead of them
+	// present is the answer for now, if the answer is about the past.
+	present *varvev1.WhyResponse
 }
 
 // checkRemedy withholds the commands of an answer about the past, unless the same ones repair the connection now.
@@ -40,25 +41,32 @@ func checkRemedy(ctx context.Context, c *api.Client, req *varvev1.WhyRequest, th
 	now, err := c.Audit.Why(ctx, connect.NewRequest(present))
 	switch {
 	case err != nil:
-		return remedy{withheld: "No undo command is offered, since the question has no answer now. Ask without --at to see why."}
+		return remedy{withheld: &finding.Finding{Kind: finding.NoAnswerNow}}
 	case slices.Equal(now.Msg.Diagnosis.GetCommands(), commands):
-		return remedy{present: now.Msg.Diagnosis}
+		return remedy{present: now.Msg}
 	case now.Msg.Outcome == "allowed" && !now.Msg.Evidence.GetFailing():
-		return remedy{withheld: fmt.Sprintf("Nothing needs undoing: the connection is allowed now, at revision %d.", now.Msg.Revision)}
+		return remedy{withheld: &finding.Finding{Kind: finding.AllowedNow, Revisions: []uint64{now.Msg.Revision}}}
 	case now.Msg.Outcome == "allowed":
-		return remedy{withheld: "It fails now too, but more has changed. For the remedy, ask without --at."}
+		return remedy{withheld: &finding.Finding{Kind: finding.ChangedNow, Reason: "fails"}}
 	}
-	return remedy{withheld: "It is denied now too, but more has changed. For the remedy, ask without --at."}
+	return remedy{withheld: &finding.Finding{Kind: finding.ChangedNow, Reason: "is denied"}}
 }
 
-// showAnswer prints verdict, cause, author, changed lines and remedy, as one paragraph.
+// showAnswer prints the verdict, each cause with its changed lines, and each remedy, as one paragraph.
 func showAnswer(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
+	outcome := render.Outcome(out, w.Outcome)
+	if finding.First(w.Findings, finding.Failing) != nil {
+		outcome += ", but failing"
+	}
 	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n",
-		render.Outcome(out, w.Outcome), partyText(out, w.From), partyText(out, w.To), w.Port, out.RevisionAt(w.Revision, w.TimeUnixNs))
+		outcome, partyText(out, w.From), partyText(out, w.To), w.Port, out.RevisionAt(w.Revision, w.TimeUnixNs))
 	for _, text := range []string{w.Explanation, w.Caveat} {
 		if text != "" {
 			fmt.Fprintln(out.Stdout, human.Printable(text))
 		}
+	}
+	if rules := finding.In(w.Findings, finding.Rule); len(rules) > 0 {
+		fmt.Fprintln(out.Stdout, human.Printable(finding.Text(rules...)))
 	}
 	if w.Reason == string(verdict.ResultLockdown) {
 		showEvidence(out, w.Evidence)
@@ -87,7 +95,7 @@ func showFlip(out *output.Printer, w *varvev1.WhyResponse) {
 	before, after := flipWords(out, f)
 	if isExpiry(f) {
 		fmt.Fprintf(out.Stdout, "Last changed from %s to %s at %s, by no event: the address learned at revision %d expired\n",
-			before, after, human.UTC(f.TimeUnixNs), f.Event.GetRevision())
+			before, after, out.Time(f.TimeUnixNs), f.Event.GetRevision())
 		return
 	}
 	fmt.Fprintf(out.Stdout, "Last changed from %s to %s by %s\n", before, after, eventSentence(out, f.Event))
@@ -96,7 +104,7 @@ func showFlip(out *output.Printer, w *varvev1.WhyResponse) {
 	case f.Trigger != nil:
 		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was %s\n", eventSentence(out, f.Trigger))
 	case len(f.Expired) > 0:
-		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was the end of a TTL at %s.\n", human.UTC(f.TimeUnixNs))
+		fmt.Fprintf(out.Stdout, "The trigger, but not the cause, was the end of a TTL at %s.\n", out.Time(f.TimeUnixNs))
 	}
 }
 
@@ -124,9 +132,9 @@ func showCauses(out *output.Printer, w *varvev1.WhyResponse) {
 }
 
 func showRemedy(out *output.Printer, d *varvev1.AuditDiagnosis, r remedy) {
-	if r.withheld != "" {
+	if r.withheld != nil {
 		if len(d.Commands) > 0 {
-			fmt.Fprintln(out.Stdout, r.withheld)
+			fmt.Fprintln(out.Stdout, finding.Text(r.withheld))
 		}
 		return
 	}
@@ -143,7 +151,7 @@ func showRemedy(out *output.Printer, d *varvev1.AuditDiagnosis, r remedy) {
 	for _, e := range d.AlsoUndone {
 		fmt.Fprintf(out.Stdout, "That also undoes %s\n", eventSentence(out, e))
 	}
-	present := cmp.Or(r.present, d)
+	present := cmp.Or(r.present.GetDiagnosis(), d)
 	showEffect(out, present.Effect)
 	showAllow(out, present.Allow)
 }

@@ -82,6 +82,11 @@ func endpointGet(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		ValidArgsFunction: complete.First(conn, endpointNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			name, isWorkload := strings.CutPrefix(args[0], workload.Prefix)
+			if word, rest, _ := strings.Cut(name, "/"); workload.KindOf(word) == workload.OfPods && rest != "" {
+				if inNamespace := podsOf(cmd.Context(), c, namespaced.Name{Namespace: word, Name: rest}, at, true); len(inNamespace) == 0 {
+					name, isWorkload = rest, true
+				}
+			}
 			ref, err := namespaced.Parse(cmd, "endpoint", name)
 			if err != nil {
 				return err

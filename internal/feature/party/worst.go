@@ -1,27 +1,25 @@
-package workload
+package party
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/verdict"
 )
 
-// Pair is a source and a destination. Each is workload:NAME, or has the syntax of [verdict.ParseParty].
-type Pair struct{ From, To string }
+// Pair is a source and a destination.
+type Pair struct{ From, To Name }
 
 // HasWorkload reports whether one end is a workload.
-func (p Pair) HasWorkload() bool {
-	return strings.HasPrefix(p.From, Prefix) || strings.HasPrefix(p.To, Prefix)
-}
+func (p Pair) HasWorkload() bool { return p.From.Kind == Workload || p.To.Kind == Workload }
 
 // Choice is the pair of pods whose answer stands for a pair with workloads.
 type Choice struct {
 	Pair
 	Answer *verdict.Answer
-	// Note says in sentences whether the other pods have the same result. It is "" if there are no others.
-	Note string
+	// Notes say whether the other pods have the same result. There are none if there are no others.
+	Notes []*finding.Finding
 }
 
 // Worst asks about the pods of the workloads in a pair, and chooses the worst answer: a connection works only if it does
@@ -51,26 +49,30 @@ func Worst(view fsm.View, p Pair, ask func(Pair) (*verdict.Answer, error)) (Choi
 			other = next
 		}
 	}
-	counts := countText(p.From, sources)
-	if p.To != p.From {
-		counts += countText(p.To, destinations)
+	worst.Notes = countOf(p.From, sources)
+	if p.To.Kind == Workload && p.To.Ref != p.From.Ref {
+		worst.Notes = append(worst.Notes, countOf(p.To, destinations)...)
 	}
 	switch {
 	case other.Answer != nil:
-		worst.Note = fmt.Sprintf("%sThe results differ, and this answer is only for %s -> %s. For %s -> %s: %s",
-			counts, worst.From, worst.To, other.From, other.To, other.Answer.Text)
-	case counts != "":
-		worst.Note = counts + "All have the same result."
+		others := other.about(finding.OtherPods)
+		others.Because = other.Answer.Conclusion
+		worst.Notes = append(worst.Notes, worst.about(finding.PodsDiffer), others)
+	case len(worst.Notes) > 0:
+		worst.Notes = append(worst.Notes, &finding.Finding{Kind: finding.PodsAgree})
 	}
 	return worst, nil
 }
 
-func countText(words string, all []member) string {
+func (p Pair) about(kind string) *finding.Finding {
+	return &finding.Finding{Kind: kind, Client: p.From.String(), Server: p.To.String()}
+}
+
+func countOf(n Name, all []member) []*finding.Finding {
 	if len(all) == 1 {
-		return ""
+		return nil
 	}
-	ref, _ := Parse(words)
-	return fmt.Sprintf("Workload %s has %d pods. ", ref, len(all))
+	return finding.Of(&finding.Finding{Kind: finding.Pods, Subject: n.Ref.String(), Total: uint64(len(all))})
 }
 
 // severity orders answers. A pod that has only not looked up a name says nothing about its workload.
@@ -88,27 +90,26 @@ func severity(a *verdict.Answer) int {
 
 // member is a pod of a workload, or another end of a connection.
 type member struct {
-	name string
+	name Name
 	// sample is true for two of the pods that have the same policy tables. One would lack a peer within its own workload.
 	sample bool
 }
 
-func members(view fsm.View, words string) (all []member, err error) {
-	ref, isWorkload := Parse(words)
-	if !isWorkload {
-		return []member{{name: words, sample: true}}, nil
+func members(view fsm.View, n Name) (all []member, err error) {
+	if n.Kind != Workload {
+		return []member{{name: n, sample: true}}, nil
 	}
 	seen := map[string]int{}
-	for _, e := range Pods(view, ref) {
+	for _, e := range n.Pods(view) {
 		tables := fmt.Sprint(e.Identity, e.NamedPorts, e.AuditMode, e.IPv4.IsValid(), e.IPv6.IsValid())
 		if node, ok := view.Node(e.Node); ok {
 			tables += node.Enforcement.Setting()
 		}
 		seen[tables]++
-		all = append(all, member{name: e.Ref.String(), sample: seen[tables] <= 2})
+		all = append(all, member{name: OfPod(e.Ref), sample: seen[tables] <= 2})
 	}
 	if len(all) == 0 {
-		return nil, fmt.Errorf("pod of workload %s: %w at revision %d", ref, verdict.ErrParty, view.Revision())
+		return nil, fmt.Errorf("pod of workload %s: %w at revision %d", n.Ref, verdict.ErrParty, view.Revision())
 	}
 	return all, nil
 }
@@ -119,7 +120,8 @@ func pairs(sources, destinations []member) (all []Pair) {
 	alone := len(sources) == 1 && len(destinations) == 1
 	for _, from := range sources {
 		for _, to := range destinations {
-			if alone || (from.sample || to.sample) && from.name != to.name {
+			itself := from.name.Kind == Pod && from.name.Ref == to.name.Ref
+			if alone || ((from.sample || to.sample) && !itself) {
 				all = append(all, Pair{From: from.name, To: to.name})
 			}
 		}
