@@ -195,6 +195,15 @@ func TestTheClientOfAServiceNeedsDNS(t *testing.T) {
 		r.connect(client, "kube-system/coredns", 53, dropped)
 		wantCauses(t, r.expect(clientToAPI, evidence.DNS, true).Behind, cause)
 	})
+	t.Run("its service has no backend, so no query is seen", func(t *testing.T) {
+		r := withKubeDNS(t)
+		r.connect("web", api1, 8080, answered)
+		cause := r.serve(strings.Replace(kubeDNSService, "k8s-app: kube-dns", "k8s-app: other", 1))
+		wantCauses(t, r.expect(clientToAPI, evidence.DNS, true, "it has last asked").Behind, cause)
+		r.expect("web service:api 80", evidence.Answered, false) // it has never sent a query
+		r.connect(client, api1, 8080, answered)
+		r.expect(clientToAPI, evidence.Answered, false)
+	})
 	t.Run("the client dials the address", func(t *testing.T) {
 		r := withKubeDNS(t)
 		r.apply(onlyToAPI)

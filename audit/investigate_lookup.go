@@ -74,6 +74,10 @@ func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 	}
 	w.Findings = append(w.Findings, f)
 	in.lookupDenied = true
+	// The load balancer refuses such a query at the socket, which leaves no flow.
+	if finding.First(why, finding.NoBackend, finding.SelectsNothing, finding.NoReadyBackend) != nil {
+		in.queriesFail = true
+	}
 	return nil
 }
 
