@@ -33,7 +33,7 @@ func scenarios(release string) map[string]scenario {
 		return map[string]scenario{"operated": playOperated}
 	}
 	if release == sixthRelease {
-		return map[string]scenario{"summarized": playSummarized}
+		return map[string]scenario{"summaries": playSummaries}
 	}
 	all := map[string]scenario{"node": playNode, "cluster": playCluster}
 	if release != secondRelease {

@@ -12,9 +12,9 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
-// playSummarized stores summaries of flows in each place: on their node, as the voter's copy of a removed worker, and in
+// playSummaries stores summaries of flows in each place: on their node, as the voter's copy of a removed worker, and in
 // the archive. The log has a set of objects, a published port and a team's certificate. Only the voter is stored.
-func playSummarized(w *mixedCluster, _, binary string) (*recording, []question) {
+func playSummaries(w *mixedCluster, _, binary string) (*recording, []question) {
 	flags := []string{"--dns-proxy=off", "--bpf-lb-sock=false"}
 	r := &recording{TypedWhy: true, Inputs: []string{archiveDir}, Machines: []storedMachine{{"n1", flags}}}
 	began := time.Now()
