@@ -225,10 +225,20 @@ func (a *application) cutLink() mutation {
 	return mutation{text: "cuts the link", finding: "unreachable", place: place, repair: a.repairLink, quiet: true}
 }
 
+// repairLink waits for the probes alone: the flags of an earlier mutation may fail other checks.
 func (a *application) repairLink() {
 	a.Must(a.n2.LoseNone())
-	a.Healthy(a.n2)
-	a.Healthy(a.n1)
+	for _, node := range []*testcluster.Machine{a.n2, a.n1} {
+		a.Eventually("the probes of "+node.Name, func(ctx context.Context) error {
+			status, err := node.Status(ctx)
+			for _, c := range status.GetChecks() {
+				if !c.Ok && (c.Name == "nodes" || c.Name == "mtu") {
+					return fmt.Errorf("%s: %s", c.Name, c.Message)
+				}
+			}
+			return err
+		})
+	}
 }
 
 func (a *application) loseLargePackets() mutation {
