@@ -37,7 +37,7 @@ func TestLimitedReader(t *testing.T) {
 	w.applyAs(marker+"-author", w.File("policy.yaml", fmt.Sprintf(payPolicy, "pay")))
 	w.applyAs("anna", w.File("policy.yaml", shopPolicy))
 	b.sees("when " + marker + "-author changed policy pay/api")
-	b.sees("when anna changed policy shop/db")
+	b.sees("when anna added policy shop/db")
 	b.run(`location.hash = "party=pay/api&flows"`)
 	b.sees("app=" + marker + "-api")
 	b.sees("GET /" + marker)
@@ -50,7 +50,7 @@ func TestLimitedReader(t *testing.T) {
 	b.hasChosen("shop")
 	b.waits(`document.querySelector("#namespace").length === 1`, "to offer only shop")
 	b.sees("when somebody changed policy pay/api")
-	b.sees("when anna changed policy shop/db")
+	b.sees("when anna added policy shop/db")
 	b.readsWell("limited")
 	b.clicksEverything()
 

@@ -25,7 +25,7 @@ func TestNamespacePicker(t *testing.T) {
 	b.presses("s")
 	b.presses("team-01")
 	b.hasChosen("team-01")
-	b.sees("when carol changed policy team-01/lockdown")
+	b.sees("when carol added policy team-01/lockdown")
 	b.hasOnlyLinesOf("team-01")
 	b.hasRows("team-01/")
 	b.lacks("anna")

@@ -32,9 +32,9 @@ func TestBusyCluster(t *testing.T) {
 
 	b.sees("The cause is not known yet")
 	b.waits(`!!document.querySelector(".mark")`, "to show changes")
-	b.holds(`!document.querySelector(".mark.hot") && !/changed policy|drops began/.test(document.body.innerText)`, "blames nobody before the log has answered")
+	b.holds(`!document.querySelector(".mark.hot") && !/(added|changed) policy|drops began/.test(document.body.innerText)`, "blames nobody before the log has answered")
 	b.run(`answer()`)
-	b.sees("when carol changed policy team-01/lockdown")
+	b.sees("when carol added policy team-01/lockdown")
 	b.sees("when anna changed policy team-03/db") // although the client has a new pod
 	b.sees("when dave changed service team-00/cart. Service team-00/cart has no backend")
 	b.sees("when frank deleted service team-00/coupons. Service team-00/coupons was deleted")
@@ -42,7 +42,7 @@ func TestBusyCluster(t *testing.T) {
 	b.sees("when erin changed service team-00/shop")
 	b.waits(`!document.body.innerText.includes("asking the log")`, "to have all answers")
 	b.holds(`asked.size <= 32 + 16 + 2 && Number(document.querySelector("#unasked small").textContent) > 100`, "asks few questions about many broken lines")
-	b.holds(`!document.body.innerText.includes("bob changed")`, "does not blame the author of harmless policies")
+	b.holds(`!/bob (added|changed)/.test(document.body.innerText)`, "does not blame the author of harmless policies")
 	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => e.textContent.split(" ")[1]).join() === "anna,frank,dave,carol,erin"`, "marks the causes")
 	b.holds(`!!document.querySelector(".mark.applied") && !!document.querySelector(".mark.reported")`, "marks changes of other kinds")
 	b.sees("60 × namespace changed")

@@ -157,7 +157,7 @@ func TestRepairedLine(t *testing.T) {
 	const bothBlamed = `document.body.innerText.match(/drops began/g)?.length === 2`
 
 	open("ok +anna drop -anna ok +carol drop -carol ok")
-	says("Was broken from", 5, "when carol changed policy team-00/carol")
+	says("Was broken from", 5, "when carol added policy team-00/carol")
 	says("Repaired at", 7, "when bob deleted policy team-00/carol")
 	b.sees("Nothing is broken")
 	b.waits(bothBlamed, "to blame both changes")
@@ -166,21 +166,21 @@ func TestRepairedLine(t *testing.T) {
 	b.clicks("#over + .rows button", "team-00/db")
 	b.sees("✓ Repaired")
 	b.run(fmt.Sprintf(`location.hash = "range=900&at=" + new Date(%d).toISOString()`, times[2].Add(5*time.Second).UnixMilli()))
-	says("Since", 1, "when anna changed policy team-00/anna")
+	says("Since", 1, "when anna added policy team-00/anna")
 	b.waits(`document.querySelectorAll(".mark.hot").length === 2`, "to have a mark for each outage")
 
 	open("ok +anna drop -anna +carol drop") // nothing has passed between the two
-	says("Since", 4, "when carol changed policy team-00/carol")
+	says("Since", 4, "when carol added policy team-00/carol")
 	b.waits(bothBlamed, "to blame both changes")
 
 	open("ok +anna +carol new gone drop:1") // two breaks, and another pod
-	says("Since", 1, "when anna changed policy team-00/anna")
+	says("Since", 1, "when anna added policy team-00/anna")
 	b.clicks(".card", "team-00/db")
 	b.sees("varve log revert 4 5")
 	b.sees("The trigger, but not the cause")
 
 	open("+anna drop -anna ok +carol drop") // it was refused before it first worked
-	says("Since", 4, "when carol changed policy team-00/carol")
+	says("Since", 4, "when carol added policy team-00/carol")
 	b.waits(`!!document.querySelector(".line.broken")`, "to draw the broken line") // the map may come after the text
 	b.holds(`!/always refused|never worked/i.test(document.body.innerText)`, "knows that the line has worked")
 	for _, e := range b.errors {
