@@ -42,7 +42,8 @@ func (f *farm) revert() error {
 func (f *farm) wantFailure(err error, mayBeRecorded bool, nodes ...*farmNode) {
 	f.Helper()
 	failure, ok := errors.AsType[*api.ServersError](err)
-	if !ok || connect.CodeOf(err) != connect.CodeUnavailable || failure.MayBeRecorded != mayBeRecorded || len(failure.Causes) != len(nodes) {
+	isUnavailable := ok && connect.CodeOf(err) == connect.CodeUnavailable
+	if !isUnavailable || failure.MayBeRecorded != mayBeRecorded || len(failure.Causes) != len(nodes) {
 		f.Fatalf("got %v, want %d causes, and MayBeRecorded %v", err, len(nodes), mayBeRecorded)
 	}
 	for i, n := range nodes {

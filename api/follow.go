@@ -207,8 +207,10 @@ func (f *follower) choose(ctx context.Context) (best followedNode, _ error) {
 	case i < 0:
 		return best, f.gap
 	}
+	best = nodes[i]
+	isBehind := best.epoch == f.at.Epoch && best.head < f.at.Revision
 	// A node without marks takes a position after its head for another log.
-	if best = nodes[i]; !best.marks && silent != nil && best.epoch == f.at.Epoch && best.head < f.at.Revision {
+	if !best.marks && silent != nil && isBehind {
 		return best, fmt.Errorf("node %s has only revision %d of %d, and others do not answer", best.name, best.head, f.at.Revision)
 	}
 	return best, nil
@@ -276,7 +278,8 @@ func (f *follower) check(r *varvev1.Record) error {
 	}
 	filtered := len(f.Filter.GetKinds())+len(f.Filter.GetStreamPrefixes())+len(f.Filter.GetActors()) > 0
 	anywhere := f.at.Revision == 0 && len(f.at.Chain) == 0
-	if r.Revision < due || r.Revision > due && !filtered && !anywhere {
+	maySkip := filtered || anywhere
+	if r.Revision < due || (r.Revision > due && !maySkip) {
 		return fmt.Errorf("is out of order after revision %d", f.at.Revision)
 	}
 	var chain log.Hash

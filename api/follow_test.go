@@ -72,8 +72,9 @@ func (n *logNode) Subscribe(ctx context.Context, req *connect.Request[varvev1.Su
 	if marks {
 		stream.ResponseHeader().Set(socket.EpochHeader, fmt.Sprint(n.epoch))
 	}
+	needsLeader := req.Header().Get(api.LinearizableHeader) != "" || (marks && after > head)
 	switch {
-	case n.cutOff && (req.Header().Get(api.LinearizableHeader) != "" || marks && after > head):
+	case n.cutOff && needsLeader:
 		return connect.NewError(connect.CodeUnavailable, errors.New("no leader"))
 	case req.Msg.Tail != nil:
 		after = head

@@ -63,7 +63,8 @@ func TestDecideWithOverrides(t *testing.T) {
 			case passes && d.Verdict == abi.VerdictAllow && len(d.L7) > 0: // no proxy runs here
 				why, passes, by = abi.ProxyMissing, false, nil
 			}
-			if got.Reason != why || (r.verdict != dropped) != passes || by != nil && why != abi.Forwarded && got.Row != by.Value.Row {
+			wrongRow := by != nil && why != abi.Forwarded && got.Row != by.Value.Row
+			if got.Reason != why || (r.verdict != dropped) != passes || wrongRow {
 				rt.Fatalf("flags %#x, rows %+v, %d names: decided %s by %+v, passes %t; programs: verdict %d, %s by row %d",
 					flags, rows, len(known), why, by, passes, r.verdict, got.Reason, got.Row)
 			}

@@ -20,7 +20,8 @@ func FuzzParsePin(f *testing.F) {
 			return
 		}
 		again, err := parsePin(new(Objects).linkPin(p.ifindex, p.hook))
-		if err != nil || p.path != path || again.ifindex != p.ifindex || again.hook != p.hook {
+		roundTrips := err == nil && again.ifindex == p.ifindex && again.hook == p.hook
+		if !roundTrips || p.path != path {
 			t.Errorf("%+v becomes %+v, %v", p, again, err)
 		}
 	})

@@ -64,7 +64,9 @@ func TestPortless(t *testing.T) {
 				if r.verdict != redirected || len(r.events) != 1 || r.counters["policy default deny ingress audited"] != 1 {
 					t.Fatalf("flags %d: verdict %d, events %+v, counters %v", flags, r.verdict, r.events, r.counters)
 				}
-				if e := r.events[0]; e.Type != abi.EventAudited || e.Reason != abi.PortlessPolicy || e.Endpoint != w.b.value.ID || e.Protocol != gre {
+				e := r.events[0]
+				audited := e.Type == abi.EventAudited && e.Reason == abi.PortlessPolicy
+				if !audited || e.Endpoint != w.b.value.ID || e.Protocol != gre {
 					t.Errorf("flags %d: event %+v", flags, e)
 				}
 			}
@@ -129,7 +131,8 @@ func TestPortlessNumbers(t *testing.T) {
 	families(t, func(t *testing.T, v family) {
 		for n := range 256 {
 			protocol := uint8(n)
-			if protocol == tcp || protocol == udp || protocol == sctp || protocol == v.icmp {
+			hasPorts := protocol == tcp || protocol == udp || protocol == sctp
+			if hasPorts || protocol == v.icmp {
 				continue
 			}
 			header := v.host.Is6() && portless.IsRefusedHeader(protocol)

@@ -100,7 +100,8 @@ func (c *forwarded) pass(f frame, flags uint8, seq, acks uint32) (inner, left fr
 
 func (c *forwarded) fromClient(flags uint8, seq, acks uint32) error {
 	inner, left, err := c.pass(c.request, flags, seq, acks)
-	if err == nil && flags != syn && (left.src != c.reply.dst || left.srcPort != c.reply.dstPort || left.dstPort != c.reply.srcPort) {
+	sameTranslation := left.src == c.reply.dst && left.srcPort == c.reply.dstPort && left.dstPort == c.reply.srcPort
+	if err == nil && flags != syn && !sameTranslation {
 		return fmt.Errorf("client %s:%d has lost its translation", c.request.src, c.request.srcPort)
 	}
 	if flags == syn {
@@ -111,7 +112,9 @@ func (c *forwarded) fromClient(flags uint8, seq, acks uint32) error {
 
 func (c *forwarded) fromBackend(flags uint8, seq, acks uint32) error {
 	_, left, err := c.pass(c.reply, flags, seq, acks)
-	if err == nil && (left.src != c.request.dst || left.srcPort != c.request.dstPort || left.dst != c.request.src || left.dstPort != c.request.srcPort) {
+	fromService := left.src == c.request.dst && left.srcPort == c.request.dstPort
+	toClient := left.dst == c.request.src && left.dstPort == c.request.srcPort
+	if err == nil && (!fromService || !toClient) {
 		return fmt.Errorf("a reply for client %s:%d goes to %s:%d", c.request.src, c.request.srcPort, left.dst, left.dstPort)
 	}
 	return err
@@ -351,7 +354,8 @@ func TestMasqueradeUsesAllPorts(t *testing.T) {
 					empty[abi.Addr](w, uplinks.collection.Maps["opening"])
 				}
 				left, err := through(uplinks.collection.Programs["uplink_out"], at, frame{src: p.v4, dst: outside4, proto: udp, srcPort: uint16(1024 + i), dstPort: 53})
-				if err != nil || left.src != host4 || left.srcPort < 1024 || taken[left.srcPort] {
+				hasFreePort := left.srcPort >= 1024 && !taken[left.srcPort]
+				if err != nil || left.src != host4 || !hasFreePort {
 					return fmt.Errorf("flow %d leaves from %s:%d: %w", i, left.src, left.srcPort, err)
 				}
 				taken[left.srcPort] = true

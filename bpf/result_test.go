@@ -56,5 +56,6 @@ func returnTypes(insns asm.Instructions) map[string]string {
 
 func redirects(ins asm.Instruction) bool {
 	helper := asm.BuiltinFunc(ins.Constant)
-	return ins.IsBuiltinCall() && (helper == asm.FnRedirect || helper == asm.FnRedirectPeer || helper == asm.FnRedirectNeigh)
+	isRedirect := helper == asm.FnRedirect || helper == asm.FnRedirectPeer || helper == asm.FnRedirectNeigh
+	return ins.IsBuiltinCall() && isRedirect
 }

@@ -9,8 +9,9 @@ import (
 
 // noteBridge tells the programs whether an interface is a bridge, or is stacked on one. See include/uplink/bridge.h.
 func (u *Uplinks) noteBridge(ifindex int) error {
+	isStacked := func(l netlink.Link) bool { return l.Type() == "vlan" || l.Type() == "macvlan" }
 	l, err := netlink.LinkByIndex(ifindex)
-	for err == nil && (l.Type() == "vlan" || l.Type() == "macvlan") && l.Attrs().NetNsID < 0 {
+	for err == nil && isStacked(l) && l.Attrs().NetNsID < 0 {
 		l, err = netlink.LinkByIndex(l.Attrs().ParentIndex)
 	}
 	if err != nil {

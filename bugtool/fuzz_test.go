@@ -36,7 +36,8 @@ func FuzzOpen(f *testing.F) {
 				t.Errorf("the log is %q, %v; want %q", got, err, content)
 			}
 			err := fs.WalkDir(os.DirFS(a.dir), ".", func(name string, e fs.DirEntry, err error) error {
-				if err == nil && !e.IsDir() && name != logFile && name != flowsFile {
+				expected := name == logFile || name == flowsFile
+				if err == nil && !e.IsDir() && !expected {
 					t.Errorf("%s was unpacked", name)
 				}
 				return err

@@ -14,7 +14,10 @@ func TestDeprecatedLoad(t *testing.T) {
 		t.Errorf("empty directory: %v", err)
 	}
 	made, err := cluster.LoadOrCreate(dir, "test", "n1")
-	if err != nil || made.Cluster != "test" || made.Node != "n1" || made.ServerID == "" {
+	if err != nil {
+		t.Fatalf("%+v, %v", made, err)
+	}
+	if made.Cluster != "test" || made.Node != "n1" || made.ServerID == "" {
 		t.Fatalf("%+v, %v", made, err)
 	}
 	if got, err := cluster.Load(dir); err != nil || got != made {

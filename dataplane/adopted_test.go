@@ -45,7 +45,8 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 	expect("without its programs", own.HostName, "theirs")
 	for b, kind := range map[Bound]DriftKind{own: DriftInterface, adopted: DriftLink} {
 		found, err := w.RepairInterface(ctx, b)
-		if err != nil || len(found) == 0 || found[0].Kind != kind || found[0].Err != nil {
+		repaired := len(found) > 0 && found[0].Kind == kind && found[0].Err == nil
+		if err != nil || !repaired {
 			t.Errorf("repair of %s: %v, %v; want a repaired %s", b.HostName, found, err, kind)
 		}
 	}

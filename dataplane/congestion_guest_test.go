@@ -94,7 +94,8 @@ func measuresBandwidth(w *testNode, from *testns.NS, to netip.Addr) {
 	w.check(raw.Control(func(fd uintptr) {
 		name, _ := unix.GetsockoptString(int(fd), unix.IPPROTO_TCP, unix.TCP_CONGESTION)
 		info, err := unix.GetsockoptTCPCCBBRInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_CC_INFO)
-		if name != "bbr" || err != nil || info.Bw_lo == 0 && info.Bw_hi == 0 {
+		knowsBandwidth := err == nil && (info.Bw_lo != 0 || info.Bw_hi != 0)
+		if name != "bbr" || !knowsBandwidth {
 			w.t.Errorf("to %s: %s, %+v, %v", to, name, info, err)
 		}
 	}))

@@ -32,7 +32,9 @@ func TestRepeatedScansSeeEveryChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if rows, ok := rowcount.Of(m); counts && !ok || ok && rows != len(want) {
+		rows, ok := rowcount.Of(m)
+		miscounts := ok && rows != len(want)
+		if (counts && !ok) || miscounts {
 			t.Fatalf("round %d: the kernel counts %d rows (%t), want %d", round, rows, ok, len(want))
 		}
 		got := map[uint64]uint32{}

@@ -54,7 +54,8 @@ func TestCollectNATRemovesExpiredFlowsWithTheirLinks(t *testing.T) {
 		}
 	}
 	use, err := w.CollectNAT(t.Context())
-	if err != nil || use.Assured.Used != 2 || use.Unassured.Used != 2 || use.Forwarded.Used != 3 || use.Forwarded.Destination.String() != "10.0.2.5:80" {
+	countsLinks := err == nil && use.Assured.Used == 2 && use.Unassured.Used == 2
+	if !countsLinks || use.Forwarded.Used != 3 || use.Forwarded.Destination.String() != "10.0.2.5:80" {
 		t.Errorf("%+v, %v; want 2 links of an established flow, 2 of an opening one, and 3 ports", use, err)
 	}
 	left, err := bpfmap.Rows[abi.NATKey, record.Link](t.Context(), "nat", links)

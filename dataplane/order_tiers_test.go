@@ -43,7 +43,8 @@ func (c tierChange) check(now *projections.Tables) {
 		was, inBefore := passes(c.before, peer[0], p)
 		is, inNow := passes(now, peer[1], p)
 		will, inAfter := passes(c.after, peer[2], p)
-		if inNow && (!inBefore || is != was) && (!inAfter || is != will) {
+		asBefore, asAfter := inBefore && is == was, inAfter && is == will
+		if inNow && !asBefore && !asAfter {
 			c.Fatalf("%s passes: %t, but neither before nor after the change; peers %#x", p, is, peer)
 		}
 	}

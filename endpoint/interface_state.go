@@ -29,7 +29,8 @@ func (m *Manager) lacksInterface(ep *fsm.Endpoint) bool { return m.Bindings.get(
 func (m *Manager) recordInterface(ctx context.Context, ref fsm.EndpointRef) error {
 	view := m.View()
 	ep, ok := view.Endpoint(ref)
-	if !ok || ep.Node != m.Node || ep.NoInterface == m.lacksInterface(ep) || !view.Corrected(fsm.CorrectionSelectedBackends) {
+	isLocal := ok && ep.Node == m.Node
+	if !isLocal || ep.NoInterface == m.lacksInterface(ep) || !view.Corrected(fsm.CorrectionSelectedBackends) {
 		return nil
 	}
 	update := updateOf(ep)

@@ -15,7 +15,8 @@ import (
 func (m *Manager) DeleteLost(ctx context.Context, due func(*fsm.Endpoint) bool) error {
 	var lost []*fsm.Endpoint
 	for _, ep := range m.Local() {
-		if ep.ContainerID != "" && !ep.Adopted && m.lacksInterface(ep) && namespaceGone(ep) && due(ep) {
+		ofRuntime := ep.ContainerID != "" && !ep.Adopted
+		if ofRuntime && m.lacksInterface(ep) && namespaceGone(ep) && due(ep) {
 			lost = append(lost, ep)
 		}
 	}
@@ -30,7 +31,8 @@ func (m *Manager) DeleteLost(ctx context.Context, due func(*fsm.Endpoint) bool) 
 	var errs []error
 	for _, ep := range lost {
 		deleted, err := m.deleteIf(ctx, "agent:"+m.Node, ep.Ref, m.disconnect, func(now *fsm.Endpoint) bool {
-			return now.ID == ep.ID && now.Node == m.Node && m.lacksInterface(now) && !slices.Contains(links, now.HostInterface)
+			isSame := now.ID == ep.ID && now.Node == m.Node
+			return isSame && m.lacksInterface(now) && !slices.Contains(links, now.HostInterface)
 		})
 		if errs = append(errs, err); deleted && err == nil {
 			m.Logger.Info("deleted the endpoint of a container that has ended without a CNI DEL", "endpoint", ep.Ref)

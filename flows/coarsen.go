@@ -74,8 +74,9 @@ func (c coarsening) key(f *Flow) countKey {
 
 // network returns what the coarsening keeps of an address.
 func (c coarsening) network(a netip.Addr, identity uint32) netip.Addr {
+	isWorld := identity == abi.IdentityWorld || identity == abi.IdentityWorldIPv4 || identity == abi.IdentityWorldIPv6
 	switch {
-	case identity != 0 && identity != abi.IdentityWorld && identity != abi.IdentityWorldIPv4 && identity != abi.IdentityWorldIPv6:
+	case identity != 0 && !isWorld:
 		return a
 	case c.nearby:
 		return masked(a, a.BitLen()/2)

@@ -72,7 +72,8 @@ func (w *window) readAll(ctx context.Context, snap snapshot, fast bool) error {
 			return err
 		}
 		within := w.fromNS <= b.fromNS && b.toNS <= w.toNS
-		if b.toNS < w.fromNS || b.fromNS > w.toNS || fast && within && !b.coarse {
+		outside := b.toNS < w.fromNS || b.fromNS > w.toNS
+		if outside || (fast && within && !b.coarse) {
 			return w.block(b)
 		}
 		return w.detailsOf(ctx, snap, b)

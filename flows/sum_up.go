@@ -39,7 +39,10 @@ func (m *summer) prepare(b *block, endNS int64, changed PolicyChanged) {
 	}
 	for i := range b.flows {
 		f := &b.flows[i]
-		if f.Context != 0 || f.FirstRevision < m.since || f.LastRevision > f.FirstRevision && changed(f.FirstRevision, f.LastRevision) {
+		if f.Context != 0 || f.FirstRevision < m.since {
+			continue
+		}
+		if f.LastRevision > f.FirstRevision && changed(f.FirstRevision, f.LastRevision) {
 			continue
 		}
 		if m.since == 0 || f.FirstRevision > m.upTo && changed(m.upTo, f.FirstRevision) {
@@ -70,7 +73,8 @@ func (s *Store) sumUp(stops bool) error {
 		}
 		size += at.to - at.from
 		age := now.Sub(time.Unix(0, b.toNS))
-		return !waits || b.gap || age.Abs() >= nameDelay || !slices.ContainsFunc(b.flows, leavesCluster)
+		mayWait := waits && !b.gap && age.Abs() < nameDelay
+		return !mayWait || !slices.ContainsFunc(b.flows, leavesCluster)
 	})
 	if size <= sumAtOnce && err == nil {
 		s.summer.last = now
@@ -153,7 +157,8 @@ func (s *Store) expireSummaries(now int64) (err error) {
 	all := &s.summaries
 	tooLarge := func() bool { return all.size() > s.MaxBytes/4*3 }
 	for _, seg := range all.segments[:max(0, len(all.segments)-1)] {
-		if err == nil && s.Changed != nil && seg.mergeable && (seg.toNS < now-int64(mergeAfter) || tooLarge()) {
+		mayMerge := err == nil && s.Changed != nil && seg.mergeable
+		if mayMerge && (seg.toNS < now-int64(mergeAfter) || tooLarge()) {
 			err = s.merge(seg)
 		}
 	}

@@ -105,7 +105,9 @@ func TestSummariesAndDetailsHaveEachFlowOnce(t *testing.T) {
 		if diff := cmp.Diff(want, got); diff != "" || sent.Len() > 30 {
 			t.Errorf("seed %d: sent %d rows\n%s", seed, sent.Len(), diff)
 		}
-		if st := s.Stats(); st.Bytes > size || st.SummaryFromNS != hour || st.FromNS == hour && st.Overflowed == 0 {
+		st := s.Stats()
+		keepsAllDetails := st.FromNS == hour && st.Overflowed == 0
+		if st.Bytes > size || st.SummaryFromNS != hour || keepsAllDetails {
 			t.Errorf("seed %d: %+v", seed, st)
 		}
 	}
@@ -225,7 +227,8 @@ func TestAFloodCostsOnlyItsClient(t *testing.T) {
 			count += f.Count
 		}
 		exact := slices.ContainsFunc(got.flows, func(f Flow) bool { return f.Key == b.flows[0].Key && f.Spread == Spread{} })
-		if !exact || count != flood+1 || len(got.flows) > c.rows+1 || !got.coarse {
+		coarsened := got.coarse && len(got.flows) <= c.rows+1
+		if !exact || count != flood+1 || !coarsened {
 			t.Errorf("%s: %d rows with %d flows; the rare one is exact: %v", name, len(got.flows), count, exact)
 		}
 	}
@@ -251,7 +254,9 @@ func TestALargeRecordIsLoadedLater(t *testing.T) {
 	if damage := next.Damage(); damage != nil {
 		t.Error(damage)
 	}
-	if got, gaps := next.totals(hour, false); next.segments[0].scanned || got["shop/web"] != 41_000 || gaps != nil || next.Stats().FromNS != hour {
+	got, gaps := next.totals(hour, false)
+	complete := got["shop/web"] == 41_000 && gaps == nil
+	if next.segments[0].scanned || !complete || next.Stats().FromNS != hour {
 		t.Errorf("before: %v, %v, %+v", got, gaps, next.Stats())
 	}
 	if got := next.Slots(0, c.ns, 1)[0].Allowed; got != 41_000 || next.Stats().Flows != 41_000 {

@@ -97,7 +97,8 @@ func (s *Summary) add(b *block, changed PolicyChanged) {
 func (s *Summary) blockFor(b *block) *block {
 	if s.newest != nil {
 		last := s.blocks[len(s.blocks)-1]
-		if b.fromNS <= last.toNS && b.summed == last.summed && (!b.summed || hourOf(b) == hourOf(last)) {
+		mayShare := b.summed == last.summed && (!b.summed || hourOf(b) == hourOf(last))
+		if b.fromNS <= last.toNS && mayShare {
 			return last
 		}
 		s.fitLast()
@@ -256,7 +257,9 @@ func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChan
 			}
 		}
 	}
-	if b := snap.pending; err == nil && b != nil && len(b.flows) == 0 && b.overflowed == 0 {
+	b := snap.pending
+	isIdle := b != nil && len(b.flows) == 0 && b.overflowed == 0
+	if err == nil && isIdle {
 		if !b.gap && len(snap.segments) > 0 {
 			b.ending = snap.segments[len(snap.segments)-1].last.ending // the store may have stopped
 		}

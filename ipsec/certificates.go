@@ -38,7 +38,8 @@ func (n *Node) keysOf(v fsm.View, p *fsm.Node) []fsm.EncryptionKey {
 
 // isOutdated reports whether an own key is from the certificate, and must be replaced.
 func (n *Node) isOutdated(k *fsm.EncryptionKey) bool {
-	return isCertified(*k) && k.PublicKey != "" && n.certificates != nil && !n.certificates.Current(k)
+	fromCertificate := isCertified(*k) && k.PublicKey != ""
+	return fromCertificate && n.certificates != nil && !n.certificates.Current(k)
 }
 
 // withinLimit drops the oldest keys from certificates until the log takes the rest. Each node that is away keeps one in

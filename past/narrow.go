@@ -73,7 +73,11 @@ func (n *Narrow) partial(ctx context.Context, at log.Revision) (fsm.View, error)
 	_, costly := n.Log.(costlyLog)
 	_, running := n.Log.(viewer) // most questions to an agent are about the newest revisions, and share their states
 	kept, warm := n.views.floor(at)
-	if costly || len(all) == 0 || running && next < 0 || warm && at-kept.Revision() <= warmDistance || at < from || at-from > maxSpan || at > n.Newest() {
+	isRecent := running && next < 0
+	nearKeptView := warm && at-kept.Revision() <= warmDistance
+	wholeIsCheaper := costly || isRecent || nearKeptView
+	inSpan := len(all) > 0 && at >= from && at-from <= maxSpan
+	if wholeIsCheaper || !inSpan || at > n.Newest() {
 		return fsm.View{}, errWhole
 	}
 	s := n.span(from)

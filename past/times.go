@@ -52,7 +52,8 @@ func (t times) check(ns int64, last, next Moment) error {
 	}
 	for _, b := range t.head.SetBacks() {
 		// Once the clock has passed these times again, nobody knows whether it was wrong before or after the set-back.
-		if b.FirstNS <= ns && ns <= b.LastNS && b.LastNS < t.nowNS && last.Revision >= b.Revision {
+		repeated := b.FirstNS <= ns && ns <= b.LastNS
+		if repeated && b.LastNS < t.nowNS && last.Revision >= b.Revision {
 			return unknown("the log has this time twice, before revision %d and at revision %d", b.Revision, last.Revision)
 		}
 	}

@@ -37,14 +37,18 @@ func (x exactPeers) maySelect(s *policy.Selector, base uint64) bool {
 
 // excludesPods returns abi.PolicyExcludesPods if a rule may keep out some containers, but not one that is unknown.
 func (x exactPeers) excludesPods(r *rule, rs *ruleSet) uint32 {
-	if !x.on || r.audit || !r.deny && (r.from == nil || !r.from.Section.Passes()) {
+	if !x.on || r.audit {
+		return 0
+	}
+	if !r.deny && (r.from == nil || !r.from.Section.Passes()) {
 		return 0
 	}
 	selectsPods := func(key string) bool { // the address of a destination is always known
 		p := rs.items[key].peer
 		return p.Selector != nil || p.Inside && rs.direction == policy.Ingress
 	}
-	if r.bases.has(basePod) && !r.bases.has(uint64(abi.IdentityUnmanaged)) || len(r.named) > 0 || slices.ContainsFunc(r.items, selectsPods) {
+	onlyKnownPods := r.bases.has(basePod) && !r.bases.has(uint64(abi.IdentityUnmanaged))
+	if onlyKnownPods || len(r.named) > 0 || slices.ContainsFunc(r.items, selectsPods) {
 		return abi.PolicyExcludesPods
 	}
 	return 0

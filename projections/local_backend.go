@@ -11,7 +11,8 @@ import (
 // Deprecated: it knows neither terminating backends nor shared addresses. `service get` says who announces an address.
 func HasLocalBackend(v fsm.View, self *fsm.Node, service fsm.ServiceRef, ipv6 bool) bool {
 	for l, b := range v.BackendsOf(service) {
-		if b.Addr.Is6() == ipv6 && b.Usable() && v.Serves(l) && backendFlags(v, self, b)&abi.BackendHere != 0 {
+		canServe := b.Addr.Is6() == ipv6 && b.Usable() && v.Serves(l)
+		if canServe && backendFlags(v, self, b)&abi.BackendHere != 0 {
 			return true
 		}
 	}

@@ -12,7 +12,8 @@ var _ = AddMap(Plain[uint64, uint8]{
 	Follows: []fsm.ChangeKind{fsm.ChangeNode},
 	Each: func(v fsm.View, _ string, c fsm.Change) []Row[uint64, uint8] {
 		n, ok := v.Node(c.Name())
-		if !ok || n.Left || !v.Corrected(fsm.CorrectionDirectServerReturn) || n.LBMode != edge.ModeNone && n.Cluster() == "" {
+		takesPart := ok && n.LBMode != edge.ModeNone && n.Cluster() == ""
+		if !ok || n.Left || !v.Corrected(fsm.CorrectionDirectServerReturn) || takesPart {
 			return nil
 		}
 		return []Row[uint64, uint8]{{Key: tunnelNode(n.Name), Value: 1, Cause: Cause{Events: []log.Revision{n.Revision}}}}

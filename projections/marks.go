@@ -137,7 +137,8 @@ func (m marker) ofNode(n *fsm.Node, identity uint32, address netip.Prefix) []str
 		if p.Nodes != nil && labels == nil {
 			labels = policy.NodeLabels(identity, n.PeerLabels())
 		}
-		if p.Nodes != nil && p.Nodes.Matches(labels) || p.NodeRanges != nil && inNodeRanges(p.NodeRanges, n, address) {
+		byLabels := p.Nodes != nil && p.Nodes.Matches(labels)
+		if byLabels || (p.NodeRanges != nil && inNodeRanges(p.NodeRanges, n, address)) {
 			marks = append(marks, key)
 		}
 	}

@@ -105,7 +105,8 @@ func (p *Pairs) Follow(v fsm.View) {
 	old := p.view
 	p.view = v
 	changes, ok := v.ChangesSince(old)
-	if !ok || p.subjects == nil || v.IsMeshed() != old.IsMeshed() || !slices.Equal(v.APIServerAddresses(), old.APIServerAddresses()) {
+	canFollow := ok && p.subjects != nil
+	if !canFollow || v.IsMeshed() != old.IsMeshed() || !slices.Equal(v.APIServerAddresses(), old.APIServerAddresses()) {
 		p.reset()
 		return
 	}
@@ -116,7 +117,9 @@ func (p *Pairs) Follow(v fsm.View) {
 		case fsm.ChangeNode:
 			delete(p.nodes, c.Name())
 			was, is := presentNode(old, c.Name()), presentNode(v, c.Name())
-			if was == nil || is == nil || was.Revision != is.Revision || is.Revision == 0 || !maps.Equal(was.OrchestratorLabels, is.OrchestratorLabels) {
+			stays := was != nil && is != nil
+			sameRevision := stays && was.Revision == is.Revision && is.Revision != 0
+			if !sameRevision || !maps.Equal(was.OrchestratorLabels, is.OrchestratorLabels) {
 				p.epoch++
 				delete(p.subjects, "")
 			}

@@ -129,13 +129,20 @@ func (r result) isEmpty() bool {
 
 // sameRow reports whether one row can stand for both results, apart from DNS questions.
 func (r result) sameRow(other result) bool {
-	return r.isEmpty() && other.isEmpty() || r.used == other.used && r.strict == other.strict && r.requests == other.requests
+	if r.isEmpty() && other.isEmpty() {
+		return true
+	}
+	return r.used == other.used && r.strict == other.strict && r.requests == other.requests
 }
 
 // overriding returns r, which holds if the address is known by a name, if it lets more pass than the result without
 // the name. Otherwise it returns an empty result.
 func (r result) overriding(unnamed result) result {
-	if r.named = r.passes && (!unnamed.passes || unnamed.audited() && !r.audited() || unnamed.l7 != nil && !r.used.byPolicies); r.named {
+	endsAudit := unnamed.audited() && !r.audited()
+	liftsRequestRules := unnamed.l7 != nil && !r.used.byPolicies
+	allowsMore := !unnamed.passes || endsAudit || liftsRequestRules
+	r.named = r.passes && allowsMore
+	if r.named {
 		return r
 	}
 	return emptyResult

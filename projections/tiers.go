@@ -192,7 +192,9 @@ func (x *portTree) row(n portPrefix, r result) decision {
 		}
 		for at := range n.upwards {
 			for _, c := range x.byNode[at] {
-				if c.rule != noRule && !rules[c.rule].tiered() && c.deny == o.denies() && (r.passes || !c.audit) {
+				untiered := c.rule != noRule && !rules[c.rule].tiered()
+				counts := r.passes || !c.audit
+				if untiered && c.deny == o.denies() && counts {
 					d.rules = append(d.rules, c.rule)
 				}
 			}

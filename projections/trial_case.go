@@ -162,7 +162,8 @@ func (s *TrialSubject) nameCases() [][]NameSet {
 		for _, text := range set.Selectors() {
 			out = append(out, slices.DeleteFunc(slices.Clone(sets), func(other NameSet) bool {
 				has := other.Selectors()
-				return !slices.Contains(has, text) && !slices.Contains(has, string(EveryName)) && (strings.Contains(text, "*") || !other.Matches(text))
+				covers := slices.Contains(has, text) || slices.Contains(has, string(EveryName))
+				return !covers && (strings.Contains(text, "*") || !other.Matches(text))
 			}))
 		}
 	}

@@ -40,7 +40,8 @@ func TestValidateKnowsTheSizeOfMaps(t *testing.T) {
 	_, refused := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: text}))
 	codeIs(t, refused, connect.CodeFailedPrecondition)
 	resp, err := k.Policies.Validate(t.Context(), connect.NewRequest(&varvev1.ValidatePolicyRequest{Manifest: text}))
-	if err != nil || len(resp.Msg.Valid) != 0 || len(resp.Msg.Errors) != 1 || resp.Msg.Errors[0].Problem != apierr.As(refused).Message() {
+	onlyOneError := err == nil && len(resp.Msg.Valid) == 0 && len(resp.Msg.Errors) == 1
+	if !onlyOneError || resp.Msg.Errors[0].Problem != apierr.As(refused).Message() {
 		t.Errorf("%v, %v; apply said %v", resp, err, refused)
 	}
 }

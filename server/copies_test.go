@@ -86,7 +86,11 @@ func TestWhoMayContinueANode(t *testing.T) {
 		got, err := k.server.wired().services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{
 			Token: tc.token, Node: tc.node, ServerId: tc.id, PublicKey: key.Public(), PeerAddress: "127.0.0.1:1", TimeUnixNs: time.Now().Add(tc.ahead).UnixNano(),
 		}))
-		if tc.refusal == "" && (err != nil || !got.Msg.Kept) || tc.refusal != "" && (err == nil || !strings.Contains(err.Error(), tc.refusal)) {
+		asWanted := err == nil && got.Msg.Kept
+		if tc.refusal != "" {
+			asWanted = err != nil && strings.Contains(err.Error(), tc.refusal)
+		}
+		if !asWanted {
 			t.Errorf("%s: the error is %v, want %q", name, err, tc.refusal)
 		}
 	}

@@ -95,7 +95,8 @@ func (k workerKit) sends(reasons []string, events ...*eventpb.Event) {
 func (k workerKit) has(name, want string) {
 	k.t.Helper()
 	e, ok := k.log.View().Endpoint(fsm.EndpointRef{Namespace: "default", Name: name})
-	if ok != (want != "") || ok && (e.Labels["app"] != want || e.ServiceAccount != want) {
+	differs := ok && (e.Labels["app"] != want || e.ServiceAccount != want)
+	if ok != (want != "") || differs {
 		k.t.Errorf("endpoint %s: %+v, want %q", name, e, want)
 	}
 }

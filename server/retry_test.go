@@ -49,7 +49,9 @@ func (k *kit) repeats(t *testing.T, what string, want proto.Message, call func()
 	t.Helper()
 	before, _ := k.log.Head()
 	got, err := call()
-	if want == nil && connect.CodeOf(err) != connect.CodeAborted || want != nil && !proto.Equal(got, want) {
+	lacksConflict := want == nil && connect.CodeOf(err) != connect.CodeAborted
+	wrongAnswer := want != nil && !proto.Equal(got, want)
+	if lacksConflict || wrongAnswer {
 		t.Errorf("%s: %v, %v; want %v", what, got, err, want)
 	}
 	if after, _ := k.log.Head(); after != before {

@@ -245,7 +245,8 @@ func TestAuditsBlameRestoresAndNameTheirRevert(t *testing.T) {
 			t.Fatal(err)
 		}
 		f := why.Msg.Flip
-		if f.After != outcome || f.Revision != k.newest() || !strings.HasPrefix(f.Event.Text, text) || f.Event.Actor == "" || f.Revert != revert {
+		rightFlip := f.After == outcome && f.Revision == k.newest() && f.Revert == revert
+		if !rightFlip || !strings.HasPrefix(f.Event.Text, text) || f.Event.Actor == "" {
 			t.Fatalf("want %s by %q, and the command %q: %v", outcome, text, revert, f)
 		}
 	}

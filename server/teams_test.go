@@ -263,8 +263,11 @@ func TestCountsOfATeam(t *testing.T) {
 		}
 		return n
 	}
-	if own, chosen, all := sum(c.Traffic), sum(k.Traffic, "a"), sum(k.Traffic, "a", "b"); own != listed || own == 0 || chosen <= own || all <= chosen {
-		t.Errorf("the team lists %d flows, and its timeline has %d; an admin's has %d for its namespace, and %d for both", listed, own, chosen, all)
+	ofTeam, chosen, all := sum(c.Traffic), sum(k.Traffic, "a"), sum(k.Traffic, "a", "b")
+	eachSeesMore := ofTeam != 0 && ofTeam < chosen && chosen < all
+	if ofTeam != listed || !eachSeesMore {
+		t.Errorf("the team lists %d flows, and its timeline has %d; an admin's has %d for its namespace, and %d for both",
+			listed, ofTeam, chosen, all)
 	}
 	replay := connect.NewRequest(&varvev1.AuditReplayRequest{Manifest: strictPolicy})
 	own, err := c.Audit.Replay(t.Context(), replay)

@@ -128,7 +128,8 @@ func TestFieldsOfALoadBalancerSurvivePrinting(t *testing.T) {
 	}
 	set := read.Services[0]
 	again, err := FromKubernetes(ToKubernetes(set))
-	if wanted, _ := edge.Wanted(set); err != nil || len(wanted) != 2 || !edge.HasClass(set) || !cmp.Equal(again.Annotations, set.Annotations) {
+	roundTrips := err == nil && cmp.Equal(again.Annotations, set.Annotations)
+	if wanted, _ := edge.Wanted(set); !roundTrips || len(wanted) != 2 || !edge.HasClass(set) {
 		t.Errorf("%v, then %v: %v", set.Annotations, again.GetAnnotations(), err)
 	}
 }

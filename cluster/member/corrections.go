@@ -23,7 +23,8 @@ func (rs *Vocabularies) NextCorrections(view fsm.View) *eventpb.Event {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	for n := range recorded.Members(view) {
-		if id := rs.reported[n.ServerID]; !n.Left && n.ServerID != rs.self && n.ServerID != "" && id != ownID {
+		isOtherMember := !n.Left && n.ServerID != rs.self && n.ServerID != ""
+		if id := rs.reported[n.ServerID]; isOtherMember && id != ownID {
 			rs.byID[id].Trim(e) // an unknown vocabulary is nil, and leaves nothing
 		}
 	}

@@ -88,7 +88,8 @@ func (x *export) backend(ref fsm.BackendsRef, addr netip.Addr) {
 	}
 	old, had := x.was.Backend(ref, addr)
 	b, has := x.view.Backend(ref, addr)
-	if had && (!has || partOf(old) != partOf(b)) && x.keepsPartOf(old) {
+	leftItsPart := had && (!has || partOf(old) != partOf(b))
+	if leftItsPart && x.keepsPartOf(old) {
 		x.changePart(partOf(old), l, l.PortsOf(old)).Removed = [][]byte{addr.AsSlice()}
 	}
 	if has {

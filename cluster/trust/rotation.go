@@ -121,5 +121,6 @@ func NextAuthorities(shown, trusted []byte) []byte {
 func sameHolder(a, b *x509.Certificate) bool {
 	x, _ := IDOf(a) // callers refuse a certificate without an id
 	y, _ := IDOf(b)
-	return x == y && bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo) && a.NotBefore.Equal(b.NotBefore) && a.NotAfter.Equal(b.NotAfter)
+	sameDates := a.NotBefore.Equal(b.NotBefore) && a.NotAfter.Equal(b.NotAfter)
+	return x == y && bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo) && sameDates
 }

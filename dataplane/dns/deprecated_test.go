@@ -68,7 +68,8 @@ func TestWire(t *testing.T) {
 	wire.SetID(msg, 7)
 	var q wire.Query
 	check(t, q.Parse(msg))
-	if string(q.Name) != "example.org." || q.Type != wire.TypeA || q.Class != wire.ClassIN || q.ID != 7 {
+	sameQuestion := string(q.Name) == "example.org." && q.Type == wire.TypeA && q.Class == wire.ClassIN
+	if !sameQuestion || q.ID != 7 {
 		t.Errorf("query %+v", q)
 	}
 	answer := wire.Fit(reply(t, msg), wire.MinUDP, true)
@@ -218,7 +219,9 @@ func TestRelay(t *testing.T) {
 		if answer.Rcode != c.rcode {
 			t.Errorf("answer %v, want code %d", answer, c.rcode)
 		}
-		if e := receive(t, seen); e.Verdict != relay.Allowed || e.Protocol != relay.UDP || e.Row != 42 || e.Problem != c.problem {
+		e := receive(t, seen)
+		allowedByRow := e.Verdict == relay.Allowed && e.Row == 42
+		if !allowedByRow || e.Protocol != relay.UDP || e.Problem != c.problem {
 			t.Errorf("exchange %+v, want problem %q", e, c.problem)
 		}
 	}
@@ -245,7 +248,8 @@ func TestProxy(t *testing.T) {
 	defer p.Close()
 	status, err := p.Status(t.Context())
 	check(t, errors.Join(err, p.Health()))
-	if p.Port() != cfg.Port || status.Node != "n1" || status.Version != "v7" || len(p.Names(dns.Of{})) != 0 {
+	asConfigured := p.Port() == cfg.Port && status.Node == "n1" && status.Version == "v7"
+	if !asConfigured || len(p.Names(dns.Of{})) != 0 {
 		t.Errorf("port %d, status %+v", p.Port(), status)
 	}
 	ctx, cancel := context.WithCancel(t.Context())

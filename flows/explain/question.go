@@ -11,7 +11,9 @@ import (
 func (x *Explainer) ExplainQuestion(e datapath.Event) *Event {
 	out := x.Explain(e)
 	out.Subject = out.Source.Endpoint
-	if e.Row != 0 || e.Type != abi.EventDrop || !e.Reason.ByPolicy() || out.Subject == nil || out.Tables == nil {
+	refusedByPolicy := e.Type == abi.EventDrop && e.Reason.ByPolicy()
+	canLookUp := out.Subject != nil && out.Tables != nil
+	if e.Row != 0 || !refusedByPolicy || !canLookUp {
 		return out
 	}
 	got, err := out.Tables.Verdict(projections.Question{Endpoint: out.Subject.ID, Direction: abi.Egress, Peer: e.DstPeer, Protocol: e.Protocol, Port: e.DstPort})

@@ -12,7 +12,10 @@ const (
 	maxNamespace = 63
 )
 
-func isOdd(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' }
+func isOdd(r rune) bool {
+	isLetter, isDigit := 'a' <= r && r <= 'z', '0' <= r && r <= '9'
+	return !isLetter && !isDigit && r != '-'
+}
 
 // validName tells whether an endpoint can have this name: a subdomain as in Kubernetes.
 func validName(name string) bool {

@@ -43,7 +43,8 @@ func TestAFullGroup(t *testing.T) {
 		f := Follower{Log: b, Cluster: "default", Node: "n1", File: step.answer, Logger: slog.New(slog.DiscardHandler)}
 		f.refresh(t.Context(), g)
 		got, _ := b.View().Group(g.ID())
-		if len(got.Members) != maxGroupMembers || got.Members[0].Addr != step.first || (got.Failure == "") != (step.failure == "") || !strings.Contains(got.Failure, step.failure) {
+		rightFailure := (got.Failure == "") == (step.failure == "") && strings.Contains(got.Failure, step.failure)
+		if len(got.Members) != maxGroupMembers || got.Members[0].Addr != step.first || !rightFailure {
 			t.Errorf("after %d from %s: %d from %s, failure %q", step.answer.count, step.answer.first, len(got.Members), got.Members[0].Addr, got.Failure)
 		}
 	}

@@ -41,8 +41,8 @@ func TestRefusedName(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := c.flow(&refused, eventTypes(&refused)[0])
-	if got.Type != flow.FlowType_L7 || got.Verdict != flow.Verdict_DROPPED || got.L7.Type != flow.L7FlowType_REQUEST ||
-		got.L7.GetDns().Query != "api.example.com." || got.Summary != "DNS Query api.example.com. AAAA" {
+	isDroppedRequest := got.Type == flow.FlowType_L7 && got.Verdict == flow.Verdict_DROPPED && got.L7.Type == flow.L7FlowType_REQUEST
+	if !isDroppedRequest || got.L7.GetDns().Query != "api.example.com." || got.Summary != "DNS Query api.example.com. AAAA" {
 		t.Errorf("%v", got)
 	}
 }

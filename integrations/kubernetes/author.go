@@ -42,7 +42,8 @@ func (s *source) takeActor(name string) string {
 // settle forgets the authors of the version w, which the log has now. The changes of an invalid version are not in the
 // log, and enter it with the next valid one. The caller must hold the lock.
 func (s *source) settle(name string, w *desired) {
-	if w != nil && (w.event == nil || w.object != nil && w.object.invalid != "") {
+	isInvalid := w != nil && w.object != nil && w.object.invalid != ""
+	if isInvalid || (w != nil && w.event == nil) {
 		return
 	}
 	if later := s.authors[name].sinceTake; later != "" {
@@ -67,7 +68,10 @@ func differs(old, w *desired) bool {
 	if old == nil || w == nil {
 		return old != w
 	}
-	return old.uid != w.uid || !proto.Equal(old.event, w.event) || w.event == nil && !maps.Equal(old.trace.values, w.trace.values)
+	if old.uid != w.uid || !proto.Equal(old.event, w.event) {
+		return true
+	}
+	return w.event == nil && !maps.Equal(old.trace.values, w.trace.values)
 }
 
 // watchedActor returns who has made the one write that a watch reports; "" if it does not matter to the log.

@@ -87,7 +87,9 @@ func TestListsAreConvertedAsTheyArrive(t *testing.T) {
 			t.Errorf("streams %t: %d of %d objects, or other authors", streams, len(got.wants), len(objects))
 		}
 		for name, want := range plain.wants {
-			if w := got.wants[name]; w == nil || !proto.Equal(w.event, want.event) || w.version != want.version || w.object.invalid != want.object.invalid {
+			w := got.wants[name]
+			sameEvent := w != nil && proto.Equal(w.event, want.event)
+			if !sameEvent || w.version != want.version || w.object.invalid != want.object.invalid {
 				t.Fatalf("streams %t: %s: got %+v, want %+v", streams, name, w, want)
 			}
 		}

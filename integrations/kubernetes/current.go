@@ -87,7 +87,8 @@ func (now current) lacks(view fsm.View, namespace string) error {
 	missing := ""
 	for ref, p := range now.policies {
 		have, ok := view.Policy(ref)
-		if p != nil && (!ok || !isVersion(have.Set, p)) && matters(ref) {
+		isBehind := p != nil && (!ok || !isVersion(have.Set, p))
+		if isBehind && matters(ref) {
 			missing = max(missing, ref.String()) // the same one each time
 		}
 	}
@@ -95,7 +96,9 @@ func (now current) lacks(view fsm.View, namespace string) error {
 		return fmt.Errorf("the log does not have the newest version of %s yet", missing)
 	}
 	for p := range view.Policies() {
-		if _, ok := now.policies[p.Policy.Ref]; !ok && p.Set.Uid != "" && !now.unread[p.Policy.Ref.Kind] && matters(p.Policy.Ref) {
+		_, exists := now.policies[p.Policy.Ref]
+		wasDeleted := !exists && p.Set.Uid != "" && !now.unread[p.Policy.Ref.Kind]
+		if wasDeleted && matters(p.Policy.Ref) {
 			return fmt.Errorf("the log still has %s, which was deleted", p.Policy.Ref)
 		}
 	}

@@ -43,7 +43,8 @@ func (s rightsCluster) tryDropEvents(voter, worker *Client) {
 		}
 		e := events[0]
 		whole := strings.HasPrefix(e.Message, message) && strings.HasSuffix(e.Message, w.Advice)
-		if got != want || e.Count != want || e.Type != corev1.EventTypeWarning || !whole {
+		counted := got == want && e.Count == want
+		if !counted || e.Type != corev1.EventTypeWarning || !whole {
 			s.Errorf("%s: count %d, want %d: %v", message, got, want, e)
 		}
 		return e

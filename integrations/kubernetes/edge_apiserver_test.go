@@ -170,7 +170,8 @@ func (s *edgeCluster) inLog(l Log, name string, reported int) {
 	s.Helper()
 	s.await("service "+name+" in the log", func() bool {
 		x, ok := l.View().Service(fsm.ServiceRef{Namespace: defaultNS, Name: name})
-		return ok && (reported == 0 || x.Allocation != nil && len(x.Allocation.Reported) == reported)
+		hasAddresses := ok && x.Allocation != nil && len(x.Allocation.Reported) == reported
+		return ok && (reported == 0 || hasAddresses)
 	})
 }
 

@@ -111,8 +111,10 @@ func (known isolatedIdentities) states(view fsm.View, e *fsm.Endpoint) (states [
 func endpointOfPod(view fsm.View, pod *desired) *fsm.Endpoint {
 	set := pod.event.GetWorkloadSet()
 	e, ok := view.Endpoint(fsm.EndpointRef{Namespace: set.Ref.Namespace, Name: set.Ref.Name})
-	if !ok || e.WorkloadUID != set.Uid || e.Node != set.Node ||
-		len(pod.addresses) > 0 && !slices.Contains(pod.addresses, e.IPv4) && !slices.Contains(pod.addresses, e.IPv6) {
+	if !ok || e.WorkloadUID != set.Uid || e.Node != set.Node {
+		return nil
+	}
+	if len(pod.addresses) > 0 && !slices.Contains(pod.addresses, e.IPv4) && !slices.Contains(pod.addresses, e.IPv6) {
 		return nil
 	}
 	return e

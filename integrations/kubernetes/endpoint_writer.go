@@ -162,7 +162,8 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 		}
 	}
 	for name, have := range w.store.objects {
-		if _, ok := w.wanted[name]; !ok && have.own && have.ciliums == "" && !have.ending {
+		mayDelete := have.own && have.ciliums == "" && !have.ending
+		if _, ok := w.wanted[name]; !ok && mayDelete {
 			differs(name, wantedEndpoint{}, have)
 		}
 	}
@@ -171,7 +172,8 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 	}
 	maps.DeleteFunc(w.writes, func(name string, x *endpointWrite) bool {
 		have := w.store.objects[name]
-		return now.Sub(x.at) > 2*maxRepeatAfter && (have == nil || have.sum == x.want.sum || have.sum != x.result)
+		rewrittenByServer := have != nil && have.sum != x.want.sum && have.sum == x.result
+		return now.Sub(x.at) > 2*maxRepeatAfter && !rewrittenByServer
 	})
 	return due
 }
@@ -223,7 +225,8 @@ func (w *endpointWriter) write(ctx context.Context, key string, x *endpointWrite
 		})
 		result, err = objects.Patch(ctx, name, types.JSONPatchType, patch, metav1.PatchOptions{})
 	}
-	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
+	isOutdated := apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) || apierrors.IsNotFound(err)
+	if isOutdated || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
 		return nil // a watch brings the news
 	}
 	if err != nil {

@@ -79,7 +79,10 @@ func (x *fence) prepare() (appended func()) {
 func (x *fence) holdsBack(s *source) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.name != namespacesResource.Resource && (s.doubts > 0 || x.outer == nil && len(s.dirty) > 0)
+	if s.name == namespacesResource.Resource {
+		return false
+	}
+	return s.doubts > 0 || (x.outer == nil && len(s.dirty) > 0)
 }
 
 func (x *fence) run(ctx context.Context) {

@@ -185,7 +185,9 @@ func (s *followed) statusSaysWhoEnforces() {
 			}
 			all := conditionsOf(o)
 			c := meta.FindStatusCondition(all, conditionEnforced)
-			return c != nil && c.Status == status && c.ObservedGeneration == o.GetGeneration() && strings.Contains(c.Message, text) && all[0].Type == conditionValid
+			isCurrent := c != nil && c.ObservedGeneration == o.GetGeneration()
+			matches := isCurrent && c.Status == status && strings.Contains(c.Message, text)
+			return matches && all[0].Type == conditionValid
 		})
 	}
 	s.policy("shop", "deny", denyWorld)

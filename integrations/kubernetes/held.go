@@ -63,8 +63,9 @@ func (f *Follower) holdsNamespace(name string) bool {
 // says so with the code InvalidArgument, or with Internal if it is too old itself.
 func isUnreadable(err error) bool {
 	code := connect.CodeOf(err)
-	return errors.Is(err, log.ErrInvalid) ||
-		connect.IsWireError(err) && !errors.Is(err, log.ErrUncertain) && (code == connect.CodeInvalidArgument || code == connect.CodeInternal)
+	hasRefusalCode := code == connect.CodeInvalidArgument || code == connect.CodeInternal
+	refusedByLeader := connect.IsWireError(err) && !errors.Is(err, log.ErrUncertain) && hasRefusalCode
+	return errors.Is(err, log.ErrInvalid) || refusedByLeader
 }
 
 // hold keeps an object out of the log for a while, and says why in its status.

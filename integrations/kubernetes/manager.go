@@ -142,7 +142,8 @@ func (old trace) ownsChange(m metav1.ManagedFieldsEntry, o metav1.Object) (owns 
 			}
 		}
 		// An empty node is owned as a whole. Else it is a list whose items have owners, and these may only have lost some.
-		owns = owns || node != nil && (len(node) == 0 || now.scalars >= before.scalars)
+		ownsValue := node != nil && (len(node) == 0 || now.scalars >= before.scalars)
+		owns = owns || ownsValue
 	})
 	return owns
 }

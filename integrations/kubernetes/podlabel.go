@@ -88,8 +88,10 @@ func (l selectedLabels) add(namespaces []string, key string, values []string) {
 }
 
 func (l selectedLabels) has(namespace, key, value string) bool {
-	return l[selectedLabel{namespace, key, value}] || l[selectedLabel{namespace, key, anyValue}] ||
-		l[selectedLabel{"", key, value}] || l[selectedLabel{"", key, anyValue}]
+	selectedIn := func(namespace string) bool {
+		return l[selectedLabel{namespace, key, value}] || l[selectedLabel{namespace, key, anyValue}]
+	}
+	return selectedIn(namespace) || selectedIn("")
 }
 
 // of returns the labels of a pod that are in the set.

@@ -50,8 +50,10 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 	for _, spec := range set.GetSpecs() {
 		outlook.SelectsIngress = outlook.SelectsIngress || slices.ContainsFunc(spec.GetSubject().GetRequirements(), asksForIngress)
 		for _, r := range spec.GetSubject().GetRequirements() {
-			if own := set.GetRef().GetNamespace(); own != "" && o.GetNamespace() != "" &&
-				podKey(r) == policy.KeyNamespace && r.Operator == eventpb.Requirement_IN && !slices.Contains(r.Values, own) {
+			own := set.GetRef().GetNamespace()
+			namespaced := own != "" && o.GetNamespace() != ""
+			listsNamespaces := namespaced && podKey(r) == policy.KeyNamespace && r.Operator == eventpb.Requirement_IN
+			if listsNamespaces && !slices.Contains(r.Values, own) {
 				outlook.NeverMatches = append(outlook.NeverMatches,
 					"endpointSelector selects nothing: a policy selects only in its own namespace, "+own+"; move the policy, or write a CiliumClusterwideNetworkPolicy")
 			}

@@ -157,7 +157,9 @@ func (r *recorder) survey(ctx context.Context, c *copying) {
 			continue
 		}
 		unjudged := unjudgedIn(slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() }))
-		if len(unjudged) > 0 && !maps.Equal(unjudged, noted) || len(unjudged) == 0 && recorded.HasUnjudged(f.Log.View()) {
+		changed := len(unjudged) > 0 && !maps.Equal(unjudged, noted)
+		cleared := len(unjudged) == 0 && recorded.HasUnjudged(f.Log.View())
+		if changed || cleared {
 			if err := c.noteUnjudged(ctx, unjudged, since); err != nil {
 				continue // the follower's loop reports it
 			}

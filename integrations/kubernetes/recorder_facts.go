@@ -51,7 +51,8 @@ func (f *Follower) recordedNodes() kind {
 		joined := &eventpb.NodeJoined{Name: name, Worker: true, Zone: given[corev1.LabelTopologyZone], KubeApiserver: control, Settings: []string{recorded.NoAgent}}
 		free := freeAddresses(view, name, w.internal)
 		joined.Addresses = asBytes(free)
-		if !ok || !slices.Equal(old.Addresses, free) || old.Zone != joined.Zone || old.KubeAPIServer != control {
+		sameAddresses := ok && slices.Equal(old.Addresses, free)
+		if !sameAddresses || old.Zone != joined.Zone || old.KubeAPIServer != control {
 			return f.asFactOf(name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
 		}
 		if e := labels(view, name, w); e != nil || len(free) >= len(slices.Compact(sorted(w.internal))) {
@@ -99,7 +100,8 @@ func (f *Follower) recordedPods() kind {
 		if exists && !isOfPod(old, w) {
 			return f.deletionOf(old)
 		}
-		if e := workload(view, name, w); e != nil || exists || w == nil || len(w.addresses) == 0 {
+		lacksEndpoint := !exists && w != nil && len(w.addresses) > 0
+		if e := workload(view, name, w); e != nil || !lacksEndpoint {
 			return e
 		}
 		return f.creationOf(view, w)

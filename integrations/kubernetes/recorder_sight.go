@@ -109,7 +109,8 @@ func (s *sight) note(k *kind, began time.Time, err error) {
 	s.wakeUp()
 	x := s.kinds[k.name]
 	x.ended = time.Time{}
-	if err == nil || k.mayBeAbsent && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err)) {
+	isAbsent := k.mayBeAbsent && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err))
+	if err == nil || isAbsent {
 		if x.err = nil; x.back.IsZero() {
 			x.back = wallClock()
 		}
@@ -157,7 +158,9 @@ func (s *sight) settle(sources []*source, caughtUp map[string]bool, began time.T
 		source.mu.Unlock()
 		complete = complete && !source.waits()
 		s.mu.Lock()
-		if x := s.kinds[source.name]; complete && !x.current && !x.back.IsZero() && began.Sub(x.back) >= backlogWithin {
+		x := s.kinds[source.name]
+		mayBecomeCurrent := complete && !x.current && !x.back.IsZero()
+		if mayBecomeCurrent && began.Sub(x.back) >= backlogWithin {
 			x.current, x.since = true, began.Round(0)
 		}
 		s.mu.Unlock()

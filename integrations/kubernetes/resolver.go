@@ -84,7 +84,8 @@ const maxAliases = 8
 func (r *resolver) answer(ctx context.Context, query *dns.Msg, server string) (*dns.Msg, error) {
 	asked := query.Copy()
 	q := &asked.Question[0]
-	for i := 0; i < maxAliases && r.service != nil && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA); i++ {
+	asksForAddress := q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA
+	for i := 0; i < maxAliases && r.service != nil && asksForAddress; i++ {
 		s, err := r.service(ctx, q.Name)
 		if err != nil {
 			return nil, err

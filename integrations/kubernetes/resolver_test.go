@@ -67,7 +67,10 @@ func resolves(t *testing.T, r *resolver, server, name, want string) {
 		return r.dial(ctx, network, server)
 	}}).LookupHost(t.Context(), name+".")
 	slices.Sort(addresses)
-	if got := strings.Join(addresses, " "); err == nil && got != want || err != nil && !strings.Contains(err.Error(), want) {
+	got := strings.Join(addresses, " ")
+	wrongAnswer := err == nil && got != want
+	wrongError := err != nil && !strings.Contains(err.Error(), want)
+	if wrongAnswer || wrongError {
 		t.Errorf("%s: %q, %v; want %s", name, got, err, want)
 	}
 }

@@ -74,8 +74,10 @@ func limitFindings(view fsm.View, w *desired) []finding {
 		return nil
 	}
 	limits := edge.LimitsOf(set)
-	switch corrected := view.Corrected(fsm.CorrectionServiceLimits); {
-	case !corrected && (limits.Nodes != "" || len(limits.Closed()) > 0 || len(set.SourceRanges) > 0 && len(set.ExternalIps) > 0):
+	limitsExternalIPs := len(set.SourceRanges) > 0 && len(set.ExternalIps) > 0
+	needsCorrection := limits.Nodes != "" || len(limits.Closed()) > 0 || limitsExternalIPs
+	switch {
+	case needsCorrection && !view.Corrected(fsm.CorrectionServiceLimits):
 		return []finding{{problemIgnored, w.object.ref, "this Service is served more widely than it says, until all nodes know the correction service-limits; upgrade them"}}
 	case limits.Err != nil:
 		return []finding{{problemRefused, w.object.ref, "closed are its " + strings.Join(limits.Closed(), ", ") + ": " + limits.Err.Error()}}

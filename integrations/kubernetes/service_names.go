@@ -145,7 +145,8 @@ func (c *Client) namedService(ctx context.Context, labels []string) (*namedServi
 	s = &namedService{}
 	for i := range all.Items {
 		for _, e := range all.Items[i].Endpoints {
-			if (e.Conditions.Ready == nil || *e.Conditions.Ready) && (host == "" || host == e.hostName()) {
+			isReady := e.Conditions.Ready == nil || *e.Conditions.Ready
+			if isReady && (host == "" || host == e.hostName()) {
 				s.add(e.Addresses...)
 			}
 		}

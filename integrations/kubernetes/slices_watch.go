@@ -84,7 +84,8 @@ func (b backendWatch) serviceOf(view fsm.View, slice *desired) *fsm.Service {
 	ref := fsm.ServiceRef{Namespace: list.Ref.Namespace, Name: list.Service}
 	x, known := view.Service(ref)
 	newest := b.services.wanted(ref.String())
-	if !known || !edge.FromKubernetes(x.Set) || newest == nil || newest.event == nil {
+	isWanted := newest != nil && newest.event != nil
+	if !known || !edge.FromKubernetes(x.Set) || !isWanted {
 		return nil
 	}
 	now := newest.event.GetServiceSet()

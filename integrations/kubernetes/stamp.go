@@ -102,7 +102,8 @@ func (x *stamps) installed() (created, arrived time.Time, ok bool) {
 		return created, arrived, false
 	}
 	p, b := x.policy.wanted(stampPolicy), x.binding.wanted(stampPolicy)
-	if p == nil || b == nil || x.policy.forbidden.Load() != nil || x.binding.forbidden.Load() != nil {
+	bothExist := p != nil && b != nil
+	if !bothExist || x.policy.forbidden.Load() != nil || x.binding.forbidden.Load() != nil {
 		return created, arrived, false
 	}
 	return slices.MaxFunc([]time.Time{p.created, b.created}, time.Time.Compare), slices.MaxFunc([]time.Time{p.arrived, b.arrived}, time.Time.Compare), true
@@ -134,7 +135,9 @@ func (x *stamps) userOf(o metav1.Object, old *desired) string {
 // creatorOf returns the user who has created an object under the policy, if nobody has changed it since; or "".
 func (x *stamps) creatorOf(o metav1.Object) string {
 	created, _, ok := x.installed()
-	if after := o.GetCreationTimestamp().Sub(created); !ok || after < 0 || after < stampsWithin && !isFromAdmission(o) {
+	after := o.GetCreationTimestamp().Sub(created)
+	underPolicy := ok && after >= 0
+	if !underPolicy || (after < stampsWithin && !isFromAdmission(o)) {
 		return ""
 	}
 	return stampedUser(o, "0")

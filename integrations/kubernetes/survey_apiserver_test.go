@@ -54,6 +54,7 @@ func TestFindingsReachAnAPIServer(t *testing.T) {
 	s.await("one event for each", func() bool {
 		var events corev1.EventList
 		err := c.core.Get().Namespace(defaultNS).Resource("events").Param("fieldSelector", "source=varve").Do(ctx).Into(&events)
-		return err == nil && len(events.Items) == 2 && events.Items[0].Reason == reasonReduced && events.Items[1].Reason == "Ignored"
+		hasTwo := err == nil && len(events.Items) == 2
+		return hasTwo && events.Items[0].Reason == reasonReduced && events.Items[1].Reason == "Ignored"
 	})
 }

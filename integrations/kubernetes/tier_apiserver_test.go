@@ -64,8 +64,8 @@ func (s *apiServer) awaitReason(c *Client, resource schema.GroupVersionResource,
 		}
 		conditions = conditionsOf(o)
 		valid := meta.FindStatusCondition(conditions, conditionValid)
-		return valid != nil && valid.Reason == reason && valid.ObservedGeneration == o.GetGeneration() &&
-			(valid.Status == metav1.ConditionTrue) == (reason == reasonInForce)
+		isCurrent := valid != nil && valid.ObservedGeneration == o.GetGeneration()
+		return isCurrent && valid.Reason == reason && (valid.Status == metav1.ConditionTrue) == (reason == reasonInForce)
 	})
 	return conditions
 }

@@ -125,7 +125,8 @@ func keepNamed(listed []string) []string {
 func keepMembers(view fsm.View, listed []string) (names []string) {
 	all := slices.Contains(listed, allNodes)
 	for n := range view.Nodes() {
-		if !n.Left && !n.Worker && (all || slices.Contains(listed, n.Name)) {
+		mayVote := !n.Left && !n.Worker
+		if mayVote && (all || slices.Contains(listed, n.Name)) {
 			names = append(names, n.Name)
 		}
 	}

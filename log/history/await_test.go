@@ -74,7 +74,8 @@ func TestAGapIsLostOnlyWhenNobodyHasIt(t *testing.T) {
 		}
 	}
 	segments, err := h.Segments()
-	if err != nil || !segments[0].Damaged || !segments[1].Damaged || segments[2].Damaged {
+	firstTwoDamaged := err == nil && segments[0].Damaged && segments[1].Damaged
+	if !firstTwoDamaged || segments[2].Damaged {
 		t.Errorf("a segment with a gap cannot be packed, but: %+v, %v", segments, err)
 	}
 }

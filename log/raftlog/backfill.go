@@ -85,7 +85,9 @@ func (l *Log) backfillFrom(ctx context.Context, sources iter.Seq[Source]) (refus
 			}
 			r.ask(ctx, source)
 		}
-		if own := l.currentRaft(); r.asked == 0 && b.installed.Load() != 0 && len(l.history.Gaps()) > 0 && own != nil && own.State() != raft.Leader {
+		own := l.currentRaft()
+		nobodyAskedForGap := r.asked == 0 && b.installed.Load() != 0 && len(l.history.Gaps()) > 0
+		if nobodyAskedForGap && own != nil && own.State() != raft.Leader {
 			r.failures = append(r.failures, errNoVoterKnown) // but one has sent the snapshot
 		}
 		switch {
@@ -137,9 +139,12 @@ func (r *round) settle(last log.Revision, resumes int) (err error) {
 func (r *round) dropBeforeDeleted() error {
 	installed := log.Revision(r.backfill.installed.Load())
 	for _, gap := range r.history.Gaps() {
-		if r.asked == 0 || r.deleted[gap.Last] < r.asked || gap.Last > installed || r.config.KeepHistory ||
-			!slices.ContainsFunc(r.history.Awaited(), func(l history.Lost) bool { return l.Last == gap.Last }) ||
-			!slices.Contains(r.history.Checkpoints(), gap.Last) {
+		deletedEverywhere := r.asked != 0 && r.deleted[gap.Last] >= r.asked
+		if !deletedEverywhere || gap.Last > installed || r.config.KeepHistory {
+			continue
+		}
+		isAwaited := slices.ContainsFunc(r.history.Awaited(), func(l history.Lost) bool { return l.Last == gap.Last })
+		if !isAwaited || !slices.Contains(r.history.Checkpoints(), gap.Last) {
 			continue
 		}
 		if bounded, err := r.history.Bounded(); err != nil || !bounded {

@@ -46,7 +46,9 @@ func Inspect(dir string) (*Stopped, error) {
 	lostSnapshot := s.checkSnapshot()
 	last, lostEntries := s.checkEntries()
 	term, inBolt, lostTerm := readTerm(dir)
-	if errors.Is(lostTerm, fs.ErrNotExist) && last <= 1 && s.snapshot.Index == 0 && lostSnapshot == nil && !errors.Is(lostEntries, log.ErrCorrupt) {
+	noSnapshot := s.snapshot.Index == 0 && lostSnapshot == nil
+	onlyBootstrapped := last <= 1 && !errors.Is(lostEntries, log.ErrCorrupt)
+	if errors.Is(lostTerm, fs.ErrNotExist) && noSnapshot && onlyBootstrapped {
 		return &Stopped{dir: dir}, nil // see bootstrap
 	}
 	if inBolt && errors.Is(lostEntries, fs.ErrNotExist) { // see moveEntries

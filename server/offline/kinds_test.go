@@ -75,7 +75,8 @@ func TestAtAndDiffHaveEveryTable(t *testing.T) {
 					shown = append(shown, count.Kind)
 				}
 			}
-			if !slices.Contains(shown, table.Kind) || kinds != nil && len(shown) != 1 || stream.Err() != nil {
+			ignoresFilter := kinds != nil && len(shown) != 1
+			if !slices.Contains(shown, table.Kind) || ignoresFilter || stream.Err() != nil {
 				t.Errorf("diff of revision %d, kinds %v: shows %v, want %s: %v", at, kinds, shown, table.Kind, stream.Err())
 			}
 		}
@@ -93,7 +94,9 @@ func TestTimelineHasEveryKind(t *testing.T) {
 	}
 	shown, applied := map[string]int{}, map[string]int{}
 	for i, e := range resp.Msg.Changes {
-		if shown[e.Kind]++; e.Owner == "" || e.Text == "" || i > 0 && e.Revision <= resp.Msg.Changes[i-1].Revision {
+		shown[e.Kind]++
+		outOfOrder := i > 0 && e.Revision <= resp.Msg.Changes[i-1].Revision
+		if e.Owner == "" || e.Text == "" || outOfOrder {
 			t.Errorf("changes[%d]: %v", i, e)
 		}
 	}

@@ -157,7 +157,8 @@ func newStaleCluster(t *testing.T) (*staleCluster, map[string]*testcluster.Machi
 			if err != nil {
 				return err // a node closes its connections when it gets a vote
 			}
-			if s.Partial || len(s.Problems) > 0 || len(nodes) >= 3 && s.Voters != 3 {
+			wrongVoters := len(nodes) >= 3 && s.Voters != 3
+			if s.Partial || len(s.Problems) > 0 || wrongVoters {
 				return fmt.Errorf("%v", s)
 			}
 			return nil

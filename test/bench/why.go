@@ -68,7 +68,8 @@ func (h *whyHistory) round(ctx context.Context, p *plan, round int, binaries [2]
 			if err != nil {
 				return medians, err
 			}
-			if r.GetFrom().GetIdentity() == 0 || r.GetTo().GetIdentity() == 0 || len(r.Events) == 0 || r.Flip == nil {
+			hasIdentities := r.GetFrom().GetIdentity() != 0 && r.GetTo().GetIdentity() != 0
+			if !hasIdentities || len(r.Events) == 0 || r.Flip == nil {
 				return medians, fmt.Errorf("%s has no whole answer to %v: %v", b.row, q, r)
 			}
 			ms[i], answers[i] = append(ms[i], took.wall.Seconds()*1e3), sharedWithRelease(r)

@@ -85,7 +85,8 @@ func TestOrdinaryWeek(t *testing.T) {
 func (w *week) run(e event, underLoad bool) {
 	before := w.owners()
 	loaded := slices.DeleteFunc(slices.Clone(w.targets), func(x target) bool {
-		return !underLoad || e.dies && (x.policy == anyNode || !e.spareLocal)
+		mayFail := e.dies && (x.policy == anyNode || !e.spareLocal)
+		return !underLoad || mayFail
 	})
 	end := w.clients(loaded)
 	if e.do(w); e.leaderGoes {

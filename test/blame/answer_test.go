@@ -23,8 +23,10 @@ func (a *application) shortAnswer(q *varvev1.WhyRequest, at *testcluster.Machine
 // hasPlace reports whether one of some findings, or of their reasons, is about a place.
 func hasPlace(all []*finding.Finding, place *finding.Finding) bool {
 	return slices.ContainsFunc(all, func(f *finding.Finding) bool {
-		isThere := (place.Server == "" || f.Server == place.Server) && (place.Subject == "" || f.Subject == place.Subject)
-		return (f.Kind == place.Kind && isThere) || hasPlace(f.Because, place)
+		onServer := place.Server == "" || f.Server == place.Server
+		ofSubject := place.Subject == "" || f.Subject == place.Subject
+		isThere := f.Kind == place.Kind && onServer && ofSubject
+		return isThere || hasPlace(f.Because, place)
 	})
 }
 

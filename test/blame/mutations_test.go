@@ -114,7 +114,8 @@ func (a *application) mutateObject() mutation {
 	o.content = edited.content
 	m := mutation{text: fmt.Sprintf("%s: %s from %v to %v", name, f.path, f.value, value)}
 	inRule := strings.Contains(f.path, "gress[") && !strings.Contains(name, "Cluster") && value != "nothing"
-	if inRule && (strings.Contains(f.path, ".matchLabels.") || strings.HasSuffix(f.path, ".port") || strings.HasSuffix(f.path, ".protocol")) {
+	selects := strings.Contains(f.path, ".matchLabels.") || strings.HasSuffix(f.path, ".port") || strings.HasSuffix(f.path, ".protocol")
+	if inRule && selects {
 		m.miss = fmt.Sprint(value)
 	}
 	return m

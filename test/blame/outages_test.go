@@ -113,21 +113,25 @@ func (a *application) judge(s *score, m mutation, client *pod, isBreak func(*var
 	s.outages++
 	d, e := why.GetDiagnosis(), why.GetEvidence()
 	blames := len(d.GetCauses()) > 0
-	names := slices.ContainsFunc(d.GetCauses(), isBreak) ||
-		!blames && (why.Outcome == "denied" && isBreak(why.Flip.GetEvent()) || slices.ContainsFunc(e.GetChanges(), isBreak))
+	names := slices.ContainsFunc(d.GetCauses(), isBreak)
+	if !blames {
+		names = (why.Outcome == "denied" && isBreak(why.Flip.GetEvent())) || slices.ContainsFunc(e.GetChanges(), isBreak)
+	}
 	if m.place != nil {
-		names = !blames && (e.GetFinding() == m.finding || e.GetFinding() == "dns") && hasPlace(finding.Brief(why.Findings), m.place)
+		rightFinding := e.GetFinding() == m.finding || e.GetFinding() == "dns"
+		names = !blames && rightFinding && hasPlace(finding.Brief(why.Findings), m.place)
 	}
 	short := a.shortAnswer(question, client.node)
 	answer := fmt.Sprintf("%v:\n%s%v\n%v\n%v", question, short, why.Flip.GetEvent(), d, e)
 	a.checkSize(why, short)
 	fails := a.checkFirstLine(question, client.node, why, short)
 	misses := a.checkMiss(m, why, answer)
+	wrongFinding := m.place != nil && e.GetFailing() && !slices.Contains([]string{m.finding, "unanswered", "dns"}, e.Finding)
 	switch {
 	case names && fails && misses:
 		s.right++
 		a.Logf("right:\n%s", short)
-	case !names && blames, !names && m.place != nil && e.GetFailing() && !slices.Contains([]string{m.finding, "unanswered", "dns"}, e.Finding):
+	case !names && (blames || wrongFinding):
 		a.Errorf("wrong cause for %q: %s", m.text, answer)
 	default:
 		s.unknown++

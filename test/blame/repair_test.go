@@ -200,7 +200,8 @@ func (w *sharedCluster) awaitExplanation(p path, causes []uint64) {
 			w.call("Explain", &varvev1.ExplainTrafficRequest{From: from, To: to, Port: l.Port, Seconds: 60}, &e)
 			got := causesOf(e.Why)
 			ofQuery := strings.HasPrefix(l.Port, "53/") && len(got) == 1 && slices.Contains(causes, got[0])
-			if e.Ended == nil && (slices.Equal(got, causes) || ofQuery) && e.Why.Flip.Event.Revision == got[0] {
+			rightCauses := slices.Equal(got, causes) || ofQuery
+			if e.Ended == nil && rightCauses && e.Why.Flip.Event.Revision == got[0] {
 				return nil
 			}
 			found = append(found, fmt.Sprint(to, " ", l.Port, ": ", e.Problem, e.Why.GetDiagnosis()))

@@ -27,7 +27,13 @@ var (
 
 // lastingLoss reports whether a node cannot get a file back, so that `varve status` must name it.
 func lastingLoss(r role, f file) bool {
-	return r == worker && f.kind == "node.pem" || r == onlyVoter && f.kind == "authority.pem"
+	switch r {
+	case worker:
+		return f.kind == "node.pem"
+	case onlyVoter:
+		return f.kind == "authority.pem"
+	}
+	return false
 }
 
 // mayLoseRecords reports whether a file has records that no other voter has. Raft replays only those after its snapshot.

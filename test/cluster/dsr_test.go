@@ -48,7 +48,8 @@ func TestDirectServerReturnWithRules(t *testing.T) {
 		for i, a := range siteAddrs {
 			s.Eventually(path+" at "+a.String(), func(ctx context.Context) error {
 				got, err := s.get(ctx, netip.AddrPortFrom(a, whoPort), path)
-				if err == nil && got != want && (want != "" || got != siteClient[i].String()) {
+				echoesClient := want == "" && got == siteClient[i].String()
+				if err == nil && got != want && !echoesClient {
 					err = fmt.Errorf("the answer is %q", got)
 				}
 				return err

@@ -27,7 +27,8 @@ func TestLockdown(t *testing.T) {
 	out, code := w.exitOf(n1, "endpoint", "label", "web", "app=big")
 	w.isolated(client, big)
 	revision := regexp.MustCompile(`revision (\d+)`).FindStringSubmatch(out)
-	if code != 3 || revision == nil || !strings.Contains(out, "ingress of default/web") || !strings.Contains(out, "bpf-policy-map-max") {
+	explains := strings.Contains(out, "ingress of default/web") && strings.Contains(out, "bpf-policy-map-max")
+	if code != 3 || revision == nil || !explains {
 		t.Fatalf("the label ends with %d: %s", code, out)
 	}
 	w.speaks("the other direction", big.NS, client.addrs...)

@@ -36,7 +36,8 @@ func TestProbesAreNoTraffic(t *testing.T) {
 			return err
 		}
 		for _, n := range r.Msg.Nodes {
-			if n.Node == n1.Name && len(n.To) > 0 && n.To[0].Endpoint.GetReached() && checked.Load() >= 4 {
+			reached := len(n.To) > 0 && n.To[0].Endpoint.GetReached()
+			if n.Node == n1.Name && reached && checked.Load() >= 4 {
 				return nil
 			}
 		}

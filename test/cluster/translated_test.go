@@ -219,7 +219,8 @@ func post(ctx context.Context, from *testns.NS, to netip.AddrPort, path string, 
 	}
 	defer r.Body.Close()
 	got, err := io.ReadAll(r.Body)
-	if err == nil && (r.StatusCode != want || want == http.StatusOK && !bytes.Equal(got, sent)) {
+	wrongBody := want == http.StatusOK && !bytes.Equal(got, sent)
+	if err == nil && (r.StatusCode != want || wrongBody) {
 		err = fmt.Errorf("%s gets %s with %d bytes, want %d", path, r.Status, len(got), want)
 	}
 	return err

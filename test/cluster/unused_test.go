@@ -23,7 +23,11 @@ func (w *testCluster) listsUnused(m *testcluster.Machine, code int, want map[str
 	w.Helper()
 	w.Eventually(fmt.Sprint("policy unused ", args, " at ", m.Name), func(ctx context.Context) error {
 		out, err := m.Varve(ctx, append([]string{"policy", "unused", "-o", "json"}, args...)...)
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() != code || !ok && (err != nil || code != 0) {
+		rightCode := err == nil && code == 0
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+			rightCode = exit.ExitCode() == code
+		}
+		if !rightCode {
 			return fmt.Errorf("want exit code %d: %v: %s", code, err, out)
 		}
 		text, _, _ := strings.Cut(out, "varve: warning")

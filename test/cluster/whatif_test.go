@@ -107,8 +107,10 @@ func TestAnswersCoverTheCluster(t *testing.T) {
 	out, code := w.exitOf(n1, "policy", "suggest")
 	_, forDB, _ := strings.Cut(out, "name: seen-db")
 	forDB, _, _ = strings.Cut(forDB, "---")
-	if code != 0 || !strings.Contains(out, "Covers 3 nodes") || !strings.Contains(forDB, "app: web") || !strings.Contains(forDB, "app: cron") ||
-		strings.Contains(forDB, "stranger") || strings.Contains(forDB, "jailed") {
+	allowsClients := strings.Contains(forDB, "app: web") && strings.Contains(forDB, "app: cron")
+	allowsRefused := strings.Contains(forDB, "stranger") || strings.Contains(forDB, "jailed")
+	rightPolicy := allowsClients && !allowsRefused
+	if code != 0 || !strings.Contains(out, "Covers 3 nodes") || !rightPolicy {
 		t.Errorf("policy suggest exits with %d:\n%s", code, out)
 	}
 	for line := range strings.Lines(w.Varve(n1, "policy", "list")) {

@@ -123,7 +123,8 @@ func TestLeaderThatNobodyCanConnectTo(t *testing.T) {
 			}
 			for _, n := range s.GetNodes() {
 				unreachable := strings.Contains(strings.Join(n.GetProblems(), ""), "the leader cannot connect to it")
-				if s.GetPartial() || s.GetLeader() == blocked.Name || n.GetSilent() || unreachable != (n.GetName() == blocked.Name) {
+				ledByOther := !s.GetPartial() && s.GetLeader() != blocked.Name
+				if !ledByOther || n.GetSilent() || unreachable != (n.GetName() == blocked.Name) {
 					return fmt.Errorf("at %s: led by %q, problems %q", m.Name, s.GetLeader(), s.GetProblems())
 				}
 			}

@@ -109,7 +109,9 @@ func testErrors(r *runtime) {
 		all := env{"CNI_COMMAND": tt.command, "CNI_CONTAINERID": "id", "CNI_NETNS": empty.NetNS, "CNI_IFNAME": "eth0"}
 		maps.Copy(all, tt.env)
 		spoken := cmp.Or(tt.version, "1.1.0")
-		if a := r.call(all, spoken, tt.fields); a.Code != tt.code || !strings.Contains(a.Msg, tt.says) || a.Code != 0 && a.CNIVersion != spoken {
+		a := r.call(all, spoken, tt.fields)
+		errorInOtherVersion := a.Code != 0 && a.CNIVersion != spoken
+		if a.Code != tt.code || !strings.Contains(a.Msg, tt.says) || errorInOtherVersion {
 			r.Errorf("%+v: got %+v", tt, a)
 		}
 	}

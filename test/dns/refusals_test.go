@@ -84,7 +84,9 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 		got, err := s.client.Traffic.Explain(t.Context(), connect.NewRequest(&varvev1.ExplainTrafficRequest{From: client.ref, To: want.to, Port: want.port}))
 		s.Must(err)
 		e, flip := got.Msg, got.Msg.Why.GetFlip()
-		if !is(e.Refusal) || flip.GetBefore() != "allowed" || flip.Event.Actor == "" || e.Before == nil || len(e.Policies) != 1 || len(e.Policies[0].Marks) != 1 {
+		saysWhoBrokeIt := flip.GetBefore() == "allowed" && flip.Event.Actor != "" && e.Before != nil
+		hasOneMark := len(e.Policies) == 1 && len(e.Policies[0].Marks) == 1
+		if !is(e.Refusal) || !saysWhoBrokeIt || !hasOneMark {
 			t.Fatalf("line to %s: %v", want.to, e)
 		}
 		mark := e.Policies[0].Marks[0]
@@ -93,11 +95,14 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 			t.Errorf("line to %s: %v marks\n%s", want.to, mark, lines)
 		}
 	}
-	if line, err := s.line(t.Context(), strict.ref); err != nil || line.Refused == 0 || line.WorkedUntilUnixNs != 0 || line.Refusal == nil {
+	line, err := s.line(t.Context(), strict.ref)
+	isRefused := err == nil && line.Refused != 0 && line.Refusal != nil
+	if !isRefused || line.WorkedUntilUnixNs != 0 {
 		t.Errorf("a request that never worked: %v, %v", line, err)
 	}
 	if err := seen(func(e *varvev1.DatapathEvent) bool {
-		return e.Type == "dns" && e.Dns.Name == "n1.domain.com" && e.Reason != "" && len(e.Rules) > 0
+		isTheQuery := e.Type == "dns" && e.Dns.Name == "n1.domain.com"
+		return isTheQuery && e.Reason != "" && len(e.Rules) > 0
 	}); err != nil {
 		t.Errorf("monitor: %v", err)
 	}

@@ -49,7 +49,9 @@ func (m machine) doctor(args ...string) map[string]hostcheck.Finding {
 	m.kit.Helper()
 	out, err := m.Varve(m.kit.Context(), append([]string{"doctor", "-o", "json"}, args...)...)
 	var report hostcheck.Report
-	if exit, failed := errors.AsType[*exec.ExitError](err); json.Unmarshal([]byte(out), &report) != nil || report.OK == failed || failed && exit.ExitCode() != 1 {
+	exit, failed := errors.AsType[*exec.ExitError](err)
+	crashed := failed && exit.ExitCode() != 1
+	if json.Unmarshal([]byte(out), &report) != nil || report.OK == failed || crashed {
 		m.kit.Fatalf("doctor: %v\n%s", err, out)
 	}
 	found := map[string]hostcheck.Finding{}

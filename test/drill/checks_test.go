@@ -39,7 +39,8 @@ func (w *westCluster) checkLeader() {
 			if first == nil {
 				first = s
 			}
-			if s.AppliedRevision != first.Revision || !bytes.Equal(s.Chain, first.Chain) || !bytes.Equal(s.StateDigest, first.StateDigest) || s.Epoch > 0 != w.recovered {
+			sameState := bytes.Equal(s.Chain, first.Chain) && bytes.Equal(s.StateDigest, first.StateDigest)
+			if s.AppliedRevision != first.Revision || !sameState || s.Epoch > 0 != w.recovered {
 				return fmt.Errorf("%s enforces revision %d of epoch %d, chain %x; n1 has revision %d, chain %x", m.Name, s.AppliedRevision, s.Epoch, s.Chain, first.Revision, first.Chain)
 			}
 			c, err := m.ClusterStatus(ctx)

@@ -73,8 +73,10 @@ func TestTheSampleCoversTheTable(t *testing.T) {
 func runs(cells []cell, pattern string) (all []cell) {
 	recovers := false
 	for _, c := range cells {
-		if c.procedure == "E" && !recovers || c.procedure != "E" && regexp.MustCompile(pattern).MatchString(c.String()) {
-			all, recovers = append(all, c), recovers || c.procedure == "E"
+		isE := c.procedure == "E"
+		matches := !isE && regexp.MustCompile(pattern).MatchString(c.String())
+		if matches || (isE && !recovers) {
+			all, recovers = append(all, c), recovers || isE
 		}
 	}
 	slices.SortStableFunc(all, func(a, b cell) int { return cmp.Compare(a.procedure, b.procedure) })

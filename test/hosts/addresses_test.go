@@ -177,7 +177,10 @@ func TestMostVotersMove(t *testing.T) {
 	s.Start(n3, s.Invitation(n1)...)
 	healthy := func(ctx context.Context) error {
 		r, err := n3.ClusterStatus(ctx)
-		if err == nil && (r.Voters != 3 || len(r.Problems) > 0 || r.Partial) {
+		if err != nil {
+			return err
+		}
+		if r.Voters != 3 || len(r.Problems) > 0 || r.Partial {
 			err = fmt.Errorf("%d voters, problems %q", r.Voters, r.Problems)
 		}
 		return err

@@ -101,7 +101,8 @@ func (s *site) answeredBy(client machine, want ...string) {
 		// Without -c, arping waits for further answers.
 		out := s.Sh(client.NS, fmt.Sprintf("arping -b -w 1 -I eth0 %s > %s & ndisc6 -m -n -r 1 -w 900 %s eth0 || true; wait; echo ---; cat %[2]s", addresses[0], file, addresses[1]))
 		ndp, arp, _ := strings.Cut(out, "---")
-		if !slices.Equal(macsIn(ndp), want) || !slices.Equal(macsIn(arp), want) || !strings.Contains(ndp, "Soliciting") || !strings.Contains(arp, "Sent") {
+		bothAsked := strings.Contains(ndp, "Soliciting") && strings.Contains(arp, "Sent")
+		if !slices.Equal(macsIn(ndp), want) || !slices.Equal(macsIn(arp), want) || !bothAsked {
 			return errors.New(out)
 		}
 		return nil

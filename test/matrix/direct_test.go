@@ -42,7 +42,8 @@ func (c combination) forwardingAnnotation() string {
 
 // isDirect reports whether a backend on any node of the cluster answers the client directly.
 func (c combination) isDirect() bool {
-	return c.has(outside) && c.toNodePort() && (c.has(dsr, dsrByAnnotation) || c.has(hybrid) && c.has(tcp))
+	wantsDSR := c.has(dsr, dsrByAnnotation) || (c.has(hybrid) && c.has(tcp))
+	return c.has(outside) && c.toNodePort() && wantsDSR
 }
 
 // checkSource checks the source that a server here has seen of a client outside. That is the client's own address,

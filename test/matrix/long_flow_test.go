@@ -144,11 +144,12 @@ func (f *longFlow) run(over <-chan struct{}) {
 			return
 		}
 		f.err = f.ask()
+		mayLose := during && f.has(udp) && f.hasGap()
 		switch {
 		case errors.Is(f.err, net.ErrClosed):
 			f.fate = hangs
 			return
-		case f.err != nil && during && f.has(udp) && f.hasGap():
+		case f.err != nil && mayLose:
 			continue
 		case f.err != nil:
 			f.fate = ends
@@ -160,7 +161,8 @@ func (f *longFlow) run(over <-chan struct{}) {
 			f.fate = moves
 		}
 		// A proxy may end or move the UDP flows of a former backend a moment after it has changed the service.
-		if !during && !(f.has(udp) && f.losesBackend() && f.last.server == f.first.server) {
+		onFormerBackend := f.has(udp) && f.losesBackend() && f.last.server == f.first.server
+		if !during && !onFormerBackend {
 			return
 		}
 	}

@@ -91,7 +91,8 @@ func (c combination) losesBackend() bool { return c.has(backendLeaves, backendRe
 // isAborted reports whether varve ends f so that its client connects again. Such a UDP socket was connected
 // to the backend itself, and the service has lost that backend (docs/load-balancing/services.md).
 func (f *longFlow) isAborted() bool {
-	return f.has(udp) && f.habit != unconnected && f.bySocket() && (f.losesBackend() || f.has(serviceAnew))
+	connectedToBackend := f.has(udp) && f.habit != unconnected && f.bySocket()
+	return connectedToBackend && (f.losesBackend() || f.has(serviceAnew))
 }
 
 // bySocket reports whether varve chooses the backend when the client connects, and translates no packet.
@@ -128,7 +129,10 @@ func TestMeanwhile(t *testing.T) {
 	}
 	if *only == "" { // each of these would cost another topology
 		chosen = slices.DeleteFunc(chosen, func(c combination) bool {
-			return c.has(timePasses) && (c.has(hybrid) || !c.has(modes[:2]...)) || c.has(hybrid) && !c.has(modes[0]) || c.has(dsr) && c.has(sockmap)
+			waitsInRareMode := c.has(timePasses) && (c.has(hybrid) || !c.has(modes[:2]...))
+			hybridInRareMode := c.has(hybrid) && !c.has(modes[0])
+			dsrWithSockmap := c.has(dsr) && c.has(sockmap)
+			return waitsInRareMode || hybridInRareMode || dsrWithSockmap
 		})
 	}
 	for name, ofWorld := range byWorld(chosen) {

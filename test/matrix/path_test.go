@@ -26,9 +26,12 @@ func (x *trial) pinned(n *node, name string) *ebpf.Map {
 // watchPath returns a function that checks the path of c, after c has been made.
 func (x *trial) watchPath(c connection) (check func() error) {
 	answered := c.want == passes || c.want == audited
+	canSplice := x.has(sockmap) && x.has(containerHere) && x.has(tcp)
+	proxied := x.has(httpRule, tlsRule, dnsRule)
+	untranslated := x.has(address, socketIP, nodePortHere, loadBalancer, byARP, byBGP)
+	containerToOutside := x.clientNode() != nil && !x.fromHost() && c.target.Addr() == x.outsideAddr
 	switch {
-	case answered && x.has(sockmap) && x.has(containerHere) && x.has(tcp) && !x.has(httpRule, tlsRule, dnsRule) &&
-		x.has(address, socketIP, nodePortHere, loadBalancer, byARP, byBGP): // on the other ways, packets are translated
+	case answered && canSplice && !proxied && untranslated:
 		before := x.socketBytes()
 		return func() error {
 			if x.socketBytes() == before {
@@ -36,7 +39,7 @@ func (x *trial) watchPath(c connection) (check func() error) {
 			}
 			return nil
 		}
-	case answered && x.has(masquerade, ipvlan) && x.clientNode() != nil && !x.fromHost() && c.target.Addr() == x.outsideAddr:
+	case answered && x.has(masquerade, ipvlan) && containerToOutside:
 		return func() error { return x.checkMasqueraded(c) }
 	}
 	return func() error { return nil }
@@ -61,8 +64,8 @@ func (x *trial) checkMasqueraded(c connection) error {
 	var link record.Link
 	rows := x.pinned(n, pins.OfMap("nat")).Iterate()
 	for rows.Next(&key, &link) {
-		if key.Hook == abi.NATIn && key.Dst.Addr() == x.nodeAddr(n) && record.End(key.Src, key.SrcPortBE) == c.target &&
-			(link.Key().Addr[0].Addr() == client || link.Key().Addr[1].Addr() == client) {
+		forReplies := key.Hook == abi.NATIn && key.Dst.Addr() == x.nodeAddr(n) && record.End(key.Src, key.SrcPortBE) == c.target
+		if forReplies && (link.Key().Addr[0].Addr() == client || link.Key().Addr[1].Addr() == client) {
 			return nil
 		}
 	}

@@ -42,7 +42,8 @@ func (x *trial) nodePeer(n, at *node) peer {
 func (x *trial) clientPeer(at *node) peer {
 	from := x.clientNode()
 	// A container has the address of its node when it connects to another node (docs/networking/source-identity.md).
-	masqueraded := at != from && (x.has(hostPort, nodeAddress) || x.has(otherCluster) && x.toNodePort())
+	toNode := x.has(hostPort, nodeAddress) || (x.has(otherCluster) && x.toNodePort())
+	masqueraded := at != from && toNode
 	// The tunnel tells the other node who it is.
 	named := x.has(containerThere) && x.has(hostPort, nodeAddress) && !x.has(ipvlan)
 	switch {
@@ -57,12 +58,13 @@ func (x *trial) clientPeer(at *node) peer {
 // serverPeer returns what the server is for a node on the way. translated is false if that node sees the
 // address and the port that the client uses.
 func (x *trial) serverPeer(at *node) (_ peer, translated bool) {
+	nodeJudgesOther := x.has(nodeRule) && !x.has(containerHere, hostHere)
 	switch {
 	case x.has(outsideAddress):
 		return peer{entity: entityWorld, addr: x.outsideAddr}, true
 	case x.has(nodeAddress):
 		return x.nodePeer(x.w.here, at), true
-	case x.has(hostPort) && (x.has(egress) || x.has(nodeRule) && !x.has(containerHere, hostHere)):
+	case x.has(hostPort) && (x.has(egress) || nodeJudgesOther):
 		return x.nodePeer(x.w.here, at), false // the host's firewall translates later
 	case x.toNodePort() && at == x.w.far:
 		return peer{entity: entityWorld, addr: x.target(0).Addr()}, false

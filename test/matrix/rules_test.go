@@ -53,7 +53,9 @@ func (x *trial) plan() (rules string, _ []attempt) {
 		return strings.Join(list, ", ")
 	}
 	section := func(suffix string, rules ...string) string {
-		if suffix == "" && x.has(containerHere) && x.has(hostPort) && x.has(egress) && !x.has(nodeRule) {
+		toOwnHostPort := x.has(containerHere) && x.has(hostPort)
+		egressOfContainer := x.has(egress) && !x.has(nodeRule)
+		if suffix == "" && toOwnHostPort && egressOfContainer {
 			// The node judges this client again after its firewall has translated the port (docs/networking/source-identity.md).
 			rules = append(rules, fmt.Sprintf("{%s, %s}", x.containerPeer(x.w.server).selector(side), x.toPorts(first, "")))
 			rules = append(rules, fmt.Sprintf("{%s, %s}", x.containerPeer(x.w.server).selector(side), x.toPorts(second, "")))
@@ -118,7 +120,8 @@ func (x *trial) nodeJudges() bool {
 	if x.has(egress) {
 		own, other = other, own
 	}
-	return own.entity == entityHost && other.entity != entityHost && (other.container == nil || other.container.node != x.judge)
+	isOwnContainer := other.container != nil && other.container.node == x.judge
+	return own.entity == entityHost && other.entity != entityHost && !isOwnContainer
 }
 
 func (x *trial) toPorts(port uint16, more string) string {

@@ -30,7 +30,8 @@ var senseless = []struct {
 		return c.has(outside) && c.has(egress) || c.has(outsideAddress) && c.has(ingress)
 	}},
 	{"only a policy for the node selects a node", func(c combination) bool {
-		return !c.has(nodeRule, noRule) && (c.fromHost() && c.has(egress) || c.has(nodeAddress) && c.has(ingress))
+		ofNode := (c.fromHost() && c.has(egress)) || (c.has(nodeAddress) && c.has(ingress))
+		return !c.has(nodeRule, noRule) && ofNode
 	}},
 	{"rules for DNS names are egress rules", func(c combination) bool {
 		return c.has(dnsRule) && c.has(ingress)
@@ -48,7 +49,8 @@ var senseless = []struct {
 		return c.has(ipvlan) && c.has(dnsRule, httpRule, tlsRule)
 	}},
 	{"with IPVLAN the host forwards nothing to or from containers (docs/networking/routing.md)", func(c combination) bool {
-		return c.has(ipvlan) && (c.has(hostPort, tun) || c.has(outside, otherCluster) && c.has(nodePortThere, loadBalancer, byARP, byBGP))
+		entersAtNode := c.has(outside, otherCluster) && c.has(nodePortThere, loadBalancer, byARP, byBGP)
+		return c.has(ipvlan) && (c.has(hostPort, tun) || entersAtNode)
 	}},
 	{"backends on nodes with IPVLAN are always translated (docs/load-balancing/services.md)", func(c combination) bool {
 		return c.has(ipvlan) && c.has(dsr, hybrid, dsrByAnnotation, snatByAnnotation)

@@ -52,7 +52,8 @@ func (x *trial) sizes() []int {
 // br_netfilter, Linux joins them and forwards the datagram whole if it fits the node's own link. So such a
 // datagram never arrives, also without varve. A longer one keeps its fragments.
 func (x *trial) joinsFragments() bool {
-	overSmallLink := x.has(containerHere, containerThere) && x.has(outsideAddress, dnsRule) || x.has(outside) && !x.has(nodeAddress)
+	toOutside := x.has(containerHere, containerThere) && x.has(outsideAddress, dnsRule)
+	overSmallLink := toOutside || (x.has(outside) && !x.has(nodeAddress))
 	return x.has(adopted) && x.has(ipv6) && overSmallLink
 }
 
@@ -133,7 +134,8 @@ func (x *trial) exchange(ctx context.Context, to netip.AddrPort, name string) er
 func askUDP(conn net.Conn, message []byte, answers func([]byte) bool) ([]byte, error) {
 	// The socket reports an ICMP error about the MTU, or a drop by a program, at its next call.
 	lost := func(err error) bool {
-		return err == nil || errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, syscall.EMSGSIZE) || errors.Is(err, syscall.ENOBUFS)
+		notSent := errors.Is(err, syscall.EMSGSIZE) || errors.Is(err, syscall.ENOBUFS)
+		return err == nil || errors.Is(err, os.ErrDeadlineExceeded) || notSent
 	}
 	for answer := make([]byte, 1<<16); ; {
 		if _, err := conn.Write(message); !lost(err) {

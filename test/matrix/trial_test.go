@@ -186,7 +186,8 @@ func (x *trial) checkPackets(c connection) error {
 func (x *trial) flowsOf(c connection) []*varvev1.Flow {
 	return slices.DeleteFunc(x.judge.flows.all(), func(f *varvev1.Flow) bool {
 		r := f.Request
-		return f.Port != uint32(c.judgedPort) || !strings.EqualFold(f.Protocol, string(x.protocol())) || r != nil && r.Host != c.name && r.Path != "/"+c.name
+		otherRequest := r != nil && r.Host != c.name && r.Path != "/"+c.name
+		return f.Port != uint32(c.judgedPort) || !strings.EqualFold(f.Protocol, string(x.protocol())) || otherRequest
 	})
 }
 

@@ -72,17 +72,21 @@ func (x *wire) see(packet []byte) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	// An ICMP error goes to the source of the packet that it quotes.
-	quotesDirect := protocol == unix.IPPROTO_ICMP && len(rest) >= 28 && x.direct[netip.AddrFrom4([4]byte(rest[24:]))] ||
-		protocol == unix.IPPROTO_ICMPV6 && len(rest) >= 48 && x.direct[netip.AddrFrom16([16]byte(rest[32:]))]
+	quotesDirect4 := protocol == unix.IPPROTO_ICMP && len(rest) >= 28 && x.direct[netip.AddrFrom4([4]byte(rest[24:]))]
+	quotesDirect6 := protocol == unix.IPPROTO_ICMPV6 && len(rest) >= 48 && x.direct[netip.AddrFrom16([16]byte(rest[32:]))]
+	quotesDirect := quotesDirect4 || quotesDirect6
+	betweenNodes := x.nodes[from] && x.nodes[to]
+	mustHideMessage := x.mode == ipsec && betweenNodes && !x.ofHosts
+	toTunnel := protocol == unix.IPPROTO_UDP && len(rest) >= 4 && int(rest[2])<<8|int(rest[3]) == tunnelPort
 	switch {
 	case x.direct[from] || x.direct[to] || quotesDirect:
 	case x.containers[from] || x.containers[to]:
 		x.leaks[fmt.Sprintf("%s to %s, protocol %d", from, to, protocol)] = true
-	case x.mode == ipsecNodes && x.nodes[from] && x.nodes[to] && !isExempt(protocol, rest):
+	case x.mode == ipsecNodes && betweenNodes && !isExempt(protocol, rest):
 		x.leaks[fmt.Sprintf("%s to %s, protocol %d, in clear text", from, to, protocol)] = true
-	case x.mode == ipsec && x.nodes[from] && x.nodes[to] && !x.ofHosts && !isExempt(protocol, rest) && bytes.Contains(rest, []byte(payload)):
+	case mustHideMessage && !isExempt(protocol, rest) && bytes.Contains(rest, []byte(payload)):
 		x.leaks[fmt.Sprintf("%s to %s, protocol %d, with the message", from, to, protocol)] = true
-	case x.mode == ipsec && len(x.containers) > 0 && protocol == unix.IPPROTO_UDP && len(rest) >= 4 && int(rest[2])<<8|int(rest[3]) == tunnelPort:
+	case x.mode == ipsec && len(x.containers) > 0 && toTunnel:
 		x.leaks[fmt.Sprintf("%s to %s, not encrypted", from, to)] = true
 	}
 }

@@ -116,7 +116,9 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 				return errors.New("it trusts the old CA")
 			}
 			a, keyErr := trust.Load(filepath.Join(m.State(), "authority.pem"))
-			if keyErr == nil && trust.Includes(a.Certificates(), old.Certificate()) || keyErr != nil && !errors.Is(keyErr, os.ErrNotExist) {
+			hasOldKey := keyErr == nil && trust.Includes(a.Certificates(), old.Certificate())
+			unreadable := keyErr != nil && !errors.Is(keyErr, os.ErrNotExist)
+			if hasOldKey || unreadable {
 				return errors.Join(errors.New("it has the old key"), keyErr)
 			}
 			return err

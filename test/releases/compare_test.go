@@ -47,7 +47,9 @@ func differences(path string, want, got any) (wrong []string) {
 			return wrong
 		}
 	case string:
-		if got, ok := got.(string); ok && (got == want || sentence.MatchString(path) && slices.Equal(facts(got), facts(want))) {
+		got, ok := got.(string)
+		sameFacts := ok && sentence.MatchString(path) && slices.Equal(facts(got), facts(want))
+		if (ok && got == want) || sameFacts {
 			return nil
 		}
 	default:

@@ -298,7 +298,10 @@ func (w *mixedCluster) voters(m *testcluster.Machine, want uint32) {
 	w.Helper()
 	w.Eventually("the voters", func(ctx context.Context) error {
 		s, err := m.ClusterStatus(ctx)
-		if err == nil && (s.Voters != want || len(s.Problems) > 0 || s.Partial) {
+		if err != nil {
+			return err
+		}
+		if s.Voters != want || len(s.Problems) > 0 || s.Partial {
 			err = fmt.Errorf("%d voters, problems %q", s.Voters, s.Problems)
 		}
 		return err

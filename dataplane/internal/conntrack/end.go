@@ -41,7 +41,10 @@ func (t *Table) End(last map[abi.Addr]uint32) error {
 
 // involves reports whether a record has one of some addresses.
 func involves(k record.Key, r *record.Record, addrs map[abi.Addr]bool) bool {
-	return addrs[k.Addr[0]] || addrs[k.Addr[1]] || r.Has(record.Requested|record.Forwarded) && (addrs[r.Service] || addrs[r.Backend])
+	if addrs[k.Addr[0]] || addrs[k.Addr[1]] {
+		return true
+	}
+	return r.Has(record.Requested|record.Forwarded) && (addrs[r.Service] || addrs[r.Backend])
 }
 
 // closeProxied resets the connections that a proxy has for some addresses. The proxy would otherwise go on with the

@@ -82,7 +82,9 @@ func (t *Table) importFlows(s datapath.InterfaceSpec, ifindex int, known map[con
 		return err
 	}
 	for _, c := range all {
-		if a := c.local.Addr(); known[c] || a != s.IPv4 && a != s.IPv6 || a == c.remote.Addr() {
+		a := c.local.Addr()
+		hasOwnAddress := a == s.IPv4 || a == s.IPv6
+		if known[c] || !hasOwnAddress || a == c.remote.Addr() {
 			continue // it uses another interface
 		}
 		if err := t.importFlow(s, ifindex, c, now, how); err != nil && !errors.Is(err, ebpf.ErrKeyExist) {
@@ -135,8 +137,9 @@ func (t *Table) importFlow(s datapath.InterfaceSpec, ifindex int, c connection, 
 	m, key := t.records()[k.Family()], k.Bytes()
 	err := m.Update(key, v, how)
 	var old abi.CTValue
+	hasOld := errors.Is(err, ebpf.ErrKeyExist) && c.isUDPClient() && m.Lookup(key, &old) == nil
 	// Replace an entry that has the wrong direction; the first packet that the programs saw was a reply.
-	if errors.Is(err, ebpf.ErrKeyExist) && c.isUDPClient() && m.Lookup(key, &old) == nil && (old.Flags^v.Flags)&abi.CTOrigin != 0 {
+	if hasOld && (old.Flags^v.Flags)&abi.CTOrigin != 0 {
 		return m.Update(key, v, ebpf.UpdateAny)
 	}
 	return err

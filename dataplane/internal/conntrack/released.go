@@ -189,13 +189,14 @@ func (t *Table) copyRecord(k record.Key, r *record.Record, changed bool) error {
 // merge returns the record of a connection that old programs know as old, and today's as has.
 func merge(old, has record.Record, protocol uint8, changed bool) record.Record {
 	parts, open := old.Flags&partFlags, !old.Ended() && !has.Ended()
+	sameOpener := old.Opener() == has.Opener()
 	switch {
-	case open && old.HasContainer() && has.HasContainer() && old.Opener() != has.Opener():
+	case open && old.HasContainer() && has.HasContainer() && !sameOpener:
 		// The first packet that today's program saw was a reply.
 		old.Flags |= abi.CTSeenReply
 		old.Pending, old.Last, old.Acked = has.Pending, has.Last, has.Acked
 		return withProgress(old, has)
-	case open && old.Established(protocol) && !has.Established(protocol) && old.Opener() == has.Opener():
+	case open && old.Established(protocol) && !has.Established(protocol) && sameOpener:
 		has = withProgress(has, old) // the handshake has ended since an earlier copy
 	}
 	switch {

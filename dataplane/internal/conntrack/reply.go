@@ -109,7 +109,8 @@ func (t *Table) searchForwarders(ctx context.Context, o datapath.Opening, into *
 		if len(f.addrs) < maxForwarders && !slices.Contains(f.addrs, src.Addr()) {
 			f.addrs = append(f.addrs, src.Addr())
 		}
-		if k.Protocol == o.Protocol && k.End(1-r.Opener()) == o.Dst && src.Port() == o.Src.Port() && hidesClient(r, o) {
+		sameDestination := k.Protocol == o.Protocol && k.End(1-r.Opener()) == o.Dst
+		if sameDestination && src.Port() == o.Src.Port() && hidesClient(r, o) {
 			*into, found = *r, true
 		}
 		return nil
@@ -135,7 +136,8 @@ func (t *Table) UnansweredForwards(ctx context.Context, fn func(o datapath.Openi
 		}
 		idle := time.Duration(now.Nano()) - time.Duration(r.ExpiresSeconds-lifetime)*time.Second
 		seesReplies := r.Has(record.Served) && !r.HasContainer() && !r.Has(record.OneWay|record.Direct|record.Moved|record.Detour)
-		if seesReplies && !r.Has(abi.CTSeenReply|record.Refused) && !r.Ended() && idle >= minIdle {
+		awaitsReply := seesReplies && !r.Has(abi.CTSeenReply|record.Refused) && !r.Ended()
+		if awaitsReply && idle >= minIdle {
 			fn(datapath.Opening{Src: record.End(r.Client, r.FirstPortBE), Dst: record.End(r.Backend, r.BackendPortBE), Protocol: k.Protocol}, idle)
 		}
 		return nil

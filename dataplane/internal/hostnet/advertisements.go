@@ -134,7 +134,8 @@ func ipv6Interfaces(n *netspace.Namespace, setting, value, hostPrefix string) (n
 		}
 		for _, e := range entries {
 			name := e.Name()
-			if name != "all" && name != "lo" && !kernel.MadeByVarve(name, hostPrefix) && netspace.ReadSysctl(path.Join("ipv6/conf", name, setting)) == value {
+			leadsOutside := name != "all" && name != "lo" && !kernel.MadeByVarve(name, hostPrefix)
+			if leadsOutside && netspace.ReadSysctl(path.Join("ipv6/conf", name, setting)) == value {
 				names = append(names, name)
 			}
 		}

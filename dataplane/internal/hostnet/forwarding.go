@@ -71,8 +71,9 @@ func uplinksThatDoNotForward(ctx context.Context, n *netspace.Namespace, family 
 		entries, err := os.ReadDir(filepath.Join("/proc/sys/net", dir, "conf"))
 		for _, e := range entries {
 			name := e.Name()
-			if !slices.Contains([]string{"all", "default", "lo", datapath.OverlayDevice}, name) && (own == "" || !strings.HasPrefix(name, own)) &&
-				netspace.ReadSysctl(dir+"/conf/"+name+"/forwarding") == "0" {
+			isOwn := own != "" && strings.HasPrefix(name, own)
+			isUplink := !isOwn && !slices.Contains([]string{"all", "default", "lo", datapath.OverlayDevice}, name)
+			if isUplink && netspace.ReadSysctl(dir+"/conf/"+name+"/forwarding") == "0" {
 				names = append(names, name)
 			}
 		}

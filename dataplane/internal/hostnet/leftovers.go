@@ -45,8 +45,8 @@ func LeftRoutes(ctx context.Context, node *netspace.Namespace, record Record, ot
 			return nil, fmt.Errorf("routes: %w", err)
 		}
 		for _, r := range routes {
-			ours := r.Table == abi.ProxyTable || r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32 && r.Protocol == unix.RTPROT_STATIC
-			if ours {
+			isOurUnreachable := r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32 && r.Protocol == unix.RTPROT_STATIC
+			if r.Table == abi.ProxyTable || isOurUnreachable {
 				found = append(found, kernel.Leftover{Kind: "route", Name: fmt.Sprintf("%s table %d", r.Dst, r.Table), What: "remove", Remove: func() error { return node.Handle.RouteDel(&r) }})
 			}
 		}

@@ -200,7 +200,8 @@ const adoptionGrace = 2 * time.Second
 // adoption. Such a flow looks as if the server had opened it.
 func (set *Set) IsReversedFlow(e *datapath.Event) bool {
 	toClient := e.SrcPort < conntrack.FirstEphemeralPort && e.DstPort >= conntrack.FirstEphemeralPort
-	if e.Type != abi.EventNewFlow || !toClient || e.Protocol != unix.IPPROTO_TCP && e.Protocol != unix.IPPROTO_UDP {
+	isTCPOrUDP := e.Protocol == unix.IPPROTO_TCP || e.Protocol == unix.IPPROTO_UDP
+	if e.Type != abi.EventNewFlow || !toClient || !isTCPOrUDP {
 		return false
 	}
 	at, ok := set.adopted.adoptions.Load(e.Ifindex)

@@ -81,7 +81,9 @@ func drainProxied(ctx context.Context, node *netspace.Namespace, objs *bpf.Objec
 			open = now
 		}
 		maps.DeleteFunc(open, func(cookie uint64, _ bool) bool { return !now[cookie] })
-		if past := time.Since(began); past >= requestTimeout || len(open) == 0 && (!asked || past >= answerTimeout) {
+		past := time.Since(began)
+		drained := len(open) == 0 && (!asked || past >= answerTimeout)
+		if drained || past >= requestTimeout {
 			return nil
 		}
 		if !timing.Sleep(ctx, 20*time.Millisecond) {

@@ -57,8 +57,8 @@ func familiesOf(s datapath.InterfaceSpec) []family {
 }
 
 func arePair(host, peer netlink.Link) bool {
-	return peer != nil && peer.Type() == "veth" &&
-		host.Attrs().ParentIndex == peer.Attrs().Index && peer.Attrs().ParentIndex == host.Attrs().Index
+	isVeth := peer != nil && peer.Type() == "veth"
+	return isVeth && host.Attrs().ParentIndex == peer.Attrs().Index && peer.Attrs().ParentIndex == host.Attrs().Index
 }
 
 // prepareContainer does everything that is possible before the container side is up. A new

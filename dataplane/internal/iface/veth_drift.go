@@ -23,8 +23,8 @@ func (v vethPairs) suspects(ctx context.Context, all []datapath.Bound) (hostName
 	}
 	err = v.node.WithPins(func() error {
 		for i, b := range all {
-			if len(s.drift(v.node.Owner.GatewayMAC, b)) > 0 || !v.hasPrograms(b.Ifindex) ||
-				v.isDue(i) && slices.ContainsFunc(hostSysctls(v.node.Namespace, b.InterfaceSpec), sysctlDiffers) {
+			drifted := len(s.drift(v.node.Owner.GatewayMAC, b)) > 0 || !v.hasPrograms(b.Ifindex)
+			if drifted || (v.isDue(i) && slices.ContainsFunc(hostSysctls(v.node.Namespace, b.InterfaceSpec), sysctlDiffers)) {
 				hostNames = append(hostNames, b.HostName)
 			}
 		}

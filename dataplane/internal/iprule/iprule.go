@@ -84,14 +84,21 @@ func (r Rule) is(have netlink.Rule) bool {
 	if have.Mask != nil {
 		mask = *have.Mask
 	}
-	return have.Mark == r.Mark && mask == r.Mask && have.IifName == r.From && have.Table == r.Table && !have.Invert &&
-		have.Src == nil && have.Dst == nil && (have.Goto >= 0) == (r.Step == Skip)
+	samePackets := have.Mark == r.Mark && mask == r.Mask && have.IifName == r.From
+	anyAddress := have.Src == nil && have.Dst == nil
+	sameAction := have.Table == r.Table && (have.Goto >= 0) == (r.Step == Skip)
+	return samePackets && anyAddress && !have.Invert && sameAction
 }
 
 // takesAll reports whether a rule applies to packets with varve's marks, whatever their addresses are.
 func takesAll(r netlink.Rule) bool {
-	return r.Priority > 0 && r.Table != unix.RT_TABLE_LOCAL && (r.Invert || r.Mask == nil && r.Src == nil && r.Dst == nil &&
-		r.IifName == "" && r.OifName == "" && r.IPProto == 0 && r.Sport == nil && r.Dport == nil && r.UIDRange == nil && r.Tos == 0)
+	anyAddress := r.Src == nil && r.Dst == nil
+	anyInterface := r.IifName == "" && r.OifName == ""
+	anyPort := r.IPProto == 0 && r.Sport == nil && r.Dport == nil
+	anyMetadata := r.Mask == nil && r.UIDRange == nil && r.Tos == 0
+	anyPacket := anyAddress && anyInterface && anyPort && anyMetadata
+	isLocalRule := r.Priority <= 0 || r.Table == unix.RT_TABLE_LOCAL
+	return !isLocalRule && (r.Invert || anyPacket)
 }
 
 // firstPriority returns the priority of the first step. A rule that is added without a priority, as by wg-quick,

@@ -123,8 +123,11 @@ func (n *Node) RestorePins() error {
 func (n *Node) NotePins() error {
 	path := PinRecord(n.HostRecord)
 	ids, err := n.Held.Update()
-	if err != nil || path == "" || n.Disk.Stalled() || maps.Equal(ids, n.saved) && !n.failed.Load() {
+	if err != nil || path == "" || n.Disk.Stalled() {
 		return err
+	}
+	if maps.Equal(ids, n.saved) && !n.failed.Load() {
+		return nil
 	}
 	n.saved = ids
 	n.Disk.Do(0, func() {

@@ -65,5 +65,6 @@ func LeadsOutside(l netlink.Link, containerPrefix string) bool {
 
 // MadeByVarve reports whether an interface has one of varve's names.
 func MadeByVarve(name, containerPrefix string) bool {
-	return name == datapath.OverlayDevice || name == NodeSlave || containerPrefix != "" && strings.HasPrefix(name, containerPrefix)
+	ofContainer := containerPrefix != "" && strings.HasPrefix(name, containerPrefix)
+	return name == datapath.OverlayDevice || name == NodeSlave || ofContainer
 }

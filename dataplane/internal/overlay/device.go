@@ -23,7 +23,8 @@ import (
 // for the MTU.
 func (t *Tunnel) isOverlay(l netlink.Link, o Spec) bool {
 	v, ok := l.(*netlink.Vxlan)
-	return ok && v.FlowBased && v.Port == int(o.Port) && bytes.Equal(v.HardwareAddr, abi.OverlayMAC[:]) && t.node.Owner.MadeOverlay(l)
+	listensAsWanted := ok && v.FlowBased && v.Port == int(o.Port)
+	return listensAsWanted && bytes.Equal(v.HardwareAddr, abi.OverlayMAC[:]) && t.node.Owner.MadeOverlay(l)
 }
 
 // claimPort calls use, which needs the tunnel's port; see [vxlanport.Claim.Do].
@@ -114,7 +115,8 @@ func (t *Tunnel) attachOverlay(l netlink.Link, o Spec) (what string, err error) 
 	defer t.node.Pins.Unlock()
 	err = t.node.Do(func() error {
 		attached, err := t.node.Objs.OverlayAttached(int(want.Ifindex))
-		if err != nil || attached && have == want && t.attached {
+		upToDate := attached && have == want && t.attached
+		if err != nil || upToDate {
 			return err
 		}
 		if what = "had no programs"; attached {

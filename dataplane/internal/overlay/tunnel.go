@@ -91,7 +91,8 @@ type routeCheck struct {
 
 // stillValid reports whether the last comparison c is still valid now, so that no new one is needed.
 func (c *routeCheck) stillValid(now *routeCheck) bool {
-	return c.changeCount == now.changeCount && now.at.Sub(c.at) < RouteCheckInterval && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.underlay, now.underlay)
+	isFresh := c.changeCount == now.changeCount && now.at.Sub(c.at) < RouteCheckInterval
+	return isFresh && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.underlay, now.underlay)
 }
 
 // Ensure makes the device, its programs and the routes to other nodes match o. It returns what it has changed, and the
@@ -105,7 +106,8 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	if err != nil {
 		return nil, 0, err
 	}
-	if len(o.Ranges)+len(o.Direct) == 0 && !o.Native && !o.Encrypted || len(o.Addresses) == 0 {
+	needed := len(o.Ranges)+len(o.Direct) > 0 || o.Native || o.Encrypted
+	if !needed || len(o.Addresses) == 0 {
 		if between.mtu != 0 {
 			mtu = between.paths(&Spec{}).Containers()
 		}

@@ -146,8 +146,8 @@ type knownWays struct {
 // which there is no route.
 func (t *Tunnel) findWays(from, to []netip.Addr) []way {
 	now, last := knownWays{from: from, to: to, changeCount: t.node.Changes.Count.Load(), at: time.Now()}, &t.knownWays
-	if t.node.Changes.Watching.Load() && last.changeCount == now.changeCount && now.at.Sub(last.at) < RouteCheckInterval &&
-		slices.Equal(last.from, from) && slices.Equal(last.to, to) {
+	isFresh := t.node.Changes.Watching.Load() && last.changeCount == now.changeCount && now.at.Sub(last.at) < RouteCheckInterval
+	if isFresh && slices.Equal(last.from, from) && slices.Equal(last.to, to) {
 		return last.ways
 	}
 	for _, peer := range to {

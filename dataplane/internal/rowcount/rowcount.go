@@ -54,7 +54,8 @@ func measure(key, value uint32) cost {
 		m.Close()
 	}
 	c := cost{empty: empty[0], bucket: empty[1] - empty[0], row: full[0] - empty[0]}
-	if c.empty <= 0 || empty[2] != c.empty+3*c.bucket || full[1] != empty[1]+c.row || full[2] != empty[2]+c.row {
+	isLinear := empty[2] == c.empty+3*c.bucket && full[1] == empty[1]+c.row && full[2] == empty[2]+c.row
+	if c.empty <= 0 || !isLinear {
 		return cost{} // this kernel calculates in another way
 	}
 	return c

@@ -75,7 +75,8 @@ func TestThisKernel(t *testing.T) {
 	exclusions := func(r Result) (excluded [3]bool) {
 		for i, err := range []error{r.Splice, r.Blocking, r.FIONREAD} {
 			excluded[i] = err != nil
-			if err != nil && (strings.Contains(err.Error(), "trial") || strings.Contains(err.Error(), "no data arrives") || strings.Contains(err.Error(), "does not wait")) {
+			says := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
+			if says("trial") || says("no data arrives") || says("does not wait") {
 				t.Errorf("a trial did not run: %v", err)
 			}
 		}

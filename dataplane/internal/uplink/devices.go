@@ -59,7 +59,9 @@ func Find(node *netspace.Namespace, entries []string, nodeAddrs []netip.Addr, co
 		case addr.IsGlobalUnicast():
 			others[a.LinkIndex] = append(others[a.LinkIndex], addr)
 		}
-		addressed[a.LinkIndex] = addressed[a.LinkIndex] || addr.Is4() && addr != kernel.PortAddress || addr.IsGlobalUnicast()
+		if (addr.Is4() && addr != kernel.PortAddress) || addr.IsGlobalUnicast() {
+			addressed[a.LinkIndex] = true
+		}
 	}
 	for _, l := range links {
 		at := l.Attrs()
@@ -81,7 +83,10 @@ func isDevice(entries []string, link *netlink.LinkAttrs, routed bool) bool {
 	for _, name := range append([]string{link.Name}, link.AltNames...) {
 		for _, entry := range entries {
 			entry, excludes := strings.CutPrefix(entry, "!")
-			if prefix, isPattern := strings.CutSuffix(entry, "+"); entry == name || isPattern && strings.HasPrefix(name, prefix) && (excludes || !isPort) {
+			prefix, isPattern := strings.CutSuffix(entry, "+")
+			matchesPattern := isPattern && strings.HasPrefix(name, prefix)
+			patternApplies := excludes || !isPort
+			if entry == name || (matchesPattern && patternApplies) {
 				return !excludes
 			}
 		}

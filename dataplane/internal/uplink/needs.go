@@ -39,7 +39,8 @@ func (s *Set) StopServices(ipvlan bool) error {
 	s.serviceLinks = nil
 	host, errHost := s.HasHostPolicy()
 	tunnel, errTunnel := s.node.Objs.GetOverlay()
-	if err := errors.Join(errHost, errTunnel); err != nil || host || ipvlan || tunnel != (abi.Overlay{}) {
+	hasOtherTasks := host || ipvlan || tunnel != (abi.Overlay{})
+	if err := errors.Join(errHost, errTunnel); err != nil || hasOtherTasks {
 		return err
 	}
 	s.Close()

@@ -97,11 +97,12 @@ func (s *Set) wantedUplinks() (map[int]uplinkPrograms, error) {
 	full := slices.Concat(s.serviceLinks, s.nativeLinks, []int{s.master})
 	want := map[int]uplinkPrograms{}
 	for _, l := range links {
-		switch at := l.Attrs(); {
+		at := l.Attrs()
+		reachesHost := kernel.LeadsOutside(l, s.containerPrefix) && !hasPorts[at.MasterIndex]
+		switch {
 		case slices.Contains(full, at.Index) && at.EncapType == "ether":
 			want[at.Index] = ethernetPrograms
-		case slices.Contains(full, at.Index),
-			(s.hostPolicy || slices.Contains(s.addressedLinks, at.Index)) && kernel.LeadsOutside(l, s.containerPrefix) && !hasPorts[at.MasterIndex]:
+		case slices.Contains(full, at.Index), reachesHost && (s.hostPolicy || slices.Contains(s.addressedLinks, at.Index)):
 			want[at.Index] = anyLinkPrograms
 		}
 	}

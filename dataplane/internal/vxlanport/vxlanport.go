@@ -40,7 +40,9 @@ func (c Claim) Do(use func() error) error {
 	}
 	var others []*netlink.Vxlan
 	for _, l := range links {
-		if v, ok := l.(*netlink.Vxlan); ok && v.Port == c.Port && v.Name != c.Device && (v.FlowBased || v.RawFlags&unix.IFF_UP != 0) {
+		v, ok := l.(*netlink.Vxlan)
+		sharesPort := ok && v.Port == c.Port && v.Name != c.Device
+		if sharesPort && (v.FlowBased || v.RawFlags&unix.IFF_UP != 0) {
 			others = append(others, v)
 		}
 	}
@@ -65,13 +67,15 @@ func (c Claim) Do(use func() error) error {
 // isUnused reports whether a device is certain to carry no traffic. A device in external mode has no peers of its
 // own: it needs a switch, a route, an address or a program.
 func (c Claim) isUnused(v *netlink.Vxlan) bool {
-	if !v.FlowBased || v.MasterIndex != 0 || v.Xdp != nil && v.Xdp.Attached {
+	hasXDP := v.Xdp != nil && v.Xdp.Attached
+	if !v.FlowBased || v.MasterIndex != 0 || hasXDP {
 		return false
 	}
 	// An address has a route too. The kernel gives every interface some for IPv6.
 	routes, err := c.Handle.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: v.Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	if err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
-		return r.Family != netlink.FAMILY_V6 || r.Dst == nil || !r.Dst.IP.IsLinkLocalUnicast() && !r.Dst.IP.IsMulticast()
+		isAutomatic := r.Dst != nil && (r.Dst.IP.IsLinkLocalUnicast() || r.Dst.IP.IsMulticast())
+		return r.Family != netlink.FAMILY_V6 || !isAutomatic
 	}) {
 		return false
 	}
@@ -81,7 +85,8 @@ func (c Claim) isUnused(v *netlink.Vxlan) bool {
 	}
 	for _, hook := range []ebpf.AttachType{ebpf.AttachTCXIngress, ebpf.AttachTCXEgress} {
 		attached, err := link.QueryPrograms(link.QueryOptions{Target: v.Index, Attach: hook})
-		if err == nil && len(attached.Programs) > 0 || err != nil && !errors.Is(err, unix.EINVAL) { // EINVAL: a kernel without TCX
+		failed := err != nil && !errors.Is(err, unix.EINVAL) // EINVAL: a kernel without TCX
+		if failed || (err == nil && len(attached.Programs) > 0) {
 			return false
 		}
 	}

@@ -68,7 +68,8 @@ func Open(j Journal, pin string, salvaged bool, logger *slog.Logger) (*Backlog, 
 		return b, nil
 	}
 	records, ok := r.records()
-	if ok && (salvaged || r.written.Load() <= b.written && b.written <= r.newest.Load()) {
+	continuesJournal := ok && r.written.Load() <= b.written && b.written <= r.newest.Load()
+	if continuesJournal || (ok && salvaged) {
 		b.records, b.bytes = records, size(records)
 	} else if !ok || len(records) > 0 {
 		logger.Warn("DNS responses of an earlier proxy are dropped, because they are damaged or belong to another journal", "pin", pin, "records", len(records))

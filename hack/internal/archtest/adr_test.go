@@ -50,7 +50,8 @@ func TestReferencesToADRsExist(t *testing.T) {
 		if err != nil {
 			return unlessGone(err)
 		}
-		if entry.IsDir() && name != "." && (entry.Name()[0] == '.' || entry.Name() == "node_modules") {
+		hidden := name != "." && entry.Name()[0] == '.'
+		if entry.IsDir() && (hidden || entry.Name() == "node_modules") {
 			return fs.SkipDir
 		}
 		if !slices.Contains([]string{".md", ".go", ".c", ".h", ".proto", ".yaml", ".sh"}, path.Ext(name)) {

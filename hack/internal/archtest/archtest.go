@@ -108,7 +108,8 @@ func Scan(root fs.FS) (Imports, error) {
 		}
 		base := path.Base(name)
 		if d.IsDir() {
-			if name != "." && (strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_") || base == "testdata") {
+			ignoredByGo := strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_") || base == "testdata"
+			if name != "." && ignoredByGo {
 				return fs.SkipDir
 			}
 			return nil
@@ -158,7 +159,8 @@ func (im Imports) Check(pure []Purity, forbidden []Arrow) []string {
 		for reached, via := range im.reach(pkg) {
 			to := folderOf(reached)
 			for _, a := range forbidden {
-				if a.To != to || (a.From != "" && a.From != from) || slices.Contains(a.Except, from) {
+				applies := a.To == to && (a.From == "" || a.From == from)
+				if !applies || slices.Contains(a.Except, from) {
 					continue
 				}
 				breaches = append(breaches, fmt.Sprintf("%s: imports %s (%s): %s",

@@ -47,10 +47,13 @@ func TestNobodySearchesErrorTexts(t *testing.T) {
 	t.Parallel()
 	root, unused := os.DirFS("../../.."), maps.Clone(textReaders)
 	err := fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case d.IsDir() && (name == "test" || name == "hack" || d.Name() == "testdata" || name != "." && d.Name()[0] == '.'):
+		}
+		hidden := name != "." && d.Name()[0] == '.'
+		outsideProduct := name == "test" || name == "hack" || d.Name() == "testdata"
+		switch {
+		case d.IsDir() && (outsideProduct || hidden):
 			return fs.SkipDir
 		case path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, ".pb.go"):
 			return nil
@@ -134,7 +137,8 @@ func (x texts) searchedBy(n ast.Node) bool {
 		}
 	case *ast.CallExpr:
 		f, ok := n.Fun.(*ast.SelectorExpr)
-		return ok && searches.MatchString(f.Sel.Name) && !isNamed(f.X, "slices") && slices.ContainsFunc(n.Args, x.has)
+		isSearch := ok && searches.MatchString(f.Sel.Name) && !isNamed(f.X, "slices")
+		return isSearch && slices.ContainsFunc(n.Args, x.has)
 	case *ast.BinaryExpr:
 		return (n.Op == token.EQL || n.Op == token.NEQ) && x.compares(n.X, n.Y)
 	case *ast.SwitchStmt:
@@ -170,7 +174,9 @@ func (x texts) has(e ast.Expr) bool {
 		return e.Op == token.ADD && (x.has(e.X) || x.has(e.Y))
 	case *ast.CallExpr:
 		f, ok := e.Fun.(*ast.SelectorExpr)
-		return ok && (len(e.Args) == 0 && x.has(f) || isNamed(f.X, "strings") && slices.ContainsFunc(e.Args, x.has))
+		returnsText := ok && len(e.Args) == 0 && x.has(f)
+		transformsText := ok && isNamed(f.X, "strings") && slices.ContainsFunc(e.Args, x.has)
+		return returnsText || transformsText
 	}
 	return false
 }

@@ -28,12 +28,14 @@ var checkout = os.DirFS("../../..")
 func checkoutFiles(t *testing.T) (files []string) {
 	t.Helper()
 	err := fs.WalkDir(checkout, ".", func(name string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
+		}
+		hidden := name != "." && d.Name()[0] == '.'
+		switch {
 		case !d.IsDir():
 			files = append(files, name)
-		case name != "." && (d.Name()[0] == '.' || d.Name() == "node_modules" || name == "dist"):
+		case hidden || d.Name() == "node_modules" || name == "dist":
 			return fs.SkipDir
 		}
 		return nil
@@ -122,7 +124,9 @@ func TestIndexHasEveryPage(t *testing.T) {
 	index := proseOf(t, "docs/README.md")
 	for _, file := range checkoutFiles(t) {
 		page, inDocs := strings.CutPrefix(file, "docs/")
-		if inDocs && path.Ext(page) == ".md" && page != "README.md" && path.Dir(page) != "adr" && !strings.Contains(index, "("+page+")") {
+		isPage := inDocs && path.Ext(page) == ".md"
+		needsLink := isPage && page != "README.md" && path.Dir(page) != "adr"
+		if needsLink && !strings.Contains(index, "("+page+")") {
 			t.Errorf("docs/README.md lacks %s", page)
 		}
 	}

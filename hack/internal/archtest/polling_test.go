@@ -27,10 +27,13 @@ func TestTestsWaitWithOneHelper(t *testing.T) {
 	}
 	root, older := os.DirFS("../../.."), strings.Fields(string(list))
 	err = fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case d.IsDir() && (name == "internal/testkit/testwait" || d.Name() == "testdata" || d.Name() == "node_modules" || name != "." && d.Name()[0] == '.'):
+		}
+		hidden := name != "." && d.Name()[0] == '.'
+		exempt := name == "internal/testkit/testwait" || d.Name() == "testdata" || d.Name() == "node_modules"
+		switch {
+		case d.IsDir() && (exempt || hidden):
 			return fs.SkipDir
 		case !isTestCode(name):
 			return nil
@@ -129,7 +132,8 @@ func pauses(loop ast.Node) (found bool) {
 			return !endsWithExit(n.Body)
 		case *ast.CallExpr:
 			f, _ := n.Fun.(*ast.SelectorExpr)
-			found = found || isNamed(n.Fun, "Sleep", "sleep", "Gosched") || f != nil && isNamed(f.X, "time", "timing") && isNamed(f, "After", "Tick", "Every")
+			startsTimer := f != nil && isNamed(f.X, "time", "timing") && isNamed(f, "After", "Tick", "Every")
+			found = found || isNamed(n.Fun, "Sleep", "sleep", "Gosched") || startsTimer
 		case *ast.SelectorExpr:
 			found = found || n.Sel.Name == "C"
 		}
@@ -199,7 +203,8 @@ func leavesOnSuccess(body *ast.BlockStmt) (found bool) {
 					return false
 				}
 			case *ast.BranchStmt:
-				found = found || n.Tok == token.BREAK && (breaks || n.Label != nil)
+				leavesLoop := n.Tok == token.BREAK && (breaks || n.Label != nil)
+				found = found || leavesLoop
 			case *ast.ReturnStmt:
 				found = true
 			}

@@ -32,7 +32,8 @@ func FuzzResponse(f *testing.F) {
 			t.Fatalf("%q ends after %d bytes", repaired, size)
 		}
 		lengths, chunked := h.Values("content-length"), len(h.Values("transfer-encoding")) > 0
-		if len(lengths) > 1 || len(lengths) == 1 && (chunked || codings != "") {
+		hasCoding := chunked || codings != ""
+		if len(lengths) > 1 || (len(lengths) == 1 && hasCoding) {
 			t.Errorf("%q and %q give the end of the body twice", repaired, codings)
 		}
 		theirs, err := http.ReadResponse(bufio.NewReader(bytes.NewReader(repaired)), nil)

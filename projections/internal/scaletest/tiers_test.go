@@ -61,7 +61,9 @@ func TestPreflightLooksAtOtherNodesAndStopsEarly(t *testing.T) {
 		t.Errorf("this node needs %v, %v", need, err)
 	}
 	node, need, err := projections.PreflightElsewhere(g.State.View(), gencluster.Node, set, fits)
-	if err != nil || node == "" || node == gencluster.Node || fits(need) || need["policy"] > 100_000 {
+	isOtherNode := node != "" && node != gencluster.Node
+	slightlyTooLarge := !fits(need) && need["policy"] <= 100_000
+	if err != nil || !isOtherNode || !slightlyTooLarge {
 		t.Errorf("node %q needs %v, %v", node, need, err)
 	}
 }

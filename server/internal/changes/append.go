@@ -78,7 +78,8 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if (e.GetCaRotated() != nil || e.GetCaRetired() != nil) && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster rotate-ca` and `varve cluster retire-ca` append this event")
 	}
-	if (e.GetSnapshotStaged() != nil || e.GetObjectsRestored() != nil) && actor.Role == eventpb.Role_ROLE_DELEGATE && !wr.checked {
+	ofApply := e.GetSnapshotStaged() != nil || e.GetObjectsRestored() != nil
+	if ofApply && actor.Role == eventpb.Role_ROLE_DELEGATE && !wr.checked {
 		return nil, access.Denied("payload: only `varve apply` appends this event for a team")
 	}
 	if e.EarliestUnixNs != nil {

@@ -63,7 +63,8 @@ func (r *Reader) Own(ctx context.Context, q evidence.Query) (*evidence.Record, e
 	if r.Probe != nil && slices.Contains(q.Probe, r.Node) {
 		probing.Go(func() { c.Record.Faults = faultsOf(r.Probe(ctx, q.Probe[:min(len(q.Probe), maxAsked)])) })
 	}
-	if q.Pod == "" && !q.AllClients && q.Patient && r.Forwarder != nil {
+	clientIsNoPod := q.Pod == "" && !q.AllClients
+	if clientIsNoPod && q.Patient && r.Forwarder != nil {
 		if err := r.addForwarded(ctx, c); err != nil {
 			return nil, err
 		}

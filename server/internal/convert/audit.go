@@ -81,7 +81,8 @@ func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 // Revert returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.
 func Revert(d *audit.Diagnosis) string {
 	needsMore := func(e audit.Event) bool { return undo.WhyNot(e.Kind) != "" }
-	if d == nil || d.Finding != audit.FindingBroken || len(d.Relabel) > 0 || slices.ContainsFunc(d.Causes, needsMore) {
+	isBroken := d != nil && d.Finding == audit.FindingBroken
+	if !isBroken || len(d.Relabel) > 0 || slices.ContainsFunc(d.Causes, needsMore) {
 		return ""
 	}
 	return d.Revert

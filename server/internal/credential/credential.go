@@ -91,7 +91,9 @@ func (i *Issuer) Confirm(ctx context.Context, kind Kind, id string, ca []byte) e
 		}
 		c, ok = i.Log.View().Credential(id)
 	}
-	if now := m.Rotator.Rotation(); !ok || now.Began == 0 || now.Began > c.Revision || bytes.Equal(now.New, ca) {
+	now := m.Rotator.Rotation()
+	issuedSinceRotation := ok && now.Began != 0 && now.Began <= c.Revision
+	if !issuedSinceRotation || bytes.Equal(now.New, ca) {
 		return nil
 	}
 	if _, err := i.Revoke(ctx, kind, id); err != nil {

@@ -29,7 +29,8 @@ func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) 
 	for _, b := range append([]*verdict.Answer{a}, evidence.Backends(a)...) {
 		why = cmp.Or(why, mayApply(unjudged, b), byDesign(view, b))
 	}
-	if a.Service != nil && a.From.Endpoint == nil && a.From.Node == nil && isNetworkPolicy(&a.Ingress) {
+	fromOutside := a.From.Endpoint == nil && a.From.Node == nil
+	if a.Service != nil && fromOutside && isNetworkPolicy(&a.Ingress) {
 		why = cmp.Or(why, &finding.Finding{Kind: finding.DifferInSNAT})
 	}
 	return why
@@ -140,7 +141,8 @@ func insideAddresses(view fsm.View, p verdict.Party) []netip.Addr {
 // hasBlockFor reports whether a rule for the port of an answer has an ipBlock with one of some addresses.
 func hasBlockFor(p *policy.Policy, d policy.Direction, addrs []netip.Addr, a *verdict.Answer) bool {
 	hasPort := func(port policy.Port) bool {
-		return port.Protocol == a.Protocol && (port.Name != "" || port.First <= a.Port && a.Port <= port.Last)
+		inRange := port.First <= a.Port && a.Port <= port.Last
+		return port.Protocol == a.Protocol && (port.Name != "" || inRange)
 	}
 	hasAddress := func(peer policy.Peer) bool {
 		return slices.ContainsFunc(addrs, func(addr netip.Addr) bool {
@@ -149,7 +151,10 @@ func hasBlockFor(p *policy.Policy, d policy.Direction, addrs []netip.Addr, a *ve
 	}
 	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool {
 		return slices.ContainsFunc(s.Rules, func(r policy.Rule) bool {
-			return r.Section.Direction() == d && (r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)) && slices.ContainsFunc(r.Peers, hasAddress)
+			if r.Section.Direction() != d {
+				return false
+			}
+			return (r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)) && slices.ContainsFunc(r.Peers, hasAddress)
 		})
 	})
 }

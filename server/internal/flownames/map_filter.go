@@ -43,21 +43,28 @@ func (m *Filter) Match(f *flows.Flow) (from, to string, ok bool) {
 	}
 	source, destination := m.names.RowEnds(f)
 	from, to = source.Name, destination.Name
-	ok = isParty(from, m.want.From) && isParty(to, m.want.To) && (isParty(from, m.want.Party) || isParty(to, m.want.Party)) &&
-		hasPart(m.want.Node, func() string { return m.node }) &&
-		hasEnd(m.want.Source, cmp.Or(f.SrcName, from), f.SrcRange(), f.Spread.Varies&flows.VariesSrc != 0) &&
-		hasEnd(m.want.Destination, cmp.Or(f.DstName, to), f.DstRange(), f.Spread.Varies&flows.VariesDst != 0) &&
-		(f.Spread.Varies&(flows.VariesPath|flows.VariesPathIDs|flows.VariesHost) != 0 || hasPart(m.want.Text, func() string {
-			text := f.Request.String() + " " + f.Request.Method + " " + f.Request.Path // the table shows no host
-			if f.Verdict != flows.Forwarded {
-				text += " " + f.Reason.String()
-			}
-			if f.Untracked {
-				text += " (no conntrack entry)"
-			}
-			return text
-		}))
-	return from, to, ok
+	hasParty := isParty(from, m.want.Party) || isParty(to, m.want.Party)
+	rightParties := isParty(from, m.want.From) && isParty(to, m.want.To) && hasParty
+	if !rightParties || !hasPart(m.want.Node, func() string { return m.node }) {
+		return from, to, false
+	}
+	rightEnds := hasEnd(m.want.Source, cmp.Or(f.SrcName, from), f.SrcRange(), f.Spread.Varies&flows.VariesSrc != 0) &&
+		hasEnd(m.want.Destination, cmp.Or(f.DstName, to), f.DstRange(), f.Spread.Varies&flows.VariesDst != 0)
+	return from, to, rightEnds && m.mayHaveText(f)
+}
+
+// mayHaveText reports whether a flow has the wanted text, or stands for several requests.
+func (m *Filter) mayHaveText(f *flows.Flow) bool {
+	return f.Spread.Varies&(flows.VariesPath|flows.VariesPathIDs|flows.VariesHost) != 0 || hasPart(m.want.Text, func() string {
+		text := f.Request.String() + " " + f.Request.Method + " " + f.Request.Path // the table shows no host
+		if f.Verdict != flows.Forwarded {
+			text += " " + f.Reason.String()
+		}
+		if f.Untracked {
+			text += " (no conntrack entry)"
+		}
+		return text
+	})
 }
 
 // hasEnd is [hasPart] for an end of a flow. One that varies also matches each pod and address that it may have.
@@ -71,7 +78,8 @@ func hasEnd(part, name string, addresses netip.Prefix, varies bool) bool {
 
 // isParty reports whether want is empty, the name, or its namespace with a slash.
 func isParty(name, want string) bool {
-	return want == "" || name == want || strings.HasSuffix(want, "/") && strings.HasPrefix(name, want)
+	inNamespace := strings.HasSuffix(want, "/") && strings.HasPrefix(name, want)
+	return want == "" || name == want || inNamespace
 }
 
 // hasPart reports whether a text contains part, in any case. It makes the text only if part is not empty.

@@ -122,7 +122,9 @@ func activityIn(view fsm.View, m moment, occupied func() map[string]bool) (a act
 	}
 	a.created = n.NextEndpointID - 1
 	if !n.Left {
-		a.hasEndpoints = m.isStart && (m.node == recorded.Node || a.created > 0 && occupied()[m.node])
+		if m.isStart {
+			a.hasEndpoints = m.node == recorded.Node || (a.created > 0 && occupied()[m.node])
+		}
 		_, _, a.hostPolicy = projections.HostOf(view, n)
 	}
 	return a

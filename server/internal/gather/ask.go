@@ -149,7 +149,8 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 	if err := running.Wait(); err != nil {
 		return nil, apierr.FromStream(err)
 	}
-	if ownErr != nil && len(others) == 0 && (s.Records.Archive || len(out.Nodes) == 1) {
+	noOtherSource := len(others) == 0 && (s.Records.Archive || len(out.Nodes) == 1)
+	if ownErr != nil && noOtherSource {
 		return nil, ownErr
 	}
 	slices.SortFunc(out.Nodes, func(a, b *varvev1.NodeCoverage) int { return cmp.Compare(a.Node, b.Node) })

@@ -58,7 +58,10 @@ func (s *Nodes) markGone(ctx context.Context, c *varvev1.Coverage, askedNS int64
 		start := at[d.start] // if the log lacks it, all endpoints that the node ever had count
 		end, known := at[d.end]
 		hadTraffic := start.hasEndpoints || start.hostPolicy || at[d.hostEnd].hostPolicy
-		d.gap.Gone = d.gap.Gone || !known || end.created != start.created || hadTraffic && !d.onlyNew
+		endpointsMayDiffer := !known || end.created != start.created
+		if endpointsMayDiffer || (hadTraffic && !d.onlyNew) {
+			d.gap.Gone = true
+		}
 		c.FlowsGone = c.FlowsGone || d.gap.Gone
 	}
 	return ctx.Err()

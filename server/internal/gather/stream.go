@@ -107,7 +107,8 @@ func (c *Stream[T]) Run(ctx context.Context, s *Nodes) error {
 		return c.SendCoverage(c.coverage(s))
 	}
 	c.State = func(node string, err error) error {
-		if node == s.Node && !live && (len(first)+len(c.Ended) == 1 || connect.CodeOf(err) == connect.CodeInvalidArgument) {
+		ownBeforeLive := node == s.Node && !live
+		if ownBeforeLive && (len(first)+len(c.Ended) == 1 || connect.CodeOf(err) == connect.CodeInvalidArgument) {
 			return err
 		}
 		c.Note(node, func(n *varvev1.NodeCoverage) {

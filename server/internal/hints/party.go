@@ -19,7 +19,8 @@ func Party(view fsm.View, limit *tenant.Limit, parties ...party.Name) string {
 	for _, n := range parties {
 		p, err := n.Find(view)
 		_, isService := view.Service(p.Service)
-		exists := err == nil && (isService || !p.IsService() || p.Name != "")
+		unknownService := !isService && p.IsService() && p.Name == ""
+		exists := err == nil && !unknownService
 		if exists || len(n.Pods(view)) > 0 {
 			continue
 		}

@@ -110,7 +110,8 @@ func (x *Index) covers(node string) bool { return node == x.Node || x.Node == re
 func (x *Index) record(r log.Record) error {
 	// Logs of earlier versions have a stream for each endpoint: dns/NAMESPACE/NAME.
 	rest, isDNS := bytes.CutPrefix(log.PeekStream(r.Event), []byte("dns/"))
-	if isDNS && r.Outcome == log.OutcomeApplied && (x.covers(string(rest)) || bytes.ContainsRune(rest, '/')) {
+	isAppliedDNS := isDNS && r.Outcome == log.OutcomeApplied
+	if isAppliedDNS && (x.covers(string(rest)) || bytes.ContainsRune(rest, '/')) {
 		e, err := log.Unmarshal(r.Event)
 		if err != nil {
 			return fmt.Errorf("revision %d: %w", r.Revision, err)

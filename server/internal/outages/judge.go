@@ -13,7 +13,11 @@ import (
 
 // logKnows reports whether the reason for a drop follows from the log.
 func logKnows(r abi.Reason) bool {
-	return r.ByPolicy() || r == abi.NoBackend || r == abi.OutsideRange || r == abi.NoService || r == abi.PortlessNode
+	switch r {
+	case abi.NoBackend, abi.OutsideRange, abi.NoService, abi.PortlessNode:
+		return true
+	}
+	return r.ByPolicy()
 }
 
 // Judge returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
@@ -27,8 +31,9 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 	}
 	q := QuestionOf(f)
 	why, err := fi.why(ctx, f, q)
+	disagrees := err == nil && dropped && why.Outcome == audit.Allowed
 	// A pod's name stands for its IPv4 address if it has both.
-	if err == nil && dropped && why.Outcome == audit.Allowed && f.Dst.Is6() && f.DstName != "" {
+	if disagrees && f.Dst.Is6() && f.DstName != "" {
 		q.To = f.Dst.String()
 		why, err = fi.why(ctx, f, q)
 	}
@@ -85,7 +90,9 @@ func (fi *Finder) why(ctx context.Context, f *flows.Flow, q audit.Question) (*au
 		return nil, err
 	}
 	// The agent learns of a drop a moment later. Meanwhile a policy may have been corrected.
-	if flip := why.Flip; f.Verdict == flows.Dropped && why.Outcome == audit.Allowed && flip != nil && flip.Before == audit.Denied && flip.TimeNS > f.FirstNS {
+	flip := why.Flip
+	correctedSince := flip != nil && flip.Before == audit.Denied && flip.TimeNS > f.FirstNS
+	if f.Verdict == flows.Dropped && why.Outcome == audit.Allowed && correctedSince {
 		return fi.Auditor.Why(ctx, q, flip.Revision-1)
 	}
 	if f.Verdict != flows.Forwarded || why.Outcome != audit.Denied || f.DstName != "" {

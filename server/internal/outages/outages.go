@@ -144,7 +144,8 @@ func (fi *Finder) Earlier(ctx context.Context, f *flows.Flow, beforeNS int64) (f
 		}
 		var drop flows.Flow
 		err = fi.Flows.Read(ctx, atNS, beforeNS, func(g *flows.Flow) error {
-			if g.Verdict != flows.Dropped || g.LastNS < atNS || g.FirstNS >= beforeNS || g.Link() != link || RefusalText(&g.Request) != refused {
+			droppedInPeriod := g.Verdict == flows.Dropped && g.LastNS >= atNS && g.FirstNS < beforeNS
+			if !droppedInPeriod || g.Link() != link || RefusalText(&g.Request) != refused {
 				return nil
 			}
 			drop = *g
@@ -162,7 +163,8 @@ func (fi *Finder) Earlier(ctx context.Context, f *flows.Flow, beforeNS int64) (f
 		if why == nil || why.Revision > until {
 			continue
 		}
-		if why.Flip != nil && BeganNS(why) < beforeNS && (len(found) == 0 || BeganNS(found[len(found)-1]) < BeganNS(why)) {
+		beganBefore := why.Flip != nil && BeganNS(why) < beforeNS
+		if beganBefore && (len(found) == 0 || BeganNS(found[len(found)-1]) < BeganNS(why)) {
 			found = append(found, why)
 		}
 		q := why.Question
@@ -203,11 +205,15 @@ func (fi *Finder) StillRefused(ctx context.Context, way traffic.Edge, f *flows.F
 	asked, broken := map[subject]bool{subjectOf(f): true}, fi.Flows.Broken(f)
 	var other flows.Flow
 	err := fi.Flows.Read(ctx, span.FromNS, span.ToNS, func(g *flows.Flow) error {
-		if g.Verdict != flows.Dropped || g.Protocol != way.Protocol || g.Port != way.Port || !logKnows(g.Reason) {
+		samePort := g.Protocol == way.Protocol && g.Port == way.Port
+		if g.Verdict != flows.Dropped || !samePort || !logKnows(g.Reason) {
 			return nil
 		}
 		from, to := span.Names.At(g.LastNS).Ends(&g.Key)
-		if from.Name != way.From.Name || to.Name != way.To.Name || broken && !fi.Flows.Broken(g) || asked[subjectOf(g)] {
+		if from.Name != way.From.Name || to.Name != way.To.Name {
+			return nil
+		}
+		if (broken && !fi.Flows.Broken(g)) || asked[subjectOf(g)] {
 			return nil
 		}
 		if len(asked) > maxSubjects {

@@ -19,7 +19,10 @@ func checkExplain(l *tenant.Limit, req *varvev1.ExplainTrafficRequest) error {
 
 // ownsLine reports whether the reader's map can have a line.
 func (s sight) ownsLine(req *varvev1.ExplainTrafficRequest) bool {
-	return s.owns(req.From) || s.owns(req.To) || req.From == "world" && s.owns(bareName(req.To))
+	if s.owns(req.From) || s.owns(req.To) {
+		return true
+	}
+	return req.From == "world" && s.owns(bareName(req.To))
 }
 
 func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev1.ExplainTrafficResponse) (*varvev1.ExplainTrafficResponse, error) {

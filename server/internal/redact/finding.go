@@ -56,7 +56,8 @@ func (s sight) finding(f *finding.Finding, asked string) *finding.Finding {
 	// What is wanted belongs to the rules or to the service. All else belongs to all that the finding names.
 	rules := slices.Concat(f.Denying, f.Allowing)
 	ownRules := !s.hasForeignRule(rules)
-	if ownRules && !s.isForeign(f.Service) && (len(rules) > 0 || f.Service != "") {
+	namesAny := len(rules) > 0 || f.Service != ""
+	if ownRules && !s.isForeign(f.Service) && namesAny {
 		out.Wanted = f.Wanted
 	}
 	if ownRules && ownsOne && !slices.ContainsFunc(objects, s.isForeign) {

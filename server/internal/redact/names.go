@@ -44,8 +44,10 @@ func policyOf(rule string) (policy.Ref, bool) {
 // hasForeignRule reports whether one of the rules belongs to a foreign policy.
 func (s sight) hasForeignRule(rules []string) bool {
 	return slices.ContainsFunc(rules, func(rule string) bool {
-		ref, ok := policyOf(rule)
-		return ok && !s.ownsPolicy(ref) || !ok && strings.Contains(rule, "/")
+		if ref, ok := policyOf(rule); ok {
+			return !s.ownsPolicy(ref)
+		}
+		return strings.Contains(rule, "/")
 	})
 }
 

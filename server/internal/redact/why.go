@@ -182,7 +182,8 @@ func (s sight) service(x *varvev1.VerdictService) *varvev1.VerdictService {
 
 // ownsBackend reports whether the reader may know a backend's address. One that is no pod belongs to its service.
 func (s sight) ownsBackend(x *varvev1.VerdictService, pod string) bool {
-	return s.owns(pod) || pod == "" && (x == nil || s.owns(x.Name))
+	ofOwnService := pod == "" && (x == nil || s.owns(x.Name))
+	return s.owns(pod) || ofOwnService
 }
 
 func (s sight) name(n *varvev1.NameVerdict) *varvev1.NameVerdict {

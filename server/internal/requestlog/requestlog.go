@@ -54,7 +54,9 @@ func (rd *Reader) Read(ctx context.Context, q *varvev1.ReadRequestsRequest, send
 	}
 	view := rd.Log.View()
 	wanted := workload.Lookup(view, q.Endpoint)
-	if e, ok := view.Endpoint(wanted.Ref); q.Endpoint == "" || ok && !wanted.IsWorkload && e.Node == rd.Node {
+	e, ok := view.Endpoint(wanted.Ref)
+	isLocalEndpoint := ok && !wanted.IsWorkload && e.Node == rd.Node
+	if q.Endpoint == "" || isLocalEndpoint {
 		return read(ctx, q, send)
 	}
 	return tail(ctx, q.Last, q.Follow, send, func(ctx context.Context, part fanin.Part, send func(*varvev1.HTTPRequest) error) error {

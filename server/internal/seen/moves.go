@@ -60,7 +60,8 @@ func flaggerCanaries(view fsm.View) map[string][][2]map[string]string {
 		name, isPrimary := strings.CutSuffix(primary.Ref.Name, "-primary")
 		canary, ok := view.Service(fsm.ServiceRef{Namespace: primary.Ref.Namespace, Name: name + "-canary"})
 		suffixed := func(p, c string) bool { return p == c+"-primary" }
-		if isPrimary && ok && len(primary.Set.Selector) > 0 && maps.EqualFunc(primary.Set.Selector, canary.Set.Selector, suffixed) {
+		isPair := isPrimary && ok
+		if isPair && len(primary.Set.Selector) > 0 && maps.EqualFunc(primary.Set.Selector, canary.Set.Selector, suffixed) {
 			pairs[primary.Ref.Namespace] = append(pairs[primary.Ref.Namespace], [2]map[string]string{primary.Set.Selector, canary.Set.Selector})
 		}
 	}

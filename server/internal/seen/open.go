@@ -40,7 +40,8 @@ func Open(ctx context.Context, view fsm.View, node string, entries func(context.
 	var all []flows.Key
 	err := entries(ctx, func(f datapath.Flow) error {
 		isPing := f.Protocol == policy.ProtoICMP || f.Protocol == policy.ProtoICMPv6
-		if f.ExpiresIn <= 0 || f.Denied || f.Proxy || isPing || !f.SeenReply || (f.SrcTCP|f.DstTCP)&(abi.TCPRst|abi.TCPFin) != 0 {
+		ended := f.ExpiresIn <= 0 || (f.SrcTCP|f.DstTCP)&(abi.TCPRst|abi.TCPFin) != 0
+		if ended || f.Denied || f.Proxy || isPing || !f.SeenReply {
 			return nil
 		}
 		key := flows.Key{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, Port: f.Dst.Port()}
@@ -54,7 +55,8 @@ func Open(ctx context.Context, view fsm.View, node string, entries func(context.
 				key.Src = netip.PrefixFrom(key.Dst, 0).Masked().Addr()
 			}
 		}
-		if hidden || local[key.Src] == nil && (local[key.Dst] != nil || key.SrcName != "") {
+		arrives := local[key.Src] == nil && (local[key.Dst] != nil || key.SrcName != "")
+		if hidden || arrives {
 			key.Direction = abi.Ingress
 		} else {
 			key.Direction = abi.Egress
@@ -83,7 +85,8 @@ func nodeIdentities(view fsm.View, node string) map[netip.Addr]uint32 {
 			identity = abi.IdentityKubeAPIServer
 		}
 		for _, a := range n.LocalAddresses {
-			if view.Corrected(fsm.CorrectionExactPeers) && all[a] == 0 && (a.Is6() || !a.IsLinkLocalUnicast()) {
+			isLinkLocal4 := !a.Is6() && a.IsLinkLocalUnicast()
+			if view.Corrected(fsm.CorrectionExactPeers) && all[a] == 0 && !isLinkLocal4 {
 				addrs = append(addrs, a)
 			}
 		}
@@ -115,7 +118,10 @@ func usefulOpen(open []flows.Key, view fsm.View, node, namespace string) (out []
 		return name != "" && ok && e.Node == node
 	}
 	for _, k := range open {
-		if (isLocal(k.SrcName) || isLocal(k.DstName)) && !isGone(k.Src, k.SrcName) && !isGone(k.Dst, k.DstName) && hasEndIn(&k, namespace) {
+		if !isLocal(k.SrcName) && !isLocal(k.DstName) {
+			continue
+		}
+		if !isGone(k.Src, k.SrcName) && !isGone(k.Dst, k.DstName) && hasEndIn(&k, namespace) {
 			k.Direction = abi.Ingress // the server has answered
 			out = append(out, k)
 		}

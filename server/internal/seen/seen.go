@@ -149,7 +149,8 @@ func (n *node) add(c *audit.Connection) {
 	if c.DNSRules != nil && len(c.DNSRules) == 0 {
 		return // the proxy has refused each query
 	}
-	if len(n.connections) >= maxConnections && (c.SrcLabels == nil || c.DstLabels == nil) || len(n.connections) >= 2*maxConnections {
+	lacksLabels := c.SrcLabels == nil || c.DstLabels == nil
+	if (lacksLabels && len(n.connections) >= maxConnections) || len(n.connections) >= 2*maxConnections {
 		n.lacks.Overflowed++
 		return
 	}

@@ -84,7 +84,8 @@ func (p *Plan) service(set *eventpb.ServiceSet) {
 
 // CheckLimits refuses a service that the nodes would serve more widely than it says.
 func CheckLimits(view fsm.View, set *eventpb.ServiceSet) error {
-	if !view.Corrected(fsm.CorrectionServiceLimits) && (edge.LimitsOf(set).Any() || len(set.SourceRanges) > 0 && len(set.ExternalIps) > 0) {
+	limitsExternalIPs := len(set.SourceRanges) > 0 && len(set.ExternalIps) > 0
+	if !view.Corrected(fsm.CorrectionServiceLimits) && (edge.LimitsOf(set).Any() || limitsExternalIPs) {
 		return fmt.Errorf("service %s/%s: its annotations, or source ranges for external IPs, need the correction %s; "+
 			"upgrade all nodes first, and see `varve cluster corrections`", set.Ref.Namespace, set.Ref.Name, fsm.CorrectionServiceLimits)
 	}

@@ -157,7 +157,8 @@ func Sum(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
 		out.Skipped, out.Unexplained, out.TooOld = out.Skipped+p.Skipped, out.Unexplained+p.Unexplained, out.TooOld+p.TooOld
 		for _, s := range p.Shares {
 			r := route{s.ClientNode, s.ServerNode}
-			if oneRoute && r.client != r.server && r.client != "" && r.server != "" {
+			betweenNodes := r.client != r.server && r.client != "" && r.server != ""
+			if oneRoute && betweenNodes {
 				r = route{audit.SeveralNodes, audit.SeveralNodes}
 			}
 			totals.get(r).add(s.AtServer, s.Flows, s.Events)

@@ -22,7 +22,9 @@ func Unjudged(req *varvev1.AuditReplayRequest, view fsm.View) (out []*varvev1.Au
 			if err != nil { // the parser of policies has reported it
 				break
 			}
-			if o.Class == input.Service && !sameService(o, view) || o.APIVersion == "v1" && o.Kind == "Namespace" && !sameNamespace(o, view) {
+			changesService := o.Class == input.Service && !sameService(o, view)
+			isNamespace := o.APIVersion == "v1" && o.Kind == "Namespace"
+			if changesService || (isNamespace && !sameNamespace(o, view)) {
 				out = append(out, &varvev1.AuditReplayGroup{
 					From:    anything,
 					To:      anything,

@@ -199,10 +199,12 @@ func (f *finder) isShadowed(r *rule) bool {
 		changes := func(keep func(projections.RuleRef) bool) bool {
 			return c.Effect(func(ref projections.RuleRef) bool { return ref != r.ref && keep(ref) }) != c.now()
 		}
-		return changes(func(projections.RuleRef) bool { return true }) || changes(f.stays) ||
-			slices.ContainsFunc(c.Rules, isTiered) && slices.ContainsFunc(c.Rules, func(left projections.RuleRef) bool {
-				return !f.stays(left) && changes(func(ref projections.RuleRef) bool { return ref == left || f.stays(ref) })
-			})
+		if changes(func(projections.RuleRef) bool { return true }) || changes(f.stays) {
+			return true
+		}
+		return slices.ContainsFunc(c.Rules, isTiered) && slices.ContainsFunc(c.Rules, func(left projections.RuleRef) bool {
+			return !f.stays(left) && changes(func(ref projections.RuleRef) bool { return ref == left || f.stays(ref) })
+		})
 	})
 }
 
@@ -222,7 +224,8 @@ func (r *rule) list(kind, because string) {
 func (r *rule) onlyIsolates() bool {
 	written := rulesOf(r.spec.policy.Set.Specs[r.spec.index], r.ref.Section)[r.ref.Index]
 	somebody := func(p *eventpb.Peer) bool { return p.GetEntity() != string(policy.EntityNone) }
-	return r.spec.DefaultDeny[r.ref.Section.Direction()] && !written.AnyPeer && !slices.ContainsFunc(written.Peers, somebody) && len(written.Ports) == 0
+	noPeers := !written.AnyPeer && !slices.ContainsFunc(written.Peers, somebody)
+	return r.spec.DefaultDeny[r.ref.Section.Direction()] && noPeers && len(written.Ports) == 0
 }
 
 // rulesOf returns the rules of a section as they were written, before services and groups were resolved.

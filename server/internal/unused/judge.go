@@ -64,7 +64,8 @@ func (h *History) Judge(node string) *Judge {
 // Recorded adds a flow of the record.
 func (j *Judge) Recorded(f *flows.Flow) error {
 	// A refused request uses no rule. Its connection is a flow of its own.
-	if !f.Src.IsValid() || !f.Dst.IsValid() || f.Verdict == flows.Dropped && (!f.Reason.ByPolicy() || f.Request.Protocol != "") {
+	droppedByNoRule := f.Verdict == flows.Dropped && (!f.Reason.ByPolicy() || f.Request.Protocol != "")
+	if !f.Src.IsValid() || !f.Dst.IsValid() || droppedByNoRule {
 		return nil
 	}
 	key := f.Key
@@ -90,7 +91,8 @@ func (j *Judge) Recorded(f *flows.Flow) error {
 
 // Open adds an entry of conntrack, which was read at the time nowNS.
 func (j *Judge) Open(f datapath.Flow, nowNS int64) error {
-	if f.ExpiresIn <= 0 || f.Denied || (f.SrcTCP|f.DstTCP)&abi.TCPRst != 0 || f.SrcTCP&f.DstTCP&abi.TCPFin != 0 {
+	closed := (f.SrcTCP|f.DstTCP)&abi.TCPRst != 0 || f.SrcTCP&f.DstTCP&abi.TCPFin != 0
+	if f.ExpiresIn <= 0 || f.Denied || closed {
 		return nil
 	}
 	key := flows.Key{Src: f.Src.Addr(), Dst: f.Dst.Addr(), SrcIdentity: f.SrcIdentity, Protocol: f.Protocol, Port: f.Dst.Port()}
@@ -248,7 +250,8 @@ func (j *Judge) credit(f *flows.Key, open bool, d policy.Direction, s *projectio
 	effect := j.effect(effectKey{of: c})
 	here := f.Direction == abi.Direction(d)
 	passed := f.Verdict != flows.Dropped || !here && d == policy.Egress
-	guessed := passed && effect.Reason == abi.PolicyDefaultDeny && p.Workload == nil && len(p.Names) == 0
+	unnamedPeer := p.Workload == nil && len(p.Names) == 0
+	guessed := passed && effect.Reason == abi.PolicyDefaultDeny && unnamedPeer
 	if guessed { // the client may have learned the address unseen, before it had a DNS rule
 		p.AnyName = true
 		c = s.Case(p, f.Protocol, f.Port)
@@ -256,14 +259,16 @@ func (j *Judge) credit(f *flows.Key, open bool, d policy.Direction, s *projectio
 	}
 	for _, r := range c.Rules {
 		agrees := r.Section.Denies() == (effect.Reason == abi.PolicyDenied) && (r.Section.Denies() || effect.Reason == abi.Forwarded)
-		if r.Implicit != "" || !agrees && !effect.Audited && !r.Section.Passes() {
+		counts := agrees || effect.Audited || r.Section.Passes()
+		if r.Implicit != "" || !counts {
 			continue
 		}
 		use := j.use(r.String())
+		denied := f.Verdict == flows.Audited || (f.Verdict == flows.Dropped && here)
 		switch {
 		case r.Section.Passes(), isTiered(r) && !r.Section.Denies() && passed:
 			all = append(all, &use.LastUnixNs)
-		case r.Section.Denies() && (f.Verdict == flows.Audited || f.Verdict == flows.Dropped && here):
+		case r.Section.Denies() && denied:
 			all = append(all, &use.LastUnixNs)
 		case r.Section.Denies(), !passed, guessed && !open:
 			all = append(all, &use.WouldUnixNs)
@@ -294,7 +299,10 @@ func (j *Judge) allows(requests string, r *flows.Request) (bool, error) {
 			return false, err
 		}
 		request := &policy.HTTPRequest{Method: r.Method, Path: r.Path, Host: r.Host, Header: func(string) []string { return nil }}
-		if slices.Contains(m.texts, r.Rule) || r.Method == "" && m.ServerName(r.Host).Allowed || r.Method != "" && m.Request(request).Allowed {
+		switch {
+		case slices.Contains(m.texts, r.Rule),
+			r.Method == "" && m.ServerName(r.Host).Allowed,
+			r.Method != "" && m.Request(request).Allowed:
 			return true, nil
 		}
 	}

@@ -29,8 +29,9 @@ func (g *Guard) Permit(ctx context.Context, view fsm.View, n *fsm.Node, event []
 	}
 	e, _ := log.Unmarshal(event) // refused has its error
 	r, err := netip.ParsePrefix(e.GetNodeRangeAdded().GetEndpointCidr())
-	if err != nil || e.GetNodeRangeAdded().Name != n.Name || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE ||
-		e.GetOrigin().GetNode() != n.Name || e.GetOrigin().GetServerId() != n.ServerID {
+	fromThisNode := e.GetActor().GetRole() == eventpb.Role_ROLE_NODE &&
+		e.GetOrigin().GetNode() == n.Name && e.GetOrigin().GetServerId() == n.ServerID
+	if err != nil || e.GetNodeRangeAdded().Name != n.Name || !fromThisNode {
 		return refused
 	}
 	switch given, err := g.NodeRanges(ctx, n.Name); {
@@ -57,7 +58,9 @@ func checkWorkerEvent(view fsm.View, n *fsm.Node, event []byte) error {
 	server := cmp.Or(e.GetOrigin().GetServerId(), n.ServerID)
 	asks := e.GetNodeRangeAdded() != nil && e.GetNodeRangeAdded().EndpointCidr == ""
 	notes := e.GetNote().GetStream() == fallbacknote.Stream(n.Name)
-	if !kind.IsNodeFact() && !asks && !notes || kind == log.KindNodeLeft || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE || e.GetOrigin().GetNode() != n.Name || server != n.ServerID {
+	permitted := kind.IsNodeFact() || asks || notes
+	fromThisNode := e.GetActor().GetRole() == eventpb.Role_ROLE_NODE && e.GetOrigin().GetNode() == n.Name && server == n.ServerID
+	if !permitted || kind == log.KindNodeLeft || !fromThisNode {
 		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself; call a voter with your own certificate (varve certificate create)", log.ErrForbidden, n.Name)
 	}
 	if err := checkOwnership(view, n, e); err != nil {

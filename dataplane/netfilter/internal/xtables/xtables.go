@@ -157,7 +157,8 @@ func (r Rule) DropsAll() bool {
 	_, alone := r.comment()
 	verdict, _ := r.verdict()
 	selects := slices.ContainsFunc(r.data[:r.family.selectors], func(b byte) bool { return b != 0 })
-	return alone && !selects && (verdict == verdictDrop || nameOf(r.target()) == "REJECT")
+	takesAll := alone && !selects
+	return takesAll && (verdict == verdictDrop || nameOf(r.target()) == "REJECT")
 }
 
 // table is the table filter.
@@ -296,8 +297,8 @@ func (f Family) firstEntry(data []byte) (entry []byte, ok bool) {
 		return nil, false
 	}
 	target, size := int(native.Uint16(data[f.selectors+4:])), int(native.Uint16(data[f.selectors+6:]))
-	if target < f.matches || target+headerBytes > size || size > len(data) ||
-		nameOf(data[target:]) == "" && target+verdictBytes > size {
+	inBounds := f.matches <= target && target+headerBytes <= size && size <= len(data)
+	if !inBounds || (nameOf(data[target:]) == "" && target+verdictBytes > size) {
 		return nil, false
 	}
 	for rest := data[f.matches:target]; len(rest) > 0; {
@@ -305,7 +306,8 @@ func (f Family) firstEntry(data []byte) (entry []byte, ok bool) {
 			return nil, false
 		}
 		n := int(native.Uint16(rest))
-		if n < headerBytes || n > len(rest) || nameOf(rest) == "comment" && n < commentBytes {
+		fits := headerBytes <= n && n <= len(rest)
+		if !fits || (nameOf(rest) == "comment" && n < commentBytes) {
 			return nil, false
 		}
 		rest = rest[n:]

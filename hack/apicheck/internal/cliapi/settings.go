@@ -16,7 +16,9 @@ func (p *Program) Settings() (fact.Set, error) {
 	facts := fact.Set{}
 	// A command has a setting for each of its flags if it calls settings.Load(cmd.Flags()), or loadConfig in older releases.
 	loads := p.code.Search(func(v flow.Value) bool {
-		if f := v.Callee(); f == nil || f.Name() != "loadConfig" && !strings.HasSuffix(f.FullName(), "/"+settingsPackage+".Load") || len(v.Args()) == 0 {
+		f := v.Callee()
+		isLoad := f != nil && (f.Name() == "loadConfig" || strings.HasSuffix(f.FullName(), "/"+settingsPackage+".Load"))
+		if !isLoad || len(v.Args()) == 0 {
 			return false
 		}
 		name, _ := v.Args()[0].Calls("github.com/spf13/cobra")

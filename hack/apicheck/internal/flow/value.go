@@ -204,7 +204,8 @@ func (v Value) Result() Value {
 		return v
 	}
 	f := v.code.functions[callee.Origin()]
-	if f == nil || v.Info.Defs[f.Name] == nil || len(f.Body.List) == 0 || contains(f, v.Expr) {
+	inSamePackage := f != nil && v.Info.Defs[f.Name] != nil
+	if !inSamePackage || len(f.Body.List) == 0 || contains(f, v.Expr) {
 		return v
 	}
 	last, ok := f.Body.List[len(f.Body.List)-1].(*ast.ReturnStmt)

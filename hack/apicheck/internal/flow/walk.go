@@ -38,7 +38,10 @@ func (c *Code) Search(match func(Value) bool) *Search {
 		}
 	}
 	for o, sources := range c.sources {
-		if _, isFunc := sources[0].expr.(*ast.FuncLit); o.Pkg() != nil && (isFunc || c.passed[o] != nil || o.Parent() == o.Pkg().Scope()) {
+		if o.Pkg() == nil {
+			continue
+		}
+		if _, isFunc := sources[0].expr.(*ast.FuncLit); isFunc || c.passed[o] != nil || o.Parent() == o.Pkg().Scope() {
 			scan(o, sources[0].expr, sources[0].info)
 		}
 	}

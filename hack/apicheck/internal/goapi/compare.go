@@ -42,7 +42,8 @@ func Compare(release, today string) ([]fact.Finding, error) {
 		if strings.HasPrefix(name, foreign) || strings.HasPrefix(problem, "no longer implements") {
 			continue
 		}
-		if member != "" && token.IsExported(object) && is.pkg.Scope().Lookup(object) == nil && was.pkg.Scope().Lookup(object) != nil {
+		isGone := is.pkg.Scope().Lookup(object) == nil && was.pkg.Scope().Lookup(object) != nil
+		if member != "" && token.IsExported(object) && isGone {
 			continue // the whole type is gone
 		}
 		if strings.HasPrefix(problem, "value changed") && is.varying[object] {

@@ -99,10 +99,11 @@ func (d *Documents) Describe() fact.Set {
 			for _, origin := range originsOf(document) {
 				named, isNamed := elementOf(origin.Type()).(*types.Named)
 				f, inFunction := root.Node.(*ast.FuncDecl)
+				isInside := func(e ast.Expr) bool { return f.Pos() <= e.Pos() && e.Pos() < f.End() }
 				switch {
 				case isNamed && named.Obj().Pkg() != nil && named.Obj().Parent() == named.Obj().Pkg().Scope():
 					add(named.Obj().Pkg().Path()+"."+named.Obj().Name(), c, func(s shape) { s.addType("", named, nil) })
-				case c.writes && inFunction && f.Pos() <= origin.Expr.Pos() && origin.Expr.Pos() < f.End():
+				case c.writes && inFunction && isInside(origin.Expr):
 					add(root.Package.PkgPath+"."+f.Name.Name, c, func(s shape) { s.addValue("", origin) })
 				}
 				// What a function reads into a type of its own is a part of another program's document.

@@ -101,9 +101,10 @@ func (s shape) addFields(path string, t *types.Struct, outer []types.Type) {
 		options := strings.Split(tags.Get(s.codec.tag), ",")
 		name, options := options[0], options[1:]
 		inner, isStruct := pointee(field.Type()).Underlying().(*types.Struct)
+		isPromoted := field.Embedded() && name == "" && s.codec.tag == "json"
 		switch {
 		case name == "-":
-		case isStruct && (slices.Contains(options, "inline") || field.Embedded() && name == "" && s.codec.tag == "json"):
+		case isStruct && (slices.Contains(options, "inline") || isPromoted):
 			s.addFields(path, inner, outer)
 		case !field.Exported():
 		case tags.Get("protobuf_oneof") != "" && s.codec.protobuf:

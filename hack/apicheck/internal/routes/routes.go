@@ -18,8 +18,9 @@ func Describe(code *flow.Code) (fact.Set, error) {
 	facts := fact.Set{}
 	search := code.Search(func(v flow.Value) bool {
 		name, ok := v.Calls("net/http")
+		addsRoute := ok && (name == "Handle" || name == "HandleFunc")
 		// A single argument is a call that returns both path and handler.
-		return ok && (name == "Handle" || name == "HandleFunc") && len(v.Args()) == 2 || serviceHandler.MatchString(calleeName(v))
+		return (addsRoute && len(v.Args()) == 2) || serviceHandler.MatchString(calleeName(v))
 	})
 	return facts, search.All("the route", func(v flow.Value) bool {
 		patterns := []string{calleeName(v)}

@@ -81,7 +81,8 @@ func (s *Service) sources(ctx context.Context, at string, moment past.Moment) au
 	from := audit.Sources{Flows: s.Evidence.Source(), Whole: s.Auditor, UntilNS: moment.AskedNS}
 	_, err := strconv.ParseUint(strings.TrimSpace(at), 10, 64)
 	isRevision := err == nil
-	if at == "" || at == "now" || isRevision && moment.Revision == s.Past.Newest() {
+	isNewest := isRevision && moment.Revision == s.Past.Newest()
+	if at == "" || at == "now" || isNewest {
 		from.Present, from.UntilNS = true, max(from.UntilNS, s.Evidence.Records.Now().UnixNano())
 		return from
 	}

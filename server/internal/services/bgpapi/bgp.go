@@ -62,7 +62,8 @@ func (s *Service) ListRoutes(ctx context.Context, req *connect.Request[varvev1.L
 		}
 		resp.Routes = append(resp.Routes, pb)
 	}
-	if c.IsCurrent() && node == s.Node && s.Speaker != nil && len(resp.Routes) > 0 {
+	canAskSpeaker := c.IsCurrent() && node == s.Node && s.Speaker != nil
+	if canAskSpeaker && len(resp.Routes) > 0 {
 		ctx, cancel := context.WithTimeout(ctx, health.Timeout)
 		defer cancel()
 		if err := s.Speaker.MarkSent(ctx, resp.Routes); err != nil {

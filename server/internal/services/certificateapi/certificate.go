@@ -40,10 +40,11 @@ func (s *Service) Create(ctx context.Context, req *connect.Request[varvev1.Creat
 	if err := s.Issuer.Check("issue certificates"); err != nil {
 		return nil, err
 	}
+	roles := []eventpb.Role{eventpb.Role_ROLE_ADMIN, eventpb.Role_ROLE_READER, eventpb.Role_ROLE_RESTORER, eventpb.Role_ROLE_DELEGATE}
 	switch {
 	case m.Name == "" || strings.ContainsAny(m.Name, " ,="): // the name becomes part of an actor's name
 		return nil, apierr.Invalid("name: %q; give one without spaces, commas and equals signs", m.Name)
-	case m.Role != eventpb.Role_ROLE_ADMIN && m.Role != eventpb.Role_ROLE_READER && m.Role != eventpb.Role_ROLE_RESTORER && m.Role != eventpb.Role_ROLE_DELEGATE:
+	case !slices.Contains(roles, m.Role):
 		return nil, apierr.Invalid("role: %v; want ROLE_ADMIN, ROLE_READER, ROLE_DELEGATE or ROLE_RESTORER", m.Role)
 	case m.LifetimeNs < 0:
 		return nil, apierr.Invalid("lifetime_ns: %d; want a time to come", m.LifetimeNs)

@@ -23,8 +23,8 @@ func (s *Service) Upgrade(
 	defer cancel()
 	for {
 		out := s.upgradeStatus()
-		complete := !out.Unfinished || len(out.OtherVersions) > 0 || out.Manual || out.EndsUnixNs != 0
-		if complete || !timing.Sleep(ctx, endWait/40) {
+		endsByItself := out.Unfinished && len(out.OtherVersions) == 0 && !out.Manual
+		if !endsByItself || out.EndsUnixNs != 0 || !timing.Sleep(ctx, endWait/40) {
 			return connect.NewResponse(out), nil
 		}
 	}

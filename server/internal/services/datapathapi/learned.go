@@ -17,7 +17,10 @@ import (
 // only a rule for DNS names could allow the packet; otherwise there are no answers.
 func (s *Service) learned(ctx context.Context, e *explain.Event) (learned []*varvev1.LearnedAddress, byName bool) {
 	decided := e.Type == abi.EventNewFlow || e.Reason == abi.PolicyDefaultDeny
-	if e.Drift != nil || e.Overuse != nil || e.Request != nil || e.Direction != abi.Egress || !decided || e.Subject == nil || e.Tables == nil || !e.Dst.IsValid() || e.Dest.Endpoint != nil {
+	isPacket := e.Drift == nil && e.Overuse == nil && e.Request == nil
+	goesOutside := e.Direction == abi.Egress && e.Dst.IsValid() && e.Dest.Endpoint == nil
+	canLookUp := e.Subject != nil && e.Tables != nil
+	if !isPacket || !goesOutside || !decided || !canLookUp {
 		return nil, false
 	}
 	q := verdict.Question{

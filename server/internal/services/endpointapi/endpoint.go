@@ -68,7 +68,9 @@ func endpointRef(namespace, name string) (fsm.EndpointRef, error) {
 func (s *Service) Add(ctx context.Context, req *connect.Request[varvev1.AddEndpointRequest]) (*connect.Response[varvev1.AddEndpointResponse], error) {
 	before := s.Log.View()
 	spec, err := endpointSpec(req.Msg)
-	if node, ok := before.Node(s.Node); err == nil && spec.Routed && ok && node.Encryption != nil {
+	node, ok := before.Node(s.Node)
+	encrypts := ok && node.Encryption != nil
+	if err == nil && spec.Routed && encrypts {
 		err = apierr.Invalid("routed: node %s encrypts, but another network would carry this container's packets in clear text; connect it with varve", s.Node)
 	}
 	if err == nil {

@@ -135,7 +135,8 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 		})
 	}
 	err := fanin.Relay(ctx, varvev1connect.NewFlowServiceClient(other.HTTP, other.URL).Observe, req, take)
-	if err != nil && isPast && !sent && !a.Follow && s.Records.ArchivedFlows != nil {
+	lacksPast := err != nil && isPast && !sent
+	if lacksPast && !a.Follow && s.Records.ArchivedFlows != nil {
 		_ = a.readArchived(ctx, node, s.Records.Now().UnixNano(), send) // the answer is incomplete anyway
 	}
 	return err

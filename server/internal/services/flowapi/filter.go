@@ -115,22 +115,37 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 
 // match also keeps a row of a summary that may have a matching flow.
 func (f *flowFilter) match(flow *flows.Flow) bool {
+	if !convert.SeenBy(f.seenBy, flow) || !oneOf(f.verdicts, flow.Verdict) {
+		return false
+	}
+	return f.matchPort(flow) && f.matchProtocol(flow) && f.matchReason(flow) && f.matchRequest(flow) && f.matchEnds(flow)
+}
+
+func (f *flowFilter) matchProtocol(flow *flows.Flow) bool {
+	anyProtocol := len(f.protocols)+len(f.kinds) == 0
+	return anyProtocol || slices.Contains(f.protocols, flow.Protocol) || slices.Contains(f.kinds, flow.Request.Kind())
+}
+
+func (f *flowFilter) matchReason(flow *flows.Flow) bool {
+	return len(f.reasons) == 0 || (flow.Verdict == flows.Dropped && oneOf(f.reasons, flow.Reason))
+}
+
+func (f *flowFilter) matchRequest(flow *flows.Flow) bool {
 	varies := flow.Spread.Varies
-	src := end{flow.SrcName, flow.SrcRange(), varies&flows.VariesSrc != 0}
-	dst := end{flow.DstName, flow.DstRange(), varies&flows.VariesDst != 0}
 	anyName := varies&flows.VariesHost != 0 && flow.Request.IsDNS()
 	requests := f.requests
 	if varies&(flows.VariesPath|flows.VariesPathIDs) != 0 {
 		requests = f.anyPath
 	}
-	return convert.SeenBy(f.seenBy, flow) && oneOf(f.verdicts, flow.Verdict) && f.matchPort(flow) &&
-		(len(f.protocols)+len(f.kinds) == 0 || slices.Contains(f.protocols, flow.Protocol) || slices.Contains(f.kinds, flow.Request.Kind())) &&
-		(f.questions == nil || anyName || f.questions.Match(&flow.Request)) &&
-		(len(f.reasons) == 0 || flow.Verdict == flows.Dropped && oneOf(f.reasons, flow.Reason)) &&
-		(requests == nil || requests.Match(&flow.Request)) &&
-		(oneOf(f.identities, flow.SrcIdentity) || oneOf(f.identities, flow.DstIdentity)) &&
-		f.from.match(src) && f.to.match(dst) &&
-		(f.any.match(src) || f.any.match(dst))
+	rightQuestion := f.questions == nil || anyName || f.questions.Match(&flow.Request)
+	return rightQuestion && (requests == nil || requests.Match(&flow.Request))
+}
+
+func (f *flowFilter) matchEnds(flow *flows.Flow) bool {
+	src := end{flow.SrcName, flow.SrcRange(), flow.Spread.Varies&flows.VariesSrc != 0}
+	dst := end{flow.DstName, flow.DstRange(), flow.Spread.Varies&flows.VariesDst != 0}
+	hasIdentity := oneOf(f.identities, flow.SrcIdentity) || oneOf(f.identities, flow.DstIdentity)
+	return hasIdentity && f.from.match(src) && f.to.match(dst) && (f.any.match(src) || f.any.match(dst))
 }
 
 func (f *flowFilter) matchPort(flow *flows.Flow) bool {
@@ -153,8 +168,12 @@ func oneOf[T comparable](list []T, v T) bool { return len(list) == 0 || slices.C
 func (e *ends) match(have end) bool {
 	named := func(want workload.Name) bool {
 		sibling := have.varies && flows.Workload(want.Ref.String()) == flows.Workload(have.pod)
-		return sibling || want.Matches(have.pod) || want.Ref.Name == "" && strings.HasPrefix(have.pod, want.Ref.Namespace+"/")
+		if sibling || want.Matches(have.pod) {
+			return true
+		}
+		return want.Ref.Name == "" && strings.HasPrefix(have.pod, want.Ref.Namespace+"/")
 	}
 	within := func(p netip.Prefix) bool { return p.Overlaps(have.addresses) }
-	return (len(e.pods) == 0 || slices.ContainsFunc(e.pods, named)) && (len(e.prefixes) == 0 || slices.ContainsFunc(e.prefixes, within))
+	rightPod := len(e.pods) == 0 || slices.ContainsFunc(e.pods, named)
+	return rightPod && (len(e.prefixes) == 0 || slices.ContainsFunc(e.prefixes, within))
 }

@@ -87,7 +87,9 @@ func (s *Service) pastNames(ctx context.Context, c *states.State, only states.On
 	out := &varvev1.ListNamesResponse{At: c.At, AskedUnixNs: c.AskedNS}
 	for n := range c.View.Names() {
 		e, ok := c.View.Endpoint(n.Endpoint)
-		if !ok || e.Node != s.Node || only != nil && !slices.Contains(only, e) || req.Pattern != "" && !pattern.Matches(n.Name) {
+		isLocal := ok && e.Node == s.Node
+		isAsked := isLocal && (only == nil || slices.Contains(only, e))
+		if !isAsked || (req.Pattern != "" && !pattern.Matches(n.Name)) {
 			continue
 		}
 		k := &varvev1.KnownName{Endpoint: n.Endpoint.String(), Name: n.Name, Chain: n.Chain, Addresses: convert.KnownAddresses(n, addr)}

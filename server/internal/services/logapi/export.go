@@ -31,7 +31,9 @@ func (s *Service) Export(ctx context.Context, req *connect.Request[varvev1.ReadR
 	if err != nil {
 		return err
 	}
-	if first > last && (last == 0 || first != last+1 || first != s.Log.First() || last != s.Past.Newest()) { // else all records are deleted
+	justAfterLast := last != 0 && first == last+1
+	allDeleted := justAfterLast && first == s.Log.First() && last == s.Past.Newest()
+	if first > last && !allDeleted {
 		return apierr.Invalid("there are no records from revision %d to %d", first, last)
 	}
 	var before fsm.View

@@ -22,7 +22,8 @@ func (s *Service) Meet(ctx context.Context, req *connect.Request[varvev1.MeetReq
 	r := req.Msg
 	token, err := trust.ParseToken(r.Token)
 	c, ok := s.Log.View().Credential(token.ID)
-	if err != nil || !ok || c.Role != eventpb.Role_ROLE_FOLLOWER || !token.Matches(c.SecretHash[:]) || time.Now().UnixNano() > c.ExpiresNS {
+	isInvitation := err == nil && ok && c.Role == eventpb.Role_ROLE_FOLLOWER
+	if !isInvitation || !token.Matches(c.SecretHash[:]) || time.Now().UnixNano() > c.ExpiresNS {
 		return nil, s.Members.RefuseToken(s.Node, access.Denied("the token is not known, was used, was revoked or has expired; make another one with `varve clustermesh invite`"))
 	}
 	if err := trust.CheckClock(time.Unix(0, r.TimeUnixNs), time.Now()); err != nil {

@@ -36,7 +36,8 @@ func (s *Service) ProbeMachine(ctx context.Context, req *connect.Request[varvev1
 		return nil, err
 	}
 	n, ok := s.Log.View().Node(req.Msg.Node)
-	if !ok || n.Left || n.Cluster() != "" || n.PeerAddress == "" {
+	isMember := ok && !n.Left && n.Cluster() == ""
+	if !isMember || n.PeerAddress == "" {
 		return nil, apierr.NotFound("node %.80q has no address in this cluster", req.Msg.Node)
 	}
 	return connect.NewResponse(&varvev1.ProbeMachineResponse{Answers: s.Members.Owners.Reaches(ctx, n.PeerAddress)}), nil

@@ -88,12 +88,14 @@ func (s *Service) reach(
 		return nil, err
 	}
 	a, err := verdict.Reach(c.View, tables, q)
-	if err == nil && c.IsCurrent() && a.Service != nil && a.Egress.ByName { // a backend outside the cluster
+	toOutsideBackend := err == nil && a.Service != nil && a.Egress.ByName
+	if toOutsideBackend && c.IsCurrent() {
 		q.ExtraLearned = append(q.ExtraLearned, s.Proxy.Learned(ctx, q.From.Endpoint, a.To.Addr, "")...)
 		a, err = verdict.Reach(c.View, tables, q)
 	}
+	onlyToMayBeUnknown := q.To.IsService() && q.From.Name == "" && !q.From.IsService()
 	switch {
-	case errors.Is(err, verdict.ErrParty) && q.To.IsService() && q.From.Name == "" && !q.From.IsService():
+	case errors.Is(err, verdict.ErrParty) && onlyToMayBeUnknown:
 		return nil, apierr.NotFound("%v%s", err, hints.Party(c.View, nil, ends.To))
 	case errors.Is(err, verdict.ErrFamily), errors.Is(err, verdict.ErrParty):
 		return nil, apierr.Invalid("%v", err)
@@ -101,7 +103,8 @@ func (s *Service) reach(
 		return nil, apierr.FromPast(ctx, err)
 	}
 	// The present is judged by the tables in force. There, a lockdown looks like a default deny.
-	mayBeLocked := a.Allowed() || c.IsCurrent() && (a.Result == verdict.ResultPolicy || a.Result == verdict.ResultSomeBackends)
+	deniedByPolicy := a.Result == verdict.ResultPolicy || a.Result == verdict.ResultSomeBackends
+	mayBeLocked := a.Allowed() || (c.IsCurrent() && deniedByPolicy)
 	if locked := s.States.Lockdown(c.View, a, c.AskedNS); locked != nil && mayBeLocked {
 		a.Result, a.Text = verdict.ResultLockdown, finding.Text(locked)
 	}
@@ -127,7 +130,8 @@ func (s *Service) verdictQuestion(
 	q.TimeNS, q.TunnelPort, q.DNSName = c.AskedNS, uint16(s.TunnelPort), req.Request.GetDnsName()
 	q.Lookups, q.KubeProxyNode = s.Auditor.Lookups(ctx), s.Auditor.KubeProxyNode
 	q.DNSNameError = s.Auditor.DNSNameError
-	if c.IsCurrent() && q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "") {
+	mayBeLearned := q.To.Endpoint == nil && (q.To.Addr.IsValid() || q.To.Name != "")
+	if c.IsCurrent() && mayBeLearned {
 		q.ExtraLearned = s.Proxy.Learned(ctx, q.From.Endpoint, q.To.Addr, q.To.Name)
 	}
 	return q, nil

@@ -62,7 +62,8 @@ func (s *Service) Save(ctx context.Context, req *connect.Request[varvev1.SaveSna
 // stateToRestore is [states.Reader.At], but refuses a time before the log: a restore of that state would delete every object.
 func (s *Service) stateToRestore(ctx context.Context, at string) (*states.State, error) {
 	c, err := s.States.At(ctx, at)
-	if err == nil && !c.IsCurrent() && c.View.Revision() == 0 && c.AskedNS != 0 {
+	ofPastTime := err == nil && !c.IsCurrent() && c.AskedNS != 0
+	if ofPastTime && c.View.Revision() == 0 {
 		return nil, apierr.Invalid("at: %s is before the first event of the log; choose a later time, or 0 for an empty snapshot", at)
 	}
 	return c, err

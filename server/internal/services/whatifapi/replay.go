@@ -188,7 +188,8 @@ func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (
 		return s.Proxy.Learned(ctx, e, addr, "")
 	}
 	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
-	if record.Node == s.Node && !s.Archive && s.Node != recorded.Node && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
+	hasConntrack := record.Node == s.Node && !s.Archive && s.Node != recorded.Node
+	if hasConntrack && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
 		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
 			return q, apierr.FromStream(fmt.Errorf("open connections: %w", err))
 		}
