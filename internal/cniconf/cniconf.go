@@ -49,8 +49,8 @@ func Others(dir string) (found []Config, err error) {
 // IsMultus reports whether the configuration is that of Multus, which is no network itself but calls others. The
 // file that Multus generates counts by its name, since Multus may still be writing it.
 func (c Config) IsMultus() bool {
-	return c.Type == "multus" || c.Type == "multus-shim" || strings.HasPrefix(filepath.Base(c.Path), "00-multus.") ||
-		slices.ContainsFunc(c.Plugins, Config.IsMultus)
+	byType := c.Type == "multus" || c.Type == "multus-shim"
+	return byType || strings.HasPrefix(filepath.Base(c.Path), "00-multus.") || slices.ContainsFunc(c.Plugins, Config.IsMultus)
 }
 
 // Bypasses reports whether containers with this configuration are certain not to get varve's plugin.

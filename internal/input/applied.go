@@ -8,12 +8,17 @@ import (
 // IsApplied reports whether `varve apply` takes an object.
 func IsApplied(o Object) bool {
 	labelled := o.APIVersion == "v1" && (o.Kind == "Namespace" || o.Kind == "Node")
-	return o.Class == Policy || o.Class == Service || o.Class == Other && (labelled || isExport(o))
+	if o.Class == Other {
+		return labelled || isExport(o)
+	}
+	return o.Class == Policy || o.Class == Service
 }
 
 // HasNamespace reports whether an object that varve applies belongs to a namespace.
 func HasNamespace(o Object) bool {
-	return o.Class == Policy && !o.IsClusterWidePolicy() || o.Class == Service && !strings.HasPrefix(o.Kind, "Cilium") || isExport(o)
+	namespacedPolicy := o.Class == Policy && !o.IsClusterWidePolicy()
+	namespacedService := o.Class == Service && !strings.HasPrefix(o.Kind, "Cilium")
+	return namespacedPolicy || namespacedService || isExport(o)
 }
 
 func isExport(o Object) bool {
@@ -27,7 +32,8 @@ func IsProtected(o Object) bool {
 	}
 	const flux = "kustomize.toolkit.fluxcd.io/prune"
 	argo := strings.Split(strings.ReplaceAll(value("annotations", "argocd.argoproj.io/sync-options"), " ", ""), ",")
-	return value("annotations", flux) == "disabled" || value("labels", flux) == "disabled" ||
-		slices.Contains(argo, "prune=false") || slices.Contains(argo, "prune=confirm") ||
-		strings.TrimSpace(value("annotations", "helm.sh/resource-policy")) == "keep"
+	fromFlux := value("annotations", flux) == "disabled" || value("labels", flux) == "disabled"
+	fromArgo := slices.Contains(argo, "prune=false") || slices.Contains(argo, "prune=confirm")
+	fromHelm := strings.TrimSpace(value("annotations", "helm.sh/resource-policy")) == "keep"
+	return fromFlux || fromArgo || fromHelm
 }

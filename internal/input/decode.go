@@ -78,15 +78,15 @@ func (d *decoder) prepare(n *yaml.Node, t reflect.Type, path []string) *yaml.Nod
 		return list
 	}
 	integer := t.Kind() >= reflect.Int && t.Kind() <= reflect.Uint64
-	if integer && IsDecimal(n.Value) || t.Kind() == reflect.Bool && (n.Value == "true" || n.Value == "false") {
+	boolean := t.Kind() == reflect.Bool && (n.Value == "true" || n.Value == "false")
+	if (integer && IsDecimal(n.Value)) || boolean {
 		n = &yaml.Node{Kind: n.Kind, Line: n.Line, Value: n.Value}
 	}
 	if t.PkgPath() != "" { // such as a duration, which has its own syntax
 		return n
 	}
-	var exact float64 // the library would cut off a fraction
 	switch {
-	case integer && (n.Decode(reflect.New(t).Interface()) != nil || n.Decode(&exact) == nil && exact != math.Trunc(exact)):
+	case integer && !fitsInteger(n, t):
 		want := "a whole number"
 		if t.Kind() >= reflect.Uint {
 			want += fmt.Sprintf(" from 0 to %d", uint64(math.MaxUint64)>>(64-t.Bits()))
@@ -98,11 +98,24 @@ func (d *decoder) prepare(n *yaml.Node, t reflect.Type, path []string) *yaml.Nod
 	return n
 }
 
+// fitsInteger reports whether a node is a whole number that a type of integers can hold.
+func fitsInteger(n *yaml.Node, t reflect.Type) bool {
+	if n.Decode(reflect.New(t).Interface()) != nil {
+		return false
+	}
+	var exact float64 // the library would cut off a fraction
+	return n.Decode(&exact) != nil || exact == math.Trunc(exact)
+}
+
 // wantedShape says what a node must be to fit a type, or returns "" if it fits.
 func wantedShape(n *yaml.Node, t reflect.Type) string {
 	pointer := reflect.PointerTo(t)
-	if n.Kind == yaml.AliasNode || n.Kind == yaml.DocumentNode || n.ShortTag() == "!!null" || t.Kind() == reflect.Interface || t == reflect.TypeFor[yaml.Node]() ||
-		pointer.Implements(reflect.TypeFor[yaml.Unmarshaler]()) || pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
+	shapeless := n.Kind == yaml.AliasNode || n.Kind == yaml.DocumentNode || n.ShortTag() == "!!null"
+	takesAnyShape := t.Kind() == reflect.Interface || t == reflect.TypeFor[yaml.Node]()
+	if shapeless || takesAnyShape {
+		return ""
+	}
+	if pointer.Implements(reflect.TypeFor[yaml.Unmarshaler]()) || pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()) {
 		return ""
 	}
 	kind, want := yaml.ScalarNode, "a single value"

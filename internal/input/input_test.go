@@ -118,7 +118,11 @@ func TestDecodeSettings(t *testing.T) {
 		text += fmt.Sprintf("  k%d: %d\n", i, i)
 	}
 	unread, err := DecodeSettings([]byte(text+"---\nport: 81"), &got)
-	if err != nil || got.Port != 80 || !got.On || len(got.Labels) != 1000 || got.Labels["k999"] != "999" || unread == nil || unread.Line != 1007 {
+	hasScalars := got.Port == 80 && got.On
+	hasLabels := len(got.Labels) == 1000 && got.Labels["k999"] == "999"
+	hasSettings := hasScalars && hasLabels
+	notesUnread := unread != nil && unread.Line == 1007
+	if err != nil || !hasSettings || !notesUnread {
 		t.Errorf("%v, %v, port %d, %d labels", err, unread, got.Port, len(got.Labels))
 	}
 	if _, err := DecodeSettings([]byte("Ports: 1"), &got); fmt.Sprint(err) != "line 1: Ports: unknown field; did you mean port?" {

@@ -76,6 +76,7 @@ func classify(apiVersion, kind string) Class {
 	group := groupOf(apiVersion)
 	harmless, shared := otherKinds[group]
 	lower := strings.ToLower(kind)
+	otherService := kind == "Service" && !shared && strings.Contains(group, ".") // Knative has a Service too
 	switch {
 	case apiVersion == "" || kind == "":
 		return Unknown
@@ -83,7 +84,7 @@ func classify(apiVersion, kind string) Class {
 		return Foreign
 	case slices.Contains(policyKinds, kind):
 		return Policy
-	case slices.Contains(serviceKinds, kind) && (kind != "Service" || shared || !strings.Contains(group, ".")): // Knative has a Service too
+	case slices.Contains(serviceKinds, kind) && !otherService:
 		return Service
 	case slices.Contains(harmless, kind), slices.Contains(reviewGroups, group):
 		return Other

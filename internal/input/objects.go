@@ -87,9 +87,10 @@ func pruned(n *yaml.Node, t reflect.Type) *yaml.Node {
 func (d *Document) collect(n *yaml.Node, h header, path string) {
 	o := Object{APIVersion: h.APIVersion, Kind: h.Kind, Namespace: h.Metadata.Namespace, Name: h.Metadata.Name, Line: n.Line, Path: path, Node: n}
 	items := Field(n, "items")
+	itemsAreList := items != nil && (isNull(items) || items.Kind == yaml.SequenceNode)
 	switch {
 	case o.IsTwo():
-	case o.Kind == "List" && items == nil, strings.HasSuffix(o.Kind, "List") && items != nil && (isNull(items) || items.Kind == yaml.SequenceNode):
+	case o.Kind == "List" && items == nil, strings.HasSuffix(o.Kind, "List") && itemsAreList:
 		d.collectList(o, items, h.Items)
 		return
 	default:

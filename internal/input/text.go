@@ -135,4 +135,10 @@ func fromLatin1(data []byte) (text []byte, err error) {
 	return text, err
 }
 
-func isSpace(r rune) bool { return r == ' ' || r == '\t' || r == '\n' || r == '\r' }
+func isSpace(r rune) bool {
+	switch r {
+	case ' ', '\t', '\n', '\r':
+		return true
+	}
+	return false
+}

@@ -23,7 +23,9 @@ func TestCallerWaitsOnlyForADiskThatAnswers(t *testing.T) {
 		for i := range 3 {
 			q.Do(10, func() { <-thaw; done = append(done, i+1) })
 		}
-		if bytes, age := q.Backlog(); bytes != 30 || age != Patience || time.Since(began) != Patience || !q.Stalled() {
+		bytes, age := q.Backlog()
+		backlogRight := bytes == 30 && age == Patience
+		if !backlogRight || time.Since(began) != Patience || !q.Stalled() {
 			t.Errorf("%d bytes have waited for %v, and the caller for %v", bytes, age, time.Since(began))
 		}
 		close(thaw)

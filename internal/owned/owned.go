@@ -53,7 +53,9 @@ func (l Layout) split(dir string) (own, others []string, err error) {
 		if path == "." || err != nil {
 			return err
 		}
-		if e.IsDir() && l.paths.MatchString(path+"/") || e.Type().IsRegular() && l.paths.MatchString(path) {
+		ownFolder := e.IsDir() && l.paths.MatchString(path+"/")
+		ownFile := e.Type().IsRegular() && l.paths.MatchString(path)
+		if ownFolder || ownFile {
 			own = append(own, path)
 			return nil
 		}

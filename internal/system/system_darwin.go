@@ -26,7 +26,8 @@ func Exchange(a, b string) error { return unix.RenamexNp(a, b, unix.RENAME_SWAP)
 func IsMountPoint(path string) bool {
 	var self, parent unix.Stat_t
 	path, err := filepath.Abs(path)
-	return err == nil && unix.Lstat(path, &self) == nil && unix.Stat(filepath.Dir(path), &parent) == nil && self.Dev != parent.Dev
+	found := err == nil && unix.Lstat(path, &self) == nil && unix.Stat(filepath.Dir(path), &parent) == nil
+	return found && self.Dev != parent.Dev
 }
 
 // FreeBytes returns how much an unprivileged process may still write to a file system.

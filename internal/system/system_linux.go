@@ -46,8 +46,8 @@ func FreeBytes(s *unix.Statfs_t) uint64 { return s.Bavail * uint64(s.Frsize) }
 func BirthTime(path string) int64 {
 	var s unix.Statx_t
 	var system unix.Statfs_t
-	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &s) != nil || s.Mask&unix.STATX_BTIME == 0 ||
-		unix.Statfs(path, &system) != nil || system.Type == unix.OVERLAYFS_SUPER_MAGIC {
+	hasBirthTime := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &s) == nil && s.Mask&unix.STATX_BTIME != 0
+	if !hasBirthTime || unix.Statfs(path, &system) != nil || system.Type == unix.OVERLAYFS_SUPER_MAGIC {
 		return 0
 	}
 	return s.Btime.Sec*1e9 + int64(s.Btime.Nsec)

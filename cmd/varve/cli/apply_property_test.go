@@ -124,7 +124,12 @@ type predictedEnds struct {
 func (p prediction) of(x probe) string {
 	from, to := p.party(x.from), p.party(x.to)
 	for _, c := range p.Connections.Changes {
-		if c.Kind != "opened" && c.Kind != "closed" || slices.Contains(c.From.Names, from) == c.From.AllExcept || slices.Contains(c.To.Names, to) == c.To.AllExcept {
+		if c.Kind != "opened" && c.Kind != "closed" {
+			continue
+		}
+		coversSource := slices.Contains(c.From.Names, from) != c.From.AllExcept
+		coversDestination := slices.Contains(c.To.Names, to) != c.To.AllExcept
+		if !coversSource || !coversDestination {
 			continue
 		}
 		for _, ports := range c.Ports {

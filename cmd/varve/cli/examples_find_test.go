@@ -90,7 +90,8 @@ var firstKeyRE = regexp.MustCompile(`(?m)^ *([\w-]+):`)
 // commandsOfBlock returns the shell code in a block. A configuration of the agent becomes a call of the agent.
 func commandsOfBlock(language, block string) (commands []string) {
 	key := firstKeyRE.FindStringSubmatch(block)
-	if language == "yaml" && key != nil && strings.Contains(key[1], "-") && agentflags.Set("").Lookup(key[1]) != nil {
+	beginsWithFlag := key != nil && strings.Contains(key[1], "-")
+	if language == "yaml" && beginsWithFlag && agentflags.Set("").Lookup(key[1]) != nil {
 		return []string{"varve agent --config - <<'END'\n" + block + "END"}
 	}
 	if !slices.Contains([]string{"", "sh", "bash", "shell", "console", "text"}, language) || !varveRE.MatchString(block) {

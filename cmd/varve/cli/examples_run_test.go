@@ -83,7 +83,9 @@ func otherSettings(err error, empty string) error {
 // runsInSandbox is false for a command that would act on this machine or dial another. Its line is only parsed.
 func runsInSandbox(name string) bool {
 	_, answersFromLog := logCases[name]
-	return name == "agent" || name == "dns-proxy" || answersFromLog && !slices.Contains([]string{"bugtool", "ui", "log follow"}, name)
+	reachesOutside := slices.Contains([]string{"bugtool", "ui", "log follow"}, name)
+	isDaemon := name == "agent" || name == "dns-proxy"
+	return isDaemon || (answersFromLog && !reachesOutside)
 }
 
 // aboutTheSandbox matches the errors of usage that come from the sandbox's log and input, not from the example.

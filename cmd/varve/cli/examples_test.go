@@ -102,7 +102,8 @@ func (s *sandbox) checkSnippet(example snippet) error {
 // checkFlags returns nil if some command takes the flags.
 func (s *sandbox) checkFlags(flags []string) error {
 	name, _, _ := strings.Cut(strings.TrimLeft(flags[0], "-"), "=")
-	if name == "" || name == "help" || strings.HasSuffix(name, "*") || slices.Contains(flagsOfOthers, name) {
+	namesNoFlag := name == "" || strings.HasSuffix(name, "*")
+	if namesNoFlag || name == "help" || slices.Contains(flagsOfOthers, name) {
 		return nil
 	}
 	if _, plugin := newPlugin(nil, io.Discard, io.Discard); s.root.Flag(name) == nil && plugin.Flag(name) != nil {
@@ -111,7 +112,8 @@ func (s *sandbox) checkFlags(flags []string) error {
 	err := errors.New("no command has this flag")
 	everyCommand(s.root, func(cmd *cobra.Command) {
 		// These two have the agent's flags, but do not run in the sandbox.
-		if err != nil && cmd.Flag(name) != nil && cmd.Name() != "doctor" && commandName(cmd) != "cluster create" {
+		outsideSandbox := cmd.Name() == "doctor" || commandName(cmd) == "cluster create"
+		if err != nil && cmd.Flag(name) != nil && !outsideSandbox {
 			err = s.check(call{Args: append(strings.Fields(cmd.CommandPath())[1:], flags...)}, true)
 		}
 	})

@@ -214,7 +214,8 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 				if c.refuses != "" && (got.code == exit.Yes || !strings.Contains(got.stderr, c.refuses)) {
 					t.Errorf("with --log %s, want the reason %q: %+v", from, c.refuses, got)
 				}
-				if c.refuses == "" && (got.code == exit.Usage || got.code == exit.Failure || !strings.Contains(got.stdout, c.shows)) {
+				failed := got.code == exit.Usage || got.code == exit.Failure
+				if c.refuses == "" && (failed || !strings.Contains(got.stdout, c.shows)) {
 					t.Errorf("with --log %s, want %q: %+v", from, c.shows, got)
 				}
 			}
@@ -230,7 +231,8 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 			// The answer is the one that was given when the log ended there.
 			at := fmt.Sprint("--at=", stored.earlyRevision)
 			got, want := run(export, at), run(stored.early)
-			if got.code != want.code || got.code > exit.No || got.stdout != want.stdout || got.stdout == run(export).stdout {
+			sameAnswer := got.code == want.code && got.stdout == want.stdout
+			if !sameAnswer || got.code > exit.No || got.stdout == run(export).stdout {
 				t.Errorf("with %s:\n%+v\nwant what is not the newest answer:\n%+v", at, got, want)
 			}
 		})

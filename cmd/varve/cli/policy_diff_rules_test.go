@@ -169,7 +169,8 @@ func TestPolicyDiffMarkdownAdmitsCuts(t *testing.T) {
 	} {
 		before := egress(1, `{toEntities: [host], toPorts: [{ports: [{port: "%d"}]}]}`)
 		got := diffOf(t, before, c.after, "-o", "markdown").stdout
-		if len(got) > 60_000 || strings.Contains(got, c.last) || !strings.Contains(got, "does not show all that opens") || !strings.Contains(got, remedy) {
+		explainsCut := strings.Contains(got, "does not show all that opens") && strings.Contains(got, remedy)
+		if len(got) > 60_000 || strings.Contains(got, c.last) || !explainsCut {
 			t.Errorf("%s: %d bytes:\n%.1500s", c.name, len(got), got)
 		}
 		if got := diffOf(t, before, c.after, "-o", "wide").stdout; !strings.Contains(got, c.last) || strings.Contains(got, " more") {

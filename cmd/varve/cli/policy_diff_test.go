@@ -109,7 +109,8 @@ func TestPolicyDiff(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			got := diffOf(t, c.before, c.after)
-			if got.code != c.code || !strings.Contains(diffColumns.ReplaceAllString(got.stdout, "|")+got.stderr, c.want) || c.want == "" && got.stderr != "" {
+			strayStderr := c.want == "" && got.stderr != ""
+			if got.code != c.code || !strings.Contains(diffColumns.ReplaceAllString(got.stdout, "|")+got.stderr, c.want) || strayStderr {
 				t.Errorf("exit code %d, want %d and %q:\n%s%s", got.code, c.code, c.want, got.stdout, got.stderr)
 			}
 		})

@@ -3,6 +3,7 @@ package cli
 import (
 	"maps"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -135,7 +136,8 @@ func TestCommandsReadTreesAlike(t *testing.T) {
 	dir, charts, tree := t.TempDir(), t.TempDir(), fluxTree()
 	tree["shop/kustomization.yaml"] = "resources: [db.yaml, web.yaml, release.yaml]"
 	maps.DeleteFunc(tree, func(path, _ string) bool {
-		return strings.HasPrefix(path, "tools/") || strings.HasPrefix(path, "shop/off") || path == "shop/unlisted.yaml" || path == "shop/workloads.yaml"
+		return strings.HasPrefix(path, "tools/") || strings.HasPrefix(path, "shop/off") ||
+			slices.Contains([]string{"shop/unlisted.yaml", "shop/workloads.yaml"}, path)
 	})
 	writeFiles(t, dir, tree)
 	writeFiles(t, charts, map[string]string{"shop/cache.yaml": ""})

@@ -44,7 +44,8 @@ func TestLogsOfTheProxy(t *testing.T) {
 		GetLast() uint32
 	}
 	for _, r := range []filter{last[*varvev1.ReadQuestionsRequest](t, f), last[*varvev1.ReadRequestsRequest](t, f)} {
-		if r.GetEndpoint() != "default/web" || r.GetVerdict() != "denied" || r.GetSinceUnixNs() == 0 || r.GetLast() != 3 {
+		filtered := r.GetEndpoint() == "default/web" && r.GetVerdict() == "denied"
+		if !filtered || r.GetSinceUnixNs() == 0 || r.GetLast() != 3 {
 			t.Errorf("asked for %v", r)
 		}
 	}

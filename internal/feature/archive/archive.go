@@ -73,7 +73,8 @@ func Open(location string) (*Archive, error) {
 	if base, query, ok := strings.Cut(location, "?"); ok && strings.Contains(base, "://") {
 		a.location, a.query, location = base, "?"+query, base
 		addressing, ok = strings.CutPrefix(query, "addressing=")
-		if !ok || addressing != addressingAuto && addressing != addressingVirtual && addressing != addressingPath {
+		known := addressing == addressingAuto || addressing == addressingVirtual || addressing == addressingPath
+		if !ok || !known {
 			return nil, errors.New("the only parameter is addressing=auto, virtual or path; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL")
 		}
 	}

@@ -72,7 +72,10 @@ func (c *catalogue) load(ctx context.Context) error {
 		c.branches[dir] = b
 		if entries[key].size != o.size {
 			c.incomplete = append(c.incomplete, o)
-		} else if c.versions[o] = entries[key].version; c.bad[o] == nil {
+			continue
+		}
+		c.versions[o] = entries[key].version
+		if c.bad[o] == nil {
 			b.add(o)
 		}
 	}
@@ -164,7 +167,8 @@ func (c *catalogue) each(ctx context.Context, next log.Revision, fn func(content
 			continue
 		}
 		got, err := c.fetchRecords(ctx, p.object)
-		if err == nil && p.first <= next && !chain.IsZero() && got.chainAt(next-1) != chain {
+		followsChain := p.first <= next && !chain.IsZero()
+		if err == nil && followsChain && got.chainAt(next-1) != chain {
 			err = c.damaged(p.object, fmt.Errorf("it belongs to another log than revision %d", next-1))
 		}
 		// A writer may have merged the object meanwhile, and others may have the records of a damaged one.
@@ -190,7 +194,8 @@ func (c *catalogue) each(ctx context.Context, next log.Revision, fn func(content
 // lost returns the error for revisions of a branch that no intact object has.
 func (c *catalogue) lost(b *branch, s span) error {
 	concerns := func(o object) bool {
-		return o.branch == b.name() && o.kind == kindRecords && o.first <= s.first && s.first <= o.last
+		hasFirst := o.first <= s.first && s.first <= o.last
+		return o.branch == b.name() && o.kind == kindRecords && hasFirst
 	}
 	for o, err := range c.bad {
 		if concerns(o) && errors.Is(err, log.ErrCorrupt) {

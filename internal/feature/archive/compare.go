@@ -76,7 +76,9 @@ func (w *Writer) TakesOverForAnother(ctx context.Context) (bool, error) {
 
 // begin returns a new branch. After a failed attempt it returns the same one, with the objects that it has.
 func (w *Writer) begin(c *catalogue, b branch) *branch {
-	if last := w.begun; last != nil && last.rank == b.rank && last.first == b.first && last.parent == b.parent {
+	last := w.begun
+	sameStart := last != nil && last.first == b.first && last.parent == b.parent
+	if sameStart && last.rank == b.rank {
 		b.id = last.id
 	} else {
 		b.id = rand.Uint64() | 1

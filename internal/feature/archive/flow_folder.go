@@ -225,7 +225,8 @@ func flowsToMerge(objects []flowObject, now time.Time) []flowObject {
 		for _, o := range group {
 			count, size = count+o.flows, size+o.size
 		}
-		if len(group) > 1 && group[0].in(day) < now.UnixNano()/int64(day)-2 && count <= flows.MaxSummaryFlows && size <= maxDayBytes {
+		fits := count <= flows.MaxSummaryFlows && size <= maxDayBytes
+		if len(group) > 1 && group[0].in(day) < now.UnixNano()/int64(day)-2 && fits {
 			return group
 		}
 	}

@@ -50,7 +50,8 @@ const day = 24 * time.Hour
 
 func parseFlowObject(name string) (o flowObject, ok bool) {
 	_, err := fmt.Sscanf(name, flowObjectFormat, &o.FromNS, &o.ToNS, &o.flows, &o.size, &o.crc)
-	return o, err == nil && o.name() == name && 0 < o.FromNS && o.FromNS < o.ToNS
+	hasPeriod := 0 < o.FromNS && o.FromNS < o.ToNS
+	return o, err == nil && o.name() == name && hasPeriod
 }
 
 // listFlows returns the objects of a node that are read, in the order of time, and the others. No flow is in two objects

@@ -79,7 +79,8 @@ func (r *FlowRecord) summaries(ctx context.Context, fromNS, toNS int64) iter.Seq
 		objects, doneNS, endNS := r.objects, int64(0), r.Span().ToNS
 		for tries := 0; ; {
 			objects = slices.DeleteFunc(slices.Clone(objects), func(o flowObject) bool {
-				return o.ToNS < fromNS || o.FromNS > toNS || o.FromNS < doneNS || o.FromNS >= endNS
+				outsidePeriod := o.ToNS < fromNS || o.FromNS > toNS
+				return outsidePeriod || o.FromNS < doneNS || o.FromNS >= endNS
 			})
 			if len(objects) == 0 {
 				return

@@ -55,9 +55,10 @@ func (f folder) list(ctx context.Context, after string) (map[string]entry, error
 	return in(ctx, f, func() (map[string]entry, error) {
 		entries := map[string]entry{}
 		return entries, fs.WalkDir(os.DirFS(f.path("")), ".", func(key string, e fs.DirEntry, err error) error {
+			allBefore := key != "." && key < after && !strings.HasPrefix(after, key+"/")
 			switch {
 			case err != nil:
-			case e.IsDir() && key != "." && key < after && !strings.HasPrefix(after, key+"/"):
+			case e.IsDir() && allBefore:
 				return fs.SkipDir
 			case !e.IsDir() && key > after && !strings.HasPrefix(e.Name(), "."): // a file that is being written begins with a dot
 				var info fs.FileInfo

@@ -46,7 +46,8 @@ func (c *catalogue) start() (objects []object, err error) {
 		}
 	}
 	for o, err := range c.bad {
-		if o.branch == c.tip.name() && o.kind == kindRecords && o.last >= next && errors.Is(err, log.ErrCorrupt) {
+		isNeeded := o.branch == c.tip.name() && o.kind == kindRecords && o.last >= next
+		if isNeeded && errors.Is(err, log.ErrCorrupt) {
 			return nil, fmt.Errorf("it has no intact copy of %s", span{next, o.last})
 		}
 	}

@@ -18,7 +18,8 @@ func toMerge(objects []object) []object {
 		for ; end < len(objects) && objects[end].first <= objects[end-1].last+1 && raw+objects[end].raw <= fullObject; end++ {
 			raw += objects[end].raw
 		}
-		if canGrow := end == len(objects); raw >= 2*first.raw && end > i+1 && (!canGrow || end-i >= mergeCount) {
+		mayWait := end == len(objects) && end-i < mergeCount // the run is short, and can still grow
+		if raw >= 2*first.raw && end > i+1 && !mayWait {
 			return objects[i:end]
 		}
 	}
@@ -64,16 +65,21 @@ func (w *Writer) removeUnneeded(ctx context.Context, c *catalogue, b *branch) (d
 	}
 	unneeded := slices.DeleteFunc(slices.Clone(b.records), func(o object) bool { return isNeeded[o] })
 	for _, o := range slices.AppendSeq(slices.Clone(c.incomplete), maps.Keys(c.bad)) {
-		replaced := o.kind == kindRecords && b.has(o) ||
-			o.kind == kindCheckpoint && slices.ContainsFunc(b.checkpoints, func(other object) bool { return other.last >= o.last })
+		recordsReplaced := o.kind == kindRecords && b.has(o)
+		checkpointReplaced := o.kind == kindCheckpoint &&
+			slices.ContainsFunc(b.checkpoints, func(other object) bool { return other.last >= o.last })
+		if o.branch != b.name() || (!recordsReplaced && !checkpointReplaced) {
+			continue
+		}
 		// This round may have written the object again.
-		if o.branch == b.name() && replaced && !slices.Contains(c.tip.records, o) && !slices.Contains(c.tip.checkpoints, o) {
+		if !slices.Contains(c.tip.records, o) && !slices.Contains(c.tip.checkpoints, o) {
 			unneeded = append(unneeded, o)
 		}
 	}
 	for _, o := range unneeded[:min(len(unneeded), removeAtOnce)] {
 		for _, other := range needed {
-			if o.kind == kindRecords && other.first <= o.last && o.first <= other.last && w.findings[other].readAt.IsZero() {
+			overlaps := other.first <= o.last && o.first <= other.last
+			if o.kind == kindRecords && overlaps && w.findings[other].readAt.IsZero() {
 				if intact, err := w.read(ctx, c, other); !intact {
 					return false, err
 				}

@@ -40,8 +40,10 @@ func (o object) key() string {
 func parseObject(branch, name string) (object, bool) {
 	o := object{branch: branch}
 	_, err := fmt.Sscanf(name, objectFormat, &o.first, &o.last, &o.chain, &o.raw, &o.size, &o.crc, &o.kind)
-	return o, err == nil && o.key() == branch+"/"+name && 0 < o.first && o.first <= o.last && o.last < 1<<63 &&
-		(o.kind == kindRecords || o.kind == kindCheckpoint)
+	parsed := err == nil && o.key() == branch+"/"+name
+	validSpan := 0 < o.first && o.first <= o.last && o.last < 1<<63
+	knownKind := o.kind == kindRecords || o.kind == kindCheckpoint
+	return o, parsed && validSpan && knownKind
 }
 
 // short returns the part of a chain value that is in names.

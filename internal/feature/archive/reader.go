@@ -219,8 +219,11 @@ func (r *Reader) fetch(ctx context.Context, o object) (got *content, err error) 
 	if i := slices.IndexFunc(r.decoded, func(d decoded) bool { return d.object == o }); i >= 0 {
 		got = r.decoded[i].content
 		r.decoded = slices.Delete(r.decoded, i, i+1)
-	} else if got, err = r.c.fetchRecords(ctx, o); err != nil {
-		return nil, err
+	} else {
+		got, err = r.c.fetchRecords(ctx, o)
+		if err != nil {
+			return nil, err
+		}
 	}
 	if r.decoded = append(r.decoded, decoded{o, got}); len(r.decoded) > keptObjects {
 		r.decoded = slices.Delete(r.decoded, 0, 1)

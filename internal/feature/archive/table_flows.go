@@ -81,7 +81,8 @@ func writeFlows(ctx context.Context, from FlowStore, s nodeSpan, to *sqltable.Wr
 		for i, o := range objects {
 			// The summary before a gap says whether the agent had stopped.
 			beforeGap := o.ToNS == s.FromNS && i+1 < len(objects) && objects[i+1].FromNS > o.ToNS
-			if (beforeGap || o.ToNS > s.FromNS && o.FromNS < s.ToNS) && !yield(c.convert(ctx, from, o)) {
+			overlaps := o.ToNS > s.FromNS && o.FromNS < s.ToNS
+			if (beforeGap || overlaps) && !yield(c.convert(ctx, from, o)) {
 				return
 			}
 		}

@@ -20,7 +20,8 @@ var errFull = errors.New("the object is full")
 func (w *Writer) copyRecords(ctx context.Context, b *branch, last log.Revision, head *witness.Head) (more bool, err error) {
 	for _, gap := range slices.Backward(b.missing(last)) {
 		s, err := w.readable(ctx, gap)
-		if err != nil && gap.last == last && last > b.last() && b.rank == rankOf(w.View()) {
+		failsAtEnd := err != nil && gap.last == last && last > b.last()
+		if failsAtEnd && b.rank == rankOf(w.View()) {
 			return false, err
 		}
 		if err != nil || s.first > s.last {
@@ -109,7 +110,8 @@ func (w *Writer) writeRecords(ctx context.Context, b *branch, s span, head *witn
 		records, o.last, o.chain = appendRecord(records, r), r.Revision, short(r.Chain)
 		return nil
 	})
-	if err != nil && !errors.Is(err, errFull) && (o.last == 0 || !errors.Is(err, log.ErrCorrupt)) {
+	endsAtDamage := o.last != 0 && errors.Is(err, log.ErrCorrupt)
+	if err != nil && !errors.Is(err, errFull) && !endsAtDamage {
 		return o, err
 	}
 	if head != nil && head.Revision <= o.last {
@@ -130,13 +132,17 @@ func (w *Writer) copyCheckpoint(ctx context.Context, c *catalogue, p part) (more
 	var due []log.Revision
 	for i, at := range own {
 		if !slices.ContainsFunc(p.checkpoints, func(o object) bool {
-			return o.last == at || at > p.first-1 && at < o.last && o.last <= p.until && (i+1 == len(own) || o.last < own[i+1])
+			laterInPart := at > p.first-1 && at < o.last && o.last <= p.until
+			beforeNext := i+1 == len(own) || o.last < own[i+1]
+			return o.last == at || (laterInPart && beforeNext)
 		}) {
 			due = append(due, at)
 		}
 	}
 	for o := range c.bad {
-		if o.kind == kindCheckpoint && o.branch == p.name() && oldest <= o.last && o.last <= p.until && !p.hasCheckpoint(o.last) {
+		ofPart := o.kind == kindCheckpoint && o.branch == p.name()
+		inRange := oldest <= o.last && o.last <= p.until
+		if ofPart && inRange && !p.hasCheckpoint(o.last) {
 			due = append(due, o.last)
 		}
 	}

@@ -112,8 +112,9 @@ func (w *Writer) Run(ctx context.Context) {
 // due reports whether there is a reason to ask the archive.
 func (w *Writer) due(leads bool) bool {
 	s := w.current()
+	failing := s.err != nil || s.unusable != nil
 	switch {
-	case !s.seen || s.err != nil || s.unusable != nil || w.more:
+	case !s.seen || failing || w.more:
 		return true
 	case leads:
 		return !s.lacksSince.IsZero() || w.aliveDue()
@@ -178,7 +179,8 @@ func (w *Writer) round(ctx context.Context, write bool) (more bool, err error) {
 	if !write {
 		return more, err
 	}
-	if w.AppendEvent != nil && w.Past.Log.First() > max(view.Revision(), 1) && (len(b.records) == 0 || b.last() < view.Revision()) {
+	needsEvent := w.AppendEvent != nil && w.Past.Log.First() > max(view.Revision(), 1)
+	if needsEvent && (len(b.records) == 0 || b.last() < view.Revision()) {
 		if err := w.AppendEvent(ctx); err != nil {
 			return false, fmt.Errorf("the archive needs a record, and retention has deleted all; any new event will do: %w", err)
 		}
@@ -212,7 +214,8 @@ func (w *Writer) note(ctx context.Context, c *catalogue) {
 	}
 	w.tail = tailOf(c)
 	w.update(ctx, func(s *status) {
-		if len(c.tip.records) == 0 && s.copied == 0 && s.unusable == nil && len(c.bad) == 0 {
+		empty := len(c.tip.records) == 0 && len(c.bad) == 0
+		if empty && s.copied == 0 && s.unusable == nil {
 			unusable = nil // the first records are on their way, and may take MaxBehind
 		}
 		s.seen, s.copied, s.unusable = true, c.tip.last(), unusable

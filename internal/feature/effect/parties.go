@@ -118,8 +118,11 @@ func labelsOf(view fsm.View, e *fsm.Endpoint) policy.Labels {
 func (c *comparison) nodeDiffers(name string) bool {
 	was, _ := c.was.Node(name)
 	is, _ := c.is.Node(name)
-	return was != is && (was.AuditMode != is.AuditMode || was.Enforcement != is.Enforcement || was.KubeAPIServer != is.KubeAPIServer ||
-		phrase.Labels(was.AllLabels()) != phrase.Labels(is.AllLabels()))
+	if was == is {
+		return false
+	}
+	settingsDiffer := was.AuditMode != is.AuditMode || was.Enforcement != is.Enforcement || was.KubeAPIServer != is.KubeAPIServer
+	return settingsDiffer || phrase.Labels(was.AllLabels()) != phrase.Labels(is.AllLabels())
 }
 
 // maxNodes limits the unchanged nodes that are tried.

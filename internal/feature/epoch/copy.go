@@ -137,7 +137,8 @@ func (c *Copy) OtherVoters(view fsm.View, node string) []Voter {
 		}
 		// A cluster has one voter until three nodes may vote. A machine that the copy does not know replaces that voter.
 		_, known := view.Node(node)
-		if c.Archive && len(voters) < 3 || !known && len(voters) == 1 {
+		replacesOnlyVoter := !known && len(voters) == 1
+		if (c.Archive && len(voters) < 3) || replacesOnlyVoter {
 			return nil
 		}
 	}

@@ -26,7 +26,8 @@ func birthTimes(path string) (recorded, actual int64) {
 // kernel may begin or stop to report birth times.
 func WasCopied(stateDir string) bool {
 	recorded, actual := birthTimes(originalPath(stateDir))
-	return recorded == neverBorn || recorded != 0 && actual != 0 && recorded != actual
+	bothKnown := recorded != 0 && actual != 0
+	return recorded == neverBorn || (bothKnown && recorded != actual)
 }
 
 // neverBorn is a birth time that no file has.

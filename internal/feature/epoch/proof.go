@@ -15,7 +15,9 @@ func (w *Watcher) missing(ctx context.Context, voters []Voter, also func(Mark) b
 		if err != nil {
 			return nil, err
 		}
-		if m == nil || m.Mark != nil && (m.Mark.ID != v.ID || also(*m.Mark)) {
+		marked := m != nil && m.Mark != nil
+		markedGone := marked && (m.Mark.ID != v.ID || also(*m.Mark))
+		if m == nil || markedGone {
 			gone = append(gone, v)
 		}
 	}

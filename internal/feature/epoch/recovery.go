@@ -50,12 +50,15 @@ type Log interface {
 func (r Recovery) Record(ctx context.Context, l Log, epoch uint64, node, server string) (removed []string, err error) {
 	view := l.View()
 	for n := range recorded.Members(view) {
-		if !n.Left && n.ServerID != server && (r.removes(n.ServerID) || n.Name == node && n.ServerID != "") {
+		isOtherMember := !n.Left && n.ServerID != server
+		hasCallersName := n.Name == node && n.ServerID != ""
+		if isOtherMember && (r.removes(n.ServerID) || hasCallersName) {
 			removed = append(removed, n.Name)
 		}
 	}
 	var events []*eventpb.Event
-	if r.By != "" && view.StreamRevision("backup/"+node) != view.Revision() && (epoch == 0 || view.Recovery().Epoch < epoch) {
+	notBegun := epoch == 0 || view.Recovery().Epoch < epoch
+	if r.By != "" && view.StreamRevision("backup/"+node) != view.Revision() && notBegun {
 		chain := view.Chain()
 		_, err := log.AppendOne(ctx, l, &eventpb.Event{
 			Actor: &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: r.By}, Origin: &eventpb.Origin{Cluster: view.Cluster(), Node: node},

@@ -24,7 +24,8 @@ func TestReserve(t *testing.T) {
 			w := &simCluster{T: t, calm: true, record: tc.record}
 			w.record.Version = "first"
 			f, err := Reserve(t.Context(), registry{w, "a"}, File{Due: 1}, func(token string) bool { return token == "own" })
-			if err != nil || f.Epoch != tc.epoch || f.Due != tc.due || w.record.Reserved != tc.due {
+			fileRight := err == nil && f.Epoch == tc.epoch && f.Due == tc.due
+			if !fileRight || w.record.Reserved != tc.due {
 				t.Errorf("%s: %+v, %+v, %v; want epoch %d, and %d due", name, f, w.record, err, tc.epoch, tc.due)
 			}
 		}

@@ -176,6 +176,7 @@ func (w *Watcher) decide(ctx context.Context, self Self, lost bool, now time.Tim
 		w.claim, w.claimSeen = r.Claim, now
 	}
 	same := r.Token != "" && w.Pin(r.Token) == self.Authority
+	otherAuthority := r.Token != "" && !same
 	switch {
 	case self.ID == "":
 		return w.enter(ctx, self, r, now)
@@ -183,7 +184,7 @@ func (w *Watcher) decide(ctx context.Context, self Self, lost bool, now time.Tim
 		d, err := w.enter(ctx, self, r, now)
 		d.Outdated = true
 		return d, err
-	case r.Epoch == self.Epoch && r.Token != "" && !same && !self.leadsVotersOf(r):
+	case r.Epoch == self.Epoch && otherAuthority && !self.leadsVotersOf(r):
 		return Decision{}, w.otherLog(ctx, self, r)
 	case self.Token != "":
 		return Decision{}, w.publish(ctx, self, r, same)
@@ -218,7 +219,9 @@ func (w *Watcher) otherLog(ctx context.Context, self Self, r Record) error {
 
 // publish tells others how to join the leader's epoch.
 func (w *Watcher) publish(ctx context.Context, self Self, r Record, same bool) error {
-	if same && r.Epoch == self.Epoch && r.Claim == (Claim{}) && slices.Equal(r.Voters, self.Voters) || len(self.Voters) == 0 {
+	sameEpoch := same && r.Epoch == self.Epoch
+	upToDate := sameEpoch && r.Claim == (Claim{}) && slices.Equal(r.Voters, self.Voters)
+	if upToDate || len(self.Voters) == 0 {
 		return nil
 	}
 	return w.Registry.Swap(ctx, Record{
@@ -241,7 +244,9 @@ func (w *Watcher) enter(ctx context.Context, self Self, r Record, now time.Time)
 		keeper, err = w.keeper(ctx, r)
 	}
 	beginning := r.Token == "" && keeper != ""
-	if err == nil && self.ID == "" && self.MayVote && !works && !beginning {
+	newVoter := self.ID == "" && self.MayVote
+	mayInherit := newVoter && !works && !beginning
+	if err == nil && mayInherit {
 		if d, ok, err := w.inherit(ctx, r, now); ok || err != nil {
 			return d, err
 		}
@@ -268,10 +273,11 @@ func waitsFor(node string) string {
 // found lets a machine without a log begin an epoch, if no machine has one.
 func (w *Watcher) found(ctx context.Context, self Self, r Record) (Decision, error) {
 	keeper, err := w.find(ctx, false, (*Machine).hasLog)
+	cannotFound := keeper != "" || !self.MayVote
 	switch {
 	case err != nil:
 		return Decision{}, err
-	case (keeper != "" || !self.MayVote) && r.Token == "" && r.Founder == w.Node:
+	case cannotFound && r.Token == "" && r.Founder == w.Node:
 		r.Founder = "" // others must not wait for this machine
 		return Decision{}, w.Registry.Swap(ctx, r)
 	case keeper != "":
@@ -295,11 +301,12 @@ func (w *Watcher) bid(ctx context.Context, self Self, r Record, now time.Time) (
 	}
 	own, waited := Claim{Node: w.Node, Epoch: self.Epoch, MayVote: self.MayVote, Revision: self.Revision}, now.Sub(w.claimSeen)
 	d := Decision{Waits: "the voters are gone for good, and the nodes choose the one with the longest log"}
+	unopposed := r.Claim.Node == "" || r.Claim.Node == w.Node || waited > claimEnds
 	switch {
 	case r.Claim == own && waited >= claimFor:
 		next := Record{Epoch: max(r.next(), self.Epoch+1), Founder: w.Node, Version: r.Version}
 		return Decision{Action: Begin, Record: next}, w.Registry.Swap(ctx, next)
-	case r.Claim != own && (r.Claim.Node == "" || r.Claim.Node == w.Node || own.beats(r.Claim) || waited > claimEnds):
+	case r.Claim != own && (unopposed || own.beats(r.Claim)):
 		r.Claim = own
 		return d, w.Registry.Swap(ctx, r)
 	}

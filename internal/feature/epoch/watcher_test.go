@@ -96,7 +96,7 @@ func (r registry) Machines(_ context.Context, controlPlane bool) iter.Seq2[*Mach
 		}
 		for _, name := range slices.Sorted(maps.Keys(r.machines)) {
 			r.machines[name].ControlPlane = r.control && name < "c"
-			if (!controlPlane || r.control && name < "c") && !yield(r.machines[name], nil) {
+			if (!controlPlane || r.machines[name].ControlPlane) && !yield(r.machines[name], nil) {
 				return
 			}
 		}
@@ -118,11 +118,24 @@ func (w *simCluster) newWatcher(name string) *Watcher {
 	return &Watcher{Registry: registry{w, name}, Node: name, Key: name, Pin: func(token string) string { return token }}
 }
 
+// runs reports whether the node of a voter is on, and still is that server of the authority.
+func (w *simCluster) runs(v Voter, authority string) bool {
+	n := w.nodes[v.Name]
+	isOn := n != nil && !n.off
+	return isOn && n.ID == v.ID && n.Authority == authority
+}
+
+// reachesLeader reports whether the cluster of a decision has a leader that the node may talk to.
+func (w *simCluster) reachesLeader(d Decision) bool {
+	leader := w.leader(d.Record.Token)
+	return leader != "" && (d.Servers == nil || slices.Contains(d.Servers, w.nodes[leader].ID))
+}
+
 // leader returns the leader of an authority, or "" without a quorum.
 func (w *simCluster) leader(authority string) string {
 	var running []string
 	for _, v := range w.voters[authority] {
-		if n := w.nodes[v.Name]; n != nil && !n.off && n.ID == v.ID && n.Authority == authority {
+		if w.runs(v, authority) {
 			running = append(running, v.Name)
 		}
 	}
@@ -166,7 +179,7 @@ func (w *simCluster) step(name string) {
 			n.Revision = n.received
 		}
 		w.begin(name, n, d.Record.Epoch)
-	case d.Action == Join && w.leader(d.Record.Token) != "" && (d.Servers == nil || slices.Contains(d.Servers, w.nodes[w.leader(d.Record.Token)].ID)):
+	case d.Action == Join && w.reachesLeader(d):
 		if n.ID == "" {
 			w.serial++
 			n.ID = fmt.Sprint("server", w.serial)
@@ -235,7 +248,9 @@ func (w *simCluster) anything() {
 func (w *simCluster) elect(authority string) {
 	var voters []Voter
 	for _, name := range rapid.Permutation(names).Draw(w.T, "voters") {
-		if n := w.nodes[name]; n != nil && !n.off && n.MayVote && n.Authority == authority && len(voters) < 3 {
+		n := w.nodes[name]
+		mayVote := n != nil && !n.off && n.MayVote
+		if mayVote && n.Authority == authority && len(voters) < 3 {
 			voters = append(voters, Voter{Name: name, ID: n.ID})
 		}
 	}
@@ -243,8 +258,8 @@ func (w *simCluster) elect(authority string) {
 		return
 	}
 	for _, v := range slices.Concat(w.voters[authority], voters) {
-		if n := w.nodes[v.Name]; n != nil && !n.off && n.ID == v.ID && n.Authority == authority {
-			n.Voters = voters
+		if w.runs(v, authority) {
+			w.nodes[v.Name].Voters = voters
 		}
 	}
 	w.voters[authority] = voters
@@ -362,7 +377,8 @@ func TestTheRecordCannotNameAWorkerAsVoter(t *testing.T) {
 		name := rapid.SampledFrom([]string{"b", "d"}).Draw(t, "new node")
 		w.add(name)
 		d, err := w.nodes[name].watcher.Step(t.Context(), w.nodes[name].Self, w.now)
-		if err != nil || d.Action != Join || !slices.Contains(d.Servers, w.nodes["a"].ID) || slices.Contains(d.Servers, worker) {
+		trustsVoterOnly := slices.Contains(d.Servers, w.nodes["a"].ID) && !slices.Contains(d.Servers, worker)
+		if err != nil || d.Action != Join || !trustsVoterOnly {
 			t.Fatalf("%s may show its proof to %v, and the worker is %s: %+v, %v", name, d.Servers, worker, d, err)
 		}
 	})

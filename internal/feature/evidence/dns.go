@@ -90,7 +90,8 @@ func dnsServersIn(records []*Record, view fsm.View) (all []DNSServer) {
 		s.LastNS = max(g.Answered.LastNS, g.Refused.LastNS, g.Unanswered.LastNS, g.Dropped.LastNS)
 		s.Fails = s.LastNS > g.Answered.LastNS
 		s.FailingSinceNS = g.FailingSinceNS
-		if s.LastNS != 0 && (s.Addr.Port() == dnsPort || s.Addr.Port() == dnsTLSPort || s.Service != (fsm.ServiceRef{})) {
+		onDNSPort := s.Addr.Port() == dnsPort || s.Addr.Port() == dnsTLSPort
+		if s.LastNS != 0 && (onDNSPort || s.Service != (fsm.ServiceRef{})) {
 			all = append(all, s)
 		}
 	}

@@ -181,7 +181,8 @@ func (s *Seen) isExact(r row) bool {
 	a := s.q.Answer
 	byName := a.Name != nil && a.Service == nil || a.Egress.ByName
 	ofClient := r.Own || s.q.ClientPods != nil && a.Allowed()
-	return ofClient && !byName && a.From.Identity == 0 && a.To.Identity == 0
+	namesIdentity := a.From.Identity != 0 || a.To.Identity != 0
+	return ofClient && !byName && !namesIdentity
 }
 
 // passedAnyway returns a row with a connection that was answered while policy denied it.
@@ -190,7 +191,10 @@ func (s *Seen) passedAnyway() (row, bool) {
 	for _, r := range s.rows {
 		denied := a.Service != nil || serverAt(r.Pod, r.Server) == serverOf(a.To, a.Port)
 		later := r.Answered.Revision >= s.q.Since && r.Answered.LastNS > s.q.SinceNS+enforceTime
-		if a.Result == verdict.ResultPolicy && r.role == roleCurrent && denied && later && s.isExact(r) {
+		if a.Result != verdict.ResultPolicy || r.role != roleCurrent {
+			continue
+		}
+		if denied && later && s.isExact(r) {
 			return r, true
 		}
 	}
@@ -199,7 +203,8 @@ func (s *Seen) passedAnyway() (row, bool) {
 
 // isLost reports whether only the client's node has seen a connection between two nodes fail.
 func (s *Seen) isLost(f failure) bool {
-	crosses := f.endpoint != nil && f.endpoint.Cluster() == "" && f.node != "" && f.node != f.endpoint.Node
+	toOwnCluster := f.endpoint != nil && f.endpoint.Cluster() == ""
+	crosses := toOwnCluster && f.node != "" && f.node != f.endpoint.Node
 	// An ICMP error for a datagram may come from a router.
 	noReply := f.finding == Unanswered || (f.finding == Refused && s.q.Answer.Protocol == policy.ProtoUDP)
 	return crosses && noReply && !f.arrived
@@ -277,7 +282,8 @@ func (s *Seen) isStranger(f failure) bool {
 		return false
 	}
 	for other, e := range s.servers.endpoints {
-		if e != nil && e.Identity != f.endpoint.Identity && other.workload().pod != f.server.workload().pod && s.hasAnswered(other) {
+		otherWorkload := e != nil && e.Identity != f.endpoint.Identity && other.workload().pod != f.server.workload().pod
+		if otherWorkload && s.hasAnswered(other) {
 			return true
 		}
 	}

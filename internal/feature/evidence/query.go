@@ -104,7 +104,8 @@ func (c *Collector) MayBeClient(pod string) bool {
 
 // IsAsked reports whether a flow goes from the client to one of the listed servers. A query of all protocols is one for DNS.
 func (c *Collector) IsAsked(f *flows.Flow) bool {
-	return c.isOfClient(f) && (c.servers[f.Dst] || c.query.Protocol == 0 && f.Port == dnsPort)
+	isDNS := c.query.Protocol == 0 && f.Port == dnsPort
+	return c.isOfClient(f) && (c.servers[f.Dst] || isDNS)
 }
 
 // IsToNobody reports whether a flow goes from the client to an address in a node's range that no pod has.
@@ -154,7 +155,8 @@ func (c *Collector) Add(f *flows.Flow) {
 		g.Opened += f.Count
 	}
 	inPeriod := c.query.ToNS == 0 || f.LastNS <= c.query.ToNS
-	if f.Request.IsDNS() && inPeriod && f.LastNS > c.Record.LookupNS && strings.EqualFold(f.Request.Host+".", c.query.DNSName) {
+	isLaterLookup := f.Request.IsDNS() && inPeriod && f.LastNS > c.Record.LookupNS
+	if isLaterLookup && strings.EqualFold(f.Request.Host+".", c.query.DNSName) {
 		c.Record.LookupNS, c.Record.RCode = f.LastNS, f.Request.RCode
 	}
 	g.Answered.Add(c.clip(f, f.Replies.Answered))
@@ -207,7 +209,8 @@ func isStray(f *flows.Flow) bool {
 // groupOf returns nil for a flow that does not count.
 func (c *Collector) groupOf(f *flows.Flow) *Group {
 	several := f.Spread.Varies&flows.VariesDst != 0
-	if !c.isOfClient(f) || isStray(f) || f.Spread.Varies&flows.VariesPort != 0 || several && f.DstName == "" {
+	serverUnknown := f.Spread.Varies&flows.VariesPort != 0 || (several && f.DstName == "")
+	if !c.isOfClient(f) || isStray(f) || serverUnknown {
 		return nil
 	}
 	key := Key{

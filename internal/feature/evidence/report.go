@@ -218,7 +218,8 @@ func (s *Seen) addCounts(r *Report, failures []failure) {
 // isRepeated reports whether a node has forwarded the connections of a row, and the backend's node has seen them fail too.
 func (s *Seen) isRepeated(x row, rows []row) bool {
 	e := s.servers.endpoints[serverAt(x.Pod, x.Server)]
-	return s.q.Answer.From.Endpoint == nil && e != nil && x.node != e.Node && slices.ContainsFunc(rows, func(there row) bool {
+	forwarded := s.q.Answer.From.Endpoint == nil && e != nil && x.node != e.Node
+	return forwarded && slices.ContainsFunc(rows, func(there row) bool {
 		return there.node == e.Node && there.Server == x.Server && there.Unanswered.Count+there.Dropped.Count > 0
 	})
 }

@@ -65,7 +65,10 @@ func (p Period) Event(view fsm.View, node string) (*eventpb.Event, error) {
 func Involves(node string, a *verdict.Answer) bool {
 	client := nodeOf(a.From)
 	endsThere := func(to *verdict.Answer) bool { return nodeOf(to.To) == node }
-	return client == node || endsThere(a) || a.Service != nil && (client == "" || slices.ContainsFunc(a.Service.Backends, endsThere))
+	if client == node || endsThere(a) {
+		return true
+	}
+	return a.Service != nil && (client == "" || slices.ContainsFunc(a.Service.Backends, endsThere))
 }
 
 func nodeOf(p verdict.Party) string {
@@ -115,7 +118,9 @@ type Records interface {
 // Caveat returns the first caveat for an answer among the notes up to the newest state, which may be costly.
 func Caveat(ctx context.Context, records Records, newest func() fsm.View, a *verdict.Answer, askedNS int64) string {
 	isPod := func(p verdict.Party) bool { return p.Endpoint != nil && p.Endpoint.WorkloadUID != "" }
-	if a.Service == nil && a.From.Node == nil && a.To.Node == nil && !isPod(a.From) && !isPod(a.To) {
+	hasNode := a.From.Node != nil || a.To.Node != nil
+	hasPod := isPod(a.From) || isPod(a.To)
+	if a.Service == nil && !hasNode && !hasPod {
 		return ""
 	}
 	text := func(p Period, node string) string { return p.Caveat(node, a, askedNS) }
@@ -168,7 +173,8 @@ func read(ctx context.Context, records Records, at log.Revision, node string) (p
 		return p, err
 	}
 	err = json.Unmarshal([]byte(e.GetNote().GetJson()), &p)
-	if err != nil || e.GetActor().GetRole() != eventpb.Role_ROLE_NODE || e.GetOrigin().GetNode() != node || p.Previous >= at {
+	byAgent := e.GetActor().GetRole() == eventpb.Role_ROLE_NODE && e.GetOrigin().GetNode() == node
+	if err != nil || !byAgent || p.Previous >= at {
 		return p, fmt.Errorf("the agent of %s has not written this note", node)
 	}
 	return p, nil

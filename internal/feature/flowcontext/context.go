@@ -75,8 +75,11 @@ func (t *Tracker) Describe(f *flows.Flow, view fsm.View, src, dst *fsm.Endpoint)
 		t.servesDNS[dst.Ref.Namespace] = true
 	}
 	// A pod reaches itself whatever the policy says, and each pod learns its own addresses.
-	if src != nil && (f.Src == f.Dst || src.Node == t.node && (dst == nil || isDNS)) {
-		context = mix(context, src.ID)
+	if src != nil {
+		learns := src.Node == t.node && (dst == nil || isDNS)
+		if f.Src == f.Dst || learns {
+			context = mix(context, src.ID)
+		}
 	}
 	if f.Src == f.Dst {
 		context = ^context

@@ -160,6 +160,6 @@ const (
 )
 
 func isOurDevice(name string) bool {
-	return strings.HasPrefix(name, containerPrefix) && len(name) == len(containerDevice) || strings.HasPrefix(name, probePrefix) ||
-		strings.HasPrefix(name, "varve")
+	ofContainer := strings.HasPrefix(name, containerPrefix) && len(name) == len(containerDevice)
+	return ofContainer || strings.HasPrefix(name, probePrefix) || strings.HasPrefix(name, "varve")
 }

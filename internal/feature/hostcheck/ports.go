@@ -162,7 +162,8 @@ func (c Config) checkTunnelPort() ([]Finding, error) {
 // checkTunnelDevice judges the VXLAN device that has the tunnel's port. The agent removes it if varve replaces its
 // network, or if nothing uses it (ADR 67).
 func (c Config) checkTunnelDevice(v *netlink.Vxlan) ([]Finding, error) {
-	if isOurDevice(v.Name) || c.CNI != nil && c.CNI.Exclusive && cniconf.IsNetworkTunnel(v.Name) {
+	replaced := c.CNI != nil && c.CNI.Exclusive && cniconf.IsNetworkTunnel(v.Name)
+	if isOurDevice(v.Name) || replaced {
 		return nil, nil
 	}
 	routes, err := hostRoutes()

@@ -11,7 +11,8 @@ import (
 // fields. nil means that the object does not exist.
 func DiffObject(name string, was, is *eventpb.Object) string {
 	before, after := OfObject(was), OfObject(is)
-	if before == after || was != nil && before == "" || is != nil && after == "" {
+	noManifestBefore, noManifestAfter := was != nil && before == "", is != nil && after == ""
+	if before == after || noManifestBefore || noManifestAfter {
 		return DiffFields(name, was, is)
 	}
 	return udiff.Unified(name, name, before, after)

@@ -83,7 +83,9 @@ func selector(s *eventpb.Selector) object {
 	var expressions []object
 	for i, r := range s.Requirements {
 		// An event has the labels first, sorted by key.
-		if expressions == nil && r.Operator == eventpb.Requirement_IN && len(r.Values) == 1 && (i == 0 || s.Requirements[i-1].Key < r.Key) {
+		isLabel := r.Operator == eventpb.Requirement_IN && len(r.Values) == 1
+		inOrder := i == 0 || s.Requirements[i-1].Key < r.Key
+		if expressions == nil && isLabel && inOrder {
 			labels[r.Key] = r.Values[0]
 		} else {
 			expressions = append(expressions, object{"key": r.Key, "operator": operators[r.Operator], "values": r.Values}.short())

@@ -20,8 +20,9 @@ func fieldsOf(m protoreflect.Message, withRevisions bool) object {
 	out := object{}
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
 		name := strings.TrimSuffix(f.JSONName(), "UnixNs")
+		isRevision := name == "revision" || name == "createdRevision" || name == "identityRevision"
 		switch {
-		case !withRevisions && (name == "revision" || name == "createdRevision" || name == "identityRevision"):
+		case isRevision && !withRevisions:
 		case f.IsList():
 			items := make([]any, v.List().Len())
 			for i := range items {
@@ -66,8 +67,9 @@ func Time(unixNS int64) string { return time.Unix(0, unixNS).UTC().Format(time.R
 
 func bytesText(field string, b []byte) string {
 	a, fits := netip.AddrFromSlice(b)
+	isAddress := strings.Contains(field, "address") || strings.HasSuffix(field, "_ips") || field == "reported"
 	switch {
-	case fits && (strings.Contains(field, "address") || strings.HasSuffix(field, "_ips") || field == "reported"):
+	case fits && isAddress:
 		return a.String()
 	case field == "mac":
 		return net.HardwareAddr(b).String()

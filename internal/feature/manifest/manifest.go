@@ -65,7 +65,8 @@ func toYAML(value any) (string, bool) {
 // end of a line.
 func escapeForYAML(doc []byte) (out []byte) {
 	for _, r := range string(doc) {
-		if r >= 0x7f && r <= 0x9f || r == 0xfffe || r == 0xffff {
+		isControl := r >= 0x7f && r <= 0x9f
+		if isControl || r == 0xfffe || r == 0xffff {
 			out = fmt.Appendf(out, `\u%04x`, r)
 		} else {
 			out = append(out, string(r)...)

@@ -89,7 +89,9 @@ func (c *chart) missing(path string, values map[string]any) (missing []string, r
 				value = c.defaults[other]
 			}
 			have, want := text(value), rule.Needs[other]
-			if prefix, open := strings.CutSuffix(want, "..."); have != want && (!open || have == "" || !strings.HasPrefix(have, prefix)) {
+			prefix, open := strings.CutSuffix(want, "...")
+			matchesPrefix := open && have != "" && strings.HasPrefix(have, prefix)
+			if have != want && !matchesPrefix {
 				missing, refuses = append(missing, other+"="+want), refuses || !rule.Warn
 			}
 		}

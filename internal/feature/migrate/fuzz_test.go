@@ -30,7 +30,9 @@ func FuzzCheck(f *testing.F) {
 			t.Error(err)
 		}
 		for _, l := range r.Lines {
-			if l.Verdict != Carries && l.Verdict != Tuning && (r.OK || l.Source == "" || l.Note == "") {
+			passes := l.Verdict == Carries || l.Verdict == Tuning
+			explained := l.Source != "" && l.Note != ""
+			if !passes && (r.OK || !explained) {
 				t.Errorf("OK is %t, with %+v", r.OK, l)
 			}
 		}

@@ -36,8 +36,10 @@ func (c objectCheck) check(place Line, o input.Object) {
 	if len(lines) == 0 && o.Class == input.Service && o.Kind == "Service" {
 		lines = append(lines, place.with(Carries, ""))
 	}
+	isCiliumService := strings.HasPrefix(o.APIVersion, "cilium.io/") && o.Class == input.Service
+	textMatters := o.Class == input.Policy || o.Kind == "Service" || isCiliumService
 	// A cluster has accepted its objects as they are.
-	if len(lines) > 0 && place.Source != Cluster && (o.Class == input.Policy || o.Kind == "Service" || strings.HasPrefix(o.APIVersion, "cilium.io/") && o.Class == input.Service) {
+	if len(lines) > 0 && place.Source != Cluster && textMatters {
 		lines = withText(lines, refused(place, o), variables(place, o))
 	}
 	if len(lines) == 0 {
@@ -53,12 +55,14 @@ func withText(lines, refusals, unknowns []Line) []Line {
 		return lines
 	}
 	return slices.Concat(slices.DeleteFunc(lines, func(l Line) bool {
-		return l.Verdict.passes() || len(unknowns) > 0 && (l.Verdict == Invalid || variable.MatchString(l.Note))
+		aboutVariable := len(unknowns) > 0 && (l.Verdict == Invalid || variable.MatchString(l.Note))
+		return l.Verdict.passes() || aboutVariable
 	}), refusals, unknowns)
 }
 
 func (c objectCheck) byKind(place Line, o input.Object) []Line {
-	if o.Class != input.Other && o.Class != input.Service || strings.HasPrefix(o.APIVersion, "cilium.io/") || strings.Contains(o.APIVersion, ".gke.io/") {
+	ofCiliumOrGKE := strings.HasPrefix(o.APIVersion, "cilium.io/") || strings.Contains(o.APIVersion, ".gke.io/")
+	if (o.Class != input.Other && o.Class != input.Service) || ofCiliumOrGKE {
 		if lines := c.previewed(place, o); lines != nil {
 			return lines
 		}
@@ -110,8 +114,8 @@ func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
 	if outlook.SelectsNodes && c.translation.found && !isOn(c.translation.cilium["hostFirewall.enabled"]) {
 		lines = append(lines, place.with(Lacks, "Cilium ignores this policy for nodes, since hostFirewall is off, but varve enforces it; check it, or delete it"))
 	}
-	if strings.HasPrefix(o.APIVersion, "policy.networking.k8s.io/") && c.translation.found &&
-		(o.Kind != "ClusterNetworkPolicy" || !isOn(c.translation.cilium["k8sClusterNetworkPolicy.enabled"])) {
+	enabled := o.Kind == "ClusterNetworkPolicy" && isOn(c.translation.cilium["k8sClusterNetworkPolicy.enabled"])
+	if strings.HasPrefix(o.APIVersion, "policy.networking.k8s.io/") && c.translation.found && !enabled {
 		lines = append(lines, place.with(Lacks, "Cilium ignores this policy, but varve enforces it; check it, or delete it"))
 	}
 	if outlook.Switch != "" && c.translation.found && !c.translation.switchedOn(outlook.Switch) {

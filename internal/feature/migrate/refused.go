@@ -116,7 +116,10 @@ func refusedByKubernetes(kind string, f field) string {
 // needsString refuses what kubectl does not send as a string. It reads YAML 1.1, in which yes and no are booleans.
 func needsString(f field) string {
 	word := strings.ToLower(f.Value)
-	if _, isBool := booleans[word]; f.ShortTag() != "!!str" && f.ShortTag() != "!!timestamp" || f.Style == 0 && (isBool || word == "y" || word == "n") {
+	_, isBool := booleans[word]
+	hasStringTag := f.ShortTag() == "!!str" || f.ShortTag() == "!!timestamp"
+	looksBoolean := isBool || word == "y" || word == "n"
+	if !hasStringTag || (f.Style == 0 && looksBoolean) {
 		return "it must be a string; put it in quotes"
 	}
 	return ""
@@ -143,7 +146,8 @@ func variables(place Line, o input.Object) (lines []Line) {
 		if found == "" {
 			continue
 		}
-		matters := f.inSpec() && f.key() != "description" || f.is("metadata", "name") || f.is("metadata", "namespace") || f.is("metadata", "labels", "*")
+		identifies := f.is("metadata", "name") || f.is("metadata", "namespace") || f.is("metadata", "labels", "*")
+		matters := identifies || (f.inSpec() && f.key() != "description")
 		if o.Class != input.Policy && !strings.HasPrefix(o.APIVersion, "cilium.io/") {
 			matters = f.is("spec", "*") && slices.Contains([]string{"type", "loadBalancerClass", "loadBalancerIP"}, f.key())
 		}

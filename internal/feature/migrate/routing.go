@@ -143,7 +143,8 @@ func (t *translation) sharedVIPs() string {
 // ingressEntity notes that a policy needs the setting ingressEntity, and returns its lines.
 func (c objectCheck) ingressEntity(place Line, outlook *Outlook) []Line {
 	t := c.translation
-	if !outlook.NamesIngress || t.found && !isOn(t.cilium["ingressController.enabled"]) && !isOn(t.cilium["gatewayAPI.enabled"]) {
+	ingressOff := t.found && !isOn(t.cilium["ingressController.enabled"]) && !isOn(t.cilium["gatewayAPI.enabled"])
+	if !outlook.NamesIngress || ingressOff {
 		return nil
 	}
 	c.usage.needsEntity = true

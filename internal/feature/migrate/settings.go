@@ -338,7 +338,9 @@ func (s *settings) isWhole(path string) bool {
 		return false
 	}
 	r, parent := s.known.forValue(path)
-	return s.chart.owner(path) != "" || r.To != "" || r.Tuning != "" || r.Lacks != "" || r.Feature != "" && path != parent
+	hasVerdict := r.To != "" || r.Tuning != "" || r.Lacks != ""
+	belowFeature := r.Feature != "" && path != parent
+	return s.chart.owner(path) != "" || hasVerdict || belowFeature
 }
 
 // readSetting reads a key of the ConfigMap, which is also the name of a flag.

@@ -57,7 +57,8 @@ func (s *settings) translate() *translation {
 	t.dropMismatches()
 	t.subtractHeaders()
 	noAPIServer := isEmpty(t.cilium["k8sServiceHost"]) && isEmpty(t.cilium["k8s.apiServerURLs"])
-	if s.found && isOn(t.cilium["kubeProxyReplacement"]) && t.carried["kubeProxyReplacement"] == nil && noAPIServer {
+	replacesKubeProxy := s.found && isOn(t.cilium["kubeProxyReplacement"])
+	if replacesKubeProxy && t.carried["kubeProxyReplacement"] == nil && noAPIServer {
 		t.lines = append(t.lines, Line{Source: impliedSource, Subject: "k8sServiceHost"}.with(Unknown,
 			"the settings do not have it; without kube-proxy, set it and k8sServicePort to the API server's address"))
 	}

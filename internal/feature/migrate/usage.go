@@ -68,7 +68,8 @@ func (u *usage) routedByCilium(o input.Object, t *translation) bool {
 	if controller, ok := u.controllers[[2]string{o.Kind + "Class", class}]; ok {
 		return isCiliums(controller)
 	}
-	return class == "cilium" || o.Kind == "Ingress" && class == "" && isOn(t.cilium["ingressController.default"])
+	byDefault := o.Kind == "Ingress" && class == "" && isOn(t.cilium["ingressController.default"])
+	return class == "cilium" || byDefault
 }
 
 // add notes what an object uses.

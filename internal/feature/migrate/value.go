@@ -75,7 +75,10 @@ func isEmpty(value any) bool { return slices.Contains([]string{"", "[]", "{}"}, 
 // isOn reports whether a value asks for something.
 func isOn(value any) bool {
 	on, isBool := booleans[strings.ToLower(text(value))]
-	return on || !isBool && !isEmpty(value) && text(value) != "0"
+	if isBool {
+		return on
+	}
+	return !isEmpty(value) && text(value) != "0"
 }
 
 // convert gives a value the type of another one, if it can. A ConfigMap has only strings.

@@ -14,7 +14,8 @@ func (l VoterLabel) Selects(labels map[string]string) bool {
 	_, control := labels[ControlPlaneLabel]
 	key, want, exact := strings.Cut(string(l), "=")
 	value, has := labels[key]
-	return control || has && (!exact || value == want)
+	matches := has && (!exact || value == want)
+	return control || matches
 }
 
 // VoterSelector is an orchestrator that selects by labels which nodes may vote.

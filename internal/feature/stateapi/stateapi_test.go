@@ -57,7 +57,8 @@ func TestEveryChangeSaysWhatHasChanged(t *testing.T) {
 	seen := map[string]bool{}
 	check := func(d fsm.Difference, c *varvev1.AuditStateChange, _ *eventpb.Event) {
 		seen[c.Kind] = true
-		if c.Name == "" || (c.Was == "") != (d.Was == nil) || (c.Is == "") != (d.Is == nil) || manifest.Of(d.Row()) == "" {
+		hasTexts := (c.Was == "") == (d.Was == nil) && (c.Is == "") == (d.Is == nil)
+		if c.Name == "" || !hasTexts || manifest.Of(d.Row()) == "" {
 			t.Errorf("a row lacks its name, text or YAML: %v", c)
 		}
 		if want := d.Was != nil && d.Is != nil || d.Table.Owner == fsm.OwnerApplied; want != strings.Contains(c.Diff, "\n@@ ") {
@@ -83,7 +84,9 @@ func TestHashesOfSecretsAreNotShown(t *testing.T) {
 			secret = k.Check
 		}
 		shown := c.Is + c.Diff + manifest.Of(d.Row())
-		if strings.Contains(shown, "secretHash") || strings.Contains(shown, " check:") || secret != nil && c.Kind != "node" && strings.Contains(shown, hex.EncodeToString(secret)) {
+		showsField := strings.Contains(shown, "secretHash") || strings.Contains(shown, " check:")
+		showsValue := secret != nil && c.Kind != "node" && strings.Contains(shown, hex.EncodeToString(secret))
+		if showsField || showsValue {
 			t.Errorf("%s %s shows a hash of a secret:\n%s", c.Kind, c.Name, shown)
 		}
 	})

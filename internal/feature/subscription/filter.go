@@ -34,7 +34,8 @@ func NewFilter(from *varvev1.Filter) (Filter, error) {
 func (f Filter) Keep(r log.Record) (*varvev1.Record, error) {
 	stream, kind := string(log.PeekStream(r.Event)), log.PeekKind(r.Event)
 	changes := f.related && r.Outcome == log.OutcomeApplied
-	keep := f.matchStream(stream) && f.matchKind(kind) || changes && f.followsChangeOf(kind, stream)
+	matches := f.matchStream(stream) && f.matchKind(kind)
+	keep := matches || (changes && f.followsChangeOf(kind, stream))
 	if restores := changes && kind == log.KindObjectsRestored; !keep && !restores {
 		return nil, nil
 	}
@@ -102,13 +103,18 @@ func (f Filter) String() string {
 // not in "namespace/team-1".
 func inStream(stream, name string) bool {
 	rest, ok := strings.CutPrefix(stream, strings.TrimSuffix(name, "/"))
-	return ok && (rest == "" && !strings.HasSuffix(name, "/") || strings.HasPrefix(rest, "/")) || name == ""
+	isSame := ok && rest == "" && !strings.HasSuffix(name, "/")
+	isBelow := ok && strings.HasPrefix(rest, "/")
+	return isSame || isBelow || name == ""
 }
 
 // containsWord returns whether an actor's name contains part as complete words: "uid=1000" does not match
 // "uid=100".
 func containsWord(name, part string) bool {
-	inside := func(i int) bool { return i > 0 && i < len(name) && isWord(name[i-1]) && isWord(name[i]) }
+	inside := func(i int) bool {
+		atEdge := i <= 0 || i >= len(name)
+		return !atEdge && isWord(name[i-1]) && isWord(name[i])
+	}
 	for from := 0; ; {
 		i := strings.Index(name[from:], part)
 		if i < 0 {
@@ -122,7 +128,10 @@ func containsWord(name, part string) bool {
 }
 
 func isWord(c byte) bool {
-	return c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_'
+	digit := c >= '0' && c <= '9'
+	lower, upper := c >= 'a' && c <= 'z', c >= 'A' && c <= 'Z'
+	letter := lower || upper
+	return digit || letter || c == '_'
 }
 
 // Proto converts a stored record for the API.

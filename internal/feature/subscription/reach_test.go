@@ -167,7 +167,9 @@ func TestEachRestoredTableHasItsFolder(t *testing.T) {
 	}
 	for _, view := range h.Views {
 		for d := range fsm.Diff(fsm.View{}, view, slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !t.HasObjects() })) {
-			if row, folder := d.Row(), objectFolders[d.Table.Kind]; folder == "" || row.Stream != "" && !row.Remote && !inStream(row.Stream, folder) {
+			row, folder := d.Row(), objectFolders[d.Table.Kind]
+			misplaced := row.Stream != "" && !row.Remote && !inStream(row.Stream, folder)
+			if folder == "" || misplaced {
 				t.Fatalf("stream %s of table %s is not in %q; correct objectFolders", row.Stream, d.Table.Kind, folder)
 			}
 		}

@@ -36,14 +36,16 @@ func (l *Limit) Sees(namespace string, atNS int64) bool {
 		return true
 	}
 	sinceNS, named := l.SinceNS[namespace]
-	return l.All && namespace != "" || named && sinceNS <= atNS
+	amongAll := l.All && namespace != ""
+	return amongAll || (named && sinceNS <= atNS)
 }
 
 // Owns is Sees for the namespace of a "namespace/name". It is false for all other names, also for the objects of other
 // clusters.
 func (l *Limit) Owns(name string, atNS int64) bool {
 	namespace, rest, ok := strings.Cut(name, "/")
-	return ok && !strings.ContainsAny(namespace, ": ") && !strings.Contains(rest, "/") && l.Sees(namespace, atNS)
+	isLocalName := ok && !strings.ContainsAny(namespace, ": ") && !strings.Contains(rest, "/")
+	return isLocalName && l.Sees(namespace, atNS)
 }
 
 // OwnsStream reports whether all events of a stream are about one object that the reader sees.
@@ -63,7 +65,10 @@ func (l *Limit) OwnsStream(stream string, atNS int64) bool {
 // SeesFlow reports whether the reader sees a flow between two pods or workloads; "" is any other party. clientsContent
 // says that the flow is a request or a DNS query that the client's proxy has recorded. It may never have reached the server.
 func (l *Limit) SeesFlow(client, server string, clientsContent bool, atNS int64) bool {
-	return l == nil || l.Owns(client, atNS) || l.Owns(server, atNS) && !clientsContent
+	if l == nil {
+		return true
+	}
+	return l.Owns(client, atNS) || (l.Owns(server, atNS) && !clientsContent)
 }
 
 // NewestNS returns when the newest namespace was created that existed at a time; 0 if that is not known.

@@ -39,7 +39,10 @@ func Parse(words string) (ref fsm.EndpointRef, prefixed bool) {
 
 // Has reports whether a pod belongs to a workload. So does an endpoint with the workload's own name.
 func Has(workload, pod fsm.EndpointRef) bool {
-	return pod == workload || Generated(workload, pod) || pod.Namespace == workload.Namespace && flows.Workload(pod.Name) == workload.Name
+	if pod == workload || Generated(workload, pod) {
+		return true
+	}
+	return pod.Namespace == workload.Namespace && flows.Workload(pod.Name) == workload.Name
 }
 
 // Generated reports whether a pod has the name of a workload with a random suffix. People choose no such names.

@@ -130,7 +130,9 @@ func checkAdvertisements(all *eventpb.BgpAdvertisements) error {
 func checkOverride(o *eventpb.BgpOverride) error {
 	instances := unique{}
 	return checkEach("spec.bgpInstances", o.Instances, 1, maxInstances, func(path string, in *eventpb.BgpInstanceOverride) error {
-		if a, err := netip.ParseAddr(in.RouterId); in.RouterId != "" && (err != nil || !a.Is4() || a.IsUnspecified()) {
+		a, err := netip.ParseAddr(in.RouterId)
+		usable := err == nil && a.Is4() && !a.IsUnspecified()
+		if in.RouterId != "" && !usable {
 			return Errorf(path+".routerID", "%.80q: want an IPv4 address other than 0.0.0.0", in.RouterId)
 		}
 		names := unique{}

@@ -42,7 +42,7 @@ func annotation(set *eventpb.ServiceSet, name string) (key, value string) {
 }
 
 func commaList(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ' ' || r == '\n' || r == '\t' })
+	return strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune(", \n\t", r) })
 }
 
 // Wanted returns the addresses that a service asks for, each once. The error is a [FieldError].

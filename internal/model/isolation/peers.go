@@ -14,8 +14,10 @@ func NeedsOldPeers(p *policy.Policy) bool {
 		for j := range p.Specs[i].Rules {
 			r := &p.Specs[i].Rules[j]
 			has := func(is func(policy.Peer) bool) bool { return slices.ContainsFunc(r.Peers, is) }
-			if (r.Section.Denies() || r.Section.Passes()) && has(isNegative) ||
-				p.Specs[i].Nodes && r.Section.Direction() == policy.Ingress && has(isOtherNode) && !has(isEveryPod) {
+			deniesByNegation := (r.Section.Denies() || r.Section.Passes()) && has(isNegative)
+			intoNodes := p.Specs[i].Nodes && r.Section.Direction() == policy.Ingress
+			namesOtherNodes := intoNodes && has(isOtherNode) && !has(isEveryPod)
+			if deniesByNegation || namesOtherNodes {
 				return true
 			}
 		}

@@ -79,7 +79,12 @@ func pinAgain(name string, id uint32, path string) (err error) {
 // attached reports whether a link is on an interface or a cgroup. The agent detaches a link before it removes its pin.
 func attached(l link.Link) bool {
 	info, err := l.Info()
-	return err == nil && (info.TCX() != nil && info.TCX().Ifindex != 0 || info.Cgroup() != nil && info.Cgroup().CgroupId != 0)
+	if err != nil {
+		return false
+	}
+	onInterface := info.TCX() != nil && info.TCX().Ifindex != 0
+	onCgroup := info.Cgroup() != nil && info.Cgroup().CgroupId != 0
+	return onInterface || onCgroup
 }
 
 // idOf returns the id of a map or link, and 0 for other objects.

@@ -53,7 +53,11 @@ func CarriesPackets(protocol uint8) bool {
 
 // IsRefusedHeader reports whether the protocol is an extension header in IPv6, behind which the programs do not read.
 func IsRefusedHeader(protocol uint8) bool {
-	return protocol == ah || protocol == mobility || protocol == hip || protocol == shim6
+	switch protocol {
+	case ah, mobility, hip, shim6:
+		return true
+	}
+	return false
 }
 
 // numberSuffix follows the number of a protocol. Without it, the number would be a port.
@@ -74,7 +78,10 @@ func Parse(s string) (uint8, bool) {
 	s = strings.ToLower(s)
 	for n := range math.MaxUint8 + 1 {
 		protocol, number := uint8(n), strconv.Itoa(n)
-		if Is(protocol) && (s == Text(protocol) || s == number+numberSuffix || s == "0/"+number) {
+		if !Is(protocol) {
+			continue
+		}
+		if s == Text(protocol) || s == number+numberSuffix || s == "0/"+number {
 			return protocol, true
 		}
 	}

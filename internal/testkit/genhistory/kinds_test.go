@@ -31,7 +31,8 @@ func TestEveryKindIsApplied(t *testing.T) {
 				t.Errorf("seed %d: no %s was applied; add a step to kindsWriter.steps", seed, name)
 			}
 		}
-		if len(h.Records) < int(seed)*20 || len(h.Views) != len(h.Records)+1 || rejected > len(h.Records)/6 || len(authors) < 8 {
+		complete := len(h.Records) >= int(seed)*20 && len(h.Views) == len(h.Records)+1
+		if !complete || rejected > len(h.Records)/6 || len(authors) < 8 {
 			t.Errorf("seed %d: %d records, %d rejected, %d views, %d authors", seed, len(h.Records), rejected, len(h.Views), len(authors))
 		}
 	}

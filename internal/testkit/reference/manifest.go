@@ -72,7 +72,8 @@ type peer struct {
 }
 
 func (p peer) unknown() bool {
-	return p.Namespaces == nil && p.Nodes == nil && p.Pods == nil && p.Networks == nil && p.DomainNames == nil
+	hasSelector := p.Namespaces != nil || p.Nodes != nil || p.Pods != nil
+	return !hasSelector && p.Networks == nil && p.DomainNames == nil
 }
 
 type protocol struct {

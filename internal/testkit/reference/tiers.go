@@ -81,7 +81,8 @@ func (c *Cluster) walk(q Connection, all bool) (v Verdict) {
 // decides looks for the first rule of a tier that matches, and notes it in v. It reports whether that is final.
 func (c *Cluster) decides(tier string, q Connection, all bool, v *Verdict) bool {
 	for _, p := range slices.SortedFunc(slices.Values(c.Tiered), (*Tiered).compare) {
-		if p.Spec.Tier != tier || p.audit() && !all || !c.selects(p.Spec.Subject, q.Subject.Endpoint) {
+		counts := p.Spec.Tier == tier && (!p.audit() || all)
+		if !counts || !c.selects(p.Spec.Subject, q.Subject.Endpoint) {
 			continue
 		}
 		rules := p.Spec.Egress
@@ -123,8 +124,10 @@ func (c *Cluster) selects(p peer, e *fsm.Endpoint) bool {
 		return false
 	}
 	namespace := c.Namespaces[e.Ref.Namespace]
-	return p.Namespaces != nil && p.Namespaces.matches(namespace) ||
-		p.Pods != nil && p.Pods.NamespaceSelector.matches(namespace) && p.Pods.PodSelector.matches(e.Labels)
+	if p.Namespaces != nil && p.Namespaces.matches(namespace) {
+		return true
+	}
+	return p.Pods != nil && p.Pods.NamespaceSelector.matches(namespace) && p.Pods.PodSelector.matches(e.Labels)
 }
 
 func (c *Cluster) hasPeer(p peer, q Connection) bool {
@@ -133,10 +136,11 @@ func (c *Cluster) hasPeer(p peer, q Connection) bool {
 		suffix, wild := strings.CutPrefix(domain, "*")
 		return slices.ContainsFunc(q.Other.Names, func(name string) bool { return name == domain || wild && strings.HasSuffix(name, suffix) })
 	}
-	return c.selects(p, q.Other.Endpoint) ||
-		p.Nodes != nil && q.Other.Node != nil && p.Nodes.matches(nodeLabels(q.Other.Node)) ||
-		slices.ContainsFunc(p.Networks, func(n netip.Prefix) bool { return n.Contains(q.Addr) }) ||
-		q.Other.Addr.IsValid() && slices.ContainsFunc(p.DomainNames, learned)
+	byPod := c.selects(p, q.Other.Endpoint)
+	byNode := p.Nodes != nil && q.Other.Node != nil && p.Nodes.matches(nodeLabels(q.Other.Node))
+	byNetwork := slices.ContainsFunc(p.Networks, func(n netip.Prefix) bool { return n.Contains(q.Addr) })
+	byName := q.Other.Addr.IsValid() && slices.ContainsFunc(p.DomainNames, learned)
+	return byPod || byNode || byNetwork || byName
 }
 
 func (r rule) hasPort(q Connection) bool {
@@ -162,7 +166,9 @@ func (r rule) hasPort(q Connection) bool {
 	}
 	for _, p := range r.Ports {
 		of := cmp.Or(p.PortNumber, p.PortRange)
-		if named(p.NamedPort) || of != nil && cmp.Or(of.Protocol, "TCP") == name && (within(of.Port, of.Port) || within(of.Start, of.End)) {
+		sameProtocol := of != nil && cmp.Or(of.Protocol, "TCP") == name
+		byNumber := sameProtocol && (within(of.Port, of.Port) || within(of.Start, of.End))
+		if named(p.NamedPort) || byNumber {
 			return true
 		}
 	}

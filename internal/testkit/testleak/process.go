@@ -89,12 +89,13 @@ func (s *Snapshot) Left(ctx context.Context) error {
 		}
 	}
 	for d, before := range s.descriptors {
+		mustClose := d.isUnique() && d.name != listener && !d.inherited
 		switch after := now.descriptors[d]; {
 		case d.pid != "" && after <= 2: // the old parts must reap their child, and the new ones watch it
 		case slices.Contains(connections, d.name):
 		case after > before:
 			left = append(left, d.grown(before, after))
-		case after > 0 && d.isUnique() && d.name != listener && !d.inherited:
+		case after > 0 && mustClose:
 			left = append(left, fmt.Errorf("%s is still open", d.name))
 		}
 	}

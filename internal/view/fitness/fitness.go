@@ -109,7 +109,9 @@ func (a *Address) add(x *fsm.Service) {
 		n.backends = map[string]int{}
 		counted := map[string][]netip.Addr{}
 		for l, b := range a.view.BackendsOf(x.Ref) {
-			if l.Cluster() != "" || a.addr.IsValid() && b.Addr.Is4() != a.addr.Is4() || !b.Usable() && !b.Draining() {
+			otherFamily := a.addr.IsValid() && b.Addr.Is4() != a.addr.Is4()
+			serves := b.Usable() || b.Draining()
+			if l.Cluster() != "" || otherFamily || !serves {
 				continue
 			}
 			for _, node := range hosts(a.view, b) {

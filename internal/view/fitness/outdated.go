@@ -56,8 +56,8 @@ func portsAt(view fsm.View, x *fsm.Service, addr netip.Addr) (all []port) {
 // sameAccess reports whether two versions of a service admit the same clients, in the same way.
 func sameAccess(a, b *fsm.Service, addr netip.Addr) bool {
 	x, y := edge.LimitsOf(a.Set), edge.LimitsOf(b.Set)
-	return slices.Equal(a.SourceRanges, b.SourceRanges) && x.Deny == y.Deny && x.Nodes == y.Nodes &&
-		IsLocal(a, addr) == IsLocal(b, addr) && a.Set.AffinitySeconds == b.Set.AffinitySeconds
+	sameClients := slices.Equal(a.SourceRanges, b.SourceRanges) && x.Deny == y.Deny && x.Nodes == y.Nodes
+	return sameClients && IsLocal(a, addr) == IsLocal(b, addr) && a.Set.AffinitySeconds == b.Set.AffinitySeconds
 }
 
 // target is where new connections to a port of a service may go.
@@ -76,7 +76,10 @@ func (t target) compare(other target) int {
 func targets(view fsm.View, x *fsm.Service, node string, addr netip.Addr) []target {
 	var usable, draining []target
 	for l, b := range view.BackendsOf(x.Ref) {
-		if b.Addr.Is4() != addr.Is4() || !view.Serves(l) || IsLocal(x, addr) && (l.Cluster() != "" || !slices.Contains(hosts(view, b), node)) {
+		if b.Addr.Is4() != addr.Is4() || !view.Serves(l) {
+			continue
+		}
+		if IsLocal(x, addr) && (l.Cluster() != "" || !slices.Contains(hosts(view, b), node)) {
 			continue
 		}
 		t := target{node: b.Node}

@@ -142,9 +142,11 @@ func (f *Finder) firstIn(p *policy.Peer) (nodeAddress, bool) {
 // namesNodes reports whether a section also has a rule for nodes, so that its author knows the difference.
 func namesNodes(spec *policy.Spec, section policy.Section) bool {
 	isNodes := func(p policy.Peer) bool {
-		return p.Nodes != nil || p.Entity == policy.EntityRemoteNode || p.Entity == policy.EntityKubeAPIServer || p.Entity.MatchesPods()
+		isNodeEntity := p.Entity == policy.EntityRemoteNode || p.Entity == policy.EntityKubeAPIServer
+		return p.Nodes != nil || isNodeEntity || p.Entity.MatchesPods()
 	}
 	return slices.ContainsFunc(spec.Rules, func(r policy.Rule) bool {
-		return r.Section == section && (r.AnyPeer && r.AllPorts || slices.ContainsFunc(r.Peers, isNodes))
+		coversAll := r.AnyPeer && r.AllPorts
+		return r.Section == section && (coversAll || slices.ContainsFunc(r.Peers, isNodes))
 	})
 }

@@ -39,13 +39,20 @@ const (
 
 // IsPacket reports whether a first packet with a DSCP is a probe.
 func IsPacket(view fsm.View, f Flow, dscp uint8) bool {
-	return dscp == mark.DSCP && f.fromNode(view) && (f.isPing() || f.isCheck(view))
+	if dscp != mark.DSCP {
+		return false
+	}
+	return f.fromNode(view) && (f.isPing() || f.isCheck(view))
 }
 
 // IsEntry reports whether an entry of conntrack belongs to a probe. srcPort is the identifier for a ping. open says
 // that the server has answered and the client has not closed, which for a health check lasts only a moment.
 func IsEntry(view fsm.View, f Flow, srcPort uint16, open bool) bool {
-	return f.fromNode(view) && (f.isPing() && srcPort == mark.EchoID || !open && f.isCheck(view))
+	if !f.fromNode(view) {
+		return false
+	}
+	isOwnPing := f.isPing() && srcPort == mark.EchoID
+	return isOwnPing || (!open && f.isCheck(view))
 }
 
 func (f Flow) fromNode(view fsm.View) bool {
@@ -63,7 +70,9 @@ func (f Flow) fromNode(view fsm.View) bool {
 }
 
 func (f Flow) isPing() bool {
-	return f.Protocol == policy.ProtoICMP && f.Port == echoRequest || f.Protocol == policy.ProtoICMPv6 && f.Port == echoRequestV6
+	overIPv4 := f.Protocol == policy.ProtoICMP && f.Port == echoRequest
+	overIPv6 := f.Protocol == policy.ProtoICMPv6 && f.Port == echoRequestV6
+	return overIPv4 || overIPv6
 }
 
 func (f Flow) isCheck(view fsm.View) bool {

@@ -56,7 +56,9 @@ func followsSelector(source fsm.View, c Change) bool {
 	list := c.Object().GetBackends()
 	ref := fsm.ServiceRef{Namespace: list.Ref.Namespace, Name: list.Service}
 	x, ok := source.Service(ref)
-	return ok && len(x.Set.Selector) > 0 || !ok && c.To == nil || ref.String() == "default/kubernetes"
+	hasSelector := ok && len(x.Set.Selector) > 0
+	goesWithService := !ok && c.To == nil
+	return hasSelector || goesWithService || ref.String() == "default/kubernetes"
 }
 
 func deleteCommand(o *eventpb.Object) string {

@@ -152,7 +152,8 @@ func revertOf(ctx context.Context, past Past, now fsm.View, revision log.Revisio
 		return nil, fmt.Errorf("%w: revision %d is %s of %s: %s", ErrRefused, revision, e.kind, e.Stream, why)
 	}
 	objects := e.GetObjectsRestored()
-	r := &Revert{Last: revision, OfRestore: e.GetSnapshotRestored() != nil || objects != nil && objects.Reverts == 0 && objects.Applied == nil}
+	restoresObjects := objects != nil && objects.Reverts == 0 && objects.Applied == nil
+	r := &Revert{Last: revision, OfRestore: e.GetSnapshotRestored() != nil || restoresObjects}
 	first := revision
 	if !alone && objects == nil && e.Actor.GetRole() != eventpb.Role_ROLE_RESTORER {
 		if first, err = r.endOfGroup(ctx, past, e, past.Oldest()+1); err != nil {

@@ -71,7 +71,8 @@ const namespaceStreams = "namespace/"
 
 func parseTerm(text string, views []fsm.View) (term, error) {
 	for _, t := range fsm.Tables() {
-		if t.HasObjects() && (text == t.Kind || text == t.Kind+"s" || text == t.Name) {
+		isNamed := text == t.Kind || text == t.Kind+"s" || text == t.Name
+		if t.HasObjects() && isNamed {
 			return func(o *eventpb.Object) bool { return o.Kind == t.Kind }, nil
 		}
 	}

@@ -103,7 +103,8 @@ func NewPlan(now fsm.View, changes []Change, o Options) *Plan {
 			continue
 		}
 		reason := cmp.Or(obstacle(now, c), o.Scope.Excludes(c.Object()))
-		if reason == "" && o.Kubernetes && (OfKubernetes(now, c.From) || OfKubernetes(now, c.To)) {
+		mayBeManaged := reason == "" && o.Kubernetes
+		if mayBeManaged && (OfKubernetes(now, c.From) || OfKubernetes(now, c.To)) {
 			reason, p.ForKubernetes = "Kubernetes manages it", append(p.ForKubernetes, c)
 		}
 		if reason == "" {

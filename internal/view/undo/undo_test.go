@@ -157,7 +157,8 @@ func checkRows(t *testing.T, name string, now, source, after fsm.View) {
 		}
 	}
 	for b := range after.Backends() { // a restore neither kills nor revives a machine
-		if b.Node != "" && len(b.AlsoOn) == 0 && b.List.Cluster() == "" && b.Dead != now.Condition(b.Node).Dead {
+		onOneOwnNode := b.Node != "" && len(b.AlsoOn) == 0 && b.List.Cluster() == ""
+		if onOneOwnNode && b.Dead != now.Condition(b.Node).Dead {
 			t.Fatalf("%s: backend %s on node %s is dead: %t", name, b.Addr, b.Node, b.Dead)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -63,7 +64,9 @@ const dnsLogFlag = "dns-log-max-bytes"
 // are for the proxy.
 func (f *Proxy) Args(flags *pflag.FlagSet) (args []string) {
 	flags.VisitAll(func(x *pflag.Flag) {
-		if x.Changed && (strings.HasPrefix(x.Name, "tofqdns-") || x.Name == "log-level" || x.Name == "log-format" || x.Name == dnsMetricsFlag || x.Name == dnsLogFlag) {
+		forProxy := strings.HasPrefix(x.Name, "tofqdns-") ||
+			slices.Contains([]string{"log-level", "log-format", dnsMetricsFlag, dnsLogFlag}, x.Name)
+		if x.Changed && forProxy {
 			args = append(args, "--"+x.Name+"="+x.Value.String())
 		}
 	})

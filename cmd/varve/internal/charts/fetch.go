@@ -37,10 +37,11 @@ var (
 // arguments checks the source, and returns how helm pull names it.
 func (s Source) arguments() ([]string, error) {
 	u, err := url.Parse(s.URL)
+	wellFormed := err == nil && validURL.MatchString(s.URL) && u.Host != ""
 	switch {
 	case err == nil && u.User != nil:
 		return nil, errors.New("the URL of the chart has credentials")
-	case err != nil || !validURL.MatchString(s.URL) || u.Host == "" || !slices.Contains([]string{"http", "https", "oci"}, u.Scheme):
+	case !wellFormed || !slices.Contains([]string{"http", "https", "oci"}, u.Scheme):
 		return nil, fmt.Errorf("%.200q is no URL with http, https or oci", s.URL)
 	case !validName.MatchString(s.Name):
 		return nil, fmt.Errorf("%.200q is no name of a chart", s.Name)

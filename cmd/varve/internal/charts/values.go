@@ -131,7 +131,8 @@ func set(into any, steps []string, value any) (_ any, err error) {
 	if strings.HasPrefix(steps[0], "[") {
 		list, isList := into.([]any)
 		index, err := strconv.Atoi(strings.Trim(steps[0], "[]"))
-		if err != nil || index > maxIndex || !isList && into != nil {
+		otherType := !isList && into != nil
+		if err != nil || index > maxIndex || otherType {
 			return nil, fmt.Errorf("there is no list with the index %s", steps[0])
 		}
 		list = append(list, make([]any, max(0, index+1-len(list)))...)

@@ -45,7 +45,8 @@ func FuzzNamedPort(f *testing.F) {
 			return
 		}
 		again, err := ParsePort(fmt.Sprintf("%s=%d/%s", p.Name, p.Port, p.Protocol))
-		if err != nil || !proto.Equal(p, again) || p.Port == 0 || p.Port > math.MaxUint16 {
+		inRange := p.Port != 0 && p.Port <= math.MaxUint16
+		if err != nil || !proto.Equal(p, again) || !inRange {
 			t.Errorf("%q is %v, and then %v, %v", text, p, again, err)
 		}
 	})

@@ -28,7 +28,11 @@ const TimeHelp = "03:00, 2h, 7d, 2026-03-01T03:00:00Z, now"
 func MomentArgs(args []string) []string {
 	out := slices.Clone(args)
 	for i, arg := range out {
-		if len(arg) > 2 && arg[0] == '-' && arg[1] >= '0' && arg[1] <= '9' && strings.ContainsAny(arg[len(arg)-1:], "dhms") {
+		if len(arg) <= 2 || arg[0] != '-' {
+			continue
+		}
+		beginsWithDigit := arg[1] >= '0' && arg[1] <= '9'
+		if beginsWithDigit && strings.ContainsAny(arg[len(arg)-1:], "dhms") {
 			out[i] = " " + arg
 		}
 	}

@@ -64,7 +64,8 @@ func (f *Folder) NameCommit(ctx context.Context) error {
 // commitOf returns HEAD, and whether the manifests of an argument differ from it.
 func (f *Folder) commitOf(ctx context.Context, path string) (commit string, differs bool, _ error) {
 	info, err := os.Stat(path)
-	if path == input.StdinPath || err != nil || !info.IsDir() && !info.Mode().IsRegular() {
+	isFileOrFolder := err == nil && (info.IsDir() || info.Mode().IsRegular())
+	if path == input.StdinPath || !isFileOrFolder {
 		return "", false, nil //nolint:nilerr // a pipe is from no commit, and its path may be gone
 	}
 	dir, specs := filepath.Dir(path), []string{":(literal)" + filepath.Base(path)}

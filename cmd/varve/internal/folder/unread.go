@@ -38,10 +38,11 @@ func unreadParts(ctx context.Context, dir string, inputs map[string]bool) (probl
 	}
 	_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error { // it returns no error of its own
 		path := filepath.Join(dir, name)
+		hidden := err == nil && name != "." && strings.HasPrefix(entry.Name(), ".")
 		switch {
 		case err != nil:
 			add(path, err.Error())
-		case entry.IsDir() && (name != "." && strings.HasPrefix(entry.Name(), ".") || namesItsFiles(path)):
+		case entry.IsDir() && (hidden || namesItsFiles(path)):
 			return fs.SkipDir
 		case entry.IsDir(), inputs[name] && strings.Contains(entry.Name(), "values"):
 		case exists(path) && isManifest(name) && !strings.HasPrefix(entry.Name(), "."):

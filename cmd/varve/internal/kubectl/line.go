@@ -173,7 +173,8 @@ func (l *Line) RunsInPod() bool {
 		return false
 	}
 	isCommand := func(name string) bool { return strings.HasPrefix(l.Command()+" ", name+" ") }
-	return l.inPod || l.Value("socket") != "" || slices.ContainsFunc(commandsOfTheNode, isCommand) || slices.ContainsFunc(l.words, namesPodFile)
+	asksForPod := l.inPod || l.Value("socket") != ""
+	return asksForPod || slices.ContainsFunc(commandsOfTheNode, isCommand) || slices.ContainsFunc(l.words, namesPodFile)
 }
 
 func namesPodFile(w word) bool {
@@ -202,12 +203,13 @@ func (l *Line) Args(fallback string) []string {
 		if w.flag == nil {
 			arguments++
 		}
+		isArgument := w.flag == nil && arguments > len(strings.Fields(l.Command())) && !strings.HasPrefix(w.value, "-")
 		switch {
 		case w.raw[0] == "--":
 			last = w.raw
 		case w.flag != nil && strings.Contains(w.flag.Usage, takesName):
 			args = append(args, "--"+w.flag.Name+"="+qualify(namespace, w))
-		case w.flag == nil && takesNameAsArgument(l.cmd) && arguments > len(strings.Fields(l.Command())) && !strings.HasPrefix(w.value, "-"):
+		case isArgument && takesNameAsArgument(l.cmd):
 			args = append(args, qualify(namespace, w))
 		default:
 			args = append(args, w.raw...)
@@ -266,7 +268,9 @@ func (l *Line) PodArgs(fallback string) []string {
 	args := l.Args(fallback)
 	f := l.cmd.Flags().Lookup("namespace")
 	qualified := slices.ContainsFunc(l.words, func(w word) bool { return w.flag == nil && strings.Contains(w.value, "/") })
-	if f == nil || f.DefValue != namespaced.Default || fallback == namespaced.Default || qualified || l.Value("namespace")+l.Value("filename") != "" {
+	usesDefault := f != nil && f.DefValue == namespaced.Default
+	namesNamespace := qualified || l.Value("namespace")+l.Value("filename") != ""
+	if !usesDefault || fallback == namespaced.Default || namesNamespace {
 		return args
 	}
 	return append([]string{"--namespace=" + fallback}, args...)

@@ -83,7 +83,8 @@ func removeState(dir string) error {
 		return err
 	}
 	err := syscall.Rmdir(dir)
-	if err == nil || errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENOTEMPTY) {
+	mustStay := errors.Is(err, syscall.EBUSY) || errors.Is(err, syscall.ENOTDIR) || errors.Is(err, syscall.ENOTEMPTY)
+	if err == nil || mustStay {
 		return nil
 	}
 	return err

@@ -213,7 +213,8 @@ func dropStrayPolicies(sources [2]*Source) []string {
 	var roots []string
 	for _, root := range sources[1].roots {
 		before, after := sources[0].sides[root], sources[1].sides[root]
-		if before == nil || !before.stray || !after.stray || len(after.policies) == 0 || !before.equals(after) {
+		alwaysStray := before != nil && before.stray && after.stray
+		if !alwaysStray || len(after.policies) == 0 || !before.equals(after) {
 			continue
 		}
 		for ref := range after.policies {

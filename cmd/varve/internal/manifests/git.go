@@ -107,7 +107,8 @@ func (c *checkout) list(ctx context.Context, id, within string) (blobs []blob, e
 			continue
 		}
 		inside := within == "." || strings.HasPrefix(name+"/", within+"/")
-		exists = exists || inside || fields[0] == modeLink && strings.HasPrefix(within, name+"/")
+		behindLink := fields[0] == modeLink && strings.HasPrefix(within, name+"/")
+		exists = exists || inside || behindLink
 		size, _ := strconv.Atoi(fields[3]) // a submodule has none
 		switch {
 		case fields[0] == modeSubmodule && inside:

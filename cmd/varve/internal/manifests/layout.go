@@ -110,7 +110,8 @@ func (l *layout) noteChanges() map[string]bool {
 	for _, u := range l.units {
 		for _, root := range u.roots {
 			before, after := l.sources[0].sides[root], l.sources[1].sides[root]
-			u.changed = u.changed || before == nil || after == nil || !before.equals(after)
+			addedOrRemoved := before == nil || after == nil
+			u.changed = u.changed || addedOrRemoved || !before.equals(after)
 		}
 		places := [2]map[string][]place{l.sources[0].placesOf(u), l.sources[1].placesOf(u)}
 		for side := range places {
@@ -174,7 +175,8 @@ func (o overlap) with(a, b place, touched map[string]bool) overlap {
 		return o
 	}
 	o.objects++
-	o.related = o.related || a.namespace == "" || touched[a.namespace] || touched[""]
+	nearChange := a.namespace == "" || touched[a.namespace] || touched[""]
+	o.related = o.related || nearChange
 	if a.path == b.path {
 		o.fromBase++
 		o.baseWorkload = o.baseWorkload || a.class == workloadObject
@@ -186,7 +188,8 @@ func (o overlap) with(a, b place, touched map[string]bool) overlap {
 func (o overlap) distance(sizeA, sizeB int, deployed bool) distance {
 	half := min(sizeA, sizeB) / 2
 	overlays := o.baseWorkload && o.fromBase > half
-	alike := o.objects > max(half, 1) || o.objects == sizeA && o.objects == sizeB && o.objects > 0
+	sameObjects := o.objects == sizeA && o.objects == sizeB && o.objects > 0
+	alike := o.objects > max(half, 1) || sameObjects
 	if deployed {
 		switch {
 		case overlays:

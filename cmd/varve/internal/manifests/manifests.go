@@ -88,7 +88,7 @@ func (s *Side) add(file string, o input.Object) (err error) {
 	case o.Class == input.Foreign, !o.IsTwo() && slices.ContainsFunc(input.Ignored(), func(k input.IgnoredKinds) bool { return slices.Contains(k.Kinds, o.Kind) }):
 		s.warnf("%s: varve does not enforce it, so it is left out", tree.NameOf(o))
 		s.addOpaque(o, false)
-	case o.Kind == "" && o.APIVersion == "" && input.Field(o.Node, "spec") == nil && input.Field(o.Node, "specs") == nil:
+	case o.Kind == "" && o.APIVersion == "" && !hasSpec(o):
 		s.passed.Add(input.Object{Kind: "without a kind", Class: input.Other}, input.Policy) // such as Helm's values
 	default:
 		err = o.Refusal("correct the kind, or take the object out")
@@ -141,11 +141,13 @@ func (s *Side) addMaker(o input.Object) {
 		return
 	}
 	for key, value := range input.Fields(tree.At(o.Node, "data")) {
-		if o.Kind == "ConfigMap" && o.Name == "cilium-config" && (strings.Contains(key.Value, "policy") || key.Value == "enable-host-firewall") {
+		affectsPolicies := strings.Contains(key.Value, "policy") || key.Value == "enable-host-firewall"
+		if o.Kind == "ConfigMap" && o.Name == "cilium-config" && affectsPolicies {
 			s.opaque[key.Value+"="+value.Value] = tree.NameOf(o) + ": " + key.Value + " may change what policies mean"
 		}
 	}
-	if labels := tree.At(o.Node, "spec", "template", "metadata", "labels"); labels != nil && o.Kind != "ApplicationSet" && o.Kind != "ExternalSecret" && o.Kind != "SealedSecret" {
+	makesNoPods := o.Kind == "ApplicationSet" || o.Kind == "ExternalSecret" || o.Kind == "SealedSecret"
+	if labels := tree.At(o.Node, "spec", "template", "metadata", "labels"); labels != nil && !makesNoPods {
 		s.opaque[tree.NameOf(o)+tree.Canonical(labels, false)] = tree.NameOf(o) + ": it may make pods, and varve does not know its kind"
 	}
 	if tree.IsDeployer(o) || !mentions(o.Node, "NetworkPolicy") {
@@ -236,4 +238,8 @@ func undecided(sides [2]*Side) []string {
 		names[name] = true
 	}
 	return slices.Sorted(maps.Keys(names))
+}
+
+func hasSpec(o input.Object) bool {
+	return input.Field(o.Node, "spec") != nil || input.Field(o.Node, "specs") != nil
 }

@@ -57,7 +57,8 @@ func containing(networks []netip.Prefix, a netip.Addr) []netip.Prefix {
 func (c *Change) tellsNodesApart() bool {
 	for r := range c.rules() {
 		if slices.ContainsFunc(r.Peers, func(p policy.Peer) bool {
-			return p.Nodes != nil || p.NodeRanges != nil || p.Inside && divides(p.CIDR, c.NodeRange)
+			dividesNodes := p.Inside && divides(p.CIDR, c.NodeRange)
+			return p.Nodes != nil || p.NodeRanges != nil || dividesNodes
 		}) {
 			return true
 		}
@@ -95,7 +96,9 @@ func (c *Change) locate() {
 		onlyIPv6 := !slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Addr().Is4() })
 		for _, p := range networks {
 			private := slices.ContainsFunc(privateRanges, p.Overlaps)
-			if divides(p, c.PodRange) || private && (onlyIPv6 || !c.PodRange.IsValid() && p.Addr().Is4() && p.Bits() > 0) {
+			unknownPodRange := !c.PodRange.IsValid() && p.Addr().Is4() && p.Bits() > 0
+			mayHavePods := private && (onlyIPv6 || unknownPodRange)
+			if divides(p, c.PodRange) || mayHavePods {
 				unsure = append(unsure, p.String())
 			}
 		}

@@ -53,7 +53,9 @@ func (c *Change) resolve() {
 		if none {
 			c.Warnings = append(c.Warnings, key+": its members are not known, so a stand-in takes their place")
 		}
-		byLabel := peer.Service != nil && peer.Service.Labels != nil || peer.CIDRGroups != nil && peer.CIDRGroups.Labels != nil
+		servicesByLabel := peer.Service != nil && peer.Service.Labels != nil
+		groupsByLabel := peer.CIDRGroups != nil && peer.CIDRGroups.Labels != nil
+		byLabel := servicesByLabel || groupsByLabel
 		if none || byLabel && c.base.Revision() == 0 {
 			standIn := c.standInFor(peer)
 			c.Unknown[standIn[0].Key()] = key
@@ -103,8 +105,11 @@ func (c *Change) dropRangesWithoutNodes() {
 func (c *Change) unusedGroups() (undecided []string) {
 	all := slices.Concat(c.Policies[:]...)
 	for _, g := range all {
+		if g.CIDRGroup == nil || c.base.Revision() > 0 {
+			continue
+		}
 		was, is := c.sides[policydiff.Old].policies[g.Ref], c.sides[policydiff.New].policies[g.Ref]
-		if g.CIDRGroup == nil || c.base.Revision() > 0 || was != nil && is != nil && proto.Equal(was.Set.CidrGroup, is.Set.CidrGroup) {
+		if was != nil && is != nil && proto.Equal(was.Set.CidrGroup, is.Set.CidrGroup) {
 			continue
 		}
 		selects := func(peer *policy.Peer) bool {

@@ -113,12 +113,13 @@ func mapRules(policy *yaml.Node, keep func(rule *yaml.Node, context string) bool
 				context += tree.Canonical(tree.At(spec, key), false)
 			}
 			kept := slices.DeleteFunc(slices.Clone(rules), func(rule *yaml.Node) bool { return !keep(rule, context) })
+			impliesEgress := kind == "NetworkPolicy" && key == "egress" && tree.At(spec, "policyTypes") == nil
 			switch {
 			case len(kept) == len(rules):
 				continue
 			case len(kept) == 0 && strings.HasPrefix(kind, "Cilium"):
 				kept = []*yaml.Node{{Kind: yaml.MappingNode}}
-			case len(kept) == 0 && kind == "NetworkPolicy" && key == "egress" && tree.At(spec, "policyTypes") == nil:
+			case len(kept) == 0 && impliesEgress:
 				spec = tree.With(spec, &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "Ingress"}, {Kind: yaml.ScalarNode, Value: "Egress"}}}, "policyTypes")
 			}
 			spec = tree.With(spec, &yaml.Node{Kind: yaml.SequenceNode, Content: kept}, key)

@@ -37,7 +37,8 @@ func (p *Printer) ChooseColors() { p.Colors = newPalette(p.coloured(p.Stdout)) }
 
 // coloured tells whether output to w should have colours. See https://no-color.org
 func (p *Printer) coloured(w io.Writer) bool {
-	return !p.NoColor && os.Getenv("NO_COLOR") == "" && os.Getenv("TERM") != "dumb" && IsTerminal(w)
+	turnedOff := p.NoColor || os.Getenv("NO_COLOR") != "" || os.Getenv("TERM") == "dumb"
+	return !turnedOff && IsTerminal(w)
 }
 
 // IsTerminal tells whether w is a terminal.

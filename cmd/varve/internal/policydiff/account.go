@@ -18,9 +18,10 @@ func (s *standIns) unanswered(c *comparison, statements []statement) (rest []sta
 	isolated := map[end]bool{} // The rows of a new or dropped isolation have the allow rules of its spec as exceptions.
 	for _, st := range statements {
 		subjects, at := c.knownSubjects(st), end{st.of(), st.subjects, st.direction()}
+		restricts := st.isolates || st.Section.Denies()
 		switch {
 		case st.allows() && isolated[at]:
-		case (st.isolates || st.Section.Denies()) && len(subjects) > 0 && every(subjects, func(i int) bool { return c.parties[i].Forms[1-st.side] == nil }):
+		case restricts && len(subjects) > 0 && every(subjects, func(i int) bool { return c.parties[i].Forms[1-st.side] == nil }):
 			// The rows of a workload that comes or goes have all that it can do.
 		case slices.ContainsFunc(c.differences(st, subjects, c.knownPeers(st, s.peerSelector(st))), func(d difference) bool { return c.givesRow(st, d) }):
 			isolated[at] = isolated[at] || st.isolates
@@ -49,8 +50,11 @@ func (s *standIns) ofChangedParties(c *comparison, rules []*rule) (changed []sta
 			found[k] = slices.ContainsFunc(c.candidates(x, side), func(i int) bool {
 				p := &c.parties[i]
 				own, theirs := p.Forms[side], p.Forms[1-side]
-				return p.Kind != StandIn && theirs != nil && own != theirs && x.matches(own) &&
-					(!x.matches(theirs) || named && !slices.Equal(own.Ports, theirs.Ports))
+				formDiffers := p.Kind != StandIn && theirs != nil && own != theirs
+				if !formDiffers || !x.matches(own) {
+					return false
+				}
+				return !x.matches(theirs) || (named && !slices.Equal(own.Ports, theirs.Ports))
 			})
 		}
 		return found[k]
@@ -139,7 +143,8 @@ func (r *rule) upsets(st statement) bool {
 		return true
 	}
 	narrowest := looksInside(st.port) && st.port.First == st.port.Last
-	return (st.allows() && !narrowest || st.isolates) &&
+	allowsWidely := st.allows() && !narrowest
+	return (allowsWidely || st.isolates) &&
 		slices.ContainsFunc(r.ports(), func(p *policy.Port) bool { return looksInside(p) && portsOverlap(p, st.port) })
 }
 
@@ -161,12 +166,18 @@ func (s *standIns) repeated(st statement, related []*rule) (ends [2]surroundings
 		if y := s.ofPeer(&p); x != nil && y != nil {
 			return holds(x, y)
 		}
-		return p.Entity == policy.EntityAll || p.Entity == policy.EntityWorld && st.these[0].CIDR.IsValid() ||
-			len(st.these) == 1 && s.keyOfPeer(&p) == s.keyOfPeer(&st.these[0])
+		asWorld := p.Entity == policy.EntityWorld && st.these[0].CIDR.IsValid()
+		if p.Entity == policy.EntityAll || asWorld {
+			return true
+		}
+		return len(st.these) == 1 && s.keyOfPeer(&p) == s.keyOfPeer(&st.these[0])
 	}
 	for _, r := range related {
 		if st.tiered() || r.side == st.side || !slices.ContainsFunc(r.ports(), func(p *policy.Port) bool {
-			return r.actionAt(p) == own || anyWidth && p == nil && r.actionAt(nil) == st.actionAt(nil)
+			if r.actionAt(p) == own {
+				return true
+			}
+			return anyWidth && p == nil && r.actionAt(nil) == st.actionAt(nil)
 		}) {
 			continue
 		}
@@ -186,7 +197,10 @@ func (s *standIns) repeated(st statement, related []*rule) (ends [2]surroundings
 // this cluster that a policy isolates, and no rule of theirs can admit its subjects.
 func (s *standIns) isRefused(st statement, index *ruleIndex) bool {
 	x := s.ofPeer(&st.these[0])
-	if !s.in.Complete || x == nil || st.subjects.target != pods || !x.implies(s.with(pods, hasLabel(policy.KeyCluster, s.in.Cluster))) {
+	if !s.in.Complete || x == nil || st.subjects.target != pods {
+		return false
+	}
+	if !x.implies(s.with(pods, hasLabel(policy.KeyCluster, s.in.Cluster))) {
 		return false
 	}
 	mayAdmit := func(p policy.Peer) bool {
@@ -241,12 +255,13 @@ func (s *standIns) question(st statement, related []*rule, ends [2]surroundings)
 // peerSelectors returns selectors for the pods and nodes that a peer may match.
 func (s *standIns) peerSelectors(p *policy.Peer) []*selector {
 	x, apiServers := s.ofPeer(p), s.with(nodes, hasLabel(apiServerLabel, other))
+	isNodeEntity := p.Entity == policy.EntityRemoteNode || p.Entity == policy.EntityKubeAPIServer
 	switch {
 	case x != nil && (x.target == nodes || !x.asksForReserved()):
 		return []*selector{x}
 	case p.Entity.MatchesPods() || p.Inside:
 		return []*selector{s.with(pods), s.with(nodes), apiServers}
-	case x != nil || p.NodeRanges != nil || p.Entity == policy.EntityRemoteNode || p.Entity == policy.EntityKubeAPIServer:
+	case x != nil || p.NodeRanges != nil || isNodeEntity:
 		return []*selector{s.with(nodes), apiServers}
 	}
 	return nil
@@ -259,7 +274,8 @@ func (s *standIns) doubt(st statement, related, upsetting []*rule) string {
 		return slices.ContainsFunc(rules, func(r *rule) bool { return slices.ContainsFunc(r.Peers, has) })
 	}
 	isNetwork := func(p policy.Peer) bool {
-		return p.NodeRanges != nil || p.Inside && (p.CIDR.Bits() > 0 || p.CIDR.Addr().Is6())
+		anyIPv4 := p.CIDR.Bits() <= 0 && !p.CIDR.Addr().Is6()
+		return p.NodeRanges != nil || (p.Inside && !anyIPv4)
 	}
 	isSelector := func(p policy.Peer) bool { return p.Selector != nil || p.Nodes != nil }
 	isOtherNode := func(p policy.Peer) bool { return p.Entity == policy.EntityRemoteNode || p.Nodes != nil }
@@ -275,6 +291,8 @@ func (s *standIns) doubt(st statement, related, upsetting []*rule) string {
 		}
 		return has(netip.IPv4Unspecified()) && !has(netip.IPv6Unspecified())
 	}
+	rangeMayHideName := st.port != nil && st.port.Name != "" && s.ports.inRange
+	toAPIServer := peer.Entity == policy.EntityKubeAPIServer && st.direction() == policy.Egress
 	switch {
 	case s.in.Unknown[peer.Key()] != "":
 		return "the members of " + s.in.Unknown[peer.Key()] + " are not known"
@@ -285,9 +303,9 @@ func (s *standIns) doubt(st statement, related, upsetting []*rule) string {
 	case isNetwork(*peer) && some(opposed, isSelector), isSelector(*peer) && some(opposed, isNetwork),
 		(isSelector(*peer) || peer.Entity.MatchesPods()) && slices.ContainsFunc(related, onlyIPv4):
 		return "its effect depends on the addresses of pods and nodes"
-	case st.port != nil && (st.port.Name != "" && s.ports.inRange || slices.ContainsFunc(upsetting, mayShareNumber)):
+	case rangeMayHideName, st.port != nil && slices.ContainsFunc(upsetting, mayShareNumber):
 		return "its effect depends on the number of a named port"
-	case peer.Entity == policy.EntityKubeAPIServer && st.direction() == policy.Egress && some(related, isOtherNode) && !some(related, hasOwnNode):
+	case toAPIServer && some(related, isOtherNode) && !some(related, hasOwnNode):
 		return "its effect depends on where the API server runs"
 	}
 	return ""

@@ -103,12 +103,12 @@ func httpWithin(r policy.HTTPRule, wide []policy.HTTPRule) bool {
 	}
 	return every(methods, func(method string) bool {
 		return slices.ContainsFunc(wide, func(w policy.HTTPRule) bool {
-			return textWithin(method, w.Method) && textWithin(r.Path, w.Path) && textWithin(r.Host, w.Host) &&
-				every(w.Headers, func(needed policy.HTTPHeader) bool {
-					return slices.ContainsFunc(r.Headers, func(h policy.HTTPHeader) bool {
-						return h == needed || h.Name == needed.Name && needed.Value+needed.Mismatch+h.Mismatch == ""
-					})
+			targetWithin := textWithin(method, w.Method) && textWithin(r.Path, w.Path) && textWithin(r.Host, w.Host)
+			return targetWithin && every(w.Headers, func(needed policy.HTTPHeader) bool {
+				return slices.ContainsFunc(r.Headers, func(h policy.HTTPHeader) bool {
+					return h == needed || (h.Name == needed.Name && needed.Value+needed.Mismatch+h.Mismatch == "")
 				})
+			})
 		})
 	})
 }

@@ -95,10 +95,11 @@ func (r *Result) world(has func(int) bool, limit int) (names []string, items int
 		if len(around) > 0 {
 			outer = blockOf[around[len(around)-1]]
 		}
+		completesWorld := p.Prefix == allIPv6 && len(blocks) > 0 && blocks[0].name == allIPv4.String()
 		switch {
 		case has(i) && outer != nil:
 			blockOf[i] = outer
-		case has(i) && p.Prefix == allIPv6 && len(blocks) > 0 && blocks[0].name == allIPv4.String():
+		case has(i) && completesWorld:
 			blockOf[i], blocks[0].name = blocks[0], "world"
 		case has(i):
 			blockOf[i] = &block{name: p.Name}

@@ -30,8 +30,14 @@ func (c *comparison) candidates(x *selector, side int) []int {
 func (c *comparison) knownSubjects(st statement) (all []int) {
 	for _, i := range c.candidates(st.subjects, st.side) {
 		p := &c.parties[i]
-		if f := p.Forms[st.side]; !f.Remote && (st.subjects.target == pods || st.subjects.matches(f)) &&
-			(p.Kind != StandIn && st.subjects.standsFor(p) || p.Kind == StandIn && slices.Contains(st.subjects.standIns, p.Name)) {
+		f := p.Forms[st.side]
+		isSubject := !f.Remote && (st.subjects.target == pods || st.subjects.matches(f))
+		if !isSubject {
+			continue
+		}
+		knownAnswers := p.Kind != StandIn && st.subjects.standsFor(p)
+		ownStandIn := p.Kind == StandIn && slices.Contains(st.subjects.standIns, p.Name)
+		if knownAnswers || ownStandIn {
 			all = append(all, i)
 		}
 	}
@@ -123,8 +129,8 @@ func (c *comparison) isIsolated(p *profile, side int, r *rule) bool {
 	f := c.parties[p.members[0]].Forms[side]
 	return slices.ContainsFunc(p.selected[side], func(s selection) bool {
 		spec := &c.policies[side][s.policy].Specs[s.spec]
-		return spec.DefaultDeny[r.direction()] && (!spec.Audit || r.of().Audit) &&
-			(!spec.Nodes || (&selector{Selector: &spec.Subject, target: hosts}).matches(f))
+		isolates := spec.DefaultDeny[r.direction()] && (!spec.Audit || r.of().Audit)
+		return isolates && (!spec.Nodes || (&selector{Selector: &spec.Subject, target: hosts}).matches(f))
 	})
 }
 

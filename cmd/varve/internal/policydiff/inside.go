@@ -43,9 +43,10 @@ func (c *comparison) insideOf(side int, peer *policy.Peer) Set {
 			continue
 		}
 		w := c.workload(p.Forms[side], 0)
-		if peer.Inside && within(w.Within, peer.CIDR) ||
-			peer.NodeRanges != nil && w.Node != nil && peer.NodeRanges.Contains(w.Within) ||
-			peer.Nodes != nil && w.Node != nil && peer.Nodes.Matches(policy.NodeLabels(w.Identity.ID, w.Node.PeerLabels())) {
+		byNetwork := peer.Inside && within(w.Within, peer.CIDR)
+		byNodeRange := peer.NodeRanges != nil && w.Node != nil && peer.NodeRanges.Contains(w.Within)
+		byNodeLabels := peer.Nodes != nil && w.Node != nil && peer.Nodes.Matches(policy.NodeLabels(w.Identity.ID, w.Node.PeerLabels()))
+		if byNetwork || byNodeRange || byNodeLabels {
 			s.add(i)
 		}
 	}

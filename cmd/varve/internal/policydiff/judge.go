@@ -113,8 +113,9 @@ func (c *comparison) judges(p *profile, peers []int) (judges [2]*judge, err erro
 				policies[side] = append(policies[side], &fsm.Policy{Policy: c.policies[side][s.policy]})
 			}
 		}
-		if old := judges[Old]; side == New && old.subject == j.subject && slices.Equal(old.peers, j.peers) &&
-			slices.EqualFunc(policies[Old], policies[New], func(a, b *fsm.Policy) bool { return a.Policy == b.Policy }) {
+		old := judges[Old]
+		sameParties := side == New && old.subject == j.subject && slices.Equal(old.peers, j.peers)
+		if sameParties && slices.EqualFunc(policies[Old], policies[New], func(a, b *fsm.Policy) bool { return a.Policy == b.Policy }) {
 			j = old
 		} else if err := c.build(j, policies[side]); err != nil {
 			return judges, err

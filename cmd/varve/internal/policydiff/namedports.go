@@ -28,7 +28,10 @@ func makeUpPorts(in *Input) *madeUpPorts {
 		for _, p := range r.Ports {
 			if p.Name != "" {
 				names[policy.Port{Name: p.Name, Protocol: p.Protocol}] = true
-			} else if taken[p.First], taken[p.Last] = true, true; p.First > 1 || p.Last < math.MaxUint16 {
+				continue
+			}
+			taken[p.First], taken[p.Last] = true, true
+			if p.First > 1 || p.Last < math.MaxUint16 {
 				opened[p.First]++
 				opened[int(p.Last)+1]--
 			}
@@ -48,7 +51,8 @@ func makeUpPorts(in *Input) *madeUpPorts {
 	var free, inRanges []uint16
 	for n, ranges := 0, int32(0); n < math.MaxUint16; n++ {
 		switch ranges += opened[n]; {
-		case n < 2 || n%2 == 1 || taken[n-1] || taken[n] || taken[n+1]:
+		case n < 2 || n%2 == 1:
+		case taken[n-1] || taken[n] || taken[n+1]:
 		case ranges == 0:
 			free = append(free, uint16(n))
 		default:
@@ -70,9 +74,10 @@ func (m *madeUpPorts) restoreNames(c *Change) {
 	var ports Ports
 	for _, r := range c.Ports {
 		last := len(ports) - 1
+		followsGap := last >= 0 && ports[last].Protocol == r.Protocol && ports[last].Last == r.First-2
 		if p := m.byNumber[r.First]; p.Protocol == r.Protocol && r.First == r.Last {
 			c.Named = append(c.Named, p)
-		} else if p := m.byNumber[r.First-1]; p.Protocol == r.Protocol && last >= 0 && ports[last].Protocol == r.Protocol && ports[last].Last == r.First-2 {
+		} else if p := m.byNumber[r.First-1]; p.Protocol == r.Protocol && followsGap {
 			c.ExceptNamed, ports[last].Last = append(c.ExceptNamed, p), r.Last
 		} else {
 			ports = append(ports, r)

@@ -159,7 +159,8 @@ func (c *comparison) beyond(name, address [2]access) effect {
 
 // kept finds the ports that stay open for a name, while they close for something that includes it.
 func kept(name, wider [2]access) effect {
-	if name[Old].open && name[New].open && wider[Old].open && !wider[New].open {
+	staysOpen := name[Old].open && name[New].open
+	if staysOpen && wider[Old].open && !wider[New].open {
 		return effect{kind: Kept}
 	}
 	return effect{}

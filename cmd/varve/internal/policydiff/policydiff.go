@@ -206,7 +206,9 @@ func shareEqual(in *Input) {
 	}
 	in.Policies[New], in.Parties = slices.Clone(in.Policies[New]), slices.Clone(in.Parties)
 	for i, p := range in.Policies[New] {
-		if o := old[p.Ref]; o != nil && p.Set.GetManifest() != "" && o.Set.GetManifest() == p.Set.GetManifest() && (sameLists(o, p) || o.SamePeers(p)) {
+		o := old[p.Ref]
+		sameManifest := o != nil && p.Set.GetManifest() != "" && o.Set.GetManifest() == p.Set.GetManifest()
+		if sameManifest && (sameLists(o, p) || o.SamePeers(p)) {
 			in.Policies[New][i] = o
 		}
 	}
@@ -226,8 +228,12 @@ func sameLists(a, b *policy.Policy) bool {
 
 func (p *Party) shareForms() {
 	a, b := p.Forms[Old], p.Forms[New]
-	if a != nil && b != nil && a.Labels.Equal(b.Labels) && slices.Equal(a.Ports, b.Ports) &&
-		a.Enforcement == b.Enforcement && a.Remote == b.Remote && a.Addr == b.Addr && nodeKey(a.Node) == nodeKey(b.Node) {
+	if a == nil || b == nil {
+		return
+	}
+	samePod := a.Labels.Equal(b.Labels) && slices.Equal(a.Ports, b.Ports) && a.Enforcement == b.Enforcement
+	samePlace := a.Remote == b.Remote && a.Addr == b.Addr
+	if samePod && samePlace && nodeKey(a.Node) == nodeKey(b.Node) {
 		p.Forms[New] = a
 	}
 }

@@ -137,7 +137,8 @@ func (x *selector) standsFor(p *Party) bool {
 func (x *selector) namesOwnLabel() bool {
 	return slices.ContainsFunc(x.reqs, func(r *eventpb.Requirement) bool {
 		key := keyOf(r)
-		return r.Operator == eventpb.Requirement_IN && key != policy.KeyNamespace && key != policy.KeyCluster && !isOfNamespace(r)
+		aboutPlace := key == policy.KeyNamespace || key == policy.KeyCluster || isOfNamespace(r)
+		return r.Operator == eventpb.Requirement_IN && !aboutPlace
 	})
 }
 
@@ -150,8 +151,14 @@ func (x *selector) asksForReserved() bool {
 
 // implies reports whether y selects all that x can select.
 func (x *selector) implies(y *selector) bool {
-	return x == y || x.target == y.target && (x.target != pods || !x.asksForReserved() || y.asksForReserved()) &&
-		every(y.reqs, func(r *eventpb.Requirement) bool { return solve(x.reqs, requirements{opposite(r)}) == nil })
+	if x == y {
+		return true
+	}
+	if x.target != y.target {
+		return false
+	}
+	onlyXHasEntities := x.target == pods && x.asksForReserved() && !y.asksForReserved()
+	return !onlyXHasEntities && every(y.reqs, func(r *eventpb.Requirement) bool { return solve(x.reqs, requirements{opposite(r)}) == nil })
 }
 
 // overlaps reports whether some labels match both selectors.

@@ -92,7 +92,9 @@ func hasAll(have policy.Labels, want map[string]string) bool {
 // choices is solve for a stand-in. A pod is in the local cluster if it can be.
 func (s *standIns) choices(t target, reqs requirements) choices {
 	c := solve(reqs)
-	if in := c[policy.KeyCluster]; c != nil && t == pods && (in == nil || in[0] == other) {
+	in := c[policy.KeyCluster]
+	namesNoCluster := in == nil || in[0] == other
+	if c != nil && t == pods && namesNoCluster {
 		if c[policy.KeyCluster] = []string{other}; solve(reqs, requirements{hasLabel(policy.KeyCluster, s.in.Cluster)}) != nil {
 			delete(c, policy.KeyCluster)
 		}
@@ -130,7 +132,8 @@ func (s *standIns) pod(labels map[string]string) Party {
 		if ok && !known {
 			ofNamespace[name] = value
 		}
-		if ok || key == policy.KeyNamespace || key == policy.KeyCluster || key == policy.KeyServiceAccount || strings.Contains(key, ":") {
+		derived := key == policy.KeyNamespace || key == policy.KeyCluster || key == policy.KeyServiceAccount
+		if ok || derived || strings.Contains(key, ":") {
 			delete(labels, key)
 		}
 	}

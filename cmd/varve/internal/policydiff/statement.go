@@ -297,7 +297,8 @@ func (s *standIns) reordered(rules []*rule) (changed []statement) {
 		}
 		own := place{st.of().Tier, st.Section}
 		for p, first := range earliest {
-			if p != own && p.tier == own.tier && p.section.Direction() == st.direction() && first < old {
+			competes := p != own && p.tier == own.tier && p.section.Direction() == st.direction()
+			if competes && first < old {
 				changed = append(changed, st)
 				break
 			}

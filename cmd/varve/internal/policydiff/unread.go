@@ -99,7 +99,8 @@ func (e end) relationTo(part Unread) relation {
 	short := strings.TrimPrefix(part.Release, part.Namespace+"-")
 	for namespace, names := range e.names {
 		reaches := part.Namespace == "" || namespace == part.Namespace || namespace == other
-		if reaches && part.Release != "" && (names[part.Release] || names[short]) {
+		namesRelease := part.Release != "" && (names[part.Release] || names[short])
+		if reaches && namesRelease {
 			return ownsPod
 		}
 	}

@@ -44,7 +44,8 @@ func drawPolicies(t *rapid.T) []*eventpb.PolicySet {
 			spec.SelectsNodes = rapid.IntRange(0, 7).Draw(t, "for nodes") == 7
 			for _, r := range slices.Concat(spec.Ingress, spec.Egress) {
 				for _, p := range r.Ports {
-					if p.Protocol == 6 && p.Dns == nil && p.First > 0 && rapid.Bool().Draw(t, "has HTTP rules") {
+					mayHaveHTTP := p.Protocol == 6 && p.Dns == nil && p.First > 0
+					if mayHaveHTTP && rapid.Bool().Draw(t, "has HTTP rules") {
 						p.Http = &eventpb.HttpRules{Rules: rapid.SliceOfN(rapid.SampledFrom(http), 1, 2).Draw(t, "HTTP rules")}
 					}
 				}
@@ -163,10 +164,11 @@ func partiesOf(r *policydiff.Result) map[string]int {
 func kindsAt(r *policydiff.Result, from, to int, q verdict.Question, name string) (kinds []policydiff.ChangeKind) {
 	for _, c := range r.Changes {
 		pattern, _ := policy.ParseFQDN("", c.Name)
-		if c.From.Has(from) && c.To.Has(to) && (c.Name == "" || name != "" && pattern.Matches(name)) &&
-			slices.ContainsFunc(c.Ports, func(p policydiff.PortRange) bool {
-				return p.Protocol == q.Protocol && p.First <= q.Port && q.Port <= p.Last
-			}) {
+		coversEnds := c.From.Has(from) && c.To.Has(to)
+		coversName := c.Name == "" || (name != "" && pattern.Matches(name))
+		if coversEnds && coversName && slices.ContainsFunc(c.Ports, func(p policydiff.PortRange) bool {
+			return p.Protocol == q.Protocol && p.First <= q.Port && q.Port <= p.Last
+		}) {
 			kinds = append(kinds, c.Kind)
 		}
 	}
@@ -218,7 +220,9 @@ func TestAgreesWithVerdicts(t *testing.T) {
 				a, b := r.Parties[i], r.Parties[j]
 				ofNode := a.Kind == policydiff.Node || b.Kind == policydiff.Node
 				host := "reserved:" + policy.ReservedLabels(abi.IdentityHost)[0].Key
-				if i == j || !a.Single && !b.Single || ofNode && (from == host || to == host) {
+				neitherSingle := !a.Single && !b.Single
+				nodeAndHost := ofNode && (from == host || to == host)
+				if i == j || neitherSingle || nodeAndHost {
 					continue
 				}
 				// Networks and selectors of nodes are about addresses. An entity has none, and a pod is judged by that of IPv4.
@@ -247,7 +251,9 @@ func checkPortless(t *rapid.T, sides [2]*cluster, r *policydiff.Result) {
 		was, _, existed := sides[0].passes(t, "reserved:host", pod, gre)
 		is, _, exists := sides[1].passes(t, "reserved:host", pod, gre)
 		opened, closed := slices.Contains(r.PortlessOpened, pod), slices.Contains(r.PortlessClosed, pod)
-		if existed && exists && (opened != (is && !was) || closed != (was && !is)) {
+		opens, closes := is && !was, was && !is
+		wrong := opened != opens || closed != closes
+		if existed && exists && wrong {
 			t.Fatalf("GRE to %s: allowed %v, then %v; the result says opened %v, closed %v", pod, was, is, opened, closed)
 		}
 	}
@@ -266,18 +272,26 @@ func check(t *rapid.T, sides [2]*cluster, from, to string, q verdict.Question, k
 	}
 	has := func(any ...policydiff.ChangeKind) bool { return len(kinds) == 1 && slices.Contains(any, kinds[0]) }
 	inside := has(policydiff.Widened, policydiff.Narrowed, policydiff.Changed)
-	if len(kinds) > 1 || has(policydiff.Opened) != (!was && is) || has(policydiff.Closed) != (was && !is) || !was && !is && kinds != nil ||
-		was && is && !inside && (has(policydiff.Audited) != (!wasAudited && isAudited) || has(policydiff.Unaudited) != (wasAudited && !isAudited)) {
+	opens, closes := !was && is, was && !is
+	auditBegins, auditEnds := !wasAudited && isAudited, wasAudited && !isAudited
+	staysOpen, staysClosed := was && is, !was && !is
+	tooMany := len(kinds) > 1 || (staysClosed && kinds != nil)
+	wrongAccess := has(policydiff.Opened) != opens || has(policydiff.Closed) != closes
+	wrongAudit := has(policydiff.Audited) != auditBegins || has(policydiff.Unaudited) != auditEnds
+	if tooMany || wrongAccess || (staysOpen && !inside && wrongAudit) {
 		t.Fatalf("%s -> %s, %d/%d: allowed %v, then %v; audited %v, then %v; the result says %v", from, to, q.Port, q.Protocol, was, is, wasAudited, isAudited, kinds)
 	}
-	if !was || !is || q.Protocol != policy.ProtoTCP || wasAudited || isAudited {
+	audited := wasAudited || isAudited
+	if !staysOpen || q.Protocol != policy.ProtoTCP || audited {
 		return
 	}
 	for _, r := range requests {
 		q.Request = &policy.HTTPRequest{Method: r[0], Path: r[1], Host: "x", Header: func(string) []string { return nil }}
 		was, _, _ := sides[0].passes(t, from, to, q)
 		is, _, _ := sides[1].passes(t, from, to, q)
-		if was && !is && !has(policydiff.Narrowed, policydiff.Changed) || !was && is && !has(policydiff.Widened, policydiff.Changed) {
+		missesNarrowing := was && !is && !has(policydiff.Narrowed, policydiff.Changed)
+		missesWidening := !was && is && !has(policydiff.Widened, policydiff.Changed)
+		if missesNarrowing || missesWidening {
 			t.Fatalf("%s -> %s, port %d, %v: allowed %v, then %v; the result says %v", from, to, q.Port, r, was, is, kinds)
 		}
 	}
@@ -288,7 +302,9 @@ func checkName(t *rapid.T, sides [2]*cluster, from, to string, q verdict.Questio
 	q.ExtraLearned = []verdict.LearnedAddress{{Name: name, Addr: netip.MustParseAddr(to), ExpiresNS: fsm.UntilClosed}}
 	was, _, _ := sides[0].passes(t, from, to, q)
 	is, _, _ := sides[1].passes(t, from, to, q)
-	if was && !is && !slices.Contains(kinds, policydiff.Closed) || !was && is && !slices.Contains(kinds, policydiff.Opened) {
+	missesClosing := was && !is && !slices.Contains(kinds, policydiff.Closed)
+	missesOpening := !was && is && !slices.Contains(kinds, policydiff.Opened)
+	if missesClosing || missesOpening {
 		t.Fatalf("%s -> %s as %s, %d/%d: allowed %v, then %v; the result says %v", from, to, name, q.Port, q.Protocol, was, is, kinds)
 	}
 }

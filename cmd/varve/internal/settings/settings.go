@@ -66,7 +66,8 @@ func loadEnvironment(flags *pflag.FlagSet) error {
 	for _, variable := range os.Environ() {
 		name, value, _ := strings.Cut(variable, "=")
 		f := settings[name]
-		if f == nil || !IsSetting(f) || f.Changed || value == "" {
+		isSetting := f != nil && IsSetting(f)
+		if !isSetting || f.Changed || value == "" {
 			continue
 		}
 		if err := setFlag(f, value); err != nil {

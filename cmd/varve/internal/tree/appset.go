@@ -59,7 +59,8 @@ func (g *generation) applications() (all []item, problem string) {
 			made := filled(template, parameters)
 			objects, err := input.ObjectsOf(made)
 			needed := Canonical(At(made, "spec", "source"), false) + Canonical(At(made, "spec", "sources"), false) + Text(made, "spec", "destination", "namespace")
-			if err != nil || len(objects) != 1 || strings.Contains(needed, "{{") || At(spec, "templatePatch") != nil {
+			isOneObject := err == nil && len(objects) == 1
+			if !isOneObject || strings.Contains(needed, "{{") || At(spec, "templatePatch") != nil {
 				problem = cmp.Or(problem, "its template")
 				continue
 			}
@@ -98,7 +99,8 @@ func (g *generation) parameters(generator *yaml.Node) (all []map[string]string, 
 		case "clusters": // one stands for all, unless the template needs its name or labels
 			all = append(all, flatten(At(n, "values"), "values."))
 		case "git":
-			known = known && At(n, "pathParamPrefix") == nil && !g.alone() && !g.isOther(Text(n, "repoURL"), g.parent.sources)
+			mayLookUp := known && At(n, "pathParamPrefix") == nil && !g.alone()
+			known = mayLookUp && !g.isOther(Text(n, "repoURL"), g.parent.sources)
 			all = g.git(n)
 			known = known && (all != nil || g.top != "")
 		case "matrix":

@@ -79,7 +79,10 @@ func (r *root) argoSource(it item, parent *build, node *yaml.Node, namespace str
 		return &build{gaps: []Part{r.about(it, Broken, err.Error(), "", content...)}}
 	}
 	foreign, dir := r.isOther(source.RepoURL, parent.sources), ""
-	if foreign = foreign || strings.Trim(source.Path, "./") == "" && !r.alone() && len(r.ownURLs(parent.sources)) == 0; !foreign && source.Chart == "" {
+	if !foreign {
+		foreign = strings.Trim(source.Path, "./") == "" && !r.alone() && len(r.ownURLs(parent.sources)) == 0
+	}
+	if !foreign && source.Chart == "" {
 		dir = r.folderOf(it, parent, source.Path)
 	}
 	b := &build{}

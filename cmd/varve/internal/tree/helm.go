@@ -195,7 +195,8 @@ func (r *reader) releasesOf(b *build, path string) []string {
 
 // renders reports whether Helm is to render a release.
 func (r *reader) renders(rel release, ofCilium bool) bool {
-	return r.Helm != nil && r.outputOfChart(rel) == "" && (!ofCilium || !r.SkipCilium)
+	skipped := ofCilium && r.SkipCilium
+	return r.Helm != nil && r.outputOfChart(rel) == "" && !skipped
 }
 
 // lacksVariables is the error for a release that depends on variables without a value.

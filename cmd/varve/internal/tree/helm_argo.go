@@ -59,8 +59,9 @@ func (r *root) argoValueFile(j *job, it item, parent *build, dir, name string, o
 	first, rest, _ := strings.Cut(name, "/")
 	sources := Items(it.Node, "spec", "sources")
 	ref := slices.IndexFunc(sources, func(s *yaml.Node) bool { return "$"+Text(s, "ref") == first })
+	hasVariable := strings.Contains(rest, "$") || (ref < 0 && strings.Contains(first, "$"))
 	switch {
-	case strings.ContainsAny(name, "*?[:") || strings.Contains(rest, "$") || ref < 0 && strings.Contains(first, "$"):
+	case strings.ContainsAny(name, "*?[:") || hasVariable:
 		j.failf("valueFiles: %.200q is a pattern or a URL, or has a variable", name)
 	case ref >= 0 && r.isOther(Text(sources[ref], "repoURL"), parent.sources):
 		j.failf("valueFiles: %.200q is in another repository", name)

@@ -184,8 +184,9 @@ func (r *root) unknownIn(b *build, it item) Unknown {
 func (r *root) referredValue(j *job, from item, parent *build, kind, name, key string, optional bool) (text string, ok bool) {
 	holder, unknown, found := r.single(j, parent, r.lookup(from, kind, from.Namespace, name))
 	value := cmp.Or(At(holder.Node, "stringData", key), At(holder.Node, "data", key))
+	mayBeMissing := optional && kind == "ConfigMap" && !r.alone()
 	switch {
-	case !found && (!optional || kind != "ConfigMap" || r.alone()):
+	case !found && !mayBeMissing:
 		j.failf("the repository lacks the %s %.200q with its values", kind, name)
 	case value == nil && (!optional || At(holder.Node, "data", unreadKey) != nil):
 		j.failf("the %s %.200q lacks the key %.200q", kind, name, key)

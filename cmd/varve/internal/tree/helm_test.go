@@ -80,7 +80,11 @@ func checkHelm(t *testing.T, cases map[string]helmCase) {
 				policies = append(policies, strings.TrimSpace(policy))
 			}
 			problem, fails := strings.CutPrefix(c.want, "!")
-			if fails && (len(policies) != 1 || !strings.Contains(got, problem)) || !fails && strings.Join(policies, "; ") != c.want {
+			asWanted := strings.Join(policies, "; ") == c.want
+			if fails {
+				asWanted = len(policies) == 1 && strings.Contains(got, problem)
+			}
+			if !asWanted {
 				t.Errorf("got\n%s\nwant %s", got, c.want)
 			}
 			if after := filesBelow(dir); len(after) != len(before) {

@@ -55,7 +55,11 @@ func isEncrypted(o input.Object) bool {
 		return false
 	}
 	whole := o.Kind == "" && isCiphertext(Text(o.Node, "data"))
-	return whole || isCiphertext(o.Kind) || o.Kind != "" && (o.Class != input.Other || IsDeployer(o)) && strings.Contains(without(o.Node, "sops"), "ENC[")
+	if whole || isCiphertext(o.Kind) {
+		return true
+	}
+	matters := o.Kind != "" && (o.Class != input.Other || IsDeployer(o))
+	return matters && strings.Contains(without(o.Node, "sops"), "ENC[")
 }
 
 func isCiphertext(text string) bool { return strings.HasPrefix(text, "ENC[") }

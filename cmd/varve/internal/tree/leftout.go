@@ -41,8 +41,10 @@ func Needed(paths []string) map[string]bool {
 	}
 	for _, path := range paths {
 		ext := filepath.Ext(path)
-		needed[path] = isManifest(path) || isCipher(path) || slices.Contains(templateSuffixes, ext) || ext == ".env" || ext == ".properties" || ext == sourceIgnore ||
-			!isProse(path) && slices.ContainsFunc(upwards(filepath.Dir(path)), func(dir string) bool { return homes[dir] })
+		byExtension := slices.Contains(templateSuffixes, ext) || slices.Contains([]string{".env", ".properties", sourceIgnore}, ext)
+		byName := isManifest(path) || isCipher(path) || byExtension
+		needed[path] = byName ||
+			(!isProse(path) && slices.ContainsFunc(upwards(filepath.Dir(path)), func(dir string) bool { return homes[dir] }))
 	}
 	return needed
 }
@@ -137,6 +139,7 @@ func isSettings(f *file, path string) bool {
 		return f.problem == nil && filepath.Ext(path) == ".json" && !f.mentions(`"kind"`)
 	}
 	return !slices.ContainsFunc(objects, func(o input.Object) bool {
-		return o.Kind != "" || At(o.Node, "apiVersion") != nil || At(o.Node, "spec") != nil || At(o.Node, "specs") != nil || At(o.Node, "items") != nil
+		has := func(key string) bool { return At(o.Node, key) != nil }
+		return o.Kind != "" || slices.ContainsFunc([]string{"apiVersion", "spec", "specs", "items"}, has)
 	})
 }

@@ -16,7 +16,8 @@ func relocate(n, source *yaml.Node) *yaml.Node {
 	if source != nil {
 		out.Line = source.Line
 	}
-	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && (source == nil || source.Value != n.Value) {
+	isString := n.Kind == yaml.ScalarNode && n.Tag == "!!str"
+	if isString && (source == nil || source.Value != n.Value) {
 		out.Style = yaml.DoubleQuotedStyle // such as a label "true"
 	}
 	for i, child := range Items(n) {

@@ -65,7 +65,9 @@ func (r *reader) inRepository(key string) []item {
 	if r.index == nil {
 		r.index = map[string][]item{}
 		for _, path := range filesBelow(cmp.Or(r.top, r.dir)) {
-			if ext := filepath.Ext(path); ext != ".yaml" && ext != ".yml" || !r.read(path).mentions(referredKinds...) || !referredKind.Match(r.read(path).text) {
+			ext := filepath.Ext(path)
+			isYAML := ext == ".yaml" || ext == ".yml"
+			if !isYAML || !r.read(path).mentions(referredKinds...) || !referredKind.Match(r.read(path).text) {
 				continue
 			}
 			objects, _ := r.read(path).parse() // it is not what the user asked for
@@ -87,11 +89,12 @@ func (r *root) folderOf(it item, parent *build, name string) string {
 	cwd := realPath(".")
 	for _, top := range slices.Backward(upwards(filepath.Dir(it.path))) {
 		dir := realPath(filepath.Join(top, name))
+		cwdIsTop := r.top == "" && top == cwd && cwd != "/"
 		switch {
 		case !isDir(dir), r.top != "" && !within(r.top, top):
 		case r.mayRead(dir):
 			return dir
-		case r.top == "" && top == cwd && cwd != "/" && within(cwd, dir):
+		case cwdIsTop && within(cwd, dir):
 			r.allowed = append(r.allowed, cwd)
 			return dir
 		}
@@ -122,7 +125,8 @@ func (r *reader) ownURLs(known []string) []string {
 // isOther reports whether a URL is certainly that of another repository.
 func (r *reader) isOther(url string, known []string) bool {
 	own := r.ownURLs(known)
-	return len(own) > 0 && url != "" && !strings.Contains(url, "${") &&
+	isKnown := url != "" && !strings.Contains(url, "${")
+	return len(own) > 0 && isKnown &&
 		!slices.ContainsFunc(own, func(own string) bool { return repositoryName(own) == repositoryName(url) })
 }
 

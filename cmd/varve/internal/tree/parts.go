@@ -84,7 +84,9 @@ func (r *root) plainParts(b *build, path string, v *variables) []Part {
 		return []Part{r.broken(path, f.problem, string(f.text))}
 	}
 	// A repository has the settings of many tools. A folder of manifests has none, so there they are mistakes.
-	if r.kind != namedFile && !f.mentions("apiVersion", "ENC[") && (r.Aside || r.isRepository()) && isSettings(f, path) {
+	unmarked := r.kind != namedFile && !f.mentions("apiVersion", "ENC[")
+	mayBeSettings := unmarked && (r.Aside || r.isRepository())
+	if mayBeSettings && isSettings(f, path) {
 		if mentionsPolicy.Match(f.text) {
 			return []Part{r.gap(Aside, path, 0, "has no object, but may be the values of a chart with policies", "", string(f.text))}
 		}
@@ -96,7 +98,8 @@ func (r *root) plainParts(b *build, path string, v *variables) []Part {
 	}
 	items, gaps := r.items(path)
 	parts := r.finish(b, items, v)
-	if len(gaps) == 0 && len(parts) > 0 && !f.mentions("ENC[") && slices.Equal(nodesOf(items), nodesOf(v.inItems(items))) {
+	complete := len(gaps) == 0 && len(parts) > 0
+	if complete && !f.mentions("ENC[") && slices.Equal(nodesOf(items), nodesOf(v.inItems(items))) {
 		parts[0].Text = f.text
 	} else if len(gaps)+len(parts) == 0 {
 		parts = []Part{whole}

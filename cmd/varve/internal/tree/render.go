@@ -140,7 +140,8 @@ func inBatches(ctx context.Context, s *stage, lenient bool) (all []rendered, err
 		}
 		all = append(all, slices.DeleteFunc(objects, func(o rendered) bool {
 			kind := Text(o.node, "kind")
-			return box.batch > 0 && o.origin == "" && (kind == "ConfigMap" || kind == "Secret") // each batch generates them
+			generated := o.origin == "" && (kind == "ConfigMap" || kind == "Secret")
+			return box.batch > 0 && generated // each batch generates them
 		})...)
 	}
 	return all, nil

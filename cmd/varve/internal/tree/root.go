@@ -101,7 +101,8 @@ func withoutExcluded(roots []*root) []*root {
 		return slices.ContainsFunc(upwards(path), func(above string) bool { return excluded[above] })
 	}
 	return slices.DeleteFunc(roots, func(r *root) bool {
-		if len(r.builds) != 1 || r.kind == namedFile || r.dir == r.reader.dir && r.kind != plainFiles {
+		isArgument := r.kind == namedFile || (r.dir == r.reader.dir && r.kind != plainFiles)
+		if len(r.builds) != 1 || isArgument {
 			return false
 		}
 		r.entries, r.builds[0].plain = slices.DeleteFunc(slices.Clone(r.entries), isExcluded), slices.DeleteFunc(slices.Clone(r.builds[0].plain), isExcluded)

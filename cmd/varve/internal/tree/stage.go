@@ -155,8 +155,10 @@ func (r *reader) newStage(dir, path string, k *types.Kustomization, n nesting) *
 	k.BuildMetadata, k.SortOptions, k.MetaData = nil, nil, &types.ObjectMeta{} // kustomize refuses one without any field
 	s.strict = marshal(k)
 	s.lenient = marshal(s.lenientOf(*k))
-	s.coupled = s.coupled || k.NamePrefix+k.NameSuffix != "" || len(k.Replacements)+len(k.Vars)+len(k.Replicas)+len(k.Transformers)+len(k.Generators)+len(k.Configurations) > 0 ||
-		slices.ContainsFunc(k.Patches, func(p types.Patch) bool { return p.Target == nil })
+	renames := k.NamePrefix+k.NameSuffix != ""
+	transforms := len(k.Replacements)+len(k.Vars)+len(k.Replicas)+len(k.Transformers)+len(k.Generators)+len(k.Configurations) > 0
+	patchesByName := slices.ContainsFunc(k.Patches, func(p types.Patch) bool { return p.Target == nil })
+	s.coupled = s.coupled || renames || transforms || patchesByName
 	s.size += len(s.strict) + stageCost
 	s.digest = digest(slices.Concat([]string{string(s.strict)}, s.inputs, s.changes)...)
 
@@ -200,7 +202,8 @@ func (s *stager) locate(name string) string {
 		path = filepath.Join(s.home, name)
 	}
 	path = realPath(path)
-	if s.top == "" && !filepath.IsAbs(name) && !s.mayRead(path) && kustomizationIn(path) != "" {
+	leadsOutside := !filepath.IsAbs(name) && !s.mayRead(path)
+	if s.top == "" && leadsOutside && kustomizationIn(path) != "" {
 		s.allowed = append(s.allowed, path)
 	}
 	switch {

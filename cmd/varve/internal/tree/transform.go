@@ -169,11 +169,15 @@ func (s *stager) plugin(name string) string {
 	path, text := s.path, []byte(name)
 	if strings.ContainsAny(name, "\n{") {
 		name = "apiVersion"
-	} else if path = s.locate(name); isDir(path) {
-		s.addGap(Remote, name, "is a folder of plugins, which are not run", "list the files of kustomize's own plugins", s.content(path))
-		return ""
-	} else if path != "" {
-		path, text = s.text(name)
+	} else {
+		path = s.locate(name)
+		if isDir(path) {
+			s.addGap(Remote, name, "is a folder of plugins, which are not run", "list the files of kustomize's own plugins", s.content(path))
+			return ""
+		}
+		if path != "" {
+			path, text = s.text(name)
+		}
 	}
 	if path == "" {
 		return ""

@@ -199,7 +199,8 @@ func (f *finder) spend(bytes int) bool {
 // refers to are no gaps: the command takes just that file.
 func (t *Tree) Files(wanted input.Class) (files []input.File) {
 	for _, p := range t.Parts {
-		if p.Named && p.Unrendered == "" && (p.Gap == Chart || p.Gap == Missing || p.Gap == Remote) {
+		isReference := p.Gap == Chart || p.Gap == Missing || p.Gap == Remote
+		if p.Named && p.Unrendered == "" && isReference {
 			continue
 		}
 		if problem := p.Undecided(func(o input.Object) bool { return wanted != input.Unknown && o.Class == wanted }); problem != nil {

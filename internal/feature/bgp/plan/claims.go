@@ -58,7 +58,8 @@ func addressesOf(x *fsm.Service) []netip.Addr {
 // offered returns the claims that advertisements make for an address of a service, whether or not the node can serve it.
 func (s *setup) offered(v fsm.View, x *fsm.Service, addr netip.Addr) (out []claim, a fitness.Address) {
 	for _, o := range s.offers {
-		if o.ipv6 != addr.Is6() || o.what.Selector == nil || !wants(o.what, x, addr) || !edge.SelectsService(o.what.Selector, x.Set) {
+		applies := o.ipv6 == addr.Is6() && o.what.Selector != nil && wants(o.what, x, addr)
+		if !applies || !edge.SelectsService(o.what.Selector, x.Set) {
 			continue
 		}
 		if len(out) == 0 {
@@ -84,8 +85,8 @@ func wants(what *eventpb.BgpAdvertisement, x *fsm.Service, a netip.Addr) bool {
 	if slices.Contains(x.ClusterIPs, a) {
 		return what.ClusterIps
 	}
-	return what.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a) && edge.HasClass(x.Set, edge.ClassBGP) ||
-		what.ExternalIps && slices.Contains(x.ExternalIPs, a)
+	asLoadBalancer := what.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a) && edge.HasClass(x.Set, edge.ClassBGP)
+	return asLoadBalancer || (what.ExternalIps && slices.Contains(x.ExternalIPs, a))
 }
 
 // merge returns the attributes of a route for which several advertisements ask: all their communities, and the highest

@@ -54,7 +54,8 @@ func CertificateActor(view fsm.View, c *x509.Certificate) (Actor, error) {
 		return Actor{}, connect.NewError(connect.CodeUnauthenticated, err)
 	}
 	known, ok := view.Credential(id)
-	if !ok || known.Kind != eventpb.CredentialKind_CERTIFICATE || known.ExpiresNS != 0 && known.ExpiresNS <= now.UnixNano() {
+	expired := ok && known.ExpiresNS != 0 && known.ExpiresNS <= now.UnixNano()
+	if !ok || known.Kind != eventpb.CredentialKind_CERTIFICATE || expired {
 		err := connect.NewError(connect.CodeUnauthenticated,
 			fmt.Errorf("certificate %s is no longer valid: it was revoked, or its node was removed; an admin can make another one", id))
 		if d, derr := connect.NewErrorDetail(&varvev1.NotInLog{Revision: uint64(view.Revision())}); derr == nil {
@@ -165,8 +166,11 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 // isNodeLocal returns whether a method changes only the called node, if that is a worker. All other changing
 // methods change the state of the cluster.
 func isNodeLocal(procedure string) bool {
-	return procedure == varvev1connect.LogServiceConfirmBackupProcedure || strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") ||
-		procedure == varvev1connect.ClusterServiceHandOverProcedure || strings.HasPrefix(procedure, ProfilesPath)
+	switch procedure {
+	case varvev1connect.LogServiceConfirmBackupProcedure, varvev1connect.ClusterServiceHandOverProcedure:
+		return true
+	}
+	return strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") || strings.HasPrefix(procedure, ProfilesPath)
 }
 
 // NeedVoterError returns the error for a call that only a voter can answer. It has the voters' addresses. If the

@@ -87,7 +87,8 @@ of these namespaces, with audit why, observe, audit replay and the web UI.`,
 				return exit.Usagef("--policies-in and --notes-in make a delegate's certificate; leave out --role %s", role)
 			}
 			if cmd.Flags().Changed("namespaces") {
-				if len(seen) == 0 || limited || cmd.Flags().Changed("role") && role != "reader" {
+				otherRole := cmd.Flags().Changed("role") && role != "reader"
+				if len(seen) == 0 || limited || otherRole {
 					return exit.Usagef("--namespaces makes a reader's certificate; give at least one namespace, and no other role")
 				}
 				role, scope = "reader", &eventpb.Scope{ReadNamespaces: seen}

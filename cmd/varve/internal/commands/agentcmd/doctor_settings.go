@@ -135,7 +135,9 @@ func (s *agentSettings) takeFrom(pid int) error {
 	environment := read("environ")
 	s.set.VisitAll(func(f *pflag.Flag) {
 		for _, variable := range environment {
-			if value, ok := strings.CutPrefix(variable, settings.EnvName(f.Name)+"="); ok && value != "" && !f.Changed && settings.IsSetting(f) {
+			value, ok := strings.CutPrefix(variable, settings.EnvName(f.Name)+"=")
+			hasValue := ok && value != ""
+			if hasValue && !f.Changed && settings.IsSetting(f) {
 				err = errors.Join(err, s.set.Set(f.Name, value))
 			}
 		}

@@ -26,7 +26,9 @@ func addAllNodes(cmd *cobra.Command, to *bool, entries string) {
 // standard error.
 func receiveOwn[T any](ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(*T) error) error {
 	h := stream.ResponseHeader()
-	if nodes, err := strconv.Atoi(h.Get(api.NodesHeader)); err == nil && nodes > 1 && out.Format == output.Table && h.Get(api.NodeHeader) != recorded.Node {
+	nodes, err := strconv.Atoi(h.Get(api.NodesHeader))
+	hasOthers := err == nil && nodes > 1
+	if hasOthers && out.Format == output.Table && h.Get(api.NodeHeader) != recorded.Node {
 		fmt.Fprintln(out.Stderr, out.Colors.Dim.Sprintf("Showing node %s, one of %d; --all-nodes shows all", h.Get(api.NodeHeader), nodes))
 	}
 	return calls.Receive(ctx, stream, follows, fn)

@@ -162,8 +162,9 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	if f.LastPort != 0 {
 		ports += fmt.Sprint("-", f.LastPort)
 	}
+	manyDestinations := f.LastPort != 0 || slices.Contains(f.Varies, "destination") || f.Destination.Workload != ""
 	switch {
-	case hasPorts(f.Protocol) && (f.LastPort != 0 || slices.Contains(f.Varies, "destination") || f.Destination.Workload != ""):
+	case hasPorts(f.Protocol) && manyDestinations:
 		to = net.JoinHostPort(cmp.Or(to, "*"), ports)
 	case hasPorts(f.Protocol):
 		to = endpointText(out, "", f.Destination.Address, f.Port, f.Protocol)

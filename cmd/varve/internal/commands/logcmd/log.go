@@ -331,6 +331,8 @@ func unopened(out *output.Printer, err error) error {
 func replayed(v *varvev1.VerifyResponse) bool { return len(v.ReplayDigest) > 0 }
 
 func verified(v *varvev1.VerifyResponse) bool {
-	return v.Problem == "" && v.BadRevision == 0 &&
-		(!replayed(v) || hex.EncodeToString(v.ReplayDigest) == hex.EncodeToString(v.StateDigest))
+	if v.Problem != "" || v.BadRevision != 0 {
+		return false
+	}
+	return !replayed(v) || hex.EncodeToString(v.ReplayDigest) == hex.EncodeToString(v.StateDigest)
 }

@@ -150,7 +150,8 @@ func followLog(ctx context.Context, out *output.Printer, c *api.Client, from *ar
 
 // answersNo reports whether an error says that the node's log does not continue the copy.
 func answersNo(err error) bool {
-	return errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrUpgradeNeeded) || errors.Is(err, api.ErrNewEpoch) || errors.Is(err, api.ErrOtherLog)
+	unreadable := errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrUpgradeNeeded)
+	return unreadable || errors.Is(err, api.ErrNewEpoch) || errors.Is(err, api.ErrOtherLog)
 }
 
 func sayRetry(ctx context.Context, out *output.Printer, err error) {
@@ -339,7 +340,8 @@ func (l *logCopy) addRecord(r log.Record) error {
 	if err != nil {
 		return err
 	}
-	if ours.Revision != r.Revision || ours.Chain != r.Chain || ours.TimeNS != r.TimeNS || ours.Outcome != r.Outcome {
+	samePlace := ours.Revision == r.Revision && ours.Chain == r.Chain
+	if !samePlace || ours.TimeNS != r.TimeNS || ours.Outcome != r.Outcome {
 		return &log.CorruptError{Revision: r.Revision, What: fmt.Sprintf(
 			"the node says revision %d, chain value %.16s, outcome %v; the copy's result is revision %d, %.16s, %v",
 			r.Revision, r.Chain, varvev1.Outcome(r.Outcome), ours.Revision, ours.Chain, varvev1.Outcome(ours.Outcome))}

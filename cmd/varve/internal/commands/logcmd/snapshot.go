@@ -181,7 +181,8 @@ give --unverified.`,
 			if at == "" {
 				return cmdline.OneArg("FILE")(cmd, args)
 			}
-			if len(args) > 0 || dir != "" || unverified || otherLog {
+			hasFileFlags := dir != "" || unverified || otherLog
+			if len(args) > 0 || hasFileFlags {
 				return exit.Usagef("--at: takes the objects from the log; give no FILE, --state-dir, --unverified or --other-log")
 			}
 			return nil

@@ -141,7 +141,8 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 		// A file of values often lies among the manifests. Cilium's own chart is what the check is about.
 		info, err := os.Stat(p.Name)
 		isValues := err == nil && slices.ContainsFunc(given, func(other os.FileInfo) bool { return os.SameFile(info, other) })
-		if !isValues && (p.Gap != tree.Chart || p.Unrendered != "" || !p.Named && !p.OfCilium) {
+		isCiliumChart := p.Gap == tree.Chart && (p.Named || p.OfCilium)
+		if !isValues && (!isCiliumChart || p.Unrendered != "") {
 			in.Manifests = append(in.Manifests, p.File)
 		}
 	}

@@ -191,8 +191,11 @@ then.`,
 			req := &varvev1.GetServiceRequest{At: at}
 			if address, err := netip.ParseAddr(args[0]); err == nil {
 				req.Address = address.String()
-			} else if req.Ref, err = serviceArg(cmd, args[0]); err != nil {
-				return err
+			} else {
+				req.Ref, err = serviceArg(cmd, args[0])
+				if err != nil {
+					return err
+				}
 			}
 			resp, err := c.Services.Get(cmd.Context(), connect.NewRequest(req))
 			if err != nil {

@@ -60,7 +60,10 @@ func FuzzMultiport(f *testing.F) {
 		}
 		var ports [16]uint16
 		binary.Decode(info[2:], binary.NativeEndian, &ports)
-		if got == yes && (port < slices.Min(ports[:]) || port > slices.Max(ports[:])) || got == no && info[1] > 0 && info[32] == 0 && port == ports[0] {
+		outside := port < slices.Min(ports[:]) || port > slices.Max(ports[:])
+		isFirstPort := info[1] > 0 && info[32] == 0 && port == ports[0]
+		wrongYes, wrongNo := got == yes && outside, got == no && isFirstPort
+		if wrongYes || wrongNo {
 			t.Errorf("got %v for %d in %v", got, port, ports)
 		}
 	})

@@ -24,7 +24,8 @@ func Nftables() (chains []Chain, err error) {
 	}
 	for _, c := range all {
 		family := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}[c.Table.Family]
-		if family == "" || c.Hooknum == nil || *c.Hooknum != *nftables.ChainHookInput || strings.HasPrefix(c.Table.Name, "varve") {
+		isInput := c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookInput
+		if family == "" || !isInput || strings.HasPrefix(c.Table.Name, "varve") {
 			continue
 		}
 		name := family + " " + c.Table.Name + " " + c.Name
@@ -183,7 +184,7 @@ func (t *table) contains(name string, value []byte) truth {
 		case order == 0 && !e.IntervalEnd:
 			return yes
 		case order > 0 || !set.Interval:
-		case nearest == nil || bytes.Compare(e.Key, nearest.Key) > 0 || bytes.Equal(e.Key, nearest.Key) && !e.IntervalEnd:
+		case nearest == nil, bytes.Compare(e.Key, nearest.Key) > 0, bytes.Equal(e.Key, nearest.Key) && !e.IntervalEnd:
 			nearest = &elements[i]
 		}
 	}
@@ -208,7 +209,8 @@ func match(m *expr.Match, p Packet) truth {
 		}
 	case *xt.Unknown:
 		// struct xt_multiport_v1: which ports (1: destination), how many, 15 ports, whether each begins a range, inverted.
-		if b := *info; m.Name == "multiport" && m.Rev == 1 && len(b) >= 48 && b[0] == 1 {
+		isMultiport := m.Name == "multiport" && m.Rev == 1
+		if b := *info; isMultiport && len(b) >= 48 && b[0] == 1 {
 			port := func(i int) uint16 { return binary.NativeEndian.Uint16(b[2+2*i:]) }
 			found := no
 			for i := range min(int(b[1]), 15) {
