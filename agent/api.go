@@ -10,12 +10,13 @@ import (
 	"github.com/varve-net/varve/agent/internal/page"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/portal"
+	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/server"
 )
 
 // bindSocket opens the socket of the API. It fails if another agent answers there.
 func (n node) bindSocket() (net.Listener, error) {
-	listener, err := n.socket.listen()
+	listener, err := n.socket.Listen()
 	if err == nil {
 		n.parts.OnClose(func() error { listener.Close(); return nil }) // usually the server has closed it already
 	}
@@ -34,7 +35,7 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	cfg.Probe = o.reach.ProbeNow
 	cfg.Workloads, cfg.NodeRanges = n.Orchestrator, n.nodeRanges()
 	cfg.StatusOnly = slices.Concat(n.findingLines(), []server.Check{{Name: "owners", Run: c.owners.Status}}, cfg.StatusOnly)
-	cfg.DNSSocket, cfg.NoProxies = n.DNSSocket, n.noProxies()
+	cfg.DNSSocket, cfg.NoProxies = n.DNSSocket, n.NoProxies()
 	cfg.StaysOpen, cfg.NoServices = n.staysOpen(), n.Services == nil
 	cfg.DNSNameError = slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError")
 	if o.names != nil {
@@ -66,12 +67,12 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 	}
 	cfg := server.Config{
 		Listener: listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node, Info: info,
-		Past: n.past, Signer: o.heads, Flows: o.flows, TunnelPort: n.TunnelPort, Checks: inStatusOrder(n.parts.Checks()), Logger: n.Logger,
+		Past: n.past, Signer: o.heads, Flows: o.flows, TunnelPort: n.TunnelPort, Checks: status.InOrder(n.parts.Checks()), Logger: n.Logger,
 		Members: c.Membership, Authority: c.Admitter.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
 	}
 	cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
 	cfg.SendLastFlows = o.archivedFlows.SendLast
-	if !n.archivesFlows() {
+	if !n.ArchivesFlows() {
 		cfg.StatusOnly = []server.Check{{Name: "copies", Run: o.archivedFlows.CopiesStatus}}
 	}
 	return cfg
@@ -79,7 +80,7 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 
 // newServer adds the web UI and the check of credentials to cfg. The caller must serve the result.
 func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*server.Server, error) {
-	credentials := credentialFiles{n.credentials.Err}
+	credentials := status.CredentialFiles{n.credentials.Err}
 	if o.feed != nil {
 		credentials = append(credentials, o.feed.CredentialsErr)
 	}
@@ -97,7 +98,7 @@ func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*
 		cfg.Page = p.Link
 		credentials = append(credentials, p.CredentialsErr)
 	}
-	cfg.Checks = append(cfg.Checks, server.Check{Name: "credentials", Run: credentials.check})
+	cfg.Checks = append(cfg.Checks, server.Check{Name: "credentials", Run: credentials.Check})
 	api := server.New(cfg)
 	n.addDropEvents(api)
 	n.parts.Add(part.Task(api.WatchHealth))

@@ -9,12 +9,6 @@ import (
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
-// The values of Config.BGPSpeaker say what starts the node's BGP speaker.
-const (
-	BGPSpeakerChild    = "child"    // the agent
-	BGPSpeakerExternal = "external" // another program, such as systemd
-)
-
 // secretInterval is how often the agent asks the orchestrator for a password again.
 const secretInterval = 30 * time.Second
 
@@ -23,7 +17,7 @@ func (n node) newBGP(serving func() error) *bgp.BGP {
 	c := bgp.Config{
 		Node: n.Node, Folder: link.FolderOf(n.Socket), External: n.BGPSpeaker == BGPSpeakerExternal, Passwords: bgp.Files(n.BGPPasswordsDir),
 		Serving: serving, Logger: n.Logger,
-		Masquerades: n.EnableIPv4 && n.IPv4Masquerade && !n.IPv4NativeRouting.IsValid() || n.EnableIPv6 && n.IPv6Masquerade && !n.IPv6NativeRouting.IsValid(),
+		Masquerades: n.MasqueradesEverywhere(),
 	}
 	if o, ok := n.Orchestrator.(orchestrator.PasswordSource); ok && n.BGPPasswordsDir == "" {
 		c.Passwords = bgp.Passwords{Read: o.BGPPassword, Every: secretInterval}

@@ -4,40 +4,25 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"log/slog"
 	"net"
 	"strconv"
 
-	"github.com/varve-net/varve/agent/internal/boot"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/early"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/reconcile"
-	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/view/recorded"
 )
 
-// startSettings returns the settings that decide how the node starts. named says that one has given the node's name.
-func (c Config) startSettings(named bool) join.Config {
-	return join.Config{
-		StateDir: c.StateDir, DNSSocket: c.DNSSocket, Speaker: link.FolderOf(c.Socket),
-		Kernel:  dataplane.Config{PinDir: c.BPFRoot, HostRecord: HostRecord(c.StateDir)},
-		Cluster: c.Cluster, Node: c.Node, Named: named, Join: c.Join, Token: c.Token, Reset: c.Reset, Archive: c.Archive,
-		ClusterAddress: c.ClusterAddress, NoPort: c.ClusterAddress == ClusterAddressOff, Orchestrated: c.Orchestrator != nil,
-		FindMissing: c.findMissing, OnWait: func(string) {}, OnNetwork: func() {}, Logger: c.Logger,
-	}
-}
-
 // enforceStored reads the state directory. After a boot, it puts the host's policies into the kernel.
-func (s start) enforceStored(ctx context.Context, cfg Config) (join.Config, *join.Stored, error) {
+func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Config, *join.Stored, error) {
 	_, number, _ := net.SplitHostPort(cfg.ClusterAddress)
 	clusterPort, _ := strconv.ParseUint(number, 10, 16) // 0 if it is off
 	firewall := &early.Firewall{
-		Kernel: cfg.kernelConfig(s.mapSizes), Configured: mapSizes(&cfg), ClusterPort: uint16(clusterPort), TunnelPort: uint16(cfg.TunnelPort), Logger: cfg.Logger,
+		Kernel: cfg.KernelConfig(s.mapSizes), Configured: config.MapSizes(&cfg), ClusterPort: uint16(clusterPort), TunnelPort: uint16(cfg.TunnelPort), Logger: cfg.Logger,
 	}
 	s.parts.OnClose(firewall.Close)
-	j := cfg.startSettings(s.named)
+	j := cfg.StartSettings(s.named)
 	j.Removed = s.removed
 	j.Change = s.change
 	j.NewRole = s.newRole
@@ -60,19 +45,4 @@ func (s start) enforceStored(ctx context.Context, cfg Config) (join.Config, *joi
 		return j, stored, errRecordersLog
 	}
 	return j, stored, j.Enforce(ctx, stored)
-}
-
-// PlanStart returns how an agent with these settings would start, for `varve doctor`. It changes nothing.
-func (c Config) PlanStart(ctx context.Context) (hostcheck.Start, error) {
-	c.Logger = slog.New(slog.DiscardHandler)
-	j := c.startSettings(c.Node != "")
-	j.Thorough, j.Registry = true, c.registry()
-	d, rebuilt, err := join.Plan(ctx, j)
-	blocked := d.Step == boot.Wait && c.hasRun() || d.Step == boot.AwaitOperator || d.Step == boot.Refuse
-	return hostcheck.Start{Action: d.Step.Action(), Reason: d.Reason, Rebuilds: rebuilt, Blocked: blocked}, err
-}
-
-// AllowCreate lets the agent with these settings create a cluster, for `varve cluster create`.
-func (c Config) AllowCreate(ctx context.Context) error {
-	return join.AllowCreate(ctx, c.startSettings(c.Node != ""))
 }

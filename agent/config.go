@@ -1,282 +1,65 @@
-// Package agent connects the parts of a node: the log, the projections, the dataplane, the endpoints and the
-// API. It decides in which order they start and stop. wire.go has that order, and features.go one line for each
-// feature. The parts themselves are in the packages below internal, which test them alone.
 package agent
 
 import (
-	"cmp"
-	"errors"
-	"fmt"
-	"log/slog"
-	"net"
-	"net/netip"
-	"os"
-	"path/filepath"
-	"slices"
-	"time"
+	"context"
 
-	"github.com/varve-net/varve/agent/internal/flowmetrics"
-	"github.com/varve-net/varve/agent/internal/jetstream"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/join"
-	"github.com/varve-net/varve/agent/internal/overlay"
 	"github.com/varve-net/varve/agent/internal/part"
-	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/cluster/mesh"
-	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/feature/archive"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/log/eventpb"
 )
 
-// Config has the settings of an agent.
-type Config struct {
-	// StateDir holds the log, its history, snapshots and the node's identity.
-	StateDir string
-	// Socket is the path of the API's unix socket. Root and members of Group may use it.
-	Socket string
-	Group  string
-	// ReaderGroup may read everything and change nothing; empty: nobody.
-	ReaderGroup string
-	// Members of RestoreGroup may restore snapshots, if they are also in Group; empty: only root may.
-	RestoreGroup string
-	// WitnessFile is a file outside of StateDir that also keeps heads of the log. At its start, the agent
-	// compares the log with it. Empty: none.
-	WitnessFile string
-	// Archive is where the leader keeps a copy of the log: s3://BUCKET/PREFIX or a folder; empty: nowhere. A
-	// cluster that starts from nothing continues the log there.
-	Archive string
-	// ArchiveInterval is how often new events are copied to Archive; 0: every 10 s.
-	ArchiveInterval time.Duration
-	// ArchiveFlowsMaxAge is how long Archive keeps summaries of flows; 0: it gets none.
-	ArchiveFlowsMaxAge time.Duration
-	// ArchiveParquet makes the leader keep events and flows in Archive also as Parquet tables.
-	ArchiveParquet bool
-	// JetStream has the URLs of NATS servers to which the leader sends each event, separated by commas; empty: none.
-	JetStream string
-	// JetStreamCredentials is a folder with the files for authentication and TLS at those servers; empty: none.
-	JetStreamCredentials string
-	// JetStreamSubject begins the subject of each event; empty: varve.CLUSTER.
-	JetStreamSubject string
-	// BPFRoot is a directory on a bpffs, or one where the agent mounts its own. All pins are below it, so two
-	// agents on one machine need different directories.
-	BPFRoot string
+// Config has the settings of an agent. [config.Config] describes each field.
+type Config config.Config
 
-	// DNSProxy says what runs the node's DNS proxy: DNSProxyChild, DNSProxyExternal or
-	// DNSProxyOff. Empty: DNSProxyOff.
-	DNSProxy string
-	// DNSSocket is the unix socket of the node's DNS proxy; empty: dns.sock beside Socket.
-	DNSSocket string
-	// DNSProxyArgs are arguments for the DNS proxy that the agent starts.
-	DNSProxyArgs []string
+// Parts of a [Config].
+type (
+	// Defaulted says which settings have their default because the user has not given them.
+	Defaulted = config.Defaulted
+	// Encryption has the settings for encrypting packets to other nodes.
+	Encryption = config.Encryption
+	// Pool is a range of addresses for endpoints, and the prefix length of each node's part.
+	Pool = config.Pool
+	// UI is an address for browsers.
+	UI = config.UI
+)
 
-	// BGPSpeaker says what starts the node's BGP speaker: BGPSpeakerChild or BGPSpeakerExternal. Empty: BGPSpeakerChild.
-	BGPSpeaker string
-	// BGPPasswordsDir has a file for each password of BGP sessions. Empty: the orchestrator has them.
-	BGPPasswordsDir string
+// The values of Config.DNSProxy say what runs the node's DNS proxy.
+const (
+	DNSProxyChild    = config.DNSProxyChild    // the agent starts the proxy, and restarts it when it ends
+	DNSProxyExternal = config.DNSProxyExternal // another supervisor does, such as systemd
+	DNSProxyOff      = config.DNSProxyOff      // there is no proxy; questions on ports with DNS rules are dropped
+)
 
-	// Cluster is the cluster's name; empty: the name in the state directory, or DefaultCluster for a new one.
-	Cluster string
-	// Node is the node's name; empty: the stored one, or the hostname for a new node.
-	Node string
+// The values of Config.BGPSpeaker say what starts the node's BGP speaker.
+const (
+	BGPSpeakerChild    = config.BGPSpeakerChild    // the agent
+	BGPSpeakerExternal = config.BGPSpeakerExternal // another program, such as systemd
+)
 
-	// Join has addresses, separated by commas, of nodes in the cluster that this machine should join, with Token. A machine that
-	// has joined needs no Token, and looks at Join only for a voter that has got another address. If the machine was a cluster of its own and has endpoints, Reset disconnects
-	// them and moves the old log to another folder.
-	Join, Token string
-	Reset       bool
-	// ClusterAddress is the address for other nodes and remote clients: "[HOST]:PORT", or ClusterAddressOff.
-	ClusterAddress string
-	// A Worker never votes, and may report events only about itself. Voters is how many nodes should vote if
-	// there are enough: 3 or 5, preferably in different zones.
-	Worker bool
-	Voters int
-	Zone   string
-	// Timers say how soon the cluster notices changes of its nodes.
-	Timers member.Timers
-	// ClustersetDNS is the address of a DNS server for the names of exported services; empty: none.
-	ClustersetDNS string
-	// ClusterMeshConfig is a folder with descriptions of the clusters to connect; see mesh.Mesh.Files.
-	ClusterMeshConfig string
-	// ClusterMeshStaleness is how long another cluster may be silent. After that, its backends get
-	// connections only if there are no others.
-	ClusterMeshStaleness time.Duration
-	// NodeAddresses are the host's own addresses, which have the identity "host". Empty: the addresses of its
-	// interfaces.
-	NodeAddresses []netip.Addr
-	// NodeLabels are this node's labels, by which policies for nodes select it.
-	NodeLabels    map[string]string
-	KubeAPIServer bool
-	// PolicyAuditMode lets packets of the node's endpoints pass that policy would drop, and reports them.
-	PolicyAuditMode bool
-	// PolicyDenyResponse says what a container gets if policy denies its packet: "none" or "icmp". Empty: "none".
-	PolicyDenyResponse string
-	// WantIPv6 keeps a default EnableIPv6 on in an orchestrator's cluster without IPv6.
-	WantIPv6 bool
-	// EnablePolicy is the enforcement mode: "default", "always" or "never" (see fsm.Enforcement). Empty: "default".
-	EnablePolicy string
-	// PolicySettings go into the log while this node is the leader. nil: the defaults.
-	PolicySettings *eventpb.PolicyConfigured
+// ClusterAddressOff means that no other machine can connect to this node.
+const ClusterAddressOff = config.ClusterAddressOff
 
-	// EnableIPv4 and EnableIPv6 say which kinds of addresses endpoints get, and IPv4Range and IPv6Range from
-	// which ranges. The first address of a range is the gateway. The zero Prefix: the cluster gives this node
-	// a range from its pools.
-	EnableIPv4, EnableIPv6 bool
-	// IPv4Pool and IPv6Pool are the pools of a new cluster that this node starts. Each node gets a range from
-	// them. Zero: the default.
-	IPv4Pool, IPv6Pool Pool
+// Default values of Config.
+const (
+	DefaultStateDir    = "/var/lib/varve"
+	DefaultSocket      = socket.Default
+	DefaultDNS         = config.DefaultDNS
+	DefaultGroup       = "varve"
+	DefaultReaderGroup = "varve-reader"
+	DefaultBPFRoot     = "/sys/fs/bpf/varve"
+	DefaultCluster     = join.DefaultCluster
+	DefaultMTU         = config.DefaultMTU
+	DefaultVoters      = config.DefaultVoters
+	DefaultTunnelPort  = config.DefaultTunnelPort
 
-	IPv4Range netip.Prefix
-	IPv6Range netip.Prefix
-	// With Masquerade, packets of endpoints that leave the cluster get the node's address as their source, except for
-	// destinations in IPv4NativeRouting and IPv6NativeRouting, which have a route to the endpoints.
-	IPv4Masquerade, IPv6Masquerade       bool
-	IPv4NativeRouting, IPv6NativeRouting netip.Prefix // the zero Prefix: nowhere
-	// MasqFile is the configuration file of ip-masq-agent. It has more destinations for which endpoints keep
-	// their own addresses. Empty: none.
-	MasqFile string
-	// LeaveHostFirewall adds no rules to the host's other firewalls. If these drop forwarded packets, they then also
-	// drop those between endpoints and the outside.
-	LeaveHostFirewall bool
-	// MTU is the MTU of the containers' interfaces; 0: the largest one that fits the network. A larger one is lowered.
-	MTU int
-	// FindMTU is true if MTU was 0 in the configuration.
-	FindMTU bool
-	// Native sends endpoints' packets to other native nodes without a tunnel. With DirectRoutes, the agent
-	// makes routes to nodes on the same network segment, and uses the tunnel for all others. Without
-	// DirectRoutes, the network must know the routes.
-	Native, DirectRoutes bool
-	// IPVLANMaster is the node's interface whose IPVLAN slaves containers get; empty: they get veth pairs.
-	IPVLANMaster string
-	// Encryption encrypts packets between nodes; nil: no encryption. Encrypted packets always use the tunnel,
-	// even with Native.
-	Encryption *Encryption
-	// TunnelPort is the UDP port of the tunnel between nodes. It must be the same on all nodes.
-	TunnelPort int
-	// BIG TCP for endpoints that do not have their own setting.
-	IPv4BigTCP, IPv6BigTCP bool
-	// BBR makes BBR the congestion control of TCP on the host and in new containers. With BBRHostOnly, those get CUBIC.
-	BBR, BBRHostOnly bool
+	DefaultClusterAddress = config.DefaultClusterAddress
 
-	// SockOps sends TCP data between endpoints of this node directly from socket to socket, unless an
-	// endpoint has its own setting. CgroupRoot is the cgroup2 of their processes, or a folder in which to
-	// mount it; empty: the mounted one.
-	SockOps    bool
-	CgroupRoot string
-
-	// Services has the settings for services; nil: this node does not serve them. The agent fills in its
-	// Addresses and HostPrefix.
-	Services *dataplane.ServiceSpec
-	// ProxyHealthAddress is where a node with Services answers load balancers as kube-proxy does: "[HOST]:PORT" or
-	// "off". Empty: kube-proxy's port if there is an Orchestrator, else off.
-	ProxyHealthAddress string
-	// MaglevPlaces is as in dataplane.Config.
-	MaglevPlaces int
-	// LBMode says how clients on other machines reach backends on other nodes: "snat", "dsr" or "hybrid". Empty: "snat".
-	LBMode string
-
-	// Sizes of BPF maps, in entries; 0: the default of package bpf. MapMax can set the size of any map by its
-	// name, and has precedence.
-	ConntrackMax int
-	PolicyMax    int
-	FragmentsMax int
-	MapMax       map[string]uint32
-	// Lifetimes are those of idle flows in conntrack and NAT.
-	Lifetimes datapath.Lifetimes
-
-	// DriftInterval is how often the agent compares the kernel with the tables.
-	DriftInterval time.Duration
-
-	// HubbleMetrics are the metrics of flows with their options, in the syntax of Hubble; empty: none.
-	HubbleMetrics []string
-	// FlowStoreMaxBytes and FlowStoreMaxAge limit the node's flow record. With 0 bytes it is off.
-	FlowStoreMaxBytes int64
-	FlowStoreMaxAge   time.Duration
-
-	// SnapshotThreshold is the number of events between snapshots.
-	SnapshotThreshold uint64
-	// TrailingLogs is how many entries from before a snapshot Raft keeps at most; 0: the default. Tests set it low.
-	TrailingLogs uint64
-
-	// HistoryMaxAge and HistoryMaxBytes limit the history; 0: no limit. DefaultHistoryMaxBytes does not apply
-	// to a history that an older version began.
-	HistoryMaxAge   time.Duration
-	HistoryMaxBytes int64
-	// CheckpointEvents is the number of events between two checkpoints.
-	CheckpointEvents uint64
-
-	// PrometheusServeAddr is the TCP address of /metrics and /healthz, which have no authentication. Empty:
-	// none.
-	PrometheusServeAddr string
-
-	// DropEvents gets a warning for each pod whose connections are dropped, while this node is the leader; nil: none.
-	DropEvents orchestrator.PodWarner
-
-	// UI is where the node serves the page of `varve ui` to browsers; nil: nowhere.
-	UI *UI
-	// LoginAddress is the unix socket or loopback address at which users of Kubernetes log in; empty: nowhere.
-	LoginAddress string
-
-	// Orchestrator is the system that starts the cluster's containers, such as Kubernetes; nil: none. With
-	// PodRanges, it also gives each node its address ranges.
-	Orchestrator Orchestrator
-	PodRanges    bool
-
-	// GroupsFile is a file with groups of machines for policies, see groups.File; empty: none. GroupsInterval
-	// is how often the agent asks AWS for its groups.
-	GroupsFile     string
-	GroupsInterval time.Duration
-
-	// UpgradeFinishAfter is the time from the last node's upgrade until the leader may finish the
-	// upgrade. 0: seven days; negative: never. An upgrade to the version UpgradeFinish does not wait for that time.
-	UpgradeFinishAfter time.Duration
-	UpgradeFinish      string
-
-	// AdoptBehind is as in endpoint.Config.
-	AdoptBehind string
-	// With ManageExisting, the node adopts containers that other networks have connected.
-	ManageExisting bool
-
-	// CNI says where to install the CNI plugin, so that container runtimes connect containers with varve;
-	// nil: the plugin is not installed. The agent fills in its Socket and Logger.
-	CNI *cni.Installer
-
-	// Defaulted names settings that the user has not given.
-	Defaulted Defaulted
-
-	Version string
-	Logger  *slog.Logger
-	// Ready, if set, is closed when the node enforces policy and the API answers.
-	Ready chan<- struct{}
-	// Waits, if set, is called once if the start needs the network or an operator. Stored policies are in force by then.
-	Waits func()
-}
-
-// UI is an address for browsers. On the loopback address the page uses HTTP, on all others HTTPS. The
-// certificate is read from files. Without files it is the node's own, about which browsers warn.
-type UI struct {
-	Address           string
-	CertFile, KeyFile string
-}
-
-// Encryption has the settings for encrypting packets to other nodes.
-type Encryption struct {
-	// KeyFile is the file with the keys that all nodes share (package ipsec). With Certificates it may be empty.
-	KeyFile string
-	// Certificates takes keys from the nodes' certificates. The node prefers them to those of KeyFile.
-	Certificates bool
-	// Strict drops packets to and from other nodes that are in clear text.
-	Strict bool
-	// Nodes also encrypts packets between the nodes themselves.
-	Nodes bool
-	// ExemptPorts are further ports of this node that Nodes leaves in clear text, such as "22,53/udp".
-	ExemptPorts string
-}
+	DefaultSnapshotThreshold = config.DefaultSnapshotThreshold
+	DefaultDriftInterval     = config.DefaultDriftInterval
+	DefaultCheckpointEvents  = config.DefaultCheckpointEvents
+)
 
 // DefaultKeyFile is where Kubernetes mounts the Secret with the IPsec keys.
 const DefaultKeyFile = "/etc/ipsec/keys"
@@ -284,212 +67,24 @@ const DefaultKeyFile = "/etc/ipsec/keys"
 // DefaultMasqFile is the usual path of ip-masq-agent's configuration.
 const DefaultMasqFile = "/etc/config/ip-masq-agent"
 
-// Pool is a range of addresses for endpoints, and the prefix length of each node's part.
-type Pool struct {
-	CIDR     string
-	MaskSize uint32
-}
-
-// The values of Config.DNSProxy say what runs the node's DNS proxy.
-const (
-	DNSProxyChild    = "child"    // the agent starts the proxy, and restarts it when it ends
-	DNSProxyExternal = "external" // another supervisor does, such as systemd
-	DNSProxyOff      = "off"      // there is no proxy; questions on ports with DNS rules are dropped
-)
-
-// Default values of Config.
-const (
-	DefaultStateDir    = "/var/lib/varve"
-	DefaultSocket      = socket.Default
-	DefaultDNS         = "/run/varve/dns.sock"
-	DefaultGroup       = "varve"
-	DefaultReaderGroup = "varve-reader"
-	DefaultBPFRoot     = "/sys/fs/bpf/varve"
-	DefaultCluster     = join.DefaultCluster
-	DefaultMTU         = overlay.DefaultMTU
-	DefaultVoters      = 3
-	DefaultTunnelPort  = 8472
-
-	DefaultClusterAddress = ":" + trust.Port
-
-	DefaultSnapshotThreshold = 32768
-	DefaultDriftInterval     = 2 * time.Second
-	DefaultCheckpointEvents  = 65536
-)
+// DefaultHistoryMaxBytes means 10 GiB, or a tenth of the disk if that is less.
+const DefaultHistoryMaxBytes = config.DefaultHistoryMaxBytes
 
 // ErrConfig is returned by Run for an invalid setting. The message names the setting.
 var ErrConfig = part.ErrConfig
 
-// normalize sets default values, and returns an error for invalid settings that names the flag.
-func (c *Config) normalize() error {
-	if at, err := netip.ParseAddrPort(c.ClusterAddress); err == nil && at.Addr().IsUnspecified() {
-		c.ClusterAddress = fmt.Sprint(":", at.Port()) // other nodes cannot connect to 0.0.0.0
-	}
-	if c.Node == "" {
-		host, err := os.Hostname()
-		if err != nil {
-			return fmt.Errorf("node-name: not given, and the host's name is not known: %w", err)
-		}
-		c.Node = host
-	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
-	}
-	if c.SnapshotThreshold == 0 {
-		c.SnapshotThreshold = DefaultSnapshotThreshold
-	}
-	if c.CheckpointEvents == 0 {
-		c.CheckpointEvents = DefaultCheckpointEvents
-	}
-	if c.DriftInterval == 0 {
-		c.DriftInterval = DefaultDriftInterval
-	}
-	if c.ArchiveInterval == 0 {
-		c.ArchiveInterval = archive.DefaultInterval
-	}
-	if c.DNSProxy == "" {
-		c.DNSProxy = DNSProxyOff
-	}
-	if c.DNSSocket == "" {
-		c.DNSSocket = filepath.Join(filepath.Dir(c.Socket), filepath.Base(DefaultDNS))
-	}
-	if c.ClusterAddress == "" {
-		c.ClusterAddress = DefaultClusterAddress
-	}
-	if c.Voters == 0 {
-		c.Voters = DefaultVoters
-	}
-	if c.ClusterMeshStaleness == 0 {
-		c.ClusterMeshStaleness = mesh.DefaultStaleness
-	}
-	if c.MTU == 0 {
-		c.MTU, c.FindMTU = DefaultMTU, true
-	}
-	if c.TunnelPort == 0 {
-		c.TunnelPort = DefaultTunnelPort
-	}
-	if c.Encryption != nil {
-		c.Native, c.DirectRoutes = false, false
-	}
-	if err := c.check(); err != nil {
-		return err
-	}
-	if err := c.fitIPv6(); err != nil {
-		return err
-	}
-	if c.IPVLANMaster != "" {
-		c.DNSProxy = DNSProxyOff // a DNS proxy cannot work with IPVLAN
-	}
-	c.IPv4Range, c.IPv6Range = c.IPv4Range.Masked(), c.IPv6Range.Masked()
-	if !c.EnableIPv4 {
-		c.IPv4Range = netip.Prefix{}
-	}
-	if !c.EnableIPv6 {
-		c.IPv6Range = netip.Prefix{}
-	}
-	return nil
-}
-
-// check refuses settings that cannot work. Its error names each flag.
-func (c *Config) check() error {
-	var errs []error
-	refuse := func(wrong bool, format string, args ...any) {
-		if wrong {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	for _, f := range []struct{ flag, value string }{
-		{"state-dir", c.StateDir}, {"socket", c.Socket}, {"bpf-root", c.BPFRoot},
-	} {
-		refuse(f.value == "", "%s: empty", f.flag)
-	}
-	refuse(!slices.Contains([]string{"", BGPSpeakerChild, BGPSpeakerExternal}, c.BGPSpeaker), "bgp-speaker: %q; give %s or %s", c.BGPSpeaker, BGPSpeakerChild, BGPSpeakerExternal)
-	refuse(!slices.Contains([]string{DNSProxyChild, DNSProxyExternal, DNSProxyOff}, c.DNSProxy), "dns-proxy: %q; give %s, %s or %s", c.DNSProxy, DNSProxyChild, DNSProxyExternal, DNSProxyOff)
-	refuse(!slices.Contains([]string{"", "default", "always", "never"}, c.EnablePolicy), "enable-policy: %q; give default, always or never", c.EnablePolicy)
-	refuse(!slices.Contains([]string{"", "none", "icmp"}, c.PolicyDenyResponse), "policy-deny-response: %q; give none or icmp", c.PolicyDenyResponse)
-	_, invalid := fsm.NewPolicySettings(cmp.Or(c.Cluster, "default"), c.PolicySettings)
-	refuse(invalid != nil, "ingress-entity-pod-selector: %v", invalid)
-	refuse(c.LBMode != "" && c.LBMode != edge.ModeSNAT && !edge.IsDirectMode(c.LBMode), "bpf-lb-mode: %q; give snat, dsr or hybrid", c.LBMode)
-	refuse(edge.IsDirectMode(c.LBMode) && c.lbMode() == edge.ModeNone, "bpf-lb-mode: %s needs kube-proxy-replacement and datapath-mode veth; give snat", c.LBMode)
-	refuse(!c.EnableIPv4 && !c.EnableIPv6, "enable-ipv4, enable-ipv6: both are off; endpoints need one")
-	refuse(c.IPv4Range.IsValid() && (!c.IPv4Range.Addr().Is4() || c.IPv4Range.Bits() > 30), "ipv4-range: %s; give an IPv4 prefix, at most /30", c.IPv4Range)
-	refuse(c.IPv6Range.IsValid() && (c.IPv6Range.Addr().Is4() || c.IPv6Range.Bits() > 126), "ipv6-range: %s; give an IPv6 prefix, at most /126", c.IPv6Range)
-	refuse(c.Join == "" && c.Token != "" || c.Join != "" && c.Token == "" && !c.hasRun() && !join.IsShared(c.Join, c.ClusterAddress), "join, token: give both or none; `varve token create` on a node of the cluster prints both")
-	if c.ClusterAddress != ClusterAddressOff {
-		if _, _, err := net.SplitHostPort(c.ClusterAddress); err != nil {
-			errs = append(errs, fmt.Errorf("cluster-address: %q; give a port such as %s, an address with one, or %s", c.ClusterAddress, DefaultClusterAddress, ClusterAddressOff))
-		}
-	}
-	refuse(c.BBRHostOnly && !c.BBR, "enable-bbr-hostns-only: it has no effect; also give enable-bbr")
-	refuse(c.Voters != 3 && c.Voters != 5, "voters: %d; give 3 or 5", c.Voters)
-	errs = append(errs, c.Timers.Check()...)
-	for _, n := range []struct {
-		flag string
-		r    netip.Prefix
-		is4  bool
-	}{{"ipv4-native-routing-cidr", c.IPv4NativeRouting, true}, {"ipv6-native-routing-cidr", c.IPv6NativeRouting, false}} {
-		refuse(n.r.IsValid() && n.r.Addr().Is4() != n.is4, "%s: %s has the wrong address family", n.flag, n.r)
-	}
-	refuse(c.MTU < 1280 || c.MTU > 65535, "mtu: %d; give 1280 to 65535", c.MTU)
-	refuse(c.TunnelPort < 1 || c.TunnelPort > 65535, "tunnel-port: %d; give 1 to 65535", c.TunnelPort)
-	refuse(c.DriftInterval < 100*time.Millisecond, "drift-interval: %s; give at least 100ms", c.DriftInterval)
-	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxBytes < minFlowStoreBytes, "flow-store-max-bytes: %d; give at least %d, or 0 to record no flows", c.FlowStoreMaxBytes, minFlowStoreBytes)
-	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxAge < time.Minute, "flow-store-max-age: %s; give at least 1m, or set flow-store-max-bytes to 0 to record no flows", c.FlowStoreMaxAge)
-	if on, err := flowmetrics.Parse(c.HubbleMetrics); err != nil {
-		errs = append(errs, fmt.Errorf("hubble-metrics: %w", err))
-	} else {
-		refuse(len(on) > 0 && c.PrometheusServeAddr == "", "hubble-metrics: nothing would serve them; also give prometheus-serve-addr, such as 127.0.0.1:9962")
-	}
-	refuse(c.HistoryMaxAge < 0, "history-max-age: %s; give how long events are kept, or 0 for ever", c.HistoryMaxAge)
-	refuse(c.HistoryMaxBytes < DefaultHistoryMaxBytes, "history-max-bytes: %d; give a number of bytes, 0 for no limit, or %d for the default", c.HistoryMaxBytes, DefaultHistoryMaxBytes)
-	if c.JetStream != "" {
-		err := jetstream.CheckURLs(c.JetStream)
-		refuse(err != nil, "jetstream: %w", err)
-	}
-	if c.JetStreamSubject != "" {
-		err := jetstream.CheckSubject(c.JetStreamSubject)
-		refuse(err != nil, "jetstream-subject: %w", err)
-		refuse(c.JetStream == "", "jetstream-subject: it has no effect; also give jetstream, such as nats://HOST:4222")
-	}
-	refuse(c.JetStream == "" && c.JetStreamCredentials != "", "jetstream-credentials: they have no effect; also give jetstream, such as nats://HOST:4222")
-	if c.Archive != "" {
-		err := archive.Check(c.Archive)
-		refuse(err != nil, "archive: %w", err)
-	}
-	refuse(c.DropEvents != nil && c.FlowStoreMaxBytes == 0, "hubble-drop-events: it needs the flow record; leave out flow-store-max-bytes=0")
-	refuse(c.ArchiveParquet && c.Archive == "", "archive-parquet: it has no effect; also give archive, such as s3://BUCKET/PREFIX")
-	refuse(c.ArchiveFlowsMaxAge < 0, "archive-flows-max-age: %s; give a time such as 720h, or 0 to archive no flows", c.ArchiveFlowsMaxAge)
-	refuse(c.ArchiveInterval < 100*time.Millisecond || c.ArchiveInterval > archive.DefaultInterval, "archive-interval: %s; give 100ms to %s", c.ArchiveInterval, archive.DefaultInterval)
-	if c.PrometheusServeAddr != "" {
-		if _, _, err := net.SplitHostPort(c.PrometheusServeAddr); err != nil {
-			errs = append(errs, fmt.Errorf("prometheus-serve-addr: %q; give an address and a port such as 127.0.0.1:9962", c.PrometheusServeAddr))
-		}
-	}
-	if _, _, err := net.SplitHostPort(c.ProxyHealthAddress); c.ProxyHealthAddress != "" && c.ProxyHealthAddress != ClusterAddressOff {
-		refuse(err != nil, "kube-proxy-replacement-healthz-bind-address: %q; give a port such as :10256, an address with one, or off", c.ProxyHealthAddress)
-		refuse(c.Services == nil, "kube-proxy-replacement-healthz-bind-address: needs kube-proxy-replacement")
-	}
-	if c.UI != nil {
-		if host, port, err := net.SplitHostPort(c.UI.Address); err != nil || host == "" || port == "" {
-			errs = append(errs, fmt.Errorf("ui-serve-addr: %q; give an address of this node and a port such as 192.0.2.1:12000", c.UI.Address))
-		}
-		refuse((c.UI.CertFile == "") != (c.UI.KeyFile == ""), "ui-tls-cert-file, ui-tls-key-file: give both or none")
-	}
-	if c.Encryption != nil {
-		errs = append(errs, c.checkEncryption())
-	}
-	if c.IPVLANMaster != "" {
-		errs = append(errs, c.checkIPVLAN())
-	}
-	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("%w: %w", ErrConfig, err)
-	}
-	return nil
-}
-
 // HostRecord returns the path of the file that says what the agent has changed on the host.
-func HostRecord(stateDir string) string { return filepath.Join(stateDir, "host.json") }
+func HostRecord(stateDir string) string { return config.HostRecord(stateDir) }
 
-// minFlowStoreBytes is the smallest flow record. A sixteenth of it is enough for the flows of a few busy
-// seconds.
-const minFlowStoreBytes = 1 << 20
+// MachineNeeds returns what an agent with these settings needs of its machine, for `varve doctor`.
+func (c Config) MachineNeeds() hostcheck.Config { return (*config.Config)(&c).MachineNeeds() }
+
+// PlanStart returns how an agent with these settings would start, for `varve doctor`. It changes nothing.
+func (c Config) PlanStart(ctx context.Context) (hostcheck.Start, error) {
+	return config.Config(c).PlanStart(ctx)
+}
+
+// AllowCreate lets the agent with these settings create a cluster, for `varve cluster create`.
+func (c Config) AllowCreate(ctx context.Context) error {
+	return join.AllowCreate(ctx, config.Config(c).StartSettings(c.Node != ""))
+}

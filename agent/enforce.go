@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/bgp"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/dnsclient"
 	"github.com/varve-net/varve/agent/internal/fallback"
 	"github.com/varve-net/varve/agent/internal/hostnet"
@@ -15,6 +16,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/nat"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/reconcile"
+	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
@@ -66,7 +68,7 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 		return nil, err
 	}
 	e.grower = &reconcile.Grower{
-		Loop: e.loop, Capacities: h.kernel.Capacities, Configured: mapSizes(&n.Config), HandOver: n.log.HandOver,
+		Loop: e.loop, Capacities: h.kernel.Capacities, Configured: config.MapSizes(&n.Config), HandOver: n.log.HandOver,
 		ProxyFollows: func(ctx context.Context) error { return dnsclient.CheckFollowsMaps(ctx, n.DNSSocket) },
 	}
 	n.parts.Add(e.loop, e.grower, n.shipFacts(e))
@@ -149,5 +151,5 @@ func (n node) shipFacts(e *enforcer) part.Part {
 				n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)
 			}
 		})
-	}, part.Check{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(e.facts) }})
+	}, part.Check{Name: "facts", Run: func(context.Context) (string, error) { return status.WaitingFacts(e.facts) }})
 }

@@ -2,14 +2,12 @@ package agent
 
 import (
 	"cmp"
-	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/agent/internal/fallback"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/fallbacknote"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/verdict"
 )
@@ -59,7 +57,7 @@ func (n node) logErr(c *membership) error {
 	if n.votes {
 		return cmp.Or(c.appendsErr(), n.checkDisk())
 	}
-	_, silent := followerHealth(n.source.Health())
+	_, silent := status.Follower(n.source.Health())
 	return cmp.Or(c.appendsErr(), silent)
 }
 
@@ -69,23 +67,11 @@ func (n node) notInForce(e *enforcer, c *membership) func(*verdict.Answer, int64
 		return e.gaps.Caveat
 	}
 	return func(a *verdict.Answer, askedNS int64) string {
-		backends := cmp.Or(e.state.overlay.Period().Caveat(n.Node, a, askedNS), n.otherFallback(e, c, a, askedNS))
+		var missing []string
+		if n.votes {
+			missing = c.Coordinator.Missing()
+		}
+		backends := e.state.overlay.Caveat(n.Node, n.log.View(), missing, a, askedNS)
 		return strings.TrimSpace(e.gaps.Caveat(a, askedNS) + " " + backends)
 	}
-}
-
-// otherFallback returns a caveat if another node of the connection cannot write its note now.
-func (n node) otherFallback(e *enforcer, c *membership, a *verdict.Answer, askedNS int64) string {
-	var missing []string
-	if n.votes {
-		missing = c.Coordinator.Missing()
-	}
-	cutOff := e.state.overlay.Period().Covers(askedNS)
-	for other := range n.log.View().Nodes() {
-		unheard := cutOff || slices.Contains(missing, other.Name)
-		if unheard && other.Name != n.Node && !other.Left && fallbacknote.Involves(other.Name, a) {
-			return fmt.Sprintf("This node does not know yet whether node %s followed the log then. Ask that node.", other.Name)
-		}
-	}
-	return ""
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/adopt"
 	"github.com/varve-net/varve/agent/internal/clustersetdns"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/encryption"
 	"github.com/varve-net/varve/agent/internal/hostports"
 	"github.com/varve-net/varve/agent/internal/idle"
@@ -25,11 +26,13 @@ import (
 	"github.com/varve-net/varve/agent/internal/services"
 	"github.com/varve-net/varve/agent/internal/shares"
 	"github.com/varve-net/varve/agent/internal/sockops"
+	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/agent/internal/wallclock"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/groups"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service/health"
@@ -65,7 +68,9 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		part.If(n.MasqFile != "", masq.New(n.MasqFile, k.Untranslated, logger)),
 		part.If(n.ClustersetDNS != "", clustersetdns.New(n.ClustersetDNS, n.listen, n.log.View)),
 		part.If(n.ManageExisting, adopt.New(n.adoptConfig(e))),
-		part.If(n.IPVLANMaster != "", part.Status("datapath", func(context.Context) (string, error) { return n.checkDatapath(e) })),
+		part.If(n.IPVLANMaster != "", part.Status("datapath", func(context.Context) (string, error) {
+			return status.IPVLAN(&n.Config, e.loop.Current(), e.endpoints.Local())
+		})),
 		n.ranges(n.log).Status(e.endpoints, e.foreign),
 		e.foreign,
 		n.followRanges(e),
@@ -89,8 +94,8 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 		n.followGroups(c),
 		n.addressOwners(e, c),
 		n.followUpgrade(c),
-		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.voterLabel(), n.log.View)),
-		part.If(!n.votes, part.Status("voters", func(context.Context) (string, error) { return followerHealth(n.source.Health()) })),
+		part.If(n.Worker && n.Orchestrator != nil, join.WorkerStatus(n.Node, n.VoterLabel(), n.log.View)),
+		part.If(!n.votes, part.Status("voters", func(context.Context) (string, error) { return status.Follower(n.source.Health()) })),
 	}, n.logParts(c)...)
 }
 
@@ -105,13 +110,13 @@ func (n node) logParts(c *membership) []part.Part {
 		part.Status("past", func(context.Context) (string, error) {
 			return "no other node has signed a different past", c.Heads.Err()
 		}),
-		part.Status("clustermesh", func(context.Context) (string, error) { return otherClusters(n.log.View()) }),
+		part.Status("clustermesh", func(context.Context) (string, error) { return status.OtherClusters(n.log.View()) }),
 	}
 }
 
 // policySettings returns the part that gives the log this node's settings for all policies, while it leads.
 func (n node) policySettings() part.Part {
-	own, _ := fsm.NewPolicySettings(n.Cluster, n.PolicySettings) // normalize has checked them
+	own, _ := fsm.NewPolicySettings(n.Cluster, n.PolicySettings) // Normalize has checked them
 	return &policysettings.Keeper{Own: own, Author: n.author(n.log), Leads: func() bool { return n.votes && n.leads() }, Logger: n.Logger}
 }
 
@@ -122,7 +127,7 @@ func (n node) encryptionConfig(k *dataplane.Dataplane) encryption.Config {
 	}
 	if e := n.Encryption; e != nil {
 		c.KeyFile, c.ByCertificate, c.Settings.Strict, c.Nodes = e.KeyFile, e.Certificates, e.Strict, e.Nodes
-		c.ExemptPorts = e.exemptPorts()
+		c.ExemptPorts = config.ExemptPorts(e)
 	}
 	return c
 }
@@ -139,7 +144,7 @@ func (n node) adoptConfig(e *enforcer) adopt.Config {
 func (n node) idleFeatures(e *enforcer) part.Part {
 	return idle.New(idle.Config{
 		IPv4: n.EnableIPv4, IPv6: n.EnableIPv6, IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, BBR: n.BBR,
-		Masquerade: n.EnableIPv4 && n.IPv4Masquerade || n.EnableIPv6 && n.IPv6Masquerade, BPFMasquerade: n.Services != nil && n.Services.Masquerade,
+		Masquerade: n.Masquerades(), BPFMasquerade: n.Services != nil && n.Services.Masquerade,
 		MasqAgent: n.MasqFile != "", Native: n.Native, Encrypted: n.Encryption != nil,
 		Containers: e.endpoints.Local, HasCongestionControl: e.kernel.HasCongestionControl,
 	})
@@ -192,7 +197,7 @@ func (n node) backendChecks(e *enforcer, c *membership) part.Part {
 func (n node) followGroups(c *membership) part.Part {
 	aws := &groups.AWS{Every: n.GroupsInterval}
 	check := func(context.Context) (string, error) {
-		text, err := groupsOfMachines(n.log.View())
+		text, err := status.Groups(n.log.View())
 		if limited := aws.Limited(); limited != nil {
 			text += ", but " + limited.Error()
 		}
@@ -206,4 +211,10 @@ func (n node) followGroups(c *membership) part.Part {
 		f.File = groups.File{Path: n.GroupsFile}
 	}
 	return part.Task(f.Run, part.Check{Name: "groups", Run: check})
+}
+
+// watchMachine returns the part that repeats the checks of `varve doctor`.
+func (n node) watchMachine() part.Part {
+	w := &hostcheck.Watcher{Config: func() hostcheck.Config { return n.RunningNeeds(n.log.View()) }}
+	return part.Task(w.Run, part.Check{Name: "machine", Run: w.Check})
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/agent/internal/ipam"
 	"github.com/varve-net/varve/agent/internal/join"
@@ -18,7 +19,7 @@ import (
 )
 
 // join finds out which node of which cluster this machine is.
-func (s start) join(ctx context.Context, cfg Config, j join.Config, stored *join.Stored) (m machine, err error) {
+func (s start) join(ctx context.Context, cfg config.Config, j join.Config, stored *join.Stored) (m machine, err error) {
 	if s.change != nil && s.change.Former {
 		if err := j.LeaveFormerCluster(ctx, stored.ID); err != nil {
 			return m, err
@@ -36,7 +37,7 @@ func (s start) join(ctx context.Context, cfg Config, j join.Config, stored *join
 	}
 	j.Node = m.Node
 	j.Worker = m.Worker
-	j.Registry = m.registry()
+	j.Registry = m.Registry()
 	j.Invitation = (*join.Invitation)(m.invitation)
 	j.Request = func() member.JoinRequest { return m.joinRequest(m.finder()) }
 	j.AwaitOperator, j.OnWait = m.awaitOperator, s.met.NotReady
@@ -51,7 +52,7 @@ func (s start) join(ctx context.Context, cfg Config, j join.Config, stored *join
 		m.Logger.Info("the hostname has changed, and the node keeps its stored name", "hostname", m.Node, "node", m.id.Node)
 	}
 	m.Cluster, m.Node, m.votes = m.id.Cluster, m.id.Node, member.Votes(m.StateDir)
-	if m.Config, err = withOldDefaults(m.Config); err != nil {
+	if m.Config, err = config.WithOldDefaults(m.Config); err != nil {
 		return m, err
 	}
 	m.epoch, err = epoch.Load(m.StateDir)
@@ -87,7 +88,7 @@ func (m machine) joinRequest(addresses self.Finder) member.JoinRequest {
 
 // watchEpoch starts to watch for a lost quorum. It returns nil if the orchestrator cannot prove that a machine is gone.
 func (m machine) watchEpoch(ctx context.Context, network *network, restart func(error)) (*join.Watcher, error) {
-	registry := m.registry()
+	registry := m.Registry()
 	if registry == nil {
 		return nil, nil
 	}

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/backup"
 	"github.com/varve-net/varve/agent/internal/corrections"
 	"github.com/varve-net/varve/agent/internal/dnsclient"
 	"github.com/varve-net/varve/agent/internal/gc"
@@ -21,20 +22,11 @@ import (
 	"github.com/varve-net/varve/endpoint"
 )
 
-func (c *Config) kernelConfig(mapSizes map[string]uint32) dataplane.Config {
-	return dataplane.Config{
-		PinDir: c.BPFRoot, MapSizes: mapSizes, EnableIPv4: c.EnableIPv4, EnableIPv6: c.EnableIPv6, Encrypted: c.Encryption != nil, Master: c.IPVLANMaster,
-		BBR: c.BBR, BBRHostOnly: c.BBRHostOnly, NoServices: c.Services == nil, NoDNSProxy: c.DNSProxy == DNSProxyOff,
-		NewFlowEvents: true, MaglevPlaces: c.MaglevPlaces, Lifetimes: c.Lifetimes, HostRecord: HostRecord(c.StateDir), Logger: c.Logger,
-		AnswerDenials: c.PolicyDenyResponse == "icmp",
-	}
-}
-
 // loadKernel starts to load the datapath. The result waits for it.
 func (m machine) loadKernel() func() (*dataplane.Dataplane, error) {
 	loaded := inBackground(func() (*dataplane.Dataplane, error) {
 		defer gc.MapsLoaded()
-		c := m.kernelConfig(m.mapSizes)
+		c := m.KernelConfig(m.mapSizes)
 		c.Owner = m.id.ServerID
 		return dataplane.Load(c)
 	})
@@ -79,7 +71,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	h.tunnel, err = overlay.Open(overlay.Config{ // before the host's rules change
 		Node: n.Node, TunnelPort: n.TunnelPort, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		Native: n.Native, DirectRoutes: n.DirectRoutes, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
-		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "", ReplaceOthers: n.replacesOtherNetworks(),
+		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "", ReplaceOthers: n.ReplacesOtherNetworks(),
 		MTU: h.mtu, WantMTU: wantMTU, Kernel: h.kernel, Logger: n.Logger,
 	}, n.log.View())
 	if err != nil {
@@ -121,12 +113,12 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	j.keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
 	if j.announcer, err = self.Announce(ctx, self.Config{
 		Finder: n.finderOf(n.machine), Version: n.Version, Zone: n.Zone, Worker: n.Worker, KubeAPIServer: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
-		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.enforcement(), LBMode: n.lbMode(), Native: n.Native, TakesNative: h.tunnel.Native(), Log: n.log, Facts: j.facts, Keys: j.keys,
-		BeforeAppend: h.tunnel.AttachAtNewAddresses, Settings: n.recordedSettings(),
+		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.Enforcement(), LBMode: n.RecordedLBMode(), Native: n.Native, TakesNative: h.tunnel.Native(), Log: n.log, Facts: j.facts, Keys: j.keys,
+		BeforeAppend: h.tunnel.AttachAtNewAddresses, Settings: n.RecordedSettings(),
 	}); err != nil {
 		return j, err
 	}
-	abandonRestore(ctx, &n.Config, n.log)
+	backup.AbandonRestore(ctx, n.id, n.log, n.Logger)
 	if err := join.RestoreEndpoints(ctx, n.StateDir, n.epoch, j.facts, n.Logger); err != nil {
 		return j, err
 	}

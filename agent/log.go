@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/agent/internal/boot"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
@@ -45,12 +46,12 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		m.Logger.Warn("during the next upgrade, this node may refuse events until the others have reported to it", "error", err)
 	}
 	m.met.NotReady("the log is being read")
-	if r.historyLimit, err = historyLimit(&m.Config); err != nil {
+	if r.historyLimit, err = config.HistoryLimit(&m.Config); err != nil {
 		return nil, err
 	}
 	if r.log, r.source, err = m.replicate(ctx, network, raftlog.Config{
 		Dir: filepath.Join(m.StateDir, "log"), Cluster: m.Cluster, Raft: m.Timers.RaftConfig(m.id),
-		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: segmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
+		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: config.SegmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
 		Latest: &network.latest, Clock: r.clock.Now, ClockAhead: r.clock.Ahead, Admit: r.vocabularies.Admit,
 		Forward: member.NewForwarder(network.peers, m.Cluster, m.Node).Forward, TrailingLogs: m.TrailingLogs,
 		Sources: m.otherVoters(network), KeepHistory: r.historyLimit == 0 && m.HistoryMaxAge == 0,
@@ -62,7 +63,7 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 	m.Logger.Info("log replayed", "revision", r.log.View().Revision(), "took", r.replayed)
 	m.met.Bootstrapped(phaseRestore, r.replayed)
 
-	if r.historyLimit, err = keepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
+	if r.historyLimit, err = config.KeepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
 		return nil, err
 	}
 	r.past = past.New(past.Config{Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger})

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/reach"
 	"github.com/varve-net/varve/agent/internal/reconnect"
 	"github.com/varve-net/varve/agent/internal/signer"
+	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/agent/internal/twin"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
@@ -28,7 +29,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"
-	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server"
 )
 
@@ -219,7 +219,7 @@ func (n node) newMesh(coordinator *member.Coordinator, rows map[string]int) *mes
 // connectedToLog returns an error if this node does not get new events of its cluster.
 func (n node) connectedToLog() error {
 	if n.source != nil {
-		_, err := followerHealth(n.source.Health())
+		_, err := status.Follower(n.source.Health())
 		return err
 	}
 	if leader, _ := n.log.Leader(); leader == "" {
@@ -239,7 +239,7 @@ func (n node) hearsLeader(c *membership) error {
 		return cmp.Or(err, c.reporter.Err())
 	}
 	if source := c.standIn.Load(); err != nil && source != nil {
-		if _, silent := followerHealth(source.Health()); silent == nil {
+		if _, silent := status.Follower(source.Health()); silent == nil {
 			return c.reporter.Err()
 		}
 	}
@@ -258,17 +258,7 @@ func (n node) headsOfOthers(own *signer.Signer) (*member.Heads, error) {
 		LastRevision: func() log.Revision { return n.log.View().Revision() },
 		Member:       func(server string) bool { _, ok := n.log.View().NodeByServer(server); return ok },
 		Compare: func(ctx context.Context, h *witness.Head) (server string, err error) {
-			view := n.log.View()
-			by, ok := view.Node(h.Node)
-			// An older key may belong to another machine that had this name.
-			if !ok || by.Left || len(by.Keys) == 0 || by.Keys[len(by.Keys)-1].Key != h.Key {
-				return "", nil
-			}
-			err = n.past.CheckChain(ctx, view, h.Revision, h.Chain, h.SignedNS)
-			if other, contradicts := errors.AsType[*past.DivergedError](err); !contradicts || other.Rewind != nil {
-				return by.ServerID, nil
-			}
-			return by.ServerID, err
+			return signer.CompareHead(ctx, n.past, n.log.View(), h)
 		},
 	}, nil
 }
@@ -284,12 +274,7 @@ func (n node) report(health map[string]error, prober *reach.Prober) member.Repor
 	if health[reach.CheckName] != nil {         // the leader knows by itself which nodes are dead
 		health[reach.CheckName] = prober.Faults(false)
 	}
-	for check, err := range health {
-		if err != nil {
-			r.Problems = append(r.Problems, check+": "+err.Error())
-		}
-	}
-	slices.Sort(r.Problems)
+	r.Problems = status.Problems(health)
 	return r
 }
 
@@ -299,4 +284,27 @@ func (n node) otherNodes() (all []server.OtherNode) {
 		all = append(all, server.OtherNode{Name: p.Name, HTTP: n.peers.HTTP(), URL: "https://" + p.ID})
 	}
 	return all
+}
+
+// checkAppends checks that the cluster takes events of this node.
+func (n node) checkAppends(c *membership) (string, error) {
+	if err := n.checkDisk(); err != nil {
+		return "", err
+	}
+	if err := c.appendsErr(); err != nil {
+		return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
+	}
+	return "accepted", nil
+}
+
+// checkDisk returns an error while this node cannot store events.
+func (n node) checkDisk() error {
+	err := n.log.CheckDisk()
+	switch {
+	case err == nil:
+		return nil
+	case len(n.peers.Voters()) > 1:
+		return fmt.Errorf("%s%w", member.CannotStore, err)
+	}
+	return fmt.Errorf("appends are refused: %w", err)
 }

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/varve-net/varve/agent/internal/bgp"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/jetstream"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/nat"
@@ -32,7 +33,7 @@ const (
 )
 
 // openMetrics makes the metrics. If there is an address, it serves them until the parts close.
-func openMetrics(cfg Config, parts *part.Set) (*metrics.Metrics, error) {
+func openMetrics(cfg config.Config, parts *part.Set) (*metrics.Metrics, error) {
 	v := version.Get()
 	if cfg.Version != "" {
 		v.Version = cfg.Version
@@ -41,7 +42,7 @@ func openMetrics(cfg Config, parts *part.Set) (*metrics.Metrics, error) {
 	if cfg.PrometheusServeAddr == "" {
 		return met, nil
 	}
-	srv, err := met.ServeWith(cfg.listenOptions(), cfg.PrometheusServeAddr)
+	srv, err := met.ServeWith(cfg.ListenOptions(), cfg.PrometheusServeAddr)
 	if err != nil {
 		return nil, err
 	}

@@ -147,7 +147,7 @@ func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 		})
 	}
 	n.keepFlows(o, recorded)
-	if n.archivesFlows() {
+	if n.ArchivesFlows() {
 		check = o.archivedFlows.After(check)
 	}
 	n.parts.Add(part.Status(checkArchive, check))
@@ -159,19 +159,17 @@ func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 	return nil
 }
 
-func (n node) archivesFlows() bool { return n.Archive != "" && n.ArchiveFlowsMaxAge > 0 }
-
 // keepFlows adds the part that lets summaries of flows outlive their node.
 func (n node) keepFlows(o *observers, recorded <-chan struct{}) {
 	maxAge := flows.SummaryAge(cmp.Or(n.FlowStoreMaxAge, flows.DefaultMaxAge))
-	if n.archivesFlows() {
+	if n.ArchivesFlows() {
 		maxAge = n.ArchiveFlowsMaxAge
 	}
 	o.archivedFlows = flowarchive.New(flowarchive.Config{
 		Node:      n.Node,
 		StateDir:  n.StateDir,
 		Votes:     n.votes,
-		ToArchive: n.archivesFlows(),
+		ToArchive: n.ArchivesFlows(),
 		Record:    o.flows,
 		Recorded:  recorded,
 		Writer:    o.archive,

@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -9,13 +8,14 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/varve-net/varve/agent/internal/config"
+	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/agent/internal/workloads"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/catchup"
 	"github.com/varve-net/varve/internal/feature/catchup/raftnode"
-	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
@@ -26,42 +26,13 @@ import (
 
 // Orchestrator is the system that starts the containers of a cluster, such as Kubernetes. It knows the
 // machines and their workloads.
-type Orchestrator interface {
-	// Machine describes a machine. With ranged, it waits until the machine has address ranges for its
-	// endpoints.
-	Machine(ctx context.Context, node string, ranged bool) (Machine, error)
-	// Invitation returns how this machine joins the cluster, or nil if it should start the cluster itself. While
-	// another machine starts the cluster, Invitation waits.
-	Invitation(ctx context.Context, node string, votes bool) (*Invitation, error)
-	// Review returns the machine to which the token of an Invitation belongs.
-	Review(ctx context.Context, token string) (node string, err error)
-	// Workload asks for one workload of this machine. It returns nil if there is none with this uid.
-	Workload(ctx context.Context, ref fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error)
-	// Running returns the workloads of this machine that have their own network, by their addresses.
-	Running(ctx context.Context, node string) (map[netip.Addr]*eventpb.WorkloadSet, error)
-	// Ready reports to the orchestrator that this machine can run workloads.
-	Ready(ctx context.Context, node string) error
-	// Follow appends the orchestrator's changes to the log, and publishes how others can join, until ctx
-	// ends. All voters call it, but only one of them does the work at a time.
-	Follow(ctx context.Context, f FollowConfig)
-}
+type Orchestrator = config.Orchestrator
 
 // Machine is an orchestrator's description of a machine.
-type Machine struct {
-	Ranges    []netip.Prefix // for its endpoints
-	Zone      string
-	Votes     bool // it may vote
-	APIServer bool // the API server of Kubernetes runs on it
-	// Addresses are those at which other machines of the cluster reach it, the preferred one first.
-	Addresses []netip.Addr
-}
+type Machine = config.Machine
 
 // Invitation says how a machine joins the cluster of its orchestrator.
-type Invitation struct {
-	Addresses []string // of nodes that accept new machines
-	Authority string   // a token that identifies the cluster's authority, but gives no rights
-	Token     string   // proves to the orchestrator which machine this is
-}
+type Invitation = config.Invitation
 
 // FollowConfig is what Orchestrator.Follow needs.
 type FollowConfig = orchestrator.FollowConfig
@@ -76,8 +47,8 @@ type FindingReporter interface {
 
 // findingLines returns the line of `varve status` about these objects. It never fails, since nothing is wrong with
 // the node.
-func (c *Config) findingLines() []server.Check {
-	f, ok := c.Orchestrator.(FindingReporter)
+func (n node) findingLines() []server.Check {
+	f, ok := n.Orchestrator.(FindingReporter)
 	if !ok {
 		return nil
 	}
@@ -94,7 +65,7 @@ type description struct {
 
 // askOrchestrator returns the settings with the orchestrator's answers. A new machine also asks how to join
 // the cluster.
-func (s start) askOrchestrator(ctx context.Context, c Config, isNew bool) (_ Config, d description, err error) {
+func (s start) askOrchestrator(ctx context.Context, c config.Config, isNew bool) (_ config.Config, d description, err error) {
 	s.met.NotReady("waiting for the orchestrator's description of this machine")
 	asking, cancel := ctx, context.CancelFunc(func() {})
 	if !isNew { // the log still has the earlier answer
@@ -109,20 +80,17 @@ func (s start) askOrchestrator(ctx context.Context, c Config, isNew bool) (_ Con
 		}
 		return c, d, err
 	}
-	c.KubeAPIServer, c.Zone, d.addresses = c.KubeAPIServer || m.APIServer, cmp.Or(c.Zone, m.Zone), m.Addresses
 	// A voter keeps its vote: it may be the only one, after the control plane was lost.
-	c.Worker = c.Worker || !m.Votes && (isNew || s.change != nil && s.change.Joined != nil || s.change == nil && !member.Votes(c.StateDir))
+	keepsVote := member.Votes(c.StateDir)
+	if s.change != nil {
+		keepsVote = s.change.Joined == nil
+	}
+	c.TakeMachine(m, keepsVote && !isNew)
+	d.addresses = m.Addresses
 	for _, r := range m.Ranges {
 		d.podFamilies = append(d.podFamilies, r.Addr())
-		of, enabled := &c.IPv6Range, c.EnableIPv6
-		if r.Addr().Is4() {
-			of, enabled = &c.IPv4Range, c.EnableIPv4
-		}
-		if c.PodRanges && enabled && !of.IsValid() {
-			*of = r.Masked()
-		}
 	}
-	if isNew && c.registry() == nil {
+	if isNew && c.Registry() == nil {
 		d.invitation, err = c.Orchestrator.Invitation(ctx, c.Node, !c.Worker)
 	}
 	return c, d, err
@@ -136,13 +104,6 @@ func (n node) review(ctx context.Context, token string) (node string, votes bool
 	}
 	m, err := n.Orchestrator.Machine(ctx, node, false)
 	return node, m.Votes, err
-}
-
-func (c *Config) voterLabel() orchestrator.VoterLabel {
-	if o, ok := c.Orchestrator.(orchestrator.VoterSelector); ok {
-		return o.VoterLabel()
-	}
-	return ""
 }
 
 // orchestratorTimeout is how long a node that is already in the log waits for the orchestrator at its start.
@@ -189,7 +150,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 					_, err := n.peers.Node(on.ServerID).InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
 					return err
 				},
-				Silent: func(ctx context.Context) []string { return c.silent(ctx, api) },
+				Silent: func(ctx context.Context) []string { return status.SilentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())
 					slices.Sort(all)
@@ -219,36 +180,5 @@ func (n node) workloads(e *enforcer) *workloads.Source {
 	return s
 }
 
-func (c *membership) silent(ctx context.Context, api *server.Server) (names []string) {
-	if states, err := c.Coordinator.States(c.Report(api.Health())); err == nil { // only the leader has the states
-		for i := range states {
-			if states[i].Silent() {
-				names = append(names, states[i].Name)
-			}
-		}
-		return names
-	}
-	ctx, cancel := context.WithTimeout(ctx, orchestratorTimeout)
-	defer cancel()
-	status, err := c.Peers.Cluster(c.Peers.Leader()).Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-	if err != nil || status.Msg.Partial {
-		return nil
-	}
-	for _, x := range status.Msg.Nodes {
-		if x.Silent {
-			names = append(names, x.Name)
-		}
-	}
-	return names
-}
-
 // readyRetry is the pause before this node reports again that it can run workloads.
 const readyRetry = 5 * time.Second
-
-// registry returns what the orchestrator knows about machines, or nil if it cannot prove that one is gone.
-func (c *Config) registry() epoch.Registry {
-	if o, ok := c.Orchestrator.(orchestrator.RegistrySource); ok {
-		return o.Registry(c.Node)
-	}
-	return nil
-}

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"errors"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -13,11 +12,8 @@ import (
 	"github.com/varve-net/varve/agent/internal/signer"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
-	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server"
 )
 
@@ -68,19 +64,7 @@ func (m machine) awaitEnforced(ctx context.Context, r *replica) error {
 		return nil
 	}
 	defer m.answerMeanwhile(ctx, boot.Behind(m.StateDir, uint64(first.Revision()), uint64(m.enforced)))()
-	for range timing.Every(ctx, time.Second/10) {
-		view, newest := r.log.View(), m.enforced
-		if r.source != nil && r.source.Health().Head.Revision > 0 {
-			newest = min(newest, r.source.Health().Head.Revision)
-		}
-		if view.Revision() >= newest || view.Recovery().Epoch > first.Recovery().Epoch || r.log.Err() != nil {
-			return r.log.Err()
-		}
-		if err := r.log.CheckSpace(); err != nil && m.votes { // Raft takes no entries
-			return err
-		}
-	}
-	return ctx.Err()
+	return backup.AwaitRevision(ctx, r.log, r.source, first, m.enforced)
 }
 
 // answerMeanwhile says why the node is unavailable, until the result is called.
@@ -106,15 +90,6 @@ func (m machine) beginDueEpoch(ctx context.Context, config backup.Config) error 
 	return nil
 }
 
-// findMissing is for [join.Config].
-func (c Config) findMissing(ctx context.Context, id cluster.Identity, p *past.Past, view fsm.View) (backup.Missing, error) {
-	witnesses, err := signer.OpenWitnesses(c.StateDir, c.WitnessFile)
-	if err != nil {
-		return backup.Missing{}, err
-	}
-	return backup.FindMissing(ctx, backup.Config{Identity: id, BPFRoot: c.BPFRoot, Past: p, Witnesses: witnesses}, view)
-}
-
 // compareState starts [backup.CheckState], which runs while the datapath is loaded. A node that does not vote computes
 // its state from the history anyway.
 func (m machine) compareState(ctx context.Context, r *replica) (wait func() error) {
@@ -134,7 +109,7 @@ func (m machine) compareState(ctx context.Context, r *replica) (wait func() erro
 
 // awaitOperator is for [backup.Config].
 func (m machine) awaitOperator(ctx context.Context, why error, head, newest log.Revision) (string, error) {
-	listener, err := m.socket.listen()
+	listener, err := m.socket.Listen()
 	if err != nil {
 		return "", err
 	}

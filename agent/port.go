@@ -19,9 +19,6 @@ import (
 	"github.com/varve-net/varve/log/raftlog"
 )
 
-// ClusterAddressOff means that no other machine can connect to this node.
-const ClusterAddressOff = "off"
-
 // network has a node's connections to other nodes.
 type network struct {
 	credentials *trust.Credentials

@@ -5,18 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/apisocket"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/corrections"
 	"github.com/varve-net/varve/agent/internal/gc"
 	"github.com/varve-net/varve/agent/internal/intake"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/recorder"
+	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/agent/internal/signer"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/flows"
@@ -40,10 +42,14 @@ const firstList = time.Minute
 
 // Record runs a recorder until ctx ends: the log, its audits and the API of a cluster whose network is not varve
 // (ADR 137). It needs no rights on its machine. Of cfg, it uses what concerns the log, the flow record and the API.
-func Record(ctx context.Context, cfg Config, r Recording) (err error) {
+func Record(ctx context.Context, cfg Config, r Recording) error {
+	return runRecorder(ctx, config.Config(cfg), r)
+}
+
+func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error) {
 	cfg.Node, cfg.BPFRoot = recorded.Node, filepath.Join(cfg.StateDir, "no-pins")
 	cfg.EnableIPv4, cfg.EnableIPv6 = true, false
-	if err := errors.Join(cfg.normalize(), r.check(&cfg)); err != nil {
+	if err := errors.Join(cfg.Normalize(), cfg.CheckRecorder(r.Hubble, r.HubbleFiles)); err != nil {
 		return err
 	}
 	follower := &recorder.Follower{Source: r.Source, StateDir: cfg.StateDir, Logger: cfg.Logger}
@@ -52,8 +58,8 @@ func Record(ctx context.Context, cfg Config, r Recording) (err error) {
 	}
 	s := start{parts: new(part.Set), began: time.Now()}
 	s.named, s.waits, s.ready = true, func() {}, func() {}
-	s.socket = &apiSocket{path: cfg.Socket, group: cfg.Group, readers: cfg.ReaderGroup, logger: cfg.Logger}
-	defer s.socket.close()
+	s.socket = &apisocket.Socket{Path: cfg.Socket, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, Logger: cfg.Logger}
+	defer s.socket.Close()
 	defer func() { err = errors.Join(err, s.parts.Close()) }()
 	s.parts.Go(gc.Start())
 	n, err := s.openRecordersLog(ctx, cfg)
@@ -72,37 +78,15 @@ func Record(ctx context.Context, cfg Config, r Recording) (err error) {
 	return n.record(ctx, listener, follower, r)
 }
 
-func (r Recording) check(cfg *Config) error {
-	err := r.Hubble.Check()
-	for _, path := range r.HubbleFiles {
-		if info, failed := os.Stat(path); failed != nil || info.IsDir() {
-			err = errors.Join(err, fmt.Errorf("hubble-file: %s is no file; write one with `hubble observe -o jsonpb`", path))
-		}
-	}
-	if cfg.FlowStoreMaxBytes == 0 && (r.Hubble.Server != "" || len(r.HubbleFiles) > 0) {
-		err = errors.Join(err, errors.New("flow-store-max-bytes: 0 records no flows; leave it out, or give no Hubble"))
-	}
-	if cfg.DropEvents != nil && r.Hubble.Server == "" {
-		err = errors.Join(err, errors.New("hubble-drop-events: the recorder sees no drops; also give hubble"))
-	}
-	if id, failed := cluster.LoadIdentity(cfg.StateDir); failed == nil && id.Node != recorded.Node {
-		err = errors.Join(err, fmt.Errorf("state-dir: %s belongs to the agent of node %s; give another one", cfg.StateDir, id.Node))
-	}
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrConfig, err)
-	}
-	return nil
-}
-
 // errRecordersLog is the error of an agent that would continue the log of a recorder.
 var errRecordersLog = fmt.Errorf("%w: state-dir, archive: this is the log of a recorder, which no agent can use; give the agent its own", ErrConfig)
 
 // openRecordersLog takes those steps of [run] that need no kernel.
-func (s start) openRecordersLog(ctx context.Context, cfg Config) (n node, err error) {
+func (s start) openRecordersLog(ctx context.Context, cfg config.Config) (n node, err error) {
 	if s.met, err = openMetrics(cfg, s.parts); err != nil {
 		return n, err
 	}
-	settings := cfg.startSettings(true)
+	settings := cfg.StartSettings(true)
 	settings.Release = func() error { return nil }
 	settings.Enforce = func(context.Context, *join.Stored) error { return nil }
 	if n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx)); err != nil {
@@ -115,7 +99,7 @@ func (s start) openRecordersLog(ctx context.Context, cfg Config) (n node, err er
 	if err != nil {
 		return n, err
 	}
-	if view := replica.log.View(); hasOtherNodes(view, n.Node) && !recorded.Log(view) {
+	if view := replica.log.View(); self.HasOthers(view, n.Node) && !recorded.Log(view) {
 		return n, fmt.Errorf("%w: state-dir, archive: this is the log of agents; give the recorder its own", ErrConfig)
 	}
 	if n.trustedReplica, err = n.checkPast(ctx, replica); err != nil {

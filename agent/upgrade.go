@@ -2,7 +2,6 @@ package agent
 
 import (
 	"context"
-	"os"
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
@@ -37,7 +36,7 @@ func (n node) followUpgrade(c *membership) part.Part {
 		view := n.log.View()
 		status := upgrade.Of(view, n.Version)
 		text := upgrades.Describe(status, c.UpgradeEndsNS(), time.Now(), n.UpgradeFinish)
-		if view.FinishedUpgrade().Revision == 0 && n.hasUpgradeFlags() {
+		if view.FinishedUpgrade().Revision == 0 && n.HasUpgradeFlags() {
 			text += "; but " + status.Previous + " refuses the flags and keys upgrade-finish*: give them as environment variables"
 		}
 		return text, nil
@@ -50,12 +49,4 @@ func (n node) followUpgrade(c *membership) part.Part {
 
 func (n node) upgradeWait() time.Duration {
 	return upgrades.Wait(n.UpgradeFinishAfter, n.UpgradeFinish, n.Version)
-}
-
-// hasUpgradeFlags reports whether a setting for upgrades is a flag or in the configuration file, where it would stay
-// after a rollback. Helm puts the previous flags back.
-func (n node) hasUpgradeFlags() bool {
-	after := n.UpgradeFinishAfter != 0 && os.Getenv("VARVE_UPGRADE_FINISH_AFTER") == ""
-	version := n.UpgradeFinish != "" && os.Getenv("VARVE_UPGRADE_FINISH") == ""
-	return (after || version) && n.Orchestrator == nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/boot"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/gc"
 	"github.com/varve-net/varve/agent/internal/heal"
 	"github.com/varve-net/varve/agent/internal/hostnet"
@@ -23,8 +24,8 @@ import (
 
 // run starts the parts of an agent, and runs them until ctx ends or one of them returns an error. Each step returns
 // what it makes. Where the order has another reason, a comment gives it. restart ends ctx.
-func run(ctx context.Context, cfg Config, p process, restart func(error)) (err error) {
-	s := start{process: p, parts: new(part.Set), began: time.Now(), listen: cfg.listenOptions()}
+func run(ctx context.Context, cfg config.Config, p process, restart func(error)) (err error) {
+	s := start{process: p, parts: new(part.Set), began: time.Now(), listen: cfg.ListenOptions()}
 	defer func() { err = errors.Join(err, s.parts.Close()) }()
 	s.parts.Go(gc.Start())
 	settings, stored, err := s.enforceStored(ctx, cfg)
@@ -47,7 +48,7 @@ func run(ctx context.Context, cfg Config, p process, restart func(error)) (err e
 		return err
 	}
 	var loadedKernel func() (*dataplane.Dataplane, error)
-	if !m.choosesFamilies() {
+	if !m.ChoosesFamilies(m.podFamilies) {
 		loadedKernel = m.loadKernel() // it loads while the log is read
 	}
 	replica, err := m.openLog(ctx, network)
@@ -117,7 +118,7 @@ type start struct {
 
 // machine is a host that knows its cluster. Its Config has the orchestrator's answers.
 type machine struct {
-	Config
+	config.Config
 	start
 	description
 	id       cluster.Identity

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log/raftlog"
 )
 
 // In returns the log's record of a node. It returns false if the record belongs to another machine that
@@ -58,4 +59,30 @@ func (a Author) OfAdmin(e *eventpb.Event) *eventpb.Event {
 	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "agent:" + a.Node}
 	e.Origin = &eventpb.Origin{Cluster: a.Cluster, Node: a.Node}
 	return e
+}
+
+// HasOthers reports whether a view has, or had, another node than the one with this name.
+func HasOthers(view fsm.View, name string) bool {
+	for n := range view.Nodes() {
+		if n.Name != name {
+			return true
+		}
+	}
+	return false
+}
+
+// Await waits until the log has a record of this node, and returns that state. A node that has just joined may follow
+// a voter that does not know it yet. A voter does not wait, because it may start a new cluster.
+func Await(ctx context.Context, l *raftlog.Log, id cluster.Identity, votes bool) (fsm.View, error) {
+	for {
+		changed, view := l.Changed(), l.View()
+		if _, ok := In(view, id); ok || votes {
+			return view, nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return view, ctx.Err()
+		}
+	}
 }

@@ -1,4 +1,5 @@
-package agent
+// Package status has those lines of `varve status` that belong to no other part, and the order of all lines.
+package status
 
 import (
 	"cmp"
@@ -9,11 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server"
 )
 
@@ -21,8 +24,8 @@ import (
 var statusOrder = strings.Fields(`kubernetes hubble files appends past facts machine enforcement ipam ranges upgrade corrections growth retention tunnel nodes host groups clustermesh apiserver epoch
 	datapath encryption archive parquet jetstream ip-masq-agent dns proxies services host-ports backends masquerade nat sockops features netfilter role voters`)
 
-// inStatusOrder returns checks for the server, which has some of its own (server/internal/health).
-func inStatusOrder(checks []part.Check) (all []server.Check) {
+// InOrder returns checks for the server, which has some of its own (server/internal/health).
+func InOrder(checks []part.Check) (all []server.Check) {
 	for _, c := range checks {
 		all = append(all, server.Check(c))
 	}
@@ -31,33 +34,11 @@ func inStatusOrder(checks []part.Check) (all []server.Check) {
 	return all
 }
 
-// checkAppends checks that the cluster takes events of this node.
-func (n node) checkAppends(c *membership) (string, error) {
-	if err := n.checkDisk(); err != nil {
-		return "", err
-	}
-	if err := c.appendsErr(); err != nil {
-		return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
-	}
-	return "accepted", nil
-}
+// CredentialFiles has a function for each user of such files. It returns why the newest files are not in use, or nil.
+type CredentialFiles []func() error
 
-// checkDisk returns an error while this node cannot store events.
-func (n node) checkDisk() error {
-	err := n.log.CheckDisk()
-	switch {
-	case err == nil:
-		return nil
-	case len(n.peers.Voters()) > 1:
-		return fmt.Errorf("%s%w", member.CannotStore, err)
-	}
-	return fmt.Errorf("appends are refused: %w", err)
-}
-
-// credentialFiles has a function for each user of such files. It returns why the newest files are not in use, or nil.
-type credentialFiles []func() error
-
-func (files credentialFiles) check(context.Context) (string, error) {
+// Check fails if a user has refused its newest files.
+func (files CredentialFiles) Check(context.Context) (string, error) {
 	var problems []string
 	for _, problem := range files {
 		if err := problem(); err != nil {
@@ -70,8 +51,8 @@ func (files credentialFiles) check(context.Context) (string, error) {
 	return "no changed file was refused", nil
 }
 
-// otherClusters checks that all connected clusters answer.
-func otherClusters(view fsm.View) (string, error) {
+// OtherClusters checks that all connected clusters answer.
+func OtherClusters(view fsm.View) (string, error) {
 	var heard, silent []string
 	for x := range view.RemoteClusters() {
 		if x.Silent {
@@ -89,8 +70,8 @@ func otherClusters(view fsm.View) (string, error) {
 	return "no other cluster is connected", nil
 }
 
-// groupsOfMachines checks that the last update of all groups in policies succeeded.
-func groupsOfMachines(view fsm.View) (string, error) {
+// Groups checks that the last update of all groups in policies succeeded.
+func Groups(view fsm.View) (string, error) {
 	known, failing := 0, []string(nil)
 	for g := range view.Groups() {
 		if known++; g.Failure != "" {
@@ -106,8 +87,8 @@ func groupsOfMachines(view fsm.View) (string, error) {
 // voterSilence is how long all voters may be silent. Normally they send something each second.
 const voterSilence = 10 * time.Second
 
-// followerHealth checks a node that follows the voters.
-func followerHealth(h stream.Health) (string, error) {
+// Follower checks a node that follows the voters.
+func Follower(h stream.Health) (string, error) {
 	if h.Diverged != nil {
 		return "", fmt.Errorf("the state of this node differs from that of the voters: %w; remove the node and let it join again", h.Diverged)
 	}
@@ -123,9 +104,9 @@ func followerHealth(h stream.Health) (string, error) {
 // factsPatience is how long events of this node may fail to reach the log.
 const factsPatience = 5 * time.Second
 
-// waitingFacts returns how many events of this node still wait for the log. It fails only after an error, if they have
+// WaitingFacts returns how many events of this node still wait for the log. It fails only after an error, if they have
 // waited longer than factsPatience.
-func waitingFacts(facts *cluster.Facts) (string, error) {
+func WaitingFacts(facts *cluster.Facts) (string, error) {
 	n, since, err := facts.Waiting()
 	if n == 0 {
 		return "the log has all events of this node", nil
@@ -135,4 +116,24 @@ func waitingFacts(facts *cluster.Facts) (string, error) {
 		return text, nil
 	}
 	return "", fmt.Errorf("%s: %w", text, err)
+}
+
+// IPVLAN reports restrictions of IPVLAN that concern this node's containers.
+func IPVLAN(c *config.Config, tables *projections.Tables, local []*fsm.Endpoint) (string, error) {
+	asks := map[uint32]bool{}
+	for row := range tables.Endpoints.All() {
+		if v := row.Value; (v.Egress.Flags|v.Ingress.Flags)&(abi.PolicyAsks|abi.PolicyRequests) != 0 {
+			asks[row.Key.ID] = true
+		}
+	}
+	var closed []string
+	for _, e := range local {
+		if asks[e.ID] {
+			closed = append(closed, e.Ref.String())
+		}
+	}
+	if len(closed) > 0 {
+		return "", fmt.Errorf("%s: connections under such rules stay closed for %s", c.NoProxies(), strings.Join(closed, ", "))
+	}
+	return "containers are IPVLAN slaves of " + c.IPVLANMaster + "; a container with CAP_NET_ADMIN can remove its policy, for up to ten seconds each time", nil
 }

@@ -1,4 +1,4 @@
-package agent
+package config
 
 import (
 	"log/slog"
@@ -13,7 +13,7 @@ import (
 // A new history has a limit by default. One that an older version began has none until an operator sets it.
 func TestHistoryIsBoundedByDefault(t *testing.T) {
 	cfg := &Config{StateDir: t.TempDir(), HistoryMaxBytes: DefaultHistoryMaxBytes, Logger: slog.New(slog.DiscardHandler)}
-	limit, err := historyLimit(cfg)
+	limit, err := HistoryLimit(cfg)
 	if err != nil || limit <= 0 || limit > defaultHistoryBytes {
 		t.Fatalf("the default is %d, %v", limit, err)
 	}
@@ -30,7 +30,7 @@ func TestHistoryIsBoundedByDefault(t *testing.T) {
 	if err := h.Append([]log.Record{{Revision: 1, Outcome: log.OutcomeApplied, Chain: log.Next(log.Hash{}, log.Leaf(nil))}}); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := keepOldHistory(cfg, h, limit); got != limit || err != nil {
+	if got, err := KeepOldHistory(cfg, h, limit); got != limit || err != nil {
 		t.Errorf("a new history: %d, %v", got, err)
 	}
 	if err := h.Close(); err != nil {
@@ -40,14 +40,14 @@ func TestHistoryIsBoundedByDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	h = opened()
-	if got, err := keepOldHistory(cfg, h, limit); got != 0 || err != nil {
+	if got, err := KeepOldHistory(cfg, h, limit); got != 0 || err != nil {
 		t.Errorf("a history of before: %d, %v", got, err)
 	}
 	cfg.HistoryMaxBytes = 300_000
-	if got, err := keepOldHistory(cfg, h, 300_000); got != 300_000 || err != nil {
+	if got, err := KeepOldHistory(cfg, h, 300_000); got != 300_000 || err != nil {
 		t.Errorf("a history of before with a limit: %d, %v", got, err)
 	}
-	if size := segmentSize(300_000); size > 300_000/4 {
+	if size := SegmentSize(300_000); size > 300_000/4 {
 		t.Errorf("segments of %d bytes where 300000 are kept", size)
 	}
 }

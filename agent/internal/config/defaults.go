@@ -1,4 +1,4 @@
-package agent
+package config
 
 import (
 	"errors"
@@ -38,8 +38,8 @@ const (
 	portOpenedText = "Other machines may rely on this node's port, so it stays open also without --cluster-address.\n"
 )
 
-// withOldDefaults replaces the settings that the user has not given, if the node was taken over from release 0b9c3835.
-func withOldDefaults(c Config) (Config, error) {
+// WithOldDefaults replaces the settings that the user has not given, if the node was taken over from release 0b9c3835.
+func WithOldDefaults(c Config) (Config, error) {
 	old, err := hasOldDefaults(c.StateDir)
 	if err != nil {
 		return c, fmt.Errorf("defaults of the release that has set up this node: %w", err)

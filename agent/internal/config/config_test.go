@@ -1,4 +1,4 @@
-package agent
+package config
 
 import (
 	"errors"
@@ -12,8 +12,8 @@ import (
 
 func TestConfigRefusesWhatCannotWork(t *testing.T) {
 	good := Config{StateDir: "s", Socket: "k", BPFRoot: "b", Cluster: "c", Node: "n", EnableIPv4: true, EnableIPv6: true}
-	if c := good; c.normalize() != nil || c.MTU != DefaultMTU || c.SnapshotThreshold != DefaultSnapshotThreshold {
-		t.Errorf("%+v: %v", c, c.normalize())
+	if c := good; c.Normalize() != nil || c.MTU != DefaultMTU || c.SnapshotThreshold != DefaultSnapshotThreshold {
+		t.Errorf("%+v: %v", c, c.Normalize())
 	}
 	for _, tt := range []struct {
 		name  string
@@ -41,19 +41,9 @@ func TestConfigRefusesWhatCannotWork(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			c := good
 			tt.spoil(&c)
-			if err := c.normalize(); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), tt.want) {
+			if err := c.Normalize(); !errors.Is(err, part.ErrConfig) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want one about %s", err, tt.want)
 			}
 		})
-	}
-}
-
-func TestNewChecksComeLast(t *testing.T) {
-	var got []string
-	for _, c := range inStatusOrder([]part.Check{{Name: "new"}, {Name: "voters"}, {Name: "another"}, {Name: "appends"}}) {
-		got = append(got, c.Name)
-	}
-	if strings.Join(got, " ") != "appends voters new another" {
-		t.Errorf("got %v", got)
 	}
 }

@@ -1,4 +1,4 @@
-package agent
+package config
 
 import (
 	"fmt"
@@ -18,8 +18,8 @@ const (
 	maxSegmentSize = 64 << 20
 )
 
-// historyLimit returns the size limit of the history in bytes; 0: no limit.
-func historyLimit(cfg *Config) (int64, error) {
+// HistoryLimit returns the size limit of the history in bytes; 0: no limit.
+func HistoryLimit(cfg *Config) (int64, error) {
 	if cfg.HistoryMaxBytes != DefaultHistoryMaxBytes {
 		return cfg.HistoryMaxBytes, nil
 	}
@@ -30,17 +30,17 @@ func historyLimit(cfg *Config) (int64, error) {
 	return min(defaultHistoryBytes, int64(s.Blocks)*s.Frsize/10), nil
 }
 
-// segmentSize returns the size of segments for a history with this limit.
-func segmentSize(limit int64) int64 {
+// SegmentSize returns the size of segments for a history with this limit.
+func SegmentSize(limit int64) int64 {
 	if limit == 0 {
 		return maxSegmentSize
 	}
 	return min(max(limit/segmentsKept, minSegmentSize), maxSegmentSize)
 }
 
-// keepOldHistory removes the default limit from a history that an older version began, because its users do
+// KeepOldHistory removes the default limit from a history that an older version began, because its users do
 // not expect deletions.
-func keepOldHistory(cfg *Config, h *history.History, limit int64) (int64, error) {
+func KeepOldHistory(cfg *Config, h *history.History, limit int64) (int64, error) {
 	if cfg.HistoryMaxBytes != DefaultHistoryMaxBytes {
 		return limit, nil
 	}

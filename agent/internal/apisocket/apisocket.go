@@ -1,4 +1,5 @@
-package agent
+// Package apisocket keeps the unix socket of the API open for the whole life of an agent.
+package apisocket
 
 import (
 	"log/slog"
@@ -9,23 +10,23 @@ import (
 	"github.com/varve-net/varve/server"
 )
 
-// apiSocket is the unix socket of the API. It opens at its first use, and stays open while the agent's parts
+// Socket is the unix socket of the API. It opens at its first use, and stays open while the agent's parts
 // start again. A client that connects meanwhile has to wait, but gets its answer.
-type apiSocket struct {
-	path, group, readers string
-	logger               *slog.Logger
+type Socket struct {
+	Path, Group, ReaderGroup string
+	Logger                   *slog.Logger
 
 	mu    sync.Mutex
 	bound net.Listener // nil: not open
 }
 
-// listen returns a listener for one server; closing it leaves the socket open. It fails if another agent
+// Listen returns a listener for one server; closing it leaves the socket open. It fails if another agent
 // answers on the socket.
-func (s *apiSocket) listen() (_ net.Listener, err error) {
+func (s *Socket) Listen() (_ net.Listener, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bound == nil {
-		if s.bound, err = server.Bind(s.path, s.group, s.readers); err != nil {
+		if s.bound, err = server.Bind(s.Path, s.Group, s.ReaderGroup); err != nil {
 			return nil, err
 		}
 	}
@@ -33,17 +34,17 @@ func (s *apiSocket) listen() (_ net.Listener, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return socket.Keep(shared, s.path, s.bindAgain, s.logger), nil
+	return socket.Keep(shared, s.Path, s.bindAgain, s.Logger), nil
 }
 
 // bindAgain replaces a socket whose file somebody has removed.
-func (s *apiSocket) bindAgain() (net.Listener, error) {
+func (s *Socket) bindAgain() (net.Listener, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bound == nil {
 		return nil, net.ErrClosed
 	}
-	next, err := server.Bind(s.path, s.group, s.readers)
+	next, err := server.Bind(s.Path, s.Group, s.ReaderGroup)
 	if err != nil {
 		return nil, err
 	}
@@ -53,8 +54,8 @@ func (s *apiSocket) bindAgain() (net.Listener, error) {
 	return server.Share(next)
 }
 
-// close closes and removes the socket, if it is open.
-func (s *apiSocket) close() {
+// Close closes and removes the socket, if it is open.
+func (s *Socket) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bound != nil {

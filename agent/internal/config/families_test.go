@@ -1,4 +1,4 @@
-package agent
+package config
 
 import (
 	"context"
@@ -59,14 +59,14 @@ func TestFamilies(t *testing.T) {
 				j.Addresses = append(j.Addresses, a.AsSlice())
 			}
 		}))
-		m := machine{description: description{podFamilies: gatewaysOf(c.podCIDRs)}, Config: Config{
+		settings := Config{
 			EnableIPv4: true, EnableIPv6: true, Defaulted: Defaulted{EnableIPv4: true, EnableIPv6: true},
 			Orchestrator: familySource{services: gatewaysOf(c.services)}, Logger: slog.New(slog.DiscardHandler),
-		}}
-		if c.change != nil {
-			c.change(&m.Config)
 		}
-		got, err := m.families(t.Context(), state.View())
+		if c.change != nil {
+			c.change(&settings)
+		}
+		got, err := settings.Families(t.Context(), state.View(), gatewaysOf(c.podCIDRs))
 		want := ipam.Families{IPv4: strings.Contains(c.want, "4"), IPv6: strings.Contains(c.want, "6")}
 		if got != want || err != nil {
 			t.Errorf("%s: got %+v and error %v, want %+v", name, got, err, want)

@@ -1,0 +1,48 @@
+package config
+
+import (
+	"context"
+	"log/slog"
+
+	"github.com/varve-net/varve/agent/internal/backup"
+	"github.com/varve-net/varve/agent/internal/boot"
+	"github.com/varve-net/varve/agent/internal/join"
+	"github.com/varve-net/varve/agent/internal/signer"
+	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/past"
+)
+
+// StartSettings returns the settings that decide how the node starts. named says that one has given the node's name.
+func (c Config) StartSettings(named bool) join.Config {
+	return join.Config{
+		StateDir: c.StateDir, DNSSocket: c.DNSSocket, Speaker: link.FolderOf(c.Socket),
+		Kernel:  dataplane.Config{PinDir: c.BPFRoot, HostRecord: HostRecord(c.StateDir)},
+		Cluster: c.Cluster, Node: c.Node, Named: named, Join: c.Join, Token: c.Token, Reset: c.Reset, Archive: c.Archive,
+		ClusterAddress: c.ClusterAddress, NoPort: c.ClusterAddress == ClusterAddressOff, Orchestrated: c.Orchestrator != nil,
+		FindMissing: c.findMissing, OnWait: func(string) {}, OnNetwork: func() {}, Logger: c.Logger,
+	}
+}
+
+// findMissing is for [join.Config].
+func (c Config) findMissing(ctx context.Context, id cluster.Identity, p *past.Past, view fsm.View) (backup.Missing, error) {
+	witnesses, err := signer.OpenWitnesses(c.StateDir, c.WitnessFile)
+	if err != nil {
+		return backup.Missing{}, err
+	}
+	return backup.FindMissing(ctx, backup.Config{Identity: id, BPFRoot: c.BPFRoot, Past: p, Witnesses: witnesses}, view)
+}
+
+// PlanStart returns how an agent with these settings would start, for `varve doctor`. It changes nothing.
+func (c Config) PlanStart(ctx context.Context) (hostcheck.Start, error) {
+	c.Logger = slog.New(slog.DiscardHandler)
+	j := c.StartSettings(c.Node != "")
+	j.Thorough, j.Registry = true, c.Registry()
+	d, rebuilt, err := join.Plan(ctx, j)
+	stuck := d.Step == boot.Wait && c.HasRun()
+	blocked := stuck || d.Step == boot.AwaitOperator || d.Step == boot.Refuse
+	return hostcheck.Start{Action: d.Step.Action(), Reason: d.Reason, Rebuilds: rebuilt, Blocked: blocked}, err
+}
