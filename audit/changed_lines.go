@@ -51,7 +51,8 @@ func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error
 			}
 		}
 	}
-	relabels := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
+	changesPod := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet
+	relabels := changesPod || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
 	if !e.Kept || !relabels && undo.WhyNot(e.Kind) != "" {
 		return nil
 	}

@@ -42,7 +42,8 @@ func TestDeprecatedOptions(t *testing.T) {
 		}
 		record := &recording{flows: []flows.Flow{m.flow(5, "10.0.0.1", "10.0.0.6", 8080, !byPolicy)}}
 		replay, err := a.ReplayFlows(t.Context(), record, "one", 0, 1<<62, Supposition{})
-		if err != nil || replay.Events != 1 || replay.Unexplained != 0 || len(replay.Groups) != 0 {
+		oneExplained := err == nil && replay.Events == 1 && replay.Unexplained == 0
+		if !oneExplained || len(replay.Groups) != 0 {
 			t.Errorf("by policy %t: replay %+v, %v; want one flow whose verdict stays", byPolicy, replay, err)
 		}
 	}

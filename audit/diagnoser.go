@@ -108,7 +108,8 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	var state *trial.State
 	idle := map[*trial.Change]bool{} // undoing them changes nothing
 	at, oldest, done, tried, untried := d.now.Revision(), d.oldest, 0, 0, false
-	for span := d.firstSpan(); (at > oldest || state == nil) && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
+	hasMore := func() bool { return at > oldest || state == nil }
+	for span := d.firstSpan(); hasMore() && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
 		from, names := at-min(at, span), len(d.names)
 		if d.flip != nil && state == nil && d.flip.Before == Allowed {
 			from = min(from, max(d.flip.Revision, 1)-1)
@@ -151,7 +152,9 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 
 func (d *diagnoser) nothingToUndo() *Diagnosis {
 	a, err := d.ask(d.now)(d.q)
-	if err == nil && (a.Service != nil || (len(d.names) == 0 && a.Name == nil)) {
+	toService := err == nil && a.Service != nil
+	withoutNames := err == nil && len(d.names) == 0 && a.Name == nil
+	if toService || withoutNames {
 		return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.NotFollowed})
 	}
 	if d.searched != "" && len(d.names) == 0 {
@@ -166,9 +169,15 @@ func (d *diagnoser) nothingToUndo() *Diagnosis {
 // workedAfter reports whether the connection has worked for good after a revision, so that no earlier change is a cause.
 func (d *diagnoser) workedAfter(revision log.Revision) bool {
 	f := d.flip
+	if f == nil || f.Before != Allowed {
+		return false
+	}
 	// Learned addresses, backends and their health follow a change later.
-	return f != nil && f.Before == Allowed && len(d.keep.services)+len(d.names) == 0 && len(d.changes) > 0 && revision < f.Revision &&
-		revision < d.groupStart(f.Revision)
+	followsLater := len(d.keep.services)+len(d.names) > 0
+	if followsLater || len(d.changes) == 0 {
+		return false
+	}
+	return revision < f.Revision && revision < d.groupStart(f.Revision)
 }
 
 // tryAlone returns the newest change that helps by itself: a later one may only have followed a fact. If there is none,
@@ -184,7 +193,8 @@ func (d *diagnoser) tryAlone(word Finding, otherwise *finding.Finding) ([]*trial
 
 // mayMatter is false if an undoing has changed only policies that select no party.
 func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
-	return c.Pod != nil || c.Node != nil || c.Settings != nil || slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
+	beyondObjects := c.Pod != nil || c.Node != nil || c.Settings != nil
+	return beyondObjects || slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
 		ref, err := policy.ParseStream(x.Object().Stream)
 		return err != nil || d.keep.selects(was, ref) || d.keep.selects(is, ref)
 	})
@@ -255,7 +265,8 @@ func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bo
 	if works && (d.toService || d.avoidsServers) {
 		a, _ := ask(q)
 		// Without the service, policy allows its address, but nobody has that.
-		works = a != nil && (a.Service != nil || !d.toService) && d.mayListen(a)
+		hasTarget := a != nil && (a.Service != nil || !d.toService)
+		works = hasTarget && d.mayListen(a)
 	}
 	d.err = err
 	return works

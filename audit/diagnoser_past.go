@@ -93,7 +93,9 @@ const reactionTime = 2 * time.Minute
 func (d *diagnoser) reactsTo(c *trial.Change) bool {
 	kind := d.eventAt(d.flip.Revision).Kind
 	return d.flip.TimeNS-c.TimeNS < int64(reactionTime) && slices.ContainsFunc(c.Objects, func(x undo.Change) bool {
-		return kind == log.KindBackendsChecked && x.Object().GetService() != nil || kind == log.KindAddressesMoved && x.Object().GetEdge() != nil
+		checkFailed := kind == log.KindBackendsChecked && x.Object().GetService() != nil
+		ownerLost := kind == log.KindAddressesMoved && x.Object().GetEdge() != nil
+		return checkFailed || ownerLost
 	})
 }
 
@@ -185,7 +187,10 @@ func (d *diagnoser) predecessor(view fsm.View, e *fsm.Endpoint) (found string) {
 				common++
 			}
 		}
-		if common > best && (related || common > 0 && maps.Equal(old.Labels, e.Labels)) {
+		if common <= best {
+			continue
+		}
+		if related || (common > 0 && maps.Equal(old.Labels, e.Labels)) {
 			found, best = old.Ref.String(), common
 		}
 	}

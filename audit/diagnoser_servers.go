@@ -28,7 +28,8 @@ func (d *diagnoser) mayListen(a *verdict.Answer) bool {
 // isMoved reports whether a trial sends connections to a port of a pod which they do not go to now, and the pod has not answered there.
 func (d *diagnoser) isMoved(b *verdict.Answer) bool {
 	answered := d.q.inquiry != nil && d.q.inquiry.seen.PodHasAnswered(b)
-	return b.To.Endpoint != nil && len(d.ports) > 0 && !slices.Contains(d.ports, b.Port) && !answered
+	otherPort := len(d.ports) > 0 && !slices.Contains(d.ports, b.Port)
+	return b.To.Endpoint != nil && otherPort && !answered
 }
 
 // hasGivenUp reports whether that port is one which the pod's workload declared earlier, and does not declare any more.

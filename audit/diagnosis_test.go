@@ -405,7 +405,8 @@ func TestCommandsRepair(t *testing.T) {
 		if ignoreAbsent(err) != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		if why == nil || why.Diagnosis == nil || len(why.Diagnosis.Causes) == 0 || strings.Contains(why.Diagnosis.Text, "earlier ports") {
+		hasCauses := why != nil && why.Diagnosis != nil && len(why.Diagnosis.Causes) > 0
+		if !hasCauses || strings.Contains(why.Diagnosis.Text, "earlier ports") {
 			continue
 		}
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -307,7 +307,8 @@ func compareWithWholeStates(ctx context.Context, t *testing.T, what string, a *A
 		if answer == nil && errors.Is(err, ErrAbsent) {
 			continue
 		}
-		if err != nil || answer == nil || why.Answer.Result != answer.Result || why.Answer.Text != answer.Text {
+		answered := err == nil && answer != nil
+		if !answered || why.Answer.Result != answer.Result || why.Answer.Text != answer.Text {
 			t.Fatalf("%s, why at %d: %+v, %v; want %+v", what, at, why, err, answer)
 		}
 		equal(fmt.Sprint("why at ", at), want[max(later-1, 0):later], flipList(why.Flip), nil)

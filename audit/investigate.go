@@ -73,7 +73,8 @@ func (a *Auditor) Investigate(ctx context.Context, q Question, at log.Revision, 
 	if !out.Evidence.Failing {
 		err = in.blameOldAddress(ctx, out)
 	}
-	if !out.Evidence.Failing && (needsDNS || in.queriesFail) && err == nil {
+	dnsMatters := needsDNS || in.queriesFail
+	if !out.Evidence.Failing && dnsMatters && err == nil {
 		err = in.blameDNS(ctx, out)
 	}
 	return out, err
@@ -161,7 +162,8 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 
 // workedAt returns the last revision at which such a connection was answered; 0 if none is known.
 func (q Question) workedAt() log.Revision {
-	if q.inquiry == nil || q.Request != nil || q.ServerName != "" || q.DNSName != "" { // evidence is about all requests
+	aboutOneRequest := q.Request != nil || q.ServerName != "" || q.DNSName != ""
+	if q.inquiry == nil || aboutOneRequest { // evidence is about all requests
 		return 0
 	}
 	return q.inquiry.report.Worked.Revision

@@ -39,7 +39,8 @@ func (in *inquiry) blameOldAddress(ctx context.Context, out *Investigation) erro
 		}
 		// The client may mean the pod that has the address now.
 		isBackend := len(in.question.View.ServicesAt(g.Server.Addr(), g.Server.Port(), g.Protocol)) > 0
-		if g.Pod != "" && (isBackend || g.Answered.Count > 0 || in.report.Worked.Revision >= old.revision) {
+		worksSince := g.Answered.Count > 0 || in.report.Worked.Revision >= old.revision
+		if g.Pod != "" && (isBackend || worksSince) {
 			continue
 		}
 		e, err := in.Whole.event(ctx, old.revision)
@@ -95,7 +96,8 @@ func (a *Auditor) lostAddresses(ctx context.Context, pod fsm.EndpointRef, at log
 		kind := log.PeekKind(r.Event)
 		name, isEndpoint := bytes.CutPrefix(log.PeekStream(r.Event), []byte(endpointStreams))
 		replaces := kind == log.KindEndpointCreated || kind == log.KindEndpointDeleted
-		if !isEndpoint || !replaces || r.Outcome != log.OutcomeApplied || flows.Workload(string(name)) != workload {
+		changesHolder := isEndpoint && replaces && r.Outcome == log.OutcomeApplied
+		if !changesHolder || flows.Workload(string(name)) != workload {
 			return nil
 		}
 		e, err := log.Unmarshal(r.Event)

@@ -103,7 +103,8 @@ func newBackends(view fsm.View, answer *verdict.Answer, after log.Revision, repo
 		if fails {
 			created = max(created, b.To.Endpoint.Created)
 		}
-		if created > after && (fails || report.IsWrongServer(b) || !b.Allowed()) {
+		isNew := created > after
+		if isNew && (fails || report.IsWrongServer(b) || !b.Allowed()) {
 			added = append(added, created)
 		}
 	}

@@ -117,7 +117,8 @@ func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []
 func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (party.Name, Port) {
 	now := in.question.View
 	x := s.ServiceIn(now)
-	if s.Pod != "" && s.Answered != 0 && (x == nil || x.Revision > s.Answered) {
+	podAnswered := s.Pod != "" && s.Answered != 0
+	if podAnswered && (x == nil || x.Revision > s.Answered) {
 		x = cmp.Or(in.earlierService(ctx, s, s.Answered), x)
 	}
 	if s.Pod != "" && s.Answered > eventLag && x == nil {

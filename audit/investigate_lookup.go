@@ -50,7 +50,8 @@ func (q Question) byDNSName() Question {
 // without a look-up needs none, unless a query of it has failed since.
 func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 	client := w.Answer.From.Endpoint
-	if client == nil || !w.to.IsService() || w.Answer.Name != nil || w.to.Service == kubeDNS {
+	toOtherService := w.to.IsService() && w.to.Service != kubeDNS
+	if client == nil || !toOtherService || w.Answer.Name != nil {
 		return nil
 	}
 	worked := in.report.Worked

@@ -84,7 +84,8 @@ func (r *withFlows) source(_ context.Context, q evidence.Query) (all []*evidence
 			c.Record.Faults = r.faults
 		}
 		for _, f := range r.flows[node] {
-			if node != r.silent && f.LastNS >= q.FromNS && (q.ToNS == 0 || f.FirstNS <= q.ToNS) {
+			inSpan := f.LastNS >= q.FromNS && (q.ToNS == 0 || f.FirstNS <= q.ToNS)
+			if node != r.silent && inSpan {
 				c.Add(&f)
 			}
 		}
@@ -162,7 +163,9 @@ func TestEvidenceCountsEachConnectionOnce(t *testing.T) {
 	r.connect(client, api2, 9000, refused)
 	r.connect("web", api2, 8080, refused)
 	found := r.expect(clientToAPI, evidence.Answered, false, "Last 5 minutes: 3 answered, 1 refused by the server. The last one was answered.")
-	if b := found.Evidence.Backends; len(b) != 2 || b[1].Name != "default/"+api2 || b[1].Answered.Count != 2 || found.Behind != nil {
+	b := found.Evidence.Backends
+	countsSecond := len(b) == 2 && b[1].Name == "default/"+api2 && b[1].Answered.Count == 2
+	if !countsSecond || found.Behind != nil {
 		t.Errorf("got the backends %+v and %+v", b, found.Behind)
 	}
 	r.now += int64(3 * time.Hour)
@@ -323,7 +326,9 @@ func TestAPolicyOlderThanItsClientIsNotBlamed(t *testing.T) {
 	r.must(r.remove("default", client))
 	r.must(r.pod("two", "default", next, 21, app("client")))
 	found := r.expect(next+" 10.96.0.1 443", evidence.Answered, false, "for the workload default/client")
-	if d := found.Diagnosis; d.Finding != FindingFact || d.Revert != "" || found.FlipEvent.Revision != moved || d.Allow == nil {
+	d := found.Diagnosis
+	onlyOffersAllow := d.Revert == "" && d.Allow != nil
+	if d.Finding != FindingFact || !onlyOffersAllow || found.FlipEvent.Revision != moved {
 		t.Errorf("got %+v, and it blames %+v", d, found.FlipEvent)
 	}
 }
@@ -406,7 +411,9 @@ func TestRemediesSayWhatElseTheyDo(t *testing.T) {
 	r.apply(from("web"))
 	d := r.expect(clientToAPI, evidence.Answered, false).Diagnosis
 	want := []string{"closes default/web -> default/api: 8080/tcp", "opens default/db -> default/api: 8080/tcp"}
-	if e := d.Effect; e.Opens != 1 || e.Closes != 1 || e.AtLeast || !slices.Equal(e.Examples, want) {
+	e := d.Effect
+	exactlyOneEach := e.Opens == 1 && e.Closes == 1 && !e.AtLeast
+	if !exactlyOneEach || !slices.Equal(e.Examples, want) {
 		t.Errorf("the revert: %v %q", e, e.Examples)
 	}
 	if e := d.Allow.Effect; e.Opens+e.Closes != 0 {
@@ -526,7 +533,8 @@ func TestARemedyHasTheNodesOfAllReplicas(t *testing.T) {
 	r.apply(apiIngress("ingress: [{}]"))
 	setAuditMode(false)
 	d := r.expect(client+" "+api2+" 8080", evidence.Answered, false).Diagnosis
-	if len(d.Causes) != 1 || len(d.AlsoUndone) != 1 || strings.Count(d.Text, "--policy-audit-mode=true") != 2 || strings.Contains(d.Text, "stays denied") {
+	resetsBothNodes := strings.Count(d.Text, "--policy-audit-mode=true") == 2 && !strings.Contains(d.Text, "stays denied")
+	if len(d.Causes) != 1 || len(d.AlsoUndone) != 1 || !resetsBothNodes {
 		t.Errorf("got %+v", d)
 	}
 }

@@ -38,6 +38,11 @@ func (a *Auditor) askerOf(ctx context.Context, view fsm.View, verdicts *verdict.
 	}
 }
 
+// allowsQuery reports whether an answer is about a name that the client may look up.
+func allowsQuery(a *verdict.Answer) bool {
+	return a.Name != nil && a.Name.Query == verdict.QueryAllowed
+}
+
 // works reports whether a connection works for a client that looks its names up again, whatever it still knows.
 func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	names := slices.Sorted(maps.Keys(l))
@@ -46,7 +51,7 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	if err != nil || byAddress && a.Allowed() {
 		return err == nil, ignoreAbsent(err)
 	}
-	if !byAddress && (a.Name == nil || a.Name.Query != verdict.QueryAllowed || len(l) == 0) {
+	if !byAddress && (!allowsQuery(a) || len(l) == 0) {
 		return !a.Refused(), nil
 	}
 	for _, name := range names {
@@ -56,7 +61,7 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 				return false, err
 			}
 		}
-		if a == nil || a.Name == nil || a.Name.Query != verdict.QueryAllowed || a.Result == verdict.ResultDNSRefused {
+		if a == nil || !allowsQuery(a) || a.Result == verdict.ResultDNSRefused {
 			continue
 		}
 		again, err := ask(q, func(q *verdict.Question) {
@@ -113,7 +118,10 @@ func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lo
 }
 
 func (f *nameFinder) add(r *log.Record) error {
-	if f.term == nil || r.Outcome != log.OutcomeApplied || !bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)) || !bytes.Contains(r.Event, f.term) {
+	if f.term == nil || r.Outcome != log.OutcomeApplied {
+		return nil
+	}
+	if !bytes.HasPrefix(log.PeekStream(r.Event), []byte(dnsStreams)) || !bytes.Contains(r.Event, f.term) {
 		return nil
 	}
 	e, err := log.Unmarshal(r.Event)
@@ -163,7 +171,8 @@ func (a *Auditor) findNames(ctx context.Context, q Question, after log.Revision,
 // lastKnown returns the addresses that the client last got for a name, if none is valid now and policy denies one of them.
 // Otherwise the answer would turn to "allowed" at the end of each TTL.
 func (a *Auditor) lastKnown(ctx context.Context, q Question, view fsm.View, answer *verdict.Answer, flip *Flip) (out []verdict.LearnedAddress, err error) {
-	if q.supposed != nil || answer.Name == nil || answer.Service != nil || answer.Name.Judged.IsValid() || answer.Refused() {
+	lacksAddress := answer.Name != nil && answer.Service == nil && !answer.Name.Judged.IsValid()
+	if q.supposed != nil || !lacksAddress || answer.Refused() {
 		return nil, nil
 	}
 	after := view.Revision() - min(view.Revision(), a.firstSpan())

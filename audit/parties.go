@@ -78,8 +78,10 @@ func (p partyFinder) each(ctx context.Context, streams string, texts [][]byte, f
 	}
 	prefix := []byte(streams)
 	return p.Past.Read(ctx, p.view.Revision()+1, p.last, func(r log.Record) error {
-		if r.Outcome != log.OutcomeApplied || !bytes.HasPrefix(log.PeekStream(r.Event), prefix) ||
-			texts != nil && !slices.ContainsFunc(texts, func(b []byte) bool { return bytes.Contains(r.Event, b) }) {
+		if r.Outcome != log.OutcomeApplied || !bytes.HasPrefix(log.PeekStream(r.Event), prefix) {
+			return nil
+		}
+		if texts != nil && !slices.ContainsFunc(texts, func(b []byte) bool { return bytes.Contains(r.Event, b) }) {
 			return nil
 		}
 		e, err := log.Unmarshal(r.Event)
@@ -108,7 +110,9 @@ func (p partyFinder) addrsAsBytes() (out [][]byte) {
 // findNamed adds what the cluster's DNS may answer for a name or an alias, and that server itself.
 func (p partyFinder) findNamed(ctx context.Context, to verdict.Party) error {
 	// Without a span, the View shows whether a service is an alias.
-	if x, ok := p.view.Service(to.Service); to.Name == "" && (!to.IsService() || p.view.Revision() >= p.last && (!ok || x.Set.ExternalName == "")) {
+	x, ok := p.view.Service(to.Service)
+	mayBeAlias := p.view.Revision() < p.last || (ok && x.Set.ExternalName != "")
+	if to.Name == "" && (!to.IsService() || !mayBeAlias) {
 		return nil
 	}
 	return p.withFrontends(ctx, p.last, func(x *frontendIndex) {
@@ -166,7 +170,8 @@ func (p partyFinder) findServices(ctx context.Context, q Question) error {
 	return p.withFrontends(ctx, p.last, func(x *frontendIndex) {
 		for addr, tenures := range x.byAddr {
 			for _, t := range tenures {
-				if p.addrs[addr] || (toNode || addr.IsUnspecified()) && t.Port == q.Port.Number {
+				asNodePort := (toNode || addr.IsUnspecified()) && t.Port == q.Port.Number
+				if p.addrs[addr] || asNodePort {
 					p.addService(t.Service)
 				}
 			}

@@ -100,7 +100,9 @@ func TestAPodByNameHasTwoFamilies(t *testing.T) {
 		changed := m.apply(deny(c.network))
 		want = append(want, changed)
 		why := expectBlame(t, m, "web db-2 80", c.result, want[0]) // it has not worked since
-		if a := why.Answer; why.Outcome != Denied || a.Egress.Allowed || a.To.Addr.Is6() != (c.result == verdict.ResultIPv6Denied) || !strings.Contains(why.Flip.Text, c.text) {
+		a := why.Answer
+		denied := why.Outcome == Denied && !a.Egress.Allowed
+		if !denied || a.To.Addr.Is6() != (c.result == verdict.ResultIPv6Denied) || !strings.Contains(why.Flip.Text, c.text) {
 			t.Errorf("%s is denied, but the answer is %s for %s, and the flip says %q", c.network, why.Outcome, a.To.Addr, why.Flip.Text)
 		}
 	}

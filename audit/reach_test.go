@@ -277,7 +277,8 @@ func TestAServiceDependsOnKubeProxy(t *testing.T) {
 		"web db-2 80":                "",
 	} {
 		a, err := (&Auditor{Past: m, KubeProxyNode: "one"}).Answer(t.Context(), dialled(t, question), m.Newest())
-		if err != nil || !strings.Contains(a.Caveat, want) || want == "" && a.Caveat != "" {
+		unwanted := err == nil && want == "" && a.Caveat != ""
+		if err != nil || !strings.Contains(a.Caveat, want) || unwanted {
 			t.Errorf("%s: %+v, %v; want the caveat %q", question, a, err, want)
 		}
 	}

@@ -90,7 +90,8 @@ func (d *diagnoser) untriedBackend() *verdict.Answer {
 		return nil
 	}
 	for _, b := range in.question.Answer.Service.Backends {
-		if !b.Allowed() && (b.To.Endpoint != nil || len(d.undone) > 0) && in.seen.LastResult(b) != evidence.Answered {
+		podOrChanged := b.To.Endpoint != nil || len(d.undone) > 0
+		if !b.Allowed() && podOrChanged && in.seen.LastResult(b) != evidence.Answered {
 			return b
 		}
 	}

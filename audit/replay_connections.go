@@ -99,7 +99,8 @@ func (r *replayRun) describe(f *flowCount, withNames bool) error {
 			}
 		}
 	}
-	if !withNames || !f.allowed || q.From.Endpoint == nil || dst.name != "" {
+	mayUseName := q.From.Endpoint != nil && dst.name == ""
+	if !withNames || !f.allowed || !mayUseName {
 		return nil
 	}
 	for _, l := range verdict.MergeLearned(verdict.LearnedAt(r.real.view, q.From.Endpoint, dst.addr), q.ExtraLearned) {

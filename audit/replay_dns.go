@@ -138,7 +138,10 @@ func family(a netip.Addr) int {
 
 // noteDNS remembers a flow if it is DNS traffic of an endpoint.
 func (r *replayRun) noteDNS(f *flows.Flow) {
-	if f.SrcName == "" || f.Verdict == flows.Dropped || !f.Request.IsDNS() && !slices.Contains(r.dns.ports, f.Port) {
+	if f.SrcName == "" || f.Verdict == flows.Dropped {
+		return
+	}
+	if !f.Request.IsDNS() && !slices.Contains(r.dns.ports, f.Port) {
 		return
 	}
 	c, server := r.dns.client(f.SrcName), dnsServer{flowEnd{addr: f.Dst, name: f.DstName, identity: f.DstIdentity}, f.Protocol, f.Port}
@@ -208,7 +211,8 @@ func (r *replayRun) addUnlogged(toNS int64) {
 		f := &r.flows[i]
 		src, dst := r.ends(f)
 		key := learnedKey{src.name, dst.addr}
-		if src.name == "" || dst.name != "" || toNS-f.firstNS > int64(usualLogDelay) || asked[key] {
+		mayUseName := src.name != "" && dst.name == ""
+		if !mayUseName || toNS-f.firstNS > int64(usualLogDelay) || asked[key] {
 			continue
 		}
 		asked[key] = true
@@ -435,13 +439,18 @@ func (r *replayRun) unknownNames(f *flowCount, from *fsm.Endpoint, hasName bool)
 	client := r.dns.client(src.name)
 	for name, n := range client.names {
 		// The log may get the response in a moment.
-		if ns := n.firstNS[family(dst.addr)]; !hasName && !n.logged && ns != 0 && ns <= f.firstNS && f.firstNS-ns < int64(logDelay) {
+		ns := n.firstNS[family(dst.addr)]
+		justAsked := ns != 0 && ns <= f.firstNS && f.firstNS-ns < int64(logDelay)
+		if !hasName && !n.logged && justAsked {
 			if _, known := r.real.view.NameOf(from.Ref, name); !known {
 				names = append(names, name)
 			}
 		}
 	}
-	unseen := client.unseen && !hasName || len(client.servers) == 0 && len(r.dnsRulesOf(r.real, from, "").allow) == 0
+	unseen := client.unseen && !hasName
+	if !unseen && len(client.servers) == 0 {
+		unseen = len(r.dnsRulesOf(r.real, from, "").allow) == 0
+	}
 	for _, server := range client.servers {
 		was, passed, err := r.askServer(r.real, f, server, "")
 		if err != nil {
@@ -451,7 +460,10 @@ func (r *replayRun) unknownNames(f *flowCount, from *fsm.Endpoint, hasName bool)
 		if err != nil {
 			return nil, err
 		}
-		unseen = unseen || passed && passes && was[policy.Egress].DNSRules == nil && is[policy.Egress].DNSRules != nil
+		if passed && passes {
+			gainsDNSRules := was[policy.Egress].DNSRules == nil && is[policy.Egress].DNSRules != nil
+			unseen = unseen || gainsDNSRules
+		}
 	}
 	if unseen {
 		names = append(names, r.dnsRulesOf(r.supposed, from, "").opened...)
@@ -483,7 +495,8 @@ func (r *replayRun) learn(f *flowCount, q *verdict.Question, was *verdict.Side, 
 	}
 	names, err := r.unknownNames(f, q.From.Endpoint, len(learned) > 0)
 	missing = missingDNSResponses
-	if len(names) == 0 && len(lost) == 0 && client.used[dst.addr] && !was.ByName {
+	noNames := len(names) == 0 && len(lost) == 0
+	if noNames && client.used[dst.addr] && !was.ByName {
 		// With toFQDNs an address stays open after its TTL while a connection to it lasts.
 		names, missing = r.dnsRulesOf(r.supposed, q.From.Endpoint, "").opened, missingConnectionEnds
 	}

@@ -132,7 +132,8 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 	}
 	limit := cmp.Or(r.partBytes, maxPartBytes)
 	err := record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
-		if f.Verdict == flows.Dropped && !f.Reason.ByPolicy() || !f.Src.IsValid() || !f.Dst.IsValid() {
+		otherDrop := f.Verdict == flows.Dropped && !f.Reason.ByPolicy()
+		if otherDrop || !f.Src.IsValid() || !f.Dst.IsValid() {
 			r.out.Skipped += f.Count
 			r.share(ShareKey{}).Events += f.Count
 			return nil

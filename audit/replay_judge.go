@@ -176,7 +176,8 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 // doubtAudited makes a flow undecided if the changed policies would deny it once an endpoint or a node leaves audit mode.
 func (r *replayRun) doubtAudited(f *flowCount, x *flowResult, q *verdict.Question, was sides) {
 	for d, side := range x.by {
-		if x.was == Allowed && x.is == Allowed && r.isAudited(f, q, d, side) && (!was[d].Audited || (sides{side}).mention(r.changed)) {
+		allowedInAudit := x.was == Allowed && x.is == Allowed && r.isAudited(f, q, d, side)
+		if allowedInAudit && (!was[d].Audited || (sides{side}).mention(r.changed)) {
 			enforced := *side
 			enforced.Allowed, x.by[d] = false, &enforced
 			x.undecided(missingAudit)
@@ -199,7 +200,8 @@ func (r *replayRun) isAudited(f *flowCount, q *verdict.Question, direction int, 
 		}
 	}
 	n, ok := r.now.view.Node(r.real.nodeOf(subject))
-	return ok && n.AuditMode || subject.Endpoint != nil && subject.Endpoint.AuditMode
+	nodeAudits := ok && n.AuditMode
+	return nodeAudits || (subject.Endpoint != nil && subject.Endpoint.AuditMode)
 }
 
 // compareConnection judges a connection. If a proxy saw its content, that is in other flows.
@@ -215,7 +217,8 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 	if r.real.present {
 		proxied = f.proxied
 	}
-	if egress := out.by[policy.Egress]; egress != nil && egress.DNSRules != nil && (!proxied.dns || !isRead(policy.Egress)) {
+	queriesRecorded := proxied.dns && isRead(policy.Egress)
+	if egress := out.by[policy.Egress]; egress != nil && egress.DNSRules != nil && !queriesRecorded {
 		r.dns.client(src.name).unseen = true
 		before := was[policy.Egress].DNSRules
 		if !slices.Contains(egress.DNSRules.Selectors(), string(projections.EveryName)) && (before == nil || *before != *egress.DNSRules) {
@@ -240,7 +243,11 @@ func (r *replayRun) compareConnection(f *flowCount, supposed *verdict.Question, 
 	}
 	var missing []string
 	for d, rules := range after {
-		if rules == nil || refusing[d].Allowed && !r.isAudited(f, supposed, d, refusing[d]) || sameRules(rules, before[d]) {
+		if rules == nil {
+			continue
+		}
+		allowsAnything := refusing[d].Allowed && !r.isAudited(f, supposed, d, refusing[d])
+		if allowsAnything || sameRules(rules, before[d]) {
 			continue
 		}
 		if len(rules.ServerNames) > 0 {
@@ -307,13 +314,14 @@ func (r *replayRun) compareUnknownRequest(f *flowCount, q, supposed *verdict.Que
 	keeps := func(d policy.Direction) bool { // it allows at least what it did
 		return after[d] == nil || before[d] != nil && sameRules(policy.MergeL7(before[d], after[d]), after[d])
 	}
+	bothKeep := func() bool { return keeps(policy.Egress) && keeps(policy.Ingress) }
 	switch {
 	case is.outcome() == Denied:
 		out.is = Denied
 	case worst.by.outcome() == Allowed && (worst.by[policy.Egress] != nil || after[policy.Egress] == nil):
 		out.is = Allowed
 	case sameRules(before[policy.Egress], after[policy.Egress]) && sameRules(before[policy.Ingress], after[policy.Ingress]):
-	case f.allowed && keeps(policy.Egress) && keeps(policy.Ingress) && !slices.Contains(missing, missingEdits):
+	case f.allowed && bothKeep() && !slices.Contains(missing, missingEdits):
 	default:
 		out.undecided(missing...)
 	}

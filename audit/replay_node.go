@@ -444,8 +444,10 @@ func (r *replayRun) checkNodeTraffic() {
 		return
 	}
 	mayDeny := func(s policy.Spec) bool {
-		return s.Selects(id.Labels) && !s.Audit &&
-			(s.DefaultDeny != [2]bool{} || slices.ContainsFunc(s.Rules, func(x policy.Rule) bool { return x.Section.Denies() }))
+		if !s.Selects(id.Labels) || s.Audit {
+			return false
+		}
+		return s.DefaultDeny != [2]bool{} || slices.ContainsFunc(s.Rules, func(x policy.Rule) bool { return x.Section.Denies() })
 	}
 	for _, p := range r.override.Set {
 		if slices.ContainsFunc(p.Specs, mayDeny) {

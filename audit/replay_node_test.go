@@ -160,7 +160,8 @@ func TestReplayNodeEqualsAPlainReplay(t *testing.T) {
 				got[fmt.Sprint(s.AtServer, g.Port, g.Is == Allowed)] += g.Events
 			}
 		}
-		if diff := cmp.Diff(want, got); diff != "" || part.Unexplained != 0 || judged != found || found == 0 {
+		allJudged := found != 0 && judged == found
+		if diff := cmp.Diff(want, got); diff != "" || part.Unexplained != 0 || !allJudged {
 			t.Errorf("seed %d: %d unexplained, %d of %d judged, (-want +got):\n%s", seed, part.Unexplained, judged, found, diff)
 		}
 	}

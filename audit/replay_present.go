@@ -173,7 +173,8 @@ func (r *replayRun) withoutUnchanged(ctx context.Context, all []*flowCount) []*f
 		if uses[f.dst] < uses[f.src] {
 			rarer = f.dst
 		}
-		if !f.onlyOpen && f.spread.Varies == 0 && r.requests.all[f.request].Protocol == "" && (f.allowed || !r.now.supersedes(f)) {
+		isPlain := !f.onlyOpen && f.spread.Varies == 0 && r.requests.all[f.request].Protocol == ""
+		if isPlain && (f.allowed || !r.now.supersedes(f)) {
 			byParty[rarer] = append(byParty[rarer], entry{f.distinct, i})
 		}
 	}
@@ -191,7 +192,10 @@ func (r *replayRun) withoutUnchanged(ctx context.Context, all []*flowCount) []*f
 // isUnchanged reports whether a connection is denied already, or still allowed, and no more than that can be said of
 // it. It overwrites q.
 func (r *replayRun) isUnchanged(q *verdict.Question, f *flowCount) bool {
-	special := func(s *verdict.Side) bool { return s.ByName || s.Audited || s.DNSRules != nil || s.Requests != nil }
+	special := func(s *verdict.Side) bool {
+		hasL7Rules := s.DNSRules != nil || s.Requests != nil
+		return s.ByName || s.Audited || hasL7Rules
+	}
 	src, dst := r.ends(f)
 	*q = verdict.Question{Protocol: f.protocol, Port: f.port}
 	was, ok, _ := r.real.ask(q, src, dst) // judgeNow reports the error
@@ -249,7 +253,9 @@ func (r *replayRun) mayCut(f *flowCount) bool {
 		return true // a policy of the DNS server may take the address away
 	}
 	return slices.ContainsFunc(r.changed, func(ref policy.Ref) bool {
-		return !policy.KindNamespaced(ref.Kind) || from != nil && from.Ref.Namespace == ref.Namespace || to != nil && to.Ref.Namespace == ref.Namespace
+		ofClient := from != nil && from.Ref.Namespace == ref.Namespace
+		ofServer := to != nil && to.Ref.Namespace == ref.Namespace
+		return !policy.KindNamespaced(ref.Kind) || ofClient || ofServer
 	})
 }
 
@@ -324,7 +330,10 @@ func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, flowResult, er
 	if err != nil {
 		return q, found, err
 	}
-	if egress := found.by[policy.Egress]; found.was == Denied && egress != nil && egress.ByName && f.allowed && len(names) == 0 && q.From.Endpoint != nil {
+	egress := found.by[policy.Egress]
+	deniedByName := found.was == Denied && egress != nil && egress.ByName
+	workedWithoutName := f.allowed && len(names) == 0
+	if deniedByName && workedWithoutName && q.From.Endpoint != nil {
 		// The client has got a rule with toFQDNs since. It may know the address by any of these names.
 		for _, name := range r.dnsRulesOf(r.real, q.From.Endpoint, "").opened {
 			if q, found, err = r.compareNow(f, []string{name}); err != nil {
@@ -361,7 +370,7 @@ func (w *replayState) ingressPolicies(e *fsm.Endpoint) (out []*policy.Policy) {
 	labels := w.labelsOf(e)
 	isIngress := func(x policy.Rule) bool { return x.Section.Direction() == policy.Ingress }
 	judges := func(s policy.Spec) bool {
-		return (e == nil && s.Nodes || e != nil && s.Selects(labels)) && (s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, isIngress))
+		return selectsParty(&s, e, labels) && (s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, isIngress))
 	}
 	for p := range w.view.Policies() {
 		if slices.ContainsFunc(p.Policy.Specs, judges) {
@@ -381,7 +390,8 @@ func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question,
 	}
 	was, ok, err := r.real.ask(q, src, dst)
 	denied := flowResult{was: Denied, is: Denied, by: was}
-	if !ok || was.outcome() == Denied && (f.allowed || !r.now.supersedes(f)) {
+	unjudgedDrop := !f.allowed && r.now.supersedes(f)
+	if !ok || (was.outcome() == Denied && !unjudgedDrop) {
 		return q, denied, err
 	}
 	working := *f

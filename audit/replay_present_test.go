@@ -109,7 +109,8 @@ func TestReplayFindsWhatIsCutNow(t *testing.T) {
 				continue
 			}
 			cut, now := was.Allowed() && !is.Allowed(), len(groups) > 0 && strings.HasPrefix(groups[0].Reason, ifAppliedNow) && groups[0].Missing == nil
-			if len(groups) > 1 || cut && len(groups) == 0 || now && !cut {
+			cutMissed, cutInvented := cut && len(groups) == 0, now && !cut
+			if len(groups) > 1 || cutMissed || cutInvented {
 				t.Errorf("seed %d, %s to %s at %d: cut is %t, but the groups are %+v", seed, q.From, q.To, at, cut, groups)
 			}
 			if now {
@@ -188,7 +189,8 @@ func TestReplayJudgesOpenConnectionsOnce(t *testing.T) {
 		}
 		q.ToNS, q.Override.Set = m.now, parse(t, podPolicy("server", "server", "ingress: [{}]"))
 		got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), q)
-		if err != nil || len(got.Shares) != 1 || len(got.Shares[0].Groups) != 1 || got.Shares[0].Groups[0].Flows != 1 {
+		oneGroup := err == nil && len(got.Shares) == 1 && len(got.Shares[0].Groups) == 1
+		if !oneGroup || got.Shares[0].Groups[0].Flows != 1 {
 			t.Errorf("with %d recorded flows: got %+v, %v; want one flow", len(record), got, err)
 		}
 	}

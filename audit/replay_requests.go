@@ -171,7 +171,10 @@ func httpRules(all ...*policy.L7Rules) (rules []policy.HTTPRule) {
 }
 
 func sameRules(a, b *policy.L7Rules) bool {
-	return a == b || a != nil && b != nil && a.Text() == b.Text()
+	if a == b {
+		return true
+	}
+	return a != nil && b != nil && a.Text() == b.Text()
 }
 
 // editsOtherHeaders reports whether the client's rules may change the headers that the server's rules look at in another way.

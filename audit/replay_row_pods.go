@@ -89,12 +89,15 @@ func (p *present) alike(a, b *fsm.Endpoint) bool {
 	if a.Node != b.Node {
 		x, hasX := p.view.Node(a.Node)
 		y, hasY := p.view.Node(b.Node)
-		if !hasX || !hasY || x.AuditMode != y.AuditMode || x.Enforcement != y.Enforcement {
+		if !hasX || !hasY {
+			return false
+		}
+		if x.AuditMode != y.AuditMode || x.Enforcement != y.Enforcement {
 			return false
 		}
 	}
-	return a.AuditMode == b.AuditMode && a.ServiceAccount == b.ServiceAccount &&
-		maps.Equal(a.Labels, b.Labels) && slices.Equal(a.NamedPorts, b.NamedPorts)
+	sameSettings := a.AuditMode == b.AuditMode && a.ServiceAccount == b.ServiceAccount
+	return sameSettings && maps.Equal(a.Labels, b.Labels) && slices.Equal(a.NamedPorts, b.NamedPorts)
 }
 
 // formerSuffix makes the name of a pod as it was. No real pod has it.
@@ -114,7 +117,8 @@ func (r *replayRun) podsNow(f *flowCount, direction int) []uint32 {
 	}
 	is, exists := r.now.view.Endpoint(was.Ref)
 	siblings := r.siblings(end.name)
-	unchanged := exists && r.now.alike(is, was.Endpoint) || !exists && r.now.identities[end.name] != 0
+	goneWithOneIdentity := !exists && r.now.identities[end.name] != 0
+	unchanged := (exists && r.now.alike(is, was.Endpoint)) || goneWithOneIdentity
 	// Two of each kind, since the first may be the pod at the other end.
 	taken := map[podKind]int{}
 	for _, s := range siblings {

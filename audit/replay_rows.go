@@ -28,7 +28,8 @@ type evaluation func(*flowCount) (*verdict.Question, flowResult, error)
 // doubt makes the result of a row undecided if one of its flows may have another result.
 func (x *flowResult) doubt(other *flowResult, missing ...string) {
 	same := x.is == other.is && (x.missing == nil) == (other.missing == nil)
-	if other.unexplained || x.differs() == other.differs() && (!x.differs() || same) {
+	agrees := x.differs() == other.differs() && (!x.differs() || same)
+	if other.unexplained || agrees {
 		return
 	}
 	if !x.differs() {
@@ -44,7 +45,10 @@ func (x *flowResult) doubt(other *flowResult, missing ...string) {
 // doubtRow completes the result for the example of a summary's row. It tries one flow for each case that the rules can
 // tell apart. q is the question about the example.
 func (r *replayRun) doubtRow(f *flowCount, q *verdict.Question, found *flowResult, evaluate evaluation) error {
-	if f.spread.Varies == 0 || !r.isCoarse(f) && !r.real.hasPodCIDRs() && !r.supposed.hasPodCIDRs() {
+	if f.spread.Varies == 0 {
+		return nil
+	}
+	if !r.isCoarse(f) && !r.real.hasPodCIDRs() && !r.supposed.hasPodCIDRs() {
 		return nil
 	}
 	client, server := r.rulesOf(q.From, policy.Egress), r.rulesOf(q.To, policy.Ingress)
@@ -132,9 +136,10 @@ func (r *replayRun) rulesOf(p verdict.Party, d policy.Direction) (out sideRules)
 		for x := range w.view.Policies() {
 			for i := range x.Specs {
 				spec := &x.Specs[i]
-				selects := p.Endpoint == nil && spec.Nodes || p.Endpoint != nil && spec.Selects(labels)
-				if selects && isolation.Concerns(x.Policy, d) {
-					out.changed = out.changed || slices.Contains(r.changed, x.Policy.Ref) || groupChanges && x.RefersTo(usesGroup)
+				if selectsParty(spec, p.Endpoint, labels) && isolation.Concerns(x.Policy, d) {
+					if !out.changed {
+						out.changed = slices.Contains(r.changed, x.Policy.Ref) || (groupChanges && x.RefersTo(usesGroup))
+					}
 					out.add(spec, d)
 				}
 			}
@@ -239,4 +244,12 @@ func portsIn(row *flows.Flow, server *fsm.Endpoint, rules []policy.Port) []uint1
 	out = slices.DeleteFunc(out, func(port uint16) bool { return port < first || port > last })
 	slices.Sort(out)
 	return slices.Compact(out)
+}
+
+// selectsParty reports whether a spec selects an endpoint with its labels; for nil, any node.
+func selectsParty(s *policy.Spec, e *fsm.Endpoint, labels policy.Labels) bool {
+	if e == nil {
+		return s.Nodes
+	}
+	return s.Selects(labels)
 }

@@ -88,7 +88,9 @@ func (n *busyNode) send(src, dst string, port uint16, request flows.Request) {
 			return side
 		}
 		side := ask(q, f)
-		if side.Allowed && (request.IsDNS() && side.DNSRules != nil || request.Method != "" && side.Requests != nil) {
+		dnsProxied := request.IsDNS() && side.DNSRules != nil
+		httpProxied := request.Method != "" && side.Requests != nil
+		if side.Allowed && (dnsProxied || httpProxied) {
 			content, flow := q, f
 			content.Request, content.ServerName, content.DNSName = Asked(&request)
 			flow.Request = request

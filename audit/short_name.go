@@ -11,12 +11,14 @@ import (
 // Without the service, the name counts as one outside the cluster, although it may lead nowhere.
 func (a *Auditor) doubtShortName(ctx context.Context, w *Why) error {
 	q, answer, flip := w.Question, w.Answer, w.Flip
-	if flip == nil || flip.Before != Allowed || flip.After != Denied || answer.Service == nil || answer.Name == nil {
+	becameDenied := flip != nil && flip.Before == Allowed && flip.After == Denied
+	if !becameDenied || answer.Service == nil || answer.Name == nil {
 		return nil
 	}
 	q.TimeNS = 0
 	before, err := a.Answer(ctx, q, flip.Revision-1)
-	if err != nil || before.Service != nil || before.Name == nil || before.Name.Asked == answer.Name.Asked || len(before.Name.Known) > 0 {
+	wasOutside := err == nil && before.Service == nil && before.Name != nil
+	if !wasOutside || before.Name.Asked == answer.Name.Asked || len(before.Name.Known) > 0 {
 		return ctx.Err() // the search has read this revision already
 	}
 	w.assumeFirst(&finding.Finding{

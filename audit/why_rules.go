@@ -124,7 +124,8 @@ func nearestBackend(view fsm.View, ref fsm.ServiceRef) []*finding.Finding {
 			distance = 0
 		}
 		const typo = 2
-		if len(keys) > 1 || distance > typo || (best != nil && distance >= lowest) {
+		noNearer := best != nil && distance >= lowest
+		if len(keys) > 1 || distance > typo || noNearer {
 			continue
 		}
 		best = &finding.Finding{Kind: finding.SelectorWants, Service: ref.String(), Subject: e.Ref.String()}

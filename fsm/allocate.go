@@ -46,7 +46,10 @@ func (s *State) allocator(c *change) *allocator {
 
 // allocateForEvent completes the row of a service whose event is applied. old is its previous row.
 func (s *State) allocateForEvent(c *change, x, old *Service) {
-	if c.restoring || old.Allocation == nil && (tree(s.edge).Len() == 0 || !x.asksPools()) {
+	if c.restoring {
+		return
+	}
+	if old.Allocation == nil && (tree(s.edge).Len() == 0 || !x.asksPools()) {
 		return
 	}
 	*x = s.allocator(c).allocate(*x, x.LoadBalancerIPs, old.Allocation, stepAny, false)
@@ -117,7 +120,8 @@ func (v View) WaitingServices() (out []*Service) {
 
 // asksPools reports whether a service gets addresses from pools, if there are any.
 func (x *Service) asksPools() bool {
-	return x.Set.Type == eventpb.ServiceType_LOAD_BALANCER && x.Balanced() && len(x.Set.Ports) > 0 && edge.HasClass(x.Set, edge.ClassL2, edge.ClassBGP)
+	isLoadBalancer := x.Set.Type == eventpb.ServiceType_LOAD_BALANCER && x.Balanced()
+	return isLoadBalancer && len(x.Set.Ports) > 0 && edge.HasClass(x.Set, edge.ClassL2, edge.ClassBGP)
 }
 
 func (al *allocator) poolOf(a netip.Addr) *EdgeObject {
@@ -225,7 +229,8 @@ func (r *applicant) hasPooled(a netip.Addr) bool {
 
 // suits reports whether an address is in a pool, of a family of the service, and among those that it asks for, if any.
 func (r *applicant) suits(a netip.Addr) bool {
-	return r.poolOf(a) != nil && slices.ContainsFunc(r.x.ClusterIPs, sameFamily(a)) && (len(r.wanted) == 0 || slices.Contains(r.wanted, a))
+	isWanted := len(r.wanted) == 0 || slices.Contains(r.wanted, a)
+	return r.poolOf(a) != nil && slices.ContainsFunc(r.x.ClusterIPs, sameFamily(a)) && isWanted
 }
 
 // obstacle returns a service with which this one cannot share an address, or nil.
@@ -248,11 +253,13 @@ func (r *applicant) obstacle(a netip.Addr, has, adopted bool) *Service {
 // regain takes back addresses that the service has just lost, and gives up those that it got in their place.
 func (r *applicant) regain() {
 	for _, lost := range slices.Clone(r.Released) {
-		if !lost.regainable(r.c.now) || !r.suits(lost.Addr) || r.isLeftOut(lost.Addr) || r.obstacle(lost.Addr, false, lost.Adopted) != nil {
+		mayHave := lost.regainable(r.c.now) && r.suits(lost.Addr) && !r.isLeftOut(lost.Addr)
+		if !mayHave || r.obstacle(lost.Addr, false, lost.Adopted) != nil {
 			continue
 		}
 		r.Pooled = slices.DeleteFunc(r.Pooled, func(p AllocatedAddress) bool {
-			substitute := len(r.wanted) == 0 && p.Addr.Is4() == lost.Addr.Is4() && p.Revision >= lost.Revision && p.Revision < r.c.rev
+			gotSince := p.Revision >= lost.Revision && p.Revision < r.c.rev
+			substitute := len(r.wanted) == 0 && p.Addr.Is4() == lost.Addr.Is4() && gotSince
 			if substitute {
 				r.release(p.Addr)
 			}

@@ -70,8 +70,8 @@ func (a *Allocation) equal(o *Allocation) bool {
 	if a == nil || o == nil {
 		return a == o
 	}
-	return slices.Equal(a.Reported, o.Reported) && slices.Equal(a.Pooled, o.Pooled) && slices.Equal(a.Released, o.Released) &&
-		a.Reason == o.Reason && a.Message == o.Message
+	sameAddresses := slices.Equal(a.Reported, o.Reported) && slices.Equal(a.Pooled, o.Pooled) && slices.Equal(a.Released, o.Released)
+	return sameAddresses && a.Reason == o.Reason && a.Message == o.Message
 }
 
 // PB returns the allocation as a snapshot has it; nil for nil.

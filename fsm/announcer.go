@@ -43,8 +43,9 @@ func (t *tables) l2Policies(x *Service, a netip.Addr) (out []*EdgeObject) {
 	}
 	for o := range t.edgeObjects(eventpb.EdgeKind_L2_POLICY) {
 		p := o.Set.L2Policy
-		if (p.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a) || p.ExternalIps && slices.Contains(x.ExternalIPs, a)) &&
-			edge.SelectsService(p.ServiceSelector, x.Set) {
+		asLoadBalancerIP := p.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a)
+		asExternalIP := p.ExternalIps && slices.Contains(x.ExternalIPs, a)
+		if (asLoadBalancerIP || asExternalIP) && edge.SelectsService(p.ServiceSelector, x.Set) {
 			out = append(out, o)
 		}
 	}

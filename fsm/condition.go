@@ -54,7 +54,8 @@ func conditionOf(pb *eventpb.NodeAssessed, revision log.Revision) (Condition, er
 	x := Condition{pb.GetName(), pb.GetDead(), pb.GetLeaving(), pb.GetNoSession(), nil, pb.GetStaleReason(), pb.GetWrong(), revision}
 	for i, text := range pb.GetStale() {
 		p, err := netip.ParsePrefix(text)
-		if err != nil || p != p.Masked() || i > 0 && x.Stale[i-1].Compare(p) >= 0 {
+		outOfOrder := i > 0 && x.Stale[i-1].Compare(p) >= 0
+		if err != nil || p != p.Masked() || outOfOrder {
 			return x, fmt.Errorf("stale[%d]: %.80q: want ascending prefixes without host bits, each only once", i, text)
 		}
 		x.Stale = append(x.Stale, p)
@@ -84,8 +85,9 @@ func (s *State) nodeAssessed(c *change, p *eventpb.NodeAssessed) error {
 func (s *State) setCondition(c *change, x Condition) {
 	old, had := lookup(s.conditions, x.Node)
 	wasDead := had && old.Dead
+	hasWrongTables := len(x.Stale) > 0 || x.Wrong != ""
 	switch {
-	case x.Dead || x.Leaving || x.NoSession || len(x.Stale) > 0 || x.Wrong != "":
+	case x.Dead || x.Leaving || x.NoSession || hasWrongTables:
 		s.putCondition(x)
 	case had:
 		s.note(Change{Kind: ChangeCondition, name: x.Node})

@@ -33,7 +33,8 @@ func (t *tables) keptFrom(n *Node, a netip.Addr) bool {
 		return false
 	}
 	_, announced := lookup(t.announcers, addressKey(a))
-	return announced && (n.Worker || n.Cluster() != "") || t.isPooled(a)
+	keptAsAnnounced := announced && (n.Worker || n.Cluster() != "")
+	return keptAsAnnounced || t.isPooled(a)
 }
 
 // keptFromOwner is keptFrom for the node that lists an address; false if none does.
@@ -129,7 +130,8 @@ func (s *State) followMachines(c *change, before, now *Node) {
 	if s.drafting || !s.corrected(CorrectionPoolsAroundNodes) {
 		return
 	}
-	if now.Left || !slices.Equal(before.Addresses, now.Addresses) || !slices.Equal(before.LocalAddresses, now.LocalAddresses) || !slices.Equal(before.Gateways, now.Gateways) {
+	sameAddresses := slices.Equal(before.Addresses, now.Addresses) && slices.Equal(before.LocalAddresses, now.LocalAddresses)
+	if now.Left || !sameAddresses || !slices.Equal(before.Gateways, now.Gateways) {
 		s.allocateWaiting(c)
 	}
 }

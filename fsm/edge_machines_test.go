@@ -121,8 +121,9 @@ func TestPoolsAroundNodesRepair(t *testing.T) {
 	f.ok(join("n", nil), announceAll(), setPool("lan", lanRouter+"-"+lanFree), balanced("a"), plainService("b", withExternal(lanNode)),
 		move("n", lanRouter, lanNode), joinWorker("m", lanRouter, lanNode), balanced("a", has(lanRouter)))
 	wide := lanPool()
-	if r, err := f.do(wide), f.View().CheckEdge(wide.GetEdgeSet()); r.Outcome != log.OutcomeRejected || strings.Contains(r.Reason, "upgrade") ||
-		!errors.Is(err, ErrPoolConflict) || !strings.Contains(err.Error(), "upgrade all nodes") {
+	r, err := f.do(wide), f.View().CheckEdge(wide.GetEdgeSet())
+	rejectedAsBefore := r.Outcome == log.OutcomeRejected && !strings.Contains(r.Reason, "upgrade")
+	if !rejectedAsBefore || !errors.Is(err, ErrPoolConflict) || !strings.Contains(err.Error(), "upgrade all nodes") {
 		t.Errorf("by the old rule: %q, and %v", r.Reason, err)
 	}
 	for _, when := range []string{"before", "after"} {

@@ -223,7 +223,10 @@ func (s *State) indexHostPorts(key string, e *Endpoint, add bool) {
 func (s *State) noteHostPortsAt(f Frontend) {
 	for c := range s.hostPortsWith(hostPortKey(f.Port, f.Protocol)) {
 		n, ok := lookup(s.nodes, c.name)
-		if ok && (f.Addr.IsUnspecified() || slices.Contains(n.Addresses, f.Addr) || slices.Contains(n.LocalAddresses, f.Addr)) {
+		if !ok {
+			continue
+		}
+		if f.Addr.IsUnspecified() || slices.Contains(n.Addresses, f.Addr) || slices.Contains(n.LocalAddresses, f.Addr) {
 			s.note(c)
 		}
 	}

@@ -182,7 +182,8 @@ var errNotAsRecorded = errors.New("its outcome, time or chain value is not the r
 func (s *State) applyPartial(r *partialRecord) error {
 	if r.concerns {
 		got, _, err := s.Apply(r.event)
-		if err == nil && (got.Outcome != r.outcome || got.TimeNS != r.timeNS || got.Chain != r.chain) {
+		asRecorded := got.Outcome == r.outcome && got.TimeNS == r.timeNS && got.Chain == r.chain
+		if err == nil && !asRecorded {
 			err = errNotAsRecorded
 		}
 		return cmp.Or(err, s.checkPartial())

@@ -47,7 +47,8 @@ func (s *State) selectAt(x *Service, addrs []netip.Addr, renewed string) (remove
 		}
 		b, wanted := s.selectedBackend(x, a)
 		was, known := lookup(s.backends, backendKey(list.key(), a))
-		if known && (!wanted || was.Name != b.Name || was.Name == renewed) {
+		sameEndpoint := known && wanted && was.Name == b.Name
+		if known && (!sameEndpoint || was.Name == renewed) {
 			removed, known = append(removed, a), false
 		}
 		b.Dead = known && was.Dead
@@ -76,7 +77,8 @@ func (s *State) selectedBackend(x *Service, a netip.Addr) (Backend, bool) {
 	b := s.appendBackends(nil, x, first)[0]
 	b.Addr = a
 	for _, e := range endpoints {
-		if first.Private() && !e.NoInterface && !b.IsOn(e.Node) && slices.Equal(targetPorts(x.Set, e), targetPorts(x.Set, first)) {
+		isOtherCopy := first.Private() && !e.NoInterface && !b.IsOn(e.Node)
+		if isOtherCopy && slices.Equal(targetPorts(x.Set, e), targetPorts(x.Set, first)) {
 			b.AlsoOn = append(b.AlsoOn, e.Node)
 		}
 	}

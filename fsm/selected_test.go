@@ -112,7 +112,8 @@ func selectFromScratch(v View, x *Service) map[netip.Addr]selection {
 					}
 				}
 				first, _ := v.Endpoint(EndpointRef{x.Ref.Namespace, b.Name})
-				if first.Private() && !e.NoInterface && slices.Equal(b.Ports, targetPorts(x.Set, e)) && !slices.Contains(b.Nodes, e.Node) {
+				isOtherCopy := first.Private() && !e.NoInterface && !slices.Contains(b.Nodes, e.Node)
+				if isOtherCopy && slices.Equal(b.Ports, targetPorts(x.Set, e)) {
 					b.Nodes = slices.Sorted(slices.Values(append(b.Nodes, e.Node)))
 				}
 				want[a] = b

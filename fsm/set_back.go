@@ -138,7 +138,8 @@ func (t *tables) setBacksPB() (out []*eventpb.SnapshotSetBack) {
 func (l *loader) setBacks(list []*eventpb.SnapshotSetBack) error {
 	for i, pb := range list {
 		b := SetBack{log.Revision(pb.Revision), pb.ToUnixNs, pb.FirstUnixNs, pb.LastUnixNs}
-		if i >= maxSetBacks || b.Revision <= l.s.lastSetBack() || b.check() != nil || l.revisions(pb.Revision) != nil {
+		inOrder := i < maxSetBacks && b.Revision > l.s.lastSetBack()
+		if !inOrder || b.check() != nil || l.revisions(pb.Revision) != nil {
 			return corruptf("set-back of revision %d: it or its times are out of order, or the log has no such revision", pb.Revision)
 		}
 		l.s.setBacks = append(l.s.setBacks, b)

@@ -166,10 +166,12 @@ func (d *manyRows[K, T]) count(t *tables) (own, remote int) {
 func (d *manyRows[K, T]) diff(was, is *tables, yield func(was, is *Row) bool) {
 	a, b := tree(*d.in(was)).Iter(), tree(*d.in(is)).Iter()
 	for moreA, moreB, goOn := a.First(), b.First(), true; goOn && (moreA || moreB); {
+		moreOfBoth := moreA && moreB
 		switch {
-		case moreA && moreB && (a.Value() == b.Value() || a.Key() == b.Key()):
+		case moreOfBoth && (a.Value() == b.Value() || a.Key() == b.Key()):
 			x, y := a.Value(), b.Value()
-			if x != y && x.hash != y.hash && (d.same == nil || !d.same(&x.row, &y.row)) {
+			mayDiffer := x != y && x.hash != y.hash
+			if mayDiffer && (d.same == nil || !d.same(&x.row, &y.row)) {
 				goOn = yield(d.describe(was, &x.row), d.describe(is, &y.row))
 			}
 			moreA, moreB = a.Next(), b.Next()

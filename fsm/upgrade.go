@@ -53,7 +53,8 @@ func (s *State) upgradeFinished(c *change, p *eventpb.UpgradeFinished) error {
 		return errors.New("vocabulary: is empty; use `varve cluster upgrade finish`")
 	}
 	for n := range all(s.nodes) {
-		if !n.Left && n.Cluster() == "" && n.ServerID != "" && n.Version != p.Version {
+		isMember := !n.Left && n.Cluster() == "" && n.ServerID != ""
+		if isMember && n.Version != p.Version {
 			return fmt.Errorf("version: %.80q, but node %s has %q; upgrade that node first, or remove it if it is gone",
 				p.Version, n.Name, n.Version)
 		}

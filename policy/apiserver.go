@@ -67,7 +67,8 @@ func (a APIServer) servicePorts(r *Rule) (ports []Port) {
 			ports = append(ports, Port{Protocol: p.Protocol, First: p.Service, Last: p.Service})
 		}
 		for _, port := range r.Ports {
-			if port.Name == "" && port.Protocol == p.Protocol && port.First <= p.Backend && p.Backend <= port.Last {
+			inRange := port.First <= p.Backend && p.Backend <= port.Last
+			if port.Name == "" && port.Protocol == p.Protocol && inRange {
 				port.First, port.Last = p.Service, p.Service
 				ports = append(ports, port)
 			}

@@ -21,7 +21,10 @@ func CIDRLabels(ipv6 bool) Labels {
 //
 // Deprecated: Use [Entity.MatchesIdentity] with abi.IdentityWorldIPv4 or abi.IdentityWorldIPv6.
 func (e Entity) MatchesCIDR(p netip.Prefix) bool {
-	return e == EntityAll || e == EntityWorld || e == EntityWorldIPv4 && p.Addr().Is4() || e == EntityWorldIPv6 && p.Addr().Is6()
+	asIPv4 := e == EntityWorldIPv4 && p.Addr().Is4()
+	asIPv6 := e == EntityWorldIPv6 && p.Addr().Is6()
+	anyFamily := e == EntityAll || e == EntityWorld
+	return anyFamily || asIPv4 || asIPv6
 }
 
 // IsName reports whether s selects a single name.

@@ -125,7 +125,9 @@ func (t *target) matchReadings(m *textMatcher) (matches bool, doubt string) {
 	}
 	all, err, spelled := t.readings, t.err, ""
 	// The author of a rule such as "/queues/%2F/.*" knows how the server reads that part. Only the rest is in doubt.
-	if n := len(m.spelled); n > 0 && n <= len(path) && strings.EqualFold(path[:n], m.spelled) && err == nil && !slices.ContainsFunc(all, readings.HasDots) {
+	n := len(m.spelled)
+	beginsAsSpelled := n > 0 && n <= len(path) && strings.EqualFold(path[:n], m.spelled)
+	if beginsAsSpelled && err == nil && !slices.ContainsFunc(all, readings.HasDots) {
 		spelled = path[:n]
 		all, err = readings.Of(path[n:])
 	}

@@ -21,11 +21,13 @@ func (w *walker) pruneInert(v *value, path string, s schema) {
 	for i := len(v.fields) - 1; i >= 0; i-- {
 		f := v.fields[i]
 		_, known := s.unsupported[f.key]
+		isRequires := known && strings.HasSuffix(f.key, "Requires")
+		isDescription := f.key == "description" && f.val.kind == kindString
 		switch {
-		case known && strings.HasSuffix(f.key, "Requires") && f.val.kind == kindList && len(f.val.items) == 0: // all that the CRD admits
+		case isRequires && f.val.kind == kindList && len(f.val.items) == 0: // all that the CRD admits
 			w.prune(v, f.key)
 		// If nothing else is in the mapping, a dash is probably misplaced. An empty rule or selector may allow everything.
-		case f.key == "description" && f.val.kind == kindString && len(v.fields) > 1 && !slices.Contains(s.fields, f.key):
+		case isDescription && len(v.fields) > 1 && !slices.Contains(s.fields, f.key):
 			w.warn(f.line, fieldPath(path, f.key), "no such field here, so it is left out",
 				"move it to an annotation, or to spec.description of a Cilium policy")
 			w.prune(v, f.key)

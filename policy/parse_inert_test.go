@@ -91,8 +91,9 @@ func TestImpossibleNamesMatchNothing(t *testing.T) {
 	} {
 		p, warnings := parseWithWarnings(t, text)
 		r := p.Specs[0].Rules[0]
-		hasPort := r.AllPorts || len(r.Ports) > 0 && (r.Ports[0].DNS == nil || len(r.Ports[0].DNS.Names) > 0)
-		if (r.AnyPeer || len(r.Peers) > 0) && hasPort || !strings.Contains(warnings, "matches nothing") {
+		firstPortMatches := len(r.Ports) > 0 && (r.Ports[0].DNS == nil || len(r.Ports[0].DNS.Names) > 0)
+		hasPeer, hasPort := r.AnyPeer || len(r.Peers) > 0, r.AllPorts || firstPortMatches
+		if (hasPeer && hasPort) || !strings.Contains(warnings, "matches nothing") {
 			t.Errorf("%s: %+v, with warnings %s", text, r, warnings)
 		}
 	}

@@ -12,7 +12,9 @@ func FuzzRefsAndLabels(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		ref, refErr := ParseRef(text)
-		if again, err := ParseStream(ref.Stream()); refErr == nil && (ref.String() != text || err != nil || again != ref) {
+		again, err := ParseStream(ref.Stream())
+		sameByStream := err == nil && again == ref
+		if refErr == nil && (ref.String() != text || !sameByStream) {
 			t.Errorf("%q is %v, and its stream is that of %v, %v", text, ref, again, err)
 		}
 		label, labelErr := ParseLabel(text)

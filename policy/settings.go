@@ -77,8 +77,8 @@ func isIngress(p Peer) bool {
 // asksForIngress reports whether s selects the reserved identity ingress by its label, and so no other identity.
 func (s Selector) asksForIngress() bool {
 	asks := func(r requirement) bool {
-		return r.source == SourceReserved && r.key == string(EntityIngress) &&
-			(r.op == eventpb.Requirement_IN || r.op == eventpb.Requirement_EXISTS)
+		needsLabel := r.op == eventpb.Requirement_IN || r.op == eventpb.Requirement_EXISTS
+		return r.source == SourceReserved && r.key == string(EntityIngress) && needsLabel
 	}
 	return slices.ContainsFunc(s.reqs, asks) && s.Matches(ReservedLabels(identityIngress))
 }

@@ -63,7 +63,9 @@ func TestEveryFieldOfATier(t *testing.T) {
 	if diff := cmp.Diff(want, describeRules(p)); diff != "" || warnings != nil {
 		t.Error(diff, warnings)
 	}
-	if s := p.Specs[0]; s.Tier != TierAdmin || s.Priority != 5 || s.DefaultDeny != [2]bool{} || p.Ref.String() != "clnp/p" {
+	s := p.Specs[0]
+	rightOrder := s.Tier == TierAdmin && s.Priority == 5
+	if !rightOrder || s.DefaultDeny != [2]bool{} || p.Ref.String() != "clnp/p" {
 		t.Errorf("%s: %+v", p.Ref, s)
 	}
 }
@@ -99,7 +101,8 @@ func TestAnUnknownPeerFailsClosed(t *testing.T) {
 	if diff := cmp.Diff(want, describeRules(p)); diff != "" {
 		t.Error(diff)
 	}
-	if len(warnings) != 3 || warnings[0].Code != CodeFailsClosed || warnings[0].Path != "spec.egress[0].to[1]" || !strings.Contains(warnings[0].Text, "serviceAccounts") {
+	firstFailsClosed := len(warnings) == 3 && warnings[0].Code == CodeFailsClosed
+	if !firstFailsClosed || warnings[0].Path != "spec.egress[0].to[1]" || !strings.Contains(warnings[0].Text, "serviceAccounts") {
 		t.Errorf("warnings: %v", warnings)
 	}
 }

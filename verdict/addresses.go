@@ -60,7 +60,8 @@ func (r resolver) otherAddresses(q Question, a *Answer) (*Answer, error) {
 func overIPv6(q Question) (Question, bool) {
 	to, hasTo := q.To.address(true)
 	from, hasFrom := q.From.address(true)
-	if !hasTo || !hasFrom || !to.IsValid() || q.Protocol == policy.ProtoICMP {
+	bothHaveIPv6 := hasTo && hasFrom && to.IsValid()
+	if !bothHaveIPv6 || q.Protocol == policy.ProtoICMP {
 		return q, false
 	}
 	_, _, ipv6, err := addresses(q)

@@ -94,8 +94,11 @@ func (c *Cache) Side(d policy.Direction, q *Question) (*Side, error) {
 		return [2]*Side{&a.Egress, &a.Ingress}[d], nil
 	}
 	s, err := c.side(d, q)
-	if err != nil || d == policy.Egress || s.Reason == NoPolicy || q.To.Endpoint != nil {
+	if err != nil {
 		return s, err
+	}
+	if d == policy.Egress || s.Reason == NoPolicy || q.To.Endpoint != nil {
+		return s, nil
 	}
 	own, source := resolver{view: c.view}.sender(&Answer{Question: *q, Ingress: *s})
 	if own == nil {
@@ -139,7 +142,8 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 		return nil, err
 	}
 	// Other verdicts depend on more than the key has.
-	shared := subject.Endpoint != nil && q.Request == nil && q.ServerName == "" && q.DNSName == ""
+	withoutContent := q.Request == nil && q.ServerName == "" && q.DNSName == ""
+	shared := subject.Endpoint != nil && withoutContent
 	key := sideKey{pair, peer, q.Port, q.Protocol, d}
 	if s := c.sides[key]; s != nil && shared {
 		return s, nil

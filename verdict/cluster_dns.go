@@ -95,8 +95,12 @@ func (r resolver) clusterDNS(q Question, a *Answer) (*lookup, error) {
 // service or of a container is no machine, and a public one does not know the names of the cluster.
 func (r resolver) asksOtherServer(e *fsm.Endpoint, forCluster bool) bool {
 	answers := func(p Party) bool {
+		if !p.Addr.IsValid() {
+			return true
+		}
 		public := p.Addr.IsGlobalUnicast() && !p.Addr.IsPrivate()
-		return !p.Addr.IsValid() || len(r.view.ServicesWithAddress(p.Addr)) == 0 && !r.ofContainer(p.Addr) && (!public || !forCluster)
+		isMachine := len(r.view.ServicesWithAddress(p.Addr)) == 0 && !r.ofContainer(p.Addr)
+		return isMachine && (!public || !forCluster)
 	}
 	ofDNS := func(p policy.Port) bool { return carriesDNS(p, policy.ProtoUDP) }
 	found := false

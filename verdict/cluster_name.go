@@ -84,8 +84,15 @@ func (p Party) labels() []string {
 func (p Party) MayNeed(ref fsm.ServiceRef) bool {
 	l := p.labels()
 	below, _ := splitName(strings.TrimSuffix(p.Name, "."))
-	return p.Name != "" && (mayServeDNS(ref) || ref == below) ||
-		len(l) > 1 && (ref.Name == l[0] && ref.Namespace == l[1] || ref.Name == l[1] && (len(l) == 2 || ref.Namespace == l[2]))
+	if p.Name != "" && (mayServeDNS(ref) || ref == below) {
+		return true
+	}
+	if len(l) < 2 {
+		return false
+	}
+	namesService := ref.Name == l[0] && ref.Namespace == l[1]
+	namesMember := ref.Name == l[1] && (len(l) == 2 || ref.Namespace == l[2])
+	return namesService || namesMember
 }
 
 // AddrInName returns the address in a DNS name such as 10-244-1-2.shop.pod.cluster.local; the zero Addr for other parties.
@@ -109,7 +116,8 @@ func dashed(label string) netip.Addr {
 // the client has got addresses for it.
 func (r resolver) complete(q Question) Party {
 	e := q.From.Endpoint
-	if q.To.spelling != relative || e == nil || q.To.IsService() || len(LearnedAs(r.view, e, q.To.Name)) > 0 {
+	maySearch := q.To.spelling == relative && e != nil && !q.To.IsService()
+	if !maySearch || len(LearnedAs(r.view, e, q.To.Name)) > 0 {
 		return q.To
 	}
 	for _, domain := range searchDomains(e) {
@@ -138,12 +146,22 @@ func (r resolver) members(p Party) (x *fsm.Service, members []*fsm.Backend) {
 	}
 	exported := strings.HasSuffix(p.Name, exportedDomain+".")
 	for list, b := range r.view.BackendsOf(x.Ref) {
-		fits := !exported && len(l) == 1 || exported && len(l) == 2 && l[1] == cmp.Or(list.Cluster(), r.view.Cluster())
-		if fits && (b.Hostname == l[0] || b.Hostname == "" && (x.Set.Headless && b.Name == l[0] || b.Addr == dashed(l[0]))) {
+		fitsLocal := !exported && len(l) == 1
+		fitsExported := exported && len(l) == 2 && l[1] == cmp.Or(list.Cluster(), r.view.Cluster())
+		if (fitsLocal || fitsExported) && answersTo(x, b, l[0]) {
 			members = append(members, b)
 		}
 	}
 	return x, members
+}
+
+// answersTo reports whether a label names a backend: its hostname, or without one its pod or its address.
+func answersTo(x *fsm.Service, b *fsm.Backend, label string) bool {
+	if b.Hostname == label {
+		return true
+	}
+	byPodName := x.Set.Headless && b.Name == label
+	return b.Hostname == "" && (byPodName || b.Addr == dashed(label))
 }
 
 // otherName answers for a DNS name that is not a service's: that of a container, or one that only queries explain.
@@ -188,7 +206,8 @@ func (r resolver) member(q Question, x *fsm.Service, members []*fsm.Backend) (*A
 // a rule expects it.
 func (r resolver) learnedName(q Question) (*Answer, error) {
 	a, err := askName(r.view, q, r.address)
-	if err == nil && q.To.inCluster() && len(a.Name.Known) == 0 && len(a.Name.Selected) == 0 {
+	inCluster := err == nil && q.To.inCluster()
+	if inCluster && len(a.Name.Known) == 0 && len(a.Name.Selected) == 0 {
 		return nil, fmt.Errorf("to: %s: %w at revision %d; no service or backend has this name", q.To, ErrParty, r.view.Revision())
 	}
 	return a, err

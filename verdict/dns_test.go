@@ -59,7 +59,9 @@ func TestAskDNSName(t *testing.T) {
 		if a.Allowed() != c.allowed {
 			t.Errorf("%+v: %+v", c, a.Egress)
 		}
-		if s := a.Egress; !c.allowed && (s.Reason != verdict.ByDNSName || len(s.Rules) == 0 || s.Rules[len(s.Rules)-1].Index != 1) {
+		s := a.Egress
+		bySecondRule := s.Reason == verdict.ByDNSName && len(s.Rules) > 0 && s.Rules[len(s.Rules)-1].Index == 1
+		if !c.allowed && !bySecondRule {
 			t.Errorf("%+v: %s by %v", c, s.Reason, s.Rules)
 		}
 	}

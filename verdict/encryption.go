@@ -8,7 +8,8 @@ import (
 // betweenNodes denies an allowed connection between two containers if their nodes lack the keys to carry it.
 func (r resolver) betweenNodes(a *Answer) *Answer {
 	from, to := a.From.Endpoint, a.To.Endpoint
-	if !a.Allowed() || from == nil || to == nil || from.Node == to.Node || from.Routed || to.Routed {
+	onTwoNodes := from != nil && to != nil && from.Node != to.Node
+	if !a.Allowed() || !onTwoNodes || from.Routed || to.Routed {
 		return a
 	}
 	if from.Cluster() != "" {

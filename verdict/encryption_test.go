@@ -26,7 +26,8 @@ func TestNodesWithoutKeysForEachOther(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if a.Allowed() == drops || drops && (a.Result != verdict.ResultNotEncrypted || !strings.Contains(a.Text, why)) {
+			saysWhy := a.Result == verdict.ResultNotEncrypted && strings.Contains(a.Text, why)
+			if a.Allowed() == drops || (drops && !saysWhy) {
 				t.Errorf("strict %t, %s to %s at revision %d: %s: %s", strict, from, to, view.Revision(), a.Result, a.Text)
 			}
 		}

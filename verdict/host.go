@@ -25,7 +25,9 @@ func hostOf(view fsm.View, p, other Party) *fsm.Endpoint {
 		if !hasAddress(n, p.Addr) {
 			continue
 		}
-		if other.Endpoint != nil && other.Endpoint.Node == n.Name || other.Endpoint == nil && hasAddress(n, other.Addr) {
+		ownContainer := other.Endpoint != nil && other.Endpoint.Node == n.Name
+		ownAddress := other.Endpoint == nil && hasAddress(n, other.Addr)
+		if ownContainer || ownAddress {
 			return nil
 		}
 		// If an address has moved, the node that had it may be dead. The node that has it now has said so later.
@@ -33,8 +35,11 @@ func hostOf(view fsm.View, p, other Party) *fsm.Endpoint {
 			found = n
 		}
 	}
+	if found == nil {
+		return nil
+	}
 	// No container reaches a link-local address of another node.
-	if found == nil || other.Endpoint != nil && !slices.Contains(found.Addresses, p.Addr) && p.Addr.IsLinkLocalUnicast() {
+	if other.Endpoint != nil && !slices.Contains(found.Addresses, p.Addr) && p.Addr.IsLinkLocalUnicast() {
 		return nil
 	}
 	host, _, _ := projections.HostOf(view, found)
@@ -53,7 +58,8 @@ func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 		return true
 	case portless.ESP:
 		n, ok := view.Node(node)
-		return ok && n.Encryption != nil && other.Endpoint == nil && isOtherNode(view, other, other.Addr)
+		encrypts := ok && n.Encryption != nil
+		return encrypts && other.Endpoint == nil && isOtherNode(view, other, other.Addr)
 	case policy.ProtoUDP:
 		dhcp := []uint16{67, 68, 546, 547}
 		return q.Port == cmp.Or(q.TunnelPort, defaultTunnelPort) || slices.Contains(dhcp, q.Port)
@@ -65,17 +71,17 @@ func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 		if q.Protocol == policy.ProtoICMPv6 && slices.Contains(neighbourDiscoveryAndMLD, q.Port) {
 			return true
 		}
-		echo := q.Protocol == policy.ProtoICMP && q.Port == 8 || q.Protocol == policy.ProtoICMPv6 && q.Port == 128
+		mayBeProbe := isPing(q) && other.Endpoint == nil
+		linkLocalIPv4 := !other.Addr.Is6() && other.Addr.IsLinkLocalUnicast()
 		isGateway := func(r netip.Prefix) bool { return r.Addr().Next() == other.Addr }
 		for n := range view.AllNodes() {
 			switch {
 			case n.Name == node || n.Left:
 			case n.Cluster() == "" && slices.Contains(n.Addresses, other.Addr):
 				return true
-			case view.Corrected(fsm.CorrectionExactPeers) && slices.Contains(n.LocalAddresses, other.Addr) &&
-				(other.Addr.Is6() || !other.Addr.IsLinkLocalUnicast()):
+			case view.Corrected(fsm.CorrectionExactPeers) && slices.Contains(n.LocalAddresses, other.Addr) && !linkLocalIPv4:
 				return true
-			case n.Cluster() != "" && echo && other.Endpoint == nil && slices.ContainsFunc(n.EndpointCIDRs, isGateway):
+			case n.Cluster() != "" && mayBeProbe && slices.ContainsFunc(n.EndpointCIDRs, isGateway):
 				return true
 			}
 		}
@@ -89,7 +95,8 @@ func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 func byLinkRange(t *projections.Tables, asked projections.Question, addr netip.Addr, got projections.Answer) (projections.Answer, error) {
 	isNode := policy.EntityRemoteNode.MatchesIdentity(uint32(asked.Peer)) && asked.Peer&abi.PeerCIDR == 0
 	deniedByDefault := got.Default && got.Ref.Flags&abi.PolicyEnforced != 0
-	if asked.Endpoint != projections.HostID || !addr.Is6() || !addr.IsLinkLocalUnicast() || !isNode || !deniedByDefault {
+	isLinkLocalOfNode := isNode && addr.Is6() && addr.IsLinkLocalUnicast()
+	if asked.Endpoint != projections.HostID || !isLinkLocalOfNode || !deniedByDefault {
 		return got, nil
 	}
 	for bits := addr.BitLen() - 1; bits >= 0; bits-- {

@@ -40,12 +40,13 @@ func (r resolver) hostPort(q Question, c client, node *fsm.Node, f fsm.HostFront
 	})
 	// As in the frontends of package projections.
 	translated := c.node != nil && (c.node.Name == node.Name || slices.Contains(node.Addresses, f.At.Addr()))
+	fromNodeItself := q.From.Endpoint == nil && c.node != nil && c.node.Name == node.Name
 	switch {
 	case q.KubeProxyNode == node.Name:
 		a.assume(ofNode(finding.NoHostPorts, node.Name))
 	case q.From.Endpoint != nil && !translated && c.scope == abi.ScopeInside:
 		a.assume(&finding.Finding{Kind: finding.Untranslated, Client: q.From.String(), Port: f.At.String()})
-	case q.From.Endpoint == nil && c.node != nil && c.node.Name == node.Name && a.Allowed():
+	case fromNodeItself && a.Allowed():
 		a.assume(&finding.Finding{Kind: finding.NoSocketHostPort})
 	}
 	return a, nil

@@ -56,7 +56,8 @@ func TestHostPorts(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := fmt.Sprint(a.Allowed(), " ", a.HostPort)
-		if got != c.want || !strings.Contains(a.Caveat, c.caveat) || c.caveat == "" && a.Caveat != "" {
+		unwanted := c.caveat == "" && a.Caveat != ""
+		if got != c.want || !strings.Contains(a.Caveat, c.caveat) || unwanted {
 			t.Errorf("%s to %s: %s, caveat %q; want %s, %q", c.from, c.to, got, a.Caveat, c.want, c.caveat)
 		}
 	}

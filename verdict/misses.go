@@ -208,7 +208,8 @@ func closestLabel(labels policy.Labels, key string, values []string) (found poli
 // looksAlike reports whether two values differ by a typing mistake, or by a prefix or a suffix.
 func looksAlike(a, b string) bool {
 	const shortest = 2
-	return isTypo(a, b) || (min(len(a), len(b)) >= shortest && (strings.Contains(a, b) || strings.Contains(b, a)))
+	oneHasOther := min(len(a), len(b)) >= shortest && (strings.Contains(a, b) || strings.Contains(b, a))
+	return isTypo(a, b) || oneHasOther
 }
 
 func isTypo(a, b string) bool {

@@ -13,7 +13,9 @@ import (
 )
 
 func isPing(q Question) bool {
-	return q.Protocol == policy.ProtoICMP && q.Port == 8 || q.Protocol == policy.ProtoICMPv6 && q.Port == 128
+	echo4 := q.Protocol == policy.ProtoICMP && q.Port == 8
+	echo6 := q.Protocol == policy.ProtoICMPv6 && q.Port == 128
+	return echo4 || echo6
 }
 
 // ping answers for an echo request to an address that is no node's, as may_ping() in bpf/include/uplink/ping.h does. The answer

@@ -34,7 +34,7 @@ func isMulticast(a netip.Addr) bool {
 
 // closesProtocol reports whether r denies a protocol, whatever the policies are.
 func (r Reason) closesProtocol() bool {
-	return r == ProtocolNotEnabled || r == ProtocolOtherNode || r == ProtocolOwnNode || r == ProtocolHeader || r == multicast
+	return slices.Contains([]Reason{ProtocolNotEnabled, ProtocolOtherNode, ProtocolOwnNode, ProtocolHeader, multicast}, r)
 }
 
 // portlessSide returns the verdict of a container's hook on a protocol without ports, as judge_portless() in
@@ -133,7 +133,10 @@ func isOtherNode(view fsm.View, other Party, addr netip.Addr) bool {
 // assumePortless says what the log cannot know about an allowed protocol without ports that leaves the cluster.
 func (r resolver) assumePortless(a *Answer) {
 	from := a.From.Endpoint
-	if !portless.Is(a.Protocol) || !a.Allowed() || from == nil || a.To.Endpoint != nil || isOwnNode(r.view, from, a.To, a.To.Addr) {
+	if !portless.Is(a.Protocol) || !a.Allowed() {
+		return
+	}
+	if from == nil || a.To.Endpoint != nil || isOwnNode(r.view, from, a.To, a.To.Addr) {
 		return
 	}
 	a.assume(ofNode(finding.Masqueraded, from.Node))

@@ -59,7 +59,8 @@ func (r resolver) lookUp(q Question, a *Answer) error {
 		return f
 	}
 	allows := func(rule Rule) bool { return !rule.Section.Denies() && !rule.Section.Passes() }
-	waits := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid() && slices.ContainsFunc(a.Name.Selected, allows)
+	lacksAddress := a.Result == ResultPolicy && a.Egress.ByName && !a.Name.Judged.IsValid()
+	waits := lacksAddress && slices.ContainsFunc(a.Name.Selected, allows)
 	switch {
 	case l.Query == QueryRefused, l.Query == QueryDropped && (a.Allowed() || waits):
 		if a.Allowed() {
@@ -85,7 +86,8 @@ const ndots = 5
 func (l *lookup) search(q Question, a *Answer) error {
 	dialled := cmp.Or(q.To.dialled, q.To.Name)
 	needsDomain := dialled != a.Name.Asked
-	if l.allows == nil || q.DNSNameError || q.To.spelling != relative || !needsDomain && strings.Count(dialled, ".") > ndots {
+	searches := q.To.spelling == relative && (needsDomain || strings.Count(dialled, ".") <= ndots)
+	if l.allows == nil || q.DNSNameError || !searches {
 		return nil
 	}
 	for _, domain := range searchDomains(q.From.Endpoint) {
@@ -166,7 +168,10 @@ func (r resolver) anyServer(q Question, a *Answer) (*lookup, error) {
 
 // carriesDNS reports whether a port of a rule may be that of DNS queries over a protocol.
 func carriesDNS(p policy.Port, protocol uint8) bool {
-	return p.Protocol == protocol && (p.DNS != nil || p.Name != "" && protocol == policy.ProtoUDP || p.First <= dnsPort && dnsPort <= p.Last)
+	namedUDP := p.Name != "" && protocol == policy.ProtoUDP
+	inRange := p.First <= dnsPort && dnsPort <= p.Last
+	mayBeDNS := p.DNS != nil || namedUDP || inRange
+	return p.Protocol == protocol && mayBeDNS
 }
 
 // counts reports whether a port of a rule matters for a question's DNS query. A client that dials a name asks over UDP.
@@ -190,17 +195,21 @@ func (r resolver) portClosed(q Question, a *Answer) (*Side, error) {
 	server := func(p policy.Peer) bool { return p.FQDN == policy.FQDNSelector{} }
 	opens, opensTCP, tierOpens, deniesAll := false, false, false, false
 	for ref, rule := range egressRules(r.view, q.From.Endpoint) {
-		opensTCP = opensTCP || !rule.Section.Denies() && !rule.Section.Passes() && slices.ContainsFunc(rule.Ports, overTCP)
+		allows := !rule.Section.Denies() && !rule.Section.Passes()
+		opensTCP = opensTCP || (allows && slices.ContainsFunc(rule.Ports, overTCP))
 		switch {
 		case !rule.AllPorts && !slices.ContainsFunc(rule.Ports, ofDNS), rule.Section.Passes():
 		case rule.Section.Denies():
 			decides := slices.ContainsFunc(world.Egress.Rules, func(d Rule) bool { return d.String() == ref.String() })
-			deniesAll = deniesAll || decides && (rule.AnyPeer || slices.ContainsFunc(rule.Peers, everybody))
+			if decides && (rule.AnyPeer || slices.ContainsFunc(rule.Peers, everybody)) {
+				deniesAll = true
+			}
 		case rule.AnyPeer || slices.ContainsFunc(rule.Peers, server):
 			opens, tierOpens = true, tierOpens || ref.Tier != policy.TierNetworkPolicy
 		}
 	}
-	if deniesAll && !tierOpens || !opens && world.Egress.Reason != ByRule {
+	closedByDefault := !opens && world.Egress.Reason != ByRule
+	if (deniesAll && !tierOpens) || closedByDefault {
 		if opensTCP {
 			a.assume(&finding.Finding{Kind: finding.DNSOverTCP})
 		}

@@ -123,7 +123,8 @@ func (r resolver) name(q Question) (*Answer, error) {
 	if err := r.lookUp(q, a); err != nil {
 		return nil, err
 	}
-	if a.Service == nil && !a.Name.Judged.IsValid() && (a.Allowed() || a.Result == ResultPolicy) {
+	noAddress := a.Service == nil && !a.Name.Judged.IsValid()
+	if noAddress && (a.Allowed() || a.Result == ResultPolicy) {
 		a.assume(&finding.Finding{Kind: finding.NoAddress, Name: q.To.String()})
 	}
 	return a, nil
@@ -325,8 +326,8 @@ func (r resolver) masquerade(a *Answer) (own *fsm.Node, source Party) {
 // bpf/include/tunnel/named.h. If that node knows only that it is some container, isNamed changes source.
 func (r resolver) isNamed(a *Answer, own *fsm.Node, source *Party) bool {
 	other := nodeAt(r.view, a.To.Addr, nil)
-	if !r.view.Corrected(fsm.CorrectionExactPeers) || len(own.TunnelAddresses) == 0 || len(other.TunnelAddresses) == 0 ||
-		!slices.Contains(other.Addresses, a.To.Addr) {
+	canName := r.view.Corrected(fsm.CorrectionExactPeers) && len(own.TunnelAddresses) > 0 && len(other.TunnelAddresses) > 0
+	if !canName || !slices.Contains(other.Addresses, a.To.Addr) {
 		return false
 	}
 	if !slices.Contains(other.TunnelAddresses, a.To.Addr) {

@@ -69,7 +69,7 @@ const (
 )
 
 func (r Result) refuses() bool {
-	return r != "" && r != ResultAllowed && r != ResultAudited && r != ResultSomeRequests
+	return !slices.Contains([]Result{"", ResultAllowed, ResultAudited, ResultSomeRequests}, r)
 }
 
 // Evidence is a row of the state on which an answer depends.

@@ -231,8 +231,7 @@ func (r resolver) backends(q Question, x *fsm.Service, c client, chosen []projec
 		if !a.Allowed() {
 			denied = append(denied, b.At)
 		}
-		if shown == nil || shown.Allowed() && !a.Allowed() || shown.Result == ResultAllowed && a.Result != ResultAllowed ||
-			shown.Result == ResultAudited && a.Result == ResultSomeRequests {
+		if shown == nil || isWorse(a, shown) {
 			shown, judged = a, b
 		}
 	}
@@ -344,4 +343,12 @@ func list[T any](items []T) string {
 		texts = append(texts, fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(texts, ", ")
+}
+
+// isWorse reports whether the answer for one backend lets less pass than that for another.
+func isWorse(a, than *Answer) bool {
+	denied := than.Allowed() && !a.Allowed()
+	notPlainlyAllowed := than.Result == ResultAllowed && a.Result != ResultAllowed
+	deniesRequests := than.Result == ResultAudited && a.Result == ResultSomeRequests
+	return denied || notPlainlyAllowed || deniesRequests
 }

@@ -84,7 +84,8 @@ func (x *denies) covering(allow *policy.Rule) (deny, bool) {
 	for _, at := range x.candidates(keys, allow.Ports) {
 		d := x.all[at]
 		lacks := func(key string) bool { return !d.peers[key] }
-		if (d.peers == nil || len(keys) > 0 && !slices.ContainsFunc(keys, lacks)) && coversPorts(d.rule, allow) {
+		coversPeers := d.peers == nil || (len(keys) > 0 && !slices.ContainsFunc(keys, lacks))
+		if coversPeers && coversPorts(d.rule, allow) {
 			return d, true
 		}
 	}

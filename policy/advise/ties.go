@@ -70,7 +70,8 @@ func contradict(a, b *policy.Rule) bool {
 // overlap reports whether two lists have something in common. Instead of a list, each side may have everything.
 func overlap[T any](allA, allB bool, a, b []T, common func(x, y *T) bool) bool {
 	if allA || allB {
-		return (allA || len(a) > 0) && (allB || len(b) > 0)
+		hasA, hasB := allA || len(a) > 0, allB || len(b) > 0
+		return hasA && hasB
 	}
 	for i := range a {
 		for j := range b {
@@ -84,7 +85,8 @@ func overlap[T any](allA, allB bool, a, b []T, common func(x, y *T) bool) bool {
 
 // portsOverlap compares named ports only by their names.
 func portsOverlap(a, b *policy.Port) bool {
-	return a.Protocol == b.Protocol && a.Name == b.Name && a.First <= b.Last && b.First <= a.Last
+	rangesOverlap := a.First <= b.Last && b.First <= a.Last
+	return a.Protocol == b.Protocol && a.Name == b.Name && rangesOverlap
 }
 
 // peersOverlap reports whether an address could match both peers. It is asked in both orders. Of networks, only a whole
@@ -128,6 +130,8 @@ func selectorsOverlap(a, b *policy.Selector) bool {
 func allAccept(requirements []*eventpb.Requirement, value string) bool {
 	return !slices.ContainsFunc(requirements, func(r *eventpb.Requirement) bool {
 		listed := slices.Contains(r.Values, value)
-		return r.Operator == eventpb.Requirement_DOES_NOT_EXIST || r.Operator == eventpb.Requirement_IN && !listed || r.Operator == eventpb.Requirement_NOT_IN && listed
+		failsIn := r.Operator == eventpb.Requirement_IN && !listed
+		failsNotIn := r.Operator == eventpb.Requirement_NOT_IN && listed
+		return r.Operator == eventpb.Requirement_DOES_NOT_EXIST || failsIn || failsNotIn
 	})
 }

@@ -28,7 +28,8 @@ func FuzzCases(f *testing.F) {
 			t.Errorf("%+v", r)
 		}
 		for _, c := range r.Results {
-			if c.Line < 1 || c.Line > 1+strings.Count(text, "\n") || c.Outcome != Pass && c.Reason+c.Difference == "" {
+			unexplained := c.Outcome != Pass && c.Reason+c.Difference == ""
+			if c.Line < 1 || c.Line > 1+strings.Count(text, "\n") || unexplained {
 				t.Errorf("%+v", c)
 			}
 		}

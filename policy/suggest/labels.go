@@ -47,7 +47,11 @@ func (w Workload) changes(key string) bool {
 	if key == "deployment" && w.Labels["deploymentconfig"] != "" { // OpenShift numbers the rollouts
 		return true
 	}
-	return key != clusterLabel && (slices.Contains(jobLabels, key) || slices.Contains(changingLabels, key) || changingKey.MatchString(key) || changingValue.MatchString(value))
+	if key == clusterLabel {
+		return false
+	}
+	listed := slices.Contains(jobLabels, key) || slices.Contains(changingLabels, key)
+	return listed || changingKey.MatchString(key) || changingValue.MatchString(value)
 }
 
 // jobLabel returns the key of the label that names the workload's job; "" if it is no job.

@@ -24,8 +24,10 @@ var (
 
 // mayChange reports whether the value of a label looks as if it does not stay. Unlike [Workload.changes] it is a guess.
 func mayChange(key, value string) bool {
-	return isStage(key, value) || roleKey.MatchString(key) && movingRole.MatchString(value) ||
-		!slices.Contains(identifyingLabels, key) && numberedValue.MatchString(value)
+	if isStage(key, value) || (roleKey.MatchString(key) && movingRole.MatchString(value)) {
+		return true
+	}
+	return !slices.Contains(identifyingLabels, key) && numberedValue.MatchString(value)
 }
 
 // version is a workload without the labels that are known to change.
@@ -98,7 +100,9 @@ func (v *version) withoutGuessed(related []*version) Workload {
 				}
 			}
 		}
-		return allMayChange || named && key != "role" && len(current) == 1 && len(values) > 1
+		hasChanged := len(current) == 1 && len(values) > 1
+		replaced := named && key != "role" && hasChanged
+		return allMayChange || replaced
 	})
 	if len(out.Labels) == 0 || len(out.Labels) == 1 && out.Labels[clusterLabel] != "" {
 		return v.Workload

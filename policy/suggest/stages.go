@@ -25,9 +25,10 @@ var nextStages = map[string]string{
 
 // isStage reports whether a label names a stage of a rollout. With other keys, as in team=blue, it names a workload.
 func isStage(key, value string) bool {
-	return nextStages[strings.ToLower(value)] != "" && stageKey.MatchString(key) ||
-		(value == "stable" || value == "canary") && slices.Contains([]string{"env", "environment", "tier"}, key) ||
-		(value == "true" || value == "false") && flagKey.MatchString(key)
+	byStageKey := nextStages[strings.ToLower(value)] != "" && stageKey.MatchString(key)
+	byEnvironment := (value == "stable" || value == "canary") && slices.Contains([]string{"env", "environment", "tier"}, key)
+	byFlag := (value == "true" || value == "false") && flagKey.MatchString(key)
+	return byStageKey || byEnvironment || byFlag
 }
 
 // keepStages puts back the stages that tell a workload from another one, such as track=stable beside track=daily.

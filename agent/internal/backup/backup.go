@@ -222,7 +222,8 @@ func (c *Confirmed) Record(ctx context.Context, facts *cluster.Facts) error {
 			return c.beginEpoch(ctx)
 		}
 		overtaken := n.Log.View().Revision() > view.Revision()+1 // a rejection takes one revision itself
-		if !errors.Is(err, cluster.ErrNoAnswer) && !overtaken || n.Log.Err() != nil || !timing.Sleep(ctx, part.Retry) {
+		mayRetry := errors.Is(err, cluster.ErrNoAnswer) || overtaken
+		if !mayRetry || n.Log.Err() != nil || !timing.Sleep(ctx, part.Retry) {
 			return fmt.Errorf("the restored backup is not recorded: %w", err)
 		}
 		n.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)

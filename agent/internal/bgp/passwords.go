@@ -51,7 +51,8 @@ func (p Passwords) read(ctx context.Context, secret string) password {
 	ctx, cancel := context.WithTimeout(ctx, passwordRetry)
 	defer cancel()
 	text, err := p.Read(ctx, secret)
-	if err == nil && (len(text) == 0 || len(text) > unix.TCP_MD5SIG_MAXKEYLEN || !utf8.Valid(text)) {
+	unusable := len(text) == 0 || len(text) > unix.TCP_MD5SIG_MAXKEYLEN || !utf8.Valid(text)
+	if err == nil && unusable {
 		err = fmt.Errorf("want a text of 1 to %d bytes", unix.TCP_MD5SIG_MAXKEYLEN)
 	}
 	if err != nil {

@@ -263,11 +263,16 @@ func (d *Directory) Unfit() string {
 // unfitVoter lets the node catch up if its cluster has a leader. It leads only if no other voter is left.
 func (e *Evidence) unfitVoter() Decision {
 	why := e.Unfit()
-	alone := len(e.Others)+len(e.OtherCA) == 0 && e.Missing == "" && e.Refused == "" && (e.Copy || e.CAKey)
+	uncontested := len(e.Others)+len(e.OtherCA) == 0 && e.Missing == "" && e.Refused == ""
+	alone := uncontested && (e.Copy || e.CAKey)
+	mayUseToken := e.Token && !e.Gone && e.Refused == ""
+	copyNeedsKeys := e.Copy && (e.Reset || !e.CAKey)
+	needsCertificate := !e.Certificate || copyNeedsKeys || len(e.OtherCA) > 0
+	original, removed := !e.Copy && !e.Copied, e.RemovedBy != ""
 	switch {
 	case e.Registry && !e.Gone && e.Copy:
 		return AskOrchestrator.because("%s", why)
-	case e.Token && !e.Gone && e.Refused == "" && (!e.Certificate || e.Copy && (e.Reset || !e.CAKey) || len(e.OtherCA) > 0):
+	case mayUseToken && needsCertificate:
 		return Rejoin.because("%s, and the machine has a token", why)
 	case e.Leader:
 		return CatchUp.because("%s, and its cluster still runs", why)
@@ -275,11 +280,11 @@ func (e *Evidence) unfitVoter() Decision {
 		return Recover.because("%s, and no other machine has the log", why)
 	case e.Overtaken:
 		return DropCopy.because("another node may have continued the archive")
-	case alone && e.OnlyTerm && !e.Copy && !e.Copied && e.RemovedBy == "":
+	case alone && e.OnlyTerm && original && !removed:
 		return RenewTerm.because("%s, but the node is the only voter, and has all entries", why)
 	case e.Registry:
 		return AskOrchestrator.because("%s", why)
-	case e.RemovedBy != "":
+	case removed:
 		return Wait.because("%s, and the node waits: node %s says that the cluster has removed this node. To join it again, add --reset and %s", why, e.RemovedBy, tokenLine)
 	case e.NoState:
 		return Wait.because("no state can be read: %s. The node catches up as soon as other voters have a leader. If there are none, stop the agent, "+

@@ -82,26 +82,33 @@ func broken(e *Evidence, d Decision) string {
 	is := func(steps ...Step) bool { return slices.Contains(steps, d.Step) }
 	alone := is(Recover, RenewTerm)
 	votes := e.Voter && !e.Decided && is(Continue, Doubt, Fetch, EpochDue)
+	aloneUnasked := alone && !e.Confirmed && !e.Gone
+	leftBehind := (e.RemovedBy != "" || e.Overtaken) && !e.Gone
+	hasTwin := e.Known && e.Twin != "" && !e.Removed
+	mayHaveHadCluster := e.Known || e.Older != "" || e.Registry
+	mayHaveLog := e.Archive || e.Nested != ""
+	isToJoin := (e.Shared || e.Token || e.Invited) && !e.Create && !e.Gone
+	mayJoin := (e.Token || e.Invited) && e.Refused == ""
 	switch {
 	case d.Reason == "":
 		return "each decision has a reason"
 	case alone && e.Leader:
 		return "never two leaders: the cluster has one"
-	case alone && len(e.Others)+len(e.OtherCA) > 0 && !e.Confirmed && !e.Gone:
+	case aloneUnasked && len(e.Others)+len(e.OtherCA) > 0:
 		return "never two leaders: others may lead, and nobody has said that they are gone"
-	case alone && (!e.Voter || (e.RemovedBy != "" || e.Overtaken) && !e.Gone):
+	case alone && (!e.Voter || leftBehind):
 		return "never two leaders: the cluster continues without this node"
-	case e.Known && e.Twin != "" && !e.Removed && !is(Wait, Refuse, Join, Enter):
+	case hasTwin && !is(Wait, Refuse, Join, Enter):
 		return "two machines are never one node"
 	case votes && (e.Copy || e.LostRaft != ""), is(RenewTerm) && (len(e.Others) > 0 || !e.OnlyTerm):
 		return "a voter never votes as if it had what it has lost"
-	case is(Create) && (e.Archive || e.Nested != "" || !e.Gone && (e.Known || e.Older != "" || e.Registry)), is(Recover) && e.NoState:
+	case is(Create) && (mayHaveLog || (mayHaveHadCluster && !e.Gone)), is(Recover) && e.NoState:
 		return "never an open cluster where evidence of an older one exists"
-	case is(Create, ReadArchive) && (e.Shared || e.Token || e.Invited) && !e.Create && !e.Gone:
+	case is(Create, ReadArchive) && isToJoin:
 		return "only a command creates the cluster of hosts that are to join"
-	case alone && e.Missing != "" && !e.Confirmed && !e.Gone:
+	case aloneUnasked && e.Missing != "":
 		return "only an operator gives up events that somebody remembers"
-	case is(Join, Rejoin) && (!e.Token && !e.Invited || e.Refused != ""), is(CatchUp) && !e.Leader:
+	case is(Join, Rejoin) && !mayJoin, is(CatchUp) && !e.Leader:
 		return "no caller makes a node give up its log"
 	case e.Known && e.Unwritable != "" && !is(Wait):
 		return "a node waits for its disk"

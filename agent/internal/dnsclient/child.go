@@ -59,7 +59,11 @@ func (d *dnsChild) runningPID(ctx context.Context) int {
 	wait, cancel := child.WithPatience(ctx, pid, time.Second)
 	defer cancel()
 	s, err := d.proxy.Status(wait)
-	if err != nil || s.Cluster != d.cluster || s.Node != d.node || s.Version != d.version || !s.FollowsMaps || s.PID <= 0 {
+	if err != nil {
+		return 0
+	}
+	isOurs := s.Cluster == d.cluster && s.Node == d.node && s.Version == d.version
+	if !isOurs || !s.FollowsMaps || s.PID <= 0 {
 		return 0
 	}
 	if unknown, _, _ := unknownCalls(wait, d.socket); len(unknown) > 0 { // builds from source can have the same version

@@ -57,7 +57,8 @@ func (d *dnsRules) load(ctx context.Context, r *link.Rules) {
 		return link.Load(wait, d.proxy, r)
 	}
 	err := try()
-	for err != nil && len(r.Endpoints) > 0 && d.firstStart.underWay() && timing.Sleep(ctx, firstStartPoll) {
+	worthWaiting := func() bool { return len(r.Endpoints) > 0 && d.firstStart.underWay() }
+	for err != nil && worthWaiting() && timing.Sleep(ctx, firstStartPoll) {
 		err = try()
 	}
 	if err == nil {

@@ -136,8 +136,12 @@ func keyOf(f *varvev1.Flow) lineKey {
 // closed connections.
 func isNoise(f *varvev1.Flow, broken bool) bool {
 	to, err := netip.ParseAddr(f.Destination.Address)
+	if err != nil {
+		return true
+	}
 	linkLocal := to.Is6() && to.IsLinkLocalUnicast()
-	return err != nil || to.IsMulticast() || linkLocal || f.Untracked && !broken
+	late := f.Untracked && !broken
+	return to.IsMulticast() || linkLocal || late
 }
 
 // maxNamedPorts is how many ports an event names.

@@ -264,7 +264,9 @@ func TestAFailedWriteIsReportedAndRepeated(t *testing.T) {
 	k.history = newHistory() // as after repeatAfter
 	k.see(k.flow("", "a/web", 81))
 	k.play()
-	if second := k.warnings[0]; first.Count != 1 || second.Count != 2 || first.ID != second.ID || second.UID != "uid-1" {
+	second := k.warnings[0]
+	countsOn := first.Count == 1 && second.Count == 2
+	if !countsOn || first.ID != second.ID || second.UID != "uid-1" {
 		t.Errorf("%+v does not repeat %+v", second, first)
 	}
 }

@@ -83,7 +83,8 @@ func TestWhichKeysAreTrusted(t *testing.T) {
 		me.begin()
 		node := &fsm.Node{Name: "b", ServerID: "b", Encryption: &fsm.Encryption{Keys: []fsm.EncryptionKey{*c.key}}}
 		trusted, why := me.Trusts(fsm.New("default").View(), node, c.key), me.distrusted["b"]
-		if trusted != (c.want == "") || (why == nil) != trusted || why != nil && !strings.Contains(why.Error(), c.want) {
+		wrongReason := why != nil && !strings.Contains(why.Error(), c.want)
+		if trusted != (c.want == "") || (why == nil) != trusted || wrongReason {
 			t.Errorf("a key %s: trusted %t: %v, want %q", name, trusted, why, c.want)
 		}
 	}

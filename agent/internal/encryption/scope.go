@@ -35,8 +35,9 @@ func ParsePorts(texts []string) (tcp, udp []uint32, err error) {
 	for _, text := range texts {
 		number, protocol, named := strings.Cut(strings.ToLower(strings.TrimSpace(text)), "/")
 		port, err := strconv.ParseUint(number, 10, 16)
+		unknownProtocol := named && protocol != "tcp" && protocol != "udp"
 		switch {
-		case err != nil || port == 0 || named && protocol != "tcp" && protocol != "udp":
+		case err != nil || port == 0 || unknownProtocol:
 			return nil, nil, fmt.Errorf("encrypt-node-exempt-ports: %q; give a port such as 22, 22/tcp or 53/udp", text)
 		case protocol == "udp":
 			udp = append(udp, uint32(port))
@@ -83,7 +84,8 @@ func (e *encryption) announceWith(ctx context.Context, keys *eventpb.NodeEncrypt
 	}
 	with.Scope = scope
 	err := e.announce(ctx, with)
-	if err == nil || said != nil || scope == nil || !isRefusal(err) {
+	isFirstScope := said == nil && scope != nil
+	if err == nil || !isFirstScope || !isRefusal(err) {
 		return err
 	}
 	e.scopeDue = system.SinceBoot() + scopeRetry
@@ -128,7 +130,7 @@ func checkUnderlay(name, kind, encapsulation string, exemptsUDP bool) error {
 			return fmt.Errorf("encrypt-node: nodes reach this one through %s, a tunnel whose own packets must not enter it; "+
 				"give its port with --encrypt-node-exempt-ports, such as 51820/udp, or leave out encrypt-node", name)
 		}
-	case kind == "gretap" || kind == "ip6gretap" || encapsulation != "ether" && encapsulation != "loopback":
+	case kind == "gretap", kind == "ip6gretap", encapsulation != "ether" && encapsulation != "loopback":
 		return fmt.Errorf("encrypt-node: does not work through %s, an interface of the type %s; leave it out, or choose another address with --node-ip", name, kind)
 	}
 	return nil

@@ -147,7 +147,10 @@ func addressFlags(n *fsm.Node, sealed, strict, reachable bool, state ipsec.PeerS
 func (rows sealRows) linger(v fsm.View, have sealRows, strict bool, now time.Duration) {
 	var removed map[abi.IPCacheLPMKey]bool
 	for key, row := range have {
-		if _, stays := rows[key]; stays || row.Flags&(datapath.SealFramesOut|datapath.SealDrop) == 0 || row.Until != 0 && now >= time.Duration(row.Until)*time.Second {
+		_, stays := rows[key]
+		sealsOrDrops := row.Flags&(datapath.SealFramesOut|datapath.SealDrop) != 0
+		expired := row.Until != 0 && now >= time.Duration(row.Until)*time.Second
+		if stays || !sealsOrDrops || expired {
 			continue
 		}
 		if removed == nil {

@@ -55,7 +55,8 @@ func (o *owners) check(ctx context.Context, view fsm.View, lists []*eventpb.Back
 func (o *owners) waits(ctx context.Context, view fsm.View, list fsm.BackendsRef, b *eventpb.Backend) bool {
 	addr, _ := netip.AddrFromSlice(b.Address)
 	logged, inLog := view.Backend(list, addr)
-	if b.Name == "" || b.Node == o.Overlay.node || inLog && logged.Name == b.Name {
+	alreadyLogged := inLog && logged.Name == b.Name
+	if b.Name == "" || b.Node == o.Overlay.node || alreadyLogged {
 		return false
 	}
 	e, taken := view.EndpointAt(addr)

@@ -126,7 +126,8 @@ func (w *simulation) round(context.Context) error {
 	w.inForce = w.fallback.Overlay.On(w.state.View())
 	got, _, err := w.projection.Update(w.inForce)
 	want, buildErr := projections.Build(w.inForce, "n1")
-	if err != nil || buildErr != nil || got.Digest() != want.Digest() || w.inForce.Digest() != w.state.View().Digest() {
+	failed := err != nil || buildErr != nil
+	if failed || got.Digest() != want.Digest() || w.inForce.Digest() != w.state.View().Digest() {
 		w.Errorf("the tables or the state digest differ: %v, %v", err, buildErr)
 	}
 	return err

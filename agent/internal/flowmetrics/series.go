@@ -61,7 +61,9 @@ func (m *metric) sweep(exists map[string]bool) {
 	defer m.mu.Unlock()
 	full := len(m.series) >= m.limit
 	for key, s := range m.series {
-		if s.idle++; s.idle > 1 && (!exists[s.owners[0]] || !exists[s.owners[1]]) || full && s.idle > staleSweeps {
+		s.idle++
+		orphaned := s.idle > 1 && (!exists[s.owners[0]] || !exists[s.owners[1]])
+		if orphaned || (full && s.idle > staleSweeps) {
 			m.vec.DeleteLabelValues(s.values...)
 			delete(m.series, key)
 		}

@@ -100,7 +100,8 @@ func (h *Healer) step(ctx context.Context, w *epoch.Watcher, self epoch.Self, kn
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	belongs := h.belongs || h.Belongs == nil
-	if h.Belongs != nil && (!belongs || known && (self.Votes || !self.HasLeader)) {
+	asksAgain := known && (self.Votes || !self.HasLeader)
+	if h.Belongs != nil && (!belongs || asksAgain) {
 		if belongs, err = h.Belongs(ctx); err == nil && !belongs {
 			return d, true, nil
 		}

@@ -122,7 +122,9 @@ func (h Host) All() []netip.Addr {
 func (h Host) OtherFamily(addr netip.Addr, candidates []netip.Addr) netip.Addr {
 	own, ok := h.find(addr)
 	for _, c := range candidates {
-		if a, has := h.find(c); ok && has && a.Link == own.Link && c.Is4() != addr.Is4() && !a.Temporary {
+		a, has := h.find(c)
+		sameLink := ok && has && a.Link == own.Link
+		if sameLink && c.Is4() != addr.Is4() && !a.Temporary {
 			return c
 		}
 	}

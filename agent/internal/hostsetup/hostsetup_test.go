@@ -41,7 +41,8 @@ func TestTheHostIsSetUpAgainOnlyForANewRange(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.Follow(t.Context(), part.InForce{View: l.View()})
-	if len(k.specs) != 2 || len(k.specs[0].Ranges) != 1 || len(k.specs[1].Ranges) != 2 || len(k.specs[1].Masquerade[0].From) != 2 {
+	rangeAdded := len(k.specs) == 2 && len(k.specs[0].Ranges) == 1 && len(k.specs[1].Ranges) == 2
+	if !rangeAdded || len(k.specs[1].Masquerade[0].From) != 2 {
 		t.Errorf("set up with %+v", k.specs)
 	}
 }

@@ -27,7 +27,8 @@ type Config struct {
 
 // New returns the part; nil if no feature is on that may be idle.
 func New(c Config) part.Part {
-	return part.If(c.IPv4BigTCP || c.IPv6BigTCP || c.BBR || len(c.bySettings()) > 0, part.Status("features", c.check))
+	bigTCP := c.IPv4BigTCP || c.IPv6BigTCP
+	return part.If(bigTCP || c.BBR || len(c.bySettings()) > 0, part.Status("features", c.check))
 }
 
 func (c Config) check(context.Context) (string, error) {

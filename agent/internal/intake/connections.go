@@ -89,7 +89,9 @@ func (all *connections) add(p *packet, nowNS int64) {
 	}
 	c := all.find(t)
 	opens := !isReply && p.flags.GetSYN()
-	if c == nil || c.isRecorded() && (opens && c.closed || p.reason != 0 && !isReply) {
+	droppedRequest := p.reason != 0 && !isReply
+	startsAnew := c.isRecorded() && ((opens && c.closed) || droppedRequest)
+	if c == nil || startsAnew {
 		c = p.newConnection(isReply)
 		all.young[t] = c
 		all.waiting = append(all.waiting, waiter{t, c, nowNS + int64(settleTime)})
@@ -107,7 +109,8 @@ func (all *connections) add(p *packet, nowNS int64) {
 // orient returns the tuple from the client to the server. It is false if nothing says who has opened the connection.
 func (all *connections) orient(p *packet) (t tuple, isReply, known bool) {
 	const firstEphemeral = 32768
-	fromServer := p.flags != nil && !p.flags.GetSYN() && p.srcPort != 0 && p.srcPort < firstEphemeral && p.dstPort >= firstEphemeral
+	toEphemeralPort := p.srcPort != 0 && p.srcPort < firstEphemeral && p.dstPort >= firstEphemeral
+	fromServer := p.flags != nil && !p.flags.GetSYN() && toEphemeralPort
 	switch {
 	case fromServer && p.reason == 0 && all.find(p.tuple) == nil: // Cilium takes a reply for a request if it has lost the connection
 		isReply = true
@@ -202,7 +205,9 @@ func (p *packet) newConnection(isReply bool) *connection {
 	c := &connection{client: p.from, server: p.to}
 	c.Key = flows.Key{Protocol: p.protocol, Port: p.dstPort, Verdict: flows.Forwarded}
 	c.FirstNS = p.ns
-	c.Untracked = p.protocol == policy.ProtoTCP && !p.flags.GetSYN() && p.flags != nil && !(isReply && p.flags.GetRST())
+	midStream := p.protocol == policy.ProtoTCP && !p.flags.GetSYN() && p.flags != nil
+	refused := isReply && p.flags.GetRST()
+	c.Untracked = midStream && !refused
 	if isReply {
 		c.client, c.server, c.Port = p.to, p.from, p.srcPort
 	}

@@ -105,7 +105,9 @@ func (p *packet) setPorts(l4 *flow.Layer4) error {
 		return fmt.Errorf("l4: %d is no port", max(src, dst))
 	}
 	const echo4, echo6 = 8, 128
-	if p.protocol == policy.ProtoICMP && dst != echo4 || p.protocol == policy.ProtoICMPv6 && dst != echo6 {
+	otherICMP4 := p.protocol == policy.ProtoICMP && dst != echo4
+	otherICMP6 := p.protocol == policy.ProtoICMPv6 && dst != echo6
+	if otherICMP4 || otherICMP6 {
 		return errOther // errors, replies and neighbour discovery open no connection
 	}
 	p.srcPort, p.dstPort = uint16(src), uint16(dst)
@@ -136,7 +138,9 @@ func namesOf(texts []string) (names []string) {
 	const maxNames = 16
 	for _, text := range texts {
 		name := dns.CanonicalName(text)
-		if _, ok := dns.IsDomainName(name); ok && name != "." && len(name) < 255 && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		_, ok := dns.IsDomainName(name)
+		valid := ok && name != "." && len(name) < 255
+		if valid && !strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r > '~' }) {
 			names = append(names, name)
 		}
 	}

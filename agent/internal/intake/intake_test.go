@@ -289,7 +289,8 @@ func TestARelayWithTLSThatLosesFlows(t *testing.T) {
 	running.Wait()
 	all, gaps := readAll(t, r.Store, began)
 	isPause := func(g flows.Gap) bool { return g.Lost == 0 && !g.Stopped && g.ToNS-g.FromNS >= int64(retryPause) }
-	if len(all) != 1 || len(gaps) == 0 || gaps[0].Lost != 7 || !slices.ContainsFunc(gaps, isPause) {
+	tellsOfLost := len(gaps) > 0 && gaps[0].Lost == 7
+	if len(all) != 1 || !tellsOfLost || !slices.ContainsFunc(gaps, isPause) {
 		t.Errorf("got %q with the gaps %+v, want one flow, the lost ones, and the time without a stream", all, gaps)
 	}
 }

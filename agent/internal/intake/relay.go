@@ -267,12 +267,13 @@ func (a Address) hostPort() string { return strings.TrimPrefix(a.Server, "tls://
 // Check refuses settings that cannot work. Its error names the flag.
 func (a Address) Check() error {
 	host, port, err := net.SplitHostPort(a.hostPort())
+	hasHostAndPort := err == nil && host != "" && port != ""
 	switch {
 	case !a.usesTLS() && a != Address{Server: a.Server}:
 		return errors.New("hubble: the settings for TLS have no effect; give tls://HOST:PORT")
 	case a.Server == "", strings.HasPrefix(a.Server, "unix:///"):
 		return nil
-	case err != nil || host == "" || port == "" || strings.Contains(a.hostPort(), "/"):
+	case !hasHostAndPort || strings.Contains(a.hostPort(), "/"):
 		return fmt.Errorf("hubble: %q; give HOST:PORT, tls://HOST:PORT or unix:///PATH", a.Server)
 	case (a.CertFile == "") != (a.KeyFile == ""):
 		return errors.New("hubble-cert-file, hubble-key-file: give both or none")

@@ -103,7 +103,8 @@ func (m *Mover) next(ctx context.Context, view fsm.View) (netip.Prefix, error) {
 	given, err := m.Given(ctx, m.Author.Node)
 	for _, r := range given {
 		if slices.ContainsFunc(m.Ranges, func(own netip.Prefix) bool {
-			return own.IsValid() && own.Addr().Is4() == r.Addr().Is4() && own != r.Masked() && !slices.Contains(m.Fixed, own)
+			sameFamily := own.IsValid() && own.Addr().Is4() == r.Addr().Is4()
+			return sameFamily && own != r.Masked() && !slices.Contains(m.Fixed, own)
 		}) {
 			return r.Masked(), nil
 		}

@@ -74,7 +74,10 @@ func (r *Reclaimer) detachOrphans(ctx context.Context, due func(*fsm.Endpoint) b
 		return nil
 	}
 	for _, e := range local {
-		if w, ok := view.Workload(e.Ref); e.WorkloadUID == "" || e.ContainerID == "" || e.Adopted || ok && w.UID == e.WorkloadUID || !due(e) {
+		logged, ok := view.Workload(e.Ref)
+		fromRuntime := e.WorkloadUID != "" && e.ContainerID != "" && !e.Adopted
+		podExists := ok && logged.UID == e.WorkloadUID
+		if !fromRuntime || podExists || !due(e) {
 			continue
 		}
 		w, err := r.Workload(ctx, e.Ref, e.WorkloadUID) // the log may lag

@@ -36,7 +36,9 @@ const (
 
 // plain reports whether a byte may stand in a token of a subject as it is.
 func plain(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_'
+	isLower, isUpper, isDigit := 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9'
+	isAlphanumeric := isLower || isUpper || isDigit
+	return isAlphanumeric || c == '-' || c == '_'
 }
 
 // defaultSubject returns the subject of a cluster. The name becomes one token, and no two names get the same.

@@ -102,10 +102,11 @@ func (f *Feed) compare(ctx context.Context, s *stream, sent position, c *cursor)
 		mayContinue = err == nil && time.Unix(0, began.TimeNS).After(sent.Stored)
 	}
 	same, known, err := f.has(ctx, sent)
+	diverged := known && !same
 	switch {
 	case err != nil:
 		return err
-	case (same || !known) && (mayContinue || recovery.Epoch == sent.Epoch):
+	case !diverged && (mayContinue || recovery.Epoch == sent.Epoch):
 		return nil
 	case !mayContinue && sent.Epoch == recovery.Epoch && sent.Revision > view.Revision():
 		return fmt.Errorf("stream %s has revision %d, but this node only %d; if the node is not behind, another cluster uses %s, and this one needs its own --jetstream-subject",

@@ -76,8 +76,11 @@ func (f *Feed) watchLag(ctx context.Context) {
 		if s := f.current(); s.fed < f.Log.View().Revision() && (!s.unsure || f.Leads()) {
 			if r, err := f.Past.Record(ctx, max(s.fed+1, f.Log.First())); err == nil {
 				since = time.Unix(0, min(r.TimeNS, time.Now().UnixNano()))
-			} else if since = s.lacksSince; since.IsZero() {
-				since = time.Now()
+			} else {
+				since = s.lacksSince
+				if since.IsZero() {
+					since = time.Now()
+				}
 			}
 		}
 		f.update(func(s *status) { s.lacksSince = since })
@@ -121,8 +124,9 @@ func (f *Feed) check(context.Context) (string, error) {
 	if !s.atomic {
 		text += "; it gets one event per round trip, unless you set its allow_atomic"
 	}
+	overdue := behind > maxBehind || time.Since(s.failingSince) > maxBehind
 	switch {
-	case s.err != nil && (!s.worked || behind > maxBehind || time.Since(s.failingSince) > maxBehind):
+	case s.err != nil && (!s.worked || overdue):
 		return "", fmt.Errorf("%s; %w", text, s.err)
 	case s.err != nil:
 		return fmt.Sprintf("%s; %v", text, s.err), nil

@@ -156,7 +156,8 @@ func (s *start) continueArchive(ctx context.Context, from archive.Newest) error 
 
 // watchesArchive reports whether only the archive can tell this node that another one has continued the same log.
 func (s *start) watchesArchive() bool {
-	return s.Copy && s.copied.Archive && !s.copied.Proved && s.Archive != ""
+	unprovedFromArchive := s.Copy && s.copied.Archive && !s.copied.Proved
+	return unprovedFromArchive && s.Archive != ""
 }
 
 // overtaken reports whether a leader may have written to the archive since this node read it.

@@ -90,7 +90,8 @@ func askNode(ctx context.Context, credentials *trust.Credentials, address string
 		// The node that answers names the leader later, also if the state knows none of the voters.
 		a.voters = []epoch.Voter{{ID: a.status.ServerId, Name: a.status.Node, Address: address}}
 		for _, n := range s.Msg.Nodes {
-			if known, ok := view.Node(n.Name); ok && n.Name != a.status.Node && (n.Role == member.RoleLeader || n.Role == member.RoleVoter) {
+			votes := n.Role == member.RoleLeader || n.Role == member.RoleVoter
+			if known, ok := view.Node(n.Name); ok && n.Name != a.status.Node && votes {
 				a.voters = append(a.voters, epoch.Voter{ID: known.ServerID, Name: n.Name, Address: n.Address})
 			}
 		}

@@ -64,7 +64,8 @@ func (s *start) recover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Alone = c.Proved || !s.CAKey && (r.By != "" || c.Archive)
+	confirmed := r.By != ""
+	r.Alone = c.Proved || (!s.CAKey && (confirmed || c.Archive))
 	for _, p := range s.others {
 		r.Lost = append(r.Lost, p.ID)
 	}

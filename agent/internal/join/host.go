@@ -41,7 +41,10 @@ func IsShared(list, clusterAddress string) bool {
 	}
 	host, number, _ := net.SplitHostPort(all[0])
 	ownHost, ownNumber, _ := net.SplitHostPort(clusterAddress)
-	return number == ownNumber && (host == ownHost || ownHost == "" && isOwnHost(all[0]))
+	if number != ownNumber {
+		return false
+	}
+	return host == ownHost || (ownHost == "" && isOwnHost(all[0]))
 }
 
 // isOwnHost reports whether "HOST:PORT" has this machine's name or one of its IP addresses. It sends no DNS query.

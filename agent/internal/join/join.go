@@ -89,7 +89,8 @@ func (s *start) join(ctx context.Context) error {
 		return fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", part.ErrConfig)
 	}
 	request, asking := s.Request(), ctx
-	if s.Known && !s.Named && (s.Joined || s.Copy || len(s.others) > 0) && !s.Reset {
+	wasInCluster := s.Joined || s.Copy || len(s.others) > 0
+	if s.Known && !s.Named && wasInCluster && !s.Reset {
 		request.Node = s.ID.Node
 	}
 	if len(s.others) > 0 && !s.Removed && !s.Copy {
@@ -129,7 +130,8 @@ func (s *start) noteRefusal(err error) error {
 func (s *start) rejoin(ctx context.Context) error {
 	s.OnWait("the node asks its cluster for a new certificate")
 	self, known := s.View.Node(s.ID.Node)
-	if s.Reset || !known || self.Left || self.ServerID == "" {
+	isMember := known && !self.Left && self.ServerID != ""
+	if s.Reset || !isMember {
 		return s.join(ctx)
 	}
 	request := s.Request()

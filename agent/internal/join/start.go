@@ -76,7 +76,8 @@ func Identity(ctx context.Context, n Config, stored *Stored) (id cluster.Identit
 		if err := ctx.Err(); err != nil { // then silence is no evidence
 			return id, d, err
 		}
-		if e.Twin != "" && s.Voter && !s.Copy && !s.Copied { // it lacks the votes and events of the other machine
+		hasTwin := e.Twin != ""
+		if hasTwin && s.Voter && !s.Copy && !s.Copied { // it lacks the votes and events of the other machine
 			if err := epoch.MarkCopied(n.StateDir); err != nil {
 				return id, d, err
 			}
@@ -104,7 +105,8 @@ func (s *start) repair(ctx context.Context) error {
 			return err
 		}
 	}
-	if s.err != nil || len(s.repairs) == 0 || s.busy || unwritable(s.StateDir, s.NeedsSpace) != "" {
+	shouldRepair := s.err == nil && len(s.repairs) > 0 && !s.busy
+	if !shouldRepair || unwritable(s.StateDir, s.NeedsSpace) != "" {
 		return s.err
 	}
 	for _, r := range s.repairs {
@@ -134,11 +136,13 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 		e.Older = fmt.Sprintf("the node's files in %s have vanished; mount their disk again, or restart the agent if you have removed them", s.StateDir)
 		e.Unwritable = e.Older
 	}
-	if e.Unwritable != "" || !s.Known || e.Changed || e.Removed {
+	writable := e.Unwritable == ""
+	if !writable || !s.Known || e.Changed || e.Removed {
 		return e
 	}
 	e.Twin = twin.Find(ctx, s.StateDir, s.ID, s.View)
-	if !s.Voter || s.Decided || s.Unfit() == "" && !s.Copied {
+	fit := s.Unfit() == "" && !s.Copied
+	if !s.Voter || s.Decided || fit {
 		return e
 	}
 	s.OnNetwork()

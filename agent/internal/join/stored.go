@@ -75,7 +75,8 @@ func (n Config) Read(ctx context.Context) *Stored {
 	s.readVoters(ctx, n.NewRole)
 	s.readCopy(ctx)
 	s.repairKeys(ctx)
-	if s.Voter && (s.Unfit() != "" || s.Copied) || !s.Certificate || n.Thorough {
+	unfitVoter := s.Voter && (s.Unfit() != "" || s.Copied)
+	if unfitVoter || !s.Certificate || n.Thorough {
 		s.weigh(ctx, n)
 	}
 	s.readEnforced()
@@ -172,7 +173,9 @@ func (s *Stored) readMarks(ctx context.Context) {
 
 // readEnforced notices a lost end of the history after a boot. The witnesses may be minutes behind.
 func (s *Stored) readEnforced() {
-	if !s.Booted || s.busy || len(s.others) == 0 || s.Copy || s.Copied || s.epoch.SetAside || s.epoch.Due > 0 {
+	alone := len(s.others) == 0
+	changesEpoch := s.epoch.SetAside || s.epoch.Due > 0
+	if !s.Booted || s.busy || alone || s.Copy || s.Copied || changesEpoch {
 		return
 	}
 	if all, _ := inforce.Read(s.Path); len(all) > 0 { // the agent reports damage when it opens these files
@@ -187,7 +190,10 @@ func (s *Stored) readCopy(ctx context.Context) {
 		return
 	}
 	view := s.state(ctx)
-	if head := view.Revision(); head == 0 && !s.NoState || c.Revision != 0 && head > c.Revision || !s.Voter {
+	head := view.Revision()
+	empty := head == 0 && !s.NoState
+	continued := c.Revision != 0 && head > c.Revision
+	if empty || continued || !s.Voter {
 		s.copied = nil // a release has continued it, or the node follows its voters anyway
 		s.rebuild("", func() error { return epoch.EndCopy(s.Path) })
 		return
@@ -197,7 +203,9 @@ func (s *Stored) readCopy(ctx context.Context) {
 	c.Epoch = max(c.Epoch, s.epoch.Epoch+1, view.Recovery().Epoch+1)
 	s.rebuild("", func() error { return c.Unpack(s.Path) })
 	// A follower has an id of its own, and the log refuses a node's name to every other id.
-	if self, ok := view.Node(s.ID.Node); ok && !self.Left && self.ServerID != "" && self.ServerID != s.ID.ServerID && !c.Archive {
+	self, ok := view.Node(s.ID.Node)
+	isMember := ok && !self.Left && self.ServerID != ""
+	if isMember && self.ServerID != s.ID.ServerID && !c.Archive {
 		s.ID.ServerID = self.ServerID
 		s.rebuild("", func() error { return cluster.WriteIdentity(s.Path, s.ID) })
 	}

@@ -39,9 +39,11 @@ func (s *Stored) repairKeys(ctx context.Context) {
 	case s.CAKey && !s.Certificate && s.state(ctx).Revision() > 0:
 		s.Certificate = true
 		s.rebuild(member.CredentialsFile, func() error { return member.NewCluster(s.Path, s.ID.ServerID, hostOf(s.View, s.ID)) })
-	case !s.CAKey && s.Certificate && len(s.others) == 0 && epoch.LockedOut(s.state(ctx), s.ID.Node) == "" && !s.NoState:
-		s.Certificate = false
-		s.discard(member.CredentialsFile)
+	case !s.CAKey && s.Certificate && len(s.others) == 0:
+		if epoch.LockedOut(s.state(ctx), s.ID.Node) == "" && !s.NoState {
+			s.Certificate = false
+			s.discard(member.CredentialsFile)
+		}
 	}
 }
 

@@ -15,7 +15,8 @@ func (s *Stored) readVoters(ctx context.Context, promoted bool) {
 	voters, err := member.ReadVoters(s.Path)
 	damaged := s.lost(member.VotersFile, err)
 	onlyMember := len(s.raft.Voters) == 1 && s.raft.Voters[0].ID == s.ID.ServerID
-	if s.copied == nil && (damaged || len(voters) == 0 && !onlyMember) {
+	missing := len(voters) == 0 && !onlyMember
+	if s.copied == nil && (damaged || missing) {
 		voters = s.possibleVoters(ctx)
 		if len(voters) > 0 || damaged {
 			s.rebuild(member.VotersFile, func() error { return member.WriteVoters(s.path(member.VotersFile), voters) })

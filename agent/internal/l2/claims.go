@@ -78,7 +78,8 @@ func tag(secret abi.L2Secret, message []byte) uint64 {
 // hello tells the other nodes how far the log is, if this node owns an address or stands guard.
 func (a *Announcer) hello() {
 	a.helloAt = time.Now().Add(helloEvery)
-	if len(a.plan.owned) == 0 && !a.plan.guards || len(a.plan.peers)+len(a.keyring.former) == 0 || len(a.plan.moves) == 0 {
+	ownsOrGuards := len(a.plan.owned) > 0 || a.plan.guards
+	if !ownsOrGuards || len(a.plan.peers)+len(a.keyring.former) == 0 || len(a.plan.moves) == 0 {
 		return
 	}
 	m := abi.L2Message{Kind: abi.L2Hello, Session: a.session, Revision: uint64(a.plan.revision), About: uint64(a.plan.moves[len(a.plan.moves)-1].Revision)}
@@ -102,8 +103,9 @@ func (a *Announcer) receive(f frame) {
 			secret, known = *former, true
 		}
 	}
-	if err != nil || !known || m.Cluster != a.plan.spec.Config.Cluster || f.peer[0]&1 != 0 ||
-		!slices.ContainsFunc(a.plan.sets[0], func(l dataplane.L2Link) bool { return l.Index == f.ifindex }) {
+	fromCluster := err == nil && known && m.Cluster == a.plan.spec.Config.Cluster
+	fromMulticast := f.peer[0]&1 != 0
+	if !fromCluster || fromMulticast || !slices.ContainsFunc(a.plan.sets[0], func(l dataplane.L2Link) bool { return l.Index == f.ifindex }) {
 		return
 	}
 	p := a.peers[m.Node]

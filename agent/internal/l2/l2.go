@@ -104,10 +104,8 @@ func (a *Announcer) Start(context.Context) error {
 // Follow implements [part.Follower].
 func (a *Announcer) Follow(_ context.Context, now part.InForce) {
 	next, last := &input{InForce: now}, a.input.Load()
-	// A view can be newer than the tables. Then the next round has the rows that belong to it.
-	changed := (a.engaged.Load() || placement.HasPolicies(now.View)) && (last == nil || last.View.Revision() != last.Tables.Revision ||
-		now.View.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService, fsm.ChangeCondition) ||
-		a.status.Load().owns && now.View.MayDiffer(last.View, fsm.ChangeBackend)) // the programs tell others how new their backends are
+	inUse := a.engaged.Load() || placement.HasPolicies(now.View)
+	changed := inUse && a.mayHaveChanged(last, now.View)
 	if changed {
 		next.relevant = now.Tables.Revision
 	} else if last != nil {
@@ -117,6 +115,16 @@ func (a *Announcer) Follow(_ context.Context, now part.InForce) {
 		a.engaged.Store(true) // after the input: see refresh
 		a.Wake()
 	}
+}
+
+// mayHaveChanged reports whether anything that the announcer uses may differ from its last input.
+func (a *Announcer) mayHaveChanged(last *input, view fsm.View) bool {
+	// A view can be newer than the tables. Then the next round has the rows that belong to it.
+	if last == nil || last.View.Revision() != last.Tables.Revision {
+		return true
+	}
+	return view.MayDiffer(last.View, fsm.ChangeAnnouncer, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeService, fsm.ChangeCondition) ||
+		(a.status.Load().owns && view.MayDiffer(last.View, fsm.ChangeBackend)) // the programs tell others how new their backends are
 }
 
 // Wake says that the interfaces which serve services may have changed. It does not block.

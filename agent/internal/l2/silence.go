@@ -42,8 +42,11 @@ func (a *Announcer) readSilence(ctx context.Context) error {
 	}
 	if len(rows) == 0 {
 		a.silence = silence{}
-	} else if a.silenced = rows; a.silentSince.IsZero() {
-		a.silentSince = time.Now()
+	} else {
+		a.silenced = rows
+		if a.silentSince.IsZero() {
+			a.silentSince = time.Now()
+		}
 	}
 	return a.Kernel.Silenced().Delete(overtaken)
 }

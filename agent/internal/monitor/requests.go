@@ -101,7 +101,8 @@ func (r *requests) request(e *l7.Entry) {
 // explain returns the event of a connection, without time and request, or nil if an address is invalid.
 func (r *requests) explain(c judgedConnection) *explain.Event {
 	view, tables := r.cfg.InForce()
-	if r.explained == nil || view.Revision() != r.revision || tables != r.tables || len(r.explained) >= maxExplained {
+	outdated := view.Revision() != r.revision || tables != r.tables
+	if r.explained == nil || outdated || len(r.explained) >= maxExplained {
 		r.revision, r.tables, r.explained = view.Revision(), tables, map[judgedConnection]*explain.Event{}
 	}
 	if known := r.explained[c]; known != nil {

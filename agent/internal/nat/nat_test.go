@@ -38,7 +38,9 @@ func TestCheckFailsFrom80Percent(t *testing.T) {
 			c := &Collector{Kernel: &kernel{use: use}}
 			c.scan(t.Context(), time.Now())
 			text, err := c.check(t.Context())
-			if used < 80 && (err != nil || !strings.Contains(text, "79%")) || used == 80 && !strings.Contains(fmt.Sprint(err), want) {
+			showsUse := err == nil && strings.Contains(text, "79%")
+			warns := strings.Contains(fmt.Sprint(err), want)
+			if belowLimit, atLimit := used < 80, used == 80; (belowLimit && !showsUse) || (atLimit && !warns) {
 				t.Errorf("%s at %d%%: %q, %v", want, used, text, err)
 			}
 		}

@@ -56,8 +56,11 @@ func (t *term) assess(ctx context.Context) {
 		}
 		if failed == nil || errors.Is(failed, log.ErrNotLeader) || ctx.Err() != nil {
 			t.unrecorded.Store(nil)
-		} else if pause = lookEvery; t.unrecorded.Swap(&failed) == nil {
-			t.cfg.Logger.Warn("the log does not take what was found about a node; it is tried again", "error", failed)
+		} else {
+			pause = lookEvery
+			if t.unrecorded.Swap(&failed) == nil {
+				t.cfg.Logger.Warn("the log does not take what was found about a node; it is tried again", "error", failed)
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -149,8 +152,10 @@ func (t *term) isDead(ctx context.Context, view fsm.View, w *watch) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	recent := func(at time.Time) bool { return time.Since(at) < t.cfg.SettleAfter/3 } // too recent for it to be missing
-	unheard := voter || slices.Contains(t.missing, w.name) || recent(w.answeredAt) || was && recent(w.added)
-	if !unheard || speakerAsks || w.State != placement.Dead && !was {
+	tooEarlyToMiss := recent(w.answeredAt) || (was && recent(w.added))
+	unheard := voter || slices.Contains(t.missing, w.name) || tooEarlyToMiss
+	seemsDead := w.State == placement.Dead || was
+	if !unheard || speakerAsks || !seemsDead {
 		w.backends = unprobed
 		return false
 	}
@@ -185,7 +190,8 @@ func (t *term) probeBackends(ctx context.Context, view fsm.View, node string, si
 			ports := l.PortsOf(b)
 			i := slices.IndexFunc(ports, func(p fsm.BackendPort) bool { return p.Protocol == policy.ProtoTCP })
 			// An address that this node has too is private, and leads to another container.
-			if i >= 0 && b.Ready && len(b.AlsoOn) == 0 && !ownsRangeOf(view, t.cfg.Node, b.Addr) {
+			takesTCP := i >= 0 && b.Ready
+			if takesTCP && len(b.AlsoOn) == 0 && !ownsRangeOf(view, t.cfg.Node, b.Addr) {
 				targets = append(targets, netip.AddrPortFrom(b.Addr, ports[i].Port))
 			}
 		}
@@ -196,7 +202,9 @@ func (t *term) probeBackends(ctx context.Context, view fsm.View, node string, si
 		probes.Go(func() { accepted[i] = t.accepts(ctx, target) })
 	}
 	probes.Wait()
-	if <-ctx.Done(); !matters || slices.Contains(accepted, true) || !silent && len(targets) == 0 {
+	<-ctx.Done()
+	noEvidence := !silent && len(targets) == 0
+	if !matters || slices.Contains(accepted, true) || noEvidence {
 		return living
 	}
 	return lifeless

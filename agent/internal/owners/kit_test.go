@@ -155,7 +155,8 @@ func (s *sim) set(fault string, on bool) {
 func (s *sim) has(fault string) bool { s.mu.Lock(); defer s.mu.Unlock(); return s.faults[fault] }
 
 func (s *sim) connects(from, to string) bool {
-	return !s.has("dead "+from) && !s.has("dead "+to) && !s.has("cut "+from+" "+to) && !s.has("hidden "+to)
+	bothLive := !s.has("dead "+from) && !s.has("dead "+to)
+	return bothLive && !s.has("cut "+from+" "+to) && !s.has("hidden "+to)
 }
 
 func (s *sim) leads() string { s.mu.Lock(); defer s.mu.Unlock(); return s.leader }

@@ -177,7 +177,8 @@ func (t *term) concerns(view fsm.View) bool {
 		case fsm.ChangeBackend:
 			ref, _ := c.Backend()
 			l, ok := view.BackendList(ref)
-			return t.lists[ref] || ok && t.relevant[l.ServiceRef()] != nil && t.relevant[l.ServiceRef()].Set.ExternalLocal
+			externalLocal := ok && t.relevant[l.ServiceRef()] != nil && t.relevant[l.ServiceRef()].Set.ExternalLocal
+			return t.lists[ref] || externalLocal
 		}
 		return false
 	})
@@ -219,7 +220,11 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 	}
 	names = slices.DeleteFunc(names, func(name string) bool { // nobody can ask a node that only an event has described
 		n, ok := view.Node(name)
-		return !ok || n.Left || (n.ServerID == "" || n.PeerAddress == "") && name != t.cfg.Node && !has(offered, name)
+		if !ok || n.Left {
+			return true
+		}
+		onlyDescribed := n.ServerID == "" || n.PeerAddress == ""
+		return onlyDescribed && name != t.cfg.Node && !has(offered, name)
 	})
 	slices.Sort(names)
 	t.mu.Lock()
@@ -331,16 +336,18 @@ func (t *term) releaseLeaving(nodes map[string]placement.Node) {
 	for i := range t.addresses {
 		a := &t.addresses[i]
 		owner := nodes[a.Node]
+		mayAct := owner.State != placement.Away || (owner.InForce != 0 && owner.Outdated[a.Addr] == "")
 		if owner.State == placement.Leaving { // it may still find a successor
 			needed[a.Node] = needed[a.Node] || slices.ContainsFunc(a.Candidates, func(c placement.Candidate) bool { return nodes[c.Node].State == placement.Unknown })
-		} else if a.Node != "" && owner.InForce < a.Revision && (owner.State != placement.Away || owner.InForce != 0 && owner.Outdated[a.Addr] == "") {
+		} else if a.Node != "" && owner.InForce < a.Revision && mayAct {
 			needed[a.Previous] = true
 		}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for name, w := range t.watches {
-		if nodes[name].State == placement.Leaving && w.State == placement.Leaving && !needed[name] && !w.released {
+		leaving := nodes[name].State == placement.Leaving && w.State == placement.Leaving
+		if leaving && !needed[name] && !w.released {
 			w.released = true
 			timing.Wake(w.poke)
 		}

@@ -43,7 +43,8 @@ func TestMachineDiesAndReturns(t *testing.T) {
 		s.idle()
 		s.owns(334, 333, 333, 0)
 		plan, err := s.nodes["a"].PlanSpread()
-		if err != nil || len(plan.Moves) != 250 || plan.Moves[0].To != "d" || log.Revision(plan.StreamRevision) != s.View().Revision() {
+		fillsD := err == nil && len(plan.Moves) == 250 && plan.Moves[0].To == "d"
+		if !fillsD || log.Revision(plan.StreamRevision) != s.View().Revision() {
 			s.Errorf("the plan has %d moves after revision %d: %v", len(plan.GetMoves()), plan.GetStreamRevision(), err)
 		}
 	})

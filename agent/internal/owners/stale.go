@@ -99,7 +99,8 @@ func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []
 		}
 	}
 	t.setOutdated(w, outdated)
-	if seen.owned && !seen.answering && (!certain || time.Since(x.askedAt) > askKernelEvery) {
+	due := !certain || time.Since(x.askedAt) > askKernelEvery
+	if seen.owned && !seen.answering && due {
 		x.askedAt = time.Now()
 		t.askKernel(view, w, well)
 	}
@@ -146,7 +147,9 @@ func (t *term) askKernel(view fsm.View, of *watch, well []string) {
 	}), 0
 	for _, name := range well {
 		n, ok := view.Node(name)
-		if w := t.watches[name]; ok && w != nil && len(w.unable) == 0 && asked < kernelAskers &&
+		w := t.watches[name]
+		able := ok && w != nil && len(w.unable) == 0
+		if able && asked < kernelAskers &&
 			slices.ContainsFunc(policies, func(p *fsm.EdgeObject) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) }) {
 			if asked++; !slices.Contains(w.stopped, of.name) {
 				w.stopped = append(w.stopped, of.name)

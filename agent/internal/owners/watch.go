@@ -164,7 +164,9 @@ func (t *term) update(w *watch, change func()) {
 	if state != w.State || answering != w.answering || handingOver != w.handingOver {
 		timing.Wake(t.wakeAssess)
 	}
-	if state != w.State || late != w.late && w.State == placement.Well || confirmed != (w.InForce >= t.moved) || t.resurvey {
+	lateChanged := late != w.late && w.State == placement.Well
+	changed := state != w.State || lateChanged || confirmed != (w.InForce >= t.moved)
+	if changed || t.resurvey {
 		timing.Wake(t.wake)
 	}
 }
@@ -331,7 +333,8 @@ func (t *term) witnesses(of *watch) (ids []string, voters int) {
 		if len(ids) >= leastWitnesses {
 			break
 		}
-		if w != of && w.name != t.cfg.Node && w.State == placement.Well && !slices.Contains(ids, w.id) {
+		isThirdNode := w != of && w.name != t.cfg.Node
+		if isThirdNode && w.State == placement.Well && !slices.Contains(ids, w.id) {
 			ids = append(ids, w.id)
 		}
 	}

@@ -75,7 +75,8 @@ func pickService(t *projections.Tables) (to netip.AddrPort, protocol uint8, ok b
 	}
 	for row := range projections.FrontendMap.In(t).All() {
 		k := decode[abi.FrontendKey](row.Key)
-		if sets[decode[abi.FrontendValue](row.Value).Set] && k.Scope != abi.ScopeOutside && !k.Addr.Addr().IsUnspecified() && networks[k.Protocol] != "" {
+		canProbe := k.Scope != abi.ScopeOutside && !k.Addr.Addr().IsUnspecified() && networks[k.Protocol] != ""
+		if canProbe && sets[decode[abi.FrontendValue](row.Value).Set] {
 			return netip.AddrPortFrom(k.Addr.Addr(), binary.BigEndian.Uint16(k.PortBE[:])), k.Protocol, true
 		}
 	}

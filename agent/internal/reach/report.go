@@ -83,7 +83,8 @@ func (r *Prober) Faults(withSilent bool) error {
 	nodes := map[probe.Fault][]string{}
 	for name, x := range r.nodes {
 		f := x.way.Fault()
-		if f == probe.None || f == probe.Silent && !withSilent || reached[x.cluster] {
+		leftOut := f == probe.Silent && !withSilent
+		if f == probe.None || leftOut || reached[x.cluster] {
 			continue
 		}
 		if n, ok := r.cfg.View().Node(name); x.cluster != "" || ok && !n.Left { // follow notices a removal only later

@@ -32,7 +32,9 @@ func (r *Prober) follow(view fsm.View) {
 	of := map[string]int{}
 	for n := range view.AllNodes() {
 		cluster := n.Cluster()
-		if n.Left || n.Name == r.cfg.Node || len(n.TunnelAddresses) == 0 || cluster != "" && of[cluster] == probedOfCluster {
+		isPeer := !n.Left && n.Name != r.cfg.Node && len(n.TunnelAddresses) > 0
+		enoughOfCluster := cluster != "" && of[cluster] == probedOfCluster
+		if !isPeer || enoughOfCluster {
 			continue
 		}
 		of[cluster]++
@@ -60,7 +62,8 @@ func (r *Prober) follow(view fsm.View) {
 		}
 		now := probeStats{to: to, endpoint: e.Ref.String()}
 		asked := now.to == x.endpoint.to && now.endpoint == x.endpoint.endpoint
-		if !asked && (found[e.Node].endpoint != "" || tried[e.Node] == probeTries) || !to.IsValid() {
+		searchEnded := found[e.Node].endpoint != "" || tried[e.Node] == probeTries
+		if (!asked && searchEnded) || !to.IsValid() {
 			continue
 		}
 		tried[e.Node]++

@@ -81,7 +81,8 @@ func changedOwners(before, after fsm.View) map[netip.Addr]bool {
 	compare := func(ref fsm.EndpointRef) {
 		was, existed := before.Endpoint(ref)
 		is, exists := after.Endpoint(ref)
-		if existed && exists && was.Incarnation == is.Incarnation && was.IPv4 == is.IPv4 && was.IPv6 == is.IPv6 {
+		sameEndpoint := existed && exists && was.Incarnation == is.Incarnation
+		if sameEndpoint && was.IPv4 == is.IPv4 && was.IPv6 == is.IPv6 {
 			return
 		}
 		if existed {

@@ -88,10 +88,11 @@ func (g *Gaps) update(revision log.Revision, next gap, failed bool) bool {
 	last, tried := len(g.all)-1, g.tried
 	g.tried = revision
 	lasts := last >= 0 && g.all[last].Ended.IsZero()
+	failsAsBefore := lasts && failed && slices.Equal(g.all[last].Locked, next.Locked)
 	if lasts && g.all[last].Reason == lostRecord {
 		g.all[last].Through, g.all[last].Ended = revision, next.Began
 		lasts = false
-	} else if !lasts && !failed || lasts && failed && slices.Equal(g.all[last].Locked, next.Locked) {
+	} else if (!lasts && !failed) || failsAsBefore {
 		return false
 	}
 	if tried > 0 {
@@ -158,7 +159,10 @@ func (g *Gaps) LockedDown(e *fsm.Endpoint, direction policy.Direction, revision 
 }
 
 func (g gap) covers(revision log.Revision, ns int64) bool {
-	return revision >= g.From && (g.Ended.IsZero() || revision <= g.Through && ns < g.Ended.UnixNano())
+	if revision < g.From {
+		return false
+	}
+	return g.Ended.IsZero() || (revision <= g.Through && ns < g.Ended.UnixNano())
 }
 
 func (g gap) when() string {

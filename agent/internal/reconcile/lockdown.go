@@ -131,7 +131,8 @@ func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Table
 // overflows reports whether an error says that policy tables do not fit, and will not.
 func (p *Loop) overflows(err error) bool {
 	full, ok := errors.AsType[*dataplane.FullError](err)
-	return ok && (full.Map == projections.PolicyMap.Name() || full.Map == projections.ClassMap.Name()) && !p.room.Grows(full)
+	ofPolicy := ok && (full.Map == projections.PolicyMap.Name() || full.Map == projections.ClassMap.Name())
+	return ofPolicy && !p.room.Grows(full)
 }
 
 // writeWithout writes all tables but the unfit ones. full is why they do not fit.

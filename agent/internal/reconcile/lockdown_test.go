@@ -116,8 +116,9 @@ func TestWhatDoesNotFitIsLockedDown(t *testing.T) {
 				}
 			}
 			rest := tablesOf(t, slices.DeleteFunc(c.want, func(e ingress) bool { return slices.Contains(c.locked, e.endpoint) }))
-			if !slices.Equal(locked, c.locked) || (w.lockdown == nil) != (c.locked == nil) || w.tables != k.has ||
-				k.has.Policy.Digest() != rest.Policy.Digest() || k.has.Classes.Digest() != rest.Classes.Digest() {
+			rightLocks := slices.Equal(locked, c.locked) && (w.lockdown == nil) == (c.locked == nil)
+			hasRest := k.has.Policy.Digest() == rest.Policy.Digest() && k.has.Classes.Digest() == rest.Classes.Digest()
+			if !rightLocks || w.tables != k.has || !hasRest {
 				t.Errorf("locked %v, want %v; the kernel has %d and %d rows", locked, c.locked, k.has.Policy.Len(), k.has.Classes.Len())
 			}
 		})

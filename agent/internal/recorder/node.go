@@ -27,7 +27,9 @@ func (n Node) Announce(ctx context.Context) error {
 	if !known {
 		joined.Corrections, joined.Vocabulary = view.MissingCorrections(), upgrade.Vocabulary()
 	}
-	if newKey || !known || old.Left || old.ServerID != n.ServerID || old.PeerAddress != n.PeerAddress || old.Version != n.Version {
+	sameServer := known && old.ServerID == n.ServerID && old.PeerAddress == n.PeerAddress
+	upToDate := sameServer && !old.Left && old.Version == n.Version
+	if newKey || !upToDate {
 		r, err := log.AppendOne(ctx, n.Log, n.OfNode(&eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}))
 		if err != nil {
 			return fmt.Errorf("describe the recorder in its log: %s: %w", r.Reason, err)

@@ -156,8 +156,9 @@ func (n Finder) findAddresses(view fsm.View) (own ownAddresses, err error) {
 				break
 			}
 			kept := waits && slices.Contains(recorded.Addresses, a) && !inEndpointRange(view, a)
+			isOwn := kept || host.Has(a)
 			// Leave out addresses that other nodes have, too, such as that of Docker's bridge.
-			if (kept || host.Has(a)) && !slices.Contains(own.all, a) && !ownedByOtherNode(view, n.Node, a) {
+			if isOwn && !slices.Contains(own.all, a) && !ownedByOtherNode(view, n.Node, a) {
 				own.all = append(own.all, a)
 			}
 		}
@@ -182,8 +183,11 @@ func (n Finder) findAddresses(view fsm.View) (own ownAddresses, err error) {
 // one.
 func ownedByOtherNode(view fsm.View, name string, a netip.Addr) bool {
 	for n := range view.AllNodes() {
+		if n.Name == name || n.Left {
+			continue
+		}
 		inRange := func(r netip.Prefix) bool { return r.Contains(a) }
-		if n.Name != name && !n.Left && (n.Cluster() == "" && slices.Contains(n.Addresses, a) || slices.ContainsFunc(n.EndpointCIDRs, inRange)) {
+		if (n.Cluster() == "" && slices.Contains(n.Addresses, a)) || slices.ContainsFunc(n.EndpointCIDRs, inRange) {
 			return true
 		}
 	}

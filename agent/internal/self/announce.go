@@ -255,9 +255,22 @@ func alreadyAnnounced(view fsm.View, j *eventpb.NodeJoined) bool {
 	}
 	sameAddress := func(a netip.Addr, b []byte) bool { return bytes.Equal(a.AsSlice(), b) }
 	sameRange := func(r netip.Prefix, text string) bool { return r.String() == text }
-	return n.KubeAPIServer == j.KubeApiserver && n.AuditMode == j.PolicyAuditMode && n.ServerID == j.ServerId && n.PeerAddress == j.PeerAddress &&
-		n.Version == j.Version && n.Zone == j.Zone && n.Worker == j.Worker && n.Native == j.Native && n.LBMode == j.LbMode && maps.Equal(n.Labels, j.Labels) &&
+	//nolint:gocritic // one field on each line
+	return n.KubeAPIServer == j.KubeApiserver &&
+		n.AuditMode == j.PolicyAuditMode &&
+		n.ServerID == j.ServerId &&
+		n.PeerAddress == j.PeerAddress &&
+		n.Version == j.Version &&
+		n.Zone == j.Zone &&
+		n.Worker == j.Worker &&
+		n.Native == j.Native &&
+		n.LBMode == j.LbMode &&
+		maps.Equal(n.Labels, j.Labels) &&
 		slices.Equal(n.Settings, j.Settings) &&
-		string(n.Enforcement) == j.EnablePolicy && slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) && slices.EqualFunc(n.Gateways, j.Gateways, sameAddress) &&
-		slices.EqualFunc(n.Addresses, j.Addresses, sameAddress) && slices.EqualFunc(n.TunnelAddresses, j.TunnelAddresses, sameAddress) && slices.EqualFunc(n.EndpointCIDRs[:len(n.EndpointCIDRs)-n.AddedRanges], j.EndpointCidrs, sameRange)
+		string(n.Enforcement) == j.EnablePolicy &&
+		slices.EqualFunc(n.LocalAddresses, j.LocalAddresses, sameAddress) &&
+		slices.EqualFunc(n.Gateways, j.Gateways, sameAddress) &&
+		slices.EqualFunc(n.Addresses, j.Addresses, sameAddress) &&
+		slices.EqualFunc(n.TunnelAddresses, j.TunnelAddresses, sameAddress) &&
+		slices.EqualFunc(n.EndpointCIDRs[:len(n.EndpointCIDRs)-n.AddedRanges], j.EndpointCidrs, sameRange)
 }

@@ -50,8 +50,10 @@ func pingAddresses(v fsm.View) map[abi.Addr]datapath.PingAddress {
 func isAdvertised(v fsm.View, x *fsm.Service, f fsm.Frontend) bool {
 	for o := range v.EdgeObjects(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
 		for _, a := range o.Set.BgpAdvertisements.GetItems() {
-			covered := a.ClusterIps && f.Kind == fsm.FrontendCluster || a.ExternalIps && slices.Contains(x.ExternalIPs, f.Addr) ||
-				a.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, f.Addr) && edge.HasClass(x.Set, edge.ClassBGP)
+			asClusterIP := a.ClusterIps && f.Kind == fsm.FrontendCluster
+			asExternalIP := a.ExternalIps && slices.Contains(x.ExternalIPs, f.Addr)
+			asLoadBalancerIP := a.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, f.Addr) && edge.HasClass(x.Set, edge.ClassBGP)
+			covered := asClusterIP || asExternalIP || asLoadBalancerIP
 			if covered && a.Selector != nil && edge.SelectsService(a.Selector, x.Set) {
 				return true
 			}

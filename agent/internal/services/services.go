@@ -195,7 +195,10 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	}
 	s.self = self
 	wider := s.Spec != nil && s.ports.Follow(s.View())
-	if s.Spec != nil && !s.serving && (s.served || s.Spec.Masquerade || projections.FrontendMap.In(t).Len() > 0) || s.serving && wider {
+	hasFrontends := projections.FrontendMap.In(t).Len() > 0
+	hasSpec := s.Spec != nil
+	needed := hasSpec && (s.served || s.Spec.Masquerade || hasFrontends)
+	if (!s.serving && needed) || (s.serving && wider) {
 		s.attach()
 	}
 	before, first := s.inForce, !s.followed

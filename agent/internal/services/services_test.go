@@ -60,7 +60,8 @@ func TestProgramsAreAttachedOnlyWhenNeeded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if len(k.attached) != c.attached || k.stopped != c.stopped || !errors.Is(s.Err(), k.refuses) || len(<-s.gone) != 2 {
+		rightCalls := len(k.attached) == c.attached && k.stopped == c.stopped
+		if !rightCalls || !errors.Is(s.Err(), k.refuses) || len(<-s.gone) != 2 {
 			t.Errorf("%s: attached %d times, stopped %d times, %v", name, len(k.attached), k.stopped, s.Err())
 		}
 		if k.guarded != 1 {

@@ -61,7 +61,8 @@ func (s *Keys) AddPublicKey(view fsm.View, joined *eventpb.NodeJoined, nextKey b
 		joined.Key = known
 		return false
 	}
-	if !nextKey && s.key == nil && known != nil && s.hasOtherVoters(view) {
+	keyLost := s.key == nil && known != nil
+	if !nextKey && keyLost && s.hasOtherVoters(view) {
 		return false // a new key needs a quorum, which a start must not wait for
 	}
 	next, err := cluster.NextKey(s.dir)

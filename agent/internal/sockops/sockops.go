@@ -74,7 +74,8 @@ func (s *sockOps) Follow(_ context.Context, now part.InForce) {
 	limited := 0
 	for _, e := range s.local.Of(now.View) {
 		ifindex, ok := now.Interfaces[e.ID]
-		if !ok || e.SockOps == eventpb.SockOps_SOCK_OPS_DISABLED || e.SockOps == eventpb.SockOps_SOCK_OPS_AS_NODE && !s.Enabled {
+		offByDefault := e.SockOps == eventpb.SockOps_SOCK_OPS_AS_NODE && !s.Enabled
+		if !ok || e.SockOps == eventpb.SockOps_SOCK_OPS_DISABLED || offByDefault {
 			continue
 		}
 		if e.IngressBandwidth|e.EgressBandwidth != 0 {

@@ -182,7 +182,8 @@ func (s search) askOthers(ctx context.Context) opinion {
 // others returns the nodes to ask: the other voters, or any nodes if there are none.
 func (s search) others() (nodes []*fsm.Node) {
 	for n := range s.view.Nodes() {
-		if n.Left || n.ServerID == s.id || n.PeerAddress == "" || len(nodes) == maxAsked {
+		canAsk := !n.Left && n.ServerID != s.id && n.PeerAddress != ""
+		if !canAsk || len(nodes) == maxAsked {
 			continue
 		}
 		if len(s.voters) == 0 || slices.ContainsFunc(s.voters, func(v member.Peer) bool { return v.ID == n.ServerID }) {

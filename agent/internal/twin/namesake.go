@@ -43,7 +43,8 @@ func (g *Guard) answerStranger(hello *tls.ClientHelloInfo) string {
 	prefix := calleePrefix + digest(g.Node) + "/"
 	expected := withPrefix(hello.SupportedProtos, prefix)
 	id, authority, ok := strings.Cut(expected, "/")
-	if !ok || id == digest(g.ServerID) || authority == digest(g.Credentials.Authority()) || !member.MayJoin(g.StateDir, g.ServerID) {
+	expectsNamesake := ok && id != digest(g.ServerID) && authority != digest(g.Credentials.Authority())
+	if !expectsNamesake || !member.MayJoin(g.StateDir, g.ServerID) {
 		return ""
 	}
 	g.strangers.add(hostOf(hello.Conn.RemoteAddr().String()).String(), time.Now())

@@ -68,7 +68,8 @@ func (f *Finisher) round(ctx context.Context) error {
 	absent := func(n member.State) bool {
 		return n.ServerID != "" && (n.Silent() || n.Heard.Before(time.Unix(0, ends)))
 	}
-	if ends <= 0 || f.Now().UnixNano() < ends || slices.ContainsFunc(nodes, absent) || f.CheckClock() != nil {
+	due := ends > 0 && f.Now().UnixNano() >= ends
+	if !due || slices.ContainsFunc(nodes, absent) || f.CheckClock() != nil {
 		return markErr
 	}
 	r, err := f.Author.AsAdmin(ctx, upgrade.Finish(view, f.Version))

@@ -146,7 +146,8 @@ func (w *wait) look(view fsm.View) (*eventpb.WorkloadSet, error) {
 
 // ask asks the orchestrator for the workload, and then for the policies, unless its last answers are new enough.
 func (w *wait) ask(ctx context.Context) {
-	if w.err == nil && time.Since(w.list.began) < listFor || w.Membership != nil && !epoch.PoliciesListed(w.Log.View()) {
+	fresh := w.err == nil && time.Since(w.list.began) < listFor
+	if fresh || (w.Membership != nil && !epoch.PoliciesListed(w.Log.View())) {
 		return
 	}
 	asked, err := w.Ask(ctx, w.ref, w.uid)

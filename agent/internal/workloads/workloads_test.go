@@ -68,8 +68,11 @@ func TestWhenTheOrchestratorIsAsked(t *testing.T) {
 			s, until := newSource(), time.Now().Add(c.lacksFor)
 			s.Membership, s.Policies = c.membership, &policies{until: until, err: c.listErr}
 			w, err := s.Workload(t.Context(), web, "u")
-			if c.want == "" && (w.GetUid() != "u" || time.Now().Before(until)) ||
-				c.want != "" && (!errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), c.want)) {
+			right := w.GetUid() == "u" && !time.Now().Before(until)
+			if c.want != "" {
+				right = errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), c.want)
+			}
+			if !right {
 				t.Errorf("%s: %v, %v", name, w, err)
 			}
 		})

@@ -105,7 +105,8 @@ func WithReplicas(some, all []*Change, now fsm.View) []*Change {
 }
 
 func isReplica(x, of *Change, now fsm.View) bool {
-	if x.Pod == nil || of.Pod == nil || x.Pod.Ref == of.Pod.Ref || Lineage(x.Pod.Ref) != Lineage(of.Pod.Ref) {
+	ofTwoPods := x.Pod != nil && of.Pod != nil && x.Pod.Ref != of.Pod.Ref
+	if !ofTwoPods || Lineage(x.Pod.Ref) != Lineage(of.Pod.Ref) {
 		return false
 	}
 	e, lives := now.Endpoint(x.Pod.Ref)

@@ -80,7 +80,8 @@ func (h *History) Add(r *log.Record) error {
 			c.Objects = []undo.Change{x}
 		}
 	}
-	if c.Pod != nil || c.Node != nil || c.Settings != nil || len(c.Objects) > 0 {
+	beyondObjects := c.Pod != nil || c.Node != nil || c.Settings != nil
+	if beyondObjects || len(c.Objects) > 0 {
 		h.add(c)
 	}
 	return nil
@@ -104,7 +105,8 @@ func (h *History) matters(was fsm.View, o *eventpb.Object) bool {
 	}
 	ref := fsm.ServiceRef{Namespace: list.Ref.Namespace, Name: list.Service}
 	x, exists := was.Service(ref)
-	return h.keep("service/"+ref.String()) && (!exists || !FollowsSelector(x)) && ref.String() != "default/kubernetes"
+	writtenByKubernetes := (exists && FollowsSelector(x)) || ref.String() == "default/kubernetes"
+	return h.keep("service/"+ref.String()) && !writtenByKubernetes
 }
 
 func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {

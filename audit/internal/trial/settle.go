@@ -34,7 +34,8 @@ func (s *State) Settled(services map[fsm.ServiceRef]bool, parties []fsm.Endpoint
 		}
 		objects = append(objects, selecting(view, x)...)
 		for _, b := range s.start.BackendsOf(x.Ref) {
-			if e, ok := view.EndpointAt(b.Addr); ok && !b.Ready && !b.Terminating && !slices.Contains(parties, e.Ref) {
+			notReady := !b.Ready && !b.Terminating
+			if e, ok := view.EndpointAt(b.Addr); ok && notReady && !slices.Contains(parties, e.Ref) {
 				unready = append(unready, e.Ref)
 			}
 		}
@@ -68,13 +69,18 @@ func (s *State) outdated(view fsm.View, x *fsm.Service) bool {
 		return true
 	}
 	for e := range view.EndpointsIn(x.Ref.Namespace) {
-		if was, ok := s.start.Endpoint(e.Ref); ok && selector.HasAll(e.Labels, x.Set.Selector) && (!selector.HasAll(was.Labels, x.Set.Selector) || !slices.Equal(was.NamedPorts, e.NamedPorts)) {
+		was, ok := s.start.Endpoint(e.Ref)
+		selected := ok && selector.HasAll(e.Labels, x.Set.Selector)
+		if selected && (!selector.HasAll(was.Labels, x.Set.Selector) || !slices.Equal(was.NamedPorts, e.NamedPorts)) {
 			return true
 		}
 	}
 	for _, b := range view.BackendsOf(x.Ref) {
 		_, had := s.start.EndpointAt(b.Addr)
-		if e, ok := view.EndpointAt(b.Addr); ok && !selector.HasAll(e.Labels, x.Set.Selector) || had && !ok {
+		e, ok := view.EndpointAt(b.Addr)
+		unselected := ok && !selector.HasAll(e.Labels, x.Set.Selector)
+		gone := had && !ok
+		if unselected || gone {
 			return true
 		}
 	}

@@ -140,7 +140,8 @@ func (s *State) SetPolicies(policies []*policy.Policy) error {
 func (s *State) undoPod(view fsm.View, c *Change) error {
 	lineage := Lineage(c.Pod.Ref)
 	for e := range view.EndpointsIn(c.Pod.Ref.Namespace) {
-		if e.Ref != c.Pod.Ref && (!c.Pod.Inherited || e.Created < c.Revision || Lineage(e.Ref) != lineage) {
+		mayInherit := c.Pod.Inherited && e.Created >= c.Revision && Lineage(e.Ref) == lineage
+		if e.Ref != c.Pod.Ref && !mayInherit {
 			continue
 		}
 		now := Traits(e)

@@ -77,7 +77,8 @@ var steps = []func(string) string{
 
 // Unreserved reports whether a character needs no escape (RFC 3986, 2.3).
 func Unreserved(c byte) bool {
-	return 'a' <= c|0x20 && c|0x20 <= 'z' || '0' <= c && c <= '9' || c == '-' || c == '.' || c == '_' || c == '~'
+	isLetter, isDigit := 'a' <= c|0x20 && c|0x20 <= 'z', '0' <= c && c <= '9'
+	return isLetter || isDigit || strings.IndexByte("-._~", c) >= 0
 }
 
 // DoubleEscape reports whether an escaped '%' and the text after it become a dot or a slash if a path is decoded
@@ -148,7 +149,9 @@ func dropAuthority(p string) string {
 // first. A server behind one that decodes the path also takes an escaped ';', '?' or '#' for the end of the name.
 func Dots(segment string) string {
 	rest := strings.TrimPrefix(strings.TrimPrefix(segment, "."), ".")
-	if c, _ := unescape(rest); rest == "" || rest[0] == ';' || c == ';' || c == '?' || c == '#' {
+	c, _ := unescape(rest)
+	endsName := c == ';' || c == '?' || c == '#'
+	if rest == "" || rest[0] == ';' || endsName {
 		return segment[:len(segment)-len(rest)]
 	}
 	return ""

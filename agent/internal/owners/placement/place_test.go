@@ -86,8 +86,14 @@ func TestProperties(t *testing.T) {
 			well := can(func(_ Candidate, s State) bool { return s >= Well })
 			waits := !well && can(func(_ Candidate, s State) bool { return s == Unknown })
 			_, wasCandidate := findCandidate(a.Candidates, was.Node)
-			switch old := nodes[was.Node]; {
-			case a.Node == "" && (well || a.Reason == "" && !waits):
+			old := nodes[was.Node]
+			unexplained := a.Reason == "" && !waits
+			awayButRight := old.State == Away && old.Outdated[a.Addr] == ""
+			fitToKeep := awayButRight || (old.State >= Well && !balance)
+			oldHasWorseRank := slices.ContainsFunc(a.Candidates, func(c Candidate) bool { return c.Node == was.Node && c.rank() > 0 })
+			couldKeep := wasCandidate && fitToKeep && !oldHasWorseRank
+			switch {
+			case a.Node == "" && (well || unexplained):
 				t.Fatalf("%+v has no owner, but could have one, or does not say why", a)
 			case a.Node == "":
 			case a.Node != was.Node && (!isCandidate || state < Well):
@@ -104,9 +110,7 @@ func TestProperties(t *testing.T) {
 				return s >= Well && c.rank() <= own.rank() && counts[c.Node]+2 <= counts[a.Node]
 			}):
 				t.Fatalf("%+v could make %v more even", a, counts)
-			case a.Node != was.Node && wasCandidate && (old.State == Away && old.Outdated[a.Addr] == "" || old.State >= Well && !balance) && !slices.ContainsFunc(a.Candidates, func(c Candidate) bool {
-				return c.Node == was.Node && c.rank() > 0
-			}):
+			case a.Node != was.Node && couldKeep:
 				t.Fatalf("%+v was taken from a node that could keep it", was)
 			}
 		}
