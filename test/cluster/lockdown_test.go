@@ -65,7 +65,8 @@ func TestLockdown(t *testing.T) {
 	w.Start(n1)
 	w.speaks("with a larger map", late.NS, big.addrs...)
 	w.checkSays(n1, "projection", true)
-	w.Prints(n1, "audit why --from client --to web --port 80 --at "+revision[1], "Lockdown from", "denies all its ingress")
+	w.Prints(n1, "audit why --from client --to web --port 80 --at "+revision[1], "Lockdown from", "denied all ingress of default/web")
+	w.Prints(n1, "audit why --from client --to web --port 82 --at "+revision[1], "denies all its ingress")
 	deniedByLockdown("--at", revision[1])
 	w.Varve(n1, strings.Fields("audit why --from client --to web --port 82")...)
 	for _, question := range []string{"--to web", "--to other --at " + revision[1]} {
