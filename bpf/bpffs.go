@@ -8,9 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/varve-net/varve/internal/mountinfo"
 )
 
 // systemBPFFS is the usual place of the machine's bpffs. The kernel creates this folder of
@@ -141,13 +140,17 @@ func IsPrivate(dir string) (bool, error) {
 	if err := unix.Stat(dir, &st); err != nil {
 		return false, fmt.Errorf("bpffs: %w", err)
 	}
-	mounts, err := mountinfo.Read("1")
+	ofInit, err := os.Open("/proc/1/mountinfo")
 	if err != nil {
 		return false, fmt.Errorf("bpffs: %w", err)
 	}
-	device := fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
+	defer ofInit.Close()
+	mounts, err := mountinfo.GetMountsFromReader(ofInit, nil)
+	if err != nil {
+		return false, fmt.Errorf("bpffs: %w", err)
+	}
 	for _, m := range mounts {
-		if m.Device == device {
+		if unix.Mkdev(uint32(m.Major), uint32(m.Minor)) == st.Dev {
 			return false, nil
 		}
 	}

@@ -8,15 +8,15 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/varve-net/varve/internal/mountinfo"
 )
 
 // unlimited is the free memory of a process without a limit. Cgroup v1 shows a missing limit as a larger number.
 const unlimited = math.MaxInt64 / 2
 
-// cgroups finds out how much more memory this process may use.
+// cgroups finds out how much more memory this process may use. Libraries such as automemlimit return only the limit. They
+// know neither what is in use, nor memory.high, nor a host's mount inside a cgroup namespace.
 type cgroups struct {
 	membership string   // the content of /proc/self/cgroup for which dirs were found
 	dirs       []string // the process's cgroup, and its parents
@@ -25,7 +25,7 @@ type cgroups struct {
 // free returns how many bytes are left in the fullest cgroup above this process.
 func (c *cgroups) free() int64 {
 	if now := read("/proc/self", "cgroup"); now != c.membership {
-		mounts, err := mountinfo.Read("self")
+		mounts, err := mountinfo.GetMounts(nil)
 		if err != nil {
 			return unlimited
 		}
@@ -54,7 +54,7 @@ func Memory() (ram, limit int64) {
 
 // cgroupDirs returns the folders of a process's memory cgroup and of its parents, as far as a mount shows them.
 // membership is the content of /proc/PID/cgroup.
-func cgroupDirs(membership string, mounts []mountinfo.Mount, pid int) (most []string) {
+func cgroupDirs(membership string, mounts []*mountinfo.Info, pid int) (most []string) {
 	kind, path, proof := "cgroup2", "", "cgroup.procs"
 	for line := range strings.Lines(membership) {
 		// ID:CONTROLLERS:PATH. A controller that is in v1 is not in v2.
@@ -67,12 +67,12 @@ func cgroupDirs(membership string, mounts []mountinfo.Mount, pid int) (most []st
 		}
 	}
 	for _, m := range mounts {
-		if _, err := os.Stat(filepath.Join(m.Point, proof)); m.Type != kind || path == "" || err != nil {
+		if _, err := os.Stat(filepath.Join(m.Mountpoint, proof)); m.FSType != kind || path == "" || err != nil {
 			continue
 		}
 		var dirs []string
 		for dir := ownDir(m, path, pid); dir != ""; dir = filepath.Dir(dir) {
-			if dirs = append(dirs, dir); dir == m.Point {
+			if dirs = append(dirs, dir); dir == m.Mountpoint {
 				break
 			}
 		}
@@ -84,15 +84,16 @@ func cgroupDirs(membership string, mounts []mountinfo.Mount, pid int) (most []st
 }
 
 // ownDir returns the folder of a process's cgroup below a mount; "" if it is not there.
-func ownDir(m mountinfo.Mount, path string, pid int) string {
+func ownDir(m *mountinfo.Info, path string, pid int) string {
 	// A mount from outside of the cgroup namespace has a root such as /../.., which hides the names in between.
-	hidden := strings.Count(m.Root, "/..")
-	candidates := []string{m.Point}
-	if hidden > 0 && m.Root == strings.Repeat("/..", hidden) {
-		candidates, _ = filepath.Glob(m.Point + strings.Repeat("/*", hidden)) // fails only for a bad pattern
-		m.Root = "/"
+	root := m.Root
+	hidden := strings.Count(root, "/..")
+	candidates := []string{m.Mountpoint}
+	if hidden > 0 && root == strings.Repeat("/..", hidden) {
+		candidates, _ = filepath.Glob(m.Mountpoint + strings.Repeat("/*", hidden)) // fails only for a bad pattern
+		root = "/"
 	}
-	below, err := filepath.Rel(m.Root, path)
+	below, err := filepath.Rel(root, path)
 	if err != nil || !filepath.IsLocal(below) {
 		return ""
 	}

@@ -11,7 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/mountinfo"
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
@@ -77,22 +78,22 @@ func TestFreeMemoryOfCgroups(t *testing.T) {
 		"v1/a/b/cgroup.procs": "PID", "v1/a/b/memory.limit_in_bytes": none, "v1/a/b/memory.usage_in_bytes": "300",
 		"v1/a/b/memory.stat": "hierarchical_memory_limit 500\ninactive_file 1\ntotal_inactive_file 20",
 	})
-	mount := func(kind, inside, point string) mountinfo.Mount {
-		return mountinfo.Mount{Type: kind, Root: inside, Point: filepath.Join(root, point)}
+	mount := func(kind, inside, point string) *mountinfo.Info {
+		return &mountinfo.Info{FSType: kind, Root: inside, Mountpoint: filepath.Join(root, point)}
 	}
 	v1, v2, own := mount("cgroup", "/", "v1"), mount("cgroup2", "/", "v2"), mount("cgroup2", "/", "v2/pod/c")
 	for _, c := range []struct {
 		name, membership string
-		mounts           []mountinfo.Mount
+		mounts           []*mountinfo.Info
 		want             int64
 	}{
-		{"a parent's limit", "0::/pod/c\n", []mountinfo.Mount{v2}, 405},
-		{"no limit", "0::/free/in/it\n", []mountinfo.Mount{v2}, unlimited},
-		{"a namespace", "0::/\n", []mountinfo.Mount{own}, 700},
-		{"a namespace with the host's mount", "0::/\n", []mountinfo.Mount{own, mount("cgroup2", "/../..", "v2")}, 405},
-		{"v1 beside v2", "4:memory:/a/b\n0::/pod/c\n", []mountinfo.Mount{v2, mount("cgroup", "/", "cpu"), v1}, 50},
-		{"v1 with a hidden parent", "4:cpu,memory:/a/b\n", []mountinfo.Mount{mount("cgroup", "/a/b", "v1/a/b")}, 220},
-		{"the mount of another cgroup", "0::/pod/c\n", []mountinfo.Mount{mount("cgroup2", "/other", "v2/other")}, unlimited},
+		{"a parent's limit", "0::/pod/c\n", []*mountinfo.Info{v2}, 405},
+		{"no limit", "0::/free/in/it\n", []*mountinfo.Info{v2}, unlimited},
+		{"a namespace", "0::/\n", []*mountinfo.Info{own}, 700},
+		{"a namespace with the host's mount", "0::/\n", []*mountinfo.Info{own, mount("cgroup2", "/../..", "v2")}, 405},
+		{"v1 beside v2", "4:memory:/a/b\n0::/pod/c\n", []*mountinfo.Info{v2, mount("cgroup", "/", "cpu"), v1}, 50},
+		{"v1 with a hidden parent", "4:cpu,memory:/a/b\n", []*mountinfo.Info{mount("cgroup", "/a/b", "v1/a/b")}, 220},
+		{"the mount of another cgroup", "0::/pod/c\n", []*mountinfo.Info{mount("cgroup2", "/other", "v2/other")}, unlimited},
 		{"no mount", "0::/pod/c\n", nil, unlimited},
 	} {
 		got := int64(unlimited)

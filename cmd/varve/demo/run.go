@@ -12,10 +12,10 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/api"
-	"github.com/varve-net/varve/internal/mountinfo"
 	"github.com/varve-net/varve/internal/netns"
 )
 
@@ -164,14 +164,14 @@ func (s *run) panicErr() error {
 
 // mountsBelow returns the mount points in a directory, the deepest first.
 func mountsBelow(dir string) ([]string, error) {
-	all, err := mountinfo.Read("self")
+	all, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return nil, err
 	}
 	var mounts []string
 	for _, m := range all {
-		if m.Point == dir || strings.HasPrefix(m.Point, dir+"/") {
-			mounts = append(mounts, m.Point)
+		if m.Mountpoint == dir || strings.HasPrefix(m.Mountpoint, dir+"/") {
+			mounts = append(mounts, m.Mountpoint)
 		}
 	}
 	slices.SortFunc(mounts, func(a, b string) int { return len(b) - len(a) })

@@ -11,28 +11,27 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
 	"golang.org/x/sys/unix"
-
-	"github.com/varve-net/varve/internal/mountinfo"
 )
 
 // Root returns the mount of a cgroup2 at or below a folder that contains the most processes; an empty folder means
 // anywhere. It leaves out mounts that others hide. If there is none, it returns the folder, which may be a group
 // inside a cgroup2.
 func Root(folder string) (string, error) {
-	mounts, err := mountinfo.Read("self")
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return "", fmt.Errorf("mounts: %w", err)
 	}
 	below := strings.TrimSuffix(filepath.Join("/", folder), "/") + "/"
 	best, lowest := folder, ^uint64(0)
 	for _, m := range mounts {
-		if m.Type != "cgroup2" || !strings.HasPrefix(m.Point+"/", below) {
+		if m.FSType != "cgroup2" || !strings.HasPrefix(m.Mountpoint+"/", below) {
 			continue
 		}
 		// The kernel numbers groups as they are made, so a group has a lower number than all groups in it.
-		if id, ok := groupAt(m.Point); ok && id < lowest {
-			best, lowest = m.Point, id
+		if id, ok := groupAt(m.Mountpoint); ok && id < lowest {
+			best, lowest = m.Mountpoint, id
 		}
 	}
 	if best == "" {

@@ -10,13 +10,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/mountinfo"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -294,13 +294,13 @@ func eachSlave(ctx context.Context, by kernel.Owner, fn func(*netspace.Namespace
 	if err != nil {
 		return err
 	}
-	mounts, err := mountinfo.Read("self")
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return err
 	}
 	for _, m := range mounts {
-		if m.Type == "nsfs" {
-			paths = append(paths, m.Point)
+		if m.FSType == "nsfs" {
+			paths = append(paths, m.Mountpoint)
 		}
 	}
 	seen := map[string]bool{}

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/varve-net/varve/internal/mountinfo"
+	"github.com/moby/sys/mountinfo"
 )
 
 // share keeps a file system that is not mounted from looking like an empty archive. It is safe for concurrent use.
@@ -43,12 +43,12 @@ func (s *share) check(dir string) error {
 	if err != nil {
 		return err
 	}
-	mounts, err := mountinfo.Read("self")
+	mounts, err := mountinfo.GetMounts(nil)
 	for ; err == nil && dir != "/"; dir = filepath.Dir(dir) {
-		if slices.ContainsFunc(mounts, func(m mountinfo.Mount) bool { return m.Point == dir && m.Type != "autofs" }) {
+		if slices.ContainsFunc(mounts, func(m *mountinfo.Info) bool { return m.Mountpoint == dir && m.FSType != "autofs" }) {
 			break
 		}
-		if file := mountinfo.Planned(s.etc, dir); file != "" {
+		if file := plannedMount(s.etc, dir); file != "" {
 			return fmt.Errorf("%s names a file system for %s, which is not mounted; %s", file, dir, remedy)
 		}
 	}

@@ -1,14 +1,13 @@
 package tree
 
 import (
-	"bytes"
 	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	gitignore "github.com/monochromegane/go-gitignore"
+	"github.com/go-git/go-git/v5/plumbing/format/gitignore"
 	"go.yaml.in/yaml/v3"
 	"sigs.k8s.io/kustomize/api/types"
 
@@ -130,7 +129,10 @@ func (r *root) isForeign(it item, parent *build, ref *yaml.Node, path string) bo
 		return true
 	}
 	// Each repository has a top folder, so that one is no sign of this repository.
-	return strings.Trim(path, "./") == "" && !r.alone() && len(source) > 0 && (source[0].Kind != "GitRepository" || len(r.ownURLs(known)) == 0)
+	if strings.Trim(path, "./") != "" || r.alone() || len(source) == 0 {
+		return false
+	}
+	return source[0].Kind != "GitRepository" || len(r.ownURLs(known)) == 0
 }
 
 // scan lists a folder without a kustomization as Flux does: each file of YAML, and each subfolder with a kustomization.
@@ -153,26 +155,51 @@ func (r *reader) scan(base, dir string, ignored func(path string, isDir bool) bo
 // ignoredByDefault has the files of YAML that Flux leaves out of each source.
 var ignoredByDefault = []string{".sops.yaml", ".flux.yaml", ".gitlab-ci.yml", ".travis.yml", ".drone.yml", ".goreleaser.yml", "appveyor.yml", "cloudbuild.yaml", "codeship-services.yml", "codeship-steps.yml"}
 
-// ignoredBy returns whether Flux leaves a path out of its source, by the source's field ignore and by .sourceignore.
+// ignoredBy returns whether Flux leaves a path out of its source, by .sourceignore and by the source's field ignore. As in
+// Flux, the last pattern that matches decides: deeper files come later, and the field comes last.
 func (r *reader) ignoredBy(dir string, source []item) func(path string, isDir bool) bool {
 	top := cmp.Or(r.top, r.dir)
-	var patterns []byte
-	for _, s := range source {
-		patterns = append(patterns, Text(s.Node, "spec", "ignore")+"\n"...)
+	var ofSource []gitignore.Pattern
+	if within(top, dir) {
+		for _, s := range source {
+			ofSource = append(ofSource, ignorePatterns(top, Text(s.Node, "spec", "ignore"))...)
+		}
 	}
-	bySource := gitignore.NewGitIgnoreFromReader(top, bytes.NewReader(patterns))
-	byFolder := map[string]gitignore.IgnoreMatcher{}
+	ofFolder := map[string][]gitignore.Pattern{}
 	return func(path string, isDir bool) bool {
-		if slices.Contains(ignoredByDefault, filepath.Base(path)) || within(top, dir) && bySource.Match(path, isDir) {
+		if slices.Contains(ignoredByDefault, filepath.Base(path)) {
 			return true
 		}
-		return slices.ContainsFunc(upwards(filepath.Dir(path)), func(above string) bool {
-			if _, known := byFolder[above]; !known {
-				if byFolder[above] = nil; r.mayRead(above) && isFile(filepath.Join(above, sourceIgnore)) {
-					byFolder[above] = gitignore.NewGitIgnoreFromReader(above, bytes.NewReader(r.read(filepath.Join(above, sourceIgnore)).text))
-				}
+		patterns := ofSource
+		for _, above := range upwards(filepath.Dir(path)) {
+			if _, known := ofFolder[above]; !known {
+				ofFolder[above] = r.readSourceIgnore(above)
 			}
-			return byFolder[above] != nil && byFolder[above].Match(path, isDir)
-		})
+			patterns = slices.Concat(ofFolder[above], patterns)
+		}
+		return gitignore.NewMatcher(patterns).Match(splitPath(path), isDir)
 	}
+}
+
+func (r *reader) readSourceIgnore(dir string) []gitignore.Pattern {
+	file := filepath.Join(dir, sourceIgnore)
+	if !r.mayRead(dir) || !isFile(file) {
+		return nil
+	}
+	return ignorePatterns(dir, string(r.read(file).text))
+}
+
+// ignorePatterns parses the text of a .sourceignore in dir.
+func ignorePatterns(dir, text string) (patterns []gitignore.Pattern) {
+	for line := range strings.Lines(text) {
+		line = strings.TrimRight(line, "\r\n")
+		if strings.TrimSpace(line) != "" && !strings.HasPrefix(line, "#") {
+			patterns = append(patterns, gitignore.ParsePattern(line, splitPath(dir)))
+		}
+	}
+	return patterns
+}
+
+func splitPath(path string) []string {
+	return strings.FieldsFunc(path, func(r rune) bool { return r == filepath.Separator })
 }

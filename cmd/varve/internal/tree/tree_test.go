@@ -247,6 +247,13 @@ func TestFlux(t *testing.T) {
 			files:   files{"ks.yaml": ks("a", "path: a"), ".sourceignore": "old/\n*.draft.yaml\n", "a/a.yaml": np("a"), "a/old/b.yaml": np("b"), "a/c.draft.yaml": np("c"), "a/.sops.yaml": "creation_rules: []", "a/.x/d.yaml": np("d")},
 			options: recursive, want: "a/.x/d.yaml:2 /d\na/a.yaml:2 /a",
 		},
+		"a deeper .sourceignore takes a file back in": {
+			files: files{
+				"ks.yaml": ks("a", "path: a"), ".sourceignore": "# drafts\r\n*.draft.yaml\r\n", "a/.sourceignore": "!b.draft.yaml\n",
+				"a/b.draft.yaml": np("b"), "a/c.draft.yaml": np("c"),
+			},
+			options: recursive, want: "a/b.draft.yaml:2 /b",
+		},
 		"a release, and one with its output": {
 			files:   files{"a/a.yaml": helm + "--- " + strings.ReplaceAll(helm, "db", "web"), "out/web.yaml": np("web")},
 			options: Options{Charts: "out"},

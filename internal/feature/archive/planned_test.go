@@ -1,4 +1,4 @@
-package mountinfo
+package archive
 
 import (
 	"errors"
@@ -14,7 +14,7 @@ func TestPlannedByAUnit(t *testing.T) {
 		t.Fatal(err)
 	}
 	for point, want := range map[string]string{"/mnt/audit-log": file, "/mnt/audit/log": "", "/mnt": ""} {
-		if got := Planned(etc, point); got != want {
+		if got := plannedMount(etc, point); got != want {
 			t.Errorf("%s: %q, want %q", point, got, want)
 		}
 	}
