@@ -223,8 +223,8 @@ check: check-format check-modules vet check-api $(HELM)/helm ## Find slips befor
 	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./fsm ./cmd/varve/internal/manifest ./hack/monitoring ./l7 ./log ./log/raftlog ./metrics ./policy ./projections
 
 .PHONY: check-darwin
-check-darwin: deps-go ## Check that varve compiles for macOS, where it has the commands that need no kernel
-	GOOS=darwin GOARCH=arm64 $(FAST) $(GO) build -buildvcs=false -o /dev/null ./cmd/varve
+check-darwin: deps-go ## Check the types of varve for macOS, where it has the commands that need no kernel
+	$(FAST) $(GO) run ./hack/typecheck darwin arm64 ./cmd/varve
 
 .PHONY: check-modules
 check-modules: deps-go ## Check that go.mod and go.sum of each module are tidy
