@@ -39,4 +39,10 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
+      # Without micromamba, the tests against a Kubernetes API server and the SQL engines do not run.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+          generate-run-shell: false
       - run: ${{ github.event_name == 'schedule' && '.ci/full' || '.ci/run' }}
