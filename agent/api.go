@@ -55,7 +55,8 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	if n.PrometheusServeAddr != "" {
 		n.parts.Go(func(ctx context.Context) { measurePolicyDelay(ctx, n.met, n.log, e.loop, n.Logger) })
 	}
-	n.Logger.Info("enforcing", "revision", e.loop.Current().Revision, "rows_written", e.written.Total(), "took", time.Since(n.began), "socket", n.Socket)
+	n.Logger.Info("enforcing", "revision", e.loop.Current().Revision,
+		"rows_written", e.written.Total(), "took", time.Since(n.began), "socket", n.Socket)
 	return api, nil
 }
 
@@ -66,9 +67,24 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 		ReplayedEvents: n.log.Replayed(), ReplayNS: int64(n.replayed), BootstrapNS: int64(time.Since(n.began)),
 	}
 	cfg := server.Config{
-		Listener: listener, Group: n.Group, ReaderGroup: n.ReaderGroup, RestoreGroup: n.RestoreGroup, Cluster: n.Cluster, Node: n.Node, Info: info,
-		Past: n.past, Signer: o.heads, Flows: o.flows, TunnelPort: n.TunnelPort, Checks: status.InOrder(n.parts.Checks()), Logger: n.Logger,
-		Members: c.Membership, Authority: c.Admitter.Authority, Voters: n.peers.Addresses, Worker: n.Worker, OtherNodes: n.otherNodes,
+		Listener:     listener,
+		Group:        n.Group,
+		ReaderGroup:  n.ReaderGroup,
+		RestoreGroup: n.RestoreGroup,
+		Cluster:      n.Cluster,
+		Node:         n.Node,
+		Info:         info,
+		Past:         n.past,
+		Signer:       o.heads,
+		Flows:        o.flows,
+		TunnelPort:   n.TunnelPort,
+		Checks:       status.InOrder(n.parts.Checks()),
+		Logger:       n.Logger,
+		Members:      c.Membership,
+		Authority:    c.Admitter.Authority,
+		Voters:       n.peers.Addresses,
+		Worker:       n.Worker,
+		OtherNodes:   n.otherNodes,
 	}
 	cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
 	cfg.SendLastFlows = o.archivedFlows.SendLast
@@ -89,7 +105,12 @@ func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*
 	}
 	if n.UI != nil {
 		p, err := page.Open(ctx, page.Config{
-			Address: n.UI.Address, Listen: n.listen, CertFile: n.UI.CertFile, KeyFile: n.UI.KeyFile, Own: n.credentials.Server().GetCertificate, Logger: n.Logger,
+			Address:  n.UI.Address,
+			Listen:   n.listen,
+			CertFile: n.UI.CertFile,
+			KeyFile:  n.UI.KeyFile,
+			Own:      n.credentials.Server().GetCertificate,
+			Logger:   n.Logger,
 		})
 		if err != nil {
 			return nil, err

@@ -19,7 +19,11 @@ func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Confi
 	_, number, _ := net.SplitHostPort(cfg.ClusterAddress)
 	clusterPort, _ := strconv.ParseUint(number, 10, 16) // 0 if it is off
 	firewall := &early.Firewall{
-		Kernel: cfg.KernelConfig(s.mapSizes), Configured: config.MapSizes(&cfg), ClusterPort: uint16(clusterPort), TunnelPort: uint16(cfg.TunnelPort), Logger: cfg.Logger,
+		Kernel:      cfg.KernelConfig(s.mapSizes),
+		Configured:  config.MapSizes(&cfg),
+		ClusterPort: uint16(clusterPort),
+		TunnelPort:  uint16(cfg.TunnelPort),
+		Logger:      cfg.Logger,
 	}
 	s.parts.OnClose(firewall.Close)
 	j := cfg.StartSettings(s.named)

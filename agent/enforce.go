@@ -80,7 +80,8 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err := e.endpoints.Adopt(ctx); err != nil {
 		return nil, err
 	}
-	if e.written, err = e.loop.Round(ctx); err != nil && e.loop.Stalled() && !errors.Is(err, reconcile.ErrRulesUnsaved) {
+	e.written, err = e.loop.Round(ctx)
+	if err != nil && e.loop.Stalled() && !errors.Is(err, reconcile.ErrRulesUnsaved) {
 		if larger := e.grower.Needed(); len(larger) > 0 {
 			return nil, larger
 		}
@@ -91,24 +92,32 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err := h.kernel.RetireMaps(ctx); err != nil { // only now do IPVLAN slaves have the new programs
 		return nil, err
 	}
-	return e, n.parts.Start(ctx, dnsclient.OldProxy{Client: e.dns, Version: n.Version, View: n.log.View, Serve: h.kernel.ServeOldProxy, Logger: n.Logger})
+	return e, n.parts.Start(ctx, dnsclient.OldProxy{
+		Client:  e.dns,
+		Version: n.Version,
+		View:    n.log.View,
+		Serve:   h.kernel.ServeOldProxy,
+		Logger:  n.Logger,
+	})
 }
 
 func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	e = &enforcer{host: h, journal: j, state: n.openOverlay(j)}
 	var rules reconcile.Rules
 	if n.DNSProxy != DNSProxyOff {
-		if e.dns, err = dnsclient.New(dnsclient.Config{
+		e.dns, err = dnsclient.New(dnsclient.Config{
 			Cluster: n.Cluster, Node: n.Node, Version: n.Version, StateDir: n.StateDir, BPFRoot: n.BPFRoot, Socket: n.DNSSocket,
 			Child: n.DNSProxy == DNSProxyChild, Args: n.DNSProxyArgs, Log: n.log, Logger: n.Logger,
 			Behind: func() bool { waiting, _, _ := j.facts.Waiting(); return waiting > 0 },
-		}); err != nil {
+		})
+		if err != nil {
 			return nil, err
 		}
 		n.parts.Add(e.dns)
 		rules = e.dns.Rules()
 	}
-	if e.digests, err = reconcile.OpenDigests(n.StateDir, n.Logger); err != nil {
+	e.digests, err = reconcile.OpenDigests(n.StateDir, n.Logger)
+	if err != nil {
 		return nil, err
 	}
 	n.parts.OnClose(e.digests.Close)
@@ -125,10 +134,23 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	})
 	e.foreign = n.foreignAddresses(e)
 	c := endpoint.Config{
-		Cluster: n.Cluster, Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range, MoreAddresses: n.ranges(n.log).More, AdoptBehind: n.AdoptBehind,
-		ForeignAddresses: e.foreign.Addresses, ForeignRoute: hostnet.RoutedApart,
-		MTU: h.mtu, IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP,
-		View: j.facts.State, Facts: j.facts, Tables: e.loop, Links: h.kernel, Bindings: bindings, Logger: n.Logger,
+		Cluster:          n.Cluster,
+		Node:             n.Node,
+		IPv4Range:        n.IPv4Range,
+		IPv6Range:        n.IPv6Range,
+		MoreAddresses:    n.ranges(n.log).More,
+		AdoptBehind:      n.AdoptBehind,
+		ForeignAddresses: e.foreign.Addresses,
+		ForeignRoute:     hostnet.RoutedApart,
+		MTU:              h.mtu,
+		IPv4BigTCP:       n.IPv4BigTCP,
+		IPv6BigTCP:       n.IPv6BigTCP,
+		View:             j.facts.State,
+		Facts:            j.facts,
+		Tables:           e.loop,
+		Links:            h.kernel,
+		Bindings:         bindings,
+		Logger:           n.Logger,
 	}
 	if e.dns != nil {
 		c.Facts = e.dns.NamesFirst(j.facts)

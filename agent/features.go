@@ -47,7 +47,15 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		Kernel: k.L2(), Keys: e.keys, Metrics: n.met.L2(), Logger: logger,
 	})
 	balancer := services.New(services.Config{
-		Node: n.Node, Spec: n.Services, LBMode: n.LBMode, Kernel: k, View: n.log.View, State: e.facts.State, Tables: e.loop.Current, Attached: e.l2.Wake, Logger: logger,
+		Node:     n.Node,
+		Spec:     n.Services,
+		LBMode:   n.LBMode,
+		Kernel:   k,
+		View:     n.log.View,
+		State:    e.facts.State,
+		Tables:   e.loop.Current,
+		Attached: e.l2.Wake,
+		Logger:   logger,
 	})
 	e.bgp = n.newBGP(balancer.Err)
 	e.ports = &health.Ports{Node: n.Node, Log: e.state, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}
@@ -63,7 +71,14 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		pools.Status(n.log.View),
 		n.proxyHealth(func() bool { return balancer.Err() == nil && !e.loop.Stalled() }),
 		part.Task(e.ports.Run),
-		sockops.New(sockops.Config{Node: n.Node, Enabled: n.SockOps, IPVLAN: n.IPVLANMaster != "", CgroupRoot: n.CgroupRoot, Kernel: k, Logger: logger}),
+		sockops.New(sockops.Config{
+			Node:       n.Node,
+			Enabled:    n.SockOps,
+			IPVLAN:     n.IPVLANMaster != "",
+			CgroupRoot: n.CgroupRoot,
+			Kernel:     k,
+			Logger:     logger,
+		}),
 		n.idleFeatures(e),
 		part.If(n.MasqFile != "", masq.New(n.MasqFile, k.Untranslated, logger)),
 		part.If(n.ClustersetDNS != "", clustersetdns.New(n.ClustersetDNS, n.listen, n.log.View)),
@@ -122,8 +137,16 @@ func (n node) policySettings() part.Part {
 
 func (n node) encryptionConfig(k *dataplane.Dataplane) encryption.Config {
 	c := encryption.Config{
-		Node: n.Node, Settings: dataplane.Encryption{Port: uint16(n.TunnelPort)}, RunDir: filepath.Dir(n.Socket), Credentials: n.credentials, Seals: k.Seals(),
-		Kernel: k.Encrypter, View: n.log.View, Append: n.author(n.log).AsNode, Metrics: n.met, Logger: n.Logger,
+		Node:        n.Node,
+		Settings:    dataplane.Encryption{Port: uint16(n.TunnelPort)},
+		RunDir:      filepath.Dir(n.Socket),
+		Credentials: n.credentials,
+		Seals:       k.Seals(),
+		Kernel:      k.Encrypter,
+		View:        n.log.View,
+		Append:      n.author(n.log).AsNode,
+		Metrics:     n.met,
+		Logger:      n.Logger,
 	}
 	if e := n.Encryption; e != nil {
 		c.KeyFile, c.ByCertificate, c.Settings.Strict, c.Nodes = e.KeyFile, e.Certificates, e.Strict, e.Nodes
@@ -133,7 +156,14 @@ func (n node) encryptionConfig(k *dataplane.Dataplane) encryption.Config {
 }
 
 func (n node) adoptConfig(e *enforcer) adopt.Config {
-	c := adopt.Config{Node: n.Node, Routed: n.CNI != nil && n.CNI.Routed, View: n.log.View, Endpoints: e.endpoints, Kernel: e.kernel, Logger: n.Logger}
+	c := adopt.Config{
+		Node:      n.Node,
+		Routed:    n.CNI != nil && n.CNI.Routed,
+		View:      n.log.View,
+		Endpoints: e.endpoints,
+		Kernel:    e.kernel,
+		Logger:    n.Logger,
+	}
 	if n.Orchestrator != nil {
 		c.Pods = n.Orchestrator.Running
 	}
@@ -167,7 +197,13 @@ func (n node) proxyProbes(e *enforcer) part.Part {
 	if e.dns == nil {
 		return nil
 	}
-	p := &probe.Proxies{Kernel: e.kernel, Tables: e.loop.Current, Ranges: []netip.Prefix{n.IPv4Range, n.IPv6Range}, Process: e.dns.Err, Logger: n.Logger}
+	p := &probe.Proxies{
+		Kernel:  e.kernel,
+		Tables:  e.loop.Current,
+		Ranges:  []netip.Prefix{n.IPv4Range, n.IPv6Range},
+		Process: e.dns.Err,
+		Logger:  n.Logger,
+	}
 	return part.Task(p.Run, part.Check{Name: "proxies", Run: p.Check})
 }
 

@@ -49,7 +49,8 @@ type host struct {
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
 func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplane, error)) (h host, err error) {
 	n.met.NotReady("the datapath is being loaded")
-	if h.kernel, err = loaded(); err != nil {
+	h.kernel, err = loaded()
+	if err != nil {
 		return h, err
 	}
 	if err := dnsclient.TakeOver(ctx, h.kernel, n.StateDir, n.DNSSocket); err != nil {
@@ -78,10 +79,20 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		return h, err
 	}
 	setup, err := hostsetup.Open(ctx, hostsetup.Config{
-		Node: n.Node, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
-		IPv4Masquerade: n.IPv4Masquerade, IPv6Masquerade: n.IPv6Masquerade, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
-		DNSProxy: n.DNSProxy != DNSProxyOff, LeaveHostFirewall: n.LeaveHostFirewall, Encrypted: n.Encryption != nil,
-		ClusterPort: n.clusterPort(), TunnelPort: uint16(n.TunnelPort), Kernel: h.kernel, Logger: n.Logger,
+		Node:              n.Node,
+		IPv4Range:         n.IPv4Range,
+		IPv6Range:         n.IPv6Range,
+		IPv4Masquerade:    n.IPv4Masquerade,
+		IPv6Masquerade:    n.IPv6Masquerade,
+		IPv4NativeRouting: n.IPv4NativeRouting,
+		IPv6NativeRouting: n.IPv6NativeRouting,
+		DNSProxy:          n.DNSProxy != DNSProxyOff,
+		LeaveHostFirewall: n.LeaveHostFirewall,
+		Encrypted:         n.Encryption != nil,
+		ClusterPort:       n.clusterPort(),
+		TunnelPort:        uint16(n.TunnelPort),
+		Kernel:            h.kernel,
+		Logger:            n.Logger,
 	}, n.log.View())
 	if err != nil {
 		return h, err
@@ -101,7 +112,8 @@ type journal struct {
 // openJournal opens the journal for events about this node, and appends those that the log lacks.
 func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	c := cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.id.ServerID}
-	if j.facts, err = cluster.OpenFacts(c, filepath.Join(n.StateDir, "facts"), n.Logger); err != nil {
+	j.facts, err = cluster.OpenFacts(c, filepath.Join(n.StateDir, "facts"), n.Logger)
+	if err != nil {
 		return j, err
 	}
 	n.parts.OnClose(j.facts.Close)
@@ -111,11 +123,26 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 		}
 	}
 	j.keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
-	if j.announcer, err = self.Announce(ctx, self.Config{
-		Finder: n.finderOf(n.machine), Version: n.Version, Zone: n.Zone, Worker: n.Worker, KubeAPIServer: n.KubeAPIServer, PolicyAuditMode: n.PolicyAuditMode,
-		KeepsRanges: n.PodRanges, Labels: n.NodeLabels, Enforcement: n.Enforcement(), LBMode: n.RecordedLBMode(), Native: n.Native, TakesNative: h.tunnel.Native(), Log: n.log, Facts: j.facts, Keys: j.keys,
-		BeforeAppend: h.tunnel.AttachAtNewAddresses, Settings: n.RecordedSettings(),
-	}); err != nil {
+	j.announcer, err = self.Announce(ctx, self.Config{
+		Finder:          n.finderOf(n.machine),
+		Version:         n.Version,
+		Zone:            n.Zone,
+		Worker:          n.Worker,
+		KubeAPIServer:   n.KubeAPIServer,
+		PolicyAuditMode: n.PolicyAuditMode,
+		KeepsRanges:     n.PodRanges,
+		Labels:          n.NodeLabels,
+		Enforcement:     n.Enforcement(),
+		LBMode:          n.RecordedLBMode(),
+		Native:          n.Native,
+		TakesNative:     h.tunnel.Native(),
+		Log:             n.log,
+		Facts:           j.facts,
+		Keys:            j.keys,
+		BeforeAppend:    h.tunnel.AttachAtNewAddresses,
+		Settings:        n.RecordedSettings(),
+	})
+	if err != nil {
 		return j, err
 	}
 	backup.AbandonRestore(ctx, n.id, n.log, n.Logger)
@@ -123,5 +150,11 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 		return j, err
 	}
 	return j, n.parts.Start(ctx, j.announcer, corrections.Status(n.log.View), n.policySettings(),
-		part.If(n.votes, &corrections.Switch{Author: n.author(n.log), Leads: n.leads, Next: n.vocabularies.NextCorrections, AnnounceGateways: j.announcer.AnnounceGateways, Logger: n.Logger}))
+		part.If(n.votes, &corrections.Switch{
+			Author:           n.author(n.log),
+			Leads:            n.leads,
+			Next:             n.vocabularies.NextCorrections,
+			AnnounceGateways: j.announcer.AnnounceGateways,
+			Logger:           n.Logger,
+		}))
 }

@@ -43,7 +43,8 @@ type observers struct {
 func (n node) observe(e *enforcer) (_ *observers, err error) {
 	o := new(observers)
 	recorded := make(chan struct{})
-	if o.flows, err = n.openFlows(e.kernel, recorded); err != nil {
+	o.flows, err = n.openFlows(e.kernel, recorded)
+	if err != nil {
 		return nil, err
 	}
 	var proxy link.Proxy
@@ -74,8 +75,19 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 		Kernel: e.kernel, Endpoints: e.endpoints, Parts: n.parts, Every: n.DriftInterval, Current: e.loop.Current, Names: repairNames,
 		Publish: o.events.Publish, Repaired: n.met.MapDriftRepaired, Validated: n.met.DatapathValidated, Logger: n.Logger,
 	}
-	o.heads = &signer.Signer{Keys: e.keys, Hold: e.loop.Hold, Sync: n.log.History().SyncTo, Witnesses: n.witnesses, Announce: e.announcer.Announce}
-	n.parts.Add(part.If(len(n.HubbleMetrics) > 0, flowmetrics.New(flowmetrics.Config{Metrics: n.HubbleMetrics, Registry: n.met.Registry(), Flows: o.events.CountWith, View: n.log.View})))
+	o.heads = &signer.Signer{
+		Keys:      e.keys,
+		Hold:      e.loop.Hold,
+		Sync:      n.log.History().SyncTo,
+		Witnesses: n.witnesses,
+		Announce:  e.announcer.Announce,
+	}
+	n.parts.Add(part.If(len(n.HubbleMetrics) > 0, flowmetrics.New(flowmetrics.Config{
+		Metrics:  n.HubbleMetrics,
+		Registry: n.met.Registry(),
+		Flows:    o.events.CountWith,
+		View:     n.log.View,
+	})))
 	n.parts.Add(o.events, o.shares, o.reach, o.drift, o.heads)
 	if err := n.openArchive(o, recorded); err != nil {
 		return nil, err
@@ -132,7 +144,16 @@ func (n node) openArchive(o *observers, recorded <-chan struct{}) error {
 		if err != nil {
 			return err
 		}
-		o.archive = &archive.Writer{Archive: a, Node: n.Node, Past: n.past, View: n.log.View, Head: o.heads.Head, Interval: n.ArchiveInterval, Leads: n.leads, Logger: n.Logger}
+		o.archive = &archive.Writer{
+			Archive:  a,
+			Node:     n.Node,
+			Past:     n.past,
+			View:     n.log.View,
+			Head:     o.heads.Head,
+			Interval: n.ArchiveInterval,
+			Leads:    n.leads,
+			Logger:   n.Logger,
+		}
 		o.archive.AppendEvent = func(ctx context.Context) error {
 			note := &eventpb.Note{Stream: "varve/archive", Json: `"the archive needs a record, and retention has deleted all"`}
 			_, err := n.author(n.log).AsAdmin(ctx, &eventpb.Event{Payload: &eventpb.Event_Note{Note: note}})

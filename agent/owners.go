@@ -20,7 +20,7 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 		SettleAfter: 3 * cmp.Or(n.Timers.SilentAfter, member.DefaultSilentAfter), Moved: n.met.AddressMoved, Logger: n.Logger,
 		KnowsLeader: func() bool {
 			leader, _ := n.log.Leader()
-			return leader != "" || !n.votes && c.reporter.Err() == nil
+			return leader != "" || (!n.votes && c.reporter.Err() == nil)
 		},
 		InForce: func(ctx context.Context, revision log.Revision) log.Revision {
 			if n.log.Wait(ctx, revision) == nil {
@@ -35,7 +35,12 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 	c.Owners = c.owners
 	e.ports.Leaving = c.owners.HandsOver
 	e.bgp.Contact = func() link.Beat {
-		b := link.Beat{Node: n.Node, Pass: e.keys.SpeakerPass(), Authority: n.credentials.Authority(), Behind: c.owners.Lags() || c.reporter.Err() != nil}
+		b := link.Beat{
+			Node:      n.Node,
+			Pass:      e.keys.SpeakerPass(),
+			Authority: n.credentials.Authority(),
+			Behind:    c.owners.Lags() || c.reporter.Err() != nil,
+		}
 		for _, v := range n.peers.Voters() {
 			if v.Name != n.Node {
 				b.Voters = append(b.Voters, link.Voter{ID: v.ID, Address: v.Address})

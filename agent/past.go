@@ -32,14 +32,16 @@ type trustedReplica struct {
 // checkPast waits until the log can be trusted, and then lets the node vote.
 func (m machine) checkPast(ctx context.Context, r *replica) (t trustedReplica, err error) {
 	t = trustedReplica{replica: r, stateChecked: m.compareState(ctx, r)}
-	if t.witnesses, err = signer.OpenWitnesses(m.StateDir, m.WitnessFile); err != nil {
+	t.witnesses, err = signer.OpenWitnesses(m.StateDir, m.WitnessFile)
+	if err != nil {
 		return t, err
 	}
 	config := backup.Config{
 		Identity: m.id, StateDir: m.StateDir, BPFRoot: m.BPFRoot, Log: r.log, Past: r.past, Witnesses: t.witnesses, SetAside: m.epoch.SetAside,
 		OnWait: m.met.NotReady, AwaitOperator: m.awaitOperator, Logger: m.Logger,
 	}
-	if t.backup, err = backup.Check(ctx, config); err != nil {
+	t.backup, err = backup.Check(ctx, config)
+	if err != nil {
 		return t, err
 	}
 	r.log.Vote()

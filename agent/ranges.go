@@ -49,7 +49,13 @@ func (n node) followRanges(e *enforcer) part.Part {
 
 // reclaimAddresses returns the part that deletes the endpoints of containers that have ended without a CNI DEL.
 func (n node) reclaimAddresses(e *enforcer) part.Part {
-	r := &ipam.Reclaimer{Node: n.Node, Ranges: []netip.Prefix{n.IPv4Range, n.IPv6Range}, View: e.facts.State, Endpoints: e.endpoints, Logger: n.Logger}
+	r := &ipam.Reclaimer{
+		Node:      n.Node,
+		Ranges:    []netip.Prefix{n.IPv4Range, n.IPv6Range},
+		View:      e.facts.State,
+		Endpoints: e.endpoints,
+		Logger:    n.Logger,
+	}
 	if n.Orchestrator != nil {
 		r.Workload = n.Orchestrator.Workload
 	}

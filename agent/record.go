@@ -22,7 +22,8 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 		return none, err
 	}
 	if m.JoinsWithoutToken() && !self.HasOthers(view, m.Node) {
-		return none, fmt.Errorf("%w: join: this machine is a cluster of its own, so it needs --token; `varve token create` on a node of the other cluster prints one", ErrConfig)
+		return none, fmt.Errorf("%w: join: this machine is a cluster of its own, so it needs --token; "+
+			"`varve token create` on a node of the other cluster prints one", ErrConfig)
 	}
 	families, err := m.Families(ctx, view, m.podFamilies)
 	if err != nil {

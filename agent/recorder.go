@@ -79,20 +79,24 @@ func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error
 }
 
 // errRecordersLog is the error of an agent that would continue the log of a recorder.
-var errRecordersLog = fmt.Errorf("%w: state-dir, archive: this is the log of a recorder, which no agent can use; give the agent its own", ErrConfig)
+var errRecordersLog = fmt.Errorf("%w: state-dir, archive: this is the log of a recorder, which no agent can use; give the agent its own",
+	ErrConfig)
 
 // openRecordersLog takes those steps of [run] that need no kernel.
 func (s start) openRecordersLog(ctx context.Context, cfg config.Config) (n node, err error) {
-	if s.met, err = openMetrics(cfg, s.parts); err != nil {
+	s.met, err = openMetrics(cfg, s.parts)
+	if err != nil {
 		return n, err
 	}
 	settings := cfg.StartSettings(true)
 	settings.Release = func() error { return nil }
 	settings.Enforce = func(context.Context, *join.Stored) error { return nil }
-	if n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx)); err != nil {
+	n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx))
+	if err != nil {
 		return n, err
 	}
-	if n.network, err = n.openNetwork(ctx); err != nil {
+	n.network, err = n.openNetwork(ctx)
+	if err != nil {
 		return n, err
 	}
 	replica, err := n.openLog(ctx, n.network)
@@ -102,7 +106,8 @@ func (s start) openRecordersLog(ctx context.Context, cfg config.Config) (n node,
 	if view := replica.log.View(); self.HasOthers(view, n.Node) && !recorded.Log(view) {
 		return n, fmt.Errorf("%w: state-dir, archive: this is the log of agents; give the recorder its own", ErrConfig)
 	}
-	if n.trustedReplica, err = n.checkPast(ctx, replica); err != nil {
+	n.trustedReplica, err = n.checkPast(ctx, replica)
+	if err != nil {
 		return n, err
 	}
 	return n, n.stateChecked()
@@ -120,7 +125,8 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	}
 	n.parts.Add(o.heads)
 	written := make(chan struct{})
-	if o.flows, err = n.takeFlows(follower, r, written); err != nil {
+	o.flows, err = n.takeFlows(follower, r, written)
+	if err != nil {
 		return err
 	}
 	if err := n.openArchive(o, written); err != nil {
@@ -133,12 +139,18 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	}
 	n.parts.Add(n.followUpgrade(c), corrections.Status(n.log.View), n.policySettings())
 	n.parts.Add(&corrections.Switch{
-		Author: n.author(n.log), Leads: n.leads, Next: n.vocabularies.NextCorrections, AnnounceGateways: func(context.Context) error { return nil }, Logger: n.Logger,
+		Author:           n.author(n.log),
+		Leads:            n.leads,
+		Next:             n.vocabularies.NextCorrections,
+		AnnounceGateways: func(context.Context) error { return nil },
+		Logger:           n.Logger,
 	})
 	n.parts.Add(n.logParts(c)...)
 	cfg := n.serverConfig(listener, o, c)
 	cfg.Log, cfg.NotInForce = n.log, follower.Stale
-	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: func(ctx context.Context) (string, error) { return r.Source.FindingSummary(ctx), nil }})
+	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: func(ctx context.Context) (string, error) {
+		return r.Source.FindingSummary(ctx), nil
+	}})
 	api, err := n.newServer(ctx, cfg, o)
 	if err != nil {
 		return err

@@ -32,7 +32,8 @@ func run(ctx context.Context, cfg config.Config, p process, restart func(error))
 	if err != nil {
 		return err
 	}
-	if s.met, err = openMetrics(cfg, s.parts); err != nil {
+	s.met, err = openMetrics(cfg, s.parts)
+	if err != nil {
 		return err
 	}
 	m, err := s.join(ctx, cfg, settings, stored)

@@ -83,7 +83,8 @@ func (c *call) begin(ctx context.Context) (context.Context, error) {
 	case c.pinned:
 	case c.kind == changesNode:
 		return nil, connect.NewError(connect.CodeInvalidArgument, fmt.Errorf(
-			"%s acts on one node, but several servers are given; give only that node, as with --server HOST", strings.TrimPrefix(c.procedure, "/varve.v1.")))
+			"%s acts on one node, but several servers are given; give only that node, as with --server HOST",
+			strings.TrimPrefix(c.procedure, "/varve.v1.")))
 	// A call that cannot be repeated must not be the one that finds a dead connection.
 	case c.server == "" || !c.kind.repeatable() || slices.Contains(c.failed, c.server):
 		if err := c.choose(ctx); err != nil {

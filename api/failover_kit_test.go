@@ -92,7 +92,9 @@ func newFarm(t *testing.T, known int, options ...api.Option) *farm {
 		}
 		f.reports = append(f.reports, strings.NewReplacer(addresses[0], "a", addresses[1], "b", addresses[2], "c").Replace(server))
 	}
-	common := []api.Option{api.WithCredentials(issue(t, authority, "anna")), api.WithoutSession(), api.WithServerReport(report), api.WithShortTimes(time.Minute)}
+	common := []api.Option{
+		api.WithCredentials(issue(t, authority, "anna")), api.WithoutSession(), api.WithServerReport(report), api.WithShortTimes(time.Minute),
+	}
 	f.client, err = api.New(strings.Join(addresses[:known], ","), append(common, options...)...)
 	must(t, err)
 	t.Cleanup(f.client.Close)

@@ -154,7 +154,8 @@ func TestARepeatedAppendHasItsFirstOutcome(t *testing.T) {
 	f.nodes[1].on(func(_ context.Context, send func(proto.Message) error) error {
 		return send(&varvev1.AppendResponse{Results: []*varvev1.AppendResult{repeat, repeat}})
 	})
-	resp, err := f.client.Log.Append(t.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{}, {RequestId: "mine"}}}))
+	resp, err := f.client.Log.Append(t.Context(),
+		connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{}, {RequestId: "mine"}}}))
 	must(t, err)
 	if r := resp.Msg.Results; r[0].Outcome != varvev1.Outcome_OUTCOME_APPLIED || r[1].Outcome != varvev1.Outcome_OUTCOME_REPEAT {
 		t.Errorf("got %v", r)
@@ -213,7 +214,9 @@ func TestOnlyAnUnchangedClusterGetsAWriteWithoutAnIDAgain(t *testing.T) {
 }
 
 func TestAnAnswerIsFinal(t *testing.T) {
-	for _, code := range []connect.Code{connect.CodePermissionDenied, connect.CodeUnauthenticated, connect.CodeInvalidArgument, connect.CodeAborted, connect.CodeInternal} {
+	for _, code := range []connect.Code{
+		connect.CodePermissionDenied, connect.CodeUnauthenticated, connect.CodeInvalidArgument, connect.CodeAborted, connect.CodeInternal,
+	} {
 		f := newFarm(t, 3)
 		f.nodes[0].failWith(connect.NewError(code, errors.New("no")))
 		if err := f.write(); connect.CodeOf(err) != code {
@@ -351,7 +354,8 @@ func TestTheProxyRepeatsOnlyReads(t *testing.T) {
 		t.Errorf("a read: %d %s", w.Code, w.Body)
 	}
 	f.nodes[1].dieBeforeAnswer()
-	if w := post(varvev1connect.PolicyServiceApplyProcedure); w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "may have been recorded") {
+	w := post(varvev1connect.PolicyServiceApplyProcedure)
+	if w.Code != http.StatusServiceUnavailable || !strings.Contains(w.Body.String(), "may have been recorded") {
 		t.Errorf("a write: %d %s", w.Code, w.Body)
 	}
 	f.wantCalls(1, 2, 0)

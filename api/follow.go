@@ -89,7 +89,8 @@ func Follow(ctx context.Context, servers []*Client, o FollowOptions, fn func(*va
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		if code := connect.CodeOf(err); code == connect.CodePermissionDenied || code == connect.CodeUnauthenticated || code == connect.CodeInvalidArgument {
+		code := connect.CodeOf(err)
+		if code == connect.CodePermissionDenied || code == connect.CodeUnauthenticated || code == connect.CodeInvalidArgument {
 			return err
 		}
 		if o.OnRetry != nil {
@@ -163,7 +164,8 @@ func (f *follower) attempt(ctx context.Context) error {
 	case code == connect.CodeFailedPrecondition:
 		return cannotContinue(ErrOtherLog, err)
 	case code == connect.CodeOutOfRange:
-		if f.lacking = append(f.lacking, from.client); f.gap == nil {
+		f.lacking = append(f.lacking, from.client)
+		if f.gap == nil {
 			f.gap, f.gapSince = err, time.Now()
 		}
 		if len(f.lacking) == len(f.servers) {
@@ -184,7 +186,8 @@ func (f *follower) choose(ctx context.Context) (best followedNode, _ error) {
 	}
 	if f.Filter.GetRelated() { // a node without marks would ignore that field
 		old := fmt.Errorf("filter.related: %w at node %s; upgrade it, or give a newer node", errors.ErrUnsupported, nodes[0].name)
-		if nodes = slices.DeleteFunc(nodes, func(n followedNode) bool { return !n.marks }); len(nodes) == 0 {
+		nodes = slices.DeleteFunc(nodes, func(n followedNode) bool { return !n.marks })
+		if len(nodes) == 0 {
 			if silent == nil {
 				return best, finalError{old}
 			}
@@ -194,7 +197,8 @@ func (f *follower) choose(ctx context.Context) (best followedNode, _ error) {
 	slices.SortStableFunc(nodes, func(a, b followedNode) int { return cmp.Or(cmp.Compare(b.epoch, a.epoch), cmp.Compare(b.head, a.head)) })
 	newest := nodes[0]
 	if newest.epoch < f.at.Epoch {
-		err := fmt.Errorf("node %s is in epoch %d, and the cluster has gone on to epoch %d; follow another node", newest.name, newest.epoch, f.at.Epoch)
+		err := fmt.Errorf("node %s is in epoch %d, and the cluster has gone on to epoch %d; follow another node",
+			newest.name, newest.epoch, f.at.Epoch)
 		if silent == nil && newest.staysInItsEpoch(ctx, f.at) {
 			return best, cannotContinue(ErrOtherLog, err)
 		}
@@ -262,7 +266,8 @@ func (f *follower) handle(from followedNode, r *varvev1.Record) error {
 	} else if next.Revision == f.at.Revision && next.Epoch == f.at.Epoch && len(f.at.Chain) > 0 {
 		return nil
 	}
-	if f.at = next; f.Save != nil {
+	f.at = next
+	if f.Save != nil {
 		if err := f.Save(next); err != nil {
 			return finalError{err}
 		}

@@ -60,7 +60,8 @@ func askNodes(ctx context.Context, servers []*Client, late time.Duration) (nodes
 	var asking, waiting sync.WaitGroup
 	for i, c := range servers {
 		asking.Go(func() {
-			if nodes[i], errs[i] = askNode(ctx, c); errs[i] != nil {
+			nodes[i], errs[i] = askNode(ctx, c)
+			if errs[i] != nil {
 				if ctx.Err() != nil {
 					errs[i] = fmt.Errorf("%s does not answer; check the network and that node's agent, or give another server", c.address)
 				}
@@ -82,7 +83,8 @@ func (n followedNode) staysInItsEpoch(ctx context.Context, at Position) bool {
 	ctx, cancel := context.WithTimeout(ctx, followSilence)
 	defer cancel()
 	if n.head >= at.Revision && len(at.Chain) > 0 && n.marks {
-		stream, err := n.client.Log.Subscribe(ctx, connect.NewRequest(&varvev1.SubscribeRequest{After: at.Revision, AfterChain: at.Chain, Marks: true}))
+		stream, err := n.client.Log.Subscribe(ctx,
+			connect.NewRequest(&varvev1.SubscribeRequest{After: at.Revision, AfterChain: at.Chain, Marks: true}))
 		if err == nil {
 			stream.Receive()
 			err = stream.Err()
@@ -113,7 +115,7 @@ func (n followedNode) awaitBetter(ctx context.Context, servers []*Client) error 
 		if i < 0 && !n.marks {
 			return fmt.Errorf("node %s does not answer", n.name)
 		}
-		if i >= 0 && nodes[i].head < due || slices.ContainsFunc(nodes, func(x followedNode) bool { return x.epoch > n.epoch }) {
+		if (i >= 0 && nodes[i].head < due) || slices.ContainsFunc(nodes, func(x followedNode) bool { return x.epoch > n.epoch }) {
 			return errors.New("another node has newer records")
 		}
 		for _, x := range nodes {

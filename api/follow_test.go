@@ -29,14 +29,18 @@ import (
 func chained(letters string) (records []*varvev1.Record) {
 	var before log.Hash
 	for i, name := range letters {
-		e := &eventpb.Event{Stream: "namespace/" + string(name), Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: string(name)}}}
+		e := &eventpb.Event{
+			Stream: "namespace/" + string(name), Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: string(name)}},
+		}
 		event, err := log.Marshal(e)
 		if err != nil {
 			panic(err)
 		}
 		leaf := log.Leaf(event)
 		chain := log.Next(before, leaf)
-		records, before = append(records, &varvev1.Record{Revision: uint64(i + 1), Kind: "namespace-set", Event: e, Leaf: leaf[:], Chain: chain[:]}), chain
+		records, before = append(records, &varvev1.Record{
+			Revision: uint64(i + 1), Kind: "namespace-set", Event: e, Leaf: leaf[:], Chain: chain[:],
+		}), chain
 	}
 	return records
 }
@@ -64,7 +68,9 @@ func (n *logNode) fail(ctx context.Context) error {
 	return connect.NewError(n.failure, errors.New("as the test wants"))
 }
 
-func (n *logNode) Subscribe(ctx context.Context, req *connect.Request[varvev1.SubscribeRequest], stream *connect.ServerStream[varvev1.Record]) error {
+func (n *logNode) Subscribe(
+	ctx context.Context, req *connect.Request[varvev1.SubscribeRequest], stream *connect.ServerStream[varvev1.Record],
+) error {
 	if n.failed.Load() {
 		return n.fail(ctx)
 	}
@@ -78,7 +84,7 @@ func (n *logNode) Subscribe(ctx context.Context, req *connect.Request[varvev1.Su
 		return connect.NewError(connect.CodeUnavailable, errors.New("no leader"))
 	case req.Msg.Tail != nil:
 		after = head
-	case after > head || after > 0 && !cmp.Equal(n.records[after-1].Chain, req.Msg.AfterChain):
+	case after > head || (after > 0 && !cmp.Equal(n.records[after-1].Chain, req.Msg.AfterChain)):
 		return connect.NewError(connect.CodeFailedPrecondition, errors.New("this log differs"))
 	case after < n.deleted:
 		return connect.NewError(connect.CodeOutOfRange, errors.New("deleted"))
@@ -100,7 +106,9 @@ func (n *logNode) Subscribe(ctx context.Context, req *connect.Request[varvev1.Su
 	return err
 }
 
-func (n *logNode) status(ctx context.Context, req *connect.Request[varvev1.StatusRequest]) (*connect.Response[varvev1.StatusResponse], error) {
+func (n *logNode) status(
+	ctx context.Context, req *connect.Request[varvev1.StatusRequest],
+) (*connect.Response[varvev1.StatusResponse], error) {
 	if n.cutOff && req.Header().Get(api.LinearizableHeader) != "" {
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no leader"))
 	}
@@ -173,35 +181,57 @@ func TestFollow(t *testing.T) {
 		saved   uint64
 		err     error // nil: it still runs after two minutes
 	}{
-		"from the beginning":       {nodes: []*logNode{{records: whole}}, got: "abcde", saved: 5},
-		"from a position":          {nodes: []*logNode{{records: whole}}, from: after3, got: "de", saved: 5},
-		"marks move the position":  {nodes: []*logNode{{records: whole}}, stream: "namespace/b", got: "b", saved: 5},
-		"a node without marks":     {nodes: []*logNode{{records: whole, old: true}}, stream: "namespace/b", got: "b", saved: 2},
-		"related, one node is old": {nodes: []*logNode{{records: whole, old: true}, {records: whole}}, stream: "namespace/b", related: true, got: "b", saved: 5},
-		"related, all are old":     {nodes: []*logNode{{records: whole, old: true}}, stream: "namespace/b", related: true, err: errors.ErrUnsupported},
+		"from the beginning":      {nodes: []*logNode{{records: whole}}, got: "abcde", saved: 5},
+		"from a position":         {nodes: []*logNode{{records: whole}}, from: after3, got: "de", saved: 5},
+		"marks move the position": {nodes: []*logNode{{records: whole}}, stream: "namespace/b", got: "b", saved: 5},
+		"a node without marks":    {nodes: []*logNode{{records: whole, old: true}}, stream: "namespace/b", got: "b", saved: 2},
+		"related, one node is old": {
+			nodes: []*logNode{{records: whole, old: true}, {records: whole}}, stream: "namespace/b", related: true, got: "b", saved: 5,
+		},
+		"related, all are old": {
+			nodes: []*logNode{{records: whole, old: true}}, stream: "namespace/b", related: true, err: errors.ErrUnsupported,
+		},
 		"a node that starts later": {nodes: []*logNode{{records: whole, starts: time.Minute}}, got: "abcde", saved: 5},
-		"a node fails":             {nodes: []*logNode{{records: whole, failsAt: 2, failure: connect.CodeUnavailable}, {records: whole}}, got: "abcde", saved: 5},
-		"a node goes silent":       {nodes: []*logNode{{records: whole, failsAt: 2}, {records: whole}}, got: "abcde", saved: 5},
-		"an old node goes silent":  {nodes: []*logNode{{records: whole, failsAt: 2, old: true}, {records: whole, old: true}}, got: "abcde", saved: 5},
-		"an old node is cut off":   {nodes: []*logNode{{records: whole[:2], old: true}, {records: whole, starts: 5 * time.Second}}, got: "abcde", saved: 5},
-		"an old node is behind":    {nodes: []*logNode{{records: whole[:2], old: true}, {records: whole, starts: time.Minute}}, from: after3, got: "de", saved: 5},
-		"one node has the records": {nodes: []*logNode{{records: whole, deleted: 4}, {records: whole, starts: 30 * time.Second}}, from: after3, got: "de", saved: 5},
-		"a gap":                    {nodes: []*logNode{{records: whole, deleted: 4}, {records: whole, deleted: 4}}, from: after3, err: api.ErrGap},
-		"a gap and a dead node":    {nodes: []*logNode{{records: whole, deleted: 4}, {starts: never}}, from: after3, err: api.ErrGap},
-		"a new epoch lacks some":   {nodes: []*logNode{{records: whole}, {records: other, epoch: 1}, {starts: never}}, from: after3, err: api.ErrNewEpoch},
-		"a new epoch has all":      {nodes: []*logNode{{records: whole, epoch: 1}}, from: after3, got: "de", saved: 5},
-		"an older epoch":           {nodes: []*logNode{{records: whole}}, from: api.Position{Epoch: 1}, err: api.ErrOtherLog},
-		"the only node is behind":  {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3},
-		"it is old and behind":     {nodes: []*logNode{{records: whole[:2], cutOff: true, old: true}}, from: after3},
-		"it is old and restored":   {nodes: []*logNode{{records: whole[:2], old: true}}, from: after3, err: api.ErrOtherLog},
-		"it is behind an epoch":    {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3InEpoch},
-		"it may be behind one":     {nodes: []*logNode{{records: whole, cutOff: true}}, from: after3InEpoch},
-		"it has the lost events":   {nodes: []*logNode{{records: other, cutOff: true}}, from: after3InEpoch, err: api.ErrOtherLog},
-		"another cluster":          {nodes: []*logNode{{records: other}}, from: after3, err: api.ErrOtherLog},
-		"a newer kind of event":    {nodes: []*logNode{{records: newer}}, got: "a", saved: 1},
-		"a changed event":          {nodes: []*logNode{{records: changed(func(r *varvev1.Record) { r.Event = other[2].Event })}}, got: "ab", saved: 2, err: api.ErrOtherLog},
-		"a changed chain":          {nodes: []*logNode{{records: changed(func(r *varvev1.Record) { r.Chain = other[2].Chain })}}, got: "ab", saved: 2, err: api.ErrOtherLog},
-		"a missing record":         {nodes: []*logNode{{records: changed(func(r *varvev1.Record) { proto.Merge(r, whole[3]) })}}, got: "ab", saved: 2, err: api.ErrOtherLog},
+		"a node fails": {
+			nodes: []*logNode{{records: whole, failsAt: 2, failure: connect.CodeUnavailable}, {records: whole}}, got: "abcde", saved: 5,
+		},
+		"a node goes silent": {nodes: []*logNode{{records: whole, failsAt: 2}, {records: whole}}, got: "abcde", saved: 5},
+		"an old node goes silent": {
+			nodes: []*logNode{{records: whole, failsAt: 2, old: true}, {records: whole, old: true}}, got: "abcde", saved: 5,
+		},
+		"an old node is cut off": {
+			nodes: []*logNode{{records: whole[:2], old: true}, {records: whole, starts: 5 * time.Second}}, got: "abcde", saved: 5,
+		},
+		"an old node is behind": {
+			nodes: []*logNode{{records: whole[:2], old: true}, {records: whole, starts: time.Minute}}, from: after3, got: "de", saved: 5,
+		},
+		"one node has the records": {
+			nodes: []*logNode{{records: whole, deleted: 4}, {records: whole, starts: 30 * time.Second}}, from: after3, got: "de", saved: 5,
+		},
+		"a gap":                 {nodes: []*logNode{{records: whole, deleted: 4}, {records: whole, deleted: 4}}, from: after3, err: api.ErrGap},
+		"a gap and a dead node": {nodes: []*logNode{{records: whole, deleted: 4}, {starts: never}}, from: after3, err: api.ErrGap},
+		"a new epoch lacks some": {
+			nodes: []*logNode{{records: whole}, {records: other, epoch: 1}, {starts: never}}, from: after3, err: api.ErrNewEpoch,
+		},
+		"a new epoch has all":     {nodes: []*logNode{{records: whole, epoch: 1}}, from: after3, got: "de", saved: 5},
+		"an older epoch":          {nodes: []*logNode{{records: whole}}, from: api.Position{Epoch: 1}, err: api.ErrOtherLog},
+		"the only node is behind": {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3},
+		"it is old and behind":    {nodes: []*logNode{{records: whole[:2], cutOff: true, old: true}}, from: after3},
+		"it is old and restored":  {nodes: []*logNode{{records: whole[:2], old: true}}, from: after3, err: api.ErrOtherLog},
+		"it is behind an epoch":   {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3InEpoch},
+		"it may be behind one":    {nodes: []*logNode{{records: whole, cutOff: true}}, from: after3InEpoch},
+		"it has the lost events":  {nodes: []*logNode{{records: other, cutOff: true}}, from: after3InEpoch, err: api.ErrOtherLog},
+		"another cluster":         {nodes: []*logNode{{records: other}}, from: after3, err: api.ErrOtherLog},
+		"a newer kind of event":   {nodes: []*logNode{{records: newer}}, got: "a", saved: 1},
+		"a changed event": {
+			nodes: []*logNode{{records: changed(func(r *varvev1.Record) { r.Event = other[2].Event })}}, got: "ab", saved: 2, err: api.ErrOtherLog,
+		},
+		"a changed chain": {
+			nodes: []*logNode{{records: changed(func(r *varvev1.Record) { r.Chain = other[2].Chain })}}, got: "ab", saved: 2, err: api.ErrOtherLog,
+		},
+		"a missing record": {
+			nodes: []*logNode{{records: changed(func(r *varvev1.Record) { proto.Merge(r, whole[3]) })}}, got: "ab", saved: 2, err: api.ErrOtherLog,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -237,7 +267,8 @@ func TestFollowEndsIfTheCertificateIsRevoked(t *testing.T) {
 		retried := func(err error) error { return fmt.Errorf("retried %s", err.Error()) }
 		// A slow function is no silence of the server.
 		slow := func(*varvev1.Record) error { timing.Sleep(t.Context(), time.Minute); return nil }
-		if err := api.Follow(t.Context(), []*api.Client{n.serve(t)}, api.FollowOptions{OnRetry: retried}, slow); connect.CodeOf(err) != connect.CodeUnauthenticated {
+		err := api.Follow(t.Context(), []*api.Client{n.serve(t)}, api.FollowOptions{OnRetry: retried}, slow)
+		if connect.CodeOf(err) != connect.CodeUnauthenticated {
 			t.Error(err)
 		}
 	})

@@ -53,7 +53,7 @@ func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error
 	}
 	changesPod := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet
 	relabels := changesPod || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
-	if !e.Kept || !relabels && undo.WhyNot(e.Kind) != "" {
+	if !e.Kept || (!relabels && undo.WhyNot(e.Kind) != "") {
 		return nil
 	}
 	d, err := a.newDiagnoser(ctx, w.Question, view, w.Flip)

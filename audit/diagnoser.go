@@ -90,7 +90,17 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 		keep.workloads[flows.Workload(ref.String())] = true
 	}
 	q.TimeNS = q.time(view)
-	d := &diagnoser{Auditor: a, ctx: ctx, q: q, flip: flip, keep: keep, whole: view, now: now, seen: map[string]log.Revision{}, names: lookedUp{}}
+	d := &diagnoser{
+		Auditor: a,
+		ctx:     ctx,
+		q:       q,
+		flip:    flip,
+		keep:    keep,
+		whole:   view,
+		now:     now,
+		seen:    map[string]log.Revision{},
+		names:   lookedUp{},
+	}
 	d.oldest = a.Past.Oldest()
 	answer, err := d.ask(now)(q)
 	if err == nil && answer.Service != nil {
@@ -104,26 +114,38 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 }
 
 // walk undoes changes, the newest first, until the connection works. It returns these changes, or else the diagnosis.
+// It reads the log backwards in spans that grow, since most causes are recent.
 func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	var state *trial.State
 	idle := map[*trial.Change]bool{} // undoing them changes nothing
-	at, oldest, done, tried, untried := d.now.Revision(), d.oldest, 0, 0, false
+	at := d.now.Revision()           // the changes after it are read
+	oldest := d.oldest
+	var done int     // how many changes are undone
+	var tried int    // how many states were evaluated
+	var untried bool // a change that may matter was undone since the last evaluation
 	hasMore := func() bool { return at > oldest || state == nil }
 	for span := d.firstSpan(); hasMore() && !d.workedAfter(at) && d.err == nil; span *= spanGrowth {
-		from, names := at-min(at, span), len(d.names)
+		// Read the next span. It begins with a whole group of changes.
+		from := at - min(at, span)
+		names := len(d.names)
 		if d.flip != nil && state == nil && d.flip.Before == Allowed {
 			from = min(from, max(d.flip.Revision, 1)-1)
 		}
-		if from = max(from, oldest); at-from > d.firstSpan() {
+		from = max(from, oldest)
+		if at-from > d.firstSpan() {
 			from = d.Past.Near(from)
 		}
 		from = min(from, d.groupStart(from+1)-1)
 		d.read(from, at)
-		if at = from; state == nil || len(d.names) > names {
-			if state, done = trial.New(d.now), 0; d.works(state, d.q, d.keep) {
+		at = from
+		// Newly found DNS names can change the earlier results, so the undoing begins again.
+		if state == nil || len(d.names) > names {
+			state, done = trial.New(d.now), 0
+			if d.works(state, d.q, d.keep) {
 				return nil, d.nothingToUndo()
 			}
 		}
+		// Undo the changes one by one, and evaluate the connection after each group.
 		for ; done < len(d.changes) && d.err == nil && !d.workedAfter(d.changes[done].Revision); done++ {
 			c, was := d.changes[done], state.View()
 			if state.Undo(c) != nil { // the log would refuse it, too
@@ -132,14 +154,17 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 				continue
 			}
 			idle[c] = was.Revision() == state.View().Revision()
-			// The middle of a group is no state of the network.
-			if untried = untried || !idle[c] && d.mayMatter(c, was, state.View()); !untried || done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS {
+			untried = untried || (!idle[c] && d.mayMatter(c, was, state.View()))
+			insideGroup := done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS // that is no state of the network
+			if !untried || insideGroup {
 				continue
 			}
-			if untried = false; d.works(state, d.q, d.keep) {
+			untried = false
+			if d.works(state, d.q, d.keep) {
 				return slices.DeleteFunc(slices.Clone(d.changes[:done+1]), func(c *trial.Change) bool { return idle[c] }), nil
 			}
-			if tried++; tried == maxTried {
+			tried++
+			if tried == maxTried {
 				return d.tryAlone(FindingUnknown, &finding.Finding{Kind: finding.TooManyTried, Revisions: numbers(c.Revision)})
 			}
 		}
@@ -203,7 +228,8 @@ func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
 // read adds the changes after one revision and up to another, and the names that the client has looked up.
 func (d *diagnoser) read(after, until log.Revision) {
 	view, err := d.Past.View(d.ctx, after)
-	if d.err = cmp.Or(d.err, err); d.err != nil {
+	d.err = cmp.Or(d.err, err)
+	if d.err != nil {
 		return
 	}
 	excerpt := d.keep.excerpt(view)
@@ -223,7 +249,7 @@ func (d *diagnoser) read(after, until log.Revision) {
 	for _, c := range h.Changes {
 		if c.Pod != nil {
 			_, lives := d.whole.Endpoint(c.Pod.Ref)
-			c.Pod.Inherited = c.Pod.Inherited || !lives && !trial.Numbered(c.Pod.Ref)
+			c.Pod.Inherited = c.Pod.Inherited || (!lives && !trial.Numbered(c.Pod.Ref))
 		}
 	}
 	slices.Reverse(h.Changes)
@@ -257,7 +283,8 @@ func (d *diagnoser) helps(changes []*trial.Change) bool {
 
 func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bool {
 	view, _, err := state.Settled(keep.services, keep.endpoints)
-	if d.err = cmp.Or(d.err, d.ctx.Err()); err != nil || d.err != nil {
+	d.err = cmp.Or(d.err, d.ctx.Err())
+	if err != nil || d.err != nil {
 		return false
 	}
 	ask := d.ask(view)

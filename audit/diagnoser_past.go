@@ -69,7 +69,8 @@ func (d *diagnoser) without(excerpt fsm.View, replaced []fsm.EndpointRef) *trial
 // workedAt is workedAround for a revision. mayPause says that a workload without pods counts as working, if it had one before.
 func (d *diagnoser) workedAt(at log.Revision, replaced []fsm.EndpointRef, mayPause bool) bool {
 	view, err := d.Past.View(d.ctx, at)
-	if d.err = cmp.Or(d.err, err); d.err != nil {
+	d.err = cmp.Or(d.err, err)
+	if d.err != nil {
 		return false
 	}
 	q, missing := d.predecessors(view)
@@ -77,7 +78,8 @@ func (d *diagnoser) workedAt(at log.Revision, replaced []fsm.EndpointRef, mayPau
 		return mayPause && d.ranBefore(missing, at) && !hasWorkload(view, missing)
 	}
 	keep, err := d.filterFor(d.ctx, q, view, at)
-	if d.err = err; err != nil {
+	d.err = err
+	if err != nil {
 		return false
 	}
 	for ref := range d.keep.services {
@@ -115,7 +117,8 @@ func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 				earlier = got
 			}
 		})
-		if d.err = cmp.Or(d.err, err); d.err != nil || earlier == nil {
+		d.err = cmp.Or(d.err, err)
+		if d.err != nil || earlier == nil {
 			continue
 		}
 		q = q.toward(party.OfAddress(earlier[name][0]))

@@ -142,7 +142,9 @@ func (d *diagnoser) withOtherNodes(undone []*trial.Change) []*trial.Change {
 	}
 	d.addPods()
 	with := func(more []*trial.Change) []*trial.Change {
-		return slices.DeleteFunc(slices.Clone(d.changes), func(c *trial.Change) bool { return !slices.Contains(undone, c) && !slices.Contains(more, c) })
+		return slices.DeleteFunc(slices.Clone(d.changes), func(c *trial.Change) bool {
+			return !slices.Contains(undone, c) && !slices.Contains(more, c)
+		})
 	}
 	helps := func(more []*trial.Change) bool { return d.helpsAllPods(with(more)) }
 	if helps(nil) || !helps(alike) {

@@ -52,7 +52,8 @@ func (m *memory) run(t *testing.T, d *Diagnosis) {
 		if err != nil {
 			t.Fatalf("%s: %v", d.Revert, err)
 		}
-		m.must(m.append(eventpb.Role_ROLE_RESTORER, "one", fsm.ObjectEvents(undo.NewPlan(now, r.Changes, undo.Options{}).Event("r", r.Before), 1<<20)[0]))
+		m.must(m.append(eventpb.Role_ROLE_RESTORER, "one",
+			fsm.ObjectEvents(undo.NewPlan(now, r.Changes, undo.Options{}).Event("r", r.Before), 1<<20)[0]))
 	}
 	for _, command := range d.Relabel {
 		args := strings.Fields(command)[3:]
@@ -77,7 +78,8 @@ func expectCauses(t *testing.T, m *memory, question string, finding Finding, cau
 	var why *Why
 	for _, span := range []log.Revision{2, 0} {
 		var err error
-		if why, err = (&Auditor{Past: m, span: span}).Why(t.Context(), dialled(t, question), m.Newest()); err != nil || why.Diagnosis == nil {
+		why, err = (&Auditor{Past: m, span: span}).Why(t.Context(), dialled(t, question), m.Newest())
+		if err != nil || why.Diagnosis == nil {
 			t.Fatalf("%s: %+v, %v", question, why, err)
 		}
 		var got []log.Revision
@@ -129,7 +131,8 @@ func TestEachOfOverlappingBreaksIsACause(t *testing.T) {
 	m.apply(strings.Replace(fromWeb("other", "22"), "name: db", "name: harmless", 1))
 	port := m.apply(fromWeb("web", "81"))
 	d := expectCauses(t, m, "web 10.96.0.50 80", FindingBroken, selector, label, port).Diagnosis
-	if want := fmt.Sprintf("varve log revert %d %d", selector, port); d.Revert != want || !slices.Equal(d.Relabel, []string{"varve endpoint label default/web app=web"}) {
+	want := fmt.Sprintf("varve log revert %d %d", selector, port)
+	if d.Revert != want || !slices.Equal(d.Relabel, []string{"varve endpoint label default/web app=web"}) {
 		t.Errorf("the commands are %q and %q", d.Revert, d.Relabel)
 	}
 }
@@ -201,7 +204,8 @@ func TestDamageEndsOnlyTheTrial(t *testing.T) {
 
 func TestACauseOutlivesATTL(t *testing.T) {
 	rules := func(name, more string) string {
-		return webEgress("egress: [{toFQDNs: [{matchName: " + name + "}]}, {toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]" + more)
+		return webEgress("egress: [{toFQDNs: [{matchName: " + name +
+			"}]}, {toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]" + more)
 	}
 	for _, broken := range []string{rules("typo.example.com", ""), rules("a.example.com", ", egressDeny: [{toCIDR: [203.0.113.1/32]}]")} {
 		for _, early := range []bool{true, false} {
@@ -236,7 +240,8 @@ func TestTheMiddleOfAGroupIsNoState(t *testing.T) {
 	}
 	m.together(deleted("db"), named("renamed", "80"))
 	for span := range log.Revision(4) {
-		if flip, err := (&Auditor{Past: m, span: span}).LastFlip(t.Context(), dialled(t, "web db-2 80"), m.Newest()); err != nil || flip.Revision != allowed {
+		flip, err := (&Auditor{Past: m, span: span}).LastFlip(t.Context(), dialled(t, "web db-2 80"), m.Newest())
+		if err != nil || flip.Revision != allowed {
 			t.Fatalf("the last flip is %+v, want revision %d: %v", flip, allowed, err)
 		}
 	}
@@ -356,7 +361,8 @@ func TestAResponseForASearchDomain(t *testing.T) {
 		Name: "a.example.com.default.svc.cluster.local.", Chain: []string{"a.example.com."},
 		Addresses: []*eventpb.DnsAddress{{Address: []byte{203, 0, 113, 1}, ExpiresUnixNs: m.now + 100e9}},
 	}}}))
-	if d := expectCauses(t, m, "web a.example.com 443", FindingNoUndoing).Diagnosis; !strings.Contains(d.Text, "a.example.com.default.svc.cluster.local") {
+	d := expectCauses(t, m, "web a.example.com 443", FindingNoUndoing).Diagnosis
+	if !strings.Contains(d.Text, "a.example.com.default.svc.cluster.local") {
 		t.Errorf("the text lacks the name: %s", d.Text)
 	}
 }
@@ -376,9 +382,10 @@ func TestAWrongHealthCheckIsACause(t *testing.T) {
 	m := shop(t)
 	m.serve(checked("9090"))
 	wrong := m.serve(checked("9091"))
-	m.must(m.append(eventpb.Role_ROLE_NODE, "two", &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: &eventpb.BackendsChecked{
-		Node: "two", Service: &eventpb.ServiceRef{Namespace: "default", Name: "db"}, Failed: addressList([]string{"10.0.0.7"}),
-	}}}))
+	m.must(m.append(eventpb.Role_ROLE_NODE, "two",
+		&eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: &eventpb.BackendsChecked{
+			Node: "two", Service: &eventpb.ServiceRef{Namespace: "default", Name: "db"}, Failed: addressList([]string{"10.0.0.7"}),
+		}}}))
 	expectCauses(t, m, "web 10.96.0.50 80", FindingBroken, wrong)
 }
 
@@ -386,7 +393,8 @@ func TestTheAddressOfAPodIsNoOtherDNSServer(t *testing.T) {
 	m := shop(t)
 	m.joinWithRange()
 	m.must(m.pod("three", "kube-system", "dns", 140, map[string]string{"app": "dns"}))
-	m.serve("{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}}")
+	m.serve("{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, " +
+		"spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}}")
 	m.apply(webEgress("egress: [{toEntities: [world]}, {toCIDR: [10.0.0.140/32], toPorts: [{ports: [{port: '53'}]}]}]"))
 	expectAnswer(t, m, dialled(t, "web a.example.com 443"), verdict.ResultDNSRefused, "")
 }

@@ -49,7 +49,8 @@ func dbService(spec string) string {
 }
 
 func webEgress(spec string) string {
-	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: web}}, " + spec + "}}"
+	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, " +
+		"spec: {endpointSelector: {matchLabels: {app: web}}, " + spec + "}}"
 }
 
 // dialled parses "FROM TO PORT".
@@ -65,20 +66,24 @@ func dialled(t *testing.T, text string) Question {
 
 func TestWhatAClientDials(t *testing.T) {
 	const (
-		ports    = "ports: [{name: sql, port: 80, targetPort: 5432, nodePort: 30080}]"
-		exposed  = "type: LoadBalancer, clusterIPs: [10.96.0.50, 'fd00:96::50'], externalIPs: [198.51.100.9], selector: {app: db}, " + ports
-		pool     = "{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: p}, spec: {blocks: [{start: 192.0.2.80}]}}\n---\n"
-		toDB     = "{toEndpoints: [{matchLabels: {app: db}}], toPorts: [{ports: [{port: '5432'}]}]}"
-		toDNS    = "{toEndpoints: [{matchLabels: {app: dns}}], toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*.example.com'}]}}]}"
-		toName   = "{toFQDNs: [{matchPattern: '*.example.com'}, {matchName: example.net}]}"
-		listed   = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db, labels: {kubernetes.io/service-name: db}}, addressType: IPv4, ports: [{port: 81}], endpoints: [%s]}"
+		ports   = "ports: [{name: sql, port: 80, targetPort: 5432, nodePort: 30080}]"
+		exposed = "type: LoadBalancer, clusterIPs: [10.96.0.50, 'fd00:96::50'], externalIPs: [198.51.100.9], selector: {app: db}, " + ports
+		pool    = "{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: p}, spec: {blocks: [{start: 192.0.2.80}]}}\n---\n"
+		toDB    = "{toEndpoints: [{matchLabels: {app: db}}], toPorts: [{ports: [{port: '5432'}]}]}"
+		toDNS   = "{toEndpoints: [{matchLabels: {app: dns}}], " +
+			"toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*.example.com'}]}}]}"
+		toName = "{toFQDNs: [{matchPattern: '*.example.com'}, {matchName: example.net}]}"
+		listed = "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, " +
+			"metadata: {name: db, labels: {kubernetes.io/service-name: db}}, addressType: IPv4, ports: [{port: 81}], endpoints: [%s]}"
 		draining = "{addresses: [203.0.113.1], conditions: {ready: false, serving: true, terminating: true}}"
 		bgp      = `{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: a},
   spec: {advertisements: [{advertisementType: Service, service: {addresses: [LoadBalancerIP, ClusterIP]}, selector: {}}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: r}, spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: r},
+ spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: c}, spec: {nodeSelector: {matchLabels: {kubernetes.io/hostname: two}},
+{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: c},
+ spec: {nodeSelector: {matchLabels: {kubernetes.io/hostname: two}},
   bgpInstances: [{name: i, localASN: 65001, peers: [{name: r, peerAddress: 10.0.0.254, peerASN: 65000, peerConfigRef: {name: r}}]}]}}
 ---
 `
@@ -101,16 +106,19 @@ func TestWhatAClientDials(t *testing.T) {
 			"web 10.96.0.50 8/icmp":                   "no-port",
 			"web db.default.svc.cluster.local 80/udp": "no-port",
 		}},
-		{"Local and BGP", pool + bgp + dbService(exposed+", externalTrafficPolicy: Local, loadBalancerSourceRanges: [203.0.113.0/24]"), "", map[string]string{
-			"203.0.113.7 192.0.2.80 80":    "allowed 10.0.0.7:5432",
-			"198.18.0.1 192.0.2.80 80":     "source-range",
-			"reserved:world service:db 80": "source-range",
-			"198.18.0.1 10.0.0.1 30080":    "allowed 10.0.0.6:5432",
-			"198.18.0.1 10.96.0.50 80":     "allowed 10.0.0.6:5432 10.0.0.7:5432",
-			"web 192.0.2.80 80":            "allowed 10.0.0.6:5432 10.0.0.7:5432",
-		}},
-		{"a near backend is preferred", dbService("clusterIP: 10.96.0.50, trafficDistribution: PreferSameNode, selector: {app: db}, ports: [{port: 80}]"),
-			webEgress("egress: [{toEndpoints: [{}]}], egressDeny: [{toEndpoints: [{matchLabels: {far: 'yes'}}]}]"), map[string]string{"web service:db 80": "allowed 10.0.0.6:80"}},
+		{"Local and BGP", pool + bgp + dbService(exposed+", externalTrafficPolicy: Local, loadBalancerSourceRanges: [203.0.113.0/24]"),
+			"", map[string]string{
+				"203.0.113.7 192.0.2.80 80":    "allowed 10.0.0.7:5432",
+				"198.18.0.1 192.0.2.80 80":     "source-range",
+				"reserved:world service:db 80": "source-range",
+				"198.18.0.1 10.0.0.1 30080":    "allowed 10.0.0.6:5432",
+				"198.18.0.1 10.96.0.50 80":     "allowed 10.0.0.6:5432 10.0.0.7:5432",
+				"web 192.0.2.80 80":            "allowed 10.0.0.6:5432 10.0.0.7:5432",
+			}},
+		{"a near backend is preferred",
+			dbService("clusterIP: 10.96.0.50, trafficDistribution: PreferSameNode, selector: {app: db}, ports: [{port: 80}]"),
+			webEgress("egress: [{toEndpoints: [{}]}], egressDeny: [{toEndpoints: [{matchLabels: {far: 'yes'}}]}]"),
+			map[string]string{"web service:db 80": "allowed 10.0.0.6:80"}},
 		{"headless", dbService("clusterIP: None, selector: {app: db}, ports: [{port: 80}]"),
 			webEgress("egress: [{toEndpoints: [{matchLabels: {far: 'yes'}}]}]"), map[string]string{
 				"web db.default.svc.cluster.local 81": "some-backends 10.0.0.6:81 10.0.0.7:81 [fd00::6]:81 [fd00::7]:81",
@@ -118,24 +126,29 @@ func TestWhatAClientDials(t *testing.T) {
 		{"draining", dbService("clusterIP: 10.96.0.50, ports: [{port: 80}]") + "\n---\n" + fmt.Sprintf(listed, draining), "", map[string]string{
 			"web 10.96.0.50 80": "allowed 203.0.113.1:81",
 		}},
-		{"an alias", dbService("type: ExternalName, externalName: db.example.com"), webEgress("egress: [" + toDNS + "]"), map[string]string{"web service:db 80": "dns-refused"}},
+		{"an alias", dbService("type: ExternalName, externalName: db.example.com"),
+			webEgress("egress: [" + toDNS + "]"), map[string]string{"web service:db 80": "dns-refused"}},
 		{"DNS rules", "", webEgress("egress: [" + toDNS + ", " + toName + "]"), map[string]string{
 			"web a.example.com 443": "not-looked-up",
 			"web example.net 443":   "dns-refused",
 		}},
-		{"no DNS rule", "", webEgress("egress: [{toEntities: [cluster]}, " + toName + "]"), map[string]string{"web a.example.com 443": "no-dns-rule"}},
-		{"no rule for port 53", dbService("clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 5432}]"), webEgress("egress: [" + toDB + ", " + toName + "]"), map[string]string{
-			"web 10.96.0.50 5432":     "allowed 10.0.0.7:5432",
-			"web db.default.svc 5432": "dns-refused 10.0.0.7:5432",
-			"web a.example.com 443":   "dns-refused",
-			"web other.org 443":       "policy",
-		}},
-		{"port 53 only over TCP", "", webEgress("egress: [" + strings.Replace(toDNS, "'53'", "'53', protocol: TCP", 1) + ", " + toName + "]"), map[string]string{
-			"web a.example.com 443": "dns-refused",
-		}},
-		{"port 53 is denied", "", webEgress("egress: [{toEntities: [all]}], egressDeny: [{toEntities: [all], toPorts: [{ports: [{port: '53'}]}]}]"), map[string]string{
-			"web a.example.com 443": "dns-refused",
-		}},
+		{"no DNS rule", "", webEgress("egress: [{toEntities: [cluster]}, " + toName + "]"),
+			map[string]string{"web a.example.com 443": "no-dns-rule"}},
+		{"no rule for port 53", dbService("clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 5432}]"),
+			webEgress("egress: [" + toDB + ", " + toName + "]"), map[string]string{
+				"web 10.96.0.50 5432":     "allowed 10.0.0.7:5432",
+				"web db.default.svc 5432": "dns-refused 10.0.0.7:5432",
+				"web a.example.com 443":   "dns-refused",
+				"web other.org 443":       "policy",
+			}},
+		{"port 53 only over TCP", "",
+			webEgress("egress: [" + strings.Replace(toDNS, "'53'", "'53', protocol: TCP", 1) + ", " + toName + "]"), map[string]string{
+				"web a.example.com 443": "dns-refused",
+			}},
+		{"port 53 is denied", "",
+			webEgress("egress: [{toEntities: [all]}], egressDeny: [{toEntities: [all], toPorts: [{ports: [{port: '53'}]}]}]"), map[string]string{
+				"web a.example.com 443": "dns-refused",
+			}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := shop(t)
@@ -178,12 +191,15 @@ func expectBlame(t *testing.T, m *memory, question string, reason verdict.Result
 
 func TestEachAddressOfADeletedServiceNamesTheDeletion(t *testing.T) {
 	m := shop(t)
-	m.serve(dbService("type: NodePort, clusterIP: 10.96.0.50, externalIPs: [198.51.100.9], selector: {app: db}, ports: [{port: 80, nodePort: 30080}]"))
+	m.serve(dbService("type: NodePort, clusterIP: 10.96.0.50, externalIPs: [198.51.100.9], " +
+		"selector: {app: db}, ports: [{port: 80, nodePort: 30080}]"))
 	deleted := m.must(m.append(eventpb.Role_ROLE_ADMIN, "one", &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{
 		ServiceDeleted: &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "db"}},
 	}}))
 	m.apply(webEgress("egress: [{toEntities: [all]}]"))
-	for _, to := range []string{"service:db 80", "db.default.svc.cluster.local 80", "10.96.0.50 80", "198.51.100.9 80", "node:two 30080", "10.0.0.1 30080"} {
+	for _, to := range []string{
+		"service:db 80", "db.default.svc.cluster.local 80", "10.96.0.50 80", "198.51.100.9 80", "node:two 30080", "10.0.0.1 30080",
+	} {
 		expectBlame(t, m, "web "+to, verdict.ResultNoService, deleted)
 	}
 	if _, err := (&Auditor{Past: m}).Why(t.Context(), dialled(t, "web service:never 80"), m.Newest()); !errors.Is(err, ErrAbsent) {

@@ -119,7 +119,8 @@ func (w *wholeStates) flips(q Question, seen map[verdict.Result]int) (out []Flip
 			f.After, f.Reason = outcomeOf(a), standingOf(a).reason
 			seen[a.Result]++
 		}
-		if last = f; f.Before != f.After || gradeOf(f.ReasonBefore) != gradeOf(f.Reason) {
+		last = f
+		if f.Before != f.After || gradeOf(f.ReasonBefore) != gradeOf(f.Reason) {
 			out = append(out, f)
 		}
 	}
@@ -147,7 +148,9 @@ func (w *wholeStates) flips(q Question, seen map[verdict.Result]int) (out []Flip
 // withHTTPRules finds a connection that has HTTP rules at some time. Random questions seldom meet one.
 func (w *wholeStates) withHTTPRules() (Question, bool) {
 	for at := 0; at < len(w.views); at += 4 {
-		if !slices.ContainsFunc(slices.Collect(w.views[at].Policies()), func(p *fsm.Policy) bool { return strings.Contains(p.Set.GetManifest(), `"http":`) }) {
+		if !slices.ContainsFunc(slices.Collect(w.views[at].Policies()), func(p *fsm.Policy) bool {
+			return strings.Contains(p.Set.GetManifest(), `"http":`)
+		}) {
 			continue
 		}
 		for _, from := range genhistory.Pods {
@@ -233,10 +236,14 @@ func TestEveryKindOfEventAndDestination(t *testing.T) {
 		a := &Auditor{Past: memoryOf(t, h), span: 8}
 		all := destinations(h)
 		for _, kind := range slices.Sorted(maps.Keys(all)) {
-			for _, from := range []string{pick(r, genhistory.Pods...), pick(r, genhistory.Pods[:2]...), pick(r, genhistory.Outside...), pick(r, "node:n1", "n3", genhistory.RemotePods[0], "reserved:world")} {
+			for _, from := range []string{
+				pick(r, genhistory.Pods...), pick(r, genhistory.Pods[:2]...), pick(r, genhistory.Outside...),
+				pick(r, "node:n1", "n3", genhistory.RemotePods[0], "reserved:world"),
+			} {
 				to, port, _ := strings.Cut(pick(r, all[kind]...), " ")
 				q := Question{From: from, To: to}
-				if q.Port, err = ParsePort(port); err != nil {
+				q.Port, err = ParsePort(port)
+				if err != nil {
 					t.Fatal(err)
 				}
 				what := fmt.Sprintf("seed %d, %s to %s %s, port %s", seed, from, kind, to, port)
@@ -270,7 +277,8 @@ func TestEveryKindOfEventAndRequests(t *testing.T) {
 		}
 		a := &Auditor{Past: memoryOf(t, h), span: 8}
 		for _, q.Request = range []*policy.HTTPRequest{nil, {Method: "PATCH", Path: "/other", Header: func(string) []string { return nil }}} {
-			compareWithWholeStates(t.Context(), t, fmt.Sprintf("seed %d, %+v", seed, q), a, whole, q, whole.flips(q, seen), rand.New(rand.NewPCG(seed, 2)))
+			compareWithWholeStates(t.Context(), t, fmt.Sprintf("seed %d, %+v", seed, q),
+				a, whole, q, whole.flips(q, seen), rand.New(rand.NewPCG(seed, 2)))
 		}
 	}
 	if seen[verdict.ResultSomeRequests] == 0 || seen[verdict.ResultRequestRefused] == 0 {
@@ -280,11 +288,14 @@ func TestEveryKindOfEventAndRequests(t *testing.T) {
 
 const everyKindSeeds = 3
 
-func compareWithWholeStates(ctx context.Context, t *testing.T, what string, a *Auditor, whole *wholeStates, q Question, want []Flip, r *rand.Rand) {
+func compareWithWholeStates(
+	ctx context.Context, t *testing.T, what string, a *Auditor, whole *wholeStates, q Question, want []Flip, r *rand.Rand,
+) {
 	t.Helper()
 	equal := func(how string, want, got []Flip, err error) {
 		t.Helper()
-		if diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "Text", "Lost", "Blamed", "Probe"), cmpopts.EquateEmpty()); diff != "" || err != nil {
+		diff := cmp.Diff(want, got, cmpopts.IgnoreFields(Flip{}, "Expired", "Text", "Lost", "Blamed", "Probe"), cmpopts.EquateEmpty())
+		if diff != "" || err != nil {
 			t.Fatalf("%s, %s: %v (-whole states +search):\n%s", what, how, err, diff)
 		}
 	}
@@ -295,7 +306,8 @@ func compareWithWholeStates(ctx context.Context, t *testing.T, what string, a *A
 	for range 4 {
 		at := 1 + log.Revision(r.IntN(int(head)))
 		now := whole.views[at].TimeNS()
-		later := slices.IndexFunc(want, func(f Flip) bool { return f.Revision > at || f.Revision == at && f.TimeNS > now }) // the time may have been set back
+		// the time may have been set back
+		later := slices.IndexFunc(want, func(f Flip) bool { return f.Revision > at || (f.Revision == at && f.TimeNS > now) })
 		if later < 0 {
 			later = len(want)
 		}

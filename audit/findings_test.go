@@ -48,7 +48,9 @@ func TestTheNearestMiss(t *testing.T) {
 			"Policy default/api wants a namespace with app.kubernetes.io/name=edge. The client's namespace has name=edge."},
 		"a namespace": {admits("{from: [{podSelector: {matchLabels: {app: proxy}}}]}"), fromEdge,
 			"Policy default/api wants a client in the namespace default. The client is in the namespace edge."},
-		"a port": {admits("{ports: [{port: 8081}]}"), clientToAPI, "Policy default/api wants port 8081/TCP. The connection goes to port 8080/TCP."},
+		"a port": {
+			admits("{ports: [{port: 8081}]}"), clientToAPI, "Policy default/api wants port 8081/TCP. The connection goes to port 8080/TCP.",
+		},
 		"a protocol": {admits("{ports: [{port: 8080, protocol: UDP}]}, {ports: [{port: 22}]}"), clientToAPI,
 			"Policy default/api wants port 8080/UDP. The connection goes to port 8080/TCP."},
 		"the port of the service": {admits("{ports: [{port: 80}]}"), clientToAPI, "Policy default/api wants port 80/TCP. " +
@@ -185,7 +187,8 @@ func TestTheClientOfAServiceNeedsDNS(t *testing.T) {
 		r.apply(found.Diagnosis.Allow.Manifest)
 		expectAnswer(t, r.memory, dialled(t, byName), verdict.ResultAllowed, "")
 	})
-	onlyToAPI := networkPolicy("client", "podSelector: {matchLabels: {app: client}}, policyTypes: [Egress], egress: [{to: [{podSelector: {}}]}]")
+	onlyToAPI := networkPolicy("client",
+		"podSelector: {matchLabels: {app: client}}, policyTypes: [Egress], egress: [{to: [{podSelector: {}}]}]")
 	t.Run("only the query is denied", func(t *testing.T) {
 		r := withKubeDNS(t)
 		cause := r.apply(onlyToAPI)

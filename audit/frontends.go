@@ -132,7 +132,8 @@ func (x *frontendIndex) update(ref fsm.ServiceRef) {
 		t := &tenure{Frontend: f, Service: ref}
 		stay, x.byAddr[f.Addr] = append(stay, t), append(x.byAddr[f.Addr], t)
 	}
-	if x.held[ref] = stay; !exists {
+	x.held[ref] = stay
+	if !exists {
 		delete(x.held, ref)
 	}
 	if existed && !exists {

@@ -152,7 +152,8 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 	if w.Flip != nil {
 		in.question.Since, in.question.SinceNS = w.Flip.Revision, w.Flip.TimeNS
 	}
-	if in.seen, err = evidence.Gather(ctx, in.Flows, in.question); err != nil {
+	in.seen, err = evidence.Gather(ctx, in.Flows, in.question)
+	if err != nil {
 		return fmt.Errorf("evidence: %w", err)
 	}
 	in.report = in.seen.Report()
@@ -203,7 +204,7 @@ func (a *Auditor) nodeEvents(ctx context.Context, nodes []string, after, until l
 	settings := newNodeSettings(view)
 	err = a.readConcerning(ctx, after+1, until, func(r log.Record) error {
 		kind := log.PeekKind(r.Event)
-		if r.Outcome != log.OutcomeApplied || !changesNode(kind) && kind != log.KindNodeEncrypted {
+		if r.Outcome != log.OutcomeApplied || (!changesNode(kind) && kind != log.KindNodeEncrypted) {
 			return nil
 		}
 		e, payload, err := eventOf(&r)

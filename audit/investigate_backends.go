@@ -28,7 +28,7 @@ func backendsOf(view fsm.View, ref fsm.ServiceRef, protocol uint8, port uint16) 
 		return all
 	}
 	for _, p := range x.Set.Ports {
-		if p.Port != uint32(port) && p.NodePort != uint32(port) || p.Protocol != uint32(protocol) {
+		if (p.Port != uint32(port) && p.NodePort != uint32(port)) || p.Protocol != uint32(protocol) {
 			continue
 		}
 		for l, b := range view.BackendsOf(ref) {
@@ -46,7 +46,9 @@ func backendsOf(view fsm.View, ref fsm.ServiceRef, protocol uint8, port uint16) 
 const eventLag = 16
 
 // wereBackends implements [evidence.Question.WereBackends].
-func (a *Auditor) wereBackends(ctx context.Context, answer *verdict.Answer, groups []*evidence.Group) (map[*evidence.Group]log.Revision, error) {
+func (a *Auditor) wereBackends(
+	ctx context.Context, answer *verdict.Answer, groups []*evidence.Group,
+) (map[*evidence.Group]log.Revision, error) {
 	after := answer.Revision
 	for _, g := range groups {
 		after = min(after, g.Answered.Revision-min(g.Answered.Revision, eventLag))
@@ -115,7 +117,7 @@ func newBackends(view fsm.View, answer *verdict.Answer, after log.Revision, repo
 func (a *Auditor) diagnoseServer(ctx context.Context, q Question, view fsm.View) (*Diagnosis, error) {
 	in := q.inquiry
 	answer := in.question.Answer
-	if q.workedAt() == 0 || answer.Name != nil && answer.Service == nil {
+	if q.workedAt() == 0 || (answer.Name != nil && answer.Service == nil) {
 		return nil, nil
 	}
 	d, err := a.newDiagnoser(ctx, q, view, nil)

@@ -100,14 +100,14 @@ func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []
 			return false
 		}
 		answer, err := in.Whole.Answer(ctx, Question{Port: port}.Between(client, to), in.question.Answer.Revision)
-		return err != nil || answer.Allowed() && in.isCurrent(s)
+		return err != nil || (answer.Allowed() && in.isCurrent(s))
 	}
 	if len(servers) == 0 || slices.ContainsFunc(servers, works) {
 		return nil, ctx.Err()
 	}
 	to, port := in.dialledFor(ctx, servers[0])
 	found, err := in.ask(ctx, client, to, port)
-	if found == nil || !found.Answer.Refused() && found.Evidence.FailedNS <= in.report.Worked.LastNS {
+	if found == nil || (!found.Answer.Refused() && found.Evidence.FailedNS <= in.report.Worked.LastNS) {
 		return nil, err
 	}
 	return found, nil

@@ -48,7 +48,7 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	names := slices.Sorted(maps.Keys(l))
 	byAddress := q.to.Kind == party.Address
 	a, err := ask(q, func(q *verdict.Question) { q.NotLearned = names })
-	if err != nil || byAddress && a.Allowed() {
+	if err != nil || (byAddress && a.Allowed()) {
 		return err == nil, ignoreAbsent(err)
 	}
 	if !byAddress && (!allowsQuery(a) || len(l) == 0) {
@@ -104,13 +104,17 @@ func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lo
 		return f
 	}
 	f.workload = flows.Workload(from.Endpoint.Ref.String())
-	if f.term = f.to.Addr.AsSlice(); f.to.Name != "" {
+	f.term = f.to.Addr.AsSlice()
+	if f.to.Name != "" {
 		f.term = []byte(strings.TrimSuffix(f.to.Name, "."))
 	}
 	var all []flowcontext.Opening
 	for n := range earlier.Names() {
 		for _, a := range n.Addresses {
-			all = append(all, flowcontext.Opening{Endpoint: n.Endpoint.String(), Learned: verdict.LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain}})
+			all = append(all, flowcontext.Opening{
+				Endpoint: n.Endpoint.String(),
+				Learned:  verdict.LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain},
+			})
 		}
 	}
 	f.note(earlier.Revision(), all)
@@ -156,7 +160,9 @@ func (f *nameFinder) note(at log.Revision, all []flowcontext.Opening) {
 }
 
 // findNames reads the responses after one revision and up to that of a View.
-func (a *Auditor) findNames(ctx context.Context, q Question, after log.Revision, now fsm.View, each func(log.Revision, lookedUp)) (lookedUp, error) {
+func (a *Auditor) findNames(
+	ctx context.Context, q Question, after log.Revision, now fsm.View, each func(log.Revision, lookedUp),
+) (lookedUp, error) {
 	earlier, err := a.Past.View(ctx, after)
 	if err != nil {
 		return nil, err
@@ -170,7 +176,9 @@ func (a *Auditor) findNames(ctx context.Context, q Question, after log.Revision,
 
 // lastKnown returns the addresses that the client last got for a name, if none is valid now and policy denies one of them.
 // Otherwise the answer would turn to "allowed" at the end of each TTL.
-func (a *Auditor) lastKnown(ctx context.Context, q Question, view fsm.View, answer *verdict.Answer, flip *Flip) (out []verdict.LearnedAddress, err error) {
+func (a *Auditor) lastKnown(
+	ctx context.Context, q Question, view fsm.View, answer *verdict.Answer, flip *Flip,
+) (out []verdict.LearnedAddress, err error) {
 	lacksAddress := answer.Name != nil && answer.Service == nil && !answer.Name.Judged.IsValid()
 	if q.supposed != nil || !lacksAddress || answer.Refused() {
 		return nil, nil
@@ -186,7 +194,8 @@ func (a *Auditor) lastKnown(ctx context.Context, q Question, view fsm.View, answ
 	for _, addr := range found[answer.Name.Asked] {
 		out = append(out, verdict.LearnedAddress{Name: answer.Name.Asked, Addr: addr, ExpiresNS: fsm.UntilClosed})
 	}
-	if q.supposed = &out; out == nil {
+	q.supposed = &out
+	if out == nil {
 		return nil, nil
 	}
 	if again, err := a.Answer(ctx, q, view.Revision()); err != nil || again.Allowed() {

@@ -164,7 +164,7 @@ func (p partyFinder) findLearned(ctx context.Context) error {
 // findServices adds the services that ever had one of the addresses, or the port as a node port.
 func (p partyFinder) findServices(ctx context.Context, q Question) error {
 	toNode, err := p.mayBeNode(ctx, q.to)
-	if err != nil || !toNode && len(p.addrs) == 0 {
+	if err != nil || (!toNode && len(p.addrs) == 0) {
 		return err
 	}
 	return p.withFrontends(ctx, p.last, func(x *frontendIndex) {

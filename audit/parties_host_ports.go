@@ -16,7 +16,7 @@ import (
 // client may dial.
 func (p partyFinder) findHostPorts(ctx context.Context, q Question) error {
 	toNode, err := p.mayBeNode(ctx, q.to)
-	if err != nil || !toNode && len(p.addrs) == 0 {
+	if err != nil || (!toNode && len(p.addrs) == 0) {
 		return err
 	}
 	byNode, err := p.withHostPort(ctx, q.Port.Number)

@@ -34,9 +34,13 @@ func TestPingsToAnnouncedAddresses(t *testing.T) {
 		{"one", ", externalTrafficPolicy: Local", "", outside, verdict.ResultNoLocalBackend},
 	} {
 		m := shop(t)
-		m.serve(edge + dbService("type: LoadBalancer, clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 80, nodePort: 30080}]"+c.fields))
+		m.serve(
+			edge + dbService("type: LoadBalancer, clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 80, nodePort: 30080}]"+c.fields),
+		)
 		move := &eventpb.AddressMove{Node: c.owner, Addresses: [][]byte{netip.MustParseAddr("192.0.2.80").AsSlice()}}
-		m.must(m.append(eventpb.Role_ROLE_ADMIN, "one", &eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{move}}}}))
+		m.must(m.append(eventpb.Role_ROLE_ADMIN, "one", &eventpb.Event{
+			Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{move}}},
+		}))
 		if c.policy != "" {
 			m.apply(c.policy)
 		}

@@ -11,22 +11,26 @@ import (
 )
 
 const (
-	lanPool  = `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{start: 192.0.2.80, stop: 192.0.2.82}]}}`
+	lanPool = `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, ` +
+		`metadata: {name: lan}, spec: {blocks: [{start: 192.0.2.80, stop: 192.0.2.82}]}}`
 	balanced = "type: LoadBalancer, clusterIP: 10.96.0.50, selector: {app: db}, ports: [{port: 80, nodePort: 30080}]"
 	byBGP    = `{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: a},
   spec: {advertisements: [{advertisementType: Service, service: {addresses: [LoadBalancerIP]}, selector: {}}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: r}, spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: r},
+ spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
 ---
 {apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: c},
-  spec: {bgpInstances: [{name: i, localASN: 65001, peers: [{name: r, peerAddress: 10.0.0.254, peerASN: 65000, peerConfigRef: {name: r}}]}]}}`
+  spec: {bgpInstances: [{name: i, localASN: 65001,
+  peers: [{name: r, peerAddress: 10.0.0.254, peerASN: 65000, peerConfigRef: {name: r}}]}]}}`
 )
 
 func TestALoadBalancerWithoutAnAddress(t *testing.T) {
 	const (
 		outside = "203.0.113.7 service:db 80"
 		shares  = "annotations: {lbipam.cilium.io/sharing-key: k, lbipam.cilium.io/ips: 192.0.2.81}"
-		other   = "{apiVersion: v1, kind: Service, metadata: {name: other, " + shares + "}, spec: {type: LoadBalancer, clusterIP: 10.96.0.51, ports: [{port: 81, nodePort: 30081}]}}"
+		other   = "{apiVersion: v1, kind: Service, metadata: {name: other, " + shares +
+			"}, spec: {type: LoadBalancer, clusterIP: 10.96.0.51, ports: [{port: 81, nodePort: 30081}]}}"
 	)
 	db := func(spec string) string { return strings.Replace(dbService(spec), "name: db", "name: db, "+shares, 1) }
 	for name, take := range map[string]func(*memory) log.Revision{
@@ -62,7 +66,9 @@ func TestANameWithSomeDeniedAddresses(t *testing.T) {
 		toName   = "egress: [{toFQDNs: [{matchName: a.example.com}]}"
 		open     = toName + ", {toCIDR: [192.0.2.53/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]"
 	)
-	for denied, cidr := range map[string]string{"203.0.113.1": "203.0.113.1/32", "203.0.113.2": "203.0.113.2/32", "2001:db8::1": "2001:db8::/32"} {
+	for denied, cidr := range map[string]string{
+		"203.0.113.1": "203.0.113.1/32", "203.0.113.2": "203.0.113.2/32", "2001:db8::1": "2001:db8::/32",
+	} {
 		m := shop(t)
 		m.apply(webEgress(open))
 		m.must(m.observe("default", "web", "a.example.com.", m.now+100e9, "203.0.113.1", "203.0.113.2", "2001:db8::1"))
@@ -81,7 +87,8 @@ func TestANameWithSomeDeniedAddresses(t *testing.T) {
 
 func TestAPodByNameHasTwoFamilies(t *testing.T) {
 	deny := func(network string) string {
-		return "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: family}, spec: {tier: Admin, priority: 1, " +
+		return "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, " +
+			"metadata: {name: family}, spec: {tier: Admin, priority: 1, " +
 			"subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: ['" + network + "']}]}]}}"
 	}
 	m := shop(t)
@@ -112,12 +119,18 @@ func TestAPodByNameHasTwoFamilies(t *testing.T) {
 		expectAnswer(t, m, q, want, "")
 	}
 	var got []log.Revision
-	err := auditor.Flips(t.Context(), dialled(t, "web db-2 80"), start, m.Newest(), func(f Flip) error { got = append(got, f.Revision); return nil })
+	err := auditor.Flips(t.Context(), dialled(t, "web db-2 80"), start, m.Newest(), func(f Flip) error {
+		got = append(got, f.Revision)
+		return nil
+	})
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("the flips are at %v, want %v: %v", got, want, err)
 	}
-	for _, q := range []string{"web 10.0.0.7 80", "10.0.0.5 db-2 80", "web db-2 8/icmp", "web db-2 128/icmpv6", "web web 80", "reserved:world db-2 80"} {
-		if a, err := auditor.Answer(t.Context(), dialled(t, q), m.Newest()); err != nil || a.Caveat != "" || strings.Contains(a.Text, "Only IPv") {
+	for _, q := range []string{
+		"web 10.0.0.7 80", "10.0.0.5 db-2 80", "web db-2 8/icmp", "web db-2 128/icmpv6", "web web 80", "reserved:world db-2 80",
+	} {
+		a, err := auditor.Answer(t.Context(), dialled(t, q), m.Newest())
+		if err != nil || a.Caveat != "" || strings.Contains(a.Text, "Only IPv") {
 			t.Errorf("%s has one family, or one answer for both: %+v, %v", q, a, err)
 		}
 	}

@@ -18,7 +18,8 @@ const (
 )
 
 func dnsService(spec string) string {
-	return "{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, spec: {clusterIP: 10.96.0.53, selector: {app: dns}, " + spec + "}}"
+	return "{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, " +
+		"spec: {clusterIP: 10.96.0.53, selector: {app: dns}, " + spec + "}}"
 }
 
 // webQueries returns a policy with which web may reach db and a.example.com, and ask some servers for some names.
@@ -114,7 +115,8 @@ func TestARefusedSearchDomain(t *testing.T) {
 		}
 	}
 	expectAnswer(t, m, dialled(t, "web db.default.svc.cluster.local 80"), verdict.ResultAllowed, "musl")
-	if a, err := (&Auditor{Past: m}).Answer(t.Context(), dialled(t, "web db.default.svc.cluster.local. 80"), m.Newest()); err != nil || !a.Allowed() || a.Caveat != "" {
+	a, err := (&Auditor{Past: m}).Answer(t.Context(), dialled(t, "web db.default.svc.cluster.local. 80"), m.Newest())
+	if err != nil || !a.Allowed() || a.Caveat != "" {
 		t.Errorf("a name with a last dot: %+v, %v", a, err)
 	}
 }
@@ -122,7 +124,8 @@ func TestARefusedSearchDomain(t *testing.T) {
 func TestAliasesLeadToTheirService(t *testing.T) {
 	m := shopWithDNS(t)
 	alias := func(name, target string) log.Revision {
-		return m.serve("{apiVersion: v1, kind: Service, metadata: {name: " + name + ", namespace: old}, spec: {type: ExternalName, externalName: " + target + "}}")
+		return m.serve("{apiVersion: v1, kind: Service, metadata: {name: " + name +
+			", namespace: old}, spec: {type: ExternalName, externalName: " + target + "}}")
 	}
 	expect := func(result verdict.Result, at log.Revision) {
 		t.Helper()

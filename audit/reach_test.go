@@ -19,7 +19,8 @@ const (
 )
 
 func dbIngress(spec string) string {
-	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db}, spec: {endpointSelector: {matchLabels: {app: db}}, " + spec + "}}"
+	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db}, spec: {endpointSelector: {matchLabels: {app: db}}, " +
+		spec + "}}"
 }
 
 func forNodes(spec string) string {
@@ -62,7 +63,9 @@ func TestLoopbackMeetsNoPolicy(t *testing.T) {
 	m := shop(t)
 	m.serve(dbService("type: NodePort, clusterIP: 10.96.0.50, selector: {app: none}, ports: [{port: 80, nodePort: 30080}]"))
 	m.apply(webEgress("egress: [{}]") + "\n---\n" + forNodes("egress: [{}]"))
-	for _, q := range []string{"web 127.0.0.1 8080", "web ::1 8080", "web 127.0.0.1 30081", "web 127.0.0.1 30080/udp", "node:one 127.0.0.1 8080"} {
+	for _, q := range []string{
+		"web 127.0.0.1 8080", "web ::1 8080", "web 127.0.0.1 30081", "web 127.0.0.1 30080/udp", "node:one 127.0.0.1 8080",
+	} {
 		expectAnswer(t, m, dialled(t, q), verdict.ResultAllowed, "loopback")
 	}
 	expectAnswer(t, m, dialled(t, "web 127.0.0.1 30080"), verdict.ResultNoService, "If a server in default/web listens")
@@ -72,7 +75,10 @@ func TestLoopbackMeetsNoPolicy(t *testing.T) {
 func TestNamesOfTheClustersDNS(t *testing.T) {
 	m := shop(t)
 	m.serve(dbService("clusterIP: None, " + dbBackends))
-	names := []string{"db.default", "db-2.db", "db-2.db.default", "db-2.db.default.svc.cluster.local", "10-0-0-7.db.default.svc", "10-0-0-7.default.pod.cluster.local"}
+	names := []string{
+		"db.default", "db-2.db", "db-2.db.default", "db-2.db.default.svc.cluster.local",
+		"10-0-0-7.db.default.svc", "10-0-0-7.default.pod.cluster.local",
+	}
 	m.apply(webEgress("egress: [{toEndpoints: [{}]}]"))
 	for _, name := range names {
 		expectAnswer(t, m, dialled(t, "web "+name+" 80"), verdict.ResultAllowed, "")
@@ -118,7 +124,8 @@ func TestTheAddressOfADeletedEndpoint(t *testing.T) {
 func TestARequestHasTheHostThatIsDialled(t *testing.T) {
 	m := shop(t)
 	m.serve(dbService("clusterIP: 10.96.0.50, " + dbBackends))
-	m.apply(dbIngress("ingress: [{toPorts: [{ports: [{port: '80', protocol: TCP}], rules: {http: [{host: db.default.svc.cluster.local}, {host: 10.96.0.50}]}}]}]"))
+	m.apply(dbIngress("ingress: [{toPorts: [{ports: [{port: '80', protocol: TCP}], " +
+		"rules: {http: [{host: db.default.svc.cluster.local}, {host: 10.96.0.50}]}}]}]"))
 	for _, c := range []struct {
 		to, host, caveat string
 		want             verdict.Result
@@ -137,13 +144,15 @@ func TestARequestHasTheHostThatIsDialled(t *testing.T) {
 
 func TestAQueryMustReachTheDNSServer(t *testing.T) {
 	rules := func(protocol string) string {
-		return webEgress("egress: [{toEndpoints: [{matchLabels: {app: db}}]}, {toFQDNs: [{matchName: a.example.com}]}, {toEndpoints: [{matchLabels: " +
-			"{io.kubernetes.pod.namespace: kube-system}}], toPorts: [{ports: [{port: '53', protocol: " + protocol + "}], " + anyName + "}]}]")
+		return webEgress(
+			"egress: [{toEndpoints: [{matchLabels: {app: db}}]}, {toFQDNs: [{matchName: a.example.com}]}, {toEndpoints: [{matchLabels: " +
+				"{io.kubernetes.pod.namespace: kube-system}}], toPorts: [{ports: [{port: '53', protocol: " + protocol + "}], " + anyName + "}]}]")
 	}
 	m := shop(t)
 	m.must(m.pod("two", "kube-system", "dns", 9, map[string]string{"app": "dns"}))
 	m.serve(dbService("clusterIP: 10.96.0.50, " + dbBackends))
-	m.serve("{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}}")
+	m.serve("{apiVersion: v1, kind: Service, metadata: {name: kube-dns, namespace: kube-system}, " +
+		"spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP}]}}")
 	refusedBy := func(change, caveat string) {
 		t.Helper()
 		m.apply(rules("ANY"))
@@ -155,7 +164,8 @@ func TestAQueryMustReachTheDNSServer(t *testing.T) {
 		}
 	}
 	refusedBy(rules("TCP"), "UDP")
-	refusedBy("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: dns, namespace: kube-system}, spec: {endpointSelector: {}, ingress: [{}]}}", "kube-dns")
+	refusedBy("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, "+
+		"metadata: {name: dns, namespace: kube-system}, spec: {endpointSelector: {}, ingress: [{}]}}", "kube-dns")
 
 	m.apply(webEgress("egress: [{toEntities: [cluster]}, {toCIDR: [169.254.20.10/32], toPorts: [{ports: [{port: '53'}], " + anyName + "}]}]"))
 	expectAnswer(t, m, dialled(t, "web db.default.svc 80"), verdict.ResultAllowed, "kube-dns") // its DNS rule is for another server
@@ -163,7 +173,8 @@ func TestAQueryMustReachTheDNSServer(t *testing.T) {
 
 func TestAFailedHealthCheckIsBlamedOnWhatStopsItsProbes(t *testing.T) {
 	const (
-		plain   = "{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 80}]}}"
+		plain = "{apiVersion: v1, kind: Service, metadata: {name: db}, " +
+			"spec: {clusterIP: 10.96.0.50, selector: {far: 'yes'}, ports: [{port: 80}]}}"
 		open    = "ingress: [{fromEntities: [all]}]"
 		blocked = open + ", ingressDeny: [{toPorts: [{ports: [{port: '9090'}]}]}]"
 	)
@@ -178,9 +189,10 @@ func TestAFailedHealthCheckIsBlamedOnWhatStopsItsProbes(t *testing.T) {
 			m.serve(plain)
 			cause := change(m)
 			m.apply(webEgress("egress: [{toEntities: [all]}]"))
-			failed := m.must(m.append(eventpb.Role_ROLE_NODE, "two", &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: &eventpb.BackendsChecked{
-				Node: "two", Service: &eventpb.ServiceRef{Namespace: "default", Name: "db"}, Failed: addressList([]string{"10.0.0.7"}),
-			}}}))
+			failed := m.must(m.append(eventpb.Role_ROLE_NODE, "two",
+				&eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: &eventpb.BackendsChecked{
+					Node: "two", Service: &eventpb.ServiceRef{Namespace: "default", Name: "db"}, Failed: addressList([]string{"10.0.0.7"}),
+				}}}))
 			if cause == 0 {
 				expectBlame(t, m, "web 10.96.0.50 80", verdict.ResultNoBackend, failed)
 				return

@@ -37,7 +37,8 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 		return
 	}
 	whole, err := in.Whole.Past.View(d.ctx, d.whole.Revision())
-	if d.err = err; err != nil {
+	d.err = err
+	if err != nil {
 		return
 	}
 	if len(d.undone) > 0 {
@@ -60,7 +61,8 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 
 // addSetting names the setting with which CIDRs match nodes, if that alone would allow the connection.
 func (d *diagnoser) addSetting(out *Diagnosis) {
-	if d.err != nil || d.now.PolicySettings().CIDRsMatchNodes || slices.ContainsFunc(out.Causes, func(e Event) bool { return e.Kind == log.KindPolicyConfigured }) {
+	if d.err != nil || d.now.PolicySettings().CIDRsMatchNodes ||
+		slices.ContainsFunc(out.Causes, func(e Event) bool { return e.Kind == log.KindPolicyConfigured }) {
 		return
 	}
 	state := trial.New(d.now)
@@ -142,7 +144,8 @@ func (d *diagnoser) narrowest(whole fsm.View, kind allow.Kind) *Allow {
 			return nil
 		}
 		manifest, err := rules.Manifest(d.q.inquiry.question.Answer)
-		if d.err = cmp.Or(d.err, err); err != nil {
+		d.err = cmp.Or(d.err, err)
+		if err != nil {
 			return nil
 		}
 		policies, _, err := policy.Parse("the narrowest policy", []byte(manifest), policy.Options{Cluster: whole.Cluster()})
@@ -169,7 +172,7 @@ func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
 	if a.Name != nil && a.Service == nil && a.To.Endpoint == nil {
 		name = a.Name.Asked
 	}
-	if a.Result == verdict.ResultDNSRefused && a.Name != nil || a.Result == verdict.ResultNoDNSRule {
+	if (a.Result == verdict.ResultDNSRefused && a.Name != nil) || a.Result == verdict.ResultNoDNSRule {
 		addDNSRules(rules, q, a, ask)
 		return
 	}

@@ -58,7 +58,9 @@ func (c *healthCheck) request() *policy.HTTPRequest {
 		return nil
 	}
 	header := func(name string) []string {
-		return map[string][]string{"user-agent": {"varve-health-check"}, "connection": {"close"}, "accept-encoding": {"gzip"}}[strings.ToLower(name)]
+		return map[string][]string{
+			"user-agent": {"varve-health-check"}, "connection": {"close"}, "accept-encoding": {"gzip"},
+		}[strings.ToLower(name)]
 	}
 	host := cmp.Or(check.HttpHost, netip.AddrPortFrom(c.backend.addr, c.port).String())
 	return &policy.HTTPRequest{Method: "GET", Path: check.HttpPath, Host: host, Header: header}

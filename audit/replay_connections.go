@@ -86,7 +86,8 @@ func (r *replayRun) describe(f *flowCount, withNames bool) error {
 	if names := was[policy.Egress].DNSRules; names != nil {
 		c.DNSRules = append([]string{}, names.Selectors()...)
 	}
-	if c.Requests = was.requests(); c.Requests != [2]*policy.L7Rules{} {
+	c.Requests = was.requests()
+	if c.Requests != [2]*policy.L7Rules{} {
 		anything := q
 		anything.Request = unreadable
 		refusing, _, err := r.real.ask(&anything, src, dst)

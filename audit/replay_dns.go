@@ -159,7 +159,8 @@ func (r *replayRun) noteDNS(f *flows.Flow) {
 		r.dns.added++
 	}
 	n.lastNS = max(n.lastNS, f.LastNS)
-	if n.servers = appendOnce(n.servers, server); n.firstNS[version] == 0 || f.FirstNS < n.firstNS[version] {
+	n.servers = appendOnce(n.servers, server)
+	if n.firstNS[version] == 0 || f.FirstNS < n.firstNS[version] {
 		n.firstNS[version] = f.FirstNS
 	}
 }
@@ -334,7 +335,8 @@ func (r *replayRun) dnsRulesOf(w *replayState, e *fsm.Endpoint, name string) (ou
 			peers = nil
 		}
 		for _, p := range rule.Peers {
-			if peers = append(peers, p.Key()); p.FQDN.String() != "" {
+			peers = append(peers, p.Key())
+			if p.FQDN.String() != "" {
 				opened = append(opened, p.FQDN)
 				if spec.Tier != policy.TierNetworkPolicy { // such a rule sends all allowed queries to the proxy
 					asked, out.allow = append(asked, policy.EveryFQDN), append(out.allow, "any")
@@ -348,7 +350,7 @@ func (r *replayRun) dnsRulesOf(w *replayState, e *fsm.Endpoint, name string) (ou
 			out.deny = append(out.deny, peers...)
 		}
 		for _, p := range rule.Ports {
-			if p.DNS == nil || name != "" && !matchesAny(p.DNS.Names, name) {
+			if p.DNS == nil || (name != "" && !matchesAny(p.DNS.Names, name)) {
 				continue
 			}
 			asked = append(asked, p.DNS.Names...)
@@ -360,7 +362,7 @@ func (r *replayRun) dnsRulesOf(w *replayState, e *fsm.Endpoint, name string) (ou
 	isPattern := func(s policy.FQDNSelector) bool { return strings.Contains(s.String(), "*") }
 	for _, s := range opened {
 		overlaps := func(a policy.FQDNSelector) bool {
-			return isPattern(s) && (isPattern(a) || s.Matches(a.String())) || a.Matches(s.String())
+			return (isPattern(s) && (isPattern(a) || s.Matches(a.String()))) || a.Matches(s.String())
 		}
 		if slices.ContainsFunc(asked, overlaps) {
 			out.opened = append(out.opened, policy.NormalizeFQDN(strings.ReplaceAll(s.String(), "*", "a")))
@@ -415,7 +417,12 @@ func (w *replayState) proxiesQuery(e *fsm.Endpoint, name string) (bool, error) {
 	if !ok {
 		return false, nil
 	}
-	a, err := w.verdicts.Reach(verdict.Question{From: verdict.Party{Endpoint: e}, To: verdict.Party{Name: name}, Protocol: policy.ProtoUDP, Port: dnsPort})
+	a, err := w.verdicts.Reach(verdict.Question{
+		From:     verdict.Party{Endpoint: e},
+		To:       verdict.Party{Name: name},
+		Protocol: policy.ProtoUDP,
+		Port:     dnsPort,
+	})
 	return err == nil && a.Name.Query == verdict.QueryAllowed, err
 }
 
@@ -473,7 +480,9 @@ func (r *replayRun) unknownNames(f *flowCount, from *fsm.Endpoint, hasName bool)
 
 // learn changes a question, so that its client has learned what it would have under the other policies. If the record
 // leaves that open, it also returns a question for the other case, and what the record lacks. learned is what the log has.
-func (r *replayRun) learn(f *flowCount, q *verdict.Question, was *verdict.Side, learned []verdict.JudgedAddress) (other *verdict.Question, missing string, err error) {
+func (r *replayRun) learn(
+	f *flowCount, q *verdict.Question, was *verdict.Side, learned []verdict.JudgedAddress,
+) (other *verdict.Question, missing string, err error) {
 	lost, unsure, err := r.lostNames(f, q.From.Endpoint, learned)
 	if err != nil {
 		return nil, "", err
@@ -487,7 +496,8 @@ func (r *replayRun) learn(f *flowCount, q *verdict.Question, was *verdict.Side, 
 	}
 	client := r.dns.client(src.name)
 	if is[policy.Egress].Allowed {
-		if client.used[dst.addr] = true; len(unsure) == 0 {
+		client.used[dst.addr] = true
+		if len(unsure) == 0 {
 			return nil, "", nil
 		}
 		other.NotLearned = slices.Concat(q.NotLearned, unsure)

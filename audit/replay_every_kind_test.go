@@ -52,7 +52,9 @@ func applied(t *testing.T, records []log.Record, what PolicyOverride) fsm.View {
 		}
 	}
 	for _, ref := range what.Delete {
-		w.Try(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: refPB(ref)}}})
+		w.Try(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{
+			Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: refPB(ref)}},
+		})
 	}
 	for _, p := range what.Set {
 		w.Try(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}})
@@ -65,7 +67,7 @@ func TestReplayOfEveryKindOfChange(t *testing.T) {
 	t.Parallel()
 	const wantedKinds = 4
 	cuts := map[policy.Kind]int{}
-	for seed := uint64(0); seed < 2*everyKindSeeds || len(cuts) < wantedKinds && seed < maxSeeds; seed++ {
+	for seed := uint64(0); seed < 2*everyKindSeeds || (len(cuts) < wantedKinds && seed < maxSeeds); seed++ {
 		h, err := genhistory.EveryKind(seed, 300)
 		if err != nil {
 			t.Fatal(err)
@@ -114,7 +116,9 @@ func TestReplayOfEveryKindOfChange(t *testing.T) {
 					t.Fatal(err)
 				}
 				if !slices.ContainsFunc(got.Shares, func(s Share) bool {
-					return slices.ContainsFunc(slices.Concat(s.Groups, s.Undecided), func(g ReplayGroup) bool { return g.Is == Denied && !strings.HasPrefix(g.Reason, ifAppliedNow) })
+					return slices.ContainsFunc(slices.Concat(s.Groups, s.Undecided), func(g ReplayGroup) bool {
+						return g.Is == Denied && !strings.HasPrefix(g.Reason, ifAppliedNow)
+					})
 				}) {
 					t.Errorf("seed %d, revision %d, %v: %s to %s is cut, but the replay gives %+v", seed, at, kind, q.From, q.To, got)
 				}

@@ -43,7 +43,8 @@ func (x *flowResult) differs() bool { return x.was != x.is }
 
 // undecided marks the finding as one that lacks something.
 func (x *flowResult) undecided(missing ...string) {
-	if x.missing, x.is = missing, Denied; x.was == Denied {
+	x.missing, x.is = missing, Denied
+	if x.was == Denied {
 		x.is = Allowed
 	}
 }
@@ -61,7 +62,8 @@ func (r *replayRun) askReal(f *flowCount, q *verdict.Question) (was sides, ok bo
 	src, dst := r.ends(f)
 	soon, later := r.learnedAfter(f)
 	*q = verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS, ExtraLearned: soon}
-	if was, ok, err = r.real.ask(q, src, dst); !ok || !was[policy.Egress].ByName {
+	was, ok, err = r.real.ask(q, src, dst)
+	if !ok || !was[policy.Egress].ByName {
 		return was, ok, err
 	}
 	switch egress, isRequest := was[policy.Egress], r.requests.all[f.request].Protocol != ""; {
@@ -98,7 +100,8 @@ func (r *replayRun) compare(f *flowCount, q *verdict.Question, was sides) (flowR
 		if x == nil {
 			return found[0], nil
 		}
-		if is, _, err = r.supposed.ask(x, src, dst); err != nil {
+		is, _, err = r.supposed.ask(x, src, dst)
+		if err != nil {
 			return flowResult{}, err
 		}
 		one, err := r.compareContent(f, q, x, was, is)
@@ -165,7 +168,8 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 	}
 	// The kernel had another revision than the record says. That matters only if the change is about this flow.
 	concerned := out.differs() || was.mention(r.changed) || is.mention(r.changed)
-	if out.was = f.outcome(); concerned && out.differs() && !f.revoked && !r.nodeOnly {
+	out.was = f.outcome()
+	if concerned && out.differs() && !f.revoked && !r.nodeOnly {
 		out.undecided(missingState)
 	} else {
 		out.is = out.was
@@ -287,8 +291,8 @@ func (r *replayRun) compareRequest(f *flowCount, q, supposed *verdict.Question, 
 		case one.unexplained && one.missing != nil:
 			unexplained = one
 		case !one.unexplained:
-			results[i], open = &one, open || out != nil && out.differs() != one.differs()
-			if out == nil || one.differs() && !out.differs() {
+			results[i], open = &one, open || (out != nil && out.differs() != one.differs())
+			if out == nil || (one.differs() && !out.differs()) {
 				out = &one
 			}
 		}
@@ -304,7 +308,9 @@ func (r *replayRun) compareRequest(f *flowCount, q, supposed *verdict.Question, 
 }
 
 // compareUnknownRequest judges a request whose variants cannot be listed.
-func (r *replayRun) compareUnknownRequest(f *flowCount, q, supposed *verdict.Question, was, is sides, missing []string) (flowResult, error) {
+func (r *replayRun) compareUnknownRequest(
+	f *flowCount, q, supposed *verdict.Question, was, is sides, missing []string,
+) (flowResult, error) {
 	worst, err := r.compareWith(f, *q, *supposed, &verdict.Question{Request: unreadable})
 	if err != nil {
 		return worst, err
@@ -312,7 +318,7 @@ func (r *replayRun) compareUnknownRequest(f *flowCount, q, supposed *verdict.Que
 	out := flowResult{was: f.outcome(), is: f.outcome(), by: is}
 	before, after := was.requests(), is.requests()
 	keeps := func(d policy.Direction) bool { // it allows at least what it did
-		return after[d] == nil || before[d] != nil && sameRules(policy.MergeL7(before[d], after[d]), after[d])
+		return after[d] == nil || (before[d] != nil && sameRules(policy.MergeL7(before[d], after[d]), after[d]))
 	}
 	bothKeep := func() bool { return keeps(policy.Egress) && keeps(policy.Ingress) }
 	switch {

@@ -79,7 +79,16 @@ const progressStep = 1 << 13
 // unchanged, and the node's health checks, are also reported if the override would deny them in the newest state. The
 // Reason of their groups begins with "if applied now".
 func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
-	r := &replayRun{Auditor: a, node: q.Node, alone: q.Alone, askProxy: q.Learned, override: q.Override, progress: q.Progress, open: q.Open, onlyChange: q.OnlyChange}
+	r := &replayRun{
+		Auditor:    a,
+		node:       q.Node,
+		alone:      q.Alone,
+		askProxy:   q.Learned,
+		override:   q.Override,
+		progress:   q.Progress,
+		open:       q.Open,
+		onlyChange: q.OnlyChange,
+	}
 	r.againstRecord = q.AgainstRecord
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
 		return nil, err
@@ -112,7 +121,8 @@ func (r *replayRun) replay(ctx context.Context, record Recording, fromNS, toNS i
 	}
 	mostEventsFirst := func(x, y ReplayGroup) int {
 		return cmp.Or(cmp.Compare(y.Events, x.Events), cmp.Compare(x.From, y.From), cmp.Compare(x.To, y.To), cmp.Compare(x.Port, y.Port),
-			cmp.Compare(x.Reason, y.Reason), slices.Compare(x.Missing, y.Missing), cmp.Compare(x.Protocol, y.Protocol), cmp.Compare(x.Was, y.Was), cmp.Compare(x.Is, y.Is))
+			cmp.Compare(x.Reason, y.Reason), slices.Compare(x.Missing, y.Missing),
+			cmp.Compare(x.Protocol, y.Protocol), cmp.Compare(x.Was, y.Was), cmp.Compare(x.Is, y.Is))
 	}
 	for s := range maps.Values(r.shares) {
 		slices.SortFunc(s.Groups, mostEventsFirst)
@@ -207,7 +217,8 @@ func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bo
 		if w.asBase[d] && !portless.Is(q.Protocol) { // a policy closes these in both directions
 			verdicts = w.base.verdicts
 		}
-		if s[d], err = verdicts.Side(policy.Direction(d), q); errors.Is(err, verdict.ErrFamily) {
+		s[d], err = verdicts.Side(policy.Direction(d), q)
+		if errors.Is(err, verdict.ErrFamily) {
 			return s, false, nil
 		} else if err != nil {
 			return s, false, err
@@ -221,7 +232,8 @@ func (w *replayState) setParties(q *verdict.Question, src, dst flowEnd) bool {
 	for i, end := range [2]flowEnd{src, dst} {
 		if last := &w.last[i]; last.end != end {
 			last.end = end
-			if last.party, last.ok = w.party(end); i == 0 && end.name == "" {
+			last.party, last.ok = w.party(end)
+			if i == 0 && end.name == "" {
 				last.party, last.ok = w.sender(end)
 			}
 		}
@@ -469,7 +481,17 @@ func (r *replayRun) addToGroup(key groupKey, f *flowCount, found *flowResult) {
 		return
 	}
 	if !ok {
-		g = &ReplayGroup{From: key.from, To: key.to, Protocol: f.protocol, Port: key.port, LastPort: key.lastPort, Was: key.was, Is: key.is, Reason: key.reason, FirstNS: f.firstNS}
+		g = &ReplayGroup{
+			From:     key.from,
+			To:       key.to,
+			Protocol: f.protocol,
+			Port:     key.port,
+			LastPort: key.lastPort,
+			Was:      key.was,
+			Is:       key.is,
+			Reason:   key.reason,
+			FirstNS:  f.firstNS,
+		}
 		g.Rules, g.Service = found.by.named(), key.service
 		g.First = flows.Key{Src: src.addr, Dst: dst.addr, SrcName: src.name, DstName: dst.name, Protocol: f.protocol, Port: f.port}
 		for _, missing := range found.missing {

@@ -33,9 +33,11 @@ func (m *memory) churnAll(r *rand.Rand) {
 		m.apply(head + pick(r,
 			"spec: {nodeSelector: {}, ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}], egress: [{toEntities: [remote-node]}]}",
 			"spec: {endpointSelector: {}, ingress: [{toPorts: [{ports: [{port: '80', protocol: TCP}], rules: {http: [{path: /a}]}}]}]}",
-			"specs: [{endpointSelector: {matchLabels: {app: web}}, egress: [{toEntities: [kube-apiserver]}]}, {endpointSelector: {matchLabels: {app: db}}, ingress: [{}]}]"))
+			"specs: [{endpointSelector: {matchLabels: {app: web}}, egress: [{toEntities: [kube-apiserver]}]}, "+
+				"{endpointSelector: {matchLabels: {app: db}}, ingress: [{}]}]"))
 	case 4, 5:
-		m.pod(pick(r, "one", "two"), pick(r, "default", "shop"), pick(r, "web", "db", "other"), byte(3+r.IntN(5)), map[string]string{"app": pick(r, "web", "db")})
+		m.pod(pick(r, "one", "two"), pick(r, "default", "shop"), pick(r, "web", "db", "other"),
+			byte(3+r.IntN(5)), map[string]string{"app": pick(r, "web", "db")})
 	default:
 		m.churn(r)
 	}
@@ -44,7 +46,8 @@ func (m *memory) churnAll(r *rand.Rand) {
 // drawQuestion returns a connection between two random addresses.
 func drawQuestion(t *testing.T, r *rand.Rand, view fsm.View) verdict.Question {
 	party := func() verdict.Party {
-		p, err := verdict.ParseParty(view, pick(r, "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.7", "192.0.2.7", "192.0.2.200", "203.0.113.1"))
+		p, err := verdict.ParseParty(view,
+			pick(r, "10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6", "10.0.0.7", "192.0.2.7", "192.0.2.200", "203.0.113.1"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -92,7 +95,8 @@ func TestCachedVerdictsEqualPlainOnes(t *testing.T) {
 						return fmt.Sprint(s.Allowed, s.Audited, s.Reason, s.Rules, s.Isolated, s.Learned)
 					}
 					if meaning(got) != meaning(want) {
-						t.Fatalf("seed %d, revision %d, %s to %s:%d, %s: got %s, want %s", seed, view.Revision(), q.From, q.To, q.Port, policy.Direction(d), meaning(got), meaning(want))
+						t.Fatalf("seed %d, revision %d, %s to %s:%d, %s: got %s, want %s",
+							seed, view.Revision(), q.From, q.To, q.Port, policy.Direction(d), meaning(got), meaning(want))
 					}
 					reasons[want.Reason]++
 				}
@@ -128,7 +132,7 @@ func TestReplayNodeEqualsAPlainReplay(t *testing.T) {
 			for range 25 {
 				q := drawQuestion(t, r, m.Views[at])
 				q.Request, q.TimeNS = nil, m.Views[at].TimeNS()
-				if q.From.Addr == q.To.Addr || q.To.Endpoint == nil && q.To.Addr.As4()[0] != 10 {
+				if q.From.Addr == q.To.Addr || (q.To.Endpoint == nil && q.To.Addr.As4()[0] != 10) {
 					continue // a replay also uses DNS answers that the log got later
 				}
 				was, is := askPlainly(t, m.Views[at], q), askPlainly(t, other, q)
@@ -147,7 +151,8 @@ func TestReplayNodeEqualsAPlainReplay(t *testing.T) {
 			}
 		}
 		var judged, found int
-		part, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuestion{Record: record, ToNS: 1 << 62, Override: what, Progress: func(j, f int) { judged, found = j, f }})
+		part, err := (&Auditor{Past: m}).ReplayNode(t.Context(),
+			NodeQuestion{Record: record, ToNS: 1 << 62, Override: what, Progress: func(j, f int) { judged, found = j, f }})
 		if err != nil {
 			t.Fatal(err)
 		}

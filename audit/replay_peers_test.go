@@ -15,7 +15,10 @@ func tunnelled(t *testing.T, exact bool) *memory {
 	m := twoPods(t)
 	for _, j := range []*eventpb.NodeJoined{
 		{Name: "one", Addresses: addressList([]string{"192.0.2.1"}), TunnelAddresses: addressList([]string{"192.0.2.1"})},
-		{Name: "two", Addresses: addressList([]string{"10.1.0.1", "192.0.2.2"}), TunnelAddresses: addressList([]string{"192.0.2.2"}), EndpointCidrs: []string{"10.1.0.0/24"}},
+		{
+			Name: "two", Addresses: addressList([]string{"10.1.0.1", "192.0.2.2"}),
+			TunnelAddresses: addressList([]string{"192.0.2.2"}), EndpointCidrs: []string{"10.1.0.0/24"},
+		},
 	} {
 		m.must(m.append(eventpb.Role_ROLE_NODE, j.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: j}}))
 	}

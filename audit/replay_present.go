@@ -234,8 +234,13 @@ func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCo
 		if c := (connection{k.Src, k.Dst, k.Protocol, k.Port}); missing[c] {
 			delete(missing, c)
 			f := &flowCount{events: 1, firstNS: nowNS, lastNS: nowNS, onlyOpen: true}
-			f.src, f.dst = r.parties.of(flowEnd{addr: k.Src, name: k.SrcName, identity: k.SrcIdentity}), r.parties.of(flowEnd{addr: k.Dst, name: k.DstName, identity: k.DstIdentity})
-			f.request, f.protocol, f.port, f.allowed, f.atServer = r.requests.of(flows.Request{}), k.Protocol, k.Port, true, k.Direction == abi.Ingress
+			f.src, f.dst = r.parties.of(flowEnd{addr: k.Src, name: k.SrcName, identity: k.SrcIdentity}), r.parties.of(flowEnd{
+				addr:     k.Dst,
+				name:     k.DstName,
+				identity: k.DstIdentity,
+			})
+			f.request, f.protocol, f.port, f.allowed, f.atServer = r.requests.of(flows.Request{}),
+				k.Protocol, k.Port, true, k.Direction == abi.Ingress
 			out = append(out, f)
 		}
 	}
@@ -245,7 +250,7 @@ func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCo
 // mayCut reports whether a flow stands for a connection that a changed policy may judge.
 func (r *replayRun) mayCut(f *flowCount) bool {
 	// A revoked packet may be a reply. A refused request may have had any query and any header.
-	if f.revoked || !f.allowed && r.requests.all[f.request].Method != "" {
+	if f.revoked || (!f.allowed && r.requests.all[f.request].Method != "") {
 		return false
 	}
 	from, to := r.now.endpoints[f.src].Endpoint, r.now.endpoints[f.dst].Endpoint
@@ -285,7 +290,8 @@ func (r *replayRun) moveTo(view fsm.View, keep *recordFilter) error {
 			e.Node = anyNode
 			n, ok = view.Node(anyNode)
 		}
-		if added[e.Ref] = true; ok {
+		added[e.Ref] = true
+		if ok {
 			e.ID = n.NextEndpointID + uint32(len(added))
 		}
 		err := r.real.state.SimulateEndpoint(e, x.labels)
@@ -336,7 +342,8 @@ func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, flowResult, er
 	if deniedByName && workedWithoutName && q.From.Endpoint != nil {
 		// The client has got a rule with toFQDNs since. It may know the address by any of these names.
 		for _, name := range r.dnsRulesOf(r.real, q.From.Endpoint, "").opened {
-			if q, found, err = r.compareNow(f, []string{name}); err != nil {
+			q, found, err = r.compareNow(f, []string{name})
+			if err != nil {
 				return q, found, err
 			}
 			if found.differs() {
@@ -395,7 +402,8 @@ func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question,
 		return q, denied, err
 	}
 	working := *f
-	if working.allowed = was.outcome() == Allowed; f.onlyOpen {
+	working.allowed = was.outcome() == Allowed
+	if f.onlyOpen {
 		working.proxied = was.proxies()
 	}
 	found, err := r.compare(&working, q, was)

@@ -21,26 +21,35 @@ func TestReplayJudgesInTheNewestStateToo(t *testing.T) {
 		isolate = podPolicy("isolate", "server", "ingress: [{}]")
 		allow   = podPolicy("allow", "server", "ingress: [{fromEndpoints: [{matchLabels: {app: client}}]}]")
 		narrow  = strings.Replace(allow, "app: client", "app: other", 1)
-		notDev  = podPolicy("dev", "server", "enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.env: dev}}]}]")
-		dev     = func(m *memory) { m.namespace("shop", map[string]string{"env": "dev"}) }
-		locked  = func(m *memory) { m.apply(isolate); m.apply(allow) }
-		client  = map[string]string{"app": "client"}
+		notDev  = podPolicy("dev", "server",
+			"enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.env: dev}}]}]")
+		dev    = func(m *memory) { m.namespace("shop", map[string]string{"env": "dev"}) }
+		locked = func(m *memory) { m.apply(isolate); m.apply(allow) }
+		client = map[string]string{"app": "client"}
 	)
 	// The client's egress is open in the first policy, and isolated only in the second.
 	open := podPolicy("open", "client", "enableDefaultDeny: {egress: false}, egress: [{toEntities: [all]}]")
 	closed := strings.Replace(open, "all", "host", 1)
-	byName := podPolicy("names", "client", "egress: [{toFQDNs: [{matchName: api.example.com}]}, {toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*'}]}}]}]")
+	byName := podPolicy("names", "client",
+		"egress: [{toFQDNs: [{matchName: api.example.com}]}, {toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*'}]}}]}]")
 	for name, c := range map[string]struct {
 		since           func(*memory)
 		to, other, want string
 	}{
-		"it needs a later policy":  {since: func(m *memory) { m.apply(open); m.apply(podPolicy("jail", "client", "egress: [{}]")) }, other: closed, want: "80 denied"},
+		"it needs a later policy": {
+			since: func(m *memory) { m.apply(open); m.apply(podPolicy("jail", "client", "egress: [{}]")) }, other: closed, want: "80 denied",
+		},
 		"it differs at both times": {since: locked, other: narrow, want: "80 denied"},
 		"nothing changes":          {since: locked, other: allow},
 		"it is denied already":     {since: func(m *memory) { m.apply(isolate); dev(m) }, other: notDev},
 		"the namespace's labels":   {since: dev, other: notDev, want: "80 denied"},
-		"the pod's labels":         {since: func(m *memory) { m.relabel("shop", "server", map[string]string{"app": "db"}) }, other: podPolicy("db", "db", "ingress: [{}]"), want: "80 denied"},
-		"a new address":            {since: func(m *memory) { m.must(m.pod("two", "shop", "client", 9, client)); dev(m) }, other: notDev, want: "80 denied"},
+		"the pod's labels": {
+			since: func(m *memory) { m.relabel("shop", "server", map[string]string{"app": "db"}) },
+			other: podPolicy("db", "db", "ingress: [{}]"), want: "80 denied",
+		},
+		"a new address": {
+			since: func(m *memory) { m.must(m.pod("two", "shop", "client", 9, client)); dev(m) }, other: notDev, want: "80 denied",
+		},
 		"all is gone, and another pod has the address": {since: func(m *memory) {
 			m.remove("shop", "client")
 			m.remove("shop", "server")
@@ -89,11 +98,13 @@ func TestReplayFindsWhatIsCutNow(t *testing.T) {
 		for range 60 {
 			at := m.Newest() - log.Revision(r.IntN(25))
 			q := drawQuestion(t, r, m.Views[at])
-			if q.Request = nil; q.From.Addr == q.To.Addr || q.To.Addr.As4()[0] != 10 || !askPlainly(t, m.Views[at], q).Allowed() {
+			q.Request = nil
+			if q.From.Addr == q.To.Addr || q.To.Addr.As4()[0] != 10 || !askPlainly(t, m.Views[at], q).Allowed() {
 				continue
 			}
 			f := m.flow(at, q.From.Addr.String(), q.To.Addr.String(), q.Port, true)
-			got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuestion{Record: &recording{flows: []flows.Flow{f}}, ToNS: 1 << 62, Override: what})
+			got, err := (&Auditor{Past: m}).ReplayNode(t.Context(),
+				NodeQuestion{Record: &recording{flows: []flows.Flow{f}}, ToNS: 1 << 62, Override: what})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -108,7 +119,8 @@ func TestReplayFindsWhatIsCutNow(t *testing.T) {
 			if name(was.From) != f.SrcName || name(was.To) != f.DstName {
 				continue
 			}
-			cut, now := was.Allowed() && !is.Allowed(), len(groups) > 0 && strings.HasPrefix(groups[0].Reason, ifAppliedNow) && groups[0].Missing == nil
+			cut, now := was.Allowed() && !is.Allowed(), len(groups) > 0 &&
+				strings.HasPrefix(groups[0].Reason, ifAppliedNow) && groups[0].Missing == nil
 			cutMissed, cutInvented := cut && len(groups) == 0, now && !cut
 			if len(groups) > 1 || cutMissed || cutInvented {
 				t.Errorf("seed %d, %s to %s at %d: cut is %t, but the groups are %+v", seed, q.From, q.To, at, cut, groups)
@@ -133,7 +145,8 @@ func TestReplayJudgesHealthChecks(t *testing.T) {
 		"ingress: [{fromEntities: [all]}], ingressDeny: [{toPorts: [{ports: [{port: '80'}]}]}]":   "",
 		"ingress: [{}]": "", // a node may always reach its own containers
 	} {
-		manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db}, spec: {endpointSelector: {matchLabels: {app: db}}, %s}}", rules)
+		manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, "+
+			"metadata: {name: db}, spec: {endpointSelector: {matchLabels: {app: db}}, %s}}", rules)
 		if got := findings(t, m, recordOf(), manifest); got != want {
 			t.Errorf("%s: got %q, want %q", rules, got, want)
 		}
@@ -227,13 +240,15 @@ func TestReplayOfOnlyTheChange(t *testing.T) {
 		before, since []string
 		change, want  string
 	}{
-		"a later policy allows it":       {since: []string{allow}, change: other},
-		"an earlier change has cut it":   {since: []string{other}, change: strings.Replace(other, "app: other", "app: third", 1)},
-		"an earlier change lets it pass": {before: []string{isolate}, since: []string{allow}, change: strings.Replace(allow, "}}]", "}}, {matchLabels: {a: b}}]", 1)},
-		"it cuts an old flow":            {since: []string{allow}, change: strings.Replace(allow, "app: client", "app: other", 1), want: "80 denied"},
-		"it cuts a new flow":             {before: []string{allow}, change: strings.Replace(allow, "app: client", "app: other", 1), want: "80 denied"},
-		"an old drop passes":             {before: []string{isolate}, since: []string{other}, change: allow, want: "80 allowed"},
-		"an old drop stays":              {before: []string{isolate}, since: []string{other}, change: strings.Replace(other, "app: other", "app: third", 1)},
+		"a later policy allows it":     {since: []string{allow}, change: other},
+		"an earlier change has cut it": {since: []string{other}, change: strings.Replace(other, "app: other", "app: third", 1)},
+		"an earlier change lets it pass": {
+			before: []string{isolate}, since: []string{allow}, change: strings.Replace(allow, "}}]", "}}, {matchLabels: {a: b}}]", 1),
+		},
+		"it cuts an old flow": {since: []string{allow}, change: strings.Replace(allow, "app: client", "app: other", 1), want: "80 denied"},
+		"it cuts a new flow":  {before: []string{allow}, change: strings.Replace(allow, "app: client", "app: other", 1), want: "80 denied"},
+		"an old drop passes":  {before: []string{isolate}, since: []string{other}, change: allow, want: "80 allowed"},
+		"an old drop stays":   {before: []string{isolate}, since: []string{other}, change: strings.Replace(other, "app: other", "app: third", 1)},
 	} {
 		m := twoPods(t)
 		for _, p := range c.before {

@@ -82,9 +82,10 @@ func (v *variants) deciding(results []*flowResult) (names []string) {
 			if first[others] == nil {
 				first[others] = result
 			}
-			depends = depends || result != nil && result.differs() != first[others].differs()
+			depends = depends || (result != nil && result.differs() != first[others].differs())
 		}
-		if stride *= len(field.values); depends {
+		stride *= len(field.values)
+		if depends {
 			names = append(names, field.String())
 		}
 	}
@@ -151,7 +152,8 @@ func (x *requestRules) findVariants(key variantsKey) (v *variants, err error) {
 	}
 	v.fields, v.count = append([]unknownField{{values: query}}, headers...), 1
 	for _, field := range v.fields {
-		if v.count *= len(field.values); v.count > maxVariants {
+		v.count *= len(field.values)
+		if v.count > maxVariants {
 			return &variants{missing: v.fieldNames()}, nil
 		}
 	}
@@ -227,11 +229,13 @@ func (x *requestRules) queriesOf(request *flows.Request, rules []policy.HTTPRule
 	paths = slices.Compact(paths)
 	key := strings.Join(paths, "\x00")
 	if x.finders[key] == nil {
-		if x.finders[key], err = queries.New(paths); err != nil {
+		x.finders[key], err = queries.New(paths)
+		if err != nil {
 			return nil, err
 		}
 	}
-	if all = x.finders[key].After(request.Path); all == nil || request.Query == flows.WithQuery {
+	all = x.finders[key].After(request.Path)
+	if all == nil || request.Query == flows.WithQuery {
 		return all, nil
 	}
 	return append([]string{""}, all...), nil
@@ -269,7 +273,8 @@ func (x *requestRules) headersOf(request *flows.Request, query []string, rules [
 func (x *requestRules) matcher(rule policy.HTTPRule) (m *policy.L7Matcher, err error) {
 	alone := &policy.L7Rules{HTTP: []policy.HTTPRule{rule}}
 	text := alone.Text()
-	if m = x.matchers[text]; m == nil {
+	m = x.matchers[text]
+	if m == nil {
 		m, err = alone.Matcher()
 		x.matchers[text] = m
 	}

@@ -39,7 +39,7 @@ func (r *replayRun) unknownContent(f *flowCount, q *verdict.Question) (missing [
 	// The recording side has given all requests one verdict.
 	recorded := !r.real.present && !(sides{was[otherSide]}).tellApart(row)
 	switch keeps := is.allowAllOf(was); {
-	case keeps && (was.allowAllOf(is) || f.allowed && (recorded || r.real.present)):
+	case keeps && (was.allowAllOf(is) || (f.allowed && (recorded || r.real.present))):
 		return nil, nil
 	case (recorded || !was.tellApart(row)) && !is.tellApart(row):
 		return nil, nil
@@ -59,7 +59,7 @@ func (s sides) allowAllOf(other sides) bool {
 		}
 	}
 	names, needed := s[policy.Egress].DNSRules, other[policy.Egress].DNSRules
-	return names == nil || needed != nil && subset(needed.Selectors(), names.Selectors())
+	return names == nil || (needed != nil && subset(needed.Selectors(), names.Selectors()))
 }
 
 // tellApart reports whether the rules of a connection may give the requests of a row different verdicts.
@@ -96,7 +96,7 @@ func tellsApart(rule policy.HTTPRule, row *flows.Flow) bool {
 	shared, _, _ := strings.Cut(row.PathPattern(), "*")
 	needed, _ := expression.LiteralPrefix()
 	if strings.HasPrefix(shared, needed) {
-		return !plainPrefix.MatchString(rule.Path) && rule.Path != needed || shared == ""
+		return (!plainPrefix.MatchString(rule.Path) && rule.Path != needed) || shared == ""
 	}
 	return strings.HasPrefix(needed, shared)
 }

@@ -169,5 +169,5 @@ func (r *replayRun) evaluateRowNow(f *flowCount) (q *verdict.Question, found flo
 
 func (p *present) isAudited(s sibling) bool {
 	n, ok := p.view.Node(s.Node)
-	return s.AuditMode || ok && n.AuditMode
+	return s.AuditMode || (ok && n.AuditMode)
 }

@@ -143,13 +143,17 @@ func drawRowPolicy(r *rand.Rand) string {
 	switch r.IntN(10) {
 	case 0, 1:
 		return podPolicy(name, app, "ingress: [{toPorts: [{ports: [{port: '80', protocol: TCP}], rules: {http: ["+
-			pick(r, "{}", "{path: '/orders/.*'}", "{path: '/orders/1.*'}", "{path: '/orders/[0-9]'}, {path: /a}", "{path: /a}", "{path: /x7}", "{method: PUT}")+"]}}]}]")
+			pick(r, "{}", "{path: '/orders/.*'}", "{path: '/orders/1.*'}",
+				"{path: '/orders/[0-9]'}, {path: /a}", "{path: /a}", "{path: /x7}", "{method: PUT}")+"]}}]}]")
 	case 2, 3:
-		return podPolicy(name, app, "egress: [{toEntities: [cluster]}, {toCIDR: ["+resolver+"/32], toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '"+
-			pick(r, "*", "*", "*.good.test", "n1*.good.test")+"'}]}}]}, {"+pick(r, toWorld, toAPI, toOther)+"}]")
+		return podPolicy(name, app,
+			"egress: [{toEntities: [cluster]}, {toCIDR: ["+resolver+"/32], toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '"+
+				pick(r, "*", "*", "*.good.test", "n1*.good.test")+"'}]}}]}, {"+pick(r, toWorld, toAPI, toOther)+"}]")
 	case 4:
-		return "{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: net}, spec: {tier: Admin, priority: 1, " +
-			"subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [" + pick(r, "10.0.0.12/30", "10.0.0.17/32", "192.0.2.64/26") + "]}]}]}}"
+		return "{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, " +
+			"metadata: {name: net}, spec: {tier: Admin, priority: 1, " +
+			"subject: {namespaces: {}}, egress: [{action: Deny, to: [{networks: [" +
+			pick(r, "10.0.0.12/30", "10.0.0.17/32", "192.0.2.64/26") + "]}]}]}}"
 	}
 	return drawPolicy(r, "shop")
 }
@@ -330,7 +334,7 @@ func TestReplayOfCoarseRows(t *testing.T) {
 		egressRules("*", "toEntities: [cluster]}, {toEntities: [all]"):            "",
 		egressRules("n0.good.test", "toEntities: [cluster]}, {toEntities: [all]"): missingNames,
 	} {
-		if got := findings(t, n.memory, q, manifest); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := findings(t, n.memory, q, manifest); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%s: got %q, want %q", manifest, got, want)
 		}
 	}
@@ -346,7 +350,8 @@ func TestReplayOfARowWhosePodsHaveDiverged(t *testing.T) {
 	}
 	q := recordOf(n.summaries()...)
 	q.Node = "one"
-	manifest := podPolicy("deny", "server", "enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEndpoints: [{matchLabels: {tier: gold}}]}]")
+	manifest := podPolicy("deny", "server",
+		"enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEndpoints: [{matchLabels: {tier: gold}}]}]")
 	if got := findings(t, n.memory, q, manifest); got != "" {
 		t.Errorf("before: %q", got)
 	}

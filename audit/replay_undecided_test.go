@@ -69,30 +69,39 @@ func recordOf(all ...flows.Flow) NodeQuestion { return NodeQuestion{Record: &rec
 
 func TestReplayOfAConnectionUnderRulesForItsContent(t *testing.T) {
 	t.Parallel()
-	audited := strings.Replace(serverHTTP("{path: /a}"), "namespace: shop", "namespace: shop, annotations: {policy.varve.net/audit-mode: Enabled}", 1)
+	audited := strings.Replace(serverHTTP("{path: /a}"), "namespace: shop",
+		"namespace: shop, annotations: {policy.varve.net/audit-mode: Enabled}", 1)
 	for name, c := range map[string]struct {
 		real, other string
 		alone       bool
 		want        string
 	}{
-		"the first HTTP rule":              {other: serverHTTP("{path: /a}"), want: "80 ? HTTP requests"},
-		"it may not be HTTP":               {other: serverHTTP("{}"), want: "80 ? HTTP requests"},
-		"the first server name":            {other: serverPort("serverNames: [a.example]"), want: "80 ? TLS server name"},
-		"audit mode refuses nothing":       {other: audited},
-		"another port":                     {other: strings.Replace(serverHTTP("{}"), "'80'", "'81'", 1), want: "80 denied"},
-		"a plain rule opens the port":      {real: podPolicy("open", "server", "ingress: [{toPorts: [{ports: [{port: '80'}]}]}]"), other: serverHTTP("{}")},
-		"the requests are other flows":     {real: audited, other: serverHTTP("{path: /b}")},
-		"the other node has the requests":  {real: audited, other: serverHTTP("{path: /b}"), alone: true, want: "80 ? HTTP requests"},
-		"the other node's rules stay":      {real: serverHTTP("{path: /b}"), other: serverHTTP("{path: /b}"), alone: true},
-		"the first rule for DNS, anywhere": {other: podPolicy("dns", "client", "egress: [{toPorts: [{ports: [{port: '80'}], rules: {dns: [{matchName: a.example}]}}]}]"), want: "80 ? DNS queries"},
-		"a rule for every DNS name":        {other: podPolicy("dns", "client", "egress: [{toPorts: [{ports: [{port: '80'}], rules: {dns: [{matchPattern: '*'}]}}]}]")},
+		"the first HTTP rule":        {other: serverHTTP("{path: /a}"), want: "80 ? HTTP requests"},
+		"it may not be HTTP":         {other: serverHTTP("{}"), want: "80 ? HTTP requests"},
+		"the first server name":      {other: serverPort("serverNames: [a.example]"), want: "80 ? TLS server name"},
+		"audit mode refuses nothing": {other: audited},
+		"another port":               {other: strings.Replace(serverHTTP("{}"), "'80'", "'81'", 1), want: "80 denied"},
+		"a plain rule opens the port": {
+			real: podPolicy("open", "server", "ingress: [{toPorts: [{ports: [{port: '80'}]}]}]"), other: serverHTTP("{}"),
+		},
+		"the requests are other flows":    {real: audited, other: serverHTTP("{path: /b}")},
+		"the other node has the requests": {real: audited, other: serverHTTP("{path: /b}"), alone: true, want: "80 ? HTTP requests"},
+		"the other node's rules stay":     {real: serverHTTP("{path: /b}"), other: serverHTTP("{path: /b}"), alone: true},
+		"the first rule for DNS, anywhere": {
+			other: podPolicy("dns", "client", "egress: [{toPorts: [{ports: [{port: '80'}], rules: {dns: [{matchName: a.example}]}}]}]"),
+			want:  "80 ? DNS queries",
+		},
+		"a rule for every DNS name": {
+			other: podPolicy("dns", "client", "egress: [{toPorts: [{ports: [{port: '80'}], rules: {dns: [{matchPattern: '*'}]}}]}]"),
+		},
 	} {
 		m := twoPods(t)
 		if c.real != "" {
 			m.apply(c.real)
 		}
 		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true))
-		if q.Alone = c.alone; findings(t, m, q, c.other) != c.want {
+		q.Alone = c.alone
+		if findings(t, m, q, c.other) != c.want {
 			t.Errorf("%s: got %q, want %q", name, findings(t, m, q, c.other), c.want)
 		}
 	}
@@ -166,7 +175,8 @@ func egressRules(names, to string) string {
 	if names != "" {
 		names = "rules: {dns: [{matchPattern: '" + names + "'}]}"
 	}
-	return podPolicy("out", "client", "egress: [{toCIDR: ["+resolver+"/32], toPorts: [{ports: [{port: '53'}], "+names+"}]}, {"+to+", toPorts: [{ports: [{port: '443'}]}]}]")
+	return podPolicy("out", "client",
+		"egress: [{toCIDR: ["+resolver+"/32], toPorts: [{ports: [{port: '53'}], "+names+"}]}, {"+to+", toPorts: [{ports: [{port: '443'}]}]}]")
 }
 
 const toWorld, toAPI, toOther = "toEntities: [world]", "toFQDNs: [{matchName: api.good.test}]", "toFQDNs: [{matchName: www.good.test}]"
@@ -190,22 +200,37 @@ func TestReplayLearnsAddressesAsTheOtherPoliciesWould(t *testing.T) {
 		noQuery, unseen, late, unlogged, denied bool
 		want                                    string
 	}{
-		"nothing changes":                 {real: egressRules("*", toAPI), other: egressRules("*.good.test", toAPI)},
-		"the DNS rule is lost":            {real: egressRules("*", toAPI), other: egressRules("", toAPI), want: "443 denied"},
-		"it refuses the name":             {real: egressRules("*", toAPI), other: egressRules("*.other.test", toAPI), want: "443 denied; 53 denied"},
-		"lost, and the query is too old":  {real: egressRules("*", toAPI), other: egressRules("", toAPI), noQuery: true, want: "443 denied"},
-		"kept, and the query is too old":  {real: egressRules("*", toAPI), other: egressRules("*.good.test", toAPI), noQuery: true},
-		"for another server":              {real: egressRules("*", toAPI), other: strings.Replace(egressRules("*", toAPI), ".53/", ".54/", 1), noQuery: true, want: "443 ? DNS server that gave the address"},
-		"the first toFQDNs":               {real: egressRules("*", toWorld), other: egressRules("*", toAPI)},
-		"the log is late":                 {real: egressRules("*", toWorld), other: egressRules("*", toAPI), late: true},
-		"the log has nothing yet":         {real: egressRules("*", toWorld), other: egressRules("*", toAPI), unlogged: true, want: "443 ? DNS responses"},
-		"toFQDNs for another name":        {real: egressRules("*", toWorld), other: egressRules("*", toOther), want: "443 denied"},
-		"toFQDNs opens a drop":            {real: egressRules("*", toOther), other: egressRules("*", toAPI), late: true, denied: true, want: "443 allowed"},
-		"dropped after the TTL":           {real: egressRules("*", toAPI), other: egressRules("*", toAPI), denied: true},
-		"no proxy saw the response":       {real: egressRules("", toWorld), other: egressRules("*", toAPI), unseen: true, want: "443 ? DNS responses"},
-		"a tier has its own DNS rule":     {real: egressRules("", toWorld), other: egressRules("", toOther) + "---\n" + tieredAPI, unseen: true, want: "443 ? DNS responses"},
-		"no proxy would see it":           {real: egressRules("", toWorld), other: egressRules("", toAPI), unseen: true, want: "443 denied"},
-		"the proxy would refuse the name": {real: egressRules("", toWorld), other: egressRules("*.other.test", toAPI), unseen: true, want: "443 denied; 53 ? DNS queries"},
+		"nothing changes":      {real: egressRules("*", toAPI), other: egressRules("*.good.test", toAPI)},
+		"the DNS rule is lost": {real: egressRules("*", toAPI), other: egressRules("", toAPI), want: "443 denied"},
+		"it refuses the name": {
+			real: egressRules("*", toAPI), other: egressRules("*.other.test", toAPI), want: "443 denied; 53 denied",
+		},
+		"lost, and the query is too old": {real: egressRules("*", toAPI), other: egressRules("", toAPI), noQuery: true, want: "443 denied"},
+		"kept, and the query is too old": {real: egressRules("*", toAPI), other: egressRules("*.good.test", toAPI), noQuery: true},
+		"for another server": {
+			real: egressRules("*", toAPI), other: strings.Replace(egressRules("*", toAPI), ".53/", ".54/", 1),
+			noQuery: true, want: "443 ? DNS server that gave the address",
+		},
+		"the first toFQDNs": {real: egressRules("*", toWorld), other: egressRules("*", toAPI)},
+		"the log is late":   {real: egressRules("*", toWorld), other: egressRules("*", toAPI), late: true},
+		"the log has nothing yet": {
+			real: egressRules("*", toWorld), other: egressRules("*", toAPI), unlogged: true, want: "443 ? DNS responses",
+		},
+		"toFQDNs for another name": {real: egressRules("*", toWorld), other: egressRules("*", toOther), want: "443 denied"},
+		"toFQDNs opens a drop": {
+			real: egressRules("*", toOther), other: egressRules("*", toAPI), late: true, denied: true, want: "443 allowed",
+		},
+		"dropped after the TTL": {real: egressRules("*", toAPI), other: egressRules("*", toAPI), denied: true},
+		"no proxy saw the response": {
+			real: egressRules("", toWorld), other: egressRules("*", toAPI), unseen: true, want: "443 ? DNS responses",
+		},
+		"a tier has its own DNS rule": {
+			real: egressRules("", toWorld), other: egressRules("", toOther) + "---\n" + tieredAPI, unseen: true, want: "443 ? DNS responses",
+		},
+		"no proxy would see it": {real: egressRules("", toWorld), other: egressRules("", toAPI), unseen: true, want: "443 denied"},
+		"the proxy would refuse the name": {
+			real: egressRules("", toWorld), other: egressRules("*.other.test", toAPI), unseen: true, want: "443 denied; 53 ? DNS queries",
+		},
 	} {
 		m := twoPods(t)
 		m.apply(c.real)
@@ -256,7 +281,9 @@ func TestReplayKnowsWhenAnAddressWasLearned(t *testing.T) {
 	record := m.lookUp("api.good.test")
 	during := m.flow(m.must(m.observe("shop", "client", "api.good.test.", m.now+2e9, apiAddr)), clientAddr, apiAddr, 443, true)
 	after := m.flow(m.must(m.forget("shop", "client", "api.good.test.", apiAddr)), clientAddr, apiAddr, 443, true)
-	for want, connections := range map[string][]flows.Flow{"443 denied": {before}, "": {during}, "443 ? ends of earlier connections": {during, after}} {
+	for want, connections := range map[string][]flows.Flow{
+		"443 denied": {before}, "": {during}, "443 ? ends of earlier connections": {during, after},
+	} {
 		if got := findings(t, m, recordOf(slices.Concat(record, connections)...), egressRules("*", toAPI)); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -265,7 +292,8 @@ func TestReplayKnowsWhenAnAddressWasLearned(t *testing.T) {
 
 func TestReplayOfWhatIsNotInTheRecord(t *testing.T) {
 	t.Parallel()
-	const nodes = "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: nodes}, spec: {nodeSelector: {}, ingress: [{fromEntities: [%s]}]}}\n"
+	const nodes = "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, " +
+		"metadata: {name: nodes}, spec: {nodeSelector: {}, ingress: [{fromEntities: [%s]}]}}\n"
 	open, closed := podPolicy("a", "server", "ingress: [{fromEntities: [all]}]"), podPolicy("a", "server", "ingress: [{}]")
 	m := twoPods(t)
 	check := func(q NodeQuestion, other, want string) {

@@ -30,7 +30,8 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 	t := &flipSearch{searcher: a, keep: keep, state: keep.excerpt(view), verdicts: verdict.NewCache(a.Options), at: after, fn: fn}
 	t.follow()
 	now := max(view.TimeNS(), a.q.SinceNS)
-	if t.before, err = t.standing(ctx, now); err != nil {
+	t.before, err = t.standing(ctx, now)
+	if err != nil {
 		return fmt.Errorf("revision %d: %w", after, err)
 	}
 	t.open = t.learned(now)
@@ -99,7 +100,8 @@ func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
 // flush calls fn, unless the group has left the result as it was.
 func (t *flipSearch) flush() error {
 	f := t.pending
-	if t.pending = nil; f == nil || f.Before == f.After && gradeOf(f.ReasonBefore) == gradeOf(f.Reason) {
+	t.pending = nil
+	if f == nil || (f.Before == f.After && gradeOf(f.ReasonBefore) == gradeOf(f.Reason)) {
 		return nil
 	}
 	return t.fn(*f)
@@ -140,7 +142,8 @@ func (t *flipSearch) judge(ctx context.Context, f Flip, byProxy bool) error {
 		f.Probe = &now.blocked[i]
 	}
 	if byProxy && f.After == Denied {
-		if f.Lost, err = t.lost(ctx, wasOpen, f.TimeNS); err != nil {
+		f.Lost, err = t.lost(ctx, wasOpen, f.TimeNS)
+		if err != nil {
 			return fmt.Errorf("revision %d: %w", f.Revision, err)
 		}
 	}

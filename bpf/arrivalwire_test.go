@@ -119,7 +119,8 @@ func (s *site) fateOf(t *testing.T, server *net.UDPConn, sender longSender) (fat
 
 // published leads the ports 5000 and 5001 to b, as other programs do. Packets to 5001 get the host's address.
 const published = `table inet published {
-	chain in { type nat hook prerouting priority dstnat; udp dport 5000-5001 dnat ip to 10.1.0.2:5000; udp dport 5000-5001 dnat ip6 to [fd00::2]:5000; }
+	chain in { type nat hook prerouting priority dstnat; udp dport 5000-5001 dnat ip to 10.1.0.2:5000;
+	udp dport 5000-5001 dnat ip6 to [fd00::2]:5000; }
 	chain out { type nat hook postrouting priority srcnat; meta l4proto udp ct original proto-dst 5001 jump hide; }
 	chain hide { snat ip to 10.1.0.254; snat ip6 to fd00::fe; }
 }`

@@ -48,7 +48,13 @@ func (o *Objects) MarkDrained(family int, overflowed uint32) {
 // makeEmptyOverflow sets the fields CT4Overflow and CT6Overflow, which no program uses.
 func (o *Objects) makeEmptyOverflow() (err error) {
 	for field, like := range map[**ebpf.Map]*ebpf.Map{&o.CT4Overflow: o.CT4, &o.CT6Overflow: o.CT6} {
-		*field, err = ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Hash, KeySize: like.KeySize(), ValueSize: like.ValueSize(), MaxEntries: 1, Flags: like.Flags()})
+		*field, err = ebpf.NewMap(&ebpf.MapSpec{
+			Type:       ebpf.Hash,
+			KeySize:    like.KeySize(),
+			ValueSize:  like.ValueSize(),
+			MaxEntries: 1,
+			Flags:      like.Flags(),
+		})
 		if err != nil {
 			return fmt.Errorf("empty map: %w", err)
 		}

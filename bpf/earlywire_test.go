@@ -37,7 +37,8 @@ func (s *site) sender(t *testing.T, theirs, ours string) func(*testing.T, ...fra
 	var fd int
 	var from *net.Interface
 	do(t, s.out, func() (err error) {
-		if from, err = net.InterfaceByName(theirs); err == nil {
+		from, err = net.InterfaceByName(theirs)
+		if err == nil {
 			fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 		}
 		return err

@@ -43,7 +43,9 @@ func explain(spec *ebpf.CollectionSpec, err error) error {
 	case errors.Is(err, unix.ENOSYS):
 		return lacks("the system call bpf (CONFIG_BPF_SYSCALL)")
 	case errors.Is(err, unix.EPERM):
-		return &kernelError{"the kernel does not permit this process to use BPF; run it as root, outside of user namespaces, or see `varve doctor`", err}
+		return &kernelError{
+			"the kernel does not permit this process to use BPF; run it as root, outside of user namespaces, or see `varve doctor`", err,
+		}
 	case errors.Is(err, unix.ENOMEM):
 		return &kernelError{fmt.Sprintf("no memory is left for varve's BPF maps and programs (%v); they count for this process's cgroup, "+
 			"so raise its limit, or choose smaller maps with --bpf-ct-max and --bpf-map-max", err), err}
@@ -71,7 +73,9 @@ func explain(spec *ebpf.CollectionSpec, err error) error {
 	}
 	if refused && len(refusal.Log) > 0 {
 		// The loader's message has the program's name and the verifier's last words.
-		return &kernelError{fmt.Sprintf("this kernel's verifier refuses varve's BPF code (%v); varve needs the verifier of Linux 6.1 or newer", err), err}
+		return &kernelError{
+			fmt.Sprintf("this kernel's verifier refuses varve's BPF code (%v); varve needs the verifier of Linux 6.1 or newer", err), err,
+		}
 	}
 	return err
 }

@@ -18,7 +18,8 @@ func TestOneSentenceForWhatAKernelLacks(t *testing.T) {
 		_, err := loadCollection(&ebpf.CollectionSpec{Programs: map[string]*ebpf.ProgramSpec{
 			"one": {Type: ebpf.SocketFilter, License: "GPL", Instructions: asm.Instructions{first, asm.Return()}},
 		}}, ebpf.CollectionOptions{})
-		if _, hasLog := errors.AsType[*ebpf.VerifierError](err); !hasLog || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "\n") {
+		_, hasLog := errors.AsType[*ebpf.VerifierError](err)
+		if !hasLog || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("got %q, want one line that begins with %q, and the log inside", err, want)
 		}
 	}

@@ -32,7 +32,7 @@ func (l *Lookup) Held(k abi.FQDNKey, src netip.Addr, nowSeconds uint32) bool {
 	}
 	return slices.ContainsFunc(flows.Slot[:], func(slot abi.FlowSlot) bool {
 		state := l.flowState(src, k.Addr.Addr(), slot, nowSeconds)
-		return state == flowConnected || state != flowGone && flows.More != 0
+		return state == flowConnected || (state != flowGone && flows.More != 0)
 	})
 }
 

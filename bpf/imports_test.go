@@ -95,7 +95,9 @@ func TestSockOpsFindsEachImport(t *testing.T) {
 // Where the kernel needs no exclusion, its flag lets data pass to such a receiver.
 func TestSockOpsWithoutExclusions(t *testing.T) {
 	const anyProgram = abi.AcceleratedSplice | abi.AcceleratedFIONREAD
-	for flags, want := range map[uint32]abi.Path{abi.AcceleratedSplice: abi.PathSplices, anyProgram: abi.PathBlocks, anyProgram | abi.AcceleratedBlocking: abi.PathSocket} {
+	for flags, want := range map[uint32]abi.Path{
+		abi.AcceleratedSplice: abi.PathSplices, anyProgram: abi.PathBlocks, anyProgram | abi.AcceleratedBlocking: abi.PathSocket,
+	} {
 		t.Run(fmt.Sprint(flags), func(t *testing.T) { sendToBlocking(t, flags, want) })
 	}
 }

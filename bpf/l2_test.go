@@ -98,7 +98,9 @@ func testAnswers(_ *testing.T, n *announcer) {
 		id: 0x6000, payload: solicitation(cidr6, 2, n.at.mac), edit: clearReserved}
 	ask := whoHas(cidr6, outside6)
 	n.expect("NDP", ask, redirected, advert)
-	n.expect("NDP by unicast", changed(ask, func(f *frame) { f.dstMAC, f.dst, f.payload = n.at.mac, cidr6, f.payload[:16] }), redirected, advert)
+	n.expect("NDP by unicast", changed(ask, func(f *frame) {
+		f.dstMAC, f.dst, f.payload = n.at.mac, cidr6, f.payload[:16]
+	}), redirected, advert)
 	n.expect("NDP probe", whoHas(cidr6, netip.IPv6Unspecified()), redirected,
 		changed(advert, func(f *frame) {
 			f.dstMAC, f.dst, f.id = mac{0x33, 0x33, 0, 0, 0, 1}, netip.IPv6LinkLocalAllNodes(), 0x2000
@@ -120,7 +122,9 @@ func testNoLoops(t *testing.T, n *announcer) {
 			return frame{srcMAC: askerMAC, dstMAC: n.at.mac, src: v.outside, dst: dst, proto: proto, srcPort: srcPort, dstPort: 81, flags: flags}
 		}
 		refused := func(f frame) frame { f.dst, f.dstPort = v.host, 0; return f } // nobody listens there
-		for name, f := range map[string]frame{"SYN": to(v.cidr, tcp, syn, 1), "lost connection": to(v.cidr, tcp, ack, 2), "UDP": to(v.cidr, udp, 0, 3)} {
+		for name, f := range map[string]frame{
+			"SYN": to(v.cidr, tcp, syn, 1), "lost connection": to(v.cidr, tcp, ack, 2), "UDP": to(v.cidr, udp, 0, 3),
+		} {
 			n.expect(name, f, handedOn, refused(f))
 		}
 		ping := changed(to(v.cidr, v.icmp, 0, 0), func(f *frame) { f.icmpType = v.request })
@@ -174,7 +178,8 @@ func testOnlyANewerClaimSilences(t *testing.T, n *announcer) {
 	// The node's addresses are the last ones in a full claim.
 	moves := func(revision uint64) []abi.L2Move {
 		others := slices.Repeat([]abi.L2Move{{Addr: abi.AddrFrom(remote4), Revision: revision}}, abi.L2MovesMax-2)
-		return append(others, abi.L2Move{Addr: abi.AddrFrom(cidr4), Revision: revision}, abi.L2Move{Addr: abi.AddrFrom(cidr6), Revision: revision})
+		return append(others, abi.L2Move{Addr: abi.AddrFrom(cidr4), Revision: revision},
+			abi.L2Move{Addr: abi.AddrFrom(cidr6), Revision: revision})
 	}
 	head := abi.L2Message{Cluster: 5, Kind: abi.L2Claim, Node: 2, Session: 77}
 	claim := func(revision uint64) frame { return l2Frame(head, l2Secret, moves(revision)...) }

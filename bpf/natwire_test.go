@@ -60,7 +60,9 @@ func (n *node) keysOf(t *testing.T, name string) (keys []abi.NATKey) {
 }
 
 // serve adds a service with one backend, and returns its address.
-func (n *node) serve(t *testing.T, scope abi.ServiceScope, protocol uint8, at netip.Addr, port uint16, flags uint8, backend netip.AddrPort) netip.AddrPort {
+func (n *node) serve(
+	t *testing.T, scope abi.ServiceScope, protocol uint8, at netip.Addr, port uint16, flags uint8, backend netip.AddrPort,
+) netip.AddrPort {
 	t.Helper()
 	set := uint64(port)<<16 | uint64(protocol)<<8 | uint64(at.BitLen()) | uint64(scope)
 	putService(t, n.o, scope, protocol, netip.AddrPortFrom(at, port), abi.FrontendValue{Set: set}, flags, backend)
@@ -167,7 +169,7 @@ func TestWireManyClientsOfOneBackend(t *testing.T) {
 		t.Errorf("%d clients have %d ports", clients, len(seen))
 	}
 	for port := range seen {
-		if port < 1024 || port < 65000 && port%1000 == 30 {
+		if port < 1024 || (port < 65000 && port%1000 == 30) {
 			t.Errorf("a client has the port %d", port)
 		}
 	}

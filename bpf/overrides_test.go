@@ -44,7 +44,8 @@ func TestDecideWithOverrides(t *testing.T) {
 			}
 			put(class, rapid.SampledFrom([]abi.Verdict{abi.VerdictDeny, abi.VerdictAllow, abi.VerdictNone}).Draw(rt, "verdict"), 0)
 			for _, n := range names {
-				put(ref.NameClass(n, rapid.SampledFrom([]uint64{class, class, abi.ClassOf(abi.ClassPod, 6)}).Draw(rt, "class")), abi.VerdictAllow, abi.PolicyOverrides)
+				put(ref.NameClass(n, rapid.SampledFrom([]uint64{class, class, abi.ClassOf(abi.ClassPod, 6)}).Draw(rt, "class")),
+					abi.VerdictAllow, abi.PolicyOverrides)
 			}
 			known := names[:rapid.IntRange(0, len(names)).Draw(rt, "names")]
 			w.learned(w.a, far, 1000, known...)

@@ -14,7 +14,8 @@ func TestPingsToAnnouncedAddresses(t *testing.T) {
 		addr := abi.AddrFrom(v.cidr)
 		row := datapath.PingAddress{Ports: [15]datapath.PingPort{{PortBE: portBE(81), Protocol: tcp}, {PortBE: portBE(82), Protocol: tcp}}}
 		serve := func(flags uint32) {
-			n.set("frontends", abi.FrontendKey{Addr: addr, PortBE: portBE(82), Protocol: tcp, Scope: abi.ScopeOutside}, abi.FrontendValue{Set: 82, Flags: flags})
+			n.set("frontends", abi.FrontendKey{Addr: addr, PortBE: portBE(82), Protocol: tcp, Scope: abi.ScopeOutside},
+				abi.FrontendValue{Set: 82, Flags: flags})
 		}
 		ping := frame{srcMAC: askerMAC, dstMAC: n.at.mac, src: v.outside, dst: v.cidr, proto: v.icmp, icmpType: v.request, id: 7, hops: 3}
 		pong := frame{srcMAC: n.at.mac, dstMAC: askerMAC, src: v.cidr, dst: v.outside, proto: v.icmp, icmpType: v.reply, id: 7, hops: 64}

@@ -92,7 +92,8 @@ type forwarded struct {
 
 func (c *forwarded) pass(f frame, flags uint8, seq, acks uint32) (inner, left frame, err error) {
 	f.flags, f.seq, f.acks = flags, seq, acks
-	if inner, err = through(c.in, c.at, f); err == nil {
+	inner, err = through(c.in, c.at, f)
+	if err == nil {
 		left, err = through(c.out, c.at, inner)
 	}
 	return inner, left, err
@@ -125,7 +126,9 @@ func (n *entryNode) knock(number int) (*forwarded, error) {
 	client := n.v.outside.AsSlice()
 	client[len(client)-1] = byte(number >> 15)
 	src, _ := netip.AddrFromSlice(client)
-	c := &forwarded{entryNode: n, request: frame{srcMAC: askerMAC, dstMAC: n.at.mac, src: src, dst: n.v.host, proto: tcp, srcPort: uint16(1<<15 | number), dstPort: 30080}}
+	c := &forwarded{entryNode: n, request: frame{
+		srcMAC: askerMAC, dstMAC: n.at.mac, src: src, dst: n.v.host, proto: tcp, srcPort: uint16(1<<15 | number), dstPort: 30080,
+	}}
 	return c, c.fromClient(syn, 100, 0)
 }
 
@@ -168,7 +171,8 @@ func TestFloodsLeaveConnectionsAlone(t *testing.T) {
 			}
 			return nil
 		})
-		if links, counted := len(keys[abi.NATKey](n.testbed, n.o.Maps()["nat"])), n.o.OverflowUse().Links.Load(); links != 2*n.flows() || int(counted) != links {
+		links, counted := len(keys[abi.NATKey](n.testbed, n.o.Maps()["nat"])), n.o.OverflowUse().Links.Load()
+		if links != 2*n.flows() || int(counted) != links {
 			t.Errorf("%d records have %d links, and %d are counted", n.flows(), links, counted)
 		}
 	})
@@ -353,7 +357,8 @@ func TestMasqueradeUsesAllPorts(t *testing.T) {
 				if i%abi.OpenedAtOnce == 0 { // the rate has its own test
 					empty[abi.Addr](w, uplinks.collection.Maps["opening"])
 				}
-				left, err := through(uplinks.collection.Programs["uplink_out"], at, frame{src: p.v4, dst: outside4, proto: udp, srcPort: uint16(1024 + i), dstPort: 53})
+				left, err := through(uplinks.collection.Programs["uplink_out"], at,
+					frame{src: p.v4, dst: outside4, proto: udp, srcPort: uint16(1024 + i), dstPort: 53})
 				hasFreePort := left.srcPort >= 1024 && !taken[left.srcPort]
 				if err != nil || left.src != host4 || !hasFreePort {
 					return fmt.Errorf("flow %d leaves from %s:%d: %w", i, left.src, left.srcPort, err)

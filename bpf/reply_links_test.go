@@ -16,8 +16,9 @@ import (
 func (s *site) routeReplies(t *testing.T, kind string) {
 	t.Helper()
 	s.addLink(t, kind, "second")
-	runIn(t, s.ns, "ip route add default via 198.18.0.1 dev second onlink table 100; ip -6 route add default via fe80::1 dev second table 100; "+
-		"ip rule add from %s lookup 100; ip -6 rule add from %s lookup 100", balancer[false], balancer[true])
+	runIn(t, s.ns,
+		"ip route add default via 198.18.0.1 dev second onlink table 100; ip -6 route add default via fe80::1 dev second table 100; "+
+			"ip rule add from %s lookup 100; ip -6 rule add from %s lookup 100", balancer[false], balancer[true])
 	runIn(t, s.out, "nft 'table inet t { chain c { type filter hook prerouting priority -500; "+
 		"iifname != second ip saddr %s drop; iifname != second ip6 saddr %s drop; }; }'", balancer[false], balancer[true])
 }
@@ -101,9 +102,12 @@ func clientsAtSecondLink(t *testing.T, kind string) {
 	families(t, func(t *testing.T, v family) {
 		s.longReplies(t, v, s.places(v)[1], 82)
 		six := v.host.Is6()
-		conn := dialFrom(t, s.out, udp, netip.AddrPortFrom(v.outside, 0), s.serve(t, abi.ScopeOutside, udp, balancer[six], 83, 0, netip.AddrPortFrom(v.remoteContainer(), 53)))
+		conn := dialFrom(t, s.out, udp, netip.AddrPortFrom(v.outside, 0),
+			s.serve(t, abi.ScopeOutside, udp, balancer[six], 83, 0, netip.AddrPortFrom(v.remoteContainer(), 53)))
 		sendText(t, conn, "request")
-		far.send(t, frame{src: v.remoteContainer(), dst: here[six], proto: udp, srcPort: 53, dstPort: far.sourcePort(t, "request"), payload: []byte("reply")})
+		far.send(t, frame{
+			src: v.remoteContainer(), dst: here[six], proto: udp, srcPort: 53, dstPort: far.sourcePort(t, "request"), payload: []byte("reply"),
+		})
 		expectText(t, conn, "reply")
 	})
 }

@@ -60,15 +60,18 @@ func TestSeal(t *testing.T) {
 			}
 		}
 		for port, want := range map[uint16]uint32{80: dropped, 4747: handedOn} {
-			if r := w.run(out, at, frame{dstMAC: at.mac, src: v.host, dst: removed, proto: tcp, srcPort: 40000, dstPort: port, flags: ack}); r.verdict != want {
+			r := w.run(out, at, frame{dstMAC: at.mac, src: v.host, dst: removed, proto: tcp, srcPort: 40000, dstPort: port, flags: ack})
+			if r.verdict != want {
 				t.Errorf("port %d of a removed node: %d, want %d", port, int32(r.verdict), int32(want))
 			}
 		}
 		row(node, datapath.SealSend|datapath.SealContainers, 6443)
-		if r := w.run(out, at, frame{dstMAC: at.mac, src: v.host, dst: node, proto: tcp, srcPort: 40000, dstPort: 80, flags: syn}); r.verdict != handedOn {
+		r := w.run(out, at, frame{dstMAC: at.mac, src: v.host, dst: node, proto: tcp, srcPort: 40000, dstPort: 80, flags: syn})
+		if r.verdict != handedOn {
 			t.Errorf("the host's own packet without --encrypt-node: %d", int32(r.verdict))
 		}
-		if r := w.run(out, at, frame{dstMAC: at.mac, src: v.host, dst: v.remote, proto: udp, srcPort: 40000, dstPort: 53}); r.verdict != handedOn {
+		if r := w.run(out, at,
+			frame{dstMAC: at.mac, src: v.host, dst: v.remote, proto: udp, srcPort: 40000, dstPort: 53}); r.verdict != handedOn {
 			t.Errorf("a packet for no node: %d", int32(r.verdict))
 		}
 	})

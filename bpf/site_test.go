@@ -101,7 +101,8 @@ func openTun(t *testing.T, ns *testns.NS, name string) *os.File {
 			return err
 		}
 		request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-		if fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0); err != nil {
+		fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+		if err != nil {
 			return fmt.Errorf("/dev/net/tun: %w", err)
 		}
 		return unix.IoctlIfreq(fd, unix.TUNSETIFF, request)
@@ -131,7 +132,8 @@ func (s *site) addTunnel(t *testing.T) farNode {
 		"; ip route add %[3]s dev %[1]s; ip route add %[4]s dev %[1]s; ip address add 198.18.1.1/32 dev %[1]s",
 		"tunnel", net.HardwareAddr(abi.OverlayMAC[:]), remote4, remote6)
 	for a, flags := range map[netip.Addr]uint32{there[false]: abi.TunnelNode, remote4: 0, remote6: 0} {
-		s.put(s.o.Maps()["tunnels"], abi.IPCacheLPMKey{PrefixLen: 128, Addr: abi.AddrFrom(a)}, abi.Tunnel{Node: 1, IPv4: there[false].As4(), Flags: flags})
+		s.put(s.o.Maps()["tunnels"], abi.IPCacheLPMKey{PrefixLen: 128, Addr: abi.AddrFrom(a)},
+			abi.Tunnel{Node: 1, IPv4: there[false].As4(), Flags: flags})
 	}
 	device := abi.Overlay{Ifindex: uint32(s.link(t, "tunnel").Index), PortBE: portBE(8472), EnableIPv4: true}
 	do(t, s.ns, func() error { return s.o.AttachOverlay(device) })

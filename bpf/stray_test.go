@@ -19,12 +19,15 @@ func TestSequenceNumbers(t *testing.T) {
 	}
 	handshake := []segment{{client, syn, 999, 0, 0}, {server, syn | ack, 4999, 1000, 0}, {client, ack, 1000, 5000, 0}}
 	for name, segments := range map[string][]segment{
-		"only the exact RST": {{client, rst, 999, 0, 0}, {client, rst, 1001, 0, 0}, {client, rst, 0, 0, 0}, {client, rst, 1000 + 65536, 0, 0}, {client, rst, 1000, 0, 0}},
-		"FIN without ACK":    {{server, fin | ack, 5000, 1000, 0}, {client, fin, 1000, 0, 0}, {client, fin | ack, 999, 5000, 0}, {client, fin | ack, 1000, 5001, 0}},
-		"FIN with data":      {{client, fin | ack, 1000, 5000, 300}, {server, fin | ack, 5000, 1301, 1}},
-		"RST at a FIN":       {{client, fin | ack, 1000, 5000, 0}, {client, rst, 1000, 0, 0}},
-		"stray data":         {{client, ack, 90_000, 5000, 500}, {client, rst, 90_500, 0, 0}, {client, rst, 1000, 0, 0}},
-		"keep-alive":         {{client, ack, 999, 5000, 0}, {client, rst, 999, 0, 0}, {client, rst, 1000, 0, 0}},
+		"only the exact RST": {{client, rst, 999, 0, 0}, {client, rst, 1001, 0, 0},
+			{client, rst, 0, 0, 0}, {client, rst, 1000 + 65536, 0, 0}, {client, rst, 1000, 0, 0}},
+		"FIN without ACK": {
+			{server, fin | ack, 5000, 1000, 0}, {client, fin, 1000, 0, 0}, {client, fin | ack, 999, 5000, 0}, {client, fin | ack, 1000, 5001, 0},
+		},
+		"FIN with data": {{client, fin | ack, 1000, 5000, 300}, {server, fin | ack, 5000, 1301, 1}},
+		"RST at a FIN":  {{client, fin | ack, 1000, 5000, 0}, {client, rst, 1000, 0, 0}},
+		"stray data":    {{client, ack, 90_000, 5000, 500}, {client, rst, 90_500, 0, 0}, {client, rst, 1000, 0, 0}},
+		"keep-alive":    {{client, ack, 999, 5000, 0}, {client, rst, 999, 0, 0}, {client, rst, 1000, 0, 0}},
 		"loss before a FIN": {
 			{server, fin | ack, 5000, 1000, 0}, {client, fin | ack, 1100, 5001, 0}, {server, ack, 5001, 1000, 0},
 			{client, ack, 1000, 5001, 100}, {server, ack, 5001, 1101, 0},
@@ -41,7 +44,8 @@ func TestSequenceNumbers(t *testing.T) {
 		for form, edit := range map[string]func(f *frame) []frame{
 			"plain": nil,
 			"options": func(f *frame) []frame {
-				if f.options = []byte{1, 1, 1, 1}; f.src.Is6() {
+				f.options = []byte{1, 1, 1, 1}
+				if f.src.Is6() {
 					f.next, f.options = hopByHop, ext(tcp)
 				}
 				return nil

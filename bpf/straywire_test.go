@@ -60,7 +60,10 @@ func (e tcpEnd) stray(t *testing.T, flags uint8, offset int) {
 		return errors.Join(err, unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_REPAIR, unix.TCP_REPAIR_OFF_NO_WP))
 	})
 	from, to := netip.MustParseAddrPort(e.LocalAddr().String()), netip.MustParseAddrPort(e.RemoteAddr().String())
-	f := frame{src: from.Addr(), dst: to.Addr(), proto: tcp, srcPort: from.Port(), dstPort: to.Port(), flags: flags, seq: uint32(next[1] + offset), acks: uint32(next[0])}
+	f := frame{
+		src: from.Addr(), dst: to.Addr(), proto: tcp, srcPort: from.Port(),
+		dstPort: to.Port(), flags: flags, seq: uint32(next[1] + offset), acks: uint32(next[0]),
+	}
 	do(t, e.ns, func() error {
 		c, err := net.DialIP("ip:6", &net.IPAddr{IP: f.src.AsSlice()}, &net.IPAddr{IP: f.dst.AsSlice()})
 		if err != nil {

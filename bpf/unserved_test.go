@@ -29,16 +29,22 @@ func TestUnservedAddresses(t *testing.T) {
 			return frame{srcMAC: askerMAC, dstMAC: at.mac, src: v.outside, dst: dst, proto: proto, srcPort: srcPort, dstPort: dstPort, flags: flags}
 		}
 		refused := func(f frame) frame { f.dst, f.dstPort = v.host, 0; return f }
-		w.put(flows, abi.NATKey{Src: abi.AddrFrom(v.outside), Dst: abi.AddrFrom(v.cidr), SrcPortBE: portBE(9), DstPortBE: portBE(81), Protocol: tcp}, true)
+		w.put(flows, abi.NATKey{
+			Src: abi.AddrFrom(v.outside), Dst: abi.AddrFrom(v.cidr), SrcPortBE: portBE(9), DstPortBE: portBE(81), Protocol: tcp,
+		}, true)
 		putService(t, w.o, abi.ScopeOutside, sctp, netip.AddrPortFrom(v.cidr, 82), abi.FrontendValue{Set: 82}, 0)
 		for _, in := range []*ebpf.Program{uplinks.collection.Programs["uplink_in"], uplinks.collection.Programs["link_in"]} {
 			n := &announcer{testbed: w, at: at, in: in}
 			lost, probe := to(v.cidr, tcp, ack, 1, 81), to(v.cidr, tcp, syn, 2, 81)
-			for name, f := range map[string]frame{"lost connection": lost, "SYN": probe, "UDP": to(v.cidr, udp, 0, 3, 81), "no backend": to(v.cidr, tcp, syn, 4, 30081)} {
+			for name, f := range map[string]frame{
+				"lost connection": lost, "SYN": probe, "UDP": to(v.cidr, udp, 0, 3, 81), "no backend": to(v.cidr, tcp, syn, 4, 30081),
+			} {
 				n.expect(name, f, handedOn, refused(f))
 			}
 			ping := changed(to(v.cidr, v.icmp, 0, 0, 0), func(f *frame) { f.icmpType = v.request })
-			for _, f := range []frame{ping, to(v.cidr, tcp, rst, 5, 81), to(v.cidr, sctp, 0, 6, 81), to(v.cidr, sctp, 1, 6, 82), to(v.cidr, gre, 0, 7, 81)} {
+			for _, f := range []frame{
+				ping, to(v.cidr, tcp, rst, 5, 81), to(v.cidr, sctp, 0, 6, 81), to(v.cidr, sctp, 1, 6, 82), to(v.cidr, gre, 0, 7, 81),
+			} {
 				w.run(in, at, f).refused(t, abi.NoService, abi.Ingress)
 			}
 			for name, f := range map[string]frame{"another address": to(v.remote, tcp, syn, 8, 81), "kube-proxy": to(v.cidr, tcp, ack, 9, 81)} {

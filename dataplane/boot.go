@@ -26,7 +26,8 @@ func LoadForHost(ctx context.Context, c Config, hostPrefix string) (*Dataplane, 
 		return nil, err
 	}
 	d.node.HostRecord = ""
-	d.firewall = firewall.New(d.node, NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true}) // for the rules that keep new interfaces closed
+	// for the rules that keep new interfaces closed
+	d.firewall = firewall.New(d.node, NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true})
 	used, err := d.hasContainers(ctx)
 	if err == nil && !used {
 		err = d.TakeOver()

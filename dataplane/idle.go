@@ -27,7 +27,8 @@ func (*Dataplane) CheckCgroup(root string, paths []string) error {
 		}
 	}
 	if outside {
-		return fmt.Errorf("the containers' processes are not in the cgroup %s; mount the node's whole cgroup2 for the agent, and name it with --cgroup-root (chart: cgroup.hostRoot)", root)
+		return fmt.Errorf("the containers' processes are not in the cgroup %s; "+
+			"mount the node's whole cgroup2 for the agent, and name it with --cgroup-root (chart: cgroup.hostRoot)", root)
 	}
 	return nil
 }

@@ -87,8 +87,10 @@ func (k L2) Set(s L2Spec) (changed []Drift, err error) {
 	wrote, failed = bpfmap.Sync("l2_links", k.d.objs.Maps()["l2_links"], s.Links)
 	note("l2_links", wrote, failed)
 	had, failed := k.Config()
-	if wrote = failed == nil && had != s.Config; wrote {
-		if failed = k.d.objs.Maps()["l2_config"].Put(uint32(0), &s.Config); failed != nil {
+	wrote = failed == nil && had != s.Config
+	if wrote {
+		failed = k.d.objs.Maps()["l2_config"].Put(uint32(0), &s.Config)
+		if failed != nil {
 			failed = fmt.Errorf("map l2_config: %w", failed)
 		}
 	}
@@ -164,7 +166,12 @@ func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []
 			failed = fmt.Errorf("interface %s cannot join multicast groups of IPv6: %w", link.Name, failed)
 		}
 		if err = errors.Join(err, failed); missing > 0 {
-			joined = append(joined, Drift{Kind: DriftNeighbour, Object: "interface " + link.Name, What: "had left the multicast groups of announced addresses", Err: failed})
+			joined = append(joined, Drift{
+				Kind:   DriftNeighbour,
+				Object: "interface " + link.Name,
+				What:   "had left the multicast groups of announced addresses",
+				Err:    failed,
+			})
 		}
 	}
 	for h := range unused {

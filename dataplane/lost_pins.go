@@ -12,7 +12,8 @@ import (
 
 // pinDrift repairs the folder of the pins, and all pins except those of containers' links. The caller must hold d.node.Pins.
 func (d *Dataplane) pinDrift() (out []Drift, err error) {
-	if out, err = d.pinDirDrift(); err != nil {
+	out, err = d.pinDirDrift()
+	if err != nil {
 		return out, err
 	}
 	for _, f := range d.node.Guard.RepairMapPins() {

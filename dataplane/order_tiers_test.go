@@ -65,7 +65,8 @@ func TestEveryWriteIsOldOrNewWithTiers(t *testing.T) {
 		s := NewSyncer(m)
 		sync := func(c *tierChange) {
 			tables, delta, err := projection.Update(cluster.State.View())
-			if c.before, c.after = c.after, tables; err == nil {
+			c.before, c.after = c.after, tables
+			if err == nil {
 				_, err = s.SyncDelta(t.Context(), tables, delta, bind)
 			}
 			if err != nil {

@@ -26,7 +26,9 @@ func (d *Dataplane) openSocketServices() (*socketServices, error) {
 		return nil, fmt.Errorf("map udp_peers: %w", err)
 	}
 	maps := d.objs.Maps()
-	return &socketServices{peers, maps["frontends"], maps["backends"], maps["sets"], maps["node_addresses"], d.syncer, map[abi.BackendKey]bool{}}, nil
+	return &socketServices{
+		peers, maps["frontends"], maps["backends"], maps["sets"], maps["node_addresses"], d.syncer, map[abi.BackendKey]bool{},
+	}, nil
 }
 
 func (s *socketServices) close() {
@@ -48,7 +50,8 @@ func (s *socketServices) translation(socket sockdiag.Socket) (through abi.Transl
 func (s *socketServices) frontend(a abi.Addr, port [2]byte, nodePort bool) (f abi.FrontendValue, err error) {
 	key := abi.FrontendKey{Addr: a, PortBE: port, Protocol: unix.IPPROTO_UDP, Scope: abi.ScopeInside}
 	if err = s.frontends.Lookup(&key, &f); nodePort && errors.Is(err, ebpf.ErrKeyNotExist) {
-		if key.Addr = abi.EveryNodeAddress6; a.Addr().Is4() {
+		key.Addr = abi.EveryNodeAddress6
+		if a.Addr().Is4() {
 			key.Addr = abi.EveryNodeAddress4
 		}
 		err = s.frontends.Lookup(&key, &f)
@@ -99,7 +102,7 @@ func (s *socketServices) hasLost(socket sockdiag.Socket) (bool, error) {
 		return false, fmt.Errorf("service %s of a socket: %w", through.Service.Addr(), err)
 	}
 	var set abi.SetValue
-	return err != nil || s.sets.Lookup(&frontend.Set, &set) == nil && passesOver(backend.Tier, set.Tier), nil
+	return err != nil || (s.sets.Lookup(&frontend.Set, &set) == nil && passesOver(backend.Tier, set.Tier)), nil
 }
 
 // isGone reports whether no service has a backend, and no endpoint or node has its address.

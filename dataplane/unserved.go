@@ -41,7 +41,8 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	}
 	want := make(map[abi.Addr]uint8, len(addrs))
 	for a, exclusive := range addrs {
-		if want[abi.AddrFrom(a)] = addressShared; exclusive {
+		want[abi.AddrFrom(a)] = addressShared
+		if exclusive {
 			want[abi.AddrFrom(a)] = addressExclusive
 		}
 	}
@@ -69,7 +70,7 @@ func (d *Dataplane) SetServiceAddresses(addrs map[netip.Addr]bool) error {
 	maps.DeleteFunc(flows, func(k abi.NATKey, _ bool) bool {
 		_, service := addrs[k.Dst.Addr()]
 		if port := binary.BigEndian.Uint16(k.DstPortBE[:]); want[k.Dst] == addressOwn {
-			service = service || port >= c.NodePortMin && port <= c.NodePortMax
+			service = service || (port >= c.NodePortMin && port <= c.NodePortMax)
 		}
 		return !service || k.Protocol == unix.IPPROTO_UDP // the programs take over UDP flows
 	})

@@ -201,7 +201,8 @@ func (v *vacated) close() {
 	defer v.ending.Unlock()
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if v.closed = true; v.timer != nil {
+	v.closed = true
+	if v.timer != nil {
 		v.timer.Stop()
 	}
 }

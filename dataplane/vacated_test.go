@@ -56,7 +56,8 @@ func (x *tenancy) give(flags uint32) (err error) {
 		rows[fullPrefix(netip.MustParseAddr("10.0.0.2"))] = abi.IPCacheValue{Peer: 300, Flags: flags}
 	}
 	tables := new(projections.Tables)
-	if tables.IPCache, err = projections.IPCacheMap.Table(tableRows(rows)); err != nil {
+	tables.IPCache, err = projections.IPCacheMap.Table(tableRows(rows))
+	if err != nil {
 		return err
 	}
 	var delta projections.Delta

@@ -28,7 +28,8 @@ func (k *keeper) isOpen(n *knownName, x *knownAddress, now int64) bool {
 
 // ends returns the key of an address in the maps, and the endpoint's own address of the same family.
 func (e *endpointRules) ends(to netip.Addr) (key abi.FQDNKey, src netip.Addr) {
-	if src = e.IPv6; to.Is4() {
+	src = e.IPv6
+	if to.Is4() {
 		src = e.IPv4
 	}
 	return abi.FQDNKey{Endpoint: e.ID, Addr: abi.AddrFrom(to)}, src
@@ -46,7 +47,8 @@ func (k *keeper) noteFlows(now int64, live map[liveFlow][]abi.FlowSlot) error {
 	var errs []error
 	r, seen := k.rules.Load(), 0
 	for f, slots := range live {
-		if seen++; seen%noteAtOnce == 0 {
+		seen++
+		if seen%noteAtOnce == 0 {
 			k.mu.Unlock()
 			runtime.Gosched()
 			k.mu.Lock()

@@ -14,7 +14,8 @@ func TestCountingKeepsTheSameEntriesAsReading(t *testing.T) {
 		var logs [2]*Log
 		for i := range logs {
 			var err error
-			if logs[i], err = OpenLog(t.TempDir(), 16<<10); err != nil {
+			logs[i], err = OpenLog(t.TempDir(), 16<<10)
+			if err != nil {
 				r.Fatal(err)
 			}
 			defer logs[i].Close()

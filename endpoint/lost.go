@@ -34,7 +34,8 @@ func (m *Manager) DeleteLost(ctx context.Context, due func(*fsm.Endpoint) bool) 
 			isSame := now.ID == ep.ID && now.Node == m.Node
 			return isSame && m.lacksInterface(now) && !slices.Contains(links, now.HostInterface)
 		})
-		if errs = append(errs, err); deleted && err == nil {
+		errs = append(errs, err)
+		if deleted && err == nil {
 			m.Logger.Info("deleted the endpoint of a container that has ended without a CNI DEL", "endpoint", ep.Ref)
 		}
 	}
@@ -44,5 +45,5 @@ func (m *Manager) DeleteLost(ctx context.Context, due func(*fsm.Endpoint) bool) 
 // namespaceGone is the opposite of [ContainerExists], except that it is false if that is not known.
 func namespaceGone(ep *fsm.Endpoint) bool {
 	id, err := datapath.NetnsID(ep.Netns)
-	return errors.Is(err, datapath.ErrNoNamespace) || err == nil && id != ep.NetnsID
+	return errors.Is(err, datapath.ErrNoNamespace) || (err == nil && id != ep.NetnsID)
 }

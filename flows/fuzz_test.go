@@ -48,7 +48,8 @@ func FuzzParseSummary(f *testing.F) {
 		}
 		var joined Summary
 		joined.Append(read, func(_, _ log.Revision) bool { return false })
-		if file, err = joined.Encode(); err != nil {
+		file, err = joined.Encode()
+		if err != nil {
 			t.Fatal(err)
 		}
 		again, err := ParseSummary(file)

@@ -11,7 +11,8 @@ import (
 // of each summary.
 func (s *Store) list() (err error) {
 	s.suffix, s.summaries.suffix = suffix, summarySuffix
-	if s.summaries.segments, err = listDir(s.Dir, summarySuffix); err != nil {
+	s.summaries.segments, err = listDir(s.Dir, summarySuffix)
+	if err != nil {
 		return err
 	}
 	s.segments, err = listDir(s.Dir, suffix)

@@ -47,7 +47,7 @@ func (w *window) readAll(ctx context.Context, snap snapshot, fast bool) error {
 			return nil
 		}
 		err := eachBlock(ctx, snap.segments, piece{}, w.seenTo, untilNS, &damage, func(b *block, at piece) error {
-			summed := at.segment < snap.summed.segment || at.segment == snap.summed.segment && at.to <= snap.summed.to
+			summed := at.segment < snap.summed.segment || (at.segment == snap.summed.segment && at.to <= snap.summed.to)
 			if b.toNS > untilNS || b.fromNS > w.toNS || !summed {
 				return errFilled
 			}

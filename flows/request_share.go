@@ -32,7 +32,7 @@ func (s *requestShares) take(k *Key, holder int) bool {
 	}
 	share := requestShare{holder, k.Verdict == Dropped}
 	use, size := s.used[share], len(r.Method)+len(r.Host)+len(r.Path)+len(r.Problem)
-	if s.bytes+use.bytes+size > maxRequestBytes || r.IsDNS() && use.questions == maxQuestions {
+	if s.bytes+use.bytes+size > maxRequestBytes || (r.IsDNS() && use.questions == maxQuestions) {
 		return false
 	}
 	if r.IsDNS() {

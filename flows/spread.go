@@ -89,8 +89,8 @@ func replaceIDs(path, by string) string {
 // join adds another flow to a row. The one that came first is the example.
 func (f *Flow) join(other *Flow) {
 	sum, second := *f, other
-	earlier := other.FirstRevision < f.FirstRevision || other.FirstRevision == f.FirstRevision && other.FirstNS < f.FirstNS
-	if f.isLate() || earlier && !other.isLate() {
+	earlier := other.FirstRevision < f.FirstRevision || (other.FirstRevision == f.FirstRevision && other.FirstNS < f.FirstNS)
+	if f.isLate() || (earlier && !other.isLate()) {
 		sum, second = *other, f
 	}
 	sum.Spread = spreadOf(f, other)

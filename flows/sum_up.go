@@ -45,7 +45,7 @@ func (m *summer) prepare(b *block, endNS int64, changed PolicyChanged) {
 		if f.LastRevision > f.FirstRevision && changed(f.FirstRevision, f.LastRevision) {
 			continue
 		}
-		if m.since == 0 || f.FirstRevision > m.upTo && changed(m.upTo, f.FirstRevision) {
+		if m.since == 0 || (f.FirstRevision > m.upTo && changed(m.upTo, f.FirstRevision)) {
 			m.since = f.FirstRevision
 		}
 		m.upTo = max(m.upTo, f.FirstRevision)
@@ -59,7 +59,7 @@ func (m *summer) prepare(b *block, endNS int64, changed PolicyChanged) {
 // sumUp writes summaries of the new details, if it is time for that or the store stops.
 func (s *Store) sumUp(stops bool) error {
 	now := s.now()
-	if s.Changed == nil || !stops && now.Sub(s.summer.last).Abs() < s.SummaryEvery-s.writeEvery/2 {
+	if s.Changed == nil || (!stops && now.Sub(s.summer.last).Abs() < s.SummaryEvery-s.writeEvery/2) {
 		return nil
 	}
 	s.mu.Lock()

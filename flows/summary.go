@@ -239,7 +239,8 @@ func (s *Store) Summarise(ctx context.Context, afterNS int64, changed PolicyChan
 			return nil
 		}
 		b.fromNS = max(b.fromNS, afterNS)
-		if fromNS, _ := sum.Span(); fromNS != 0 && (b.fromNS/int64(time.Hour) > fromNS/int64(time.Hour) || sum.flows+len(b.flows) > MaxSummaryFlows) {
+		fromNS, _ := sum.Span()
+		if fromNS != 0 && (b.fromNS/int64(time.Hour) > fromNS/int64(time.Hour) || sum.flows+len(b.flows) > MaxSummaryFlows) {
 			return errSummaryFull
 		}
 		for i := range b.flows {

@@ -58,7 +58,7 @@ func (x *requestHistories) id(r *Request) uint64 {
 
 // isID reports whether a segment of a path is a number, a UUID or a hash.
 func isID(s string) bool {
-	return digits(s) || len(s) >= 16 && strings.Trim(s, "0123456789abcdefABCDEF-") == ""
+	return digits(s) || (len(s) >= 16 && strings.Trim(s, "0123456789abcdefABCDEF-") == "")
 }
 
 // note adds a flow of requests. For a refused one it returns its outage.
@@ -124,7 +124,8 @@ func (x *requestHistories) forget(links map[Link]map[uint64]*requestHistory) {
 
 func (x *requestHistories) remove(link Link, id uint64) {
 	delete(x.links[link], id)
-	if x.count--; len(x.links[link]) == 0 {
+	x.count--
+	if len(x.links[link]) == 0 {
 		delete(x.links, link)
 	}
 }

@@ -23,7 +23,10 @@ func newAsker(t *testing.T, dir string) asker {
 
 func (a asker) ask(v Verdict, r Request) *Flow {
 	a.clock.ns += int64(time.Millisecond)
-	f := Flow{Key: Key{SrcName: "a/web-0", DstName: "a/api", Protocol: 6, Port: 80, Verdict: v, Request: r}, FirstNS: a.clock.ns, LastNS: a.clock.ns, Count: 1}
+	f := Flow{
+		Key:     Key{SrcName: "a/web-0", DstName: "a/api", Protocol: 6, Port: 80, Verdict: v, Request: r},
+		FirstNS: a.clock.ns, LastNS: a.clock.ns, Count: 1,
+	}
 	a.Observe(f, 1)
 	return &f
 }

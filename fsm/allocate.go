@@ -190,7 +190,8 @@ func (r *applicant) finish(served bool) Service {
 		x.Set.LoadBalancerIps = rawAddrs(addrs)
 	}
 	r.Released = append([]AllocatedAddress(nil), r.Released[max(0, len(r.Released)-maxReleased):]...) // nil if empty, as after a snapshot
-	if x.Allocation = nil; served || len(r.Released) > 0 {
+	x.Allocation = nil
+	if served || len(r.Released) > 0 {
 		x.Allocation = new(r.Allocation)
 	}
 	return x

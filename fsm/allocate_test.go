@@ -58,7 +58,9 @@ func move(node string, addresses ...string) *eventpb.Event {
 	for _, a := range addresses {
 		m.Addresses = append(m.Addresses, ip(a))
 	}
-	return admin(&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{m}}}}, nil)
+	return admin(&eventpb.Event{
+		Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{m}}},
+	}, nil)
 }
 
 type serviceOption = func(*eventpb.ServiceSet)
@@ -127,27 +129,44 @@ func TestAllocation(t *testing.T) {
 		events events
 		want   string
 	}{
-		"without a pool, services are left to others":  {events{balanced("a"), balanced("b", has(nine))}, "a=, b=.9"},
-		"the lowest address, the oldest service first": {events{balanced("b"), balanced("a"), lan(), balanced("c"), balanced("d")}, "a=.2, b=.1, c=.3, d=!out_of_ips"},
-		"a freed address goes to who waits":            {events{setPool("lan", one), balanced("a"), balanced("b"), deleteService("a")}, "b=.1"},
+		"without a pool, services are left to others": {events{balanced("a"), balanced("b", has(nine))}, "a=, b=.9"},
+		"the lowest address, the oldest service first": {
+			events{balanced("b"), balanced("a"), lan(), balanced("c"), balanced("d")}, "a=.2, b=.1, c=.3, d=!out_of_ips",
+		},
+		"a freed address goes to who waits": {events{setPool("lan", one), balanced("a"), balanced("b"), deleteService("a")}, "b=.1"},
 		"first and last": {
-			events{changedPool(setPool("lan", "203.0.113.0/30"), func(p *eventpb.AddressPool) { p.SkipFirstLast = true }), balanced("a"), balanced("b"), balanced("c")},
+			events{
+				changedPool(setPool("lan", "203.0.113.0/30"), func(p *eventpb.AddressPool) { p.SkipFirstLast = true }),
+				balanced("a"), balanced("b"), balanced("c"),
+			},
 			"a=.1, b=.2, c=!out_of_ips",
 		},
 		"classes": {
-			events{lan(), balanced("a", field(edge.KeyClass, "example.com/lb")), balanced("b", field(edge.KeyClass, edge.ClassBGP)), balanced("c", field(edge.KeyClass, edge.ClassL2))},
+			events{
+				lan(), balanced("a", field(edge.KeyClass, "example.com/lb")),
+				balanced("b", field(edge.KeyClass, edge.ClassBGP)), balanced("c", field(edge.KeyClass, edge.ClassL2)),
+			},
 			"a=, b=.1, c=.2",
 		},
-		"another type gives its address back": {events{lan(), balanced("a"), plainService("a", func(s *eventpb.ServiceSet) { s.Ipv4FromPool = true }), balanced("b")}, "a=, b=.1"},
-		"an external address is not given":    {events{plainService("a", func(s *eventpb.ServiceSet) { s.ExternalIps = [][]byte{ip(one)} }), lan(), balanced("b")}, "a=, b=.2"},
-		"a later node's address is not given": {events{lan(), join("n", []string{one}), balanced("a"), balanced("b", annotate("ips", one))}, "a=.2, b=!already_allocated"},
+		"another type gives its address back": {
+			events{lan(), balanced("a"), plainService("a", func(s *eventpb.ServiceSet) { s.Ipv4FromPool = true }), balanced("b")}, "a=, b=.1",
+		},
+		"an external address is not given": {
+			events{plainService("a", func(s *eventpb.ServiceSet) { s.ExternalIps = [][]byte{ip(one)} }), lan(), balanced("b")}, "a=, b=.2",
+		},
+		"a later node's address is not given": {
+			events{lan(), join("n", []string{one}), balanced("a"), balanced("b", annotate("ips", one))}, "a=.2, b=!already_allocated",
+		},
 
 		"both families":          {events{setPool("lan", one, "2001:db8:113::5/128"), balanced("a", dualStack)}, "a=.1 ::5"},
 		"one family is enough":   {events{lan(), balanced("a", dualStack)}, "a=.1"},
 		"both families required": {events{lan(), balanced("a", dualStack, field(edge.KeyFamilyPolicy, "RequireDualStack"))}, "a=.1!no_pool"},
 
 		"wanted, in each spelling": {
-			events{lan(), balanced("a", annotate("ips", three)), balanced("b", field("io.cilium/lb-ipam-ips", two)), balanced("c", field(edge.KeyAddress, one))},
+			events{
+				lan(), balanced("a", annotate("ips", three)),
+				balanced("b", field("io.cilium/lb-ipam-ips", two)), balanced("c", field(edge.KeyAddress, one)),
+			},
 			"a=.3, b=.2, c=.1",
 		},
 		"several wanted":          {events{lan(), balanced("a", annotate("ips", three+", "+one))}, "a=.1 .3"},
@@ -165,33 +184,61 @@ func TestAllocation(t *testing.T) {
 		},
 
 		"edits of a pool renumber nothing": {
-			events{lan(), balanced("a", annotate("ips", two)), balanced("a"), setPool("lan", "203.0.113.0/29"), changedPool(setPool("lan", two, one), onlyFor("b")), changedPool(lan(), disabled), balanced("c")},
+			events{
+				lan(), balanced("a", annotate("ips", two)), balanced("a"), setPool("lan", "203.0.113.0/29"),
+				changedPool(setPool("lan", two, one), onlyFor("b")), changedPool(lan(), disabled), balanced("c"),
+			},
 			"a=.2, c=!no_pool",
 		},
-		"an address that no pool has is lost": {events{lan(), balanced("a"), balanced("a", has(one)), setPool("lan", two), balanced("a", has(one))}, "a=.2"},
-		"the last pool goes":                  {events{lan(), balanced("a"), balanced("a", has(one)), deletePool("lan"), balanced("a", has(one))}, "a="},
-		"then others may give it again":       {events{lan(), balanced("a"), after(0, deletePool("lan")), after(61, balanced("a")), balanced("a", has(one))}, "a=.1"},
+		"an address that no pool has is lost": {
+			events{lan(), balanced("a"), balanced("a", has(one)), setPool("lan", two), balanced("a", has(one))}, "a=.2",
+		},
+		"the last pool goes": {
+			events{lan(), balanced("a"), balanced("a", has(one)), deletePool("lan"), balanced("a", has(one))}, "a=",
+		},
+		"then others may give it again": {
+			events{lan(), balanced("a"), after(0, deletePool("lan")), after(61, balanced("a")), balanced("a", has(one))}, "a=.1",
+		},
 		"a block moves to another pool": {
-			events{lan(), balanced("a"), after(0, setPool("lan", two)), balanced("b"), after(5, setPool("new", one)), after(6, setPool("more", nine))},
+			events{
+				lan(), balanced("a"), after(0, setPool("lan", two)), balanced("b"), after(5, setPool("new", one)), after(6, setPool("more", nine)),
+			},
 			"a=.1, b=.2",
 		},
 		"but not after a minute": {events{lan(), balanced("a"), after(0, setPool("lan", two)), after(60, setPool("new", one))}, "a=.2"},
 
-		"addresses are adopted":                {events{balanced("a"), balanced("b", has(one)), changedPool(lan(), onlyFor("a")), balanced("b")}, "a=.2, b=.1"},
-		"also if their pool comes second":      {events{balanced("a", has(nine)), lan(), setPool("more", nine), balanced("a")}, "a=.9"},
-		"also shared ones without a key":       {events{balanced("a", has(one)), balanced("b", has(one), onPort(81)), lan(), balanced("a"), balanced("b", onPort(81))}, "a=.1, b=.1"},
+		"addresses are adopted": {
+			events{balanced("a"), balanced("b", has(one)), changedPool(lan(), onlyFor("a")), balanced("b")}, "a=.2, b=.1",
+		},
+		"also if their pool comes second": {events{balanced("a", has(nine)), lan(), setPool("more", nine), balanced("a")}, "a=.9"},
+		"also shared ones without a key": {
+			events{balanced("a", has(one)), balanced("b", has(one), onPort(81)), lan(), balanced("a"), balanced("b", onPort(81))}, "a=.1, b=.1",
+		},
 		"a wish moves a service into the pool": {events{balanced("a", has(nine)), lan(), balanced("a", has(nine), annotate("ips", two))}, "a=.2"},
 		"a report takes nobody's address":      {events{lan(), balanced("a"), balanced("b", has(one), onPort(81)), balanced("a")}, "a=.1, b=.2"},
 
-		"sharing":              {events{lan(), balanced("a", key), balanced("b", key, onPort(81)), balanced("c", key), balanced("d", onPort(82))}, "a=.1, b=.1, c=.2, d=.3"},
-		"sharing by old alias": {events{lan(), balanced("a", key), balanced("b", field("io.cilium/lb-ipam-sharing-key", "k"), onPort(81))}, "a=.1, b=.1"},
-		"sharing both families": {
-			events{setPool("lan", one+"-"+two, "2001:db8:113::/126"), balanced("a", key, dualStack), balanced("b", key, dualStack, onPort(81))}, "a=.1 ::, b=.1 ::",
+		"sharing": {
+			events{lan(), balanced("a", key), balanced("b", key, onPort(81)), balanced("c", key), balanced("d", onPort(82))},
+			"a=.1, b=.1, c=.2, d=.3",
 		},
-		"who stops sharing moves":   {events{lan(), balanced("a", key), balanced("b", key, onPort(81)), balanced("a", has(one))}, "a=.2, b=.1"},
-		"a key ends a wait":         {events{setPool("lan", one), balanced("a"), balanced("b", key, onPort(81)), balanced("a", key)}, "a=.1, b=.1"},
-		"namespaces must agree":     {events{lan(), balanced("a", key, annotate("sharing-cross-namespace", "*")), balanced("x/b", key, onPort(81)), balanced("y/c", key, onPort(82), annotate("sharing-cross-namespace", "z, default"))}, "a=.1, b=.2, c=.1"},
-		"Local needs the same pods": {events{lan(), balanced("a", key, localFor("x")), balanced("b", key, onPort(81), localFor("y")), balanced("c", key, onPort(82), localFor("x"))}, "a=.1, b=.2, c=.1"},
+		"sharing by old alias": {
+			events{lan(), balanced("a", key), balanced("b", field("io.cilium/lb-ipam-sharing-key", "k"), onPort(81))}, "a=.1, b=.1",
+		},
+		"sharing both families": {
+			events{setPool("lan", one+"-"+two, "2001:db8:113::/126"), balanced("a", key, dualStack), balanced("b", key, dualStack, onPort(81))},
+			"a=.1 ::, b=.1 ::",
+		},
+		"who stops sharing moves": {events{lan(), balanced("a", key), balanced("b", key, onPort(81)), balanced("a", has(one))}, "a=.2, b=.1"},
+		"a key ends a wait": {
+			events{setPool("lan", one), balanced("a"), balanced("b", key, onPort(81)), balanced("a", key)}, "a=.1, b=.1",
+		},
+		"namespaces must agree": {events{
+			lan(), balanced("a", key, annotate("sharing-cross-namespace", "*")), balanced("x/b", key, onPort(81)),
+			balanced("y/c", key, onPort(82), annotate("sharing-cross-namespace", "z, default")),
+		}, "a=.1, b=.2, c=.1"},
+		"Local needs the same pods": {events{
+			lan(), balanced("a", key, localFor("x")), balanced("b", key, onPort(81), localFor("y")), balanced("c", key, onPort(82), localFor("x")),
+		}, "a=.1, b=.2, c=.1"},
 		"unless both permit others": {
 			events{
 				lan(), balanced("a", key, localFor("x"), annotate("sharing-permit-different-pods", "true")),
@@ -221,7 +268,8 @@ func TestAllocationIsNoChangeOfTheService(t *testing.T) {
 	}
 	at := f.ok(written)
 	f.ok(setPool("lan", "203.0.113.0/24"))
-	if x, _ := f.View().Service(ServiceRef{"default", "a"}); !f.View().SameService(written.GetServiceSet()) || x.Revision != at || x.Allocation.Pooled[0].Revision != at-1 {
+	x, _ := f.View().Service(ServiceRef{"default", "a"})
+	if !f.View().SameService(written.GetServiceSet()) || x.Revision != at || x.Allocation.Pooled[0].Revision != at-1 {
 		t.Errorf("the service has changed: revision %d, %+v", x.Revision, x.Allocation)
 	}
 }
@@ -263,7 +311,9 @@ func TestPoolsMustNotOverlap(t *testing.T) {
 		"10.244.200.0/24":           "from which nodes get ranges for containers",
 	} {
 		e := setPool("new", "198.18.0.1", block)
-		if r := f.do(e); r.Outcome != log.OutcomeRejected || !strings.Contains(r.Reason, want) || !errors.Is(f.View().CheckEdge(e.GetEdgeSet()), ErrPoolConflict) {
+		r := f.do(e)
+		if r.Outcome != log.OutcomeRejected || !strings.Contains(r.Reason, want) ||
+			!errors.Is(f.View().CheckEdge(e.GetEdgeSet()), ErrPoolConflict) {
 			t.Errorf("%s: %q, want %q", block, r.Reason, want)
 		}
 	}
@@ -314,8 +364,10 @@ func drawEdge(t *rapid.T) *eventpb.Event {
 	pool, service := pick("pool", "p", "q"), pick("service", "lb1", "lb2", "lb3", "lb4", "lb5")
 	switch pick("edge", "pool", "pool", "no pool", "service", "service", "service", "service", "no service", "move") {
 	case "pool":
-		e := setPool(pool, pick("block", "203.0.113.0/31", "203.0.113.1-203.0.113.3", "203.0.113.2/31", "203.0.113.4"), pick("six", "2001:db8:113::1", "2001:db8:113::2"))
-		return changedPool(e, rapid.SampledFrom([]func(*eventpb.AddressPool){func(*eventpb.AddressPool) {}, disabled, onlyFor(service)}).Draw(t, "change"))
+		e := setPool(pool, pick("block", "203.0.113.0/31", "203.0.113.1-203.0.113.3", "203.0.113.2/31", "203.0.113.4"),
+			pick("six", "2001:db8:113::1", "2001:db8:113::2"))
+		return changedPool(e,
+			rapid.SampledFrom([]func(*eventpb.AddressPool){func(*eventpb.AddressPool) {}, disabled, onlyFor(service)}).Draw(t, "change"))
 	case "no pool":
 		return deletePool(pool)
 	case "no service":

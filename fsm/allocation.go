@@ -81,11 +81,22 @@ func (a *Allocation) PB() *eventpb.Allocation {
 	}
 	list := func(addrs []AllocatedAddress) (out []*eventpb.AllocatedAddress) {
 		for _, x := range addrs {
-			out = append(out, &eventpb.AllocatedAddress{Address: x.Addr.AsSlice(), Revision: uint64(x.Revision), TimeUnixNs: x.TimeNS, Adopted: x.Adopted})
+			out = append(out, &eventpb.AllocatedAddress{
+				Address:    x.Addr.AsSlice(),
+				Revision:   uint64(x.Revision),
+				TimeUnixNs: x.TimeNS,
+				Adopted:    x.Adopted,
+			})
 		}
 		return out
 	}
-	return &eventpb.Allocation{Reported: rawAddrs(a.Reported), Pooled: list(a.Pooled), Released: list(a.Released), Reason: a.Reason, Message: a.Message}
+	return &eventpb.Allocation{
+		Reported: rawAddrs(a.Reported),
+		Pooled:   list(a.Pooled),
+		Released: list(a.Released),
+		Reason:   a.Reason,
+		Message:  a.Message,
+	}
 }
 
 func rawAddrs(addrs []netip.Addr) (out [][]byte) {

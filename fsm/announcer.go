@@ -75,7 +75,8 @@ func (s *State) addressesMoved(c *change, p *eventpb.AddressesMoved) error {
 			continue
 		}
 		if old, ok := lookup(s.announcers, addressKey(row.Addr)); ok {
-			if row.Previous = old.Node; old.Node == "" || old.Node == row.Node {
+			row.Previous = old.Node
+			if old.Node == "" || old.Node == row.Node {
 				row.Previous = old.Previous
 			}
 		}

@@ -34,7 +34,7 @@ func (s *State) reportedAt(x *Service, a netip.Addr, report *eventpb.BackendsChe
 	var found, own []*Backend
 	for l := range s.listsOfService(x.Ref) {
 		b, ok := lookup(s.backends, backendKey(l.Ref.key(), a))
-		if !ok || corrected && x.CheckPort(l, b) == 0 {
+		if !ok || (corrected && x.CheckPort(l, b) == 0) {
 			continue
 		}
 		found = append(found, b)

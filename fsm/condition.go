@@ -43,7 +43,14 @@ func (x Condition) StaleFor(a netip.Addr) bool {
 
 // PB returns the row as an event describes it.
 func (x Condition) PB() *eventpb.NodeAssessed {
-	pb := &eventpb.NodeAssessed{Name: x.Node, Dead: x.Dead, Leaving: x.Leaving, NoSession: x.NoSession, StaleReason: x.StaleReason, Wrong: x.Wrong}
+	pb := &eventpb.NodeAssessed{
+		Name:        x.Node,
+		Dead:        x.Dead,
+		Leaving:     x.Leaving,
+		NoSession:   x.NoSession,
+		StaleReason: x.StaleReason,
+		Wrong:       x.Wrong,
+	}
 	for _, p := range x.Stale {
 		pb.Stale = append(pb.Stale, p.String())
 	}

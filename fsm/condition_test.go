@@ -35,7 +35,8 @@ func TestBackendsDieWithTheirMachine(t *testing.T) {
 		var got []netip.Addr
 		var ready int
 		for l, b := range state.View().BackendsOf(fsm.ServiceRef{Namespace: "default", Name: "web"}) {
-			if ready = l.Ready; b.Usable() {
+			ready = l.Ready
+			if b.Usable() {
 				got = append(got, b.Addr)
 			}
 		}

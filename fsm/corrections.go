@@ -38,17 +38,19 @@ const (
 
 // correctionRules describes each Correction for people.
 var correctionRules = [correctionsEnd]string{
-	CorrectionSelectedBackends:   "a service with a selector has exactly the endpoints that match",
-	CorrectionUncheckedBackends:  "a backend counts as failed only while a health check asks it",
-	CorrectionServiceAddresses:   "services have no addresses in the ranges of other clusters",
-	CorrectionAPIServerBackends:  "the entity kube-apiserver covers the backends of the service default/kubernetes",
-	CorrectionForgottenStreams:   "an expected revision is rejected for a stream of notes that the state may have forgotten",
-	CorrectionExactPeers:         "a selector of endpoints matches only endpoints, a node is itself at all its addresses, and policies for nodes know the containers of other nodes",
+	CorrectionSelectedBackends:  "a service with a selector has exactly the endpoints that match",
+	CorrectionUncheckedBackends: "a backend counts as failed only while a health check asks it",
+	CorrectionServiceAddresses:  "services have no addresses in the ranges of other clusters",
+	CorrectionAPIServerBackends: "the entity kube-apiserver covers the backends of the service default/kubernetes",
+	CorrectionForgottenStreams:  "an expected revision is rejected for a stream of notes that the state may have forgotten",
+	CorrectionExactPeers: "a selector of endpoints matches only endpoints, " +
+		"a node is itself at all its addresses, and policies for nodes know the containers of other nodes",
 	CorrectionL7WithoutIsolation: "rules for requests and DNS names refuse nothing on an endpoint that no policy isolates",
 	CorrectionServiceLimits:      "annotations limit where a service is served and to whom, and source ranges cover external IPs",
 	CorrectionDirectServerReturn: "the mode of a node and the annotation of a service can ask for direct server return",
-	CorrectionPoolsAroundNodes:   "a pool may contain the addresses of nodes and their gateways, and leaves them out; a service keeps an address that it had first",
-	CorrectionOtherProtocols:     "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
+	CorrectionPoolsAroundNodes: "a pool may contain the addresses of nodes and their gateways, and leaves them out; " +
+		"a service keeps an address that it had first",
+	CorrectionOtherProtocols: "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
 }
 
 // repair corrects what the old rule has left in the state.

@@ -17,7 +17,9 @@ func enableCorrections(named ...Correction) *eventpb.Event {
 	for _, x := range named {
 		m.ProtoReflect().Set(x.field(), protoreflect.ValueOfBool(true))
 	}
-	return admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: m}}}, nil)
+	return admin(&eventpb.Event{
+		Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: m}},
+	}, nil)
 }
 
 // serviceFaults returns events that leave the services NAME and NAME-listed with wrong backends
@@ -117,7 +119,8 @@ func TestSnapshotWithALaterCorrection(t *testing.T) {
 	f := newFold(t)
 	f.ok(join("n1", nil))
 	l := loader{s: f.State}
-	if err := l.corrections([]*eventpb.SnapshotCorrection{{Number: uint32(correctionsEnd), Revision: 1}}); !errors.Is(err, log.ErrUpgradeNeeded) {
+	err := l.corrections([]*eventpb.SnapshotCorrection{{Number: uint32(correctionsEnd), Revision: 1}})
+	if !errors.Is(err, log.ErrUpgradeNeeded) {
 		t.Errorf("got %v, want that an upgrade is needed", err)
 	}
 }

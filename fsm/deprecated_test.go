@@ -36,7 +36,8 @@ func TestDeprecatedRestoring(t *testing.T) {
 	from, to := fsm.New("default"), fsm.New("default")
 	testevent.Writer{T: t, Cluster: "default", State: from}.Admin(testevent.Policies(t, isolateAll)...)
 	for _, e := range from.View().Restoring("r1", 1000) {
-		if _, r := (testevent.Writer{T: t, Cluster: "default", State: to}).Try(eventpb.Role_ROLE_RESTORER, "n1", e); r.Outcome != log.OutcomeApplied {
+		_, r := (testevent.Writer{T: t, Cluster: "default", State: to}).Try(eventpb.Role_ROLE_RESTORER, "n1", e)
+		if r.Outcome != log.OutcomeApplied {
 			t.Fatal(r)
 		}
 	}

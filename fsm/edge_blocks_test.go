@@ -16,7 +16,8 @@ func TestIndexOfBlocks(t *testing.T) {
 		s := New("default")
 		for range 30 {
 			set := &eventpb.EdgeSet{
-				Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_ADDRESS_POOL, Name: rapid.StringMatching("[a-c]{1,2}").Draw(t, "name")}, Pool: new(eventpb.AddressPool),
+				Ref:  &eventpb.EdgeRef{Kind: eventpb.EdgeKind_ADDRESS_POOL, Name: rapid.StringMatching("[a-c]{1,2}").Draw(t, "name")},
+				Pool: new(eventpb.AddressPool),
 			}
 			for range rapid.IntRange(0, 3).Draw(t, "blocks") {
 				format, first := rapid.SampledFrom([]string{"192.0.2.%d", "2001:db8::%d"}).Draw(t, "family"), rapid.IntRange(1, 30).Draw(t, "first")

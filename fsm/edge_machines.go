@@ -118,7 +118,8 @@ func (t *tables) checkMachines() error {
 			continue
 		}
 		if services := t.servicesWith(a); len(services) > 0 {
-			return fmt.Errorf("conflict: %s has %s, which the service %s had first; the service keeps it and stays announced, so two machines may answer for it; "+
+			return fmt.Errorf("conflict: %s has %s, which the service %s had first; "+
+				"the service keeps it and stays announced, so two machines may answer for it; "+
 				"give one of them another address", m, a, services[0].Ref)
 		}
 	}
@@ -178,5 +179,6 @@ func (t *tables) explainOldRule(set *eventpb.EdgeSet, err error) error {
 	if o, bad := edgeRow(set); bad != nil || t.poolConflict(&o) == nil || t.poolConflictWith(&o, false, true) != nil {
 		return err
 	}
-	return fmt.Errorf("%w, or upgrade all nodes: with the correction %s, a pool leaves out the addresses of nodes", err, CorrectionPoolsAroundNodes)
+	return fmt.Errorf("%w, or upgrade all nodes: with the correction %s, a pool leaves out the addresses of nodes",
+		err, CorrectionPoolsAroundNodes)
 }

@@ -54,21 +54,36 @@ func TestPoolsLeaveOutMachines(t *testing.T) {
 		want        string
 		total, used int
 	}{
-		"both families":            {events{lanPool(), balanced("a", dualStack), balanced("b"), balanced("c")}, "a=.3 ::3, b=.4, c=!out_of_ips", 4, 3},
-		"a further address":        {events{local, lanPool(), balanced("a")}, "a=.4", 3, 1},
-		"wishes":                   {events{lanPool(), balanced("a", annotate("ips", lanRouter)), balanced("b", annotate("ips", lanNode))}, "a=!already_allocated, b=!already_allocated", 4, 0},
+		"both families": {
+			events{lanPool(), balanced("a", dualStack), balanced("b"), balanced("c")}, "a=.3 ::3, b=.4, c=!out_of_ips", 4, 3,
+		},
+		"a further address": {events{local, lanPool(), balanced("a")}, "a=.4", 3, 1},
+		"wishes": {events{lanPool(), balanced("a", annotate("ips", lanRouter)), balanced("b", annotate("ips", lanNode))},
+			"a=!already_allocated, b=!already_allocated", 4, 0},
 		"a status before the pool": {events{balanced("a", has(lanRouter)), balanced("b", has(lanNode)), lanPool()}, "a=.3, b=.4", 4, 2},
 		"a status after the pool":  {events{lanPool(), balanced("a", has(lanRouter)), balanced("a", has(lanRouter))}, "a=.3", 4, 1},
 		"an external address":      {events{lanPool(), plainService("a", withExternal(lanNode))}, "a=", 4, 0},
-		"a later node":             {events{lanPool(), balanced("a"), join("m", []string{lanFree}), balanced("a", has(lanFree)), lanPool()}, "a=.3", 4, 1},
-		"a later gateway":          {events{lanPool(), balanced("a"), behind(join("m", nil), lanFree), lanPool()}, "a=.3", 4, 1},
-		"then the service goes":    {events{lanPool(), balanced("a"), join("m", []string{lanFree}), deleteService("a"), balanced("b")}, "b=.4", 3, 1},
-		"a node leaves":            {events{lanPool(), balanced("a", annotate("ips", lanNode)), leave("n")}, "a=.2", 8, 1},
-		"a node moves":             {events{lanPool(), balanced("a", annotate("ips", lanNode)), updateNode("n", []string{lanFree}, nil)}, "a=.2", 5, 1},
-		"a gateway changes":        {events{lanPool(), balanced("a", annotate("ips", lanRouter)), behind(join("n", []string{lanNode, "2001:db8:113::2"}), lanFree)}, "a=.1", 5, 1},
-		"another node keeps it":    {events{lanPool(), behind(join("m", nil), lanRouter), balanced("a", annotate("ips", lanRouter)), leave("n")}, "a=!already_allocated", 7, 0},
-		"a lost address is taken":  {events{lanPool(), balanced("a"), after(0, deletePool("lan")), join("m", []string{lanFree}), after(1, lanPool())}, "a=.4", 3, 1},
-		"a worker renumbers none":  {events{balanced("a", has(lanFree)), move("n", lanFree), joinWorker("m", lanFree), lanPool()}, "a=.3", 4, 1},
+		"a later node": {
+			events{lanPool(), balanced("a"), join("m", []string{lanFree}), balanced("a", has(lanFree)), lanPool()}, "a=.3", 4, 1,
+		},
+		"a later gateway": {events{lanPool(), balanced("a"), behind(join("m", nil), lanFree), lanPool()}, "a=.3", 4, 1},
+		"then the service goes": {
+			events{lanPool(), balanced("a"), join("m", []string{lanFree}), deleteService("a"), balanced("b")}, "b=.4", 3, 1,
+		},
+		"a node leaves": {events{lanPool(), balanced("a", annotate("ips", lanNode)), leave("n")}, "a=.2", 8, 1},
+		"a node moves": {
+			events{lanPool(), balanced("a", annotate("ips", lanNode)), updateNode("n", []string{lanFree}, nil)}, "a=.2", 5, 1,
+		},
+		"a gateway changes": {
+			events{lanPool(), balanced("a", annotate("ips", lanRouter)), behind(join("n", []string{lanNode, "2001:db8:113::2"}), lanFree)},
+			"a=.1", 5, 1,
+		},
+		"another node keeps it": {events{lanPool(), behind(join("m", nil), lanRouter), balanced("a", annotate("ips", lanRouter)), leave("n")},
+			"a=!already_allocated", 7, 0},
+		"a lost address is taken": {
+			events{lanPool(), balanced("a"), after(0, deletePool("lan")), join("m", []string{lanFree}), after(1, lanPool())}, "a=.4", 3, 1,
+		},
+		"a worker renumbers none": {events{balanced("a", has(lanFree)), move("n", lanFree), joinWorker("m", lanFree), lanPool()}, "a=.3", 4, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := inLAN(t)
@@ -108,7 +123,8 @@ func TestWhoKeepsAnAddress(t *testing.T) {
 				t.Errorf("it is the node's: %t", ofNode)
 			}
 			err := f.View().CheckPools()
-			if (err == nil) != c.ofNode || err != nil && !strings.Contains(err.Error(), "node m has "+lanFree+", which the service default/a had first") {
+			if (err == nil) != c.ofNode ||
+				(err != nil && !strings.Contains(err.Error(), "node m has "+lanFree+", which the service default/a had first")) {
 				t.Errorf("CheckPools: %v", err)
 			}
 		})

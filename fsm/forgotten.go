@@ -74,7 +74,8 @@ func (s *State) checkForgotten(e *eventpb.Event) error {
 	if _, known := lookup(s.notes, n.Stream); known {
 		return nil
 	}
-	return fmt.Errorf("expected_revision: cannot be checked, because stream %s may have a note that is older than the newest notes of %d other streams; read the stream, and append without this field",
+	return fmt.Errorf("expected_revision: cannot be checked, because stream %s may have a note that "+
+		"is older than the newest notes of %d other streams; read the stream, and append without this field",
 		e.Stream, maxNotes)
 }
 
@@ -112,7 +113,8 @@ func (l *loader) forgotten(pb *eventpb.SnapshotForgotten) error {
 		return nil
 	}
 	if len(pb.Filter) != forgottenBytes || l.revisions(pb.Revision) != nil {
-		return corruptf("forgotten streams of revision %d: the filter has %d bytes, want %d, or the log has no such revision", pb.Revision, len(pb.Filter), forgottenBytes)
+		return corruptf("forgotten streams of revision %d: the filter has %d bytes, want %d, or the log has no such revision",
+			pb.Revision, len(pb.Filter), forgottenBytes)
 	}
 	l.s.forgotten = newForgotten(log.Revision(pb.Revision), bytes.Clone(pb.Filter))
 	return nil

@@ -22,7 +22,8 @@ func (s *State) countHints(l *BackendList, by int) {
 	}
 	key := l.ServiceRef().key()
 	n, _ := tree(s.hints).Get(key)
-	if n = (hintCounts{n.ready + by*l.Ready, n.anyZone + by*l.ForAnyZone, n.anyNode + by*l.ForAnyNode}); n.ready == 0 {
+	n = (hintCounts{n.ready + by*l.Ready, n.anyZone + by*l.ForAnyZone, n.anyNode + by*l.ForAnyNode})
+	if n.ready == 0 {
 		tree(s.hints).Delete(key)
 	} else {
 		tree(s.hints).Set(key, n)

@@ -141,7 +141,7 @@ func hostPortAddresses(n *Node, claims []HostPortClaim) []netip.Addr {
 	loopback := []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1}), netip.IPv6Loopback()}
 	all := slices.Concat(loopback, n.Addresses, n.LocalAddresses[:min(len(n.LocalAddresses), hostPortLocalAddresses)])
 	for _, c := range claims {
-		if c.Addr.IsLoopback() || c.Addr.IsValid() && slices.Contains(n.LocalAddresses, c.Addr) {
+		if c.Addr.IsLoopback() || (c.Addr.IsValid() && slices.Contains(n.LocalAddresses, c.Addr)) {
 			all = append(all, c.Addr)
 		}
 	}
@@ -234,7 +234,7 @@ func (s *State) noteHostPortsAt(f Frontend) {
 
 // noteHostPortsOfNode marks the host ports of a node as changed, if its addresses differ from before.
 func (s *State) noteHostPortsOfNode(before, now *Node) {
-	if before == nil || slices.Equal(before.Addresses, now.Addresses) && slices.Equal(before.LocalAddresses, now.LocalAddresses) {
+	if before == nil || (slices.Equal(before.Addresses, now.Addresses) && slices.Equal(before.LocalAddresses, now.LocalAddresses)) {
 		return
 	}
 	for c := range s.hostPortRows {

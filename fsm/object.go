@@ -88,7 +88,9 @@ func tableOfObject(kind string) (*Table, error) {
 }
 
 // objectsIn completes the description of a table whose rows have objects. object returns nil for a row without one.
-func objectsIn[T any](d objects, in func(*tables) table[string, T], key func(stream string) string, object func(*tables, *T) *eventpb.Object) objects {
+func objectsIn[T any](
+	d objects, in func(*tables) table[string, T], key func(stream string) string, object func(*tables, *T) *eventpb.Object,
+) objects {
 	d.all = func(t *tables) iter.Seq[*eventpb.Object] {
 		return func(yield func(*eventpb.Object) bool) {
 			for row := range all(in(t)) {

@@ -80,7 +80,8 @@ func settingsObjects() objects {
 	const stream = "cluster/settings"
 	find := func(t *tables, name string) *eventpb.Object {
 		now := t.currentSettings()
-		if now.Revision = 0; now == defaultSettings || name != stream {
+		now.Revision = 0
+		if now == defaultSettings || name != stream {
 			return nil
 		}
 		return &eventpb.Object{Stream: stream, Value: &eventpb.Object_Settings{Settings: settingsPB(&now).Configured}}
@@ -205,7 +206,7 @@ func (t *tables) checkRestoredService(c *change, o *eventpb.Object) error {
 		return fmt.Errorf("no pool gives it its address %s; restore the pool too", a)
 	}
 	for other, f := range t.rivalsOf(x) {
-		if slices.Contains(o.SharesWith, other.String()) || c.applying && f.Kind == FrontendLoadBalancer {
+		if slices.Contains(o.SharesWith, other.String()) || (c.applying && f.Kind == FrontendLoadBalancer) {
 			continue
 		}
 		if f.Kind == FrontendNode {

@@ -87,7 +87,8 @@ func (p *Partial) Add(r log.Record) error {
 	if p.added == 0 { // a group may have begun before the snapshot
 		p.groupNS = new(e.stampNS)
 	}
-	if x.concerns = concerns; concerns || p.groupNS != nil {
+	x.concerns = concerns
+	if concerns || p.groupNS != nil {
 		x.event = bytes.Clone(r.Event)
 	}
 	if p.groupNS != nil && *p.groupNS != e.stampNS {
@@ -97,12 +98,14 @@ func (p *Partial) Add(r log.Record) error {
 	case !known && r.Outcome == log.OutcomeApplied:
 		return fmt.Errorf("revision %d: stream %.80q may change any row", r.Revision, e.stream)
 	case concerns:
-		if p.groupNS, p.kept = new(e.stampNS), p.kept+1; p.kept > partialBlock+p.added/4 {
+		p.groupNS, p.kept = new(e.stampNS), p.kept+1
+		if p.kept > partialBlock+p.added/4 {
 			return errors.New("so many records concern the namespaces that a replay is as fast")
 		}
 	case e.kind == log.KindEndpointCreated:
 		node := bytesField(e.origin, fieldOriginNode)
-		if x.createdOn = p.nodes[string(node)]; x.createdOn == "" {
+		x.createdOn = p.nodes[string(node)]
+		if x.createdOn == "" {
 			x.createdOn = string(node)
 			p.nodes[x.createdOn] = x.createdOn
 		}
@@ -145,8 +148,10 @@ func (p *Partial) concerns(stream, event []byte) (concerns, known bool) {
 	case "policy":
 		return ours || !namespaced, true
 	case "dns": // of one endpoint, or of all endpoints of a node
-		return ours || !namespaced && slices.ContainsFunc(p.namespaces, func(name string) bool { return bytes.Contains(event, []byte(name)) }), true
-	case "node", "encryption", "condition", "service", "backends", "checks", "export", "edge", "group", "clustermesh", "session", "credential", "note":
+		return ours ||
+			(!namespaced && slices.ContainsFunc(p.namespaces, func(name string) bool { return bytes.Contains(event, []byte(name)) })), true
+	case "node", "encryption", "condition", "service", "backends", "checks",
+		"export", "edge", "group", "clustermesh", "session", "credential", "note":
 		return true, true
 	case "cluster":
 		return true, slices.Contains([]string{"addresses", "settings", "policy", "keys", "ca"}, string(subject))

@@ -61,7 +61,11 @@ func (o *otherRows) skip(s *State, record []byte) bool {
 	case recordPolicy:
 		pb := new(eventpb.SnapshotPolicy)
 		return pb.UnmarshalVTUnsafe(b) == nil && o.foreign(pb.GetSet().GetRef().GetNamespace()) &&
-			addToDigest(s, &s.write.policy, &Policy{Policy: &policy.Policy{Set: pb.Set}, Created: log.Revision(pb.CreatedRevision), Revision: log.Revision(pb.Revision)})
+			addToDigest(s, &s.write.policy, &Policy{
+				Policy:   &policy.Policy{Set: pb.Set},
+				Created:  log.Revision(pb.CreatedRevision),
+				Revision: log.Revision(pb.Revision),
+			})
 	case recordWorkload:
 		pb := new(eventpb.SnapshotWorkload)
 		if pb.UnmarshalVTUnsafe(b) != nil {
@@ -138,7 +142,13 @@ func (o *otherRows) skipName(s *State, b []byte) bool {
 	if pb.UnmarshalVTUnsafe(b) != nil || !o.foreign(pb.GetRef().GetNamespace()) {
 		return false
 	}
-	o.name = Name{Endpoint: EndpointRef{pb.Ref.Namespace, pb.Ref.Name}, Name: pb.Name, Addresses: o.name.Addresses[:0], Chain: pb.Chain, Revision: log.Revision(pb.Revision)}
+	o.name = Name{
+		Endpoint:  EndpointRef{pb.Ref.Namespace, pb.Ref.Name},
+		Name:      pb.Name,
+		Addresses: o.name.Addresses[:0],
+		Chain:     pb.Chain,
+		Revision:  log.Revision(pb.Revision),
+	}
 	for _, x := range pb.Addresses {
 		a, _ := netip.AddrFromSlice(x.Address)
 		o.name.Addresses = append(o.name.Addresses, NameAddress{a, x.ExpiresUnixNs, log.Revision(x.Revision)})

@@ -30,7 +30,9 @@ func TestEpochsOnlyRise(t *testing.T) {
 	if rewinds := slices.Collect(f.View().Rewinds()); len(rewinds) != 1 || rewinds[0].Known != 6 {
 		t.Errorf("the lost revisions are %v, want those up to 6", rewinds)
 	}
-	for name, e := range map[string]*eventpb.Event{"the same epoch": recovered("n2", f.View(), 2, 0), "another revision": recovered("n2", old, 3, 0)} {
+	for name, e := range map[string]*eventpb.Event{
+		"the same epoch": recovered("n2", f.View(), 2, 0), "another revision": recovered("n2", old, 3, 0),
+	} {
 		if f.do(e); f.View().Recovery().Revision != 2 {
 			t.Errorf("%s was accepted", name)
 		}

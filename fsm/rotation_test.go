@@ -8,7 +8,9 @@ import (
 )
 
 func rotateCA(from, to string) *eventpb.Event {
-	return admin(&eventpb.Event{Payload: &eventpb.Event_CaRotated{CaRotated: &eventpb.CaRotated{OldCertificate: []byte(from), NewCertificate: []byte(to)}}}, nil)
+	return admin(&eventpb.Event{
+		Payload: &eventpb.Event_CaRotated{CaRotated: &eventpb.CaRotated{OldCertificate: []byte(from), NewCertificate: []byte(to)}},
+	}, nil)
 }
 
 func retireCA(rotation log.Revision) *eventpb.Event {

@@ -29,14 +29,16 @@ func drawBackendEvent(t *rapid.T, v View) *eventpb.Event {
 	if e, ok := v.Endpoint(EndpointRef{"default", name}); ok {
 		incarnation, owner = e.Incarnation, e.Node
 	}
-	switch pick("event", "create", "create", "create", "update", "update", "delete", "workload", "service", "service", "check", "check", "list", "node", "other") {
+	switch pick("event", "create", "create", "create", "update", "update", "delete",
+		"workload", "service", "service", "check", "check", "list", "node", "other") {
 	case "create":
-		return create(node, pick("namespace", "default", "default", "default", "other"), name, incarnation+1, address, app, with(func(c *eventpb.EndpointCreated) {
-			c.Adopted, c.NamedPorts, c.WorkloadUid = !one("routed", 3), ports, pick("uid", "", "u1")
-			if one("IPv6", 3) {
-				c.Addresses = append(c.Addresses, ip(pick("address6", "fd00::1", "fd00::2")))
-			}
-		}))
+		return create(node, pick("namespace", "default", "default", "default", "other"),
+			name, incarnation+1, address, app, with(func(c *eventpb.EndpointCreated) {
+				c.Adopted, c.NamedPorts, c.WorkloadUid = !one("routed", 3), ports, pick("uid", "", "u1")
+				if one("IPv6", 3) {
+					c.Addresses = append(c.Addresses, ip(pick("address6", "fd00::1", "fd00::2")))
+				}
+			}))
 	case "update":
 		e := update(owner, "default", name, incarnation, app)
 		e.GetEndpointUpdated().NamedPorts, e.GetEndpointUpdated().NoInterface = ports, one("no interface", 3)
@@ -107,7 +109,8 @@ func selectFromScratch(v View, x *Service) map[netip.Addr]selection {
 				if !taken {
 					node, _ := v.Node(e.Node)
 					b = selection{Name: e.Ref.Name, Zone: node.Zone, Nodes: []string{e.Node}, Ready: !e.NoInterface, Ports: targetPorts(x.Set, e)}
-					if d := x.Set.TrafficDistribution; b.Zone != "" && (d == eventpb.TrafficDistribution_PREFER_SAME_ZONE || d == eventpb.TrafficDistribution_PREFER_SAME_NODE) {
+					d := x.Set.TrafficDistribution
+					if b.Zone != "" && (d == eventpb.TrafficDistribution_PREFER_SAME_ZONE || d == eventpb.TrafficDistribution_PREFER_SAME_NODE) {
 						b.ForZones = []string{b.Zone}
 					}
 				}

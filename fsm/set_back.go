@@ -73,7 +73,7 @@ func (s *State) dropCredentials(b SetBack, first log.Revision) {
 	for _, x := range slices.Collect(all(s.credentials)) {
 		jumpedOver := x.Revision < first && x.ExpiresNS <= b.FirstNS
 		wrongEnd := x.Revision >= first && x.Kind == eventpb.CredentialKind_TOKEN && x.ExpiresNS != 0
-		if wrongEnd || x.expired(b.LastNS) && (!jumpedOver || x.expired(b.ToNS)) {
+		if wrongEnd || (x.expired(b.LastNS) && (!jumpedOver || x.expired(b.ToNS))) {
 			s.removeCredential(x.ID)
 		}
 	}

@@ -32,7 +32,8 @@ func NewSimulation(set []*policy.Policy, removed []policy.Ref) *Simulation {
 func (x *Simulation) View(v View) View {
 	t := *v.tables()
 	changes, known := v.ChangesSince(x.last)
-	if x.last = v; !known {
+	x.last = v
+	if !known {
 		freezeMu.Lock()
 		x.policies = clone(t.policies)
 		freezeMu.Unlock()

@@ -131,7 +131,8 @@ func withRows[K cmp.Ordered, T any](t Table, d manyRows[K, T]) *Table {
 		t.hashPending = func(s *State) { hashPending(s, d.writer(&s.write)) }
 		t.newWriter = func(all *writers) {
 			w := d.writer(all)
-			if w.name, w.canon = d.digestName, d.canon; d.cached {
+			w.name, w.canon = d.digestName, d.canon
+			if d.cached {
 				w.cells = map[K]*cell[K, T]{}
 			}
 		}
@@ -175,7 +176,7 @@ func (d *manyRows[K, T]) diff(was, is *tables, yield func(was, is *Row) bool) {
 				goOn = yield(d.describe(was, &x.row), d.describe(is, &y.row))
 			}
 			moreA, moreB = a.Next(), b.Next()
-		case !moreB || moreA && a.Key() < b.Key():
+		case !moreB || (moreA && a.Key() < b.Key()):
 			goOn, moreA = yield(d.describe(was, &a.Value().row), nil), a.Next()
 		default:
 			goOn, moreB = yield(nil, d.describe(is, &b.Value().row)), b.Next()

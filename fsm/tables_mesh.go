@@ -63,7 +63,11 @@ var exportTable = withRows(Table{
 		return &eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Export{Export: exportPB(x)}}
 	},
 	row: func(x *Export) Row {
-		return Row{Name: strings.TrimPrefix(x.Cluster+clusterSep+x.Ref.String(), clusterSep), Stream: rowStream(x.Cluster, "export/"+x.Ref.String()), Revision: x.Revision}
+		return Row{
+			Name:     strings.TrimPrefix(x.Cluster+clusterSep+x.Ref.String(), clusterSep),
+			Stream:   rowStream(x.Cluster, "export/"+x.Ref.String()),
+			Revision: x.Revision,
+		}
 	},
 	text:   exportText,
 	remote: func(x *Export) bool { return x.Cluster != "" },

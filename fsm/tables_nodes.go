@@ -9,10 +9,13 @@ import (
 )
 
 var nodeTable = withRows(Table{
-	Name:     "nodes",
-	Kind:     "node",
-	Owner:    OwnerReported,
-	Events:   []log.Kind{log.KindNodeJoined, log.KindNodeUpdated, log.KindNodeLeft, log.KindNodeLabelled, log.KindNodeRangeAdded, log.KindNodeEncrypted, log.KindKeysRotated},
+	Name:  "nodes",
+	Kind:  "node",
+	Owner: OwnerReported,
+	Events: []log.Kind{
+		log.KindNodeJoined, log.KindNodeUpdated, log.KindNodeLeft, log.KindNodeLabelled,
+		log.KindNodeRangeAdded, log.KindNodeEncrypted, log.KindKeysRotated,
+	},
 	objects:  nodeObjects(),
 	Undoable: []log.Kind{log.KindNodeLabelled},
 	signedAs: "nodes",
@@ -67,7 +70,9 @@ var conditionTable = withRows(Table{
 	digestName: "condition",
 	canon:      canonCondition,
 	record: func(_ *tables, x *Condition) *eventpb.SnapshotRecord {
-		return &eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Condition{Condition: &eventpb.SnapshotCondition{Assessed: x.PB(), Revision: uint64(x.Revision)}}}
+		return &eventpb.SnapshotRecord{
+			Record: &eventpb.SnapshotRecord_Condition{Condition: &eventpb.SnapshotCondition{Assessed: x.PB(), Revision: uint64(x.Revision)}},
+		}
 	},
 	row: func(x *Condition) Row {
 		return Row{Name: x.Node, Stream: "condition/" + x.Node, Revision: x.Revision}

@@ -30,6 +30,8 @@ func TestLinkerDropsUnusedMethods(t *testing.T) {
 		t.Fatal("the binary lacks the name of a method that it calls, so this test cannot see its methods")
 	}
 	if has("DebugFlags") {
-		t.Error("the binary has a method that nobody calls; find the cause with: go build -ldflags=-dumpdep ./cmd/varve 2>&1 | grep ReflectMethod")
+		t.Error(
+			"the binary has a method that nobody calls; find the cause with: go build -ldflags=-dumpdep ./cmd/varve 2>&1 | grep ReflectMethod",
+		)
 	}
 }

@@ -12,7 +12,8 @@ func TestEachTestIsInOneSuite(t *testing.T) {
 	for _, folder := range []string{"test/a", "test/b", "c", "d"} {
 		source := "package p\n\nimport \"testing\"\n"
 		for _, name := range []string{"One", "OneMore", "Two"} {
-			source += "\nfunc Test" + name + `(t *testing.T) { t.Run("case", func(*testing.T) { println("ran:` + path.Base(folder) + name + `") }) }` + "\n"
+			source += "\nfunc Test" + name + `(t *testing.T) { t.Run("case", func(*testing.T) { println("ran:` +
+				path.Base(folder) + name + `") }) }` + "\n"
 		}
 		r.write(folder+"/p_test.go", source)
 	}
@@ -51,7 +52,8 @@ func TestStepsOfCI(t *testing.T) {
 		passes              bool
 	}{
 		{".ci/run", gate, `ci: passed in \d+ s`, true},
-		{"FAILS=check-generated .ci/run", "check-format check-modules check-api check-generated", "repeat the step with: make check-generated", false},
+		{"FAILS=check-generated .ci/run", "check-format check-modules check-api check-generated",
+			"repeat the step with: make check-generated", false},
 		{"FAILS=test .ci/run", gate, "repeat the step with: make test FAILFAST=1", false},
 		{".ci/full test-race bench", "test-race bench", `ci: passed in \d+ s`, true},
 		{".ci/full test typo", "", "there is no step 'typo'.*", false},
@@ -94,7 +96,9 @@ func TestGateRunsEachPackageOnce(t *testing.T) {
 	r.write("test/long.txt", "")
 	for _, fails := range []string{"", "audit", "audit/below", "test/dns"} {
 		// The make that started this test has put its own variables into the environment.
-		out, err := r.run("env -i PATH=$PWD/bin:$PATH FAILS=" + fails + " make -f $HACK/../Makefile -o deps-test -o vet -o test-programs test BIN=$PWD")
+		out, err := r.run(
+			"env -i PATH=$PWD/bin:$PATH FAILS=" + fails + " make -f $HACK/../Makefile -o deps-test -o vet -o test-programs test BIN=$PWD",
+		)
 		ran := strings.Join(regexp.MustCompile(`ran:\S+`).FindAllString(out, -1), " ")
 		if (err == nil) != (fails == "") || ran != "ran:test/dns ran:audit/below ran:audit" {
 			t.Errorf("with a failure in %q: %v\n%s", fails, err, out)

@@ -85,7 +85,9 @@ func TestWhatTheServerGets(t *testing.T) {
 			t.Errorf("%q: %q", sent, got)
 		}
 	}
-	for _, sent := range []string{"GET http://b@a/ HTTP/1.1\r\nHost: a\r\n\r\n", "GET / HTTP/1.1\nHost: a\r\n\r\n", "GET / HTTP/1.1\nHost: a\n b\n\n"} {
+	for _, sent := range []string{
+		"GET http://b@a/ HTTP/1.1\r\nHost: a\r\n\r\n", "GET / HTTP/1.1\nHost: a\r\n\r\n", "GET / HTTP/1.1\nHost: a\n b\n\n",
+	} {
 		if got := k.raw(sent); !strings.HasPrefix(got, "HTTP/1.1 400 ") {
 			t.Errorf("%q: %q", sent, got)
 		}

@@ -42,7 +42,7 @@ func FuzzPeek(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if want, err := KindOf(e); string(stream) != e.Stream || err == nil && kind != want {
+		if want, err := KindOf(e); string(stream) != e.Stream || (err == nil && kind != want) {
 			t.Errorf("stream %q and kind %d, but the event is %v", stream, kind, e)
 		}
 	})

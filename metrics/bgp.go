@@ -18,10 +18,14 @@ type BGPFamily struct {
 }
 
 var (
-	descBGPSession    = desc("bgp_control_plane_session_state", "1 if the session with a peer is established, else 0.", "vrouter", "peer", "neighbor")
-	descBGPBFD        = desc("bgp_control_plane_bfd_state", "1 if BFD with a peer is up, else 0. Only for peers with BFD.", "vrouter", "peer", "neighbor")
-	descBGPAdvertised = desc("bgp_control_plane_advertised_routes", "Routes that a BGP peer has got. vrouter is the instance, neighbor the peer's address.", "vrouter", "peer", "neighbor", "afi")
-	descBGPReceived   = desc("bgp_control_plane_received_routes", "Routes that a peer has sent. They are not used.", "vrouter", "peer", "neighbor", "afi")
+	descBGPSession = desc("bgp_control_plane_session_state",
+		"1 if the session with a peer is established, else 0.", "vrouter", "peer", "neighbor")
+	descBGPBFD = desc("bgp_control_plane_bfd_state",
+		"1 if BFD with a peer is up, else 0. Only for peers with BFD.", "vrouter", "peer", "neighbor")
+	descBGPAdvertised = desc("bgp_control_plane_advertised_routes",
+		"Routes that a BGP peer has got. vrouter is the instance, neighbor the peer's address.", "vrouter", "peer", "neighbor", "afi")
+	descBGPReceived = desc("bgp_control_plane_received_routes",
+		"Routes that a peer has sent. They are not used.", "vrouter", "peer", "neighbor", "afi")
 )
 
 func collectBGP(sessions []BGPSession, ch chan<- prometheus.Metric) {

@@ -13,9 +13,11 @@ func newL2(r prometheus.Registerer) *L2 {
 	m := &L2{
 		addresses: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Namespace: namespace, Name: "l2_responder_addresses",
-			Help: "Addresses of services that this node's log gives to it: answered, silenced (another node has proved that they have moved), or unanswered (no interface is up for them).",
+			Help: "Addresses of services that this node's log gives to it: answered, " +
+				"silenced (another node has proved that they have moved), or unanswered (no interface is up for them).",
 		}, []string{"state"}),
-		announcements: counters("l2_announcements_total", "Gratuitous ARP packets and unsolicited neighbour advertisements that this node has sent.", "outcome"),
+		announcements: counters("l2_announcements_total",
+			"Gratuitous ARP packets and unsolicited neighbour advertisements that this node has sent.", "outcome"),
 		claims: prometheus.NewCounter(prometheus.CounterOpts{
 			Namespace: namespace, Name: "l2_claims_total",
 			Help: "Messages that this node has sent to nodes whose log is behind, so that they stop answering for addresses that have moved.",

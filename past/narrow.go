@@ -115,7 +115,8 @@ func (n *Narrow) partial(ctx context.Context, at log.Revision) (fsm.View, error)
 		_, err = n.load(ctx, s.Partial, from)
 	}
 	var v fsm.View
-	if s.loaded, s.err = true, errors.Join(err, <-read); s.err == nil {
+	s.loaded, s.err = true, errors.Join(err, <-read)
+	if s.err == nil {
 		v, s.err = s.View(at)
 	}
 	if s.err != nil || !numbered {

@@ -83,7 +83,9 @@ func TestNarrowAnswersAsTheWholeStateForEveryKindOfEvent(t *testing.T) {
 // churning returns a history in which identities are freed, and their labels come again.
 func churning(t *testing.T, seed uint64, events, checkpointEvery int) *memlog.Log {
 	t.Helper()
-	m := genhistory.Mix{Seed: seed, Cluster: "bench", Events: events, Nodes: 3, Namespaces: 12, Endpoints: 120, Apps: 300, Policies: 120, Names: 20}
+	m := genhistory.Mix{
+		Seed: seed, Cluster: "bench", Events: events, Nodes: 3, Namespaces: 12, Endpoints: 120, Apps: 300, Policies: 120, Names: 20,
+	}
 	f := memlog.New(t, m.Cluster)
 	f.Views = nil
 	for e, err := range m.From(0) {
@@ -182,7 +184,9 @@ func orNew[T any](p *T) *T {
 func TestNarrowFindsForgedRecords(t *testing.T) {
 	t.Parallel()
 	f := churning(t, 2, 2000, 1000)
-	own := 1000 + slices.IndexFunc(f.Records[1000:], func(r log.Record) bool { return bytes.HasPrefix(log.PeekStream(r.Event), []byte("policy/cnp/team-0/")) })
+	own := 1000 + slices.IndexFunc(f.Records[1000:], func(r log.Record) bool {
+		return bytes.HasPrefix(log.PeekStream(r.Event), []byte("policy/cnp/team-0/"))
+	})
 	genuine := f.Records
 	for _, forge := range []func(r []log.Record){
 		func(r []log.Record) { r[own].Outcome = log.OutcomeRejected },

@@ -45,7 +45,8 @@ func (p *Past) stretches(from, last log.Revision) []*stretch {
 			continue
 		}
 		s := all[len(all)-1]
-		if s.checkpoints = append(s.checkpoints, at); at < last && (at-from)*count >= (last-from)*log.Revision(len(all)) {
+		s.checkpoints = append(s.checkpoints, at)
+		if at < last && (at-from)*count >= (last-from)*log.Revision(len(all)) {
 			s.to, all = at, append(all, &stretch{from: at, to: last})
 		}
 	}
@@ -77,7 +78,8 @@ func (p *Past) replayAll(ctx context.Context, state *fsm.State, last log.Revisio
 		if i == 0 || s.began.IsZero() || s.began != all[i-1].ended {
 			p.replayStretch(ctx, s, state, last)
 		}
-		if state, compared, s.state = s.state, compared+s.compared, nil; s.err != nil {
+		state, compared, s.state = s.state, compared+s.compared, nil
+		if s.err != nil {
 			return nil, compared, s.err
 		}
 	}
@@ -88,7 +90,8 @@ func (p *Past) replayAll(ctx context.Context, state *fsm.State, last log.Revisio
 func (p *Past) replayStretch(ctx context.Context, s *stretch, state *fsm.State, last log.Revision) {
 	s.state, s.compared = state, 0
 	for _, at := range s.checkpoints {
-		if s.err = replay.Run(ctx, p.Log, at, state); s.err == nil {
+		s.err = replay.Run(ctx, p.Log, at, state)
+		if s.err == nil {
 			s.err = p.compare(ctx, at, state.View())
 		}
 		if s.err != nil {
@@ -96,7 +99,8 @@ func (p *Past) replayStretch(ctx context.Context, s *stretch, state *fsm.State, 
 		}
 		s.compared++
 	}
-	if s.err = replay.Run(ctx, p.Log, s.to, state); s.to < last {
+	s.err = replay.Run(ctx, p.Log, s.to, state)
+	if s.to < last {
 		s.ended = sumOf(state.View())
 	}
 }

@@ -27,7 +27,8 @@ func TestProblemsHaveCodes(t *testing.T) {
 		port(`rules: {http: [{headerMatches: [{name: a, mismatch: ADD}]}]}`): CodeStricter,
 		`{nodeSelector: {}, ingress: [{toPorts: [{ports: [{port: ssh}]}]}]}`: CodeNamedNodePort,
 	} {
-		_, warnings, err := Parse("", []byte("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: a}, spec: "+spec+"}"), Options{})
+		_, warnings, err := Parse("",
+			[]byte("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: a}, spec: "+spec+"}"), Options{})
 		var got []Code
 		for _, p := range FieldErrors(err) {
 			got = append(got, p.Code)

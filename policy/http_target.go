@@ -51,7 +51,8 @@ func (r *HTTPRequest) SetTarget(target string) {
 	if url[1] != r.Host+":80" || !strings.HasPrefix(target, "http:") { // clients leave the default port out of Host
 		r.Host = url[1]
 	}
-	if r.Path = url[2]; r.Path == "" && r.Method == methodOptions {
+	r.Path = url[2]
+	if r.Path == "" && r.Method == methodOptions {
 		r.Path = "*"
 	} else if !strings.HasPrefix(r.Path, "/") {
 		r.Path = "/" + r.Path

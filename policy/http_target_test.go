@@ -33,7 +33,8 @@ func TestReadingsOfPaths(t *testing.T) {
 			`/public/a%2Fb /public//a /public/%7Ea /public/./a /public/a/../b /public/a\b /public/é /public/a%252Fb /public/a%2Fb?c=/../..`,
 			`/%70ublic/a //public/a /public%2Fa /public/.. /public/%2e%2E/a /public/..%2Fa /public/..%5Ca /public/..\a /public/..;x/a /public/..%3B/a
 			/public//../a /public/;x/../a /public/a%2Fb/../../c /public/a%2F..%2F..%2Fc /public/%252e%252e/a /public/%25%32%65%25%32%65/a
-			/public/../a%3F/../public/b /public/a%00 /public/.%09./a /public/%u002e /public/a#b /public/` + "\xc0\xae /public/" + strings.Repeat("a/b/../", 100),
+			/public/../a%3F/../public/b /public/a%00 /public/.%09./a /public/%u002e /public/a#b /public/` +
+				"\xc0\xae /public/" + strings.Repeat("a/b/../", 100),
 		},
 		{"/users/[^/]+", "/users/%7Ea /users/a%20b", `/users/a%2Fb /users/a%5Cb /users/a\b /users/.. /users/%2e`},
 		{`.*/static/.*`, "/a//static/b", "//static/secret"},

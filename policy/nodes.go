@@ -26,7 +26,8 @@ func nodesPeer(ts terms) *eventpb.Peer {
 // ciliumNodesPeer reads an entry of fromNodes or toNodes. As in Cilium, it never selects the subject's own node.
 func (w *walker) ciliumNodesPeer(v *value, path string) *eventpb.Peer {
 	ts, ok := w.selector(v, path, func(key string) (source, rest, problem string) {
-		if source, rest, problem = ciliumKey(key); source == sourceNode {
+		source, rest, problem = ciliumKey(key)
+		if source == sourceNode {
 			source = SourceK8s
 		}
 		return source, rest, problem
@@ -35,7 +36,8 @@ func (w *walker) ciliumNodesPeer(v *value, path string) *eventpb.Peer {
 		return nil
 	}
 	if i := slices.IndexFunc(ts, func(t term) bool { return t.key == KeyCluster }); i >= 0 {
-		w.unsupported(ts[i].line, ts[i].path, "a cluster is not supported here: only the nodes of this one have labels", "remove it, or name their addresses as ranges")
+		w.unsupported(ts[i].line, ts[i].path, "a cluster is not supported here: only the nodes of this one have labels",
+			"remove it, or name their addresses as ranges")
 		return nil
 	}
 	return nodesPeer(append(ts, term{source: SourceReserved, key: string(EntityRemoteNode), op: eventpb.Requirement_EXISTS}))

@@ -30,18 +30,24 @@ func TestInertFieldsAreLeftOut(t *testing.T) {
 	)
 	egress := func(rule string) string { return cnp("endpointSelector: {}\negress: [" + rule + "]") }
 	for text, warning := range map[string]string{
-		inertObject(cilium, "CiliumClusterwideNetworkPolicy", namespace, deny):                                      "metadata.namespace: ignored",
-		inertObject(cilium, "CiliumCIDRGroup", namespace, "spec: {externalCIDRs: []}"):                              "metadata.namespace: ignored",
-		inertObject(tiers, "AdminNetworkPolicy", namespace, "spec: {priority: 1, subject: {namespaces: {}}}"):       "metadata.namespace: ignored",
-		inertObject(tiers, "BaselineAdminNetworkPolicy", namespace, "spec: {subject: {namespaces: {}}}"):            "metadata.namespace: ignored",
-		inertObject(tiers, "BaselineAdminNetworkPolicy", "", "spec: {subject: {<description: d, >namespaces: {}}}"): "spec.subject.description: no such",
-		inertObject(cilium, "CiliumNetworkPolicy", "<, description: d>", deny):                                      "metadata.description: no such",
-		inertObject(cilium, "CiliumNetworkPolicy", "", "<description: d, >"+deny):                                   " description: no such",
-		inertObject(cilium, "CiliumCIDRGroup", "", "spec: {<description: d, >externalCIDRs: []}"):                   "spec.description: no such",
-		np("podSelector: {}<\ndescription: d>"):                                                                     "spec.description: no such",
-		egress("{<description: d, >toEntities: [world]}"):                                                           "spec.egress[0].description: no such",
-		egress(`{toPorts: [{ports: [{port: "53"}], rules: {<description: d, >dns: [{matchName: a.io}]}}]}`):         "rules.description: no such",
-		egress("{toEntities: [world]<, toRequires: []>}"):                                                           "[]",
+		inertObject(cilium, "CiliumClusterwideNetworkPolicy", namespace,
+			deny): "metadata.namespace: ignored",
+		inertObject(cilium, "CiliumCIDRGroup", namespace,
+			"spec: {externalCIDRs: []}"): "metadata.namespace: ignored",
+		inertObject(tiers, "AdminNetworkPolicy", namespace,
+			"spec: {priority: 1, subject: {namespaces: {}}}"): "metadata.namespace: ignored",
+		inertObject(tiers, "BaselineAdminNetworkPolicy", namespace,
+			"spec: {subject: {namespaces: {}}}"): "metadata.namespace: ignored",
+		inertObject(tiers, "BaselineAdminNetworkPolicy", "",
+			"spec: {subject: {<description: d, >namespaces: {}}}"): "spec.subject.description: no such",
+		inertObject(cilium, "CiliumNetworkPolicy", "<, description: d>", deny):                    "metadata.description: no such",
+		inertObject(cilium, "CiliumNetworkPolicy", "", "<description: d, >"+deny):                 " description: no such",
+		inertObject(cilium, "CiliumCIDRGroup", "", "spec: {<description: d, >externalCIDRs: []}"): "spec.description: no such",
+		np("podSelector: {}<\ndescription: d>"):                                                   "spec.description: no such",
+		egress("{<description: d, >toEntities: [world]}"):                                         "spec.egress[0].description: no such",
+
+		egress(`{toPorts: [{ports: [{port: "53"}], rules: {<description: d, >dns: [{matchName: a.io}]}}]}`): "rules.description: no such",
+		egress("{toEntities: [world]<, toRequires: []>}"):                                                   "[]",
 	} {
 		before, rest, _ := strings.Cut(text, "<")
 		part, after, _ := strings.Cut(rest, ">")
@@ -97,7 +103,8 @@ func TestImpossibleNamesMatchNothing(t *testing.T) {
 			t.Errorf("%s: %+v, with warnings %s", text, r, warnings)
 		}
 	}
-	if p, _ := parseWithWarnings(t, domain("_acme-challenge.example.com")); !p.Specs[0].Rules[0].Peers[0].FQDN.Matches("_acme-challenge.example.com") {
+	p, _ := parseWithWarnings(t, domain("_acme-challenge.example.com"))
+	if !p.Specs[0].Rules[0].Peers[0].FQDN.Matches("_acme-challenge.example.com") {
 		t.Error("a name that begins with '_' does not match")
 	}
 }

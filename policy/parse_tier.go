@@ -81,7 +81,8 @@ func (w *walker) tierSpec(o object, ref Ref) []*eventpb.PolicySpec {
 	pb.Ingress = w.tierRules(spec, Ingress, dialect)
 	pb.Egress = w.tierRules(spec, Egress, dialect)
 	if v, path := spec.get("egress"); v != nil && deniesOwnQuestions(pb.Egress) {
-		w.warn(v.line, path, "has domainNames, but denies the questions to DNS servers: unless an earlier policy accepts them, no name is resolved",
+		w.warn(v.line, path,
+			"has domainNames, but denies the questions to DNS servers: unless an earlier policy accepts them, no name is resolved",
 			"accept or pass port 53 of the DNS servers before the rule that denies")
 	}
 	return []*eventpb.PolicySpec{pb}
@@ -111,7 +112,8 @@ func (w *walker) tierRules(spec object, d Direction, dialect *tierDialect) (rule
 func (w *walker) tierRule(o object, d Direction, peers string, dialect *tierDialect) *eventpb.Rule {
 	pb := &eventpb.Rule{Action: oneOfWords(w, o, "action", dialect.actions)}
 	if v, p := o.get("name"); v != nil {
-		if pb.Name, _ = w.str(v, p); utf8.RuneCountInString(pb.Name) > maxRuleName {
+		pb.Name, _ = w.str(v, p)
+		if utf8.RuneCountInString(pb.Name) > maxRuleName {
 			w.invalid(v.line, p, fmt.Sprintf("has more than %d characters", maxRuleName), "shorten it")
 		}
 	}
@@ -212,7 +214,8 @@ func (w *walker) filledList(v *value, path string, most int, remedy string) iter
 // shortList is [walker.list] for a list whose limit is Kubernetes'.
 func (w *walker) shortList(v *value, path string, most int) iter.Seq2[int, *value] {
 	if len(v.items) > most {
-		w.invalid(v.line, path, fmt.Sprintf("has %d entries, but Kubernetes allows at most %d", len(v.items), most), "move some to another rule or policy")
+		w.invalid(v.line, path, fmt.Sprintf("has %d entries, but Kubernetes allows at most %d", len(v.items), most),
+			"move some to another rule or policy")
 		return func(func(int, *value) bool) {}
 	}
 	return w.list(v, path, most)

@@ -31,7 +31,9 @@ var (
 
 // tierPeer reads one entry of from or to. known is false if the entry is of a kind that a later version of Kubernetes'
 // definition may have. Then the whole rule must fail closed.
-func (w *walker) tierPeer(v *value, path string, d Direction, action eventpb.Rule_Action, dialect *tierDialect) (peers []*eventpb.Peer, known bool) {
+func (w *walker) tierPeer(
+	v *value, path string, d Direction, action eventpb.Rule_Action, dialect *tierDialect,
+) (peers []*eventpb.Peer, known bool) {
 	s := schema{fields: dialect.egressPeers, hints: misplacedPeers}
 	if d == Ingress {
 		s.fields = podFields
@@ -58,7 +60,8 @@ func (w *walker) tierPeer(v *value, path string, d Direction, action eventpb.Rul
 		}
 	case "domainNames":
 		if action == eventpb.Rule_DENY || action == eventpb.Rule_PASS {
-			w.invalid(v.line, path, "only a rule that accepts can have it", "accept the names that may be reached, and deny networks in a later rule")
+			w.invalid(v.line, path, "only a rule that accepts can have it",
+				"accept the names that may be reached, and deny networks in a later rule")
 		}
 		for i, item := range w.filledList(v, path, maxTierItems, "give at least one name") {
 			if name, ok := w.domainName(item, indexPath(path, i)); ok {
@@ -127,7 +130,7 @@ func (w *walker) domainName(v *value, path string) (FQDNSelector, bool) {
 // DNS denies a whole address family.
 func deniesOwnQuestions(rules []*eventpb.Rule) bool {
 	isName := func(p *eventpb.Peer) bool { return p.GetFqdn() != nil }
-	isDNS := func(p *eventpb.Port) bool { return p.Name != "" || p.First <= 53 && 53 <= p.Last }
+	isDNS := func(p *eventpb.Port) bool { return p.Name != "" || (p.First <= 53 && 53 <= p.Last) }
 	if !slices.ContainsFunc(rules, func(r *eventpb.Rule) bool { return slices.ContainsFunc(r.Peers, isName) }) {
 		return false
 	}

@@ -34,7 +34,8 @@ func (w *walker) tierProtocol(v *value, path string) []*eventpb.Port {
 		return w.tierNamedPort(v, path)
 	}
 	protocol := protocols[strings.ToUpper(name)]
-	if _, v, path = w.oneField(v, path, destinationSchema); v == nil {
+	_, v, path = w.oneField(v, path, destinationSchema)
+	if v == nil {
 		return nil
 	}
 	if v.kind == kindInt {

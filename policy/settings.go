@@ -71,7 +71,7 @@ func (s Settings) furtherPeers(spec *Spec, r *Rule) (more []Peer) {
 }
 
 func isIngress(p Peer) bool {
-	return p.Entity == EntityIngress || p.Selector != nil && p.Selector.asksForIngress()
+	return p.Entity == EntityIngress || (p.Selector != nil && p.Selector.asksForIngress())
 }
 
 // asksForIngress reports whether s selects the reserved identity ingress by its label, and so no other identity.

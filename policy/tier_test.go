@@ -37,7 +37,8 @@ func describeRules(p *Policy) (lines []string) {
 			line += " everybody"
 		}
 		for _, peer := range r.Peers {
-			line += " " + strings.NewReplacer("k8s:"+KeyCluster+" in (default),", "", "k8s:"+KeyNamespace, "POD", KeyNamespaceLabelPrefix, "ns.").Replace(peer.Key())
+			line += " " + strings.NewReplacer("k8s:"+KeyCluster+" in (default),", "",
+				"k8s:"+KeyNamespace, "POD", KeyNamespaceLabelPrefix, "ns.").Replace(peer.Key())
 		}
 		if !r.AllPorts {
 			line += fmt.Sprint(" ", r.Ports)
@@ -84,7 +85,8 @@ func TestPredecessorsAreReadAsTheirSuccessor(t *testing.T) {
 		tiered("v1alpha2", "ClusterNetworkPolicy", "p", "tier: Admin, priority: 0, "+now): "tier: Admin, priority: 0, ",
 	} {
 		got, _ := parseTiered(t, old)
-		if want, _ := parseTiered(t, tiered("v1beta1", "ClusterNetworkPolicy", "p", head+now)); !proto.Equal(got.Set.Specs[0], want.Set.Specs[0]) {
+		want, _ := parseTiered(t, tiered("v1beta1", "ClusterNetworkPolicy", "p", head+now))
+		if !proto.Equal(got.Set.Specs[0], want.Set.Specs[0]) {
 			t.Errorf("%s:\n%v, want\n%v", old, got.Set.Specs[0], want.Set.Specs[0])
 		}
 		if ref, err := ParseStream(got.Ref.Stream()); err != nil || ref != got.Ref {
@@ -140,14 +142,15 @@ func TestBadTiersGetFieldAndRemedy(t *testing.T) {
 		spec("tier: Admin, priority: 1, subject: {pods: {}}"):                       "spec.subject.pods.podSelector",
 		tiered("v1alpha1", "BaselineAdminNetworkPolicy", "other", all):              "metadata.name",
 		tiered("v1", "ClusterNetworkPolicy", "p", "tier: Admin, priority: 1, "+all): "apiVersion",
-		tiered("v1alpha1", "BaselineAdminNetworkPolicy", "default", all+", ingress: [{action: Pass, from: [{namespaces: {}}]}]"): "spec.ingress[0].action",
-		adminWith("ingress: [{action: Allow, from: [{namespaces: {}}]}]"):                                                        "spec.ingress[0].action",
-		adminWith("ingress: [{action: Deny, from: []}]"):                                                                         "spec.ingress[0].from",
-		adminWith("ingress: [{action: Deny, from: [{networks: [10.0.0.0/8]}]}]"):                                                 "spec.ingress[0].from[0].networks",
-		adminWith("ingress: [{action: Deny, from: [{namespaces: {}}], ports: []}]"):                                              "spec.ingress[0].ports",
-		adminWith("ingress: [" + strings.Repeat("{action: Deny, from: [{namespaces: {}}]},", 26) + "]"):                          "spec.ingress",
-		adminWith("egress: [{action: Deny, to: [{domainNames: [a.io]}]}]"):                                                       "spec.egress[0].to[0].domainNames",
-		adminWith("egress: [{name: " + strings.Repeat("x", 101) + ", action: Deny, to: [{nodes: {}}]}]"):                         "spec.egress[0].name",
+		tiered("v1alpha1", "BaselineAdminNetworkPolicy", "default",
+			all+", ingress: [{action: Pass, from: [{namespaces: {}}]}]"): "spec.ingress[0].action",
+		adminWith("ingress: [{action: Allow, from: [{namespaces: {}}]}]"):                                "spec.ingress[0].action",
+		adminWith("ingress: [{action: Deny, from: []}]"):                                                 "spec.ingress[0].from",
+		adminWith("ingress: [{action: Deny, from: [{networks: [10.0.0.0/8]}]}]"):                         "spec.ingress[0].from[0].networks",
+		adminWith("ingress: [{action: Deny, from: [{namespaces: {}}], ports: []}]"):                      "spec.ingress[0].ports",
+		adminWith("ingress: [" + strings.Repeat("{action: Deny, from: [{namespaces: {}}]},", 26) + "]"):  "spec.ingress",
+		adminWith("egress: [{action: Deny, to: [{domainNames: [a.io]}]}]"):                               "spec.egress[0].to[0].domainNames",
+		adminWith("egress: [{name: " + strings.Repeat("x", 101) + ", action: Deny, to: [{nodes: {}}]}]"): "spec.egress[0].name",
 		peer("{namespace: {}}"):                                       "spec.egress[0].to[0].namespace",
 		peer("{namespaces: {}, nodes: {}}"):                           "spec.egress[0].to[0]",
 		peer("{networks: [10.0.0.1]}"):                                "spec.egress[0].to[0].networks[0]",

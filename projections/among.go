@@ -46,7 +46,8 @@ func BuildAmong(node *fsm.Node, policies []*fsm.Policy, subject *Workload, peers
 			v.identity = nil
 		}
 		v.number = ids.markedPeer(p.Identity.ID, v.ports, v.marks)
-		if numbers = append(numbers, v.number); v.identity != nil || len(v.marks) > 0 {
+		numbers = append(numbers, v.number)
+		if v.identity != nil || len(v.marks) > 0 {
 			f.variants = append(f.variants, v)
 		}
 	}

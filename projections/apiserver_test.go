@@ -26,7 +26,9 @@ func (h *history) apiServers(port uint32, addrs ...[]byte) {
 	for _, a := range addrs {
 		list.Changed = append(list.Changed, &eventpb.Backend{Address: a, Ready: true})
 	}
-	testevent.Writer{T: h.t, Cluster: "default", State: h.state}.Admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}})
+	testevent.Writer{T: h.t, Cluster: "default", State: h.state}.Admin(&eventpb.Event{
+		Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list},
+	})
 }
 
 func (h *history) correctAPIServers() {
@@ -36,7 +38,8 @@ func (h *history) correctAPIServers() {
 }
 
 func (h *history) rulesForAll(rules string) {
-	manifest := "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: api}, spec: {endpointSelector: {}, " + rules + "}}"
+	manifest := "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: api}, spec: {endpointSelector: {}, " +
+		rules + "}}"
 	h.admin(testevent.Policies(h.t, manifest)[0])
 }
 
@@ -103,7 +106,8 @@ func TestAPIServersAreFollowed(t *testing.T) {
 			case 0:
 				h.correctAPIServers()
 			case 1:
-				h.rulesForAll(fmt.Sprintf("%s, ingressDeny: [{fromEntities: [%s]}]", toAPIServer, rapid.SampledFrom([]string{"world", "kube-apiserver"}).Draw(t, "denied")))
+				h.rulesForAll(fmt.Sprintf("%s, ingressDeny: [{fromEntities: [%s]}]",
+					toAPIServer, rapid.SampledFrom([]string{"world", "kube-apiserver"}).Draw(t, "denied")))
 			case 2:
 				h.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{
 					Ref: &eventpb.ServiceRef{Namespace: "default", Name: "kubernetes"},

@@ -34,10 +34,13 @@ func oneRow[K, V comparable](t *testing.T, newTable func([]*projections.Row[K, V
 
 // The digests are those that release 0b9c3835 computes.
 func TestDeprecatedTables(t *testing.T) {
-	oneRow(t, projections.NewEndpoints, projections.HashEndpoint, projections.EndpointKey{ID: 1}, abi.EndpointValue{ID: 1, Identity: 300}, "d6672c665ad2f5f0")
-	oneRow(t, projections.NewIPCache, projections.HashIPCache, projections.Prefix{PrefixLen: 128}, abi.IPCacheValue{Peer: 300, Ifindex: 4}, "b8b943bb388db0fe")
+	oneRow(t, projections.NewEndpoints, projections.HashEndpoint,
+		projections.EndpointKey{ID: 1}, abi.EndpointValue{ID: 1, Identity: 300}, "d6672c665ad2f5f0")
+	oneRow(t, projections.NewIPCache, projections.HashIPCache, projections.Prefix{PrefixLen: 128},
+		abi.IPCacheValue{Peer: 300, Ifindex: 4}, "b8b943bb388db0fe")
 	oneRow(t, projections.NewClasses, projections.HashClass, abi.ClassKey{Scope: 1, Peer: 300}, abi.ClassValue{Class: 2}, "446eb17f5e5eba76")
-	oneRow(t, projections.NewPolicy, projections.HashPolicy, abi.PolicyKey{Table: 1, Class: 2}, abi.PolicyValue{Row: 3, Verdict: abi.VerdictAllow}, "a065770b8d36664d")
+	oneRow(t, projections.NewPolicy, projections.HashPolicy, abi.PolicyKey{Table: 1, Class: 2},
+		abi.PolicyValue{Row: 3, Verdict: abi.VerdictAllow}, "a065770b8d36664d")
 	tables := projections.Tables{
 		Questions: oneRow(t, projections.NewQuestions, nil, projections.QuestionKey{Row: 3}, "*", "a16c079630235d15"),
 		Learned:   oneRow(t, projections.NewLearned, nil, projections.LearnedKey{Table: 1, Class: 2}, "example.org.", "cee76e48086902f6"),

@@ -42,7 +42,9 @@ func TestDirectServerReturnIsFollowed(t *testing.T) {
 	}{
 		{annotate("DSR"), false, 1},
 		{func() {
-			h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}})
+			h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+				CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()},
+			}})
 		}, true, 2},
 		{mode("none"), false, 1},
 		{mode("hybrid"), true, 2},

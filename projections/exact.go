@@ -31,7 +31,8 @@ func (x exactPeers) maySelect(s *policy.Selector, base uint64) bool {
 		return true
 	}
 	return slices.ContainsFunc(s.PB().Requirements, func(r *eventpb.Requirement) bool {
-		return strings.HasPrefix(r.Key, policy.SourceReserved+":") && (r.Operator == eventpb.Requirement_IN || r.Operator == eventpb.Requirement_EXISTS)
+		return strings.HasPrefix(r.Key, policy.SourceReserved+":") &&
+			(r.Operator == eventpb.Requirement_IN || r.Operator == eventpb.Requirement_EXISTS)
 	})
 }
 
@@ -45,7 +46,7 @@ func (x exactPeers) excludesPods(r *rule, rs *ruleSet) uint32 {
 	}
 	selectsPods := func(key string) bool { // the address of a destination is always known
 		p := rs.items[key].peer
-		return p.Selector != nil || p.Inside && rs.direction == policy.Ingress
+		return p.Selector != nil || (p.Inside && rs.direction == policy.Ingress)
 	}
 	onlyKnownPods := r.bases.has(basePod) && !r.bases.has(uint64(abi.IdentityUnmanaged))
 	if onlyKnownPods || len(r.named) > 0 || slices.ContainsFunc(r.items, selectsPods) {

@@ -82,7 +82,8 @@ func TestOwnerChangesOnlyWithTheEndpoint(t *testing.T) {
 	if got := owner(); got != first || got == 0 {
 		t.Errorf("the flags are %#x, and were %#x", got, first)
 	}
-	if e.Incarnation++; owner() == first || c.build().IPCache.Digest() != digest {
+	e.Incarnation++
+	if owner() == first || c.build().IPCache.Digest() != digest {
 		t.Error("a new incarnation has the same flags, or they change the digest")
 	}
 }

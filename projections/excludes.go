@@ -18,7 +18,7 @@ func (r *rule) excludes(rs *ruleSet) (flags uint32) {
 			continue
 		}
 		whole, excepts := p.CIDR.Bits() == 0, len(p.Except) > 0
-		if excludes := r.deny && !whole || !r.deny && whole && excepts; !excludes {
+		if excludes := (r.deny && !whole) || (!r.deny && whole && excepts); !excludes {
 			continue
 		}
 		if p.CIDR.Addr().Is4() {

@@ -21,7 +21,8 @@ func TestExcludedRanges(t *testing.T) {
 		c := newCluster(t)
 		c.addNode("one", false)
 		e := c.addPod("one", "web", "10.0.0.1")
-		c.apply(fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {}, %s}}", rules))
+		c.apply(fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {}, %s}}",
+			rules))
 		row, _ := c.build().Endpoints.Get(EndpointKey{e.ID})
 		if got := (row.Value.Ingress.Flags | row.Value.Egress.Flags) & excludesFlags; got != want {
 			t.Errorf("%s: flags %#x, want %#x", rules, got, want)

@@ -25,7 +25,7 @@ func hostFrontends(v fsm.View, node string, c fsm.Change) (frontends []fsm.HostF
 		a := f.At.Addr()
 		// Only Addresses belong to one node. If the LocalAddresses of this node change, its tables are built from scratch.
 		known := slices.Contains(other.Addresses, a) && !slices.Contains(self.LocalAddresses, a)
-		return !f.Served() || !own && !known
+		return !f.Served() || (!own && !known)
 	}), own
 }
 
@@ -61,7 +61,12 @@ func hostPortBackendRows(v fsm.View, node string, c fsm.Change) (rows []Row[abi.
 		}
 		for _, claim := range f.Claims {
 			rows = append(rows, Row[abi.BackendKey, abi.BackendValue]{
-				Key:   abi.BackendKey{Set: hostPortSet(f), Addr: abi.AddrFrom(claim.Backend.Addr()), PortBE: portBE(claim.ContainerPort), Protocol: f.Protocol},
+				Key: abi.BackendKey{
+					Set:      hostPortSet(f),
+					Addr:     abi.AddrFrom(claim.Backend.Addr()),
+					PortBE:   portBE(claim.ContainerPort),
+					Protocol: f.Protocol,
+				},
 				Value: value,
 				Cause: Cause{Events: []log.Revision{claim.Endpoint.Created}},
 			})

@@ -15,7 +15,9 @@ func TestLimitsAndIsolationAreFollowed(t *testing.T) {
 	h, p := newHistory(t), New("one")
 	label := func(role string) func() {
 		return func() {
-			h.admin(&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: "one", Labels: map[string]string{"role": role}}}})
+			h.admin(&eventpb.Event{
+				Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: "one", Labels: map[string]string{"role": role}}},
+			})
 		}
 	}
 	const http = `ingress: [{toPorts: [{ports: [{port: "80", protocol: TCP}], rules: {http: [{path: /a}]}}]}]`
@@ -31,7 +33,9 @@ func TestLimitsAndIsolationAreFollowed(t *testing.T) {
 			})
 		}, true},
 		{func() {
-			h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}})
+			h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+				CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()},
+			}})
 		}, false},
 		{label("edge"), true},
 		{label("inner"), false},

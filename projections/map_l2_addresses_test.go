@@ -14,18 +14,25 @@ import (
 func TestL2Addresses(t *testing.T) {
 	h, following := newHistory(t), New("one")
 	policy := func(name string, p *eventpb.L2Policy) *eventpb.Event {
-		return &eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: name}, L2Policy: p}}}
+		return &eventpb.Event{Payload: &eventpb.Event_EdgeSet{
+			EdgeSet: &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: name}, L2Policy: p},
+		}}
 	}
 	service := func(external ...[]byte) *eventpb.Event {
 		return &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
-			Ref: &eventpb.ServiceRef{Namespace: "default", Name: "web"}, Type: eventpb.ServiceType_CLUSTER_IP, ClusterIps: [][]byte{{10, 96, 0, 1}}, ExternalIps: external,
+			Ref:  &eventpb.ServiceRef{Namespace: "default", Name: "web"},
+			Type: eventpb.ServiceType_CLUSTER_IP, ClusterIps: [][]byte{{10, 96, 0, 1}}, ExternalIps: external,
 			Ports: []*eventpb.ServicePort{{Protocol: 6, Port: 80}},
 		}}}
 	}
 	move := func(node string, addrs ...[]byte) *eventpb.Event {
-		return &eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{{Node: node, Addresses: addrs}}}}}
+		return &eventpb.Event{Payload: &eventpb.Event_AddressesMoved{
+			AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{{Node: node, Addresses: addrs}}},
+		}}
 	}
-	label := &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: "one", Labels: map[string]string{"edge": "yes"}}}}
+	label := &eventpb.Event{
+		Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: "one", Labels: map[string]string{"edge": "yes"}}},
+	}
 	address, ofNode := []byte{198, 51, 100, 1}, []byte{10, 0, 0, 1}
 	const row = "198.51.100.1: since revision %d, interfaces %s"
 	const eth = "871e469e60cdc037" // the id of "^eth". Nodes sign digests of these rows, so it must never change
@@ -38,7 +45,12 @@ func TestL2Addresses(t *testing.T) {
 		{"an owner without a policy", move("one", address, ofNode), ""},
 		{"a policy for other addresses", policy("a", &eventpb.L2Policy{LoadBalancerIps: true}), ""},
 		{"one that names interfaces", policy("b", &eventpb.L2Policy{ExternalIps: true, Interfaces: []string{"^eth"}}), fmt.Sprintf(row, 3, eth)},
-		{"one for other nodes", policy("c", &eventpb.L2Policy{ExternalIps: true, NodeSelector: &eventpb.Selector{Requirements: []*eventpb.Requirement{{Key: "edge", Operator: eventpb.Requirement_EXISTS}}}}), fmt.Sprintf(row, 3, eth)},
+		{
+			"one for other nodes",
+			policy("c", &eventpb.L2Policy{ExternalIps: true, NodeSelector: &eventpb.Selector{
+				Requirements: []*eventpb.Requirement{{Key: "edge", Operator: eventpb.Requirement_EXISTS}},
+			}}), fmt.Sprintf(row, 3, eth),
+		},
 		{"which now selects the node", label, fmt.Sprintf(row, 3, "all")},
 		{"no owner", move("", address), ""},
 		{"the owner again", move("one", address), fmt.Sprintf(row, 9, "all")},

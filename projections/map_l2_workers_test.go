@@ -15,13 +15,17 @@ func TestWorkerEndsNoAnnouncement(t *testing.T) {
 	for _, corrected := range []bool{false, true} {
 		h := newHistory(t)
 		if corrected {
-			h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}})
+			h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+				CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()},
+			}})
 		}
 		h.service(func(s *eventpb.ServiceSet) { s.ExternalIps = address })
 		h.admin(&eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: &eventpb.EdgeSet{
 			Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "all"}, L2Policy: &eventpb.L2Policy{ExternalIps: true},
 		}}})
-		h.admin(&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{{Node: "one", Addresses: address}}}}})
+		h.admin(&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{
+			AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{{Node: "one", Addresses: address}}},
+		}})
 		h.fact("worker", testevent.Node("worker", func(j *eventpb.NodeJoined) {
 			j.Worker, j.Addresses, j.TunnelAddresses, j.EndpointCidrs = true, address, nil, nil
 		}))

@@ -18,5 +18,7 @@ var _ = AddMap(Plain[uint64, uint8]{
 		}
 		return []Row[uint64, uint8]{{Key: tunnelNode(n.Name), Value: 1, Cause: Cause{Events: []log.Revision{n.Revision}}}}
 	},
-	Key: []Column[uint64]{{Name: "number", Text: func(_ fsm.View, number uint64) string { return setText(number) }}, {Name: "node", Text: nodeOfTunnel}},
+	Key: []Column[uint64]{
+		{Name: "number", Text: func(_ fsm.View, number uint64) string { return setText(number) }}, {Name: "node", Text: nodeOfTunnel},
+	},
 })

@@ -55,7 +55,8 @@ func (m marker) with(removed, added []*fsm.Policy) marker {
 					maps.Copy(peers, m.peers)
 				}
 				key := peer.Key()
-				if peers[key] = (markPeer{peer, peers[key].uses + by}); peers[key].uses == 0 {
+				peers[key] = (markPeer{peer, peers[key].uses + by})
+				if peers[key].uses == 0 {
 					delete(peers, key)
 				}
 			})
@@ -73,7 +74,8 @@ func (m marker) with(removed, added []*fsm.Policy) marker {
 			next.nodes = append(next.nodes, key)
 			continue
 		}
-		if next.networks[p.CIDR] = key; !slices.Contains(next.lengths, p.CIDR.Bits()) {
+		next.networks[p.CIDR] = key
+		if !slices.Contains(next.lengths, p.CIDR.Bits()) {
 			next.lengths = append(next.lengths, p.CIDR.Bits())
 		}
 	}

@@ -186,7 +186,8 @@ func (id *knownIdentity) matches(s *peerSelector) bool {
 	}
 	result := &id.matched[int(s.number)%len(id.matched)]
 	if *result/2 != s.number {
-		if *result = 2 * s.number; s.Matches(id.row.Labels) {
+		*result = 2 * s.number
+		if s.Matches(id.row.Labels) {
 			*result++
 		}
 	}
@@ -210,7 +211,7 @@ func (p *Pairs) forgetPolicy(ref policy.Ref) {
 	//purity:ordered each entry is changed by itself
 	for _, s := range p.subjects[ref.Namespace] {
 		had := slices.ContainsFunc(s.policies, func(x *fsm.Policy) bool { return x.Policy.Ref == ref })
-		if had || exists && selectsAny(is.Policy, s.identity.Labels) {
+		if had || (exists && selectsAny(is.Policy, s.identity.Labels)) {
 			s.groups, s.policies = [3]*specGroup{}, withPolicy(s.policies, ref, is)
 		}
 	}
@@ -219,7 +220,8 @@ func (p *Pairs) forgetPolicy(ref policy.Ref) {
 // withPolicy returns a copy of a list in the order of a View, in which a policy is replaced or added, or removed if is is nil.
 func withPolicy(all []*fsm.Policy, ref policy.Ref, is *fsm.Policy) []*fsm.Policy {
 	i, had := slices.BinarySearchFunc(all, ref, func(x *fsm.Policy, ref policy.Ref) int {
-		return cmp.Or(cmp.Compare(x.Policy.Ref.Kind, ref.Kind), cmp.Compare(x.Policy.Ref.Namespace, ref.Namespace), cmp.Compare(x.Policy.Ref.Name, ref.Name))
+		return cmp.Or(cmp.Compare(x.Policy.Ref.Kind, ref.Kind),
+			cmp.Compare(x.Policy.Ref.Namespace, ref.Namespace), cmp.Compare(x.Policy.Ref.Name, ref.Name))
 	})
 	rest := all[i:]
 	if had {
@@ -251,7 +253,7 @@ func (p *Pairs) OfDirection(d policy.Direction, subject, peer *fsm.Endpoint, add
 	if err != nil {
 		return nil, 0, err
 	}
-	if peer == nil || peer.Private() && peer.Node != subject.Node {
+	if peer == nil || (peer.Private() && peer.Node != subject.Node) {
 		peer, _ = p.view.EndpointAt(addr)
 	}
 	key := appendBits(p.key[:0], subject.ID == HostID, subject.AuditMode || node.AuditMode, peer == nil)
@@ -274,7 +276,8 @@ func (p *Pairs) OfDirection(d policy.Direction, subject, peer *fsm.Endpoint, add
 	p.key = key
 	pair := group.pairs[string(key)]
 	if pair == nil {
-		if pair, err = p.build(group, subject, node, peer, addr); err != nil {
+		pair, err = p.build(group, subject, node, peer, addr)
+		if err != nil {
 			return nil, 0, err
 		}
 		group.pairs[string(key)] = pair
@@ -333,7 +336,8 @@ func (p *Pairs) selectedBy(subject *fsm.Endpoint, node *fsm.Node) (*selectedBy, 
 	namespace, key := subject.Ref.Namespace, subjectID{identity: subject.Identity}
 	var by *selectedBy
 	if subject.ID == HostID {
-		if key.node = node.Name; p.subjects[namespace][key] != nil {
+		key.node = node.Name
+		if p.subjects[namespace][key] != nil {
 			return p.subjects[namespace][key], nil
 		}
 		_, id, ok := HostOf(p.view, node)
@@ -346,7 +350,8 @@ func (p *Pairs) selectedBy(subject *fsm.Endpoint, node *fsm.Node) (*selectedBy, 
 		if known == nil {
 			return nil, unknownIdentity(subject)
 		}
-		if by = &known.subject; by.identity != nil {
+		by = &known.subject
+		if by.identity != nil {
 			return by, nil
 		}
 		by.identity, known.listed = known.row, namespace
@@ -410,7 +415,14 @@ func (p *Pairs) peerSelector(s *policy.Selector) peerSelector {
 func (p *Pairs) build(group *specGroup, subject *fsm.Endpoint, node *fsm.Node, peer *fsm.Endpoint, addr netip.Addr) (*Pair, error) {
 	standIn := *subject
 	standIn.IPv4, standIn.IPv6 = netip.Addr{}, netip.Addr{} // they mean something else for the next subject
-	f := input{view: p.view, cluster: p.view.Cluster(), revision: p.view.Revision(), policies: group.policies, identity: p.view.Identity, exact: exactPeersOf(p.view)}
+	f := input{
+		view:     p.view,
+		cluster:  p.view.Cluster(),
+		revision: p.view.Revision(),
+		policies: group.policies,
+		identity: p.view.Identity,
+		exact:    exactPeersOf(p.view),
+	}
 	f.subject = func(e *fsm.Endpoint, _ *fsm.Identity) bool {
 		return e.ID == standIn.ID && (e == &standIn || e.ID == HostID)
 	}

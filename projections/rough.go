@@ -24,10 +24,12 @@ func (t *Tables) SurelyFit(v fsm.View, set []*policy.Policy, fits func(Need) boo
 	}
 	selected, endpoints := 1, 0 // the node itself may be selected
 	for e := range v.AllEndpoints() {
-		if endpoints++; e.Node != t.Node {
+		endpoints++
+		if e.Node != t.Node {
 			continue
 		}
-		if id, ok := v.Identity(e.Identity); !ok || slices.ContainsFunc(touched, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) }) {
+		id, ok := v.Identity(e.Identity)
+		if !ok || slices.ContainsFunc(touched, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) }) {
 			selected++
 		}
 	}

@@ -62,7 +62,8 @@ func TestSurelyFit(t *testing.T) {
 		t.Fatal(err)
 	}
 	manifest := func(name, rules string) string {
-		return fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s, namespace: ns000}, spec: {endpointSelector: {}, %s}}", name, rules)
+		return fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, "+
+			"metadata: {name: %s, namespace: ns000}, spec: {endpointSelector: {}, %s}}", name, rules)
 	}
 	var ports, pods []string
 	for i := range 2000 {

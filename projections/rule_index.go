@@ -100,7 +100,8 @@ func (t *table) portsFor(c *class, limit int) (out []rulePort, ok bool) {
 	add := func(rules []int) bool {
 		for _, i := range rules {
 			r := t.rules[i]
-			if limit -= max(len(r.ports), 1); limit < 0 {
+			limit -= max(len(r.ports), 1)
+			if limit < 0 {
 				return false
 			}
 			if !r.deny && !r.tiered() {

@@ -36,7 +36,8 @@ func TestPortsNearLeavesOutNoPortThatAllows(t *testing.T) {
 		w := drawCluster(t)
 		b := &builder{
 			selected: map[uint32][]selection{},
-			env:      env{policies: w.input.policies}, ids: newIDs("default"), node: "one", names: map[uint64]string{}, tableIdentity: map[uint64]uint32{},
+			env:      env{policies: w.input.policies}, ids: newIDs("default"),
+			node: "one", names: map[uint64]string{}, tableIdentity: map[uint64]uint32{},
 			subjects: map[string]*subject{}, tables: map[uint64]*table{}, scopes: map[uint64]*scope{},
 		}
 		for _, e := range w.input.endpoints {
@@ -79,7 +80,9 @@ func TestRangeIndexFindsEveryCoveringRange(t *testing.T) {
 	for i, text := range ranges {
 		x.add(use{index: uint32(i), item: item{peer: &policy.Peer{CIDR: netip.MustParsePrefix(text)}}})
 	}
-	for prefix, want := range map[string][]uint32{"10.1.0.0/16": {0, 1, 2}, "10.1.2.3/32": {0, 1, 2, 3}, "11.0.0.0/8": {0}, "fd00::1/128": {5, 6}} {
+	for prefix, want := range map[string][]uint32{
+		"10.1.0.0/16": {0, 1, 2}, "10.1.2.3/32": {0, 1, 2, 3}, "11.0.0.0/8": {0}, "fd00::1/128": {5, 6},
+	} {
 		var got []uint32
 		x.eachCovering(netip.MustParsePrefix(prefix), func(u use) { got = append(got, u.index) })
 		if slices.Sort(got); !slices.Equal(got, want) {

@@ -151,7 +151,8 @@ func TestSettingsAreFollowed(t *testing.T) {
 			case 2:
 				h.apiServers(6443, []byte{10, 0, 0, rapid.ByteRange(1, 4).Draw(t, "backend")})
 			default:
-				h.rulesForAll(fmt.Sprintf("egress: [{toCIDR: [%s]}, {toEntities: [ingress]}], ingress: [{fromCIDR: [%s]}]", cidr.Draw(t, "to"), cidr.Draw(t, "from")))
+				h.rulesForAll(fmt.Sprintf("egress: [{toCIDR: [%s]}, {toEntities: [ingress]}], ingress: [{fromCIDR: [%s]}]",
+					cidr.Draw(t, "to"), cidr.Draw(t, "from")))
 			}
 			got, _, err := p.Update(h.state.View())
 			if err != nil {

@@ -34,14 +34,15 @@ func (m *matched) add(r *rule, position int) {
 		return
 	}
 	if !r.tiered() {
-		m.allow, m.deny, m.auditedDeny = m.allow || !r.deny, m.deny || r.deny && !r.audit, m.auditedDeny || r.deny && r.audit
+		m.allow, m.deny, m.auditedDeny = m.allow || !r.deny, m.deny || (r.deny && !r.audit), m.auditedDeny || (r.deny && r.audit)
 		return
 	}
 	tier := 0
 	if r.ref.Tier == policy.TierBaseline {
 		tier = 1
 	}
-	if m.all[tier] = min(m.all[tier], position); !r.audit {
+	m.all[tier] = min(m.all[tier], position)
+	if !r.audit {
 		m.enforced[tier] = min(m.enforced[tier], position)
 	}
 }
@@ -106,7 +107,7 @@ var emptyResult = result{used: undecided, strict: undecided}
 func (t *table) decide(m matched) result {
 	strict := t.tryTiers(m.all, m.allow || m.fromHost, m.deny || m.auditedDeny, t.enforced || t.audited)
 	// Isolation in audit mode lets the host pass only as it would when enforced.
-	lax := t.tryTiers(m.enforced, m.allow || m.fromHost && (t.enforced || !strict.denies()), m.deny, t.enforced)
+	lax := t.tryTiers(m.enforced, m.allow || (m.fromHost && (t.enforced || !strict.denies())), m.deny, t.enforced)
 	switch {
 	case strict.denies() && lax.denies():
 		return result{used: lax, strict: lax}

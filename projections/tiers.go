@@ -46,7 +46,7 @@ func (t *table) addTiers(rs *ruleSet, c *content) {
 	c.flag(t.enforced).flag(t.audited)
 	for _, r := range t.rules {
 		c.str(r.ref.Tier.String()).str(r.ref.Name).flag(r.everyIPv4)
-		t.learns = t.learns || r.tiered() && r.learned != ""
+		t.learns = t.learns || (r.tiered() && r.learned != "")
 		for _, n := range r.nodes {
 			if r.any || r.everyIPv4 {
 				t.baseLens |= n.lens()
@@ -187,7 +187,8 @@ func (x *portTree) row(n portPrefix, r result) decision {
 		if d.verdict == abi.VerdictNone && !d.audited {
 			continue
 		}
-		if d.rules = append(d.rules, o.decider); !o.byPolicies {
+		d.rules = append(d.rules, o.decider)
+		if !o.byPolicies {
 			continue
 		}
 		for at := range n.upwards {

@@ -92,7 +92,8 @@ func NewTrial(v fsm.View, workloads []*TrialWorkload) *Trial {
 	}
 	delete(x.cidrs, netip.Prefix{})
 	x.marker = markerOf(x.policies, exactPeersOf(v))
-	if x.podMarks = x.findPodMarks(); len(x.podMarks) == 0 {
+	x.podMarks = x.findPodMarks()
+	if len(x.podMarks) == 0 {
 		x.podMarks = [][]string{nil}
 	}
 	return x
@@ -195,7 +196,12 @@ func (x *Trial) peersOf(key peersKey, e env) *trialPeers {
 	u.firstWorkload = len(u.peers)
 	// Each workload is a group of its own, because an identity's number may have had other labels before a restore.
 	for _, w := range x.workloads {
-		u.groups = append(u.groups, group{labels: w.Identity.Labels, base: abi.BaseClass(uint64(w.Identity.ID)), first: len(u.peers), last: len(u.peers) + 1})
+		u.groups = append(u.groups, group{
+			labels: w.Identity.Labels,
+			base:   abi.BaseClass(uint64(w.Identity.ID)),
+			first:  len(u.peers),
+			last:   len(u.peers) + 1,
+		})
 		u.peers = append(u.peers, peer{ports: w.Ports})
 	}
 	for _, g := range u.groups {

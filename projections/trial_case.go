@@ -78,7 +78,9 @@ func (s *TrialSubject) Case(p TrialPeer, protocol uint8, port uint16) *TrialCase
 	slices.SortFunc(c.tokens, compareTokens)
 	var learned []NameSet
 	if abi.IsWorld(c.base) {
-		learned = slices.DeleteFunc(s.table.learnedSets(), func(set NameSet) bool { return !p.AnyName && !slices.ContainsFunc(p.Names, set.Matches) })
+		learned = slices.DeleteFunc(s.table.learnedSets(), func(set NameSet) bool {
+			return !p.AnyName && !slices.ContainsFunc(p.Names, set.Matches)
+		})
 	}
 	one := s.newCase(c, learned, s.claims(c, learned), portPrefix{protocol, 16, port})
 	key := one.key()
@@ -205,7 +207,7 @@ func borders(claims []claim) (out []portPrefix) {
 func (s *TrialSubject) newCase(c *class, learned []NameSet, claims []claim, port portPrefix) *TrialCase {
 	out := &TrialCase{subject: s, class: c, learned: learned, port: port}
 	for _, x := range claims {
-		holds := x.node.isRoot() || x.node.protocol == port.protocol && x.node.port == maskPort(port.port, int(x.node.bits))
+		holds := x.node.isRoot() || (x.node.protocol == port.protocol && x.node.port == maskPort(port.port, int(x.node.bits)))
 		if holds && !slices.Contains(out.rules, x.rule) {
 			out.rules = append(out.rules, x.rule)
 			out.Rules = append(out.Rules, s.table.rules[x.rule].ref)
@@ -258,10 +260,12 @@ func (c *TrialCase) Effect(keep func(RuleRef) bool) TrialEffect {
 		return classes
 	})
 	var out TrialEffect
-	if out.Reason, out.Audited, _ = d.Outcome(ref.Flags); d.Verdict != abi.VerdictAllow {
+	out.Reason, out.Audited, _ = d.Outcome(ref.Flags)
+	if d.Verdict != abi.VerdictAllow {
 		return out
 	}
-	if out.AsksDNS = d.DNS != nil; out.AsksDNS {
+	out.AsksDNS = d.DNS != nil
+	if out.AsksDNS {
 		out.Names = rows.rows[d.DNS.Key].names
 	}
 	var requests []string

@@ -33,7 +33,7 @@ func (m marker) endpointVariants(e *fsm.Endpoint, node string, ids *ids) iter.Se
 	return func(yield func(netip.Prefix, variant) bool) {
 		var v variant // without a number until it is needed, because ids keeps every number until its release
 		for _, a := range [...]netip.Addr{e.IPv4, e.IPv6} {
-			if !a.IsValid() || e.Private() && e.Node != node {
+			if !a.IsValid() || (e.Private() && e.Node != node) {
 				continue
 			}
 			if marks := m.of(alone(a)); v.number == 0 || !slices.Equal(marks, v.marks) {

@@ -35,7 +35,7 @@ func (e env) addWidePeers(s *ruleSet, r *rule) (others []policy.Peer) {
 		case e.isEveryPod(&p) && !named:
 			r.bases |= 1 << basePod
 		default:
-			others, ipv6 = append(others, p), ipv6 || p.Inside && p.CIDR == everyIPv6.CIDR
+			others, ipv6 = append(others, p), ipv6 || (p.Inside && p.CIDR == everyIPv6.CIDR)
 		}
 	}
 	if r.everyIPv4 && ipv6 && !named {

@@ -49,8 +49,10 @@ func TestValidateKnowsTheSizeOfMaps(t *testing.T) {
 // The answer to an append has no warnings, so it cannot pass over an object.
 func TestEventWithOtherObjectsIsRefused(t *testing.T) {
 	k := newKit(t)
-	_, err := k.Log.Append(t.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_PolicySet{PolicySet: &eventpb.PolicySet{
-		Manifest: "{apiVersion: v1, kind: Secret}\n---\n{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {podSelector: {}}}",
-	}}}}}))
+	_, err := k.Log.Append(t.Context(),
+		connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_PolicySet{PolicySet: &eventpb.PolicySet{
+			Manifest: "{apiVersion: v1, kind: Secret}\n---\n" +
+				"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: a}, spec: {podSelector: {}}}",
+		}}}}}))
 	codeIs(t, err, connect.CodeInvalidArgument)
 }

@@ -19,14 +19,16 @@ func largeFolder(objects, version int) *varvev1.ApplyObjectsRequest {
 		case i%100 == 0:
 			manifests[i] = fmt.Sprintf("{apiVersion: v1, kind: Namespace, metadata: {name: team-%d, labels: {version: v%d}}}", i/100, version)
 		case i%100 <= 40:
-			manifests[i] = fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: %s, spec: {selector: {app: app-%d}, ports: [{port: %d}]}}", metadata, i%100, 1000+version)
+			manifests[i] = fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: %s, spec: {selector: {app: app-%d}, ports: [{port: %d}]}}",
+				metadata, i%100, 1000+version)
 		default:
 			peer := fmt.Sprintf("toEndpoints: [{matchLabels: {app: app-%d}}]", i%40+1)
 			if i%10 == 1 {
 				peer = fmt.Sprintf("toServices: [{k8sService: {serviceName: app-%d, namespace: team-%d}}]", i%40+1, i/100)
 			}
-			manifests[i] = fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: %s, spec: {endpointSelector: {matchLabels: {app: app-%d}}, "+
-				"egress: [{%s, toPorts: [{ports: [{port: '%d'}]}]}]}}", metadata, i%100, peer, 1000+version)
+			manifests[i] = fmt.Sprintf(
+				"{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: %s, spec: {endpointSelector: {matchLabels: {app: app-%d}}, "+
+					"egress: [{%s, toPorts: [{ports: [{port: '%d'}]}]}]}}", metadata, i%100, peer, 1000+version)
 		}
 	}
 	return folderOf(manifests...)

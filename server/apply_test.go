@@ -52,7 +52,8 @@ func TestADelegateAppliesOnlyItsScope(t *testing.T) {
 	admins := folderOf(guardIn("bank"), fmt.Sprintf(labelled, "low"))
 	applyWith(t, k.Client, admins)
 
-	own := applyWith(t, c, folderOf(append(manyGuards("shop"), fmt.Sprintf(labelled, "low"), "{apiVersion: v1, kind: Namespace, metadata: {name: default}}")...))
+	own := applyWith(t, c,
+		folderOf(append(manyGuards("shop"), fmt.Sprintf(labelled, "low"), "{apiVersion: v1, kind: Namespace, metadata: {name: default}}")...))
 	if own.Set != "team/ci" || own.Revision < own.BaseRevision+3 {
 		t.Errorf("set %s, revisions %d to %d; want the team's set, and several parts", own.Set, own.BaseRevision, own.Revision)
 	}
@@ -66,7 +67,8 @@ func TestADelegateAppliesOnlyItsScope(t *testing.T) {
 	takeOver.TakeOver, takeOver.Prune = true, false
 	applyWith(t, c, takeOver) // it is unchanged, and stays the admin's
 	for _, req := range []*varvev1.ApplyObjectsRequest{
-		foreignSet, folderOf(guardIn("shop"), guardIn("other")), folderOf(fmt.Sprintf(labelled, "high")), folderOf(balancer("shop", "web")), folderOf(lanPool),
+		foreignSet, folderOf(guardIn("shop"), guardIn("other")),
+		folderOf(fmt.Sprintf(labelled, "high")), folderOf(balancer("shop", "web")), folderOf(lanPool),
 	} {
 		_, err := c.Objects.Apply(t.Context(), connect.NewRequest(req))
 		codeIs(t, err, connect.CodePermissionDenied)
@@ -97,7 +99,8 @@ func TestAReaderPlansAndAnAdminReverts(t *testing.T) {
 	_, err := reader.Objects.Apply(t.Context(), connect.NewRequest(req))
 	codeIs(t, err, connect.CodePermissionDenied)
 	revision := applyWith(t, admin, req).Revision
-	restoredIs(t, restoredText(admin.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{Revision: revision}))), "deleted policy/cnp/shop/guard")
+	restoredIs(t, restoredText(admin.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{Revision: revision}))),
+		"deleted policy/cnp/shop/guard")
 }
 
 func TestARepeatedApplyLandsOnce(t *testing.T) {
@@ -107,8 +110,10 @@ func TestARepeatedApplyLandsOnce(t *testing.T) {
 	req.RequestId = "job-7"
 	first := applyWith(t, k.Client, req)
 	later := applyWith(t, k.Client, folderOf(guardIn("shop"))).Revision
-	if again := applyWith(t, k.Client, req); again.Revision != first.Revision || !proto.Equal(again.Objects[0], first.Objects[0]) || k.newest() != later {
-		t.Errorf("the repeat gives revision %d and %v, and the log is at %d; want %d, %v and %d", again.Revision, again.Objects[0], k.newest(), first.Revision, first.Objects[0], later)
+	again := applyWith(t, k.Client, req)
+	if again.Revision != first.Revision || !proto.Equal(again.Objects[0], first.Objects[0]) || k.newest() != later {
+		t.Errorf("the repeat gives revision %d and %v, and the log is at %d; want %d, %v and %d",
+			again.Revision, again.Objects[0], k.newest(), first.Revision, first.Objects[0], later)
 	}
 	req.Files = req.Files[1:]
 	_, err := k.Objects.Apply(t.Context(), connect.NewRequest(req))
@@ -121,7 +126,8 @@ func TestARepeatedApplyEndsItsOwnParts(t *testing.T) {
 	dead, k := newKit(t), newKit(t)
 	req := folderOf(manyGuards("shop")...)
 	req.RequestId = "job-7"
-	record, err := past.New(past.Config{Log: dead.log, Cluster: testCluster}).Record(t.Context(), log.Revision(applyWith(t, dead.Client, req).BaseRevision+1))
+	record, err := past.New(past.Config{Log: dead.log, Cluster: testCluster}).
+		Record(t.Context(), log.Revision(applyWith(t, dead.Client, req).BaseRevision+1))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -156,7 +162,8 @@ func TestApplyLeavesKubernetesItsObjects(t *testing.T) {
 	if _, err := k.log.Append(t.Context(), copied); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := k.Objects.Apply(t.Context(), connect.NewRequest(folderOf(guardIn("shop")))); err == nil || !strings.Contains(err.Error(), "0.yaml:1: policy/cnp/shop/guard: Kubernetes manages it") {
+	_, err := k.Objects.Apply(t.Context(), connect.NewRequest(folderOf(guardIn("shop"))))
+	if err == nil || !strings.Contains(err.Error(), "0.yaml:1: policy/cnp/shop/guard: Kubernetes manages it") {
 		t.Errorf("overwriting it: %v", err)
 	}
 	if got := applyWith(t, k.Client, folderOf(guardIn("bank"))).Objects[1]; got.Action != "kept" {

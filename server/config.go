@@ -73,8 +73,8 @@ type Config struct {
 	Archive bool
 	Flows   *flows.Store       // nil: flows are not recorded
 	Drift   func() DriftReport // nil: the kernel is not checked for changes
-	// ArchivedFlows has the flows in the cluster's archive, or else the voters' copies; it may be nil. ArchivedFrom returns when those with this
-	// node's name begin, or 0.
+	// ArchivedFlows has the flows in the cluster's archive, or else the voters' copies; it may be nil. ArchivedFrom returns
+	// when those with this node's name begin, or 0.
 	ArchivedFlows archive.FlowStore
 	ArchivedFrom  func() int64
 	// SendLastFlows sends all flows until now to ArchivedFlows. It may be nil.

@@ -67,7 +67,8 @@ func TestEveryHTTPClientGetsTheSameAPI(t *testing.T) {
 			}
 		}
 	}
-	if got := post(client{contentType: "application/json", encoding: "br"}, "LogService/Read", "{}"); !strings.HasPrefix(got, `501 {"code":"unimplemented"`) {
+	got := post(client{contentType: "application/json", encoding: "br"}, "LogService/Read", "{}")
+	if !strings.HasPrefix(got, `501 {"code":"unimplemented"`) {
 		t.Errorf("an unknown compression: %s", got)
 	}
 }

@@ -21,7 +21,9 @@ import (
 func TestOnlyRestorersGetTheKeys(t *testing.T) {
 	k := newRotationKit(t)
 	bundles := map[string][]byte{"node": k.bundle(t, "w1", "192.0.2.2")}
-	for name, role := range map[string]eventpb.Role{"reader": eventpb.Role_ROLE_READER, "admin": eventpb.Role_ROLE_ADMIN, "restorer": eventpb.Role_ROLE_RESTORER} {
+	for name, role := range map[string]eventpb.Role{
+		"reader": eventpb.Role_ROLE_READER, "admin": eventpb.Role_ROLE_ADMIN, "restorer": eventpb.Role_ROLE_RESTORER,
+	} {
 		_, bundles[name] = k.person(t, name, role)
 	}
 	for name, bundle := range bundles {
@@ -51,15 +53,19 @@ func TestWhoMayContinueANode(t *testing.T) {
 	old := token(false)
 	for i, name := range []string{"voter", "runs", "removed"} {
 		_, err := log.AppendOne(t.Context(), k.log, &eventpb.Event{
-			Actor: &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"}, Origin: &eventpb.Origin{Cluster: testCluster, Node: name, ServerId: "id-" + name}, JournalSeq: 1,
-			Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: name, ServerId: "id-" + name, Addresses: [][]byte{{192, 0, 2, byte(3 + i)}}, FromPools: true}},
+			Actor:  &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"},
+			Origin: &eventpb.Origin{Cluster: testCluster, Node: name, ServerId: "id-" + name}, JournalSeq: 1,
+			Payload: &eventpb.Event_NodeJoined{
+				NodeJoined: &eventpb.NodeJoined{Name: name, ServerId: "id-" + name, Addresses: [][]byte{{192, 0, 2, byte(3 + i)}}, FromPools: true},
+			},
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	if _, err := log.AppendOne(t.Context(), k.log, &eventpb.Event{
-		Actor: admin, Origin: &eventpb.Origin{Cluster: testCluster, Node: testNode}, Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "removed"}},
+		Actor: admin, Origin: &eventpb.Origin{Cluster: testCluster, Node: testNode},
+		Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "removed"}},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +90,8 @@ func TestWhoMayContinueANode(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := k.server.wired().services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{
-			Token: tc.token, Node: tc.node, ServerId: tc.id, PublicKey: key.Public(), PeerAddress: "127.0.0.1:1", TimeUnixNs: time.Now().Add(tc.ahead).UnixNano(),
+			Token: tc.token, Node: tc.node, ServerId: tc.id, PublicKey: key.Public(),
+			PeerAddress: "127.0.0.1:1", TimeUnixNs: time.Now().Add(tc.ahead).UnixNano(),
 		}))
 		asWanted := err == nil && got.Msg.Kept
 		if tc.refusal != "" {
@@ -111,7 +118,8 @@ func TestALostPositionStaysLost(t *testing.T) {
 	head := k.log.View().Revision()
 	resume := func(after log.Revision, want connect.Code) {
 		t.Helper()
-		if err := k.server.wired().services.log.CheckResume(t.Context(), after, nil); (err == nil) != (want == 0) || err != nil && connect.CodeOf(err) != want {
+		err := k.server.wired().services.log.CheckResume(t.Context(), after, nil)
+		if (err == nil) != (want == 0) || (err != nil && connect.CodeOf(err) != want) {
 			t.Errorf("after %d: the error is %v, want code %d", after, err, want)
 		}
 	}

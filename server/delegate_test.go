@@ -95,7 +95,8 @@ func TestDelegateWritesOnlyItsScope(t *testing.T) {
 	posing := noteTo("deploy/shop/web", "1")
 	posing.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}
 	for i, err := range []error{
-		list(c), apply(guardIn("shop")), remove("shop"), raw(setEvent(&eventpb.PolicySet{Manifest: guardIn("shop")})), streamed(noteTo("deploy/shop", "1")),
+		list(c), apply(guardIn("shop")), remove("shop"),
+		raw(setEvent(&eventpb.PolicySet{Manifest: guardIn("shop")})), streamed(noteTo("deploy/shop", "1")),
 		raw(&eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{Client: "ci"}}}), raw(posing),
 	} {
 		if err != nil {
@@ -105,7 +106,8 @@ func TestDelegateWritesOnlyItsScope(t *testing.T) {
 	before := k.log.View().Revision()
 	err := k.log.Read(t.Context(), before, before, func(r log.Record) error {
 		e, err := log.Unmarshal(r.Event)
-		if want := (&eventpb.Actor{Role: eventpb.Role_ROLE_DELEGATE, Name: "tls:name=ci,id=" + id, Scope: shopScope()}); !proto.Equal(e.GetActor(), want) {
+		want := (&eventpb.Actor{Role: eventpb.Role_ROLE_DELEGATE, Name: "tls:name=ci,id=" + id, Scope: shopScope()})
+		if !proto.Equal(e.GetActor(), want) {
 			t.Errorf("the actor is %v, want %v", e.GetActor(), want)
 		}
 		return err
@@ -118,11 +120,14 @@ func TestDelegateWritesOnlyItsScope(t *testing.T) {
 	wider.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_DELEGATE, Scope: &eventpb.Scope{Streams: []string{"deploy"}}}
 	_, reverted := c.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{Revision: uint64(before)}))
 	for name, err := range map[string]error{
-		"another namespace":    apply(guardIn("shop-2")),
-		"one of two":           apply(guardIn("default") + "\n---\n" + guardIn("shop-2")),
-		"delete":               remove("bank"),
-		"cluster-wide":         apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: all}, spec: {endpointSelector: {}, ingress: [{}]}}"),
-		"CIDR group":           apply("{apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: g}, spec: {externalCIDRs: [192.0.2.0/24]}}"),
+		"another namespace": apply(guardIn("shop-2")),
+		"one of two":        apply(guardIn("default") + "\n---\n" + guardIn("shop-2")),
+		"delete":            remove("bank"),
+		"cluster-wide": apply(
+			"{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: all}, spec: {endpointSelector: {}, ingress: [{}]}}",
+		),
+		"CIDR group": apply("{apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: g}, spec: {externalCIDRs: [192.0.2.0/24]}}"),
+
 		"namespace labels":     label(c, "sales"),
 		"revert":               reverted,
 		"a longer stream name": raw(noteTo("deploy/shop-2", "1")),
@@ -135,7 +140,8 @@ func TestDelegateWritesOnlyItsScope(t *testing.T) {
 		"half of a group":    raw(noteTo("deploy/shop", "1"), noteTo("deploy/bank", "1")),
 		"its own scope":      raw(wider),
 	} {
-		if connect.CodeOf(err) != connect.CodePermissionDenied || !strings.Contains(err.Error(), "only policies in shop, default and notes in deploy/shop") {
+		if connect.CodeOf(err) != connect.CodePermissionDenied ||
+			!strings.Contains(err.Error(), "only policies in shop, default and notes in deploy/shop") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -170,7 +176,8 @@ func TestScopeIsInTheState(t *testing.T) {
 		"at most 64":      {Role: eventpb.Role_ROLE_DELEGATE, Scope: &eventpb.Scope{Streams: slices.Repeat([]string{"a"}, 65)}},
 	} {
 		req.Name, req.PublicKey = "ci", newKey(t).Public()
-		if _, err := k.Certificates.Create(t.Context(), connect.NewRequest(req)); connect.CodeOf(err) != connect.CodeInvalidArgument || !strings.Contains(err.Error(), want) {
+		_, err := k.Certificates.Create(t.Context(), connect.NewRequest(req))
+		if connect.CodeOf(err) != connect.CodeInvalidArgument || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %s", err, want)
 		}
 	}
@@ -232,7 +239,8 @@ func TestDelegateUsesOnlyItsOwnSessions(t *testing.T) {
 	}
 	forwarded := noteTo("deploy/bank", "1")
 	forwarded.Session, forwarded.SessionSeq = ofNode, 1
-	if r, err := k.server.wired().shared.writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}, forwarded); err != nil || r[0].Outcome != log.OutcomeApplied {
+	r, err := k.server.wired().shared.writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}, forwarded)
+	if err != nil || r[0].Outcome != log.OutcomeApplied {
 		t.Errorf("an admin's event in the node's session: %+v, %v", r, err)
 	}
 }

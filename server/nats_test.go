@@ -138,7 +138,8 @@ func TestNATSReaderGetsWhatTheAPIShows(t *testing.T) {
 			if n != 7 {
 				t.Errorf("%d records, want 7: %v", n, want.Err())
 			}
-			if m, err := r.Request("varve.v1.NamespaceService.List", nil, testwait.Patience); err != nil || !strings.Contains(string(m.Data), `"name":"shop"`) {
+			m, err := r.Request("varve.v1.NamespaceService.List", nil, testwait.Patience)
+			if err != nil || !strings.Contains(string(m.Data), `"name":"shop"`) {
 				t.Errorf("a request with one answer: %v, %v", m, err)
 			}
 			one := r.ask("varve.v1.LogService.Read", `{"first":"3","last":"3"}`, "")
@@ -161,7 +162,8 @@ func TestNATSClientsOnlyRead(t *testing.T) {
 	}
 	before := k.log.View().Revision()
 	for _, tt := range []struct{ subject, request, window, want string }{
-		{"varve.v1.LogService.Append", `{"events":[{"namespaceSet":{"name":"shop"}}]}`, "", `{"error":{"code":"permission_denied","message":"over NATS you may only read`},
+		{"varve.v1.LogService.Append", `{"events":[{"namespaceSet":{"name":"shop"}}]}`, "",
+			`{"error":{"code":"permission_denied","message":"over NATS you may only read`},
 		{"varve.v1.PeerService.Commit", `{}`, "", `"permission_denied"`},
 		{"varve.log.records", `{}`, "", "is no method of the API"},
 		{subscribeSubject, `{"aftre":"1"}`, "", `unknown field`},
@@ -226,7 +228,8 @@ func TestSlowNATSReaderLosesNothingAndDelaysNobody(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer tcp.Close()
-	stuck := tls.Client(greeting.Skip(tcp), &tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true, NextProtos: []string{port.Log}})
+	stuck := tls.Client(greeting.Skip(tcp),
+		&tls.Config{Certificates: []tls.Certificate{pair}, InsecureSkipVerify: true, NextProtos: []string{port.Log}})
 	if err := errors.Join(stuck.Handshake(), tcp.(*net.TCPConn).SetReadBuffer(4096)); err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,9 @@ func (k *kit) expiredLookup(t *testing.T, node string) flows.Flow {
 		t.Fatal(r, err)
 	}
 	src, _ := netip.AddrFromSlice(created.Addresses[0])
-	key := flows.Key{Src: src, SrcName: "default/web", Dst: addr, DstIdentity: abi.IdentityWorldIPv4, Protocol: 6, Port: 443, Verdict: flows.Forwarded}
+	key := flows.Key{
+		Src: src, SrcName: "default/web", Dst: addr, DstIdentity: abi.IdentityWorldIPv4, Protocol: 6, Port: 443, Verdict: flows.Forwarded,
+	}
 	now := time.Now().UnixNano()
 	return flows.Flow{Key: key, Count: 1, FirstNS: now, LastNS: now}
 }

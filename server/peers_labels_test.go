@@ -58,7 +58,9 @@ func (k workerKit) commit(each bool, events ...*eventpb.Event) ([]*varvev1.Appen
 	k.t.Helper()
 	req := &varvev1.CommitRequest{Each: each}
 	for _, e := range events {
-		e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "root"}, &eventpb.Origin{Cluster: testCluster, Node: "w", ServerId: "sw"}
+		e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "root"}, &eventpb.Origin{
+			Cluster: testCluster, Node: "w", ServerId: "sw",
+		}
 		e.Stream, _ = log.StreamOf(e)
 		b, err := log.Marshal(e)
 		if err != nil {
@@ -132,13 +134,16 @@ func TestWorkersChooseNoLabelsInKubernetes(t *testing.T) {
 
 	k.sends([]string{"it is no pod", "", "no pod with this name", "no pod with this name", "runs on node n1", "runs on node n1", ""},
 		createdAsAdmin("plain", "", 2), createdAsAdmin("web", "uid-web", 3), createdAsAdmin("invented", "uid-invented", 4),
-		createdAsAdmin("db", "another", 5), createdAsAdmin("db", "uid-db", 6), createdAsAdmin("far", "uid-far", 7), createdAsAdmin("new", "uid-new", 8))
+		createdAsAdmin("db", "another", 5), createdAsAdmin("db", "uid-db", 6),
+		createdAsAdmin("far", "uid-far", 7), createdAsAdmin("new", "uid-new", 8))
 	for name, want := range map[string]string{"plain": "", "invented": "", "db": "", "far": "", "web": "web", "new": "new"} {
 		k.has(name, want)
 	}
 
 	// The log has neither pod now, so the state would take the labels of an update.
-	k.follow(&eventpb.Event{Payload: &eventpb.Event_WorkloadDeleted{WorkloadDeleted: &eventpb.WorkloadDeleted{Ref: podOn("w", "web").Ref, Uid: "uid-web"}}})
+	k.follow(&eventpb.Event{
+		Payload: &eventpb.Event_WorkloadDeleted{WorkloadDeleted: &eventpb.WorkloadDeleted{Ref: podOn("w", "web").Ref, Uid: "uid-web"}},
+	})
 	k.sends([]string{"", ""}, updatedTo("web", "admin"), updatedTo("new", "admin"))
 	k.has("web", "web")
 	k.has("new", "new")

@@ -74,7 +74,8 @@ func TestTailCountsTheRecordsThatMatch(t *testing.T) {
 	if err := os.Truncate(files[0], 100); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := k.revisions(t, &varvev1.ReadRequest{Tail: 3, Filter: &varvev1.Filter{Kinds: []string{"note"}}}); err != nil || len(got) != 3 {
+	got, err := k.revisions(t, &varvev1.ReadRequest{Tail: 3, Filter: &varvev1.Filter{Kinds: []string{"note"}}})
+	if err != nil || len(got) != 3 {
 		t.Errorf("%v, %v", got, err)
 	}
 }

@@ -17,7 +17,9 @@ func TestOnlyAnOverlapOfClustersHasItsRemedy(t *testing.T) {
 	k := newKit(t, func(c *Config) { c.Authority = newAuthority(t) })
 	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}})
 	connectTo := func(name, authority, cidr string) error {
-		other := &varvev1.ClusterDescription{Name: name, Authority: []byte(authority), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{cidr}}
+		other := &varvev1.ClusterDescription{
+			Name: name, Authority: []byte(authority), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{cidr},
+		}
 		_, err := k.server.wired().services.mesh.Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
 		return err
 	}

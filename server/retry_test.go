@@ -24,16 +24,22 @@ func manifestOf(format, objects string) string {
 }
 
 func (k *kit) tryPolicies(t *testing.T, id, objects string) (proto.Message, error) {
-	const format = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: NAME}, spec: {endpointSelector: {matchLabels: {v: "VERSION"}}, ingress: [{}]}}`
-	return messageOf(k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{RequestId: id, Manifest: manifestOf(format, objects)})))
+	const format = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: NAME}, ` +
+		`spec: {endpointSelector: {matchLabels: {v: "VERSION"}}, ingress: [{}]}}`
+	return messageOf(k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{
+		RequestId: id, Manifest: manifestOf(format, objects),
+	})))
 }
 
 func (k *kit) tryServices(t *testing.T, id, objects string) (proto.Message, error) {
 	const format = `{apiVersion: v1, kind: Service, metadata: {name: NAME}, spec: {clusterIP: None, ports: [{port: 8VERSION}]}}
 ---
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: NAME, labels: {kubernetes.io/service-name: NAME}}, addressType: IPv4,
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: NAME, labels: {kubernetes.io/service-name: NAME}},
+ addressType: IPv4,
  ports: [{port: 80}], endpoints: [{addresses: [10.2.0.VERSION]}]}`
-	return messageOf(k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{RequestId: id, Manifest: manifestOf(format, objects)})))
+	return messageOf(k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{
+		RequestId: id, Manifest: manifestOf(format, objects),
+	})))
 }
 
 func messageOf[T any](r *connect.Response[T], err error) (proto.Message, error) {
@@ -107,7 +113,8 @@ func TestARetryAfterRetentionChangesNothing(t *testing.T) {
 	ok(k.tryPolicies(t, "", "b2"))
 	before, _ := k.log.Head()
 	_, err := k.tryPolicies(t, "job", "a1 b1")
-	if after, _ := k.log.Head(); after != before || connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.Contains(err.Error(), "cannot compare") {
+	after, _ := k.log.Head()
+	if after != before || connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.Contains(err.Error(), "cannot compare") {
 		t.Errorf("%v, with %d new revisions", err, after-before)
 	}
 }
@@ -165,7 +172,8 @@ func TestANumberOfASessionIsUsedAgain(t *testing.T) {
 	applied, _ := unary(numbered(2, a, b))
 	head, _ := k.log.Head()
 	for name, send := range map[string]func(*varvev1.AppendRequest) (*varvev1.AppendResult, connect.Code){"unary": unary, "stream": streamed} {
-		if r, _ := send(numbered(1, bad)); r.GetOutcome() != varvev1.Outcome_OUTCOME_REPEAT || r.Revision != rejected.Revision || r.Reason != rejected.Reason {
+		r, _ := send(numbered(1, bad))
+		if r.GetOutcome() != varvev1.Outcome_OUTCOME_REPEAT || r.Revision != rejected.Revision || r.Reason != rejected.Reason {
 			t.Errorf("%s: a rejected event again: %v; the first answer was %v", name, r, rejected)
 		}
 		if r, _ := send(numbered(2, a, b)); r.GetOutcome() != varvev1.Outcome_OUTCOME_REPEAT || r.Revision != applied.Revision {

@@ -16,10 +16,12 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-const lanPool = "--- {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 198.51.100.200/30}]}}\n"
+const lanPool = "--- {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, " +
+	"metadata: {name: lan}, spec: {blocks: [{cidr: 198.51.100.200/30}]}}\n"
 
 func balancer(namespace, name string) string {
-	return fmt.Sprintf("--- {apiVersion: v1, kind: Service, metadata: {namespace: %s, name: %s}, spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}}\n", namespace, name)
+	return fmt.Sprintf("--- {apiVersion: v1, kind: Service, metadata: {namespace: %s, name: %s}, "+
+		"spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}}\n", namespace, name)
 }
 
 // applyServices returns the last revision of the manifest.
@@ -35,7 +37,9 @@ func (k *kit) newest() uint64 { return uint64(k.log.View().Revision()) }
 
 func (k *kit) removeService(t *testing.T, namespace, name string) uint64 {
 	t.Helper()
-	k.append(t, &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: namespace, Name: name}}}})
+	k.append(t, &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{
+		ServiceDeleted: &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: namespace, Name: name}},
+	}})
 	return k.newest()
 }
 
@@ -93,7 +97,8 @@ func TestRevertSeveral(t *testing.T) {
 	first, created, _, second := applied("p", "db"), applied("q", "db"), k.applyServices(t, lanPool), applied("p", "mail")
 	restoredIs(t, revert(nil, first, created), fmt.Sprintf("...policy/cnp/default/p has changed since: at revision %d", second))
 	restoredIs(t, revert([]string{"policy/cnp/default/typo"}, created), "...have not changed")
-	restoredIs(t, revert([]string{"policy/cnp/default/p", "policy/cnp/default/q"}, second, other, first, created, first), "set policy/cnp/default/p, deleted policy/cnp/default/q")
+	restoredIs(t, revert([]string{"policy/cnp/default/p", "policy/cnp/default/q"}, second, other, first, created, first),
+		"set policy/cnp/default/p, deleted policy/cnp/default/q")
 	if left := undo.Changes(k.log.View(), was); len(left) != 1 || left[0].Object().GetEdge() == nil {
 		t.Errorf("these differ, want only the pool: %v", left)
 	}
@@ -137,8 +142,10 @@ func TestRestoreScopes(t *testing.T) {
 		return restoredText(k.Snapshots.RestoreAt(t.Context(), connect.NewRequest(&varvev1.RestoreAtRequest{At: at, Scope: scope, DryRun: true})))
 	}
 	restoredIs(t, dry(nil), "set policy/cnp/default/p, left service/mail/smtp, left service/shop/web, left service/new/web")
-	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"namespace/mail", "services"}}), "set service/mail/smtp, left policy/cnp/default/p, left service/shop/web, left service/new/web")
-	restoredIs(t, dry(&varvev1.RestoreScope{All: true, Except: []string{"policy"}}), "set service/mail/smtp, set service/shop/web, deleted service/new/web, left policy/cnp/default/p")
+	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"namespace/mail", "services"}}),
+		"set service/mail/smtp, left policy/cnp/default/p, left service/shop/web, left service/new/web")
+	restoredIs(t, dry(&varvev1.RestoreScope{All: true, Except: []string{"policy"}}),
+		"set service/mail/smtp, set service/shop/web, deleted service/new/web, left policy/cnp/default/p")
 	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"service/shop/web"}}), "...the service new/web has its address 198.51.100.200 now")
 	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"credential"}}), `..."credential" is no kind`)
 	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"namespace/shpo"}}), "...matches no object")
@@ -168,12 +175,15 @@ func TestRestoreScopes(t *testing.T) {
 	codeIs(t, err, connect.CodePermissionDenied)
 	_, err = k.server.wired().services.snapshot.RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	restoredIs(t, restoredText(k.server.wired().services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
+	restoredIs(t, restoredText(k.server.wired().services.snapshot.Revert(admin,
+		connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
 }
 
 func TestRestoreFromAnotherLog(t *testing.T) {
 	old, k := newKit(t), newKit(t)
-	old.append(t, &eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{ServiceIpv4Cidr: "10.200.0.0/24"}}})
+	old.append(t, &eventpb.Event{
+		Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{ServiceIpv4Cidr: "10.200.0.0/24"}},
+	})
 	old.applyPolicy(t, "p", "web")
 	old.applyServices(t, lanPool+balancer("shop", "web"))
 	k.applyPolicy(t, "q", "web")
@@ -181,8 +191,10 @@ func TestRestoreFromAnotherLog(t *testing.T) {
 		return restoredText(k.restoreWith(t, &varvev1.RestoreSnapshotRequest{Data: old.save(t, ""), OtherLog: otherLog, Scope: scope}))
 	}
 	restoredIs(t, restore(false, &varvev1.RestoreScope{All: true}), "...--other-log restores its objects here")
-	restoredIs(t, restore(true, &varvev1.RestoreScope{Only: []string{"service", "pool"}}), "...outside of this cluster's service CIDR 10.96.0.0/16")
-	restoredIs(t, restore(true, &varvev1.RestoreScope{Only: []string{"service", "settings"}}), "...no pool gives it its address 198.51.100.200")
+	restoredIs(t, restore(true, &varvev1.RestoreScope{Only: []string{"service", "pool"}}),
+		"...outside of this cluster's service CIDR 10.96.0.0/16")
+	restoredIs(t, restore(true, &varvev1.RestoreScope{Only: []string{"service", "settings"}}),
+		"...no pool gives it its address 198.51.100.200")
 	restoredIs(t, restore(true, &varvev1.RestoreScope{All: true}), "...deleted policy/cnp/default/q")
 	for _, c := range undo.Changes(k.log.View(), old.log.View()) {
 		if !undo.Same(c.From, c.To) { // ages are revisions of the other log
@@ -200,9 +212,12 @@ func TestRevert(t *testing.T) {
 	k.applyPolicy(t, "other", "web")
 	other := k.newest()
 
-	restoredIs(t, restoredText(k.revert(t, applied-1)), fmt.Sprintf("...service/shop/web has changed since: at revision %d (service-deleted, ", deleted))
+	restoredIs(t, restoredText(k.revert(t, applied-1)),
+		fmt.Sprintf("...service/shop/web has changed since: at revision %d (service-deleted, ", deleted))
 	restoredIs(t, restoredText(k.revert(t, applied-1)), "...) by unix:uid=")
-	restoredIs(t, restoredText(k.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{Revision: applied, Alone: true, DryRun: true}))), "deleted service/mail/smtp")
+	restoredIs(t, restoredText(k.Snapshots.Revert(t.Context(), connect.NewRequest(&varvev1.RevertRequest{
+		Revision: applied, Alone: true, DryRun: true,
+	}))), "deleted service/mail/smtp")
 	restoredIs(t, restoredText(k.revert(t, deleted)), "set service/shop/web")
 	restoredIs(t, restoredText(k.revert(t, applied-1)), "deleted service/mail/smtp, deleted service/shop/web, deleted edge/pool/lan")
 	restoredIs(t, restoredText(k.revert(t, other)), "deleted policy/cnp/default/other")
@@ -216,7 +231,9 @@ func TestRevert(t *testing.T) {
 // Kubernetes would overwrite its objects, so a revert must only say what to do there.
 func TestRevertObjectsOfKubernetes(t *testing.T) {
 	k := newKit(t, func(c *Config) { c.Workloads = struct{ endpoint.Workloads }{} })
-	web := &eventpb.ServiceSet{Ref: &eventpb.ServiceRef{Namespace: "shop", Name: "web"}, Type: eventpb.ServiceType_CLUSTER_IP, ClusterIps: [][]byte{{10, 96, 0, 9}}}
+	web := &eventpb.ServiceSet{
+		Ref: &eventpb.ServiceRef{Namespace: "shop", Name: "web"}, Type: eventpb.ServiceType_CLUSTER_IP, ClusterIps: [][]byte{{10, 96, 0, 9}},
+	}
 	k.append(t, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: web}})
 	created := k.newest()
 	resp, err := k.revert(t, created)
@@ -257,13 +274,15 @@ func TestAuditsBlameRestoresAndNameTheirRevert(t *testing.T) {
 	blames("denied", "sets policy", newest())
 	restoredIs(t, restoredText(k.revert(t, denied)), "deleted policy/cnp/default/p")
 	blames("allowed", fmt.Sprintf("reverts revision %d: deletes policy/cnp/default/p", denied), "")
-	restoredIs(t, restoredText(k.restoreWith(t, &varvev1.RestoreSnapshotRequest{Data: file, Scope: &varvev1.RestoreScope{All: true}})), "set policy/cnp/default/p")
+	restoredIs(t, restoredText(k.restoreWith(t, &varvev1.RestoreSnapshotRequest{Data: file, Scope: &varvev1.RestoreScope{All: true}})),
+		"set policy/cnp/default/p")
 	blames("denied", fmt.Sprintf("restores objects as of revision %d: sets policy/cnp/default/p", denied), newest())
 }
 
 // The older of two pools gives out addresses first.
 func TestRestoreBringsBackTheAge(t *testing.T) {
-	const newer = "--- {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: a}, spec: {blocks: [{cidr: 198.51.100.208/30}]}}\n"
+	const newer = "--- {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, " +
+		"metadata: {name: a}, spec: {blocks: [{cidr: 198.51.100.208/30}]}}\n"
 	k, all := newKit(t), &varvev1.RestoreScope{All: true}
 	k.applyServices(t, lanPool)
 	k.applyServices(t, newer)
@@ -292,7 +311,8 @@ func TestRevertWarnsIfARuleLosesItsGroup(t *testing.T) {
 	var revisions []uint64
 	for _, manifest := range []string{
 		"--- {apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: bad}, spec: {externalCIDRs: [198.51.100.1/32]}}",
-		"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {}, ingressDeny: [{fromCIDRSet: [{cidrGroupRef: bad}]}]}}",
+		"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, " +
+			"spec: {endpointSelector: {}, ingressDeny: [{fromCIDRSet: [{cidrGroupRef: bad}]}]}}",
 		"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: other}, spec: {endpointSelector: {}, ingress: [{}]}}",
 	} {
 		if _, err := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest})); err != nil {
@@ -314,9 +334,12 @@ func TestRestoreWarnsOfBackendsThatOthersHaveNow(t *testing.T) {
 	old.endpoint(t, "same", "web", "10.1.0.2", 2)
 	k.endpoint(t, "other", "other", "10.1.0.1", 1)
 	k.endpoint(t, "same", "web", "10.1.0.2", 2)
-	old.applyServices(t, `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web, labels: {kubernetes.io/service-name: web}},
+	old.applyServices(t,
+		`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web, labels: {kubernetes.io/service-name: web}},
  addressType: IPv4, ports: [{port: 80}], endpoints: [{addresses: [10.1.0.1]}, {addresses: [10.1.0.2]}, {addresses: [192.0.2.1]}]}`)
-	resp, err := k.restoreWith(t, &varvev1.RestoreSnapshotRequest{Data: old.save(t, ""), OtherLog: true, Scope: &varvev1.RestoreScope{All: true}})
+	resp, err := k.restoreWith(t, &varvev1.RestoreSnapshotRequest{
+		Data: old.save(t, ""), OtherLog: true, Scope: &varvev1.RestoreScope{All: true},
+	})
 	if err != nil || len(resp.Msg.Warnings) != 1 {
 		t.Fatalf("%v, %v", resp, err)
 	}

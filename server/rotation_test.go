@@ -56,9 +56,12 @@ func newRotationKit(t *testing.T, change ...func(*Config)) *remoteKit {
 			fn(c)
 		}
 	})
-	joined := &eventpb.NodeJoined{Name: "w1", ServerId: "w1", PeerAddress: "127.0.0.1:1", Addresses: [][]byte{{192, 0, 2, 2}}, Worker: true, FromPools: true}
+	joined := &eventpb.NodeJoined{
+		Name: "w1", ServerId: "w1", PeerAddress: "127.0.0.1:1", Addresses: [][]byte{{192, 0, 2, 2}}, Worker: true, FromPools: true,
+	}
 	_, err := log.AppendOne(t.Context(), k.log, &eventpb.Event{
-		Actor: &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"}, Origin: &eventpb.Origin{Cluster: testCluster, Node: "w1", ServerId: "w1"},
+		Actor:      &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"},
+		Origin:     &eventpb.Origin{Cluster: testCluster, Node: "w1", ServerId: "w1"},
 		JournalSeq: 1, Payload: &eventpb.Event_NodeJoined{NodeJoined: joined},
 	})
 	if err != nil {
@@ -149,7 +152,8 @@ func TestTheOldCAIsRetiredOnlyIfNobodyNeedsIt(t *testing.T) {
 		t.Errorf("a new certificate is in the way: %v", err)
 	}
 	retired := &eventpb.CaRetired{Rotation: uint64(k.log.View().Rotation().Began)}
-	_, err = k.Log.Append(ctx, connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_CaRetired{CaRetired: retired}}}}))
+	_, err = k.Log.Append(ctx,
+		connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_CaRetired{CaRetired: retired}}}}))
 	refusedWith(t, err, "only `varve cluster rotate-ca`")
 	if err := errors.Join(k.retire(ctx, true), list(after)); err != nil {
 		t.Fatal(err)

@@ -69,11 +69,14 @@ func (k *teams) setPolicy(author, manifest string) {
 }
 
 func cnp(namespace, name, spec string) string {
-	return fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s, namespace: %s}, spec: %s}", name, namespace, spec)
+	return fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s, namespace: %s}, spec: %s}",
+		name, namespace, spec)
 }
 
 func teamNamespace(name, team string) *eventpb.Event {
-	return &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: name, Labels: map[string]string{"team": team}}}}
+	return &eventpb.Event{
+		Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: name, Labels: map[string]string{"team": team}}},
+	}
 }
 
 func (k *teams) pod(name string, last byte, app string) {
@@ -88,12 +91,14 @@ func (k *teams) pod(name string, last byte, app string) {
 
 func (k *teams) service(namespace, name, ip, port, backend string) {
 	k.t.Helper()
-	manifest := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: %s}, spec: {clusterIP: %s, ports: [%s], selector: {app: %s}}}",
+	manifest := fmt.Sprintf(
+		"{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: %s}, spec: {clusterIP: %s, ports: [%s], selector: {app: %s}}}",
 		name, namespace, ip, port, backend)
 	if strings.HasPrefix(backend, "10.") {
 		manifest = fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %s, namespace: %s}, spec: {clusterIP: %s, ports: [%s]}}
 ---
-{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %[1]s, namespace: %[2]s, labels: {kubernetes.io/service-name: %[1]s}},
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+ metadata: {name: %[1]s, namespace: %[2]s, labels: {kubernetes.io/service-name: %[1]s}},
  addressType: IPv4, ports: [%[4]s], endpoints: [{addresses: [%[5]s]}]}`, name, namespace, ip, port, backend)
 	}
 	if _, err := k.Services.Apply(k.t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest})); err != nil {
@@ -128,7 +133,9 @@ func (k *teams) dial(from, to string, request flows.Request) {
 			key.Verdict, key.Reason = flows.Dropped, abi.PolicyDefaultDeny
 		}
 		now, revision := k.flows.Now().UnixNano(), view.Revision()
-		k.flows.Observe(flows.Flow{Key: key, FirstNS: now, LastNS: now, Count: 1, FirstRevision: revision, LastRevision: revision, Rules: side.Rules}, 0)
+		k.flows.Observe(flows.Flow{
+			Key: key, FirstNS: now, LastNS: now, Count: 1, FirstRevision: revision, LastRevision: revision, Rules: side.Rules,
+		}, 0)
 		if !side.Allowed {
 			return
 		}
@@ -137,7 +144,9 @@ func (k *teams) dial(from, to string, request flows.Request) {
 
 // drop records that B's client has sent something to A that was dropped, but not by a policy.
 func (k *teams) drop(port uint16, reason abi.Reason, request flows.Request) {
-	key := flows.Key{SrcName: clientPod, DstName: apiPod, Protocol: policy.ProtoTCP, Port: port, Verdict: flows.Dropped, Reason: reason, Request: request}
+	key := flows.Key{
+		SrcName: clientPod, DstName: apiPod, Protocol: policy.ProtoTCP, Port: port, Verdict: flows.Dropped, Reason: reason, Request: request,
+	}
 	key.Direction = abi.Egress
 	now, revision := k.flows.Now().UnixNano(), k.log.View().Revision()
 	k.flows.Observe(flows.Flow{Key: key, FirstNS: now, LastNS: now, Count: 1, FirstRevision: revision, LastRevision: revision}, 0)
@@ -201,9 +210,11 @@ func newTeams(t *testing.T) *teams {
 	k.service("b", "empty-"+marker, "10.96.0.22", "{port: 80}", "nobody")
 	k.service("kube-system", "kube-dns", "10.96.0.10", "{port: 53, protocol: UDP}", "dns-"+marker)
 	db := "endpointSelector: {matchLabels: {app: db-" + marker + "}}"
-	secretPaths := `toPorts: [{ports: [{port: "80", protocol: TCP}], rules: {http: [{path: "/` + marker + `", headers: ["X-` + marker + `: 1"]}, {path: /public}%s]}}]`
+	secretPaths := `toPorts: [{ports: [{port: "80", protocol: TCP}], rules: {http: [{path: "/` +
+		marker + `", headers: ["X-` + marker + `: 1"]}, {path: /public}%s]}}]`
 	k.setPolicy(authorB, cnp("b", "open", "{"+db+", enableDefaultDeny: {ingress: false}, ingress: [{fromEndpoints: "+ofA+"}]}"))
-	k.setPolicy(authorB, cnp("b", "allow-"+marker, "{endpointSelector: {matchLabels: {app: client-"+marker+"}}, ingress: [{fromEntities: [all]}]}"))
+	k.setPolicy(authorB,
+		cnp("b", "allow-"+marker, "{endpointSelector: {matchLabels: {app: client-"+marker+"}}, ingress: [{fromEntities: [all]}]}"))
 	k.setPolicy(authorB, cnp("b", "isolate", "{"+db+", ingress: [{fromEndpoints: [{matchLabels: {app: client-"+marker+"}}]}]}"))
 	k.setPolicy(authorB, cnp("b", "outgoing", "{endpointSelector: {matchLabels: {app: client-"+marker+"}}, egress: [{toEndpoints: [{}]}, "+
 		"{toEndpoints: "+ofA+", "+fmt.Sprintf(secretPaths, ", {path: /orders}")+"}]}"))
@@ -221,7 +232,8 @@ func newTeams(t *testing.T) *teams {
 
 	k.setPolicy(authorB, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: dns}, spec: {
  endpointSelector: {matchLabels: {app: web}}, egress: [{toEntities: [cluster], toPorts: [{ports: [{port: "80"}]}]},
- {toEndpoints: [{matchLabels: {app: dns-`+marker+`}}], toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchName: `+marker+`.example}]}}]},
+ {toEndpoints: [{matchLabels: {app: dns-`+marker+
+		`}}], toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchName: `+marker+`.example}]}}]},
  {toFQDNs: [{matchName: `+marker+`.example}]}]}}`)
 	k.setPolicy(authorB, `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: fence}, spec: {
  tier: Admin, priority: 1, subject: {namespaces: {matchLabels: {team: `+marker+`}}},

@@ -71,7 +71,8 @@ func requestsFor(m protoreflect.MethodDescriptor, choices [][]fields) []fields {
 func (k *teams) nosyChoices() [][]fields {
 	var connections, moments []fields
 	others := []string{
-		"b/db", "workload:b/client", "10.1.0.21", "10.1.0.22", "service:b/db", "10.96.0.21", "db.b.svc.cluster.local", "b/gone-0", "b/hidden-zzmar",
+		"b/db", "workload:b/client", "10.1.0.21", "10.1.0.22", "service:b/db",
+		"10.96.0.21", "db.b.svc.cluster.local", "b/gone-0", "b/hidden-zzmar",
 		"service:b/empty-zzmar", "service:kube-system/kube-dns", "example.com", "node:n1", "a/api", "a/wep", "service:a/api", "service:a/bait",
 	}
 	for _, other := range others {
@@ -123,7 +124,7 @@ func TestNoCallShowsAnotherTeam(t *testing.T) {
 			if status == http.StatusForbidden && wholeCallRefused.MatchString(text) {
 				break
 			}
-			answered[name] = answered[name] || status == http.StatusOK && !strings.Contains(text, `{"error"`)
+			answered[name] = answered[name] || (status == http.StatusOK && !strings.Contains(text, `{"error"`))
 			if answered[name] && !hidden[name] {
 				_, whole := post(t, admin, procedure, request)
 				hidden[name] = hasMarker(whole)
@@ -131,8 +132,10 @@ func TestNoCallShowsAnotherTeam(t *testing.T) {
 		}
 	}
 	want := map[string]bool{
-		"AuditService.Why": true, "AuditService.Replay": true, "WhatIfService.Replay": true, "FlowService.Observe": true, "WorkloadService.Get": true,
-		"TrafficService.Timeline": true, "TrafficService.Map": true, "TrafficService.Explain": true, "AgentService.Status": true, "AgentService.OpenPage": true,
+		"AuditService.Why": true, "AuditService.Replay": true, "WhatIfService.Replay": true,
+		"FlowService.Observe": true, "WorkloadService.Get": true,
+		"TrafficService.Timeline": true, "TrafficService.Map": true,
+		"TrafficService.Explain": true, "AgentService.Status": true, "AgentService.OpenPage": true,
 	}
 	if diff := cmp.Diff(want, answered); diff != "" || len(all) < 90 {
 		t.Errorf("of %d calls, these are answered (-want +got):\n%s", len(all), diff)
@@ -169,11 +172,18 @@ func TestWhatATeamIsTold(t *testing.T) {
 		want, never     []string
 	}{
 		{"a foreign deny", why, ask("a/web", "b/db", 1),
-			[]string{"The ingress policy of b/db denies it: rule cnp/b/guard.", "somebody changed policy b/guard", "sets policy cnp/b/guard, outside your namespaces", "k8s:app=web"},
+			[]string{
+				"The ingress policy of b/db denies it: rule cnp/b/guard.", "somebody changed policy b/guard",
+				"sets policy cnp/b/guard, outside your namespaces", "k8s:app=web",
+			},
 			[]string{"ingressDeny", "10.1.0.21", "log revert"}},
 		{"a foreign allow", why, ask("a/web", "service:b/db", 0), []string{`"outcome":"allowed"`}, []string{"cnp/b/", "10.1.0.21"}},
 		{"a cluster-wide deny", why, ask("a/web", "b/db", 3), []string{"denies it: rule clnp/fence."}, []string{"Admin"}},
-		{"an own deny", why, ask("a/web", "a/api", 2), []string{`"actor":"anna"`, "isolated by cnp/a/api", "app: other", "wants a client with app=other", "The client has app=web"}, []string{"log revert"}},
+		{
+			"an own deny", why, ask("a/web", "a/api", 2),
+			[]string{`"actor":"anna"`, "isolated by cnp/a/api", "app: other", "wants a client with app=other", "The client has app=web"},
+			[]string{"log revert"},
+		},
 		{"a foreign client", why, ask("b/client", "service:a/api", 2), []string{`"actor":"anna"`, `"name":"b/client"`}, []string{"client-0"}},
 		{"the kinds of kubectl", why, ask("a/deploy/web", "b/deploy/db", 1), []string{"a/web -> b/db:80"}, nil},
 		{"a typing mistake", why, ask("a/wep", "a/api", 0), []string{"a/web"}, nil},
@@ -182,11 +192,14 @@ func TestWhatATeamIsTold(t *testing.T) {
 		{"a foreign pod that does not exist", why, ask("10.1.0.22", "b/none", 0), []string{refused}, nil},
 		{"an own service with a foreign backend", why, ask("b/client", "service:a/bait", 0), []string{refused}, nil},
 		{"an own policy", explain, fields{"from": "b/client", "to": "a/api", "port": "80/tcp"}, []string{`"from":"b/client"`}, nil},
-		{"a drop without a policy", explain, fields{"from": "b/client", "to": "a/api", "port": "81/tcp"}, []string{"dropped for this reason"}, nil},
-		{"a foreign proxy's problem", explain, fields{"from": "b/client", "to": "a/api", "port": "82/tcp"}, []string{"could not read"}, []string{marker}},
+		{"a drop without a policy", explain, fields{"from": "b/client", "to": "a/api", "port": "81/tcp"},
+			[]string{"dropped for this reason"}, nil},
+		{"a foreign proxy's problem", explain, fields{"from": "b/client", "to": "a/api", "port": "82/tcp"},
+			[]string{"could not read"}, []string{marker}},
 		{"a foreign line", explain, fields{"from": "b/client", "to": "b/db", "port": "80/tcp"}, []string{refused}, nil},
 		{"the map", varvev1connect.TrafficServiceMapProcedure, fields{}, []string{"a/web", "b/db", "b/client"}, []string{"coredns"}},
-		{"the timeline", varvev1connect.TrafficServiceTimelineProcedure, fields{}, []string{"sets policy cnp/a/api", `"to":"b/db"`}, []string{"cnp/b/"}},
+		{"the timeline", varvev1connect.TrafficServiceTimelineProcedure, fields{},
+			[]string{"sets policy cnp/a/api", `"to":"b/db"`}, []string{"cnp/b/"}},
 		{"own flows", observe, fields{}, []string{`"workload":"b/db"`, `"path":"/orders"`, `"rules":["cnp/b/guard"]`}, []string{"10.1.0.2"}},
 		{"the last flow", observe, fields{"last": 1}, []string{`"flow"`}, nil},
 		{"a guess at a foreign path", observe, fields{"filter": fields{"httpPaths": []string{"refused-at-home"}}}, nil, []string{`"flow"`}},
@@ -194,7 +207,8 @@ func TestWhatATeamIsTold(t *testing.T) {
 		{"a guess at a foreign label", replay,
 			fields{"manifest": strictPolicy + "\n---\n{apiVersion: v1, kind: Namespace, metadata: {name: b, labels: {team: b}}}"},
 			[]string{"you may replay only objects in the namespace a"}, nil},
-		{"a workload", varvev1connect.WorkloadServiceGetProcedure, fields{"name": "a/web"}, []string{"app=web", `"hiddenPolicies":1`}, []string{"ccnp"}},
+		{"a workload", varvev1connect.WorkloadServiceGetProcedure, fields{"name": "a/web"},
+			[]string{"app=web", `"hiddenPolicies":1`}, []string{"ccnp"}},
 	} {
 		_, text := post(t, team, tt.procedure, tt.request)
 		for _, part := range tt.want {
@@ -303,7 +317,8 @@ func TestAnEarlierNamespaceIsForeign(t *testing.T) {
 			t.Errorf("%s shows the marker:\n%s", procedure, text)
 		}
 	}
-	if _, text := post(t, team, varvev1connect.TrafficServiceMapProcedure, fields{"seconds": 3600}); strings.Contains(text, `"port":"80/tcp","allowed"`) {
+	_, text := post(t, team, varvev1connect.TrafficServiceMapProcedure, fields{"seconds": 3600})
+	if strings.Contains(text, `"port":"80/tcp","allowed"`) {
 		t.Errorf("the map has earlier lines:\n%s", text)
 	}
 }
@@ -317,7 +332,8 @@ func TestALostNamespaceEndsARunningCall(t *testing.T) {
 	defer server.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), testwait.Patience)
 	defer cancel()
-	stream, err := varvev1connect.NewFlowServiceClient(server.Client(), server.URL).Observe(ctx, connect.NewRequest(&varvev1.ObserveRequest{Follow: true}))
+	stream, err := varvev1connect.NewFlowServiceClient(server.Client(), server.URL).
+		Observe(ctx, connect.NewRequest(&varvev1.ObserveRequest{Follow: true}))
 	if err != nil {
 		t.Fatal(err)
 	}

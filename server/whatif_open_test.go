@@ -53,7 +53,8 @@ func openKit(t *testing.T, entries ...dataplane.Flow) *kit {
 }
 
 func ingressOfDB(rule string) string {
-	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db}, spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{" + rule + "}]}}\n"
+	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db}, " +
+		"spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [{" + rule + "}]}}\n"
 }
 
 // replayed returns the groups of a replay as "SAMPLE" or "? MISSING".
@@ -107,7 +108,9 @@ func TestSuggestHasOpenConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for text, want := range map[string]int{"8001": 2, "8002": 1, "- host": 1, "- remote-node": 1, "8003": 1, "198.51.100.1/32": 1, "8004": 1, "- world": 1, "/32": 1, "900": 0} {
+	for text, want := range map[string]int{
+		"8001": 2, "8002": 1, "- host": 1, "- remote-node": 1, "8003": 1, "198.51.100.1/32": 1, "8004": 1, "- world": 1, "/32": 1, "900": 0,
+	} {
 		if got := strings.Count(r.Msg.Manifest, text); got != want {
 			t.Errorf("%q is there %d times, want %d:\n%s", text, got, want, r.Msg.Manifest)
 		}

@@ -86,7 +86,15 @@ func newShared(c Config) *shared {
 	if c.NoServices {
 		p.auditor.KubeProxyNode = c.Node
 	}
-	p.states = &states.Reader{Node: c.Node, Archive: c.Archive, Log: c.Log, Past: c.Past, Projector: c.Projector, NotInForce: c.NotInForce, LockedDown: c.LockedDown}
+	p.states = &states.Reader{
+		Node:       c.Node,
+		Archive:    c.Archive,
+		Log:        c.Log,
+		Past:       c.Past,
+		Projector:  c.Projector,
+		NotInForce: c.NotInForce,
+		LockedDown: c.LockedDown,
+	}
 	p.writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
 	p.guard = &linearize.Guard{Node: c.Node, Log: c.Log, Members: p.members}
 	p.issuer = &credential.Issuer{Log: c.Log, Authority: c.Authority, Members: p.members, Access: p.access, Writer: p.writer}

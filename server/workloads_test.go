@@ -31,18 +31,24 @@ func (p podsProxy) each(only string, fn func(pod string, timeNS int64)) {
 	}
 }
 
-func (p podsProxy) ListNames(_ context.Context, r *connect.Request[varvev1.ListNamesRequest]) (*connect.Response[varvev1.ListNamesResponse], error) {
+func (p podsProxy) ListNames(
+	_ context.Context, r *connect.Request[varvev1.ListNamesRequest],
+) (*connect.Response[varvev1.ListNamesResponse], error) {
 	out := new(varvev1.ListNamesResponse)
 	p.each(r.Msg.Endpoint, func(pod string, _ int64) { out.Names = append(out.Names, &varvev1.KnownName{Endpoint: pod}) })
 	return connect.NewResponse(out), nil
 }
 
-func (p podsProxy) ReadQuestions(_ context.Context, r *connect.Request[varvev1.ReadQuestionsRequest], s *connect.ServerStream[varvev1.Question]) error {
+func (p podsProxy) ReadQuestions(
+	_ context.Context, r *connect.Request[varvev1.ReadQuestionsRequest], s *connect.ServerStream[varvev1.Question],
+) error {
 	p.each(r.Msg.Endpoint, func(pod string, timeNS int64) { s.Send(&varvev1.Question{Endpoint: pod, TimeUnixNs: timeNS}) })
 	return nil
 }
 
-func (p podsProxy) ReadRequests(_ context.Context, r *connect.Request[varvev1.ReadRequestsRequest], s *connect.ServerStream[varvev1.HTTPRequest]) error {
+func (p podsProxy) ReadRequests(
+	_ context.Context, r *connect.Request[varvev1.ReadRequestsRequest], s *connect.ServerStream[varvev1.HTTPRequest],
+) error {
 	p.each(r.Msg.Endpoint, func(pod string, timeNS int64) { s.Send(&varvev1.HTTPRequest{From: pod, TimeUnixNs: timeNS}) })
 	return nil
 }

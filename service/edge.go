@@ -113,7 +113,8 @@ func (s *labelSelector) event() *eventpb.Selector {
 	}
 	out := new(eventpb.Selector)
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
-		out.Requirements = append(out.Requirements, &eventpb.Requirement{Key: key, Operator: eventpb.Requirement_IN, Values: []string{s.MatchLabels[key]}})
+		out.Requirements = append(out.Requirements,
+			&eventpb.Requirement{Key: key, Operator: eventpb.Requirement_IN, Values: []string{s.MatchLabels[key]}})
 	}
 	for _, e := range s.MatchExpressions {
 		out.Requirements = append(out.Requirements, &eventpb.Requirement{Key: e.Key, Operator: operators[e.Operator], Values: e.Values})

@@ -56,7 +56,8 @@ func (s *bgpClusterSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omissions
 			peer := &eventpb.BgpPeer{Name: p.Name, Address: p.Address, Asn: p.ASN, Config: p.ConfigRef.Name}
 			if p.Interface != "" {
 				if a, _ := netip.ParseAddr(p.Address); !a.Is6() || !a.IsLinkLocalUnicast() || a.Zone() != "" {
-					left.omit(list, j, "peerInterface without a link-local peerAddress is not supported, so this peer has no session; give one, such as fe80::1")
+					left.omit(list, j,
+						"peerInterface without a link-local peerAddress is not supported, so this peer has no session; give one, such as fe80::1")
 					continue
 				}
 				peer.Address += "%" + p.Interface
@@ -66,7 +67,8 @@ func (s *bgpClusterSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omissions
 			case p.Address != "":
 				left.warn(path+".autoDiscovery", "has no effect beside peerAddress; remove one of them")
 			case d.Mode != "" && d.Mode != "DefaultGateway":
-				left.omit(list, j, "the autoDiscovery mode %.40q is not supported, so this peer has no session; use DefaultGateway, or give peerAddress", d.Mode)
+				left.omit(list, j,
+					"the autoDiscovery mode %.40q is not supported, so this peer has no session; use DefaultGateway, or give peerAddress", d.Mode)
 				continue
 			case d.Mode == "" || d.DefaultGateway.AddressFamily == "":
 				return edge.Errorf(path+".autoDiscovery", "want mode: DefaultGateway, with defaultGateway.addressFamily: ipv4 or ipv6")
@@ -118,21 +120,27 @@ func orDefault[T any](given *T, usual T) T { return *cmp.Or(given, &usual) }
 func (s *bgpPeerSpec) fill(set *eventpb.EdgeSet, meta *Metadata, left *omissions) (err error) {
 	hold := orDefault(s.Timers.Hold, 90)
 	c := &eventpb.BgpPeerConfig{
-		HoldSeconds: hold, KeepaliveSeconds: orDefault(s.Timers.KeepAlive, min(30, hold/3)), ConnectRetrySeconds: orDefault(s.Timers.ConnectRetry, 120),
-		AuthSecret: s.AuthSecretRef, EbgpMultihop: orDefault(s.EBGPMultihop, 1),
-		PeerPort: orDefault(s.Transport.PeerPort, 179), SourceInterface: s.Transport.SourceInterface,
+		HoldSeconds:         hold,
+		KeepaliveSeconds:    orDefault(s.Timers.KeepAlive, min(30, hold/3)),
+		ConnectRetrySeconds: orDefault(s.Timers.ConnectRetry, 120),
+		AuthSecret:          s.AuthSecretRef,
+		EbgpMultihop:        orDefault(s.EBGPMultihop, 1),
+		PeerPort:            orDefault(s.Transport.PeerPort, 179),
+		SourceInterface:     s.Transport.SourceInterface,
 	}
 	if s.GracefulRestart.Enabled {
-		if c.RestartSeconds = orDefault(s.GracefulRestart.Seconds, 120); c.RestartSeconds == 0 {
+		c.RestartSeconds = orDefault(s.GracefulRestart.Seconds, 120)
+		if c.RestartSeconds == 0 {
 			return edge.Errorf("spec.gracefulRestart.restartTimeSeconds", "0: want 1 to 4095")
 		}
 	}
 	for i, f := range s.Families {
-		if f.AFI != "ipv4" && f.AFI != "ipv6" || f.SAFI != "unicast" {
+		if (f.AFI != "ipv4" && f.AFI != "ipv6") || f.SAFI != "unicast" {
 			if i == len(s.Families)-1 && len(c.Families) == 0 { // without families, a session would have both
 				return edge.Errorf(fmt.Sprintf("spec.families[%d]", i), "afi %.40q with safi %.40q: want ipv4 or ipv6, with unicast", f.AFI, f.SAFI)
 			}
-			left.omit("spec.families", i, "afi %.40q with safi %.40q is not supported, and is left out; use ipv4 or ipv6, with unicast", f.AFI, f.SAFI)
+			left.omit("spec.families", i, "afi %.40q with safi %.40q is not supported, and is left out; use ipv4 or ipv6, with unicast",
+				f.AFI, f.SAFI)
 			continue
 		}
 		c.Families = append(c.Families, &eventpb.BgpFamily{Ipv6: f.AFI == "ipv6", Advertisements: f.Advertisements.event()})
@@ -172,7 +180,11 @@ func (s *bfdSpec) event(annotation string) (*eventpb.Bfd, error) {
 	if !orDefault(s.Enabled, true) {
 		return nil, nil
 	}
-	return &eventpb.Bfd{TransmitMs: orDefault(s.Transmit, interval), ReceiveMs: orDefault(s.Receive, interval), Multiplier: orDefault(s.Multiplier, 3)}, nil
+	return &eventpb.Bfd{
+		TransmitMs: orDefault(s.Transmit, interval),
+		ReceiveMs:  orDefault(s.Receive, interval),
+		Multiplier: orDefault(s.Multiplier, 3),
+	}, nil
 }
 
 type bgpAdvertisementSpec struct {
@@ -208,7 +220,7 @@ func (s *bgpAdvertisementSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omi
 		if a.Type != "Service" && a.Type != "PodCIDR" {
 			// A type that Cilium does not have either may be a misspelt one, whose routes another item announces too.
 			protects := a.Type != "CiliumPodIPPool" && a.Type != "Interface" && a.hasAttributes()
-			if protects || i == len(s.Advertisements)-1 && len(set.BgpAdvertisements.Items) == 0 {
+			if protects || (i == len(s.Advertisements)-1 && len(set.BgpAdvertisements.Items) == 0) {
 				return edge.Errorf(path+".advertisementType", "%.80q is not supported; use Service or PodCIDR", a.Type)
 			}
 			left.omit(list, i, "the advertisementType %.80q is not supported, so this item announces nothing; use Service or PodCIDR", a.Type)

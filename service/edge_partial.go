@@ -61,7 +61,8 @@ var sessionField = regexp.MustCompile(`^(CiliumBGPPeerConfig spec(\.(timers|grac
 
 // protectiveWord matches the names of fields that select, authenticate, mark routes or switch something off.
 var protectiveWord = regexp.MustCompile(
-	`(?i)select|match|node|filter|polic|prefix|exclu|except|deny|auth|secret|passw|md5|key|tcp.?ao|secur|gtsm|asn|config|community|communities|export|disable|enable|shutdown|pause`)
+	`(?i)select|match|node|filter|polic|prefix|exclu|except|deny|auth|secret|passw|md5|key|` +
+		`tcp.?ao|secur|gtsm|asn|config|community|communities|export|disable|enable|shutdown|pause`)
 
 // protectiveFields are the fields that must not get lost by a typing mistake, or in a wrong place.
 var protectiveFields = []string{
@@ -116,7 +117,9 @@ func (o *omissions) withoutDescriptions(n *yaml.Node, to any) *yaml.Node {
 }
 
 // withoutFields returns a copy of a tree. It asks isOmitted about each field that a type does not have.
-func withoutFields(n *yaml.Node, t reflect.Type, path string, isOmitted func(path, name string, value, mapping *yaml.Node) bool) *yaml.Node {
+func withoutFields(
+	n *yaml.Node, t reflect.Type, path string, isOmitted func(path, name string, value, mapping *yaml.Node) bool,
+) *yaml.Node {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}

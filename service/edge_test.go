@@ -20,27 +20,41 @@ func TestEdgeObjects(t *testing.T) {
 	const peerDefaults = "connect_retry_seconds: 120 ebgp_multihop: 1 peer_port: 179 "
 	for _, c := range []struct{ kind, spec, want string }{
 		{
-			"LoadBalancerIPPool", `{allowFirstLastIPs: No, disabled: true, serviceSelector: {}, blocks: [{cidr: 192.0.2.0/28}, {start: "2001:db8::1", stop: "2001:db8::9"}]}`,
-			`pool {blocks {cidr: "192.0.2.0/28"} blocks {start: "2001:db8::1" stop: "2001:db8::9"} skip_first_last: true disabled: true service_selector {}}`,
+			"LoadBalancerIPPool",
+			`{allowFirstLastIPs: No, disabled: true, serviceSelector: {}, ` +
+				`blocks: [{cidr: 192.0.2.0/28}, {start: "2001:db8::1", stop: "2001:db8::9"}]}`,
+			`pool {blocks {cidr: "192.0.2.0/28"} blocks {start: "2001:db8::1" stop: ` +
+				`"2001:db8::9"} skip_first_last: true disabled: true service_selector {}}`,
 		},
 		{"LoadBalancerIPPool", `{allowFirstLastIPs: false}`, `pool {skip_first_last: true}`},
 		{
-			"L2AnnouncementPolicy", `{loadBalancerIPs: true, interfaces: ["^eth"], nodeSelector: {matchLabels: {a: b}, matchExpressions: [{key: c, operator: DoesNotExist}]}}`,
-			`l2_policy {load_balancer_ips: true interfaces: "^eth" node_selector {requirements {key: "a" operator: IN values: "b"} requirements {key: "c" operator: DOES_NOT_EXIST}}}`,
+			"L2AnnouncementPolicy",
+			`{loadBalancerIPs: true, interfaces: ["^eth"], ` +
+				`nodeSelector: {matchLabels: {a: b}, matchExpressions: [{key: c, operator: DoesNotExist}]}}`,
+			`l2_policy {load_balancer_ips: true interfaces: "^eth" node_selector {requirements ` +
+				`{key: "a" operator: IN values: "b"} requirements {key: "c" operator: DOES_NOT_EXIST}}}`,
 		},
 		{
-			"BGPClusterConfig", `{bgpInstances: [{name: i, localASN: 4200000000, peers: [{name: p, peerAddress: "fe80::1%eth0", peerASN: 65000, peerConfigRef: {name: c, group: cilium.io}},
+			"BGPClusterConfig",
+			`{bgpInstances: [{name: i, localASN: 4200000000,
+			peers: [{name: p, peerAddress: "fe80::1%eth0", peerASN: 65000, peerConfigRef: {name: c, group: cilium.io}},
 			{name: q, autoDiscovery: {mode: DefaultGateway, defaultGateway: {addressFamily: ipv6}}}]}]}`,
-			`bgp_cluster {instances {name: "i" local_asn: 4200000000 peers {name: "p" address: "fe80::1%eth0" asn: 65000 config: "c"} peers {name: "q" gateway_family: "ipv6"}}}`,
+			`bgp_cluster {instances {name: "i" local_asn: 4200000000 peers {name: "p" address: ` +
+				`"fe80::1%eth0" asn: 65000 config: "c"} peers {name: "q" gateway_family: "ipv6"}}}`,
 		},
-		{"BGPPeerConfig", `{gracefulRestart: {restartTimeSeconds: 5}}`, `bgp_peer_config {hold_seconds: 90 keepalive_seconds: 30 ` + peerDefaults + `}`},
+		{"BGPPeerConfig", `{gracefulRestart: {restartTimeSeconds: 5}}`,
+			`bgp_peer_config {hold_seconds: 90 keepalive_seconds: 30 ` + peerDefaults + `}`},
 		{
-			"BGPPeerConfig", `{timers: {holdTimeSeconds: 9}, gracefulRestart: {enabled: true}, authSecretRef: s, bfd: {}, families: [{afi: ipv6, safi: unicast, advertisements: {}}]}`,
+			"BGPPeerConfig",
+			`{timers: {holdTimeSeconds: 9}, gracefulRestart: {enabled: true}, authSecretRef: s, ` +
+				`bfd: {}, families: [{afi: ipv6, safi: unicast, advertisements: {}}]}`,
 			`bgp_peer_config {hold_seconds: 9 keepalive_seconds: 3 restart_seconds: 120 auth_secret: "s" ` + peerDefaults +
 				`bfd {transmit_ms: 300 receive_ms: 300 multiplier: 3} families {ipv6: true advertisements {}}}`,
 		},
 		{
-			"BGPAdvertisement", `{advertisements: [{advertisementType: PodCIDR}, {advertisementType: Service, service: {addresses: [ClusterIP], aggregationLengthIPv4: 0},
+			"BGPAdvertisement",
+			`{advertisements: [{advertisementType: PodCIDR},
+			{advertisementType: Service, service: {addresses: [ClusterIP], aggregationLengthIPv4: 0},
 			attributes: {localPreference: 0, communities: {standard: ["1:2", 7], wellKnown: [no-export], large: ["1:2:3"]}}}]}`,
 			`bgp_advertisements {items {pod_cidr: true} items {cluster_ips: true aggregation_ipv4: 0 local_preference: 0
 			communities {value: 7} communities {value: 65538} communities {value: 0xffffff01} large_communities {asn: 1 first: 2 second: 3}}}`,
@@ -117,7 +131,8 @@ func TestBadEdgeObjects(t *testing.T) {
 }
 
 func TestFieldsOfALoadBalancerSurvivePrinting(t *testing.T) {
-	const manifest = `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {lbipam.cilium.io/ips: "%", spec.loadBalancerClass: forged}},
+	const manifest = `{apiVersion: v1, kind: Service,
+ metadata: {name: web, annotations: {lbipam.cilium.io/ips: "%", spec.loadBalancerClass: forged}},
  spec: {type: LoadBalancer, loadBalancerIP: 192.0.2.2, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`
 	if _, err := Parse("file", []byte(manifest)); err == nil || !strings.Contains(err.Error(), "metadata.annotations.lbipam.cilium.io/ips") {
 		t.Errorf("a bad address: %v", err)

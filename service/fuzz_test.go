@@ -16,7 +16,8 @@ import (
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(`apiVersion: v1
 kind: Service
-metadata: {name: web, namespace: shop, annotations: {service.varve.net/health-check: "http:8081/healthz", service.varve.net/health-check-interval: 2s}}
+metadata: {name: web, namespace: shop,
+  annotations: {service.varve.net/health-check: "http:8081/healthz", service.varve.net/health-check-interval: 2s}}
 spec:
   type: LoadBalancer
   selector: {app: web}
@@ -27,14 +28,18 @@ spec:
   sessionAffinity: ClientIP
   ports: [{name: a, port: 80, targetPort: "8080", nodePort: 30080}, {name: b, port: 53, protocol: UDP, targetPort: b}]
 `))
-	f.Add([]byte(`{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {"name": "a", "labels": {"kubernetes.io/service-name": "db"}},
+	f.Add([]byte(
+		`{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {"name": "a", "labels": {"kubernetes.io/service-name": "db"}},
 "addressType": "IPv4", "ports": [{"port": 5432}], "endpoints": [{"addresses": ["192.0.2.9"], "conditions": {"ready": false}}]}`))
 	for kind, spec := range map[string]string{
-		"LoadBalancerIPPool":    `{allowFirstLastIPs: No, blocks: [{cidr: 192.0.2.0/28}, {start: "2001:db8::1", stop: "2001:db8::9"}]}`,
-		"L2AnnouncementPolicy":  `{externalIPs: true, interfaces: ["^eth"], nodeSelector: {matchExpressions: [{key: c, operator: In, values: [d]}]}}`,
-		"BGPClusterConfig":      `{bgpInstances: [{name: i, localASN: 65001, peers: [{name: p, peerAddress: 192.0.2.1, peerASN: 65000, peerConfigRef: {name: c}}]}]}`,
-		"BGPPeerConfig":         `{timers: {holdTimeSeconds: 9}, gracefulRestart: {enabled: true}, families: [{afi: ipv6, safi: unicast}]}`,
-		"BGPAdvertisement":      `{advertisements: [{advertisementType: PodCIDR, attributes: {communities: {standard: ["1:2", 7], large: ["1:2:3"]}}}]}`,
+		"LoadBalancerIPPool": `{allowFirstLastIPs: No, blocks: [{cidr: 192.0.2.0/28}, {start: "2001:db8::1", stop: "2001:db8::9"}]}`,
+		"L2AnnouncementPolicy": `{externalIPs: true, interfaces: ["^eth"], ` +
+			`nodeSelector: {matchExpressions: [{key: c, operator: In, values: [d]}]}}`,
+		"BGPClusterConfig": `{bgpInstances: [{name: i, localASN: 65001, ` +
+			`peers: [{name: p, peerAddress: 192.0.2.1, peerASN: 65000, peerConfigRef: {name: c}}]}]}`,
+		"BGPPeerConfig": `{timers: {holdTimeSeconds: 9}, gracefulRestart: {enabled: true}, families: [{afi: ipv6, safi: unicast}]}`,
+		"BGPAdvertisement": `{advertisements: [{advertisementType: PodCIDR, ` +
+			`attributes: {communities: {standard: ["1:2", 7], large: ["1:2:3"]}}}]}`,
 		"BGPNodeConfigOverride": `{bgpInstances: [{name: i, routerID: 192.0.2.1}]}`,
 	} {
 		f.Add(edgeManifest(kind, spec))

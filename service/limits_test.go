@@ -12,7 +12,8 @@ func TestInvalidLimitsAreRefused(t *testing.T) {
 		"service.cilium.io/src-ranges-policy": "block", "service.cilium.io/type": "loadbalancer", "service.cilium.io/node-selector": "cores>4",
 		annotationSourceRanges: "10.0.0.0",
 	} {
-		_, err := Parse("test", fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {%s: %q}}, spec: {ports: [{port: 80}]}}", key, value))
+		_, err := Parse("test",
+			fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {%s: %q}}, spec: {ports: [{port: 80}]}}", key, value))
 		if err == nil || !strings.Contains(err.Error(), key) {
 			t.Errorf("%s: %v", key, err)
 		}
@@ -30,7 +31,8 @@ func TestConditionsOfBackends(t *testing.T) {
 		{"1", "ready: false, serving: false", false, false},
 		{"0", "ready: true", false, false},
 	} {
-		m, err := Parse("test", fmt.Appendf(nil, `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, endpoints: [{addresses: [192.0.2.1], conditions: {%s}}],
+		m, err := Parse("test", fmt.Appendf(nil,
+			`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, endpoints: [{addresses: [192.0.2.1], conditions: {%s}}],
   metadata: {name: s, labels: {%s: s}, annotations: {%s: %q}}}`, c.conditions, labelServiceName, annotationWeight, c.weight))
 		if err != nil {
 			t.Fatal(err)

@@ -20,7 +20,10 @@ func TestMapSaysWhenItCountsALongerTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	key := flows.Key{Src: netip.MustParseAddr("10.0.0.1"), Dst: netip.MustParseAddr("10.0.0.2"), SrcName: "shop/web", DstName: "shop/db", Protocol: 6, Port: 80, Verdict: flows.Dropped}
+	key := flows.Key{
+		Src: netip.MustParseAddr("10.0.0.1"), Dst: netip.MustParseAddr("10.0.0.2"),
+		SrcName: "shop/web", DstName: "shop/db", Protocol: 6, Port: 80, Verdict: flows.Dropped,
+	}
 	if err := flows.NewWriter(file).Write(at(0), at(900), []flows.Flow{{Key: key, Count: 720, FirstNS: at(60), LastNS: at(780)}}); err != nil {
 		t.Fatal(err)
 	}

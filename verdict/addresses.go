@@ -45,7 +45,8 @@ func (r resolver) otherAddresses(q Question, a *Answer) (*Answer, error) {
 	}
 	name := Party{Name: a.Name.Asked}
 	shown.Name, shown.Evidence = a.Name, slices.Concat(a.Evidence, shown.Evidence)
-	if shown.Name.Judged = denied[0]; shown.Service == nil {
+	shown.Name.Judged = denied[0]
+	if shown.Service == nil {
 		shown.To = name
 	}
 	shown.assume(a.Assumptions...)

@@ -37,7 +37,8 @@ func (r resolver) alias(q Question) (a *Answer, err error) {
 		a, err = r.owner(target)
 	default:
 		q.To = Party{Name: asked}
-		if a, err = askName(r.view, q, r.address); err == nil {
+		a, err = askName(r.view, q, r.address)
+		if err == nil {
 			a.assume(wantedBy(finding.Alias, chain[0], target.To.String()))
 		}
 	}

@@ -67,7 +67,8 @@ func (c *Cache) nodeAddresses() map[netip.Addr]string {
 			if n.Left || c.nodes[a] != "" {
 				continue
 			}
-			if c.nodes[a] = ""; i < len(n.Addresses) {
+			c.nodes[a] = ""
+			if i < len(n.Addresses) {
 				c.nodes[a] = n.Name
 			}
 		}

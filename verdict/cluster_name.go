@@ -37,7 +37,8 @@ func splitName(name string) (ref fsm.ServiceRef, before []string) {
 	if own == exported || n < 2 {
 		return ref, nil
 	}
-	if ref = (fsm.ServiceRef{Namespace: labels[n-1], Name: labels[n-2]}); exported {
+	ref = (fsm.ServiceRef{Namespace: labels[n-1], Name: labels[n-2]})
+	if exported {
 		ref.Name = clusterset.DerivedName(ref)
 	}
 	return ref, labels[:n-2]

@@ -47,7 +47,8 @@ func TestDeprecatedFacts(t *testing.T) {
 	same("Admit", []uint64{a.Egress.Row.Key.Class}, verdict.Admit(tables, a.Egress.Table, joined, q.TimeNS))
 
 	q.To = verdict.Party{Name: more.Name}
-	if a, err = verdict.Ask(view, verdict.Projected(view), q); err != nil || !a.Allowed() {
+	a, err = verdict.Ask(view, verdict.Projected(view), q)
+	if err != nil || !a.Allowed() {
 		t.Fatalf("%+v, %v; want the name allowed by More", a, err)
 	}
 	same("Known", q.More, a.Name.Known)

@@ -52,7 +52,8 @@ func TestAskDNSName(t *testing.T) {
 	} {
 		from, _ := verdict.ParseParty(view, "web")
 		to, _ := verdict.ParseParty(view, c.to)
-		a, err := verdict.Ask(view, verdict.Projected(view), verdict.Question{From: from, To: to, Protocol: c.protocol, Port: 53, DNSName: c.name})
+		a, err := verdict.Ask(view, verdict.Projected(view),
+			verdict.Question{From: from, To: to, Protocol: c.protocol, Port: 53, DNSName: c.name})
 		if err != nil {
 			t.Fatal(err)
 		}

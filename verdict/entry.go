@@ -95,7 +95,8 @@ func (r resolver) entryOf(q Question, x *fsm.Service, c client, f fsm.Frontend) 
 	}
 	var e entry
 	if c.scope == abi.ScopeOutside && f.Kind != fsm.FrontendNode {
-		if e = r.announcers(q, x, f); len(e.nodes) > 0 {
+		e = r.announcers(q, x, f)
+		if len(e.nodes) > 0 {
 			return e
 		}
 	}

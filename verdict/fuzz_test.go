@@ -12,7 +12,9 @@ import (
 
 // A source or destination is printed in a form that names it again.
 func FuzzParseParty(f *testing.F) {
-	for _, text := range []string{"web", "default/web", "10.0.0.1", "::ffff:192.0.2.1", "fe80::1%eth0", "reserved:world", "API.example.com.", "a..b", "localhost.", "0.0"} {
+	for _, text := range []string{
+		"web", "default/web", "10.0.0.1", "::ffff:192.0.2.1", "fe80::1%eth0", "reserved:world", "API.example.com.", "a..b", "localhost.", "0.0",
+	} {
 		f.Add(text)
 	}
 	state := fsm.New("default")

@@ -105,7 +105,7 @@ func byLinkRange(t *projections.Tables, asked projections.Question, addr netip.A
 			continue
 		}
 		asked.Peer = row.Value.Peer
-		if inRange, err := t.Verdict(asked); err != nil || asked.Peer&abi.PeerCIDR != 0 && abi.IsOwnClass(inRange.Class) {
+		if inRange, err := t.Verdict(asked); err != nil || (asked.Peer&abi.PeerCIDR != 0 && abi.IsOwnClass(inRange.Class)) {
 			return inRange, err
 		}
 		break

@@ -14,7 +14,8 @@ import (
 
 func TestHostPorts(t *testing.T) {
 	t.Parallel()
-	const manifest = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: web}},
+	const manifest = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web},
+ spec: {endpointSelector: {matchLabels: {app: web}},
   ingress: [{fromEndpoints: [{matchLabels: {app: client}}], toPorts: [{ports: [{port: "80", protocol: TCP}]}]}]}}`
 	state := fsm.New("default")
 	w := writer(t, state)
@@ -45,10 +46,12 @@ func TestHostPorts(t *testing.T) {
 		{"near", "192.0.2.2", "true invalid AddrPort", "portmap"},
 	} {
 		q := verdict.Question{Protocol: policy.ProtoTCP, Port: 8080}
-		if q.From, err = verdict.ParseParty(view, c.from); err != nil {
+		q.From, err = verdict.ParseParty(view, c.from)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if q.To, err = verdict.ParseParty(view, c.to); err != nil {
+		q.To, err = verdict.ParseParty(view, c.to)
+		if err != nil {
 			t.Fatal(err)
 		}
 		a, err := verdict.Reach(view, verdict.Projected(view), q)

@@ -14,16 +14,20 @@ import (
 )
 
 func correctAll() *eventpb.Event {
-	return &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}}
+	return &eventpb.Event{
+		Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}},
+	}
 }
 
 func reaches(t *testing.T, view fsm.View, from, to string, q verdict.Question) bool {
 	t.Helper()
 	var err error
-	if q.From, err = verdict.ParseParty(view, from); err != nil {
+	q.From, err = verdict.ParseParty(view, from)
+	if err != nil {
 		t.Fatal(err)
 	}
-	if q.To, err = verdict.ParseParty(view, to); err != nil {
+	q.To, err = verdict.ParseParty(view, to)
+	if err != nil {
 		t.Fatal(err)
 	}
 	a, err := verdict.Reach(view, verdict.Projected(view), q)
@@ -36,8 +40,10 @@ func reaches(t *testing.T, view fsm.View, from, to string, q verdict.Question) b
 func TestLimitsOfServices(t *testing.T) {
 	t.Parallel()
 	const (
-		manifest = `{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {%s}}, status: {loadBalancer: {ingress: [{ip: 203.0.113.1}]}},
-  spec: {type: LoadBalancer, clusterIP: 10.96.0.1, selector: {app: web}, externalIPs: [198.51.100.1], ports: [{port: 80, nodePort: 31000}], %s}}`
+		manifest = `{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {%s}},
+ status: {loadBalancer: {ingress: [{ip: 203.0.113.1}]}},
+  spec: {type: LoadBalancer, clusterIP: 10.96.0.1, selector: {app: web}, externalIPs: [198.51.100.1],
+  ports: [{port: 80, nodePort: 31000}], %s}}`
 		ranges = "loadBalancerSourceRanges: [172.16.0.0/16]"
 		deny   = "service.cilium.io/src-ranges-policy: deny"
 	)
@@ -68,7 +74,9 @@ func TestLimitsOfServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		w.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: m.Services[0]}}, correctAll(),
-			&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: "n1", Labels: map[string]string{"service.cilium.io/node": "edge"}}}})
+			&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{
+				NodeLabelled: &eventpb.NodeLabelled{Name: "n1", Labels: map[string]string{"service.cilium.io/node": "edge"}},
+			}})
 		var open []string
 		for _, way := range []struct {
 			name, from, to string
@@ -94,8 +102,10 @@ func TestLimitsOfServices(t *testing.T) {
 func TestRulesForContentsNeedIsolation(t *testing.T) {
 	t.Parallel()
 	const (
-		head     = "\n---\n{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s}, spec: {endpointSelector: {matchLabels: {app: client}}, %s}}"
-		addsOnly = `enableDefaultDeny: {egress: false}, egress: [{toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchName: a.example}]}},
+		head = "\n---\n{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, " +
+			"metadata: {name: %s}, spec: {endpointSelector: {matchLabels: {app: client}}, %s}}"
+		addsOnly = `enableDefaultDeny: {egress: false},
+ egress: [{toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchName: a.example}]}},
   {ports: [{port: "80", protocol: TCP}], rules: {http: [{path: /a}]}}%s]}]`
 		tls = `, {ports: [{port: "443", protocol: TCP}], serverNames: [a.example]}`
 	)

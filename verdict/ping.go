@@ -30,7 +30,8 @@ func (r resolver) ping(q Question, c client) (a *Answer, err error) {
 		e := r.announcers(q, x, frontends[i])
 		for _, n := range e.nodes {
 			a = r.pingAt(q, c, n, x, frontends[i])
-			if a.Evidence = append(a.Evidence, e.evidence...); a.Result == ResultAllowed {
+			a.Evidence = append(a.Evidence, e.evidence...)
+			if a.Result == ResultAllowed {
 				return r.pingPolicy(q, c, a)
 			}
 		}

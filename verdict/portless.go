@@ -70,7 +70,7 @@ func portlessPolicy(view fsm.View, e *fsm.Endpoint) Side {
 	}
 	enforced, audited := selecting(view, e)
 	n, known := view.Node(e.Node)
-	auditMode := e.AuditMode || known && n.AuditMode
+	auditMode := e.AuditMode || (known && n.AuditMode)
 	switch {
 	case enforced != nil:
 		return Side{Allowed: auditMode, Audited: auditMode, Reason: ProtocolClosed, Isolated: enforced}
@@ -106,7 +106,7 @@ func selecting(view fsm.View, e *fsm.Endpoint) (enforced, audited []Isolation) {
 // isOwnNode reports whether a party that is no endpoint is the node of e.
 func isOwnNode(view fsm.View, e *fsm.Endpoint, other Party, addr netip.Addr) bool {
 	n, known := view.Node(e.Node)
-	return other.Identity == abi.IdentityHost || known && hasAddress(n, addr)
+	return other.Identity == abi.IdentityHost || (known && hasAddress(n, addr))
 }
 
 // isOtherNode reports whether a party that is neither an endpoint nor the subject's node is, or may be, a node.

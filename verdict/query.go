@@ -124,7 +124,9 @@ func (l *lookup) cite(d policy.Direction, s *Side, subject Party) {
 		l.evidence = append(l.evidence, Evidence{rule.Revision, fmt.Sprintf("%s: rule %s denies DNS queries", d, rule)})
 	}
 	for _, i := range s.Isolated {
-		l.evidence = append(l.evidence, Evidence{i.Revision, fmt.Sprintf("%s: policy %s isolates %s, and no rule allows DNS queries", d, i.Policy, subject)})
+		l.evidence = append(l.evidence, Evidence{
+			i.Revision, fmt.Sprintf("%s: policy %s isolates %s, and no rule allows DNS queries", d, i.Policy, subject),
+		})
 	}
 }
 
@@ -177,7 +179,7 @@ func carriesDNS(p policy.Port, protocol uint8) bool {
 // counts reports whether a port of a rule matters for a question's DNS query. A client that dials a name asks over UDP.
 // A recorded query may have used TCP.
 func counts(q Question, p policy.Port) bool {
-	return carriesDNS(p, policy.ProtoUDP) || q.To.spelling == verbatim && carriesDNS(p, policy.ProtoTCP)
+	return carriesDNS(p, policy.ProtoUDP) || (q.To.spelling == verbatim && carriesDNS(p, policy.ProtoTCP))
 }
 
 // portClosed returns the client's egress verdict for DNS queries, if it is a denial whichever the server is.
@@ -236,7 +238,8 @@ func (r resolver) query(q Question, name string) (Query, []Rule, error) {
 	var plain []policy.Port
 	result := QueryUnchecked
 	for ref, rule := range egressRules(r.view, e) {
-		if ref.Tier != policy.TierNetworkPolicy && slices.ContainsFunc(rule.Peers, func(p policy.Peer) bool { return p.FQDN != policy.FQDNSelector{} }) {
+		if ref.Tier != policy.TierNetworkPolicy &&
+			slices.ContainsFunc(rule.Peers, func(p policy.Peer) bool { return p.FQDN != policy.FQDNSelector{} }) {
 			result = QueryAllowed // such a rule sends all allowed queries to the proxy
 		}
 		for _, p := range rule.Ports {

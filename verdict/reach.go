@@ -44,10 +44,12 @@ type ReleasedFrontend struct {
 func Reach(view fsm.View, tables TablesOf, q Question) (*Answer, error) {
 	known := map[fsm.EndpointRef]*projections.Tables{} // each backend and each family needs the same tables
 	once := func(e *fsm.Endpoint) (t *projections.Tables, err error) {
-		if t = known[e.Ref]; t != nil {
+		t = known[e.Ref]
+		if t != nil {
 			return t, nil
 		}
-		if t, err = tables(e); err == nil && (e == q.From.Endpoint || e == q.To.Endpoint) {
+		t, err = tables(e)
+		if err == nil && (e == q.From.Endpoint || e == q.To.Endpoint) {
 			known[e.Ref] = t
 		}
 		return t, err
@@ -167,7 +169,8 @@ func (r resolver) address(q Question) (*Answer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.To = q.To.ofNodeAt(to); !q.To.Addr.IsValid() {
+	q.To = q.To.ofNodeAt(to)
+	if !q.To.Addr.IsValid() {
 		return r.policy(q)
 	}
 	c := r.clientOf(q.From)
@@ -296,7 +299,8 @@ func (r resolver) policy(q Question) (*Answer, error) {
 
 // sender returns the client's node, and who the client is for the destination. The node is nil if the client is itself.
 func (r resolver) sender(a *Answer) (own *fsm.Node, source Party) {
-	if own, source = r.masquerade(a); own != nil && r.isNamed(a, own, &source) {
+	own, source = r.masquerade(a)
+	if own != nil && r.isNamed(a, own, &source) {
 		return nil, source
 	}
 	return own, source
@@ -405,7 +409,8 @@ func (r resolver) noService(q Question) (*Answer, error) {
 	var deleted log.Revision
 	var err error
 	if q.Lookups != nil {
-		if deleted, err = q.Lookups.Deleted(r.view, q.To.Service); err != nil {
+		deleted, err = q.Lookups.Deleted(r.view, q.To.Service)
+		if err != nil {
 			return nil, err
 		}
 	}

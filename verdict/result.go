@@ -45,7 +45,8 @@ const (
 	ResultIPv4Denied Result = "ipv4-denied"
 	// ResultIPv6Denied: both ends have both families, and only IPv4 passes.
 	ResultIPv6Denied Result = "ipv6-denied"
-	// ResultNoService: the service was deleted, lacks the address, or is an alias of nothing. Or a container dials a node port at its own loopback.
+	// ResultNoService: the service was deleted, lacks the address, or is an alias of nothing. Or a container dials a node port
+	// at its own loopback.
 	ResultNoService Result = "no-service"
 	// ResultNoEndpoint: the address is in a node's range for containers, and no endpoint has it.
 	ResultNoEndpoint Result = "no-endpoint"

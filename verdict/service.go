@@ -122,7 +122,7 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 		e := r.entryOf(q, x, c, f)
 		e.nodes = slices.DeleteFunc(e.nodes, excluded)
 		served = served || len(e.nodes) > 0
-		if i == 0 || best.unannounced != "" && e.unannounced == "" {
+		if i == 0 || (best.unannounced != "" && e.unannounced == "") {
 			best, bestAddr = e, f.Addr
 		}
 		for _, n := range e.nodes {
@@ -143,7 +143,8 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 		a = r.unanswered(q, x.Ref).conclude(ResultSourceRange, wantedBy(finding.RangeLacks, x, finding.Strings(x.SourceRanges...)...))
 		a.cite(x.Revision, "service %s gets its source ranges", x.Ref)
 	case len(chosen) == 0:
-		if a, err = r.noBackend(q, x); err == nil && last.Elsewhere && len(best.nodes) == 1 {
+		a, err = r.noBackend(q, x)
+		if err == nil && last.Elsewhere && len(best.nodes) == 1 {
 			a.conclude(ResultNoLocalBackend, noLocalBackend(x, best.nodes[0]))
 		}
 	default:

@@ -14,7 +14,8 @@ func TestAuditedIsolationOpensNothingToTheHost(t *testing.T) {
 	t.Parallel()
 	state, host := fsm.New("default"), netip.MustParseAddr("192.0.2.1")
 	w := testevent.Writer{T: t, Cluster: "default", State: state}
-	w.Node("one", testevent.Node("one", func(n *eventpb.NodeJoined) { n.Addresses = [][]byte{host.AsSlice()} }), testevent.Endpoint("one", "web", 2))
+	w.Node("one", testevent.Node("one", func(n *eventpb.NodeJoined) { n.Addresses = [][]byte{host.AsSlice()} }),
+		testevent.Endpoint("one", "web", 2))
 	w.Admin(testevent.Policies(t, `apiVersion: policy.networking.k8s.io/v1beta1
 kind: ClusterNetworkPolicy
 metadata: {name: closed}

@@ -44,7 +44,9 @@ func BeginEpoch(ctx context.Context, stateDir string, logger *slog.Logger) error
 
 // begin makes the node the only voter, and records the epoch that plan returns. It returns the newest revision and the
 // removed nodes. After an error or a crash, call it again.
-func (s *Survivor) begin(ctx context.Context, logger *slog.Logger, plan func(fsm.View) (uint64, epoch.Recovery, error)) (head log.Revision, removed []string, err error) {
+func (s *Survivor) begin(
+	ctx context.Context, logger *slog.Logger, plan func(fsm.View) (uint64, epoch.Recovery, error),
+) (head log.Revision, removed []string, err error) {
 	hasRaft := s.Voted
 	if s.copied != nil {
 		if err := s.copied.Unpack(s.StateDir); err != nil {

@@ -32,7 +32,8 @@ func joinKey(a JoinRequest, token trust.Token) (*trust.Key, error) {
 	}
 	seed, err := joinSeed(a.StateDir)
 	if err != nil {
-		return nil, fmt.Errorf("join: the state directory must be writable and have space; mend that, and start the agent in the same way: %w", err)
+		return nil, fmt.Errorf("join: the state directory must be writable and have space; mend that, and start the agent in the same way: %w",
+			err)
 	}
 	if a.NodeToken != "" {
 		return trust.NewKey()
@@ -44,7 +45,7 @@ func joinKey(a JoinRequest, token trust.Token) (*trust.Key, error) {
 func joinSeed(stateDir string) ([]byte, error) {
 	path := filepath.Join(stateDir, JoinSeedFile)
 	seed, err := os.ReadFile(path)
-	if len(seed) == seedBytes || err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if len(seed) == seedBytes || (err != nil && !errors.Is(err, fs.ErrNotExist)) {
 		return seed, err
 	}
 	if err := os.MkdirAll(stateDir, 0o750); err != nil {

@@ -71,7 +71,8 @@ func TestAReplacementGoesOnAfterItsFirstEvent(t *testing.T) {
 	if _, err := g.Admit(t.Context(), machine, line); err != nil {
 		t.Fatal(err)
 	}
-	if err := g.append(t.Context(), admin, &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n1"}}}); err != nil {
+	err := g.append(t.Context(), admin, &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n1"}}})
+	if err != nil {
 		t.Fatal(err)
 	}
 	refused(machine)

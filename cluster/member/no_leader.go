@@ -50,7 +50,9 @@ func (p *Peers) noLeader(answers map[string]error) error {
 		return noLeaderError("no voter is known")
 	}
 	slices.Sort(said)
-	return noLeaderError("no leader answers; check that most of the voters run, and that all nodes can connect to them (" + strings.Join(said, "; ") + ")")
+	return noLeaderError(
+		"no leader answers; check that most of the voters run, and that all nodes can connect to them (" + strings.Join(said, "; ") + ")",
+	)
 }
 
 // namedFor is how long the result of [Peers.NamedLeader] lasts. A node without a leader asks more often.

@@ -119,7 +119,8 @@ func (r *Rotator) syncAuthority(now fsm.Rotation) error {
 	if r.offered != nil && bytes.Equal(r.offered.Certificate(), now.New) {
 		next, r.offered = r.offered, nil
 	}
-	if r.unsaved = a.Rotate(oldestTrusted(now), next) || r.unsaved; r.unsaved {
+	r.unsaved = a.Rotate(oldestTrusted(now), next) || r.unsaved
+	if r.unsaved {
 		if err := a.Save(filepath.Join(r.StateDir, AuthorityFile)); err != nil {
 			return err
 		}
@@ -266,7 +267,9 @@ func (r *Rotator) Check(context.Context) (string, error) {
 	case !now.UnderWay():
 		return "", r.Admitter.CanIssue()
 	}
-	text := fmt.Sprintf("a rotation is under way since revision %d, and both CAs are trusted; `varve cluster status` shows who needs the old one", now.Began)
+	text := fmt.Sprintf(
+		"a rotation is under way since revision %d, and both CAs are trusted; `varve cluster status` shows who needs the old one", now.Began,
+	)
 	if err := r.Admitter.CanIssue(); err != nil {
 		text += "; " + err.Error()
 	}
@@ -274,7 +277,9 @@ func (r *Rotator) Check(context.Context) (string, error) {
 }
 
 // errNoKey says that a voter must not issue anything, since that would be of the old CA.
-var errNoKey = errors.New("this voter does not have the key of the new CA yet; try again, or, if no voter that runs has it, run `varve cluster rotate-ca --force`")
+var errNoKey = errors.New(
+	"this voter does not have the key of the new CA yet; try again, or, if no voter that runs has it, run `varve cluster rotate-ca --force`",
+)
 
 // CanIssue returns an error if this node votes, and lacks the key of the cluster's newest CA.
 func (g *Admitter) CanIssue() error {

@@ -16,7 +16,9 @@ func TestDescriptionKeepsWhatTheLeaderKnows(t *testing.T) {
 	t.Parallel()
 	const message = "NodeJoined"
 	address := [][]byte{{192, 0, 2, 1}}
-	whole := &eventpb.NodeJoined{Name: "n1", Zone: "a", TunnelAddresses: address, Labels: map[string]string{"a": "b"}, Native: true, LocalAddresses: address}
+	whole := &eventpb.NodeJoined{
+		Name: "n1", Zone: "a", TunnelAddresses: address, Labels: map[string]string{"a": "b"}, Native: true, LocalAddresses: address,
+	}
 	fields := log.CurrentVocabulary()[message]
 	for known := len(log.FirstVocabulary()[message]); known <= len(fields); known++ {
 		leader := log.Vocabulary{message: fields[:known]}

@@ -46,7 +46,8 @@ func (c *Coordinator) StepDownIfUnreachable(ctx context.Context, peers *Peers) {
 		if now && before && time.Since(tried) > stepDownPause { // voters that have just started report within one round
 			tried = time.Now()
 			err := c.Log.TransferLeadership(ctx)
-			c.Logger.Warn("the other voters cannot connect to this node, so it gives up the leadership; open its port in every firewall", "error", err)
+			c.Logger.Warn("the other voters cannot connect to this node, so it gives up the leadership; open its port in every firewall",
+				"error", err)
 		}
 		before = now
 	}
@@ -117,11 +118,13 @@ func (c *Coordinator) blameConnections(all []State) {
 		}
 	}
 	if len(cutOff) > 0 && !reached {
-		leader.addProblem("it leads, but %s cannot connect to it at %s; open that port in every firewall", strings.Join(names, ", "), leader.PeerAddress)
+		leader.addProblem("it leads, but %s cannot connect to it at %s; open that port in every firewall",
+			strings.Join(names, ", "), leader.PeerAddress)
 		return
 	}
 	for _, s := range cutOff {
-		s.addProblem("it runs, but cannot connect to the leader, node %s at %s; open that port in every firewall between them", leader.Name, leader.PeerAddress)
+		s.addProblem("it runs, but cannot connect to the leader, node %s at %s; open that port in every firewall between them",
+			leader.Name, leader.PeerAddress)
 	}
 }
 

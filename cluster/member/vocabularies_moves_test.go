@@ -18,9 +18,10 @@ func TestWhoReadsL2PoliciesReadsMoves(t *testing.T) {
 	if leastVocabulary(state.View()).FirstUnknown(moved) == "" {
 		t.Error("a node of the first version is taken to read moves")
 	}
-	testevent.Writer{T: t, Cluster: "test", State: state}.Try(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: &eventpb.EdgeSet{
-		Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}, L2Policy: &eventpb.L2Policy{LoadBalancerIps: true},
-	}}})
+	testevent.Writer{T: t, Cluster: "test", State: state}.Try(eventpb.Role_ROLE_ADMIN,
+		"", &eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: &eventpb.EdgeSet{
+			Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}, L2Policy: &eventpb.L2Policy{LoadBalancerIps: true},
+		}}})
 	if lacking := leastVocabulary(state.View()).FirstUnknown(moved); lacking != "" {
 		t.Errorf("with an L2 policy, %s is refused", lacking)
 	}

@@ -65,7 +65,7 @@ func TestNamedTargetPortsAreExported(t *testing.T) {
 			t.Fatalf("the other cluster knows %q, want %q", got, want)
 		}
 		for l := range x.to.View().BackendLists() {
-			if !shared || l.Ready == 0 && l.Ref.Name != "west/~web" {
+			if !shared || (l.Ready == 0 && l.Ref.Name != "west/~web") {
 				t.Fatalf("the list %s is left over", l.Ref)
 			}
 		}

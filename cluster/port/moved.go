@@ -78,7 +78,8 @@ func dialAny(ctx context.Context, addresses []string, dial func(context.Context,
 	knownDone := make(chan struct{})
 	attempts.Go(func() {
 		defer close(knownDone)
-		if known, knownErr = dial(ctx, addresses[0]); knownErr == nil {
+		known, knownErr = dial(ctx, addresses[0])
+		if knownErr == nil {
 			cancel()
 		}
 	})
@@ -87,7 +88,8 @@ func dialAny(ctx context.Context, addresses []string, dial func(context.Context,
 	case <-time.After(headStart):
 	}
 	if ctx.Err() == nil {
-		if other, _ = dialAny(ctx, addresses[1:], dial); other != nil {
+		other, _ = dialAny(ctx, addresses[1:], dial)
+		if other != nil {
 			cancel()
 		}
 	}

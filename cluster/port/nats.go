@@ -12,7 +12,8 @@ import (
 
 // greet sends NATS' first line to a client that waits for it before the TLS handshake.
 func greet(c net.Conn) (_ net.Conn, greeted bool, err error) {
-	if c, greeted, err = greeting.Await(c); greeted && err == nil {
+	c, greeted, err = greeting.Await(c)
+	if greeted && err == nil {
 		_, err = io.WriteString(c, greeting.Line)
 	}
 	return c, greeted, err

@@ -110,7 +110,7 @@ func NextAuthorities(shown, trusted []byte) []byte {
 	if err != nil || shownErr != nil {
 		return trusted
 	}
-	if i := indexOf(known, has[0].Raw); i < 0 || i == 0 && len(has) == 1 {
+	if i := indexOf(known, has[0].Raw); i < 0 || (i == 0 && len(has) == 1) {
 		return trusted
 	}
 	return shown

@@ -235,7 +235,9 @@ func TestProxy(t *testing.T) {
 	_, err := bpf.MountBPFFS(pins)
 	check(t, err)
 	defer bpf.UnmountBPFFS(pins)
-	maps, err := bpf.Load(bpf.Options{PinDir: pins, MapSizes: map[string]uint32{"ipcache": 64, "classes": 64, "policy": 64, "ct4": 4096, "ct6": 4096}})
+	maps, err := bpf.Load(bpf.Options{
+		PinDir: pins, MapSizes: map[string]uint32{"ipcache": 64, "classes": 64, "policy": 64, "ct4": 4096, "ct6": 4096},
+	})
 	check(t, err)
 	defer maps.Close()
 

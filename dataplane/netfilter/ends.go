@@ -43,7 +43,8 @@ rules:
 			if len(inner) == 1 && inner[0].chain.Name == action.Chain && !slices.ContainsFunc(inner[0].rules, mayPass) {
 				return append(ends, end{ch, rules, i}), nil
 			}
-			if ends = append(ends, inner...); action.Kind == expr.VerdictGoto {
+			ends = append(ends, inner...)
+			if action.Kind == expr.VerdictGoto {
 				break rules
 			}
 		}

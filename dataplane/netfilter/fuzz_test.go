@@ -48,7 +48,7 @@ func FuzzAttributes(f *testing.F) {
 	f.Fuzz(func(t *testing.T, message []byte) {
 		written, err := rewrite(slices.Clip(message))
 		const padding = 3 // the last attribute may lack it, or be followed by less than a header
-		if len(written) > len(message)+padding || err == nil && len(written) < len(message)-padding {
+		if len(written) > len(message)+padding || (err == nil && len(written) < len(message)-padding) {
 			t.Errorf("%d bytes become %d", len(message), len(written))
 		}
 		if again, err := rewrite(written); err != nil || !bytes.Equal(again, written) {

@@ -63,8 +63,15 @@ func addGuard(conn *nftables.Conn, table *nftables.Table, c Config) error {
 		if !way.closed {
 			continue
 		}
-		add := addChain(conn, &nftables.Chain{Name: way.chain, Table: table, Type: nftables.ChainTypeFilter, Hooknum: way.hook, Priority: nftables.ChainPriorityFilter})
-		add(masked(way.index, ^uint32(notAnInterface), notAnInterface), []expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}}, verdict(expr.VerdictAccept))
+		add := addChain(conn, &nftables.Chain{
+			Name:     way.chain,
+			Table:    table,
+			Type:     nftables.ChainTypeFilter,
+			Hooknum:  way.hook,
+			Priority: nftables.ChainPriorityFilter,
+		})
+		add(masked(way.index, ^uint32(notAnInterface), notAnInterface),
+			[]expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}}, verdict(expr.VerdictAccept))
 		add(matchIfname(way.name, expr.CmpOpEq, c.Interfaces), verdict(expr.VerdictAccept))
 		if c.Tunnel != "" {
 			add(matchIfname(way.name, expr.CmpOpEq, c.Tunnel+"\x00"), verdict(expr.VerdictAccept))

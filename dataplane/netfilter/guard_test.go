@@ -27,7 +27,8 @@ func guardedLink(t *testing.T) (host, outside *space, index int) {
 	host, outside = newSpace(t), newSpace(t)
 	host.run("ip link add side type veth peer name side netns " + outside.Path())
 	for s, addrs := range map[*space][]netip.Addr{host: guardedAddrs, outside: outsideAddrs} {
-		s.run("ip link set lo up; ip link set side up; ip address add " + addrs[0].String() + "/24 dev side; ip address add " + addrs[1].String() + "/64 dev side nodad")
+		s.run("ip link set lo up; ip link set side up; ip address add " + addrs[0].String() +
+			"/24 dev side; ip address add " + addrs[1].String() + "/64 dev side nodad")
 		for _, a := range addrs {
 			for _, port := range []uint16{80, 4747} {
 				tcp, tcpErr := s.EchoTCP(netip.AddrPortFrom(a, port))

@@ -46,7 +46,9 @@ const saveChain = "save_mark"
 // keepArrival adds the rules for IPv6 fragments on bridges, where a socket does not show the sender. A bridge leaves
 // another namespace's socket on a packet. And if it floods a packet of the host, the copies have none.
 func keepArrival(in, out rule) {
-	ipv6 := []expr.Any{&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.NFPROTO_IPV6}}}
+	ipv6 := []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.NFPROTO_IPV6}},
+	}
 	in(ipv6, matchIfname(metaIIFKind, expr.CmpOpEq, "bridge\x00"), tagged(expr.CmpOpNeq, arrivalTag), setPriority(enteredSomewhere))
 	long := []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyLEN, Register: 1},
@@ -67,7 +69,8 @@ func keepMarks(before, save, after rule) {
 		return append(masked(expr.MetaKeyPRIORITY, interfaceMask, bits), store(expr.MetaKeyPRIORITY)...)
 	}
 	before(tagged(expr.CmpOpEq, savedTag), setPriority(0)) // no sender may choose its mark
-	before(masked(expr.MetaKeyMARK, abi.MarkMask&^abi.MarkReply, 0), compare(expr.CmpOpNeq, 0), []expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: saveChain}})
+	before(masked(expr.MetaKeyMARK, abi.MarkMask&^abi.MarkReply, 0), compare(expr.CmpOpNeq, 0),
+		[]expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: saveChain}})
 	save(tagged(expr.CmpOpNeq, arrivalTag), setPriority(enteredSomewhere))
 	after(tagged(expr.CmpOpNeq, savedTag), verdict(expr.VerdictAccept))
 	for mark := uint32(abi.MarkToProxy); mark <= abi.MarkFromProxy; mark += markStep {
@@ -90,7 +93,13 @@ func setPriority(value uint32) []expr.Any {
 func masked(key expr.MetaKey, mask, flip uint32) []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: key, Register: 1},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: binaryutil.NativeEndian.PutUint32(mask), Xor: binaryutil.NativeEndian.PutUint32(flip)},
+		&expr.Bitwise{
+			SourceRegister: 1,
+			DestRegister:   1,
+			Len:            4,
+			Mask:           binaryutil.NativeEndian.PutUint32(mask),
+			Xor:            binaryutil.NativeEndian.PutUint32(flip),
+		},
 	}
 }
 

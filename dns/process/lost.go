@@ -36,7 +36,8 @@ func awaitSocket(ctx context.Context, cfg *Config) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("another DNS proxy uses %s, but does not answer at %s; end it (`pgrep -af 'varve dns-proxy'` lists it)", cfg.StateDir, cfg.Socket)
+	return fmt.Errorf("another DNS proxy uses %s, but does not answer at %s; end it (`pgrep -af 'varve dns-proxy'` lists it)",
+		cfg.StateDir, cfg.Socket)
 }
 
 func isLocked(path string) bool {

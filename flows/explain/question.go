@@ -16,7 +16,13 @@ func (x *Explainer) ExplainQuestion(e datapath.Event) *Event {
 	if e.Row != 0 || !refusedByPolicy || !canLookUp {
 		return out
 	}
-	got, err := out.Tables.Verdict(projections.Question{Endpoint: out.Subject.ID, Direction: abi.Egress, Peer: e.DstPeer, Protocol: e.Protocol, Port: e.DstPort})
+	got, err := out.Tables.Verdict(projections.Question{
+		Endpoint:  out.Subject.ID,
+		Direction: abi.Egress,
+		Peer:      e.DstPeer,
+		Protocol:  e.Protocol,
+		Port:      e.DstPort,
+	})
 	if err == nil && got.DNS != nil { // otherwise the endpoint or the rule is gone already
 		out.Row, out.Cause = got.DNS.Value.Row, newCause(got.DNS.Cause, false)
 	}

@@ -74,7 +74,8 @@ func check(ctx context.Context, root string, out io.Writer) error {
 	for _, name := range excepted {
 		if !used[name] {
 			count++
-			fmt.Fprintf(out, "release %s: the exception `%s` matches nothing that is gone or changed\n\tremove it from %s\n", exceptedRelease, name, exceptionsFile)
+			fmt.Fprintf(out, "release %s: the exception `%s` matches nothing that is gone or changed\n\tremove it from %s\n",
+				exceptedRelease, name, exceptionsFile)
 		}
 	}
 	added, err := goapi.Added(declarations, today[goFile])

@@ -41,7 +41,10 @@ var compatible = []edit{
 	{file: protoFile, old: `name: "Items"`, new: `name: "Items" method { name: "Put" input_type: ".demo.Item" output_type: ".demo.Note" }`},
 	{file: serverGo, old: `"live",`, new: `"live", "ready",`},
 
-	{file: cliGo, old: `Use: "verdict", Args: cobra.RangeArgs(1, 2)`, new: `Use: "judge", Aliases: []string{"verdict"}, Args: cobra.RangeArgs(0, 3)`},
+	{
+		file: cliGo, old: `Use: "verdict", Args: cobra.RangeArgs(1, 2)`,
+		new: `Use: "judge", Aliases: []string{"verdict"}, Args: cobra.RangeArgs(0, 3)`,
+	},
 	{file: cliGo, old: `cmd.Flags().Bool("quiet", false, "")`, new: "\n"},
 	{file: cliGo, old: "return root", new: `root.PersistentFlags().Bool("quiet", false, ""); return root`},
 	{file: cliGo, old: `Int("mtu",`, new: `IntP("mtu", "m",`},
@@ -169,7 +172,10 @@ func TestCheck(t *testing.T) {
 			{file: storeGo, old: "func Remove(Key) {}", new: "\n"},
 			{file: storeGo, old: "Limit   = 10", new: "\n"},
 			{file: serverGo, old: "appends_total", new: "writes_total"},
-			{file: exceptionsFile, new: "| `store.Remove`, `metric demo_appends_total` | `store.Limit` |\n| `store.Open` | |\n## Other\n| `store.Limit` | |"},
+			{
+				file: exceptionsFile,
+				new:  "| `store.Remove`, `metric demo_appends_total` | `store.Limit` |\n| `store.Open` | |\n## Other\n| `store.Limit` | |",
+			},
 		})
 		want := []string{
 			exceptedRelease + " store.Limit", exceptedRelease + " store.Open",

@@ -71,7 +71,9 @@ func writeModule(t *testing.T, edits ...edit) string {
 func release(t *testing.T) string {
 	t.Helper()
 	dir := writeModule(t)
-	for _, args := range []string{"init", "add .", "-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -m release"} {
+	for _, args := range []string{
+		"init", "add .", "-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false commit -m release",
+	} {
 		if _, err := execute(t.Context(), dir, "git", strings.Fields(args)...); err != nil {
 			t.Fatal(err)
 		}

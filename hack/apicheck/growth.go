@@ -14,7 +14,8 @@ import (
 const (
 	// packagesHeading is the section of [exceptionsFile] whose table has the packages that are made for other programs.
 	packagesHeading  = "Packages for programs"
-	newPackageRemedy = "move it below an internal/; if it is made for other programs, add it to the table \"" + packagesHeading + "\" in " + exceptionsFile
+	newPackageRemedy = "move it below an internal/; if it is made for other programs, add it to the table \"" +
+		packagesHeading + "\" in " + exceptionsFile
 	// reasonsFile has a line "NAME REASON" for each new exported name outside those packages.
 	reasonsFile = "hack/apicheck/new-names.txt"
 )

@@ -124,12 +124,14 @@ func describe(ctx context.Context, dir string, forBaseline bool) (map[string]str
 	defer func() { _ = os.RemoveAll(scratch) }()
 	v := &version{module: m, code: flow.Index(m.Product())}
 	v.documents = jsonapi.Find(m, v.code)
-	if v.program, err = cliapi.Build(ctx, m, v.code, scratch, !forBaseline); err != nil {
+	v.program, err = cliapi.Build(ctx, m, v.code, scratch, !forBaseline)
+	if err != nil {
 		return nil, err
 	}
 	texts := map[string]string{}
 	for _, k := range kinds {
-		if texts[k.file], err = k.describe(ctx, v); err != nil {
+		texts[k.file], err = k.describe(ctx, v)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -62,7 +62,8 @@ func imageOf(binary string) (v1.Image, v1.Platform, error) {
 		return nil, platform, err
 	}
 	defer func() { _ = program.Close() }() // only read
-	if platform.Architecture = map[elf.Machine]string{elf.EM_X86_64: "amd64", elf.EM_AARCH64: "arm64"}[program.Machine]; platform.Architecture == "" {
+	platform.Architecture = map[elf.Machine]string{elf.EM_X86_64: "amd64", elf.EM_AARCH64: "arm64"}[program.Machine]
+	if platform.Architecture == "" {
 		return nil, platform, fmt.Errorf("is for %s; build it for amd64 or arm64", program.Machine)
 	}
 	files, err := filesOf(binary)
@@ -74,10 +75,11 @@ func imageOf(binary string) (v1.Image, v1.Platform, error) {
 	if err != nil {
 		return nil, platform, err
 	}
-	image, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), &v1.ConfigFile{
-		OS: platform.OS, Architecture: platform.Architecture, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{Entrypoint: []string{"/varve"}, Env: []string{"PATH=/"}, WorkingDir: "/"},
-	})
+	image, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON),
+		&v1.ConfigFile{
+			OS: platform.OS, Architecture: platform.Architecture, RootFS: v1.RootFS{Type: "layers"},
+			Config: v1.Config{Entrypoint: []string{"/varve"}, Env: []string{"PATH=/"}, WorkingDir: "/"},
+		})
 	if err == nil {
 		image, err = mutate.AppendLayers(image, layer)
 	}

@@ -89,11 +89,15 @@ func configMaps() (map[string]map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	if files["grafana/"+home.UID+".json"], err = home.JSON(); err != nil {
+	files["grafana/"+home.UID+".json"], err = home.JSON()
+	if err != nil {
 		return nil, err
 	}
-	for _, name := range []string{"prometheus/prometheus.yml", "prometheus/setup.rules.yaml", "provisioning/datasource.yaml", "provisioning/dashboards.yaml"} {
-		if files[name], err = config.ReadFile("config/" + name); err != nil {
+	for _, name := range []string{
+		"prometheus/prometheus.yml", "prometheus/setup.rules.yaml", "provisioning/datasource.yaml", "provisioning/dashboards.yaml",
+	} {
+		files[name], err = config.ReadFile("config/" + name)
+		if err != nil {
 			return nil, err
 		}
 	}

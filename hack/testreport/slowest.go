@@ -20,7 +20,7 @@ type durations struct {
 // add takes note of a test's end. The time of a test does not include its parallel subtests, so a test counts as at
 // least as slow as each of its subtests.
 func (d *durations) add(e event) {
-	if e.Test == "" || e.Action != "pass" && e.Action != "fail" {
+	if e.Test == "" || (e.Action != "pass" && e.Action != "fail") {
 		return
 	}
 	if d.seconds == nil {

@@ -26,7 +26,8 @@ func keepAppended(conf, old []byte) []byte {
 	if len(appended) == 0 {
 		return conf
 	}
-	if ours["plugins"] = append(plugins, appended...); reflect.DeepEqual(ours, theirs) {
+	ours["plugins"] = append(plugins, appended...)
+	if reflect.DeepEqual(ours, theirs) {
 		return old
 	}
 	both, err := json.MarshalIndent(ours, "", "  ")

@@ -12,7 +12,9 @@ import (
 // Istio's node agent adds its plugin to the first configuration, or writes a copy with an earlier name.
 func TestIstioPluginStaysUnlessExclusive(t *testing.T) {
 	for _, exclusive := range []bool{false, true} {
-		p := &Installer{ConfDir: t.TempDir(), BinDir: t.TempDir(), Version: DefaultVersion, Exclusive: exclusive, Logger: slog.New(slog.DiscardHandler)}
+		p := &Installer{
+			ConfDir: t.TempDir(), BinDir: t.TempDir(), Version: DefaultVersion, Exclusive: exclusive, Logger: slog.New(slog.DiscardHandler),
+		}
 		path, copied := filepath.Join(p.ConfDir, confFile), filepath.Join(p.ConfDir, "02-istio-cni.conflist")
 		check := func(err error) {
 			t.Helper()

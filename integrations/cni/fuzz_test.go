@@ -14,8 +14,10 @@ import (
 
 // A runtime's configuration and CNI_ARGS are refused with a code of the specification, or each address of the call is one that they name.
 func FuzzCall(f *testing.F) {
-	f.Add([]byte(`{"cniVersion": "1.0.0", "name": "varve", "type": "varve-cni", "runtimeConfig": {"ips": ["10.0.0.9/24"]}}`), "IgnoreUnknown=1;K8S_POD_NAME=web")
-	f.Add([]byte(`{"cniVersion": "0.4.0", "prevResult": {"ips": [{"version": "4", "address": "10.0.0.2/24", "interface": 0}], "interfaces": [{"name": "eth0"}]}}`), "IP=10.0.0.1,fd00::1;")
+	f.Add([]byte(`{"cniVersion": "1.0.0", "name": "varve", "type": "varve-cni", "runtimeConfig": {"ips": ["10.0.0.9/24"]}}`),
+		"IgnoreUnknown=1;K8S_POD_NAME=web")
+	f.Add([]byte(`{"cniVersion": "0.4.0", "prevResult": {"ips": [{"version": "4", "address": "10.0.0.2/24", "interface": 0}], `+
+		`"interfaces": [{"name": "eth0"}]}}`), "IP=10.0.0.1,fd00::1;")
 	f.Fuzz(func(t *testing.T, config []byte, args string) {
 		c, err := newCall(&skel.CmdArgs{ContainerID: "id", IfName: "eth0", StdinData: config, Args: args})
 		if err != nil {

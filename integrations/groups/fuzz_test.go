@@ -53,7 +53,8 @@ func FuzzEC2Answer(f *testing.F) {
 	f.Add([]byte(`<html><body>Bad Gateway</body></html>`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var failed *answerError
-		if err := parseError(http.StatusBadGateway, text); !errors.As(err, &failed) || failed.ErrorCode() == "" || failed.status != http.StatusBadGateway {
+		err := parseError(http.StatusBadGateway, text)
+		if !errors.As(err, &failed) || failed.ErrorCode() == "" || failed.status != http.StatusBadGateway {
 			t.Errorf("the error is %#v", err)
 		}
 		var p page

@@ -45,7 +45,8 @@ func TestAFullGroup(t *testing.T) {
 		got, _ := b.View().Group(g.ID())
 		rightFailure := (got.Failure == "") == (step.failure == "") && strings.Contains(got.Failure, step.failure)
 		if len(got.Members) != maxGroupMembers || got.Members[0].Addr != step.first || !rightFailure {
-			t.Errorf("after %d from %s: %d from %s, failure %q", step.answer.count, step.answer.first, len(got.Members), got.Members[0].Addr, got.Failure)
+			t.Errorf("after %d from %s: %d from %s, failure %q",
+				step.answer.count, step.answer.first, len(got.Members), got.Members[0].Addr, got.Failure)
 		}
 	}
 }

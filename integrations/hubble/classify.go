@@ -18,7 +18,9 @@ type Class struct {
 var (
 	typeNames     = map[int32]string{typeDrop: "Drop", typeVerdict: "PolicyVerdict", typeTrace: "Trace", typeRequest: "L7"}
 	traceNames    = map[int32]string{toEndpoint: "to-endpoint", toStack: "to-stack"}
-	protocolNames = map[uint8]string{policy.ProtoTCP: "TCP", policy.ProtoUDP: "UDP", policy.ProtoSCTP: "SCTP", policy.ProtoICMP: "ICMPv4", policy.ProtoICMPv6: "ICMPv6"}
+	protocolNames = map[uint8]string{
+		policy.ProtoTCP: "TCP", policy.ProtoUDP: "UDP", policy.ProtoSCTP: "SCTP", policy.ProtoICMP: "ICMPv4", policy.ProtoICMPv6: "ICMPv6",
+	}
 )
 
 // Classify returns the class of the flow that Hubble's clients get for f.

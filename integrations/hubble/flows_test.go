@@ -25,10 +25,14 @@ func serveNode(t *testing.T, name string, others []RemoteNode, ports ...uint16) 
 	}
 	for _, port := range ports {
 		at, a := time.Date(2020, 1, 1, 0, int(port), 0, 0, time.UTC).UnixNano(), netip.MustParseAddr("192.0.2.1")
-		store.Observe(flows.Flow{Key: flows.Key{Src: a, Dst: a, Protocol: 6, Port: port, Verdict: flows.Forwarded}, Count: 1, FirstNS: at, LastNS: at}, 0)
+		store.Observe(flows.Flow{
+			Key: flows.Key{Src: a, Dst: a, Protocol: 6, Port: port, Verdict: flows.Forwarded}, Count: 1, FirstNS: at, LastNS: at,
+		}, 0)
 	}
 	mux := http.NewServeMux()
-	s := &Service{Config: Config{Cluster: "c", Node: name, Flows: store, View: fsm.New("c").View, RemoteNodes: func(context.Context) []RemoteNode { return others }}}
+	s := &Service{Config: Config{
+		Cluster: "c", Node: name, Flows: store, View: fsm.New("c").View, RemoteNodes: func(context.Context) []RemoteNode { return others },
+	}}
 	s.Handle(mux)
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)

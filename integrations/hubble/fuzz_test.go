@@ -17,10 +17,18 @@ import (
 // A filter is refused in both lists, or a flow passes it in exactly one of them.
 func FuzzFilter(f *testing.F) {
 	for _, filter := range []*flow.FlowFilter{
-		{SourceIp: []string{"10.0.0.0/8", "::1"}, DestinationPod: []string{"shop/db"}, DestinationPort: []string{"80"}, Protocol: []string{"tcp"}},
+		{
+			SourceIp: []string{"10.0.0.0/8", "::1"}, DestinationPod: []string{"shop/db"}, DestinationPort: []string{"80"}, Protocol: []string{"tcp"},
+		},
 		{SourceLabel: []string{"reserved:world, app notin (a,b)"}, NodeName: []string{"c/n*"}, SourceWorkload: []*flow.Workload{{Name: "web"}}},
-		{HttpMethod: []string{"get"}, HttpPath: []string{"^/a"}, HttpStatusCode: []string{"5+"}, HttpUrl: []string{"api"}, DnsQuery: []string{`\.io`}},
-		{EventType: []*flow.EventTypeFilter{{Type: typeRequest}}, TcpFlags: []*flow.TCPFlags{{SYN: true}}, DestinationFqdn: []string{"*.example.com."}},
+		{
+			HttpMethod: []string{"get"}, HttpPath: []string{"^/a"},
+			HttpStatusCode: []string{"5+"}, HttpUrl: []string{"api"}, DnsQuery: []string{`\.io`},
+		},
+		{
+			EventType: []*flow.EventTypeFilter{{Type: typeRequest}},
+			TcpFlags:  []*flow.TCPFlags{{SYN: true}}, DestinationFqdn: []string{"*.example.com."},
+		},
 	} {
 		encoded, err := proto.Marshal(filter)
 		if err != nil {

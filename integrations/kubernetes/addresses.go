@@ -27,7 +27,12 @@ func (c *Client) LocatePods(ctx context.Context, refs []fsm.EndpointRef, all boo
 	add := func(p *corev1.Pod) {
 		w, addrs := workloadOf(p), addressesOf(p)
 		if w != nil && len(addrs) > 0 {
-			found = append(found, orchestrator.Pod{Ref: fsm.EndpointRef{Namespace: p.Namespace, Name: p.Name}, UID: w.Uid, Node: w.Node, Addresses: addrs})
+			found = append(found, orchestrator.Pod{
+				Ref:       fsm.EndpointRef{Namespace: p.Namespace, Name: p.Name},
+				UID:       w.Uid,
+				Node:      w.Node,
+				Addresses: addrs,
+			})
 		}
 	}
 	if all || len(refs) > maxPodGets {

@@ -20,7 +20,8 @@ func TestAddressesOfAnAPIServer(t *testing.T) {
 		return fmt.Sprint(addrs) == "[10.96.0.0]"
 	})
 	s.apply(c, schema.GroupVersionResource{Version: "v1", Resource: "nodes"},
-		`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}, "status": {"addresses": [{"type": "InternalIP", "address": "fd00::1"}]}}`)
+		`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}, `+
+			`"status": {"addresses": [{"type": "InternalIP", "address": "fd00::1"}]}}`)
 	s.await("the families of the Node and the Service", func() bool {
 		addrs, _ := c.familiesWithoutServiceCIDR(ctx, "n1")
 		return fmt.Sprint(addrs) == "[fd00::1 10.96.0.1]"
@@ -33,7 +34,9 @@ func TestAddressesOfAnAPIServer(t *testing.T) {
 			"spec": {"nodeName": "n1", "containers": [{"name": "main", "image": "main"}]}}`, name))
 	}
 	status := []byte(`{"status": {"podIP": "10.9.0.2", "podIPs": [{"ip": "10.9.0.2"}, {"ip": "fd00:9::2"}]}}`)
-	if err := c.core.Patch(types.MergePatchType).Namespace(defaultNS).Resource("pods").Name("running").SubResource("status").Body(status).Do(ctx).Error(); err != nil {
+	err := c.core.Patch(types.MergePatchType).Namespace(defaultNS).Resource("pods").
+		Name("running").SubResource("status").Body(status).Do(ctx).Error()
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, refs := range [][]fsm.EndpointRef{nil, append(refs, fsm.EndpointRef{Namespace: defaultNS, Name: "gone"})} {

@@ -37,7 +37,9 @@ type subject struct {
 }
 
 // write sends a patch in YAML, and returns the new object. A server-side apply gets the object's name.
-func (x subject) write(t *testing.T, c *Client, manager string, how types.PatchType, text string, subresource ...string) *unstructured.Unstructured {
+func (x subject) write(
+	t *testing.T, c *Client, manager string, how types.PatchType, text string, subresource ...string,
+) *unstructured.Unstructured {
 	t.Helper()
 	o := &unstructured.Unstructured{}
 	if err := yaml.Unmarshal([]byte(text), &o.Object); err != nil {
@@ -118,7 +120,8 @@ func (e *edited) deliver(writer string, o *unstructured.Unstructured) *edited {
 	if e.last == nil {
 		pass = e.source().Add
 	}
-	if e.last = o; !e.unseen {
+	e.last = o
+	if !e.unseen {
 		e.must(pass(e.object()))
 	}
 	return e
@@ -192,7 +195,8 @@ func testFieldManagers(t *testing.T, c *Client) {
 		x.later().apply("anna", labels("c: x, d: x")+x.rest).blames("own label removed by apply", anna)
 		x.remove("bob", labels("c: null")).blames("label of the last writer removed", author.Unknown)
 		x.later().patch("carl", "metadata: {labels: {d: null}, annotations: {why: tidy}}").blames("removed with a note", carl)
-		x.later().patch("bob", labels("a: v")).patch("carl", "metadata: {finalizers: [example.com/x]}").blames("then an edit that the log lacks", bob)
+		x.later().patch("bob", labels("a: v")).patch("carl", "metadata: {finalizers: [example.com/x]}").
+			blames("then an edit that the log lacks", bob)
 		x.later().patch("bob", labels("a: u")).patch("carl", labels("g: u")).blames("two authors of one event", author.Unknown)
 		x.later().patch("bob", labels("a: t")).relist().blames("listed again", bob)
 		x.gap().remove("bob", labels("a: null")).later().patch("carl", labels("g: t")).relist().blames("in a gap", author.Unknown)
@@ -213,16 +217,21 @@ func testFieldManagers(t *testing.T, c *Client) {
 	p.later().patch("bob", "spec: {ingress: [{ports: [{port: 1}]}, {ports: [{port: 2}]}]}").blames("rule removed", bob)
 	p.patch("bob", "spec: {ingress: [{ports: [{port: 1}]}]}").blames("rule removed in the same second", bob)
 	p.remove("carl", "spec: {ingress: null}").blames("all rules removed", author.Unknown)
-	p.later().patch("bob", "{metadata: {annotations: {policy.varve.net/audit-mode: wrong}}, spec: {podSelector: {matchLabels: {a: b}}}}").blames("invalid")
-	p.later().patch("carl", "metadata: {annotations: {policy.varve.net/audit-mode: Disabled}}").blames("the change of another made valid", author.Unknown)
+	p.later().patch("bob",
+		"{metadata: {annotations: {policy.varve.net/audit-mode: wrong}}, spec: {podSelector: {matchLabels: {a: b}}}}").blames("invalid")
+	p.later().patch("carl", "metadata: {annotations: {policy.varve.net/audit-mode: Disabled}}").
+		blames("the change of another made valid", author.Unknown)
 	p.must(p.source().Delete(p.object()))
 	p.blames("deleted", author.Unknown)
 
 	x := edit(servicesResource, "Service", "managed", "web")
 	x.apply("anna", "spec: {type: LoadBalancer, ports: [{name: a, port: 1}, {name: b, port: 2}]}").blames("created", anna)
-	x.apply("anna", "spec: {type: LoadBalancer, ports: [{name: a, port: 1, targetPort: 5}, {name: b, port: 2}]}").blames("port changed in the same second", anna)
-	x.deliver("", x.write(t, c, "bob", types.StrategicMergePatchType, "spec: {ports: [{port: 2, $patch: delete}]}")).blames("port removed", author.Unknown)
-	x.later().patch("balancer", "status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}}", "status").blames("address given", "kubernetes:balancer")
+	x.apply("anna", "spec: {type: LoadBalancer, ports: [{name: a, port: 1, targetPort: 5}, {name: b, port: 2}]}").
+		blames("port changed in the same second", anna)
+	x.deliver("", x.write(t, c, "bob", types.StrategicMergePatchType, "spec: {ports: [{port: 2, $patch: delete}]}")).
+		blames("port removed", author.Unknown)
+	x.later().patch("balancer", "status: {loadBalancer: {ingress: [{ip: 192.0.2.7}]}}", "status").
+		blames("address given", "kubernetes:balancer")
 	x.later().patch("bob", "spec: {externalIPs: [192.0.2.8]}").later()
 	x.patch("balancer", "status: {loadBalancer: {ingress: [{ip: 192.0.2.7, hostname: a.example}]}}", "status").blames("then its status", bob)
 

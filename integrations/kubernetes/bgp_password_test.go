@@ -30,7 +30,9 @@ func TestBGPPassword(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"with-password": "sesame <nil>", "with-other": "lacks the key password", "missing": "secret bgp/missing: "} {
+	for name, want := range map[string]string{
+		"with-password": "sesame <nil>", "with-other": "lacks the key password", "missing": "secret bgp/missing: ",
+	} {
 		password, err := (&Client{core: core}).BGPPassword(t.Context(), "bgp", name)
 		if got := fmt.Sprintf("%s %v", password, err); !strings.Contains(got, want) {
 			t.Errorf("%s: %s, want %s", name, got, want)

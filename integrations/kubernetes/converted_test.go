@@ -22,7 +22,8 @@ func someServices(count int) (all []any) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for i := range count {
 		o := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "v1", "kind": "Service", "spec": map[string]any{
-			"clusterIP": fmt.Sprintf("10.96.%d.%d", i/200, random.IntN(300)), "ports": []any{map[string]any{"port": random.Int64N(1000) + 1, "protocol": "TCP"}},
+			"clusterIP": fmt.Sprintf("10.96.%d.%d", i/200, random.IntN(300)),
+			"ports":     []any{map[string]any{"port": random.Int64N(1000) + 1, "protocol": "TCP"}},
 		}}}
 		o.SetNamespace(fmt.Sprint("n", i%3))
 		o.SetName(fmt.Sprint("s", i))

@@ -35,7 +35,8 @@ func (c *Client) Policies(ctx context.Context, cluster string) (lacks func(view 
 	}
 	for _, k := range policyKinds {
 		objects, err := c.listPolicies(ctx, k)
-		if now.unread[k.kind] = apierrors.IsForbidden(err) && k.resource.Group == tierGroup; err != nil && !now.unread[k.kind] {
+		now.unread[k.kind] = apierrors.IsForbidden(err) && k.resource.Group == tierGroup
+		if err != nil && !now.unread[k.kind] {
 			return nil, fmt.Errorf("%s: %w", k.resource.Resource, err)
 		}
 		for i := range objects {
@@ -56,7 +57,8 @@ func (c *Client) listPolicies(ctx context.Context, k policyKind) ([]unstructured
 	})
 	if apierrors.IsNotFound(err) && k.resource.Group != tierGroup { // an older Cilium's definition may lack the version
 		var there *unstructured.Unstructured
-		if there, err = c.objects.Resource(definitionsResource).Get(ctx, k.resource.GroupResource().String(), metav1.GetOptions{}); err == nil {
+		there, err = c.objects.Resource(definitionsResource).Get(ctx, k.resource.GroupResource().String(), metav1.GetOptions{})
+		if err == nil {
 			k.resource.Version = served(there, k.resource.Version)
 			list, err = c.objects.Resource(k.resource).List(ctx, metav1.ListOptions{})
 		}

@@ -64,7 +64,8 @@ func (d dropEvents) update(ctx context.Context, e *corev1.Event) error {
 		return err
 	}
 	var stored corev1.Event
-	err = d.client.core.Patch(types.MergePatchType).Namespace(e.Namespace).Resource("events").Name(e.Name).Body(body).MaxRetries(0).Do(ctx).Into(&stored)
+	err = d.client.core.Patch(types.MergePatchType).Namespace(e.Namespace).
+		Resource("events").Name(e.Name).Body(body).MaxRetries(0).Do(ctx).Into(&stored)
 	if err == nil {
 		e.Count = stored.Count
 	}

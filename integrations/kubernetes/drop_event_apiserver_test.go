@@ -22,16 +22,22 @@ func (s rightsCluster) eventsOf(pod *corev1.Pod) []corev1.Event {
 	s.Helper()
 	selector := fields.Set{"involvedObject.name": pod.Name, "involvedObject.namespace": pod.Namespace, "involvedObject.uid": string(pod.UID)}
 	var list corev1.EventList
-	s.check(s.admin.core.Get().Namespace(pod.Namespace).Resource("events").Param("fieldSelector", selector.String()).Do(s.Context()).Into(&list))
+	s.check(s.admin.core.Get().Namespace(pod.Namespace).Resource("events").
+		Param("fieldSelector", selector.String()).Do(s.Context()).Into(&list))
 	return list.Items
 }
 
 func (s rightsCluster) tryDropEvents(voter, worker *Client) {
 	name := strings.Repeat("a", 253)
-	s.do(apiCall{"create", homePath + "pods", "{metadata: {name: " + name + "}, spec: {nodeName: voter, serviceAccountName: varve, containers: [{name: a, image: a}]}}"})
+	s.do(apiCall{
+		"create", homePath + "pods",
+		"{metadata: {name: " + name + "}, spec: {nodeName: voter, serviceAccountName: varve, containers: [{name: a, image: a}]}}",
+	})
 	var pod corev1.Pod
 	s.check(s.admin.core.Get().AbsPath(homePath + "pods/" + name).Do(s.Context()).Into(&pod))
-	w := orchestrator.PodWarning{Pod: fsm.EndpointRef{Namespace: pod.Namespace, Name: name}, UID: workloadOf(&pod).Uid, ID: "one", Advice: "See: why"}
+	w := orchestrator.PodWarning{
+		Pod: fsm.EndpointRef{Namespace: pod.Namespace, Name: name}, UID: workloadOf(&pod).Uid, ID: "one", Advice: "See: why",
+	}
 	wantCount := func(by orchestrator.PodWarner, count, want int32, message string) corev1.Event {
 		s.Helper()
 		w.Count, w.Message = count, message+strings.Repeat(".", 2*maxEventBytes)
@@ -60,7 +66,10 @@ func (s rightsCluster) tryDropEvents(voter, worker *Client) {
 	const onlyDrops = "only events of dropped packets"
 	s.wantRefused(worker, apiCall{"patch", path, "count: 9"}, onlyVoters)
 	s.wantRefused(voter, apiCall{"patch", path, "reason: Killing"}, onlyDrops)
-	s.do(apiCall{"create", homePath + "events", "{metadata: {name: other}, reason: Waiting, involvedObject: {apiVersion: cilium.io/v2, namespace: kube-system}}"})
+	s.do(apiCall{
+		"create", homePath + "events",
+		"{metadata: {name: other}, reason: Waiting, involvedObject: {apiVersion: cilium.io/v2, namespace: kube-system}}",
+	})
 	s.wantRefused(worker, apiCall{"patch", homePath + "events/other", "count: 9"}, onlyDrops)
 	s.wantRefused(voter, apiCall{"patch", homePath + "events/other", "reason: PacketDrop"}, onlyDrops)
 }
@@ -99,7 +108,9 @@ func TestTheChartAddsPoliciesToUserRoles(t *testing.T) {
 
 func TestTheRecordersChartWritesEventsOnlyIfAsked(t *testing.T) {
 	t.Parallel()
-	for values, want := range map[string]bool{"hubble.address=relay:80": false, "hubble.address=relay:80,hubble.dropEvents.enabled=true": true} {
+	for values, want := range map[string]bool{
+		"hubble.address=relay:80": false, "hubble.address=relay:80,hubble.dropEvents.enabled=true": true,
+	} {
 		text, err := exec.CommandContext(t.Context(), "helm", "template", "varve", "../../deploy/helm/varve-recorder", "--kube-version=1.34.0",
 			"--set=image.repository=varve,"+values).CombinedOutput()
 		hasRight := strings.Contains(string(text), "resources: [events]")

@@ -55,7 +55,11 @@ func (c EdgeConfig) switchOf(kind eventpb.EdgeKind) (on bool, value string) {
 func (c EdgeConfig) ignored() (rows []input.IgnoredKinds) {
 	for _, k := range edge.Kinds() {
 		if on, value := c.switchOf(k.Kind); !on {
-			rows = append(rows, input.IgnoredKinds{Group: ciliumGroup, Kinds: []string{k.Name}, Remedy: "it is switched off; set the Helm value " + value + "=true"})
+			rows = append(rows, input.IgnoredKinds{
+				Group:  ciliumGroup,
+				Kinds:  []string{k.Name},
+				Remedy: "it is switched off; set the Helm value " + value + "=true",
+			})
 		}
 	}
 	return rows
@@ -157,7 +161,8 @@ func edgeSetOf(o *unstructured.Unstructured) (set *eventpb.EdgeSet, warnings []s
 	if err != nil {
 		return nil, nil, false, err
 	}
-	if set, err = service.EdgeFromKubernetes(text); err != nil {
+	set, err = service.EdgeFromKubernetes(text)
+	if err != nil {
 		return nil, nil, false, err
 	}
 	warnings, lacksItem = service.EdgeWarnings(text)

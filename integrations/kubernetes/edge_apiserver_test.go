@@ -119,7 +119,8 @@ func (s *edgeCluster) awaitCondition(kind, name, condition, want string) {
 	s.await(fmt.Sprintf("%s %s with %s: %s", kind, name, condition, want), func() bool {
 		o := s.object(kind, name)
 		c := meta.FindStatusCondition(conditionsOf(o), condition)
-		return c != nil && c.ObservedGeneration == o.GetGeneration() && strings.Contains(fmt.Sprint(c.Status, " ", c.Reason, " ", c.Message), want)
+		return c != nil && c.ObservedGeneration == o.GetGeneration() &&
+			strings.Contains(fmt.Sprint(c.Status, " ", c.Reason, " ", c.Message), want)
 	})
 }
 
@@ -142,7 +143,8 @@ func (s *edgeCluster) awaitIngress(name string, want ...string) {
 
 func (s *edgeCluster) balancer(name, spec, ingress string) {
 	s.Helper()
-	s.put(`{apiVersion: v1, kind: Service, metadata: {namespace: default, name: %s}, spec: {type: LoadBalancer, ports: [{port: 80}], %s}}`, name, spec)
+	s.put(`{apiVersion: v1, kind: Service, metadata: {namespace: default, name: %s}, spec: {type: LoadBalancer, ports: [{port: 80}], %s}}`,
+		name, spec)
 	if ingress == "" {
 		return
 	}
@@ -198,9 +200,11 @@ func TestLoadBalancersFollowAnAPIServer(t *testing.T) {
 
 	// An older manifest lets varve list these kinds, and no more.
 	s.install("overrides\n  verbs: [get, list, watch]", "overrides\n  verbs: [list]", "[services/status]", "[none]")
-	s.put(`{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {namespace: default, name: bgp}, rules: [{apiGroups: [""], resources: [secrets], verbs: [get]}]}`)
+	s.put(`{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {namespace: default, name: bgp}, ` +
+		`rules: [{apiGroups: [""], resources: [secrets], verbs: [get]}]}`)
 	s.put(`{apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding, metadata: {namespace: default, name: bgp},
-  roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bgp}, subjects: [{kind: ServiceAccount, namespace: kube-system, name: varve}]}`)
+  roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: bgp},
+  subjects: [{kind: ServiceAccount, namespace: kube-system, name: varve}]}`)
 	l, _ := testlog.Open(t)
 	stop := s.follow(l)
 	s.inLog(l, "foreign", 0)
@@ -233,7 +237,8 @@ func TestLoadBalancersFollowAnAPIServer(t *testing.T) {
 	s.put(object, "v2alpha1", "CiliumL2AnnouncementPolicy", "lan", "interfaces: ['(']")
 	s.awaitCondition("CiliumL2AnnouncementPolicy", "lan", "io.cilium/bad-interface-regex", "True")
 	s.awaitCondition("CiliumL2AnnouncementPolicy", "lan", conditionValid, "False Invalid the previous version stays in force")
-	const instances = "bgpInstances: [{name: i, localASN: 65001, peers: [{name: p, peerAddress: 192.0.2.254, peerASN: 65000, peerConfigRef: {name: router}}]}]"
+	const instances = "bgpInstances: [{name: i, localASN: 65001, " +
+		"peers: [{name: p, peerAddress: 192.0.2.254, peerASN: 65000, peerConfigRef: {name: router}}]}]"
 	s.put(object, "v2", "CiliumBGPClusterConfig", "first", instances)
 	s.awaitCondition("CiliumBGPClusterConfig", "first", conditionNoPeerConfigs, "True")
 	s.put(object, "v2alpha1", "CiliumBGPClusterConfig", "a-second", instances)
@@ -256,7 +261,8 @@ func TestLoadBalancersFollowAnAPIServer(t *testing.T) {
 	stop = s.follow(l)
 	s.put(object, "v2", "CiliumBGPNodeConfigOverride", "sign", "bgpInstances: [{name: i, routerID: 192.0.2.1}]")
 	s.awaitCondition("CiliumBGPNodeConfigOverride", "sign", conditionValid, "True")
-	if writes = s.writes.Load() - writes; writes != 1 || l.View().Revision() != revision+1 {
+	writes = s.writes.Load() - writes
+	if writes != 1 || l.View().Revision() != revision+1 {
 		t.Errorf("for one object there were %d writes, and the events\n%s", writes, events(t, l, revision))
 	}
 	stop()

@@ -23,7 +23,9 @@ var edgeNames = map[eventpb.EdgeKind]struct {
 	short  []any
 	fields string
 }{
-	eventpb.EdgeKind_ADDRESS_POOL:      {[]any{"ippools", "ippool", "lbippool", "lbippools"}, "blocks, allowFirstLastIPs, serviceSelector, disabled"},
+	eventpb.EdgeKind_ADDRESS_POOL: {
+		[]any{"ippools", "ippool", "lbippool", "lbippools"}, "blocks, allowFirstLastIPs, serviceSelector, disabled",
+	},
 	eventpb.EdgeKind_L2_POLICY:         {[]any{"l2announcement"}, "serviceSelector, nodeSelector, interfaces, loadBalancerIPs, externalIPs"},
 	eventpb.EdgeKind_BGP_CLUSTER:       {[]any{"cbgpcluster"}, "nodeSelector, bgpInstances"},
 	eventpb.EdgeKind_BGP_PEER_CONFIG:   {[]any{"cbgppeer"}, "timers, gracefulRestart, authSecretRef, ebgpMultihop, transport, families, bfd"},
@@ -52,7 +54,8 @@ func edgeDefinition(k edge.Kind) *unstructured.Unstructured {
 	var versions []any
 	for i, name := range k.Versions {
 		versions = append(versions, map[string]any{
-			"name": name, "served": true, "storage": i == 0, "subresources": map[string]any{"status": map[string]any{}}, "additionalPrinterColumns": columns,
+			"name": name, "served": true, "storage": i == 0,
+			"subresources": map[string]any{"status": map[string]any{}}, "additionalPrinterColumns": columns,
 			"schema": map[string]any{"openAPIV3Schema": map[string]any{"type": "object", "properties": map[string]any{
 				"spec":   anything("The fields are " + edgeNames[k.Kind].fields + "."),
 				"status": anything("The condition Valid says whether the object is in force."),
@@ -60,11 +63,13 @@ func edgeDefinition(k edge.Kind) *unstructured.Unstructured {
 		})
 	}
 	return &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": map[string]any{"name": k.Resource + "." + ciliumGroup},
+		"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+		"metadata": map[string]any{"name": k.Resource + "." + ciliumGroup},
 		"spec": map[string]any{
 			"group": ciliumGroup, "scope": "Cluster", "versions": versions,
 			"names": map[string]any{
-				"kind": k.Name, "plural": k.Resource, "singular": strings.ToLower(k.Name), "shortNames": edgeNames[k.Kind].short, "categories": []any{"cilium"},
+				"kind": k.Name, "plural": k.Resource, "singular": strings.ToLower(k.Name),
+				"shortNames": edgeNames[k.Kind].short, "categories": []any{"cilium"},
 			},
 		},
 	}}

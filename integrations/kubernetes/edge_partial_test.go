@@ -6,8 +6,10 @@ import (
 )
 
 func TestPreviewWarnsOfOmittedParts(t *testing.T) {
-	const manifest = `{"apiVersion": "cilium.io/v2alpha1", "kind": "CiliumBGPAdvertisement", "metadata": {"name": "x"}, "spec": {"advertisements": [
-		{"advertisementType": "PodCIDR", "attributes": {"communities": {"wellKnown": ["llgr-stale"]}}}, {"advertisementType": "CiliumPodIPPool"}]}}`
+	const manifest = `{"apiVersion": "cilium.io/v2alpha1", "kind": "CiliumBGPAdvertisement",
+		"metadata": {"name": "x"}, "spec": {"advertisements": [
+		{"advertisementType": "PodCIDR", "attributes": {"communities": {"wellKnown": ["llgr-stale"]}}},
+		{"advertisementType": "CiliumPodIPPool"}]}}`
 	got := Preview([]byte(manifest), "default")
 	if got.Invalid != nil || len(got.Lacks) != 2 {
 		t.Fatalf("%+v", got)

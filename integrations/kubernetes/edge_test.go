@@ -39,7 +39,8 @@ func (s *edgeStation) restart(c EdgeConfig) {
 	s.Edge, s.ordered = c, nil
 	for _, k := range s.kinds(policyKinds, newReporter(s.Client, s.Logger)) {
 		s.sources[k.name] = newSource(s.Context(), k, s.log.View, func() {})
-		if s.ordered = append(s.ordered, s.sources[k.name]); k.off {
+		s.ordered = append(s.ordered, s.sources[k.name])
+		if k.off {
 			s.sources[k.name].watch(s.Context(), slog.New(slog.DiscardHandler))
 		}
 	}
@@ -92,7 +93,8 @@ func poolObject(t *testing.T, name string, created int64, cidr string) *unstruct
 
 func balancerObject(t *testing.T, name string, number int, spec, ingress string) any {
 	return manifestOf(t, "v1", "Service", name,
-		fmt.Sprintf(`spec: {type: LoadBalancer, clusterIP: 10.96.0.%d, ports: [{port: 80}], %s}, status: {loadBalancer: {ingress: [%s]}}`, number, spec, ingress))
+		fmt.Sprintf(`spec: {type: LoadBalancer, clusterIP: 10.96.0.%d, ports: [{port: 80}], %s}, status: {loadBalancer: {ingress: [%s]}}`,
+			number, spec, ingress))
 }
 
 func TestNoServiceIsRenumbered(t *testing.T) {
@@ -152,7 +154,8 @@ func TestSwitchesTakeOnlyWhatCameFromKubernetes(t *testing.T) {
 	s := newEdgeStation(t, EdgeConfig{Pools: true, NeedsClass: true})
 	own := &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_ADDRESS_POOL, Name: "own"}, Pool: &eventpb.AddressPool{}}
 	if _, err := log.AppendOne(t.Context(), s.log, &eventpb.Event{
-		Actor: &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: testlog.Actor}, Origin: &eventpb.Origin{Cluster: testlog.Cluster, Node: testlog.Node},
+		Actor:   &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: testlog.Actor},
+		Origin:  &eventpb.Origin{Cluster: testlog.Cluster, Node: testlog.Node},
 		Payload: &eventpb.Event_EdgeSet{EdgeSet: own},
 	}); err != nil {
 		t.Fatal(err)
@@ -230,9 +233,12 @@ func TestIngressKeepsTheEntriesOfOthers(t *testing.T) {
 	proxy, vip := new(corev1.LoadBalancerIPModeProxy), new(corev1.LoadBalancerIPModeVIP)
 	addresses := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}
 	got, changed := ingressWith([]corev1.LoadBalancerIngress{
-		{Hostname: "a.example"}, {IP: "192.0.2.7", IPMode: proxy}, {IP: "192.0.2.8", IPMode: vip}, {IP: "192.0.2.9", IPMode: vip, Hostname: "b.example"}, {IP: "192.0.2.1", IPMode: vip},
+		{Hostname: "a.example"}, {IP: "192.0.2.7", IPMode: proxy}, {IP: "192.0.2.8", IPMode: vip},
+		{IP: "192.0.2.9", IPMode: vip, Hostname: "b.example"}, {IP: "192.0.2.1", IPMode: vip},
 	}, addresses)
-	want := []corev1.LoadBalancerIngress{{Hostname: "a.example"}, {IP: "192.0.2.7", IPMode: proxy}, {Hostname: "b.example"}, {IP: "192.0.2.1", IPMode: vip}, {IP: "2001:db8::1"}}
+	want := []corev1.LoadBalancerIngress{
+		{Hostname: "a.example"}, {IP: "192.0.2.7", IPMode: proxy}, {Hostname: "b.example"}, {IP: "192.0.2.1", IPMode: vip}, {IP: "2001:db8::1"},
+	}
 	if diff := cmp.Diff(want, got); diff != "" || !changed {
 		t.Errorf("changed is %t (-want +got):\n%s", changed, diff)
 	}

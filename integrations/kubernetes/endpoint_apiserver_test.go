@@ -42,8 +42,10 @@ type endpointCluster struct {
 // chart installs the RBAC rules and the admission policy, and waits until they are in force.
 func (s *endpointCluster) chart(on bool) {
 	s.Helper()
-	text, err := exec.CommandContext(s.Context(), "helm", "template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0",
-		fmt.Sprint("--set=disableEndpointCRD=", !on), "-s=templates/rights.yaml", "-s=templates/admission.yaml", "-s=templates/uninstall.yaml").CombinedOutput()
+	text, err := exec.CommandContext(s.Context(), "helm", "template", "varve",
+		"../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0",
+		fmt.Sprint("--set=disableEndpointCRD=", !on), "-s=templates/rights.yaml",
+		"-s=templates/admission.yaml", "-s=templates/uninstall.yaml").CombinedOutput()
 	s.check(err)
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
 		if !strings.Contains(document, "kind: DaemonSet") && !strings.Contains(document, "kind: Job") {
@@ -53,7 +55,8 @@ func (s *endpointCluster) chart(on bool) {
 	c := s.as("varve")
 	testwait.Until(s.T, "the rights of the chart", func(ctx context.Context) error {
 		_, err := c.objects.Resource(endpointsResource).List(ctx, metav1.ListOptions{})
-		_, denied := c.objects.Resource(definitionsResource).Create(ctx, endpointDefinition(), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		_, denied := c.objects.Resource(definitionsResource).
+			Create(ctx, endpointDefinition(), metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if apierrors.IsForbidden(err) == on || apierrors.IsInvalid(denied) == on {
 			return fmt.Errorf("list: %w; CRD: %w", err, denied)
 		}
@@ -89,7 +92,10 @@ func (s *endpointCluster) as(account string) *Client {
 func (s *endpointCluster) restart(on bool) {
 	s.stop()
 	ctx, cancel := context.WithCancel(s.Context())
-	f := &Follower{Client: s.as("varve"), Log: s.log, Cluster: testlog.Cluster, Node: testlog.Node, Logger: slog.New(slog.DiscardHandler), WriteEndpoints: on}
+	f := &Follower{
+		Client: s.as("varve"), Log: s.log, Cluster: testlog.Cluster,
+		Node: testlog.Node, Logger: slog.New(slog.DiscardHandler), WriteEndpoints: on,
+	}
 	var running sync.WaitGroup
 	running.Go(func() { f.follow(ctx) })
 	s.follower, s.stop = f, func() { cancel(); running.Wait() }
@@ -98,7 +104,8 @@ func (s *endpointCluster) restart(on bool) {
 // pod makes a pod, and returns its uid.
 func (s *endpointCluster) pod(name string) string {
 	s.Helper()
-	s.put(`{apiVersion: v1, kind: Pod, metadata: {namespace: default, name: %[1]s, labels: {app: %[1]s}}, spec: {nodeName: n1, containers: [{name: a, image: a}]}}`, name)
+	s.put(`{apiVersion: v1, kind: Pod, metadata: {namespace: default, name: %[1]s, labels: {app: %[1]s}}, `+
+		`spec: {nodeName: n1, containers: [{name: a, image: a}]}}`, name)
 	o, err := s.admin.objects.Resource(pods).Namespace(defaultNS).Get(s.Context(), name, metav1.GetOptions{})
 	s.check(err)
 	return string(o.GetUID())
@@ -117,7 +124,8 @@ func (s *endpointCluster) connect(name, uid string, last byte, adopted bool) {
 	}
 	_, err := s.facts.Append(s.Context(), testlog.Actor, testevent.Endpoint(testlog.Node, name, last, func(e *eventpb.EndpointCreated) {
 		e.WorkloadUid, e.Incarnation, e.Adopted = uid, uint64(last), adopted
-		if e.Addresses = [][]byte{{10, 9, 0, last}, {0xfd, 0, 0, 9, 15: last}}; adopted {
+		e.Addresses = [][]byte{{10, 9, 0, last}, {0xfd, 0, 0, 9, 15: last}}
+		if adopted {
 			e.Addresses = [][]byte{{10, 8, 0, last}}
 		}
 	}))
@@ -127,7 +135,9 @@ func (s *endpointCluster) connect(name, uid string, last byte, adopted bool) {
 // ciliums makes an object as Cilium does.
 func (s *endpointCluster) ciliums(name, uid string) {
 	s.Helper()
-	s.put(`{apiVersion: cilium.io/v2, kind: CiliumEndpoint, metadata: {namespace: default, name: %[1]s, ownerReferences: [{apiVersion: v1, kind: Pod, name: %[1]s, uid: %[2]s}]},
+	s.put(
+		`{apiVersion: cilium.io/v2, kind: CiliumEndpoint,
+		metadata: {namespace: default, name: %[1]s, ownerReferences: [{apiVersion: v1, kind: Pod, name: %[1]s, uid: %[2]s}]},
 		status: {identity: {id: 7}, networking: {node: 192.0.2.9, addressing: [{ipv4: 10.7.0.1}]}}}`, name, uid)
 }
 
@@ -141,7 +151,7 @@ func (s *endpointCluster) shows(name, pattern string) {
 			o.SetManagedFields(nil)
 			text, err = o.MarshalJSON()
 		}
-		if err != nil && !apierrors.IsNotFound(err) || !regexp.MustCompile(pattern).Match(text) {
+		if (err != nil && !apierrors.IsNotFound(err)) || !regexp.MustCompile(pattern).Match(text) {
 			return fmt.Errorf("%s: %w; findings: %v", text, err, s.follower.endpointFindings.Load())
 		}
 		return nil
@@ -195,8 +205,9 @@ func TestCiliumEndpoints(t *testing.T) {
 	s.put(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {namespace: default, name: shut}, spec: {podSelector: {}}}`)
 	s.shows("web", `"ingress":{"enforcing":true`)
 	e, _ := s.log.View().Endpoint(fsm.EndpointRef{Namespace: defaultNS, Name: "web"})
-	if got, want := s.kubectl("get cep -l app=web"), fmt.Sprintf("NAME SECURITY IDENTITY INGRESS ENFORCEMENT EGRESS ENFORCEMENT ENDPOINT STATE IPV4 IPV6 "+
-		"web %d enforcing non-enforcing ready 10.9.0.5 fd00:9::5", e.Identity); got != want {
+	if got, want := s.kubectl("get cep -l app=web"),
+		fmt.Sprintf("NAME SECURITY IDENTITY INGRESS ENFORCEMENT EGRESS ENFORCEMENT ENDPOINT STATE IPV4 IPV6 "+
+			"web %d enforcing non-enforcing ready 10.9.0.5 fd00:9::5", e.Identity); got != want {
 		t.Errorf("kubectl prints\n%s\nwant\n%s", got, want)
 	}
 
@@ -211,7 +222,8 @@ func TestCiliumEndpoints(t *testing.T) {
 
 	t.Log("objects come back")
 	_, err := objects.Patch(t.Context(), "web", types.MergePatchType,
-		[]byte(`{"metadata": {"labels": null, "ownerReferences": null, "annotations": {"a": "stays"}}, "status": {"state": "invalid"}}`), metav1.PatchOptions{})
+		[]byte(`{"metadata": {"labels": null, "ownerReferences": null, "annotations": {"a": "stays"}}, "status": {"state": "invalid"}}`),
+		metav1.PatchOptions{})
 	s.check(err)
 	s.check(objects.Delete(t.Context(), "db", metav1.DeleteOptions{}))
 	s.shows("web", `"stays".*varve.net/written.*`+web+`.*"state":"ready"`)

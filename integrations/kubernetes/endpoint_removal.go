@@ -19,7 +19,8 @@ func (f *Follower) removeEndpoints(ctx context.Context) {
 		if err == nil {
 			if err = f.Client.deleteEndpoints(ctx); err != nil && d.GetLabels()[writtenLabel] != "" {
 				f.endpointFindings.Store(&[]finding{endpointFinding("", errors.New(
-					"they are switched off (disableEndpointCRD), and no longer updated; remove them with `kubectl delete crd ciliumendpoints.cilium.io`"))})
+					"they are switched off (disableEndpointCRD), and no longer updated; "+
+						"remove them with `kubectl delete crd ciliumendpoints.cilium.io`"))})
 				continue
 			}
 		}
@@ -47,7 +48,8 @@ func (c *Client) deleteEndpoints(ctx context.Context) error {
 				return fmt.Errorf("delete CiliumEndpoint %s/%s: %w", o.GetNamespace(), o.GetName(), err)
 			}
 		}
-		if options.Continue = list.GetContinue(); options.Continue == "" {
+		options.Continue = list.GetContinue()
+		if options.Continue == "" {
 			return nil
 		}
 	}

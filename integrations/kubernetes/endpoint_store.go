@@ -27,7 +27,12 @@ type storedEndpoint struct {
 }
 
 func storedEndpointOf(o *unstructured.Unstructured) *storedEndpoint {
-	s := &storedEndpoint{sum: sumOfEndpoint(o), version: o.GetResourceVersion(), own: o.GetLabels()[writtenLabel] != "", ending: o.GetDeletionTimestamp() != nil}
+	s := &storedEndpoint{
+		sum:     sumOfEndpoint(o),
+		version: o.GetResourceVersion(),
+		own:     o.GetLabels()[writtenLabel] != "",
+		ending:  o.GetDeletionTimestamp() != nil,
+	}
 	node, _, _ := unstructured.NestedString(o.Object, "status", "networking", "node") // varve's objects lack it
 	owners := o.GetOwnerReferences()
 	if i := slices.IndexFunc(owners, func(r metav1.OwnerReference) bool { return r.Kind == "Pod" }); node != "" && i >= 0 {
@@ -110,7 +115,8 @@ func (s *endpointStore) watch(ctx context.Context, c *Client) {
 			}
 			pause = backoff.Next()
 		case apierrors.IsNotFound(err):
-			if _, err = c.objects.Resource(definitionsResource).Create(ctx, endpointDefinition(), metav1.CreateOptions{}); apierrors.IsAlreadyExists(err) {
+			_, err = c.objects.Resource(definitionsResource).Create(ctx, endpointDefinition(), metav1.CreateOptions{})
+			if apierrors.IsAlreadyExists(err) {
 				err = fmt.Errorf("their CRD does not serve %s; %s", endpointsResource.Version, replaceDefinition)
 			}
 		}

@@ -94,8 +94,10 @@ func (w *endpointWriter) round(ctx context.Context) time.Duration {
 	for name, x := range due {
 		x.at, x.err = time.Now(), w.write(ctx, name, x)
 		x.tries++
-		if w.writes[name] = x; x.err != nil {
-			if failures++; failures == endpointFailures {
+		w.writes[name] = x
+		if x.err != nil {
+			failures++
+			if failures == endpointFailures {
 				return failedRetry
 			}
 		}
@@ -109,7 +111,8 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 	if !w.pods.ready() {
 		return nil
 	}
-	changed := w.wanted == nil || podsSeen != w.podsSeen || view.MayDiffer(w.view, fsm.ChangeEndpoint, fsm.ChangeIdentity, fsm.ChangePolicy, fsm.ChangeNode)
+	changed := w.wanted == nil || podsSeen != w.podsSeen ||
+		view.MayDiffer(w.view, fsm.ChangeEndpoint, fsm.ChangeIdentity, fsm.ChangePolicy, fsm.ChangeNode)
 	if changed {
 		w.findWanted(view)
 	}
@@ -139,14 +142,17 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 			if last.err != nil {
 				found = append(found, endpointFinding(name, last.err))
 			} else if last.successes >= contestedAfter {
-				found = append(found, endpointFinding(name, errors.New("another program changes it again and again; stop that program, or set disableEndpointCRD=true")))
+				found = append(found,
+					endpointFinding(name, errors.New("another program changes it again and again; stop that program, or set disableEndpointCRD=true")))
 			}
-			if x.tries, x.successes = last.tries, last.successes; now.Sub(last.at) < min(retryAfter<<min(x.tries-1, 10), maxRepeatAfter) {
+			x.tries, x.successes = last.tries, last.successes
+			if now.Sub(last.at) < min(retryAfter<<min(x.tries-1, 10), maxRepeatAfter) {
 				w.pending = true
 				return
 			}
 		}
-		if waiting++; len(due) < endpointBatch {
+		waiting++
+		if len(due) < endpointBatch {
 			due[name], w.pending = new(x), true
 		}
 	}
@@ -156,7 +162,8 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 		case have == nil && want.pod.ending: // the garbage collector may have deleted it before its pod
 		case have != nil && (have.sum == want.sum || have.ending):
 		case have != nil && have.ciliums == want.pod.uid && want.endpoint.Adopted:
-			found = append(found, endpointFinding(name, errors.New("it shows what Cilium does with the pod, not varve; if Cilium no longer runs, delete it")))
+			found = append(found,
+				endpointFinding(name, errors.New("it shows what Cilium does with the pod, not varve; if Cilium no longer runs, delete it")))
 		default:
 			differs(name, want, have)
 		}
@@ -168,7 +175,8 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 		}
 	}
 	if waiting > endpointBacklog {
-		found = append(found, endpointFinding("", fmt.Errorf("more than %d wait to be written; k8sClientRateLimit.qps sets the pace", endpointBacklog)))
+		found = append(found,
+			endpointFinding("", fmt.Errorf("more than %d wait to be written; k8sClientRateLimit.qps sets the pace", endpointBacklog)))
 	}
 	maps.DeleteFunc(w.writes, func(name string, x *endpointWrite) bool {
 		have := w.store.objects[name]
@@ -232,8 +240,10 @@ func (w *endpointWriter) write(ctx context.Context, key string, x *endpointWrite
 	if err != nil {
 		return err
 	}
-	if x.successes++; result != nil {
-		if x.result = sumOfEndpoint(result); x.result.status != x.want.sum.status {
+	x.successes++
+	if result != nil {
+		x.result = sumOfEndpoint(result)
+		if x.result.status != x.want.sum.status {
 			return errStatusDropped
 		}
 	}

@@ -51,7 +51,8 @@ func TestManyEndpointsAreWrittenInBatches(t *testing.T) {
 	if due := w.compare(time.Now()); len(due) != endpointBatch {
 		t.Errorf("%d writes in a round", len(due))
 	}
-	if got := describe(*w.endpointFindings.Load()); got[keySummary] != "not up to date: ciliumendpoints" || !strings.Contains(got[keyFindings], "wait to be written") {
+	got := describe(*w.endpointFindings.Load())
+	if got[keySummary] != "not up to date: ciliumendpoints" || !strings.Contains(got[keyFindings], "wait to be written") {
 		t.Errorf("findings: %v", got)
 	}
 	if pause := w.round(t.Context()); pause != failedRetry || len(w.writes) != endpointFailures {

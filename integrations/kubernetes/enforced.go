@@ -167,7 +167,8 @@ func (e *enforcement) ofPolicy(u *statusUpdate, view fsm.View, w *desired) {
 		return
 	}
 	if valid.Status != metav1.ConditionTrue {
-		set(metav1.ConditionFalse, reasonNotValid, fmt.Sprintf("generation %d is not in force as it is written; see the condition Valid", u.generation))
+		set(metav1.ConditionFalse, reasonNotValid,
+			fmt.Sprintf("generation %d is not in force as it is written; see the condition Valid", u.generation))
 		return
 	}
 	wanted := w.event.GetPolicySet()

@@ -106,12 +106,14 @@ func newFollowed(t *testing.T) *followed {
 
 func (s *followed) namespace(name, labels string) {
 	s.Helper()
-	s.apply(s.c, namespacesResource, fmt.Sprintf(`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": %q, "labels": %s}}`, name, labels))
+	s.apply(s.c, namespacesResource,
+		fmt.Sprintf(`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": %q, "labels": %s}}`, name, labels))
 }
 
 func (s *followed) policy(namespace, name, spec string) {
 	s.Helper()
-	s.apply(s.c, cilium, fmt.Sprintf(`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"namespace": %q, "name": %q}, "spec": %s}`, namespace, name, spec))
+	s.apply(s.c, cilium, fmt.Sprintf(`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", `+
+		`"metadata": {"namespace": %q, "name": %q}, "spec": %s}`, namespace, name, spec))
 }
 
 func (s *followed) remove(resource schema.GroupVersionResource, namespace, name string) {

@@ -29,7 +29,9 @@ func (c *Client) discover(ctx context.Context) (*discovery, error) {
 	if err := decode(ctx, c.core.Get().AbsPath("/apis").SetHeader("Accept", "application/json"), &groups); err != nil {
 		return nil, err
 	}
-	d := &discovery{c, map[string][]metav1.GroupVersionForDiscovery{"": {{GroupVersion: "v1"}}}, map[schema.GroupVersion][]metav1.APIResource{}}
+	d := &discovery{
+		c, map[string][]metav1.GroupVersionForDiscovery{"": {{GroupVersion: "v1"}}}, map[schema.GroupVersion][]metav1.APIResource{},
+	}
 	for _, g := range groups.Groups {
 		d.versions[g.Name] = g.Versions
 	}

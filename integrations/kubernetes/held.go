@@ -113,7 +113,7 @@ func (f *Follower) admitted(changes []change) []change {
 		}
 	}
 	view := f.Log.View()
-	if len(all) == 0 || len(all) > 1 && f.Fits(view, all) == nil {
+	if len(all) == 0 || (len(all) > 1 && f.Fits(view, all) == nil) {
 		return changes
 	}
 	var fitting []*policy.Policy

@@ -110,7 +110,9 @@ func (v inventory) kinds(ctx context.Context, group string, kinds []string) {
 }
 
 // list returns the objects of a kind, in the first version that has it. If that fails, it adds a line and returns false.
-func (v inventory) list(ctx context.Context, group, kind, namespace string, options metav1.ListOptions) (objects []unstructured.Unstructured, ok bool) {
+func (v inventory) list(
+	ctx context.Context, group, kind, namespace string, options metav1.ListOptions,
+) (objects []unstructured.Unstructured, ok bool) {
 	options.Limit = 500
 	resource, err := v.discovery.find(ctx, group, kind)
 	if err != nil {
@@ -127,7 +129,8 @@ func (v inventory) list(ctx context.Context, group, kind, namespace string, opti
 			return objects, false
 		}
 		objects = append(objects, page.Items...)
-		if options.Continue = page.GetContinue(); options.Continue == "" {
+		options.Continue = page.GetContinue()
+		if options.Continue == "" {
 			break
 		}
 	}

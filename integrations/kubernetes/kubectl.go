@@ -68,10 +68,12 @@ func NewKubectl(f KubectlFlags) (*Kubectl, error) {
 	}
 	config.WarningHandler = rest.NoWarnings{}
 	k := new(Kubectl)
-	if k.Namespace, _, err = loaded.Namespace(); err != nil {
+	k.Namespace, _, err = loaded.Namespace()
+	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
-	if k.client, err = NewClient(config, ""); err != nil {
+	k.client, err = NewClient(config, "")
+	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
 	return k, nil
@@ -94,7 +96,8 @@ func (k *Kubectl) FindPod(ctx context.Context, namespace, node string) (Pod, err
 func (k *Kubectl) findAgent(ctx context.Context, namespace, node string) (Pod, error) {
 	if node == "" {
 		var lease coordinationv1.Lease
-		err := k.client.coordination.Get().Namespace(namespace).Resource("leases").Name("varve-follower").Timeout(requestsWithin).Do(ctx).Into(&lease)
+		err := k.client.coordination.Get().Namespace(namespace).Resource("leases").
+			Name("varve-follower").Timeout(requestsWithin).Do(ctx).Into(&lease)
 		if err == nil && lease.Spec.HolderIdentity != nil { // else any pod must do
 			voter, err := k.bestPod(ctx, namespace, agentPods, *lease.Spec.HolderIdentity)
 			if err == nil && podIsReady(voter) {

@@ -27,7 +27,8 @@ func (l *listing) add(s *source) {
 	if s.resource.Empty() {
 		return
 	}
-	if l.sources = append(l.sources, s); !epoch.PoliciesListed(l.Log.View()) {
+	l.sources = append(l.sources, s)
+	if !epoch.PoliciesListed(l.Log.View()) {
 		s.relistDelay = quickRelist
 	}
 }
@@ -55,7 +56,7 @@ func (l *listing) complete(ctx context.Context) bool {
 		s.mu.Unlock()
 		if !listed {
 			_, err := s.lister.ListWithContext(ctx, metav1.ListOptions{Limit: 1})
-			listed = apierrors.IsNotFound(err) || s.mayBeAbsent && apierrors.IsForbidden(err)
+			listed = apierrors.IsNotFound(err) || (s.mayBeAbsent && apierrors.IsForbidden(err))
 		}
 		if !listed || doubts > 0 {
 			return false

@@ -54,7 +54,7 @@ func (l logins) Take(ctx context.Context, name string) (login.User, error) {
 		} `json:"spec"`
 	}
 	err := callJSON(ctx, l.client.core.Get().AbsPath(signingRequestsPath, name), nil, &request)
-	if apierrors.IsNotFound(err) || err == nil && request.Spec.SignerName != login.Signer {
+	if apierrors.IsNotFound(err) || (err == nil && request.Spec.SignerName != login.Signer) {
 		return login.User{}, login.ErrNoRequest
 	}
 	if err == nil {

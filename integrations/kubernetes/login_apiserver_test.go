@@ -124,7 +124,8 @@ func TestLoginAtAPIServer(t *testing.T) {
 	awaitSees(anna, "user anna: may see no namespace")
 	s.apply(admin, rbac("clusterroles"), fmt.Sprintf(role, "flows", "get", "varve.net", "flows"))
 	for _, team := range []string{"team-a", "team-b"} {
-		s.apply(admin, schema.GroupVersionResource{Version: "v1", Resource: "namespaces"}, `{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "`+team+`"}}`)
+		s.apply(admin, schema.GroupVersionResource{Version: "v1", Resource: "namespaces"},
+			`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "`+team+`"}}`)
 		s.apply(admin, rbac("rolebindings"), fmt.Sprintf(binding, "RoleBinding", team, "flows", team))
 	}
 	awaitSees(anna, "anna sees the namespace team-a.")

@@ -112,7 +112,9 @@ func (old trace) writerOf(o metav1.Object) string {
 	entries := o.GetManagedFields()
 	newest := slices.Max(append(slices.Collect(maps.Values(old.times)), 0))
 	// A client may send old entries along with the object. Their times are not that of this write.
-	entries = slices.DeleteFunc(slices.Clone(entries), func(m metav1.ManagedFieldsEntry) bool { return secondOf(m) < newest || isPlaceholder(m) })
+	entries = slices.DeleteFunc(slices.Clone(entries), func(m metav1.ManagedFieldsEntry) bool {
+		return secondOf(m) < newest || isPlaceholder(m)
+	})
 	renewed := func(m metav1.ManagedFieldsEntry) bool {
 		before, ok := old.times[entryKey(m)]
 		return !ok || secondOf(m) > before
@@ -137,7 +139,8 @@ func (old trace) ownsChange(m metav1.ManagedFieldsEntry, o metav1.Object) (owns 
 		}
 		node := owned
 		for _, name := range path {
-			if node, _ = node["f:"+name].(map[string]any); len(node) == 0 {
+			node, _ = node["f:"+name].(map[string]any)
+			if len(node) == 0 {
 				break
 			}
 		}

@@ -78,7 +78,8 @@ func (f *Follower) findOuterNodes(sources []*source) {
 	same := f.outer != nil && maps.EqualFunc(f.outer, now, func(a, b outerNode) bool {
 		return maps.Equal(a.labels, b.labels) && slices.Equal(a.addresses, b.addresses)
 	})
-	if f.outer, f.outerAt = now, time.Now(); same {
+	f.outer, f.outerAt = now, time.Now()
+	if same {
 		return
 	}
 	for _, s := range sources {
@@ -113,7 +114,9 @@ func (f *Follower) withOuterNodes(set *eventpb.PolicySet) *eventpb.PolicySet {
 		}
 		slices.SortFunc(addresses, netip.Addr.Compare)
 		for _, a := range slices.Compact(addresses) {
-			rule.Peers = append(rule.Peers, &eventpb.Peer{Peer: &eventpb.Peer_Cidr{Cidr: &eventpb.Cidr{Prefix: netip.PrefixFrom(a, a.BitLen()).String()}}})
+			rule.Peers = append(rule.Peers, &eventpb.Peer{
+				Peer: &eventpb.Peer_Cidr{Cidr: &eventpb.Cidr{Prefix: netip.PrefixFrom(a, a.BitLen()).String()}},
+			})
 		}
 	}
 	return set

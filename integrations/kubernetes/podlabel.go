@@ -122,7 +122,14 @@ func (l selectedLabels) filter(pod *eventpb.WorkloadSet) *eventpb.WorkloadSet {
 	maps.DeleteFunc(labels, func(key, value string) bool {
 		return isSelectable(key) && !l.has(pod.Ref.Namespace, key, value)
 	})
-	return &eventpb.WorkloadSet{Ref: pod.Ref, Uid: pod.Uid, Labels: labels, ServiceAccount: pod.ServiceAccount, NamedPorts: pod.NamedPorts, Node: pod.Node}
+	return &eventpb.WorkloadSet{
+		Ref:            pod.Ref,
+		Uid:            pod.Uid,
+		Labels:         labels,
+		ServiceAccount: pod.ServiceAccount,
+		NamedPorts:     pod.NamedPorts,
+		Node:           pod.Node,
+	}
 }
 
 // selectedIn returns the labels that the policies of a View need.
@@ -207,7 +214,11 @@ func (f *Follower) labelPods(ctx context.Context, changes []change, sources []*s
 		maps.Copy(set.Labels, old.Labels)
 		maps.Copy(set.Labels, more)
 		if !old.Matches(set) {
-			labelled = append(labelled, change{Event: &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}}, source: pods, name: name})
+			labelled = append(labelled, change{
+				Event:  &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}},
+				source: pods,
+				name:   name,
+			})
 			pods.dirty[name] = true // so that it loses the labels if the log refuses the policy
 		}
 	})

@@ -25,7 +25,8 @@ const podName = "statefulset.kubernetes.io/pod-name"
 func manifestOf(t *testing.T, apiVersion, kind, name, rest string) *unstructured.Unstructured {
 	t.Helper()
 	o := &unstructured.Unstructured{}
-	text, err := yaml.YAMLToJSON(fmt.Appendf(nil, "{apiVersion: %s, kind: %s, metadata: {namespace: shop, name: %s, creationTimestamp: '2026-01-01T00:00:00Z'}, %s}", apiVersion, kind, name, rest))
+	text, err := yaml.YAMLToJSON(fmt.Appendf(nil, "{apiVersion: %s, kind: %s, "+
+		"metadata: {namespace: shop, name: %s, creationTimestamp: '2026-01-01T00:00:00Z'}, %s}", apiVersion, kind, name, rest))
 	if err = errors.Join(err, o.UnmarshalJSON(text)); err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +41,9 @@ func ciliumPolicy(t *testing.T, name, spec string) *unstructured.Unstructured {
 
 func statefulPod(i int) *corev1.Pod {
 	name := fmt.Sprint("db-", i)
-	return pod(name, "u-"+name, map[string]string{"app": "db", podName: name, "apps.kubernetes.io/pod-index": fmt.Sprint(i), "controller-revision-hash": "h"})
+	return pod(name, "u-"+name, map[string]string{
+		"app": "db", podName: name, "apps.kubernetes.io/pod-index": fmt.Sprint(i), "controller-revision-hash": "h",
+	})
 }
 
 // checkedLog appends one event at a time, and calls check after each.
@@ -106,7 +109,10 @@ func TestSelectingOneMember(t *testing.T) {
 	}{
 		{`endpointSelector: {matchLabels: {NAME: db-0}}, ingress: [{}]`, 2},
 		{`endpointSelector: {}, ingressDeny: [{fromEndpoints: [{matchLabels: {"k8s:NAME": db-1}}]}]`, 2},
-		{`endpointSelector: {}, egress: [{toEndpoints: [{matchExpressions: [{key: apps.kubernetes.io/pod-index, operator: NotIn, values: ["0", "1"]}]}]}]`, 3},
+		{
+			`endpointSelector: {}, ` +
+				`egress: [{toEndpoints: [{matchExpressions: [{key: apps.kubernetes.io/pod-index, operator: NotIn, values: ["0", "1"]}]}]}]`, 3,
+		},
 		{`endpointSelector: {matchExpressions: [{key: controller-revision-hash, operator: DoesNotExist}]}, egress: [{}]`, 1},
 		{`endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {NAME: db-0, io.kubernetes.pod.namespace: other}}]}]`, 1},
 		{`endpointSelector: {matchLabels: {NAME: db-3}}, ingress: [{}]`, 1},
@@ -115,7 +121,8 @@ func TestSelectingOneMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.append(1)
-		if p, ok := s.log.View().Policy(policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: "shop", Name: "p"}); !ok || p.Revision+4 < s.log.View().Revision() {
+		p, ok := s.log.View().Policy(policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: "shop", Name: "p"})
+		if !ok || p.Revision+4 < s.log.View().Revision() {
 			t.Fatalf("%s is not in the log", c.spec)
 		}
 		identities(c.spec, c.identities)
@@ -143,7 +150,8 @@ func TestAPolicyForOneMemberWaitsForThePods(t *testing.T) {
 	s.list(podsName, statefulPod(0))
 	s.sources[podsName] = newSource(t.Context(), s.pods(), s.log.View, func() {})
 	head := s.log.View().Revision()
-	s.list("networkpolicies", networkPolicy("one", map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{podName: "db-0"}}}))
+	s.list("networkpolicies",
+		networkPolicy("one", map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{podName: "db-0"}}}))
 	if now := s.log.View().Revision(); now != head {
 		t.Errorf("%d events before the list of pods", now-head)
 	}
@@ -157,7 +165,8 @@ func TestAPolicyForOneMemberWaitsForThePods(t *testing.T) {
 func TestAServiceOfOneMemberAsPeer(t *testing.T) {
 	t.Parallel()
 	s := newStation(t)
-	s.list("services", manifestOf(t, "v1", "Service", "first", `spec: {clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ports: [{port: 80}], selector: {`+podName+`: db-0}}`))
+	s.list("services", manifestOf(t, "v1", "Service", "first",
+		`spec: {clusterIP: 10.96.0.9, clusterIPs: [10.96.0.9], ports: [{port: 80}], selector: {`+podName+`: db-0}}`))
 	s.list("ciliumnetworkpolicies", ciliumPolicy(t, "p", `endpointSelector: {}, egress: [{toServices: [{k8sService: {serviceName: first}}]}]`))
 	s.list(podsName, statefulPod(0), statefulPod(1))
 	if first, second := s.workload("db-0").Labels, s.workload("db-1").Labels; first[podName] != "db-0" || len(second) != 1 {

@@ -45,7 +45,10 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 		return &migrate.Outlook{Invalid: err}
 	}
 	set := parsed.Policy.Set
-	outlook := &migrate.Outlook{Lacks: parsed.Changes, SelectsNodes: slices.ContainsFunc(set.GetSpecs(), (*eventpb.PolicySpec).GetSelectsNodes)}
+	outlook := &migrate.Outlook{
+		Lacks:        parsed.Changes,
+		SelectsNodes: slices.ContainsFunc(set.GetSpecs(), (*eventpb.PolicySpec).GetSelectsNodes),
+	}
 	outlook.RareLabels, outlook.NamesIngress = map[string]string{}, namesIngress(parsed.Policy)
 	for _, spec := range set.GetSpecs() {
 		outlook.SelectsIngress = outlook.SelectsIngress || slices.ContainsFunc(spec.GetSubject().GetRequirements(), asksForIngress)
@@ -55,7 +58,8 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 			listsNamespaces := namespaced && podKey(r) == policy.KeyNamespace && r.Operator == eventpb.Requirement_IN
 			if listsNamespaces && !slices.Contains(r.Values, own) {
 				outlook.NeverMatches = append(outlook.NeverMatches,
-					"endpointSelector selects nothing: a policy selects only in its own namespace, "+own+"; move the policy, or write a CiliumClusterwideNetworkPolicy")
+					"endpointSelector selects nothing: a policy selects only in its own namespace, "+
+						own+"; move the policy, or write a CiliumClusterwideNetworkPolicy")
 			}
 		}
 	}

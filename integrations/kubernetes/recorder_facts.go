@@ -48,7 +48,13 @@ func (f *Follower) recordedNodes() kind {
 		}
 		given := w.event.GetNodeLabelled().Labels
 		_, control := given[controlPlaneLabel]
-		joined := &eventpb.NodeJoined{Name: name, Worker: true, Zone: given[corev1.LabelTopologyZone], KubeApiserver: control, Settings: []string{recorded.NoAgent}}
+		joined := &eventpb.NodeJoined{
+			Name:          name,
+			Worker:        true,
+			Zone:          given[corev1.LabelTopologyZone],
+			KubeApiserver: control,
+			Settings:      []string{recorded.NoAgent},
+		}
 		free := freeAddresses(view, name, w.internal)
 		joined.Addresses = asBytes(free)
 		sameAddresses := ok && slices.Equal(old.Addresses, free)
@@ -72,7 +78,7 @@ func freeAddresses(view fsm.View, node string, addrs []netip.Addr) []netip.Addr 
 	return slices.DeleteFunc(slices.Compact(sorted(addrs)), func(a netip.Addr) bool {
 		_, ofEndpoint := view.EndpointAt(a)
 		n, ofNode := view.NodeWithAddress(a)
-		return ofEndpoint || ofNode && n.Name != node
+		return ofEndpoint || (ofNode && n.Name != node)
 	})
 }
 

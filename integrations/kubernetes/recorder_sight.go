@@ -111,7 +111,8 @@ func (s *sight) note(k *kind, began time.Time, err error) {
 	x.ended = time.Time{}
 	isAbsent := k.mayBeAbsent && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err))
 	if err == nil || isAbsent {
-		if x.err = nil; x.back.IsZero() {
+		x.err = nil
+		if x.back.IsZero() {
 			x.back = wallClock()
 		}
 		return
@@ -196,7 +197,8 @@ func (s *sight) seen() (until time.Time, why error) {
 		if x.current {
 			continue
 		}
-		if why = fmt.Errorf("the log is catching up with %s", name); x.since.Before(until) {
+		why = fmt.Errorf("the log is catching up with %s", name)
+		if x.since.Before(until) {
 			until = x.since
 		}
 		if x.err != nil {

@@ -64,7 +64,7 @@ func (r *recording) after(owners map[string]string, changes ...error) {
 	}
 	for address, want := range owners {
 		e, ok := r.log.View().EndpointAt(netip.MustParseAddr(address))
-		if ok != (want != "") || ok && e.Ref != (fsm.EndpointRef{Namespace: "shop", Name: want}) {
+		if ok != (want != "") || (ok && e.Ref != (fsm.EndpointRef{Namespace: "shop", Name: want})) {
 			r.Fatalf("%s belongs to %+v, want %q", address, e, want)
 		}
 	}

@@ -121,12 +121,14 @@ func (r registry) swap(ctx context.Context, record epoch.Record) error {
 	if err != nil {
 		return err
 	}
-	return classify(r.secret(), r.core.Patch(types.MergePatchType).Namespace(r.namespace).Resource("secrets").Name(secretName).Body(body).Do(ctx).Error())
+	return classify(r.secret(),
+		r.core.Patch(types.MergePatchType).Namespace(r.namespace).Resource("secrets").Name(secretName).Body(body).Do(ctx).Error())
 }
 
 func (r registry) Machine(ctx context.Context, name string) (*epoch.Machine, error) {
 	var n corev1.Node
-	if err := r.core.Get().Resource("nodes").Name(name).Do(ctx).Into(&n); apierrors.IsNotFound(err) && !apierrors.IsUnexpectedServerError(err) {
+	err := r.core.Get().Resource("nodes").Name(name).Do(ctx).Into(&n)
+	if apierrors.IsNotFound(err) && !apierrors.IsUnexpectedServerError(err) {
 		return nil, nil //nolint:nilnil // nil means that the Node was deleted
 	} else if err != nil { // also a 404 of a proxy, which proves nothing
 		return nil, classify("node "+name, err)

@@ -25,7 +25,8 @@ func (c *Client) Replaced(ctx context.Context, name string) (bool, error) {
 		return false, nil
 	}
 	var pods corev1.PodList
-	if err := c.core.Get().Resource("pods").Param("fieldSelector", "spec.nodeName="+name).Param("labelSelector", agentPods).Do(ctx).Into(&pods); err != nil {
+	err := c.core.Get().Resource("pods").Param("fieldSelector", "spec.nodeName="+name).Param("labelSelector", agentPods).Do(ctx).Into(&pods)
+	if err != nil {
 		return false, fmt.Errorf("pods of node %s: %w", name, err)
 	}
 	return slices.ContainsFunc(pods.Items, func(p corev1.Pod) bool { return p.DeletionTimestamp != nil }), nil

@@ -131,7 +131,8 @@ func (r *resolver) forward(ctx context.Context, query *dns.Msg, server string) (
 			return false
 		}
 		r.silent.Delete(server)
-		if known = response.Rcode == dns.RcodeSuccess; known || first == nil {
+		known = response.Rcode == dns.RcodeSuccess
+		if known || first == nil {
 			first = response
 		}
 		return known

@@ -92,7 +92,8 @@ func TestNamesOfServicesNeedNoDNS(t *testing.T) {
 			fmt.Fprintf(w, `{"apiVersion": "v1", "kind": "Service", "spec": {%s}}`, spec)
 		case r.FormValue("labelSelector") == "kubernetes.io/service-name=queue":
 			fmt.Fprint(w, `{"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSliceList", "items": [{"endpoints": [
-				{"addresses": ["10.0.0.1"], "hostname": "queue-0"}, {"addresses": ["10.0.0.2"]}, {"addresses": ["10.0.0.3"], "conditions": {"ready": false}}]}]}`)
+				{"addresses": ["10.0.0.1"], "hostname": "queue-0"}, {"addresses": ["10.0.0.2"]},
+				{"addresses": ["10.0.0.3"], "conditions": {"ready": false}}]}]}`)
 		case r.FormValue("labelSelector") == "k8s-app=kube-dns":
 			fmt.Fprint(w, `{"apiVersion": "v1", "kind": "ServiceList", "items": [{"spec": {"clusterIP": "10.96.0.10"}}]}`)
 		default:
@@ -102,7 +103,8 @@ func TestNamesOfServicesNeedNoDNS(t *testing.T) {
 	names := &serviceNames{client: func() (*Client, error) { return c, nil }}
 	r := &resolver{service: names.lookup, others: func(context.Context) []string { return nil }}
 	node := dnsServer(t, map[string]string{
-		"s3.example.com.": "192.0.2.1", "minio.storage.": "192.0.2.2", "other.storage.": "192.0.2.3", "nats.lan.": "192.0.2.4", "s3.example.org.": "192.0.2.5",
+		"s3.example.com.": "192.0.2.1", "minio.storage.": "192.0.2.2",
+		"other.storage.": "192.0.2.3", "nats.lan.": "192.0.2.4", "s3.example.org.": "192.0.2.5",
 	})
 	const minio = "10.96.0.5 fd00::5"
 	for name, want := range map[string]string{

@@ -84,13 +84,22 @@ func doubtAbout(r *eventpb.Requirement, local bool) doubt {
 		return doubt{message: fmt.Sprintf("no identity has the label %s; name an entity, such as reserved:host", r.Key)}
 	case key == policy.KeyCluster, key == policy.KeyServiceAccount, strings.HasPrefix(key, policy.KeyNamespaceLabelPrefix):
 	case strings.HasPrefix(key, "io.cilium.k8s."):
-		return doubt{message: fmt.Sprintf("no identity has the label %s; use %s, %s or %sKEY", key, policy.KeyServiceAccount, policy.KeyCluster, policy.KeyNamespaceLabelPrefix)}
+		return doubt{message: fmt.Sprintf("no identity has the label %s; use %s, %s or %sKEY",
+			key, policy.KeyServiceAccount, policy.KeyCluster, policy.KeyNamespaceLabelPrefix)}
 	case !isSelectable(key):
 	case !local:
-		return doubt{message: fmt.Sprintf("pods of other clusters have the label %s only while a policy there selects by it; select them by a label of their workload", key)}
+		return doubt{
+			message: fmt.Sprintf(
+				"pods of other clusters have the label %s only while a policy there selects by it; select them by a label of their workload", key,
+			),
+		}
 	case !slices.Contains(perPodLabels, key):
-		return doubt{unless: key, message: fmt.Sprintf("no pod has the label %s; labels of nodes and namespaces, annotations and labels of the container runtime "+
-			"are not labels of pods; select namespaces by a namespaceSelector or by %sKEY, and one member of a StatefulSet by statefulset.kubernetes.io/pod-name", key, policy.KeyNamespaceLabelPrefix)}
+		return doubt{
+			unless: key,
+			message: fmt.Sprintf("no pod has the label %s; labels of nodes and namespaces, annotations and labels of the container runtime "+
+				"are not labels of pods; select namespaces by a namespaceSelector or by %sKEY, "+
+				"and one member of a StatefulSet by statefulset.kubernetes.io/pod-name", key, policy.KeyNamespaceLabelPrefix),
+		}
 	}
 	return doubt{}
 }
@@ -110,7 +119,7 @@ func impossibleSelectors(policies []*desired, pods *source) (found []finding) {
 	for _, w := range policies {
 		var messages []string
 		for _, d := range w.object.doubts {
-			if d.unless == "" || listed && !keys[d.unless] {
+			if d.unless == "" || (listed && !keys[d.unless]) {
 				messages = append(messages, d.message)
 			}
 		}

@@ -78,7 +78,10 @@ func limitFindings(view fsm.View, w *desired) []finding {
 	needsCorrection := limits.Nodes != "" || len(limits.Closed()) > 0 || limitsExternalIPs
 	switch {
 	case needsCorrection && !view.Corrected(fsm.CorrectionServiceLimits):
-		return []finding{{problemIgnored, w.object.ref, "this Service is served more widely than it says, until all nodes know the correction service-limits; upgrade them"}}
+		return []finding{{
+			problemIgnored, w.object.ref,
+			"this Service is served more widely than it says, until all nodes know the correction service-limits; upgrade them",
+		}}
 	case limits.Err != nil:
 		return []finding{{problemRefused, w.object.ref, "closed are its " + strings.Join(limits.Closed(), ", ") + ": " + limits.Err.Error()}}
 	}
@@ -86,7 +89,10 @@ func limitFindings(view fsm.View, w *desired) []finding {
 	case err != nil:
 		return []finding{{problemIgnored, w.object.ref, "the mode of the nodes applies: " + err.Error()}}
 	case mode == edge.ModeDSR && !view.Corrected(fsm.CorrectionDirectServerReturn):
-		return []finding{{problemIgnored, w.object.ref, "this Service has no direct server return until all nodes know the correction direct-server-return; upgrade them"}}
+		return []finding{{
+			problemIgnored, w.object.ref,
+			"this Service has no direct server return until all nodes know the correction direct-server-return; upgrade them",
+		}}
 	}
 	return nil
 }
@@ -134,6 +140,7 @@ func (f *Follower) findLocalNamespaces(sources []*source) {
 func localFinding(name string) finding {
 	return finding{
 		problemIgnored, corev1.ObjectReference{APIVersion: "v1", Kind: "Namespace", Name: name},
-		annotationGlobal + ": its Services are neither global nor exported, but connected clusters still know its pods; keep them out with a policy",
+		annotationGlobal +
+			": its Services are neither global nor exported, but connected clusters still know its pods; keep them out with a policy",
 	}
 }

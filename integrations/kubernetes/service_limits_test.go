@@ -18,7 +18,8 @@ import (
 // setBalancer lists one Service with all four kinds of addresses, and returns its row.
 func (s *surveyed) setBalancer(ranges string, annotations map[string]string) *fsm.Service {
 	s.Helper()
-	o := manifestOf(s.T, "v1", "Service", "web", `status: {loadBalancer: {ingress: [{ip: 203.0.113.1}]}}, spec: {type: LoadBalancer, clusterIP: 10.96.0.1,
+	o := manifestOf(s.T, "v1", "Service", "web",
+		`status: {loadBalancer: {ingress: [{ip: 203.0.113.1}]}}, spec: {type: LoadBalancer, clusterIP: 10.96.0.1,
   externalIPs: [198.51.100.1], ports: [{port: 80, nodePort: 31000}], loadBalancerSourceRanges: [`+ranges+`]}`)
 	o.SetAnnotations(annotations)
 	s.list("services", o)
@@ -59,7 +60,8 @@ func TestOlderNodesGetTheComplementOfADenyList(t *testing.T) {
 	t.Parallel()
 	s := newSurveyed(t)
 	x := s.setBalancer("0.0.0.0/1", map[string]string{edge.AnnotationRangesPolicy: "Deny"})
-	if want := []netip.Prefix{netip.MustParsePrefix("128.0.0.0/1"), netip.MustParsePrefix("::/0")}; !slices.Equal(x.SourceRanges, want) || edge.LimitsOf(x.Set).Deny {
+	want := []netip.Prefix{netip.MustParsePrefix("128.0.0.0/1"), netip.MustParsePrefix("::/0")}
+	if !slices.Equal(x.SourceRanges, want) || edge.LimitsOf(x.Set).Deny {
 		t.Errorf("the log has %v", x.Set)
 	}
 	s.round(0, "Warning Ignored Service/web: this Service is served more widely")
@@ -70,7 +72,9 @@ func TestServicesOfALocalNamespaceAreNotGlobal(t *testing.T) {
 	s := newSurveyed(t)
 	ref := s.setBalancer("", map[string]string{"io.cilium/global-service": "true"}).Ref
 	for _, value := range []string{"false", "true"} {
-		s.list("namespaces", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "shop", Annotations: map[string]string{annotationGlobal: value}}})
+		s.list("namespaces", &corev1.Namespace{
+			ObjectMeta: metav1.ObjectMeta{Name: "shop", Annotations: map[string]string{annotationGlobal: value}},
+		})
 		if x, _ := s.log.View().Service(ref); x.Shared() != (value == "true") {
 			t.Errorf("%s: the log has %v", value, x.Set)
 		}

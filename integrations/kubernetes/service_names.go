@@ -50,7 +50,7 @@ func (n *serviceNames) lookup(ctx context.Context, name string) (*namedService, 
 		short, complete = strings.CutSuffix(name, ".svc")
 	}
 	labels := strings.Split(short, ".")
-	if len(labels) > 3 || complete && len(labels) == 1 {
+	if len(labels) > 3 || (complete && len(labels) == 1) {
 		return nil, nil
 	}
 	s, err := n.cached(ctx, name, func(ctx context.Context, c *Client) (*namedService, error) {
@@ -90,7 +90,9 @@ func (n *serviceNames) dnsServers(ctx context.Context) (servers []string) {
 }
 
 // cached returns the result of get. While the API server does not answer, it returns the last result.
-func (n *serviceNames) cached(ctx context.Context, key string, get func(context.Context, *Client) (*namedService, error)) (*namedService, error) {
+func (n *serviceNames) cached(
+	ctx context.Context, key string, get func(context.Context, *Client) (*namedService, error),
+) (*namedService, error) {
 	n.mu.Lock()
 	last, known := n.cache[key]
 	n.mu.Unlock()
@@ -131,7 +133,8 @@ func (c *Client) namedService(ctx context.Context, labels []string) (*namedServi
 	if s.add(service.Spec.ClusterIPs...); host == "" && (s.alias != "" || s.addresses != nil) {
 		return s, nil
 	}
-	list, err := c.objects.Resource(slicesResource).Namespace(namespace).List(ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/service-name=" + name})
+	list, err := c.objects.Resource(slicesResource).Namespace(namespace).
+		List(ctx, metav1.ListOptions{LabelSelector: "kubernetes.io/service-name=" + name})
 	if err != nil {
 		return nil, err
 	}

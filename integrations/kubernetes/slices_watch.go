@@ -29,7 +29,9 @@ func (c *Client) Heartbeat(ctx context.Context) (string, error) {
 
 // WatchBackends watches Services and EndpointSlices until stop is called, and appends nothing. lacking returns the slices
 // that differ from a View, once they are listed. It is for varve's agent.
-func (f *Follower) WatchBackends(ctx context.Context, view func() fsm.View, changed func()) (lacking func(fsm.View) ([]*eventpb.BackendsChanged, bool), stop func()) {
+func (f *Follower) WatchBackends(
+	ctx context.Context, view func() fsm.View, changed func(),
+) (lacking func(fsm.View) ([]*eventpb.BackendsChanged, bool), stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	w := f.newBackendWatch(ctx, view, changed)
 	var running sync.WaitGroup
@@ -61,7 +63,7 @@ func (b backendWatch) lacking(view fsm.View) (lists []*eventpb.BackendsChanged, 
 	for _, name := range slices.Sorted(maps.Keys(s.dirty)) {
 		w := s.wants[name]
 		change := s.change(view, name, w)
-		if change == nil || w != nil && w.headless {
+		if change == nil || (w != nil && w.headless) {
 			continue
 		}
 		if x := b.serviceOf(view, w); x != nil {

@@ -87,7 +87,7 @@ func (f *Follower) stampSource(ctx context.Context, resource string) *source {
 				return nil
 			}
 			spec, _ := o.Object["spec"].(map[string]any)
-			if name, binds := spec["policyName"]; binds && name != stampPolicy || spec["matchResources"] != nil {
+			if name, binds := spec["policyName"]; (binds && name != stampPolicy) || spec["matchResources"] != nil {
 				return nil // clients could stamp the objects that it leaves out
 			}
 			return &desired{created: o.GetCreationTimestamp().Time}
@@ -106,7 +106,8 @@ func (x *stamps) installed() (created, arrived time.Time, ok bool) {
 	if !bothExist || x.policy.forbidden.Load() != nil || x.binding.forbidden.Load() != nil {
 		return created, arrived, false
 	}
-	return slices.MaxFunc([]time.Time{p.created, b.created}, time.Time.Compare), slices.MaxFunc([]time.Time{p.arrived, b.arrived}, time.Time.Compare), true
+	return slices.MaxFunc([]time.Time{p.created, b.created},
+		time.Time.Compare), slices.MaxFunc([]time.Time{p.arrived, b.arrived}, time.Time.Compare), true
 }
 
 // userOf returns the user whose write, just now, has made o of old; old is nil for a new object. It returns "" if that
@@ -118,7 +119,8 @@ func (x *stamps) userOf(o metav1.Object, old *desired) string {
 	}
 	replaced := "0"
 	if old != nil {
-		if replaced = old.version; old.stamp == o.GetAnnotations()[stampAnnotation] || old.annotations > maxStampedAnnotations {
+		replaced = old.version
+		if old.stamp == o.GetAnnotations()[stampAnnotation] || old.annotations > maxStampedAnnotations {
 			return ""
 		}
 	}

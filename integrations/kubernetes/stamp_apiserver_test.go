@@ -26,7 +26,9 @@ import (
 // renderWithUsers returns templates of the chart with history.recordUsers.
 func renderWithUsers(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	args = append([]string{"template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--set=history.recordUsers=true"}, args...)
+	args = append([]string{
+		"template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--set=history.recordUsers=true",
+	}, args...)
 	text, err := exec.CommandContext(t.Context(), "helm", args...).CombinedOutput()
 	return string(text), err
 }
@@ -68,7 +70,10 @@ func (s *stamped) install(template string) {
 func (s *stamped) follow() {
 	ctx, cancel := context.WithCancel(s.Context())
 	done := make(chan struct{})
-	f := &Follower{Client: s.accountClient(), Log: s.log, Cluster: testlog.Cluster, Node: testlog.Node, Logger: slog.New(slog.DiscardHandler), RecordUsers: true}
+	f := &Follower{
+		Client: s.accountClient(), Log: s.log, Cluster: testlog.Cluster,
+		Node: testlog.Node, Logger: slog.New(slog.DiscardHandler), RecordUsers: true,
+	}
 	go func() { defer close(done); f.follow(ctx) }()
 	s.follower, s.stop = f, func() { cancel(); <-done }
 	s.Cleanup(s.stop)
@@ -110,7 +115,9 @@ func (s *stamped) blames(x subject, what, want string, write func()) {
 	}
 }
 
-func (s *stamped) edit(x subject, what, want, user string, how types.PatchType, text string, subresource ...string) (o *unstructured.Unstructured) {
+func (s *stamped) edit(
+	x subject, what, want, user string, how types.PatchType, text string, subresource ...string,
+) (o *unstructured.Unstructured) {
 	s.Helper()
 	s.blames(x, what, want, func() { o = s.as(user, x, how, text, subresource...) })
 	return o
@@ -123,7 +130,8 @@ func (s *stamped) awaitStamps(x subject, on bool) {
 	o.SetGroupVersionKind(x.resource.GroupVersion().WithKind(x.kind))
 	o.SetName("probe")
 	testwait.Until(s.T, "admission of "+x.kind, func(ctx context.Context) error {
-		got, err := s.admin.objects.Resource(x.resource).Namespace(x.namespace).Create(ctx, o, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+		got, err := s.admin.objects.Resource(x.resource).Namespace(x.namespace).
+			Create(ctx, o, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 		if err == nil && (got.GetAnnotations()[stampAnnotation] != "") != on {
 			err = fmt.Errorf("annotations %v", got.GetAnnotations())
 		}
@@ -166,7 +174,8 @@ func testUsers(t *testing.T, cluster *edgeCluster) {
 	} {
 		manifest := "metadata: {labels: {a: x, b: x}}\n" + spec
 		o := s.edit(x, "created", anna, "anna", apply, manifest)
-		if again := s.as("bob", x, apply, manifest); again.GetAnnotations()[stampAnnotation] != "anna after 0" || x != cnp && again.GetResourceVersion() != o.GetResourceVersion() {
+		again := s.as("bob", x, apply, manifest)
+		if again.GetAnnotations()[stampAnnotation] != "anna after 0" || (x != cnp && again.GetResourceVersion() != o.GetResourceVersion()) {
 			t.Errorf("%s: the same manifest has changed it: %v", x.kind, again)
 		}
 		s.edit(x, "label removed", bob, "bob", merge, "metadata: {labels: {a: null}}")
@@ -195,7 +204,8 @@ func testUsers(t *testing.T, cluster *edgeCluster) {
 	}
 	crowded := subject{namespacesResource, "Namespace", "", "crowded"}
 	s.edit(crowded, "with many annotations", anna, "anna", apply, "metadata: {annotations: {"+many.String()+"}}")
-	if o = s.as("bob", crowded, merge, "metadata: {annotations: {"+stampAnnotation+": carl after 0}}"); o.GetAnnotations()[stampAnnotation] != "anna after 0" {
+	o = s.as("bob", crowded, merge, "metadata: {annotations: {"+stampAnnotation+": carl after 0}}")
+	if o.GetAnnotations()[stampAnnotation] != "anna after 0" {
 		t.Error("the policy gives up on a number of annotations with which stamps count")
 	}
 

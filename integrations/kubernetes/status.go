@@ -183,7 +183,7 @@ func (w *statusWriter) round(ctx context.Context) error {
 				continue
 			}
 			a := &attempt{u.content(), time.Now()}
-			if last := w.attempts[u.uid]; a.content == u.answered || last != nil && last.content == a.content {
+			if last := w.attempts[u.uid]; a.content == u.answered || (last != nil && last.content == a.content) {
 				continue
 			}
 			w.attempts[u.uid] = a
@@ -224,7 +224,8 @@ func (w *statusWriter) write(ctx context.Context, u *statusUpdate, a *attempt) e
 	u.fields["conditions"] = u.next
 	body, err := json.Marshal(map[string]any{"metadata": map[string]any{"resourceVersion": u.version}, "status": u.fields})
 	if err == nil {
-		_, err = w.Client.statuses.Resource(u.resource).Namespace(u.namespace).Patch(ctx, u.name, types.MergePatchType, body, metav1.PatchOptions{}, "status")
+		_, err = w.Client.statuses.Resource(u.resource).Namespace(u.namespace).
+			Patch(ctx, u.name, types.MergePatchType, body, metav1.PatchOptions{}, "status")
 	}
 	switch {
 	case err == nil:

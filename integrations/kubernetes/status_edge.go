@@ -46,7 +46,7 @@ var badL2Fields = [][2]string{
 // All conditions but those about errors describe the version that is in force.
 func (w *statusWriter) ofEdgeObject(ctx context.Context, u *statusUpdate, view fsm.View, wanted *eventpb.EdgeSet) {
 	valid := u.valid.Load()
-	if valid == nil || valid.Status == metav1.ConditionTrue && !view.SameEdge(wanted) {
+	if valid == nil || (valid.Status == metav1.ConditionTrue && !view.SameEdge(wanted)) {
 		return // a later round has the View with this version
 	}
 	u.set(conditionValid, valid.Status, valid.Reason, valid.Message)
@@ -124,7 +124,8 @@ func missingPeerConfigs(view fsm.View, c *eventpb.BgpCluster) string {
 	if len(missing) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("peerConfigRef: no valid CiliumBGPPeerConfig has the name %s; apply one, or correct the name", strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
+	return fmt.Sprintf("peerConfigRef: no valid CiliumBGPPeerConfig has the name %s; apply one, or correct the name",
+		strings.Join(slices.Sorted(maps.Keys(missing)), ", "))
 }
 
 // sharedNode says which node of a CiliumBGPClusterConfig follows an older one; "" if none does.
@@ -135,7 +136,8 @@ func sharedNode(view fsm.View, c *fsm.EdgeObject) string {
 		}
 		for n := range view.Nodes() {
 			if fsm.SelectsNode(c.Set.BgpCluster.NodeSelector, n) && fsm.SelectsNode(older.Set.BgpCluster.NodeSelector, n) {
-				return fmt.Sprintf("spec.nodeSelector: the node %s follows the older CiliumBGPClusterConfig %s; let only one select it", n.Name, older.Set.Ref.Name)
+				return fmt.Sprintf("spec.nodeSelector: the node %s follows the older CiliumBGPClusterConfig %s; let only one select it",
+					n.Name, older.Set.Ref.Name)
 			}
 		}
 	}

@@ -74,7 +74,8 @@ func ingressWith(present []corev1.LoadBalancerIngress, addresses []netip.Addr) (
 		case slices.Contains(addresses, a):
 			missing = slices.DeleteFunc(missing, func(m netip.Addr) bool { return m == a })
 		default:
-			if entry.IP, entry.IPMode, changed = "", nil, true; entry.Hostname == "" {
+			entry.IP, entry.IPMode, changed = "", nil, true
+			if entry.Hostname == "" {
 				continue
 			}
 		}
@@ -104,7 +105,8 @@ func (f *Follower) lackOfAddress(w *desired, now time.Time) string {
 	case !overdue:
 		return ""
 	case len(x.LoadBalancerIPs) > 0:
-		return fmt.Sprintf("this LoadBalancer has the address %s, but varve cannot write its status; the log of the agent on %s says why", x.LoadBalancerIPs[0], f.Node)
+		return fmt.Sprintf("this LoadBalancer has the address %s, but varve cannot write its status; the log of the agent on %s says why",
+			x.LoadBalancerIPs[0], f.Node)
 	case x.Set.Annotations[edge.KeyClass] == classNone:
 		return lacks + "; with defaultLBServiceIPAM=none, pools serve only the classes " + edge.ClassL2 + " and " + edge.ClassBGP
 	case !edge.HasClass(x.Set, edge.ClassL2, edge.ClassBGP):

@@ -46,12 +46,14 @@ func (f *Follower) ReportStuck(ctx context.Context, stuck func() error) {
 		}
 		pause := f.pause()
 		timing.Sleep(ctx, rand.N(pause))
-		if err := f.Client.setCondition(ctx, f.Node, corev1.NodeCondition{Type: conditionStuck, Status: status, Reason: reason, Message: message}); err != nil {
+		err := f.Client.setCondition(ctx, f.Node, corev1.NodeCondition{Type: conditionStuck, Status: status, Reason: reason, Message: message})
+		if err != nil {
 			f.Logger.Debug("cannot set the node's condition", "error", err)
 			timing.Sleep(ctx, renewEvery)
 			continue
 		}
-		if told = status; status == corev1.ConditionFalse {
+		told = status
+		if status == corev1.ConditionFalse {
 			stopWarning()
 			continue
 		}

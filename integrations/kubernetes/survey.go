@@ -70,7 +70,8 @@ func (s *survey) round(ctx context.Context, now time.Time) {
 	if data := describe(found); !maps.Equal(data, s.published) {
 		s.published = data
 		if err := s.Client.publish(ctx, data); err != nil && ctx.Err() == nil {
-			s.Logger.Warn("cannot publish which objects varve does not serve; install the chart or manifest of this version", "configmap", findingsMap, "error", err)
+			s.Logger.Warn("cannot publish which objects varve does not serve; install the chart or manifest of this version",
+				"configmap", findingsMap, "error", err)
 		}
 	}
 }

@@ -22,13 +22,15 @@ func TestFindingsReachAnAPIServer(t *testing.T) {
 	s := newAPIServer(t)
 	c := s.client()
 	s.await("the namespace of varve", func() bool {
-		return c.core.Post().Namespace(c.namespace).Resource("configmaps").Body(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: findingsMap}}).Do(t.Context()).Error() == nil
+		return c.core.Post().Namespace(c.namespace).Resource("configmaps").
+			Body(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: findingsMap}}).Do(t.Context()).Error() == nil
 	})
 	l, _ := testlog.Open(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	f := &Follower{
-		Client: s.client(), Log: l, Cluster: testlog.Cluster, Node: "n1", Authority: "authority", Addresses: func() []string { return []string{"192.0.2.1:4747"} },
+		Client: s.client(), Log: l, Cluster: testlog.Cluster, Node: "n1",
+		Authority: "authority", Addresses: func() []string { return []string{"192.0.2.1:4747"} },
 		Logger: slog.New(slog.DiscardHandler),
 	}
 	go func() { defer close(done); f.Run(ctx) }()
@@ -36,10 +38,13 @@ func TestFindingsReachAnAPIServer(t *testing.T) {
 	s.await("a summary without findings", func() bool { return strings.HasPrefix(c.FindingSummary(ctx), "varve serves all") })
 
 	s.apply(c, cilium, `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"namespace": "default", "name": "mail"},
-		"spec": {"endpointSelector": {}, "ingress": [{"toPorts": [{"ports": [{"port": "9092", "protocol": "TCP"}], "rules": {"kafka": [{"topic": "t"}]}}]}]}}`)
+		"spec": {"endpointSelector": {},
+		"ingress": [{"toPorts": [{"ports": [{"port": "9092", "protocol": "TCP"}], "rules": {"kafka": [{"topic": "t"}]}}]}]}}`)
 	gateways := schema.GroupVersionResource{Group: "cilium.io", Version: "v2", Resource: "ciliumegressgatewaypolicies"}
 	definitions := schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
-	if _, err := c.objects.Resource(definitions).Create(ctx, definition(gateways, "Cluster", "CiliumEgressGatewayPolicy", "ciliumegressgatewaypolicy"), metav1.CreateOptions{}); err != nil {
+	_, err := c.objects.Resource(definitions).
+		Create(ctx, definition(gateways, "Cluster", "CiliumEgressGatewayPolicy", "ciliumegressgatewaypolicy"), metav1.CreateOptions{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	s.await("the definition", func() bool { _, err := c.objects.Resource(gateways).List(ctx, metav1.ListOptions{}); return err == nil })

@@ -42,7 +42,10 @@ type surveyed struct {
 
 func newSurveyed(t *testing.T) *surveyed {
 	t.Helper()
-	s := &surveyed{station: newStation(t), lists: map[string]string{"/apis": "{}"}, conditions: map[string]string{}, now: time.Date(2026, 1, 1, 0, 0, 1, 0, time.UTC)}
+	s := &surveyed{
+		station: newStation(t), lists: map[string]string{"/apis": "{}"},
+		conditions: map[string]string{}, now: time.Date(2026, 1, 1, 0, 0, 1, 0, time.UTC),
+	}
 	server := httptest.NewServer(s)
 	t.Cleanup(server.Close)
 	s.url = server.URL
@@ -146,7 +149,8 @@ func TestPoliciesThatAreNotInForceSaySo(t *testing.T) {
 	)
 	s.list(kind, ciliumPolicy(t, "changed", open), ciliumPolicy(t, "broken", open))
 	s.round(0)
-	s.list(kind, ciliumPolicy(t, "changed", lacking), ciliumPolicy(t, "new", lacking), ciliumPolicy(t, "broken", invalid), ciliumPolicy(t, "never", invalid))
+	s.list(kind, ciliumPolicy(t, "changed", lacking), ciliumPolicy(t, "new", lacking),
+		ciliumPolicy(t, "broken", invalid), ciliumPolicy(t, "never", invalid))
 	s.round(0,
 		"Warning Invalid CiliumNetworkPolicy/broken: the previous version stays in force: spec.ingress[0].fromEntities[0]: unknown entity",
 		"Warning Invalid CiliumNetworkPolicy/never: not in force: spec.ingress[0].fromEntities[0]: unknown entity",
@@ -164,7 +168,9 @@ func TestPoliciesThatAreNotInForceSaySo(t *testing.T) {
 	if counts := s.Client.FindingCounts(); counts["reduced_policy"] != 2 || counts["invalid_policy"] != 2 {
 		t.Errorf("the counts are %v", counts)
 	}
-	if got, want := s.summary(), "policies in force only in part: CiliumNetworkPolicy shop/changed, CiliumNetworkPolicy shop/new; invalid policies: "; !strings.HasPrefix(got, want) {
+	got, want := s.summary(),
+		"policies in force only in part: CiliumNetworkPolicy shop/changed, CiliumNetworkPolicy shop/new; invalid policies: "
+	if !strings.HasPrefix(got, want) {
 		t.Errorf("the summary is %q", got)
 	}
 
@@ -178,16 +184,20 @@ func TestPoliciesThatAreNotInForceSaySo(t *testing.T) {
 func TestObjectsThatAreNotServedGetOneWarning(t *testing.T) {
 	t.Parallel()
 	s := newSurveyed(t)
-	const balancer = `spec: {type: LoadBalancer, clusterIP: 10.96.0.%d, clusterIPs: [10.96.0.%[1]d], ports: [{port: 80}]}, status: {loadBalancer: {ingress: [%s]}}`
-	s.list("services", manifestOf(t, "v1", "Service", "waits", fmt.Sprintf(balancer, 1, "")), manifestOf(t, "v1", "Service", "served", fmt.Sprintf(balancer, 2, "{hostname: a.example}")))
+	const balancer = `spec: {type: LoadBalancer, clusterIP: 10.96.0.%d, clusterIPs: [10.96.0.%[1]d], ports: [{port: 80}]}, ` +
+		`status: {loadBalancer: {ingress: [%s]}}`
+	s.list("services", manifestOf(t, "v1", "Service", "waits", fmt.Sprintf(balancer, 1, "")),
+		manifestOf(t, "v1", "Service", "served", fmt.Sprintf(balancer, 2, "{hostname: a.example}")))
 	s.list(podsName, pod("web", "u1", map[string]string{"kubernetes.io/cluster-service": "true"}))
 	selecting := func(name, labels string) any {
 		return ciliumPolicy(t, name, `endpointSelector: {}, ingressDeny: [{fromEndpoints: [{matchLabels: {`+labels+`}}]}]`)
 	}
 	s.list("ciliumnetworkpolicies",
-		selecting("fine", `app: later, kubernetes.io/cluster-service: "true", io.cilium.k8s.namespace.labels.kubernetes.io/metadata.name: a, `+podName+`: db-0`),
+		selecting("fine",
+			`app: later, kubernetes.io/cluster-service: "true", io.cilium.k8s.namespace.labels.kubernetes.io/metadata.name: a, `+podName+`: db-0`),
 		selecting("host", `"reserved:host": ""`), selecting("moon", `"reserved:moon": ""`), selecting("node", `kubernetes.io/hostname: n1`),
-		selecting("own", `io.cilium.k8s.policy.name: x`), selecting("remote", podName+`: db-0, io.cilium.k8s.policy.cluster: far`), selecting("source", `"container:app": x`))
+		selecting("own", `io.cilium.k8s.policy.name: x`), selecting("remote",
+			podName+`: db-0, io.cilium.k8s.policy.cluster: far`), selecting("source", `"container:app": x`))
 	const impossible = "Warning ImpossibleSelector CiliumNetworkPolicy/"
 	s.round(0, impossible+"moon: no identity has the label reserved:moon", impossible+"node: no pod has the label kubernetes.io/hostname",
 		impossible+"own: no identity has", impossible+"remote: pods of other clusters", impossible+"source: spec.ingressDeny[0]")
@@ -209,15 +219,18 @@ func TestObjectsThatAreNotServedGetOneWarning(t *testing.T) {
 		"/apis/projectcalico.org/v3/globalnetworkpolicies":      one,
 	}
 	s.mu.Unlock()
-	s.round(foreignEvery, "Warning Ignored CiliumL2AnnouncementPolicy/x: varve ignores", "Warning Ignored GlobalNetworkPolicy/x: varve ignores")
+	s.round(foreignEvery, "Warning Ignored CiliumL2AnnouncementPolicy/x: varve ignores",
+		"Warning Ignored GlobalNetworkPolicy/x: varve ignores")
 	s.round(addressWithin, "Warning NoAddress Service/waits: ")
 	patches, head := s.patches, s.log.View().Revision()
 	s.round(time.Hour)
 	if s.patches != patches || s.log.View().Revision() != head {
 		t.Error("a round without news has written something")
 	}
-	const want = "ignored objects: CiliumL2AnnouncementPolicy x, GlobalNetworkPolicy x; load balancers without an address: Service shop/waits; " +
-		"policies that select by a label that no pod has: CiliumNetworkPolicy shop/moon, CiliumNetworkPolicy shop/node, CiliumNetworkPolicy shop/own, 2 more; " +
+	const want = "ignored objects: CiliumL2AnnouncementPolicy x, GlobalNetworkPolicy x; " +
+		"load balancers without an address: Service shop/waits; " +
+		"policies that select by a label that no pod has: CiliumNetworkPolicy shop/moon, " +
+		"CiliumNetworkPolicy shop/node, CiliumNetworkPolicy shop/own, 2 more; " +
 		"kinds that cannot be listed: CiliumEnvoyConfig.cilium.io; `kubectl -n kube-system describe configmap varve-findings` says what to do"
 	if got := s.summary(); got != want {
 		t.Errorf("the summary is\n%s\nwant\n%s", got, want)

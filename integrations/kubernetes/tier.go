@@ -35,7 +35,9 @@ const (
 )
 
 // inServedVersion makes a request for a resource. If the API server lacks that version, it tries the older one.
-func inServedVersion[T any](c *Client, resource schema.GroupVersionResource, request func(dynamic.NamespaceableResourceInterface) (T, error)) (T, error) {
+func inServedVersion[T any](
+	c *Client, resource schema.GroupVersionResource, request func(dynamic.NamespaceableResourceInterface) (T, error),
+) (T, error) {
 	answer, err := request(c.objects.Resource(resource))
 	if resource == clusterPolicies && apierrors.IsNotFound(err) {
 		return request(c.objects.Resource(olderClusterPolicies))
@@ -83,7 +85,8 @@ func (s *source) watch(ctx context.Context, logger *slog.Logger) {
 			s.forbidden.Store(nil)
 			continue
 		}
-		if pause = failedRetry; apierrors.IsForbidden(err) {
+		pause = failedRetry
+		if apierrors.IsForbidden(err) {
 			err = fmt.Errorf("varve may not follow this kind; install the chart or manifest of this version: %w", err)
 			s.forbidden.Store(&err)
 			s.wake() // other kinds no longer wait for this one

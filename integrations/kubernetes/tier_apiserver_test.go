@@ -98,7 +98,8 @@ func TestPoliciesWithTiersFollowAnAPIServer(t *testing.T) {
 	s := newAPIServer(t)
 	c := s.client()
 	s.await("the namespace of varve", func() bool {
-		return c.core.Post().Namespace(c.namespace).Resource("configmaps").Body(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: findingsMap}}).Do(t.Context()).Error() == nil
+		return c.core.Post().Namespace(c.namespace).Resource("configmaps").
+			Body(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: findingsMap}}).Do(t.Context()).Error() == nil
 	})
 	s.define(c, "AdminNetworkPolicy", "v1alpha1", "v1alpha1")
 	s.apply(c, adminPolicies, `{"apiVersion": "policy.networking.k8s.io/v1alpha1", "kind": "AdminNetworkPolicy", "metadata": {"name": "first"},
@@ -145,7 +146,8 @@ func TestPoliciesWithTiersFollowAnAPIServer(t *testing.T) {
 	}
 	patchStatus := func(of schema.GroupVersionResource, name, status string) {
 		t.Helper()
-		if _, err := c.objects.Resource(of).Patch(ctx, name, types.MergePatchType, []byte(`{"status": `+status+`}`), metav1.PatchOptions{}, "status"); err != nil {
+		_, err := c.objects.Resource(of).Patch(ctx, name, types.MergePatchType, []byte(`{"status": `+status+`}`), metav1.PatchOptions{}, "status")
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -153,7 +155,8 @@ func TestPoliciesWithTiersFollowAnAPIServer(t *testing.T) {
 	s.define(c, "ClusterNetworkPolicy", "v1alpha2", "v1alpha2", "v1beta1")
 	apply("floor", `{"action": "Deny", "to": [{}]}`)
 	s.awaitReason(c, resource, "floor", reasonReduced)
-	patchStatus(resource, "floor", `{"conditions": [{"type": "Other", "status": "True", "reason": "Test", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}`)
+	patchStatus(resource, "floor",
+		`{"conditions": [{"type": "Other", "status": "True", "reason": "Test", "lastTransitionTime": "2026-01-01T00:00:00Z"}]}`)
 	apply("floor", denyEdge)
 	if conditions := s.awaitReason(c, resource, "floor", reasonInForce); len(conditions) != 2 {
 		t.Errorf("the condition of another controller is lost: %v", conditions)
@@ -162,7 +165,8 @@ func TestPoliciesWithTiersFollowAnAPIServer(t *testing.T) {
 	nodes := schema.GroupVersionResource{Version: "v1", Resource: "nodes"}
 	for name, address := range map[string]string{"edge": "192.0.2.1", "inner": "192.0.2.2"} {
 		s.apply(c, nodes, fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": %[1]q, "labels": {"role": %[1]q}}}`, name))
-		patchStatus(nodes, name, fmt.Sprintf(`{"addresses": [{"type": "Hostname", "address": %q}, {"type": "ExternalIP", "address": %q}]}`, name, address))
+		patchStatus(nodes, name,
+			fmt.Sprintf(`{"addresses": [{"type": "Hostname", "address": %q}, {"type": "ExternalIP", "address": %q}]}`, name, address))
 	}
 	s.await("the address of a Node in the rule", func() bool {
 		peers := inLog("floor").Set.Specs[0].Egress[0].Peers
@@ -193,5 +197,7 @@ func TestPoliciesWithTiersFollowAnAPIServer(t *testing.T) {
 	if err := c.objects.Resource(definitionsResource).Delete(ctx, resource.GroupResource().String(), metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s.await("the policies to go with their definition", func() bool { return inLog("floor") == nil && inLog("late") == nil && inLog("small") == nil })
+	s.await("the policies to go with their definition", func() bool {
+		return inLog("floor") == nil && inLog("late") == nil && inLog("small") == nil
+	})
 }

@@ -29,7 +29,8 @@ func TestTiersSelectSinglePods(t *testing.T) {
 	s.list(podsName, members...)
 	selecting := func(labels string) string { return "{pods: {podSelector: {matchLabels: {" + labels + "}}}}" }
 	s.list(clusterPolicies.Resource, clusterPolicy(t, "p", "subject: "+selecting(podName+": db-0")+
-		", egress: [{action: Deny, to: ["+selecting(podName+": db-1")+", "+selecting("kubernetes.io/hostname: n1")+", {nodes: {matchLabels: {kubernetes.io/os: linux}}}]}]"))
+		", egress: [{action: Deny, to: ["+selecting(podName+": db-1")+", "+
+		selecting("kubernetes.io/hostname: n1")+", {nodes: {matchLabels: {kubernetes.io/os: linux}}}]}]"))
 	for name, want := range map[string]string{"db-0": "db-0", "db-1": "db-1", "db-2": ""} {
 		if got := s.workload(name).Labels[podName]; got != want {
 			t.Errorf("pod %s has the label %q, want %q", name, got, want)

@@ -125,7 +125,8 @@ func (c *Client) checkUninstalled(ctx context.Context) error {
 // setCleanupGate sets cleanupGate to a JSON value.
 func (c *Client) setCleanupGate(ctx context.Context, value string) error {
 	body := fmt.Appendf(nil, `{"spec": {"template": {"spec": {"nodeSelector": {%q: %s}}}}}`, cleanupGate, value)
-	_, err := c.objects.Resource(daemonSetsResource).Namespace(c.namespace).Patch(ctx, "varve-cleanup", types.MergePatchType, body, metav1.PatchOptions{})
+	_, err := c.objects.Resource(daemonSetsResource).Namespace(c.namespace).
+		Patch(ctx, "varve-cleanup", types.MergePatchType, body, metav1.PatchOptions{})
 	return err
 }
 
@@ -153,7 +154,8 @@ func (c *Client) uncleaned(ctx context.Context) (ran []corev1.Node, waiting []st
 	for i := range nodes.Items {
 		n := &nodes.Items[i]
 		if m := machineOf(n); m.Ran || m.Mark != nil {
-			if ran = append(ran, *n); !clean[n.Name] && answers(n) {
+			ran = append(ran, *n)
+			if !clean[n.Name] && answers(n) {
 				waiting = append(waiting, n.Name+failure[n.Name])
 			}
 		}

@@ -35,7 +35,8 @@ func TestUninstallOnlyWhatIsUninstalled(t *testing.T) {
 				switch last := path.Base(r.URL.Path); {
 				case r.Method != http.MethodGet:
 					body, _ := io.ReadAll(r.Body)
-					if writes += fmt.Sprintf("%s %s\n", last, body); strings.Count(writes, `cleanup": null`) == 2 {
+					writes += fmt.Sprintf("%s %s\n", last, body)
+					if strings.Count(writes, `cleanup": null`) == 2 {
 						cancel()
 					}
 					fmt.Fprint(w, `{"apiVersion": "apps/v1", "kind": "DaemonSet"}`)

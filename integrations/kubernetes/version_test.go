@@ -31,7 +31,9 @@ func TestLargePolicies(t *testing.T) {
 		},
 		"networkpolicies": func(last int) *unstructured.Unstructured {
 			return networkPolicy("full", map[string]any{"podSelector": map[string]any{}, "ingress": list(4096, func(i int) any {
-				return map[string]any{"from": []any{map[string]any{"ipBlock": map[string]any{"cidr": cidr(i, last)}}}, "ports": []any{map[string]any{"port": "an-http-port", "protocol": "TCP"}}}
+				return map[string]any{"from": []any{map[string]any{"ipBlock": map[string]any{"cidr": cidr(i, last)}}}, "ports": []any{
+					map[string]any{"port": "an-http-port", "protocol": "TCP"},
+				}}
 			})})
 		},
 	} {

@@ -15,9 +15,12 @@ const voterTokenSeconds int64 = 3600
 // VoterToken returns a token of the ServiceAccount varve-voter for one hour. Without audiences it is for the API server.
 // Only a node that may vote gets one.
 func (c *Client) VoterToken(ctx context.Context, audiences ...string) (string, error) {
-	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{Audiences: audiences, ExpirationSeconds: new(voterTokenSeconds)}}
+	request := &authenticationv1.TokenRequest{
+		Spec: authenticationv1.TokenRequestSpec{Audiences: audiences, ExpirationSeconds: new(voterTokenSeconds)},
+	}
 	var response authenticationv1.TokenRequest
-	err := c.core.Post().Namespace(c.namespace).Resource("serviceaccounts").Name(voterAccount).SubResource("token").Body(request).Do(ctx).Into(&response)
+	err := c.core.Post().Namespace(c.namespace).Resource("serviceaccounts").
+		Name(voterAccount).SubResource("token").Body(request).Do(ctx).Into(&response)
 	if err != nil {
 		return "", fmt.Errorf("token of %s/%s: %w", c.namespace, voterAccount, err)
 	}

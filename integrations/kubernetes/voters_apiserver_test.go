@@ -33,7 +33,9 @@ const (
 type apiCall struct{ verb, path, body string }
 
 func (a apiCall) send(ctx context.Context, c *Client, dry bool) error {
-	method := map[string]string{"create": http.MethodPost, "update": http.MethodPut, "patch": http.MethodPatch, "delete": http.MethodDelete}[a.verb]
+	method := map[string]string{
+		"create": http.MethodPost, "update": http.MethodPut, "patch": http.MethodPatch, "delete": http.MethodDelete,
+	}[a.verb]
 	request := c.core.Verb(method).AbsPath(a.path).SetHeader("Content-Type", "application/json").Throttle(nil)
 	if a.verb == "patch" {
 		request.SetHeader("Content-Type", "application/merge-patch+json")
@@ -66,8 +68,10 @@ type roleRule struct{ APIGroups, Resources, Verbs []string }
 
 // installRights returns the rules of the roles.
 func (s rightsCluster) installRights(label string) (rules []roleRule) {
-	text, err := exec.CommandContext(s.Context(), "helm", "template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0",
-		"--set=disableEndpointCRD=false,hubble.dropEvents.enabled=true,clustermesh.mcsapi.enabled=true,archive.secretName=bucket,cluster.voterLabel="+label,
+	text, err := exec.CommandContext(s.Context(), "helm", "template", "varve",
+		"../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0",
+		"--set=disableEndpointCRD=false,hubble.dropEvents.enabled=true,"+
+			"clustermesh.mcsapi.enabled=true,archive.secretName=bucket,cluster.voterLabel="+label,
 		"-s=templates/rights.yaml", "-s=templates/admission.yaml", "-s=templates/voters.yaml", "-s=templates/configmaps.yaml").Output()
 	s.check(err)
 	for document := range strings.SplitSeq(string(text), "\n---\n") {
@@ -150,10 +154,14 @@ func plainCRD(group, resource string) string {
 func (s rightsCluster) callFor(verb, group, resource string) apiCall {
 	kind, sub, _ := strings.Cut(resource, "/")
 	o, builtIn := map[string]struct{ path, name, body string }{
-		"services":                  {homePath + kind, "a", "{metadata: {name: a}, spec: {ports: [{port: 80}]}}"},
-		"endpointslices":            {slicesPath, "a", "{metadata: {name: a}, addressType: IPv4}"},
-		"pods":                      {homePath + kind, "a", "{metadata: {name: a, labels: {k8s-app: kube-dns}}, spec: {containers: [{name: a, image: a}]}}"},
-		"events":                    {homePath + kind, "a", "{metadata: {name: a}, reason: PacketDrop, involvedObject: {apiVersion: v1, namespace: kube-system}}"},
+		"services":       {homePath + kind, "a", "{metadata: {name: a}, spec: {ports: [{port: 80}]}}"},
+		"endpointslices": {slicesPath, "a", "{metadata: {name: a}, addressType: IPv4}"},
+		"pods": {
+			homePath + kind, "a", "{metadata: {name: a, labels: {k8s-app: kube-dns}}, spec: {containers: [{name: a, image: a}]}}",
+		},
+		"events": {
+			homePath + kind, "a", "{metadata: {name: a}, reason: PacketDrop, involvedObject: {apiVersion: v1, namespace: kube-system}}",
+		},
 		"secrets":                   {homePath + kind, secretName, "metadata: {name: varve-cluster}"},
 		"configmaps":                {homePath + kind, findingsMap, "metadata: {name: varve-findings}"},
 		"leases":                    {leasesPath, followerLease, "metadata: {name: varve-follower}"},
@@ -238,9 +246,12 @@ func (s rightsCluster) tryOwnRights(worker *Client) {
 	s.check(worker.NetworkReady(s.Context(), "worker"))
 	s.wantRefused(worker, apiCall{"patch", "/api/v1/nodes/voter", "{}"}, "only its own Node")
 	s.wantAllowed(worker, apiCall{"create", leasesPath, "metadata: {name: varve-warner}"})
-	s.wantRefused(worker, apiCall{"create", homePath + "events", "{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: v1, namespace: kube-system}}"}, onlyVoters)
+	s.wantRefused(worker, apiCall{
+		"create", homePath + "events", "{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: v1, namespace: kube-system}}",
+	}, onlyVoters)
 	s.wantAllowed(worker, apiCall{
-		"create", homePath + "events", "{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: cilium.io/v2, namespace: kube-system}}",
+		"create", homePath + "events",
+		"{metadata: {name: a}, reason: Waiting, involvedObject: {apiVersion: cilium.io/v2, namespace: kube-system}}",
 	})
 	for _, path := range []string{"/api/v1/pods", "/api/v1/services", slicesPath} {
 		s.check(worker.core.Get().AbsPath(path).Do(s.Context()).Error())

@@ -14,9 +14,12 @@ func flows() Dashboard {
 	}
 	return Dashboard{UID: "varve-flows", Title: "varve / flows", Served: "varve_flow_metrics_overflow_total", Rows: []Row{
 		{"Flows and drops", []Panel{
-			top("Flows by namespace", "Needs the setting hubble-metrics", "hubble_flows_processed_total", "source_namespace, verdict", "", "{{source_namespace}} {{verdict}}"),
-			top("Drops by workload", "With denied requests and refused names; `varve ui` shows why", "hubble_drop_total", client+", "+server+", reason", "", clientName+" to "+serverName+": {{reason}}"),
-			top("Events above the limit of series", "Choose fewer labels if this is not 0", "varve_flow_metrics_overflow_total", "metric", "", "{{metric}}"),
+			top("Flows by namespace", "Needs the setting hubble-metrics", "hubble_flows_processed_total",
+				"source_namespace, verdict", "", "{{source_namespace}} {{verdict}}"),
+			top("Drops by workload", "With denied requests and refused names; `varve ui` shows why",
+				"hubble_drop_total", client+", "+server+", reason", "", clientName+" to "+serverName+": {{reason}}"),
+			top("Events above the limit of series", "Choose fewer labels if this is not 0",
+				"varve_flow_metrics_overflow_total", "metric", "", "{{metric}}"),
 		}},
 		{"DNS", []Panel{
 			top("Questions", "", "hubble_dns_queries_total", client, "", clientName),
@@ -25,7 +28,8 @@ func flows() Dashboard {
 		}},
 		{"HTTP", []Panel{
 			top("Requests", "", "hubble_http_requests_total", server, "", serverName),
-			top("Denied and failed requests", "Status 403 and 5xx", "hubble_http_requests_total", server+", status", `status=~"403|5.."`, serverName+": {{status}}"),
+			top("Denied and failed requests", "Status 403 and 5xx", "hubble_http_requests_total",
+				server+", status", `status=~"403|5.."`, serverName+": {{status}}"),
 			{Title: "Time until the response, 99 of 100", Unit: "s", Queries: []Query{
 				{"topk(10, histogram_quantile(0.99, " + rate("hubble_http_request_duration_seconds_bucket", "le, "+server, "") + "))", serverName},
 			}},

@@ -45,7 +45,7 @@ func TestKeysFollowTheirFile(t *testing.T) {
 			t.Errorf("%q: key %q, %v; want %s", step.text, got.AccessKeyID, err, step.want)
 		}
 		err = config.Err()
-		if (err != nil) != step.refused || err != nil && strings.Contains(err.Error(), "hunter2") {
+		if (err != nil) != step.refused || (err != nil && strings.Contains(err.Error(), "hunter2")) {
 			t.Errorf("%q is reported as: %v", step.text, err)
 		}
 	}

@@ -38,7 +38,8 @@ func FuzzOthers(f *testing.F) {
 		if list := read(t, []byte(`{"plugins": [`), text, []byte(`]}`)); list.IsMultus() != c.IsMultus() || list.Bypasses() != c.Bypasses() {
 			t.Errorf("%+v means something else in a list", c)
 		}
-		if c.Plugins = append(c.Plugins, Config{Type: Plugin}); c.Bypasses() {
+		c.Plugins = append(c.Plugins, Config{Type: Plugin})
+		if c.Bypasses() {
 			t.Errorf("%+v bypasses varve", c)
 		}
 	})

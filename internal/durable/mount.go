@@ -19,7 +19,8 @@ func IsMountPoint(path string) bool { return system.IsMountPoint(path) }
 func overwrite(path string, write func(io.Writer) error) error {
 	staged, err := os.CreateTemp(filepath.Dir(path), ".varve-*"+Unfinished)
 	if err != nil { // a container's root is often read-only
-		if staged, err = os.CreateTemp("", ".varve-*"+Unfinished); err != nil {
+		staged, err = os.CreateTemp("", ".varve-*"+Unfinished)
+		if err != nil {
 			return fmt.Errorf("%s is a mount point, and needs a temporary file; set TMPDIR, or mount its folder: %w", path, err)
 		}
 	}

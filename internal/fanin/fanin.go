@@ -100,7 +100,8 @@ func (m *Merge[T]) past(ctx context.Context, feeds []*feed[T]) error {
 		newest = slices.Delete(newest, 0, max(0, len(newest)-m.Last))
 	}
 	keep := func(entry T) error {
-		if newest = append(newest, entry); len(newest)/2 > m.Last {
+		newest = append(newest, entry)
+		if len(newest)/2 > m.Last {
 			trim()
 		}
 		return nil
@@ -156,8 +157,10 @@ func (m *Merge[T]) byTime(ctx context.Context, feeds []*feed[T], send func(T) er
 	}
 	advance := func(f *feed[T]) error {
 		var more bool
-		if f.next, more = <-f.entries; !more {
-			if f.down = f.err != nil; f.down && ctx.Err() == nil {
+		f.next, more = <-f.entries
+		if !more {
+			f.down = f.err != nil
+			if f.down && ctx.Err() == nil {
 				return m.State(f.Name, f.err)
 			}
 			return ctx.Err()

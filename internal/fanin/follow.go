@@ -93,7 +93,8 @@ func (r *follower[T]) read(ctx context.Context, f *feed[T], told bool) {
 			_ = r.call(ctx, func() error { return r.State(f.Name, nil) }) // an error ends ctx
 			continue
 		}
-		if f.down = true; !told {
+		f.down = true
+		if !told {
 			told = true
 			_ = r.call(ctx, func() error { return r.State(f.Name, cmp.Or(err, errEnded)) })
 		}

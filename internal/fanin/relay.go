@@ -8,7 +8,8 @@ import (
 
 // Relay makes a call, and passes on its answers until they end.
 func Relay[Q, T any](
-	ctx context.Context, call func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[T], error), request *Q, send func(*T) error,
+	ctx context.Context, call func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[T], error),
+	request *Q, send func(*T) error,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := call(ctx, connect.NewRequest(request))

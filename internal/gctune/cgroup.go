@@ -72,7 +72,8 @@ func cgroupDirs(membership string, mounts []*mountinfo.Info, pid int) (most []st
 		}
 		var dirs []string
 		for dir := ownDir(m, path, pid); dir != ""; dir = filepath.Dir(dir) {
-			if dirs = append(dirs, dir); dir == m.Mountpoint {
+			dirs = append(dirs, dir)
+			if dir == m.Mountpoint {
 				break
 			}
 		}
@@ -98,7 +99,8 @@ func ownDir(m *mountinfo.Info, path string, pid int) string {
 		return ""
 	}
 	for _, dir := range candidates {
-		if dir = filepath.Join(dir, below); slices.Contains(strings.Fields(read(dir, "cgroup.procs")), strconv.Itoa(pid)) {
+		dir = filepath.Join(dir, below)
+		if slices.Contains(strings.Fields(read(dir, "cgroup.procs")), strconv.Itoa(pid)) {
 			return dir
 		}
 	}
@@ -121,7 +123,8 @@ func freeIn(dir string) int64 {
 
 func limitOf(dir string) int64 {
 	if v1 := read(dir, "memory.limit_in_bytes"); v1 != "" {
-		return min(number(v1, unlimited), number(field(read(dir, "memory.stat"), "hierarchical_memory_limit"), unlimited)) // also of hidden parents
+		// also of hidden parents
+		return min(number(v1, unlimited), number(field(read(dir, "memory.stat"), "hierarchical_memory_limit"), unlimited))
 	}
 	return min(number(read(dir, "memory.max"), unlimited), number(read(dir, "memory.high"), unlimited))
 }

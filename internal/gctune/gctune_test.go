@@ -71,7 +71,8 @@ func TestFreeMemoryOfCgroups(t *testing.T) {
 	const none = "9223372036854771712"
 	root := tree(t, map[string]string{
 		"v2/cgroup.procs": "1", "v2/other/c/cgroup.procs": "2", "v2/other/c/memory.max": "1",
-		"v2/pod/memory.max": "1000", "v2/pod/memory.current": "900", "v2/pod/memory.stat": "file 700\nactive_file 100\ninactive_file 200\nslab_reclaimable 5",
+		"v2/pod/memory.max": "1000", "v2/pod/memory.current": "900",
+		"v2/pod/memory.stat":    "file 700\nactive_file 100\ninactive_file 200\nslab_reclaimable 5",
 		"v2/pod/c/cgroup.procs": "3\nPID", "v2/pod/c/memory.max": "max", "v2/pod/c/memory.high": "800", "v2/pod/c/memory.current": "100",
 		"v2/free/in/cgroup.procs": "", "v2/free/in/it/cgroup.procs": "PID", "v2/free/in/it/memory.max": "max",
 		"v1/memory.limit_in_bytes": none, "v1/a/memory.limit_in_bytes": "500", "v1/a/memory.usage_in_bytes": "450",

@@ -31,7 +31,8 @@ func Await(c net.Conn) (_ net.Conn, silent bool, err error) {
 			break
 		}
 	}
-	if silent = errors.Is(err, os.ErrDeadlineExceeded); silent {
+	silent = errors.Is(err, os.ErrDeadlineExceeded)
+	if silent {
 		first = nil
 	} else if err != nil {
 		return nil, false, err

@@ -50,7 +50,12 @@ type decoder struct{ problems []*Error }
 
 func (d *decoder) fail(line int, path []string, problem, remedy string) {
 	if len(d.problems) < MaxProblems {
-		d.problems = append(d.problems, &Error{Line: line, Path: strings.TrimPrefix(strings.Join(path, ""), "."), Problem: problem, Remedy: remedy})
+		d.problems = append(d.problems, &Error{
+			Line:    line,
+			Path:    strings.TrimPrefix(strings.Join(path, ""), "."),
+			Problem: problem,
+			Remedy:  remedy,
+		})
 	}
 }
 
@@ -179,7 +184,7 @@ func suggestField(key string, fields map[string]reflect.Type) string {
 	key = strings.ToLower(key)
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		lower := strings.ToLower(name)
-		if strings.TrimSuffix(lower, "s") == strings.TrimSuffix(key, "s") || len(key) > 4 && strings.HasPrefix(lower, key) {
+		if strings.TrimSuffix(lower, "s") == strings.TrimSuffix(key, "s") || (len(key) > 4 && strings.HasPrefix(lower, key)) {
 			return "did you mean " + name + "?"
 		}
 	}

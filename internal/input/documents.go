@@ -175,7 +175,8 @@ func syntaxError(err error, text []byte) *Error {
 	e.Problem = "not YAML: " + e.Problem
 	number := 0
 	for line := range bytes.Lines(text) {
-		if number++; number > e.Line+1 { // the library's number may be that of a neighbour
+		number++
+		if number > e.Line+1 { // the library's number may be that of a neighbour
 			break
 		}
 		for _, slip := range slips {

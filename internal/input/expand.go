@@ -110,7 +110,7 @@ func (x *expander) merge(n *yaml.Node) error {
 
 // warnOverridden is for a field that comes before a merge key which has it too. There kubectl departs from YAML.
 func (x *expander) warnOverridden(key, own, merged *yaml.Node) {
-	if same := own == merged || own.Kind == yaml.ScalarNode && own.Value == merged.Value; same || len(x.warnings) >= MaxProblems {
+	if same := own == merged || (own.Kind == yaml.ScalarNode && own.Value == merged.Value); same || len(x.warnings) >= MaxProblems {
 		return
 	}
 	x.warnings = append(x.warnings, &Error{

@@ -43,7 +43,8 @@ var networks = []struct {
 	{"Cilium", "", []IgnoredKinds{
 		{"cilium.io", []string{"CiliumEgressGatewayPolicy"}, remedyEgress},
 		{"cilium.io", []string{"CiliumLocalRedirectPolicy"}, "nothing is redirected; use a Service with internalTrafficPolicy: Local"},
-		{"cilium.io", []string{"CiliumEnvoyConfig", "CiliumClusterwideEnvoyConfig"}, "no traffic passes Envoy; run a proxy or a gateway as a workload"},
+		{"cilium.io", []string{"CiliumEnvoyConfig", "CiliumClusterwideEnvoyConfig"},
+			"no traffic passes Envoy; run a proxy or a gateway as a workload"},
 		{"cilium.io", []string{"CiliumPodIPPool"}, remedyPodPool},
 		{"cilium.io", []string{"CiliumBGPPeeringPolicy"}, "no session is made; " + remedyPeering},
 	}},
@@ -53,11 +54,13 @@ var networks = []struct {
 }
 
 const (
-	remedyPolicy   = "none of its rules holds; write them as a NetworkPolicy, ClusterNetworkPolicy, CiliumNetworkPolicy or CiliumClusterwideNetworkPolicy"
+	remedyPolicy = "none of its rules holds; " +
+		"write them as a NetworkPolicy, ClusterNetworkPolicy, CiliumNetworkPolicy or CiliumClusterwideNetworkPolicy"
 	remedyEgress   = "packets leave from the pod's own node; allow the addresses of all nodes at the destination, or use a NAT gateway"
 	remedyPodPool  = "pods get their addresses as ipam.mode says; set the ranges there"
-	remedyAnnounce = "no address is given out or announced; write it as CiliumLoadBalancerIPPool, CiliumL2AnnouncementPolicy or CiliumBGPClusterConfig"
-	remedyPeering  = "write it as CiliumBGPClusterConfig, CiliumBGPPeerConfig and CiliumBGPAdvertisement"
+	remedyAnnounce = "no address is given out or announced; " +
+		"write it as CiliumLoadBalancerIPPool, CiliumL2AnnouncementPolicy or CiliumBGPClusterConfig"
+	remedyPeering = "write it as CiliumBGPClusterConfig, CiliumBGPPeerConfig and CiliumBGPAdvertisement"
 )
 
 // Ignored returns the kinds that varve looks for in a cluster of Kubernetes. The chart lets varve list exactly these.

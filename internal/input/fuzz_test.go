@@ -47,7 +47,7 @@ func FuzzJSON(f *testing.F) {
 		if err == nil {
 			err = json.Unmarshal(written, &got)
 		}
-		if err != nil || len(got)+len(want) > 0 && !reflect.DeepEqual(got, want) {
+		if err != nil || (len(got)+len(want) > 0 && !reflect.DeepEqual(got, want)) {
 			t.Errorf("%s was read as %s, %v", text, written, err)
 		}
 	})

@@ -93,7 +93,9 @@ func TestRefusals(t *testing.T) {
 // There is a warning exactly where kubectl reads a merge key in another way.
 func TestMergeKeysBesideKubectl(t *testing.T) {
 	t.Parallel()
-	for _, text := range []string{"{<<: {a: x}, a: z}", "{a: z, <<: {a: x}}", "{a: x, <<: {a: x}}", "{<<: [{a: x}, {a: z}]}", "{<<: {a: x}, <<: {a: z}}"} {
+	for _, text := range []string{
+		"{<<: {a: x}, a: z}", "{a: z, <<: {a: x}}", "{a: x, <<: {a: x}}", "{<<: [{a: x}, {a: z}]}", "{<<: {a: x}, <<: {a: z}}",
+	} {
 		var theirs map[string]string
 		if err := kubectl.Unmarshal([]byte(text), &theirs); err != nil {
 			t.Fatal(err)
@@ -135,9 +137,14 @@ func TestClasses(t *testing.T) {
 	for want, all := range map[Class][]string{
 		Policy:  {"cilium.io/v2 CiliumNetworkPolicy", "extensions/v1beta1 NetworkPolicy"},
 		Service: {"v1 Service", "apps/v1 Service", "v1 Endpoints", "discovery.k8s.io/v1 EndpointSlice"},
-		Other:   {"apps/v1 Deployment", "v1 Secret", "networking.k8s.io/v1 Ingress", "serving.knative.dev/v1 Service", "policy/v1 PodDisruptionBudget"},
+		Other: {"apps/v1 Deployment", "v1 Secret", "networking.k8s.io/v1 Ingress",
+			"serving.knative.dev/v1 Service", "policy/v1 PodDisruptionBudget"},
 		Foreign: {"projectcalico.org/v3 NetworkPolicy", "crd.antrea.io/v1beta1 ClusterNetworkPolicy"},
-		Unknown: {"v1 Servce", "policy.networking.k8s.io/v1beta1 ClusterPolicy", "networking.k8s.io/v1 NetworkPolcy", "cilium.io/v2 CiliumEgressGatewayPolicy", "cillium.io/v2 CiliumNetworkPolcy", "k8s.cni.cncf.io/v1beta1 MultiNetworkPolicy", " Deployment"},
+		Unknown: {
+			"v1 Servce", "policy.networking.k8s.io/v1beta1 ClusterPolicy", "networking.k8s.io/v1 NetworkPolcy",
+			"cilium.io/v2 CiliumEgressGatewayPolicy", "cillium.io/v2 CiliumNetworkPolcy",
+			"k8s.cni.cncf.io/v1beta1 MultiNetworkPolicy", " Deployment",
+		},
 	} {
 		for _, text := range all {
 			if apiVersion, kind, _ := strings.Cut(text, " "); classify(apiVersion, kind) != want {
@@ -150,7 +157,8 @@ func TestClasses(t *testing.T) {
 // No text crashes the reader, and writing it again changes no value.
 func FuzzDocuments(f *testing.F) {
 	for _, text := range []string{
-		"a: &a {b: [1, 0x10, 1.5, ~, yes, 'no', 2001-01-01, \"\\x01\\u2028é\"], ? c}\nd: {<<: *a, e: \"\\/\"}\nf: |\n  x\n  y\n", "---\n---\n- a\n", `{"a":null} {"b":[true,1e3]}`,
+		"a: &a {b: [1, 0x10, 1.5, ~, yes, 'no', 2001-01-01, \"\\x01\\u2028é\"], ? c}\nd: {<<: *a, e: \"\\/\"}\nf: |\n  x\n  y\n",
+		"---\n---\n- a\n", `{"a":null} {"b":[true,1e3]}`,
 	} {
 		f.Add(text)
 	}

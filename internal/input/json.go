@@ -53,7 +53,10 @@ func (p *jsonParser) next() (*yaml.Node, error) {
 		return nil, err
 	} else if err != nil {
 		rest := bytes.TrimLeft(p.text[p.values.InputOffset():], whiteSpace)
-		return nil, &Error{Line: p.lineAt(int64(len(p.text) - len(rest))), Problem: fmt.Sprintf("the value that begins here is not JSON: %v", err)}
+		return nil, &Error{
+			Line:    p.lineAt(int64(len(p.text) - len(rest))),
+			Problem: fmt.Sprintf("the value that begins here is not JSON: %v", err),
+		}
 	}
 	start := p.values.InputOffset() - int64(len(raw))
 	if err := countEntries(raw, p.lineAt(start)); err != nil {

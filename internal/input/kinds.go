@@ -27,9 +27,11 @@ const (
 func (c Class) passedOverBy(wanted Class) bool { return c != wanted && c != Unknown && c != Foreign }
 
 var (
-	clusterPolicyKinds = []string{"CiliumClusterwideNetworkPolicy", "CiliumCIDRGroup", "ClusterNetworkPolicy", "AdminNetworkPolicy", "BaselineAdminNetworkPolicy"}
-	policyKinds        = append([]string{"NetworkPolicy", "CiliumNetworkPolicy"}, clusterPolicyKinds...)
-	serviceKinds       = []string{
+	clusterPolicyKinds = []string{
+		"CiliumClusterwideNetworkPolicy", "CiliumCIDRGroup", "ClusterNetworkPolicy", "AdminNetworkPolicy", "BaselineAdminNetworkPolicy",
+	}
+	policyKinds  = append([]string{"NetworkPolicy", "CiliumNetworkPolicy"}, clusterPolicyKinds...)
+	serviceKinds = []string{
 		"Service", "EndpointSlice", "Endpoints", "CiliumLoadBalancerIPPool", "CiliumL2AnnouncementPolicy",
 		"CiliumBGPClusterConfig", "CiliumBGPPeerConfig", "CiliumBGPAdvertisement", "CiliumBGPNodeConfigOverride",
 	}
@@ -37,7 +39,8 @@ var (
 	// otherKinds are the harmless kinds in groups that also have kinds of varve. The rest may be misspelt.
 	otherKinds = map[string][]string{
 		"": {
-			"Binding", "ComponentStatus", "Config", "ConfigMap", "Event", "LimitRange", "Namespace", "Node", "PersistentVolume", "PersistentVolumeClaim",
+			"Binding", "ComponentStatus", "Config", "ConfigMap", "Event", "LimitRange",
+			"Namespace", "Node", "PersistentVolume", "PersistentVolumeClaim",
 			"Pod", "PodTemplate", "ReplicationController", "ResourceQuota", "Secret", "ServiceAccount",
 		},
 		"networking.k8s.io":        {"Ingress", "IngressClass", "IPAddress", "ServiceCIDR"},

@@ -85,7 +85,15 @@ func pruned(n *yaml.Node, t reflect.Type) *yaml.Node {
 
 // collect adds an object to the document, or the items of a list.
 func (d *Document) collect(n *yaml.Node, h header, path string) {
-	o := Object{APIVersion: h.APIVersion, Kind: h.Kind, Namespace: h.Metadata.Namespace, Name: h.Metadata.Name, Line: n.Line, Path: path, Node: n}
+	o := Object{
+		APIVersion: h.APIVersion,
+		Kind:       h.Kind,
+		Namespace:  h.Metadata.Namespace,
+		Name:       h.Metadata.Name,
+		Line:       n.Line,
+		Path:       path,
+		Node:       n,
+	}
 	items := Field(n, "items")
 	itemsAreList := items != nil && (isNull(items) || items.Kind == yaml.SequenceNode)
 	switch {
@@ -118,7 +126,10 @@ func (d *Document) collectList(list Object, items *yaml.Node, headers []header) 
 	for key := range Fields(list.Node) {
 		if !slices.Contains([]string{"apiVersion", "kind", "metadata", "items"}, key.Value) && len(d.Warnings) < MaxProblems {
 			d.Warnings = append(d.Warnings, &Error{
-				Line: key.Line, Path: list.Path, Problem: fmt.Sprintf("the field %.64q of a list is not read", key.Value), Remedy: "objects belong under items",
+				Line:    key.Line,
+				Path:    list.Path,
+				Problem: fmt.Sprintf("the field %.64q of a list is not read", key.Value),
+				Remedy:  "objects belong under items",
 			})
 		}
 	}
@@ -185,7 +196,7 @@ func (p *PassedOver) AddFile(f File, wanted Class) bool {
 	}
 	var all []Object
 	for d, err := range Documents(f.Text) {
-		if err != nil || len(d.Objects) == 0 && len(d.Warnings) > 0 { // a list with a misspelt "items"
+		if err != nil || (len(d.Objects) == 0 && len(d.Warnings) > 0) { // a list with a misspelt "items"
 			return false
 		}
 		for _, o := range d.Objects {

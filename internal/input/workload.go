@@ -20,7 +20,8 @@ var podTemplates = map[string][]string{
 
 // IsWorkload reports whether the object is a pod, or one of Kubernetes' own kinds that make pods.
 func (o Object) IsWorkload() bool {
-	return o.Class == Other && podTemplates[o.Kind] != nil && slices.Contains([]string{"", "apps", "batch", "extensions"}, groupOf(o.APIVersion))
+	return o.Class == Other && podTemplates[o.Kind] != nil &&
+		slices.Contains([]string{"", "apps", "batch", "extensions"}, groupOf(o.APIVersion))
 }
 
 // PodTemplate returns the mapping with the metadata and spec of a workload's pods, or nil if it lacks one.

@@ -38,7 +38,8 @@ func StartWithEnv(ns *NS, env []string, name string, args ...string) (*Process, 
 	// The output goes into a file. So it is complete when the process has ended, even if a child still runs
 	// and has the output open.
 	var err error
-	if p.output, err = os.CreateTemp("", "varve-output-"); err != nil {
+	p.output, err = os.CreateTemp("", "varve-output-")
+	if err != nil {
 		return nil, err
 	}
 	if err := os.Remove(p.output.Name()); err != nil {

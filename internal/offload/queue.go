@@ -50,7 +50,8 @@ func (q *Queue) work(j job) {
 		q.jobs[0] = job{}
 		q.jobs, q.bytes = q.jobs[1:], q.bytes-j.bytes
 		close(j.done)
-		if more = len(q.jobs) > 0; more {
+		more = len(q.jobs) > 0
+		if more {
 			j = q.jobs[0]
 		}
 		q.mu.Unlock()

@@ -19,13 +19,16 @@ type Layout struct{ paths *regexp.Regexp }
 const (
 	number  = `\d{20}`
 	history = `history/(` + number + `\.(history((\.\d+)?\.damaged)?|checkpoint)|anchors|floor|bounded)?`
-	log     = `(LOCK|original|copy\.json|raft\.db|older|` + history + `|wal(\.new)?/(` + number + `\.wal)?|snapshots/(permTest|\d+-\d+-\d+(\.tmp)?/(meta\.json(\.sha256)?|state\.bin)?)?)?`
+	log     = `(LOCK|original|copy\.json|raft\.db|older|` + history + `|wal(\.new)?/(` + number +
+		`\.wal)?|snapshots/(permTest|\d+-\d+-\d+(\.tmp)?/(meta\.json(\.sha256)?|state\.bin)?)?)?`
 	journal = `(\.damaged)?/(` + number + `\.journal(\.next)?|lock)?`
 	proxy   = `dns/(rules|failure|seed|starting\.lock|journal` + journal + `|(log|requests)/(dns(\.1|\.next)?\.jsonl)?)?`
 	copies  = `flow-copies/([^/]+/(\.?` + number + `(-\w+){4}\.flows(\.\d+)?)?)?`
 	backup  = `identity\.json|made-by-varve-log-backup|keys/((authority|node)\.pem|signing\.key)?|log(\.new)?/` + log
-	state   = backup + `|` + proxy + `|` + copies + `|facts` + journal + `|flows/(` + number + `\.(flows|summary))?|tables-[01]\.digests|heads(-of-others)?|` +
-		`(apiservers|epoch|fallback|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|node)\.pem|signing\.key(\.next)?|archive-in-use|create|follows|joined|join\.seed|port-opened|defaults-of-0b9c3835`
+	state   = backup + `|` + proxy + `|` + copies + `|facts` + journal + `|flows/(` +
+		number + `\.(flows|summary))?|tables-[01]\.digests|heads(-of-others)?|` +
+		`(apiservers|epoch|fallback|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|` +
+		`node)\.pem|signing\.key(\.next)?|archive-in-use|create|follows|joined|join\.seed|port-opened|defaults-of-0b9c3835`
 )
 
 // The kinds of directories.
@@ -59,7 +62,8 @@ func (l Layout) split(dir string) (own, others []string, err error) {
 			own = append(own, path)
 			return nil
 		}
-		if others = append(others, path); e.IsDir() {
+		others = append(others, path)
+		if e.IsDir() {
 			return fs.SkipDir
 		}
 		return nil
@@ -88,7 +92,9 @@ func Empty(dir string, ignore ...string) (bool, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return true, nil
 	}
-	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != lostAndFound && !slices.Contains(ignore, e.Name()) }), err
+	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return e.Name() != lostAndFound && !slices.Contains(ignore, e.Name())
+	}), err
 }
 
 // Clear removes varve's files from dir, and its folders unless others have files in them. dir itself stays.

@@ -14,7 +14,8 @@ func TestTicksOfAllLoopsFallTogether(t *testing.T) {
 		time.Sleep(300 * time.Millisecond)
 		//testwait:other the clock is fake
 		for range Ticks(t.Context(), time.Second) {
-			if got = append(got, time.Since(start)); len(got) == 3 {
+			got = append(got, time.Since(start))
+			if len(got) == 3 {
 				break
 			}
 			time.Sleep(100 * time.Millisecond)

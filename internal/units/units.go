@@ -61,7 +61,7 @@ func ParseSize(text string) (int64, error) {
 		return 0, errSize
 	}
 	exact, ok := new(big.Rat).SetString(match[1])
-	if !ok || match[2] == "" && strings.Contains(text, ".") {
+	if !ok || (match[2] == "" && strings.Contains(text, ".")) {
 		return 0, errSize
 	}
 	exact.Mul(exact, big.NewRat(factors[strings.ToUpper(match[2])], 1))

@@ -17,7 +17,8 @@ func withGaps(t *testing.T) (*History, []log.Record) {
 	records := chainOf(1, 500, log.Hash{})
 	h := open(t, t.TempDir(), 1<<20)
 	h.AwaitGaps(0)
-	if err := errors.Join(h.Append(records[:100]), h.Skip(200, records[199].Chain), h.Skip(300, records[299].Chain), h.Append(records[300:])); err != nil {
+	err := errors.Join(h.Append(records[:100]), h.Skip(200, records[199].Chain), h.Skip(300, records[299].Chain), h.Append(records[300:]))
+	if err != nil {
 		t.Fatal(err)
 	}
 	return h, records
@@ -84,7 +85,8 @@ func TestAReaderGoesOnThroughAGapThatIsFilledMeanwhile(t *testing.T) {
 	h, records := withGaps(t)
 	read := 0
 	err := h.Read(t.Context(), 1, 500, func(log.Record) error {
-		if read++; read == 50 {
+		read++
+		if read == 50 {
 			fillGaps(t, h, records)
 		}
 		return nil

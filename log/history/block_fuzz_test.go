@@ -37,7 +37,8 @@ func FuzzDecodeBlock(f *testing.F) {
 			if r.Outcome == outcomeLeftOut {
 				leaf = log.Hash(r.Event)
 			}
-			if chain = log.Next(chain, leaf); r.Chain != chain || r.Revision != log.Revision(i+1) {
+			chain = log.Next(chain, leaf)
+			if r.Chain != chain || r.Revision != log.Revision(i+1) {
 				t.Fatalf("record %d is %+v", i, r)
 			}
 		}

@@ -23,7 +23,9 @@ func (h *History) findGaps() error {
 			return fmt.Errorf("segment %s: %w", seg.name(), err)
 		}
 		if next < seg.next {
-			h.lost = append(h.lost, Lost{next, seg.next - 1, seg.corrupt(0, next, fmt.Sprintf("segment ends before revision %d, but the next one begins at %d", next, seg.next))})
+			h.lost = append(h.lost, Lost{
+				next, seg.next - 1, seg.corrupt(0, next, fmt.Sprintf("segment ends before revision %d, but the next one begins at %d", next, seg.next)),
+			})
 		}
 	}
 	slices.SortFunc(h.lost, byFirst)
@@ -57,7 +59,8 @@ func (s *segment) readEnd(f *os.File) (size int64, next log.Revision, last log.H
 	if err != nil {
 		return 0, 0, last, err
 	}
-	if size = info.Size(); size <= headerSize {
+	size = info.Size()
+	if size <= headerSize {
 		return size, s.first, s.before, nil
 	}
 	tail := make([]byte, min(blockHeaderSize, size))
@@ -78,7 +81,7 @@ func (s *segment) readEnd(f *os.File) (size int64, next log.Revision, last log.H
 func (h *History) keepIfDamaged(first log.Revision, before log.Hash) error {
 	seg, _, _ := h.segmentOf(first)
 	begins := func(l Lost) bool { return l.First == first }
-	if seg == nil || first > seg.first && !slices.ContainsFunc(slices.Concat(h.Awaited(), h.Lost()), begins) {
+	if seg == nil || (first > seg.first && !slices.ContainsFunc(slices.Concat(h.Awaited(), h.Lost()), begins)) {
 		return nil // a later Insert decides
 	}
 	f, err := os.Open(seg.path)
@@ -89,7 +92,7 @@ func (h *History) keepIfDamaged(first log.Revision, before log.Hash) error {
 		return err
 	}
 	defer f.Close()
-	if _, _, last, err := seg.readEnd(f); err != nil || last == before && seg.unreadable == nil {
+	if _, _, last, err := seg.readEnd(f); err != nil || (last == before && seg.unreadable == nil) {
 		return err
 	}
 	return keepDamagedFile(seg.path)

@@ -154,7 +154,8 @@ func (r *round) dropBeforeDeleted() error {
 		if err := r.history.DropBefore(gap.Last + 1); err != nil {
 			return fmt.Errorf("delete the records before revision %d: %w", gap.Last+1, err)
 		}
-		r.config.Logger.Info("the other voters have deleted records that this node has missed, so it has deleted its earlier ones", "from", from, "to", gap.Last)
+		r.config.Logger.Info("the other voters have deleted records that this node has missed, so it has deleted its earlier ones",
+			"from", from, "to", gap.Last)
 		break
 	}
 	return nil

@@ -60,7 +60,8 @@ func (r *round) nextRange(refused map[log.Revision]bool) (first, last log.Revisi
 		}
 	}
 	wanted, resumes := r.olderWanted()
-	if last = r.First() - 1; !wanted || refused[last] {
+	last = r.First() - 1
+	if !wanted || refused[last] {
 		return 0, 0, nil
 	}
 	return 1, last, func(first log.Revision) { r.unlessResumed(resumes, func() { r.older.reached = first }) }
@@ -80,7 +81,8 @@ func (r *round) fetchEnd(ctx context.Context, source Source, first, last log.Rev
 		if err := r.fetchBase(ctx, source); err != nil {
 			return 0, err
 		}
-		if first = max(first, r.base.Revision()+1); first > last {
+		first = max(first, r.base.Revision()+1)
+		if first > last {
 			return 0, log.ErrCompacted
 		}
 		err := r.fetchRange(ctx, source, first, last)
@@ -128,7 +130,8 @@ func (r *round) fetchBase(ctx context.Context, source Source) error {
 func (r *round) fetchRange(ctx context.Context, source Source, first, last log.Revision) (err error) {
 	before, atBase := r.base.Chain(), first == r.base.Revision()+1
 	if !atBase {
-		if before, err = chainAt(ctx, source, first-1); err != nil {
+		before, err = chainAt(ctx, source, first-1)
+		if err != nil {
 			return err
 		}
 	}
@@ -136,7 +139,8 @@ func (r *round) fetchRange(ctx context.Context, source Source, first, last log.R
 	err = r.history.Insert(first, last, before, func(add func(log.Record) error) error {
 		unchecked := 0
 		err := source.Read(ctx, first, last, func(record log.Record) error {
-			if unchecked += len(record.Event); unchecked > fetchBytes {
+			unchecked += len(record.Event)
+			if unchecked > fetchBytes {
 				unchecked = 0
 				if err := r.CheckSpace(); err != nil {
 					return err

@@ -137,7 +137,9 @@ func TestAVoterFillsTheGapOfASnapshot(t *testing.T) {
 		"the first has the gap":    {had: 10, peers: []*peer{{lacks: lacks{11, 90}}, {}}, want: "from 1"},
 		"each has a part":          {had: 10, peers: []*peer{{lacks: lacks{70, 80}}, {lacks: lacks{20, 40}}}, want: "from 1"},
 		"the first has deleted it": {had: 10, peers: []*peer{{deleted: 50}, {}}, want: "from 1"},
-		"nobody has a part":        {had: 10, peers: []*peer{{lacks: lacks{11, 50}}, {lacks: lacks{11, 60}}}, want: "from 1, lost 11 to 51", errors: 1},
+		"nobody has a part": {
+			had: 10, peers: []*peer{{lacks: lacks{11, 50}}, {lacks: lacks{11, 60}}}, want: "from 1, lost 11 to 51", errors: 1,
+		},
 		"all have deleted a part":  {had: 10, peers: []*peer{{deleted: 60}, {deleted: 50}}, want: "from 51"},
 		"and it keeps everything":  {had: 10, peers: []*peer{{deleted: 50}}, keep: true, want: "from 1, lost 11 to 50", errors: 1},
 		"a new voter":              {peers: []*peer{{}}, want: "from 1"},

@@ -44,12 +44,14 @@ func (w *worker) store(view fsm.View, bytes int, write func() error) {
 		return
 	}
 	if leaveOut {
-		w.log.config.Logger.Warn("the disk does not answer; records will be fetched later, and the state is still updated", "revision", view.Revision())
+		w.log.config.Logger.Warn("the disk does not answer; records will be fetched later, and the state is still updated",
+			"revision", view.Revision())
 		bytes, write = 0, w.skipLeftOut
 	}
 	w.log.disk.Do(bytes, func() {
 		if w.storeErr == nil {
-			if w.storeErr = write(); w.storeErr != nil {
+			w.storeErr = write()
+			if w.storeErr != nil {
 				w.log.fail(w.storeErr)
 			}
 		}

@@ -53,7 +53,8 @@ func (s *Stopped) State(ctx context.Context, cluster, server string) (fsm.View, 
 func (s *Stopped) replayHistory(ctx context.Context, cluster string) (_ fsm.View, err error) {
 	l := &Log{config: Config{Logger: slog.New(slog.DiscardHandler)}} // Open reports damage
 	empty := fsm.New(cluster).View()
-	if l.history, err = history.OpenReadOnly(filepath.Join(s.dir, historyDir), l.config.Logger); err != nil {
+	l.history, err = history.OpenReadOnly(filepath.Join(s.dir, historyDir), l.config.Logger)
+	if err != nil {
 		return empty, err
 	}
 	defer l.history.Close()

@@ -35,7 +35,7 @@ func TestDiskFull(t *testing.T) {
 	}
 	// Nothing stops if the last append filled the disk exactly, so that the next one cannot
 	// write a byte.
-	if !errors.Is(err, log.ErrNoSpace) || l.Err() != nil && !errors.Is(l.Err(), log.ErrNoSpace) {
+	if !errors.Is(err, log.ErrNoSpace) || (l.Err() != nil && !errors.Is(l.Err(), log.ErrNoSpace)) {
 		t.Errorf("error %v; Err %v", err, l.Err())
 	}
 	if err := l.Close(t.Context()); err != nil {

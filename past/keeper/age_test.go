@@ -64,7 +64,7 @@ func TestAgeSparesWhatTheArchiveLacks(t *testing.T) {
 	for _, archived := range []log.Revision{events - 1, events} {
 		k.Archived = func() log.Revision { return archived }
 		settle(t, k)
-		if first := b.h.First(); first > archived+1 || archived == events && first <= events {
+		if first := b.h.First(); first > archived+1 || (archived == events && first <= events) {
 			t.Errorf("the archive has revision %d, and the history begins at %d", archived, first)
 		}
 	}

@@ -25,7 +25,8 @@ func (k *Keeper) spareUnarchived(ctx context.Context, segments []history.Segment
 		return 0, err
 	}
 	if from := max(lacks, segments[0].First); first > from {
-		k.Logger.Error("the history has twice its size limit, so retention deletes records that the archive lacks, or JetStream; `varve status` says which and why",
+		k.Logger.Error("the history has twice its size limit, so retention deletes records that the archive lacks, or JetStream; "+
+			"`varve status` says which and why",
 			"from", from, "to", first-1)
 	}
 	for _, s := range segments {

@@ -52,7 +52,8 @@ func tie(p, rival *policy.Policy) (Warning, bool) {
 			return Warning{
 				Ref: p.Ref, Path: fmt.Sprintf("spec.%s[%d]", r.Section, r.Index),
 				Problem: fmt.Sprintf("says %s, but %s %s[%d] says %s to the same connections, and both have priority %d in the %s tier; "+
-					"varve tries equal priorities by name, so %s comes first", r.Section.Action(), rival.Ref, x.Section, x.Index, x.Section.Action(), own.Priority, own.Tier, first),
+					"varve tries equal priorities by name, so %s comes first",
+					r.Section.Action(), rival.Ref, x.Section, x.Index, x.Section.Action(), own.Priority, own.Tier, first),
 				Remedy: "give them different priorities",
 			}, true
 		}

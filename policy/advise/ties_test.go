@@ -11,14 +11,16 @@ import (
 
 func TestTies(t *testing.T) {
 	parse := func(name, spec string) []*policy.Policy {
-		all, _, err := policy.Parse("", fmt.Appendf(nil, "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: %s}, spec: {%s}}", name, spec), policy.Options{})
+		all, _, err := policy.Parse("", fmt.Appendf(nil, "{apiVersion: policy.networking.k8s.io/v1beta1, "+
+			"kind: ClusterNetworkPolicy, metadata: {name: %s}, spec: {%s}}", name, spec), policy.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return all
 	}
 	const spec = "tier: Admin, priority: 5, subject: {namespaces: {matchLabels: {team: a}}}, " +
-		"egress: [{action: Deny, to: [{namespaces: {matchLabels: {zone: x}}}], protocols: [{tcp: {destinationPort: {range: {start: 80, end: 90}}}}]}]"
+		"egress: [{action: Deny, to: [{namespaces: {matchLabels: {zone: x}}}], " +
+		"protocols: [{tcp: {destinationPort: {range: {start: 80, end: 90}}}}]}]"
 	accepts := strings.Replace(spec, "Deny", "Accept", 1)
 	for _, c := range []struct {
 		old, new string
@@ -41,7 +43,7 @@ func TestTies(t *testing.T) {
 		{"egress: [{action: Accept, to", "ingress: [{action: Accept, from", false},
 	} {
 		got := advise.Ties(parse("b", strings.Replace(accepts, c.old, c.new, 1)), parse("a", spec))
-		if c.warns != (len(got) == 1) || c.warns && !strings.Contains(got[0].Problem, "so clnp/a comes first") {
+		if c.warns != (len(got) == 1) || (c.warns && !strings.Contains(got[0].Problem, "so clnp/a comes first")) {
 			t.Errorf("%q instead of %q: %v", c.new, c.old, got)
 		}
 	}

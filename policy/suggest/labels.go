@@ -18,7 +18,8 @@ const knativeRevision = "serving.knative.dev/revision"
 
 // jobLabels name one run of a job.
 var jobLabels = []string{
-	"batch.kubernetes.io/job-name", "job-name", "linkerd.io/proxy-job", "workflows.argoproj.io/workflow", "tekton.dev/taskRun", "tekton.dev/pipelineRun",
+	"batch.kubernetes.io/job-name", "job-name", "linkerd.io/proxy-job",
+	"workflows.argoproj.io/workflow", "tekton.dev/taskRun", "tekton.dev/pipelineRun",
 }
 
 // changingLabels differ between the pods or the versions of a workload, although their names do not say so.
@@ -31,12 +32,14 @@ var changingLabels = []string{
 var (
 	// changingKey matches keys that end in a word for a version or a pod, such as "app.kubernetes.io/version",
 	// "helm.sh/chart", "istio.io/rev", "rollouts-pod-template-hash" and "serving.knative.dev/revisionUID".
-	changingKey = regexp.MustCompile(`(?i:(^|[-_./])(` + changingWords + `)([-_]?(id|number))?)$|[a-z](Version|Revision|Generation|Hash|UID|Sha|SHA)$|(^|/)checksum[-_./]`)
+	changingKey = regexp.MustCompile(`(?i:(^|[-_./])(` + changingWords +
+		`)([-_]?(id|number))?)$|[a-z](Version|Revision|Generation|Hash|UID|Sha|SHA)$|(^|/)checksum[-_./]`)
 	// changingValue matches a version with three numbers, a UUID, and the hash of a commit.
 	changingValue = regexp.MustCompile(`^(v?\d+\.\d+\.\d+([-_].*)?|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{32,})$`)
 )
 
-const changingWords = `version|revision|rev|generation|chart|hash|checksum|digest|sha|commit|build|uid|uuid|timestamp|image[-_]?tag|pod[-_]?name|run[-_]id`
+const changingWords = `version|revision|rev|generation|chart|hash|checksum|` +
+	`digest|sha|commit|build|uid|uuid|timestamp|image[-_]?tag|pod[-_]?name|run[-_]id`
 
 // changes reports whether the next version of a workload, or its next pod, may have another value for a label.
 func (w Workload) changes(key string) bool {
@@ -194,7 +197,7 @@ func (all groups) warning(g *group) string {
 			"; if these are different workloads, give each a label of its own")
 	}
 	for _, key := range slices.Sorted(maps.Keys(g.Labels)) {
-		if mayChange(key, g.Labels[key]) || slices.Contains(namingLabels, key) && stagedName.MatchString(g.Labels[key]) {
+		if mayChange(key, g.Labels[key]) || (slices.Contains(namingLabels, key) && stagedName.MatchString(g.Labels[key])) {
 			warnings = append(warnings, "it needs the label "+key+", whose value may change; give the pods a label of their own that stays")
 		}
 	}

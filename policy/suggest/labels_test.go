@@ -21,7 +21,8 @@ func workload(labels string) Workload {
 
 func TestSelectorsHaveOnlyLabelsThatStay(t *testing.T) {
 	t.Parallel()
-	const stay = "app.kubernetes.io/name=web app.kubernetes.io/instance=prod release=prod track=daily team=blue chart-museum=on index=logs review=yes " +
+	const stay = "app.kubernetes.io/name=web app.kubernetes.io/instance=prod " +
+		"release=prod track=daily team=blue chart-museum=on index=logs review=yes " +
 		"helm.toolkit.fluxcd.io/name=web service.istio.io/canonical-name=web serving.knative.dev/service=web run=web "
 	const change = "version=v1 app.kubernetes.io/version=1 helm.sh/chart=web-1 chart=web-1 pod-template-hash=a controller-revision-hash=a " +
 		"pod-template-generation=1 statefulset.kubernetes.io/pod-name=web-0 apps.kubernetes.io/pod-index=0 job-name=web-1 " +
@@ -38,7 +39,8 @@ func TestSelectorsHaveOnlyLabelsThatStay(t *testing.T) {
 	if diff := cmp.Diff(Selector{Labels: want}, got[0].Spec.Subject); diff != "" || len(warnings) > 0 {
 		t.Errorf("warnings %v, (-want +got):\n%s", warnings, diff)
 	}
-	if want[namespaceLabel] = "shop"; !maps.Equal(got[0].Spec.Ingress[0].FromEndpoints[0].Labels, want) {
+	want[namespaceLabel] = "shop"
+	if !maps.Equal(got[0].Spec.Ingress[0].FromEndpoints[0].Labels, want) {
 		t.Errorf("the peer has the selector %v", got[0].Spec.Ingress[0].FromEndpoints)
 	}
 }
@@ -54,7 +56,10 @@ func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
 		{seen: "app=web version=v1", same: []string{"app=web version=v2"}, next: "app=web", warning: "differ in version"},
 		{seen: "app=shop", others: []string{"app=shop job-name=migrate-1"}, next: "app=shop version=v2"},
 		{seen: "app=shop job-name=migrate-1", others: []string{"app=shop"}, next: "app=shop job-name=migrate-2"},
-		{seen: "app=shop job-name=migrate-1", same: []string{"app=shop job-name=backup-1"}, next: "app=shop job-name=migrate-2", warning: "differ in job-name"},
+		{
+			seen: "app=shop job-name=migrate-1", same: []string{"app=shop job-name=backup-1"},
+			next: "app=shop job-name=migrate-2", warning: "differ in job-name",
+		},
 		{seen: "job-name=a-1", others: []string{"app=web", "", "app=db job-name=b"}, next: "job-name=a-2", warning: "no label that stays"},
 		{seen: "app=web slot=blue", others: []string{"app=db slot=blue"}, next: "app=web slot=green"},
 		{seen: "app=shop task=pay", others: []string{"app=shop task=admin", "app=shop task=mail"}, next: "app=shop task=pay"},
@@ -65,7 +70,10 @@ func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
 		{seen: "app=ci role=master", others: []string{"app=ci role=worker"}, next: "app=ci role=master", warning: "role, whose value may change"},
 		{seen: "app=web role=stable", others: []string{"app=db role=stable"}, next: "app=web role=canary"},
 		{seen: "app=web role=active", next: "app=web role=preview"},
-		{seen: "app=web release=stable", others: []string{"app=web release=other"}, next: "app=web release=stable", warning: "release, whose value may change"},
+		{
+			seen: "app=web release=stable", others: []string{"app=web release=other"},
+			next: "app=web release=stable", warning: "release, whose value may change",
+		},
 		{seen: "app=web", same: []string{"app=web track=canary"}, next: "app=web track=stable", warning: "differ in track"},
 		{seen: "run=web color=blue", others: []string{"run=db color=blue"}, next: "run=web color=green"},
 		{seen: "run=web team=blue", others: []string{"run=web team=green"}, next: "run=web team=blue"},
@@ -89,7 +97,7 @@ func TestSelectorsMatchOneWorkloadOrWarn(t *testing.T) {
 				t.Errorf("%q: %+v matches %v: %t", c.seen, selector, w.Labels, !want)
 			}
 		}
-		if !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
+		if !strings.Contains(warning, c.warning) || (c.warning == "" && warning != "") {
 			t.Errorf("%q: the warning is %q, want %q", c.seen, warning, c.warning)
 		}
 	}
@@ -115,7 +123,9 @@ func TestASelectorThatNeedsAStageGetsTheOtherStage(t *testing.T) {
 		got := Policies([]Flow{{Party{Workload: &client}, Party{Workload: &stable}, "TCP", 80}}, []Workload{client, stable, worker})
 		for i, w := range []Workload{stable, canary, worker} {
 			w.Labels[namespaceLabel] = "shop"
-			isolated := slices.ContainsFunc(got, func(p Policy) bool { return p.Spec.Subject.matches(w) && len(p.Spec.Ingress[0].FromEndpoints) == 1 })
+			isolated := slices.ContainsFunc(got, func(p Policy) bool {
+				return p.Spec.Subject.matches(w) && len(p.Spec.Ingress[0].FromEndpoints) == 1
+			})
 			allowed := slices.ContainsFunc(got[0].Spec.Egress[0].ToEndpoints, func(s Selector) bool { return s.matches(w) })
 			if want := i < 2; isolated != want || allowed != want {
 				t.Errorf("%v: isolated %t, allowed %t", w.Labels, isolated, allowed)

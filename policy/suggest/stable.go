@@ -11,15 +11,20 @@ var namingLabels = []string{"app.kubernetes.io/name", "app", "k8s-app", "serving
 
 // identifyingLabels tell workloads apart by convention.
 var identifyingLabels = slices.Concat(namingLabels, []string{
-	"app.kubernetes.io/instance", "app.kubernetes.io/component", "name", "component", "tier", "role", "release", "track", "env", "environment", clusterLabel,
+	"app.kubernetes.io/instance", "app.kubernetes.io/component", "name", "component",
+	"tier", "role", "release", "track", "env", "environment", clusterLabel,
 })
 
 var (
 	// numberedValue matches a counter, a version or a date, and a text that ends in a long number or has a hash.
-	numberedValue = regexp.MustCompile(`^[vV]?\d[\d._TZ-]*$|\d{4}-?\d\d-?\d\d|[-_.]v?\d{3,}$|[-_.]v\d+$|(^|[-_.])[a-f]*\d[0-9a-f]{5,}($|[-_.])`)
-	roleKey       = regexp.MustCompile(`(?i)role$`)
+	numberedValue = regexp.MustCompile(
+		`^[vV]?\d[\d._TZ-]*$|\d{4}-?\d\d-?\d\d|[-_.]v?\d{3,}$|[-_.]v\d+$|(^|[-_.])[a-f]*\d[0-9a-f]{5,}($|[-_.])`,
+	)
+	roleKey = regexp.MustCompile(`(?i)role$`)
 	// movingRole matches the roles that pods exchange in a failover.
-	movingRole = regexp.MustCompile(`(?i)^(primary|secondary|master|slave|replica|standby|active|leader|follower|standby[-_]leader|promoted|demoted)$`)
+	movingRole = regexp.MustCompile(
+		`(?i)^(primary|secondary|master|slave|replica|standby|active|leader|follower|standby[-_]leader|promoted|demoted)$`,
+	)
 )
 
 // mayChange reports whether the value of a label looks as if it does not stay. Unlike [Workload.changes] it is a guess.
@@ -104,7 +109,7 @@ func (v *version) withoutGuessed(related []*version) Workload {
 		replaced := named && key != "role" && hasChanged
 		return allMayChange || replaced
 	})
-	if len(out.Labels) == 0 || len(out.Labels) == 1 && out.Labels[clusterLabel] != "" {
+	if len(out.Labels) == 0 || (len(out.Labels) == 1 && out.Labels[clusterLabel] != "") {
 		return v.Workload
 	}
 	return out

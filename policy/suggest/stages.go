@@ -9,7 +9,9 @@ import (
 
 var (
 	// stageKey matches the keys with which rollouts and operators say what a pod does at present.
-	stageKey = regexp.MustCompile(`(?i)role$|(^|[-_./])(track|slot|colou?r|release|channel|stage|phase|state|status|variant|lane|deploy(ment)?|rollout)([-_]type)?$`)
+	stageKey = regexp.MustCompile(
+		`(?i)role$|(^|[-_./])(track|slot|colou?r|release|channel|stage|phase|state|status|variant|lane|deploy(ment)?|rollout)([-_]type)?$`,
+	)
 	// flagKey matches the keys that say the same with true and false, such as "canary" and "vault-active".
 	flagKey = regexp.MustCompile(`(?i)(^|[-_./]|is)(canary|stable|preview|active|leader|primary|master|standby|sealed|initiali[sz]ed)$`)
 	// stagedName matches the name of an application that ends in a stage.

@@ -66,7 +66,10 @@ func (a *archivedNodes) others(ctx context.Context, own server.Config) func() []
 		n.start = sync.OnceFunc(func() { a.running.Go(func() { a.serve(ctx, n, name, own) }) })
 		protocols := new(http.Protocols)
 		protocols.SetUnencryptedHTTP2(true)
-		n.client.Transport = &http.Transport{Protocols: protocols, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return n.pairs.dial(ctx) }}
+		n.client.Transport = &http.Transport{
+			Protocols:   protocols,
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return n.pairs.dial(ctx) },
+		}
 		all = append(all, server.OtherNode{Name: name, HTTP: n, URL: "http://archive"})
 	}
 	return func() []server.OtherNode { return all }

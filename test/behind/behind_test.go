@@ -51,7 +51,9 @@ func TestWritesAtANodeThatIsBehind(t *testing.T) {
 	if out := w.Varve(current, w.words("policy apply OLD-POLICY")...); !strings.Contains(out, "unchanged") { // it waits for the election
 		t.Errorf("during the election: %s", out)
 	}
-	for _, command := range []string{"policy delete old", "service export old --withdraw", "service delete old", "service edge delete pool/old", "endpoint delete old"} {
+	for _, command := range []string{
+		"policy delete old", "service export old --withdraw", "service delete old", "service edge delete pool/old", "endpoint delete old",
+	} {
 		w.Varve(current, w.words(command)...)
 	}
 	w.create(current, "new")
@@ -149,7 +151,8 @@ func newStaleCluster(t *testing.T) (*staleCluster, map[string]*testcluster.Machi
 	for _, name := range []string{"n1", "n2", "n3", "n4"} {
 		m := w.AddMachine(name)
 		w.Start(m, join...)
-		if nodes[name] = m; join == nil {
+		nodes[name] = m
+		if join == nil {
 			join = w.Invitation(m)
 		}
 		w.Eventually("the voters", func(ctx context.Context) error {
@@ -204,20 +207,27 @@ func (w *staleCluster) connected(m *testcluster.Machine, number int) *testns.NS 
 func (w *staleCluster) create(m *testcluster.Machine, name string) {
 	w.Helper()
 	upper, number := strings.ToUpper(name), map[string]int{"old": 1, "new": 2}[name]
-	w.file(upper+"-POLICY", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {podSelector: {}}}`, name))
-	w.file(upper+"-SERVICE", fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {selector: {app: web}, ports: [{port: 80}]}}
+	w.file(upper+"-POLICY",
+		fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {podSelector: {}}}`, name))
+	w.file(upper+"-SERVICE",
+		fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {selector: {app: web}, ports: [{port: 80}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: %[1]s}, spec: {blocks: [{cidr: 203.0.113.%[2]d/32}]}}`, name, number))
+{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: %[1]s}, spec: {blocks: [{cidr: 203.0.113.%[2]d/32}]}}`,
+			name, number))
 	other, err := trust.NewAuthority()
 	w.Must(err)
-	description, err := json.Marshal(map[string]any{"name": name, "authority": other.Certificate(), "ranges": []string{fmt.Sprintf("10.%d.0.0/16", number)}, "addresses": []string{"127.0.0.1:1"}})
+	description, err := json.Marshal(map[string]any{
+		"name": name, "authority": other.Certificate(),
+		"ranges": []string{fmt.Sprintf("10.%d.0.0/16", number)}, "addresses": []string{"127.0.0.1:1"},
+	})
 	w.Must(err)
 	w.file("DESCRIPTION", string(description))
 	var token struct{ ID string }
 	w.VarveJSON(m, &token, "token", "create")
 	w.values[upper+"-TOKEN"] = token.ID
 	for _, command := range []string{
-		"endpoint add " + name + " --labels app=web --netns " + w.NewNS(name).Path(), "policy apply " + upper + "-POLICY", "service apply " + upper + "-SERVICE",
+		"endpoint add " + name + " --labels app=web --netns " + w.NewNS(name).Path(),
+		"policy apply " + upper + "-POLICY", "service apply " + upper + "-SERVICE",
 		"service export " + name, "certificate create " + name + " -o -", "clustermesh connect -f DESCRIPTION", "namespace apply " + name,
 	} {
 		w.Varve(m, w.words(command)...)

@@ -105,13 +105,16 @@ var calls = []call{
 
 // groups are the commands that only have subcommands.
 const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache, bpf l2_addresses,
-	bpf lb, bpf metrics, bpf nat, bpf policy, bpf short_ipv6, bpf snat_nodes, bpf source_ranges, bpf tunnels, certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
+	bpf lb, bpf metrics, bpf nat, bpf policy, bpf short_ipv6, bpf snat_nodes, bpf source_ranges, bpf tunnels,
+	certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
 	fqdn, fqdn cache, http, identity, log, migrate, monitoring, namespace, node, policy, service, service edge, snapshot, token`
 
 // readers are the commands that ask an agent, and change nothing in the cluster.
 const readers = `audit at, audit bisect, audit diff, audit provenance, audit replay, audit verify, audit why, bgp peers, bgp routes,
-	bpf backends list, bpf class list, bpf ct list, bpf endpoint list, bpf fqdn list, bpf frontends list, bpf ipcache list, bpf l2_addresses list,
-	bpf lb list, bpf metrics list, bpf nat list, bpf policy list, bpf short_ipv6 list, bpf snat_nodes list, bpf source_ranges list, bpf tunnels list, bugtool, certificate list, cluster corrections,
+	bpf backends list, bpf class list, bpf ct list, bpf endpoint list, bpf fqdn list, bpf frontends list,
+	bpf ipcache list, bpf l2_addresses list,
+	bpf lb list, bpf metrics list, bpf nat list, bpf policy list, bpf short_ipv6 list, bpf snat_nodes list,
+	bpf source_ranges list, bpf tunnels list, bugtool, certificate list, cluster corrections,
 	cluster upgrade, diff, get,
 	cluster status, clustermesh describe, clustermesh status, doctor, encrypt status, endpoint get, endpoint list, fqdn cache list, fqdn log,
 	http log, identity list, log backup, log export, log follow, log head, log read, log tail, log verify, monitor, namespace list, node list,
@@ -119,7 +122,8 @@ const readers = `audit at, audit bisect, audit diff, audit provenance, audit rep
 	service exports, service get, service list, snapshot save, status, token list, ui, ui link`
 
 // local are the commands that need no node of this cluster, or only the files, processes and kernel of their machine.
-const local = `agent, recorder, cleanup, cluster create, cluster recover, cni, completion bash, completion fish, completion powershell, completion zsh,
+const local = `agent, recorder, cleanup, cluster create, cluster recover, cni, completion bash,
+	completion fish, completion powershell, completion zsh,
 	context add, context delete, context list, context show, context use, demo, demo cluster, demo clustermesh, dns-proxy, migrate check,
 	monitoring install, monitoring manifests, policy test, snapshot inspect, ui demo, version`
 

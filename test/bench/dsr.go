@@ -45,23 +45,25 @@ func runDSR(ctx context.Context, p *plan, out sink) error {
 	var paths []*path
 	var lost error
 	for _, mode := range []string{"snat", "dsr"} {
-		paths = append(paths, &path{name: mode, label: "varve, " + mode, to: fastAddress, setup: func(ctx context.Context, pt *path) (func() error, error) {
-			c, err := testcluster.New(p.varve, filepath.Join(p.dir, pt.name), "bench-"+mode)
-			if err != nil {
-				return nil, err
-			}
-			f := &forwarding{Cluster: c, path: pt}
-			if err := f.start(ctx, mode); err != nil {
-				return nil, errors.Join(err, c.Close())
-			}
-			return func() error { // this comes last, because it cuts a node off
-				share, err := f.survive(ctx, p.size(1000, 10))
-				if lost = errors.Join(lost, err); err == nil {
-					out.add(survivors, "the entry node dies", pt.label, 100*share)
+		paths = append(paths,
+			&path{name: mode, label: "varve, " + mode, to: fastAddress, setup: func(ctx context.Context, pt *path) (func() error, error) {
+				c, err := testcluster.New(p.varve, filepath.Join(p.dir, pt.name), "bench-"+mode)
+				if err != nil {
+					return nil, err
 				}
-				return c.Close()
-			}, nil
-		}})
+				f := &forwarding{Cluster: c, path: pt}
+				if err := f.start(ctx, mode); err != nil {
+					return nil, errors.Join(err, c.Close())
+				}
+				return func() error { // this comes last, because it cuts a node off
+					share, err := f.survive(ctx, p.size(1000, 10))
+					lost = errors.Join(lost, err)
+					if err == nil {
+						out.add(survivors, "the entry node dies", pt.label, 100*share)
+					}
+					return c.Close()
+				}, nil
+			}})
 	}
 	err := p.measurePaths(ctx, "dsr", paths, out)
 	return errors.Join(err, lost)
@@ -93,7 +95,8 @@ func (f *forwarding) start(ctx context.Context, mode string) error {
 		}
 	}
 	first, file := f.nodes[0], filepath.Join(f.nodes[0].Dir, "services.yaml")
-	text := fmt.Sprintf(forwardedService, "bench", fastAddress, trafficPort) + fmt.Sprintf(forwardedService, "lasting", lastingAddress, trafficPort)
+	text := fmt.Sprintf(forwardedService, "bench", fastAddress, trafficPort) +
+		fmt.Sprintf(forwardedService, "lasting", lastingAddress, trafficPort)
 	_, err := addEndpoint(ctx, first.Socket(), "backend", f.path.b())
 	if err = errors.Join(err, os.WriteFile(file, []byte(text), 0o600)); err != nil {
 		return err
@@ -155,7 +158,8 @@ func (f *forwarding) survive(ctx context.Context, n int) (float64, error) {
 	if err == nil && working(conns) < n {
 		err = errors.New("not all connections work at first")
 	}
-	if err = errors.Join(err, f.nodes[3].Plug(false), f.path.shell(ctx, "ip -n $A route replace default via "+f.nodes[2].Addr.String())); err != nil {
+	err = errors.Join(err, f.nodes[3].Plug(false), f.path.shell(ctx, "ip -n $A route replace default via "+f.nodes[2].Addr.String()))
+	if err != nil {
 		return 0, err
 	}
 	return float64(working(conns)) / float64(n), nil

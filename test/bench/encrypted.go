@@ -12,7 +12,8 @@ const kernelESP, varveESP, encryptedColumn = "ESP and VXLAN", "varve, IPsec", "e
 // countEncrypted counts the instructions between containers on two nodes that encrypt. The kernel's own way has
 // static routes, no bridge and no policy. Both use AES-256-GCM, extended sequence numbers and the same replay window.
 func (p *plan) countEncrypted(ctx context.Context, out sink) (err error) {
-	if p.dir, err = os.MkdirTemp("", "bench-"); err != nil {
+	p.dir, err = os.MkdirTemp("", "bench-")
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(p.dir)) }()
@@ -32,7 +33,11 @@ side() { # node, its number, container, the other's number
   ip -n $1 xfrm policy add src 192.0.2.$4 dst 192.0.2.$2 proto 17 dport 8472 dir in tmpl proto esp mode transport
 }
 side $N 1 $A 2; side $M 2 $B 1`)},
-		{name: "ipsec", label: varveESP, setup: p.varveNodes("tunnel", "--enable-ipsec", "--enable-encryption-strict-mode", "--ipsec-key-source=certificates")},
+		{
+			name:  "ipsec",
+			label: varveESP,
+			setup: p.varveNodes("tunnel", "--enable-ipsec", "--enable-encryption-strict-mode", "--ipsec-key-source=certificates"),
+		},
 	} {
 		if p.small && !p.ways.MatchString(pt.label) {
 			continue

@@ -80,11 +80,13 @@ func movingAddress(i int) netip.Addr {
 
 func (p *plan) inSegment(ctx context.Context, measure func(*segment) error) (err error) {
 	s := &segment{dir: subdir(p.dir, "failover")}
-	if s.Cluster, err = testcluster.New(p.varve, s.dir, "bench"); err != nil {
+	s.Cluster, err = testcluster.New(p.varve, s.dir, "bench")
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close(), os.RemoveAll(s.dir)) }()
-	if s.client, err = s.Add("client"); err != nil {
+	s.client, err = s.Add("client")
+	if err != nil {
 		return err
 	}
 	if _, err := s.client.NS.Output(ctx, "ip", "route", "add", "198.18.0.0/16", "dev", "eth0"); err != nil {
@@ -210,7 +212,8 @@ func (s *segment) startVoters(ctx context.Context) (voters []*testcluster.Machin
 		if err := m.Start(join...); err != nil {
 			return nil, err
 		}
-		if voters = append(voters, m); i > 0 {
+		voters = append(voters, m)
+		if i > 0 {
 			continue
 		}
 		if err := until(ctx, "a token", func() error {
@@ -271,7 +274,8 @@ func spreadOf(ctx context.Context, voters []*testcluster.Machine, n int) (leader
 			return "", nil, err
 		}
 		if len(owned[m.Name]) != n || r.Msg.AppliedRevision != list.Msg.Revision {
-			return "", nil, fmt.Errorf("%s owns %d addresses, and is at revision %d of %d", m.Name, len(owned[m.Name]), r.Msg.AppliedRevision, list.Msg.Revision)
+			return "", nil, fmt.Errorf("%s owns %d addresses, and is at revision %d of %d",
+				m.Name, len(owned[m.Name]), r.Msg.AppliedRevision, list.Msg.Revision)
 		}
 	}
 	return status.Msg.Leader, owned, nil

@@ -22,7 +22,10 @@ var resultLine = regexp.MustCompile(`^Benchmark(\S+?)(?:-\d+)?\s+\d+((?:\s+\S+ \
 
 // measure runs the benchmark count times. Its units become metrics, and the names of its parts rows, without "Benchmark".
 func (g goBenchmark) measure(ctx context.Context, p *plan, count int, out sink) error {
-	args := []string{"test", g.pkg, "-vet=off", "-timeout=0", "-run=^$", "-bench=^Benchmark" + g.name, fmt.Sprintf("-benchtime=%dx", g.times), fmt.Sprint("-count=", count)}
+	args := []string{
+		"test", g.pkg, "-vet=off", "-timeout=0", "-run=^$", "-bench=^Benchmark" + g.name,
+		fmt.Sprintf("-benchtime=%dx", g.times), fmt.Sprint("-count=", count),
+	}
 	cmd := exec.CommandContext(ctx, "go", append(args, g.flags...)...)
 	cmd.Env = append(os.Environ(), "VARVE_TEST_BINARY="+p.varve)
 	text, err := cmd.CombinedOutput()

@@ -58,7 +58,8 @@ func runIdle(ctx context.Context, p *plan, out sink) (err error) {
 		began := time.Now()
 		var before [2]time.Duration
 		for i, n := range nodes {
-			if before[i], err = cgroupTime(n.work.Path()); err != nil {
+			before[i], err = cgroupTime(n.work.Path())
+			if err != nil {
 				return err
 			}
 		}
@@ -75,7 +76,8 @@ func runIdle(ctx context.Context, p *plan, out sink) (err error) {
 }
 
 func (n *idleNode) open(ctx context.Context, p *plan) (err error) {
-	if n.work, err = testns.NewCgroup(); err != nil {
+	n.work, err = testns.NewCgroup()
+	if err != nil {
 		return err
 	}
 	n.dir = filepath.Join(p.dir, n.name)
@@ -98,7 +100,8 @@ ip -n $N addr add 192.0.2.1/24 dev eth0; ip -n $N link set eth0 up; ip -n $N rou
 	}
 	defer c.Close()
 	for _, namespace := range []string{n.a(), n.b()} {
-		if _, err := c.Endpoints.Add(ctx, connect.NewRequest(&varvev1.AddEndpointRequest{Name: namespace, Netns: "/run/netns/" + namespace})); err != nil {
+		_, err := c.Endpoints.Add(ctx, connect.NewRequest(&varvev1.AddEndpointRequest{Name: namespace, Netns: "/run/netns/" + namespace}))
+		if err != nil {
 			return err
 		}
 	}
@@ -122,7 +125,8 @@ func (n *idleNode) report(out sink, began time.Time, before time.Duration) error
 		return err
 	}
 	if len(processes) < 2 || maps == 0 {
-		return errors.Join(fmt.Errorf("the node has %d processes and %.0f MiB of maps; want an agent, its proxy and their maps", len(processes), maps), lastLines(n.agent.logs))
+		return errors.Join(fmt.Errorf("the node has %d processes and %.0f MiB of maps; want an agent, its proxy and their maps",
+			len(processes), maps), lastLines(n.agent.logs))
 	}
 	own := proportionalMiB(processes)
 	out.add(idleProcesses, column, n.label, own)

@@ -108,7 +108,8 @@ func runJetStream(ctx context.Context, p *plan, out sink) (err error) {
 	}
 	defer conn.Close()
 	b := &feedBench{agent: m}
-	if b.js, err = jetstream.New(conn, jetstream.WithPublishAsyncMaxPending(plainWindow)); err != nil {
+	b.js, err = jetstream.New(conn, jetstream.WithPublishAsyncMaxPending(plainWindow))
+	if err != nil {
 		return err
 	}
 	for round, out := range p.eachRound(out) {
@@ -164,7 +165,8 @@ func (b *feedBench) round(ctx context.Context, p *plan, out sink, round int) err
 	out.add(feedRate, feedBacklog, plainPublish, rate)
 
 	began, count := time.Now(), p.size(50_000, 1000)
-	if head, err = b.append(ctx, count, feedPace); err != nil {
+	head, err = b.append(ctx, count, feedPace)
+	if err != nil {
 		return err
 	}
 	ended := time.Now()
@@ -192,7 +194,12 @@ func (b *feedBench) newStream(ctx context.Context, name string) (s jetstream.Str
 	err = testwait.Poll(ctx, func(ctx context.Context) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		s, err = b.js.CreateStream(ctx, jetstream.StreamConfig{Name: name, Subjects: []string{name + ".>"}, Replicas: natsServers, AllowAtomicPublish: true})
+		s, err = b.js.CreateStream(ctx, jetstream.StreamConfig{
+			Name:               name,
+			Subjects:           []string{name + ".>"},
+			Replicas:           natsServers,
+			AllowAtomicPublish: true,
+		})
 		return err
 	})
 	return s, err
@@ -245,7 +252,8 @@ func awaitMessages(ctx context.Context, s jetstream.Stream, count uint64) (state
 		if err != nil {
 			return err
 		}
-		if state = info.State; state.Msgs < count {
+		state = info.State
+		if state.Msgs < count {
 			return fmt.Errorf("stream %s has %d of %d messages", info.Config.Name, state.Msgs, count)
 		}
 		return nil

@@ -40,7 +40,12 @@ const (
 )
 
 func newKubeAPI(dir string) *kubeAPI {
-	k := &kubeAPI{ControlPlane: testkube.ControlPlane{Dir: dir, Address: netip.MustParseAddrPort(kubeAddress + ":6443"), EtcdPort: 2379, EtcdPeerPort: 2380}}
+	k := &kubeAPI{ControlPlane: testkube.ControlPlane{
+		Dir:          dir,
+		Address:      netip.MustParseAddrPort(kubeAddress + ":6443"),
+		EtcdPort:     2379,
+		EtcdPeerPort: 2380,
+	}}
 	k.at = &path{name: "kube", label: "the API server", setup: k.start}
 	k.client = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: kubeWriters,
@@ -57,7 +62,8 @@ func newKubeAPI(dir string) *kubeAPI {
 }
 
 func (k *kubeAPI) start(ctx context.Context, pt *path) (func() error, error) {
-	err := pt.shell(ctx, "ip -n $N link add br0 address 02:00:00:00:00:01 type bridge; ip -n $N addr add "+kubeAddress+"/24 dev br0; ip -n $N link set br0 up")
+	err := pt.shell(ctx,
+		"ip -n $N link add br0 address 02:00:00:00:00:01 type bridge; ip -n $N addr add "+kubeAddress+"/24 dev br0; ip -n $N link set br0 up")
 	if err = errors.Join(err, os.MkdirAll(k.Dir, 0o700), k.WriteFiles()); err != nil {
 		return nil, err
 	}
@@ -150,7 +156,8 @@ func (k *kubeAPI) addNode(ctx context.Context, pt *path, name string, host int) 
 	address := fmt.Sprintf("192.0.2.%d", host)
 	if err := pt.shell(ctx, fmt.Sprintf(`
 ip -n $N link add eth0 type veth peer name node%[1]d netns %[2]s; ip -n %[2]s link set node%[1]d master br0 up
-ip -n $N addr add %[3]s/24 dev eth0; ip -n $N link set eth0 up; ip -n $N route add default via %[4]s`, host, k.at.node(), address, kubeAddress)); err != nil {
+ip -n $N addr add %[3]s/24 dev eth0; ip -n $N link set eth0 up; ip -n $N route add default via %[4]s`,
+		host, k.at.node(), address, kubeAddress)); err != nil {
 		return err
 	}
 	return k.send(ctx, http.MethodPost, "/api/v1/nodes",
@@ -166,7 +173,8 @@ func (k *kubeAPI) growTo(ctx context.Context, count int) error {
 	g.SetLimit(kubeWriters)
 	for i := k.services + 1; i <= count && ctx.Err() == nil; i++ {
 		g.Go(func() error {
-			service := fmt.Sprintf(`{"metadata": {"name": "s%d"}, "spec": {"clusterIP": %q, "ports": [{"port": %d}]}}`, i, kubeServiceIP(i), trafficPort)
+			service := fmt.Sprintf(`{"metadata": {"name": "s%d"}, "spec": {"clusterIP": %q, "ports": [{"port": %d}]}}`,
+				i, kubeServiceIP(i), trafficPort)
 			return errors.Join(
 				k.send(ctx, http.MethodPost, "/api/v1/namespaces/default/services", service),
 				k.send(ctx, http.MethodPost, slicesPath, endpointSlice(i, fmt.Sprintf("10.200.%d.%d", i/250, i%250))))
@@ -178,7 +186,8 @@ func (k *kubeAPI) growTo(ctx context.Context, count int) error {
 
 func endpointSlice(service int, backend string) string {
 	return fmt.Sprintf(`{"metadata": {"name": "s%[1]d", "labels": {"kubernetes.io/service-name": "s%[1]d"}}, "addressType": "IPv4",
-"ports": [{"name": "", "port": %[2]d}], "endpoints": [{"addresses": [%[3]q], "conditions": {"ready": true}}]}`, service, trafficPort, backend)
+"ports": [{"name": "", "port": %[2]d}], "endpoints": [{"addresses": [%[3]q], "conditions": {"ready": true}}]}`,
+		service, trafficPort, backend)
 }
 
 // setBackend replaces the backend of a service.
@@ -188,7 +197,8 @@ func (k *kubeAPI) setBackend(ctx context.Context, service int, backend string) e
 
 // watch begins to watch the EndpointSlice of a service. next waits for its next change.
 func (k *kubeAPI) watch(ctx context.Context, service int) (next, stop func() error, err error) {
-	body, err := k.request(ctx, http.MethodGet, fmt.Sprintf("%s?watch=1&resourceVersion=0&fieldSelector=metadata.name=s%d", slicesPath, service), "")
+	body, err := k.request(ctx, http.MethodGet,
+		fmt.Sprintf("%s?watch=1&resourceVersion=0&fieldSelector=metadata.name=s%d", slicesPath, service), "")
 	if err != nil {
 		return nil, nil, err
 	}

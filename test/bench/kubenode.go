@@ -39,11 +39,13 @@ func (n *kubeNode) backendNamespace(i int) string { return [...]string{n.b(), n.
 
 // open makes the node, and starts its subject with start. The caller must call close, also after an error.
 func (n *kubeNode) open(ctx context.Context, host int, start func(context.Context, *kubeNode) error) (err error) {
-	if n.work, err = testns.NewCgroup(); err != nil {
+	n.work, err = testns.NewCgroup()
+	if err != nil {
 		return err
 	}
 	// varve's programs must not affect other processes, so they are attached to this cgroup.
-	if n.clients, err = testns.NewCgroup(); err != nil {
+	n.clients, err = testns.NewCgroup()
+	if err != nil {
 		return err
 	}
 	n.cgroup, n.nodeName = n.clients.Path(), fmt.Sprintf("node-%d", host)
@@ -79,8 +81,10 @@ var errKernelLacks = errors.New("this machine refuses its kind of rules")
 
 // kernelChecks are scripts that try the kinds of rules that each mode of kube-proxy writes.
 var kernelChecks = map[string]string{
-	"nftables": `ip netns exec $A nft -c 'table ip t { chain c { type nat hook prerouting priority 0; fib daddr type local numgen random mod 2 0 dnat to 10.0.0.1; }; }'`,
-	"iptables": `for op in -A -D; do ip netns exec $M iptables -t nat $op PREROUTING -m comment --comment c -m addrtype --dst-type LOCAL -m conntrack --ctstate NEW -j DNAT --to 10.0.0.1; done`,
+	"nftables": `ip netns exec $A nft -c 'table ip t { chain c { type nat hook prerouting priority 0; ` +
+		`fib daddr type local numgen random mod 2 0 dnat to 10.0.0.1; }; }'`,
+	"iptables": `for op in -A -D; do ip netns exec $M iptables -t nat $op PREROUTING -m comment ` +
+		`--comment c -m addrtype --dst-type LOCAL -m conntrack --ctstate NEW -j DNAT --to 10.0.0.1; done`,
 }
 
 // startKubeProxy returns a function that connects the containers by routes, and starts kube-proxy. Its flags only keep it
@@ -100,7 +104,8 @@ current-context: bench
 `, n.api.URL(), n.api.Certificate(), testkube.Token), 0o600)); err != nil {
 			return err
 		}
-		s, err := startKubeProgram(ctx, n.dir, n.node(), "kube-proxy", "--kubeconfig="+config, "--hostname-override="+n.nodeName, "--proxy-mode="+mode,
+		s, err := startKubeProgram(ctx, n.dir, n.node(), "kube-proxy",
+			"--kubeconfig="+config, "--hostname-override="+n.nodeName, "--proxy-mode="+mode,
 			"--conntrack-max-per-core=0", "--conntrack-tcp-timeout-established=0", "--conntrack-tcp-timeout-close-wait=0", "--oom-score-adj=0")
 		if err == nil {
 			n.subject = s
@@ -131,7 +136,8 @@ func (p *plan) startKubeVarve(ctx context.Context, n *kubeNode) error {
 		"env", "KUBERNETES_SERVICE_HOST=" + kubeAddress, fmt.Sprint("KUBERNETES_SERVICE_PORT=", n.api.Address.Port()),
 		"unshare", "--mount", "sh", "-ec", asPod, run,
 	}
-	a, err := p.startAgentUnder(ctx, under, n.dir, n.node(), "--kubernetes", "--node-name", n.nodeName, "--cgroup-root", n.cgroup, "--dns-proxy", "child")
+	a, err := p.startAgentUnder(ctx, under, n.dir, n.node(), "--kubernetes",
+		"--node-name", n.nodeName, "--cgroup-root", n.cgroup, "--dns-proxy", "child")
 	if err != nil {
 		return err
 	}

@@ -176,7 +176,7 @@ func (n *kubeNode) measureChanges(ctx context.Context, rounds int, column string
 		if err != nil {
 			return err
 		}
-		if c.highestMiB == 0 || n.label == "varve" && maps == 0 {
+		if c.highestMiB == 0 || (n.label == "varve" && maps == 0) {
 			return fmt.Errorf("found %.0f MiB in processes and %.0f MiB in BPF maps", c.highestMiB, maps)
 		}
 		out.add(changeMemory, column, n.label, c.highestMiB+maps)

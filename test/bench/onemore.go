@@ -67,10 +67,12 @@ func (n *crowded) start(ctx context.Context, p *plan, dir string, policies int) 
 	if err := n.path.namespaces(ctx); err != nil {
 		return err
 	}
-	if n.agent, err = p.startAgent(ctx, dir, n.path.node()); err != nil {
+	n.agent, err = p.startAgent(ctx, dir, n.path.node())
+	if err != nil {
 		return err
 	}
-	if n.client, err = api.New(n.socket); err != nil {
+	n.client, err = api.New(n.socket)
+	if err != nil {
 		return err
 	}
 	for _, ns := range []string{n.path.a(), n.path.b()} {

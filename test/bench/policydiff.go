@@ -40,18 +40,23 @@ func diffManifests(workloads, port int) []byte {
 	for i := range workloads {
 		ns, app := i/20, i%20
 		object := func(version, kind, name, spec string, args ...any) {
-			fmt.Fprintf(&b, "---\napiVersion: %s\nkind: %s\nmetadata: {name: %s%d, namespace: ns%d}\nspec:\n  %s\n", version, kind, name, app, ns, fmt.Sprintf(spec, args...))
+			fmt.Fprintf(&b, "---\napiVersion: %s\nkind: %s\nmetadata: {name: %s%d, namespace: ns%d}\nspec:\n  %s\n",
+				version, kind, name, app, ns, fmt.Sprintf(spec, args...))
 		}
 		subject := fmt.Sprintf("{matchLabels: {app: app%d}}", app)
-		object("apps/v1", "Deployment", "app", "template: {metadata: {labels: {app: app%d}}, spec: {containers: [{ports: [{name: http, containerPort: 8080}]}]}}", app)
-		object("cilium.io/v2", "CiliumNetworkPolicy", "in", "endpointSelector: %s\n  ingress: [{fromEndpoints: [{matchLabels: {app: app%d}}], toPorts: [{ports: [{port: http}]}]}]", subject, (app+19)%20)
-		object("networking.k8s.io/v1", "NetworkPolicy", "out", "podSelector: %s\n  policyTypes: [Egress]\n  egress: [{to: [{namespaceSelector: {}}]}, {to: [{ipBlock: {cidr: 10.%d.%d.0/24}}]}]", subject, ns/256, ns%256)
+		object("apps/v1", "Deployment", "app",
+			"template: {metadata: {labels: {app: app%d}}, spec: {containers: [{ports: [{name: http, containerPort: 8080}]}]}}", app)
+		object("cilium.io/v2", "CiliumNetworkPolicy", "in", "endpointSelector: %s\n"+
+			"  ingress: [{fromEndpoints: [{matchLabels: {app: app%d}}], toPorts: [{ports: [{port: http}]}]}]", subject, (app+19)%20)
+		object("networking.k8s.io/v1", "NetworkPolicy", "out", "podSelector: %s\n  policyTypes: [Egress]\n"+
+			"  egress: [{to: [{namespaceSelector: {}}]}, {to: [{ipBlock: {cidr: 10.%d.%d.0/24}}]}]", subject, ns/256, ns%256)
 		if app == 0 {
 			subject = "{}"
 			fmt.Fprintf(&b, "---\n{apiVersion: v1, kind: Namespace, metadata: {name: ns%d, labels: {team: team%d}}}\n", ns, ns%7)
 		}
 		if app%2 == 0 {
-			object("networking.k8s.io/v1", "NetworkPolicy", "team", "podSelector: %s\n  ingress: [{from: [{namespaceSelector: {matchLabels: {team: team%d}}}], ports: [{port: %d}]}]", subject, ns%7, port)
+			object("networking.k8s.io/v1", "NetworkPolicy", "team",
+				"podSelector: %s\n  ingress: [{from: [{namespaceSelector: {matchLabels: {team: team%d}}}], ports: [{port: %d}]}]", subject, ns%7, port)
 		}
 	}
 	return []byte(b.String())

@@ -31,7 +31,8 @@ func reportOf(t *testing.T, r *Results) (string, error) {
 	t.Helper()
 	docs := t.TempDir()
 	page, err := os.ReadFile("../../docs/benchmarks.md")
-	if err = errors.Join(err, os.Mkdir(filepath.Join(docs, "img"), 0o700), os.WriteFile(filepath.Join(docs, "benchmarks.md"), page, 0o600)); err != nil {
+	err = errors.Join(err, os.Mkdir(filepath.Join(docs, "img"), 0o700), os.WriteFile(filepath.Join(docs, "benchmarks.md"), page, 0o600))
+	if err != nil {
 		t.Fatal(err)
 	}
 	err = writeReport(docs, r)
@@ -44,7 +45,10 @@ func TestAFailedSectionCostsOnlyItsFigures(t *testing.T) {
 	r.Failed["http"] = "no haproxy"
 	r.Series = slices.DeleteFunc(r.Series, func(s Series) bool { return s.Section == "http" })
 	page, err := reportOf(t, r)
-	for _, want := range []string{"| 64 connections: requests/s | not measured |", "The section `http` has failed", "| 256 clients | 2.00 | etcd | 1.00 | **2.00** | 2.00 to 2.00 | ahead |", "2.00 | behind |"} {
+	for _, want := range []string{
+		"| 64 connections: requests/s | not measured |", "The section `http` has failed",
+		"| 256 clients | 2.00 | etcd | 1.00 | **2.00** | 2.00 to 2.00 | ahead |", "2.00 | behind |",
+	} {
 		if err != nil || !strings.Contains(page, want) {
 			t.Errorf("the page lacks %q: %v", want, err)
 		}

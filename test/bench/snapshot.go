@@ -119,7 +119,8 @@ func etcdSnapshotter(ctx context.Context, socket string) snapshotter {
 	return snapshotter{
 		name: "etcd",
 		save: func(file string) error {
-			_, err := etcdsave.SaveWithVersion(ctx, zap.NewNop(), clientv3.Config{Endpoints: []string{"unix://" + socket}, Logger: zap.NewNop()}, file)
+			_, err := etcdsave.SaveWithVersion(ctx, zap.NewNop(),
+				clientv3.Config{Endpoints: []string{"unix://" + socket}, Logger: zap.NewNop()}, file)
 			return err
 		},
 		restore: func(file, dir string) error {

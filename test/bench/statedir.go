@@ -85,7 +85,7 @@ func (b varveBinary) answer(ctx context.Context, dir string, into proto.Message,
 	began := time.Now()
 	peakBytes, err := runWatched(cmd)
 	took := time.Since(began)
-	if exit, ok := errors.AsType[*exec.ExitError](err); err == nil || ok && exit.ExitCode() == 1 {
+	if exit, ok := errors.AsType[*exec.ExitError](err); err == nil || (ok && exit.ExitCode() == 1) {
 		err = protojson.Unmarshal(stdout.Bytes(), into)
 	}
 	if err != nil {

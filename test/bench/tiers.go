@@ -74,7 +74,9 @@ func (p *plan) measureTiers(ctx context.Context, tiered bool, add func(string, f
 	}{
 		{"a new identity, ms", false, func(i int) error { return g.AddPod(i, 100_000+i, "node01") }},
 		{"a changed policy of a namespace, ms", false, func(i int) error { return g.SetPolicies(gencluster.OnePolicy(1, i)) }},
-		{"a changed ClusterNetworkPolicy for a namespace, ms", true, func(i int) error { return g.SetPolicies(gencluster.TierPolicy(config, 3, i)) }},
+		{"a changed ClusterNetworkPolicy for a namespace, ms", true, func(i int) error {
+			return g.SetPolicies(gencluster.TierPolicy(config, 3, i))
+		}},
 		{"the same for all pods, ms", true, func(i int) error { return g.SetPolicies(gencluster.TierPolicy(config, 0, i)) }},
 	} {
 		for i := 1; i <= 2*p.rounds && (tiered || !change.tiered); i++ {

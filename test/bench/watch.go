@@ -131,7 +131,8 @@ func (w watched) measure(ctx context.Context, out sink, appends, backlog int) (e
 	all, got, began := appends+each*watchWriters, 0, time.Now()
 	var took time.Duration
 	err = w.watch(ctx, w.socket, func() {
-		if got++; got == all {
+		got++
+		if got == all {
 			took = time.Since(began)
 			done()
 		}

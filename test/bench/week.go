@@ -97,9 +97,12 @@ func (w *week) measure(ctx context.Context, own varveBinary, column string, out 
 	if err != nil {
 		return err
 	}
-	nightly := slices.ContainsFunc(r.Groups, func(g *varvev1.AuditReplayGroup) bool { return strings.Contains(g.Port, fmt.Sprint(nightlyPort)) })
+	nightly := slices.ContainsFunc(r.Groups, func(g *varvev1.AuditReplayGroup) bool {
+		return strings.Contains(g.Port, fmt.Sprint(nightlyPort))
+	})
 	if r.Events != w.connections || !nightly || len(r.UndecidedGroups) > 0 {
-		return fmt.Errorf("%d of %d connections; the nightly job is found: %v; undecided: %v", r.Events, w.connections, nightly, r.UndecidedGroups)
+		return fmt.Errorf("%d of %d connections; the nightly job is found: %v; undecided: %v",
+			r.Events, w.connections, nightly, r.UndecidedGroups)
 	}
 	began := time.Now()
 	store, err := w.open()
@@ -131,7 +134,12 @@ func connectionsOf(r *varvev1.AuditReplayResponse) *varvev1.AuditReplayResponse 
 // open opens the record with room for all details that the model writes.
 func (w *week) open() (*flows.Store, error) {
 	changed := func(_, _ log.Revision) bool { return true } // all flows have contexts
-	return flows.Open(flows.Config{Dir: filepath.Join(w.dir, "flows"), MaxBytes: 1 << 30, Changed: changed, Logger: slog.New(slog.DiscardHandler)})
+	return flows.Open(flows.Config{
+		Dir:      filepath.Join(w.dir, "flows"),
+		MaxBytes: 1 << 30,
+		Changed:  changed,
+		Logger:   slog.New(slog.DiscardHandler),
+	})
 }
 
 func (w *week) make(ctx context.Context, rate int) error {

@@ -92,7 +92,8 @@ func (m *weekModel) replacePod(i int) {
 // setPolicy isolates a workload. Each version opens another port that nobody uses.
 func (m *weekModel) setPolicy(workload int) {
 	text := fmt.Sprintf(`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: app%[1]d, namespace: team-%d},
-spec: {endpointSelector: {matchLabels: {app: app%[1]d}}, ingress: [{fromEntities: [cluster], toPorts: [{ports: [{port: "80"}, {port: "%[3]d"}, {port: "%d"}]}]}]}}`,
+spec: {endpointSelector: {matchLabels: {app: app%[1]d}},
+ ingress: [{fromEntities: [cluster], toPorts: [{ports: [{port: "80"}, {port: "%[3]d"}, {port: "%d"}]}]}]}}`,
 		workload, workload%weekNamespaces, nightlyPort, 10_000+len(m.events)%50_000)
 	policies, _, err := policy.Parse("week", []byte(text), policy.Options{Cluster: weekCluster})
 	m.fail(err)

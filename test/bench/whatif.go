@@ -40,7 +40,8 @@ const (
 	flowsPerEvent = 20
 	// whatIfPolicy selects every endpoint, and changes the verdict of some flows.
 	whatIfPolicy = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: lockdown},
-spec: {endpointSelector: {}, enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEntities: [world]}, {fromEndpoints: [{matchLabels: {app: app-1}}]}]}}`
+spec: {endpointSelector: {}, enableDefaultDeny: {ingress: false},
+ ingressDeny: [{fromEntities: [world]}, {fromEndpoints: [{matchLabels: {app: app-1}}]}]}}`
 )
 
 // runWhatIf replays a node's flow record with both binaries, which must find the same. The release takes most of a
@@ -71,7 +72,8 @@ func runWhatIf(ctx context.Context, p *plan, out sink) error {
 				return err
 			}
 			if r.Events != uint64(count) || r.Unexplained+r.TooOld > 0 || r.DifferingFlows == 0 {
-				return fmt.Errorf("%s: of %d flows %d were read, %d not compared, and %d differ", b.row, count, r.Events, r.Unexplained+r.TooOld, r.DifferingFlows)
+				return fmt.Errorf("%s: of %d flows %d were read, %d not compared, and %d differ",
+					b.row, count, r.Events, r.Unexplained+r.TooOld, r.DifferingFlows)
 			}
 			answers[i] = &varvev1.AuditReplayResponse{Flows: r.Flows, Groups: groupsOfThePast(r.Groups)}
 			out.add(whatIfMetric, counted(count, "flow"), b.row, took.processor.Seconds())
@@ -88,7 +90,8 @@ func runWhatIf(ctx context.Context, p *plan, out sink) error {
 func groupsOfThePast(all []*varvev1.AuditReplayGroup) []*varvev1.AuditReplayGroup {
 	all = slices.DeleteFunc(all, func(g *varvev1.AuditReplayGroup) bool { return strings.HasPrefix(g.Because, "if applied now") })
 	slices.SortFunc(all, func(a, b *varvev1.AuditReplayGroup) int {
-		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Because, b.Because), cmp.Compare(a.Was, b.Was))
+		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To),
+			cmp.Compare(a.Port, b.Port), cmp.Compare(a.Because, b.Because), cmp.Compare(a.Was, b.Was))
 	})
 	return all
 }
@@ -96,7 +99,8 @@ func groupsOfThePast(all []*varvev1.AuditReplayGroup) []*varvev1.AuditReplayGrou
 // recordTraffic writes the flow record of the first node, while the cluster changes. Its endpoints are clients and
 // servers of random endpoints of all other nodes, and servers of random addresses outside.
 func recordTraffic(dir string, m genhistory.Mix) error {
-	state, verdicts, random := fsm.New(m.Cluster), verdict.NewCache(projections.Options{}), rand.New(rand.NewPCG(1, 2)) //nolint:staticcheck // the zero value is what nodes enforce
+	//nolint:staticcheck // the zero value is what nodes enforce
+	state, verdicts, random := fsm.New(m.Cluster), verdict.NewCache(projections.Options{}), rand.New(rand.NewPCG(1, 2))
 	var batch []flows.Flow
 	for event, err := range m.All() {
 		if err != nil {
@@ -138,7 +142,12 @@ func drawFlow(view fsm.View, verdicts *verdict.Cache, m genhistory.Mix, random *
 			}
 		}
 	}
-	q := verdict.Question{From: party(0), To: party(1 + random.IntN(m.Nodes-1)), Protocol: 6, Port: []uint16{80, 443, 5432, 8001}[random.IntN(4)]}
+	q := verdict.Question{
+		From:     party(0),
+		To:       party(1 + random.IntN(m.Nodes-1)),
+		Protocol: 6,
+		Port:     []uint16{80, 443, 5432, 8001}[random.IntN(4)],
+	}
 	f := flows.Flow{Count: 1, FirstRevision: view.Revision(), LastRevision: view.Revision()}
 	f.Verdict = flows.Forwarded
 	switch n := random.Uint32(); n % 5 {

@@ -84,7 +84,15 @@ func (h *whyHistory) round(ctx context.Context, p *plan, round int, binaries [2]
 // sharedWithRelease returns the part of an answer that the release has too. It does not try what has caused a denial, and
 // has other words for events.
 func sharedWithRelease(r *varvev1.WhyResponse) *varvev1.WhyResponse {
-	out := &varvev1.WhyResponse{Revision: r.Revision, TimeUnixNs: r.TimeUnixNs, Outcome: r.Outcome, From: r.From, To: r.To, Sides: r.Sides, HeldFrom: r.HeldFrom}
+	out := &varvev1.WhyResponse{
+		Revision:   r.Revision,
+		TimeUnixNs: r.TimeUnixNs,
+		Outcome:    r.Outcome,
+		From:       r.From,
+		To:         r.To,
+		Sides:      r.Sides,
+		HeldFrom:   r.HeldFrom,
+	}
 	for _, e := range r.Events {
 		if slices.ContainsFunc(e.Roles, func(role string) bool { return !strings.HasPrefix(role, "would deny it without") }) {
 			out.Events = append(out.Events, &varvev1.AuditEvent{Revision: e.Revision})

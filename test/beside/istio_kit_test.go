@@ -61,7 +61,8 @@ func withIstio(t *testing.T, ambient bool, flags string, fn func(*istio)) {
 		}
 	})
 	m := &istio{host: newHost(t), ambient: ambient, members: map[netip.Addr]bool{}}
-	m.start(strings.Fields(flags + " --dns-proxy off --enable-ipv6 --ipv4-range 10.244.0.0/24 --ipv6-range fd00:10:244::/64 --cgroup-root " + cgroup.Path())...)
+	m.start(strings.Fields(flags + " --dns-proxy off --enable-ipv6 --ipv4-range " +
+		"10.244.0.0/24 --ipv6-range fd00:10:244::/64 --cgroup-root " + cgroup.Path())...)
 	if ambient {
 		m.load(m.node.NS, "ambient-node.nft")
 	}
@@ -87,8 +88,11 @@ func (m *istio) load(ns *testns.NS, rules string) {
 func (m *istio) pod(name string, n int) *meshPod {
 	m.Helper()
 	ns := m.NewNS("istio-" + name)
-	p := &meshPod{NS: ns, addrs: [2]netip.Addr{netip.MustParseAddr(fmt.Sprint("10.244.0.", n)), netip.MustParseAddr(fmt.Sprint("fd00:10:244::", n))}}
-	m.Varve(m.node, "endpoint", "add", name, "--netns", ns.Path(), "--labels", "app="+name, "--address", fmt.Sprintf("%s,%s", p.addrs[0], p.addrs[1]))
+	p := &meshPod{
+		NS: ns, addrs: [2]netip.Addr{netip.MustParseAddr(fmt.Sprint("10.244.0.", n)), netip.MustParseAddr(fmt.Sprint("fd00:10:244::", n))},
+	}
+	m.Varve(m.node, "endpoint", "add", name, "--netns", ns.Path(), "--labels",
+		"app="+name, "--address", fmt.Sprintf("%s,%s", p.addrs[0], p.addrs[1]))
 	for _, port := range []int{80, 81} {
 		m.accept(ns, port, func(c *net.TCPConn) {
 			p.sources.Store(netip.MustParseAddrPort(c.RemoteAddr().String()).Addr(), true)

@@ -19,7 +19,8 @@ import (
 var istioModes = map[string]bool{"sidecar": false, "ambient": true}
 
 func fromClient(port int) string {
-	return fmt.Sprintf(`{"fromEndpoints": [{"matchLabels": {"app": "client"}}], "toPorts": [{"ports": [{"port": "%d", "protocol": "TCP"}]}]}`, port)
+	return fmt.Sprintf(`{"fromEndpoints": [{"matchLabels": {"app": "client"}}], "toPorts": [{"ports": [{"port": "%d", "protocol": "TCP"}]}]}`,
+		port)
 }
 
 // Without socketLB.hostNamespaceOnly, a proxy never learns which Service a pod has dialled.
@@ -68,11 +69,14 @@ func testIstio(m *istio, sockOps bool) {
 	}
 	m.Echo(m.world.NS, 80, m.world.Addr) // it has no route to pods
 	m.answers("the world, masqueraded", client.NS, netip.AddrPortFrom(m.world.Addr, 80), true)
-	if status, _ := m.node.Varve(m.Context(), "status"); sockOps && (!strings.Contains(status, "from socket to socket: ") || strings.Contains(status, "from socket to socket: 0 B")) {
+	status, _ := m.node.Varve(m.Context(), "status")
+	if sockOps && (!strings.Contains(status, "from socket to socket: ") || strings.Contains(status, "from socket to socket: 0 B")) {
 		m.Errorf("no data went from socket to socket:\n%s", status)
 	}
 
-	m.allow(fromClient(80) + `, {"fromEndpoints": [{"matchLabels": {"app": "plain"}}], "toPorts": [{"ports": [{"port": "81", "protocol": "TCP"}]}]}`)
+	m.allow(
+		fromClient(80) + `, {"fromEndpoints": [{"matchLabels": {"app": "plain"}}], "toPorts": [{"ports": [{"port": "81", "protocol": "TCP"}]}]}`,
+	)
 	m.answers("a rule for the real port", client.NS, web.port(80), !m.ambient)
 	m.answers("another port", client.NS, web.port(81), false)
 	m.answers("from outside of the mesh, with a rule for the real port", plain.NS, web.port(81), true)
@@ -113,7 +117,8 @@ func TestIstioProbeSourceIsTheNodes(t *testing.T) {
 	withIstio(t, true, "", func(m *istio) {
 		web, other := m.pod("web", 2), m.pod("other", 3)
 		m.allow(`{"fromEntities": ["all"]}`)
-		m.in(m.node.NS, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf."+lan.Uplink+".rp_filter=0", "ip address add 2001:db8::1/64 nodad dev "+lan.Uplink)
+		m.in(m.node.NS, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf."+lan.Uplink+".rp_filter=0",
+			"ip address add 2001:db8::1/64 nodad dev "+lan.Uplink)
 		m.in(m.world.NS, "ip address add 2001:db8::2/64 nodad dev "+lan.Uplink,
 			"ip route add 10.244.0.0/24 via "+m.node.Addr.String(), "ip route add fd00:10:244::/64 via 2001:db8::1")
 		var server net.PacketConn
@@ -174,7 +179,8 @@ func TestStatusNamesTheWrongCgroup(t *testing.T) {
 		m.start("--sockops-enable", "--dns-proxy", "off", "--enable-ipv6", "--cgroup-root", empty.Path())
 		status, err := m.node.Varve(m.Context(), "status")
 		said := fmt.Sprint(status, err)
-		if err == nil || !strings.Contains(said, "socket to socket: the containers' processes are not in the cgroup") || !strings.Contains(said, "--bpf-lb-sock cannot act") {
+		if err == nil || !strings.Contains(said, "socket to socket: the containers' processes are not in the cgroup") ||
+			!strings.Contains(said, "--bpf-lb-sock cannot act") {
 			t.Errorf("the cgroup is wrong, but status says:\n%s", said)
 		}
 	})

@@ -24,7 +24,8 @@ func TestAddressesOfAnotherNetwork(t *testing.T) {
 		ns := k.NewNS(name)
 		k.IP(n1.NS, fmt.Sprintf("link add %s up type veth peer name eth0 netns %s", name, ns.Path()))
 		k.IP(n1.NS, hostSide...)
-		k.IP(ns, "link set eth0 up", fmt.Sprintf("address add 10.9.0.%d/29 dev eth0", last), fmt.Sprintf("address add fd00:9::%d/64 dev eth0 nodad", last))
+		k.IP(ns, "link set eth0 up", fmt.Sprintf("address add 10.9.0.%d/29 dev eth0", last),
+			fmt.Sprintf("address add fd00:9::%d/64 dev eth0 nodad", last))
 	}
 	want := func(name string, ipv4, ipv6 int) {
 		t.Helper()

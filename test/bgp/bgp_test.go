@@ -83,7 +83,8 @@ func TestThreeNodesAreNextHops(t *testing.T) {
 		t.Errorf("the node has the router's route: %s %v", out, err)
 	}
 	w.wantSays(n1, "bgp peers", "main/frr 65001 65000 192.0.2.4 established", "2 ipv4, 2 ipv6")
-	w.wantSays(n2, "bgp routes", "main/bird 10.99.0.2/32 default/local 65001:1 65001:4 preference=200 yes", "main/frr 10.244.2.0/24 containers - yes")
+	w.wantSays(n2, "bgp routes", "main/bird 10.99.0.2/32 default/local 65001:1 65001:4 preference=200 yes",
+		"main/frr 10.244.2.0/24 containers - yes")
 	w.wantSays(n1, "status", "sessions: 2, all established; routes sent: 8")
 
 	t.Log("a route of the policy Local follows the backends")
@@ -218,7 +219,8 @@ func TestLifeOfASpeaker(t *testing.T) {
 
 	t.Log("cluster IPs as an aggregate, to the default gateway, from another interface")
 	w.sh(n1.NS, "ip route add default via %s", w.frr.Addr)
-	w.apply(advertisement("all", "all", "advertisementType: Service, service: {addresses: [ClusterIP], aggregationLengthIPv4: 24}, selector: {}"),
+	w.apply(advertisement("all", "all",
+		"advertisementType: Service, service: {addresses: [ClusterIP], aggregationLengthIPv4: 24}, selector: {}"),
 		strings.Replace(w.peering("transport: {sourceInterface: eth0}"), "peerAddress: 192.0.2.2",
 			"autoDiscovery: {mode: DefaultGateway, defaultGateway: {addressFamily: ipv4}}", 1))
 	w.frr.wantRoute("10.96.0.0/24", "n1")
@@ -228,7 +230,8 @@ func TestLifeOfASpeaker(t *testing.T) {
 
 	t.Log("a policy for the node brings a warning and a hint, and sessions work with the rule that these name")
 	policy := func(port string) string {
-		return w.write("policy.yaml", object("ClusterwideNetworkPolicy", "name: node", `nodeSelector: {}, egress: [{toPorts: [{ports: [{port: "%s"}]}]}]`, port))
+		return w.write("policy.yaml",
+			object("ClusterwideNetworkPolicy", "name: node", `nodeSelector: {}, egress: [{toPorts: [{ports: [{port: "%s"}]}]}]`, port))
 	}
 	w.wantSays(n1, "policy apply -f "+policy("53"), "also apply to the BGP sessions")
 	w.apply(w.peering(""))
@@ -247,7 +250,8 @@ func TestLifeOfASpeaker(t *testing.T) {
 	w.frr.wantRoute("10.244.1.0/24", "n1")
 	w.bird.wantRoute("10.244.1.0/24", "n1")
 	n1.Agent.Stop()
-	w.untilDone(n1, "cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
+	w.untilDone(n1, "cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"),
+		"--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
 		"--socket", n1.Socket(), "--cni-conf-dir", n1.Dir, "--cni-bin-dir", n1.Dir)
 	w.frr.wantRoute("10.244.1.0/24")
 	w.bird.wantRoute("10.244.1.0/24")

@@ -149,7 +149,8 @@ func (w *routedCluster) established(m *testcluster.Machine, notPID int32) (r *va
 		if err != nil {
 			return err
 		}
-		if r = resp.Msg; len(r.Peers) == 0 || len(r.Problems) > 0 || r.SpeakerPid == notPID {
+		r = resp.Msg
+		if len(r.Peers) == 0 || len(r.Problems) > 0 || r.SpeakerPid == notPID {
 			return fmt.Errorf("%v", r)
 		}
 		return nil
@@ -201,7 +202,8 @@ func pool(first int) string {
 
 // peering returns the objects that make all nodes peers of both routers. more are further fields of both peers.
 func (w *routedCluster) peering(more string) string {
-	const common = `timers: {holdTimeSeconds: 1800, connectRetryTimeSeconds: 2}, gracefulRestart: {enabled: true, restartTimeSeconds: 1800}, families: [
+	const common = `timers: {holdTimeSeconds: 1800, connectRetryTimeSeconds: 2},
+		gracefulRestart: {enabled: true, restartTimeSeconds: 1800}, families: [
 		{afi: ipv4, safi: unicast, advertisements: {matchExpressions: [{key: to, operator: In, values: [%s, all]}]}},
 		{afi: ipv6, safi: unicast, advertisements: {matchExpressions: [{key: to, operator: In, values: [%[1]s, all]}]}}], `
 	return strings.ReplaceAll(strings.Join([]string{

@@ -75,7 +75,9 @@ func (r *router) startFRR() {
 		" bgp log-neighbor-changes\n no bgp ebgp-requires-policy\n no bgp network import-check\n"
 	families := " address-family ipv4 unicast\n  network " + frrRange + "\n address-family ipv6 unicast\n"
 	for _, m := range r.w.nodes {
-		for _, line := range []string{"remote-as 65001", "passive", "password " + password, "timers 600 1800", "bfd 20 300 300", "prefix-list own out"} {
+		for _, line := range []string{
+			"remote-as 65001", "passive", "password " + password, "timers 600 1800", "bfd 20 300 300", "prefix-list own out",
+		} {
 			config += fmt.Sprintf(" neighbor %s %s\n", m.Addr, line)
 		}
 		families += fmt.Sprintf("  neighbor %s activate\n", m.Addr)
@@ -90,7 +92,8 @@ func (r *router) startFRR() {
 		}
 		r.w.Must(os.WriteFile(r.file(daemon+".conf"), []byte(text), 0o644))
 		r.daemon(append([]string{
-			"/usr/lib/frr/" + daemon, "-f", r.file(daemon + ".conf"), "-i", r.file(daemon + ".pid"), "-z", r.file("zserv"), "--vty_socket", r.dir, "-P", "0",
+			"/usr/lib/frr/" + daemon, "-f", r.file(daemon + ".conf"), "-i",
+			r.file(daemon + ".pid"), "-z", r.file("zserv"), "--vty_socket", r.dir, "-P", "0",
 		}, more...)...)
 		r.w.Eventually(daemon+" runs", func(context.Context) error { _, err := os.Stat(r.file(daemon + ".vty")); return err })
 	}

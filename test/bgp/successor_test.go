@@ -28,7 +28,10 @@ func TestRoutersKeepARouteWhileAVIPMoves(t *testing.T) {
 		{name: "a rolling update", cluster: "2", local: "2", do: func(w *week) {
 			w.late(2, func() { w.setBackend(2, true); w.setBackend(1, false) })
 		}},
-		{name: "the worker is excluded instead", cluster: "1", local: "2", do: func(w *week) { w.label(fitness.LabelExclude, 2); w.label("plain", 1) }},
+		{name: "the worker is excluded instead", cluster: "1", local: "2", do: func(w *week) {
+			w.label(fitness.LabelExclude, 2)
+			w.label("plain", 1)
+		}},
 		{name: "a node hands over", cluster: "2", local: "2", do: func(w *week) {
 			w.untilDone(w.node(1), "node", "hand-over")
 			sent, err := link.NewClient(link.FolderOf(w.node(1).Socket())).Sent(w.Context())

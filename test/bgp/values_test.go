@@ -15,7 +15,8 @@ func TestValuesReachTheRouters(t *testing.T) {
 	w.write("secret", password)
 	w.frr.startFRR()
 	w.bird.startBIRD()
-	const zeros = `, attributes: {localPreference: 0, communities: {standard: [0, "0:1", "1:0", 4294967295], large: ["0:0:0", "4294967295:0:1"],
+	const zeros = `, attributes: {localPreference: 0,
+ communities: {standard: [0, "0:1", "1:0", 4294967295], large: ["0:0:0", "4294967295:0:1"],
  wellKnown: [no-export, no-advertise]}}`
 	w.apply(pool(1), service("web", 1, "Cluster"), w.peering("transport: {localPort: 179}"), advertisement("pods", "all", pods),
 		advertisement("all", "all", "advertisementType: CiliumPodIPPool}, {"+balancers+zeros))

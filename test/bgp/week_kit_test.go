@@ -95,7 +95,8 @@ func newWeek(t *testing.T) *week {
 	for kind, class := range map[string]string{"l2": "l2-announcer", "bgp": "bgp-control-plane"} {
 		for policy := range lastOf[kind] {
 			manifests = append(manifests, fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %s, annotations: {lbipam.cilium.io/ips: %q}},
- spec: {type: LoadBalancer, loadBalancerClass: io.cilium/%s, externalTrafficPolicy: %s, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`,
+ spec: {type: LoadBalancer, loadBalancerClass: io.cilium/%s, externalTrafficPolicy: %s,
+ ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}`,
 				strings.ToLower(kind+"-"+policy), strings.Join(addressesOf(kind, policy), ","), class, policy))
 		}
 	}
@@ -136,7 +137,8 @@ func (w *week) pools(last int) string {
 }
 
 func (w *week) l2Policy(more string) string {
-	return `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true, interfaces: ["^eth0$"], ` + more + "}}"
+	return `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, ` +
+		`metadata: {name: lan}, spec: {loadBalancerIPs: true, interfaces: ["^eth0$"], ` + more + "}}"
 }
 
 // setBackend makes the container of a node a ready or a terminating backend of all services.
@@ -151,9 +153,11 @@ func (w *week) writeBackends() {
 		for family, address := range map[int]string{4: "10.244.%d.10", 6: "fd00:10:244:%d::10"} {
 			var all []string
 			for _, n := range slices.Sorted(maps.Keys(w.backends)) {
-				all = append(all, fmt.Sprintf(`{addresses: ["`+address+`"], nodeName: n%[1]d, conditions: {ready: %t, serving: true, terminating: %t}}`, n, w.backends[n], !w.backends[n]))
+				all = append(all, fmt.Sprintf(`{addresses: ["`+address+`"], nodeName: n%[1]d, conditions: {ready: %t, serving: true, terminating: %t}}`,
+					n, w.backends[n], !w.backends[n]))
 			}
-			lists = append(lists, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s-%d, labels: {kubernetes.io/service-name: %[1]s}},
+			lists = append(lists, fmt.Sprintf(
+				`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s-%d, labels: {kubernetes.io/service-name: %[1]s}},
  addressType: IPv%[2]d, ports: [{port: 8080}], endpoints: [%s]}`, name, family, strings.Join(all, ", ")))
 		}
 	}
@@ -163,7 +167,9 @@ func (w *week) writeBackends() {
 // label gives nodes one label, as Kubernetes would.
 func (w *week) label(key string, nodes ...int) {
 	for _, n := range nodes {
-		e := &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: w.node(n).Name, Labels: map[string]string{key: ""}}}}
+		e := &eventpb.Event{
+			Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: w.node(n).Name, Labels: map[string]string{key: ""}}},
+		}
 		_, err := w.up().Client.Log.Append(w.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{e}}))
 		w.Must(err)
 	}
@@ -213,7 +219,8 @@ func (w *week) status(want string, ok func(*varvev1.ClusterStatusResponse) bool)
 		if err != nil {
 			return err
 		}
-		if s = r; !ok(s) {
+		s = r
+		if !ok(s) {
 			return fmt.Errorf("%v", s)
 		}
 		return nil

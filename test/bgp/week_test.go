@@ -36,7 +36,10 @@ var events = []event{
 	{name: "the last backend terminates", do: func(w *week) { w.setBackend(1, false) }, cluster: "1", local: "1", stays: true},
 	{name: "a second machine joins", do: func(w *week) { w.join(2) }, cluster: "12", local: "1", owners: "2"},
 	{name: "another backend is ready", do: func(w *week) { w.setBackend(2, true) }, cluster: "12", local: "2", owners: "2"},
-	{name: "the only voter dies", do: func(w *week) { w.plug(1, false) }, cluster: "2", local: "2", dies: true, spareLocal: true, noQuorum: true, stays: true},
+	{
+		name: "the only voter dies", do: func(w *week) { w.plug(1, false) }, cluster: "2",
+		local: "2", dies: true, spareLocal: true, noQuorum: true, stays: true,
+	},
 	{name: "it returns", do: func(w *week) { w.plug(1, true); w.setBackend(1, true) }, cluster: "12", local: "12", owners: "2", stays: true},
 	{name: "the other machine dies", do: func(w *week) { w.plug(2, false) }, cluster: "1", local: "1", dies: true, dead: []int{2}},
 	{name: "it returns too", do: func(w *week) { w.plug(2, true) }, cluster: "12", local: "12", owners: "2"},
@@ -46,17 +49,25 @@ var events = []event{
 	{name: "a pool is edited", do: func(w *week) { w.change(w.pools(50)) }, cluster: "1234", local: "12", stays: true},
 	{name: "all nodes are excluded", do: func(w *week) { w.label(fitness.LabelExclude, 1, 2, 3, 4) }, cluster: "1234", local: "12"},
 	{name: "one is not", do: func(w *week) { w.label("plain", 4) }, cluster: "4", local: "12"},
-	{name: "one is cordoned", do: func(w *week) { w.label("plain", 1, 2, 3); w.label("node.kubernetes.io/unschedulable", 4) }, cluster: "123", local: "12"},
+	{
+		name: "one is cordoned", do: func(w *week) { w.label("plain", 1, 2, 3); w.label("node.kubernetes.io/unschedulable", 4) },
+		cluster: "123", local: "12",
+	},
 	{name: "the worker gets addresses", do: func(w *week) { w.label("plain", 4); w.give(4) }, cluster: "1234", local: "12"},
 	{name: "only the leader cannot reach it", do: leaderCannotReach, cluster: "1234", local: "12", stays: true},
 	{name: "the leader's agent hangs", do: leaderHangs, cluster: "1234", local: "12", stays: true},
 	{name: "the worker's agent is killed", do: func(w *week) { w.kill(4) }, cluster: "1234", local: "12", stays: true},
-	{name: "a backend is added", do: func(w *week) { w.setBackend(3, true); time.Sleep(observed) }, cluster: "1234", local: "123", stays: true},
+	{
+		name: "a backend is added", do: func(w *week) { w.setBackend(3, true); time.Sleep(observed) }, cluster: "1234", local: "123", stays: true,
+	},
 	{name: "one that it knows terminates", do: func(w *week) { w.setBackend(1, false) }, cluster: "123", local: "23"},
 	{name: "its agent returns", do: func(w *week) { w.restart(4) }, cluster: "1234", local: "23", stays: true},
 	{name: "the worker gets addresses again", do: func(w *week) { w.give(4) }, cluster: "1234", local: "23"},
 	{name: "there is no quorum", do: noQuorum, cluster: "1234", local: "23", stays: true},
-	{name: "the worker dies", do: func(w *week) { w.plug(4, false) }, cluster: "123", local: "23", dies: true, spareLocal: true, dead: []int{4}},
+	{
+		name: "the worker dies", do: func(w *week) { w.plug(4, false) },
+		cluster: "123", local: "23", dies: true, spareLocal: true, dead: []int{4},
+	},
 	{name: "the worker returns", do: func(w *week) { w.plug(4, true) }, cluster: "1234", local: "23", stays: true},
 	{name: "the leader gets addresses", do: giveToLeader, cluster: "1234", local: "23"},
 	{name: "the leader dies", do: func(w *week) { w.plug(w.led, false) }, cluster: "1234", local: "23", dies: true, leaderGoes: true},
@@ -64,8 +75,13 @@ var events = []event{
 	{name: "the new leader gets addresses", do: giveToLeader, cluster: "1234", local: "23"},
 	{name: "the leader hands over and stops", do: shutDown, cluster: "1234", local: "23", leaderGoes: true},
 	{name: "it starts again", do: func(w *week) { w.restart(w.led) }, cluster: "1234", local: "23", stays: true},
-	{name: "a node without an agent is removed", do: func(w *week) { w.give(4); w.kill(4); w.remove(4) }, cluster: "123", local: "23", dies: true, spareLocal: true},
-	{name: "a running node is removed", do: func(w *week) { w.give(1); w.down[1] = true; w.remove(1) }, cluster: "23", local: "23", dies: true},
+	{
+		name: "a node without an agent is removed", do: func(w *week) { w.give(4); w.kill(4); w.remove(4) },
+		cluster: "123", local: "23", dies: true, spareLocal: true,
+	},
+	{
+		name: "a running node is removed", do: func(w *week) { w.give(1); w.down[1] = true; w.remove(1) }, cluster: "23", local: "23", dies: true,
+	},
 }
 
 // Each event happens once, while clients use all kinds of announcements, both policies and both families.
@@ -167,7 +183,8 @@ func idle(w *week) {
 
 // leaderCannotReach leaves only the tunnel from the leader to the worker.
 func leaderCannotReach(w *week) {
-	w.sh(w.node(4).NS, "nft 'table ip cut { chain in { type filter hook input priority 0; ip saddr %s ip protocol { tcp, icmp } drop; }; }'", w.node(w.leader()).Addr)
+	w.sh(w.node(4).NS, "nft 'table ip cut { chain in { type filter hook input priority 0; ip saddr %s ip protocol { tcp, icmp } drop; }; }'",
+		w.node(w.leader()).Addr)
 	time.Sleep(observed)
 	w.sh(w.node(4).NS, "nft delete table ip cut")
 }

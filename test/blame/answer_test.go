@@ -85,7 +85,9 @@ func (a *application) checkMiss(m mutation, why *varvev1.WhyResponse, answer str
 	}
 	rules := finding.In(finding.Brief(why.Findings), finding.Rule)
 	hasValue := func(value string) bool { return strings.Contains(value, m.miss) }
-	found := slices.ContainsFunc(rules, func(f *finding.Finding) bool { return slices.ContainsFunc(slices.Concat(f.Wanted, f.Found), hasValue) })
+	found := slices.ContainsFunc(rules, func(f *finding.Finding) bool {
+		return slices.ContainsFunc(slices.Concat(f.Wanted, f.Found), hasValue)
+	})
 	if !found && slices.ContainsFunc(rules, finding.IsMiss) {
 		a.Errorf("the nearest miss lacks %s: %s", m.miss, answer)
 	}

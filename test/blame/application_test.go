@@ -70,8 +70,10 @@ func (o *object) metadata(key string) string {
 const (
 	webService = `{apiVersion: v1, kind: Service, metadata: {name: web, namespace: NS},
   spec: {clusterIP: VIP, selector: {app: web, tier: front}, ports: [{port: 80, protocol: TCP, targetPort: TARGET}]}}`
-	webIngress = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web, namespace: NS}, spec: {podSelector: {matchLabels: {app: web}},
-  ingress: [{from: [{podSelector: {matchLabels: {app: client}}, namespaceSelector: {matchLabels: {env: prod}}}], ports: [{port: TARGET, protocol: TCP}]}]}}`
+	webIngress = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web, namespace: NS},
+ spec: {podSelector: {matchLabels: {app: web}},
+  ingress: [{from: [{podSelector: {matchLabels: {app: client}}, namespaceSelector: {matchLabels: {env: prod}}}],
+  ports: [{port: TARGET, protocol: TCP}]}]}}`
 	defaultDeny = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: NS},
   spec: {podSelector: {matchLabels: {tier: front}}, policyTypes: [Ingress]}}`
 	clientEgress = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: client, namespace: NS},
@@ -79,11 +81,14 @@ const (
 	toWeb     = `{toEndpoints: [{matchLabels: {app: web}}], toPorts: [{ports: [{port: "8080", protocol: TCP}]}]}`
 	toOutside = `{toCIDR: [192.0.2.3/32], toPorts: [{ports: [{port: "8080", protocol: TCP}]}]}`
 	toName    = `{toEntities: [world]}, {toEndpoints: [{matchLabels: {app: dns}}], toPorts: [{ports: [{port: "53", protocol: UDP}]}]}`
-	tierRule  = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: NS}, spec: {tier: Admin, priority: 10,
+	tierRule  = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: NS},
+ spec: {tier: Admin, priority: 10,
   subject: {namespaces: {matchLabels: {kubernetes.io/metadata.name: NS}}},
   egress: [{action: Deny, to: [{networks: [192.0.2.4/32]}]}, {action: Pass, to: [{namespaces: {matchLabels: {env: prod}}}]}]}}`
-	externalService = `{apiVersion: v1, kind: Service, metadata: {name: db, namespace: NS}, spec: {clusterIP: VIP, ports: [{port: 80, protocol: TCP}]}}`
-	externalSlice   = `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: db, namespace: NS, labels: {kubernetes.io/service-name: db}},
+	externalService = `{apiVersion: v1, kind: Service, metadata: {name: db, namespace: NS}, ` +
+		`spec: {clusterIP: VIP, ports: [{port: 80, protocol: TCP}]}}`
+	externalSlice = `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+ metadata: {name: db, namespace: NS, labels: {kubernetes.io/service-name: db}},
   addressType: IPv4, ports: [{port: 8080, protocol: TCP}], endpoints: [{addresses: [192.0.2.3], conditions: {ready: true}}]}`
 	dnsService = `{apiVersion: v1, kind: Service, metadata: {name: dns, namespace: NS},
   spec: {clusterIP: VIP, selector: {app: dns}, ports: [{port: 53, protocol: UDP, targetPort: 53}]}}`
@@ -92,7 +97,8 @@ const (
   spec: {clusterIP: 10.96.0.53, selector: {app: dns}, ports: [{port: 53, protocol: UDP, targetPort: 53}]}}`
 	toKubeDNS = `{toEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system, app: dns}}],
   toPorts: [{ports: [{port: "53", protocol: UDP}]}]}`
-	dnsEgress = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: dns, namespace: NS}, spec: {podSelector: {matchLabels: {app: dns}},
+	dnsEgress = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: dns, namespace: NS},
+ spec: {podSelector: {matchLabels: {app: dns}},
   policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 192.0.2.3/32}}], ports: [{port: 53, protocol: UDP}]}]}}`
 )
 
@@ -246,10 +252,12 @@ func (a *application) addPod(x *workload, node *testcluster.Machine, labels map[
 	if x.name == "dns" && a.clusterDNS {
 		p.name = "kube-system/" + string(name)
 	}
-	a.Must(a.run(node, "", "endpoint", "add", p.name, "--netns", p.Path(), "--labels", strings.Join(labelList(labels), ","), "--port", fmt.Sprintf("http=%d/tcp", x.port)))
+	a.Must(a.run(node, "", "endpoint", "add", p.name, "--netns", p.Path(), "--labels",
+		strings.Join(labelList(labels), ","), "--port", fmt.Sprintf("http=%d/tcp", x.port)))
 	switch x.name {
 	case "web":
-		got, err := node.Client.Endpoints.Get(a.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: a.namespace, Name: string(name)}))
+		got, err := node.Client.Endpoints.Get(a.Context(),
+			connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: a.namespace, Name: string(name)}))
 		a.Must(err)
 		p.addr = netip.MustParseAddr(got.Msg.Endpoint.Ipv4)
 		a.Must(p.Do(func() (err error) { p.listener, err = net.Listen("tcp4", ":8080"); return err }))

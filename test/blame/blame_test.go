@@ -86,7 +86,9 @@ func (w *sharedCluster) try(b breakage, r *rand.Rand) {
 }
 
 func (w *sharedCluster) checkBlame(q *varvev1.WhyRequest, reason string, revision uint64, culprit string) {
-	for source, why := range map[string]*varvev1.WhyResponse{"the CLI": w.whyByCLI(q), "the web UI": w.whyByUI(q), "the export": w.whyByExport(q)} {
+	for source, why := range map[string]*varvev1.WhyResponse{
+		"the CLI": w.whyByCLI(q), "the web UI": w.whyByUI(q), "the export": w.whyByExport(q),
+	} {
 		if event := why.Flip.GetEvent(); event.GetRevision() != revision || !strings.Contains(event.GetActor(), culprit) {
 			w.Errorf("%v: %s blames %v; want revision %d by %s", q, source, event, revision, culprit)
 		}

@@ -57,24 +57,30 @@ const (
 	farService = `{apiVersion: v1, kind: Service, metadata: {name: far},
   spec: {type: NodePort, clusterIP: 10.96.0.51, selector: {copy: api-2}, ports: [{port: 80, targetPort: 8080, nodePort: 30081}]}}`
 	listedService = `{apiVersion: v1, kind: Service, metadata: {name: listed}, spec: {clusterIP: 10.96.0.52, ports: [{port: 80}]}}`
-	listedSlice   = `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: listed, labels: {kubernetes.io/service-name: listed}},
+	listedSlice   = `{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+ metadata: {name: listed, labels: {kubernetes.io/service-name: listed}},
   addressType: IPv4, ports: [{port: 8081}], endpoints: [{addresses: [192.0.2.3], conditions: {ready: true}}]}`
-	webPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: web}}, egress: [
+	webPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web},
+ spec: {endpointSelector: {matchLabels: {app: web}}, egress: [
   {toEndpoints: [{}]},
-  {toCIDR: [192.0.2.3/32], toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchPattern: "*.example.com"}]}}, {ports: [{port: "8081"}]}]},
+  {toCIDR: [192.0.2.3/32], toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchPattern: "*.example.com"}]}},
+  {ports: [{port: "8081"}]}]},
   {toFQDNs: [{matchName: shop.example.com}], toPorts: [{ports: [{port: "8080"}]}]}]}}`
-	apiPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: api}, spec: {endpointSelector: {matchLabels: {app: api}}, ingress: [
+	apiPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: api},
+ spec: {endpointSelector: {matchLabels: {app: api}}, ingress: [
   {fromEntities: [world]},
   {fromEndpoints: [{matchLabels: {app: web}}], toPorts: [{ports: [{port: "8080", protocol: TCP}]}]},
   {fromEndpoints: [{}], toPorts: [{ports: [{port: "5432", protocol: TCP}]}]}]}}`
-	nodePolicy = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: nodes}, spec: {nodeSelector: {matchLabels: {name: n2}}, ingress: [
+	nodePolicy = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: nodes},
+ spec: {nodeSelector: {matchLabels: {name: n2}}, ingress: [
   {fromEntities: [cluster]}, {fromEntities: [world], toPorts: [{ports: [{port: "8080", protocol: TCP}]}]}]}}`
 )
 
 // The policies that break something.
 const (
 	tierPolicy = `{apiVersion: policy.networking.k8s.io/v1alpha1, kind: AdminNetworkPolicy, metadata: {name: lock},
-  spec: {priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: api}}}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]}}`
+  spec: {priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: api}}}},
+  ingress: [{action: Deny, from: [{namespaces: {}}]}]}}`
 	copyPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: copy},
   spec: {endpointSelector: {matchLabels: {copy: api-2}}, ingressDeny: [{fromEndpoints: [{}]}]}}`
 )
@@ -85,11 +91,15 @@ func harmless(r *rand.Rand) change { return allHarmless(r)[r.IntN(3)] }
 func allHarmless(r *rand.Rand) []change {
 	port := fmt.Sprint(9000 + r.IntN(1<<15))
 	return []change{
-		apply(services, `{apiVersion: v1, kind: Service, metadata: {name: mail}, spec: {selector: {app: api}, ports: [{port: PORT}]}}`, "PORT", port),
+		apply(services,
+			`{apiVersion: v1, kind: Service, metadata: {name: mail}, spec: {selector: {app: api}, ports: [{port: PORT}]}}`, "PORT", port),
 		apply(policies, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: metrics},
-  spec: {endpointSelector: {matchLabels: {app: api}}, ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: "PORT"}]}]}]}}`, "PORT", port),
+  spec: {endpointSelector: {matchLabels: {app: api}}, ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: "PORT"}]}]}]}}`,
+			"PORT", port),
 		apply(policies, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: agents},
-  spec: {nodeSelector: {matchLabels: {name: n2}}, ingress: [{fromEntities: [world], toPorts: [{ports: [{port: "PORT", protocol: UDP}]}]}]}}`, "PORT", port),
+  spec: {nodeSelector: {matchLabels: {name: n2}},
+  ingress: [{fromEntities: [world], toPorts: [{ports: [{port: "PORT", protocol: UDP}]}]}]}}`,
+			"PORT", port),
 	}
 }
 
@@ -137,7 +147,9 @@ func (w *sharedCluster) breaks(r *rand.Rand) []breakage {
 		return breakage{name: name, reason: reason, dial: d, change: apply(group, manifest, from, to), repair: apply(group, manifest)}
 	}
 	add := func(name, reason string, d dial, manifest, ref string) breakage {
-		return breakage{name: name, reason: reason, dial: d, change: apply(policies, manifest), repair: change{group: policies, args: []string{"delete", ref}}}
+		return breakage{
+			name: name, reason: reason, dial: d, change: apply(policies, manifest), repair: change{group: policies, args: []string{"delete", ref}},
+		}
 	}
 	remove := func(name, reason string, d dial, manifest string, args ...string) breakage {
 		return breakage{name: name, reason: reason, dial: d, change: change{group: services, args: args}, repair: apply(services, manifest)}
@@ -157,9 +169,12 @@ func (w *sharedCluster) breaks(r *rand.Rand) []breakage {
 		edit("readiness", "no-backend", get(w.web, "web", "10.96.0.52:80", "service:listed"), services, listedSlice, "true", "false"),
 		remove("a deleted service", "no-service", []dial{farInside, farOutside}[r.IntN(2)], farService, "delete", "far"),
 		edit("a port", "no-port", byClusterIP, services, apiService, "port: 80,", "port: 81,"),
-		edit("source ranges", "source-range", byBalancer, services, apiService, "selector:", "loadBalancerSourceRanges: [198.51.100.0/24], selector:"),
-		edit("internal traffic policy", "no-local-backend", farInside, services, farService, "selector:", "internalTrafficPolicy: Local, selector:"),
-		edit("external traffic policy", "no-local-backend", farOutside, services, farService, "selector:", "externalTrafficPolicy: Local, selector:"),
+		edit("source ranges", "source-range", byBalancer, services, apiService,
+			"selector:", "loadBalancerSourceRanges: [198.51.100.0/24], selector:"),
+		edit("internal traffic policy", "no-local-backend", farInside, services,
+			farService, "selector:", "internalTrafficPolicy: Local, selector:"),
+		edit("external traffic policy", "no-local-backend", farOutside, services,
+			farService, "selector:", "externalTrafficPolicy: Local, selector:"),
 		edit("an L2 policy", "not-announced", byBalancer, services, l2, "name: n1", "name: n3"),
 	}
 }

@@ -70,7 +70,9 @@ func newSharedCluster(t *testing.T) *sharedCluster {
 	w.EchoTCP(api1, 5432, addr1)
 	w.ServeDNS(w.outside.NS, w.outside.Addr, func(to dns.ResponseWriter, q *dns.Msg) {
 		r := new(dns.Msg).SetReply(q)
-		r.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 2}, A: w.outside.Addr.AsSlice()}}
+		r.Answer = []dns.RR{
+			&dns.A{Hdr: dns.RR_Header{Name: q.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 2}, A: w.outside.Addr.AsSlice()},
+		}
 		_ = to.WriteMsg(r) // the client asks again
 	})
 	w.as(users[0], apply(policies, strings.Join([]string{webPolicy, apiPolicy, nodePolicy}, "\n---\n")))
@@ -160,7 +162,7 @@ func (w *sharedCluster) awaitWarning(b breakage, since time.Time) {
 		var replay varvev1.AuditReplayResponse
 		code := w.ask(&replay, b.change.manifest, "--socket", w.n1.Socket(), "audit", "replay", "-", "--since", since.Format(time.RFC3339Nano))
 		breaks := slices.ContainsFunc(replay.Groups, func(g *varvev1.AuditReplayGroup) bool { return g.Is == "denied" })
-		if code == 0 || !breaks && len(replay.UndecidedGroups) == 0 {
+		if code == 0 || (!breaks && len(replay.UndecidedGroups) == 0) {
 			return fmt.Errorf("exit code %d: %v", code, &replay)
 		}
 		return nil

@@ -149,7 +149,10 @@ func (a *application) otherValue(value any) any {
 }
 
 func (a *application) otherText(text string) string {
-	others := map[string]string{"TCP": "UDP", "UDP": "TCP", "Pass": "Deny", "Deny": "Accept", "Ingress": "Egress", "Egress": "Ingress", "world": "cluster", "Admin": "Baseline"}
+	others := map[string]string{
+		"TCP": "UDP", "UDP": "TCP", "Pass": "Deny", "Deny": "Accept",
+		"Ingress": "Egress", "Egress": "Ingress", "world": "cluster", "Admin": "Baseline",
+	}
 	if number, err := strconv.Atoi(text); err == nil {
 		return strconv.Itoa(number + 2)
 	}
@@ -244,7 +247,9 @@ func (a *application) repairLink() {
 
 func (a *application) loseLargePackets() mutation {
 	a.Must(a.n2.LoseLarge(testcluster.In, 1400), a.n2.LoseLarge(testcluster.Out, 1400))
-	return mutation{text: "large packets get lost", finding: "mtu", place: &finding.Finding{Kind: finding.MTU}, repair: a.repairLink, quiet: true}
+	return mutation{
+		text: "large packets get lost", finding: "mtu", place: &finding.Finding{Kind: finding.MTU}, repair: a.repairLink, quiet: true,
+	}
 }
 
 // keepOldAddress lets the clients dial the address of a pod, which is then replaced.
@@ -281,7 +286,8 @@ func (a *application) endAuditMode() mutation {
 		a.restart(node, "--policy-audit-mode")
 	}
 	o := &object{group: policies}
-	a.Must(yaml.Unmarshal([]byte(strings.NewReplacer("NS", a.namespace, "front", "back", "Ingress", "Egress", "closed", "audited").Replace(defaultDeny)), &o.content))
+	a.Must(yaml.Unmarshal([]byte(strings.NewReplacer("NS", a.namespace, "front", "back",
+		"Ingress", "Egress", "closed", "audited").Replace(defaultDeny)), &o.content))
 	a.objects = append(a.objects, o)
 	a.Must(a.apply(o))
 	if a.failingClient() != nil {

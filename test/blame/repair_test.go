@@ -32,7 +32,8 @@ type path struct {
 
 func (w *sharedCluster) paths() []path {
 	deny := func(name, rule string) change {
-		return apply(policies, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: NAME}, spec: {endpointSelector: {matchLabels: {app: web}},
+		return apply(policies,
+			`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: NAME}, spec: {endpointSelector: {matchLabels: {app: web}},
   egressDeny: [RULE]}}`, "NAME", name, "RULE", rule)
 	}
 	byName := func(ctx context.Context) error {
@@ -43,7 +44,9 @@ func (w *sharedCluster) paths() []path {
 		return httpGet(ctx, w.web, netip.AddrPortFrom(w.outside.Addr, 8080))
 	}
 	return []path{
-		{"a service", "10.96.0.50", "80", func(ctx context.Context) error { return httpGet(ctx, w.web, netip.MustParseAddrPort("10.96.0.50:80")) }, []change{
+		{"a service", "10.96.0.50", "80", func(ctx context.Context) error {
+			return httpGet(ctx, w.web, netip.MustParseAddrPort("10.96.0.50:80"))
+		}, []change{
 			apply(policies, apiPolicy, "app: web", "app: shop"),
 			apply(policies, tierPolicy),
 			deny("no-api", "{toEndpoints: [{matchLabels: {app: api}}]}"),
@@ -81,7 +84,8 @@ func TestThePrintedRevertRepairs(t *testing.T) {
 				w.TB = t
 				w.expectFailure(p)
 				why := w.whyByCLI(&varvev1.WhyRequest{From: client, To: p.to, Port: p.port})
-				if got := causesOf(why); !slices.Equal(got, causes) || why.Flip.GetEvent().GetRevision() != causes[0] || len(why.Diagnosis.Commands) != 1 {
+				got := causesOf(why)
+				if !slices.Equal(got, causes) || why.Flip.GetEvent().GetRevision() != causes[0] || len(why.Diagnosis.Commands) != 1 {
 					t.Fatalf("want the causes %v: %v, %v", causes, why.Diagnosis, why.Flip)
 				}
 				w.awaitExplanation(p, causes)
@@ -91,7 +95,8 @@ func TestThePrintedRevertRepairs(t *testing.T) {
 						break // that leaves nothing to revert
 					}
 					var partly varvev1.RestoreSnapshotResponse
-					w.ask(&partly, "", append(slices.DeleteFunc(slices.Clone(command), func(s string) bool { return s == fmt.Sprint(left) }), "--socket", w.n1.Socket())...)
+					w.ask(&partly, "",
+						append(slices.DeleteFunc(slices.Clone(command), func(s string) bool { return s == fmt.Sprint(left) }), "--socket", w.n1.Socket())...)
 					w.expectFailure(p)
 					w.Varve(w.n1, "log", "revert", fmt.Sprint(partly.Revision))
 				}
@@ -156,7 +161,8 @@ func (w *sharedCluster) awaitInForce() {
 			if err != nil {
 				return err
 			}
-			if newest = max(newest, s.Revision); s.AppliedRevision < newest {
+			newest = max(newest, s.Revision)
+			if s.AppliedRevision < newest {
 				return fmt.Errorf("%s is at revision %d of %d", n.Name, s.AppliedRevision, newest)
 			}
 		}
@@ -231,7 +237,8 @@ func TestAHarmlessChangeReplaysCleanly(t *testing.T) {
 		var replay varvev1.AuditReplayResponse
 		code := 0
 		testwait.Until(w, "flows in the record", func(context.Context) error {
-			if code = w.ask(&replay, c.manifest, "--socket", w.n1.Socket(), "audit", "replay", "-", "--since", since.Format(time.RFC3339Nano)); replay.Flows < 3 {
+			code = w.ask(&replay, c.manifest, "--socket", w.n1.Socket(), "audit", "replay", "-", "--since", since.Format(time.RFC3339Nano))
+			if replay.Flows < 3 {
 				return fmt.Errorf("%d flows", replay.Flows)
 			}
 			return nil

@@ -56,7 +56,8 @@ func TestNATLifetimesAndPressure(t *testing.T) {
 	s.Eventually("expired rows are removed", func(context.Context) error { return hasUDPRows(false) })
 
 	s.node.Agent.Stop()
-	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=1h", "--bpf-ct-timeout-regular-tcp=10h", "--bpf-map-max=nat=1024")
+	s.start("--bpf-lb-sock=false", "--enable-bpf-masquerade", "--bpf-ct-timeout-regular-any=1h",
+		"--bpf-ct-timeout-regular-tcp=10h", "--bpf-map-max=nat=1024")
 	s.Eventually("the open connection has the new lifetime", func(context.Context) error {
 		s.Must(testns.RoundTrip(held, "varve", limit))
 		if rows := s.natRows("TCP"); len(rows) != 2 || min(rows[0].ExpiresSeconds, rows[1].ExpiresSeconds) < 9*3600 {

@@ -75,7 +75,8 @@ func TestFlowsOutliveTheirNode(t *testing.T) {
 	w.Varve(n1, "policy", "apply", manifest)
 	const request = `default/web -> default/db http/1.1 POST db/orders: 403`
 	matches(`^w1 [^\n]*`+request, func(ctx context.Context) string {
-		_, _ = web.Output(ctx, "bash", "-c", fmt.Sprintf(`exec 3<>/dev/tcp/%s/80; printf 'POST /orders HTTP/1.1\r\nHost: db\r\n\r\n' >&3; read -t 5 -u 3`, db.addrs[0]))
+		_, _ = web.Output(ctx, "bash", "-c",
+			fmt.Sprintf(`exec 3<>/dev/tcp/%s/80; printf 'POST /orders HTTP/1.1\r\nHost: db\r\n\r\n' >&3; read -t 5 -u 3`, db.addrs[0]))
 		out, _ := w2.Varve(ctx, "http", "log", "--all-nodes")
 		return out
 	})

@@ -120,7 +120,8 @@ func TestBootDoesNotWaitForTheArchive(t *testing.T) {
 	w.Must(err)
 	defer systemd.Close()
 	fresh.Binary = filepath.Join(t.TempDir(), "varve")
-	if _, err := fresh.NS.Output(t.Context(), "sh", "-c", `printf '#!/bin/sh\nNOTIFY_SOCKET=%s exec %s "$@"\n' "$1" "$2" >"$3" && chmod +x "$3"`,
+	if _, err := fresh.NS.Output(t.Context(), "sh", "-c",
+		`printf '#!/bin/sh\nNOTIFY_SOCKET=%s exec %s "$@"\n' "$1" "$2" >"$3" && chmod +x "$3"`,
 		"sh", systemd.LocalAddr().String(), varve, fresh.Binary); err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +141,8 @@ func TestBootDoesNotWaitForTheArchive(t *testing.T) {
 		}
 		// Scripts wait for another exit code than that of a missing agent.
 		out, err := fresh.Varve(ctx, "status")
-		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != 3 || !strings.Contains(out, "waits until it can read the archive") {
+		exit, ok := errors.AsType[*exec.ExitError](err)
+		if !ok || exit.ExitCode() != 3 || !strings.Contains(out, "waits until it can read the archive") {
 			return fmt.Errorf("its status is %q, %w", out, err)
 		}
 		return nil
@@ -155,7 +157,8 @@ func TestFollowerGoesOnAtAnotherNode(t *testing.T) {
 	w.Varve(n1, "certificate", "create", "auditor", "--role", "reader", "-o", credential)
 	w.equal()
 	n1.Agent.Stop()
-	follower, err := netns.Start(n1.NS, "env", "VARVE_CREDENTIAL="+credential, binary, "log", "follow", dir, "--server", worker.Addr.String()+","+n1.Addr.String())
+	follower, err := netns.Start(n1.NS, "env", "VARVE_CREDENTIAL="+credential, binary,
+		"log", "follow", dir, "--server", worker.Addr.String()+","+n1.Addr.String())
 	w.Must(err)
 	defer follower.Kill()
 	w.Eventually("the worker is followed", func(context.Context) error {
@@ -167,7 +170,8 @@ func TestFollowerGoesOnAtAnotherNode(t *testing.T) {
 	worker.Agent.Kill()
 	w.Start(n1)
 	w.apply(n1, "later")
-	out, err := n1.NS.Output(t.Context(), "env", "VARVE_CREDENTIAL="+credential, binary, "log", "tail", "--server", worker.Addr.String()+","+n1.Addr.String())
+	out, err := n1.NS.Output(t.Context(), "env", "VARVE_CREDENTIAL="+credential,
+		binary, "log", "tail", "--server", worker.Addr.String()+","+n1.Addr.String())
 	if err != nil || !strings.Contains(out, "/later") {
 		t.Errorf("a tail with a dead server and a live one: %s, %v", out, err)
 	}

@@ -90,7 +90,9 @@ func TestANodeThatIsBehindKnowsNoOtherLog(t *testing.T) {
 			return firstAnswer(logs.Export(ctx, connect.NewRequest(&varvev1.ReadRequest{First: seen.Revision})))
 		},
 		"subscribe": func(ctx context.Context) error {
-			return firstAnswer(logs.Subscribe(ctx, connect.NewRequest(&varvev1.SubscribeRequest{After: seen.Revision, AfterChain: seen.Chain, Marks: true})))
+			return firstAnswer(logs.Subscribe(ctx, connect.NewRequest(&varvev1.SubscribeRequest{
+				After: seen.Revision, AfterChain: seen.Chain, Marks: true,
+			})))
 		},
 		"witness": func(ctx context.Context) error {
 			v, err := logs.Verify(ctx, connect.NewRequest(&varvev1.VerifyRequest{Witnesses: []string{head.Msg.Line}}))

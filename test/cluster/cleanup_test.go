@@ -20,7 +20,8 @@ func TestCleanupRemovesOnlyItsOwn(t *testing.T) {
 		pins := filepath.Join(m.Dir, "bpf")
 		others := filepath.Join(pins, "another-program")
 		w.Must(os.Mkdir(others, 0o700))
-		said := w.Varve(m, "cleanup", "--yes", "--delete-state", "--config", filepath.Join(m.Dir, "agent.yaml"), "--state-dir", m.State(), "--bpf-root", pins,
+		said := w.Varve(m, "cleanup", "--yes", "--delete-state", "--config",
+			filepath.Join(m.Dir, "agent.yaml"), "--state-dir", m.State(), "--bpf-root", pins,
 			"--cni-conf-dir", t.TempDir(), "--cni-bin-dir", t.TempDir())
 		if _, err := os.Stat(m.State()); err == nil {
 			t.Errorf("%s still has its state directory:\n%s", m.Name, said)

@@ -33,7 +33,9 @@ func TestPolicyDoesNotWaitForTheDisk(t *testing.T) {
 	for name, c := range map[string]struct {
 		role string
 		disk disk
-	}{"worker hangs": {"worker", hangs}, "voter hangs": {"voter", hangs}, "voter is full": {"voter", full}, "leader hangs": {"leader", hangs}} {
+	}{
+		"worker hangs": {"worker", hangs}, "voter hangs": {"voter", hangs}, "voter is full": {"voter", full}, "leader hangs": {"leader", hangs},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newTestCluster(t)

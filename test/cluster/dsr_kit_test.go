@@ -54,7 +54,8 @@ func newSite(w *testCluster, flags func(*testcluster.Machine) []string) *site {
 	s.IP(s.client, "link set eth0 up", "address add 198.51.100.2/24 dev eth0", "address add 2001:db8:c::2/64 dev eth0 nodad",
 		"route add default via 198.51.100.1", "route add default via 2001:db8:c::1")
 	for i, m := range machines {
-		s.IP(m.NS, fmt.Sprintf("address add %s/64 dev eth0 nodad", lanAddrs(m)[1]), "route add default via 192.0.2.4", "route add default via 2001:db8::4")
+		s.IP(m.NS, fmt.Sprintf("address add %s/64 dev eth0 nodad", lanAddrs(m)[1]),
+			"route add default via 192.0.2.4", "route add default via 2001:db8::4")
 		args := append(flags(m), byPackets) // the client is in the agents' cgroup
 		if i > 0 {
 			args = append(args, w.invitation()...)
@@ -93,7 +94,8 @@ func (s *site) tellWho(ns *testns.NS, addrs ...netip.Addr) {
 		var udp *net.UDPConn
 		at := netip.AddrPortFrom(a, whoPort)
 		s.Must(ns.Do(func() (err error) {
-			if tcp, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at)); err == nil {
+			tcp, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
+			if err == nil {
 				udp, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 			}
 			return err
@@ -118,7 +120,8 @@ func (s *site) tellWho(ns *testns.NS, addrs ...netip.Addr) {
 // publish applies the service, and waits until every node has it. Without hosts, it selects the backends.
 func (s *site) publish(annotations string, hosts ...netip.Addr) {
 	s.Helper()
-	const ports = "{name: a, port: 80%s}, {name: b, port: 80, protocol: UDP%[1]s}, {name: c, port: 8080%s}, {name: d, port: 8080, protocol: UDP%[2]s}, {name: e, port: 81}"
+	const ports = "{name: a, port: 80%s}, {name: b, port: 80, protocol: UDP%[1]s}, " +
+		"{name: c, port: 8080%s}, {name: d, port: 8080, protocol: UDP%[2]s}, {name: e, port: 81}"
 	selector, lists := "selector: {site: 'yes'}, ", ""
 	for i, a := range hosts {
 		selector = ""
@@ -126,11 +129,14 @@ func (s *site) publish(annotations string, hosts ...netip.Addr) {
 		if s.terminating != nil {
 			more = fmt.Sprintf(", {addresses: ['%s'], conditions: {ready: false, serving: true, terminating: true}}", s.terminating[i])
 		}
-		lists += fmt.Sprintf("---\n{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: site-%d, labels: {kubernetes.io/service-name: site}}, "+
+		lists += fmt.Sprintf("---\n{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, "+
+			"metadata: {name: site-%d, labels: {kubernetes.io/service-name: site}}, "+
 			"addressType: IPv%d, ports: [%s], endpoints: [{addresses: ['%s']}%s]}\n", i, 4+2*i, fmt.Sprintf(ports, "", ""), a, more)
 	}
-	text := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: site, annotations: {%s}}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, "+
-		"%sexternalIPs: [%s, '%s'], ports: [%s]}}\n%s", annotations, selector, siteAddrs[0], siteAddrs[1], fmt.Sprintf(ports, ", nodePort: 30080", ", nodePort: 30880"), lists)
+	text := fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: site, annotations: {%s}}, "+
+		"spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, "+
+		"%sexternalIPs: [%s, '%s'], ports: [%s]}}\n%s",
+		annotations, selector, siteAddrs[0], siteAddrs[1], fmt.Sprintf(ports, ", nodePort: 30080", ", nodePort: 30880"), lists)
 	file := s.File("site.yaml", text)
 	s.Varve(s.nodes[0], "service", "apply", "-f", file)
 	s.equal()

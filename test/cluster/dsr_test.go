@@ -56,7 +56,8 @@ func TestDirectServerReturnWithRules(t *testing.T) {
 			})
 		}
 	}
-	const rule = `{"endpointSelector": {}, "ingress": [{"fromCIDR": [%s], "toPorts": [{"ports": [{"port": "8080", "protocol": "TCP"}], "rules": {"http": [{"path": "/open"}]}}]}]}`
+	const rule = `{"endpointSelector": {}, "ingress": [{"fromCIDR": [%s], ` +
+		`"toPorts": [{"ports": [{"port": "8080", "protocol": "TCP"}], "rules": {"http": [{"path": "/open"}]}}]}]}`
 	s.policy(n1, "web", fmt.Sprintf(rule, `"198.51.100.2/32", "2001:db8:c::2/128"`))
 	answers("/closed", "403 Forbidden")
 	answers("/open", "")
@@ -154,7 +155,9 @@ func TestDirectServerReturnFindsBackends(t *testing.T) {
 		var conn *net.UDPConn
 		s.Must(s.client.Do(func() (err error) { conn, err = net.ListenUDP("udp", nil); return err }))
 		defer conn.Close()
-		for _, to := range []netip.AddrPort{netip.AddrPortFrom(a, 80), netip.AddrPortFrom(lanAddrs(n1)[i], 30080), netip.AddrPortFrom(second, 30080)} {
+		for _, to := range []netip.AddrPort{
+			netip.AddrPortFrom(a, 80), netip.AddrPortFrom(lanAddrs(n1)[i], 30080), netip.AddrPortFrom(second, 30080),
+		} {
 			s.Eventually("a long datagram to "+to.String(), func(context.Context) error {
 				buf := make([]byte, 4000)
 				_, err := conn.WriteToUDPAddrPort(buf, to)

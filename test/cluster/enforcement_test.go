@@ -42,7 +42,8 @@ func TestEnforcementModes(t *testing.T) {
 	w.Prints(n1, "audit why -o wide --from b --to a --port 80", "egress: node n2 has "+always)
 	w.Prints(n2, "observe --pod b", "default deny, ingress by "+always, "default deny, egress by "+always)
 	w.Eventually("the page names the mode", func(ctx context.Context) error {
-		r, err := n2.Client.Traffic.Explain(ctx, connect.NewRequest(&varvev1.ExplainTrafficRequest{From: "default/a", To: "default/b", Port: "80/TCP", Seconds: 3600}))
+		r, err := n2.Client.Traffic.Explain(ctx,
+			connect.NewRequest(&varvev1.ExplainTrafficRequest{From: "default/a", To: "default/b", Port: "80/TCP", Seconds: 3600}))
 		if err == nil && !strings.Contains(r.Msg.Enforcement, always) {
 			err = fmt.Errorf("it gets %v", r.Msg)
 		}
@@ -65,7 +66,8 @@ func TestEnforcementModes(t *testing.T) {
 		t.Errorf("n1 probes an isolated endpoint:\n%s", out)
 	}
 	w.serveHTTP(b)
-	w.policy(n1, "b", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "enableDefaultDeny": {"ingress": false}, "ingress": `+onlyPublic+`}`)
+	w.policy(n1, "b",
+		`{"endpointSelector": {"matchLabels": {"app": "b"}}, "enableDefaultDeny": {"ingress": false}, "ingress": `+onlyPublic+`}`)
 	w.reachesOnlyPublic("a rule opens a port", a, b)
 	w.isolated(a, b)
 

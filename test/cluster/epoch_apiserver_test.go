@@ -120,7 +120,8 @@ func (k *kubeCluster) register(m *testcluster.Machine, labels string) {
 		`{"metadata": {"name": %q, "labels": %s}, "status": {"addresses": [{"type": "InternalIP", "address": "%s"}]}}`, name, labels, m.Addr))
 	var proof struct{ Status struct{ Token string } }
 	k.Must(json.Unmarshal([]byte(k.call(http.MethodPost, "/api/v1/namespaces/kube-system/serviceaccounts/varve/token", fmt.Sprintf(
-		`{"spec": {"audiences": [%q], "boundObjectRef": {"apiVersion": "v1", "kind": "Node", "name": %q}}}`, kubernetes.Audience, name))), &proof))
+		`{"spec": {"audiences": [%q], "boundObjectRef": {"apiVersion": "v1", "kind": "Node", "name": %q}}}`,
+		kubernetes.Audience, name))), &proof))
 	authority, err := os.ReadFile(k.plane.Certificate())
 	k.Must(err)
 	const account = "/var/run/secrets/kubernetes.io/serviceaccount/"
@@ -156,7 +157,8 @@ func TestNewEpochAndRejoinWithoutLeaks(t *testing.T) {
 	var leader, worker *testcluster.Machine
 	k.Eventually("a worker in the new epoch", func(context.Context) error {
 		const entered = "has entered a new epoch"
-		if leader, worker = n2, n3; logged(n2, entered) == nil {
+		leader, worker = n2, n3
+		if logged(n2, entered) == nil {
 			leader, worker = n3, n2
 		}
 		return logged(worker, entered)
@@ -229,7 +231,9 @@ func TestCopiesInKubernetes(t *testing.T) {
 	worker.Agent.Kill()
 	k.nodes = k.nodes[:1]
 	k.restore(leader, ofLeader, podFlags...)
-	k.Eventually("a copy that waits for the other log", func(context.Context) error { return logged(leader, "node "+worker.Name+" has to start the cluster") })
+	k.Eventually("a copy that waits for the other log", func(context.Context) error {
+		return logged(leader, "node "+worker.Name+" has to start the cluster")
+	})
 	k.call(http.MethodDelete, "/api/v1/nodes/"+worker.Name, "")
 	k.Ready(leader)
 	k.epochIs(1)

@@ -94,7 +94,8 @@ func (w *testCluster) curl(m *testcluster.Machine, after *varvev1.Record) *netns
 	w.Helper()
 	body, err := pbjson.Marshal(&varvev1.SubscribeRequest{After: after.GetRevision(), AfterChain: after.GetChain()})
 	w.Must(err)
-	p, err := netns.Start(m.NS, "curl", "-sN", "--unix-socket", m.Socket(), "-H", "Content-Type:application/json", "-d", string(body), "http://varve/varve.v1.LogService/Subscribe")
+	p, err := netns.Start(m.NS, "curl", "-sN", "--unix-socket", m.Socket(), "-H",
+		"Content-Type:application/json", "-d", string(body), "http://varve/varve.v1.LogService/Subscribe")
 	w.Must(err)
 	w.Cleanup(p.Kill)
 	return p
@@ -221,7 +222,9 @@ func TestReadersGetTheLog(t *testing.T) {
 		for i := range 500 {
 			// Random text stays large when it is packed. So the records exceed the limit, however few checkpoints a node has.
 			set := &eventpb.NamespaceSet{Name: "busy", Labels: map[string]string{"a": rand.Text() + rand.Text(), "b": rand.Text() + rand.Text()}}
-			req.Events = append(req.Events, &eventpb.Event{RequestId: fmt.Sprint(round, "-", i), Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
+			req.Events = append(req.Events, &eventpb.Event{
+				RequestId: fmt.Sprint(round, "-", i), Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set},
+			})
 		}
 		answer, err := leader.Client.Log.Append(t.Context(), connect.NewRequest(req))
 		w.Must(err)

@@ -90,7 +90,8 @@ func TestSendersWhileTheTunnelIsBlocked(t *testing.T) {
 	e.routes(e.n2, e.n1, true)
 	bad := e.run(e.n2, "bad")
 	for _, m := range e.nodes {
-		e.Exec(e.Switch(), "nft", fmt.Sprintf("table netdev fault { chain %s { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", m.Name, m.Port()))
+		e.Exec(e.Switch(), "nft",
+			fmt.Sprintf("table netdev fault { chain %s { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", m.Name, m.Port()))
 	}
 	e.checkSays(e.n1, "nodes", false, "the tunnel to node n2 is blocked")
 	e.checkSays(e.n2, "nodes", false, "the tunnel to node n1 is blocked")
@@ -113,7 +114,9 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 			f("address add 10.5.%d.0/32 dev other.1", own), f("route add 10.5.%d.0/24 via 10.5.%[1]d.0 dev other.1 onlink", other),
 			"link add port type veth peer name eth0 netns "+ns.Path(), "link set port master cni0 up")
 		e.IP(ns, "link set eth0 up", f("address add 10.5.%d.2/24 dev eth0", own), f("route add default via 10.5.%d.1", own))
-		request := &varvev1.AddEndpointRequest{Name: "adopted-" + name, Labels: map[string]string{"app": name}, Netns: ns.Path(), Adopt: true, Routed: true}
+		request := &varvev1.AddEndpointRequest{
+			Name: "adopted-" + name, Labels: map[string]string{"app": name}, Netns: ns.Path(), Adopt: true, Routed: true,
+		}
 		if _, err := m.Client.Endpoints.Add(t.Context(), connect.NewRequest(request)); err != nil {
 			t.Fatal(err)
 		}
@@ -132,7 +135,8 @@ func TestSendersThroughAnotherNetwork(t *testing.T) {
 	node := way{"node", e.n2.NS, addrs, 0}
 	e.tellsApart(e.rules, node, way{"container", bad, n2Addrs[:1], 7000}, way{"outside", e.far, n2Addrs[:1], 7000})
 
-	e.Exec(e.n1.NS, "nft", "table ip port { chain pre { type nat hook prerouting priority dstnat; meta l4proto { tcp, udp } th dport 7280 dnat to 10.5.1.2:80; }; }")
+	e.Exec(e.n1.NS, "nft",
+		"table ip port { chain pre { type nat hook prerouting priority dstnat; meta l4proto { tcp, udp } th dport 7280 dnat to 10.5.1.2:80; }; }")
 	e.Exec(e.n2.NS, "nft", "table ip other { chain post { type nat hook postrouting priority srcnat; ip daddr 10.5.1.1 masquerade; }; }")
 	hostPort := way{"a host port at the bridge's address", bad, parseAddrs("10.5.1.1"), 7200}
 	e.rules(wholeCluster)

@@ -121,7 +121,9 @@ func TestPolicyAtUnseenInterface(t *testing.T) {
 
 	replace(3)
 	for _, a := range other {
-		w.Eventually("the direction that has no rule", func(context.Context) error { return n1.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second) })
+		w.Eventually("the direction that has no rule", func(context.Context) error {
+			return n1.NS.ExchangeTCP(netip.AddrPortFrom(a, 80), 2*time.Second)
+		})
 	}
 	w.restartWith(n1.Binary, n1)
 	w.Varve(n1, "policy", "delete", "ccnp/closed")
@@ -231,7 +233,8 @@ func TestAddressOfEveryNode(t *testing.T) {
 // bringUp gives an interface an IPv4 and an IPv6 address.
 func (w *testCluster) bringUp(ns *testns.NS, name string, addrs []netip.Addr) {
 	w.Helper()
-	w.IP(ns, fmt.Sprintf("address add %s/24 dev %s", addrs[0], name), fmt.Sprintf("address add %s/64 dev %s nodad", addrs[1], name), "link set up "+name)
+	w.IP(ns, fmt.Sprintf("address add %s/24 dev %s", addrs[0], name),
+		fmt.Sprintf("address add %s/64 dev %s nodad", addrs[1], name), "link set up "+name)
 }
 
 // tun connects two machines by interfaces without an Ethernet header.
@@ -267,7 +270,8 @@ func (w *testCluster) tun(a *testns.NS, ofA []netip.Addr, b *testns.NS, ofB []ne
 // nodePort makes port 80 of a container a node port, for TCP and UDP in both families.
 func (w *testCluster) nodePort(app string, port int) {
 	w.Helper()
-	text := fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, selector: {app: %[1]s},
+	text := fmt.Sprintf(
+		`{apiVersion: v1, kind: Service, metadata: {name: %[1]s}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, selector: {app: %[1]s},
 		ports: [{name: tcp, port: 80, nodePort: %[2]d}, {name: udp, protocol: UDP, port: 80, nodePort: %[2]d}]}}`, app, port)
 	file := w.File("service.yaml", text)
 	w.Varve(w.nodes[0], "service", "apply", "-f", file)

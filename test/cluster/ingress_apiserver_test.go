@@ -52,14 +52,16 @@ func TestIngressController(t *testing.T) {
 	traefik, traefikAddr := k.runBackend(n1, "traefik", "traefik", 8000)
 	web, webAddr := k.runBackend(n2, "shop", "web", 8080)
 	k.showPeers(web)
-	const announce = `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true, nodeSelector: {%s}}}`
+	const announce = `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, ` +
+		`metadata: {name: lan}, spec: {loadBalancerIPs: true, nodeSelector: {%s}}}`
 	k.applyToKubernetes(append(blocks("yaml"), fmt.Sprintf(announce, ""),
 		`{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 192.0.2.96/28}]}}`,
 		`{apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop}, spec: {ports: [{name: web, port: 80, targetPort: 8080}]}}`)...)
 
 	flags := append(strings.Fields(blocks("flags")[0]), "--global.checknewversion=false", "--global.sendanonymoususage=false")
 	for _, provider := range []string{"--providers.kubernetesingress", "--providers.kubernetesgateway"} {
-		flags = append(flags, provider+".endpoint="+k.plane.URL(), provider+".token="+testkube.Token, provider+".certauthfilepath="+k.plane.Certificate())
+		flags = append(flags, provider+".endpoint="+k.plane.URL(),
+			provider+".token="+testkube.Token, provider+".certauthfilepath="+k.plane.Certificate())
 	}
 	p, err := netns.StartWithEnv(traefik, []string{"NO_PROXY=*", "KUBECONFIG=", "KUBERNETES_SERVICE_HOST="}, program, flags...)
 	k.Must(err)
@@ -106,7 +108,8 @@ func TestIngressController(t *testing.T) {
 	k.applyToKubernetes(strings.Replace(policies, "fromEntities: [world]", fmt.Sprintf("fromCIDR: [%s/32]", client.Addr), 1))
 	forwards(client.Addr)
 
-	k.applyToKubernetes(strings.Replace(blocks("yaml")[0], "Policy: Local", "Policy: Cluster", 1), fmt.Sprintf(announce, "matchLabels: {name: n2}"))
+	k.applyToKubernetes(strings.Replace(blocks("yaml")[0], "Policy: Local", "Policy: Cluster", 1),
+		fmt.Sprintf(announce, "matchLabels: {name: n2}"))
 	forwards(n2.Addr)
 }
 
@@ -120,8 +123,9 @@ func (k *kubeCluster) kubectl(args ...string) string {
 	k.Helper()
 	program, err := testkube.Program("kubectl")
 	k.Must(err)
-	out, err := k.api.NS.Output(k.Context(), "env", append([]string{"NO_PROXY=*", program, "--kubeconfig=" + os.DevNull, "--cache-dir=" + k.TempDir(),
-		"--server=" + k.plane.URL(), "--token=" + testkube.Token, "--certificate-authority=" + k.plane.Certificate()}, args...)...)
+	out, err := k.api.NS.Output(k.Context(), "env",
+		append([]string{"NO_PROXY=*", program, "--kubeconfig=" + os.DevNull, "--cache-dir=" + k.TempDir(),
+			"--server=" + k.plane.URL(), "--token=" + testkube.Token, "--certificate-authority=" + k.plane.Certificate()}, args...)...)
 	k.Must(err)
 	return out
 }
@@ -140,7 +144,8 @@ func (k *kubeCluster) runBackend(m *testcluster.Machine, namespace, name string,
 	k.Must(err)
 	k.Cleanup(p.Kill)
 	k.applyToKubernetes(fmt.Sprintf(`{apiVersion: v1, kind: Namespace, metadata: {name: %s}}`, namespace), fmt.Sprintf(
-		`{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app.kubernetes.io/name: %[2]s}}, spec: {nodeName: %s, containers: [{name: a, image: a}]}}`,
+		`{apiVersion: v1, kind: Pod, metadata: {namespace: %s, name: %s, labels: {app.kubernetes.io/name: %[2]s}}, `+
+			`spec: {nodeName: %s, containers: [{name: a, image: a}]}}`,
 		namespace, name, m.Name))
 	r, err := m.Client.Endpoints.Add(k.Context(), connect.NewRequest(&varvev1.AddEndpointRequest{
 		Namespace: namespace, Name: name, Netns: fmt.Sprintf("/proc/%d/ns/net", p.PID()),
@@ -148,8 +153,11 @@ func (k *kubeCluster) runBackend(m *testcluster.Machine, namespace, name string,
 	}))
 	k.Must(err)
 	addr := netip.MustParseAddr(r.Msg.GetEndpoint().GetIpv4())
-	k.applyToKubernetes(fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {namespace: %s, name: %s, labels: {kubernetes.io/service-name: %[2]s}},
-  addressType: IPv4, ports: [{name: web, port: %d}], endpoints: [{addresses: [%s], nodeName: %s, conditions: {ready: true, serving: true}}]}`, namespace, name, port, addr, m.Name))
+	k.applyToKubernetes(fmt.Sprintf(
+		`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {namespace: %s, name: %s, labels: {kubernetes.io/service-name: %[2]s}},
+  addressType: IPv4, ports: [{name: web, port: %d}],
+  endpoints: [{addresses: [%s], nodeName: %s, conditions: {ready: true, serving: true}}]}`,
+		namespace, name, port, addr, m.Name))
 	return ns, addr
 }
 

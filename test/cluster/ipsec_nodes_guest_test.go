@@ -88,7 +88,8 @@ func TestIPsecCoversNodes(t *testing.T) {
 	}
 	e := w.eavesdrop(n1)
 	flags := func(m *testcluster.Machine) []string {
-		return append(w.keyFile(m, 1), "--encrypt-node", "--enable-encryption-strict-mode", "--bpf-lb-sock=false", "--cluster-address", m.Addr.String()+":4747")
+		return append(w.keyFile(m, 1), "--encrypt-node", "--enable-encryption-strict-mode",
+			"--bpf-lb-sock=false", "--cluster-address", m.Addr.String()+":4747")
 	}
 	w.Start(n1, flags(n1)...)
 	w.Start(n2, append(w.invitation(), flags(n2)...)...)
@@ -134,7 +135,8 @@ func TestIPsecCoversNodes(t *testing.T) {
 		w.shout(from, netip.Addr{}, append(b.addrs, own[n2]...)...)
 	}
 	w.heard(e, "while n2 has no keys")
-	if out, _ := n1.Varve(w.Context(), "audit", "why", "--from", "a", "--to", "b", "--port", "80", "-o", "json"); !strings.Contains(out, "not-encrypted") {
+	out, _ := n1.Varve(w.Context(), "audit", "why", "--from", "a", "--to", "b", "--port", "80", "-o", "json")
+	if !strings.Contains(out, "not-encrypted") {
 		t.Errorf("the audit does not know of the drops: %s", out)
 	}
 

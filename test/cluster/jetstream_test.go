@@ -30,7 +30,8 @@ import (
 // natsStream starts a NATS server without a port, and returns its only stream.
 func natsStream(t *testing.T, token string) (*natsserver.Server, jetstream.Stream) {
 	s, err := natsserver.NewServer(&natsserver.Options{
-		DontListen: true, JetStream: true, StoreDir: t.TempDir(), Authorization: token, AuthTimeout: patience.Seconds(), NoLog: true, NoSigs: true,
+		DontListen: true, JetStream: true, StoreDir: t.TempDir(), Authorization: token,
+		AuthTimeout: patience.Seconds(), NoLog: true, NoSigs: true,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -196,7 +197,8 @@ func TestJetStreamGetsTheLog(t *testing.T) {
 	w.Start(leader, "--jetstream", "nats://"+address, "--history-max-bytes", "1") // without the token
 	for range 4 {                                                                 // enough for a few segments
 		note := &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "filler", Json: `"` + strings.Repeat("x", 60_000) + `"`}}}
-		if _, err := leader.Client.Log.Append(t.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{note}})); err != nil {
+		_, err := leader.Client.Log.Append(t.Context(), connect.NewRequest(&varvev1.AppendRequest{Events: []*eventpb.Event{note}}))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -70,7 +70,9 @@ func largeEvents() iter.Seq2[string, *eventpb.Event] {
 	return func(yield func(string, *eventpb.Event) bool) {
 		more := true
 		add := func(node string, e *eventpb.Event) { more = more && yield(node, e) }
-		add("", &eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{Ipv4Pool: &eventpb.Pool{Cidr: "10.0.0.0/8"}}}})
+		add("", &eventpb.Event{
+			Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{Ipv4Pool: &eventpb.Pool{Cidr: "10.0.0.0/8"}}},
+		})
 		for i := range largeNamespaces {
 			add("", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: largeNamespace(i)}}})
 		}
@@ -114,7 +116,8 @@ func largePod(i, app int) *eventpb.EndpointCreated {
 		Incarnation: 1, Node: fmt.Sprintf("node-%d", node),
 		Addresses: [][]byte{{10, byte(1 + node>>8), byte(node), byte(number)}, ipv6}, Mac: []byte{2, 0, 0, byte(i >> 16), byte(i >> 8), byte(i)},
 		Labels: map[string]string{
-			"app": largeApp(app), "tier": []string{"web", "api", "db"}[app%3], "version": "v1", "app.kubernetes.io/managed-by": "Helm", "app.kubernetes.io/part-of": "shop",
+			"app": largeApp(app), "tier": []string{"web", "api", "db"}[app%3], "version": "v1",
+			"app.kubernetes.io/managed-by": "Helm", "app.kubernetes.io/part-of": "shop",
 		},
 		HostInterface: fmt.Sprintf("vv%012x", i), ContainerInterface: "eth0", ContainerId: fmt.Sprintf("%064x", i), CniNetwork: "varve",
 		Netns: fmt.Sprintf("/var/run/netns/cni-%036x", i),
@@ -151,7 +154,9 @@ func largeBackends(app int) *eventpb.BackendsChanged {
 	}
 	for i := range podsOfApp {
 		pod := largePod(app*podsOfApp+i, app)
-		list.Changed = append(list.Changed, &eventpb.Backend{Address: pod.Addresses[0], Ready: true, Serving: true, Node: pod.Node, Zone: "zone-a", Name: pod.Ref.Name})
+		list.Changed = append(list.Changed, &eventpb.Backend{
+			Address: pod.Addresses[0], Ready: true, Serving: true, Node: pod.Node, Zone: "zone-a", Name: pod.Ref.Name,
+		})
 	}
 	slices.SortFunc(list.Changed, func(a, b *eventpb.Backend) int { return slices.Compare(a.Address, b.Address) })
 	return list

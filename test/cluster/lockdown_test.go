@@ -43,14 +43,16 @@ func TestLockdown(t *testing.T) {
 				t.Errorf("%s %v ends with %d: %s", command, at, code, out)
 			}
 		}
-		if out, _ := w.exitOf(n1, append(strings.Fields("audit bisect --from client --to web --port 82"), at...)...); !regexp.MustCompile(`^denied .* by a lockdown`).MatchString(out) {
+		out, _ := w.exitOf(n1, append(strings.Fields("audit bisect --from client --to web --port 82"), at...)...)
+		if !regexp.MustCompile(`^denied .* by a lockdown`).MatchString(out) {
 			t.Errorf("audit bisect %v: %s", at, out)
 		}
 	}
 	deniedByLockdown()
 	w.explainsLockdown(client, big, 82)
 
-	w.policy(n1, "other", `{"endpointSelector": {"matchLabels": {"app": "other"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "late"}}]}]}`)
+	w.policy(n1, "other",
+		`{"endpointSelector": {"matchLabels": {"app": "other"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "late"}}]}]}`)
 	w.isolated(client, other)
 	n1.Agent.Stop()
 	w.Start(n1, small...)
@@ -70,7 +72,8 @@ func TestLockdown(t *testing.T) {
 	deniedByLockdown("--at", revision[1])
 	w.Varve(n1, strings.Fields("audit why --from client --to web --port 82")...)
 	for _, question := range []string{"--to web", "--to other --at " + revision[1]} {
-		if out, _ := w.exitOf(n1, strings.Fields("audit why --from client --port 80 "+question)...); strings.Contains(out, "Lockdown") || !strings.Contains(out, "default/client") {
+		out, _ := w.exitOf(n1, strings.Fields("audit why --from client --port 80 "+question)...)
+		if strings.Contains(out, "Lockdown") || !strings.Contains(out, "default/client") {
 			t.Errorf("audit why %s: %s", question, out)
 		}
 	}

@@ -78,7 +78,9 @@ func (k *monitored) startPrometheus() {
 	k.Must(err)
 	volumes := map[string]map[string]string{
 		"prometheus": k.files("prometheus"),
-		"token":      {"ca.crt": string(authority), "token": strings.TrimSpace(k.run("kubectl", "create", "token", "prometheus", monitoringNamespace))},
+		"token": {
+			"ca.crt": string(authority), "token": strings.TrimSpace(k.run("kubectl", "create", "token", "prometheus", monitoringNamespace)),
+		},
 	}
 	root, c := k.TempDir(), &pod.Spec.Containers[0]
 	user := int(*c.SecurityContext.RunAsUser)
@@ -101,7 +103,8 @@ func (k *monitored) startPrometheus() {
 // install starts the agent with the chart's addresses for metrics, and creates the chart's pods.
 func (k *monitored) install(m *testcluster.Machine, values ...string) {
 	k.Helper()
-	text := k.run("helm", append([]string{"template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0"}, values...)...)
+	text := k.run("helm",
+		append([]string{"template", "varve", "../../deploy/helm/varve", "--namespace=kube-system", "--kube-version=1.34.0"}, values...)...)
 	k.Start(m, slices.Concat(podFlags, regexp.MustCompile(`--(dns-)?prometheus-serve-addr=[0-9.:]+`).FindAllString(text, -1))...)
 	for document := range strings.SplitSeq(text, "\n---\n") {
 		var d appsv1.DaemonSet
@@ -115,12 +118,14 @@ func (k *monitored) install(m *testcluster.Machine, values ...string) {
 			p.Spec.InitContainers[i].SecurityContext, p.Spec.InitContainers[i].VolumeMounts = nil, nil
 		}
 		k.create("kube-system/pods", p)
-		k.run("kubectl", "patch", "pod", p.Name, "--namespace=kube-system", "--subresource=status", fmt.Sprintf(`--patch={"status": {"podIP": "%s"}}`, m.Addr))
+		k.run("kubectl", "patch", "pod", p.Name, "--namespace=kube-system",
+			"--subresource=status", fmt.Sprintf(`--patch={"status": {"podIP": "%s"}}`, m.Addr))
 	}
 }
 
 func (k *monitored) ask(ctx context.Context, path string, args ...string) (string, error) {
-	return k.api.NS.Output(ctx, "curl", append([]string{"-sS", "--fail-with-body", "--noproxy", "*", "http://127.0.0.1:9090/api/v1/" + path}, args...)...)
+	return k.api.NS.Output(ctx, "curl",
+		append([]string{"-sS", "--fail-with-body", "--noproxy", "*", "http://127.0.0.1:9090/api/v1/" + path}, args...)...)
 }
 
 // query returns an error if Prometheus refuses a query, or if it must have a result and has none.

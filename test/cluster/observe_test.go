@@ -27,7 +27,8 @@ func TestNewestFlowsNameTheirGaps(t *testing.T) {
 		"observe --to-pod web --last 1 -o json": 0,
 		"observe --to-pod late --last 1":        0,
 	} {
-		if out, code := w.exitOf(n1, strings.Fields(command)...); code != 0 || strings.Count(out, "no agent was running")+strings.Count(out, `"gap"`) != want {
+		out, code := w.exitOf(n1, strings.Fields(command)...)
+		if code != 0 || strings.Count(out, "no agent was running")+strings.Count(out, `"gap"`) != want {
 			t.Errorf("%s ends with %d, and should name %d gaps: %s", command, code, want, out)
 		}
 	}

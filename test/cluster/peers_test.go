@@ -144,11 +144,14 @@ func (e *edge) forwardedByFirewall(bad *container) {
 func (e *edge) nodeKnowsContainers(bad *container) {
 	e.Echo(e.n1.NS, 80, n1Addrs...)
 	defer e.Varve(e.n1, "policy", "delete", "ccnp/nodes")
-	for _, rules := range []string{denyBad, `"ingress": [{"fromEntities": ["remote-node"]}, {"fromEndpoints": [{"matchLabels": {"app": "other"}}]}]`} {
+	for _, rules := range []string{
+		denyBad, `"ingress": [{"fromEntities": ["remote-node"]}, {"fromEndpoints": [{"matchLabels": {"app": "other"}}]}]`,
+	} {
 		e.policyForNodes("nodes", `{"nodeSelector": {}, `+rules+`}`)
 		e.each(rules, []way{{"container", e.other.NS, n1Addrs, 0}, {"node", e.n2.NS, n1Addrs, 0}}, echoPort, answers)
 		e.never(rules, bad.NS, n1Addrs, 0)
-		if err := errors.Join(verdictIs(e.Context(), e.n1, "other", n1Addrs[0], true), verdictIs(e.Context(), e.n1, "bad", n1Addrs[0], false)); err != nil {
+		err := errors.Join(verdictIs(e.Context(), e.n1, "other", n1Addrs[0], true), verdictIs(e.Context(), e.n1, "bad", n1Addrs[0], false))
+		if err != nil {
 			e.Error(err)
 		}
 	}
@@ -229,7 +232,8 @@ func TestNewEndpointInheritsNoFlow(t *testing.T) {
 	n1, n2 := w.nodes[0], w.machine("n2")
 	w.Start(n2, w.invitation("--worker")...)
 	near, far := w.run(n1, "near"), w.run(n2, "far")
-	w.policy(n1, "senders", `{"endpointSelector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["asker"]}]}, "egress": [{}]}`)
+	w.policy(n1, "senders",
+		`{"endpointSelector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["asker"]}]}, "egress": [{}]}`)
 	listen := func(ns *testns.NS, port int) (c net.PacketConn) {
 		w.Must(ns.Do(func() (err error) {
 			c, err = new(net.ListenConfig).ListenPacket(t.Context(), "udp", fmt.Sprint(":", port))

@@ -44,10 +44,12 @@ func TestAnnouncedAddressesAnswerPings(t *testing.T) {
 	s.ownerOf(lanService[0], owner)
 	s.pings("after a move", s.client, true, lanService...)
 
-	s.applyText(exposed(siteAddrs, "", backend) + "---\n{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true}}\n")
+	s.applyText(exposed(siteAddrs, "", backend) +
+		"---\n{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true}}\n")
 	s.hold(1, siteAddrs...)
 	s.pings("nobody announces them", s.client, false, siteAddrs...)
-	s.applyText("{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: all}, spec: {advertisements: [{advertisementType: Service, service: {addresses: [ExternalIP]}, selector: {}}]}}")
+	s.applyText("{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: all}, " +
+		"spec: {advertisements: [{advertisementType: Service, service: {addresses: [ExternalIP]}, selector: {}}]}}")
 	s.pings("by a route", s.client, true, siteAddrs...)
 	s.applyText(exposed(siteAddrs, "externalTrafficPolicy: Local, ", backend))
 	s.pings("without a local backend", s.client, false, siteAddrs...)

@@ -76,7 +76,8 @@ func TestStatusFindsDeadWayToNode(t *testing.T) {
 			n1, n2 := w.nodes[0], w.machine("n2")
 			w.Start(n2, w.invitation("--worker")...)
 			w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
-			w.Exec(w.Switch(), "nft", fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; %s drop; }; }", n2.Port(), c.drop))
+			w.Exec(w.Switch(), "nft",
+				fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; %s drop; }; }", n2.Port(), c.drop))
 			w.checkSays(n1, "nodes", false, "node n2", c.says)
 			if out, err := n1.Varve(t.Context(), "status"); err == nil {
 				t.Errorf("status succeeds:\n%s", out)
@@ -115,7 +116,8 @@ func TestStatusFindsBlockedTunnelOfNativeNodes(t *testing.T) {
 	n1, n2 := w.nodes[0], w.join("n2", native)
 	a := w.run(n1, "a")
 	w.checkSays(n1, "nodes", true, "1 of 1 other nodes answer")
-	w.Exec(w.Switch(), "nft", fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", n2.Port()))
+	w.Exec(w.Switch(), "nft",
+		fmt.Sprintf("table netdev fault { chain c { type filter hook egress device %s priority 0; udp dport 8472 drop; }; }", n2.Port()))
 	w.checkSays(n1, "nodes", false, "the tunnel to node n2 is blocked")
 	w.Eventually("the container reaches the other node", func(ctx context.Context) error {
 		c, err := a.NS.DialTCP(ctx, netip.AddrPortFrom(n2.Addr, 4747))
@@ -164,9 +166,11 @@ func TestStatusFindsDeadProxy(t *testing.T) {
 		cause func(*testCluster, *testcluster.Machine) (mend func())
 		says  []string
 	}{
-		{"firewall", firewall(`iifname "vv*" meta l4proto tcp reject with tcp reset`), []string{"DNS proxy (IPv4", "HTTP proxy (IPv6", "the host's firewall"}},
+		{"firewall", firewall(`iifname "vv*" meta l4proto tcp reject with tcp reset`),
+			[]string{"DNS proxy (IPv4", "HTTP proxy (IPv6", "the host's firewall"}},
 		{"udp", firewall("udp dport 53 drop"), []string{"DNS proxy (IPv4: no packet gets through over UDP)", "the host's firewall"}},
-		{"loopback", firewall("iifname lo meta mark & 0xf00 == 0x200 drop"), []string{"HTTP proxy (IPv4: packets from other nodes", "at the loopback"}},
+		{"loopback", firewall("iifname lo meta mark & 0xf00 == 0x200 drop"),
+			[]string{"HTTP proxy (IPv4: packets from other nodes", "at the loopback"}},
 		{"routing", func(w *testCluster, m *testcluster.Machine) func() {
 			rule := func(verb string) {
 				w.Exec(m.NS, "ip", "rule", verb, "priority", "1", "fwmark", "0x200/0xf00", "blackhole")

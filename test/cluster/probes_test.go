@@ -26,7 +26,9 @@ func TestProbesAreNoTraffic(t *testing.T) {
 	forger, web := w.run(n1, "forger"), w.run(n2, "web")
 	checked := w.countConnections(web, 8080)
 	file := filepath.Join(t.TempDir(), "service.yaml")
-	service := `{apiVersion: v1, kind: Service, metadata: {name: web, annotations: {service.varve.net/health-check: tcp, service.varve.net/health-check-interval: 1s}},
+	service :=
+		`{apiVersion: v1, kind: Service,
+		metadata: {name: web, annotations: {service.varve.net/health-check: tcp, service.varve.net/health-check-interval: 1s}},
 		spec: {ipFamilyPolicy: RequireDualStack, selector: {app: web}, ports: [{port: 8080}]}}`
 	w.Must(os.WriteFile(file, []byte(service), 0o600))
 	w.Varve(n1, "service", "apply", "-f", file)
@@ -45,10 +47,12 @@ func TestProbesAreNoTraffic(t *testing.T) {
 	})
 	w.connects(forger, web) // its event comes after those of the probes
 	w.Prints(n2, "observe", "80")
-	if out := w.Varve(n1, "policy", "suggest"); strings.Contains(out, "icmps") || strings.Contains(out, "8080") || strings.Contains(out, "Entities") {
+	out := w.Varve(n1, "policy", "suggest")
+	if strings.Contains(out, "icmps") || strings.Contains(out, "8080") || strings.Contains(out, "Entities") {
 		t.Errorf("probes are in the suggestion:\n%s\n%s", out, w.Varve(n2, "observe"))
 	}
-	exact := w.whatIf("web", `{"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"fromEndpoints": [{}], "toPorts": [{"ports": [{"port": "80"}]}]}]}`)
+	exact := w.whatIf("web",
+		`{"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"fromEndpoints": [{}], "toPorts": [{"ports": [{"port": "80"}]}]}]}`)
 	w.replays(n1, exact, 0)
 
 	at := netip.AddrPortFrom(web.addrs[0], 8080)

@@ -19,18 +19,21 @@ import (
 // lanService has addresses in the nodes' network.
 var lanService = []netip.Addr{netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("2001:db8::100")}
 
-const announceAll = "---\n{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {externalIPs: true}}\n"
+const announceAll = "---\n{apiVersion: cilium.io/v2alpha1, " +
+	"kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {externalIPs: true}}\n"
 
 // exposed returns a service with external IPs, more fields, and a backend with each pair of addresses.
 func exposed(at []netip.Addr, fields string, backends ...[]netip.Addr) string {
-	text := fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: site}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, "+
-		"%sexternalIPs: [%s, '%s'], ports: [{port: 80}]}}\n", fields, at[0], at[1])
+	text := fmt.Sprintf(
+		"---\n{apiVersion: v1, kind: Service, metadata: {name: site}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack, "+
+			"%sexternalIPs: [%s, '%s'], ports: [{port: 80}]}}\n", fields, at[0], at[1])
 	for i := range at {
 		var endpoints []string
 		for _, b := range backends {
 			endpoints = append(endpoints, fmt.Sprintf("{addresses: ['%s']}", b[i]))
 		}
-		text += fmt.Sprintf("---\n{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: site-%d, labels: {kubernetes.io/service-name: site}}, "+
+		text += fmt.Sprintf("---\n{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, "+
+			"metadata: {name: site-%d, labels: {kubernetes.io/service-name: site}}, "+
 			"addressType: IPv%d, ports: [{port: 80}], endpoints: [%s]}\n", i, 4+2*i, strings.Join(endpoints, ", "))
 	}
 	return text
@@ -93,7 +96,8 @@ func TestConnectionsSurviveAnotherEntryNode(t *testing.T) {
 			conns := s.hold(3, siteAddrs...)
 			terminating := exposed(siteAddrs, "externalTrafficPolicy: Local, ", b1, b2)
 			for _, a := range b1 {
-				terminating = strings.Replace(terminating, fmt.Sprintf("['%s']", a), fmt.Sprintf("['%s'], conditions: {ready: false, serving: true, terminating: true}", a), 1)
+				terminating = strings.Replace(terminating, fmt.Sprintf("['%s']", a),
+					fmt.Sprintf("['%s'], conditions: {ready: false, serving: true, terminating: true}", a), 1)
 			}
 			s.applyText(terminating)
 			s.enterAt(n2)

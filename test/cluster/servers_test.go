@@ -83,7 +83,8 @@ func TestSeveralServers(t *testing.T) {
 func (w *threeServers) repeatsGetTheFirstAnswer() {
 	n1, n3 := w.nodes[0], w.nodes[2]
 	behind := regexp.MustCompile(`"behind": \[[^]]*]`) // the first answer names the paused node
-	services := w.File("services.yaml", `{apiVersion: v1, kind: Service, metadata: {name: again}, spec: {selector: {app: web}, ports: [{port: 80}]}}
+	services := w.File("services.yaml",
+		`{apiVersion: v1, kind: Service, metadata: {name: again}, spec: {selector: {app: web}, ports: [{port: 80}]}}
 ---
 {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: again}, spec: {blocks: [{cidr: 203.0.113.1/32}]}}`)
 	for i, line := range []string{

@@ -26,7 +26,8 @@ func TestBondAndVLANWithHardenedJIT(t *testing.T) {
 	w.Wire(n1.NS, "eth1", w.Switch(), "spare")
 	w.IPBatch(w.Switch(), "link set spare up master "+lan.Bridge, "link set "+n2.Port()+" nomaster",
 		"link add tagged link "+n2.Port()+" type vlan id 7", "link set tagged up master "+lan.Bridge)
-	w.IPBatch(n1.NS, "link add top type bond mode active-backup miimon 100", "link set eth0 down", "link set eth0 master top", "link set eth1 master top")
+	w.IPBatch(n1.NS, "link add top type bond mode active-backup miimon 100",
+		"link set eth0 down", "link set eth0 master top", "link set eth1 master top")
 	w.IPBatch(n2.NS, "link add top link eth0 type vlan id 7")
 	for _, m := range w.nodes {
 		w.IPBatch(m.NS, "address flush dev eth0", fmt.Sprintf("address add %s/24 dev top", m.Addr), "link set top up")
@@ -34,8 +35,10 @@ func TestBondAndVLANWithHardenedJIT(t *testing.T) {
 	w.Start(n1, "--bpf-lb-sock=false")
 	w.Start(n2, append(w.invitation(), "--bpf-lb-sock=false")...)
 	a, b, denied := w.run(n1, "a"), w.run(n2, "b"), w.run(n1, "denied")
-	w.Apply(n1, "service", `{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [{port: 80, nodePort: 30080}]}}`)
-	w.policy(n1, "b", `{"endpointSelector": {"matchLabels": {"app": "b"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "a"}}]}, {"fromEntities": ["world"]}]}`)
+	w.Apply(n1, "service",
+		`{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [{port: 80, nodePort: 30080}]}}`)
+	w.policy(n1, "b", `{"endpointSelector": {"matchLabels": {"app": "b"}}, `+
+		`"ingress": [{"fromEndpoints": [{"matchLabels": {"app": "a"}}]}, {"fromEntities": ["world"]}]}`)
 
 	works := func(when string) {
 		t.Helper()

@@ -116,7 +116,8 @@ func newEdge(t *testing.T, args ...string) *edge {
 	e.IP(e.far, "link set eth0 up", "address add 203.0.113.2/24 dev eth0", "address add 2001:db8:1::2/64 dev eth0 nodad",
 		"route add default via 203.0.113.1", "route add default via 2001:db8:1::1")
 	for i, m := range e.nodes {
-		e.IP(m.NS, fmt.Sprintf("address add 2001:db8::%d/64 dev eth0 nodad", i+1), "route add default via 192.0.2.3", "route add default via 2001:db8::3")
+		e.IP(m.NS, fmt.Sprintf("address add 2001:db8::%d/64 dev eth0 nodad", i+1),
+			"route add default via 192.0.2.3", "route add default via 2001:db8::3")
 	}
 	e.Start(e.n1, args...)
 	e.Start(e.n2, append(e.invitation(), args...)...)
@@ -147,7 +148,8 @@ func (e *edge) publish() {
 	var got struct {
 		Service struct{ Addresses []netip.Addr }
 	}
-	if err := json.Unmarshal([]byte(e.Varve(e.n1, "service", "get", "web", "-o", "json")), &got); err != nil || len(got.Service.Addresses) != 4 {
+	err := json.Unmarshal([]byte(e.Varve(e.n1, "service", "get", "web", "-o", "json")), &got)
+	if err != nil || len(got.Service.Addresses) != 4 {
 		e.Fatalf("the service has the addresses %v, want two of its own and two external ones: %v", got.Service.Addresses, err)
 	}
 	e.clusterIPs = got.Service.Addresses[:2]
@@ -244,7 +246,8 @@ func getsOnly(allowed string) func(context.Context, *testns.NS, netip.AddrPort) 
 
 // requestRule returns a rule that lets a peer ask for a path.
 func requestRule(peer, path string) string {
-	return fmt.Sprintf(`{%s "toPorts": [{"ports": [{"port": "%d", "protocol": "TCP"}], "rules": {"http": [{"path": %q}]}}]}`, peer, httpPort, path)
+	return fmt.Sprintf(`{%s "toPorts": [{"ports": [{"port": "%d", "protocol": "TCP"}], "rules": {"http": [{"path": %q}]}}]}`,
+		peer, httpPort, path)
 }
 
 func (e *edge) ingress(rules ...string) {
@@ -343,8 +346,10 @@ func (e *edge) nodeKnowsItsClients() {
 	text := `{apiVersion: v1, kind: Service, metadata: {name: node}, spec: {type: NodePort, ipFamilyPolicy: RequireDualStack,
 		ports: [{name: tcp, port: 80, nodePort: 31080}, {name: udp, protocol: UDP, port: 80, nodePort: 31080}]}}`
 	for i, family := range []string{"IPv4", "IPv6"} {
-		text += fmt.Sprintf("\n---\n"+`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: node-%d, labels: {kubernetes.io/service-name: node}},
-			addressType: %s, ports: [{name: tcp, port: 80}, {name: udp, protocol: UDP, port: 80}], endpoints: [{addresses: ["%s"], nodeName: n1}]}`, i, family, n1Addrs[i])
+		text += fmt.Sprintf("\n---\n"+
+			`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: node-%d, labels: {kubernetes.io/service-name: node}},
+			addressType: %s, ports: [{name: tcp, port: 80}, {name: udp, protocol: UDP, port: 80}], endpoints: [{addresses: ["%s"], nodeName: n1}]}`,
+			i, family, n1Addrs[i])
 	}
 	e.applyService(text)
 	ways := []way{{"node port here", e.far, n1Addrs, 31000}, {"node port elsewhere", e.far, n2Addrs, 31000}}
@@ -404,7 +409,8 @@ func (e *edge) refusesAnswer(ctx context.Context, from *testns.NS, to netip.Addr
 		if err = errors.Join(err, readErr, server.Close()); err != nil {
 			return err
 		}
-		if server, err = net.DialUDP("udp", own, sender); err != nil {
+		server, err = net.DialUDP("udp", own, sender)
+		if err != nil {
 			return err
 		}
 		defer server.Close()
@@ -412,8 +418,8 @@ func (e *edge) refusesAnswer(ctx context.Context, from *testns.NS, to netip.Addr
 	})
 }
 
-// errorsArrive checks that ICMP errors reach the sender of the packet that they quote, on each way and in both directions, also if that is a
-// proxy.
+// errorsArrive checks that ICMP errors reach the sender of the packet that they quote, on each way and in both directions,
+// also if that is a proxy.
 func (e *edge) errorsArrive() {
 	for _, ns := range []*testns.NS{e.far, e.web.NS, e.near.NS, e.other.NS} {
 		e.Must(ns.Do(func() error {
@@ -446,7 +452,8 @@ func (e *edge) errorsArrive() {
 	e.policy(e.n1, "web", `{"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [`+rule+`], "egress": [`+rule+`,
 			{"toPorts": [{"ports": [{"port": "53", "protocol": "UDP"}], "rules": {"dns": [{"matchPattern": "*"}]}}]}]}`)
 	e.each("a long answer through the proxy", append(e.fromOutside(), leaving...), httpPort, proxied)
-	e.each("a DNS server that is down", append(leaving, way{"here", e.web.NS, e.near.addrs, 0}, way{"elsewhere", e.web.NS, e.other.addrs, 0}), 53, failsAtOnce)
+	e.each("a DNS server that is down",
+		append(leaving, way{"here", e.web.NS, e.near.addrs, 0}, way{"elsewhere", e.web.NS, e.other.addrs, 0}), 53, failsAtOnce)
 
 	// An error that quotes no packet of the container or of a proxy goes nowhere.
 	e.IP(e.n2.NS, "route replace "+e.web.addrs[0].String()+" dev varve-vxlan via 169.254.86.86 onlink")

@@ -19,7 +19,8 @@ func TestAnAgentSuggestsNamesAndKnowsThePast(t *testing.T) {
 	w.Varve(m, "token", "create")
 	token := strings.Fields(w.Varve(m, "token", "list"))[3]
 	event := filepath.Join(t.TempDir(), "event.json")
-	const connected = `{"clusterConnected": {"name": "west", "ownName": "west", "authority": "d2VzdA==", "addresses": ["192.0.2.101:4747"], "ranges": ["10.8.0.0/16"]}}`
+	const connected = `{"clusterConnected": {"name": "west", "ownName": "west", ` +
+		`"authority": "d2VzdA==", "addresses": ["192.0.2.101:4747"], "ranges": ["10.8.0.0/16"]}}`
 	w.Must(os.WriteFile(event, []byte(connected), 0o600))
 	w.Varve(m, "log", "append", event)
 

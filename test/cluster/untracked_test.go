@@ -79,7 +79,8 @@ func acceptedFrom(t *testing.T, client, server *container, addr netip.Addr) (acc
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = dialled.Close() })
-	if accepted, err = l.Accept(); err != nil {
+	accepted, err = l.Accept()
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = accepted.Close() })

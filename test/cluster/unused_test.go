@@ -19,7 +19,9 @@ import (
 )
 
 // listsUnused waits until `policy unused` has an exit code, and lists these rules as "KIND", or as "KIND, used".
-func (w *testCluster) listsUnused(m *testcluster.Machine, code int, want map[string]string, args ...string) (answer *varvev1.UnusedRulesResponse) {
+func (w *testCluster) listsUnused(
+	m *testcluster.Machine, code int, want map[string]string, args ...string,
+) (answer *varvev1.UnusedRulesResponse) {
 	w.Helper()
 	w.Eventually(fmt.Sprint("policy unused ", args, " at ", m.Name), func(ctx context.Context) error {
 		out, err := m.Varve(ctx, append([]string{"policy", "unused", "-o", "json"}, args...)...)
@@ -38,7 +40,8 @@ func (w *testCluster) listsUnused(m *testcluster.Machine, code int, want map[str
 		got := map[string]string{}
 		for _, r := range answer.Rules {
 			name := strings.TrimPrefix(r.Rule, "cnp/default/")
-			if got[name] = r.Kind; r.LastUsedUnixNs != 0 {
+			got[name] = r.Kind
+			if r.LastUsedUnixNs != 0 {
 				got[name] += ", used"
 			}
 		}
@@ -58,7 +61,8 @@ func TestUnusedRules(t *testing.T) {
 	web, job, db := w.run(n1, "web"), w.run(n2, "job"), w.run(n2, "db")
 	w.listsUnused(n1, 0, nil)
 	from := func(app, port string) string {
-		return fmt.Sprintf(`{"fromEndpoints": [{"matchLabels": {"app": %q}}], "toPorts": [{"ports": [{"port": %q, "protocol": "TCP"}]}]}`, app, port)
+		return fmt.Sprintf(`{"fromEndpoints": [{"matchLabels": {"app": %q}}], "toPorts": [{"ports": [{"port": %q, "protocol": "TCP"}]}]}`,
+			app, port)
 	}
 	ingress := func(rules ...string) string {
 		return `{"endpointSelector": {"matchLabels": {"app": "db"}}, "ingress": [` + strings.Join(rules, ",") + `]}`
@@ -76,7 +80,8 @@ func TestUnusedRules(t *testing.T) {
 	want := map[string]string{"db ingress[0]": "idle", "db ingress[1]": "selects-nobody", "db ingress[4]": "shadowed, used"}
 	for _, m := range w.nodes {
 		answer := w.listsUnused(m, 1, want)
-		if len(answer.Coverage.Nodes) != 2 || len(answer.Warnings) != 1 || !strings.Contains(answer.Warnings[0], "shorter than the period on 2 of 2 nodes") {
+		if len(answer.Coverage.Nodes) != 2 || len(answer.Warnings) != 1 ||
+			!strings.Contains(answer.Warnings[0], "shorter than the period on 2 of 2 nodes") {
 			t.Errorf("at %s: %v", m.Name, answer)
 		}
 	}
@@ -106,7 +111,8 @@ func TestUnusedRules(t *testing.T) {
 	w.listsUnused(n1, 4, nil, "--log", n2.State())
 	n2.Agent.Kill()
 	answer := w.listsUnused(n1, 4, map[string]string{"db ingress[0]": "idle"})
-	if cautions := strings.Join(answer.Rules[0].Cautions, "; "); !strings.Contains(cautions, "does not answer") || !answer.Rules[0].LiftsDefaultDeny {
+	cautions := strings.Join(answer.Rules[0].Cautions, "; ")
+	if !strings.Contains(cautions, "does not answer") || !answer.Rules[0].LiftsDefaultDeny {
 		t.Errorf("without n2: %v", answer)
 	}
 }

@@ -100,7 +100,8 @@ func TestResizeKeepsConnections(t *testing.T) {
 // edit makes the nodes judge each flow again.
 func (h *held) edit() {
 	h.edits++
-	file := h.File("rule.json", `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "site"}, "spec": `+fmt.Sprintf(siteRule, h.edits)+"}")
+	file := h.File("rule.json",
+		`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "site"}, "spec": `+fmt.Sprintf(siteRule, h.edits)+"}")
 	h.Eventually("the leader knows what each node can read", func(ctx context.Context) error {
 		_, err := h.nodes[2].Varve(ctx, "policy", "apply", "-f", file)
 		return err
@@ -150,7 +151,8 @@ func (h *held) openDuring(pod *testns.NS, fn func()) {
 	var opening sync.WaitGroup
 	opening.Go(func() {
 		for range timing.Every(ctx, 25*time.Millisecond) {
-			failed := errors.Join(h.open(h.client.DialTCP, netip.AddrPortFrom(siteAddrs[0], 80)), h.open(pod.DialTCP, netip.AddrPortFrom(siteClient[0], 80)))
+			failed := errors.Join(h.open(h.client.DialTCP, netip.AddrPortFrom(siteAddrs[0], 80)),
+				h.open(pod.DialTCP, netip.AddrPortFrom(siteClient[0], 80)))
 			if failed != nil {
 				h.Logf("during the start: %v", failed)
 			}

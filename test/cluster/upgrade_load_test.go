@@ -44,7 +44,9 @@ func (w *testCluster) startLoadAt(nodes []*testcluster.Machine) *upgradeLoad {
 }
 
 // flow opens a connection to port 80, and calls send with it again and again. An error fails the test.
-func (l *upgradeLoad) flow(name string, dial func(context.Context, netip.AddrPort) (net.Conn, error), to netip.Addr, send func(net.Conn) error) {
+func (l *upgradeLoad) flow(
+	name string, dial func(context.Context, netip.AddrPort) (net.Conn, error), to netip.Addr, send func(net.Conn) error,
+) {
 	l.w.Helper()
 	c, err := dial(l.ctx, netip.AddrPortFrom(to, 80))
 	if err != nil {

@@ -85,7 +85,8 @@ func rackAddrs(short string) (v4, v6 string) {
 func (r *rack) address(ns *testns.NS, ofLinks map[string]string) {
 	for link, short := range ofLinks {
 		v4, v6 := rackAddrs(short)
-		r.IPBatch(ns, "address flush dev "+link+" scope global", "address add "+v4+"/24 dev "+link, "address add "+v6+"/64 nodad dev "+link, "link set "+link+" up")
+		r.IPBatch(ns, "address flush dev "+link+" scope global", "address add "+v4+"/24 dev "+link,
+			"address add "+v6+"/64 nodad dev "+link, "link set "+link+" up")
 	}
 }
 
@@ -171,14 +172,18 @@ func exchangeOn(conn net.Conn, size int) error {
 
 func TestTwoUplinks(t *testing.T) {
 	t.Parallel()
-	for name, flags := range map[string][]string{"native": {native, "--auto-direct-node-routes=false"}, "tunnel": {"--enable-bpf-masquerade"}} {
+	for name, flags := range map[string][]string{
+		"native": {native, "--auto-direct-node-routes=false"}, "tunnel": {"--enable-bpf-masquerade"},
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newRack(t, flags...)
 			r.Echo(r.n2.NS, 80, r.n2.Addr)
-			r.Apply(r.n1, "service", `{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [{port: 80, nodePort: 30080}]}}`)
+			r.Apply(r.n1, "service", `{apiVersion: v1, kind: Service, metadata: {name: b}, `+
+				`spec: {type: NodePort, selector: {app: b}, ports: [{port: 80, nodePort: 30080}]}}`)
 			r.equal()
-			r.policy(r.n1, "known", `{"endpointSelector": {"matchLabels": {"app": "a"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "b"}}]}]}`)
+			r.policy(r.n1, "known",
+				`{"endpointSelector": {"matchLabels": {"app": "a"}}, "ingress": [{"fromEndpoints": [{"matchLabels": {"app": "b"}}]}]}`)
 			r.Eventually("the service", func(context.Context) error {
 				return r.client.ExchangeTCP(netip.AddrPortFrom(r.n1.Addr, 30080), time.Second)
 			})

@@ -42,7 +42,9 @@ func TestWorkerConnectsOnlyItsPods(t *testing.T) {
 	c, err := api.New(worker.Socket())
 	w.Must(err)
 	defer c.Close()
-	add := &varvev1.AddEndpointRequest{Namespace: "default", Name: "web", Netns: ns.Path(), WorkloadUid: "u1", Labels: map[string]string{"app": "admin"}}
+	add := &varvev1.AddEndpointRequest{
+		Namespace: "default", Name: "web", Netns: ns.Path(), WorkloadUid: "u1", Labels: map[string]string{"app": "admin"},
+	}
 	if _, err := c.AddEndpoint(t.Context(), add); err != nil {
 		t.Fatal(err)
 	}

@@ -83,7 +83,8 @@ func TestPortMappingsAtTheSocket(t *testing.T) {
 			r.Eventually("the node reaches "+to.String(), func(context.Context) error { return exchange(r.machine.NS, to) })
 			for _, c := range []container{client, server} {
 				if err := exchange(c.space, to); (err != nil) != to.Addr().IsLoopback() {
-					t.Errorf("hostIP %q: %s to %s: %v; a container must reach the node's addresses, and keep its loopback", tt.hostIP, c.ContainerID, to, err)
+					t.Errorf("hostIP %q: %s to %s: %v; a container must reach the node's addresses, and keep its loopback",
+						tt.hostIP, c.ContainerID, to, err)
 				}
 			}
 		}

@@ -34,9 +34,10 @@ func (r *runtime) call(env map[string]string, cniVersion, fields string) (a answ
 	for name, value := range env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
-	cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": %q, "name": "varve", "type": "varve-cni", "socket": %q%s}`, cniVersion, r.machine.Socket(), fields))
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"cniVersion": %q, "name": "varve", "type": "varve-cni", "socket": %q%s}`,
+		cniVersion, r.machine.Socket(), fields))
 	out, err := cmd.Output()
-	if len(out) > 0 && json.Unmarshal(out, &a) != nil || (err != nil) != (a.Code != 0) {
+	if (len(out) > 0 && json.Unmarshal(out, &a) != nil) || (err != nil) != (a.Code != 0) {
 		r.Fatalf("%v with %s: %v, and the output is %q", env, fields, err, out)
 	}
 	return a
@@ -115,7 +116,8 @@ func testErrors(r *runtime) {
 			r.Errorf("%+v: got %+v", tt, a)
 		}
 	}
-	if a := r.call(env{"CNI_COMMAND": "VERSION"}, "0.4.0", ""); a.CNIVersion != "0.4.0" || len(a.SupportedVersions) != len(version.All.SupportedVersions()) {
+	a := r.call(env{"CNI_COMMAND": "VERSION"}, "0.4.0", "")
+	if a.CNIVersion != "0.4.0" || len(a.SupportedVersions) != len(version.All.SupportedVersions()) {
 		r.Errorf("VERSION: %+v", a)
 	}
 	if _, err := r.ValidateNetworkList(r.Context(), r.list); err != nil {
@@ -198,7 +200,8 @@ func testChain(r *runtime) {
 	if err := r.DelNetworkList(r.Context(), list, c.RuntimeConf); err != nil {
 		r.Errorf("DEL: %v", err)
 	}
-	if out := r.must(c.space.Output(r.Context(), "ip", "-o", "link", "show", "up")); strings.Contains(out, "lo:") || strings.Contains(out, "eth0") {
+	out := r.must(c.space.Output(r.Context(), "ip", "-o", "link", "show", "up"))
+	if strings.Contains(out, "lo:") || strings.Contains(out, "eth0") {
 		r.Errorf("after DEL these are up:\n%s", out)
 	}
 }

@@ -26,7 +26,9 @@ printf 'cni: true\ncni-exclusive: false\ndrift-interval: 10s\n%s' >/etc/varve/co
 systemctl enable --now varve-agent varve-dns-proxy`
 
 // units are the files of systemd that both machines get.
-var units = []string{"../../deploy/systemd/varve-agent.service", "../../deploy/systemd/varve-dns-proxy.service", "../../deploy/systemd/varve-hand-over.service"}
+var units = []string{
+	"../../deploy/systemd/varve-agent.service", "../../deploy/systemd/varve-dns-proxy.service", "../../deploy/systemd/varve-hand-over.service",
+}
 
 // twoMachines returns the folder of the image, and two machines that have no disk yet.
 func twoMachines(t *testing.T) (image string, a, b *machine) {
@@ -98,8 +100,10 @@ func TestTwoMachines(t *testing.T) {
 		a, b string
 	}{
 		{"reload the firewalls", reloadFirewalld, "systemctl reload nftables"},
-		{"restart the network managers", "systemctl restart NetworkManager; nm-online -s -t 300; nmcli connection up lan", "systemctl restart systemd-networkd; networkctl reconfigure bond0 lan"},
-		{"restart varve", "systemctl restart varve-agent varve-dns-proxy", "systemctl restart varve-agent; systemd-run /usr/local/bin/varve dns-proxy"},
+		{"restart the network managers", "systemctl restart NetworkManager; nm-online -s -t 300; nmcli connection up lan",
+			"systemctl restart systemd-networkd; networkctl reconfigure bond0 lan"},
+		{"restart varve", "systemctl restart varve-agent varve-dns-proxy",
+			"systemctl restart varve-agent; systemd-run /usr/local/bin/varve dns-proxy"},
 	} {
 		step(event.what)
 		a.run(event.a)
@@ -127,7 +131,8 @@ const inWeb = "nsenter -n -t $(pgrep -xo httpd) "
 
 // get returns a command that asks the other machine's web container for a file, and expects a status.
 func (m *machine) get(file string, status int) string {
-	return fmt.Sprintf(inWeb+"curl -sS -m 30 -o /dev/null -w '%%{http_code} %%{exitcode}' http://%s/%s | grep -x '%d 0'", m.other.web, file, status)
+	return fmt.Sprintf(inWeb+"curl -sS -m 30 -o /dev/null -w '%%{http_code} %%{exitcode}' http://%s/%s | grep -x '%d 0'",
+		m.other.web, file, status)
 }
 
 // works waits until allowed traffic passes and all is healthy.

@@ -58,7 +58,8 @@ func (m *machine) start(image string) {
 	m.t.Helper()
 	mac := "mac=02:00:00:00:0" + m.name
 	wire := func(id string) string {
-		return fmt.Sprintf("dgram,id=%s,local.type=unix,local.path=%s,remote.type=unix,remote.path=%s", id, m.file(id), filepath.Join(m.dir, hubSocket))
+		return fmt.Sprintf("dgram,id=%s,local.type=unix,local.path=%s,remote.type=unix,remote.path=%s",
+			id, m.file(id), filepath.Join(m.dir, hubSocket))
 	}
 	second := "hubport,id=second,hubid=0"
 	if m.hasClient {
@@ -152,7 +153,8 @@ func (m *machine) try(script string) (string, error) {
 	}
 	var lost error
 	running := testwait.PollEvery(ctx, time.Second, func(context.Context) error {
-		if lost = g.call("guest-exec-status", map[string]int{"pid": started.PID}, &status); lost == nil && !status.Exited {
+		lost = g.call("guest-exec-status", map[string]int{"pid": started.PID}, &status)
+		if lost == nil && !status.Exited {
 			return errors.New("the script has not ended")
 		}
 		return nil

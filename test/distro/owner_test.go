@@ -25,8 +25,8 @@ systemctl enable --now varve-agent varve-dns-proxy`
 // upgrade does to the agent what the package does.
 const upgrade = "install /root/varve /usr/local/bin/varve; systemctl daemon-reload; systemctl restart varve-agent"
 
-// TestOwner checks the table "Shutdown and restart" of docs/load-balancing/l2-announcements.md. The worker b owns an address. The voter a has its
-// backend, and could take it at any time.
+// TestOwner checks the table "Shutdown and restart" of docs/load-balancing/l2-announcements.md. The worker b owns an
+// address. The voter a has its backend, and could take it at any time.
 func TestOwner(t *testing.T) {
 	image, a, b := twoMachines(t)
 	a.hasClient = true

@@ -80,7 +80,9 @@ func TestLosses(t *testing.T) {
 	features := map[string]func() error{
 		"a new name": func() error {
 			name = 2 + name%200
-			if _, err := w.client.Output(t.Context(), "dig", "-r", "+tries=1", "+time=1", "@"+outsideAddr[0].String(), fmt.Sprintf("n%d.domain.com", name)); err != nil {
+			_, err := w.client.Output(t.Context(), "dig", "-r", "+tries=1", "+time=1",
+				"@"+outsideAddr[0].String(), fmt.Sprintf("n%d.domain.com", name))
+			if err != nil {
 				return err
 			}
 			return w.client.ExchangeTCP(addrPort(site(name)[0]), time.Second)
@@ -113,7 +115,8 @@ func TestLosses(t *testing.T) {
 			proxy := linkrpc.NewClient(filepath.Join(w.dir, "dns.sock"))
 			defer proxy.Close()
 			_, err := proxy.Status(t.Context())
-			return errors.Join(err, exec.CommandContext(t.Context(), binary, "endpoint", "list", "--socket", filepath.Join(w.dir, "varve.sock")).Run())
+			return errors.Join(err,
+				exec.CommandContext(t.Context(), binary, "endpoint", "list", "--socket", filepath.Join(w.dir, "varve.sock")).Run())
 		},
 	}
 	works := func(after string) {
@@ -136,7 +139,8 @@ func TestLosses(t *testing.T) {
 	works("before a loss")
 	for _, pattern := range []string{"head", "owner_*", "v*/maps/*", "v*/links/*", "v*/sockets/*"} {
 		paths, _ := filepath.Glob(filepath.Join(root, pattern))
-		if pins = append(pins, paths...); len(paths) == 0 {
+		pins = append(pins, paths...)
+		if len(paths) == 0 {
 			t.Fatalf("no pin matches %s", pattern)
 		}
 	}

@@ -81,7 +81,8 @@ func TestRefusalsAreBrokenConnections(t *testing.T) {
 		if len(breaks) != 1 || !is(breaks[0].Refusal) {
 			t.Errorf("breaks to %s: %v", want.to, breaks)
 		}
-		got, err := s.client.Traffic.Explain(t.Context(), connect.NewRequest(&varvev1.ExplainTrafficRequest{From: client.ref, To: want.to, Port: want.port}))
+		got, err := s.client.Traffic.Explain(t.Context(),
+			connect.NewRequest(&varvev1.ExplainTrafficRequest{From: client.ref, To: want.to, Port: want.port}))
 		s.Must(err)
 		e, flip := got.Msg, got.Msg.Why.GetFlip()
 		saysWhoBrokeIt := flip.GetBefore() == "allowed" && flip.Event.Actor != "" && e.Before != nil

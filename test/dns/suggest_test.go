@@ -49,7 +49,9 @@ func TestSuggestionsOutliveADeployment(t *testing.T) {
 	s.apply("suggest.yaml")
 	old := start("v1")
 	works(old)
-	if _, err := s.client.Endpoints.Delete(t.Context(), connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: "default", Name: "client-v1"})); err != nil {
+	_, err := s.client.Endpoints.Delete(t.Context(),
+		connect.NewRequest(&varvev1.DeleteEndpointRequest{Namespace: "default", Name: "client-v1"}))
+	if err != nil {
 		t.Fatal(err)
 	}
 
@@ -58,7 +60,8 @@ func TestSuggestionsOutliveADeployment(t *testing.T) {
 	if out, code := varve("audit", "replay", s.edited("suggest.yaml", "/shop.*", "/shop|/shop/.*")); code != 0 {
 		t.Errorf("exit code %d for a rule that cuts nothing:\n%s", code, out)
 	}
-	if out, code := varve("audit", "replay", s.edited("suggest.yaml", "/shop.*", `/shop|/shop/a\?c`)); code != 4 || !strings.Contains(out, "query string") {
+	out, code := varve("audit", "replay", s.edited("suggest.yaml", "/shop.*", `/shop|/shop/a\?c`))
+	if code != 4 || !strings.Contains(out, "query string") {
 		t.Errorf("exit code %d for a rule that reads the query:\n%s", code, out)
 	}
 
@@ -70,7 +73,10 @@ func TestSuggestionsOutliveADeployment(t *testing.T) {
 		}
 		return os.WriteFile(file, []byte(out), 0o600)
 	})
-	for _, args := range [][]string{{"audit", "replay", file}, {"audit", "replay", file, "--delete", "api,client"}, {"policy", "apply", file}, {"policy", "delete", "api", "client"}} {
+	for _, args := range [][]string{
+		{"audit", "replay", file}, {"audit", "replay", file, "--delete", "api,client"},
+		{"policy", "apply", file}, {"policy", "delete", "api", "client"},
+	} {
 		if out, code := varve(args...); code != 0 {
 			t.Fatalf("%s exits with %d:\n%s", args, code, out)
 		}

@@ -63,7 +63,8 @@ func TestDisasters(t *testing.T) {
 		"full": func(*stage) {
 			s.Must(fill(filler))
 			is("it is told", func(r *varvev1.ClusterStatusResponse) bool {
-				return strings.Contains(fmt.Sprint(r.Problems), "free disk space")
+				// A probe from the time when n4 was down may be reported late, and must be over first.
+				return len(r.Problems) == 2 && strings.Contains(fmt.Sprint(r.Problems), "free disk space")
 			})
 		},
 		"free": func(*stage) {

@@ -74,13 +74,15 @@ func TestExampleWorkflow(t *testing.T) {
 	s := newExampleStage(t)
 	s.env = []string{"PULL_REQUEST=7", "GIT_CONFIG_GLOBAL=" + os.DevNull}
 	s.write([]string{"# job.sh", `gh() { echo "gh $*"; cat "$5"; }`, workflow.Jobs["policy"].Steps[1].Run})
-	const in, commit = "cd examples/policies && ", " && git add *.yaml && git -c user.name=test -c user.email=test@example.com commit -qm change"
+	const in, commit = "cd examples/policies && ",
+		" && git add *.yaml && git -c user.name=test -c user.email=test@example.com commit -qm change"
 	s.succeeds(in + "git init -q" + commit)
 	out := s.succeeds(in + "sed -i s/5432/5433/ web-to-db.yaml" + commit + " && bash -e ../../job.sh")
 	if !strings.Contains(out, "gh pr comment 7 --body-file comment.md") || !strings.Contains(out, "5433") {
 		t.Errorf("the job prints:\n%s", out)
 	}
-	if out := s.run(in + "sed -i s/5433/99999/ web-to-db.yaml" + commit + " && bash -e ../../job.sh; echo $?"); !strings.HasSuffix(out, "\n1\n") {
+	if out := s.run(in + "sed -i s/5433/99999/ web-to-db.yaml" + commit + " && bash -e ../../job.sh; echo $?"); !strings.HasSuffix(out,
+		"\n1\n") {
 		t.Errorf("the job passes a broken policy:\n%s", out)
 	}
 }
@@ -100,7 +102,10 @@ func TestExampleApplyWorkflow(t *testing.T) {
 	s.env = []string{"PULL_REQUEST=7", "RUNNER_TEMP=" + t.TempDir(), "GIT_CONFIG_GLOBAL=" + os.DevNull}
 	s.succeeds("varve certificate create diff --role reader && varve certificate create apply")
 	for name, job := range workflow.Jobs {
-		s.write([]string{"# " + name + ".sh", `gh() { cat "$5"; }`, "export VARVE_SERVER=127.0.0.1:1,127.0.0.1 CREDENTIAL=$(cat " + name + ".pem)", job.Steps[1].Run})
+		s.write([]string{
+			"# " + name + ".sh", `gh() { cat "$5"; }`,
+			"export VARVE_SERVER=127.0.0.1:1,127.0.0.1 CREDENTIAL=$(cat " + name + ".pem)", job.Steps[1].Run,
+		})
 	}
 	const commit = " && git add cluster && git -c user.name=test -c user.email=test@example.com commit -qm change && "
 	for _, step := range [][2]string{

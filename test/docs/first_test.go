@@ -99,7 +99,9 @@ func TestFirstExamples(t *testing.T) {
 	cniBin, cniConf, archive := t.TempDir(), t.TempDir(), t.TempDir()
 	c := newClusterStage(t)
 	m := c.AddMachine("n1")
-	s := &stage{Test: patient(t), dir: m.Dir, binary: c.Binary, node: m.NS, env: []string{"VARVE_CNI_BIN_DIR=" + cniBin, "VARVE_CNI_CONF_DIR=" + cniConf}}
+	s := &stage{
+		Test: patient(t), dir: m.Dir, binary: c.Binary, node: m.NS, env: []string{"VARVE_CNI_BIN_DIR=" + cniBin, "VARVE_CNI_CONF_DIR=" + cniConf},
+	}
 	acceleration := s.firstCommands("networking/sockmap.md")
 	c.Start(m, slices.Concat(
 		agentFlags(t, acceleration[0]),
@@ -112,7 +114,9 @@ func TestFirstExamples(t *testing.T) {
 		s.container(name)
 	}
 	s.namesOpenAddresses()
-	for _, page := range []string{"policy/network-policy.md", "policy/http.md", "load-balancing/services.md", "log/snapshots.md", "policy/host-firewall.md"} {
+	for _, page := range []string{
+		"policy/network-policy.md", "policy/http.md", "load-balancing/services.md", "log/snapshots.md", "policy/host-firewall.md",
+	} {
 		for _, command := range s.firstCommands(page) {
 			s.succeeds(command)
 		}
@@ -166,7 +170,8 @@ func (s *stage) behindVeth(name, network string) *testns.NS {
 	s.Helper()
 	ns := s.NewNS(name)
 	s.succeeds(fmt.Sprintf(`ip link add %[1]s type veth peer eth0 netns %[2]s && ip address add %[3]s.1/24 dev %[1]s && ip link set %[1]s up &&
-		nsenter --net=%[2]s sh -c 'ip address add %[3]s.2/24 dev eth0 && ip link set eth0 up && ip route add default via %[3]s.1'`, name, ns.Path(), network))
+		nsenter --net=%[2]s sh -c 'ip address add %[3]s.2/24 dev eth0 && ip link set eth0 up && ip route add default via %[3]s.1'`,
+		name, ns.Path(), network))
 	return ns
 }
 

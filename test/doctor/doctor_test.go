@@ -69,12 +69,15 @@ func TestDoctorChangesNothing(t *testing.T) {
 	m.sh(`nft 'table inet f { chain in { type filter hook input priority 0; udp dport 8472 drop; }; }'
 		cd ` + m.Dir + `; mkdir net.d; echo {} > net.d/01-other.conf; touch empty.yaml`)
 	state := func() string {
-		return m.sh(`ip -d -o link | cut -d' ' -f2; ip -4 address show scope global | grep inet; ip -4 route show table all; ip rule; tc qdisc; nft list ruleset; ss -Hlntu
+		return m.sh(
+			`ip -d -o link | cut -d' ' -f2; ip -4 address show scope global | grep inet; ip -4 route show table all;
+			ip rule; tc qdisc; nft list ruleset; ss -Hlntu
 			cat /proc/net/ip_tables_names; grep -rs . /proc/sys/net/ipv4/conf /proc/sys/net/ipv6/conf || true
 			grep ` + m.Dir + ` /proc/self/mountinfo || true; find ` + m.Dir + ` -printf '%p %s %C@\n'`)
 	}
 	before := state()
-	found := m.doctor("--config", m.Dir+"/empty.yaml", "--state-dir", m.State(), "--bpf-root", m.Dir+"/bpf", "--join", "192.0.2.9", "--token", "t",
+	found := m.doctor("--config", m.Dir+"/empty.yaml", "--state-dir", m.State(),
+		"--bpf-root", m.Dir+"/bpf", "--join", "192.0.2.9", "--token", "t",
 		"--cni", "--cni-exclusive=false", "--cni-conf-dir", m.Dir+"/net.d", "--cni-bin-dir", m.Dir+"/bin")
 	if len(found) != 2 || found["firewall"].Severity != hostcheck.Fault || found["cni"].Severity != hostcheck.Warning {
 		t.Errorf("found %q, want a fault of the firewall and a warning about CNI", found)
@@ -92,7 +95,8 @@ func TestRunningAgent(t *testing.T) {
 	m := newMachine(t)
 	conf := filepath.Join(m.Dir, "net.d")
 	m.sh(`mkdir ` + conf + `; echo '{"type": "multus", "delegates": [{"type": "flannel"}]}' > ` + conf + `/00-multus.conf`)
-	err := m.Start("--cni", "--cni-conf-dir", conf, "--cni-bin-dir", m.Dir+"/bin", "--dns-proxy", "off", "--kube-proxy-replacement-healthz-bind-address", ":10256")
+	err := m.Start("--cni", "--cni-conf-dir", conf, "--cni-bin-dir", m.Dir+"/bin",
+		"--dns-proxy", "off", "--kube-proxy-replacement-healthz-bind-address", ":10256")
 	if err != nil {
 		t.Fatal(err)
 	}

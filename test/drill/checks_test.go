@@ -41,7 +41,8 @@ func (w *westCluster) checkLeader() {
 			}
 			sameState := bytes.Equal(s.Chain, first.Chain) && bytes.Equal(s.StateDigest, first.StateDigest)
 			if s.AppliedRevision != first.Revision || !sameState || s.Epoch > 0 != w.recovered {
-				return fmt.Errorf("%s enforces revision %d of epoch %d, chain %x; n1 has revision %d, chain %x", m.Name, s.AppliedRevision, s.Epoch, s.Chain, first.Revision, first.Chain)
+				return fmt.Errorf("%s enforces revision %d of epoch %d, chain %x; n1 has revision %d, chain %x",
+					m.Name, s.AppliedRevision, s.Epoch, s.Chain, first.Revision, first.Chain)
 			}
 			c, err := m.ClusterStatus(ctx)
 			if err != nil {
@@ -117,7 +118,8 @@ func (w *westCluster) checkPackets() {
 			w.Fatalf("%s is lost:\n%s", name, list)
 		}
 	}
-	if backends := regexp.MustCompile(`10\.8\.\d+\.\d+`).FindAllString(w.Varve(w.n1, "service", "get", "web"), -1); len(slices.Compact(backends)) != 1 {
+	backends := regexp.MustCompile(`10\.8\.\d+\.\d+`).FindAllString(w.Varve(w.n1, "service", "get", "web"), -1)
+	if len(slices.Compact(backends)) != 1 {
 		w.Fatalf("the service has the backends %q, and only %s runs", backends, w.web.addr)
 	}
 }

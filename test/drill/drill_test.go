@@ -41,7 +41,9 @@ func TestDrill(t *testing.T) {
 	t.Parallel()
 	d := &drill{manual: readManual(t), westCluster: newWestCluster(t)}
 	d.makeCopies()
-	procedures := map[string]func(cell){"A": d.undo, "B": d.takeObjects, "C": d.joinAgain, "D": d.catchUp, "E": d.recoverFromAVoter, "F": d.continueAlone}
+	procedures := map[string]func(cell){
+		"A": d.undo, "B": d.takeObjects, "C": d.joinAgain, "D": d.catchUp, "E": d.recoverFromAVoter, "F": d.continueAlone,
+	}
 	for _, c := range runs(d.cells, *chosen) {
 		run, ok := procedures[c.procedure]
 		if !ok {
@@ -91,7 +93,8 @@ func (d *drill) words(m *testcluster.Machine, kind, command string, more ...stri
 	words := strings.Fields(strings.NewReplacer(append(more, "/var/lib/varve", m.State(), "NODE", m.Name)...).Replace(command))
 	for i, word := range words {
 		if placeholderPattern.MatchString(word) {
-			if words[i] = d.copies[kind][word]; words[i] == "" {
+			words[i] = d.copies[kind][word]
+			if words[i] == "" {
 				d.Fatalf("%s: the drill has no value for %s", command, word)
 			}
 		}
@@ -277,7 +280,8 @@ func (d *drill) continueAlone(c cell) {
 	d.do(d.n1, c.copy, steps[2], "REVISION", revision)
 	d.Ready(d.n1)
 	d.PrintsMatch(d.n1, `(?s)backup-restored.*cluster-recovered`, "log", "read")
-	if credentials := d.Varve(d.n1, "token", "list") + d.Varve(d.n1, "certificate", "list"); strings.Contains(credentials, d.token) == c.newCA ||
+	credentials := d.Varve(d.n1, "token", "list") + d.Varve(d.n1, "certificate", "list")
+	if strings.Contains(credentials, d.token) == c.newCA ||
 		strings.Contains(credentials, "auditor") == c.newCA {
 		d.Fatalf("new CA: %t, but the valid credentials are:\n%s", c.newCA, credentials)
 	}

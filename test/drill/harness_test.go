@@ -40,7 +40,8 @@ func newWestCluster(t *testing.T) *westCluster {
 	t.Helper()
 	w := &westCluster{Kit: testcluster.NewKitOf(t, binary), archive: t.TempDir(), containers: map[*testcluster.Machine][]*container{}}
 	w.Settings = testcluster.BusyMachine + "node-silent-after: 1500ms\n" // a machine waits three times this long for the name of a lost one
-	w.outside, w.n1, w.n2, w.n3, w.worker, w.east = w.AddMachine("outside"), w.AddMachine("n1"), w.AddMachine("n2"), w.AddMachine("n3"), w.AddMachine("w1"), w.AddMachine("east")
+	w.outside, w.n1, w.n2, w.n3, w.worker, w.east = w.AddMachine("outside"), w.AddMachine("n1"),
+		w.AddMachine("n2"), w.AddMachine("n3"), w.AddMachine("w1"), w.AddMachine("east")
 	w.voters = []*testcluster.Machine{w.n1, w.n2, w.n3}
 
 	w.Must(w.east.Start(append(pools(9), "--bpf-lb-sock=false")...))
@@ -74,7 +75,9 @@ func (w *westCluster) begin(run string) {
 }
 
 func pools(part int) []string {
-	return []string{"--cluster-pool-ipv4-cidr", fmt.Sprintf("10.%d.0.0/16", part), "--cluster-pool-ipv6-cidr", fmt.Sprintf("fd00:%d::/48", part)}
+	return []string{
+		"--cluster-pool-ipv4-cidr", fmt.Sprintf("10.%d.0.0/16", part), "--cluster-pool-ipv6-cidr", fmt.Sprintf("fd00:%d::/48", part),
+	}
 }
 
 // flags are those of the agents of west.
@@ -174,7 +177,8 @@ func (w *westCluster) closeContainers(m *testcluster.Machine) {
 // loseMachine leaves an empty machine with the same name and address.
 func (w *westCluster) loseMachine(m *testcluster.Machine) {
 	m.Agent.Kill()
-	w.Varve(m, "cleanup", "--yes", "--state-dir", m.State(), "--bpf-root", filepath.Join(m.Dir, "bpf"), "--config", filepath.Join(m.Dir, "agent.yaml"))
+	w.Varve(m, "cleanup", "--yes", "--state-dir", m.State(), "--bpf-root",
+		filepath.Join(m.Dir, "bpf"), "--config", filepath.Join(m.Dir, "agent.yaml"))
 	w.closeContainers(m)
 	w.Must(os.RemoveAll(m.State()))
 }

@@ -131,7 +131,8 @@ func (s *site) awaitOwner(address, node, reason string) {
 // agentFails kills the worker's agent and freezes that of the leader. Both machines ignore pings, and from now on
 // a policy for all nodes allows nothing.
 func agentFails(s *site) error {
-	s.varveAt(s.up(), "policy", "apply", "-f", s.File("manifests.yaml", "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: closed}, spec: {nodeSelector: {}, ingress: [{}], egress: [{}]}}"))
+	s.varveAt(s.up(), "policy", "apply", "-f", s.File("manifests.yaml", "{apiVersion: cilium.io/v2, "+
+		"kind: CiliumClusterwideNetworkPolicy, metadata: {name: closed}, spec: {nodeSelector: {}, ingress: [{}], egress: [{}]}}"))
 	before, leader, worker := s.even(), s.leader(), s.nodes[3]
 	for _, m := range []machine{leader, worker} {
 		s.Sh(m.NS, "echo 1 >/proc/sys/net/ipv4/icmp_echo_ignore_all")
@@ -177,7 +178,8 @@ func dies(s *site, m machine) error {
 		}
 	}
 	a := before.of(m)[0]
-	if out := s.varveAt(s.up(), "service", "get", a.String(), "--at", fmt.Sprint(after[a].Revision)); !strings.Contains(out, "node "+m.Name+" does not answer") {
+	out := s.varveAt(s.up(), "service", "get", a.String(), "--at", fmt.Sprint(after[a].Revision))
+	if !strings.Contains(out, "node "+m.Name+" does not answer") {
 		return fmt.Errorf("varve service get --at:\n%s", out)
 	}
 	return nil
@@ -255,9 +257,12 @@ func poolIsEdited(s *site) error {
 func linkFails(s *site) error {
 	with := s.nodes[2:]
 	for i, m := range with {
-		s.Sh(m.NS, fmt.Sprintf("ip link add eth1 type veth peer name far; ip address add 198.51.100.%d/24 dev eth1; ip link set eth1 up; ip link set far up", i+1))
+		s.Sh(m.NS, fmt.Sprintf("ip link add eth1 type veth peer name far; "+
+			"ip address add 198.51.100.%d/24 dev eth1; ip link set eth1 up; ip link set far up", i+1))
 	}
-	s.apply(`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: second}, spec: {externalIPs: true, interfaces: ["^eth1$"]}}
+	s.apply(
+		`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: second},
+ spec: {externalIPs: true, interfaces: ["^eth1$"]}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: second}, spec: {externalIPs: [198.51.100.100], ports: [{port: 80}]}}`)
 	await := func(node, reason string) { s.awaitOwner("198.51.100.100", node, reason) }

@@ -108,9 +108,11 @@ func pool(first int) string {
 }
 
 func (s *site) announce() {
-	manifests := pool(100) + "---\n{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true}}\n"
+	manifests := pool(100) +
+		"---\n{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true}}\n"
 	for i := range services {
-		manifests += fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: s%d}, spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}\n", i)
+		manifests += fmt.Sprintf("---\n{apiVersion: v1, kind: Service, metadata: {name: s%d}, "+
+			"spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}\n", i)
 		for family, backend := range map[string]string{"4": s.server.Addr.String(), "6": fmt.Sprint("2001:db8::", s.server.Addr.As4()[3])} {
 			manifests += fmt.Sprintf(`---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: s%[1]d-%[2]s, labels: {kubernetes.io/service-name: s%[1]d}},

@@ -104,27 +104,33 @@ func TestAgent(t *testing.T) {
 			asPowerShell(policy),
 			"# M\xfcller\n" + policy,
 			strings.Replace(policy, "{app: web}", "{<<: {app: db}, app: web}", 1),
-			`{"apiVersion": "v1", "kind": "Secret"}{"apiVersion": "networking.k8s.io\/v1", "kind": "NetworkPolicyList", "items": [{"metadata": {"name": "web"},
-				"spec": {"podSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"from": [{"ipBlock": {"cidr": "10.0.0.0\/8"}}], "ports": [{"port": 80.0}]}]}}]}`,
+			`{"apiVersion": "v1", "kind": "Secret"}{"apiVersion": "networking.k8s.io\/v1", "kind": "NetworkPolicyList",
+				"items": [{"metadata": {"name": "web"},
+				"spec": {"podSelector": {"matchLabels": {"app": "web"}},
+				"ingress": [{"from": [{"ipBlock": {"cidr": "10.0.0.0\/8"}}], "ports": [{"port": 80.0}]}]}}]}`,
 		} {
 			expect(t, varve(text, "policy", "validate", "-"), 0, "np/default/web is valid")
 			expect(t, varve(text, "policy", "apply", "-"), 0, "np/default/web unchanged")
 		}
-		expect(t, varve(strings.Replace(policy, "80", `"80", endPort: "90"`, 1), "policy", "apply", "--dry-run", "-"), 0, "write 80 without quotes")
+		expect(t, varve(strings.Replace(policy, "80", `"80", endPort: "90"`, 1), "policy", "apply", "--dry-run", "-"),
+			0, "write 80 without quotes")
 		expect(t, varve(service, "service", "apply", "-"), 0, "created")
 		quoted := strings.Replace(service, "{port: 80, targetPort: 8080}", `{<<: {port: "80"}, targetPort: "8080"}`, 1)
 		expect(t, varve(asPowerShell(quoted), "service", "apply", "-"), 0, "unchanged")
 		expect(t, varve(asPowerShell(`{"namespace_set": {"name": "shop"}}`), "log", "append"), 0, "applied")
 
 		chart := "---\n# Source: empty\n---\n" + deployment + "---\n" + service + "---\n" + policy
-		expect(t, varve(chart, "policy", "apply", "-"), 0, "unchanged", "passed over 2 objects of other kinds (1 Deployment, 1 Service)", "varve service apply")
+		expect(t, varve(chart, "policy", "apply", "-"), 0, "unchanged",
+			"passed over 2 objects of other kinds (1 Deployment, 1 Service)", "varve service apply")
 		expect(t, varve(chart, "service", "apply", "-"), 0, "unchanged", "(1 Deployment, 1 NetworkPolicy)", "varve policy apply")
 		list := "---\n{kind: List, items: [{kind: NetworkPolicy, metadata: {name: web, namespace: default}}]}"
-		expect(t, varve(strings.TrimSuffix(chart, policy)+list, "policy", "delete", "-f", "-"), 0, "np/default/web deleted", "(1 Deployment, 1 Service)")
+		expect(t, varve(strings.TrimSuffix(chart, policy)+list, "policy", "delete", "-f", "-"),
+			0, "np/default/web deleted", "(1 Deployment, 1 Service)")
 	})
 
 	t.Run("folders", func(t *testing.T) {
-		dir := write(t, "kustomization.yaml", "namespace: shop\nresources: [app.yaml, net/web.yaml]", "app.yaml", deployment, "net/web.yaml", policy)
+		dir := write(t, "kustomization.yaml", "namespace: shop\nresources: [app.yaml, net/web.yaml]",
+			"app.yaml", deployment, "net/web.yaml", policy)
 		expect(t, varve("", "policy", "apply", dir), 0, "np/shop/web created", "(1 Deployment)")
 		expect(t, varve("", "policy", "delete", "-f", dir), 0, "np/shop/web deleted")
 		dir = write(t, "a.yaml", policy, "b.yaml", strings.Replace(policy, "web", "'${NAME}'", 1))
@@ -149,8 +155,10 @@ func TestAgent(t *testing.T) {
 			expect(t, varve(text, "policy", "validate", "--offline", "-"), 1, want)
 			expect(t, varve(text, "policy", "apply", "-"), 1, want)
 		}
-		expect(t, varve(strings.Replace(policy, "networking.k8s.io/v1", "projectcalico.org/v3", 1), "policy", "delete", "-f", "-"), 2, "belongs to Calico")
-		large := "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: large, annotations: {a: " + strings.Repeat("x", 1<<20-300) + "}}, spec: {endpointSelector: {}, ingress: [" + strings.Repeat("{}, ", 40) + "]}}"
+		expect(t, varve(strings.Replace(policy, "networking.k8s.io/v1", "projectcalico.org/v3", 1), "policy", "delete", "-f", "-"),
+			2, "belongs to Calico")
+		large := "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: large, annotations: {a: " +
+			strings.Repeat("x", 1<<20-300) + "}}, spec: {endpointSelector: {}, ingress: [" + strings.Repeat("{}, ", 40) + "]}}"
 		expect(t, varve(large, "policy", "validate", "-"), 1, "as an event")
 		expect(t, varve(large, "policy", "apply", "-"), 2, "as an event")
 	})
@@ -179,7 +187,8 @@ func TestPastTheLimits(t *testing.T) {
 	for i := range 20_000 {
 		fmt.Fprintf(&more, "\n    a%d: *s", i)
 	}
-	dir := write(t, "large", "", "aliases", aliases+more.String(), "entries", "a: ["+strings.Repeat("a,", 8<<20)+"]", "deep", strings.Repeat("[", 1<<20))
+	dir := write(t, "large", "", "aliases", aliases+more.String(), "entries",
+		"a: ["+strings.Repeat("a,", 8<<20)+"]", "deep", strings.Repeat("[", 1<<20))
 	must(t, os.Truncate(filepath.Join(dir, "large"), 2<<30))
 	for _, c := range []struct {
 		command string

@@ -100,7 +100,8 @@ func TestStartBeforeTheNetwork(t *testing.T) {
 	for _, m := range nodes {
 		s.Start(m, flags[m]...)
 	}
-	s.IPBatch(n2.NS, "link add eth1 up type veth peer name router", "link set router up", "address add 10.0.2.15/24 dev eth1", "route add default via 10.0.2.2")
+	s.IPBatch(n2.NS, "link add eth1 up type veth peer name router", "link set router up",
+		"address add 10.0.2.15/24 dev eth1", "route add default via 10.0.2.2")
 	a := s.pod(n1, "a")
 
 	// The stopped agent cannot attach anything now, so the policy must have been in place.
@@ -129,7 +130,8 @@ func TestFirstAddressComesLate(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	n1 := s.AddMachine("n1")
-	s.IPBatch(n1.NS, "address flush dev eth0", "link add docker0 up type bridge", "link add port0 master docker0 type veth", "address add 172.17.0.1/16 dev docker0")
+	s.IPBatch(n1.NS, "address flush dev eth0", "link add docker0 up type bridge",
+		"link add port0 master docker0 type veth", "address add 172.17.0.1/16 dev docker0")
 	s.Start(n1)
 	s.IPBatch(n1.NS, "address add 198.51.100.1/24 dev eth0")
 	s.announces(n1, "198.51.100.1")

@@ -147,6 +147,7 @@ func TestLettingGoLosesNoPacket(t *testing.T) {
 	s.Apply(n1, "policy", `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: all},
   spec: {endpointSelector: {}, ingress: [{fromEndpoints: [{}]}, {fromEntities: [host]}]}}`)
 	n1.Agent.Stop()
-	during("cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
+	during("cleanup", "--yes", "--config", filepath.Join(n1.Dir, "agent.yaml"),
+		"--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"),
 		"--dns-socket", filepath.Join(n1.Dir, "dns.sock"), "--cni-conf-dir", n1.Dir, "--cni-bin-dir", n1.Dir)
 }

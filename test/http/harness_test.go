@@ -148,7 +148,8 @@ func (s *stage) run(t *testing.T, command ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
-	out, err := s.client.Output(ctx, "env", append([]string{"-i", "PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "GIT_CONFIG_NOSYSTEM=1"}, command...)...)
+	out, err := s.client.Output(ctx, "env",
+		append([]string{"-i", "PATH=" + os.Getenv("PATH"), "HOME=" + s.dir, "GIT_CONFIG_NOSYSTEM=1"}, command...)...)
 	check(t, err)
 	return out
 }

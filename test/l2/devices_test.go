@@ -34,7 +34,10 @@ func TestPatternOfDevices(t *testing.T) {
 	s.Must(n1.NS.Ping(netip.MustParseAddr(strings.Fields(s.Sh(n1.NS, "ip -4 route | grep 'dev vv'"))[0]), patience))
 	s.Eventually("the metrics", func(context.Context) error {
 		text := s.Sh(n1.NS, "curl -sS --noproxy '*' http://127.0.0.1:9962/metrics | grep ^hubble || true")
-		for _, want := range []string{`tcp_flags_total{family="IPv4",flag="SYN"}`, `distribution_total{port="8080",protocol="TCP"}`, `icmp_total{family="IPv4",type="EchoRequest"}`} {
+		for _, want := range []string{
+			`tcp_flags_total{family="IPv4",flag="SYN"}`, `distribution_total{port="8080",protocol="TCP"}`,
+			`icmp_total{family="IPv4",type="EchoRequest"}`,
+		} {
 			if !strings.Contains(text, want) {
 				return errors.New(want + " is not in\n" + text)
 			}

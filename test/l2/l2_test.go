@@ -41,7 +41,8 @@ func TestOwnerAnswersAndServes(t *testing.T) {
 
 	// Only the node at which a connection has begun can translate it. The time for this is short, so a busy machine
 	// may need another try.
-	s.Apply(s.nodes[0], "service", `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: all-listen}, spec: {externalIPs: true}}`)
+	s.Apply(s.nodes[0], "service",
+		`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: all-listen}, spec: {externalIPs: true}}`)
 	s.Eventually("connections outlive a move", func(ctx context.Context) error {
 		s.moveTo(n2)
 		s.learns(s.client, s.mac(n2, "eth0"))
@@ -84,7 +85,8 @@ func TestOwnerAnswersAndServes(t *testing.T) {
 	}
 
 	s.Varve(n1, "cleanup", "--yes", "--cni-bin-dir", t.TempDir(), "--cni-conf-dir", t.TempDir(),
-		"--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(), "--bpf-root", filepath.Join(n1.Dir, "bpf"), "--socket", n1.Socket())
+		"--config", filepath.Join(n1.Dir, "agent.yaml"), "--state-dir", n1.State(),
+		"--bpf-root", filepath.Join(n1.Dir, "bpf"), "--socket", n1.Socket())
 	s.inGroups(n1, "eth0", 0)
 	s.answeredBy(s.client)
 }
@@ -101,8 +103,9 @@ func TestInterfaces(t *testing.T) {
 	// A bridge appears, and takes the place of eth0.
 	const first, second = "02:00:00:01:00:01", "02:00:00:01:00:02"
 	s.remember(s.client, nobody)
-	s.Sh(n.NS, "ip link add br0 address "+first+" type bridge; ip address add 192.0.2.2/24 dev br0; ip address add 2001:db8::2/64 dev br0 nodad;"+
-		"ip link set eth0 master br0; ip link set br0 up; ip address flush dev eth0")
+	s.Sh(n.NS,
+		"ip link add br0 address "+first+" type bridge; ip address add 192.0.2.2/24 dev br0; ip address add 2001:db8::2/64 dev br0 nodad;"+
+			"ip link set eth0 master br0; ip link set br0 up; ip address flush dev eth0")
 	s.learns(s.client, first)
 	s.answeredBy(s.client, first)
 	s.reaches(s.client)
@@ -123,7 +126,8 @@ func TestInterfaces(t *testing.T) {
 	var manifests strings.Builder
 	for i := range 1000 {
 		if i%20 == 0 {
-			fmt.Fprintf(&manifests, "---\napiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec:\n  ipFamilies: [IPv6]\n  ports: [{port: 80}]\n  externalIPs:\n", i)
+			fmt.Fprintf(&manifests,
+				"---\napiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec:\n  ipFamilies: [IPv6]\n  ports: [{port: 80}]\n  externalIPs:\n", i)
 		}
 		fmt.Fprintf(&manifests, "  - 2001:db8::%x\n", 0x1000+i)
 	}
@@ -145,7 +149,8 @@ func TestOldOwnerFallsSilent(t *testing.T) {
 	n1, n2, cutOff := s.nodes[0], s.nodes[1], s.add("cutoff")
 	mac1, mac2 := s.mac(n1, "eth0"), s.mac(n2, "eth0")
 	connect := func(bridge string) {
-		_, err := s.Switch().Output(t.Context(), "sh", "-ec", fmt.Sprintf("ip link set %s master %s; ip link set %s master %[2]s", n2.Port(), bridge, cutOff.Port()))
+		_, err := s.Switch().Output(t.Context(), "sh", "-ec",
+			fmt.Sprintf("ip link set %s master %s; ip link set %s master %[2]s", n2.Port(), bridge, cutOff.Port()))
 		s.Must(err)
 	}
 	_, err := s.Switch().Output(t.Context(), "sh", "-ec", "ip link add island up type bridge")

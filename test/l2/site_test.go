@@ -56,7 +56,8 @@ func newSite(t *testing.T, nodes int) *site {
 // add makes a machine with both families.
 func (s *site) add(name string) machine {
 	m := s.AddMachine(name)
-	s.Sh(m.NS, fmt.Sprintf("ip link set eth0 down address 02:00:00:00:00:0%[1]d; ip link set eth0 up; ip address add 2001:db8::%[1]d/64 dev eth0 nodad", m.Addr.As4()[3]))
+	s.Sh(m.NS, fmt.Sprintf("ip link set eth0 down address 02:00:00:00:00:0%[1]d; "+
+		"ip link set eth0 up; ip address add 2001:db8::%[1]d/64 dev eth0 nodad", m.Addr.As4()[3]))
 	return m
 }
 
@@ -64,13 +65,15 @@ func (s *site) add(name string) machine {
 func (s *site) serve(on machine) {
 	s.Helper()
 	s.EchoTCP(s.Connect(on, "web", "web").NS, 8080, netip.IPv6Unspecified())
-	s.Apply(s.nodes[0], "service", `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 192.0.2.100/32}, {cidr: "2001:db8::100/128"}]}}`)
+	s.Apply(s.nodes[0], "service", `{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, `+
+		`metadata: {name: lan}, spec: {blocks: [{cidr: 192.0.2.100/32}, {cidr: "2001:db8::100/128"}]}}`)
 	s.trafficPolicy("Cluster")
 }
 
 func (s *site) trafficPolicy(policy string) {
 	s.Helper()
-	s.Apply(s.nodes[0], "service", `{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack,
+	s.Apply(s.nodes[0], "service",
+		`{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: LoadBalancer, ipFamilyPolicy: RequireDualStack,
   externalTrafficPolicy: `+policy+`, selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}}`)
 }
 
@@ -78,7 +81,8 @@ func (s *site) trafficPolicy(policy string) {
 func (s *site) moveTo(m machine, interfaces ...string) {
 	s.Helper()
 	s.Apply(s.nodes[0], "service", fmt.Sprintf(`{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan},
-  spec: {loadBalancerIPs: true, externalIPs: true, interfaces: [%s], nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}}}`, strings.Join(interfaces, ", "), m.Name))
+  spec: {loadBalancerIPs: true, externalIPs: true, interfaces: [%s], nodeSelector: {matchLabels: {kubernetes.io/hostname: %s}}}}`,
+		strings.Join(interfaces, ", "), m.Name))
 }
 
 var macPattern = regexp.MustCompile(`(?i)\b[0-9a-f]{2}(:[0-9a-f]{2}){5}\b`)
@@ -99,7 +103,8 @@ func (s *site) answeredBy(client machine, want ...string) {
 	file := filepath.Join(s.TempDir(), "arp")
 	s.Eventually(fmt.Sprint("answers of ", want), func(context.Context) error {
 		// Without -c, arping waits for further answers.
-		out := s.Sh(client.NS, fmt.Sprintf("arping -b -w 1 -I eth0 %s > %s & ndisc6 -m -n -r 1 -w 900 %s eth0 || true; wait; echo ---; cat %[2]s", addresses[0], file, addresses[1]))
+		out := s.Sh(client.NS, fmt.Sprintf("arping -b -w 1 -I eth0 %s > %s & ndisc6 -m -n -r 1 -w 900 %s eth0 || true; wait; echo ---; cat %[2]s",
+			addresses[0], file, addresses[1]))
 		ndp, arp, _ := strings.Cut(out, "---")
 		bothAsked := strings.Contains(ndp, "Soliciting") && strings.Contains(arp, "Sent")
 		if !slices.Equal(macsIn(ndp), want) || !slices.Equal(macsIn(arp), want) || !bothAsked {

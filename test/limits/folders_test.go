@@ -19,7 +19,8 @@ func linesOf(n int, format string) string {
 
 const (
 	numberedPolicy = "--- {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p%d}, spec: {podSelector: {}}}"
-	numberedApp    = "--- {apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: a}, spec: {source: {path: app}, destination: {namespace: n%d}}}"
+	numberedApp    = "--- {apiVersion: argoproj.io/v1alpha1, kind: Application, " +
+		"metadata: {name: a}, spec: {source: {path: app}, destination: {namespace: n%d}}}"
 )
 
 func writeFolder(t *testing.T, files map[string]string) string {
@@ -51,7 +52,8 @@ func TestFolders(t *testing.T) {
 	apps := func(n int) map[string]string {
 		return map[string]string{"apps.yaml": linesOf(n, numberedApp), "app/a.yaml": linesOf(1, numberedPolicy)}
 	}
-	doubling := "resources: [a.yaml]\npatches:\n- target: {name: p0}\n  patch: |\n" + linesOf(40, "    - {op: copy, from: /spec, path: /spec/a%d}")
+	doubling := "resources: [a.yaml]\npatches:\n- target: {name: p0}\n  patch: |\n" +
+		linesOf(40, "    - {op: copy, from: /spec, path: /spec/a%d}")
 	for name, c := range map[string]struct {
 		files map[string]string
 		want  string
@@ -62,7 +64,9 @@ func TestFolders(t *testing.T) {
 		"one more of them": {apps(16385), "limit of 16384"},
 		"size":             {paddedFiles(128 << 20), "p4 is valid"},
 		"one more byte":    {paddedFiles(128<<20 + 1), "limit of 128 MiB"},
-		"memory":           {map[string]string{"kustomization.yaml": doubling, "a.yaml": linesOf(1, numberedPolicy)}, "limit of 2048 MiB of memory"},
+		"memory": {
+			map[string]string{"kustomization.yaml": doubling, "a.yaml": linesOf(1, numberedPolicy)}, "limit of 2048 MiB of memory",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			out, _ := exec.CommandContext(t.Context(), binary, "policy", "validate", "--offline", writeFolder(t, c.files)).CombinedOutput()

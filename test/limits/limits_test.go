@@ -55,10 +55,13 @@ func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	state := fsm.New("default")
 	c := &cluster{testevent.Writer{T: t, Cluster: "default", State: state}, t, state, projections.New(node)}
-	c.Node(node, testevent.Node(node), testevent.Endpoint(node, "server", 3), testevent.Endpoint(node, "client", 2, func(e *eventpb.EndpointCreated) {
-		e.Addresses = append(e.Addresses, netip.MustParseAddr("fd00::2").AsSlice())
-	}))
-	c.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}})
+	c.Node(node, testevent.Node(node), testevent.Endpoint(node, "server", 3),
+		testevent.Endpoint(node, "client", 2, func(e *eventpb.EndpointCreated) {
+			e.Addresses = append(e.Addresses, netip.MustParseAddr("fd00::2").AsSlice())
+		}))
+	c.Admin(&eventpb.Event{
+		Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}},
+	})
 	_, _, err := c.projection.Update(state.View())
 	must(t, err)
 	return c

@@ -43,7 +43,8 @@ func app(i, n int) string {
 // group returns a CiliumCIDRGroup, and a policy that allows it.
 func group(n int, cidr func(i int) string) string {
 	return "--- {apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: g, labels: {use: partners}}, spec: {externalCIDRs: [" +
-		list(n, func(i int) string { return `"` + cidr(i) + `"` }) + "]}}\n" + egress("{toCIDRSet: [{cidrGroupSelector: {matchLabels: {use: partners}}}]}")
+		list(n, func(i int) string { return `"` + cidr(i) + `"` }) + "]}}\n" +
+		egress("{toCIDRSet: [{cidrGroupSelector: {matchLabels: {use: partners}}}]}")
 }
 
 func hostRange(i int) string { return ipv4(i) + "/32" }
@@ -69,26 +70,33 @@ func TestPolicies(t *testing.T) {
 		allowed, denied string // destinations of the client; one depends on the last item
 	}{
 		{"specs", 256, func(n int) string {
-			return cilium("specs: [" + list(n, func(i int) string { return "{" + subject + ", egress: [{toPorts: [{ports: [" + port(i) + "]}]}]}" }) + "]")
+			return cilium("specs: [" + list(n, func(i int) string {
+				return "{" + subject + ", egress: [{toPorts: [{ports: [" + port(i) + "]}]}]}"
+			}) + "]")
 		}, "server 511", "server 513"},
 		{"rules", 4096, func(n int) string {
 			return egress(list(n, func(i int) string {
-				return "{toEndpoints: [{matchLabels: {app: " + app(i, n) + ", k8s:io.cilium.k8s.policy.serviceaccount: default}}], toPorts: [{ports: [" + port(i) + "]}]}"
+				return "{toEndpoints: [{matchLabels: {app: " + app(i, n) +
+					", k8s:io.cilium.k8s.policy.serviceaccount: default}}], toPorts: [{ports: [" + port(i) + "]}]}"
 			}))
 		}, "server 8191", "server 8189"},
 		{"peers", 4096, func(n int) string {
 			return egress("{toEndpoints: [" + list(n, func(i int) string { return "{matchLabels: {app: " + app(i, n) + "}}" }) + "]}")
 		}, "server 80", ipv4(0) + " 80"},
-		{"ranges as peers", 4096, func(n int) string { return egress("{toCIDR: [" + list(n, hostRange) + "]}") }, ipv4(4095) + " 80", ipv4(4096) + " 80"},
+		{"ranges as peers", 4096, func(n int) string { return egress("{toCIDR: [" + list(n, hostRange) + "]}") },
+			ipv4(4095) + " 80", ipv4(4096) + " 80"},
 		{"ports", 4096, func(n int) string {
 			return egress("{toPorts: [" + list(n, func(i int) string { return "{ports: [" + port(i) + "]}" }) + "]}")
 		}, "server 8191", "server 8193"},
-		{"ports of an entry", 40, func(n int) string { return egress("{toPorts: [{ports: [" + list(n, port) + "]}]}") }, "server 79", "server 81"},
+		{"ports of an entry", 40, func(n int) string { return egress("{toPorts: [{ports: [" + list(n, port) + "]}]}") },
+			"server 79", "server 81"},
 		{"requirements", 256, func(n int) string { // varve adds the namespace and the cluster
 			return egress("{toEndpoints: [{matchExpressions: [" + numbered(n-2, "{key: k%d, operator: DoesNotExist}") + "]}]}")
 		}, "server 80", ipv4(0) + " 80"},
 		{"values", 1024, func(n int) string {
-			return egress("{toEndpoints: [{matchExpressions: [{key: app, operator: In, values: [" + list(n, func(i int) string { return app(i, n) }) + "]}]}]}")
+			return egress("{toEndpoints: [{matchExpressions: [{key: app, operator: In, values: [" + list(n, func(i int) string {
+				return app(i, n)
+			}) + "]}]}]}")
 		}, "server 80", ipv4(0) + " 80"},
 		{"exceptions", 1024, func(n int) string {
 			return egress("{toCIDRSet: [{cidr: 100.0.0.0/8, except: [" + list(n, hostRange) + "]}]}")
@@ -103,7 +111,8 @@ func TestPolicies(t *testing.T) {
 		{"rules of a tier", 25, func(n int) string {
 			return tier("clnp", n, func(i int) string { return "to: [" + network(i) + "]" })
 		}, ipv4(25) + " 80", ipv4(24) + " 80"},
-		{"peers of a tier", 25, func(n int) string { return tier("clnp", 1, once("to: ["+list(n, network)+"]")) }, ipv4(25) + " 80", ipv4(24) + " 80"},
+		{"peers of a tier", 25, func(n int) string { return tier("clnp", 1, once("to: ["+list(n, network)+"]")) },
+			ipv4(25) + " 80", ipv4(24) + " 80"},
 		{"networks of a tier", 25, func(n int) string {
 			return tier("clnp", 1, once("to: [{networks: ["+list(n, hostRange)+"]}]"))
 		}, ipv4(25) + " 80", ipv4(24) + " 80"},
@@ -113,7 +122,8 @@ func TestPolicies(t *testing.T) {
 		{"rules of a predecessor", 100, func(n int) string {
 			return tier("anp", n, func(i int) string { return "to: [" + network(i) + "]" })
 		}, ipv4(100) + " 80", ipv4(99) + " 80"},
-		{"peers of a predecessor", 100, func(n int) string { return tier("anp", 1, once("to: ["+list(n, network)+"]")) }, ipv4(100) + " 80", ipv4(99) + " 80"},
+		{"peers of a predecessor", 100, func(n int) string { return tier("anp", 1, once("to: ["+list(n, network)+"]")) },
+			ipv4(100) + " 80", ipv4(99) + " 80"},
 		{"ports of a predecessor", 100, func(n int) string {
 			return tier("anp", 1, once("to: [{namespaces: {}}], ports: ["+numbered(n, "{portNumber: {port: 1%03d}}")+"]"))
 		}, "server 1100", "server 1099"},
@@ -128,7 +138,8 @@ func TestPolicies(t *testing.T) {
 
 func TestSizeAsJSON(t *testing.T) {
 	t.Parallel()
-	const before, after = `{"apiVersion":"cilium.io/v2","kind":"CiliumCIDRGroup","metadata":{"annotations":{"a":"`, `"},"name":"g"},"spec":{"externalCIDRs":[]}}`
+	const before, after = `{"apiVersion":"cilium.io/v2","kind":"CiliumCIDRGroup","metadata":{"annotations":{"a":"`,
+		`"},"name":"g"},"spec":{"externalCIDRs":[]}}`
 	atAndPast(t, 1<<20, func(c *cluster, n int) error {
 		return c.applyPolicies(before + strings.Repeat("x", n-len(before)-len(after)) + after)
 	})
@@ -140,7 +151,9 @@ func TestGroupOfMachines(t *testing.T) {
 	full := atAndPast(t, 32768, func(c *cluster, n int) error {
 		var members []*eventpb.GroupMember
 		for i := range n {
-			members = append(members, &eventpb.GroupMember{Address: netip.MustParseAddr(ipv4(i)).AsSlice(), Machine: fmt.Sprint("i-0123456789ab", i)})
+			members = append(members, &eventpb.GroupMember{
+				Address: netip.MustParseAddr(ipv4(i)).AsSlice(), Machine: fmt.Sprint("i-0123456789ab", i),
+			})
 		}
 		err := c.applyPolicies(egress("{toGroups: [{file: {name: g}}]}"))
 		for some := range slices.Chunk(members, 4096) {

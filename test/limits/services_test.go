@@ -44,7 +44,8 @@ func TestServices(t *testing.T) {
 		return web(`annotations: {lbipam.cilium.io/ips: "`+addresses+`"}`, balancer)
 	}
 	advertise := func(n int, attributes string) string {
-		return edge("BGPAdvertisement", "a", "advertisements: ["+strings.Repeat("{advertisementType: PodCIDR, attributes: {"+attributes+"}},", n)+"]")
+		return edge("BGPAdvertisement", "a",
+			"advertisements: ["+strings.Repeat("{advertisementType: PodCIDR, attributes: {"+attributes+"}},", n)+"]")
 	}
 	for _, c := range []struct {
 		name     string
@@ -52,9 +53,12 @@ func TestServices(t *testing.T) {
 		manifest func(n int) string
 		allowed  string // a connection that needs the last item
 	}{
-		{"ports", 1024, func(n int) string { return web("", "ports: ["+numbered(n, "{name: p%[1]d, port: 1%04[1]d}")+"]") }, "client service:web 11023"},
-		{"external IPs", 256, func(n int) string { return web("", "ports: [{port: 80}], externalIPs: ["+list(n, ipv4)+"]") }, "client " + ipv4(255) + " 80"},
-		{"addresses from pools", 64, func(n int) string { return pool("p", "{cidr: 100.100.0.0/16}") + wants(list(n, ipv4)) }, "client " + ipv4(63) + " 80"},
+		{"ports", 1024, func(n int) string { return web("", "ports: ["+numbered(n, "{name: p%[1]d, port: 1%04[1]d}")+"]") },
+			"client service:web 11023"},
+		{"external IPs", 256, func(n int) string { return web("", "ports: [{port: 80}], externalIPs: ["+list(n, ipv4)+"]") },
+			"client " + ipv4(255) + " 80"},
+		{"addresses from pools", 64, func(n int) string { return pool("p", "{cidr: 100.100.0.0/16}") + wants(list(n, ipv4)) },
+			"client " + ipv4(63) + " 80"},
 		{"blocks", 1024, func(n int) string { return pool("p", list(n, block)) + wants(ipv4(n-1)) }, "client " + ipv4(1023) + " 80"},
 		{"pools", 16384, func(n int) string {
 			var text strings.Builder

@@ -34,7 +34,9 @@ func TestContainers(t *testing.T) {
 			return endpoint(c, func(e *eventpb.EndpointCreated) { e.Labels = labels(n) })
 		}, "{toEndpoints: [{matchLabels: {k255: v}}]}", "full 80"},
 		{"labels of a namespace", 256, func(c *cluster, n int) error { // varve adds its name
-			return c.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "default", Labels: labels(n - 1)}}})
+			return c.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{
+				Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "default", Labels: labels(n - 1)}},
+			})
 		}, "{toEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.k254: v}}]}", "server 80"},
 		{"named ports", 256, func(c *cluster, n int) error {
 			return endpoint(c, func(e *eventpb.EndpointCreated) {

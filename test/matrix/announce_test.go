@@ -40,12 +40,14 @@ const (
 ---
 `
 	arpManifest = `{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: there},
- spec: {loadBalancerIPs: true, interfaces: [eth0], nodeSelector: {matchLabels: {name: there}}, serviceSelector: {matchLabels: {address: %[1]q}}}}`
+ spec: {loadBalancerIPs: true, interfaces: [eth0], nodeSelector: {matchLabels: {name: there}},
+ serviceSelector: {matchLabels: {address: %[1]q}}}}`
 	bgpManifest = `{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: services},
  spec: {advertisements: [{advertisementType: Service, service: {addresses: [LoadBalancerIP]}, selector: {matchLabels: {address: %[1]q}}}]}}
 ---
 {apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: router},
- spec: {timers: {connectRetryTimeSeconds: 1}, families: [{afi: ipv4, safi: unicast, advertisements: {}}, {afi: ipv6, safi: unicast, advertisements: {}}]}}
+ spec: {timers: {connectRetryTimeSeconds: 1},
+ families: [{afi: ipv4, safi: unicast, advertisements: {}}, {afi: ipv6, safi: unicast, advertisements: {}}]}}
 ---
 {apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: there}, spec: {nodeSelector: {matchLabels: {name: there}},
  bgpInstances: [{name: one, localASN: 65001, peers: [{name: router, peerAddress: %[3]q, peerASN: 65000, peerConfigRef: {name: router}}]}]}}`

@@ -84,7 +84,9 @@ func alwaysDirect() (all []combination) {
 	}
 	for _, forwarding := range []value{hybrid, dsrByAnnotation, snatByAnnotation} {
 		for _, protocol := range []value{tcp, udp} {
-			all = append(all, combination{modes[0], outside, loadBalancer, noRule, ingress, ipv4, protocol, short, ethernet, forwardingDimension: forwarding})
+			all = append(all, combination{
+				modes[0], outside, loadBalancer, noRule, ingress, ipv4, protocol, short, ethernet, forwardingDimension: forwarding,
+			})
 		}
 	}
 	return all

@@ -77,11 +77,14 @@ func newMachines(t *testing.T, mode value, hosts profile) *topology {
 	for i := range cgroups {
 		cgroups[i] = testcluster.Test{TB: t}.NewCgroup()
 	}
-	w := &topology{mode: mode, network: hosts.network, profile: hosts, wire: newWire(mode), clients: map[*node]*container{}, announces: map[value]bool{}}
+	w := &topology{
+		mode: mode, network: hosts.network, profile: hosts, wire: newWire(mode), clients: map[*node]*container{}, announces: map[value]bool{},
+	}
 	w.Kit = testcluster.NewKitOf(t, binary)
 	w.Patience = startLimit
 	w.Settings = testcluster.BusyMachine + "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
-	w.here, w.there, w.far = w.addNode("here", "home", 1, cgroups[0]), w.addNode("there", "home", 2, cgroups[1]), w.addNode("far", "far", 3, cgroups[2])
+	w.here, w.there, w.far = w.addNode("here", "home", 1, cgroups[0]), w.addNode("there",
+		"home", 2, cgroups[1]), w.addNode("far", "far", 3, cgroups[2])
 	w.connectOutside()
 	return w
 }

@@ -97,7 +97,7 @@ func (f *longFlow) isAborted() bool {
 
 // bySocket reports whether varve chooses the backend when the client connects, and translates no packet.
 func (c combination) bySocket() bool {
-	toOtherNode := c.has(containerHere) && c.has(nodePortThere) || c.has(containerThere) && c.has(nodePortHere)
+	toOtherNode := (c.has(containerHere) && c.has(nodePortThere)) || (c.has(containerThere) && c.has(nodePortHere))
 	return !c.has(outside, packetIP) && !toOtherNode
 }
 
@@ -108,7 +108,7 @@ func (f *longFlow) allowed() []fate {
 	switch {
 	case f.has(tcp) && f.has(backendReplaced, addressReused), f.isAborted() && f.losesBackend():
 		return []fate{ends}
-	case f.has(tcp) && (rerouted && f.has(ipvlan) || forgotten), f.isAborted():
+	case f.has(tcp) && ((rerouted && f.has(ipvlan)) || forgotten), f.isAborted():
 		return []fate{continues, ends}
 	case f.has(udp) && f.losesBackend():
 		return []fate{moves}

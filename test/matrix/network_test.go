@@ -148,7 +148,8 @@ func (w *topology) connectTun(n *node) {
 	}
 	w.ip(n.NS, "link set tun0 up; address add %s dev tun0; address add %s dev tun0 nodad", n.tunAddrs[0], n.tunAddrs[1])
 	w.ip(w.router, "link set %s up; route add %s dev %[1]s; route add %[3]s dev %[1]s", n.Name, n.tunAddrs[0], n.tunAddrs[1])
-	w.ip(w.router, "address add 198.18.191.254 dev %s; address add 2001:db8:18:3::fffe dev %[1]s nodad", n.Name) // its ICMP errors must pass a source check on tun0
+	// its ICMP errors must pass a source check on tun0
+	w.ip(w.router, "address add 198.18.191.254 dev %s; address add 2001:db8:18:3::fffe dev %[1]s nodad", n.Name)
 	for family, flag := range []string{"-4", "-6"} {
 		for _, small := range []bool{false, true} {
 			clients := outsideRange(family, true, small)
@@ -180,7 +181,8 @@ func (w *topology) openTun(ns *testns.NS, name string) *os.File {
 			return err
 		}
 		request.SetUint16(unix.IFF_TUN | unix.IFF_NO_PI)
-		if fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0); err != nil {
+		fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
+		if err != nil {
 			return fmt.Errorf("/dev/net/tun: %w", err)
 		}
 		return unix.IoctlIfreq(fd, unix.TUNSETIFF, request)

@@ -49,7 +49,7 @@ func (x *trial) clientPeer(at *node) peer {
 	switch {
 	case x.has(outside):
 		return peer{entity: entityWorld, addr: x.outsideAddr}
-	case x.fromHost() || masqueraded && !named:
+	case x.fromHost() || (masqueraded && !named):
 		return x.nodePeer(from, at)
 	}
 	return x.containerPeer(x.w.clients[from])
@@ -77,7 +77,8 @@ func (p peer) selector(side string) string {
 	if p.container == nil {
 		return fmt.Sprintf("%sEntities: [%s]", side, p.entity)
 	}
-	return fmt.Sprintf("%sEndpoints: [{matchLabels: {app: %s, io.cilium.k8s.policy.cluster: %s}}]", side, p.container.name, p.container.node.cluster)
+	return fmt.Sprintf("%sEndpoints: [{matchLabels: {app: %s, io.cilium.k8s.policy.cluster: %s}}]",
+		side, p.container.name, p.container.node.cluster)
 }
 
 // others returns a peer of each kind that p is not.

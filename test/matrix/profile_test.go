@@ -15,7 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var profileName = flag.String("profile", "", "run all chosen combinations on this host of testdata/profiles.yaml, instead of a sample on each")
+var profileName = flag.String("profile", "",
+	"run all chosen combinations on this host of testdata/profiles.yaml, instead of a sample on each")
 
 // profile describes the hosts of a topology. The zero value is a host as the kernel makes it.
 type profile struct {
@@ -94,7 +95,7 @@ func TestProfiles(t *testing.T) {
 				p.Without = append(p.Without, otherCluster) // its agent would cost half as much again
 			}
 			possible := slices.DeleteFunc(slices.Clone(candidates), func(c combination) bool {
-				return c.has(p.Without...) || *profileName == "" && !c.has(p.Mode)
+				return c.has(p.Without...) || (*profileName == "" && !c.has(p.Mode))
 			})
 			if *profileName == "" {
 				runAll(t, p, cover(possible, 1, hostSensitive(p.Mode)...))

@@ -85,7 +85,8 @@ func (x *trial) plan() (rules string, _ []attempt) {
 		}
 		own, next := netip.PrefixFrom(p.addr, p.addr.BitLen()), netip.PrefixFrom(p.addr.Next(), p.addr.BitLen())
 		const text = "{%sCIDR: [%q], %s}"
-		return section("", fmt.Sprintf(text, side, own, x.toPorts(x.judgedPort(first), "")), fmt.Sprintf(text, side, next, x.toPorts(x.judgedPort(second), ""))),
+		return section("", fmt.Sprintf(text, side, own, x.toPorts(x.judgedPort(first), "")),
+				fmt.Sprintf(text, side, next, x.toPorts(x.judgedPort(second), ""))),
 			byPort(inRange, x.unlessOwnHost(notAllowed))
 	case x.has(httpRule):
 		return byName(", rules: {http: [{method: POST, path: /%s}]}")
@@ -140,7 +141,8 @@ func (x *trial) applyPolicy(rules string) {
 	if x.has(auditRule) {
 		annotations = "policy.varve.net/audit-mode: Enabled"
 	}
-	manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: %s, metadata: {name: trial, annotations: {%s}}, spec: {%s, %s}}", kind, annotations, subject, rules)
+	manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: %s, metadata: {name: trial, annotations: {%s}}, spec: {%s, %s}}",
+		kind, annotations, subject, rules)
 	x.applyManifest(x.judge, manifest)
 }
 

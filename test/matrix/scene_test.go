@@ -46,7 +46,8 @@ func (s *scene) play(all []combination, number int) {
 		spec: {endpointSelector: {}, ingress: [{fromEntities: [all], toPorts: [{ports: [{port: "%d"}, {port: "%d"}]}]}]}}`, s.port, s.port+1))
 	backends := []*container{s.addServer(s.w.here, "old", dual{})}
 	if s.has(entryChanges) { // so the next entry node must find the right one
-		backends = append(backends, s.addServer(s.w.there, "other", dual{}), s.startServer(&container{ns: s.w.here.NS, node: s.w.here, addrs: s.w.here.addrs}, "node"))
+		backends = append(backends, s.addServer(s.w.there, "other", dual{}),
+			s.startServer(&container{ns: s.w.here.NS, node: s.w.here, addrs: s.w.here.addrs}, "node"))
 	}
 	s.Cleanup(func() { s.proxy.remove(s) })
 	s.setBackends(backends...)
@@ -178,9 +179,10 @@ func (s *scene) slice(family int) (name, manifest string) {
 		endpoints = append(endpoints, fmt.Sprintf("{addresses: [%q], nodeName: %s}", c.addrs[family], c.node.Name))
 	}
 	name = fmt.Sprint(s.name(), "-", family)
-	return name, fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s, labels: {kubernetes.io/service-name: %s}},
+	return name,
+		fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s, labels: {kubernetes.io/service-name: %s}},
 		addressType: %s, endpoints: [%s], ports: [%s]}`, name, s.name(), [...]string{"IPv4", "IPv6"}[family], strings.Join(endpoints, ", "),
-		s.ports(func(port uint16) string { return fmt.Sprint("port: ", port) }))
+			s.ports(func(port uint16) string { return fmt.Sprint("port: ", port) }))
 }
 
 // ports lists the ports of the service, each with these further fields.

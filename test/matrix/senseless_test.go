@@ -18,7 +18,7 @@ var senseless = []struct {
 		return c.fromHost() && c.has(packetIP)
 	}},
 	{"the packets pass no interface of varve", func(c combination) bool {
-		return c.has(outside) && c.has(outsideAddress) || c.has(hostHere) && c.has(nodeAddress)
+		return (c.has(outside) && c.has(outsideAddress)) || (c.has(hostHere) && c.has(nodeAddress))
 	}},
 	{"the tun link leads from the cluster's nodes to the outside only", func(c combination) bool {
 		return c.has(tun) && (!c.has(outside, outsideAddress) || c.has(otherCluster))
@@ -27,7 +27,7 @@ var senseless = []struct {
 		return c.has(tun) && c.has(byARP, byBGP)
 	}},
 	{"a machine outside has no policy", func(c combination) bool {
-		return c.has(outside) && c.has(egress) || c.has(outsideAddress) && c.has(ingress)
+		return (c.has(outside) && c.has(egress)) || (c.has(outsideAddress) && c.has(ingress))
 	}},
 	{"only a policy for the node selects a node", func(c combination) bool {
 		ofNode := (c.fromHost() && c.has(egress)) || (c.has(nodeAddress) && c.has(ingress))

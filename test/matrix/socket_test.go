@@ -56,7 +56,8 @@ func (p place) socket(protocol value, family netip.Addr, port uint16, ready func
 	}
 	if p.addr.IsValid() {
 		reuse := min(int(port), 1) // with it, Linux may choose one port for two UDP clients
-		err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, reuse), unix.Bind(fd, sockaddr(netip.AddrPortFrom(p.addr, port))))
+		err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, reuse),
+			unix.Bind(fd, sockaddr(netip.AddrPortFrom(p.addr, port))))
 	}
 	if err == nil {
 		err = ready(fd)

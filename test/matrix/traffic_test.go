@@ -214,7 +214,8 @@ func (x *trial) lookUp(ctx context.Context, server netip.AddrPort, name string) 
 	answer := new(dns.Msg)
 	if x.has(udp) {
 		var packed []byte
-		if packed, err = question.Pack(); err == nil {
+		packed, err = question.Pack()
+		if err == nil {
 			_, err = askUDP(conn, packed, func(got []byte) bool { return answer.Unpack(got) == nil })
 		}
 	} else if err = (&dns.Conn{Conn: conn}).WriteMsg(question); err == nil {

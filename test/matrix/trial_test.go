@@ -41,7 +41,10 @@ type trial struct {
 }
 
 func newTrial(t testing.TB, w *topology, c combination, number int) *trial {
-	x := &trial{Test: testcluster.Test{TB: t}, combination: c, w: w, judge: w.here, port: firstPort + uint16(number%(nodePorts/portsPerTrial)*portsPerTrial)}
+	x := &trial{
+		Test: testcluster.Test{TB: t}, combination: c, w: w, judge: w.here,
+		port: firstPort + uint16(number%(nodePorts/portsPerTrial)*portsPerTrial),
+	}
 	if c.has(ipv6) {
 		x.family = 1
 	}
@@ -195,7 +198,7 @@ func (x *trial) flowsOf(c connection) []*varvev1.Flow {
 func (x *trial) awaitFlow(ctx context.Context, c connection) error {
 	// Questions have a log of their own. Without a policy for it, a node records only flows of its containers.
 	local := func(p peer) bool { return p.container != nil && p.container.node == x.judge }
-	if c.question || !local(x.from) && !local(c.to) && (!x.has(nodeRule) || !x.nodeJudges()) {
+	if c.question || (!local(x.from) && !local(c.to) && (!x.has(nodeRule) || !x.nodeJudges())) {
 		return nil
 	}
 	verdict, reason := "DROPPED", c.want
@@ -241,7 +244,8 @@ func (x *trial) checkVerdict(c connection) error {
 	}
 	// The verdict about a DNS server is about the connection, whatever name the client asks for.
 	if v := got.Msg; v.Allowed != (c.want == passes || c.want == audited || c.question) || v.Audited != (c.want == audited) {
-		return fmt.Errorf("policy verdict %v says allowed %t, audited %t; egress: %s; ingress: %s", q, v.Allowed, v.Audited, v.Egress.GetReason(), v.Ingress.GetReason())
+		return fmt.Errorf("policy verdict %v says allowed %t, audited %t; egress: %s; ingress: %s",
+			q, v.Allowed, v.Audited, v.Egress.GetReason(), v.Ingress.GetReason())
 	}
 	return nil
 }
@@ -259,7 +263,10 @@ func (x *trial) requestOf(c connection) *varvev1.RequestQuestion {
 
 // checkWhy asks the judge what `varve audit why` asks, about the address that the client has dialled.
 func (x *trial) checkWhy(c connection) error {
-	q := &varvev1.WhyRequest{From: x.from.addr.String(), To: c.target.Addr().String(), Port: fmt.Sprintf("%d/%s", c.target.Port(), x.protocol()), Request: x.requestOf(c)}
+	q := &varvev1.WhyRequest{
+		From: x.from.addr.String(), To: c.target.Addr().String(),
+		Port: fmt.Sprintf("%d/%s", c.target.Port(), x.protocol()), Request: x.requestOf(c),
+	}
 	if c.question {
 		q.Request = &varvev1.RequestQuestion{DnsName: c.name}
 	}

@@ -19,8 +19,8 @@ const (
 )
 
 // wire reads the packets between machines. It keeps those that show the address of a container, and with
-// IPsec those of the tunnel that are not encrypted, and those between nodes that show a message. With --encrypt-node it also keeps all clear text
-// between nodes, but for the cluster port and neighbour discovery.
+// IPsec those of the tunnel that are not encrypted, and those between nodes that show a message. With --encrypt-node it also
+// keeps all clear text between nodes, but for the cluster port and neighbour discovery.
 type wire struct {
 	mode value
 
@@ -33,7 +33,9 @@ type wire struct {
 }
 
 func newWire(mode value) *wire {
-	return &wire{mode: mode, nodes: map[netip.Addr]bool{}, containers: map[netip.Addr]bool{}, direct: map[netip.Addr]bool{}, leaks: map[string]bool{}}
+	return &wire{
+		mode: mode, nodes: map[netip.Addr]bool{}, containers: map[netip.Addr]bool{}, direct: map[netip.Addr]bool{}, leaks: map[string]bool{},
+	}
 }
 
 // watch reads at the cables of all nodes until the test ends, if the mode has a tunnel and they are at the switch.
@@ -65,7 +67,8 @@ func (x *wire) see(packet []byte) {
 	var protocol byte
 	var rest []byte
 	if packet[0]>>4 == 4 {
-		from, to, protocol, rest = netip.AddrFrom4([4]byte(packet[12:])), netip.AddrFrom4([4]byte(packet[16:])), packet[9], packet[4*(packet[0]&15):]
+		from, to, protocol, rest = netip.AddrFrom4([4]byte(packet[12:])),
+			netip.AddrFrom4([4]byte(packet[16:])), packet[9], packet[4*(packet[0]&15):]
 	} else {
 		from, to, protocol, rest = netip.AddrFrom16([16]byte(packet[8:])), netip.AddrFrom16([16]byte(packet[24:])), packet[6], packet[40:]
 	}

@@ -80,7 +80,8 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 	w.Must(err)
 	t.Cleanup(func() { _ = subscription.Close() })
 	stopAppends := w.repeat("an append", func(ctx context.Context, i int) error {
-		_, err := n2.Client.Namespaces.Apply(ctx, connect.NewRequest(&varvev1.ApplyNamespaceRequest{Name: "shop", Labels: map[string]string{"n": fmt.Sprint(i)}}))
+		_, err := n2.Client.Namespaces.Apply(ctx,
+			connect.NewRequest(&varvev1.ApplyNamespaceRequest{Name: "shop", Labels: map[string]string{"n": fmt.Sprint(i)}}))
 		return err
 	})
 	stopTraffic := w.repeat("a connection", func(context.Context, int) error { return reaches(client, web.IPv4) })

@@ -94,7 +94,7 @@ func isNewEmptyTable(table any, known []any) bool {
 		object, _ := table.(map[string]any)
 		return object[name]
 	}
-	empty := field(table, "rows") == "0" || field(table, "count") == "0" && field(table, "remoteCount") == "0"
+	empty := field(table, "rows") == "0" || (field(table, "count") == "0" && field(table, "remoteCount") == "0")
 	return empty && !slices.ContainsFunc(known, func(k any) bool { return field(k, "name") == field(table, "name") })
 }
 

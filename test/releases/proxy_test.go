@@ -99,7 +99,8 @@ func TestExternalProxyOfTheFirstRelease(t *testing.T) {
 	r.resolve("meanwhile.good.test")
 	r.Eventually("a status that names the process", func(ctx context.Context) error {
 		out, err := r.node.Varve(ctx, "status")
-		if err == nil || !strings.Contains(strings.Join(strings.Fields(out), " "), fmt.Sprintf("restart the DNS proxy (process %d)", proxy.PID())) {
+		if err == nil ||
+			!strings.Contains(strings.Join(strings.Fields(out), " "), fmt.Sprintf("restart the DNS proxy (process %d)", proxy.PID())) {
 			return fmt.Errorf("it says %v:\n%s", err, out)
 		}
 		return nil
@@ -135,8 +136,10 @@ func externalProxyGoesOn(t *testing.T, older string) {
 	r.logged("after.good.test")
 	r.healthy()
 
-	r.apply(r.node, "policy", `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "requests", "namespace": "shop"},
-		"spec": {"endpointSelector": {}, "ingress": [{"toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}], "rules": {"http": [{"path": "/"}]}}]}]}}`)
+	r.apply(r.node, "policy",
+		`{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "requests", "namespace": "shop"},
+		"spec": {"endpointSelector": {},
+		"ingress": [{"toPorts": [{"ports": [{"port": "80", "protocol": "TCP"}], "rules": {"http": [{"path": "/"}]}}]}]}}`)
 	r.Eventually("probes pass the older proxies", func(ctx context.Context) error {
 		out, err := r.node.Varve(ctx, "status", "-o", "json")
 		if err == nil && !strings.Contains(out, "probes pass the DNS proxy and the HTTP proxy") {

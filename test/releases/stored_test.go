@@ -23,7 +23,9 @@ func TestStoredData(t *testing.T) {
 		record(t, *recordFlag)
 	}
 	t.Parallel()
-	checks := map[string]func(*mixedCluster, *recording){"files": checkFiles, "agents": checkAgents, "snapshot": checkSnapshot, "export": checkExport}
+	checks := map[string]func(*mixedCluster, *recording){
+		"files": checkFiles, "agents": checkAgents, "snapshot": checkSnapshot, "export": checkExport,
+	}
 	for _, release := range testbin.Releases() {
 		for name := range scenarios(release) {
 			for way, check := range checks {
@@ -220,7 +222,8 @@ func corrected(a answer) any {
 	why = maps.Clone(why)
 	why["heldFrom"] = "17"
 	why["flip"] = map[string]any{
-		"revision": "17", "before": "absent", "after": "allowed", "event": map[string]any{"kind": "endpoint-created", "stream": "endpoint/shop/db"},
+		"revision": "17", "before": "absent", "after": "allowed",
+		"event": map[string]any{"kind": "endpoint-created", "stream": "endpoint/shop/db"},
 	}
 	return []any{why}
 }

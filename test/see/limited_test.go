@@ -103,8 +103,9 @@ func (b *browser) clicksEverything() {
 		}
 		for i, tip := range tips {
 			b.clicks(fmt.Sprintf(`%s[data-tip=%q]`, part.selector, tip), "")
-			b.waits(fmt.Sprintf(`document.querySelector("#panel h1").textContent === %q && !!(%s) && !document.querySelector("table[aria-busy=true]")`,
-				tip, part.loaded), fmt.Sprint("to show ", tip))
+			b.waits(
+				fmt.Sprintf(`document.querySelector("#panel h1").textContent === %q && !!(%s) && !document.querySelector("table[aria-busy=true]")`,
+					tip, part.loaded), fmt.Sprint("to show ", tip))
 			b.run(`document.querySelectorAll("summary").forEach((e) => e.click())`)
 			b.waits(`[...document.querySelectorAll("details")].every((e) => e.querySelector(".code"))`, "to show each policy")
 			b.readsWell(fmt.Sprint("limited-", part.selector[1:], i))

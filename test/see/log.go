@@ -75,7 +75,8 @@ func (w *logWriter) add(at time.Time, e *eventpb.Event) {
 
 func (w *logWriter) write(at time.Time, e *eventpb.Event) (err error) {
 	e.TimeUnixNs, e.Origin = at.UnixNano(), &eventpb.Origin{Cluster: cluster, Node: node}
-	if e.Stream, err = log.StreamOf(e); err != nil {
+	e.Stream, err = log.StreamOf(e)
+	if err != nil {
 		return err
 	}
 	b, err := log.Marshal(e)

@@ -15,7 +15,9 @@ var pictures = flag.String("pictures", "", "a folder for screenshots")
 func TestMap(t *testing.T) {
 	t.Parallel()
 	b := openBrowser(t, 1440, 900)
-	for _, s := range []shape{{namespaces: 4, size: 2, lines: 16}, {namespaces: 5, size: 10, lines: 60}, {namespaces: 25, size: 20, lines: 2000}} {
+	for _, s := range []shape{
+		{namespaces: 4, size: 2, lines: 16}, {namespaces: 5, size: 10, lines: 60}, {namespaces: 25, size: 20, lines: 2000},
+	} {
 		s.span, s.every = 45*time.Minute, 25*time.Second
 		workloads := s.namespaces * s.size
 		b.call("Page.navigate", map[string]any{"url": serve(t, s)}, nil)
@@ -52,11 +54,14 @@ const flaws = `(() => {
 		}
 	}
 	for (const a of boxes) for (const b of boxes) {
-		if (a !== b && a.r.left < b.r.right && b.r.left < a.r.right && a.r.top < b.r.bottom && b.r.top < a.r.bottom) found.add(a.name + " covers " + b.name);
+		if (a !== b && a.r.left < b.r.right && b.r.left < a.r.right && a.r.top < b.r.bottom && b.r.top < a.r.bottom)
+			found.add(a.name + " covers " + b.name);
 	}
 	const map = document.querySelector(".lens").getBoundingClientRect(), room = document.querySelector(".window").getBoundingClientRect();
-	if (map.left < room.left || map.right > room.right || map.top < room.top || map.bottom > room.bottom) found.add("the map leaves its window");
-	if (map.width < 0.8 * room.width || map.height < 0.8 * room.height) found.add("the map has " + [map.width, map.height] + " of " + [room.width, room.height]);
+	if (map.left < room.left || map.right > room.right || map.top < room.top || map.bottom > room.bottom)
+		found.add("the map leaves its window");
+	if (map.width < 0.8 * room.width || map.height < 0.8 * room.height)
+		found.add("the map has " + [map.width, map.height] + " of " + [room.width, room.height]);
 	return [...found].join("\n");
 })()`
 

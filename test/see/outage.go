@@ -37,13 +37,16 @@ var (
 // isolates the namespace team-01, and erin's source range keeps a client out.
 func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
 	harmless := func(at time.Time, name string) {
-		w.policy(at, "bob", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: `+name+`, namespace: elsewhere}, spec: {podSelector: {}}}`)
+		w.policy(at, "bob",
+			`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: `+name+`, namespace: elsewhere}, spec: {podSelector: {}}}`)
 	}
 	lookUp := func(after time.Duration, name string) {
 		at, addresses := broken.Add(after), [][]byte{sharedServer.AsSlice()}
 		for _, n := range []*eventpb.DnsName{{Name: name, Opened: addresses}, {Name: name, Closed: addresses}} {
 			of := &eventpb.DnsNames{Ref: &eventpb.EndpointRef{Namespace: "team-00", Name: "web-0"}, Incarnation: 1, Names: []*eventpb.DnsName{n}}
-			w.fact(at, &eventpb.Event{Payload: &eventpb.Event_DnsChanged{DnsChanged: &eventpb.DnsChanged{Node: node, Endpoints: []*eventpb.DnsNames{of}}}})
+			w.fact(at, &eventpb.Event{
+				Payload: &eventpb.Event_DnsChanged{DnsChanged: &eventpb.DnsChanged{Node: node, Endpoints: []*eventpb.DnsNames{of}}},
+			})
 			at = at.Add(2 * time.Second)
 		}
 	}
@@ -67,13 +70,15 @@ func (s shape) writeBusyLog(w *logWriter, broken time.Time) {
 	w.endpoint(broken.Add(deployment), "team-03", "web-1", newPod)
 	for i := range 60 {
 		set := &eventpb.NamespaceSet{Name: fmt.Sprintf("preview-%d", i), Labels: map[string]string{"stage": "preview"}}
-		w.change(broken.Add(deployment+time.Duration(1+i)*10*time.Second), "ci", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
+		w.change(broken.Add(deployment+time.Duration(1+i)*10*time.Second), "ci",
+			&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
 	}
 	lookUp(secondLookup, "new.example.com.")
 	coupons := &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: "team-00", Name: "coupons"}}
 	w.change(broken.Add(deletion), "frank", &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: coupons}})
 	service(typo, "dave", "cart", "crat", 2)
-	w.policy(broken.Add(lockdown), "carol", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: lockdown, namespace: team-01}, spec: {podSelector: {}}}`)
+	w.policy(broken.Add(lockdown), "carol",
+		`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: lockdown, namespace: team-01}, spec: {podSelector: {}}}`)
 	harmless(broken.Add(lockdown+time.Millisecond), "bystander")
 	service(sourceRange, "erin", "shop", "web", 1, "192.0.2.0/24")
 }

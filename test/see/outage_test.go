@@ -32,7 +32,8 @@ func TestBusyCluster(t *testing.T) {
 
 	b.sees("The cause is not known yet")
 	b.waits(`!!document.querySelector(".mark")`, "to show changes")
-	b.holds(`!document.querySelector(".mark.hot") && !/(added|changed) policy|drops began/.test(document.body.innerText)`, "blames nobody before the log has answered")
+	b.holds(`!document.querySelector(".mark.hot") && !/(added|changed) policy|drops began/.test(document.body.innerText)`,
+		"blames nobody before the log has answered")
 	b.run(`answer()`)
 	b.sees("when carol added policy team-01/lockdown")
 	b.sees("when anna changed policy team-03/db") // although the client has a new pod
@@ -41,9 +42,11 @@ func TestBusyCluster(t *testing.T) {
 	b.sees("world (clients) can’t reach service team-00/shop")
 	b.sees("when erin changed service team-00/shop")
 	b.waits(`!document.body.innerText.includes("asking the log")`, "to have all answers")
-	b.holds(`asked.size <= 32 + 16 + 2 && Number(document.querySelector("#unasked small").textContent) > 100`, "asks few questions about many broken lines")
+	b.holds(`asked.size <= 32 + 16 + 2 && Number(document.querySelector("#unasked small").textContent) > 100`,
+		"asks few questions about many broken lines")
 	b.holds(`!/bob (added|changed)/.test(document.body.innerText)`, "does not blame the author of harmless policies")
-	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => e.textContent.split(" ")[1]).join() === "anna,frank,dave,carol,erin"`, "marks the causes")
+	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => `+
+		`e.textContent.split(" ")[1]).join() === "anna,frank,dave,carol,erin"`, "marks the causes")
 	b.holds(`!!document.querySelector(".mark.applied") && !!document.querySelector(".mark.reported")`, "marks changes of other kinds")
 	b.sees("60 × namespace changed")
 	b.holds(marksApart, "draws no mark or label over another one")
@@ -89,7 +92,8 @@ func (b *browser) keepsNames() {
 // showsWhatIf tests a long policy. Its result must be in the window.
 func (b *browser) showsWhatIf() {
 	b.t.Helper()
-	policy := "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: web, namespace: team-00}\nspec:\n  endpointSelector: {matchLabels: {app: web}}\n  ingress:\n" +
+	policy := "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: web, namespace: team-00}\n" +
+		"spec:\n  endpointSelector: {matchLabels: {app: web}}\n  ingress:\n" +
 		"    - fromEntities: [world]\n      toPorts:\n        - ports: [{port: '8080', protocol: TCP}]\n          rules:\n            http:\n"
 	for i := range 40 {
 		policy += fmt.Sprintf("              - {method: GET, path: /page/%d}\n", i)
@@ -107,8 +111,10 @@ func (b *browser) showsWhatIf() {
 
 	// With only undecided flows, the page must not say that nothing changes.
 	b.edits(strings.Replace(policy, "[world]", "[all]", 1))
-	b.waits(`!document.body.innerText.includes("Would be refused") && !!document.querySelector(".line.undecided")`, "to have only undecided flows")
-	b.holds(`/\d+ undecided/.test(document.body.innerText) && !/No verdict would change|keep their verdicts|still be allowed/.test(document.body.innerText)`, "says undecided")
+	b.waits(`!document.body.innerText.includes("Would be refused") && !!document.querySelector(".line.undecided")`,
+		"to have only undecided flows")
+	b.holds(`/\d+ undecided/.test(document.body.innerText) && !/No verdict would change|keep `+
+		`their verdicts|still be allowed/.test(document.body.innerText)`, "says undecided")
 
 	b.edits(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: inside, namespace: team-00},
   spec: {podSelector: {matchLabels: {app: web}}, policyTypes: [Egress]}}`)

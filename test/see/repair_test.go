@@ -44,7 +44,9 @@ func story(t *testing.T, steps string) (dir string, times []time.Time) {
 	file, err := os.Create(filepath.Join(dir, "flows", flows.FileName(at.UnixNano())))
 	must(err)
 	record := flows.NewWriter(file)
-	w.fact(at, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: node, EndpointCidrs: []string{"10.1.0.0/16"}}}})
+	w.fact(at, &eventpb.Event{
+		Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: node, EndpointCidrs: []string{"10.1.0.0/16"}}},
+	})
 	w.endpoint(at, "team-00", "web-0", netip.MustParseAddr("10.1.0.0"))
 	w.endpoint(at, "team-00", "db-0", netip.MustParseAddr("10.1.0.1"))
 	manifest := func(name, rule string) string {
@@ -63,7 +65,9 @@ func story(t *testing.T, steps string) (dir string, times []time.Time) {
 		case step[0] == '-':
 			policies, _, err := policy.Parse("policy.yaml", []byte(manifest(name, "{}")), policy.Options{Cluster: cluster})
 			must(err)
-			w.change(at, "bob", &eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: policies[0].Set.Ref}}})
+			w.change(at, "bob", &eventpb.Event{
+				Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: policies[0].Set.Ref}},
+			})
 		case step == "new":
 			w.fact(at, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: &eventpb.EndpointCreated{
 				Ref:         &eventpb.EndpointRef{Namespace: "team-00", Name: "web-1"},

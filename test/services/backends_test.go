@@ -42,8 +42,9 @@ func answeredBy(conn net.Conn, want string) error {
 func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // it moves its process into a cgroup
 	c := newCast(t)
 	selecting := func(name string, number int, selected string) {
-		c.apply(fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort, clusterIP: 10.96.0.%d, selector: {is: %s}, "+
-			"ports: [{port: 80, targetPort: 8080, nodePort: 300%[2]d, protocol: UDP}]}}", name, number, selected))
+		c.apply(
+			fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: NodePort, clusterIP: 10.96.0.%d, selector: {is: %s}, "+
+				"ports: [{port: 80, targetPort: 8080, nodePort: 300%[2]d, protocol: UDP}]}}", name, number, selected))
 	}
 	c.Varve(c.machine, "endpoint", "label", "b1", "is=b1")
 	c.Varve(c.machine, "endpoint", "label", "b2", "is=b2")
@@ -91,7 +92,8 @@ func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // 
 // An endpoint without an interface gets no connections, also without a health check.
 func TestBackendWithoutInterface(t *testing.T) { //nolint:paralleltest // it moves its process into a cgroup
 	c := newCast(t)
-	c.apply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.80, selector: {app: backend}, ports: [{port: 80, targetPort: 8080}]}}")
+	c.apply("{apiVersion: v1, kind: Service, metadata: {name: web}, " +
+		"spec: {clusterIP: 10.96.0.80, selector: {app: backend}, ports: [{port: 80, targetPort: 8080}]}}")
 	without := func(want int) {
 		t.Helper()
 		c.Eventually(fmt.Sprint(want, " backends without an interface"), func(context.Context) error {

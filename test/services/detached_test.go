@@ -19,11 +19,15 @@ import (
 func TestStatusFindsDetachedSocketProgram(t *testing.T) {
 	t.Parallel()
 	n := newNode(t)
-	n.apply(`{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": {"clusterIP": "10.96.0.10", "ports": [{"port": 80}]}}`)
+	n.apply(
+		`{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "web"}, "spec": {"clusterIP": "10.96.0.10", "ports": [{"port": 80}]}}`,
+	)
 	n.statusSays(true, "all clients reach them")
 
 	const hook = ebpf.AttachCGroupInet4Connect
-	other, err := ebpf.NewProgram(&ebpf.ProgramSpec{Type: ebpf.CGroupSockAddr, AttachType: hook, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 1), asm.Return()}})
+	other, err := ebpf.NewProgram(&ebpf.ProgramSpec{
+		Type: ebpf.CGroupSockAddr, AttachType: hook, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 1), asm.Return()},
+	})
 	n.Must(err)
 	defer func() { _ = other.Close() }()
 	cgroup, err := os.Open(n.cgroup.Path())
@@ -66,7 +70,8 @@ func TestStatusFindsDeadService(t *testing.T) {
 	n.statusSays(true, "and so do probes")
 
 	refuse, err := ebpf.NewProgram(&ebpf.ProgramSpec{
-		Type: ebpf.CGroupSockAddr, AttachType: ebpf.AttachCGroupInet4Connect, Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()},
+		Type: ebpf.CGroupSockAddr, AttachType: ebpf.AttachCGroupInet4Connect,
+		Instructions: asm.Instructions{asm.Mov.Imm(asm.R0, 0), asm.Return()},
 	})
 	n.Must(err)
 	defer func() { _ = refuse.Close() }()

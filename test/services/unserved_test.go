@@ -45,7 +45,8 @@ func TestUnservedPacketsAreRefused(t *testing.T) { //nolint:paralleltest // like
 	}
 	c.apply("{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {clusterIP: 10.96.0.80, selector: {app: web}, " +
 		"externalIPs: [203.0.113.7, 192.0.2.2, 198.51.100.1], ports: [{port: 80, targetPort: 8080}]}}")
-	c.Sh(c.host, "nft 'table ip kube-proxy { chain c { type nat hook prerouting priority -100; ip daddr 203.0.113.7 tcp dport 80 dnat to 10.244.0.10:8080; }; }'")
+	c.Sh(c.host, "nft 'table ip kube-proxy { chain c { type nat hook prerouting priority -100; "+
+		"ip daddr 203.0.113.7 tcp dport 80 dnat to 10.244.0.10:8080; }; }'")
 	connect := func() net.Conn {
 		conn, err := c.outside.DialTCP(t.Context(), netip.MustParseAddrPort("203.0.113.7:80"))
 		c.Must(err)
@@ -73,8 +74,10 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 	c := newCast(t)
 	const at = "10.96.0.53:53"
 	publish := func(endpoints ...string) {
-		c.apply("{apiVersion: v1, kind: Service, metadata: {name: dns}, spec: {clusterIP: 10.96.0.53, ports: [{port: 53, protocol: UDP}]}}\n---\n" +
-			"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: dns-1, labels: {kubernetes.io/service-name: dns}}, addressType: IPv4, " +
+		c.apply("{apiVersion: v1, kind: Service, metadata: {name: dns}, " +
+			"spec: {clusterIP: 10.96.0.53, ports: [{port: 53, protocol: UDP}]}}\n---\n" +
+			"{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, " +
+			"metadata: {name: dns-1, labels: {kubernetes.io/service-name: dns}}, addressType: IPv4, " +
 			"ports: [{port: 8080, protocol: UDP}], endpoints: [" + strings.Join(endpoints, ", ") + "]}")
 	}
 	reaches := func(what string, conn net.Conn, backend string) {
@@ -118,7 +121,9 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 	waiting := c.connectUDP(at)
 	publish("{addresses: [10.244.0.11]}")
 	connected := c.connectUDP(at)
-	following := map[string]net.Conn{"a socket older than the service": early, "one older than its backend": waiting, "an unconnected one": unconnected}
+	following := map[string]net.Conn{
+		"a socket older than the service": early, "one older than its backend": waiting, "an unconnected one": unconnected,
+	}
 	for what, conn := range following {
 		reaches(what, conn, "b1")
 	}

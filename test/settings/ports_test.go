@@ -20,7 +20,8 @@ func TestWidePortRange(t *testing.T) {
 	h.sh("sysctl -qw net.ipv4.ip_local_port_range='1024 65535'")
 	must(t, h.start())
 	_, err := h.Client.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: `
-{apiVersion: v1, kind: Service, metadata: {name: dns}, spec: {type: NodePort, clusterIP: 10.96.0.10, ports: [{protocol: UDP, port: 53, nodePort: 30053}]}}
+{apiVersion: v1, kind: Service, metadata: {name: dns},
+ spec: {type: NodePort, clusterIP: 10.96.0.10, ports: [{protocol: UDP, port: 53, nodePort: 30053}]}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: dns, labels: {kubernetes.io/service-name: dns}}, addressType: IPv4,
   ports: [{protocol: UDP, port: 7}], endpoints: [{addresses: [` + outside.Addr.String() + `]}]}`}))

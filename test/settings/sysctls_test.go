@@ -74,7 +74,8 @@ func TestChangesOfTheHost(t *testing.T) {
 	}
 
 	h.sh("sysctl -qw net.ipv4.ip_forward=0 net.ipv6.conf.all.forwarding=0 net.ipv4.conf.lo.rp_filter=1 net.ipv4.conf.varve-vxlan.rp_filter=1")
-	h.await(`test "$(sysctl -n net.ipv4.ip_forward net.ipv6.conf.all.forwarding net.ipv4.conf.lo.rp_filter net.ipv4.conf.varve-vxlan.rp_filter | xargs)" = "1 1 2 2"`)
+	h.await(`test "$(sysctl -n net.ipv4.ip_forward net.ipv6.conf.all.forwarding ` +
+		`net.ipv4.conf.lo.rp_filter net.ipv4.conf.varve-vxlan.rp_filter | xargs)" = "1 1 2 2"`)
 
 	// If a routing rule is added without a priority, the kernel puts it before the other rules.
 	usual := h.sh("ip rule")

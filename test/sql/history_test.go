@@ -189,7 +189,8 @@ func TestExportFromFiles(t *testing.T) {
 	export(t, 4, "Wrote 6 events and 0 rows", file, dir)
 	export(t, 0, "Wrote 6 events and 7 rows", state, dir)
 	export(t, 0, "Wrote 2 events and 2 rows", archived, dir, "--from=5")
-	export(t, 0, "Wrote 1 event and 2 rows", archived, dir, "--kind=credential-issued", "--until", begin.Add(15*time.Minute).Format(time.RFC3339))
+	export(t, 0, "Wrote 1 event and 2 rows", archived, dir, "--kind=credential-issued",
+		"--until", begin.Add(15*time.Minute).Format(time.RFC3339))
 	// The flows of a damaged file are gone.
 	must(t, os.Truncate(filepath.Join(state, "flows", flows.FileName(minute(0))), 100))
 	export(t, 4, "INCOMPLETE", state, dir, "--since=1")

@@ -51,7 +51,8 @@ func (w *twoNodes) settle() (revision uint64) {
 	w.Helper()
 	w.Eventually("both nodes enforce the same revision", func(context.Context) error {
 		a, b := w.Ready(w.n1), w.Ready(w.n2)
-		if revision = a.GetRevision(); revision != b.GetRevision() {
+		revision = a.GetRevision()
+		if revision != b.GetRevision() {
 			return fmt.Errorf("revisions %d and %d", revision, b.GetRevision())
 		}
 		return nil

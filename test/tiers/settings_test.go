@@ -16,10 +16,14 @@ func TestPolicySettings(t *testing.T) {
 	operator, proxy := w.container(w.n2, "operator"), w.container(w.n1, "proxy")
 	n1, n2 := w.machine(w.n1), w.machine(w.n2)
 	blocks := func(port int) string {
-		return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: operator}, spec: {podSelector: {matchLabels: {app: operator}},
-			egress: [{to: [{ipBlock: {cidr: %[1]s/32}}], ports: [{port: %[2]d}]}], ingress: [{from: [{ipBlock: {cidr: %[1]s/32}}], ports: [{port: 81}]}]}}`, n1.addr, port)
+		return fmt.Sprintf(
+			`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: operator}, spec: {podSelector: {matchLabels: {app: operator}},
+			egress: [{to: [{ipBlock: {cidr: %[1]s/32}}], ports: [{port: %[2]d}]}],
+			ingress: [{from: [{ipBlock: {cidr: %[1]s/32}}], ports: [{port: 81}]}]}}`,
+			n1.addr, port)
 	}
-	const fromIngress = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, spec: {endpointSelector: {matchLabels: {app: operator}},
+	const fromIngress = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web},
+		spec: {endpointSelector: {matchLabels: {app: operator}},
 		ingress: [{fromEntities: [ingress], toPorts: [{ports: [{port: "82"}]}]}]}}`
 	w.Prints(w.n1, "policy validate "+w.file(blocks(80)), "has the address of node n1", "policyCIDRMatchMode=nodes")
 	off := w.apply(blocks(80), fromIngress)

@@ -82,7 +82,8 @@ func admin(w *twoNodes, web, db party) {
 	w.passes(web, db, 82, `clnp/guard ingress[2] (Admin Pass "theirs")`, "np/default/team")
 	w.drops(web, db, 83, `Admin Pass "theirs"`, "default deny")
 	w.Prints(w.n1, fmt.Sprint("policy verdict", question(web, db, 80), " --at ", before), "allowed  ", "np/default/team")
-	w.Prints(w.n1, "audit why -o wide"+question(web, db, 80), `Admin Deny "closed"`, fmt.Sprint("from allowed to denied by revision ", enforced))
+	w.Prints(w.n1, "audit why -o wide"+question(web, db, 80), `Admin Deny "closed"`,
+		fmt.Sprint("from allowed to denied by revision ", enforced))
 	w.Prints(w.n1, "audit why -o wide"+question(web, db, 82), `Admin Pass "theirs"`, "np/default/team")
 	w.Prints(w.n1, "audit why -o wide"+question(web, db, 83), `Admin Pass "theirs"`, "default deny")
 	w.Prints(w.n2, "observe --verdict DROPPED --last 20", `Admin Deny "closed"`)
@@ -151,7 +152,8 @@ func names(w *twoNodes, web party) {
 	w.Prints(w.n1, "policy verdict --from web --to example.com --port 80/tcp", "denied  ", `Admin Deny "rest"`)
 	w.Prints(w.n1, "audit why -o wide"+question(web, outside, 80), `Admin Accept "list"`, "a.b.example.com")
 	w.Prints(w.n1, "observe --to-ip "+outside.name+" --last 20", `Admin Accept "list"`, `Admin Deny "rest"`)
-	w.Prints(w.n1, "audit replay --since 1h "+w.file(tiered("ranges", "Admin", "web", `egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]`)), "clnp/ranges")
+	w.Prints(w.n1, "audit replay --since 1h "+
+		w.file(tiered("ranges", "Admin", "web", `egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]`)), "clnp/ranges")
 	w.verify()
 	w.VarveLine(w.n1, "policy delete clnp/ranges")
 	w.settle()

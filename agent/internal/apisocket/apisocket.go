@@ -26,7 +26,8 @@ func (s *Socket) Listen() (_ net.Listener, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bound == nil {
-		if s.bound, err = server.Bind(s.Path, s.Group, s.ReaderGroup); err != nil {
+		s.bound, err = server.Bind(s.Path, s.Group, s.ReaderGroup)
+		if err != nil {
 			return nil, err
 		}
 	}

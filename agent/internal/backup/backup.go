@@ -212,7 +212,13 @@ func (c *Confirmed) Record(ctx context.Context, facts *cluster.Facts) error {
 	for conflicts := c.conflicts; len(conflicts) > 0; {
 		view := n.Log.View()
 		chain := view.Chain()
-		b := &eventpb.BackupRestored{Node: n.Node, Revision: uint64(view.Revision()), Chain: chain[:], Known: uint64(newestOf(conflicts)), Witnesses: describe(conflicts)}
+		b := &eventpb.BackupRestored{
+			Node:      n.Node,
+			Revision:  uint64(view.Revision()),
+			Chain:     chain[:],
+			Known:     uint64(newestOf(conflicts)),
+			Witnesses: describe(conflicts),
+		}
 		var known [][]knownHead
 		for _, m := range conflicts {
 			known = append(known, []knownHead{m})
@@ -227,7 +233,8 @@ func (c *Confirmed) Record(ctx context.Context, facts *cluster.Facts) error {
 			return fmt.Errorf("the restored backup is not recorded: %w", err)
 		}
 		n.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)
-		if conflicts, _, err = n.findConflicts(ctx, n.Log.View(), known); err != nil {
+		conflicts, _, err = n.findConflicts(ctx, n.Log.View(), known)
+		if err != nil {
 			return err
 		}
 	}

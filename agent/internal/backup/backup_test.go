@@ -24,8 +24,10 @@ func TestAnOlderLogNeedsAnOperatorOnce(t *testing.T) {
 	asked := 0
 	c := Config{
 		Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, StateDir: t.TempDir(), BPFRoot: t.TempDir(), Log: l,
-		Past:      past.New(past.Config{Log: l, Cluster: testlog.Cluster}),
-		Witnesses: map[string]cluster.Witness{"file": remembers{{Cluster: testlog.Cluster, Node: testlog.Node, Revision: 7, Chain: log.Hash{7}, SignedNS: 1}}},
+		Past: past.New(past.Config{Log: l, Cluster: testlog.Cluster}),
+		Witnesses: map[string]cluster.Witness{
+			"file": remembers{{Cluster: testlog.Cluster, Node: testlog.Node, Revision: 7, Chain: log.Hash{7}, SignedNS: 1}},
+		},
 		AwaitOperator: func(context.Context, error, log.Revision, log.Revision) (string, error) {
 			asked++
 			return "operator", nil
@@ -39,7 +41,8 @@ func TestAnOlderLogNeedsAnOperatorOnce(t *testing.T) {
 	if err := confirmed.Record(t.Context(), facts); err != nil {
 		t.Fatal(err)
 	}
-	if confirmed, err = Check(t.Context(), c); confirmed != nil || err != nil || asked != 1 {
+	confirmed, err = Check(t.Context(), c)
+	if confirmed != nil || err != nil || asked != 1 {
 		t.Errorf("after the confirmation: %v, %v; asked %d times", confirmed, err, asked)
 	}
 }
@@ -58,8 +61,10 @@ func contradicted(t *testing.T) (Config, *cluster.Facts) {
 	l, facts := testlog.Open(t)
 	c := Config{
 		Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, StateDir: t.TempDir(), BPFRoot: t.TempDir(), Log: l,
-		Past:          past.New(past.Config{Log: l, Cluster: testlog.Cluster}),
-		Witnesses:     map[string]cluster.Witness{"file": remembers{{Cluster: testlog.Cluster, Node: testlog.Node, Revision: 2, Chain: log.Hash{7}, SignedNS: 1}}},
+		Past: past.New(past.Config{Log: l, Cluster: testlog.Cluster}),
+		Witnesses: map[string]cluster.Witness{
+			"file": remembers{{Cluster: testlog.Cluster, Node: testlog.Node, Revision: 2, Chain: log.Hash{7}, SignedNS: 1}},
+		},
 		AwaitOperator: func(_ context.Context, why error, _, _ log.Revision) (string, error) { return "", why },
 		OnWait:        func(string) {}, Logger: slog.New(slog.DiscardHandler),
 	}

@@ -30,7 +30,8 @@ func (b *BGP) beat(ctx context.Context) {
 // NoSession reports whether BGP selects the node, but no session is established.
 func (b *BGP) NoSession() (none bool) {
 	b.locked(func() {
-		none = len(b.peers)+len(b.problems) > 0 && !slices.ContainsFunc(b.status.Sessions, func(s link.SessionStatus) bool { return s.State == link.Established })
+		none = len(b.peers)+len(b.problems) > 0 &&
+			!slices.ContainsFunc(b.status.Sessions, func(s link.SessionStatus) bool { return s.State == link.Established })
 	})
 	return none
 }

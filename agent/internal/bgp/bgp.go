@@ -138,7 +138,7 @@ func (b *BGP) take(view fsm.View, touched []link.Key) (withdraws bool) {
 	}
 	withdraws = b.linger.follow(b.plan, lost, view.Condition(b.Node).Leaving) || len(lost) > 0
 	self, _ := view.Node(b.Node)
-	if !slices.Equal(b.peers, b.plan.Peers()) || self != b.self && len(b.peers) > 0 {
+	if !slices.Equal(b.peers, b.plan.Peers()) || (self != b.self && len(b.peers) > 0) {
 		b.resolved = false
 	}
 	b.self, b.peers, b.problems, b.ranges = self, b.plan.Peers(), b.plan.Problems(), b.plan.HasRanges()
@@ -152,7 +152,8 @@ func (b *BGP) Follow(_ context.Context, now part.InForce) {
 	_, b.guarded = now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
 	b.inForce = now.Tables.Revision
 	timing.Wake(b.beatDue)
-	if b.ahead = false; len(b.peers) > 0 && (len(b.dirty) > 0 || !b.resolved) {
+	b.ahead = false
+	if len(b.peers) > 0 && (len(b.dirty) > 0 || !b.resolved) {
 		timing.Wake(b.wake)
 	}
 }

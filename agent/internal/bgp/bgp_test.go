@@ -53,7 +53,8 @@ const peering = `
 {apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: all},
  spec: {bgpInstances: [{name: i, localASN: 1, peers: [{name: p, peerAddress: 192.0.2.9, peerConfigRef: {name: c}}]}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: c}, spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: c},
+ spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
 ---
 {apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: a},
  spec: {advertisements: [{advertisementType: Service, selector: {}, service: {addresses: [ExternalIP]}}]}}

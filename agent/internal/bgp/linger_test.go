@@ -49,14 +49,17 @@ func (s story) tell(step string) {
 		var all []string
 		for text := range strings.FieldsSeq(arg) {
 			node, ending := strings.CutSuffix(text, "-ending")
-			all = append(all, fmt.Sprintf("{addresses: [10.7.0.%s], nodeName: %s, conditions: {ready: %t, serving: true, terminating: %t}}", node[1:], node, !ending, ending))
+			all = append(all, fmt.Sprintf("{addresses: [10.7.0.%s], nodeName: %s, conditions: {ready: %t, serving: true, terminating: %t}}",
+				node[1:], node, !ending, ending))
 		}
 		s.apply(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: web, labels: {kubernetes.io/service-name: web}},
  addressType: IPv4, ports: [{port: 80}], endpoints: [` + strings.Join(all, ", ") + "]}")
 	case "joins":
 		s.Node(arg, testevent.Node(arg, func(n *eventpb.NodeJoined) { n.Addresses = [][]byte{{192, 0, 2, arg[1]}} }))
 	case "excluded":
-		s.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: arg, Labels: map[string]string{fitness.LabelExclude: ""}}}})
+		s.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{
+			NodeLabelled: &eventpb.NodeLabelled{Name: arg, Labels: map[string]string{fitness.LabelExclude: ""}},
+		}})
 	case "dead", "leaves", "sessionless", "well":
 		found := &eventpb.NodeAssessed{Name: arg, Dead: what == "dead", Leaving: what == "leaves", NoSession: what == "sessionless"}
 		s.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeAssessed{NodeAssessed: found}})
@@ -109,7 +112,8 @@ func TestHowLongARouteLingers(t *testing.T) {
 				s.tell(step)
 				had := len(b.linger.list())
 				withdraws := b.take(state.View(), b.plan.Update(state.View()))
-				if u, _ = b.nextUpdate(true); len(u.Linger) < had && !withdraws {
+				u, _ = b.nextUpdate(true)
+				if len(u.Linger) < had && !withdraws {
 					t.Errorf("%s: at %q, the kernel changes before the route has gone", steps, step)
 				}
 			}

@@ -72,7 +72,8 @@ func (b *BGP) readPasswords(ctx context.Context) {
 			if _, done := now[p.Secret]; done || p.Secret == "" {
 				continue
 			}
-			if now[p.Secret] = before[p.Secret]; !time.Now().Before(now[p.Secret].due) {
+			now[p.Secret] = before[p.Secret]
+			if !time.Now().Before(now[p.Secret].due) {
 				now[p.Secret] = b.Passwords.read(ctx, p.Secret)
 			}
 		}

@@ -62,7 +62,8 @@ func (b *BGP) Peers(ctx context.Context) *varvev1.ListBGPPeersResponse {
 	problem := func(format string, args ...any) { out.Problems = append(out.Problems, fmt.Sprintf(format, args...)) }
 	switch {
 	case err != nil && b.External:
-		problem("the speaker does not answer: %v; look at the units varve-bgp.path and varve-bgp.service, or at the container bgp", cmp.Or(b.ended, err))
+		problem("the speaker does not answer: %v; look at the units varve-bgp.path and varve-bgp.service, or at the container bgp",
+			cmp.Or(b.ended, err))
 	case err != nil:
 		problem("the speaker does not answer: %v", cmp.Or(b.ended, err))
 	case notServing != nil && len(b.peers) > 0:
@@ -103,7 +104,8 @@ func (b *BGP) trouble(s link.SessionStatus) string {
 	case s.State == link.NoSession:
 		return "has no session: " + cmp.Or(s.Error, "the speaker is starting")
 	case s.State != link.Established:
-		if why = "is " + s.State + ", not established"; s.Error != "" {
+		why = "is " + s.State + ", not established"
+		if s.Error != "" {
 			why += ", after: " + s.Error
 		}
 		why += "; compare addresses, ASNs and password with the router's"
@@ -126,8 +128,18 @@ func (b *BGP) hasIPv6Route(id link.PeerID) bool {
 
 func sessionPB(s link.SessionStatus) *varvev1.BGPSession {
 	pb := &varvev1.BGPSession{
-		Instance: s.Instance, Name: s.Peer, LocalAsn: s.LocalASN, RouterId: s.RouterID.String(), Port: s.Port, Asn: cmp.Or(s.ASN, s.RemoteASN),
-		State: s.State, Bfd: s.BFDState, GracefulRestart: s.RestartSeconds > 0, Password: s.Secret != "", HoldSeconds: s.AgreedHold, LastError: s.Error,
+		Instance:        s.Instance,
+		Name:            s.Peer,
+		LocalAsn:        s.LocalASN,
+		RouterId:        s.RouterID.String(),
+		Port:            s.Port,
+		Asn:             cmp.Or(s.ASN, s.RemoteASN),
+		State:           s.State,
+		Bfd:             s.BFDState,
+		GracefulRestart: s.RestartSeconds > 0,
+		Password:        s.Secret != "",
+		HoldSeconds:     s.AgreedHold,
+		LastError:       s.Error,
 	}
 	if s.Address.IsValid() {
 		pb.Address = s.Address.String()
@@ -167,7 +179,12 @@ func (b *BGP) Sessions() (all []metrics.BGPSession) {
 	for _, s := range b.states(b.status) {
 		pb := sessionPB(s)
 		m := metrics.BGPSession{
-			Instance: s.Instance, Peer: s.Peer, Address: pb.Address, Established: s.State == link.Established, BFD: s.BFD != link.BFD{}, BFDUp: s.BFDState == "up",
+			Instance:    s.Instance,
+			Peer:        s.Peer,
+			Address:     pb.Address,
+			Established: s.State == link.Established,
+			BFD:         s.BFD != link.BFD{},
+			BFDUp:       s.BFDState == "up",
 		}
 		for _, f := range pb.Families {
 			m.Families = append(m.Families, metrics.BGPFamily{Name: f.Family, Advertised: f.Advertised, Received: f.Received})

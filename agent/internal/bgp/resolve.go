@@ -30,8 +30,10 @@ func resolve(ctx context.Context, self *fsm.Node, peers []plan.Peer) (sessions [
 }
 
 func resolvePeer(ctx context.Context, self *fsm.Node, p plan.Peer) (s link.Session, err error) {
-	if s = p.Session; p.Gateway != "" {
-		if s.Address, err = defaultGateway(ctx, p.Gateway == "ipv6"); err != nil {
+	s = p.Session
+	if p.Gateway != "" {
+		s.Address, err = defaultGateway(ctx, p.Gateway == "ipv6")
+		if err != nil {
 			return s, fmt.Errorf("default gateway for %s: %w", p.Gateway, err)
 		}
 	}
@@ -47,7 +49,8 @@ func resolvePeer(ctx context.Context, self *fsm.Node, p plan.Peer) (s link.Sessi
 		if err != nil {
 			return s, fmt.Errorf("sourceInterface %s: %w", p.SourceInterface, err)
 		}
-		if s.LocalAddress = firstOf(own, s.Address.Is6()); !s.LocalAddress.IsValid() {
+		s.LocalAddress = firstOf(own, s.Address.Is6())
+		if !s.LocalAddress.IsValid() {
 			return s, fmt.Errorf("sourceInterface %s has no address of the peer's family; give it one", p.SourceInterface)
 		}
 	}
@@ -114,7 +117,8 @@ func defaultGateway(ctx context.Context, ipv6 bool) (best netip.Addr, err error)
 	for _, r := range routes {
 		for _, hop := range append(r.MultiPath, &netlink.NexthopInfo{Gw: r.Gw, LinkIndex: r.LinkIndex}) {
 			gateway, ok := netip.AddrFromSlice(hop.Gw)
-			if gateway = gateway.Unmap(); !ok {
+			gateway = gateway.Unmap()
+			if !ok {
 				continue
 			}
 			if !ipv6 || !gateway.IsLinkLocalUnicast() {

@@ -59,7 +59,13 @@ func (b *BGP) resolve(ctx context.Context) {
 func (b *BGP) nextUpdate(serving bool) (link.Update, uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	u := link.Update{Sessions: b.sessions, Passwords: map[string]string{}, Whole: b.whole, NothingNew: b.ahead || !serving, Linger: b.linger.list()}
+	u := link.Update{
+		Sessions:   b.sessions,
+		Passwords:  map[string]string{},
+		Whole:      b.whole,
+		NothingNew: b.ahead || !serving,
+		Linger:     b.linger.list(),
+	}
 	for secret, p := range b.passwords {
 		u.Passwords[secret] = p.text
 	}
@@ -92,7 +98,9 @@ func (b *BGP) compare(ctx context.Context) error {
 		same := status.Digest == b.digest &&
 			slices.EqualFunc(status.Sessions, b.status.Sessions, func(x, y link.SessionStatus) bool { return x.Session == y.Session })
 		if status.Updated && !same && !b.whole {
-			b.drifts = []dataplane.Drift{{Kind: dataplane.DriftBGP, Object: "speaker", What: "it had other sessions or routes than the agent had sent"}}
+			b.drifts = []dataplane.Drift{
+				{Kind: dataplane.DriftBGP, Object: "speaker", What: "it had other sessions or routes than the agent had sent"},
+			}
 		}
 		b.status, b.digest, b.err, b.whole = status, status.Digest, err, b.whole || !same || !status.Updated
 		return err

@@ -172,7 +172,7 @@ func Decide(e *Evidence) Decision {
 
 // leaves reports whether a node uses its token to become a new node. Other tokens were only left in the settings.
 func (e *Evidence) leaves() bool {
-	if !e.Token || e.Copy || e.Shared && e.OwnCA {
+	if !e.Token || e.Copy || (e.Shared && e.OwnCA) {
 		return false
 	}
 	if len(e.Others) > 0 {
@@ -189,7 +189,7 @@ func (e *Evidence) refused() Decision {
 }
 
 func (e *Evidence) newNode() Decision {
-	first := e.Gone || e.Create && !e.Removed && !e.Registry
+	first := e.Gone || (e.Create && !e.Removed && !e.Registry)
 	switch {
 	case first:
 	case e.Registry:
@@ -201,7 +201,8 @@ func (e *Evidence) newNode() Decision {
 	case e.Removed:
 		return Wait.because("the cluster has removed this node; %s", tokenLine)
 	case e.Shared:
-		return Wait.because("this machine is no node yet, and has no policies. If its cluster exists, set `token` to one that `varve token create` prints there, " +
+		return Wait.because("this machine is no node yet, and has no policies. " +
+			"If its cluster exists, set `token` to one that `varve token create` prints there, " +
 			"and restart the agent. For a new cluster, run `varve cluster create` on one host only")
 	}
 	switch {
@@ -233,7 +234,8 @@ func (e *Evidence) worker() Decision {
 
 func (e *Evidence) asItWas() Decision {
 	if e.Missing != "" {
-		return Doubt.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`", e.Missing)
+		return Doubt.because("the log is not the newest of this node: %s. The node waits for these events, or for `varve log confirm-backup`",
+			e.Missing)
 	}
 	if e.Revision < e.Enforced {
 		return Fetch.because("%s", Behind(e.Path, e.Revision, e.Enforced))
@@ -243,7 +245,8 @@ func (e *Evidence) asItWas() Decision {
 
 // Behind is the reason of a node that has lost the end of its history.
 func Behind(dir string, has, had uint64) string {
-	return fmt.Sprintf("no state can be read after revision %d, but revision %d was in force. Older policies hold until a voter has sent the lost events. "+
+	return fmt.Sprintf("no state can be read after revision %d, but revision %d was in force. "+
+		"Older policies hold until a voter has sent the lost events. "+
 		"To start without them, delete %s/tables-*.digests, and restart the agent", has, had, dir)
 }
 
@@ -285,15 +288,18 @@ func (e *Evidence) unfitVoter() Decision {
 	case e.Registry:
 		return AskOrchestrator.because("%s", why)
 	case removed:
-		return Wait.because("%s, and the node waits: node %s says that the cluster has removed this node. To join it again, add --reset and %s", why, e.RemovedBy, tokenLine)
+		return Wait.because("%s, and the node waits: node %s says that the cluster has removed this node. To join it again, add --reset and %s",
+			why, e.RemovedBy, tokenLine)
 	case e.NoState:
-		return Wait.because("no state can be read: %s. The node catches up as soon as other voters have a leader. If there are none, stop the agent, "+
+		return Wait.because("no state can be read: %s. "+
+			"The node catches up as soon as other voters have a leader. If there are none, stop the agent, "+
 			"move %s away, and restore a backup%s", why, e.Path, e.refusal())
 	case alone || e.Confirmed:
 		return Recover.because("%s, and no other voter is left", why)
 	}
 	return AwaitOperator.because("%s, and the node waits: %s. What the kernel enforces stays in force. "+
-		"If no other voter is left, confirm that on one node only: varve log confirm-backup %d", why, strings.Join(e.obstacles(), ". "), e.Revision)
+		"If no other voter is left, confirm that on one node only: varve log confirm-backup %d",
+		why, strings.Join(e.obstacles(), ". "), e.Revision)
 }
 
 // obstacles says why an unfit voter may not lead alone, and what to do.
@@ -313,7 +319,8 @@ func (e *Evidence) obstacles() (all []string) {
 	case !e.Certificate:
 		add("its cluster may continue with other voters: %s. The copy has no keys to ask them. If the cluster still runs, "+rejoin, e.Others...)
 	default:
-		add("its cluster may continue with other voters: %s. If the cluster still runs, this node catches up as soon as it has a leader", e.Others...)
+		add("its cluster may continue with other voters: %s. If the cluster still runs, this node catches up as soon as it has a leader",
+			e.Others...)
 	}
 	add("The node could not join with its token: %s", e.Refused)
 	add("These voters run without a leader, and `varve cluster recover` on one of them would lose less: %s", e.Running...)

@@ -12,7 +12,9 @@ import (
 
 // A response is a DNS message for its query, and fits into a datagram. A response gets none.
 func FuzzAnswer(f *testing.F) {
-	for _, name := range []string{"web.default.svc.clusterset.local.", "_http._tcp.web.default.svc.clusterset.local.", "dns-version.clusterset.local.", "."} {
+	for _, name := range []string{
+		"web.default.svc.clusterset.local.", "_http._tcp.web.default.svc.clusterset.local.", "dns-version.clusterset.local.", ".",
+	} {
 		query, err := (&dnsmessage.Message{Questions: []dnsmessage.Question{{
 			Name: dnsmessage.MustNewName(name), Type: dnsmessage.TypeTXT, Class: dnsmessage.ClassINET,
 		}}}).Pack()

@@ -40,23 +40,31 @@ func (c *Config) check() error {
 	} {
 		refuse(f.value == "", "%s: empty", f.flag)
 	}
-	refuse(!slices.Contains([]string{"", BGPSpeakerChild, BGPSpeakerExternal}, c.BGPSpeaker), "bgp-speaker: %q; give %s or %s", c.BGPSpeaker, BGPSpeakerChild, BGPSpeakerExternal)
-	refuse(!slices.Contains([]string{DNSProxyChild, DNSProxyExternal, DNSProxyOff}, c.DNSProxy), "dns-proxy: %q; give %s, %s or %s", c.DNSProxy, DNSProxyChild, DNSProxyExternal, DNSProxyOff)
-	refuse(!slices.Contains([]string{"", "default", "always", "never"}, c.EnablePolicy), "enable-policy: %q; give default, always or never", c.EnablePolicy)
-	refuse(!slices.Contains([]string{"", "none", "icmp"}, c.PolicyDenyResponse), "policy-deny-response: %q; give none or icmp", c.PolicyDenyResponse)
+	refuse(!slices.Contains([]string{"", BGPSpeakerChild, BGPSpeakerExternal}, c.BGPSpeaker), "bgp-speaker: %q; give %s or %s",
+		c.BGPSpeaker, BGPSpeakerChild, BGPSpeakerExternal)
+	refuse(!slices.Contains([]string{DNSProxyChild, DNSProxyExternal, DNSProxyOff}, c.DNSProxy), "dns-proxy: %q; give %s, %s or %s",
+		c.DNSProxy, DNSProxyChild, DNSProxyExternal, DNSProxyOff)
+	refuse(!slices.Contains([]string{"", "default", "always", "never"}, c.EnablePolicy),
+		"enable-policy: %q; give default, always or never", c.EnablePolicy)
+	refuse(!slices.Contains([]string{"", "none", "icmp"}, c.PolicyDenyResponse),
+		"policy-deny-response: %q; give none or icmp", c.PolicyDenyResponse)
 	_, invalid := fsm.NewPolicySettings(cmp.Or(c.Cluster, "default"), c.PolicySettings)
 	refuse(invalid != nil, "ingress-entity-pod-selector: %v", invalid)
 	refuse(c.LBMode != "" && c.LBMode != edge.ModeSNAT && !edge.IsDirectMode(c.LBMode), "bpf-lb-mode: %q; give snat, dsr or hybrid", c.LBMode)
-	refuse(edge.IsDirectMode(c.LBMode) && c.RecordedLBMode() == edge.ModeNone, "bpf-lb-mode: %s needs kube-proxy-replacement and datapath-mode veth; give snat", c.LBMode)
+	refuse(edge.IsDirectMode(c.LBMode) && c.RecordedLBMode() == edge.ModeNone,
+		"bpf-lb-mode: %s needs kube-proxy-replacement and datapath-mode veth; give snat", c.LBMode)
 	refuse(!c.EnableIPv4 && !c.EnableIPv6, "enable-ipv4, enable-ipv6: both are off; endpoints need one")
-	refuse(c.IPv4Range.IsValid() && (!c.IPv4Range.Addr().Is4() || c.IPv4Range.Bits() > 30), "ipv4-range: %s; give an IPv4 prefix, at most /30", c.IPv4Range)
-	refuse(c.IPv6Range.IsValid() && (c.IPv6Range.Addr().Is4() || c.IPv6Range.Bits() > 126), "ipv6-range: %s; give an IPv6 prefix, at most /126", c.IPv6Range)
+	refuse(c.IPv4Range.IsValid() && (!c.IPv4Range.Addr().Is4() || c.IPv4Range.Bits() > 30),
+		"ipv4-range: %s; give an IPv4 prefix, at most /30", c.IPv4Range)
+	refuse(c.IPv6Range.IsValid() && (c.IPv6Range.Addr().Is4() || c.IPv6Range.Bits() > 126),
+		"ipv6-range: %s; give an IPv6 prefix, at most /126", c.IPv6Range)
 	lacksJoin := c.Join == "" && c.Token != ""
 	lacksToken := c.JoinsWithoutToken() && !c.HasRun()
 	refuse(lacksJoin || lacksToken, "join, token: give both or none; `varve token create` on a node of the cluster prints both")
 	if c.ClusterAddress != ClusterAddressOff {
 		if _, _, err := net.SplitHostPort(c.ClusterAddress); err != nil {
-			errs = append(errs, fmt.Errorf("cluster-address: %q; give a port such as %s, an address with one, or %s", c.ClusterAddress, DefaultClusterAddress, ClusterAddressOff))
+			errs = append(errs, fmt.Errorf("cluster-address: %q; give a port such as %s, an address with one, or %s",
+				c.ClusterAddress, DefaultClusterAddress, ClusterAddressOff))
 		}
 	}
 	refuse(c.BBRHostOnly && !c.BBR, "enable-bbr-hostns-only: it has no effect; also give enable-bbr")
@@ -72,15 +80,19 @@ func (c *Config) check() error {
 	refuse(c.MTU < 1280 || c.MTU > 65535, "mtu: %d; give 1280 to 65535", c.MTU)
 	refuse(c.TunnelPort < 1 || c.TunnelPort > 65535, "tunnel-port: %d; give 1 to 65535", c.TunnelPort)
 	refuse(c.DriftInterval < 100*time.Millisecond, "drift-interval: %s; give at least 100ms", c.DriftInterval)
-	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxBytes < minFlowStoreBytes, "flow-store-max-bytes: %d; give at least %d, or 0 to record no flows", c.FlowStoreMaxBytes, minFlowStoreBytes)
-	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxAge < time.Minute, "flow-store-max-age: %s; give at least 1m, or set flow-store-max-bytes to 0 to record no flows", c.FlowStoreMaxAge)
+	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxBytes < minFlowStoreBytes,
+		"flow-store-max-bytes: %d; give at least %d, or 0 to record no flows", c.FlowStoreMaxBytes, minFlowStoreBytes)
+	refuse(c.FlowStoreMaxBytes != 0 && c.FlowStoreMaxAge < time.Minute,
+		"flow-store-max-age: %s; give at least 1m, or set flow-store-max-bytes to 0 to record no flows", c.FlowStoreMaxAge)
 	if on, err := flowmetrics.Parse(c.HubbleMetrics); err != nil {
 		errs = append(errs, fmt.Errorf("hubble-metrics: %w", err))
 	} else {
-		refuse(len(on) > 0 && c.PrometheusServeAddr == "", "hubble-metrics: nothing would serve them; also give prometheus-serve-addr, such as 127.0.0.1:9962")
+		refuse(len(on) > 0 && c.PrometheusServeAddr == "",
+			"hubble-metrics: nothing would serve them; also give prometheus-serve-addr, such as 127.0.0.1:9962")
 	}
 	refuse(c.HistoryMaxAge < 0, "history-max-age: %s; give how long events are kept, or 0 for ever", c.HistoryMaxAge)
-	refuse(c.HistoryMaxBytes < DefaultHistoryMaxBytes, "history-max-bytes: %d; give a number of bytes, 0 for no limit, or %d for the default", c.HistoryMaxBytes, DefaultHistoryMaxBytes)
+	refuse(c.HistoryMaxBytes < DefaultHistoryMaxBytes, "history-max-bytes: %d; give a number of bytes, 0 for no limit, or %d for the default",
+		c.HistoryMaxBytes, DefaultHistoryMaxBytes)
 	if c.JetStream != "" {
 		err := jetstream.CheckURLs(c.JetStream)
 		refuse(err != nil, "jetstream: %w", err)
@@ -90,7 +102,8 @@ func (c *Config) check() error {
 		refuse(err != nil, "jetstream-subject: %w", err)
 		refuse(c.JetStream == "", "jetstream-subject: it has no effect; also give jetstream, such as nats://HOST:4222")
 	}
-	refuse(c.JetStream == "" && c.JetStreamCredentials != "", "jetstream-credentials: they have no effect; also give jetstream, such as nats://HOST:4222")
+	refuse(c.JetStream == "" && c.JetStreamCredentials != "",
+		"jetstream-credentials: they have no effect; also give jetstream, such as nats://HOST:4222")
 	if c.Archive != "" {
 		err := archive.Check(c.Archive)
 		refuse(err != nil, "archive: %w", err)
@@ -98,14 +111,16 @@ func (c *Config) check() error {
 	refuse(c.DropEvents != nil && c.FlowStoreMaxBytes == 0, "hubble-drop-events: it needs the flow record; leave out flow-store-max-bytes=0")
 	refuse(c.ArchiveParquet && c.Archive == "", "archive-parquet: it has no effect; also give archive, such as s3://BUCKET/PREFIX")
 	refuse(c.ArchiveFlowsMaxAge < 0, "archive-flows-max-age: %s; give a time such as 720h, or 0 to archive no flows", c.ArchiveFlowsMaxAge)
-	refuse(c.ArchiveInterval < 100*time.Millisecond || c.ArchiveInterval > archive.DefaultInterval, "archive-interval: %s; give 100ms to %s", c.ArchiveInterval, archive.DefaultInterval)
+	refuse(c.ArchiveInterval < 100*time.Millisecond || c.ArchiveInterval > archive.DefaultInterval, "archive-interval: %s; give 100ms to %s",
+		c.ArchiveInterval, archive.DefaultInterval)
 	if c.PrometheusServeAddr != "" {
 		if _, _, err := net.SplitHostPort(c.PrometheusServeAddr); err != nil {
 			errs = append(errs, fmt.Errorf("prometheus-serve-addr: %q; give an address and a port such as 127.0.0.1:9962", c.PrometheusServeAddr))
 		}
 	}
 	if _, _, err := net.SplitHostPort(c.ProxyHealthAddress); c.ProxyHealthAddress != "" && c.ProxyHealthAddress != ClusterAddressOff {
-		refuse(err != nil, "kube-proxy-replacement-healthz-bind-address: %q; give a port such as :10256, an address with one, or off", c.ProxyHealthAddress)
+		refuse(err != nil, "kube-proxy-replacement-healthz-bind-address: %q; give a port such as :10256, an address with one, or off",
+			c.ProxyHealthAddress)
 		refuse(c.Services == nil, "kube-proxy-replacement-healthz-bind-address: needs kube-proxy-replacement")
 	}
 	if c.UI != nil {
@@ -166,8 +181,10 @@ func (c *Config) checkIPVLAN() error {
 			"add --enable-bpf-masquerade, or set false: nftables does not see the answers"},
 		{c.IPv4BigTCP || c.IPv6BigTCP, "enable-ipv4-big-tcp, enable-ipv6-big-tcp", "leave them out"},
 		{c.SockOps, "sockops-enable", "leave it out"},
-		{c.ManageExisting || c.AdoptBehind != "", "manage-existing-containers, flannel-master-device", "leave them out: containers of other networks have veth pairs"},
-		{c.CNI != nil && c.CNI.Chaining != "" && c.CNI.Chaining != cni.ChainNone, "cni-chaining-mode", "set none: containers of other plugins have veth pairs"},
+		{c.ManageExisting || c.AdoptBehind != "", "manage-existing-containers, flannel-master-device",
+			"leave them out: containers of other networks have veth pairs"},
+		{c.CNI != nil && c.CNI.Chaining != "" && c.CNI.Chaining != cni.ChainNone,
+			"cni-chaining-mode", "set none: containers of other plugins have veth pairs"},
 	} {
 		if x.wrong {
 			errs = append(errs, fmt.Errorf("%s: not with --datapath-mode ipvlan; %s", x.flag, x.advice))

@@ -68,8 +68,8 @@ type Config struct {
 	Node string
 
 	// Join has addresses, separated by commas, of nodes in the cluster that this machine should join, with Token. A machine that
-	// has joined needs no Token, and looks at Join only for a voter that has got another address. If the machine was a cluster of its own and has endpoints, Reset disconnects
-	// them and moves the old log to another folder.
+	// has joined needs no Token, and looks at Join only for a voter that has got another address. If the machine was a cluster
+	// of its own and has endpoints, Reset disconnects them and moves the old log to another folder.
 	Join, Token string
 	Reset       bool
 	// ClusterAddress is the address for other nodes and remote clients: "[HOST]:PORT", or ClusterAddressOff.

@@ -44,13 +44,15 @@ func (c *Config) Families(ctx context.Context, view fsm.View, podFamilies []neti
 	examples := slices.Concat(ipam.Gateways(view), podFamilies)
 	if len(examples) == 0 {
 		var err error
-		if examples, err = source.ServiceFamilies(ctx, c.Node); err != nil {
+		examples, err = source.ServiceFamilies(ctx, c.Node)
+		if err != nil {
 			return f, fmt.Errorf("the IP families of the cluster: %w", err)
 		}
 	}
 	f = f.With(examples...)
 	if !f.IPv4 || !f.IPv6 {
-		c.Logger.Info("the cluster has one IP family; for both, set the Helm values ipv4.enabled and ipv6.enabled to true", "ipv4", f.IPv4, "ipv6", f.IPv6)
+		c.Logger.Info("the cluster has one IP family; for both, set the Helm values ipv4.enabled and ipv6.enabled to true",
+			"ipv4", f.IPv4, "ipv6", f.IPv6)
 	}
 	return f, nil
 }

@@ -30,7 +30,12 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 		needs.Listeners["ui-serve-addr"] = c.UI.Address
 	}
 	if c.CNI != nil {
-		needs.CNI = &hostcheck.CNI{ConfDir: c.CNI.ConfDir, BinDir: c.CNI.BinDir, Exclusive: c.ReplacesOtherNetworks(), Flannel: c.CNI.Chaining == cni.ChainFlannel}
+		needs.CNI = &hostcheck.CNI{
+			ConfDir:   c.CNI.ConfDir,
+			BinDir:    c.CNI.BinDir,
+			Exclusive: c.ReplacesOtherNetworks(),
+			Flannel:   c.CNI.Chaining == cni.ChainFlannel,
+		}
 	}
 	pools := fsm.View{}.Settings()
 	for _, family := range []struct {

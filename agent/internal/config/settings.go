@@ -138,9 +138,21 @@ func (c *Config) NoProxies() string {
 // KernelConfig returns the settings for the datapath.
 func (c *Config) KernelConfig(mapSizes map[string]uint32) dataplane.Config {
 	return dataplane.Config{
-		PinDir: c.BPFRoot, MapSizes: mapSizes, EnableIPv4: c.EnableIPv4, EnableIPv6: c.EnableIPv6, Encrypted: c.Encryption != nil, Master: c.IPVLANMaster,
-		BBR: c.BBR, BBRHostOnly: c.BBRHostOnly, NoServices: c.Services == nil, NoDNSProxy: c.DNSProxy == DNSProxyOff,
-		NewFlowEvents: true, MaglevPlaces: c.MaglevPlaces, Lifetimes: c.Lifetimes, HostRecord: HostRecord(c.StateDir), Logger: c.Logger,
+		PinDir:        c.BPFRoot,
+		MapSizes:      mapSizes,
+		EnableIPv4:    c.EnableIPv4,
+		EnableIPv6:    c.EnableIPv6,
+		Encrypted:     c.Encryption != nil,
+		Master:        c.IPVLANMaster,
+		BBR:           c.BBR,
+		BBRHostOnly:   c.BBRHostOnly,
+		NoServices:    c.Services == nil,
+		NoDNSProxy:    c.DNSProxy == DNSProxyOff,
+		NewFlowEvents: true,
+		MaglevPlaces:  c.MaglevPlaces,
+		Lifetimes:     c.Lifetimes,
+		HostRecord:    HostRecord(c.StateDir),
+		Logger:        c.Logger,
 		AnswerDenials: c.PolicyDenyResponse == "icmp",
 	}
 }

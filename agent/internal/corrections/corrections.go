@@ -85,7 +85,8 @@ func (s *Switch) append(ctx context.Context) error {
 	}
 	r, err := s.Author.AsAdmin(ctx, e)
 	if err == nil {
-		s.Logger.Info("the cluster has switched to corrected rules", "revision", r.Revision, "corrections", fmt.Sprint(fsm.CorrectionsIn(enabled.Corrections)))
+		s.Logger.Info("the cluster has switched to corrected rules",
+			"revision", r.Revision, "corrections", fmt.Sprint(fsm.CorrectionsIn(enabled.Corrections)))
 	}
 	return err
 }

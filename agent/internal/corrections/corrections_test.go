@@ -18,9 +18,12 @@ func TestOnlyTheLeaderSwitches(t *testing.T) {
 	l, _ := testlog.Open(t)
 	for _, leads := range []bool{false, true} {
 		s := &Switch{
-			Author: self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l}, Leads: func() bool { return leads },
+			Author: self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l},
+			Leads:  func() bool { return leads },
 			Next: func(v fsm.View) *eventpb.Event {
-				return &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: v.MissingCorrections()}}}
+				return &eventpb.Event{
+					Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: v.MissingCorrections()}},
+				}
 			},
 			Logger: slog.New(slog.DiscardHandler),
 		}
@@ -35,29 +38,38 @@ func TestWiderCorrectionWaitsForAnAdmin(t *testing.T) {
 		l, _ := testlog.Open(t)
 		author := self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l}
 		apply := func() {
-			if _, err := author.AsAdmin(t.Context(), testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: adds}, spec: {endpointSelector: {},
-  enableDefaultDeny: {ingress: false}, ingress: [{toPorts: [{ports: [{port: "80", protocol: TCP}], rules: {http: [{path: /a}]}}]}]}}`)[0]); err != nil {
+			if _, err := author.AsAdmin(t.Context(),
+				testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: adds}, spec: {endpointSelector: {},
+  enableDefaultDeny: {ingress: false},
+  ingress: [{toPorts: [{ports: [{port: "80", protocol: TCP}], rules: {http: [{path: /a}]}}]}]}}`)[0]); err !=
+				nil {
 				t.Fatal(err)
 			}
 		}
 		if !late {
 			apply()
 		}
-		s := &Switch{Author: author, Leads: func() bool { return true }, Logger: slog.New(slog.DiscardHandler), Next: func(v fsm.View) *eventpb.Event {
-			if late { // after the leader has looked
-				late = false
-				apply()
-			}
-			return &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: v.MissingCorrections()}}}
-		}}
+		s := &Switch{
+			Author: author, Leads: func() bool { return true }, Logger: slog.New(slog.DiscardHandler), Next: func(v fsm.View) *eventpb.Event {
+				if late { // after the leader has looked
+					late = false
+					apply()
+				}
+				return &eventpb.Event{
+					Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: v.MissingCorrections()}},
+				}
+			},
+		}
 		s.try(t.Context())
 		head := l.View().Revision()
 		s.try(t.Context())
-		if missing := fsm.CorrectionsIn(l.View().MissingCorrections()); len(missing) != 1 || missing[0] != fsm.CorrectionL7WithoutIsolation || l.View().Revision() != head {
+		missing := fsm.CorrectionsIn(l.View().MissingCorrections())
+		if len(missing) != 1 || missing[0] != fsm.CorrectionL7WithoutIsolation || l.View().Revision() != head {
 			t.Errorf("missing are %v; revision %d, then %d", missing, head, l.View().Revision())
 		}
 		line, err := Status(l.View).(part.Checker).Checks()[0].Run(t.Context())
-		if err != nil || !strings.Contains(line, "default/adds") || !strings.Contains(line, "`varve cluster corrections enable l7-without-isolation`") {
+		if err != nil || !strings.Contains(line, "default/adds") ||
+			!strings.Contains(line, "`varve cluster corrections enable l7-without-isolation`") {
 			t.Errorf("the status is %q, %v", line, err)
 		}
 	}
@@ -75,15 +87,22 @@ func TestExactPeersWaitsForPoliciesThatItChanges(t *testing.T) {
 	} {
 		l, _ := testlog.Open(t)
 		author := self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l}
-		if _, err := author.AsAdmin(t.Context(), testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, spec: {`+spec+`}}`)[0]); err != nil {
+		_, err := author.AsAdmin(t.Context(),
+			testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, spec: {`+spec+`}}`)[0])
+		if err != nil {
 			t.Fatal(err)
 		}
 		status := Status(l.View).(part.Checker).Checks()[0]
-		s := &Switch{Author: author, Leads: func() bool { return true }, Logger: slog.New(slog.DiscardHandler), Next: func(v fsm.View) *eventpb.Event {
-			return &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: v.MissingCorrections()}}}
-		}}
+		s := &Switch{
+			Author: author, Leads: func() bool { return true }, Logger: slog.New(slog.DiscardHandler), Next: func(v fsm.View) *eventpb.Event {
+				return &eventpb.Event{
+					Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: v.MissingCorrections()}},
+				}
+			},
+		}
 		s.try(t.Context())
-		if line, err := status.Run(t.Context()); err != nil || l.View().Corrected(fsm.CorrectionExactPeers) == waits || strings.Contains(line, "enable exact-peers") != waits {
+		line, err := status.Run(t.Context())
+		if err != nil || l.View().Corrected(fsm.CorrectionExactPeers) == waits || strings.Contains(line, "enable exact-peers") != waits {
 			t.Errorf("%s: the status is %q, %v", spec, line, err)
 		}
 	}

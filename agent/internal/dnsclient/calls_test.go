@@ -56,7 +56,7 @@ func TestProxyLacksACall(t *testing.T) {
 	want := func(text string) {
 		t.Helper()
 		h.ask(t.Context())
-		if err := h.Err(); (err == nil) != (text == "") || err != nil && !strings.Contains(err.Error(), text) {
+		if err := h.Err(); (err == nil) != (text == "") || (err != nil && !strings.Contains(err.Error(), text)) {
 			t.Errorf("without %q: got %v, want %q", lacks.Load(), err, text)
 		}
 	}
@@ -77,7 +77,9 @@ func TestProxyLacksACall(t *testing.T) {
 // A new call of the proxy must be added to proxyCalls.
 func TestProxyCallsAreComplete(t *testing.T) {
 	betweenProxies := []string{varvev1connect.DNSProxyServiceHandOverProcedure, varvev1connect.DNSProxyServiceLearnProcedure}
-	for _, file := range []protoreflect.FileDescriptor{varvev1.File_api_varve_v1_dns_proto, varvev1.File_api_varve_v1_fqdn_proto, varvev1.File_api_varve_v1_http_proto} {
+	for _, file := range []protoreflect.FileDescriptor{
+		varvev1.File_api_varve_v1_dns_proto, varvev1.File_api_varve_v1_fqdn_proto, varvev1.File_api_varve_v1_http_proto,
+	} {
 		service := file.Services().Get(0)
 		for i := range service.Methods().Len() {
 			call := fmt.Sprintf("/%s/%s", service.FullName(), service.Methods().Get(i).Name())

@@ -30,7 +30,14 @@ func newDNSChild(cfg Config, proxy link.Proxy, ended func(error)) *dnsChild {
 		"--dns-socket", cfg.Socket,
 	}, cfg.Args...)
 	return &dnsChild{
-		args: args, version: cfg.Version, cluster: cfg.Cluster, node: cfg.Node, socket: cfg.Socket, proxy: proxy, ended: ended, logger: cfg.Logger,
+		args:    args,
+		version: cfg.Version,
+		cluster: cfg.Cluster,
+		node:    cfg.Node,
+		socket:  cfg.Socket,
+		proxy:   proxy,
+		ended:   ended,
+		logger:  cfg.Logger,
 	}
 }
 

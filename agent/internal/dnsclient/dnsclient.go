@@ -57,7 +57,12 @@ func New(cfg Config) (*Client, error) {
 	}
 	client := linkrpc.NewClient(cfg.Socket)
 	rules := &dnsRules{
-		path: filepath.Join(dir, "rules"), cluster: cfg.Cluster, node: cfg.Node, local: endpoint.NewLocal(cfg.Node), proxy: client, logger: cfg.Logger,
+		path:     filepath.Join(dir, "rules"),
+		cluster:  cfg.Cluster,
+		node:     cfg.Node,
+		local:    endpoint.NewLocal(cfg.Node),
+		proxy:    client,
+		logger:   cfg.Logger,
 		patience: offload.Patience,
 	}
 	d := &Client{

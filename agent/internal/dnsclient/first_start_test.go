@@ -19,7 +19,8 @@ type slowProxy struct {
 }
 
 func (p *slowProxy) Load(context.Context) error {
-	if p.loaded = !time.Now().Before(p.up); !p.loaded {
+	p.loaded = !time.Now().Before(p.up)
+	if !p.loaded {
 		return errors.New("connection refused")
 	}
 	return nil

@@ -26,7 +26,8 @@ func CheckFollowsMaps(ctx context.Context, socket string) error {
 	case err != nil:
 		return fmt.Errorf("the DNS proxy does not say whether it can use new maps; restart it: %w", err)
 	case !s.FollowsMaps:
-		return fmt.Errorf("the DNS proxy (process %d) is too old to use new maps, and would not enforce rules for HTTP; upgrade or stop it", s.PID)
+		return fmt.Errorf("the DNS proxy (process %d) is too old to use new maps, and would not enforce rules for HTTP; upgrade or stop it",
+			s.PID)
 	}
 	return nil
 }

@@ -41,7 +41,8 @@ func (d *dnsRules) saveLate(r *link.Rules, err error) {
 		err = link.WriteRules(d.path, r)
 		d.mu.Lock()
 	}
-	if d.late, d.stale = false, err != nil; d.stale {
+	d.late, d.stale = false, err != nil
+	if d.stale {
 		d.logger.Error("the proxy's rules could not be saved; it is tried again with the next event", "error", err)
 		return
 	}

@@ -57,14 +57,17 @@ func TestGrouping(t *testing.T) {
 			drops{drop("gone/web-0", "b/db", 80), drop("gone/web-1", "b/db", 81)}, []string{"b/db 80/tcp, 81/tcp"},
 		},
 		"a revoked connection": {
-			drops{drop("gone/web", "b/db", 80), drop("gone/web", "b/db", 80, func(f *varvev1.Flow) { f.DropReason = "policy revoked" })}, []string{"b/db 80/tcp"},
+			drops{drop("gone/web", "b/db", 80), drop("gone/web", "b/db", 80, func(f *varvev1.Flow) { f.DropReason = "policy revoked" })},
+			[]string{"b/db 80/tcp"},
 		},
 		"two causes": {
-			drops{drop("gone/web", "b/db", 80), drop("gone/web", "b/db", 81, func(f *varvev1.Flow) { f.DropReason = "conntrack full" })}, []string{"b/db 80/tcp", "b/db 81/tcp"},
+			drops{drop("gone/web", "b/db", 80), drop("gone/web", "b/db", 81, func(f *varvev1.Flow) { f.DropReason = "conntrack full" })},
+			[]string{"b/db 80/tcp", "b/db 81/tcp"},
 		},
 		"no ports": {drops{drop("a/web", "gone/db", 0, func(f *varvev1.Flow) { f.Protocol = "GRE" })}, []string{"a/web gre"}},
 		"the client's own proxy": {
-			drops{drop("a/web", "b/dns", 53, func(f *varvev1.Flow) { f.Direction, f.Dns = "egress", new(varvev1.FlowQuestion) })}, []string{"a/web 53/tcp"},
+			drops{drop("a/web", "b/dns", 53, func(f *varvev1.Flow) { f.Direction, f.Dns = "egress", new(varvev1.FlowQuestion) })},
+			[]string{"a/web 53/tcp"},
 		},
 		"multicast":    {drops{drop("a/web", "", 133, func(f *varvev1.Flow) { f.Destination.Address = "ff02::2" })}, nil},
 		"late packets": {drops{drop("a/web", "b/db", 40000, func(f *varvev1.Flow) { f.Untracked = true })}, nil},
@@ -139,7 +142,9 @@ func TestWhatAClientChoosesStaysText(t *testing.T) {
 		"/a\x1b[2J\nb":                 command,
 		"/" + strings.Repeat("x", 999): command,
 	} {
-		refusal := &varvev1.TrafficRefusal{Kind: varvev1.TrafficRefusal_REQUEST, Text: "GET " + path, Question: &varvev1.RequestQuestion{Method: "GET", Path: path}}
+		refusal := &varvev1.TrafficRefusal{
+			Kind: varvev1.TrafficRefusal_REQUEST, Text: "GET " + path, Question: &varvev1.RequestQuestion{Method: "GET", Path: path},
+		}
 		w := warningOf(n, &varvev1.ExplainTrafficResponse{To: "b/db", Refusal: refusal})
 		if w.Advice != want || strings.ContainsAny(w.Message, "\x1b\n") || len(w.Message) > 2*maxClientBytes {
 			t.Errorf("path %.20q: %q, %q", path, w.Message, w.Advice)

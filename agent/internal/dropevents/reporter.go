@@ -205,7 +205,8 @@ func (r *Reporter) Status(context.Context) (string, error) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	text := fmt.Sprintf("%d written; rounds at the limit: %d, with a failure: %d", r.totals.written, r.totals.limitedRounds, r.totals.failedRounds)
+	text := fmt.Sprintf("%d written; rounds at the limit: %d, with a failure: %d",
+		r.totals.written, r.totals.limitedRounds, r.totals.failedRounds)
 	if r.last.leftOut > 0 {
 		text += fmt.Sprintf("; the last round has left out %d", r.last.leftOut)
 	}

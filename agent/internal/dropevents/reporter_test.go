@@ -53,7 +53,8 @@ func newKit(t *testing.T) *kit {
 	k := &kit{T: t, began: time.Now()}
 	k.log, _ = testlog.Open(t)
 	var err error
-	if k.record, err = flows.Open(flows.Config{Dir: t.TempDir(), Logger: logger}); err != nil {
+	k.record, err = flows.Open(flows.Config{Dir: t.TempDir(), Logger: logger})
+	if err != nil {
 		t.Fatal(err)
 	}
 	stopped := make(chan struct{})
@@ -110,7 +111,8 @@ func (k *kit) addPods(app string, names ...string) {
 
 func (k *kit) apply(user, namespace, name, spec string) {
 	k.Helper()
-	manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {namespace: %s, name: %s}, spec: {endpointSelector: {}, %s}}", namespace, name, spec)
+	manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, "+
+		"metadata: {namespace: %s, name: %s}, spec: {endpointSelector: {}, %s}}", namespace, name, spec)
 	k.append(eventpb.Role_ROLE_ADMIN, "kubernetes/user:"+user, testevent.Policies(k, manifest)...)
 }
 
@@ -166,7 +168,8 @@ func TestBothEndsLearnWhatTheirNamespaceMaySee(t *testing.T) {
 	k.addPods(marker, "b/db-"+marker)
 	k.apply(marker, "b", "closed", "ingress: [{fromEndpoints: [{matchLabels: {app: "+marker+"}}]}]")
 	k.addPods(marker, "c/api-"+marker)
-	k.apply(marker, "c", "paths", "egress: [{toEntities: [all], toPorts: [{ports: [{port: '80', protocol: TCP}], rules: {http: [{path: /ok-"+marker+"}]}}]}]")
+	k.apply(marker, "c", "paths",
+		"egress: [{toEntities: [all], toPorts: [{ports: [{port: '80', protocol: TCP}], rules: {http: [{path: /ok-"+marker+"}]}}]}]")
 	request := k.flow("c/api-"+marker, "a/web-0", 80)
 	request.Direction, request.Reason = abi.Egress, abi.PolicyDenied
 	request.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: "/" + marker, Host: "web", Query: flows.WithoutQuery}
@@ -201,7 +204,8 @@ func TestBothEndsLearnWhatTheirNamespaceMaySee(t *testing.T) {
 			t.Errorf("%s: (-want +got)\n%s", pod, diff)
 		}
 	}
-	if text := fmt.Sprint(got["c/api-"+marker]); !strings.Contains(text, `Denied HTTP requests to a/web on 80/tcp since TIME. Example: "GET web/zqzqz".`) {
+	text := fmt.Sprint(got["c/api-"+marker])
+	if !strings.Contains(text, `Denied HTTP requests to a/web on 80/tcp since TIME. Example: "GET web/zqzqz".`) {
 		t.Errorf("the client reads %s", text)
 	}
 	if text := fmt.Sprint(got["a/web-0"]); strings.Contains(text, marker) {
@@ -237,7 +241,9 @@ func TestAScanHidesNoOtherDrop(t *testing.T) {
 	if len(k.warnings) > maxEvents || k.calls > sampleCalls+maxQuestions {
 		t.Errorf("%d events and %d calls of the API", len(k.warnings), k.calls)
 	}
-	for pod, want := range map[string]string{"a/web": "to a/db on 5432/tcp", "a/db": "from scan/nmap on", "a/front": "from world", "scan/web": "Cause: kubernetes/user:bob"} {
+	for pod, want := range map[string]string{
+		"a/web": "to a/db on 5432/tcp", "a/db": "from scan/nmap on", "a/front": "from world", "scan/web": "Cause: kubernetes/user:bob",
+	} {
 		if text := fmt.Sprint(got[pod]); !strings.Contains(text, want) {
 			t.Errorf("%s reads %s, want %q", pod, text, want)
 		}

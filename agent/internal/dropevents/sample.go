@@ -97,7 +97,8 @@ func (s *sampler) observe(ctx context.Context, filter *varvev1.FlowFilter) (foun
 	defer cancel()
 	filter.Verdicts = []string{flows.Dropped.String()}
 	filter.Map = cmp.Or(filter.Map, new(varvev1.MapFilter)) // for the names of the ends
-	stream, err := flowClient(s.api).Observe(ctx, connect.NewRequest(&varvev1.ObserveRequest{Since: s.since, Last: maxFlows, AllNodes: true, Filter: filter}))
+	stream, err := flowClient(s.api).Observe(ctx,
+		connect.NewRequest(&varvev1.ObserveRequest{Since: s.since, Last: maxFlows, AllNodes: true, Filter: filter}))
 	if err != nil {
 		return nil, err
 	}

@@ -51,7 +51,8 @@ func (f *Firewall) Enforce(ctx context.Context, view fsm.View, node string) erro
 	if err := f.Close(); err != nil {
 		return err
 	}
-	if f.kernel, err = dataplane.LoadForHost(ctx, f.Kernel, endpoint.HostPrefix); f.kernel == nil {
+	f.kernel, err = dataplane.LoadForHost(ctx, f.Kernel, endpoint.HostPrefix)
+	if f.kernel == nil {
 		return err
 	}
 	ctx, f.stop = context.WithCancel(ctx)

@@ -110,7 +110,8 @@ type encryption struct {
 // Start sets up the kernel's IPsec, before the first packet can leave for another node.
 func (e *encryption) Start(ctx context.Context) error {
 	var err error
-	if e.exemptTCP, e.exemptUDP, err = ParsePorts(e.ExemptPorts); err == nil {
+	e.exemptTCP, e.exemptUDP, err = ParsePorts(e.ExemptPorts)
+	if err == nil {
 		err = e.checkLink()
 	}
 	if slices.Contains(e.exemptUDP, uint32(e.Settings.Port)) {
@@ -120,7 +121,8 @@ func (e *encryption) Start(ctx context.Context) error {
 		return fmt.Errorf("%w: %w", part.ErrConfig, err)
 	}
 	e.Settings.AcceptNodes = e.Nodes
-	if e.kernel, err = e.Kernel(e.Settings); err != nil {
+	e.kernel, err = e.Kernel(e.Settings)
+	if err != nil {
 		return fmt.Errorf("%w: enable-ipsec: %w", part.ErrConfig, err)
 	}
 	e.keyring, e.savesPairs = newKeyring(e.Node, e.Credentials, time.Now), inMemory(e.RunDir)
@@ -131,7 +133,8 @@ func (e *encryption) Start(ctx context.Context) error {
 	if e.read(); e.fileErr != nil {
 		return fmt.Errorf("%w: %w", part.ErrConfig, e.fileErr)
 	}
-	if e.saved, err = os.ReadFile(e.savedKeysPath); err == nil {
+	e.saved, err = os.ReadFile(e.savedKeysPath)
+	if err == nil {
 		for line := range strings.Lines(string(e.saved)) {
 			if keys, err := ipsec.ParseKeys([]byte(line)); err == nil {
 				e.keeper.Known = append(e.keeper.Known, keys...)
@@ -370,7 +373,8 @@ func (e *encryption) check(ctx context.Context) (string, error) {
 	plain, waiting = slices.Compact(plain), slices.Compact(waiting)
 	err := errors.Join(e.fileErr, e.err, unread)
 	if names := slices.Sorted(maps.Keys(e.distrusted)); len(names) > 0 {
-		err = errors.Join(err, fmt.Errorf("the key of %s is refused: %w; remove that node, and let it join again", phrase.List(names, 5), e.distrusted[names[0]]))
+		err = errors.Join(err,
+			fmt.Errorf("the key of %s is refused: %w; remove that node, and let it join again", phrase.List(names, 5), e.distrusted[names[0]]))
 	}
 	if foreign := coverage.Foreign(e.View())[e.Node]; len(foreign) > 0 {
 		err = errors.Join(err, errors.New(coverage.ForeignText(foreign)))

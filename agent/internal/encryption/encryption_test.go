@@ -16,7 +16,8 @@ import (
 func TestKeysAsSavedByPowerShell(t *testing.T) {
 	t.Parallel()
 	path := filepath.Join(t.TempDir(), "keys")
-	data, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).NewEncoder().String("3+ rfc4106(gcm(aes)) " + strings.Repeat("ab", 20) + " 128\r\n")
+	data, _ := unicode.UTF16(unicode.LittleEndian, unicode.UseBOM).
+		NewEncoder().String("3+ rfc4106(gcm(aes)) " + strings.Repeat("ab", 20) + " 128\r\n")
 	if err := os.WriteFile(path, []byte(data), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -29,7 +30,9 @@ func TestKeysAsSavedByPowerShell(t *testing.T) {
 func TestAKernelWithoutIPsecIsAnErrorOfTheSettings(t *testing.T) {
 	t.Parallel()
 	var parts part.Set
-	err := parts.Start(t.Context(), New(Config{KeyFile: "keys", Kernel: func(dataplane.Encryption) (*dataplane.Encrypter, error) { return nil, errors.ErrUnsupported }}))
+	err := parts.Start(t.Context(), New(Config{KeyFile: "keys", Kernel: func(dataplane.Encryption) (*dataplane.Encrypter, error) {
+		return nil, errors.ErrUnsupported
+	}}))
 	if !errors.Is(err, part.ErrConfig) || !errors.Is(err, errors.ErrUnsupported) || parts.Close() != nil {
 		t.Errorf("got %v", err)
 	}

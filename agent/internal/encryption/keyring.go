@@ -132,7 +132,8 @@ func (r *keyring) Trusts(v fsm.View, n *fsm.Node, k *fsm.EncryptionKey) bool {
 	}
 	err, known := r.checked[p]
 	if !known {
-		if err, known = r.before[p]; !known {
+		err, known = r.before[p]
+		if !known {
 			err = p.check()
 		}
 		r.checked[p] = err
@@ -153,10 +154,11 @@ func (p proof) check() error {
 		return errors.New("it has no valid certificate")
 	case !trust.IssuedBy(chain, []byte(p.authorities)):
 		return errors.New("the CA of its cluster has not issued its certificate")
-	case !slices.Contains(chain[len(chain)-1].ExtKeyUsage, x509.ExtKeyUsageServerAuth) || !slices.Contains(chain[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth):
+	case !slices.Contains(chain[len(chain)-1].ExtKeyUsage, x509.ExtKeyUsageServerAuth) ||
+		!slices.Contains(chain[0].ExtKeyUsage, x509.ExtKeyUsageServerAuth):
 		return errors.New("its certificate is not that of a node")
 	}
-	if id, err := trust.IDOf(chain[0]); err != nil || p.id != "" && id != p.id {
+	if id, err := trust.IDOf(chain[0]); err != nil || (p.id != "" && id != p.id) {
 		return errors.New("its certificate is that of another machine")
 	}
 	if chain[0].CheckSignature(x509.ECDSAWithSHA256, statement(p.node, &p.key), []byte(p.key.Signature)) != nil {
@@ -213,7 +215,8 @@ const pairWord = "pair"
 func (r *keyring) lines() []string {
 	var lines []string
 	for nonce, p := range r.pairs {
-		lines = append(lines, fmt.Sprintf("%s %d %s\n", pairWord, p.period.day, hex.EncodeToString(slices.Concat(nonce[:], p.period.authorities[:], p.private.Bytes()))))
+		lines = append(lines, fmt.Sprintf("%s %d %s\n",
+			pairWord, p.period.day, hex.EncodeToString(slices.Concat(nonce[:], p.period.authorities[:], p.private.Bytes()))))
 	}
 	slices.Sort(lines)
 	return lines

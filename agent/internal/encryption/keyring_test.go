@@ -70,14 +70,16 @@ func TestWhichKeysAreTrusted(t *testing.T) {
 		key  *fsm.EncryptionKey
 		want string
 	}{
-		"its own":                   {b.signed(t), ""},
-		"while the CA is rotated":   {ringOf(next, "b", &now, "h").signed(t), ""},
-		"of another CA":             {ringOf(must(trust.NewAuthority()), "b", &now, "h").signed(t), "has not issued"},
-		"of a client":               {ringOf(ca, "b", &now).signed(t), "not that of a node"},
-		"of another node":           {posing.signed(t), "another machine"},
-		"with another public key":   {changed(func(k *fsm.EncryptionKey) { k.PublicKey = b.signed(t).PublicKey }), "signature"},
-		"with another nonce":        {changed(func(k *fsm.EncryptionKey) { k.Nonce[0]++ }), "signature"},
-		"through an older cluster":  {changed(func(k *fsm.EncryptionKey) { k.PublicKey, k.Certificates, k.Signature = "", "", "" }), "no valid certificate"},
+		"its own":                 {b.signed(t), ""},
+		"while the CA is rotated": {ringOf(next, "b", &now, "h").signed(t), ""},
+		"of another CA":           {ringOf(must(trust.NewAuthority()), "b", &now, "h").signed(t), "has not issued"},
+		"of a client":             {ringOf(ca, "b", &now).signed(t), "not that of a node"},
+		"of another node":         {posing.signed(t), "another machine"},
+		"with another public key": {changed(func(k *fsm.EncryptionKey) { k.PublicKey = b.signed(t).PublicKey }), "signature"},
+		"with another nonce":      {changed(func(k *fsm.EncryptionKey) { k.Nonce[0]++ }), "signature"},
+		"through an older cluster": {
+			changed(func(k *fsm.EncryptionKey) { k.PublicKey, k.Certificates, k.Signature = "", "", "" }), "no valid certificate",
+		},
 		"with a broken certificate": {changed(func(k *fsm.EncryptionKey) { k.Certificates = k.Certificates[1:] }), "no valid certificate"},
 	} {
 		me.begin()
@@ -106,7 +108,8 @@ func TestKeyPairsAge(t *testing.T) {
 	if !restarted.Current(own) || !bytes.Equal(restarted.Secret(own, other), secret) || restarted.Secret(dropped, other) != nil {
 		t.Error("the next agent has other key pairs than the announced one")
 	}
-	if restarted.authorities = must(trust.NewAuthority()).Certificate(); restarted.Current(own) {
+	restarted.authorities = must(trust.NewAuthority()).Certificate()
+	if restarted.Current(own) {
 		t.Error("a key pair outlives a change of the CA")
 	}
 	now = now.Add(time.Hour)

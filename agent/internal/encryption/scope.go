@@ -131,12 +131,15 @@ func checkUnderlay(name, kind, encapsulation string, exemptsUDP bool) error {
 				"give its port with --encrypt-node-exempt-ports, such as 51820/udp, or leave out encrypt-node", name)
 		}
 	case kind == "gretap", kind == "ip6gretap", encapsulation != "ether" && encapsulation != "loopback":
-		return fmt.Errorf("encrypt-node: does not work through %s, an interface of the type %s; leave it out, or choose another address with --node-ip", name, kind)
+		return fmt.Errorf("encrypt-node: does not work through %s, an interface of the type %s; "+
+			"leave it out, or choose another address with --node-ip", name, kind)
 	}
 	return nil
 }
 
 // isRefusal reports whether an append has failed for another reason than a missing leader.
 func isRefusal(err error) bool {
-	return !slices.ContainsFunc([]error{log.ErrNotLeader, log.ErrUncertain, context.DeadlineExceeded, context.Canceled}, func(e error) bool { return errors.Is(err, e) })
+	return !slices.ContainsFunc([]error{log.ErrNotLeader, log.ErrUncertain, context.DeadlineExceeded, context.Canceled}, func(e error) bool {
+		return errors.Is(err, e)
+	})
 }

@@ -48,7 +48,9 @@ type claim [5]uint64
 
 // claimOf lets an address move away from a dead node. But a node that is trusted less takes none from a living one.
 func claimOf(v fsm.View, n *fsm.Node, a netip.Addr) (c claim) {
-	for i, holds := range []bool{slices.Contains(n.TunnelAddresses, a), !v.Condition(n.Name).Dead, !n.Worker, slices.Contains(n.Addresses, a)} {
+	for i, holds := range []bool{
+		slices.Contains(n.TunnelAddresses, a), !v.Condition(n.Name).Dead, !n.Worker, slices.Contains(n.Addresses, a),
+	} {
 		if holds {
 			c[i] = 1
 		}
@@ -60,7 +62,8 @@ func claimOf(v fsm.View, n *fsm.Node, a netip.Addr) (c claim) {
 func exemptPorts(s *eventpb.EncryptionScope) (out [16]datapath.PingPort) {
 	for i, p := range s.GetExempt()[:min(len(s.GetExempt()), len(out))] {
 		binary.BigEndian.PutUint16(out[i].PortBE[:], uint16(p.Port))
-		if out[i].Protocol = unix.IPPROTO_TCP; p.Udp {
+		out[i].Protocol = unix.IPPROTO_TCP
+		if p.Udp {
 			out[i].Protocol = unix.IPPROTO_UDP
 		}
 	}

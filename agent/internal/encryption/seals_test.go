@@ -43,12 +43,15 @@ func (c *nodes) join(n byte, local ...[]byte) {
 	name := fmt.Sprint("n", n)
 	c.Writer.Node(name, testevent.Node(name, func(j *eventpb.NodeJoined) {
 		j.Addresses, j.LocalAddresses = [][]byte{{192, 0, 2, n}, {198, 51, 100, n}}, local
-		j.TunnelAddresses, j.PeerAddress, j.EndpointCidrs = j.Addresses[:1], fmt.Sprintf("192.0.2.%d:4747", n), []string{fmt.Sprintf("10.244.%d.0/24", n)}
+		j.TunnelAddresses, j.PeerAddress, j.EndpointCidrs = j.Addresses[:1], fmt.Sprintf("192.0.2.%d:4747",
+			n), []string{fmt.Sprintf("10.244.%d.0/24", n)}
 	}))
 }
 
 func keysOf(name string, scope *eventpb.EncryptionScope) *eventpb.NodeEncrypted {
-	return &eventpb.NodeEncrypted{Name: name, Scope: scope, Keys: []*eventpb.EncryptionKey{{Id: 1, Check: make([]byte, 8), Nonce: make([]byte, 16)}}}
+	return &eventpb.NodeEncrypted{
+		Name: name, Scope: scope, Keys: []*eventpb.EncryptionKey{{Id: 1, Check: make([]byte, 8), Nonce: make([]byte, 16)}},
+	}
 }
 
 func (c *nodes) encrypts(name string, scope *eventpb.EncryptionScope) {
@@ -57,7 +60,9 @@ func (c *nodes) encrypts(name string, scope *eventpb.EncryptionScope) {
 
 // rows writes the map while both other nodes are in a state, and returns what finds the row of an address or range.
 func (c *nodes) rows(scope *eventpb.EncryptionScope, state ipsec.PeerState, now time.Duration) func(string) datapath.Seal {
-	peers := []ipsec.Peer{{Name: "n2", Dst: netip.MustParseAddr("192.0.2.2"), State: state}, {Name: "n3", Dst: netip.MustParseAddr("192.0.2.3"), State: state}}
+	peers := []ipsec.Peer{
+		{Name: "n2", Dst: netip.MustParseAddr("192.0.2.2"), State: state}, {Name: "n3", Dst: netip.MustParseAddr("192.0.2.3"), State: state},
+	}
 	if err := c.seal(c.t.Context(), c.state.View(), scope, peers, now); err != nil {
 		c.t.Fatal(err)
 	}
@@ -89,7 +94,7 @@ func TestWhatIsSealed(t *testing.T) {
 		c.encrypts("n2", &eventpb.EncryptionScope{Nodes: x.other})
 		row := c.rows(&eventpb.EncryptionScope{Nodes: x.own, Strict: x.strict}, x.state, 0)
 		for _, a := range []string{"192.0.2.2", "198.51.100.2"} {
-			if got := row(a); got.Flags&ways != x.want || x.want != 0 && got.End != abi.AddrFrom(netip.MustParseAddr("192.0.2.2")) {
+			if got := row(a); got.Flags&ways != x.want || (x.want != 0 && got.End != abi.AddrFrom(netip.MustParseAddr("192.0.2.2"))) {
 				t.Errorf("%+v: %s has %+v", x, a, got)
 			}
 		}
@@ -106,7 +111,8 @@ func TestAddressThatMoves(t *testing.T) {
 	c.join(2, []byte{192, 0, 2, 3}, []byte{198, 51, 100, 3}, []byte{169, 254, 20, 10})
 	ends := func() string {
 		row := c.rows(&eventpb.EncryptionScope{Nodes: true, Strict: true}, ipsec.Encrypted, 0)
-		return fmt.Sprint(row("192.0.2.3").End[15], row("198.51.100.3").End[15], row("198.51.100.3").Flags&datapath.SealSole, row("169.254.20.10").Flags)
+		return fmt.Sprint(row("192.0.2.3").End[15], row("198.51.100.3").End[15],
+			row("198.51.100.3").Flags&datapath.SealSole, row("169.254.20.10").Flags)
 	}
 	if got := ends(); got != "3 3 0 0" {
 		t.Errorf("while n3 lives: %s", got)
@@ -146,7 +152,8 @@ func TestRemovedNodeGetsNoClearText(t *testing.T) {
 		c.rows(scope, ipsec.Encrypted, time.Minute)
 		c.join(3)
 		row := c.rows(scope, ipsec.Encrypted, lingering)
-		if gone := row("198.51.100.2"); (gone.Flags == datapath.SealDrop) != strict || strict && gone.Exempt[0].PortBE != [2]byte{4747 >> 8, 4747 & 255} {
+		gone := row("198.51.100.2")
+		if (gone.Flags == datapath.SealDrop) != strict || (strict && gone.Exempt[0].PortBE != [2]byte{4747 >> 8, 4747 & 255}) {
 			t.Errorf("strict %t: the removed node has %+v", strict, gone)
 		}
 		if row("10.244.2.0/24").Flags != datapath.SealDrop || row("198.51.100.3").Flags&datapath.SealDrop != 0 {
@@ -155,7 +162,8 @@ func TestRemovedNodeGetsNoClearText(t *testing.T) {
 		if count, left := sealRows(must(c.Seals.Rows(t.Context()))).lingering(lingering); count == 0 || left != time.Minute {
 			t.Errorf("strict %t: the status has %d rows for %s", strict, count, left)
 		}
-		if row = c.rows(scope, ipsec.Encrypted, time.Minute+lingering); row("198.51.100.2").Flags|row("10.244.2.0/24").Flags != 0 {
+		row = c.rows(scope, ipsec.Encrypted, time.Minute+lingering)
+		if row("198.51.100.2").Flags|row("10.244.2.0/24").Flags != 0 {
 			t.Errorf("strict %t: the rows stay", strict)
 		}
 	}
@@ -177,7 +185,8 @@ func TestWhatIsExempt(t *testing.T) {
 	c.encrypts("n1", e.scope(c.state.View()))
 	c.encrypts("n2", nil)
 	c.encrypts("n3", &eventpb.EncryptionScope{Exempt: []*eventpb.ExemptPort{{Port: 4747}}})
-	if got := exempt(); !strings.HasPrefix(got, "the hosts' own connections between n1 and n3; start the agents with --encrypt-node\nperhaps") {
+	got := exempt()
+	if !strings.HasPrefix(got, "the hosts' own connections between n1 and n3; start the agents with --encrypt-node\nperhaps") {
 		t.Errorf("without --encrypt-node:\n%s", got)
 	}
 	e.Nodes = true
@@ -199,7 +208,8 @@ func TestScopeWaitsForOlderNodes(t *testing.T) {
 	c, older, tries := newNodes(t), true, 0
 	e := &encryption{Config: c.Config}
 	e.Append = func(_ context.Context, event *eventpb.Event) (log.Result, error) {
-		if tries++; older && event.GetNodeEncrypted().Scope != nil {
+		tries++
+		if older && event.GetNodeEncrypted().Scope != nil {
 			return log.Result{}, errors.New("node n2 cannot read NodeEncrypted.scope")
 		}
 		c.Writer.Node("n1", event)
@@ -229,7 +239,10 @@ func TestTunnelInTunnel(t *testing.T) {
 	for _, x := range []struct {
 		kind, encapsulation string
 		exempts, ok         bool
-	}{{"bond", "ether", false, true}, {"wireguard", "none", false, false}, {"wireguard", "none", true, true}, {"ipip", "ipip", true, false}, {"ipoib", "infiniband", true, false}} {
+	}{
+		{"bond", "ether", false, true}, {"wireguard", "none", false, false},
+		{"wireguard", "none", true, true}, {"ipip", "ipip", true, false}, {"ipoib", "infiniband", true, false},
+	} {
 		if err := checkUnderlay("link0", x.kind, x.encapsulation, x.exempts); (err == nil) != x.ok {
 			t.Errorf("%+v: %v", x, err)
 		}

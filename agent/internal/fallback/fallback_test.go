@@ -156,9 +156,12 @@ func TestNothingDeniedPasses(t *testing.T) {
 			simulate(t, func(w *simulation) {
 				w.after(10, func() {
 					if c.rules != "" {
-						w.log.Admin(testevent.Policies(w.T, "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: p}\nspec: {endpointSelector: {}, "+c.rules+"}")...)
+						w.log.Admin(testevent.Policies(w.T,
+							"apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: p}\nspec: {endpointSelector: {}, "+c.rules+"}")...)
 					}
-					w.pods = map[netip.Addr]*eventpb.WorkloadSet{netip.AddrFrom4([4]byte{10, 0, 0, c.at}): {Ref: &eventpb.EndpointRef{Name: c.owner}, Uid: c.owner}}
+					w.pods = map[netip.Addr]*eventpb.WorkloadSet{
+						netip.AddrFrom4([4]byte{10, 0, 0, c.at}): {Ref: &eventpb.EndpointRef{Name: c.owner}, Uid: c.owner},
+					}
 					w.logErr, w.slice = errDown, slice("next", c.at)
 				})
 				w.reaches(c.want)

@@ -14,7 +14,9 @@ import (
 // listenEvery is twice the time between two heartbeats of the follower.
 const listenEvery = 10 * time.Second
 
-var errNoFollower = errors.New("no voter copies Kubernetes into the log, so new policies and Services wait: see `varve status` on the voters")
+var errNoFollower = errors.New(
+	"no voter copies Kubernetes into the log, so new policies and Services wait: see `varve status` on the voters",
+)
 
 // heart notices that nobody follows the orchestrator. The log itself may be well then, and only looks quiet.
 type heart struct {

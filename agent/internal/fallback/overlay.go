@@ -138,7 +138,7 @@ func (o *Overlay) set(lists []*eventpb.BackendsChanged, gone []endpoint) bool {
 func (o *Overlay) save(revision log.Revision) {
 	now := o.load()
 	current := now == o.saved && (revision == o.savedAt || now.empty())
-	if current && !o.unsaved.Load() || o.writes.Stalled() {
+	if (current && !o.unsaved.Load()) || o.writes.Stalled() {
 		return
 	}
 	o.saved, o.savedAt = now, revision

@@ -36,7 +36,9 @@ type owners struct {
 }
 
 // check returns the lists without such backends, and the endpoints that must leave the state for the others.
-func (o *owners) check(ctx context.Context, view fsm.View, lists []*eventpb.BackendsChanged) (usable []*eventpb.BackendsChanged, gone []endpoint) {
+func (o *owners) check(
+	ctx context.Context, view fsm.View, lists []*eventpb.BackendsChanged,
+) (usable []*eventpb.BackendsChanged, gone []endpoint) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	o.gone = slices.Clone(o.Overlay.load().Gone)
@@ -96,7 +98,7 @@ func belongsTo(view fsm.View, node string, addr netip.Addr) bool {
 		return false
 	}
 	inRange := slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(addr) })
-	return inRange && len(n.TunnelAddresses) > 0 || slices.Contains(n.Addresses, addr)
+	return (inRange && len(n.TunnelAddresses) > 0) || slices.Contains(n.Addresses, addr)
 }
 
 // podAt returns the workload at an address of a node, or nil.

@@ -50,7 +50,9 @@ func simulate(t *testing.T, test func(*simulation)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := &simulation{T: t, dir: t.TempDir(), state: fsm.New("test"), notes: map[log.Revision]log.Record{}, slice: slice("web", 130)}
 		w.log = testevent.Writer{T: t, Cluster: "test", State: w.state}
-		w.log.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: w.state.View().MissingCorrections()}}})
+		w.log.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+			CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: w.state.View().MissingCorrections()},
+		}})
 		for i, cidr := range []string{"10.0.0.0/25", "10.0.0.128/26"} {
 			name := fmt.Sprint("n", i+1)
 			w.log.Node(name, testevent.Node(name, func(n *eventpb.NodeJoined) {

@@ -15,7 +15,8 @@ func TestReferenceOfMetrics(t *testing.T) {
 	table, shared := testpage.Header("setting", "name", "labels", "meaning"), ""
 	for _, kind := range kinds {
 		r := prometheus.NewRegistry()
-		if err := New(Config{Metrics: []string{kind}, Registry: r, Flows: func(func(*explain.Event, flows.Flow)) {}}).Start(t.Context()); err != nil {
+		err := New(Config{Metrics: []string{kind}, Registry: r, Flows: func(func(*explain.Event, flows.Flow)) {}}).Start(t.Context())
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, row := range testpage.Metrics(t, r) {

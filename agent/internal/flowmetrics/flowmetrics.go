@@ -49,42 +49,54 @@ func New(c Config) *Metrics { return &Metrics{cfg: c} }
 
 // Start registers the metrics, and begins to count.
 func (m *Metrics) Start(context.Context) (err error) {
-	if m.settings, err = Parse(m.cfg.Metrics); err != nil {
+	m.settings, err = Parse(m.cfg.Metrics)
+	if err != nil {
 		return err
 	}
 	m.overflow = prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "varve_flow_metrics_overflow_total", Help: "Events that a metric of flows has counted in its overflow series, because it has too many series.",
+		Name: "varve_flow_metrics_overflow_total",
+		Help: "Events that a metric of flows has counted in its overflow series, because it has too many series.",
 	}, []string{"metric"})
 	if o := m.settings[kindDrop]; o != nil {
 		m.drops = m.counter("hubble_drop_total", "Dropped packets, denied requests and refused names.", o, "reason", "protocol")
 	}
 	if o := m.settings[kindFlow]; o != nil {
-		m.flows = m.counter("hubble_flows_processed_total", "Opened flows, dropped packets, requests and DNS queries.", o, "protocol", "type", "subtype", "verdict")
+		m.flows = m.counter("hubble_flows_processed_total",
+			"Opened flows, dropped packets, requests and DNS queries.", o, "protocol", "type", "subtype", "verdict")
 	}
 	if o := m.settings[kindDNS]; o != nil {
-		m.queries = m.counter("hubble_dns_queries_total", "Queries under DNS rules. rcode is Policy denied, or empty.", o, "rcode", "qtypes", "ips_returned")
-		m.responses = m.counter("hubble_dns_responses_total", "Responses to allowed DNS queries. Their source is the server.", o, "rcode", "qtypes", "ips_returned")
+		m.queries = m.counter("hubble_dns_queries_total",
+			"Queries under DNS rules. rcode is Policy denied, or empty.", o, "rcode", "qtypes", "ips_returned")
+		m.responses = m.counter("hubble_dns_responses_total",
+			"Responses to allowed DNS queries. Their source is the server.", o, "rcode", "qtypes", "ips_returned")
 	}
 	if o := m.settings[kindHTTPV1]; o != nil {
 		m.requests = m.counter("hubble_http_requests_total", "Requests under HTTP rules, also denied ones.", o, "method", "protocol", "reporter")
-		m.httpResponses = m.counter("hubble_http_responses_total", "Responses to them. Their source is the server.", o, "method", "protocol", "status", "reporter")
-		m.durations = m.histogram("hubble_http_request_duration_seconds", "Time until the response to an allowed request. Its source is the server.", o, "method", "reporter")
+		m.httpResponses = m.counter("hubble_http_responses_total",
+			"Responses to them. Their source is the server.", o, "method", "protocol", "status", "reporter")
+		m.durations = m.histogram("hubble_http_request_duration_seconds",
+			"Time until the response to an allowed request. Its source is the server.", o, "method", "reporter")
 	}
 	if o := m.settings[kindHTTP]; o != nil {
-		m.requests = m.counter("hubble_http_requests_total", "Requests under HTTP rules, also denied ones.", o, "method", "protocol", "status", "reporter")
-		m.durations = m.histogram("hubble_http_request_duration_seconds", "Time until the response to an allowed request.", o, "method", "reporter")
+		m.requests = m.counter("hubble_http_requests_total",
+			"Requests under HTTP rules, also denied ones.", o, "method", "protocol", "status", "reporter")
+		m.durations = m.histogram("hubble_http_request_duration_seconds",
+			"Time until the response to an allowed request.", o, "method", "reporter")
 	}
 	if o := m.settings[kindTCP]; o != nil {
 		m.tcpFlags = m.counter("hubble_tcp_flags_total", "SYNs that have opened a connection. flag is always SYN.", o, "flag", "family")
 	}
 	if o := m.settings[kindICMP]; o != nil {
-		m.icmp = m.counter("hubble_icmp_total", "First echo requests of pings, and ICMP messages that were dropped or audited.", o, "family", "type")
+		m.icmp = m.counter("hubble_icmp_total",
+			"First echo requests of pings, and ICMP messages that were dropped or audited.", o, "family", "type")
 	}
 	if o := m.settings[kindPort]; o != nil {
-		m.ports = m.counter("hubble_port_distribution_total", "Allowed flows by their destination port, without audited ones. The port of ICMP is 0.", o, "protocol", "port")
+		m.ports = m.counter("hubble_port_distribution_total",
+			"Allowed flows by their destination port, without audited ones. The port of ICMP is 0.", o, "protocol", "port")
 	}
 	if o := m.settings[kindPolicy]; o != nil {
-		m.verdicts = m.counter("hubble_policy_verdicts_total", "Flows, dropped packets, requests and DNS queries about which policy has decided.", o, "direction", "match", "action")
+		m.verdicts = m.counter("hubble_policy_verdicts_total",
+			"Flows, dropped packets, requests and DNS queries about which policy has decided.", o, "direction", "match", "action")
 	}
 	if o := m.settings[kindWorld]; o != nil {
 		labels := []string{"protocol", "verdict"}

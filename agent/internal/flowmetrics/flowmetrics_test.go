@@ -75,7 +75,8 @@ func (c counted) lines(t *testing.T) (lines []string) {
 func TestLabels(t *testing.T) {
 	t.Parallel()
 	c := start(t, "drop:sourceEgressContext=pod;sourceContext=namespace;destinationContext=workload|dns|reserved-identity flow",
-		"dns:query;ignoreAAAA;labelsContext=source_workload,destination_workload", "httpV2:labelsContext=source_namespace,traffic_direction,destination_ip")
+		"dns:query;ignoreAAAA;labelsContext=source_workload,destination_workload",
+		"httpV2:labelsContext=source_namespace,traffic_direction,destination_ip")
 	c.see("default/web-0", flows.Dropped, flows.Request{})
 	c.see("default/web-0", flows.Forwarded, flows.Request{Protocol: "http/2", Method: "GET", Status: 200})
 	c.see("default/web-0", flows.Forwarded, flows.Request{Protocol: "dns", Host: "a.example", QueryType: 1})
@@ -91,8 +92,10 @@ func TestLabels(t *testing.T) {
 		"hubble_flows_processed_total protocol=DNS subtype=DNS type=L7 verdict=FORWARDED: 2",
 		"hubble_flows_processed_total protocol=HTTP subtype=HTTP type=L7 verdict=FORWARDED: 1",
 		"hubble_flows_processed_total protocol=TCP type=Drop verdict=DROPPED: 1",
-		"hubble_http_request_duration_seconds destination_ip=192.0.2.1 method=GET reporter=client source_namespace=default traffic_direction=egress: 1",
-		"hubble_http_requests_total destination_ip=192.0.2.1 method=GET protocol=HTTP/2 reporter=client source_namespace=default status=200 traffic_direction=egress: 1",
+		"hubble_http_request_duration_seconds destination_ip=192.0.2.1 method=GET " +
+			"reporter=client source_namespace=default traffic_direction=egress: 1",
+		"hubble_http_requests_total destination_ip=192.0.2.1 method=GET protocol=HTTP/2 " +
+			"reporter=client source_namespace=default status=200 traffic_direction=egress: 1",
 	}
 	got := c.lines(t)
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -179,8 +182,10 @@ func TestSettings(t *testing.T) {
 	chart := regexp.MustCompile(values.Properties["hubble"].Properties["metrics"].Properties["enabled"].Items.Pattern)
 	remedies := map[string]string{
 		"dns:query;ignoreAAAA": "", "flow:labelsContext=" + strings.Join(labelNames(), ","): "",
-		"tcp:sourceContext=pod": "", "icmp": "", "port-distribution": "", "kafka": "give some of drop,", "drop,flow": "separated by spaces", "httpV2:exemplars=true": "leave it out",
-		"drop:query": "leave it out", "drop:labelsContext=source_workload_kind": "source_workload,", "drop:sourceContext=": "give some of", "dns dns": "twice",
+		"tcp:sourceContext=pod": "", "icmp": "", "port-distribution": "", "kafka": "give some of drop,",
+		"drop,flow": "separated by spaces", "httpV2:exemplars=true": "leave it out",
+		"drop:query": "leave it out", "drop:labelsContext=source_workload_kind": "source_workload,",
+		"drop:sourceContext=": "give some of", "dns dns": "twice",
 		"http:sourceContext=pod": "", "policy:labelsContext=source_pod": "", "flows-to-world:any-drop;port;syn-only;sourceContext=pod": "",
 		"http httpV2": "give only one", "policy:port": "leave it out", "flows-to-world:query": "leave it out",
 	}
@@ -189,7 +194,7 @@ func TestSettings(t *testing.T) {
 	}
 	for setting, remedy := range remedies {
 		_, err := Parse([]string{setting})
-		if (err == nil) != (remedy == "") || err != nil && !strings.Contains(err.Error(), remedy) {
+		if (err == nil) != (remedy == "") || (err != nil && !strings.Contains(err.Error(), remedy)) {
 			t.Errorf("%s: %v; want %q", setting, err, remedy)
 		}
 		if chart.MatchString(setting) != (remedy == "") {

@@ -20,7 +20,8 @@ func FuzzParse(f *testing.F) {
 		}
 		for kind, o := range s {
 			contexts := slices.Concat(o.contexts[0][0], o.contexts[0][1], o.contexts[1][0], o.contexts[1][1])
-			if err := errors.Join(allKnown(kind, o.labels, labelNames()), allKnown(kind, contexts, slices.Collect(maps.Keys(identifiers)))); err != nil {
+			err := errors.Join(allKnown(kind, o.labels, labelNames()), allKnown(kind, contexts, slices.Collect(maps.Keys(identifiers))))
+			if err != nil {
 				t.Error(err)
 			}
 		}

@@ -42,20 +42,24 @@ func (m *Metrics) countPacket(e *explain.Event, f *flows.Flow, ends [2]end, prot
 var icmpTypes = map[uint8]map[uint16][]string{
 	policy.ProtoICMP: {
 		0: {"EchoReply"},
-		3: {"DestinationUnreachable", "Net", "Host", "Protocol", "Port", "FragmentationNeeded", "SourceRoutingFailed", "NetUnknown", "HostUnknown", "SourceIsolated",
+		3: {"DestinationUnreachable", "Net", "Host", "Protocol", "Port", "FragmentationNeeded",
+			"SourceRoutingFailed", "NetUnknown", "HostUnknown", "SourceIsolated",
 			"NetAdminProhibited", "HostAdminProhibited", "NetTOS", "HostTOS", "CommAdminProhibited", "HostPrecedence", "PrecedenceCutoff"},
 		4: {"SourceQuench"}, 5: {"Redirect", "Net", "Host", "TOS+Net", "TOS+Host"},
 		8: {"EchoRequest"}, 9: {"RouterAdvertisement"}, 10: {"RouterSolicitation"},
 		11: {"TimeExceeded", "TTLExceeded", "FragmentReassemblyTimeExceeded"},
 		12: {"ParameterProblem", "PointerIndicatesError", "MissingOption", "BadLength"},
-		13: {"TimestampRequest"}, 14: {"TimestampReply"}, 15: {"InfoRequest"}, 16: {"InfoReply"}, 17: {"AddressMaskRequest"}, 18: {"AddressMaskReply"},
+		13: {"TimestampRequest"}, 14: {"TimestampReply"}, 15: {"InfoRequest"},
+		16: {"InfoReply"}, 17: {"AddressMaskRequest"}, 18: {"AddressMaskReply"},
 	},
 	policy.ProtoICMPv6: {
-		1: {"DestinationUnreachable", "NoRouteToDst", "AdminProhibited", "BeyondScopeOfSrc", "AddressUnreachable", "PortUnreachable", "SrcAddressFailedPolicy", "RejectRouteToDst"},
+		1: {"DestinationUnreachable", "NoRouteToDst", "AdminProhibited", "BeyondScopeOfSrc",
+			"AddressUnreachable", "PortUnreachable", "SrcAddressFailedPolicy", "RejectRouteToDst"},
 		2: {"PacketTooBig"}, 3: {"TimeExceeded", "HopLimitExceeded", "FragmentReassemblyTimeExceeded"},
 		4:   {"ParameterProblem", "ErroneousHeaderField", "UnrecognizedNextHeader", "UnrecognizedIPv6Option"},
 		128: {"EchoRequest"}, 129: {"EchoReply"},
-		133: {"RouterSolicitation"}, 134: {"RouterAdvertisement"}, 135: {"NeighborSolicitation"}, 136: {"NeighborAdvertisement"}, 137: {"Redirect"},
+		133: {"RouterSolicitation"}, 134: {"RouterAdvertisement"},
+		135: {"NeighborSolicitation"}, 136: {"NeighborAdvertisement"}, 137: {"Redirect"},
 	},
 }
 

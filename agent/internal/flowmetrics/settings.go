@@ -57,7 +57,8 @@ func Parse(entries []string) (Settings, error) {
 		kind, text, _ := strings.Cut(entry, ":")
 		switch {
 		case !slices.Contains(kinds, kind):
-			return nil, fmt.Errorf("%q: varve does not serve the metric %s; give some of %s, separated by spaces", entry, kind, strings.Join(kinds, ", "))
+			return nil, fmt.Errorf("%q: varve does not serve the metric %s; give some of %s, separated by spaces",
+				entry, kind, strings.Join(kinds, ", "))
 		case s[kind] != nil:
 			return nil, fmt.Errorf("%q: the metric %s is given twice; join its options with \";\"", entry, kind)
 		}

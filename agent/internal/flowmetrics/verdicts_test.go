@@ -41,7 +41,8 @@ func (c counted) seeVerdicts() {
 	} {
 		see(pod, abi.IdentityWorldIPv4, e, nil)
 	}
-	see(pod, abi.IdentityWorld, datapath.Event{Type: abi.EventNewFlow, DstPort: 8}, &explain.Request{Request: flows.Request{Protocol: "http/2", Method: "GET"}})
+	see(pod, abi.IdentityWorld, datapath.Event{Type: abi.EventNewFlow, DstPort: 8},
+		&explain.Request{Request: flows.Request{Protocol: "http/2", Method: "GET"}})
 	see(pod, pod, datapath.Event{Type: abi.EventDrop, DstPort: 9}, &explain.Request{Request: flows.Request{Protocol: "dns"}})
 	see(abi.IdentityHost, pod, datapath.Event{Type: abi.EventNewFlow, DstPort: 10, Row: 7, Direction: abi.Ingress}, nil)
 }

@@ -77,10 +77,12 @@ func TestTheHistoryArrives(t *testing.T) {
 	}{
 		"whole": {1, func(h *history.History) error { return records(h, 1) }},
 		"after retention": {view.Revision(), func(h *history.History) error {
-			return errors.Join(h.Begin(early.Revision(), early.Chain()), h.WriteCheckpoint(early.Revision(), early.WriteSnapshot), records(h, view.Revision()))
+			return errors.Join(h.Begin(early.Revision(), early.Chain()),
+				h.WriteCheckpoint(early.Revision(), early.WriteSnapshot), records(h, view.Revision()))
 		}},
 		"without its first state": {view.Revision() + 1, func(h *history.History) error {
-			return errors.Join(h.Begin(early.Revision(), early.Chain()), records(h, view.Revision()), h.WriteCheckpoint(view.Revision(), view.WriteSnapshot))
+			return errors.Join(h.Begin(early.Revision(), early.Chain()),
+				records(h, view.Revision()), h.WriteCheckpoint(view.Revision(), view.WriteSnapshot))
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

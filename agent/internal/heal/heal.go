@@ -102,20 +102,22 @@ func (h *Healer) step(ctx context.Context, w *epoch.Watcher, self epoch.Self, kn
 	belongs := h.belongs || h.Belongs == nil
 	asksAgain := known && (self.Votes || !self.HasLeader)
 	if h.Belongs != nil && (!belongs || asksAgain) {
-		if belongs, err = h.Belongs(ctx); err == nil && !belongs {
+		belongs, err = h.Belongs(ctx)
+		if err == nil && !belongs {
 			return d, true, nil
 		}
 	}
 	h.mu.Lock()
 	h.belongs = h.belongs || belongs
 	h.mu.Unlock()
-	if !known || err != nil && !errors.Is(err, epoch.ErrUnknown) {
+	if !known || (err != nil && !errors.Is(err, epoch.ErrUnknown)) {
 		return d, false, err
 	}
 	d, err = w.Step(ctx, self, time.Now())
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.foreign = nil; errors.Is(err, epoch.ErrForeign) {
+	h.foreign = nil
+	if errors.Is(err, epoch.ErrForeign) {
 		h.foreign = err
 	}
 	return d, false, err
@@ -136,7 +138,8 @@ func (h *Healer) Run(ctx context.Context) *Change {
 	said, accepted := "", time.Now()
 	for pause := time.Duration(0); timing.Sleep(ctx, pause); {
 		self, nodes, ok := h.Self()
-		if pause = soon; self.HasLeader {
+		pause = soon
+		if self.HasLeader {
 			pause = calm
 		}
 		if !self.Votes && !self.HasLeader {
@@ -163,7 +166,8 @@ func (h *Healer) Run(ctx context.Context) *Change {
 		case epoch.Join:
 			h.noteOutdated(d, nil)
 			var joined *member.Joined
-			if joined, err = h.join(ctx, d.Record, d.Servers); err == nil {
+			joined, err = h.join(ctx, d.Record, d.Servers)
+			if err == nil {
 				return &Change{Epoch: d.Record.Epoch, Joined: joined}
 			}
 		case epoch.Retire:
@@ -177,7 +181,8 @@ func (h *Healer) Run(ctx context.Context) *Change {
 		}
 		h.noteOutdated(d, err)
 		if now := describe(d.Waits, err); now != said && ctx.Err() == nil {
-			if said = now; now != "" {
+			said = now
+			if now != "" {
 				h.Logger.Warn("this node is not sure of its cluster's epoch, and goes on asking", "reason", now)
 				h.OnWait(now)
 			}
@@ -208,7 +213,8 @@ func (h *Healer) noteOutdated(d epoch.Decision, err error) {
 // join asks the voters of a record in turn.
 func (h *Healer) join(ctx context.Context, r epoch.Record, servers []string) (_ *member.Joined, err error) {
 	request := h.Request()
-	if request.NodeToken, err = h.Registry.Proof(); err != nil {
+	request.NodeToken, err = h.Registry.Proof()
+	if err != nil {
 		return nil, err
 	}
 	request.Token, request.Servers = r.Token, servers

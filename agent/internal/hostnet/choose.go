@@ -58,7 +58,7 @@ func (c *Chooser) Choose(h Host, k Known, now time.Time) netip.Addr {
 	if a, ok := h.first(func(a Address) bool { return a.Contains(k.Recorded) && !a.NoCarrier && !a.Temporary }); ok {
 		return c.replace(k.Recorded, a.Addr()) // a new lease in the same network
 	}
-	if !best.IsValid() || worseFamily && k.InUse {
+	if !best.IsValid() || (worseFamily && k.InUse) {
 		c.waiting = time.Time{}
 		return k.Recorded
 	}

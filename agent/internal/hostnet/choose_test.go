@@ -14,7 +14,8 @@ func hostWith(addresses string) Host {
 	var source netip.Addr
 	for i, text := range strings.Fields(addresses) {
 		a := Address{Prefix: netip.MustParsePrefix(strings.Trim(text, "*~")), Link: i}
-		if a.Temporary = strings.Contains(text, "~"); a.Temporary {
+		a.Temporary = strings.Contains(text, "~")
+		if a.Temporary {
 			a.Link--
 		}
 		if strings.Contains(text, "*") {
@@ -78,7 +79,8 @@ func TestChoose(t *testing.T) {
 			known, now := c.known, time.Now()
 			for i, s := range c.steps {
 				now = now.Add(s.after)
-				if known.Recorded = chooser.Choose(hostWith(s.host), known, now); known.Recorded.String() != s.want {
+				known.Recorded = chooser.Choose(hostWith(s.host), known, now)
+				if known.Recorded.String() != s.want {
 					t.Fatalf("step %d, with %q: %s, want %s", i, s.host, known.Recorded, s.want)
 				}
 			}

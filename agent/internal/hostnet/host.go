@@ -38,7 +38,8 @@ func Read(skip func(netip.Addr) bool) (Host, error) {
 	for i := range all {
 		a := &all[i]
 		addr, _ := netip.AddrFromSlice(a.IP)
-		if addr = addr.Unmap(); !addr.IsGlobalUnicast() || skip(addr) {
+		addr = addr.Unmap()
+		if !addr.IsGlobalUnicast() || skip(addr) {
 			continue
 		}
 		if links[a.LinkIndex] == nil {

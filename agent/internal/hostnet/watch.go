@@ -35,7 +35,8 @@ func Watch(ctx context.Context, containerPrefix string, changed chan<- struct{})
 			timing.Wake(changed)
 		}
 		var n int
-		if n, err = socket.Read(buffer); errors.Is(err, unix.ENOBUFS) { // messages were lost
+		n, err = socket.Read(buffer)
+		if errors.Is(err, unix.ENOBUFS) { // messages were lost
 			news, err = true, nil
 		} else {
 			news = hasNews(buffer[:n], containerPrefix)

@@ -28,7 +28,9 @@ func (*kernel) CheckShared(context.Context, dataplane.NodeSpec) ([]dataplane.Dri
 func TestTheHostIsSetUpAgainOnlyForANewRange(t *testing.T) {
 	l, facts := testlog.Open(t)
 	k := new(kernel)
-	h, err := Open(t.Context(), Config{Node: testlog.Node, IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), IPv4Masquerade: true, Kernel: k}, l.View())
+	h, err := Open(t.Context(), Config{
+		Node: testlog.Node, IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), IPv4Masquerade: true, Kernel: k,
+	}, l.View())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +39,10 @@ func TestTheHostIsSetUpAgainOnlyForANewRange(t *testing.T) {
 	}
 	h.Follow(t.Context(), part.InForce{View: l.View()})
 	author := self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l}
-	if _, err := author.AsNode(t.Context(), &eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: testlog.Node}}}); err != nil {
+	_, err = author.AsNode(t.Context(), &eventpb.Event{
+		Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: testlog.Node}},
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	h.Follow(t.Context(), part.InForce{View: l.View()})

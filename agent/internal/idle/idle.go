@@ -70,10 +70,12 @@ func (c Config) byContainers() (idle []string) {
 		}
 	}
 	if len(small) > 0 {
-		idle = append(idle, "BIG TCP cannot act for "+some(small)+": another network has made the interface; let varve connect them, or set gso_max_size there")
+		idle = append(idle,
+			"BIG TCP cannot act for "+some(small)+": another network has made the interface; let varve connect them, or set gso_max_size there")
 	}
 	if len(otherAlgorithm) > 0 {
-		idle = append(idle, "--enable-bbr cannot act for "+some(otherAlgorithm)+": they have another congestion control; start them again with varve as their network, "+
+		idle = append(idle, "--enable-bbr cannot act for "+some(otherAlgorithm)+
+			": they have another congestion control; start them again with varve as their network, "+
 			"or set net.ipv4.tcp_congestion_control in them")
 	}
 	return idle

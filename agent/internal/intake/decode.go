@@ -52,10 +52,12 @@ func decode(f *flow.Flow, p *packet) error {
 }
 
 func (p *packet) setEnds(f *flow.Flow) (err error) {
-	if p.from, err = endOf(f.GetIP().GetSource(), f.GetSource()); err != nil {
+	p.from, err = endOf(f.GetIP().GetSource(), f.GetSource())
+	if err != nil {
 		return fmt.Errorf("IP.source: %w", err)
 	}
-	if p.to, err = endOf(f.GetIP().GetDestination(), f.GetDestination()); err != nil {
+	p.to, err = endOf(f.GetIP().GetDestination(), f.GetDestination())
+	if err != nil {
 		return fmt.Errorf("IP.destination: %w", err)
 	}
 	if p.from.addr.Is4() != p.to.addr.Is4() {

@@ -105,7 +105,8 @@ func (x *Files) merge(ctx context.Context, all []*flowFile) error {
 // take takes the next flow of a file. The record cannot take one before its end. That is a loss, unless it has that file.
 func (x *Files) take(f *flowFile) {
 	if f.nextNS <= x.endNS {
-		if f.covered++; f.known {
+		f.covered++
+		if f.known {
 			return
 		}
 		f.lost++
@@ -115,7 +116,8 @@ func (x *Files) take(f *flowFile) {
 			f.noteBad(err)
 			return
 		}
-		if f.flows++; f.nextNS < x.first.TimeNS() {
+		f.flows++
+		if f.nextNS < x.first.TimeNS() {
 			f.early++
 		}
 	}

@@ -37,7 +37,8 @@ type badFlows struct {
 }
 
 func (b *badFlows) add(place string, err error) {
-	if b.count++; b.count <= namedBad {
+	b.count++
+	if b.count <= namedBad {
 		b.first = append(b.first, fmt.Sprintf("%s: %.200v", place, err))
 	}
 }

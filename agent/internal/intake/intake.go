@@ -78,7 +78,8 @@ func (in *intake) addRequest(l7 *flow.Layer7, p *packet, nowNS int64) {
 	c := p.newConnection(isReply)
 	c.Request, c.Direction, c.Count, c.Untracked = request, p.direction, max(1, p.count), false
 	c.LatencyNS = int64(min(l7.GetLatencyNs(), uint64(time.Hour))) * int64(c.Count) //nolint:gosec // both are small
-	if c.Reason = p.reason; p.reason != 0 {
+	c.Reason = p.reason
+	if p.reason != 0 {
 		c.Verdict = flows.Dropped
 	}
 	if response := l7.GetDns(); response != nil && p.reason == 0 {
@@ -161,7 +162,7 @@ func knows(view fsm.View, e end) bool {
 // endpointOf returns nil if the endpoint at an address is not the pod that Hubble names. Addresses are used again at once.
 func endpointOf(view fsm.View, e end) *fsm.Endpoint {
 	found, ok := view.EndpointAt(e.addr)
-	if !ok || e.pod != "" && found.Ref != fsm.ParseEndpointRef(e.pod) {
+	if !ok || (e.pod != "" && found.Ref != fsm.ParseEndpointRef(e.pod)) {
 		return nil
 	}
 	return found

@@ -40,7 +40,8 @@ func shop(tb testing.TB) *memlog.Log {
 	tb.Helper()
 	l := memlog.New(tb, "default")
 	fact := func(stream string, e *eventpb.Event) {
-		e.Actor, e.Origin, e.Stream = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"}, &eventpb.Origin{Cluster: "default", Node: "one"}, stream
+		e.Actor, e.Origin, e.Stream = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"},
+			&eventpb.Origin{Cluster: "default", Node: "one"}, stream
 		if results, err := l.Append(tb.Context(), e); err != nil || results[0].Reason != "" {
 			tb.Fatal(results, err)
 		}
@@ -62,7 +63,8 @@ func line(at time.Time, spec string) string {
 	to, toPort, _ := strings.Cut(words[1], ":")
 	l4 := fmt.Sprintf(`"UDP":{"source_port":%s,"destination_port":%s}`, fromPort, toPort)
 	if words[2] != "udp" {
-		l4 = fmt.Sprintf(`"TCP":{"source_port":%s,"destination_port":%s,"flags":{"%s":true}}`, fromPort, toPort, strings.ReplaceAll(words[2], "+", `":true,"`))
+		l4 = fmt.Sprintf(`"TCP":{"source_port":%s,"destination_port":%s,"flags":{"%s":true}}`,
+			fromPort, toPort, strings.ReplaceAll(words[2], "+", `":true,"`))
 	}
 	pod := func(name string) string {
 		if name == "world" {
@@ -74,7 +76,8 @@ func line(at time.Time, spec string) string {
 	if !strings.Contains(more, `"verdict"`) {
 		more = strings.TrimSuffix(`"verdict":"FORWARDED",`+more, ",")
 	}
-	return fmt.Sprintf(`{"flow":{"time":%q,"IP":{"source":%q,"destination":%q},"l4":{%s},"source":%s,"destination":%s,"newer":{},"trace_observation_point":"TO_OVERLAY",%s}}`,
+	return fmt.Sprintf(`{"flow":{"time":%q,"IP":{"source":%q,"destination":%q},"l4":{%s},`+
+		`"source":%s,"destination":%s,"newer":{},"trace_observation_point":"TO_OVERLAY",%s}}`,
 		at.Format(time.RFC3339Nano), ends[from], ends[to], l4, pod(from), pod(to), more)
 }
 
@@ -88,8 +91,11 @@ func parse(tb testing.TB, text string) *observer.GetFlowsResponse {
 }
 
 func describe(f *flows.Flow) string {
-	text := fmt.Sprint(f.SrcName, " ", f.DstName, " ", f.Port, " ", f.Verdict, " x", f.Count, " ", f.Request.String(), " ", strings.Join(f.DstNames, " "))
-	for word, is := range map[string]bool{"answered": f.Replies.Answered.Count > 0, "refused": f.Replies.Refused.Count > 0, "untracked": f.Untracked} {
+	text := fmt.Sprint(f.SrcName, " ", f.DstName, " ", f.Port, " ", f.Verdict,
+		" x", f.Count, " ", f.Request.String(), " ", strings.Join(f.DstNames, " "))
+	for word, is := range map[string]bool{
+		"answered": f.Replies.Answered.Count > 0, "refused": f.Replies.Refused.Count > 0, "untracked": f.Untracked,
+	} {
 		if is {
 			text += " " + word
 		}
@@ -111,7 +117,9 @@ const (
 
 func TestEachConnectionIsRecordedOnce(t *testing.T) {
 	for want, specs := range map[string][]string{
-		"web db 80 FORWARDED x1 answered": {syn, syn + ` "is_reply":false`, accept, "web:4000 db:80 ACK", later, "db:80 web:4000 ACK+PSH", "web:4000 db:80 ACK+FIN"},
+		"web db 80 FORWARDED x1 answered": {
+			syn, syn + ` "is_reply":false`, accept, "web:4000 db:80 ACK", later, "db:80 web:4000 ACK+PSH", "web:4000 db:80 ACK+FIN",
+		},
 		"web db 80 FORWARDED x1 refused":  {syn, `db:80 web:4000 RST+ACK "is_reply":true`},
 		"web db 80 DROPPED x1":            {syn, syn + " " + drop, syn + " " + drop},
 		"web db 81 FORWARDED x1 answered": {`db:81 web:4000 ACK "is_reply":true`, later, `web:4000 db:81 ACK "is_reply":false`},
@@ -121,17 +129,22 @@ func TestEachConnectionIsRecordedOnce(t *testing.T) {
 		"web db 53 FORWARDED x1 answered": {`web:4000 db:53 udp "is_reply":false`, "db:53 web:4000 udp"},
 		"web db 80 AUDIT x1":              {syn + ` "verdict":"AUDIT"`, syn},
 		"web old 80 FORWARDED x1":         {"web:4000 old:80 SYN"},
-		"web db 80 FORWARDED x3":          {`web:0 db:80 SYN "aggregate":{"egress_flow_count":3}`, `web:0 db:80 SYN "traffic_direction":"INGRESS","aggregate":{"ingress_flow_count":3}`},
+		"web db 80 FORWARDED x3": {`web:0 db:80 SYN "aggregate":{"egress_flow_count":3}`,
+			`web:0 db:80 SYN "traffic_direction":"INGRESS","aggregate":{"ingress_flow_count":3}`},
 		"web 443 FORWARDED x1 a.example.": {`web:4000 world:443 SYN "destination_names":["A.example"]`},
-		"":                                {"web:4000 db:80 ACK", syn + ` "Type":"SOCK"`, syn + ` "verdict":"DROPPED","drop_reason":196`, syn + ` "verdict":"TRACED"`},
+		"": {
+			"web:4000 db:80 ACK", syn + ` "Type":"SOCK"`, syn + ` "verdict":"DROPPED","drop_reason":196`, syn + ` "verdict":"TRACED"`,
+		},
 
 		"web db 80 FORWARDED x1; web db 80 FORWARDED x1": {syn, later, "web:4000 db:80 ACK+FIN", syn},
 		"web db 80 DROPPED x1; web db 80 FORWARDED x1":   {syn + " " + drop, later, syn},
 		"web db 80 FORWARDED x1 GET db/a": {
-			"web:4000 db:80 ACK " + fmt.Sprintf(request, "REQUEST", 0), `db:80 web:4000 ACK "is_reply":true,` + fmt.Sprintf(request, "RESPONSE", 200),
+			"web:4000 db:80 ACK " + fmt.Sprintf(request, "REQUEST", 0),
+			`db:80 web:4000 ACK "is_reply":true,` + fmt.Sprintf(request, "RESPONSE", 200),
 		},
 		"web db 80 DROPPED x1 GET db/a": {
-			`web:4000 db:80 ACK "verdict":"DROPPED",` + fmt.Sprintf(request, "REQUEST", 0), `db:80 web:4000 ACK "is_reply":true,` + fmt.Sprintf(request, "RESPONSE", 403),
+			`web:4000 db:80 ACK "verdict":"DROPPED",` + fmt.Sprintf(request, "REQUEST", 0),
+			`db:80 web:4000 ACK "is_reply":true,` + fmt.Sprintf(request, "RESPONSE", 403),
 		},
 	} {
 		var got []string
@@ -175,8 +188,12 @@ func readAll(t *testing.T, store *flows.Store, from time.Time) (all []string, ga
 
 func TestAFileIsReadOnceAndItsBadLinesAreNamed(t *testing.T) {
 	l, began := shop(t), time.Now().Add(-time.Hour)
-	response := `db:53 web:4000 udp "is_reply":true,"l7":{"type":"RESPONSE","dns":{"query":"a.example.","ips":["198.51.100.7"],"qtypes":["A"]}}`
-	lines := []string{"\ufeff" + line(began, syn), "", "{", strings.Repeat("x", 2*maxLine), line(began.Add(time.Minute), response), `{"lost_events":{"num_events_lost":"7"}}`}
+	response := `db:53 web:4000 udp ` +
+		`"is_reply":true,"l7":{"type":"RESPONSE","dns":{"query":"a.example.","ips":["198.51.100.7"],"qtypes":["A"]}}`
+	lines := []string{
+		"\ufeff" + line(began, syn), "", "{", strings.Repeat("x", 2*maxLine),
+		line(began.Add(time.Minute), response), `{"lost_events":{"num_events_lost":"7"}}`,
+	}
 	store, marks := openStore(t, flows.Config{Blind: func() bool { return true }}), t.TempDir()
 	read := func(texts ...string) string {
 		var paths []string
@@ -239,11 +256,15 @@ type mockRelay struct {
 	next chan *observer.GetFlowsResponse
 }
 
-func (mockRelay) ServerStatus(context.Context, *connect.Request[observer.ServerStatusRequest]) (*connect.Response[observer.ServerStatusResponse], error) {
+func (mockRelay) ServerStatus(
+	context.Context, *connect.Request[observer.ServerStatusRequest],
+) (*connect.Response[observer.ServerStatusResponse], error) {
 	return connect.NewResponse(new(observer.ServerStatusResponse)), nil
 }
 
-func (m mockRelay) GetFlows(ctx context.Context, _ *connect.Request[observer.GetFlowsRequest], to *connect.ServerStream[observer.GetFlowsResponse]) error {
+func (m mockRelay) GetFlows(
+	ctx context.Context, _ *connect.Request[observer.GetFlowsRequest], to *connect.ServerStream[observer.GetFlowsResponse],
+) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -267,7 +288,8 @@ func TestARelayWithTLSThatLosesFlows(t *testing.T) {
 	server.StartTLS()
 	defer server.Close()
 	address := Address{Server: "tls://" + server.Listener.Addr().String(), CAFile: filepath.Join(t.TempDir(), "ca.pem")}
-	if err := os.WriteFile(address.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600); err != nil {
+	err := os.WriteFile(address.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	r := &Relay{Address: address, Log: shop(t), Cluster: "default", Logger: slog.New(slog.DiscardHandler)}

@@ -125,7 +125,8 @@ func (r *Relay) follow(ctx context.Context) error {
 	client := observerconnect.NewObserverClient(&http.Client{Transport: transport}, url, connect.WithGRPC())
 	asking, cancel := context.WithTimeout(ctx, pingAfter)
 	defer cancel()
-	if _, err := client.ServerStatus(asking, connect.NewRequest(new(observer.ServerStatusRequest))); err != nil { // a quiet stream has no headers
+	// a quiet stream has no headers
+	if _, err := client.ServerStatus(asking, connect.NewRequest(new(observer.ServerStatusRequest))); err != nil {
 		return err
 	}
 	r.Store.Interrupt()
@@ -180,7 +181,7 @@ func (r *Relay) keepViews(ctx context.Context) {
 		changed, view := r.Log.Changed(), r.Log.View()
 		r.mu.Lock()
 		oldNS := time.Now().Add(-podWithin - 2*settleTime).UnixNano()
-		for len(r.views) >= keptViews || len(r.views) > 1 && r.views[1].TimeNS() < oldNS {
+		for len(r.views) >= keptViews || (len(r.views) > 1 && r.views[1].TimeNS() < oldNS) {
 			r.views = slices.Delete(r.views, 0, 1)
 		}
 		r.views = append(r.views, view)
@@ -238,7 +239,8 @@ func transportTo(a Address) (*http.Transport, string, error) {
 		if err != nil {
 			return nil, "", fmt.Errorf("hubble-ca-file: %w", err)
 		}
-		if t.TLSClientConfig.RootCAs = x509.NewCertPool(); !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
+		t.TLSClientConfig.RootCAs = x509.NewCertPool()
+		if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
 			return nil, "", fmt.Errorf("hubble-ca-file: %s has no certificate in PEM", a.CAFile)
 		}
 	}

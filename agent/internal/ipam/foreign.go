@@ -101,7 +101,8 @@ func (f *Foreign) compare(ctx context.Context) error {
 	}
 	for a, ref := range own {
 		if holder, ok := holders[a]; ok {
-			conflict := fmt.Errorf("endpoint %s and %s both have %s; stop the other network from giving out addresses of this node, and restart one of them", ref, holder, a)
+			conflict := fmt.Errorf("endpoint %s and %s both have %s; "+
+				"stop the other network from giving out addresses of this node, and restart one of them", ref, holder, a)
 			f.conflict.Store(&conflict)
 			return nil
 		}

@@ -36,7 +36,9 @@ type remotePod struct {
 
 // update forgets the pods that have gone, and asks for those whose addresses are not known. The pod starting is about
 // to get its endpoint.
-func (r *remotePods) update(ctx context.Context, source orchestrator.PodLocator, view fsm.View, starting fsm.EndpointRef, now time.Time) error {
+func (r *remotePods) update(
+	ctx context.Context, source orchestrator.PodLocator, view fsm.View, starting fsm.EndpointRef, now time.Time,
+) error {
 	if r.ended {
 		return nil
 	}

@@ -13,7 +13,10 @@ import (
 
 func TestMoreRanges(t *testing.T) {
 	l, _ := testlog.Open(t)
-	r := Ranges{Author: self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l}, Log: l, Logger: slog.New(slog.DiscardHandler)}
+	r := Ranges{
+		Author: self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l},
+		Log:    l, Logger: slog.New(slog.DiscardHandler),
+	}
 	pool := l.View().Settings().IPv4Pool
 	first, err := r.First(t.Context(), pool)
 	if first.String() != "10.9.0.0/24" || err != nil {

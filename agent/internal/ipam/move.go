@@ -26,7 +26,8 @@ var ErrNewRange = errors.New("the orchestrator has given this node another range
 func taken(view fsm.View, node string, r netip.Prefix) error {
 	for n := range view.Nodes() {
 		if i := slices.IndexFunc(n.EndpointCIDRs, r.Overlaps); i >= 0 && !n.Left && n.Name != node {
-			return fmt.Errorf("node %s still has %s; end its containers in that range, or run `varve node remove %[1]s` if it is gone", n.Name, n.EndpointCIDRs[i])
+			return fmt.Errorf("node %s still has %s; end its containers in that range, or run `varve node remove %[1]s` if it is gone",
+				n.Name, n.EndpointCIDRs[i])
 		}
 	}
 	return nil
@@ -40,7 +41,7 @@ func MustWait(view fsm.View, node string, r netip.Prefix) bool {
 		return false
 	}
 	given := slices.ContainsFunc(n.EndpointCIDRs, func(has netip.Prefix) bool { return has.Bits() <= r.Bits() && has.Contains(r.Addr()) })
-	return n.Worker && !given || taken(view, node, r) != nil
+	return (n.Worker && !given) || taken(view, node, r) != nil
 }
 
 // askAgain is how long a node waits after the log has refused a range. Each refusal may take a revision.

@@ -68,7 +68,7 @@ func (r *Reclaimer) round(ctx context.Context, now time.Time) error {
 func (r *Reclaimer) detachOrphans(ctx context.Context, due func(*fsm.Endpoint) bool) error {
 	view, local, full := r.View(), r.Endpoints.Local(), false
 	for _, first := range r.Ranges {
-		full = full || first.IsValid() && !hasFreeAddress(endpoint.Ranges(view, r.Node, first), local)
+		full = full || (first.IsValid() && !hasFreeAddress(endpoint.Ranges(view, r.Node, first), local))
 	}
 	if !full || r.Workload == nil {
 		return nil
@@ -83,7 +83,8 @@ func (r *Reclaimer) detachOrphans(ctx context.Context, due func(*fsm.Endpoint) b
 		w, err := r.Workload(ctx, e.Ref, e.WorkloadUID) // the log may lag
 		if w == nil && err == nil {
 			r.Logger.Warn("no address is free; deleting the endpoint of a pod that no longer exists", "endpoint", e.Ref)
-			_, err = r.Endpoints.Detach(ctx, "agent:"+r.Node, endpoint.Attachment{Network: e.CNINetwork, ContainerID: e.ContainerID, Interface: e.ContainerInterface})
+			_, err = r.Endpoints.Detach(ctx, "agent:"+r.Node,
+				endpoint.Attachment{Network: e.CNINetwork, ContainerID: e.ContainerID, Interface: e.ContainerInterface})
 		}
 		if err != nil {
 			return err

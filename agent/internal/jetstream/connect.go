@@ -15,7 +15,9 @@ import (
 // CheckURLs checks a list of servers. The error never has a password.
 func CheckURLs(list string) error {
 	if strings.Contains(list, "@") {
-		return errors.New("the URL has credentials, which every user of the machine could read; put them into the folder of --jetstream-credentials")
+		return errors.New(
+			"the URL has credentials, which every user of the machine could read; put them into the folder of --jetstream-credentials",
+		)
 	}
 	for text := range strings.SplitSeq(list, ",") {
 		u, err := url.Parse(strings.TrimSpace(text))

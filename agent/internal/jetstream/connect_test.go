@@ -47,7 +47,8 @@ func operatorMode(t *testing.T) (config, creds string) {
 	file, err := jwt.FormatUserConfig(encode(jwt.NewUserClaims(userKey), account), []byte(seed))
 	must(t, err)
 	return fmt.Sprintf("operator: %q\nsystem_account: %s\nresolver: MEMORY\nresolver_preload: {%[2]s: %q, %s: %q}",
-		encode(jwt.NewOperatorClaims(operatorKey), operator), systemKey, encode(jwt.NewAccountClaims(systemKey), operator), accountKey, encode(claims, operator)), string(file)
+		encode(jwt.NewOperatorClaims(operatorKey), operator), systemKey,
+		encode(jwt.NewAccountClaims(systemKey), operator), accountKey, encode(claims, operator)), string(file)
 }
 
 // selfSigned returns a certificate for both ends of a connection, and its key.
@@ -59,7 +60,8 @@ func selfSigned(t *testing.T) (cert, key string) {
 	must(t, err)
 	keyDER, err := x509.MarshalPKCS8PrivateKey(private)
 	must(t, err)
-	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
+	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})),
+		string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}))
 }
 
 type files map[string]string
@@ -90,7 +92,8 @@ func TestCredentials(t *testing.T) {
 	}{
 		// The permissions are those of the manual, and one for the test to create the stream.
 		"password": {`authorization {users: [{user: varve, password: hunter2, permissions: {subscribe: "_INBOX.>", publish: [
-			"varve.prod.*", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.INFO.AUDIT", "$JS.API.STREAM.MSG.GET.AUDIT", "$JS.API.STREAM.UPDATE.AUDIT", "$JS.API.STREAM.CREATE.AUDIT"]}}]}`,
+			"varve.prod.*", "$JS.API.STREAM.NAMES", "$JS.API.STREAM.INFO.AUDIT", "$JS.API.STREAM.MSG.GET.AUDIT",
+			"$JS.API.STREAM.UPDATE.AUDIT", "$JS.API.STREAM.CREATE.AUDIT"]}}]}`,
 			files{"user": "varve", "password": "hunter1"}, files{"user": "varve", "password": "hunter2"}, refused},
 		"no permission": {`authorization {users: [{user: a, password: hunter2, permissions: {publish: "other"}}, {user: b, password: hunter2}]}`,
 			files{"user": "a", "password": "hunter2"}, files{"user": "b", "password": "hunter2"}, "docs/log/jetstream.md lists"},
@@ -173,7 +176,10 @@ func TestSettings(t *testing.T) {
 			t.Errorf("%s: %v", urls, err)
 		}
 	}
-	for subject, valid := range map[string]bool{"audit.prod-eu_1": true, "a..b": false, "a.": false, "a/": false, ".a": false, "a//b": false, "a.*": false, "a.>": false, "a b": false, "$JS.API": false} {
+	for subject, valid := range map[string]bool{
+		"audit.prod-eu_1": true, "a..b": false, "a.": false, "a/": false, ".a": false,
+		"a//b": false, "a.*": false, "a.>": false, "a b": false, "$JS.API": false,
+	} {
 		if err := CheckSubject(subject); (err == nil) != valid {
 			t.Errorf("%s: %v", subject, err)
 		}

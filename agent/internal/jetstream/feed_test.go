@@ -364,7 +364,7 @@ func TestAServerThatHangsDoesNotDelayTheStop(t *testing.T) {
 	_, err = New(Config{URLs: "nats://" + listener.Addr().String()}).connect(ctx)
 	accepted.Wait()
 	defer conn.Close()
-	if timeout, ok := err.(net.Error); err == nil || ok && timeout.Timeout() {
+	if timeout, ok := err.(net.Error); err == nil || (ok && timeout.Timeout()) {
 		t.Errorf("the end of the context did not end the handshake: %v", err)
 	}
 }

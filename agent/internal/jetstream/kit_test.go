@@ -116,7 +116,8 @@ func (n *node) says(fails bool, want string) {
 	n.t.Helper()
 	testwait.Until(n.t, "the check says "+want, func(ctx context.Context) error {
 		text, err := n.check(ctx)
-		if text += fmt.Sprint(" / ", err); (err != nil) != fails || !strings.Contains(text, want) {
+		text += fmt.Sprint(" / ", err)
+		if (err != nil) != fails || !strings.Contains(text, want) {
 			return fmt.Errorf("it says: %s", text)
 		}
 		return nil
@@ -194,7 +195,8 @@ func (b *broker) connect(urls string, options ...nats.Option) {
 	var err error
 	// nats.go does not close a connection whose handshake fails while it reconnects.
 	options = append(options, nats.SetCustomDialer(&dialer{ctx: b.t.Context()}))
-	b.conn, err = nats.Connect(urls, append(options, nats.Timeout(testwait.Patience), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
+	b.conn, err = nats.Connect(urls,
+		append(options, nats.Timeout(testwait.Patience), nats.MaxReconnects(-1), nats.ReconnectWait(20*time.Millisecond))...)
 	must(b.t, err)
 	b.t.Cleanup(b.conn.Close)
 	b.js, err = js.New(b.conn, js.WithDefaultTimeout(testwait.Patience))
@@ -220,7 +222,9 @@ func (b *broker) call(what string, try func(context.Context) error) {
 
 func (b *broker) create(changes ...func(*js.StreamConfig)) {
 	b.t.Helper()
-	c := js.StreamConfig{Name: "AUDIT", Subjects: []string{"varve.>", "other"}, Replicas: len(b.servers), AllowAtomicPublish: true, AllowDirect: true}
+	c := js.StreamConfig{
+		Name: "AUDIT", Subjects: []string{"varve.>", "other"}, Replicas: len(b.servers), AllowAtomicPublish: true, AllowDirect: true,
+	}
 	for _, change := range changes {
 		change(&c)
 	}
@@ -230,7 +234,8 @@ func (b *broker) create(changes ...func(*js.StreamConfig)) {
 func (b *broker) stream() (s js.Stream) {
 	b.t.Helper()
 	b.call("the stream", func(ctx context.Context) (err error) {
-		if s, err = b.js.Stream(ctx, "AUDIT"); err == nil && len(b.servers) > 1 && s.CachedInfo().Cluster.Leader == "" {
+		s, err = b.js.Stream(ctx, "AUDIT")
+		if err == nil && len(b.servers) > 1 && s.CachedInfo().Cluster.Leader == "" {
 			err = fmt.Errorf("no leader")
 		}
 		return err
@@ -253,7 +258,9 @@ func (b *broker) messages(filter string) (all []js.Msg) {
 		for _, n := range info.State.Subjects {
 			count += int(n)
 		}
-		c, err = s.CreateConsumer(ctx, js.ConsumerConfig{FilterSubject: filter, AckPolicy: js.AckNonePolicy, Replicas: 1, InactiveThreshold: time.Hour})
+		c, err = s.CreateConsumer(ctx, js.ConsumerConfig{
+			FilterSubject: filter, AckPolicy: js.AckNonePolicy, Replicas: 1, InactiveThreshold: time.Hour,
+		})
 		return err
 	})
 	testwait.Until(b.t, "the messages", func(context.Context) error {

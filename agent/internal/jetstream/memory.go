@@ -50,8 +50,10 @@ func (f *Feed) save() {
 // lastSent returns the last event that a stream has got, or the zero position. newest is the last message on the
 // cluster's subjects. exact is false if the stream may have got later events, and has deleted them.
 func (f *Feed) lastSent(ctx context.Context, s *stream, newest stored) (p position, exact bool, err error) {
-	if p = newest.position(); p.Revision == 0 {
-		if p, err = s.lastEvent(ctx, newest.Sequence, func(position) (bool, error) { return true, nil }); err != nil {
+	p = newest.position()
+	if p.Revision == 0 {
+		p, err = s.lastEvent(ctx, newest.Sequence, func(position) (bool, error) { return true, nil })
+		if err != nil {
 			return p, false, err
 		}
 	}
@@ -71,7 +73,8 @@ func (f *Feed) lastSent(ctx context.Context, s *stream, newest stored) (p positi
 		return p, true, nil
 	}
 	if found {
-		if seen = p.Sequence; f.memory.Created.Equal(s.Created) && f.memory.Event.Sequence == p.Sequence {
+		seen = p.Sequence
+		if f.memory.Created.Equal(s.Created) && f.memory.Event.Sequence == p.Sequence {
 			seen = max(seen, f.memory.Seen)
 		}
 	}
@@ -80,5 +83,5 @@ func (f *Feed) lastSent(ctx context.Context, s *stream, newest stored) (p positi
 	if err != nil {
 		return p, false, err
 	}
-	return p, now.State.Last <= seen || now.State.First <= seen+1 && now.State.Deleted == 0, nil
+	return p, now.State.Last <= seen || (now.State.First <= seen+1 && now.State.Deleted == 0), nil
 }

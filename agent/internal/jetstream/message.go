@@ -67,7 +67,8 @@ func CheckSubject(subject string) error {
 		}
 	}
 	if !valid {
-		return fmt.Errorf("%q; give up to %d letters, digits, '-' and '_', in tokens separated by dots, such as varve.prod-eu", subject, maxSubjectBytes)
+		return fmt.Errorf("%q; give up to %d letters, digits, '-' and '_', in tokens separated by dots, such as varve.prod-eu",
+			subject, maxSubjectBytes)
 	}
 	return nil
 }
@@ -84,7 +85,8 @@ func eventMessage(subject string, r log.Record, epoch uint64, room int) (*nats.M
 		headerChain:    {r.Chain.String()},
 		headerEpoch:    {strconv.FormatUint(epoch, 10)},
 	}}
-	if m.Data, err = pbjson.Marshal(record); err != nil || len(m.Data) <= room {
+	m.Data, err = pbjson.Marshal(record)
+	if err != nil || len(m.Data) <= room {
 		return m, err
 	}
 	m.Header.Set(headerOmitted, strconv.Itoa(len(m.Data)))

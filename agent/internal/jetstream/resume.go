@@ -52,7 +52,8 @@ func (f *Feed) locate(ctx context.Context, s *stream) (c cursor, err error) {
 	fed := c.next - 1
 	if first := f.Log.First(); c.next < first {
 		if f.Fetching() {
-			return c, fmt.Errorf("the stream needs revision %d, and this node is still fetching the revisions before %d from other voters", c.next, first)
+			return c, fmt.Errorf("the stream needs revision %d, and this node is still fetching the revisions before %d from other voters",
+				c.next, first)
 		}
 		lost := fmt.Sprintf("retention deleted the revisions %d to %d before they were sent", c.next, first-1)
 		if !exact {
@@ -109,15 +110,20 @@ func (f *Feed) compare(ctx context.Context, s *stream, sent position, c *cursor)
 	case !diverged && (mayContinue || recovery.Epoch == sent.Epoch):
 		return nil
 	case !mayContinue && sent.Epoch == recovery.Epoch && sent.Revision > view.Revision():
-		return fmt.Errorf("stream %s has revision %d, but this node only %d; if the node is not behind, another cluster uses %s, and this one needs its own --jetstream-subject",
+		return fmt.Errorf("stream %s has revision %d, but this node only %d; "+
+			"if the node is not behind, another cluster uses %s, and this one needs its own --jetstream-subject",
 			s.Config.Name, sent.Revision, view.Revision(), s.all())
 	case !mayContinue:
-		return fmt.Errorf("stream %s has revision %d of epoch %d from another log; another cluster, or a restored copy of this one, uses %s, so give this one its own --jetstream-subject",
+		return fmt.Errorf("stream %s has revision %d of epoch %d from another log; "+
+			"another cluster, or a restored copy of this one, uses %s, so give this one its own --jetstream-subject",
 			s.Config.Name, sent.Revision, sent.Epoch, s.all())
 	}
 	common, err := f.lastCommon(ctx, s, sent)
 	c.next = common + 1
-	c.notice = notice{Kind: noticeRewind, Message: fmt.Sprintf("the cluster was restored; the events of epoch %d replace the revisions after %d", recovery.Epoch, common)}
+	c.notice = notice{
+		Kind:    noticeRewind,
+		Message: fmt.Sprintf("the cluster was restored; the events of epoch %d replace the revisions after %d", recovery.Epoch, common),
+	}
 	if common == 0 {
 		c.notice = unsureRewind(recovery.Epoch, common)
 	}
@@ -127,7 +133,8 @@ func (f *Feed) compare(ctx context.Context, s *stream, sent position, c *cursor)
 // unsureRewind is the notice after a restore, if the stream no longer shows which of its events the log has dropped.
 func unsureRewind(epoch uint64, after log.Revision) notice {
 	return notice{Kind: noticeRewind, Message: fmt.Sprintf(
-		"the cluster was restored, and the stream no longer shows where the logs part; the events of epoch %d repeat or replace the revisions after %d", epoch, after)}
+		"the cluster was restored, and the stream no longer shows where the logs part; "+
+			"the events of epoch %d repeat or replace the revisions after %d", epoch, after)}
 }
 
 // has reports whether this log has the event at p. known is false if retention has deleted what would tell.

@@ -39,7 +39,8 @@ func (f *Feed) encode(ctx context.Context, s *stream, first log.Revision, view f
 			return fmt.Errorf("revision %d: %w", r.Revision, err)
 		}
 		messages = append(messages, m)
-		if size += len(m.Data); size >= maxBatchBytes {
+		size += len(m.Data)
+		if size >= maxBatchBytes {
 			return errBatchFull
 		}
 		return nil
@@ -54,7 +55,8 @@ func (f *Feed) send(ctx context.Context, s *stream, c *cursor, view fsm.View) (a
 	}
 	messages := c.encoded
 	if len(messages) == 0 {
-		if messages, err = f.encode(ctx, s, c.next, view); len(messages) == 0 {
+		messages, err = f.encode(ctx, s, c.next, view)
+		if len(messages) == 0 {
 			return false, fmt.Errorf("read the log: %w", cmp.Or(err, log.ErrCorrupt))
 		}
 	}
@@ -66,7 +68,8 @@ func (f *Feed) send(ctx context.Context, s *stream, c *cursor, view fsm.View) (a
 	if err != nil {
 		// JetStream refuses a batch without naming the message that is the cause. So a single one follows.
 		_, refused := errors.AsType[*apiError](err)
-		if f.batch = 1; hasCode(err, codeWrongLast, codeWrongLastYet) || refused && len(messages) > 1 {
+		f.batch = 1
+		if hasCode(err, codeWrongLast, codeWrongLastYet) || (refused && len(messages) > 1) {
 			timing.Sleep(ctx, f.pause()/checksPerInterval)
 			return true, nil
 		}
@@ -76,7 +79,8 @@ func (f *Feed) send(ctx context.Context, s *stream, c *cursor, view fsm.View) (a
 	for i, m := range messages {
 		if size := m.Header.Get(headerOmitted); size != "" {
 			revision := c.next + log.Revision(i)
-			f.Logger.Warn("an event is too large for JetStream, which got only its hash; raise max_payload or the stream's max_msg_size", "revision", revision, "bytes", size)
+			f.Logger.Warn("an event is too large for JetStream, which got only its hash; raise max_payload or the stream's max_msg_size",
+				"revision", revision, "bytes", size)
 			f.update(func(s *status) { s.omitted = revision })
 		}
 	}
@@ -93,7 +97,8 @@ func (f *Feed) sendNotice(ctx context.Context, s *stream, c *cursor, epoch uint6
 	if err != nil {
 		return err
 	}
-	if c.after, err = s.publish(ctx, c.after, m); err != nil {
+	c.after, err = s.publish(ctx, c.after, m)
+	if err != nil {
 		return err
 	}
 	f.Logger.Warn("the JetStream feed does not continue with the next revision", "reason", c.notice.Message, "next", c.next)

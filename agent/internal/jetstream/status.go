@@ -53,7 +53,8 @@ func (f *Feed) update(change func(*status)) {
 func (f *Feed) report(err error) {
 	var before error
 	f.update(func(s *status) {
-		if before = s.err; before == nil && err != nil {
+		before = s.err
+		if before == nil && err != nil {
 			s.failingSince = time.Now()
 		}
 		s.err, s.worked = err, s.worked || err == nil

@@ -79,7 +79,9 @@ func openStream(ctx context.Context, conn *nats.Conn, subject string) (*stream, 
 		return nil, fmt.Errorf("find the stream: %w", err)
 	}
 	if len(found.Streams) == 0 {
-		return nil, fmt.Errorf("no stream has the subjects %s; create one, for example with `nats stream add VARVE --subjects '%[1]s' --allow-batch`", s.all())
+		return nil, fmt.Errorf(
+			"no stream has the subjects %s; create one, for example with `nats stream add VARVE --subjects '%[1]s' --allow-batch`", s.all(),
+		)
 	}
 	if err := s.call(ctx, "INFO."+found.Streams[0], struct{}{}, s); err != nil {
 		return nil, fmt.Errorf("stream %s: %w", found.Streams[0], err)
@@ -88,7 +90,8 @@ func openStream(ctx context.Context, conn *nats.Conn, subject string) (*stream, 
 	case !slices.ContainsFunc(c.Subjects, func(pattern string) bool { return covers(pattern, s.all()) }):
 		return nil, fmt.Errorf("stream %s has only some of the subjects %s; give it all of them", c.Name, s.all())
 	case c.Retention != "limits":
-		return nil, fmt.Errorf("stream %s has the retention %q, so it does not keep its last message; use a stream with \"limits\", and make that the source of this one", c.Name, c.Retention)
+		return nil, fmt.Errorf("stream %s has the retention %q, so it does not keep its last message; "+
+			"use a stream with \"limits\", and make that the source of this one", c.Name, c.Retention)
 	case c.NoAck:
 		return nil, fmt.Errorf("stream %s does not acknowledge messages; turn off its no_ack", c.Name)
 	case c.Transform != nil:

@@ -66,7 +66,8 @@ func (s *start) awaitArchive(ctx context.Context) (archive.Newest, error) {
 	if err != nil {
 		return archive.Newest{}, err
 	}
-	const remedy = "; this node has no state, and waits until it can read the archive; to join a running cluster instead, give --join and --token; " +
+	const remedy = "; this node has no state, and waits until it can read the archive; " +
+		"to join a running cluster instead, give --join and --token; " +
 		"to begin a new cluster, give another --archive or none"
 	s.Logger.Info("this node has no state, so it reads the archive before it begins a cluster", "archive", s.Archive)
 	stop, onWait, said := func() {}, s.OnWait, ""
@@ -106,9 +107,11 @@ func (s *start) readArchive(ctx context.Context, a *archive.Archive) (none archi
 		s.Logger.Warn("a part of the archive is not used", "what", note)
 	}
 	if newest.State == nil {
-		s.Logger.Warn("the archive has no log, so the cluster begins a new one; if it should have one, check the name and the mount", "archive", s.Archive)
+		s.Logger.Warn("the archive has no log, so the cluster begins a new one; if it should have one, check the name and the mount",
+			"archive", s.Archive)
 	} else if name := newest.State.View().Cluster(); s.Cluster != "" && s.Cluster != name {
-		return none, fmt.Errorf("%w: archive: %s has the log of cluster %q, not of %q; give each cluster its own, or correct --cluster-name", part.ErrConfig, a, name, s.Cluster)
+		return none, fmt.Errorf("%w: archive: %s has the log of cluster %q, not of %q; give each cluster its own, or correct --cluster-name",
+			part.ErrConfig, a, name, s.Cluster)
 	}
 	return newest, nil
 }
@@ -146,7 +149,13 @@ func (s *start) continueArchive(ctx context.Context, from archive.Newest) error 
 	if err != nil {
 		return err
 	}
-	copied := epoch.Copy{Revision: view.Revision(), Archive: true, Proved: s.Orchestrated, Epoch: max(s.lowest, from.Epoch+1), Known: from.Known}
+	copied := epoch.Copy{
+		Revision: view.Revision(),
+		Archive:  true,
+		Proved:   s.Orchestrated,
+		Epoch:    max(s.lowest, from.Epoch+1),
+		Known:    from.Known,
+	}
 	if err := copied.Save(s.StateDir); err != nil {
 		return err
 	}
@@ -174,7 +183,8 @@ func (s *start) claim(ctx context.Context) (proved bool, err error) {
 	case errors.Is(err, archive.ErrInUse):
 		return false, s.dropCopy()
 	case err != nil:
-		s.Logger.Warn("the node cannot tell other first nodes that it continues the archive; it writes there only if no leader does", "error", err)
+		s.Logger.Warn("the node cannot tell other first nodes that it continues the archive; it writes there only if no leader does",
+			"error", err)
 		return false, ctx.Err()
 	}
 	return true, nil

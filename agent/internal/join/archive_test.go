@@ -21,7 +21,9 @@ func writeArchive(t *testing.T, c Config, dir string) {
 	a, err := archive.Open(dir)
 	must(t, err)
 	must(t, c.readLog(t.Context(), func(p *past.Past, view fsm.View) error {
-		w := &archive.Writer{Archive: a, Node: c.Node, Past: p, View: func() fsm.View { return view }, Interval: 10 * time.Millisecond, Logger: c.Logger}
+		w := &archive.Writer{
+			Archive: a, Node: c.Node, Past: p, View: func() fsm.View { return view }, Interval: 10 * time.Millisecond, Logger: c.Logger,
+		}
 		w.Head = func(context.Context) (*witness.Head, error) { return nil, errors.New("no key") }
 		_, err := w.Round(t.Context(), true)
 		return err

@@ -44,7 +44,8 @@ func ask(ctx context.Context, stateDir string, voters []member.Peer, view fsm.Vi
 	}
 	nodes := slices.Clone(voters)
 	for n := range recorded.Members(view) {
-		if p := (member.Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress}); !n.Left && len(nodes) < askAtMost && !slices.Contains(nodes, p) {
+		p := (member.Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress})
+		if !n.Left && len(nodes) < askAtMost && !slices.Contains(nodes, p) {
 			nodes = append(nodes, p)
 		}
 	}

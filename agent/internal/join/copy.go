@@ -16,7 +16,8 @@ import (
 
 // catchUp stores that the node follows the living voters, which [member.BeginEpoch] then arranges.
 func (s *start) catchUp(reason string) error {
-	s.Logger.Warn("the node catches up, and nothing is lost. Stop no other voter until `varve cluster status` shows all votes again", "reason", reason, "revision", s.Revision)
+	s.Logger.Warn("the node catches up, and nothing is lost. Stop no other voter until `varve cluster status` shows all votes again",
+		"reason", reason, "revision", s.Revision)
 	return epoch.File{Epoch: max(s.epoch.Epoch, s.View.Recovery().Epoch), Follow: s.livingVoters()}.Save(s.StateDir)
 }
 
@@ -85,11 +86,13 @@ func (s *start) noteDueEpoch(ctx context.Context) (err error) {
 	f := s.epoch
 	f.Due, f.Unproved = s.nextEpoch(), len(s.others) == 0
 	if s.Registry != nil {
-		if f, err = s.reserveEpoch(ctx, f); err != nil || f.Due == 0 {
+		f, err = s.reserveEpoch(ctx, f)
+		if err != nil || f.Due == 0 {
 			return err
 		}
 	}
-	s.Logger.Warn("the state directory was copied, so the cluster begins an epoch. If you have only moved it, nothing is lost, and you need to do nothing. "+
+	s.Logger.Warn("the state directory was copied, so the cluster begins an epoch. "+
+		"If you have only moved it, nothing is lost, and you need to do nothing. "+
 		"If it is an older copy, later events may be lost", "epoch", f.Due, "if_older", s.Consequence)
 	return f.Save(s.StateDir)
 }

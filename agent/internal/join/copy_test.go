@@ -61,7 +61,9 @@ func releasedCopy(t *testing.T, nodes ...string) Config {
 		must(t, err)
 	}
 	for _, name := range nodes {
-		add(eventpb.Role_ROLE_NODE, name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: name, ServerId: "id-" + name}}})
+		add(eventpb.Role_ROLE_NODE, name, &eventpb.Event{
+			Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{Name: name, ServerId: "id-" + name}},
+		})
 	}
 	add(eventpb.Role_ROLE_ADMIN, "n1", &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: &eventpb.CredentialIssued{
 		Id: cluster.NewServerID(), Kind: eventpb.CredentialKind_CERTIFICATE, Role: eventpb.Role_ROLE_READER, Name: "auditor",
@@ -72,8 +74,9 @@ func releasedCopy(t *testing.T, nodes ...string) Config {
 
 func TestEachCopyBeginsOneEpoch(t *testing.T) {
 	asFollower := func(t *testing.T, dir string) {
-		must(t, errors.Join(os.Rename(filepath.Join(dir, "log", "history"), filepath.Join(dir, "history")), os.RemoveAll(filepath.Join(dir, "log")),
-			cluster.WriteIdentity(dir, cluster.Identity{Cluster: "c1", Node: "n1", ServerID: cluster.NewServerID()})))
+		must(t,
+			errors.Join(os.Rename(filepath.Join(dir, "log", "history"), filepath.Join(dir, "history")), os.RemoveAll(filepath.Join(dir, "log")),
+				cluster.WriteIdentity(dir, cluster.Identity{Cluster: "c1", Node: "n1", ServerID: cluster.NewServerID()})))
 	}
 	marked := func(c epoch.Copy) func(*testing.T, string) {
 		return func(t *testing.T, dir string) { must(t, c.Save(dir)) }
@@ -164,7 +167,10 @@ func leavesTheArchive(t *testing.T, c Config, waiting *archive.Writer) {
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan struct{})
 		defer func() { stop(); <-ended }()
-		w := &archive.Writer{Archive: a, Node: "n2", Past: p, View: func() fsm.View { return view }, Interval: 100 * time.Millisecond, Leads: func() bool { return true }, Logger: c.Logger}
+		w := &archive.Writer{
+			Archive: a, Node: "n2", Past: p, View: func() fsm.View { return view },
+			Interval: 100 * time.Millisecond, Leads: func() bool { return true }, Logger: c.Logger,
+		}
 		w.Head = func(context.Context) (*witness.Head, error) { return nil, errors.New("no key") }
 		go func() { defer close(ended); w.Run(ctx) }()
 		testwait.Within(t, time.Minute, "a sign of life", func(context.Context) error {
@@ -200,7 +206,10 @@ func TestACopySharesTheArchiveWithItsOwnCluster(t *testing.T) {
 
 	must(t, c.readLog(t.Context(), func(p *past.Past, view fsm.View) error {
 		writer := func(node string) *archive.Writer {
-			w := &archive.Writer{Archive: a, Node: node, Past: p, View: func() fsm.View { return view }, Interval: 100 * time.Millisecond, Leads: func() bool { return true }, Logger: c.Logger}
+			w := &archive.Writer{
+				Archive: a, Node: node, Past: p, View: func() fsm.View { return view },
+				Interval: 100 * time.Millisecond, Leads: func() bool { return true }, Logger: c.Logger,
+			}
 			w.Head = func(context.Context) (*witness.Head, error) { return nil, errors.New("no key") }
 			return w
 		}

@@ -44,7 +44,8 @@ func (g *ArchiveGuard) awaitSilence(ctx context.Context) error {
 		}
 	}
 	_, err = g.Writer.Archive.AwaitSilence(ctx, func(node string, limit time.Duration) {
-		waits := fmt.Errorf("this node continues from a copy, and writes to the archive when its last leader, node %s, has been silent for %s", node, limit)
+		waits := fmt.Errorf("this node continues from a copy, and writes to the archive when its last leader, node %s, has been silent for %s",
+			node, limit)
 		g.problem.Store(&waits)
 	})
 	if errors.Is(err, archive.ErrInUse) {

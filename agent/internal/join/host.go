@@ -76,7 +76,8 @@ func DiskCaused(stateDir string, err error) bool {
 
 // unwritable says why a disk takes no writes, and what to do. A full one counts only with needsSpace.
 func unwritable(stateDir string, needsSpace bool) string {
-	const meanwhile = ", and the node continues by itself. Until then it enforces what it has stored, but gets no changes and connects no containers"
+	const meanwhile = ", and the node continues by itself. " +
+		"Until then it enforces what it has stored, but gets no changes and connects no containers"
 	var disk unix.Statfs_t
 	var refusal error
 	if needsSpace {
@@ -85,7 +86,8 @@ func unwritable(stateDir string, needsSpace bool) string {
 	switch {
 	case unix.Statfs(stateDir, &disk) != nil:
 	case disk.Flags&unix.ST_RDONLY != 0, errors.Is(refusal, unix.EROFS):
-		return fmt.Sprintf("%s is on a read-only file system; look for errors of the disk with `dmesg`, mount it read-write%s", stateDir, meanwhile)
+		return fmt.Sprintf("%s is on a read-only file system; look for errors of the disk with `dmesg`, mount it read-write%s",
+			stateDir, meanwhile)
 	case !needsSpace:
 	case system.FreeBytes(&disk) < durable.ReserveBytes, errors.Is(refusal, unix.EDQUOT):
 		return fmt.Sprintf("the disk of %s is full; free some space, so that %d MiB are left%s", stateDir, durable.ReserveBytes>>20, meanwhile)

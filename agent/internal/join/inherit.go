@@ -18,7 +18,10 @@ func (s *start) inherit(ctx context.Context, from *handover.Log, number uint64) 
 		return err
 	}
 	view := from.State.View()
-	begin := &epoch.Recovery{Reason: "no node that may vote had the log, and it continues that of the worker " + from.From, Lost: mayVote(view)}
+	begin := &epoch.Recovery{
+		Reason: "no node that may vote had the log, and it continues that of the worker " + from.From,
+		Lost:   mayVote(view),
+	}
 	id, err := s.seedLog(ctx, from.State, func(dir string) error { return from.WriteHistory(dir, s.Logger) })
 	if err != nil {
 		return err

@@ -165,7 +165,8 @@ func (s *start) rejoin(ctx context.Context) error {
 func (s *start) joinAny(ctx context.Context, a member.JoinRequest) (*member.Joined, error) {
 	s.OnNetwork()
 	slow := time.AfterFunc(joinTakes, func() {
-		s.Logger.Info("no answer yet; if this machine lost its disk, the cluster waits until the old one has been silent, by default for 30 seconds", "node", a.Node)
+		s.Logger.Info("no answer yet; if this machine lost its disk, "+
+			"the cluster waits until the old one has been silent, by default for 30 seconds", "node", a.Node)
 	})
 	defer slow.Stop()
 	if s.waitedFor != nil { // the socket is open
@@ -198,7 +199,8 @@ func (n Config) giveUp(ctx context.Context, own cluster.Identity, first func() e
 			return err
 		}
 		var release func() error
-		if left, release, err = dataplane.Leftovers(ctx, n.Kernel, endpoint.HostPrefix); err != nil {
+		left, release, err = dataplane.Leftovers(ctx, n.Kernel, endpoint.HostPrefix)
+		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, release()) }()
@@ -255,7 +257,8 @@ func (s *start) mayLeave(ctx context.Context) error {
 	for e := range s.state(ctx).Endpoints() {
 		if e.Node == s.ID.Node {
 			return fmt.Errorf("%w: join: this machine has endpoints, such as %s, in its log of cluster %q; the new cluster would not know them; "+
-				"delete them first, or start with --reset, which disconnects them and moves the old log to another folder", part.ErrConfig, e.Ref, s.ID.Cluster)
+				"delete them first, or start with --reset, which disconnects them and moves the old log to another folder",
+				part.ErrConfig, e.Ref, s.ID.Cluster)
 		}
 	}
 	return s.err

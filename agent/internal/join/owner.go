@@ -60,7 +60,8 @@ func (n *Watcher) belongs(ctx context.Context) (bool, error) {
 		return err == nil && token.CheckAuthority(n.Authority()) == nil
 	})
 	if belongs && n.owner.UID == "" {
-		if n.owner = now; now.Save(n.StateDir) != nil {
+		n.owner = now
+		if now.Save(n.StateDir) != nil {
 			n.Logger.Warn("cannot store to which Kubernetes cluster the log belongs; the next start tries again")
 		}
 	}

@@ -130,10 +130,16 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 		Create: s.has(createFile), Confirmed: s.confirmedBy != "", Registry: s.Registry != nil, Invited: s.Invitation != nil,
 		Archive: s.Archive != "" && !s.emptyArchive, OtherName: textOf(s.checkNames()),
 	}
-	e.Cluster = boot.Cluster{Removed: s.Removed, Refused: textOf(s.refused), Changed: s.Change != nil, Gone: s.gone || s.Copy && s.copied.Proved}
+	e.Cluster = boot.Cluster{
+		Removed: s.Removed,
+		Refused: textOf(s.refused),
+		Changed: s.Change != nil,
+		Gone:    s.gone || (s.Copy && s.copied.Proved),
+	}
 	e.Unwritable = unwritable(s.StateDir, s.NeedsSpace)
 	if s.wasNode && !s.Known { // as while fsck repairs its disk
-		e.Older = fmt.Sprintf("the node's files in %s have vanished; mount their disk again, or restart the agent if you have removed them", s.StateDir)
+		e.Older = fmt.Sprintf("the node's files in %s have vanished; mount their disk again, or restart the agent if you have removed them",
+			s.StateDir)
 		e.Unwritable = e.Older
 	}
 	writable := e.Unwritable == ""
@@ -186,7 +192,7 @@ func (s *start) checkNames() error {
 	if !s.Named {
 		node = s.ID.Node
 	}
-	if !s.Known || name == s.ID.Cluster && node == s.ID.Node {
+	if !s.Known || (name == s.ID.Cluster && node == s.ID.Node) {
 		return nil
 	}
 	return fmt.Errorf("%w: %s is of node %q in cluster %q, not of node %q in cluster %q; correct the names or choose another directory",

@@ -107,7 +107,7 @@ func (s *Stored) lost(name string, err error) bool {
 		return false
 	}
 	content, unreadable := os.ReadFile(s.path(name))
-	if errors.Is(unreadable, fs.ErrNotExist) || unreadable == nil && !json.Valid(content) {
+	if errors.Is(unreadable, fs.ErrNotExist) || (unreadable == nil && !json.Valid(content)) {
 		return true
 	}
 	s.err = errors.Join(s.err, err)
@@ -146,7 +146,8 @@ func (s *Stored) state(ctx context.Context) fsm.View {
 	}
 	var err error
 	s.viewRead = true
-	if s.View, err = s.raft.State(ctx, s.ID.Cluster, s.ID.ServerID); errors.Is(err, log.ErrUpgradeNeeded) || ctx.Err() != nil {
+	s.View, err = s.raft.State(ctx, s.ID.Cluster, s.ID.ServerID)
+	if errors.Is(err, log.ErrUpgradeNeeded) || ctx.Err() != nil {
 		s.err = errors.Join(s.err, err) // damage is reported when the log opens
 	}
 	s.Revision = uint64(s.View.Revision())
@@ -156,14 +157,16 @@ func (s *Stored) state(ctx context.Context) fsm.View {
 
 func (s *Stored) readMarks(ctx context.Context) {
 	var err error
-	if s.epoch, err = epoch.Load(s.Path); s.lost("epoch.json", err) {
+	s.epoch, err = epoch.Load(s.Path)
+	if s.lost("epoch.json", err) {
 		s.epoch = epoch.File{Epoch: s.state(ctx).Recovery().Epoch, Unproved: true}
 		s.rebuild("epoch.json", func() error { return s.epoch.Save(s.Path) })
 	}
 	if _, _, err = epoch.LoadOwner(s.Path); s.lost("owner.json", err) {
 		s.discard("owner.json")
 	}
-	if s.copied, err = epoch.LoadCopy(s.Path); s.lost("log/copy.json", err) {
+	s.copied, err = epoch.LoadCopy(s.Path)
+	if s.lost("log/copy.json", err) {
 		s.copied = new(epoch.Copy)
 	}
 	s.Decided = s.epoch.Begin != nil || s.epoch.Follow != nil

@@ -80,10 +80,13 @@ func (s *Stored) readIdentity(ctx context.Context, n Config) {
 func (s *Stored) findOlder(hostPolicy bool) {
 	joining := s.has(member.JoinSeedFile)
 	switch {
-	case s.hasRun(), s.has(cluster.IdentityFile, "log/history", "log/raft.db", "history"), !joining && s.has(member.CredentialsFile, member.VotersFile):
-		s.Older = fmt.Sprintf("%s has files of a node, but no readable %s; for a new cluster, move that directory away", s.Path, cluster.IdentityFile)
+	case s.hasRun(), s.has(cluster.IdentityFile, "log/history", "log/raft.db", "history"),
+		!joining && s.has(member.CredentialsFile, member.VotersFile):
+		s.Older = fmt.Sprintf("%s has files of a node, but no readable %s; for a new cluster, move that directory away",
+			s.Path, cluster.IdentityFile)
 	case hostPolicy:
-		s.Older = "The kernel still enforces policies for this host; is the disk of the state directory mounted? For a new cluster, stop the agent and run `varve cleanup`"
+		s.Older = "The kernel still enforces policies for this host; " +
+			"is the disk of the state directory mounted? For a new cluster, stop the agent and run `varve cleanup`"
 	}
 	entries, _ := os.ReadDir(s.Path) // it may not exist yet
 	for _, e := range entries {

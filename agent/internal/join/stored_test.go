@@ -17,7 +17,9 @@ import (
 )
 
 func openLog(t *testing.T, dir string, id cluster.Identity) *raftlog.Log {
-	l, err := raftlog.Open(t.Context(), raftlog.Config{Dir: filepath.Join(dir, "log"), Cluster: "c1", Raft: cluster.RaftConfig(id), NoTrailingLogs: true})
+	l, err := raftlog.Open(t.Context(), raftlog.Config{
+		Dir: filepath.Join(dir, "log"), Cluster: "c1", Raft: cluster.RaftConfig(id), NoTrailingLogs: true,
+	})
 	must(t, err)
 	return l
 }

@@ -70,7 +70,8 @@ func Watch(ctx context.Context, cfg WatchConfig) (*Watcher, error) {
 		return nil, err
 	}
 	n := &Watcher{WatchConfig: cfg}
-	if n.owner, _, err = epoch.LoadOwner(cfg.StateDir); err != nil {
+	n.owner, _, err = epoch.LoadOwner(cfg.StateDir)
+	if err != nil {
 		return nil, err
 	}
 	known := epoch.Self{ID: n.ServerID, Authority: authority, Epoch: n.Epoch, MayVote: n.MayVote, Votes: n.Votes}
@@ -154,7 +155,9 @@ const CheckOwner = "foreign-log"
 
 // Checks implements [part.Checker].
 func (n *Watcher) Checks() []part.Check {
-	return []part.Check{{Name: "epoch", Run: n.checkEpoch}, {Name: CheckOwner, Run: func(context.Context) (string, error) { return "", n.Foreign() }}}
+	return []part.Check{
+		{Name: "epoch", Run: n.checkEpoch}, {Name: CheckOwner, Run: func(context.Context) (string, error) { return "", n.Foreign() }},
+	}
 }
 
 // describeForEpoch completes what was known about the node at its start.
@@ -174,7 +177,8 @@ func (n *Watcher) describeForEpoch(self epoch.Self) (_ epoch.Self, nodes int, ok
 	}
 	self.Epoch, self.Revision = max(self.Epoch, view.Recovery().Epoch), view.Revision()
 	m := n.member.Load()
-	if self.HasLeader = m != nil && m.LeaderErr() == nil; self.HasLeader {
+	self.HasLeader = m != nil && m.LeaderErr() == nil
+	if self.HasLeader {
 		self.Token = m.Token()
 		return self, 0, true
 	}
@@ -200,7 +204,9 @@ func (n *Watcher) retire(ctx context.Context) error {
 	}
 	labels := map[string]string{drained: ""}
 	maps.Copy(labels, me.OrchestratorLabels)
-	_, err := m.Author.AsAdmin(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: n.Node, Labels: labels}}})
+	_, err := m.Author.AsAdmin(ctx, &eventpb.Event{
+		Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: n.Node, Labels: labels}},
+	})
 	return err
 }
 

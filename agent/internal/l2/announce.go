@@ -36,7 +36,8 @@ func (s *announcements) put(addr netip.Addr, x series) {
 	if s.pending == nil {
 		s.pending = map[netip.Addr]series{}
 	}
-	if s.pending[addr] = x; s.announceAt.IsZero() || x.next.Before(s.announceAt) {
+	s.pending[addr] = x
+	if s.announceAt.IsZero() || x.next.Before(s.announceAt) {
 		s.announceAt = x.next
 	}
 }
@@ -124,7 +125,8 @@ func announcement(addr netip.Addr, l dataplane.L2Link, reply bool) frame {
 	const override, targetLinkAddress, hops = 0x20, 2, 255
 	all := netip.IPv6LinkLocalAllNodes().AsSlice()
 	body := &icmp.RawBody{Data: slices.Concat([]byte{override, 0, 0, 0}, ip, []byte{targetLinkAddress, 1}, l.MAC[:])}
-	message, _ := (&icmp.Message{Type: ipv6.ICMPTypeNeighborAdvertisement, Body: body}).Marshal(icmp.IPv6PseudoHeader(ip, all)) // fails only for an unknown type
+	// fails only for an unknown type
+	message, _ := (&icmp.Message{Type: ipv6.ICMPTypeNeighborAdvertisement, Body: body}).Marshal(icmp.IPv6PseudoHeader(ip, all))
 	header := []byte{6 << 4, 0, 0, 0, 0, byte(len(message)), unix.IPPROTO_ICMPV6, hops}
 	return frame{l.Index, [6]byte{0x33, 0x33, 0, 0, 0, 1}, unix.ETH_P_IPV6, slices.Concat(header, ip, all, message)}
 }

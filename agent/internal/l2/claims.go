@@ -82,7 +82,12 @@ func (a *Announcer) hello() {
 	if !ownsOrGuards || len(a.plan.peers)+len(a.keyring.former) == 0 || len(a.plan.moves) == 0 {
 		return
 	}
-	m := abi.L2Message{Kind: abi.L2Hello, Session: a.session, Revision: uint64(a.plan.revision), About: uint64(a.plan.moves[len(a.plan.moves)-1].Revision)}
+	m := abi.L2Message{
+		Kind:     abi.L2Hello,
+		Session:  a.session,
+		Revision: uint64(a.plan.revision),
+		About:    uint64(a.plan.moves[len(a.plan.moves)-1].Revision),
+	}
 	a.tellAll(m)
 }
 
@@ -151,7 +156,8 @@ func (a *Announcer) claim(p *peer, from frame, hello abi.L2Message, secret abi.L
 	for batch := range slices.Chunk(moves, abi.L2MovesMax) {
 		f := a.message(from, abi.L2Message{Kind: abi.L2Claim, Session: hello.Session, About: hello.Revision}, &secret, batch...)
 		id := le.Uint64(f.payload)
-		if p.confirmed[id] = confirmed[id]; !confirmed[id] && sent {
+		p.confirmed[id] = confirmed[id]
+		if !confirmed[id] && sent {
 			p.claimed, sent = now, a.send(f)
 			a.Metrics.CountClaim()
 		}
@@ -162,7 +168,8 @@ func (a *Announcer) claim(p *peer, from frame, hello abi.L2Message, secret abi.L
 		p.waiting = now
 	}
 	if !ignored && p.ignoresClaims() {
-		a.Logger.Warn("a node is behind the log and does not accept this node's claims, so it may answer for addresses that it has lost; start its agent",
+		a.Logger.Warn("a node is behind the log and does not accept this node's claims, so it may answer for addresses that it has lost; "+
+			"start its agent",
 			"node", a.nameOf(hello.Node))
 	}
 }

@@ -26,7 +26,8 @@ func (a *Announcer) Kernels(ctx context.Context, nodes []string) map[string]uint
 	revisions := map[string]uint64{}
 	for number, p := range a.peers {
 		if name := a.plan.peers[number]; slices.Contains(nodes, name) && a.wire != nil {
-			if revisions[name] = 0; time.Since(p.helloAt) < helloEvery {
+			revisions[name] = 0
+			if time.Since(p.helloAt) < helloEvery {
 				revisions[name] = p.revision
 			}
 		}

@@ -71,11 +71,13 @@ func (k *keyring) update(c Config, v fsm.View) (self uint64, names map[uint64]st
 		secret, ok := known[key]
 		if !ok {
 			var err error
-			if secret, err = derive(c.Keys, key[:]); err != nil {
+			secret, err = derive(c.Keys, key[:])
+			if err != nil {
 				c.Logger.Warn("the key of a node is unusable, so it may answer for addresses that it has lost", "node", n.Name, "error", err)
 			}
 		}
-		if k.secrets[key] = secret; secret != nil {
+		k.secrets[key] = secret
+		if secret != nil {
 			number := le.Uint64(key[:])
 			names[number], secrets[number] = n.Name, *secret
 		}

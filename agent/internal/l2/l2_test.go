@@ -96,25 +96,31 @@ func simulate(t *testing.T, test func(*node)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := &node{T: t, state: fsm.New("test"), keys: map[string]*signer.Keys{}, host: &host{
-			silenced: dataplane.NewMemoryMap[abi.Addr, uint64]("silenced", 99), previous: dataplane.NewMemoryMap[abi.Addr, abi.L2Previous]("previous", 99),
-			frames: make(chan frame),
+			silenced: dataplane.NewMemoryMap[abi.Addr, uint64]("silenced", 99),
+			previous: dataplane.NewMemoryMap[abi.Addr, abi.L2Previous]("previous", 99),
+			frames:   make(chan frame),
 		}}
 		n.log = testevent.Writer{T: t, Cluster: "test", State: n.state}
 		for _, name := range []string{"a", "b", "c"} {
 			keys := signer.OpenKeys(t.TempDir(), cluster.Identity{Cluster: "test", Node: name}, quiet)
 			n.log.Node(name, testevent.Node(name, func(j *eventpb.NodeJoined) { keys.AddPublicKey(n.state.View(), j, false) }))
-			if n.keys[name] = keys; keys.PromoteNextKey(n.state.View()) != nil {
+			n.keys[name] = keys
+			if keys.PromoteNextKey(n.state.View()) != nil {
 				t.Fatal("no key for ", name)
 			}
 		}
 		web := &eventpb.ServiceSet{
-			Ref: &eventpb.ServiceRef{Namespace: "default", Name: "web"}, Type: eventpb.ServiceType_CLUSTER_IP, ClusterIps: [][]byte{{10, 96, 0, 1}}, Ports: []*eventpb.ServicePort{{Protocol: 6, Port: 80}},
+			Ref: &eventpb.ServiceRef{Namespace: "default", Name: "web"}, Type: eventpb.ServiceType_CLUSTER_IP,
+			ClusterIps: [][]byte{{10, 96, 0, 1}}, Ports: []*eventpb.ServicePort{{Protocol: 6, Port: 80}},
 		}
 		for i := range 40 {
 			web.ExternalIps = append(web.ExternalIps, vip(i).AsSlice())
 		}
 		n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: web}})
-		n.part = New(Config{Cluster: "test", Node: "a", Services: true, IPv4: true, Kernel: n.host, Keys: n.keys["a"], Metrics: metrics.New(version.Info{}, quiet).L2(), Logger: quiet})
+		n.part = New(Config{
+			Cluster: "test", Node: "a", Services: true, IPv4: true, Kernel: n.host,
+			Keys: n.keys["a"], Metrics: metrics.New(version.Info{}, quiet).L2(), Logger: quiet,
+		})
 		n.part.open = func() (wire, error) { return n.host, nil }
 		n.part.LeaderErr = func() error { return map[bool]error{true: errors.New("no leader")}[n.isolated.Load()] }
 		n.follow()
@@ -135,7 +141,9 @@ func (n *node) follow() uint64 {
 
 func (n *node) policy(p *eventpb.L2Policy) {
 	p.ExternalIps = true
-	n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}, L2Policy: p}}})
+	n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_EdgeSet{
+		EdgeSet: &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}, L2Policy: p},
+	}})
 	n.follow()
 }
 
@@ -145,7 +153,9 @@ func (n *node) move(to string, first, end int) uint64 {
 	for i := first; i < end; i++ {
 		m.Addresses = append(m.Addresses, vip(i).AsSlice())
 	}
-	n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{m}}}})
+	n.log.Admin(&eventpb.Event{
+		Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{Moves: []*eventpb.AddressMove{m}}},
+	})
 	return n.follow()
 }
 
@@ -159,7 +169,9 @@ func (n *node) secret(of string) *abi.L2Secret {
 }
 
 func (n *node) hear(from string, m abi.L2Message, secret *abi.L2Secret) {
-	other := &Announcer{plan: plan{spec: dataplane.L2Spec{Config: abi.L2Config{Cluster: n.current().Config.Cluster, Node: le.Uint64(n.keys[from].Public())}}}}
+	other := &Announcer{
+		plan: plan{spec: dataplane.L2Spec{Config: abi.L2Config{Cluster: n.current().Config.Cluster, Node: le.Uint64(n.keys[from].Public())}}},
+	}
 	n.frames <- other.message(frame{ifindex: eth0.Index, peer: peerMAC}, m, secret)
 	synctest.Wait()
 }
@@ -187,7 +199,8 @@ func (n *node) expect(what string, wait time.Duration, want string) []frame {
 	for _, kind := range slices.Sorted(maps.Keys(counts)) {
 		got = append(got, fmt.Sprint(counts[kind], " ", kind))
 	}
-	if n.sent = nil; want != "*" && strings.Join(got, ", ") != want {
+	n.sent = nil
+	if want != "*" && strings.Join(got, ", ") != want {
 		n.Errorf("%s: sent %q, want %q", what, strings.Join(got, ", "), want)
 	}
 	return sent
@@ -247,7 +260,9 @@ func TestWhatAnOwnerSends(t *testing.T) {
 		if rows := rowsOf(n, n.previous); len(rows) > 0 {
 			n.Errorf("connections are still handed to %v", rows)
 		}
-		n.policy(&eventpb.L2Policy{NodeSelector: &eventpb.Selector{Requirements: []*eventpb.Requirement{{Key: "edge", Operator: eventpb.Requirement_EXISTS}}}})
+		n.policy(&eventpb.L2Policy{
+			NodeSelector: &eventpb.Selector{Requirements: []*eventpb.Requirement{{Key: "edge", Operator: eventpb.Requirement_EXISTS}}},
+		})
 		if n.expect("when no policy selects it any more", time.Minute, "1 released"); n.current().Config != (abi.L2Config{}) {
 			n.Errorf("the programs still have %+v", n.current().Config)
 		}
@@ -269,7 +284,8 @@ func TestClaimsAreRepeatedUntilConfirmed(t *testing.T) {
 		for _, f := range claims {
 			var m abi.L2Message
 			binary.Decode(f.payload, le, &m)
-			if addrs += int(m.Moves); f.peer != peerMAC || m.Session != 7 || m.Tag != tag(*n.secret("b"), f.payload) {
+			addrs += int(m.Moves)
+			if f.peer != peerMAC || m.Session != 7 || m.Tag != tag(*n.secret("b"), f.payload) {
 				n.Errorf("b would not accept %+v", m)
 			}
 		}

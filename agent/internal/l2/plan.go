@@ -76,7 +76,8 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 	}
 	slices.SortStableFunc(p.moves, func(x, y fsm.Announcer) int { return cmp.Compare(x.Revision, y.Revision) })
 
-	p.guards = len(p.owned) == 0 && slices.ContainsFunc(p.moves, func(m fsm.Announcer) bool { return m.Previous != "" }) && isOld(now.View, self)
+	p.guards = len(p.owned) == 0 &&
+		slices.ContainsFunc(p.moves, func(m fsm.Announcer) bool { return m.Previous != "" }) && isOld(now.View, self)
 	cluster := sha256.Sum256([]byte(a.Cluster))
 	p.spec.Config = abi.L2Config{Session: a.session, Revision: uint64(p.revision), Cluster: le.Uint32(cluster[:])}
 	p.spec.Config.Node, p.peers, p.spec.Secrets = a.keyring.update(a.Config, now.View)
@@ -119,7 +120,7 @@ func (a *Announcer) addOwned(p *plan, now part.InForce, self *fsm.Node, links []
 	for row := range projections.L2AddressMap.In(now.Tables).All() {
 		addr, value := abi.Addr([]byte(row.Key)).Addr(), abi.L2Address{}
 		_, _ = binary.Decode([]byte(row.Value), le, &value) // it was encoded from this type
-		if addr.Is4() && !a.IPv4 || addr.Is6() && !a.IPv6 {
+		if (addr.Is4() && !a.IPv4) || (addr.Is6() && !a.IPv6) {
 			p.disabled = append(p.disabled, addr)
 			continue
 		}
@@ -157,7 +158,8 @@ func (a *Announcer) obstacle(links []dataplane.L2Link, serving bool, patterns []
 	case len(links) == 0:
 		return "no Ethernet interface serves services; give one an address, or name it in --devices"
 	}
-	return fmt.Sprintf("spec.interfaces %q matches no interface that serves services (%s); change it, or name the interface in --devices", patterns, names(links))
+	return fmt.Sprintf("spec.interfaces %q matches no interface that serves services (%s); change it, or name the interface in --devices",
+		patterns, names(links))
 }
 
 func isUp(l dataplane.L2Link) bool { return l.Up }

@@ -18,7 +18,8 @@ func TestRemovedNodeIsSilencedAndSilencesNobody(t *testing.T) {
 		}
 		n.move("", 0, 2)
 		n.hear("b", abi.L2Message{Kind: abi.L2Hello, Revision: stale}, nil)
-		if claims := n.expect("to the removed node", moment, "1 claim"); len(claims) == 1 && le.Uint64(claims[0].payload) != tag(*n.secret("b"), claims[0].payload) {
+		claims := n.expect("to the removed node", moment, "1 claim")
+		if len(claims) == 1 && le.Uint64(claims[0].payload) != tag(*n.secret("b"), claims[0].payload) {
 			t.Error("it would not accept the claim")
 		}
 		if secrets := n.current().Secrets; len(secrets) > 0 {
@@ -47,7 +48,9 @@ func TestAddressThatIsGoneIsClaimed(t *testing.T) {
 	simulate(t, func(n *node) {
 		n.policy(&eventpb.L2Policy{})
 		stale := n.move("b", 0, 1)
-		n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeAssessed{NodeAssessed: &eventpb.NodeAssessed{Name: "b", Stale: []string{"198.51.100.9/32"}}}})
+		n.log.Admin(&eventpb.Event{
+			Payload: &eventpb.Event_NodeAssessed{NodeAssessed: &eventpb.NodeAssessed{Name: "b", Stale: []string{"198.51.100.9/32"}}},
+		})
 		n.follow()
 		n.hear("b", abi.L2Message{Kind: abi.L2Hello, Revision: stale}, nil)
 		n.expect("to the stale node", time.Second, "1 claim, 1 hello")

@@ -61,7 +61,8 @@ func (a *Announcer) reviewSilence(ctx context.Context) {
 	case a.doubtingSince.IsZero():
 		a.doubtingSince = time.Now()
 	case time.Since(a.doubtingSince) > disbeliefAfter:
-		a.Logger.Warn("another node has claimed addresses, but the log does not say that they have moved; this node answers for them again", "addresses", len(a.silenced))
+		a.Logger.Warn("another node has claimed addresses, but the log does not say that they have moved; this node answers for them again",
+			"addresses", len(a.silenced))
 		if err := a.Kernel.Silenced().Delete(slices.Collect(maps.Keys(a.silenced))); err != nil {
 			a.fail(err)
 			return

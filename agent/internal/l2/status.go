@@ -56,10 +56,12 @@ func (a *Announcer) publish() {
 		problems = append(problems, fmt.Sprintf("L2 policy %s: %s", name, p.unable[name]))
 	}
 	if len(p.disabled) > 0 {
-		problems = append(problems, fmt.Sprintf("the family of %s is switched off on this node; see --enable-ipv4 and --enable-ipv6", p.disabled[0]))
+		problems = append(problems,
+			fmt.Sprintf("the family of %s is switched off on this node; see --enable-ipv4 and --enable-ipv6", p.disabled[0]))
 	}
 	if silenced > 0 && time.Since(a.silentSince) > usualSilence {
-		problems = append(problems, fmt.Sprintf("%s moved after revision %d, where this node's log ends; it no longer answers for them", addresses(silenced), p.revision))
+		problems = append(problems,
+			fmt.Sprintf("%s moved after revision %d, where this node's log ends; it no longer answers for them", addresses(silenced), p.revision))
 	}
 	if a.err != nil {
 		problems = append(problems, a.err.Error())

@@ -77,7 +77,8 @@ func (m *Mender) round(ctx context.Context) error {
 	}
 	r, err := m.Author.AsAdmin(ctx, &eventpb.Event{Payload: &eventpb.Event_TimeSetBack{TimeSetBack: first}})
 	if err == nil {
-		m.Logger.Warn("the log's time was set back, because a clock had been ahead", "by", ahead.Round(time.Second), "revision", r.Revision, "wrong_since", first.First)
+		m.Logger.Warn("the log's time was set back, because a clock had been ahead",
+			"by", ahead.Round(time.Second), "revision", r.Revision, "wrong_since", first.First)
 	}
 	return err
 }

@@ -42,11 +42,13 @@ func TestMender(t *testing.T) {
 				l := &memoryLog{memlog.New(t, "c")}
 				m := &Mender{
 					Author: self.Author{Identity: cluster.Identity{Cluster: "c", Node: "n1"}, Log: l}, History: l,
-					Trusted: func() bool { return tc.trusted }, Now: func() time.Time { return time.Unix(0, l.NowNS) }, Logger: slog.New(slog.DiscardHandler),
+					Trusted: func() bool { return tc.trusted },
+					Now:     func() time.Time { return time.Unix(0, l.NowNS) }, Logger: slog.New(slog.DiscardHandler),
 				}
 				for _, ahead := range tc.ahead {
 					l.NowNS = right.Add(ahead).UnixNano()
-					if _, err := m.Author.AsAdmin(t.Context(), &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "a", Json: "1"}}}); err != nil {
+					_, err := m.Author.AsAdmin(t.Context(), &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "a", Json: "1"}}})
+					if err != nil {
 						t.Fatal(err)
 					}
 				}

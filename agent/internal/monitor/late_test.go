@@ -34,7 +34,9 @@ func TestEventsOfADeletedEndpoint(t *testing.T) {
 	var got []flows.Flow
 	x.CountWith(func(_ *explain.Event, f flows.Flow) { got = append(got, f) })
 
-	x.Publish(dataplane.Event{Type: abi.EventNewFlow, SinceBoot: time.Second, Src: netip.MustParseAddr("10.0.0.5"), Dst: netip.MustParseAddr("192.0.2.1")})
+	x.Publish(dataplane.Event{
+		Type: abi.EventNewFlow, SinceBoot: time.Second, Src: netip.MustParseAddr("10.0.0.5"), Dst: netip.MustParseAddr("192.0.2.1"),
+	})
 	r := requests{Events: x}
 	r.request(&l7.Entry{Time: time.Unix(1, 0), Client: "10.0.0.5:1000", Server: "192.0.2.1:80", Verdict: l7.VerdictAllowed})
 	q := newQuestions(x)

@@ -19,11 +19,13 @@ func TestMonitorTellsWhatAListenerMissed(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() {
 		ended <- m.Subscribe(ctx, func(_ *explain.Event, l uint64) error {
-			if got++; got == 1 {
+			got++
+			if got == 1 {
 				close(entered)
 				<-proceed
 			}
-			if lost += l; got == monitorBuffer+1 {
+			lost += l
+			if got == monitorBuffer+1 {
 				return errors.New("enough")
 			}
 			return nil

@@ -74,7 +74,7 @@ func (p *probes) has(e *explain.Event) bool {
 }
 
 func (p *probes) isProbe(e *explain.Event, wasChecked bool) bool {
-	if e.DSCP != mark.DSCP || e.Direction == abi.Egress && e.Endpoint != 0 {
+	if e.DSCP != mark.DSCP || (e.Direction == abi.Egress && e.Endpoint != 0) {
 		return false // at its egress a container has sent it, whatever its source address says
 	}
 	f := ownprobe.Flow{SrcIdentity: e.Source.Identity, Src: e.Src, Dst: e.Dst, Protocol: e.Protocol, Port: e.DstPort, WasChecked: wasChecked}
@@ -84,5 +84,5 @@ func (p *probes) isProbe(e *explain.Event, wasChecked bool) bool {
 	if e.Reason == abi.NoEndpoint && e.SrcPeer == 0 && e.Tables != nil { // the probed container has just gone
 		f.SrcIdentity = projections.IdentityOf(e.Tables.PeerOf(e.Src), e.Src)
 	}
-	return ownprobe.IsPacket(e.View, f, e.DSCP) || p.newest != nil && ownprobe.IsPacket(p.newest(), f, e.DSCP)
+	return ownprobe.IsPacket(e.View, f, e.DSCP) || (p.newest != nil && ownprobe.IsPacket(p.newest(), f, e.DSCP))
 }

@@ -13,9 +13,10 @@ import (
 )
 
 func answeredLine(client string, port int, name string) []byte {
-	return fmt.Appendf(nil, `{"time":"2026-03-01T03:00:00.5Z","endpoint":"default/web","client":"%s:%d","server":"192.0.2.53:53","protocol":"udp",`+
-		`"name":%q,"type":1,"verdict":"allowed","row":7,"rule":"*","rcode":0,"addresses":["192.0.2.1","192.0.2.2"],"ttl_seconds":[%[2]d,5],`+
-		`"upstream_ns":%[2]d,"total_ns":100}`+"\n", client, port, name)
+	return fmt.Appendf(nil,
+		`{"time":"2026-03-01T03:00:00.5Z","endpoint":"default/web","client":"%s:%d","server":"192.0.2.53:53","protocol":"udp",`+
+			`"name":%q,"type":1,"verdict":"allowed","row":7,"rule":"*","rcode":0,"addresses":["192.0.2.1","192.0.2.2"],"ttl_seconds":[%[2]d,5],`+
+			`"upstream_ns":%[2]d,"total_ns":100}`+"\n", client, port, name)
 }
 
 func countedQuestions(count func(*explain.Event, flows.Flow)) *questions {
@@ -43,7 +44,9 @@ func TestEqualQuestionsAreAddedUp(t *testing.T) {
 		q.read(whole[:end])
 	}
 	q.flush()
-	want := map[string]string{"a.example": "3 FORWARDED NOERROR 2 300", `x,"total_ns":`: "1 FORWARDED NOERROR 2 100", "b.example": "1 DROPPED REFUSED 0 9"}
+	want := map[string]string{
+		"a.example": "3 FORWARDED NOERROR 2 300", `x,"total_ns":`: "1 FORWARDED NOERROR 2 100", "b.example": "1 DROPPED REFUSED 0 9",
+	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}

@@ -105,7 +105,8 @@ func (r *replies) run(ctx context.Context) {
 		for busy := true; busy && timing.Tick(ctx, lookEvery); {
 			r.looking.Lock()
 			busy = r.look(ctx, false)
-			if recheck = nil; !busy && len(r.failed) > 0 {
+			recheck = nil
+			if !busy && len(r.failed) > 0 {
 				recheck = time.After(recheckEvery)
 			}
 			r.looking.Unlock()
@@ -130,7 +131,7 @@ func (r *replies) look(ctx context.Context, all bool) bool {
 	for i := range r.slow {
 		o := &r.slow[i]
 		due := time.Since(o.read) >= replyPatience
-		if !due && !all || !r.settle(ctx, o, due) {
+		if (!due && !all) || !r.settle(ctx, o, due) {
 			slow = append(slow, *o)
 		}
 	}
@@ -178,7 +179,7 @@ func (r *replies) settle(ctx context.Context, o *opening, due bool) bool {
 		r.record.AddReplies(&o.flow, o.holder)
 	}
 	delete(r.failed, o.flow.Key)
-	mayRecover := reply == datapath.ReplyNone || reply == datapath.ReplyRefused && o.Protocol == policy.ProtoUDP
+	mayRecover := reply == datapath.ReplyNone || (reply == datapath.ReplyRefused && o.Protocol == policy.ProtoUDP)
 	if mayRecover && len(r.failed) < maxFailed {
 		r.failed[o.flow.Key] = new(*o)
 	}

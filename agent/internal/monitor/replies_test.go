@@ -56,7 +56,9 @@ func TestEachConnectionGetsItsResult(t *testing.T) {
 			if ok && time.Since(began) >= after {
 				return datapath.ReplyAnswered, nil
 			}
-			return map[uint16]datapath.Reply{closed: datapath.ReplyRefused, mute: datapath.ReplyNone, slow: datapath.ReplyNone, late: datapath.ReplyNone}[o.Dst.Port()], nil
+			return map[uint16]datapath.Reply{
+				closed: datapath.ReplyRefused, mute: datapath.ReplyNone, slow: datapath.ReplyNone, late: datapath.ReplyNone,
+			}[o.Dst.Port()], nil
 		})
 		go x.replies.run(t.Context())
 		for port := range uint16(evicted) {
@@ -65,7 +67,9 @@ func TestEachConnectionGetsItsResult(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		got := repliesByPort(t, x)
-		for port, want := range map[uint16][3]uint64{quick: {1, 0, 0}, closed: {0, 1, 0}, mute: {0, 0, 1}, slow: {1, 0, 0}, late: {1, 0, 1}, evicted: {}} {
+		for port, want := range map[uint16][3]uint64{
+			quick: {1, 0, 0}, closed: {0, 1, 0}, mute: {0, 0, 1}, slow: {1, 0, 0}, late: {1, 0, 1}, evicted: {},
+		} {
 			if got[port] != want {
 				t.Errorf("port %d: answered, refused and unanswered are %v, want %v", port, got[port], want)
 			}

@@ -120,7 +120,14 @@ func (c judgedConnection) explain(with *explain.Explainer, tables *projections.T
 		return nil
 	}
 	of := dataplane.Event{
-		Type: abi.EventNewFlow, Direction: c.direction, Protocol: policy.ProtoTCP, Src: client.Addr(), SrcPort: client.Port(), Dst: server.Addr(), DstPort: server.Port(), Row: c.row,
+		Type:      abi.EventNewFlow,
+		Direction: c.direction,
+		Protocol:  policy.ProtoTCP,
+		Src:       client.Addr(),
+		SrcPort:   client.Port(),
+		Dst:       server.Addr(),
+		DstPort:   server.Port(),
+		Row:       c.row,
 	}
 	setVerdict(&of, c.verdict)
 	if tables != nil {

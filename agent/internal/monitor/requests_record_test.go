@@ -24,7 +24,8 @@ func TestRequestsAreRecordedAlikeOnBothWays(t *testing.T) {
 	view, began := fsm.New("default").View(), time.Now()
 	record := func(withMetrics bool) (all []string) {
 		store, err := flows.Open(flows.Config{
-			Dir: t.TempDir(), MaxBytes: 1 << 26, MaxAge: time.Hour, Lost: func() (uint64, error) { return 0, nil }, Logger: slog.New(slog.DiscardHandler),
+			Dir: t.TempDir(), MaxBytes: 1 << 26, MaxAge: time.Hour,
+			Lost: func() (uint64, error) { return 0, nil }, Logger: slog.New(slog.DiscardHandler),
 		})
 		if err != nil {
 			t.Fatal(err)

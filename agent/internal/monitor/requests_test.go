@@ -36,7 +36,10 @@ func TestRequestsOfOneConnection(t *testing.T) {
 		f, _ := e.Flow()
 		got = append(got, fmt.Sprint(e.TimeNS, " ", e.SrcPort, " ", e.Request.Path, " ", f.Verdict, " ", e.Tables == tables))
 	}
-	want := []string{"0 1000 /a FORWARDED false", "1 1000 /b FORWARDED false", "2 1000 /c DROPPED false", "3 1001 /d FORWARDED false", "4 1000 /f FORWARDED true"}
+	want := []string{
+		"0 1000 /a FORWARDED false", "1 1000 /b FORWARDED false",
+		"2 1000 /c DROPPED false", "3 1001 /d FORWARDED false", "4 1000 /f FORWARDED true",
+	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
 	}

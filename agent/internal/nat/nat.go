@@ -68,7 +68,8 @@ func (c *Collector) scan(ctx context.Context, now time.Time) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.err = errors.Join(errUse, errCounters); c.err != nil {
+	c.err = errors.Join(errUse, errCounters)
+	if c.err != nil {
 		return
 	}
 	if c.counted && drops > c.drops { // the first scan sees drops from before the agent's start
@@ -110,7 +111,8 @@ func (c *Collector) check(context.Context) (string, error) {
 	report(u.Unassured.Used, u.Unassured.Pressure(), describeMap(u.Unassured, "short and half-open flows"),
 		"when it is full, they evict each other; raise its size with --"+datapath.SizeFlag(u.Unassured.Map))
 	report(u.Forwarded.Used, u.Forwarded.Pressure(), describePorts(u.Forwarded, "forwarded clients"),
-		"without a free port, new connections fail; add backends, set externalTrafficPolicy: Local, or for UDP lower --bpf-ct-timeout-regular-any")
+		"without a free port, new connections fail; "+
+			"add backends, set externalTrafficPolicy: Local, or for UDP lower --bpf-ct-timeout-regular-any")
 	report(u.Masqueraded.Used, u.Masqueraded.Pressure(), describePorts(u.Masqueraded, "masqueraded containers"),
 		"without a free port, new connections fail; reuse connections, or spread them over more servers")
 	if c.recent > 0 {

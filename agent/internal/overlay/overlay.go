@@ -156,7 +156,8 @@ func (o *Overlay) ensure(ctx context.Context) (found []dataplane.Drift, err erro
 	}
 	o.cfg.MTU.SetLimit(o.maxMTU)
 	o.cfg.MTU.Set(cmp.Or(o.cfg.WantMTU, o.maxMTU, DefaultMTU))
-	if o.err = err; err != nil {
+	o.err = err
+	if err != nil {
 		return found, err
 	}
 	if o.want.Native && len(o.want.Addresses) > 0 && !o.takesNative() {
@@ -205,14 +206,16 @@ func (o *Overlay) check(context.Context) (string, error) {
 		return "", fmt.Errorf("containers of other nodes cannot be reached: %w", o.err)
 	}
 	if len(o.want.Addresses) == 0 && len(o.want.Ranges)+len(o.want.Direct) > 0 {
-		return "", errors.New("containers of other nodes cannot be reached: this node's address in `varve cluster status` is on none of its interfaces, " +
-			"or another node has it; give --node-ip, or remove that node")
+		return "",
+			errors.New("containers of other nodes cannot be reached: this node's address in `varve cluster status` is on none of its interfaces, " +
+				"or another node has it; give --node-ip, or remove that node")
 	}
 	if err := o.routed.Err(); err != nil {
 		return "", fmt.Errorf("clients that this node forwards to adopted containers may count as this node: %w", err)
 	}
 	if n := len(o.want.Ranges); n > 0 && o.cfg.IPVLAN {
-		return "", fmt.Errorf("%d ranges of other nodes can be reached only through the tunnel, which containers with IPVLAN cannot use: start those nodes with --routing-mode native", n)
+		return "", fmt.Errorf("%d ranges of other nodes can be reached only through the tunnel, "+
+			"which containers with IPVLAN cannot use: start those nodes with --routing-mode native", n)
 	}
 	var ways []string
 	if n := len(o.want.Direct); n > 0 {

@@ -86,7 +86,8 @@ func (o *Owners) Relieve(ctx context.Context) (moved, withdrawn int, err error) 
 	o.handingOver.Store(true)
 	ctx, cancel := withHandOverLimit(ctx)
 	defer cancel()
-	if moved, err = o.leave(ctx); before == 0 && !o.cfg.Lingers() {
+	moved, err = o.leave(ctx)
+	if before == 0 && !o.cfg.Lingers() {
 		return moved, 0, err
 	}
 	why := o.await(ctx, func() bool {

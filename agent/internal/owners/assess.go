@@ -50,7 +50,8 @@ func (t *term) assess(ctx context.Context) {
 		for _, w := range all {
 			view := t.cfg.Log.View()
 			want, unwell := t.assessNode(ctx, view, w, well)
-			if failed = errors.Join(failed, t.record(ctx, view, w.name, want)); unwell {
+			failed = errors.Join(failed, t.record(ctx, view, w.name, want))
+			if unwell {
 				pause = 2 * probeRound
 			}
 		}
@@ -80,7 +81,8 @@ func (t *term) lookAround() (all []*watch, well []string) {
 		timing.Wake(t.wake)
 	}
 	for name, w := range t.watches {
-		if all = append(all, w); w.State == placement.Well {
+		all = append(all, w)
+		if w.State == placement.Well {
 			well = append(well, name)
 		}
 	}
@@ -166,13 +168,14 @@ func (t *term) isDead(ctx context.Context, view fsm.View, w *watch) bool {
 			found := t.probeBackends(ctx, view, w.name, silent, speaks)
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			if w.probing = false; !w.answering && w.backends != found {
+			w.probing = false
+			if !w.answering && w.backends != found {
 				w.backends = found
 				timing.Wake(t.wakeAssess)
 			}
 		})
 	}
-	return w.backends == lifeless || was && w.backends == unprobed
+	return w.backends == lifeless || (was && w.backends == unprobed)
 }
 
 // probeBackends tries some backends of a node, for backendWait. A node counts as living if its death would change nothing.

@@ -35,11 +35,14 @@ func (s *sim) usable(want string) {
 // bgp lets all nodes announce external addresses.
 func (s *sim) bgp() {
 	m, err := service.Parse("test", []byte(`
-{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: all}, spec: {bgpInstances: [{name: i, localASN: 1, peers: [{name: p, peerAddress: 192.0.2.9, peerConfigRef: {name: c}}]}]}}
+{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: all},
+ spec: {bgpInstances: [{name: i, localASN: 1, peers: [{name: p, peerAddress: 192.0.2.9, peerConfigRef: {name: c}}]}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: c}, spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: c},
+ spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: a}, spec: {advertisements: [{advertisementType: Service, selector: {}, service: {addresses: [ExternalIP]}}]}}`))
+{apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: a},
+ spec: {advertisements: [{advertisementType: Service, selector: {}, service: {addresses: [ExternalIP]}}]}}`))
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -56,7 +59,10 @@ func (s *sim) speaker(node, signer string) string {
 		s.pass(time.Second / 2)
 		var err error
 		pass := ed25519.Sign(keyOf(signer), link.PassText("test", node))
-		if last, err = s.nodes[s.leads()].AnswerSpeaker(link.Question{Node: node, Pass: pass, Revision: uint64(s.reached(node)), NoSession: s.has("no session " + node)}); err != nil {
+		last, err = s.nodes[s.leads()].AnswerSpeaker(link.Question{
+			Node: node, Pass: pass, Revision: uint64(s.reached(node)), NoSession: s.has("no session " + node),
+		})
+		if err != nil {
 			return err.Error()
 		}
 	}
@@ -66,7 +72,8 @@ func (s *sim) speaker(node, signer string) string {
 func TestBackendsOfADeadMachine(t *testing.T) {
 	t.Parallel()
 	for faults, want := range map[string]string{
-		"dead d": "b", "dead b": "d", "stopped d,no backend answers": "bd", "frozen b,no backend answers": "bd", "cut a d,no backend answers": "bd",
+		"dead d": "b", "dead b": "d", "stopped d,no backend answers": "bd",
+		"frozen b,no backend answers": "bd", "cut a d,no backend answers": "bd",
 		"hidden d,stopped d": "bd", "dead c": "bd",
 	} {
 		t.Run(faults, func(t *testing.T) {
@@ -170,7 +177,9 @@ func TestOnlyVoterOwnsNothingThatOthersCould(t *testing.T) {
 		s.announce(4)
 		s.set("only voter", true)
 		s.idle() // a move would end connections
-		s.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: s.View().MissingCorrections()}}})
+		s.admin(&eventpb.Event{
+			Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: s.View().MissingCorrections()}},
+		})
 		s.pass(time.Second)
 		s.row(vip(1), "b", "node a is the only voter, so nothing could move after its death")
 		s.expose(5, vip(5), false)
@@ -302,11 +311,14 @@ func TestStaleNodeThatNobodyCanReplace(t *testing.T) {
 		s.set("stopped b", true)
 		s.backends(1, &eventpb.Backend{Address: []byte{10, 0, 1, 7}, Node: "b", Ready: true})
 		s.pass(2 * time.Second)
-		if _, err := s.nodes["c"].Status(s.Context()); !strings.Contains(fmt.Sprint(err), "node b does not follow the log, and sends clients of default/s1 to 10.0.1.9:80") {
+		_, err := s.nodes["c"].Status(s.Context())
+		if !strings.Contains(fmt.Sprint(err), "node b does not follow the log, and sends clients of default/s1 to 10.0.1.9:80") {
 			s.Errorf("status: %v", err)
 		}
 		s.idle()
-		s.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "s1"}}}})
+		s.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{
+			ServiceDeleted: &eventpb.ServiceDeleted{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "s1"}},
+		}})
 		s.pass(2 * time.Second)
 		if found := s.View().Condition("b"); !found.StaleFor(vip(1)) || found.Wrong != "" {
 			s.Errorf("after the service was deleted: %+v", found)

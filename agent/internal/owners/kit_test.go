@@ -73,7 +73,8 @@ func simulate(t *testing.T, test func(*sim)) {
 
 func (s *sim) newNode(name string) *Owners {
 	o := New(Config{
-		Node: name, Log: simLog{s, name}, Peers: simPeers{s, name}, SettleAfter: settle, Moved: func(string) {}, Logger: slog.New(slog.DiscardHandler),
+		Node: name, Log: simLog{s, name}, Peers: simPeers{s, name}, SettleAfter: settle,
+		Moved: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 		Leads: func() bool { return s.leads() == name }, KnowsLeader: func() bool { return s.leads() != "" },
 		Restarts: func(context.Context) (bool, error) { return s.has("restarts " + name), nil },
 		OfAdmin: func(e *eventpb.Event) *eventpb.Event {
@@ -191,7 +192,8 @@ func (s *sim) admin(e *eventpb.Event) { s.Helper(); s.event(eventpb.Role_ROLE_AD
 // policy sets the L2 policy "lan", with further fields of its spec.
 func (s *sim) policy(more string) {
 	s.Helper()
-	m, err := service.Parse("test", []byte("{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {externalIPs: true, "+more+"}}"))
+	m, err := service.Parse("test",
+		[]byte("{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {externalIPs: true, "+more+"}}"))
 	if err != nil {
 		s.Fatal(err)
 	}
@@ -199,7 +201,9 @@ func (s *sim) policy(more string) {
 }
 
 func (s *sim) label(node, key string) {
-	s.admin(&eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: node, Labels: map[string]string{key: ""}}}})
+	s.admin(&eventpb.Event{
+		Payload: &eventpb.Event_NodeLabelled{NodeLabelled: &eventpb.NodeLabelled{Name: node, Labels: map[string]string{key: ""}}},
+	})
 }
 
 func vip(i int) netip.Addr { return netip.AddrFrom4([4]byte{203, 0, byte(i >> 8), byte(i)}) }
@@ -209,7 +213,8 @@ func (s *sim) expose(number int, a netip.Addr, local bool) {
 	s.Helper()
 	s.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
 		Ref: &eventpb.ServiceRef{Namespace: "default", Name: fmt.Sprint("s", number)}, Type: eventpb.ServiceType_CLUSTER_IP, ExternalLocal: local,
-		ClusterIps: [][]byte{{10, 96, byte(number >> 8), byte(number)}}, ExternalIps: [][]byte{a.AsSlice()}, Ports: []*eventpb.ServicePort{{Protocol: 6, Port: uint32(number)}},
+		ClusterIps: [][]byte{{10, 96, byte(number >> 8), byte(number)}}, ExternalIps: [][]byte{a.AsSlice()},
+		Ports: []*eventpb.ServicePort{{Protocol: 6, Port: uint32(number)}},
 	}}})
 }
 
@@ -217,7 +222,8 @@ func (s *sim) backends(number int, all ...*eventpb.Backend) {
 	s.Helper()
 	name := fmt.Sprint("s", number)
 	s.admin(&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: &eventpb.BackendsChanged{
-		Ref: &eventpb.BackendsRef{Namespace: "default", Name: name}, Service: name, Ports: &eventpb.BackendPorts{Ports: []*eventpb.BackendPort{{Protocol: 6, Port: 80}}}, Replace: true, Changed: all,
+		Ref: &eventpb.BackendsRef{Namespace: "default", Name: name}, Service: name,
+		Ports: &eventpb.BackendPorts{Ports: []*eventpb.BackendPort{{Protocol: 6, Port: 80}}}, Replace: true, Changed: all,
 	}}})
 	s.pass(time.Second)
 }
@@ -325,7 +331,9 @@ func (c simClient) call(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (c simClient) Announcing(ctx context.Context, r *connect.Request[varvev1.AnnouncingRequest]) (*connect.Response[varvev1.AnnouncingResponse], error) {
+func (c simClient) Announcing(
+	ctx context.Context, r *connect.Request[varvev1.AnnouncingRequest],
+) (*connect.Response[varvev1.AnnouncingResponse], error) {
 	if err := c.call(ctx); err != nil {
 		return nil, err
 	}
@@ -335,7 +343,9 @@ func (c simClient) Announcing(ctx context.Context, r *connect.Request[varvev1.An
 	return connect.NewResponse(c.nodes[c.to].Announcing(ctx, r.Msg)), nil
 }
 
-func (c simClient) ProbeMachine(ctx context.Context, r *connect.Request[varvev1.ProbeMachineRequest]) (*connect.Response[varvev1.ProbeMachineResponse], error) {
+func (c simClient) ProbeMachine(
+	ctx context.Context, r *connect.Request[varvev1.ProbeMachineRequest],
+) (*connect.Response[varvev1.ProbeMachineResponse], error) {
 	if err := c.call(ctx); err != nil {
 		return nil, err
 	}

@@ -138,7 +138,8 @@ func (o *Owners) lead(ctx context.Context, leaderChanged <-chan struct{}) {
 				continue
 			}
 			o.refusal.Store(nil)
-			if again = nil; wait > 0 {
+			again = nil
+			if wait > 0 {
 				again = time.After(wait)
 			}
 		}
@@ -173,7 +174,7 @@ func (t *term) concerns(view fsm.View) bool {
 			return true
 		case fsm.ChangeService:
 			x, ok := view.Service(c.Service())
-			return ok && placement.Exposed(x) || t.relevant[c.Service()] != nil
+			return (ok && placement.Exposed(x)) || t.relevant[c.Service()] != nil
 		case fsm.ChangeBackend:
 			ref, _ := c.Backend()
 			l, ok := view.BackendList(ref)
@@ -191,7 +192,8 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 	unable := placement.Unable{}
 	t.mu.Lock()
 	others, onlyVoter := t.missing, t.onlyVoter
-	if needed, t.resurvey = needed || t.resurvey, false; needed {
+	needed, t.resurvey = needed || t.resurvey, false
+	if needed {
 		for name, w := range t.watches {
 			unable[name] = w.unable
 		}
@@ -206,7 +208,8 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 	}
 	t.relevant, t.lists = map[fsm.ServiceRef]*fsm.Service{}, map[fsm.BackendsRef]bool{}
 	for _, x := range services {
-		if t.relevant[x.Ref] = x; x.Set.ExternalLocal {
+		t.relevant[x.Ref] = x
+		if x.Set.ExternalLocal {
 			for l := range view.BackendListsOf(x.Ref) {
 				t.lists[l.Ref] = true
 			}
@@ -271,7 +274,15 @@ func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
 		if w == nil {
 			n, _ := view.Node(name)
 			watching, stop := context.WithCancel(ctx)
-			w = &watch{name: name, id: n.ServerID, address: n.PeerAddress, added: time.Now(), stop: stop, poke: make(chan struct{}, 1), wanted: t.moved}
+			w = &watch{
+				name:    name,
+				id:      n.ServerID,
+				address: n.PeerAddress,
+				added:   time.Now(),
+				stop:    stop,
+				poke:    make(chan struct{}, 1),
+				wanted:  t.moved,
+			}
 			w.confirmed = view
 			t.watches[name] = w
 			t.running.Go(func() { t.follow(watching, w) })
@@ -338,7 +349,9 @@ func (t *term) releaseLeaving(nodes map[string]placement.Node) {
 		owner := nodes[a.Node]
 		mayAct := owner.State != placement.Away || (owner.InForce != 0 && owner.Outdated[a.Addr] == "")
 		if owner.State == placement.Leaving { // it may still find a successor
-			needed[a.Node] = needed[a.Node] || slices.ContainsFunc(a.Candidates, func(c placement.Candidate) bool { return nodes[c.Node].State == placement.Unknown })
+			needed[a.Node] = needed[a.Node] || slices.ContainsFunc(a.Candidates, func(c placement.Candidate) bool {
+				return nodes[c.Node].State == placement.Unknown
+			})
 		} else if a.Node != "" && owner.InForce < a.Revision && mayAct {
 			needed[a.Previous] = true
 		}
@@ -367,7 +380,8 @@ func (t *term) append(ctx context.Context, moves []placement.Move) error {
 		}
 	}
 	first := moves[0]
-	t.cfg.Logger.Info("addresses have moved", "count", taken, "revision", revision, "first", first.Addr, "to", first.Node, "reason", first.Reason)
+	t.cfg.Logger.Info("addresses have moved",
+		"count", taken, "revision", revision, "first", first.Addr, "to", first.Node, "reason", first.Reason)
 	return nil
 }
 
@@ -375,7 +389,8 @@ func (t *term) append(ctx context.Context, moves []placement.Move) error {
 func (t *term) commit(ctx context.Context, e *eventpb.Event) (_ log.Revision, err error) {
 	e.TimeUnixNs = time.Now().UnixNano()
 	e = t.cfg.OfAdmin(e)
-	if e.Stream, err = log.StreamOf(e); err != nil {
+	e.Stream, err = log.StreamOf(e)
+	if err != nil {
 		return 0, err
 	}
 	encoded, err := log.Marshal(e)

@@ -1,6 +1,6 @@
 // Package owners decides which node answers ARP and NDP for each address (ADR 88). The leader watches the nodes, and
-// appends the moves that package placement computes. It also records which nodes are dead or stale (ADR 113). Every node answers its questions, and hands its addresses over
-// before it shuts down.
+// appends the moves that package placement computes. It also records which nodes are dead or stale (ADR 113). Every node
+// answers its questions, and hands its addresses over before it shuts down.
 package owners
 
 import (
@@ -127,7 +127,8 @@ func (o *Owners) Status(context.Context) (string, error) {
 	}
 	for found := range o.cfg.Log.View().Conditions() {
 		if found.Wrong != "" && !found.Dead {
-			return "", fmt.Errorf("node %s does not follow the log, and %s; no other node can take its place, so start or repair its agent", found.Node, found.Wrong)
+			return "", fmt.Errorf("node %s does not follow the log, and %s; no other node can take its place, so start or repair its agent",
+				found.Node, found.Wrong)
 		}
 	}
 	all, own, ownerless := o.Count()

@@ -122,7 +122,8 @@ func TestCandidates(t *testing.T) {
 		step("a", "node b does not answer") // an excluded node is better than none
 		s.set("no link a", true)
 		step("", "node a cannot announce: eth1 is down; no node that may announce it has a running agent that follows the log")
-		if line, _ := s.nodes["c"].Status(s.Context()); !strings.HasPrefix(line, "this node owns 0 of 1 addresses; 1 without an owner, such as 203.0.0.1: node a") {
+		line, _ := s.nodes["c"].Status(s.Context())
+		if !strings.HasPrefix(line, "this node owns 0 of 1 addresses; 1 without an owner, such as 203.0.0.1: node a") {
 			s.Errorf("status: %s", line)
 		}
 		s.policy("nodeSelector: {matchLabels: {rack: x}}")
@@ -130,7 +131,9 @@ func TestCandidates(t *testing.T) {
 		s.set("no link c", false)
 		s.policy("")
 		step("c", "a node can announce it now")
-		s.admin(&eventpb.Event{Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}}}})
+		s.admin(&eventpb.Event{Payload: &eventpb.Event_EdgeDeleted{
+			EdgeDeleted: &eventpb.EdgeDeleted{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}},
+		}})
 		s.set("dead b", false)
 		step("", "no L2 policy announces it")
 		s.questions = 0
@@ -205,7 +208,7 @@ func TestFinish(t *testing.T) {
 				began := time.Now()
 				s.nodes[c.node].Finish(s.Context())
 				s.owns(c.want...)
-				if took := time.Since(began); took > time.Second/2 || c.leader == "" && took > 0 {
+				if took := time.Since(began); took > time.Second/2 || (c.leader == "" && took > 0) {
 					s.Errorf("it took %s of simulated time", took)
 				}
 				s.idle()

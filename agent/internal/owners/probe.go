@@ -59,7 +59,8 @@ func probeMachine(ctx context.Context, address string, rounds int) bool {
 		case 1:
 			for _, to := range targets {
 				if k, err := newKnock(to); err == nil {
-					if knocks = append(knocks, k); k.answered() {
+					knocks = append(knocks, k)
+					if k.answered() {
 						return true
 					}
 				}
@@ -126,7 +127,8 @@ func (k knock) answered() bool {
 }
 
 func (k knock) close() {
-	_ = unix.SetsockoptLinger(k.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // without it, the socket only stays a minute longer
+	// without it, the socket only stays a minute longer
+	_ = unix.SetsockoptLinger(k.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	unix.Close(k.fd)
 }
 

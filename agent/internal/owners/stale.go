@@ -65,7 +65,8 @@ func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []
 		x.at, x.routes, x.well, x.outdated, x.wrong = view.Revision(), asks, well, nil, ""
 		if seen.owned || asks {
 			then := t.stateOf(ctx, view, seen.confirmed, w)
-			if x.outdated, x.gone = outdatedOf(then, view, w.name); asks {
+			x.outdated, x.gone = outdatedOf(then, view, w.name)
+			if asks {
 				x.stale, x.reason, x.wrong = plan.Stale(then, view, w.name, well)
 			}
 		}
@@ -151,7 +152,8 @@ func (t *term) askKernel(view fsm.View, of *watch, well []string) {
 		able := ok && w != nil && len(w.unable) == 0
 		if able && asked < kernelAskers &&
 			slices.ContainsFunc(policies, func(p *fsm.EdgeObject) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) }) {
-			if asked++; !slices.Contains(w.stopped, of.name) {
+			asked++
+			if !slices.Contains(w.stopped, of.name) {
 				w.stopped = append(w.stopped, of.name)
 			}
 			timing.Wake(w.poke)
@@ -167,12 +169,15 @@ func (t *term) stateOf(ctx context.Context, now, confirmed fsm.View, w *watch) f
 	case x.reached >= now.Revision():
 		return now
 	case x.reached == 0 || x.reached == confirmed.Revision(),
-		x.reached > confirmed.Revision() && !now.MayDiffer(confirmed, fsm.ChangeService, fsm.ChangeBackend, fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode, fsm.ChangeCondition):
+		x.reached > confirmed.Revision() && !now.MayDiffer(confirmed, fsm.ChangeService,
+			fsm.ChangeBackend, fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode, fsm.ChangeCondition):
 		return confirmed
 	case !x.replayed:
 		var err error
-		if x.then, err = t.cfg.ViewAt(ctx, x.reached); err != nil && ctx.Err() == nil {
-			t.cfg.Logger.Warn("the tables of a node that is away cannot be computed, so they count as wrong", "node", w.name, "revision", x.reached, "error", err)
+		x.then, err = t.cfg.ViewAt(ctx, x.reached)
+		if err != nil && ctx.Err() == nil {
+			t.cfg.Logger.Warn("the tables of a node that is away cannot be computed, so they count as wrong",
+				"node", w.name, "revision", x.reached, "error", err)
 		}
 		x.replayed = true
 	}

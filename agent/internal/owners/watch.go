@@ -99,7 +99,8 @@ func (t *term) follow(ctx context.Context, w *watch) {
 		}
 		if !alive && w.name != t.cfg.Node {
 			found := t.examine(ctx, w)
-			if unconfirmed++; found != silentForLeader {
+			unconfirmed++
+			if found != silentForLeader {
 				unconfirmed = 0
 			}
 			if (len(answers) == 0 || !take(<-answers)) && ctx.Err() == nil {
@@ -139,7 +140,12 @@ func (t *term) pace(w *watch) time.Duration {
 
 func (t *term) ask(ctx context.Context, w *watch) answer {
 	t.mu.Lock()
-	req := &varvev1.AnnouncingRequest{Revision: uint64(t.moved), Released: w.released, Stopped: w.stopped, Lagging: w.answering && w.State == placement.Away}
+	req := &varvev1.AnnouncingRequest{
+		Revision: uint64(t.moved),
+		Released: w.released,
+		Stopped:  w.stopped,
+		Lagging:  w.answering && w.State == placement.Away,
+	}
 	w.stopped = nil
 	t.mu.Unlock()
 	if w.name == t.cfg.Node {
@@ -175,7 +181,8 @@ func (t *term) update(w *watch, change func()) {
 func (t *term) note(w *watch, a answer) {
 	was, now := w.State, time.Now()
 	w.late, w.released = false, w.released && a.GetLeaving()
-	if w.answering = a.err == nil; !w.answering {
+	w.answering = a.err == nil
+	if !w.answering {
 		if was != placement.Dead {
 			w.State = placement.Away
 		}
@@ -283,10 +290,11 @@ func (t *term) examine(ctx context.Context, w *watch) finding {
 	}
 	// One witness is enough. Others that reach the machine have said so long before.
 	confirmed := len(witnesses) == 0
-	for open := len(witnesses); own != nil || open > 0 && !confirmed; {
+	for open := len(witnesses); own != nil || (open > 0 && !confirmed); {
 		select {
 		case reached := <-own:
-			if own = nil; reached {
+			own = nil
+			if reached {
 				return machineAnswers
 			}
 		case s := <-said:

@@ -58,7 +58,10 @@ func Open(ctx context.Context, c Config) (*Server, error) {
 // Run implements [part.Part].
 func (s *Server) Run(ctx context.Context) error {
 	return server.ServeHTTP(ctx, &http.Server{
-		Handler: s.page.Handler(), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, ErrorLog: slog.NewLogLogger(s.logger.Handler(), slog.LevelDebug),
+		Handler:           s.page.Handler(),
+		ReadHeaderTimeout: 10 * time.Second,
+		IdleTimeout:       time.Minute,
+		ErrorLog:          slog.NewLogLogger(s.logger.Handler(), slog.LevelDebug),
 	}, s.listener)
 }
 

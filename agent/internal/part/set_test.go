@@ -34,7 +34,8 @@ func (a able) Repair(context.Context) ([]dataplane.Drift, error) {
 func TestAbilitiesAreCalledInOrder(t *testing.T) {
 	var calls []string
 	var s Set
-	if err := s.Start(t.Context(), able{name: "a", calls: &calls}, If(false, able{name: "off", calls: &calls}), Status("plain", nil)); err != nil {
+	err := s.Start(t.Context(), able{name: "a", calls: &calls}, If(false, able{name: "off", calls: &calls}), Status("plain", nil))
+	if err != nil {
 		t.Fatal(err)
 	}
 	s.Add(able{name: "b", calls: &calls})
@@ -66,7 +67,8 @@ func TestAFailingPartStopsNoOther(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 	}
-	if got, want := strings.Join(calls, ", "), "start a, repair a, repair b, clean a, clean b, close b, close a"; got != want || len(found) != 2 {
+	got, want := strings.Join(calls, ", "), "start a, repair a, repair b, clean a, clean b, close b, close a"
+	if got != want || len(found) != 2 {
 		t.Errorf("got %s and %v, want %s", got, found, want)
 	}
 }

@@ -128,7 +128,9 @@ func (s *Server) lookup(h http.Header) func() (access.Actor, error) {
 }
 
 // openPage makes a link to the portal's web UI, instead of the node's.
-func (s *Server) openPage(_ context.Context, r *connect.Request[varvev1.OpenPageRequest]) (*connect.Response[varvev1.OpenPageResponse], error) {
+func (s *Server) openPage(
+	_ context.Context, r *connect.Request[varvev1.OpenPageRequest],
+) (*connect.Response[varvev1.OpenPageResponse], error) {
 	lookup := s.lookup(r.Header())
 	actor, err := lookup()
 	if err != nil {

@@ -68,7 +68,8 @@ func (p *Peer) Note(r Round, now time.Time) {
 		*p = Peer{answered: true}
 		return
 	}
-	if p.lost++; p.lost == 1 {
+	p.lost++
+	if p.lost == 1 {
 		p.first, p.agreed = now, Silent
 	}
 	if r.Fault() == p.newest {
@@ -95,7 +96,7 @@ func (p *Peer) Tunnel() Tunnel {
 	switch {
 	case p.lost > 0 && (p.agreed == Blocked || p.agreed == NoTunnel):
 		return TunnelBlocked
-	case p.answered && p.lost == 0 || p.agreed == TooLarge:
+	case (p.answered && p.lost == 0) || p.agreed == TooLarge:
 		return TunnelOpen
 	}
 	return TunnelUnknown
@@ -132,15 +133,18 @@ func (n Network) Explain(nodes map[Fault][]string) error {
 		if n.Native {
 			cause = "the network does not carry the containers' addresses, or " + cause
 		}
-		all = append(all, fmt.Sprintf("containers of %s cannot be reached, although the machine answers: probably %s, or no agent has run there since its boot",
-			list(names), cause))
+		all = append(all,
+			fmt.Sprintf("containers of %s cannot be reached, although the machine answers: probably %s, or no agent has run there since its boot",
+				list(names), cause))
 	}
 	if names := nodes[NoTunnel]; len(names) > 0 {
-		all = append(all, fmt.Sprintf("the tunnel to %s is blocked, so clients that this node forwards there get no answer, and its containers count as "+
-			"remote-node at host ports there: open UDP port %d between the nodes", list(names), n.TunnelPort))
+		all = append(all,
+			fmt.Sprintf("the tunnel to %s is blocked, so clients that this node forwards there get no answer, and its containers count as "+
+				"remote-node at host ports there: open UDP port %d between the nodes", list(names), n.TunnelPort))
 	}
 	if names := nodes[TooLarge]; len(names) > 0 {
-		all = append(all, fmt.Sprintf("packets of %d bytes to %s get lost, and small ones pass: probably a link on the way has a smaller MTU; raise it, or lower --mtu",
+		all = append(all, fmt.Sprintf("packets of %d bytes to %s get lost, "+
+			"and small ones pass: probably a link on the way has a smaller MTU; raise it, or lower --mtu",
 			n.MTU, list(names)))
 	}
 	if names := nodes[Silent]; len(names) > 0 {

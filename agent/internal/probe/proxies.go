@@ -124,7 +124,7 @@ func (p *Proxies) isUsed(t target) (used bool) {
 		if addr == server { // possible only in IPv6. A probe must never reach a container
 			return false
 		}
-		used = used || !addr.IsUnspecified() && (v.Egress.Flags|v.Ingress.Flags)&t.flag != 0
+		used = used || (!addr.IsUnspecified() && (v.Egress.Flags|v.Ingress.Flags)&t.flag != 0)
 	}
 	return used
 }
@@ -144,7 +144,8 @@ func (p *Proxies) round(ctx context.Context, targets []target) error {
 	var asking sync.WaitGroup
 	for i, t := range targets {
 		asking.Go(func() {
-			if errs[i] = t.ask(ctx, p.client, t.server()); errs[i] == nil {
+			errs[i] = t.ask(ctx, p.client, t.server())
+			if errs[i] == nil {
 				errs[i] = askLoopback(ctx, p.client, t.server())
 			}
 		})
@@ -184,9 +185,11 @@ func (p *Proxies) cause(t target, err error) string {
 	case p.Process() != nil:
 		return "the process `varve dns-proxy` does not work; see the check dns"
 	case !p.client.Routes(t.client(), t.server()):
-		return fmt.Sprintf("the host's routing refuses packets with the mark %#x; check `ip rule`, and the sysctls rp_filter and src_valid_mark", abi.MarkToProxy)
+		return fmt.Sprintf("the host's routing refuses packets with the mark %#x; check `ip rule`, and the sysctls rp_filter and src_valid_mark",
+			abi.MarkToProxy)
 	}
-	return fmt.Sprintf("probably the host's firewall drops the packets; let its input chain accept them, as with `iptables -I INPUT -m mark --mark %#x/%#x -j ACCEPT`",
+	return fmt.Sprintf("probably the host's firewall drops the packets; "+
+		"let its input chain accept them, as with `iptables -I INPUT -m mark --mark %#x/%#x -j ACCEPT`",
 		abi.MarkToProxy, abi.MarkMask)
 }
 
@@ -204,7 +207,8 @@ func (p *Proxies) connect(ctx context.Context, targets []target) (err error) {
 		return nil
 	}
 	if p.client == nil {
-		if p.client, err = p.Kernel.OpenProbe(endpoint.HostPrefix); err != nil {
+		p.client, err = p.Kernel.OpenProbe(endpoint.HostPrefix)
+		if err != nil {
 			return err
 		}
 	}

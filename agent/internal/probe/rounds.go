@@ -15,7 +15,8 @@ func (r *rounds) note(probed []string, err error) (failed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.probed, r.err = probed, err
-	if r.lost++; err == nil {
+	r.lost++
+	if err == nil {
 		r.lost = 0
 	}
 	return r.lost == lostRounds

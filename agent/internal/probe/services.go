@@ -66,7 +66,8 @@ func pickService(t *projections.Tables) (to netip.AddrPort, protocol uint8, ok b
 		if decode[abi.BackendValue](row.Value).Tier != abi.TierKept {
 			sets[decode[abi.BackendKey](row.Key).Set] = true
 		}
-		if seen++; seen == enough {
+		seen++
+		if seen == enough {
 			break
 		}
 	}

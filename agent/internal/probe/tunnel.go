@@ -37,13 +37,14 @@ func (b *BlockedNodes) IsEmpty() bool { return b.rows != nil && len(b.rows) == 0
 // is, also that of an earlier agent.
 func (b *BlockedNodes) Update(ctx context.Context, verdicts map[netip.Addr]Tunnel) (err error) {
 	if b.rows == nil {
-		if b.rows, err = b.Kernel.Rows(ctx); err != nil {
+		b.rows, err = b.Kernel.Rows(ctx)
+		if err != nil {
 			return err
 		}
 	}
 	want := map[abi.Addr]uint8{}
 	for a, verdict := range verdicts {
-		if row := abi.AddrFrom(a); verdict == TunnelBlocked || verdict == TunnelUnknown && b.rows[row] != 0 {
+		if row := abi.AddrFrom(a); verdict == TunnelBlocked || (verdict == TunnelUnknown && b.rows[row] != 0) {
 			want[row] = 1
 		}
 	}

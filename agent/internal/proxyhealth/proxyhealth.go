@@ -106,7 +106,7 @@ func (s *Server) answer(w http.ResponseWriter, eligible *bool) {
 	now, healthy := time.Now(), s.Healthy()
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
-	if !healthy || eligible != nil && !*eligible {
+	if !healthy || (eligible != nil && !*eligible) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(w).Encode(struct { // fails only if the client has gone

@@ -252,7 +252,12 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	if at.endpoint.to.IsValid() && x.endpoint.to == at.endpoint.to {
 		note(reachEndpoint, &x.endpoint, container)
 	}
-	x.way.Note(probe.Round{Small: host.err == nil || container.err == nil, Large: large.err == nil, Machine: machine.err == nil, TunnelLost: tunnelLost}, time.Now())
+	x.way.Note(probe.Round{
+		Small:      host.err == nil || container.err == nil,
+		Large:      large.err == nil,
+		Machine:    machine.err == nil,
+		TunnelLost: tunnelLost,
+	}, time.Now())
 	r.mayBeBlocked = r.mayBeBlocked || x.way.Tunnel() == probe.TunnelBlocked
 	if lost {
 		x.due = time.Now().Add(probeSoon)

@@ -36,7 +36,12 @@ func (w *probeStats) proto() *varvev1.Path {
 		return nil
 	}
 	return &varvev1.Path{
-		Address: w.to.String(), Endpoint: w.endpoint, Sent: uint32(w.sent), Lost: uint32(bits.OnesCount16(w.lost)), LatencyNs: int64(w.latency), Reached: w.works(),
+		Address:   w.to.String(),
+		Endpoint:  w.endpoint,
+		Sent:      uint32(w.sent),
+		Lost:      uint32(bits.OnesCount16(w.lost)),
+		LatencyNs: int64(w.latency),
+		Reached:   w.works(),
 	}
 }
 
@@ -87,7 +92,7 @@ func (r *Prober) Faults(withSilent bool) error {
 		if f == probe.None || leftOut || reached[x.cluster] {
 			continue
 		}
-		if n, ok := r.cfg.View().Node(name); x.cluster != "" || ok && !n.Left { // follow notices a removal only later
+		if n, ok := r.cfg.View().Node(name); x.cluster != "" || (ok && !n.Left) { // follow notices a removal only later
 			nodes[f] = append(nodes[f], name)
 		}
 	}
@@ -136,7 +141,8 @@ func (r *Prober) check(context.Context) (string, error) {
 			lost, more = lost[:most], fmt.Sprintf(" and %d more", n)
 		}
 		for i, name := range lost {
-			if lost[i] = "node " + name; !r.nodes[name].host.silent() {
+			lost[i] = "node " + name
+			if !r.nodes[name].host.silent() {
 				lost[i] = fmt.Sprintf("endpoint %s of node %s", r.nodes[name].endpoint.endpoint, name)
 			}
 		}

@@ -53,7 +53,7 @@ func (r *Prober) follow(view fsm.View) {
 	found, tried, guarded := map[string]probeStats{}, map[string]int{}, map[uint32]bool{}
 	for e := range view.Endpoints() {
 		x := r.nodes[e.Node]
-		if x == nil || found[e.Node].endpoint == x.endpoint.endpoint && x.endpoint.endpoint != "" {
+		if x == nil || (found[e.Node].endpoint == x.endpoint.endpoint && x.endpoint.endpoint != "") {
 			continue
 		}
 		to := e.IPv4
@@ -72,7 +72,7 @@ func (r *Prober) follow(view fsm.View) {
 			is = isGuarded(view, e.Identity)
 			guarded[e.Identity] = is
 		}
-		if mode := view.Enforcement(e.Node); mode == fsm.EnforceNever || !is && mode != fsm.EnforceAlways {
+		if mode := view.Enforcement(e.Node); mode == fsm.EnforceNever || (!is && mode != fsm.EnforceAlways) {
 			found[e.Node] = now
 		}
 	}
@@ -86,7 +86,7 @@ func (r *Prober) follow(view fsm.View) {
 // gatewayOf returns the node's own address in its first range, IPv4 if possible. Added ranges have no gateway.
 func (r *Prober) gatewayOf(n *fsm.Node) (to netip.Addr) {
 	for _, p := range n.EndpointCIDRs {
-		if p.Addr().Is4() && r.cfg.EnableIPv4 && !to.Is4() || p.Addr().Is6() && r.cfg.EnableIPv6 && !to.IsValid() {
+		if (p.Addr().Is4() && r.cfg.EnableIPv4 && !to.Is4()) || (p.Addr().Is6() && r.cfg.EnableIPv6 && !to.IsValid()) {
 			to = endpoint.Gateway(p)
 		}
 	}
@@ -102,7 +102,8 @@ func isGuarded(view fsm.View, identity uint32) bool {
 	for p := range view.Policies() {
 		for i := range p.Policy.Specs {
 			s := &p.Policy.Specs[i]
-			ingress := s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return r.Section.Denies() && r.Section.Direction() == policy.Ingress })
+			ingress := s.DefaultDeny[policy.Ingress] ||
+				slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return r.Section.Denies() && r.Section.Direction() == policy.Ingress })
 			if ingress && s.Selects(id.Labels) {
 				return true
 			}

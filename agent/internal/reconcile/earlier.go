@@ -28,7 +28,7 @@ type earlierState struct {
 // either state. Then an old owner counts before a new one, and a new one before none.
 func (s *earlierState) heldAt(at time.Time, a netip.Addr) bool {
 	had, changed := s.hadOwner[a]
-	return changed && (at.Before(s.began) || had && at.Before(s.ended))
+	return changed && (at.Before(s.began) || (had && at.Before(s.ended)))
 }
 
 // Earlier returns the last state in which two addresses had the owners that they had at a time. It is false if the
@@ -63,7 +63,7 @@ func (p *Loop) keepEarlier(next fsm.View) {
 }
 
 func (p *Loop) forgetEarlier(now time.Time) {
-	for len(p.earlier) > maxEarlier || len(p.earlier) > 0 && now.Sub(p.earlier[0].ended) > earlierFor {
+	for len(p.earlier) > maxEarlier || (len(p.earlier) > 0 && now.Sub(p.earlier[0].ended) > earlierFor) {
 		p.earlier[0], p.earlier = nil, p.earlier[1:]
 	}
 }

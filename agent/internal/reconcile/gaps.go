@@ -139,11 +139,13 @@ func (g *Gaps) Caveat(a *verdict.Answer, askedNS int64) string {
 		locked := slices.DeleteFunc(slices.Clone(local), func(side string) bool { return !slices.Contains(each.Locked, side) })
 		switch {
 		case len(locked) > 0:
-			sentences = append(sentences, fmt.Sprintf("Lockdown %s: node %s denied all %s, whatever the policy says (%s).", each.when(), g.node, sidesText(locked), each.Reason))
+			sentences = append(sentences, fmt.Sprintf("Lockdown %s: node %s denied all %s, whatever the policy says (%s).",
+				each.when(), g.node, sidesText(locked), each.Reason))
 		case each.Reason == lostRecord && involved:
 			sentences = append(sentences, fmt.Sprintf("Node %s does not know whether this was in force: %s.", g.node, lostRecord))
 		case len(each.Locked) == 0 && involved:
-			sentences = append(sentences, fmt.Sprintf("This was not in force on node %s %s: it kept older tables (%s).", g.node, each.when(), each.Reason))
+			sentences = append(sentences,
+				fmt.Sprintf("This was not in force on node %s %s: it kept older tables (%s).", g.node, each.when(), each.Reason))
 		}
 	}
 	return strings.Join(sentences, " ")

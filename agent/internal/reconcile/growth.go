@@ -146,7 +146,8 @@ func (g *Grower) Run(ctx context.Context) error {
 			continue
 		}
 		g.heldBack.Store(nil)
-		if wait -= part.Retry; wait < 0 || errors.Is(g.Loop.Err(), dataplane.ErrMapFull) {
+		wait -= part.Retry
+		if wait < 0 || errors.Is(g.Loop.Err(), dataplane.ErrMapFull) {
 			g.HandOver()
 			return larger
 		}

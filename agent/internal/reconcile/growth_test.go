@@ -44,9 +44,11 @@ func TestCheckRoomLooksAtTheNodeOfTheSubjects(t *testing.T) {
 	w.Node("n0", testevent.Node("n0"))
 	w.Node("n1", testevent.Node("n1"))
 	w.Node("n1", testevent.Endpoint("n1", "web", 1))
-	policies, _, err := policy.Parse("", []byte(`{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: p},
+	policies, _, err := policy.Parse("",
+		[]byte(`{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: p},
   spec: {tier: Admin, priority: 1, subject: {namespaces: {}},
-    egress: [{action: Deny, to: [{namespaces: {}}], protocols: [{tcp: {destinationPort: {range: {start: 1, end: 65534}}}}]}]}}`), policy.Options{})
+    egress: [{action: Deny, to: [{namespaces: {}}], protocols: [{tcp: {destinationPort: {range: {start: 1, end: 65534}}}}]}]}}`),
+		policy.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -65,7 +65,8 @@ func (c Config) write(ctx context.Context, t *projections.Tables, d projections.
 	write := func() (err error) {
 		view := c.Log.View()
 		interfaces := c.Interfaces(view)
-		if stats, err = c.Kernel.Enforce(ctx, t, d, interfaces); err == nil {
+		stats, err = c.Kernel.Enforce(ctx, t, d, interfaces)
+		if err == nil {
 			c.Parts.Follow(ctx, part.InForce{View: view, Tables: t, Interfaces: interfaces})
 		}
 		return err

@@ -53,7 +53,8 @@ func TestOrderOfARound(t *testing.T) {
 		s := &c.steps
 		loop := New(Config{
 			Node: testlog.Node, Log: l, Kernel: s, Rules: s, Parts: s, Interfaces: func(fsm.View) map[uint32]int { return nil },
-			Observe: func(metrics.Round) {}, Record: func(inforce.Record) { s.calls = append(s.calls, "digest") }, Logger: slog.New(slog.DiscardHandler),
+			Observe: func(metrics.Round) {}, Record: func(inforce.Record) { s.calls = append(s.calls, "digest") },
+			Logger: slog.New(slog.DiscardHandler),
 		})
 		_, err := loop.Round(t.Context())
 		if view, _ := loop.InForce(); c.head > 0 && (loop.Current() == nil || view.Revision() != c.head) {

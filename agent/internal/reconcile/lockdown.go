@@ -98,12 +98,14 @@ func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Table
 	held := p.current
 	if p.lockdown == nil {
 		w = written{tables: want}
-		if w.stats, err = p.sync(ctx, want, delta); !p.overflows(err) {
+		w.stats, err = p.sync(ctx, want, delta)
+		if !p.overflows(err) {
 			return w, err
 		}
 	}
 	if held == nil || p.err != nil {
-		if held, err = p.room.KernelTables(ctx); err != nil {
+		held, err = p.room.KernelTables(ctx)
+		if err != nil {
 			return w, err
 		}
 	}
@@ -136,11 +138,14 @@ func (p *Loop) overflows(err error) bool {
 }
 
 // writeWithout writes all tables but the unfit ones. full is why they do not fit.
-func (p *Loop) writeWithout(ctx context.Context, view fsm.View, want *projections.Tables, unfit map[uint64]bool, full *dataplane.FullError) (w written, err error) {
+func (p *Loop) writeWithout(
+	ctx context.Context, view fsm.View, want *projections.Tables, unfit map[uint64]bool, full *dataplane.FullError,
+) (w written, err error) {
 	w.tables = want
 	if len(unfit) > 0 {
 		w.lockdown = &Lockdown{full: full, locked: lockedSides(view, want, unfit)}
-		if w.tables, err = without(want, unfit); err != nil {
+		w.tables, err = without(want, unfit)
+		if err != nil {
 			return w, err
 		}
 	}
@@ -169,7 +174,9 @@ func unfitTables(held, want *projections.Tables, capacity map[string]int) (unfit
 	}
 	names, used := [...]string{projections.PolicyMap.Name(), projections.ClassMap.Name()}, [...]int{held.Policy.Len(), held.Classes.Len()}
 	unfit = map[uint64]bool{}
-	for _, table := range slices.SortedFunc(maps.Keys(scopes), func(a, b uint64) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) }) {
+	for _, table := range slices.SortedFunc(maps.Keys(scopes), func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b))
+	}) {
 		added := [...]int{policyRows[table], classRows[scopes[table]]}
 		for i, name := range names {
 			if need := used[i] + added[i]; added[i] > 0 && need > capacity[name] && !ofHost[table] {

@@ -33,7 +33,8 @@ func tablesOf(t *testing.T, all []ingress) *projections.Tables {
 	var classes []*projections.Row[abi.ClassKey, abi.ClassValue]
 	for _, e := range all {
 		endpoints = append(endpoints, &projections.Row[projections.EndpointKey, abi.EndpointValue]{
-			Key: projections.EndpointKey{ID: e.endpoint}, Value: abi.EndpointValue{ID: e.endpoint, Ingress: abi.PolicyRef{Table: e.table, Scope: e.table}},
+			Key:   projections.EndpointKey{ID: e.endpoint},
+			Value: abi.EndpointValue{ID: e.endpoint, Ingress: abi.PolicyRef{Table: e.table, Scope: e.table}},
 		})
 		for i := range e.rows {
 			rows = append(rows, &projections.PolicyRow{Key: abi.PolicyKey{Table: e.table, Class: i}})
@@ -84,10 +85,14 @@ func TestWhatDoesNotFitIsLockedDown(t *testing.T) {
 		locked     []uint32
 		stalls     bool
 	}{
-		"all fit":                   {held: []ingress{{1, 1, 50, 0}}, want: []ingress{{1, 1, 50, 0}, {2, 2, 50, 0}}},
-		"what is in force stays":    {held: []ingress{{1, 1, 90, 0}}, want: []ingress{{1, 1, 90, 0}, {2, 2, 20, 0}, {3, 3, 10, 0}}, locked: []uint32{2}},
-		"classes":                   {want: []ingress{{1, 1, 1, 101}, {2, 2, 1, 5}}, locked: []uint32{1}},
-		"new peers":                 {held: []ingress{{1, 1, 1, 90}, {2, 2, 1, 9}}, want: []ingress{{1, 1, 1, 95}, {2, 2, 1, 10}}, locked: []uint32{1}},
+		"all fit": {held: []ingress{{1, 1, 50, 0}}, want: []ingress{{1, 1, 50, 0}, {2, 2, 50, 0}}},
+		"what is in force stays": {
+			held: []ingress{{1, 1, 90, 0}}, want: []ingress{{1, 1, 90, 0}, {2, 2, 20, 0}, {3, 3, 10, 0}}, locked: []uint32{2},
+		},
+		"classes": {want: []ingress{{1, 1, 1, 101}, {2, 2, 1, 5}}, locked: []uint32{1}},
+		"new peers": {
+			held: []ingress{{1, 1, 1, 90}, {2, 2, 1, 9}}, want: []ingress{{1, 1, 1, 95}, {2, 2, 1, 10}}, locked: []uint32{1},
+		},
 		"old rows make room":        {held: []ingress{{1, 1, 80, 0}}, want: []ingress{{1, 2, 90, 0}}},
 		"no room for a transition":  {held: []ingress{{1, 1, 1, 40}}, want: []ingress{{1, 2, 1, 40}}, transition: 40},
 		"the node comes first":      {want: []ingress{{projections.HostID, 1, 90, 0}, {2, 2, 20, 0}}, locked: []uint32{2}},
@@ -103,7 +108,7 @@ func TestWhatDoesNotFitIsLockedDown(t *testing.T) {
 				Grows:        func(*dataplane.FullError) bool { return c.grows },
 			}
 			w, err := p.write(t.Context(), l.View(), tablesOf(t, c.want), projections.Delta{})
-			if errors.Is(err, dataplane.ErrMapFull) != c.stalls || err != nil && !c.stalls {
+			if errors.Is(err, dataplane.ErrMapFull) != c.stalls || (err != nil && !c.stalls) {
 				t.Fatalf("write: %v", err)
 			}
 			if c.stalls {
@@ -158,8 +163,10 @@ func TestGapsOutlastTheAgent(t *testing.T) {
 		{db, elsewhere, 13, 13, ""},
 		{elsewhere, db, 14, 13, ""},
 	} {
-		a := &verdict.Answer{Question: verdict.Question{From: verdict.Party{Endpoint: c.from}, To: verdict.Party{Endpoint: c.to}}, Revision: c.revision}
-		if got := g.Caveat(a, at(c.second).UnixNano()); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		a := &verdict.Answer{
+			Question: verdict.Question{From: verdict.Party{Endpoint: c.from}, To: verdict.Party{Endpoint: c.to}}, Revision: c.revision,
+		}
+		if got := g.Caveat(a, at(c.second).UnixNano()); !strings.Contains(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%s to %s at revision %d, second %d: %q, want %q", c.from.Ref, c.to.Ref, c.revision, c.second, got, c.want)
 		}
 	}

@@ -111,12 +111,14 @@ func (f *Follower) identify(ctx context.Context) error {
 		id, err := f.Source.ClusterID(ctx)
 		f.mu.Lock()
 		known := f.state.Cluster
-		if f.contact = err; err == nil && known == "" {
+		f.contact = err
+		if err == nil && known == "" {
 			f.state.Cluster = id
 		}
 		f.mu.Unlock()
 		if err == nil && known != "" && id != known {
-			return fmt.Errorf("%w: state-dir: %s has the log of another cluster; give another --state-dir, or that cluster's --kube-context", part.ErrConfig, f.StateDir)
+			return fmt.Errorf("%w: state-dir: %s has the log of another cluster; give another --state-dir, or that cluster's --kube-context",
+				part.ErrConfig, f.StateDir)
 		}
 		if err == nil {
 			break
@@ -163,7 +165,7 @@ func (f *Follower) AwaitCurrent(ctx context.Context) {
 func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
 	seen, err := f.Current()
 	switch {
-	case err == nil || !seen.IsZero() && askedNS <= seen.UnixNano():
+	case err == nil || (!seen.IsZero() && askedNS <= seen.UnixNano()):
 		return ""
 	case seen.IsZero():
 		return fmt.Sprintf("The recorder does not have the whole cluster yet: %v.", err)

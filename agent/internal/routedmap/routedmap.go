@@ -42,7 +42,8 @@ func (t *Table) update(view fsm.View) (err error) {
 	have, want := rows{}, rows{}
 	changes, ok := view.ChangesSince(t.seen)
 	if !ok || t.err != nil || slices.ContainsFunc(changes, func(c fsm.Change) bool { return t.movesTunnel(view, c) }) {
-		if have, err = t.kernel.Rows(context.Background()); err != nil {
+		have, err = t.kernel.Rows(context.Background())
+		if err != nil {
 			return err
 		}
 		for e := range view.AllEndpoints() {

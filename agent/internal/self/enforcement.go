@@ -20,7 +20,8 @@ const CheckEnforcement = "enforcement"
 // description while some node cannot read it.
 func (n *Announcer) enforcementErr(view fsm.View) error {
 	if have := view.Enforcement(n.Node); have != n.Enforcement {
-		return fmt.Errorf("%s is NOT in force, but %s: a node of an older version cannot read the mode; upgrade or remove it (`varve cluster status` has the versions)",
+		return fmt.Errorf("%s is NOT in force, but %s: a node of an older version cannot read the mode; "+
+			"upgrade or remove it (`varve cluster status` has the versions)",
 			n.Enforcement.Setting(), have.Setting())
 	}
 	return nil
@@ -72,7 +73,8 @@ func (n *Announcer) announceEnforcement(ctx context.Context) {
 			seen, left = now, 0
 			backoff.Reset()
 		}
-		if left -= time.Second; left > 0 {
+		left -= time.Second
+		if left > 0 {
 			continue
 		}
 		left = backoff.Next()

@@ -37,7 +37,8 @@ func (g *gatewayMemory) choose(recorded, present []netip.Addr, now time.Time) (c
 			if !known {
 				since = now
 			}
-			if replaced[a] = since; now.Sub(since) >= gatewayLinger {
+			replaced[a] = since
+			if now.Sub(since) >= gatewayLinger {
 				continue
 			}
 		}

@@ -27,7 +27,8 @@ func TestGatewaysOutlastChangingRoutes(t *testing.T) {
 		for a := range strings.FieldsSeq(step.present) {
 			present = append(present, netip.MustParseAddr(a))
 		}
-		if recorded = memory.choose(recorded, present, time.Unix(step.second, 0)); fmt.Sprint(recorded) != step.want {
+		recorded = memory.choose(recorded, present, time.Unix(step.second, 0))
+		if fmt.Sprint(recorded) != step.want {
 			t.Errorf("at %d s: %v, want %s", step.second, recorded, step.want)
 		}
 	}

@@ -69,7 +69,8 @@ func TestStartNeedsNeitherSpaceNorAKey(t *testing.T) {
 	}
 	id, logger := cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, slog.New(slog.DiscardHandler)
 	c := Config{Log: l, Facts: facts, Keys: signer.OpenKeys(t.TempDir(), id, logger), Finder: Finder{
-		Identity: id, NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), Logger: logger,
+		Identity: id, NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+		IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), Logger: logger,
 	}}
 	if _, err := Announce(t.Context(), c); err != nil {
 		t.Fatal(err)

@@ -31,7 +31,8 @@ func (n *Announcer) watchAddresses(ctx context.Context, changed <-chan struct{})
 		if !waiting {
 			appended = n.Log.Changed()
 			view := n.Log.View()
-			if waiting = view.MayDiffer(seen, fsm.ChangeNode); waiting {
+			waiting = view.MayDiffer(seen, fsm.ChangeNode)
+			if waiting {
 				settled.Reset(addressSettle)
 			}
 			seen = view
@@ -52,7 +53,9 @@ func (n *Announcer) watchAddresses(ctx context.Context, changed <-chan struct{})
 		case <-settled.C:
 			waiting, retry = false, nil
 			joined, err := n.describe(n.Facts.State())
-			now := []any{joined.GetAddresses(), joined.GetLocalAddresses(), joined.GetTunnelAddresses(), joined.GetPeerAddress(), joined.GetGateways()}
+			now := []any{
+				joined.GetAddresses(), joined.GetLocalAddresses(), joined.GetTunnelAddresses(), joined.GetPeerAddress(), joined.GetGateways(),
+			}
 			if err == nil && !reflect.DeepEqual(now, recorded) {
 				err = n.Announce(ctx)
 			}

@@ -14,7 +14,7 @@ func addresses(v fsm.View) map[netip.Addr]bool {
 	for x := range v.Services() {
 		for _, f := range v.Frontends(x) {
 			if f.Kind != fsm.FrontendNode && !all[f.Addr] {
-				all[f.Addr] = f.Kind == fsm.FrontendCluster || f.Kind == fsm.FrontendLoadBalancer && isPooled(v, f.Addr)
+				all[f.Addr] = f.Kind == fsm.FrontendCluster || (f.Kind == fsm.FrontendLoadBalancer && isPooled(v, f.Addr))
 			}
 		}
 	}

@@ -107,7 +107,13 @@ type Services struct {
 
 // New returns a part that has attached nothing yet.
 func New(c Config) *Services {
-	s := &Services{Config: c, local: endpoint.NewLocal(c.Node), changed: make(chan struct{}, 1), moved: make(chan struct{}, 1), gone: make(chan []abi.BackendKey, 1)}
+	s := &Services{
+		Config:  c,
+		local:   endpoint.NewLocal(c.Node),
+		changed: make(chan struct{}, 1),
+		moved:   make(chan struct{}, 1),
+		gone:    make(chan []abi.BackendKey, 1),
+	}
 	s.probe.Tables, s.probe.Translated, s.probe.Logger = c.Tables, c.Kernel.ServesOwnSockets, c.Logger
 	return s
 }
@@ -204,7 +210,7 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	before, first := s.inForce, !s.followed
 	s.inForce, s.followed = now.View, true
 	s.rows = projections.FrontendMap.In(t).Len() + projections.TunnelMap.In(t).Len()
-	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends || s.serving && entryMayDiffer(before, now.View) {
+	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends || (s.serving && entryMayDiffer(before, now.View)) {
 		s.frontends = digest
 		timing.Wake(s.moved)
 	}
@@ -231,7 +237,8 @@ func (s *Services) guardHost() {
 	}
 	s.complete(&spec)
 	before := s.guardErr
-	if s.guardErr = s.Kernel.AttachHostPolicy(spec); s.guardErr != nil && before == nil {
+	s.guardErr = s.Kernel.AttachHostPolicy(spec)
+	if s.guardErr != nil && before == nil {
 		s.Logger.Error("policies for this node are not enforced at all interfaces", "error", s.guardErr)
 	}
 }
@@ -322,7 +329,8 @@ func (s *Services) run(ctx context.Context) {
 				s.Logger.Warn("some connections to removed backends could not be ended", "error", err)
 			}
 		case <-t.C:
-			if ticks++; s.isDue(ticks) {
+			ticks++
+			if s.isDue(ticks) {
 				ticks = 0
 				s.update()
 				s.followAddresses()

@@ -76,7 +76,7 @@ func TestLargeClustersAreReadLessOften(t *testing.T) {
 		failed          error
 	}{{0, 1, nil}, {999, 1, nil}, {20_000, 21, nil}, {20_000, 1, errors.ErrUnsupported}} {
 		s := &Services{rows: c.rows, refuseErr: c.failed}
-		if !s.isDue(c.intervals) || c.intervals > 1 && s.isDue(c.intervals-1) {
+		if !s.isDue(c.intervals) || (c.intervals > 1 && s.isDue(c.intervals-1)) {
 			t.Errorf("%+v: the next try is not due after so many intervals", c)
 		}
 	}

@@ -29,7 +29,9 @@ func Collect(dp *dataplane.Dataplane) part.Part {
 func collect(ctx context.Context, dp *dataplane.Dataplane) error {
 	var last time.Time // zero: the shares have not been counted yet
 	for range timing.Ticks(ctx, gcPressedInterval) {
-		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m dataplane.MapUse) bool { return m.Used > min(m.Room/4, gcPressedRows) }) {
+		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m dataplane.MapUse) bool {
+			return m.Used > min(m.Room/4, gcPressedRows)
+		}) {
 			if _, err := dp.CollectFlows(ctx); err != nil && ctx.Err() == nil {
 				return err
 			}

@@ -49,9 +49,9 @@ func (s *Keys) known(view fsm.View) []byte {
 	return nil
 }
 
-// AddPublicKey adds the public key to an event: the next key if there is one and nextKey is set, or else the key in use. If the log has none of
-// this node's keys, it makes a new one. The old key signs the next one. If no key can be made, the node runs without a
-// key.
+// AddPublicKey adds the public key to an event: the next key if there is one and nextKey is set, or else the key in use. If
+// the log has none of this node's keys, it makes a new one. The old key signs the next one. If no key can be made, the node
+// runs without a key.
 func (s *Keys) AddPublicKey(view fsm.View, joined *eventpb.NodeJoined, nextKey bool) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -92,7 +92,7 @@ func (s *Keys) PromoteNextKey(view fsm.View) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	known := s.known(view)
-	if s.key != nil && bytes.Equal(public(s.key), known) || !cluster.HasNextKey(s.dir) {
+	if (s.key != nil && bytes.Equal(public(s.key), known)) || !cluster.HasNextKey(s.dir) {
 		return nil
 	}
 	next, err := cluster.NextKey(s.dir)

@@ -23,7 +23,8 @@ func TestHeadsAreSignedWithTheKeyInTheLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := &Signer{
-		Keys: OpenKeys(dir, cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, slog.New(slog.DiscardHandler)), Sync: l.History().SyncTo, Witnesses: witnesses,
+		Keys: OpenKeys(dir, cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, slog.New(slog.DiscardHandler)),
+		Sync: l.History().SyncTo, Witnesses: witnesses,
 		Hold: func(_ context.Context, f func(fsm.View, *projections.Tables) error) error { return f(l.View(), nil) },
 	}
 	joined := testlog.Joined(1)

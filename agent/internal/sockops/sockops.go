@@ -83,7 +83,11 @@ func (s *sockOps) Follow(_ context.Context, now part.InForce) {
 			continue
 		}
 		namespaces = append(namespaces, e.Netns)
-		containers = append(containers, dataplane.AcceleratedContainer{Netns: e.Netns, Ifindex: ifindex, Always: e.SockOps == eventpb.SockOps_SOCK_OPS_ALWAYS})
+		containers = append(containers, dataplane.AcceleratedContainer{
+			Netns:   e.Netns,
+			Ifindex: ifindex,
+			Always:  e.SockOps == eventpb.SockOps_SOCK_OPS_ALWAYS,
+		})
 	}
 	err := s.accelerate(containers)
 	s.mu.Lock()
@@ -98,7 +102,8 @@ func (s *sockOps) Follow(_ context.Context, now part.InForce) {
 func (s *sockOps) Run(ctx context.Context) error {
 	if s.Enabled {
 		a, _ := s.Kernel.Acceleration() // check reports the error
-		s.Logger.Info("probed which receivers this kernel cannot serve from socket to socket", "splice", a.Splice, "blocking", a.Blocking, "fionread", a.FIONREAD)
+		s.Logger.Info("probed which receivers this kernel cannot serve from socket to socket",
+			"splice", a.Splice, "blocking", a.Blocking, "fionread", a.FIONREAD)
 	}
 	for timing.Tick(ctx, judgeInterval) {
 		if err := s.Kernel.WakeReceivers(); err != nil {
@@ -150,7 +155,8 @@ func (s *sockOps) check(context.Context) (string, error) {
 			why = append(why, fmt.Sprintf("%s: %s", words, bytesText(c.Bytes)))
 		}
 	}
-	text := fmt.Sprintf("containers: %d; from socket to socket: %s; through the network stack: %s", len(namespaces), bytesText(paths[abi.PathSocket].Bytes), bytesText(ordinary))
+	text := fmt.Sprintf("containers: %d; from socket to socket: %s; through the network stack: %s",
+		len(namespaces), bytesText(paths[abi.PathSocket].Bytes), bytesText(ordinary))
 	if len(why) > 0 {
 		text += " (" + strings.Join(why, ", ") + ")"
 	}
@@ -164,16 +170,20 @@ func exclusions(a datapath.Acceleration, limited int) (all []string) {
 		all = append(all, fmt.Sprintf("cannot act for %d containers with a bandwidth limit (remove the limit)", limited))
 	}
 	if a.Splice != nil && a.SpliceSockets > 0 {
-		all = append(all, fmt.Sprintf("cannot act for %d sockets of programs that can call splice, such as those in Go (in this kernel, %v; %s call it)", a.SpliceSockets, a.Splice, remedy))
+		all = append(all, fmt.Sprintf("cannot act for %d sockets of programs that can call splice, "+
+			"such as those in Go (in this kernel, %v; %s call it)", a.SpliceSockets, a.Splice, remedy))
 	}
 	if a.Blocking != nil && a.BlockingSockets > 0 {
-		all = append(all, fmt.Sprintf("cannot act for %d sockets that block (in this kernel, %v; %s use signals or MSG_WAITALL)", a.BlockingSockets, a.Blocking, remedy))
+		all = append(all, fmt.Sprintf("cannot act for %d sockets that block (in this kernel, %v; %s use signals or MSG_WAITALL)",
+			a.BlockingSockets, a.Blocking, remedy))
 	}
 	if a.FIONREAD != nil && a.CountingPrograms > 0 {
-		all = append(all, fmt.Sprintf("cannot act for data to %d programs with epoll and ioctl, such as nginx (in this kernel, %v; update the kernel, or %s use it)", a.CountingPrograms, a.FIONREAD, remedy))
+		all = append(all, fmt.Sprintf("cannot act for data to %d programs with epoll and ioctl, such as nginx (in this kernel, %v; "+
+			"update the kernel, or %s use it)", a.CountingPrograms, a.FIONREAD, remedy))
 	}
 	if a.Splice != nil && a.UnreadPrograms > 0 {
-		all = append(all, fmt.Sprintf("cannot act for %d programs that could not be read (start them again; %s call splice)", a.UnreadPrograms, remedy))
+		all = append(all,
+			fmt.Sprintf("cannot act for %d programs that could not be read (start them again; %s call splice)", a.UnreadPrograms, remedy))
 	}
 	return all
 }

@@ -39,11 +39,15 @@ func (*kernel) PathsTaken() (paths [abi.PathMax]abi.CounterValue, _ error) {
 func TestWhichContainersAreAccelerated(t *testing.T) {
 	l, facts := testlog.Open(t)
 	interfaces := map[uint32]int{}
-	for i, setting := range []eventpb.SockOps{eventpb.SockOps_SOCK_OPS_AS_NODE, eventpb.SockOps_SOCK_OPS_DISABLED, eventpb.SockOps_SOCK_OPS_ALWAYS} {
+	for i, setting := range []eventpb.SockOps{
+		eventpb.SockOps_SOCK_OPS_AS_NODE, eventpb.SockOps_SOCK_OPS_DISABLED, eventpb.SockOps_SOCK_OPS_ALWAYS,
+	} {
 		ref := fsm.EndpointRef{Namespace: "default", Name: fmt.Sprint("c", i)}
-		if _, err := facts.Append(t.Context(), testlog.Actor, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: &eventpb.EndpointCreated{
-			Ref: &eventpb.EndpointRef{Namespace: ref.Namespace, Name: ref.Name}, Incarnation: 1, Node: testlog.Node, Mac: []byte{2, 0, 0, 0, 0, 1}, SockOps: setting,
-		}}}); err != nil {
+		if _, err := facts.Append(t.Context(), testlog.Actor,
+			&eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: &eventpb.EndpointCreated{
+				Ref:         &eventpb.EndpointRef{Namespace: ref.Namespace, Name: ref.Name},
+				Incarnation: 1, Node: testlog.Node, Mac: []byte{2, 0, 0, 0, 0, 1}, SockOps: setting,
+			}}}); err != nil {
 			t.Fatal(err)
 		}
 		e, _ := l.View().Endpoint(ref)

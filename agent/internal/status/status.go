@@ -21,8 +21,11 @@ import (
 )
 
 // statusOrder is the order in which `varve status` shows the checks of the parts. Others come last.
-var statusOrder = strings.Fields(`kubernetes hubble files appends past facts machine enforcement ipam ranges upgrade corrections growth retention tunnel nodes host groups clustermesh apiserver epoch
-	datapath encryption archive parquet jetstream ip-masq-agent dns proxies services host-ports backends masquerade nat sockops features netfilter role voters`)
+var statusOrder = strings.Fields(
+	`kubernetes hubble files appends past facts machine enforcement ipam ranges upgrade corrections growth
+	retention tunnel nodes host groups clustermesh apiserver epoch
+	datapath encryption archive parquet jetstream ip-masq-agent dns proxies services host-ports backends
+	masquerade nat sockops features netfilter role voters`)
 
 // InOrder returns checks for the server, which has some of its own (server/internal/health).
 func InOrder(checks []part.Check) (all []server.Check) {
@@ -63,7 +66,8 @@ func OtherClusters(view fsm.View) (string, error) {
 	}
 	switch {
 	case len(silent) > 0:
-		return "", fmt.Errorf("silent: %s; their backends get connections only if there are no others; see `varve clustermesh status`", strings.Join(silent, ", "))
+		return "", fmt.Errorf("silent: %s; their backends get connections only if there are no others; see `varve clustermesh status`",
+			strings.Join(silent, ", "))
 	case len(heard) > 0:
 		return "followed: " + strings.Join(heard, ", "), nil
 	}
@@ -74,7 +78,8 @@ func OtherClusters(view fsm.View) (string, error) {
 func Groups(view fsm.View) (string, error) {
 	known, failing := 0, []string(nil)
 	for g := range view.Groups() {
-		if known++; g.Failure != "" {
+		known++
+		if g.Failure != "" {
 			failing = append(failing, fmt.Sprintf("%s: %s", g.Group, g.Failure))
 		}
 	}
@@ -96,7 +101,8 @@ func Follower(h stream.Health) (string, error) {
 		return "", errors.New("no voter has answered yet: this node still enforces its last policies, but gets no changes")
 	}
 	if silent := time.Since(h.Heard); silent > voterSilence {
-		return "", fmt.Errorf("no voter has answered for %s: this node still enforces its last policies, but gets no changes", silent.Round(time.Second))
+		return "", fmt.Errorf("no voter has answered for %s: this node still enforces its last policies, but gets no changes",
+			silent.Round(time.Second))
 	}
 	return fmt.Sprintf("at revision %d", h.Head.Revision), nil
 }
@@ -135,5 +141,6 @@ func IPVLAN(c *config.Config, tables *projections.Tables, local []*fsm.Endpoint)
 	if len(closed) > 0 {
 		return "", fmt.Errorf("%s: connections under such rules stay closed for %s", c.NoProxies(), strings.Join(closed, ", "))
 	}
-	return "containers are IPVLAN slaves of " + c.IPVLANMaster + "; a container with CAP_NET_ADMIN can remove its policy, for up to ten seconds each time", nil
+	return "containers are IPVLAN slaves of " + c.IPVLANMaster +
+		"; a container with CAP_NET_ADMIN can remove its policy, for up to ten seconds each time", nil
 }

@@ -27,7 +27,8 @@ func (g *Guard) problem(now time.Time) error {
 			"Stop the agent there, or empty its state directory and join it under another name", at, g.Node)
 	}
 	if from := g.strangers.list(now, strangerCalls, strangerSpan); from != "" {
-		return fmt.Errorf("nodes of another cluster keep calling this node by its name %s, from %s, but it has created a new cluster without their policies. "+
+		return fmt.Errorf("nodes of another cluster keep calling this node by its name %s, "+
+			"from %s, but it has created a new cluster without their policies. "+
 			"If this machine was installed again, %s. If it was their only voter, restore its backup", g.Node, from, remedy)
 	}
 	if nodes := g.namesakes.list(now, 1, 0); nodes != "" {

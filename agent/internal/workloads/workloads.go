@@ -175,7 +175,8 @@ func (n *Source) listSince(ctx context.Context, since time.Time) (_ list, err er
 	defer n.mu.Unlock()
 	if n.last.began.Before(since) || time.Since(n.last.began) >= listFor {
 		next := list{began: time.Now()}
-		if next.lacks, err = n.Policies.Policies(ctx, n.Cluster); err != nil {
+		next.lacks, err = n.Policies.Policies(ctx, n.Cluster)
+		if err != nil {
 			return list{}, err
 		}
 		n.last = next

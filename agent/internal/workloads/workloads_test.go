@@ -42,9 +42,12 @@ func (p *policies) Policies(context.Context, string) (func(fsm.View, string) err
 }
 
 func newSource() *Source {
-	return &Source{Log: emptyLog{}, Logger: slog.New(slog.DiscardHandler), Ask: func(_ context.Context, _ fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error) {
-		return &eventpb.WorkloadSet{Uid: uid}, nil
-	}}
+	return &Source{
+		Log: emptyLog{}, Logger: slog.New(slog.DiscardHandler),
+		Ask: func(_ context.Context, _ fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error) {
+			return &eventpb.WorkloadSet{Uid: uid}, nil
+		},
+	}
 }
 
 var web = fsm.EndpointRef{Namespace: "shop", Name: "web"}

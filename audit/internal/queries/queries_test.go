@@ -10,7 +10,9 @@ import (
 // No query makes the expressions match in a way that none of the found ones does.
 func TestEachQueryHasAFoundOne(t *testing.T) {
 	t.Parallel()
-	pool := []string{`/a`, `/a(\?.*)?`, `/a\?x=\d+`, `/a\?.*\bx\b.*`, `(?i)/A\?X=1`, `[^&]*`, `/a\?é+`, `.*1$`, `/b.*`, `/a.?`, `/a\?(x|=){2,3}`}
+	pool := []string{
+		`/a`, `/a(\?.*)?`, `/a\?x=\d+`, `/a\?.*\bx\b.*`, `(?i)/A\?X=1`, `[^&]*`, `/a\?é+`, `.*1$`, `/b.*`, `/a.?`, `/a\?(x|=){2,3}`,
+	}
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 60 {
 		expressions := []string{pool[r.IntN(len(pool))], pool[r.IntN(len(pool))], pool[r.IntN(len(pool))]}

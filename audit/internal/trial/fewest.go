@@ -110,7 +110,7 @@ func isReplica(x, of *Change, now fsm.View) bool {
 		return false
 	}
 	e, lives := now.Endpoint(x.Pod.Ref)
-	if !lives || Numbered(e.Ref) && max(x.TimeNS-of.TimeNS, of.TimeNS-x.TimeNS) > memberTime {
+	if !lives || (Numbered(e.Ref) && max(x.TimeNS-of.TimeNS, of.TimeNS-x.TimeNS) > memberTime) {
 		return false
 	}
 	holds := !proto.Equal(undo.Without(Traits(e), x.Pod.After, x.Pod.Before), Traits(e))

@@ -91,7 +91,8 @@ func (h *History) Add(r *log.Record) error {
 const keptViews = 2000
 
 func (h *History) add(c *Change) {
-	if h.Changes = append(h.Changes, c); len(h.Changes) > keptViews {
+	h.Changes = append(h.Changes, c)
+	if len(h.Changes) > keptViews {
 		old := h.Changes[len(h.Changes)-keptViews-1]
 		old.Was, old.Is = fsm.View{}, fsm.View{}
 	}
@@ -148,7 +149,8 @@ func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
 	name := e.Ref.String()
 	workload, lineage := flows.Workload(name), Lineage(e.Ref)
 	key := fmt.Sprint(lineage, now.Labels, e.ServiceAccount, e.NamedPorts)
-	if before = h.last[name]; before == nil && !h.known[key] {
+	before = h.last[name]
+	if before == nil && !h.known[key] {
 		before = h.last[lineage]
 	}
 	h.last[name], h.last[lineage], h.known[key] = now, now, true

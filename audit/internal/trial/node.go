@@ -108,7 +108,8 @@ func nodeFlags(n *fsm.Node) []string {
 func OnOtherNodes(some, all []*Change) []*Change {
 	return slices.DeleteFunc(slices.Clone(all), func(x *Change) bool {
 		return x.Node == nil || slices.Contains(some, x) || !slices.ContainsFunc(some, func(of *Change) bool {
-			return of.Node != nil && of.Node.Name != x.Node.Name && proto.Equal(undo.Without(x.Node.After, of.Node.After, of.Node.Before), x.Node.Before)
+			return of.Node != nil && of.Node.Name != x.Node.Name &&
+				proto.Equal(undo.Without(x.Node.After, of.Node.After, of.Node.Before), x.Node.Before)
 		})
 	})
 }

@@ -29,7 +29,8 @@ func (s *State) Settled(services map[fsm.ServiceRef]bool, parties []fsm.Endpoint
 		if !services[x.Ref] {
 			continue
 		}
-		if all = append(all, x); !s.outdated(view, x) {
+		all = append(all, x)
+		if !s.outdated(view, x) {
 			continue
 		}
 		objects = append(objects, selecting(view, x)...)
@@ -90,7 +91,9 @@ func (s *State) outdated(view fsm.View, x *fsm.Service) bool {
 // lacksPort reports whether a backend of a service is listed without the number of a target port.
 func lacksPort(view fsm.View, x *fsm.Service, p *eventpb.ServicePort) bool {
 	for l, b := range view.BackendsOf(x.Ref) {
-		if p.TargetPort != 0 && !slices.ContainsFunc(l.PortsOf(b), func(has fsm.BackendPort) bool { return has.Name == p.Name && uint32(has.Port) == p.TargetPort }) {
+		if p.TargetPort != 0 && !slices.ContainsFunc(l.PortsOf(b), func(has fsm.BackendPort) bool {
+			return has.Name == p.Name && uint32(has.Port) == p.TargetPort
+		}) {
 			return true
 		}
 	}
@@ -132,7 +135,8 @@ func (s *State) check(start fsm.View, x *fsm.Service) error {
 		default:
 			continue
 		}
-		if err := s.fold(eventpb.Role_ROLE_NODE, p.Node, &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: report}}); err != nil {
+		err := s.fold(eventpb.Role_ROLE_NODE, p.Node, &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: report}})
+		if err != nil {
 			return err
 		}
 	}

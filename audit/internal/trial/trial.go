@@ -203,7 +203,8 @@ func (s *State) restore(objects []*eventpb.Object) error {
 func (s *State) fold(role eventpb.Role, node string, e *eventpb.Event) (err error) {
 	view := s.View()
 	r := log.Record{Revision: view.Revision() + 1, TimeNS: view.TimeNS(), Outcome: log.OutcomeApplied}
-	if r.Event, err = encode(view, role, node, e); err != nil {
+	r.Event, err = encode(view, role, node, e)
+	if err != nil {
 		return err
 	}
 	return s.state.Fold(&r)
@@ -211,7 +212,8 @@ func (s *State) fold(role eventpb.Role, node string, e *eventpb.Event) (err erro
 
 func encode(view fsm.View, role eventpb.Role, node string, e *eventpb.Event) (event []byte, err error) {
 	e.Actor, e.Origin = &eventpb.Actor{Role: role}, &eventpb.Origin{Cluster: view.Cluster(), Node: node}
-	if e.Stream, err = log.StreamOf(e); err != nil {
+	e.Stream, err = log.StreamOf(e)
+	if err != nil {
 		return nil, err
 	}
 	return log.Marshal(e)

@@ -67,17 +67,22 @@ func startRealServer(t *testing.T) *realServer {
 		t.Fatal(err)
 	}
 	api := server.New(server.Config{
-		Listener: listener, Cluster: testlog.Cluster, Node: testlog.Node, Log: s.log, Projector: noKernel{s.log}, Logger: slog.New(slog.DiscardHandler),
+		Listener: listener, Cluster: testlog.Cluster, Node: testlog.Node, Log: s.log,
+		Projector: noKernel{s.log}, Logger: slog.New(slog.DiscardHandler),
 		Endpoints: readyEndpoints{}, Kernel: noMaps{},
 		Past: past.New(past.Config{Log: s.log, Cluster: testlog.Cluster, Checkpoints: s.log.History()}),
 	})
 	served := make(chan error, 1)
 	go func() { served <- api.Serve(t.Context()) }()
 	t.Cleanup(func() { <-served })
-	s.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}})
+	s.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{
+		Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}},
+	})
 	for i, name := range realEndpoints {
 		namespace, app, _ := strings.Cut(name, "/")
-		s.append(eventpb.Role_ROLE_NODE, testevent.Endpoint(testlog.Node, app, byte(10+i), func(e *eventpb.EndpointCreated) { e.Ref.Namespace = namespace }))
+		s.append(eventpb.Role_ROLE_NODE, testevent.Endpoint(testlog.Node, app, byte(10+i), func(e *eventpb.EndpointCreated) {
+			e.Ref.Namespace = namespace
+		}))
 	}
 	return s
 }
@@ -132,7 +137,8 @@ func folderWith(t *testing.T, files map[string]string) string {
 
 func gitIn(t *testing.T, dir string, args ...string) string {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "git", append([]string{"-C", dir, "-c", "user.name=test", "-c", "user.email=test@example.com"}, args...)...)
+	cmd := exec.CommandContext(t.Context(), "git",
+		append([]string{"-C", dir, "-c", "user.name=test", "-c", "user.email=test@example.com"}, args...)...)
 	cmd.Env = append(os.Environ(), "GIT_CONFIG_GLOBAL="+os.DevNull)
 	out, err := cmd.CombinedOutput()
 	if err != nil {

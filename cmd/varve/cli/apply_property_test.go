@@ -31,34 +31,43 @@ func randomFolder(r *rand.Rand) map[string]string {
 		return pick("", ", toPorts: [{ports: [{port: '80'}]}]", ", toPorts: [{ports: [{port: '443'}]}]")
 	}
 	peer := func() string {
-		return pick("Endpoints: ["+app()+"]", "Endpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.trust: high}}]", "Entities: [cluster]", "CIDRSet: [{cidrGroupRef: office}]")
+		return pick("Endpoints: ["+app()+"]", "Endpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.trust: high}}]",
+			"Entities: [cluster]", "CIDRSet: [{cidrGroupRef: office}]")
 	}
 	rules := func() string {
 		return "endpointSelector: " + app() + ", " + pick("ingress: [{from"+peer()+ports()+"}]", "egress: [{to"+peer()+ports()+"}]",
-			"ingress: [{fromEntities: [all]}], ingressDeny: [{from"+peer()+ports()+"}]", "egress: [{toServices: [{k8sService: {serviceName: "+pick("a", "out")+", namespace: shop}}]}]")
+			"ingress: [{fromEntities: [all]}], ingressDeny: [{from"+peer()+ports()+"}]",
+			"egress: [{toServices: [{k8sService: {serviceName: "+pick("a", "out")+", namespace: shop}}]}]")
 	}
 	all := map[string]string{
 		"policy/ccnp/all": object("cilium.io/v2", "CiliumClusterwideNetworkPolicy", "name: all", "spec: {"+rules()+"}"),
 		"policy/clnp/top": object("policy.networking.k8s.io/v1alpha2", "ClusterNetworkPolicy", "name: top",
-			"spec: {tier: Admin, priority: 1, subject: {namespaces: {matchLabels: {trust: low}}}, ingress: [{action: "+pick("Deny", "Accept")+", from: [{namespaces: {}}]}]}"),
-		"policy/ccg/office":    object("cilium.io/v2", "CiliumCIDRGroup", "name: office", "spec: {externalCIDRs: ["+pick("203.0.113.0/28", "203.0.113.64/28")+"]}"),
-		"edge/pool/lan":        poolWith("lan", pick("192.0.2.0/28", "192.0.2.8/29", "192.0.2.64/29")),
-		"edge/l2/lan":          object("cilium.io/v2alpha1", "CiliumL2AnnouncementPolicy", "name: lan", "spec: {loadBalancerIPs: true, externalIPs: "+pick("true", "false")+"}"),
+			"spec: {tier: Admin, priority: 1, subject: {namespaces: {matchLabels: {trust: low}}}, ingress: [{action: "+
+				pick("Deny", "Accept")+", from: [{namespaces: {}}]}]}"),
+		"policy/ccg/office": object("cilium.io/v2", "CiliumCIDRGroup", "name: office",
+			"spec: {externalCIDRs: ["+pick("203.0.113.0/28", "203.0.113.64/28")+"]}"),
+		"edge/pool/lan": poolWith("lan", pick("192.0.2.0/28", "192.0.2.8/29", "192.0.2.64/29")),
+		"edge/l2/lan": object("cilium.io/v2alpha1", "CiliumL2AnnouncementPolicy",
+			"name: lan", "spec: {loadBalancerIPs: true, externalIPs: "+pick("true", "false")+"}"),
 		"node/" + testlog.Node: object("v1", "Node", "name: "+testlog.Node+", labels: {rack: "+pick("a", "b")+"}", ""),
 		"service/shop/out":     serviceWith("out", "", pick("", "clusterIP: None, ")+"ports: [{port: 80}]"),
-		"backends/shop/out-1":  object("discovery.k8s.io/v1", "EndpointSlice", "name: out-1, namespace: shop, labels: {kubernetes.io/service-name: "+pick("out", "out", "gone")+"}", "addressType: IPv4, ports: [{port: 80}], endpoints: [{addresses: ["+pick("203.0.113.1", "203.0.113.65")+"]}]"),
-		"export/shop/a":        object("multicluster.x-k8s.io/v1alpha1", "ServiceExport", "name: a, namespace: shop", ""),
+		"backends/shop/out-1": object("discovery.k8s.io/v1", "EndpointSlice", "name: out-1, namespace: shop, "+
+			"labels: {kubernetes.io/service-name: "+pick("out", "out", "gone")+"}",
+			"addressType: IPv4, ports: [{port: 80}], endpoints: [{addresses: ["+pick("203.0.113.1", "203.0.113.65")+"]}]"),
+		"export/shop/a": object("multicluster.x-k8s.io/v1alpha1", "ServiceExport", "name: a, namespace: shop", ""),
 	}
 	for _, name := range []string{"a", "b"} {
 		all["service/shop/"+name] = serviceWith(name, pick("", "annotations: {service.varve.net/health-check: tcp}", "labels: {team: x}"),
-			pick("", "type: NodePort, ", "type: LoadBalancer, ", "type: LoadBalancer, allocateLoadBalancerNodePorts: false, ", "ipFamilyPolicy: PreferDualStack, ", "sessionAffinity: ClientIP, ")+
+			pick("", "type: NodePort, ", "type: LoadBalancer, ", "type: LoadBalancer, allocateLoadBalancerNodePorts: false, ",
+				"ipFamilyPolicy: PreferDualStack, ", "sessionAffinity: ClientIP, ")+
 				"selector: {app: "+pick("web", "db")+"}, ports: [{port: 80, targetPort: "+pick("80", "443")+"}]")
 	}
 	for _, namespace := range []string{"shop", "bank"} {
 		all["namespace/"+namespace] = namespaceWith(namespace, pick("", "trust: high", "trust: low"))
 		all["policy/cnp/"+namespace+"/p"] = object("cilium.io/v2", "CiliumNetworkPolicy", "name: p, namespace: "+namespace, "spec: {"+rules()+"}")
 		all["policy/np/"+namespace+"/p"] = object("networking.k8s.io/v1", "NetworkPolicy", "name: p, namespace: "+namespace,
-			"spec: {podSelector: "+app()+", ingress: [{from: [{namespaceSelector: {matchLabels: {trust: "+pick("high", "low")+"}}}], ports: [{port: 80}]}]}")
+			"spec: {podSelector: "+app()+", ingress: [{from: [{namespaceSelector: {matchLabels: {trust: "+
+				pick("high", "low")+"}}}], ports: [{port: 80}]}]}")
 	}
 	for _, stream := range slices.Sorted(maps.Keys(all)) {
 		if r.IntN(5) < 2 {
@@ -88,7 +97,8 @@ func (s *realServer) verdicts(c *api.Client) map[probe]bool {
 				continue
 			}
 			for _, port := range []uint16{80, 443, 22} {
-				resp, err := c.Policies.Verdict(s.t.Context(), connect.NewRequest(&varvev1.VerdictRequest{From: from, To: to, Port: fmt.Sprintf("%d/tcp", port)}))
+				resp, err := c.Policies.Verdict(s.t.Context(),
+					connect.NewRequest(&varvev1.VerdictRequest{From: from, To: to, Port: fmt.Sprintf("%d/tcp", port)}))
 				if err != nil {
 					s.t.Fatal(err)
 				}
@@ -205,7 +215,8 @@ func oneFolderAfterAnother(t *testing.T, rounds int) {
 		}
 
 		written := s.want(exit.Yes, "get -o yaml").stdout
-		if again := s.run(written, "apply", "--prune", "-"); !strings.Contains(again.stdout, fmt.Sprintf(": %d unchanged; nothing was recorded", len(streams))) {
+		again := s.run(written, "apply", "--prune", "-")
+		if !strings.Contains(again.stdout, fmt.Sprintf(": %d unchanged; nothing was recorded", len(streams))) {
 			t.Fatalf("applying what get has written: %+v\n%s", again, written)
 		}
 

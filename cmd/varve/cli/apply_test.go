@@ -17,7 +17,8 @@ import (
 )
 
 func closedIn(namespace, name string) string {
-	return fmt.Sprintf("--- {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s, namespace: %q}, spec: {podSelector: {}}}\n", name, namespace)
+	return fmt.Sprintf("--- {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, "+
+		"metadata: {name: %s, namespace: %q}, spec: {podSelector: {}}}\n", name, namespace)
 }
 
 func namespaceWith(name, labels string) string {
@@ -29,14 +30,16 @@ func serviceWith(name, metadata, spec string) string {
 }
 
 func poolWith(name, cidr string) string {
-	return fmt.Sprintf("--- {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: %s}, spec: {blocks: [{cidr: %s}]}}\n", name, cidr)
+	return fmt.Sprintf("--- {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: %s}, spec: {blocks: [{cidr: %s}]}}\n",
+		name, cidr)
 }
 
 func TestApplyNamesTheCommit(t *testing.T) {
 	t.Parallel()
 	s := startRealServer(t)
 	top := folderWith(t, map[string]string{
-		"base/kustomization.yaml": "resources: [p.yaml]", "base/p.yaml": closedIn("shop", "a"), "prod/kustomization.yaml": "resources: [../base]", "other.yaml": "a: b",
+		"base/kustomization.yaml": "resources: [p.yaml]", "base/p.yaml": closedIn("shop", "a"),
+		"prod/kustomization.yaml": "resources: [../base]", "other.yaml": "a: b",
 	})
 	commit, dir := commitAll(t, top), filepath.Join(top, "prod")
 	writeFiles(t, top, map[string]string{"other.yaml": "a: c", "prod/comment.md": "text"})
@@ -74,7 +77,8 @@ func TestOneBadFileChangesNothing(t *testing.T) {
 		serviceWith("x", "", "ports: [{port: 99999}]"):                "port",
 		closedIn("${NAME}", "b"):                                      "NAME",
 		poolWith("b", "192.0.2.0/28") + poolWith("c", "192.0.2.8/29"): "the pool c",
-		serviceWith("y", "", "clusterIP: 10.96.0.9, ports: [{port: 1}]") + serviceWith("z", "", "clusterIP: 10.96.0.9, ports: [{port: 2}]"): "10.96.0.9",
+		serviceWith("y", "", "clusterIP: 10.96.0.9, ports: [{port: 1}]") +
+			serviceWith("z", "", "clusterIP: 10.96.0.9, ports: [{port: 2}]"): "10.96.0.9",
 	} {
 		dir := folderWith(t, good)
 		writeFiles(t, dir, map[string]string{"sub/z.yaml": "# first line\n" + text})
@@ -92,7 +96,8 @@ func TestPruneRefusesWhatItCannotRead(t *testing.T) {
 	s.want(exit.Yes, "apply "+folderWith(t, map[string]string{"old.yaml": closedIn("shop", "old")}))
 	before := s.log.View().Revision()
 	s.want(exit.No, "apply --prune "+t.TempDir(), "has no files")
-	s.want(exit.No, "apply --prune "+folderWith(t, map[string]string{"a.yaml": "# nothing", "b.yaml": deployment("web", "app: web", "")}), "no object")
+	s.want(exit.No,
+		"apply --prune "+folderWith(t, map[string]string{"a.yaml": "# nothing", "b.yaml": deployment("web", "app: web", "")}), "no object")
 	s.want(exit.Usage, "apply --prune --set= "+folderWith(t, map[string]string{"a.yaml": closedIn("shop", "a")}), "--set")
 	for want, change := range map[string]func(dir string){
 		"lower case":    func(dir string) { writeFiles(t, dir, map[string]string{"b.YAML": ""}) },
@@ -187,12 +192,14 @@ func TestApplyGivesANamespaceToObjectsWithout(t *testing.T) {
 	t.Parallel()
 	s := startRealServer(t)
 	files := map[string]string{
-		"p.yaml":          closedIn("", "a") + closedIn("bank", "b") + poolWith("lan", "192.0.2.0/28") + namespaceWith("shop", "a: b") + namespaceWith("shop", "c: d"),
+		"p.yaml": closedIn("", "a") + closedIn("bank", "b") + poolWith("lan", "192.0.2.0/28") +
+			namespaceWith("shop", "a: b") + namespaceWith("shop", "c: d"),
 		"off.yaml":        "---\n# kind of gone\n",
 		".gitlab-ci.yml":  "stages: [deploy]",
 		"deployment.yaml": deployment("web", "app: web", ""),
 	}
-	s.want(exit.Yes, "apply --prune -n shop "+folderWith(t, files), "policy/np/shop/a created", "policy/np/bank/b created", "1 Deployment", ".gitlab-ci.yml:1: is skipped")
+	s.want(exit.Yes, "apply --prune -n shop "+folderWith(t, files), "policy/np/shop/a created",
+		"policy/np/bank/b created", "1 Deployment", ".gitlab-ci.yml:1: is skipped")
 	s.want(exit.Yes, "get namespace -o yaml", "a: b", "c: d")
 }
 
@@ -205,24 +212,31 @@ func TestApplyKeepsAddresses(t *testing.T) {
 		return x
 	}
 	trial := startRealServer(t)
-	trial.want(exit.Yes, "apply "+folderWith(t, map[string]string{"s.yaml": serviceWith("a", "", spec+"ports: [{port: 80}]")}), "lacks an address")
-	named := fmt.Sprintf("clusterIP: %s, ports: [{port: 80, nodePort: %d}]", service(trial, "a").ClusterIPs[0], service(trial, "a").Set.Ports[0].NodePort)
+	trial.want(exit.Yes,
+		"apply "+folderWith(t, map[string]string{"s.yaml": serviceWith("a", "", spec+"ports: [{port: 80}]")}), "lacks an address")
+	named := fmt.Sprintf("clusterIP: %s, ports: [{port: 80, nodePort: %d}]",
+		service(trial, "a").ClusterIPs[0], service(trial, "a").Set.Ports[0].NodePort)
 
 	s := startRealServer(t)
 	const sharing = "annotations: {lbipam.cilium.io/sharing-key: k}"
 	z := serviceWith("z", sharing, spec+named) + serviceWith("y", sharing, spec+"ports: [{port: 81}]")
-	s.want(exit.Yes, "apply "+folderWith(t, map[string]string{"s.yaml": serviceWith("a", "", spec+"ports: [{port: 80}]") + z + poolWith("old", "192.0.2.8/29")}))
+	s.want(exit.Yes, "apply "+folderWith(t, map[string]string{
+		"s.yaml": serviceWith("a", "", spec+"ports: [{port: 80}]") + z + poolWith("old", "192.0.2.8/29"),
+	}))
 	before := service(s, "a")
 	if y, z := service(s, "y").LoadBalancerIPs, service(s, "z").LoadBalancerIPs; len(y) != 1 || !slices.Equal(y, z) {
 		t.Errorf("the VIPs are %v and %v, want one shared", y, z)
 	}
 	a := serviceWith("a", "", spec+"ports: [{port: 80, targetPort: 8080}]")
-	s.want(exit.Yes, "apply --prune "+folderWith(t, map[string]string{"s.yaml": a + z + poolWith("new", "192.0.2.0/28")}), "service/shop/a configured")
+	s.want(exit.Yes, "apply --prune "+folderWith(t, map[string]string{"s.yaml": a + z + poolWith("new", "192.0.2.0/28")}),
+		"service/shop/a configured")
 	after := service(s, "a")
-	if !slices.Equal(before.LoadBalancerIPs, after.LoadBalancerIPs) || !slices.Equal(before.ClusterIPs, after.ClusterIPs) || before.Set.Ports[0].NodePort != after.Set.Ports[0].NodePort {
+	if !slices.Equal(before.LoadBalancerIPs, after.LoadBalancerIPs) ||
+		!slices.Equal(before.ClusterIPs, after.ClusterIPs) || before.Set.Ports[0].NodePort != after.Set.Ports[0].NodePort {
 		t.Errorf("the service was\n%v\nand is\n%v", before.Set, after.Set)
 	}
-	s.want(exit.No, "diff --prune "+folderWith(t, map[string]string{"s.yaml": a + z}), "it loses its VIP "+before.LoadBalancerIPs[0].String(), "may change which clients reach")
+	s.want(exit.No, "diff --prune "+folderWith(t, map[string]string{"s.yaml": a + z}),
+		"it loses its VIP "+before.LoadBalancerIPs[0].String(), "may change which clients reach")
 
 	// What get writes gives another cluster the same addresses.
 	rebuilt := startRealServer(t)
@@ -250,9 +264,11 @@ func TestGetSaysWhatItCannotWrite(t *testing.T) {
 func TestDiffShowsObjectsAndConnections(t *testing.T) {
 	t.Parallel()
 	s := startRealServer(t)
-	const denied = `--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db, namespace: shop}, spec: {endpointSelector: {matchLabels: {app: db}},
+	const denied = `--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: db, namespace: shop},
+ spec: {endpointSelector: {matchLabels: {app: db}},
   ingress: [{fromEntities: [cluster]}], ingressDeny: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.trust: low}}]}]}}
---- {apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: edge}, spec: {nodeSelector: {matchLabels: {role: edge}}, ingress: [{}]}}
+--- {apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: edge},
+ spec: {nodeSelector: {matchLabels: {role: edge}}, ingress: [{}]}}
 `
 	s.want(exit.Yes, "apply "+folderWith(t, map[string]string{"p.yaml": denied + namespaceWith("bank", "trust: high")}))
 	dir := folderWith(t, map[string]string{"p.yaml": denied + namespaceWith("bank", "trust: low")})
@@ -262,7 +278,9 @@ func TestDiffShowsObjectsAndConnections(t *testing.T) {
 	s.want(exit.Yes, "diff "+dir)
 	s.want(exit.No, "audit why --from bank/web --to shop/db --port 80")
 
-	writeFiles(t, dir, map[string]string{"n.yaml": "{apiVersion: v1, kind: Node, metadata: {name: " + testlog.Node + ", labels: {role: edge}}}"})
+	writeFiles(t, dir, map[string]string{
+		"n.yaml": "{apiVersion: v1, kind: Node, metadata: {name: " + testlog.Node + ", labels: {role: edge}}}",
+	})
 	s.want(exit.No, "diff "+dir, "Closes:", "node "+testlog.Node)
 	if got := varve(t, &fakeAgent{socket: filepath.Join(dir, "none")}, "", "diff", dir); got.code != exit.Failure {
 		t.Errorf("without an agent: %+v", got)
@@ -285,7 +303,10 @@ func TestProtectedObjectsAreNotPruned(t *testing.T) {
 	without := fluxWith("")
 	delete(without, "apps/old.yaml")
 	plain, removed := folderWith(t, fluxWith("")), folderWith(t, without)
-	for _, annotation := range []string{"kustomize.toolkit.fluxcd.io/prune: disabled", "argocd.argoproj.io/sync-options: 'Replace=true,Prune=false'", "helm.sh/resource-policy: keep"} {
+	for _, annotation := range []string{
+		"kustomize.toolkit.fluxcd.io/prune: disabled",
+		"argocd.argoproj.io/sync-options: 'Replace=true,Prune=false'", "helm.sh/resource-policy: keep",
+	} {
 		protected := folderWith(t, fluxWith("annotations: {"+annotation+"}"))
 		for _, dir := range []string{plain, protected, removed} {
 			s.want(exit.Yes, "apply --prune "+dir)

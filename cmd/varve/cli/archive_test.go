@@ -152,10 +152,12 @@ func TestOvertakenFollowerCatchesUpFromTheArchive(t *testing.T) {
 		{foreign, "do not link this copy to the node's log", exit.No, 1},
 		{whole, "has them from " + whole + ", up to revision 21", exit.No, 21}, // it ends, since a file sends no new records
 	} {
-		if code, said := runVarve(t, "log", "follow", "--log", kept, "--archive", c.archive, dir); code != c.code || !strings.Contains(said, c.says) {
+		code, said := runVarve(t, "log", "follow", "--log", kept, "--archive", c.archive, dir)
+		if code != c.code || !strings.Contains(said, c.says) {
 			t.Errorf("with --archive %q, want %q: exit code %d: %s", c.archive, c.says, code, said)
 		}
-		if code, said := runVarve(t, "log", "verify", "--log", dir); code != exit.Yes || !strings.Contains(said, fmt.Sprintf("1 to %d\n", c.endsAt)) {
+		if code, said := runVarve(t, "log", "verify", "--log", dir); code != exit.Yes ||
+			!strings.Contains(said, fmt.Sprintf("1 to %d\n", c.endsAt)) {
 			t.Errorf("after --archive %q, the copy must end at revision %d: exit code %d: %s", c.archive, c.endsAt, code, said)
 		}
 	}

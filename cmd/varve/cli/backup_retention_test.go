@@ -20,7 +20,9 @@ func (s *stateDir) dropAll() {
 	}
 	h, view := l.History(), l.View()
 	next := view.Revision() + 1
-	if err := errors.Join(h.WriteCheckpoint(view.Revision(), view.WriteSnapshot), l.Snapshot(ctx), h.SplitAt(ctx, next), h.DropBefore(next), l.Close(ctx)); err != nil {
+	err = errors.Join(h.WriteCheckpoint(view.Revision(), view.WriteSnapshot),
+		l.Snapshot(ctx), h.SplitAt(ctx, next), h.DropBefore(next), l.Close(ctx))
+	if err != nil {
 		s.t.Fatal(err)
 	}
 }

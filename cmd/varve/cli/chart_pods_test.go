@@ -76,7 +76,8 @@ func TestChartGivesTheProxyNoCredentials(t *testing.T) {
 	if text := proxy.String(); strings.Contains(text, "credential") || strings.Count(text, "kept") != 3 || proxy.Spec.Affinity != nil {
 		t.Errorf("the proxy's pod is %s", text)
 	}
-	if account := proxy.Spec.ServiceAccountName; account == "" || account == pods["varve"].Spec.ServiceAccountName || proxy.Labels["k8s-app"] == "varve" {
+	account := proxy.Spec.ServiceAccountName
+	if account == "" || account == pods["varve"].Spec.ServiceAccountName || proxy.Labels["k8s-app"] == "varve" {
 		t.Errorf("the proxy has the account %q and the labels %v", account, proxy.Labels)
 	}
 }

@@ -34,7 +34,8 @@ type byPath = map[string]any
 // helmTemplate renders a chart with a values file.
 func helmTemplate(t *testing.T, chart string, values []byte) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), "helm", "template", "varve", chart, "--kube-version=1.34.0", "--namespace=kube-system", "--values=-")
+	cmd := exec.CommandContext(t.Context(), "helm", "template", "varve",
+		chart, "--kube-version=1.34.0", "--namespace=kube-system", "--values=-")
 	cmd.Stdin = bytes.NewReader(values)
 	out, err := cmd.Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
@@ -249,7 +250,8 @@ func TestChartStartsWithoutTheArchive(t *testing.T) {
 // A kubelet may read each Secret that one of its pods names.
 func TestChartPodsDoNotNameTheVotersSecrets(t *testing.T) {
 	t.Parallel()
-	output := mustRender(t, chartDir, valuesFile(byPath{"archive.secretName": "hidden", "jetstream.url": "nats://nats", "jetstream.secretName": "hidden"}))
+	output := mustRender(t, chartDir,
+		valuesFile(byPath{"archive.secretName": "hidden", "jetstream.url": "nats://nats", "jetstream.secretName": "hidden"}))
 	for line := range strings.Lines(output) {
 		if strings.Contains(line, "hidden") && !strings.Contains(line, "-secret=") && !strings.Contains(line, "resourceNames:") {
 			t.Errorf("the chart has %s", line)
@@ -260,7 +262,8 @@ func TestChartPodsDoNotNameTheVotersSecrets(t *testing.T) {
 // The taint stays until the agent runs, and the agent is not ready without its proxy.
 func TestChartToleratesItsOwnTaint(t *testing.T) {
 	t.Parallel()
-	output := mustRender(t, chartDir, valuesFile(byPath{"agentNotReadyTaintKey": "example.com/wait", "tolerations": []any{byPath{"key": "pool"}}}))
+	output := mustRender(t, chartDir,
+		valuesFile(byPath{"agentNotReadyTaintKey": "example.com/wait", "tolerations": []any{byPath{"key": "pool"}}}))
 	var sources []string
 	for document := range strings.SplitSeq(output, "---\n# Source: varve/templates/") {
 		if strings.Contains(document, "- key: example.com/wait") {

@@ -178,7 +178,8 @@ func (s *sandbox) confine(cmd *cobra.Command, args []string) {
 			s.t.Fatal(err)
 		}
 	}
-	takesPaths := strings.Contains(cmd.Use, "FILE") && !strings.Contains(cmd.Use, "POLICY...") || strings.HasSuffix(strings.TrimSuffix(cmd.Use, "..."), "DIR")
+	takesPaths := (strings.Contains(cmd.Use, "FILE") && !strings.Contains(cmd.Use, "POLICY...")) ||
+		strings.HasSuffix(strings.TrimSuffix(cmd.Use, "..."), "DIR")
 	for i := range args {
 		if takesPaths || strings.HasSuffix(cmd.Use, "OLD NEW") {
 			args[i] = place

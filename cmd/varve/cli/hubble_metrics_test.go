@@ -30,7 +30,8 @@ func TestMigrateHubbleMetrics(t *testing.T) {
 		if err := os.WriteFile(path, []byte(values), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := varve(t, nil, "", "migrate", "check", "--values", path); !strings.Contains(strings.Join(strings.Fields(got.stdout+got.stderr), " "), want) {
+		got := varve(t, nil, "", "migrate", "check", "--values", path)
+		if !strings.Contains(strings.Join(strings.Fields(got.stdout+got.stderr), " "), want) {
 			t.Errorf("%s\nlacks %q in %+v", values, want, got)
 		}
 	}

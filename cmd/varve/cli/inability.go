@@ -23,22 +23,27 @@ type inability struct {
 
 const (
 	actsHere      = "this command works only at the machine on which it runs, as it is now; leave the flag out"
-	onlyInKernels = "the log does not have what packets write into the kernel; `varve observe --since TIME --until TIME` shows recorded connections"
+	onlyInKernels = "the log does not have what packets write into the kernel; " +
+		"`varve observe --since TIME --until TIME` shows recorded connections"
 )
 
 var inabilities = []inability{
 	{
 		noAt: "this command changes the cluster, and the past cannot change; leave the flag out",
-		commands: "certificate create, certificate renew, certificate revoke, token create, token revoke, encrypt rotate, namespace apply, cluster rotate-ca, cluster retire-ca, " +
-			"cluster corrections enable, clustermesh connect, clustermesh disconnect, clustermesh export, clustermesh invite, node add-range, node hand-over, node remove, " +
+		commands: "certificate create, certificate renew, certificate revoke, token create, " +
+			"token revoke, encrypt rotate, namespace apply, cluster rotate-ca, cluster retire-ca, " +
+			"cluster corrections enable, clustermesh connect, clustermesh disconnect, " +
+			"clustermesh export, clustermesh invite, node add-range, node hand-over, node remove, " +
 			"endpoint add, endpoint adopt, endpoint config, endpoint delete, endpoint label, endpoint release, policy apply, policy delete, " +
-			"service apply, service delete, service export, service spread, service edge delete, log append, log append note, log confirm-backup, log revert, " +
+			"service apply, service delete, service export, service spread, " +
+			"service edge delete, log append, log append note, log confirm-backup, log revert, " +
 			"cluster upgrade finish, apply",
 	},
 	{
-		noAt:     actsHere,
-		noLog:    actsHere,
-		commands: "agent, recorder, dns-proxy, cni, cleanup, doctor, demo, demo cluster, demo clustermesh, cluster create, cluster recover, kubernetes",
+		noAt:  actsHere,
+		noLog: actsHere,
+		commands: "agent, recorder, dns-proxy, cni, cleanup, doctor, demo, " +
+			"demo cluster, demo clustermesh, cluster create, cluster recover, kubernetes",
 	},
 	{
 		noAt:     "this command compares the cluster with the running agent; `varve node list --at` shows earlier versions",

@@ -63,7 +63,8 @@ type untilFollowing struct {
 }
 
 func (u *untilFollowing) Write(p []byte) (int, error) {
-	if u.said = append(u.said, p...); strings.Contains(string(p), "waiting for new records") {
+	u.said = append(u.said, p...)
+	if strings.Contains(string(p), "waiting for new records") {
 		u.interrupt()
 	}
 	return len(p), nil

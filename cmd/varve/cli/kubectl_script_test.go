@@ -20,7 +20,8 @@ func TestKubectlPluginAsksAllNodes(t *testing.T) {
 		"fqdn log --all-nodes=false": "fqdn log --all-nodes --all-nodes=false",
 		"policy get observe":         "policy get observe",
 	} {
-		cmd := exec.CommandContext(t.Context(), "/bin/sh", append([]string{"../../../deploy/kubernetes/kubectl-varve"}, strings.Fields(given)...)...)
+		cmd := exec.CommandContext(t.Context(), "/bin/sh",
+			append([]string{"../../../deploy/kubernetes/kubectl-varve"}, strings.Fields(given)...)...)
 		cmd.Env = []string{"PATH=" + dir}
 		if out, err := cmd.Output(); err != nil || !strings.HasSuffix(string(out), " /varve "+want+"\n") {
 			t.Errorf("%s: %q, %v; want %s", given, out, err, want)

@@ -50,7 +50,8 @@ func TestCommandsWithoutLinux(t *testing.T) {
 		}
 	}
 	compare(newApp(nil, io.Discard, io.Discard).root(), other.root())
-	if want := []string{"agent", "cleanup", "cluster create", "cluster recover", "cni", "demo", "dns-proxy", "doctor", "kubernetes", "recorder"}; !slices.Equal(needLinux, want) {
+	want := []string{"agent", "cleanup", "cluster create", "cluster recover", "cni", "demo", "dns-proxy", "doctor", "kubernetes", "recorder"}
+	if !slices.Equal(needLinux, want) {
 		t.Errorf("%q need Linux, want %q", needLinux, want)
 	}
 }
@@ -63,7 +64,8 @@ func TestPolicyTestWithoutLinux(t *testing.T) {
 		t.Errorf("with the default engine: %+v", got)
 	}
 	for _, engine := range []string{"bpf", "both"} {
-		if got := varveWithoutLinux(t, "policy", "test", "--engine", engine, cases); got.code != exit.Usage || !strings.Contains(got.stderr, "give --engine tables") {
+		got := varveWithoutLinux(t, "policy", "test", "--engine", engine, cases)
+		if got.code != exit.Usage || !strings.Contains(got.stderr, "give --engine tables") {
 			t.Errorf("with the engine %s: %+v", engine, got)
 		}
 	}

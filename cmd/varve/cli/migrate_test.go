@@ -73,9 +73,12 @@ func TestMigrateJudgesEachLine(t *testing.T) {
 	if diff := cmp.Diff(map[string]int{"Deployment": 1}, report.PassedOver); diff != "" {
 		t.Error(diff)
 	}
-	wantValues(t, report, `{k8sServiceHost: localhost, k8sServicePort: 7445, bpf: {masquerade: true}, encryption: {enabled: true}, policyEnforcementMode: always, policyCIDRMatchMode: nodes,
+	wantValues(t, report,
+		`{k8sServiceHost: localhost, k8sServicePort: 7445, bpf: {masquerade: true}, encryption: {enabled: true},
+ policyEnforcementMode: always, policyCIDRMatchMode: nodes,
   ipam: {mode: cluster-pool, operator: {clusterPoolIPv4PodCIDRList: [10.0.0.0/8]}}, ipv6: {enabled: false}, dnsProxy: {minTtl: 60},
-  loadBalancer: {mode: dsr}, l2announcements: {enabled: true}, bgpControlPlane: {enabled: true, secretsNamespace: {name: bgp}}, enableLBIPAM: false,
+  loadBalancer: {mode: dsr}, l2announcements: {enabled: true}, bgpControlPlane: {enabled: true, secretsNamespace: {name: bgp}},
+  enableLBIPAM: false,
   extraConfig: {bpf-ct-timeout-regular-tcp: 6h0m0s, bpf-ct-timeout-service-any: 2m},
   podAnnotations: {example.org/team: net}, affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: []}}}`)
 }
@@ -94,8 +97,16 @@ func TestMigrateFindsValuesWherePeopleKeepThem(t *testing.T) {
 		{"--values", "routingMode: tunnel\nipam: {mode: kubernetes}\n---\nroutingMode: native"},
 		{"--values", "{apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: cilium}, spec: {values: " + values + "}}"},
 		{"-f", "{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: rke2-cilium}, spec: {valuesContent: '" + values + "'}}"},
-		{"-f", "{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: net}, spec: {sources: [{chart: cilium, helm: {valuesObject: " + values + "}}]}}"},
-		{"-f", "{apiVersion: v1, kind: ConfigMap, metadata: {name: cilium-config}, data: {routing-mode: native, ipam: kubernetes, enable-ipsec: 'false'}}"},
+		{
+			"-f",
+			"{apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: net}, spec: {sources: [{chart: cilium, helm: {valuesObject: " +
+				values + "}}]}}",
+		},
+		{
+			"-f",
+			"{apiVersion: v1, kind: ConfigMap, metadata: {name: cilium-config}, " +
+				"data: {routing-mode: native, ipam: kubernetes, enable-ipsec: 'false'}}",
+		},
 	} {
 		report := checkMigration(t, tt.text, tt.flag, "-")
 		if !report.OK {
@@ -131,7 +142,8 @@ func TestMigrateExitCodes(t *testing.T) {
 }
 
 func kubeconfigFor(t *testing.T, server string) string {
-	return writeConfig(t, `{apiVersion: v1, kind: Config, current-context: c, contexts: [{name: c, context: {cluster: c}}], clusters: [{name: c, cluster: {server: "`+server+`"}}]}`)
+	return writeConfig(t, `{apiVersion: v1, kind: Config, current-context: c, `+
+		`contexts: [{name: c, context: {cluster: c}}], clusters: [{name: c, cluster: {server: "`+server+`"}}]}`)
 }
 
 func TestMigrateReadsALiveCluster(t *testing.T) {
@@ -145,16 +157,23 @@ func TestMigrateReadsALiveCluster(t *testing.T) {
 		return fmt.Sprintf(`{apiVersion: %s, kind: %sList, metadata: {continue: "%s"}, items: [%s]}`, version, kind, more, item)
 	}
 	answers := map[string]string{
-		"/apis":                    `{groups: [{name: cilium.io, versions: [{groupVersion: cilium.io/v2}, {groupVersion: cilium.io/v2alpha1}]}]}`,
-		"/api/v1":                  `{resources: [{name: configmaps, kind: ConfigMap}, {name: secrets, kind: Secret}, {name: services, kind: Service}]}`,
+		"/apis":   `{groups: [{name: cilium.io, versions: [{groupVersion: cilium.io/v2}, {groupVersion: cilium.io/v2alpha1}]}]}`,
+		"/api/v1": `{resources: [{name: configmaps, kind: ConfigMap}, {name: secrets, kind: Secret}, {name: services, kind: Service}]}`,
+
 		"/apis/cilium.io/v2":       `{resources: [{name: ciliumnetworkpolicies, kind: CiliumNetworkPolicy}]}`,
 		"/apis/cilium.io/v2alpha1": `{resources: [{name: ciliuml2announcementpolicies, kind: CiliumL2AnnouncementPolicy}]}`,
-		"/api/v1/configmaps": list("v1", "ConfigMap", "", `{metadata: {name: cilium-config, annotations: {meta.helm.sh/release-name: net, meta.helm.sh/release-namespace: cni}},
-			data: {mtu: "1300", ipam: kubernetes, kube-proxy-replacement: "true", prometheus-serve-addr: ":9090", enable-gateway-api: "true", brand-new: x}}`),
-		"/api/v1/namespaces/cni/secrets":                        list("v1", "Secret", "", `{metadata: {name: sh.helm.release.v1.net.v3}, type: helm.sh/release.v1, data: {release: "`+release+`"}}`),
-		"/apis/cilium.io/v2/ciliumnetworkpolicies":              list("cilium.io/v2", "CiliumNetworkPolicy", "/2", `{metadata: {name: a, namespace: x, uid: "1"}, spec: {endpointSelector: {}, ingress: [{}]}, status: {}}`),
-		"/apis/cilium.io/v2/ciliumnetworkpolicies/2":            list("cilium.io/v2", "CiliumNetworkPolicy", "", `{metadata: {name: b, namespace: x}, spec: {}}`),
-		"/apis/cilium.io/v2alpha1/ciliuml2announcementpolicies": list("cilium.io/v2alpha1", "CiliumL2AnnouncementPolicy", "", `{metadata: {name: lan}}`),
+		"/api/v1/configmaps": list("v1", "ConfigMap", "",
+			`{metadata: {name: cilium-config, annotations: {meta.helm.sh/release-name: net, meta.helm.sh/release-namespace: cni}},
+			data: {mtu: "1300", ipam: kubernetes, kube-proxy-replacement: "true", prometheus-serve-addr: ":9090",
+			enable-gateway-api: "true", brand-new: x}}`),
+		"/api/v1/namespaces/cni/secrets": list("v1", "Secret", "",
+			`{metadata: {name: sh.helm.release.v1.net.v3}, type: helm.sh/release.v1, data: {release: "`+release+`"}}`),
+		"/apis/cilium.io/v2/ciliumnetworkpolicies": list("cilium.io/v2", "CiliumNetworkPolicy", "/2",
+			`{metadata: {name: a, namespace: x, uid: "1"}, spec: {endpointSelector: {}, ingress: [{}]}, status: {}}`),
+		"/apis/cilium.io/v2/ciliumnetworkpolicies/2": list("cilium.io/v2",
+			"CiliumNetworkPolicy", "", `{metadata: {name: b, namespace: x}, spec: {}}`),
+		"/apis/cilium.io/v2alpha1/ciliuml2announcementpolicies": list("cilium.io/v2alpha1",
+			"CiliumL2AnnouncementPolicy", "", `{metadata: {name: lan}}`),
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		text, ok := answers[r.URL.Path+r.URL.Query().Get("continue")]
@@ -174,7 +193,8 @@ func TestMigrateReadsALiveCluster(t *testing.T) {
 	defer server.Close()
 	report := checkMigration(t, "", "--kubeconfig", kubeconfigFor(t, server.URL))
 	for subject, verdict := range map[string]migrate.Verdict{
-		"MTU": migrate.Tuning, "mtu": migrate.Carries, "enable-gateway-api": migrate.Unknown, "brand-new": migrate.Unknown, "Service": migrate.Unknown,
+		"MTU": migrate.Tuning, "mtu": migrate.Carries, "enable-gateway-api": migrate.Unknown,
+		"brand-new": migrate.Unknown, "Service": migrate.Unknown,
 		"CiliumNetworkPolicy x/a": migrate.Carries, "CiliumNetworkPolicy x/b": migrate.Invalid, "CiliumL2AnnouncementPolicy lan": migrate.Tuning,
 	} {
 		if !slices.ContainsFunc(report.Lines, func(l migrate.Line) bool {
@@ -189,11 +209,14 @@ func TestMigrateReadsALiveCluster(t *testing.T) {
 func TestMigrateKnowsTheLimitsOfServices(t *testing.T) {
 	t.Parallel()
 	for annotation, want := range map[string]migrate.Verdict{
-		"src-ranges-policy: deny": migrate.Carries, "type: NodePort": migrate.Carries, "node: edge": migrate.Carries, "node-selector: a=b": migrate.Carries,
+		"src-ranges-policy: deny": migrate.Carries, "type: NodePort": migrate.Carries,
+		"node: edge": migrate.Carries, "node-selector: a=b": migrate.Carries,
 		"src-ranges-policy: block": migrate.Invalid, "node-selector: a>1": migrate.Invalid, "proxy-delegation: none": migrate.Lacks,
 	} {
-		report := checkMigration(t, "{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {service.cilium.io/"+annotation+"}}}", "-f", "-")
-		if i := slices.IndexFunc(report.Lines, func(l migrate.Line) bool { return l.Subject == "Service s" }); i < 0 || report.Lines[i].Verdict != want {
+		report := checkMigration(t,
+			"{apiVersion: v1, kind: Service, metadata: {name: s, annotations: {service.cilium.io/"+annotation+"}}}", "-f", "-")
+		i := slices.IndexFunc(report.Lines, func(l migrate.Line) bool { return l.Subject == "Service s" })
+		if i < 0 || report.Lines[i].Verdict != want {
 			t.Errorf("%s is not %s: %v", annotation, want, report.Lines)
 		}
 	}

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	storedPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: guard}, spec: {endpointSelector: {matchLabels: {app: db}},
+	storedPolicy = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: guard},
+ spec: {endpointSelector: {matchLabels: {app: db}},
   ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}], egress: [{toFQDNs: [{matchName: api.example.com}]}]}}`
 	storedServices = `
 {apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 192.0.2.200/32}]}}
@@ -27,11 +28,13 @@ const (
 {apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: rack}, spec: {bgpInstances: [{name: main, localASN: 65001,
   peers: [{name: router, peerAddress: 192.0.2.254, peerASN: 65000, peerConfigRef: {name: router}}]}]}}
 ---
-{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: router}, spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: router},
+ spec: {families: [{afi: ipv4, safi: unicast, advertisements: {}}]}}
 ---
 {apiVersion: cilium.io/v2, kind: CiliumBGPAdvertisement, metadata: {name: pods}, spec: {advertisements: [{advertisementType: PodCIDR}]}}
 ---
-{apiVersion: v1, kind: Service, metadata: {name: store}, spec: {type: LoadBalancer, selector: {app: db}, ports: [{port: 80}], loadBalancerSourceRanges: [198.51.100.0/24]}}
+{apiVersion: v1, kind: Service, metadata: {name: store},
+ spec: {type: LoadBalancer, selector: {app: db}, ports: [{port: 80}], loadBalancerSourceRanges: [198.51.100.0/24]}}
 `
 )
 
@@ -92,12 +95,16 @@ func storePast(t *testing.T) (p storedPast) {
 
 	join("bravo", "10.0.1.0/24", 2)
 	r.add(node, "alpha", testevent.Endpoint("alpha", "web", 10),
-		testevent.Endpoint("alpha", "db", 11, func(e *eventpb.EndpointCreated) { e.Addresses = append(e.Addresses, []byte{0x20, 1, 0xd, 0xb8, 15: 1}) }),
+		testevent.Endpoint("alpha", "db", 11, func(e *eventpb.EndpointCreated) {
+			e.Addresses = append(e.Addresses, []byte{0x20, 1, 0xd, 0xb8, 15: 1})
+		}),
 		testevent.Endpoint("alpha", "adopted", 12, func(e *eventpb.EndpointCreated) { e.Adopted = true }))
 	r.add(admin, "alpha", testevent.Policies(t, storedPolicy)...)
 	expires := at.Add(time.Hour).UnixNano()
 	r.add(admin, "alpha",
-		&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()}}},
+		&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{
+			CorrectionsEnabled: &eventpb.CorrectionsEnabled{Corrections: fsm.View{}.MissingCorrections()},
+		}},
 		&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "shop"}}},
 		&eventpb.Event{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{
 			Ipv4Pool: &eventpb.Pool{Cidr: "10.244.0.0/14", MaskSize: 24},
@@ -122,7 +129,9 @@ func storePast(t *testing.T) (p storedPast) {
 	}
 	r.add(admin, "alpha",
 		&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: parsed.Services[0]}},
-		&eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{Ref: parsed.Services[0].Ref, SinceUnixNs: 1}}},
+		&eventpb.Event{
+			Payload: &eventpb.Event_ServiceExported{ServiceExported: &eventpb.ServiceExported{Ref: parsed.Services[0].Ref, SinceUnixNs: 1}},
+		},
 		&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{
 			Moves: []*eventpb.AddressMove{{Addresses: [][]byte{{192, 0, 2, 200}}, Node: "alpha", Reason: "it is new"}},
 		}}},

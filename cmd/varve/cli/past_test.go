@@ -182,7 +182,8 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 				t.Fatal("it must either have the flag --at, or an entry in inabilities")
 			}
 			if !takesAt && !cmd.DisableFlagParsing {
-				if got := varve(t, nil, "", strings.Fields(name+" --at 1")...); got.code != exit.Usage || !strings.Contains(got.stderr, "--at: "+unable.noAt) {
+				got := varve(t, nil, "", strings.Fields(name+" --at 1")...)
+				if got.code != exit.Usage || !strings.Contains(got.stderr, "--at: "+unable.noAt) {
 					t.Errorf("with --at: %+v", got)
 				}
 			}
@@ -195,7 +196,8 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 			run := func(from string, more ...string) result {
 				created := filepath.Join(t.TempDir(), "new")
 				args := strings.NewReplacer(
-					"POLICY", tempFile(t, strings.Replace(storedPolicy, "api.", "www.", 1)), "SERVICES", tempFile(t, strings.ReplaceAll(storedServices, "store", "other")),
+					"POLICY", tempFile(t, strings.Replace(storedPolicy, "api.", "www.", 1)),
+					"SERVICES", tempFile(t, strings.ReplaceAll(storedServices, "store", "other")),
 					"NOTE", tempFile(t, `{"note": {"stream": "deploy", "json": "1"}}`), "EMPTY", tempFile(t, ""),
 					"SNAPSHOT", snapshot, "NEW", created,
 				).Replace(c.args)
@@ -223,7 +225,8 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 				return
 			}
 			if name == "snapshot restore" { // its --at stands for the file, and it writes
-				if got := varve(t, nil, "", "snapshot", "restore", "--at", "2", "--log-node", "alpha", "--log", export); !strings.Contains(got.stderr, readOnly) {
+				got := varve(t, nil, "", "snapshot", "restore", "--at", "2", "--log-node", "alpha", "--log", export)
+				if !strings.Contains(got.stderr, readOnly) {
 					t.Errorf("with --at, want the reason %q: %+v", readOnly, got)
 				}
 				return
@@ -306,7 +309,8 @@ func TestUnknownNamesGetSuggestions(t *testing.T) {
 	} {
 		got := varve(t, nil, "", strings.Fields("--log-node alpha --log "+stored.late+" "+tt.args)...)
 		_, hint, _ := strings.Cut(got.stderr, "; did you mean ")
-		if hint, _, _ = strings.Cut(hint, "?"); got.code != tt.code || hint != tt.want {
+		hint, _, _ = strings.Cut(hint, "?")
+		if got.code != tt.code || hint != tt.want {
 			t.Errorf("varve %s: want exit code %d and the suggestion %q: %+v", tt.args, tt.code, tt.want, got)
 		}
 	}

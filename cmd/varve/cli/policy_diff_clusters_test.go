@@ -36,13 +36,15 @@ func diffOfTrees(t *testing.T, before, edits fileTree, flags ...string) result {
 }
 
 func argoApplication(name, path, destination string) string {
-	const form = "--- {apiVersion: argoproj.io/v1alpha1, kind: Application, metadata: {name: %s}, spec: {destination: {%s}, source: {path: %s}}}\n"
+	const form = "--- {apiVersion: argoproj.io/v1alpha1, kind: Application, " +
+		"metadata: {name: %s}, spec: {destination: {%s}, source: {path: %s}}}\n"
 	return fmt.Sprintf(form, name, destination, path)
 }
 
 const (
 	inCluster  = "server: 'https://kubernetes.default.svc'"
-	wikiPolicy = "--- {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: wiki}, spec: {podSelector: {}}}\n"
+	wikiPolicy = "--- {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, " +
+		"metadata: {name: closed, namespace: wiki}, spec: {podSelector: {}}}\n"
 )
 
 // clusterLayouts has ways to deploy the folders apps and platform to one cluster.
@@ -85,22 +87,25 @@ func TestPolicyDiffKeepsOneClusterTogether(t *testing.T) {
 	const ifCopy = "Would open:\nFROM|TO|PORTS|IF\ndefault/web|default/db|1/TCP|cnp/default/db is the one in "
 	service := "--- {apiVersion: v1, kind: Service, metadata: {name: s}, spec: {selector: {app: db}}}\n"
 	job := deployment("job", "app: job", "")
-	several := wikiPolicy + namespaceOfTeam("wiki", "a") + strings.ReplaceAll(service+job, "metadata: {name:", "metadata: {namespace: wiki, name:")
+	several := wikiPolicy + namespaceOfTeam("wiki", "a") +
+		strings.ReplaceAll(service+job, "metadata: {name:", "metadata: {namespace: wiki, name:")
 	for name, c := range map[string]struct {
 		files, edits fileTree
 		want         string
 	}{
-		"equal policies":     {inBothFolders(wikiPolicy, wikiPolicy), nil, opens},
-		"policies differ":    {inBothFolders(wikiPolicy, strings.Replace(wikiPolicy, "{}", "{matchLabels: {a: b}}", 1)), nil, opens},
-		"equal workloads":    {inBothFolders(job, job), nil, opens},
-		"workloads differ":   {inBothFolders(job, deployment("job", "app: other", "")), nil, opens},
-		"Services differ":    {inBothFolders(service, strings.Replace(service, "db", "x", 1)), nil, opens},
-		"Namespaces differ":  {inBothFolders(namespaceOfTeam("x", "a"), namespaceOfTeam("x", "b")), nil, opens},
-		"many equal copies":  {inBothFolders(several, several), nil, opens},
-		"a copy is added":    {fileTree{"apps/copy.yaml": wikiPolicy}, fileTree{"platform/copy.yaml": wikiPolicy}, opens},
-		"a copy is removed":  {inBothFolders(wikiPolicy, wikiPolicy), fileTree{"platform/copy.yaml": ""}, opens},
-		"a copy in apps":     {fileTree{"apps/copy.yaml": dbFrom("none", "1", "")}, nil, ifCopy + "platform/db.yaml\n"},
-		"a copy in platform": {fileTree{"apps/copy.yaml": dbFrom("back", "1", ""), "platform/db.yaml": dbFrom("none", "1", "")}, nil, ifCopy + "apps/copy.yaml\n"},
+		"equal policies":    {inBothFolders(wikiPolicy, wikiPolicy), nil, opens},
+		"policies differ":   {inBothFolders(wikiPolicy, strings.Replace(wikiPolicy, "{}", "{matchLabels: {a: b}}", 1)), nil, opens},
+		"equal workloads":   {inBothFolders(job, job), nil, opens},
+		"workloads differ":  {inBothFolders(job, deployment("job", "app: other", "")), nil, opens},
+		"Services differ":   {inBothFolders(service, strings.Replace(service, "db", "x", 1)), nil, opens},
+		"Namespaces differ": {inBothFolders(namespaceOfTeam("x", "a"), namespaceOfTeam("x", "b")), nil, opens},
+		"many equal copies": {inBothFolders(several, several), nil, opens},
+		"a copy is added":   {fileTree{"apps/copy.yaml": wikiPolicy}, fileTree{"platform/copy.yaml": wikiPolicy}, opens},
+		"a copy is removed": {inBothFolders(wikiPolicy, wikiPolicy), fileTree{"platform/copy.yaml": ""}, opens},
+		"a copy in apps":    {fileTree{"apps/copy.yaml": dbFrom("none", "1", "")}, nil, ifCopy + "platform/db.yaml\n"},
+		"a copy in platform": {
+			fileTree{"apps/copy.yaml": dbFrom("back", "1", ""), "platform/db.yaml": dbFrom("none", "1", "")}, nil, ifCopy + "apps/copy.yaml\n",
+		},
 	} {
 		for layout, deployers := range clusterLayouts() {
 			t.Run(name+"/"+layout, func(t *testing.T) {
@@ -133,13 +138,19 @@ func TestPolicyDiffTellsClustersApart(t *testing.T) {
 		files, edits fileTree
 		want         string // "" for the exit code 0
 	}{
-		"two names":         {destinations("name: prod", "name: test"), webMovesBack(), ""},
-		"two servers":       {destinations(inCluster, "server: 'https://test.example.test'"), webMovesBack(), ""},
-		"a name and a URL":  {destinations("name: prod", "server: 'https://prod.example.test'"), webMovesBack(), "default/db|1/TCP|argo (https://prod.example.test) is in the same cluster|argo (prod)\n"},
-		"each cluster":      {destinations("name: prod", "server: '{{server}}'"), webMovesBack(), "Opens:"},
-		"one Kustomization": {joinTrees(appsAndPlatform(), fileTree{"a/ks.yaml": fluxObject("path: apps"), "b/ks.yaml": fluxObject("path: platform")}), webMovesBack(), ""},
+		"two names":   {destinations("name: prod", "name: test"), webMovesBack(), ""},
+		"two servers": {destinations(inCluster, "server: 'https://test.example.test'"), webMovesBack(), ""},
+		"a name and a URL": {destinations("name: prod", "server: 'https://prod.example.test'"), webMovesBack(),
+			"default/db|1/TCP|argo (https://prod.example.test) is in the same cluster|argo (prod)\n"},
+		"each cluster": {destinations("name: prod", "server: '{{server}}'"), webMovesBack(), "Opens:"},
+		"one Kustomization": {
+			joinTrees(appsAndPlatform(), fileTree{"a/ks.yaml": fluxObject("path: apps"), "b/ks.yaml": fluxObject("path: platform")}),
+			webMovesBack(), "",
+		},
 		"the folder clusters": {
-			joinTrees(appsAndPlatform(), fileTree{"clusters/a/app.yaml": argoApplication("a", "apps", inCluster), "clusters/b/app.yaml": argoApplication("b", "platform", inCluster)}),
+			joinTrees(appsAndPlatform(), fileTree{
+				"clusters/a/app.yaml": argoApplication("a", "apps", inCluster), "clusters/b/app.yaml": argoApplication("b", "platform", inCluster),
+			}),
 			webMovesBack(), "",
 		},
 		"overlays": {
@@ -152,13 +163,17 @@ func TestPolicyDiffTellsClustersApart(t *testing.T) {
 		},
 		"a shared part": {
 			fileTree{
-				"prod/db.yaml": deployment("db", "app: db", "") + deployment("web", "app: web", ""), "test/db.yaml": deployment("db", "app: db", "") + deployment("web", "app: web", ""),
+				"prod/db.yaml":   deployment("db", "app: db", "") + deployment("web", "app: web", ""),
+				"test/db.yaml":   deployment("db", "app: db", "") + deployment("web", "app: web", ""),
 				"shared/db.yaml": dbFrom("web", "1", ""),
 			},
 			fileTree{"shared/db.yaml": dbFrom("web", "2", "")}, "default/web|default/db|2/TCP|prod; test\n",
 		},
 		"one folder has all of the other": {
-			fileTree{"prod/all.yaml": diffShop, "test/all.yaml": diffShop + deployment("job", "app: job", ""), "shared/wiki.yaml": deployment("x", "", "") + wikiPolicy},
+			fileTree{
+				"prod/all.yaml": diffShop, "test/all.yaml": diffShop + deployment("job", "app: job", ""),
+				"shared/wiki.yaml": deployment("x", "", "") + wikiPolicy,
+			},
 			fileTree{"shared/wiki.yaml": deployment("x", "", "")}, "|wiki/{}|all ports|test",
 		},
 		"overlays pair by name": {
@@ -170,13 +185,15 @@ func TestPolicyDiffTellsClustersApart(t *testing.T) {
 		},
 		"overlays that may pair otherwise": {
 			fileTree{
-				"apps/web.yaml": deployment("web", "app: front", ""), "apps/db.yaml": diffShop[strings.LastIndex(diffShop, "---"):], "other/all.yaml": diffShop,
+				"apps/web.yaml": deployment("web", "app: front", ""),
+				"apps/db.yaml":  diffShop[strings.LastIndex(diffShop, "---"):], "other/all.yaml": diffShop,
 				"x/all.yaml": deny + dbFrom("none", "1", ""), "y/all.yaml": deny + dbFrom("back", "1", ""),
 			},
 			webMovesBack(), "default/web|default/db|1/TCP|",
 		},
 		"too many copies that differ": {
-			joinTrees(clusterLayouts()["one root"], inBothFolders(jobs("a"), jobs("b")), fileTree{"apps/web.yaml": deployment("web", "app: front", "")}),
+			joinTrees(clusterLayouts()["one root"], inBothFolders(jobs("a"), jobs("b")),
+				fileTree{"apps/web.yaml": deployment("web", "app: front", "")}),
 			webMovesBack(), "their copies differ in over 16 ways",
 		},
 		"folders that are much alike": {
@@ -189,7 +206,8 @@ func TestPolicyDiffTellsClustersApart(t *testing.T) {
 			"default/{app=web}|default/{app=db}|1/TCP|test is in another cluster|prod\n",
 		},
 		"two values of a label": {
-			joinTrees(appsAndPlatform(), fileTree{"platform/db.yaml": fromTeam}, inBothFolders(namespaceOfTeam("default", "a"), namespaceOfTeam("default", "b"))),
+			joinTrees(appsAndPlatform(), fileTree{"platform/db.yaml": fromTeam},
+				inBothFolders(namespaceOfTeam("default", "a"), namespaceOfTeam("default", "b"))),
 			webMovesBack(), "the label team of Namespace default is the one in apps/copy.yaml",
 		},
 	} {
@@ -214,8 +232,10 @@ func TestPolicyDiffIgnoresAnUnrelatedCopy(t *testing.T) {
 	}
 	names := []string{"w1", "w2", "p1", "p2"}
 	rapid.Check(t, func(r *rapid.T) {
-		layout := rapid.SampledFrom([]string{"plain folders", "two roots", "a named destination", "one root", "two roots of Flux"}).Draw(r, "layout")
-		files := joinTrees(clusterLayouts()[layout], fileTree{"apps/copy.yaml": wikiPolicy, "platform/job.yaml": deployment("job", "app: job", "")})
+		layout := rapid.SampledFrom([]string{"plain folders", "two roots", "a named destination", "one root", "two roots of Flux"}).
+			Draw(r, "layout")
+		files := joinTrees(clusterLayouts()[layout],
+			fileTree{"apps/copy.yaml": wikiPolicy, "platform/job.yaml": deployment("job", "app: job", "")})
 		paths := map[string]string{}
 		for _, name := range names {
 			paths[name] = rapid.SampledFrom([]string{"apps/", "platform/"}).Draw(r, "folder") + name + ".yaml"

@@ -14,9 +14,12 @@ func TestHelmFlag(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	t.Chdir(t.TempDir())
 	server := testchart.Serve(t)
-	server.Add(t, "db", "1.0.0", map[string]string{"templates/all.yaml": diffShop + dbFrom("web", "{{ required `give a port` .Values.port }}", "")})
+	server.Add(t, "db", "1.0.0", map[string]string{
+		"templates/all.yaml": diffShop + dbFrom("web", "{{ required `give a port` .Values.port }}", ""),
+	})
 	release := func(name, values string) string {
-		return "--- {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: " + name + ", namespace: shop}, spec: {values: {" + values + "}, " +
+		return "--- {apiVersion: helm.toolkit.fluxcd.io/v2, kind: HelmRelease, metadata: {name: " +
+			name + ", namespace: shop}, spec: {values: {" + values + "}, " +
 			"chart: {spec: {chart: " + name + ", version: 1.0.0, sourceRef: {kind: HelmRepository, name: charts}}}}}\n" +
 			"--- {apiVersion: source.toolkit.fluxcd.io/v1, kind: HelmRepository, metadata: {name: charts}, spec: {url: '" + server.URL + "'}}\n"
 	}

@@ -46,7 +46,9 @@ var longLists = []struct {
 		return policyOfApp("p", "a", "ingress: ["+listOf(n, func(i int) string { return "{fromCIDR: [" + nthRange(i) + "]}" })+"]")
 	}},
 	{"DNS names", 4096, func(n int) string {
-		return policyOfApp("p", "a", "egress: [{toFQDNs: ["+listOf(n, func(i int) string { return fmt.Sprintf(`{matchPattern: "*.n%d.io"}`, i) })+"]}]")
+		return policyOfApp("p", "a", "egress: [{toFQDNs: ["+listOf(n, func(i int) string {
+			return fmt.Sprintf(`{matchPattern: "*.n%d.io"}`, i)
+		})+"]}]")
 	}},
 	{"a rule for each DNS name", 4096, func(n int) string {
 		return policyOfApp("p", "a", "egress: ["+listOf(n, func(i int) string { return fmt.Sprintf("{toFQDNs: [{matchName: n%d.io}]}", i) })+"]")
@@ -54,7 +56,8 @@ var longLists = []struct {
 	{"policies without workloads", 1024, func(n int) (text string) {
 		for i := range n {
 			text += strings.Replace(policyOfApp(fmt.Sprint("p", i), fmt.Sprint("a", i), fmt.Sprintf(
-				`ingress: [{fromEndpoints: [{matchLabels: {app: a%d}}], toPorts: [{ports: [{port: http}]}]}], egress: [{toEntities: [host]}, {toFQDNs: [{matchName: n%d.io}]}]`, i+1, i)),
+				`ingress: [{fromEndpoints: [{matchLabels: {app: a%d}}], toPorts: [{ports: [{port: http}]}]}], `+
+					`egress: [{toEntities: [host]}, {toFQDNs: [{matchName: n%d.io}]}]`, i+1, i)),
 				"metadata: {", fmt.Sprintf("metadata: {namespace: n%d, ", i/16), 1)
 		}
 		return text

@@ -32,7 +32,8 @@ func TestPolicyDiffOfTiers(t *testing.T) {
 		},
 		{"a name", with(denyAll), with(name, denyAll), "default/web|name a.io|all ports"},
 		{"labels of nodes", toNodes("a"), toNodes("b"), "Opens:\nFROM|TO|PORTS\ndefault/web|node {zone=b}|all ports"},
-		{"unknown addresses", diffShop, with("{action: Deny, to: [{networks: [10.0.0.0/8]}]}"), "the networks 10.0.0.0/8 may also match workloads"},
+		{"unknown addresses", diffShop, with("{action: Deny, to: [{networks: [10.0.0.0/8]}]}"),
+			"the networks 10.0.0.0/8 may also match workloads"},
 	} {
 		got := diffOf(t, c.before, c.after)
 		if got.code != exit.No || !strings.Contains(diffColumns.ReplaceAllString(got.stdout, "|")+got.stderr, c.want) {

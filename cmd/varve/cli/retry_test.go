@@ -14,7 +14,8 @@ import (
 func TestTheRetryOfARejectedEventFailsAgain(t *testing.T) {
 	f := startFakeAgent(t)
 	answer := func(outcome varvev1.Outcome, reason string) result {
-		f.on(varvev1connect.LogServiceAppendProcedure, &varvev1.AppendResponse{Results: []*varvev1.AppendResult{{Outcome: outcome, Revision: 7, Reason: reason}}})
+		f.on(varvev1connect.LogServiceAppendProcedure,
+			&varvev1.AppendResponse{Results: []*varvev1.AppendResult{{Outcome: outcome, Revision: 7, Reason: reason}}})
 		return varve(t, f, `{"namespaceDeleted": {"name": "a"}, "requestId": "r"}`, "log", "append")
 	}
 	first, again := answer(varvev1.Outcome_OUTCOME_REJECTED, "does not exist"), answer(varvev1.Outcome_OUTCOME_REPEAT, "does not exist")

@@ -30,7 +30,8 @@ func TestSeveralServers(t *testing.T) {
 	authority, err := trust.NewAuthority()
 	must(t, err)
 	dead, gone, live := closedPort(t), closedPort(t), f.listen(t, authority)
-	says(t, exit.Yes, "added", string(bundle(t, authority, "anna")), "context", "add", "prod", "--server", dead, "--server", live+", "+dead, "--credential", "-")
+	says(t, exit.Yes, "added", string(bundle(t, authority, "anna")), "context",
+		"add", "prod", "--server", dead, "--server", live+", "+dead, "--credential", "-")
 	says(t, exit.Yes, "commands now use "+dead+","+live+"\n", "", "context", "use", "prod")
 	saved, err := os.ReadFile(filepath.Join(home, "varve", "config.yaml"))
 	must(t, err)

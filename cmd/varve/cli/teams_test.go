@@ -23,7 +23,9 @@ func TestNamespacesNeverMakeAWiderCertificate(t *testing.T) {
 	t.Parallel()
 	f := startFakeAgent(t)
 	create := []string{"certificate", "create", "team", "-o", "-", "--socket", f.socket}
-	for _, flags := range [][]string{{"--namespaces", ""}, {"--namespaces", "a", "--role", "admin"}, {"--namespaces", "a", "--policies-in", "a"}} {
+	for _, flags := range [][]string{
+		{"--namespaces", ""}, {"--namespaces", "a", "--role", "admin"}, {"--namespaces", "a", "--policies-in", "a"},
+	} {
 		says(t, exit.Usage, "--namespaces makes a reader's certificate", "", slices.Concat(create, flags)...)
 	}
 	f.on(v1c.CertificateServiceCreateProcedure, &varvev1.CreateCertificateResponse{Certificate: &varvev1.Certificate{Id: "wide"}})

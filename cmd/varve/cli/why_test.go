@@ -157,7 +157,8 @@ func TestAWorkloadStandsForItsPods(t *testing.T) {
 	s.start(newWeb, "typo") // revision 7
 	s.start("web-7d4b9c6f5d-zzzzz", "web")
 	s.want("policy verdict"+betweenWorkloads, 1, "denied", newWeb, "The results differ")
-	s.want("audit why"+betweenWorkloads, 1, "denied", "default/web -> default/db:80", "- app: web + app: typo", "label default/"+newWeb+" app=web",
+	s.want("audit why"+betweenWorkloads, 1, "denied", "default/web -> default/db:80",
+		"- app: web + app: typo", "label default/"+newWeb+" app=web",
 		"The results differ", newWeb)
 	s.want("audit why -o wide --at 4"+betweenWorkloads, 0, oldWeb, "!pods")
 
@@ -219,7 +220,8 @@ func TestAWordIsNoRollout(t *testing.T) {
 	s := newStory(t)
 	s.start("web-https", "other") // as the random suffix of a DaemonSet's pod might be
 	s.want("audit why -o wide"+betweenWorkloads, 0, "!web-https")
-	s.want("audit why --from web-https --to db --port 80", 1, "Allow: varve policy apply", "kind: NetworkPolicy", "not known to have worked", "!endpoint label")
+	s.want("audit why --from web-https --to db --port 80", 1, "Allow: varve policy apply",
+		"kind: NetworkPolicy", "not known to have worked", "!endpoint label")
 }
 
 func TestKubectlsKindsNameWorkloads(t *testing.T) {

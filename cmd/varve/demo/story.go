@@ -28,7 +28,8 @@ const storySettings = "bpf-lb-sock: false\ntofqdns-proxy-response-max-delay: 10s
 
 func (s *run) showStory(ctx context.Context) error {
 	s.out.compact = true
-	s.out.printf("%s\n", s.out.paint(bold, "varve keeps the network's state in a log, which has four uses: append, audit, follow and restore."))
+	s.out.printf("%s\n",
+		s.out.paint(bold, "varve keeps the network's state in a log, which has four uses: append, audit, follow and restore."))
 	s.out.printf("Each command below really runs, and each → is a real connection from a container.\n")
 	t := &story{run: s}
 	return s.play(ctx, t.setUp, t.protect, t.breakOne, t.audit, t.follow, t.replay, t.restore)

@@ -91,7 +91,8 @@ func DialUDP(from netip.Addr, server netip.AddrPort, mark uint32) (fd int, err e
 //
 // Deprecated: Use [sock.ListenUDP].
 func ListenUDP(v6 bool, port uint16, mark uint32) (fd int, err error) {
-	if fd, err = sock.ListenUDP(wildcard(v6), port, mark); err != nil {
+	fd, err = sock.ListenUDP(wildcard(v6), port, mark)
+	if err != nil {
 		return -1, err
 	}
 	if err := acceptAll(fd); err != nil {

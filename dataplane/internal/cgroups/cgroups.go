@@ -80,7 +80,8 @@ func HasSelf(group string) (found bool) {
 	_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error { // groups come and go meanwhile
 		if err == nil && entry.IsDir() {
 			pids, _ := os.ReadFile(filepath.Join(path, "cgroup.procs"))
-			if found = slices.Contains(strings.Fields(string(pids)), pid); found {
+			found = slices.Contains(strings.Fields(string(pids)), pid)
+			if found {
 				return fs.SkipAll
 			}
 		}

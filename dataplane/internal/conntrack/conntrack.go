@@ -61,7 +61,7 @@ func eachRecord(ctx context.Context, maps []*ebpf.Map, fn func(record.Key, *reco
 	for _, m := range maps {
 		var err error
 		switch {
-		case m == nil || bpfmap.CountedEmpty(m) && hasNoRows(m):
+		case m == nil || (bpfmap.CountedEmpty(m) && hasNoRows(m)):
 		case m.KeySize() == uint32(unsafe.Sizeof(abi.CT4Key{})):
 			err = eachOfFamily(ctx, m, record.Key4, fn)
 		default:

@@ -33,7 +33,9 @@ func (t *Table) End(last map[abi.Addr]uint32) error {
 	all := t.node.Objs.Maps()
 	return errors.Join(
 		bpfmap.DeleteWhere(all, "affinity", func(k *abi.AffinityKey, v *abi.AffinityValue) bool { return addrs[k.Client] || addrs[v.Addr] }),
-		bpfmap.DeleteWhere(all, "origins", func(k *abi.OriginKey, v *abi.OriginValue) bool { return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr] }),
+		bpfmap.DeleteWhere(all, "origins", func(k *abi.OriginKey, v *abi.OriginValue) bool {
+			return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr]
+		}),
 		t.node.Do(func() error { return tracked.Delete(translated) }),
 		bpfmap.DeleteWhere(all, "ct4", ct4), bpfmap.DeleteWhere(all, "ct6", ct6), // their links lead nowhere until they are collected
 	)

@@ -32,7 +32,8 @@ func (t *Table) Importer(s datapath.InterfaceSpec, ifindex int) (learn func(ebpf
 	known := map[connection]bool{}
 	return func(how ebpf.MapUpdateFlags) {
 		if err := t.importFlows(s, ifindex, known, how); err != nil {
-			t.node.Log.Warn("cannot read the connections of a container before policy applies to it; some may break", "interface", s.HostName, "error", err)
+			t.node.Log.Warn("cannot read the connections of a container before policy applies to it; some may break",
+				"interface", s.HostName, "error", err)
 		}
 	}, nil
 }

@@ -52,7 +52,12 @@ func (c *portCounter) add(protocol uint8, r *record.Record) {
 // fullest returns the destinations with the fewest free ports.
 func (c *portCounter) fullest() (forwarded, masqueraded datapath.PortUse) {
 	for space, t := range c.taken {
-		u := datapath.PortUse{Protocol: space.protocol, Destination: record.End(space.destination, space.portBE), Used: int(t.all), Room: math.MaxUint16 + 1 - firstUserPort}
+		u := datapath.PortUse{
+			Protocol:    space.protocol,
+			Destination: record.End(space.destination, space.portBE),
+			Used:        int(t.all),
+			Room:        math.MaxUint16 + 1 - firstUserPort,
+		}
 		if t.forwarded && u.Used > forwarded.Used {
 			forwarded = u
 		}

@@ -42,7 +42,9 @@ type state struct {
 }
 
 func stateOf(r *record.Record) state {
-	return state{r.Flags & (partFlags | abi.CTSeenReply), [2]uint8{r.Side[0].TCP, r.Side[1].TCP}, r.Service, r.FirstPortBE, r.NodePortBE, r.BackendPortBE}
+	return state{
+		r.Flags & (partFlags | abi.CTSeenReply), [2]uint8{r.Side[0].TCP, r.Side[1].TCP}, r.Service, r.FirstPortBE, r.NodePortBE, r.BackendPortBE,
+	}
 }
 
 // partFlags say which parts a record has besides its verdict.
@@ -69,7 +71,8 @@ func (t *Table) OpenReleased() error {
 	}
 	t.released.maps = map[string]*ebpf.Map{}
 	for _, name := range []string{"ct4", "ct6", "ct4_overflow", "ct6_overflow", "nat", "nat_assured", "origins"} {
-		if t.released.maps[name], err = ebpf.LoadPinnedMap(pins.MapPath(dir, name), nil); unlessGone(err) != nil {
+		t.released.maps[name], err = ebpf.LoadPinnedMap(pins.MapPath(dir, name), nil)
+		if unlessGone(err) != nil {
 			return fmt.Errorf("map %s of the last release: %w", name, err)
 		}
 	}
@@ -83,7 +86,7 @@ func (t *Table) OpenResized() error {
 		return err
 	}
 	for _, pin := range all {
-		if name, _, old := strings.Cut(pin.Name(), pins.OldMark); !old || name != "ct4" && name != "ct6" {
+		if name, _, old := strings.Cut(pin.Name(), pins.OldMark); !old || (name != "ct4" && name != "ct6") {
 			continue
 		}
 		m, err := ebpf.LoadPinnedMap(pins.MapPath(t.node.PinDir, pin.Name()), nil)
@@ -143,7 +146,8 @@ func (t *Table) CopyReleased(ctx context.Context) error {
 func (t *Table) readOld(ctx context.Context) (all map[record.Key]*record.Record, err error) {
 	all = map[record.Key]*record.Record{}
 	if t.released.maps != nil {
-		if all, err = t.readReleased(ctx, t.released.maps); err != nil {
+		all, err = t.readReleased(ctx, t.released.maps)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -49,7 +49,8 @@ func (t *Table) readReleased(ctx context.Context, old map[string]*ebpf.Map) (map
 	}
 	j := rows{Table: t, now: now, all: map[record.Key]*record.Record{}}
 	overflow, main := []*ebpf.Map{old["ct4_overflow"], old["ct6_overflow"]}, []*ebpf.Map{old["ct4"], old["ct6"]}
-	if j.nat, err = bpfmap.Rows[abi.NATKey, natCopy](ctx, "nat_assured", old["nat_assured"]); err != nil {
+	j.nat, err = bpfmap.Rows[abi.NATKey, natCopy](ctx, "nat_assured", old["nat_assured"])
+	if err != nil {
 		return nil, err
 	}
 	err = errors.Join(
@@ -160,7 +161,7 @@ func (j *rows) zoneOf(k abi.NATKey) uint8 {
 		r = new(record.Record)
 		_, _ = j.find(key, r) // copyRecord reports a map that cannot be read
 	}
-	if k.Hook != abi.NATOut || r.HasContainer() && !r.Has(abi.CTProxy) {
+	if k.Hook != abi.NATOut || (r.HasContainer() && !r.Has(abi.CTProxy)) {
 		return 0
 	}
 	var owner abi.IPCacheValue

@@ -14,7 +14,9 @@ func TestMergeOfAConnectionThatOpensWhileProgramsAreReplaced(t *testing.T) {
 	const syn, data, fin = abi.TCPSyn, abi.TCPSyn | abi.TCPData, abi.TCPSyn | abi.TCPData | abi.TCPFin
 	const reply, reversed = abi.CTSeenReply, abi.CTOrigin
 	of := func(flags uint32, client, server uint8, expires uint32) record.Record {
-		return record.Record{Head: record.Head{Flags: flags, ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: client}, {Ifindex: 7, TCP: server}}}}
+		return record.Record{
+			Head: record.Head{Flags: flags, ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: client}, {Ifindex: 7, TCP: server}}},
+		}
 	}
 	unjudged := of(record.Unjudged|record.Served, syn, 0, 60)
 	unjudged.Side[1].Ifindex = 0

@@ -75,7 +75,7 @@ func (t *Table) findForwarded(ctx context.Context, o datapath.Opening, r *record
 			continue
 		}
 		found, err := t.findOpened(netip.AddrPortFrom(addr, o.Src.Port()), o, r)
-		if err != nil || found && hidesClient(r, o) {
+		if err != nil || (found && hidesClient(r, o)) {
 			return found, err
 		}
 	}

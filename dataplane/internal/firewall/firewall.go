@@ -164,7 +164,14 @@ func masqueradeRows(all []netfilter.Masquerade, from uint32) map[abi.IPCacheLPMK
 
 // rulesOf returns the firewall rules that a node needs. The caller must hold f.mu.
 func (f *Firewall) rulesOf(s hostnet.Spec) netfilter.Config {
-	c := netfilter.Config{Table: TableOf(f.node.PinDir), Interfaces: s.HostPrefix, Tunnel: datapath.OverlayDevice, Ranges: s.Ranges, ClusterPort: s.ClusterPort, Encrypted: s.Encrypted}
+	c := netfilter.Config{
+		Table:       TableOf(f.node.PinDir),
+		Interfaces:  s.HostPrefix,
+		Tunnel:      datapath.OverlayDevice,
+		Ranges:      s.Ranges,
+		ClusterPort: s.ClusterPort,
+		Encrypted:   s.Encrypted,
+	}
 	c.LeaveOthers, c.Guard, c.Sources = s.LeaveHostFirewall, f.guard, f.sources
 	for _, m := range s.Masquerade {
 		m.Except = slices.Clone(m.Except)
@@ -183,7 +190,8 @@ func (f *Firewall) rulesOf(s hostnet.Spec) netfilter.Config {
 // TableOf returns the name of the nftables table for an agent with these pins. Two agents
 // in one network namespace have different tables.
 func TableOf(pinDir string) string {
-	if pinDir = filepath.Clean(pinDir); pinDir != "/sys/fs/bpf/varve" {
+	pinDir = filepath.Clean(pinDir)
+	if pinDir != "/sys/fs/bpf/varve" {
 		return fmt.Sprintf("varve-%08x", kernel.OwnerOf(pinDir, [6]byte{}).Group)
 	}
 	return "varve"

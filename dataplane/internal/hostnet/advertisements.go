@@ -33,7 +33,7 @@ type beforeForwarding struct {
 
 // forwarded reports whether an interface would forward without varve.
 func (b *beforeForwarding) forwarded(name string) bool {
-	return slices.Contains(b.Routers, name) || slices.Contains(b.Routers, "default") && !slices.Contains(b.Hosts, name)
+	return slices.Contains(b.Routers, name) || (slices.Contains(b.Routers, "default") && !slices.Contains(b.Hosts, name))
 }
 
 // keepAdvertisements lets each interface accept router advertisements that would do so without varve. Call it before
@@ -89,7 +89,8 @@ func (host *Host) claimForwarding(s Spec) error {
 			err = errors.Join(err, failed)
 			return names
 		}
-		if r.Before.Accepting = list("accept_ra", "2"); off {
+		r.Before.Accepting = list("accept_ra", "2")
+		if off {
 			r.Before.Routers, r.Before.Hosts = list("forwarding", "1"), list("forwarding", "0")
 		}
 		if err == nil && host.node.HostRecord != "" {

@@ -109,7 +109,9 @@ func TestAdvertisementsAsWithoutVarve(t *testing.T) {
 	t.Parallel()
 	const router = "ipv6/conf/early/forwarding=1 ipv4/conf/early/forwarding=1 ipv4/conf/all/accept_redirects=0"
 	for name, c := range map[string]struct{ before, running, after string }{
-		"plain host":             {"", "early=2 late.7=2", "early=1 late.7=1 default=1 ipv6/conf/all/forwarding=0 ipv4/conf/all/accept_redirects=1"},
+		"plain host": {
+			"", "early=2 late.7=2", "early=1 late.7=1 default=1 ipv6/conf/all/forwarding=0 ipv4/conf/all/accept_redirects=1",
+		},
 		"the host forwards":      {forwarding6 + "=1", "early=1 late.7=1", "early=1 late.7=1 ipv6/conf/all/forwarding=1"},
 		"an interface forwards":  {router, "early=1 late.7=2", "early=1 late.7=1 " + router},
 		"an interface refuses":   {"early=0", "early=0 late.7=2", "early=0 late.7=1"},
@@ -150,7 +152,9 @@ func TestAdvertisementsAfterChangesByOthers(t *testing.T) {
 
 func TestAdvertisementsAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
-	record, err := json.Marshal(Record{Sysctls: []oldSysctl{{File: acceptRA("early"), Was: "1", Set: "2"}, {File: forwarding6, Was: "0", Set: "1"}}})
+	record, err := json.Marshal(Record{
+		Sysctls: []oldSysctl{{File: acceptRA("early"), Was: "1", Set: "2"}, {File: forwarding6, Was: "0", Set: "1"}},
+	})
 	for _, want := range []string{"2", "1"} { // 1: the host has booted, and forwards by itself
 		w := newHost(t)
 		w.check(err)

@@ -56,9 +56,11 @@ func explainCongestionControl(flag, algorithm string, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.ENOENT):
-		return fmt.Errorf("%s: this kernel lacks the congestion control %s; install the module tcp_%[2]s, or leave the setting out", flag, algorithm)
+		return fmt.Errorf("%s: this kernel lacks the congestion control %s; install the module tcp_%[2]s, or leave the setting out",
+			flag, algorithm)
 	case errors.Is(err, unix.EPERM):
-		return fmt.Errorf("%s: %w; add %s to the machine's netspace.Sysctl net.ipv4.tcp_allowed_congestion_control, or leave the setting out", flag, err, algorithm)
+		return fmt.Errorf("%s: %w; add %s to the machine's netspace.Sysctl net.ipv4.tcp_allowed_congestion_control, or leave the setting out",
+			flag, err, algorithm)
 	}
 	return fmt.Errorf("%s: sysctl net.ipv4.tcp_congestion_control=%s: %w", flag, algorithm, err)
 }

@@ -22,7 +22,8 @@ func (host *Host) Repair(ctx context.Context, s Spec) (out []datapath.Drift, err
 	}
 	host.retryRecord()
 	congestion, err := host.congestionDrift()
-	if out = append(out, congestion...); err != nil {
+	out = append(out, congestion...)
+	if err != nil {
 		return out, err
 	}
 	node, err := host.nodeDrift(ctx, s)
@@ -67,7 +68,11 @@ func (host *Host) nodeDrift(ctx context.Context, s Spec) ([]datapath.Drift, erro
 		}
 		for _, r := range s.Ranges {
 			if !slices.ContainsFunc(routes, func(have netlink.Route) bool { return isRange(have, r) }) {
-				out = append(out, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: "has no route that makes free addresses unreachable"})
+				out = append(out, datapath.Drift{
+					Kind:   datapath.DriftRoute,
+					Object: "range " + r.String(),
+					What:   "has no route that makes free addresses unreachable",
+				})
 			}
 		}
 	}
@@ -83,7 +88,8 @@ func (host *Host) nodeDrift(ctx context.Context, s Spec) ([]datapath.Drift, erro
 	}
 	if s.DNSProxy {
 		proxy, err := proxyDrift(ctx, host.node.Namespace, lo, s)
-		if out = append(out, proxy...); err != nil {
+		out = append(out, proxy...)
+		if err != nil {
 			return out, err
 		}
 	}

@@ -82,7 +82,8 @@ func uplinksThatDoNotForward(ctx context.Context, n *netspace.Namespace, family 
 	if err != nil || len(names) == 0 {
 		return nil, err
 	}
-	routes, err := n.Routes(ctx, family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC, Type: unix.RTN_UNICAST}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
+	routes, err := n.Routes(ctx, family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC, Type: unix.RTN_UNICAST},
+		netlink.RT_FILTER_TABLE|netlink.RT_FILTER_TYPE)
 	routed := map[int]bool{}
 	for i := range routes {
 		if r := &routes[i]; r.Dst == nil || !r.Dst.IP.IsLinkLocalUnicast() { // each interface has a route to fe80::/64

@@ -23,7 +23,9 @@ import (
 
 // LeftRoutes finds the agent's routing rules and routes, which it recognises by their form,
 // and the gateway addresses, which are in the record. others returns further rules of a family.
-func LeftRoutes(ctx context.Context, node *netspace.Namespace, record Record, others func(family int) []iprule.Rule) (found []kernel.Leftover, err error) {
+func LeftRoutes(
+	ctx context.Context, node *netspace.Namespace, record Record, others func(family int) []iprule.Rule,
+) (found []kernel.Leftover, err error) {
 	lo, err := node.Link("lo")
 	if err != nil || lo == nil {
 		return nil, err
@@ -36,7 +38,9 @@ func LeftRoutes(ctx context.Context, node *netspace.Namespace, record Record, ot
 			return nil, err
 		}
 		for _, r := range rules {
-			found = append(found, kernel.Leftover{Kind: "rule", Name: name + " " + r.String(), What: "remove", Remove: func() error { return table.Remove(context.WithoutCancel(ctx), r) }})
+			found = append(found, kernel.Leftover{Kind: "rule", Name: name + " " + r.String(), What: "remove", Remove: func() error {
+				return table.Remove(context.WithoutCancel(ctx), r)
+			}})
 		}
 		routes, err := netdump.Whole(ctx, func() ([]netlink.Route, error) {
 			return node.Handle.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
@@ -47,7 +51,12 @@ func LeftRoutes(ctx context.Context, node *netspace.Namespace, record Record, ot
 		for _, r := range routes {
 			isOurUnreachable := r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32 && r.Protocol == unix.RTPROT_STATIC
 			if r.Table == abi.ProxyTable || isOurUnreachable {
-				found = append(found, kernel.Leftover{Kind: "route", Name: fmt.Sprintf("%s table %d", r.Dst, r.Table), What: "remove", Remove: func() error { return node.Handle.RouteDel(&r) }})
+				found = append(found, kernel.Leftover{
+					Kind:   "route",
+					Name:   fmt.Sprintf("%s table %d", r.Dst, r.Table),
+					What:   "remove",
+					Remove: func() error { return node.Handle.RouteDel(&r) },
+				})
 			}
 		}
 	}
@@ -57,7 +66,9 @@ func LeftRoutes(ctx context.Context, node *netspace.Namespace, record Record, ot
 	}
 	for _, a := range addrs {
 		if ip, ok := netip.AddrFromSlice(a.IP); ok && slices.Contains(record.Gateways, ip.Unmap()) {
-			found = append(found, kernel.Leftover{Kind: "address", Name: ip.Unmap().String() + " on lo", What: "remove", Remove: func() error { return node.Handle.AddrDel(lo, &a) }})
+			found = append(found, kernel.Leftover{Kind: "address", Name: ip.Unmap().String() + " on lo", What: "remove", Remove: func() error {
+				return node.Handle.AddrDel(lo, &a)
+			}})
 		}
 	}
 	return found, nil
@@ -88,13 +99,18 @@ func LeftSysctls(node *netspace.Namespace, rules netfilter.Config, record Record
 			if netspace.ReadSysctl(s.File) != s.Set {
 				continue // it no longer exists, or somebody else has changed it
 			}
-			l := kernel.Leftover{Kind: "sysctl", Name: "net." + strings.ReplaceAll(s.File, "/", "."), What: fmt.Sprintf("set from %s back to %s", s.Set, s.Was), Remove: func() error {
-				old := []netspace.Sysctl{netspace.Want(s.File, s.Was)}
-				for file, value := range s.Also {
-					old = append(old, netspace.Want(file, value))
-				}
-				return node.SetIfPresent(old)
-			}}
+			l := kernel.Leftover{
+				Kind: "sysctl",
+				Name: "net." + strings.ReplaceAll(s.File, "/", "."),
+				What: fmt.Sprintf("set from %s back to %s", s.Set, s.Was),
+				Remove: func() error {
+					old := []netspace.Sysctl{netspace.Want(s.File, s.Was)}
+					for file, value := range s.Also {
+						old = append(old, netspace.Want(file, value))
+					}
+					return node.SetIfPresent(old)
+				},
+			}
 			others := by4
 			if strings.HasPrefix(s.File, "ipv6/") {
 				others = by6

@@ -98,7 +98,7 @@ func setupNode(ctx context.Context, node *netspace.Namespace, s Spec, settings [
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if s.Gateway4.IsValid() && !s.Gateway4.Is4() || s.Gateway6.IsValid() && !s.Gateway6.Is6() {
+	if (s.Gateway4.IsValid() && !s.Gateway4.Is4()) || (s.Gateway6.IsValid() && !s.Gateway6.Is6()) {
 		return fmt.Errorf("node: gateways %s and %s: must be IPv4 and IPv6, in this order", s.Gateway4, s.Gateway6)
 	}
 	lo, err := node.Link("lo")
@@ -190,7 +190,8 @@ func unreachable(r netip.Prefix) *netlink.Route {
 // nodeSysctls returns the settings that make the node a router and let it receive packets
 // for the DNS proxy.
 func nodeSysctls(ctx context.Context, node *netspace.Namespace, s Spec) (settings []netspace.Sysctl, err error) {
-	if settings, err = looseLoopback(node, s); err != nil {
+	settings, err = looseLoopback(node, s)
+	if err != nil {
 		return nil, err
 	}
 	if s.DNSProxy {

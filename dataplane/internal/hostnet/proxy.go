@@ -96,7 +96,8 @@ func proxyDrift(ctx context.Context, node *netspace.Namespace, lo netlink.Link, 
 func (host *Host) RepairProxyRules(ctx context.Context, s Spec) (out []datapath.Drift, err error) {
 	for _, family := range proxyFamilies(s) {
 		rules, err := host.node.EnsureRules(ctx, family, "rule for the DNS proxy", ProxyRules(family)...)
-		if out = append(out, rules...); err != nil {
+		out = append(out, rules...)
+		if err != nil {
 			return out, err
 		}
 	}

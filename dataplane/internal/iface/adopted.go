@@ -42,7 +42,8 @@ func (set *Set) Find(ctx context.Context, netns, containerName string) (datapath
 	}
 	defer pod.Close()
 	if same, err := set.node.Is(pod); err != nil || same {
-		return s, errors.Join(err, fmt.Errorf("network namespace %s: %w: it is that of the node; give that of the container", netns, ErrNotContainer))
+		return s, errors.Join(err,
+			fmt.Errorf("network namespace %s: %w: it is that of the node; give that of the container", netns, ErrNotContainer))
 	}
 	peer, err := pod.Link(containerName)
 	if err != nil {
@@ -69,7 +70,8 @@ func (set *Set) Find(ctx context.Context, netns, containerName string) (datapath
 	}
 	for _, a := range addrs {
 		ip, _ := netip.AddrFromSlice(a.IP)
-		if ip = ip.Unmap(); !ip.IsGlobalUnicast() {
+		ip = ip.Unmap()
+		if !ip.IsGlobalUnicast() {
 			continue
 		}
 		addr := &s.IPv6
@@ -77,7 +79,8 @@ func (set *Set) Find(ctx context.Context, netns, containerName string) (datapath
 			addr = &s.IPv4
 		}
 		if addr.IsValid() {
-			return s, fmt.Errorf("network namespace %s: interface %s: %w: it has the addresses %s and %s, but policy supports only one address of each family",
+			return s, fmt.Errorf(
+				"network namespace %s: interface %s: %w: it has the addresses %s and %s, but policy supports only one address of each family",
 				netns, containerName, ErrNotAdoptable, *addr, ip)
 		}
 		*addr = ip

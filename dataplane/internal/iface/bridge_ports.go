@@ -31,7 +31,8 @@ func openedPorts(ctx context.Context, node *netspace.Namespace) (map[int]bool, e
 
 // closePort takes kernel.PortAddress from an interface. A loose filter stays: without an address it works as a strict one.
 func closePort(node *netspace.Namespace, index int) error {
-	err := node.Handle.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}}, &netlink.Addr{IPNet: netspace.HostNet(kernel.PortAddress)})
+	err := node.Handle.AddrDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Index: index}},
+		&netlink.Addr{IPNet: netspace.HostNet(kernel.PortAddress)})
 	if err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) && !errors.Is(err, unix.ENODEV) {
 		return fmt.Errorf("interface %d: remove address %s: %w", index, kernel.PortAddress, err)
 	}
@@ -77,7 +78,12 @@ func (set *Set) openPorts(ctx context.Context, links []netlink.Link) error {
 func LeftPorts(ctx context.Context, node *netspace.Namespace) (found []kernel.Leftover, err error) {
 	opened, err := openedPorts(ctx, node)
 	for index := range opened {
-		found = append(found, kernel.Leftover{Kind: "address", Name: fmt.Sprintf("%s on interface %d", kernel.PortAddress, index), What: "remove", Remove: func() error { return closePort(node, index) }})
+		found = append(found, kernel.Leftover{
+			Kind:   "address",
+			Name:   fmt.Sprintf("%s on interface %d", kernel.PortAddress, index),
+			What:   "remove",
+			Remove: func() error { return closePort(node, index) },
+		})
 	}
 	return found, err
 }

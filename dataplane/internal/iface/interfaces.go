@@ -141,7 +141,8 @@ func (set *Set) LeadsElsewhere(ctx context.Context, b datapath.Bound) (bool, err
 	}
 	neighbours, err := set.node.Neighbours(ctx, b.Ifindex, netlink.FAMILY_ALL)
 	neighbours = slices.DeleteFunc(neighbours, func(n netlink.Neigh) bool { return n.State != netlink.NUD_PERMANENT })
-	return len(neighbours) > 0 && !slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool { return bytes.Equal(n.HardwareAddr, b.MAC[:]) }), err
+	return len(neighbours) > 0 &&
+		!slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool { return bytes.Equal(n.HardwareAddr, b.MAC[:]) }), err
 }
 
 // List returns the sorted names of this agent's interfaces.
@@ -161,7 +162,8 @@ func (set *Set) Suspects(ctx context.Context, all []datapath.Bound) ([]string, e
 			continue
 		}
 		names, err := kind.suspects(ctx, byKind[kind])
-		if suspects = append(suspects, names...); err != nil {
+		suspects = append(suspects, names...)
+		if err != nil {
 			return suspects, err
 		}
 	}

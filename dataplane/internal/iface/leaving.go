@@ -28,7 +28,9 @@ const (
 // connections do not go to a proxy any more, and those in a proxy get time to end. Without
 // the programs, they would break. put writes an endpoint's row. Without interfaces, it
 // handles all adopted containers.
-func drainProxied(ctx context.Context, node *netspace.Namespace, objs *bpf.Objects, put func(abi.EndpointKey, abi.EndpointValue) error, interfaces ...int) error {
+func drainProxied(
+	ctx context.Context, node *netspace.Namespace, objs *bpf.Objects, put func(abi.EndpointKey, abi.EndpointValue) error, interfaces ...int,
+) error {
 	if len(interfaces) == 0 {
 		var key abi.EndpointKey
 		var value abi.EndpointValue
@@ -44,7 +46,7 @@ func drainProxied(ctx context.Context, node *netspace.Namespace, objs *bpf.Objec
 	for _, ifindex := range interfaces {
 		key, e := abi.EndpointKey{Ifindex: uint32(ifindex)}, abi.EndpointValue{}
 		err := objs.Endpoints.Lookup(&key, &e)
-		if errors.Is(err, ebpf.ErrKeyNotExist) || err == nil && e.Flags&abi.EndpointAdopted == 0 {
+		if errors.Is(err, ebpf.ErrKeyNotExist) || (err == nil && e.Flags&abi.EndpointAdopted == 0) {
 			continue
 		}
 		asked = asked || e.Egress.Flags&abi.PolicyAsks != 0
@@ -102,7 +104,7 @@ func disownAddresses(objs *bpf.Objects, put func(abi.IPCacheKey, abi.IPCacheValu
 	var e abi.EndpointValue
 	all := objs.Endpoints.Iterate()
 	for all.Next(&key, &e) {
-		if e.Flags&abi.EndpointLeaves == 0 || ifindex != 0 && int(key.Ifindex) != ifindex {
+		if e.Flags&abi.EndpointLeaves == 0 || (ifindex != 0 && int(key.Ifindex) != ifindex) {
 			continue
 		}
 		for _, a := range []netip.Addr{netip.AddrFrom4(e.IPv4), netip.AddrFrom16(e.IPv6)} {

@@ -29,7 +29,9 @@ func Leftovers(ctx context.Context, node *netspace.Namespace, by kernel.Owner) (
 			what = "remove: containers can no longer reach other nodes"
 		}
 		if what != "" {
-			found = append(found, kernel.Leftover{Kind: "interface", Name: l.Attrs().Name, What: what, Remove: func() error { return node.RemoveLink(l) }})
+			found = append(found, kernel.Leftover{Kind: "interface", Name: l.Attrs().Name, What: what, Remove: func() error {
+				return node.RemoveLink(l)
+			}})
 		}
 	}
 	err = eachSlave(ctx, by, func(n *netspace.Namespace, l netlink.Link) error {
@@ -37,17 +39,18 @@ func Leftovers(ctx context.Context, node *netspace.Namespace, by kernel.Owner) (
 		if alias == "" {
 			return nil // the node's own slave
 		}
-		found = append(found, kernel.Leftover{Kind: "interface", Name: alias, What: "remove: its container loses the network", Remove: func() error {
-			pod, err := netspace.Open(path)
-			if errors.Is(err, datapath.ErrNoNamespace) {
-				return nil
-			}
-			if err != nil {
-				return err
-			}
-			defer pod.Close()
-			return pod.RemoveLink(l)
-		}})
+		found = append(found,
+			kernel.Leftover{Kind: "interface", Name: alias, What: "remove: its container loses the network", Remove: func() error {
+				pod, err := netspace.Open(path)
+				if errors.Is(err, datapath.ErrNoNamespace) {
+					return nil
+				}
+				if err != nil {
+					return err
+				}
+				defer pod.Close()
+				return pod.RemoveLink(l)
+			}})
 		return nil
 	})
 	return found, err

@@ -32,7 +32,8 @@ func withDefaults(s datapath.InterfaceSpec) (datapath.InterfaceSpec, error) {
 			return s, fmt.Errorf("interface %s: address %s has no gateway of its family", s.HostName, f.addr)
 		}
 	}
-	if s.IPv4.IsValid() && !s.IPv4.Is4() || s.IPv6.IsValid() && !s.IPv6.Is6() || s.Gateway4.IsValid() && !s.Gateway4.Is4() || s.Gateway6.IsValid() && !s.Gateway6.Is6() {
+	if (s.IPv4.IsValid() && !s.IPv4.Is4()) || (s.IPv6.IsValid() && !s.IPv6.Is6()) ||
+		(s.Gateway4.IsValid() && !s.Gateway4.Is4()) || (s.Gateway6.IsValid() && !s.Gateway6.Is6()) {
 		return s, fmt.Errorf("interface %s: an address belongs to the wrong family", s.HostName)
 	}
 	return s, nil
@@ -139,7 +140,8 @@ func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s datap
 	defer pod.Close()
 	peer, err := pod.Link(s.ContainerName)
 	if err == nil && peer == nil {
-		err = fmt.Errorf("interface %s in network namespace %s: %w; call EnsureInterface first", s.ContainerName, s.NetnsPath, datapath.ErrNoInterface)
+		err = fmt.Errorf("interface %s in network namespace %s: %w; call EnsureInterface first",
+			s.ContainerName, s.NetnsPath, datapath.ErrNoInterface)
 	}
 	if err != nil {
 		return err
@@ -163,7 +165,13 @@ func activateInterface(ctx context.Context, gatewayMAC net.HardwareAddr, s datap
 		if gatewayMAC == nil {
 			continue
 		}
-		neigh := &netlink.Neigh{LinkIndex: index, Family: f.netlink, State: netlink.NUD_PERMANENT, IP: f.gateway.AsSlice(), HardwareAddr: gatewayMAC}
+		neigh := &netlink.Neigh{
+			LinkIndex:    index,
+			Family:       f.netlink,
+			State:        netlink.NUD_PERMANENT,
+			IP:           f.gateway.AsSlice(),
+			HardwareAddr: gatewayMAC,
+		}
 		if err := pod.Handle.NeighSet(neigh); err != nil {
 			return fmt.Errorf("interface %s in %s: neighbour %s: %w", s.ContainerName, s.NetnsPath, f.gateway, err)
 		}

@@ -9,7 +9,9 @@ import (
 )
 
 func TestBadInterfaceSpecs(t *testing.T) {
-	good := datapath.InterfaceSpec{HostName: "vv0", MAC: [6]byte{2}, IPv4: netip.MustParseAddr("10.0.0.2"), Gateway4: netip.MustParseAddr("10.0.0.1")}
+	good := datapath.InterfaceSpec{
+		HostName: "vv0", MAC: [6]byte{2}, IPv4: netip.MustParseAddr("10.0.0.2"), Gateway4: netip.MustParseAddr("10.0.0.1"),
+	}
 	for want, spoil := range map[string]func(*datapath.InterfaceSpec){
 		"HostName":      func(s *datapath.InterfaceSpec) { s.HostName = "a-name-that-is-too-long" },
 		"ContainerName": func(s *datapath.InterfaceSpec) { s.ContainerName = "a-name-that-is-too-long" },

@@ -73,13 +73,16 @@ func (x *ipvlanSlaves) setupNode(ctx context.Context, gateways []netip.Addr, ran
 
 // routeSlaves adds the addresses of the node's slave, and the routes from the node to its
 // containers.
-func (x *ipvlanSlaves) routeSlaves(ctx context.Context, l netlink.Link, gateways []netip.Addr, ranges []netip.Prefix, note func(datapath.DriftKind, string, ...any)) error {
+func (x *ipvlanSlaves) routeSlaves(
+	ctx context.Context, l netlink.Link, gateways []netip.Addr, ranges []netip.Prefix, note func(datapath.DriftKind, string, ...any),
+) error {
 	h := x.node.Handle
 	addrs, err := x.node.Addrs(ctx, l, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("interface %s: addresses: %w", kernel.NodeSlave, err)
 	}
-	routes, err := x.node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Table: abi.SlaveTable, LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
+	routes, err := x.node.Routes(ctx, netlink.FAMILY_ALL,
+		&netlink.Route{Table: abi.SlaveTable, LinkIndex: l.Attrs().Index}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
 	if err != nil {
 		return fmt.Errorf("interface %s: routes: %w", kernel.NodeSlave, err)
 	}
@@ -102,7 +105,8 @@ func (x *ipvlanSlaves) routeSlaves(ctx context.Context, l netlink.Link, gateways
 			note(datapath.DriftRoute, "had lost its routing rule")
 		}
 		for _, r := range ranges {
-			if r.Addr().Is4() != gateway.Is4() || slices.ContainsFunc(routes, func(have netlink.Route) bool { return have.Dst != nil && have.Dst.String() == r.Masked().String() }) {
+			if r.Addr().Is4() != gateway.Is4() ||
+				slices.ContainsFunc(routes, func(have netlink.Route) bool { return have.Dst != nil && have.Dst.String() == r.Masked().String() }) {
 				continue
 			}
 			note(datapath.DriftRoute, "had lost the route to %s", r)
@@ -139,7 +143,8 @@ func (set *Set) RemoveNodeSlave() error {
 func (x *ipvlanSlaves) claim(ctx context.Context) error {
 	pairs, err := vethPairs{x.Set}.list(ctx)
 	if err == nil && len(pairs) > 0 {
-		err = fmt.Errorf("%w: containers have veth pairs (%s and so on); disconnect them before the agent starts with IPVLAN", ErrOtherMode, pairs[0])
+		err = fmt.Errorf("%w: containers have veth pairs (%s and so on); disconnect them before the agent starts with IPVLAN",
+			ErrOtherMode, pairs[0])
 	}
 	return err
 }

@@ -69,7 +69,8 @@ func (p *Probe) attach(ifindex int) error {
 
 func (p *Probe) detach() error {
 	program := p.program
-	if p.program, p.ifindex = nil, 0; program == nil {
+	p.program, p.ifindex = nil, 0
+	if program == nil {
 		return nil
 	}
 	return program.Close()
@@ -80,7 +81,8 @@ func (p *Probe) Do(fn func() error) error { return p.ns.Do(fn) }
 
 // Routes reports whether the host's routing delivers a packet of the probe to a proxy.
 func (p *Probe) Routes(from, to netip.Addr) bool {
-	routes, err := p.node.Handle.RouteGetWithOptions(to.AsSlice(), &netlink.RouteGetOptions{IifIndex: p.ifindex, SrcAddr: from.AsSlice(), Mark: abi.MarkToProxy | hostnet.MarkNotLooped})
+	routes, err := p.node.Handle.RouteGetWithOptions(to.AsSlice(),
+		&netlink.RouteGetOptions{IifIndex: p.ifindex, SrcAddr: from.AsSlice(), Mark: abi.MarkToProxy | hostnet.MarkNotLooped})
 	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
 }
 

@@ -33,7 +33,8 @@ func (v vethPairs) claim(ctx context.Context) error {
 		return err
 	}
 	if len(names) > 0 {
-		return fmt.Errorf("%w: %d containers have IPVLAN slaves; disconnect them before the agent starts without IPVLAN", ErrOtherMode, len(names))
+		return fmt.Errorf("%w: %d containers have IPVLAN slaves; disconnect them before the agent starts without IPVLAN",
+			ErrOtherMode, len(names))
 	}
 	return v.RemoveNodeSlave()
 }
@@ -105,7 +106,9 @@ func (v vethPairs) list(ctx context.Context) ([]string, error) {
 // ensureInterface creates the veth pair and configures everything, but does not set the
 // container side up. It reuses what a crashed agent left. It calls attach with the
 // interface number of the host side. If the pair is new, both sides are still down then.
-func ensureInterface(ctx context.Context, node *netspace.Namespace, by kernel.Owner, s datapath.InterfaceSpec, attach func(ifindex int) error) (int, error) {
+func ensureInterface(
+	ctx context.Context, node *netspace.Namespace, by kernel.Owner, s datapath.InterfaceSpec, attach func(ifindex int) error,
+) (int, error) {
 	s, err := withDefaults(s)
 	if err != nil {
 		return 0, err
@@ -153,7 +156,8 @@ func ensureInterface(ctx context.Context, node *netspace.Namespace, by kernel.Ow
 // ensurePair finds the pair or creates a new one. A host side with our name and the
 // gateway's MAC address is ours. If its other side is missing, it is removed.
 func ensurePair(node, pod *netspace.Namespace, by kernel.Owner, s datapath.InterfaceSpec) (host netlink.Link, isNew bool, err error) {
-	if host, err = node.Link(s.HostName); err != nil {
+	host, err = node.Link(s.HostName)
+	if err != nil {
 		return nil, false, err
 	}
 	peer, err := pod.Link(s.ContainerName)
@@ -277,7 +281,7 @@ func removeOldRoutes(ctx context.Context, node *netspace.Namespace, host netlink
 		return fmt.Errorf("routes: %w", err)
 	}
 	for _, r := range routes {
-		if r.Protocol == unix.RTPROT_KERNEL || r.Dst != nil && wanted(r.Dst.IP) {
+		if r.Protocol == unix.RTPROT_KERNEL || (r.Dst != nil && wanted(r.Dst.IP)) {
 			continue
 		}
 		if err := node.Handle.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {

@@ -57,7 +57,8 @@ func (v vethPairs) repair(ctx context.Context, b datapath.Bound) ([]datapath.Dri
 	if err != nil {
 		return out, err
 	}
-	if wrong = append(wrong, sysctls...); len(wrong) == 0 {
+	wrong = append(wrong, sysctls...)
+	if len(wrong) == 0 {
 		return out, nil
 	}
 	err = v.restore(ctx, host, b.InterfaceSpec)

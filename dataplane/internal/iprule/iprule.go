@@ -114,8 +114,9 @@ func firstPriority(have []netlink.Rule) (int, error) {
 	if !have[i].Invert && have[i].Table != unix.RT_TABLE_MAIN {
 		return usualPriority, nil // its table may have only a few routes
 	}
-	return usualPriority, fmt.Errorf("the routing rule with priority %d comes before varve's, and takes packets from its proxies and its tunnel; "+
-		"give it a priority of %d or more, or restart the program that has added it", have[i].Priority, usualPriority+steps)
+	return usualPriority,
+		fmt.Errorf("the routing rule with priority %d comes before varve's, and takes packets from its proxies and its tunnel; "+
+			"give it a priority of %d or more, or restart the program that has added it", have[i].Priority, usualPriority+steps)
 }
 
 // Table is the list of rules of one address family in one network namespace.
@@ -145,7 +146,8 @@ func (t Table) Ensure(ctx context.Context, want ...Rule) (changed bool, blocked,
 		return slices.ContainsFunc(want, func(r Rule) bool { return r.is(h) && h.Priority > first+int(r.Step) })
 	}) {
 		pause(ctx)
-		if have, err = t.list(ctx); err != nil {
+		have, err = t.list(ctx)
+		if err != nil {
 			return false, nil, err
 		}
 		first, blocked = firstPriority(have)

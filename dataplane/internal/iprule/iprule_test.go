@@ -31,7 +31,9 @@ func TestRulesMoveBeforeBothRulesOfAVPN(t *testing.T) {
 	}
 	ensure := func() {
 		_, blocked, err := table.Ensure(t.Context(),
-			Rule{Step: Last, Mark: 0x600, Mask: 0xf00}, Rule{Step: Lookup, Mark: 0x600, Mask: 0xf00, Table: 2006}, Rule{Step: Skip, Mark: 0x600, Mask: 0xf00, From: "lo"})
+			Rule{Step: Last, Mark: 0x600, Mask: 0xf00}, Rule{Step: Lookup, Mark: 0x600, Mask: 0xf00, Table: 2006}, Rule{
+				Step: Skip, Mark: 0x600, Mask: 0xf00, From: "lo",
+			})
 		if err != nil || blocked != nil {
 			t.Fatalf("%v, %v; the rules are\n%s", err, blocked, ip("rule"))
 		}
@@ -52,7 +54,8 @@ func TestRulesMoveBeforeBothRulesOfAVPN(t *testing.T) {
 	ensure()
 	addSecond()
 	ensure()
-	if rules := ip("rule"); strings.Index(rules, "lookup 2006") > strings.Index(rules, "suppress_prefixlength") || strings.Count(rules, "lookup 2006") != 1 {
+	rules := ip("rule")
+	if strings.Index(rules, "lookup 2006") > strings.Index(rules, "suppress_prefixlength") || strings.Count(rules, "lookup 2006") != 1 {
 		t.Errorf("the rules are\n%s", rules)
 	}
 }

@@ -94,7 +94,8 @@ func PinRecord(hostRecord string) string {
 // RestorePins pins the objects of an earlier run that have lost their pins and are still in use. Load creates the others.
 func (n *Node) RestorePins() error {
 	path := PinRecord(n.HostRecord)
-	if n.Held.PinDir = filepath.Clean(n.PinDir); path == "" {
+	n.Held.PinDir = filepath.Clean(n.PinDir)
+	if path == "" {
 		return nil
 	}
 	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")

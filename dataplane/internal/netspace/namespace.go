@@ -45,8 +45,10 @@ func Open(path string) (*Namespace, error) {
 		return nil, fmt.Errorf("network namespace %s: %w", path, err)
 	}
 	var st unix.Statfs_t
-	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil || int64(st.Type) != unix.NSFS_MAGIC { //nolint:unconvert // 32 bits on other architectures
-		return nil, errors.Join(fmt.Errorf("network namespace %s: %w: the file is not a namespace (it may have been unmounted)", path, datapath.ErrNoNamespace), f.Close())
+	//nolint:unconvert // 32 bits on other architectures
+	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil || int64(st.Type) != unix.NSFS_MAGIC {
+		return nil, errors.Join(fmt.Errorf("network namespace %s: %w: the file is not a namespace (it may have been unmounted)",
+			path, datapath.ErrNoNamespace), f.Close())
 	}
 	h, err := netlink.NewHandleAt(netns.NsHandle(f.Fd()), unix.NETLINK_ROUTE)
 	if err != nil {

@@ -123,7 +123,12 @@ func (n *Namespace) EnsureRules(ctx context.Context, family int, object string, 
 		found = append(found, datapath.Drift{Kind: datapath.DriftRoute, Object: object, What: "was missing, or behind a rule of another program"})
 	}
 	if blocked != nil {
-		found = append(found, datapath.Drift{Kind: datapath.DriftRoute, Object: object, What: "is behind a rule of another program", Err: blocked})
+		found = append(found, datapath.Drift{
+			Kind:   datapath.DriftRoute,
+			Object: object,
+			What:   "is behind a rule of another program",
+			Err:    blocked,
+		})
 	}
 	return found, err
 }

@@ -46,7 +46,8 @@ func (s Sysctl) Set() error {
 	}
 	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.EROFS) { // in a container. Any mount of procfs shows the namespace of the calling thread
-		if fd, err = unix.Open("/host"+path, unix.O_WRONLY|unix.O_CLOEXEC, 0); errors.Is(err, unix.ENOENT) {
+		fd, err = unix.Open("/host"+path, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+		if errors.Is(err, unix.ENOENT) {
 			err = fmt.Errorf("%w; mount the host's /proc/sys/net at /host/proc/sys/net", unix.EROFS)
 		}
 	}

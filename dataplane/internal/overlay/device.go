@@ -29,7 +29,13 @@ func (t *Tunnel) isOverlay(l netlink.Link, o Spec) bool {
 
 // claimPort calls use, which needs the tunnel's port; see [vxlanport.Claim.Do].
 func (t *Tunnel) claimPort(o Spec, use func() error) error {
-	claim := vxlanport.Claim{Handle: t.node.Handle, Device: datapath.OverlayDevice, Port: int(o.Port), Replace: o.ReplaceOthers, Logger: t.node.Log}
+	claim := vxlanport.Claim{
+		Handle:  t.node.Handle,
+		Device:  datapath.OverlayDevice,
+		Port:    int(o.Port),
+		Replace: o.ReplaceOthers,
+		Logger:  t.node.Log,
+	}
 	return t.node.Do(func() error { return claim.Do(use) })
 }
 
@@ -62,7 +68,8 @@ func (t *Tunnel) configureOverlay(l netlink.Link, o Spec) error {
 func (t *Tunnel) overlaySysctls(o Spec) (out []netspace.Sysctl) {
 	if o.Gateway4.IsValid() {
 		dir := "ipv4/conf/" + datapath.OverlayDevice + "/"
-		out = append(out, netspace.Want(dir+"rp_filter", "2"), netspace.Want(dir+"forwarding", "1"), netspace.Want(dir+"accept_redirects", "0"), netspace.Want(dir+"send_redirects", "0"))
+		out = append(out, netspace.Want(dir+"rp_filter", "2"), netspace.Want(dir+"forwarding", "1"),
+			netspace.Want(dir+"accept_redirects", "0"), netspace.Want(dir+"send_redirects", "0"))
 	}
 	return append(out, t.node.IPv6Sysctls(datapath.OverlayDevice, o.Gateway6.IsValid(), true)...)
 }
@@ -119,7 +126,8 @@ func (t *Tunnel) attachOverlay(l netlink.Link, o Spec) (what string, err error) 
 		if err != nil || upToDate {
 			return err
 		}
-		if what = "had no programs"; attached {
+		what = "had no programs"
+		if attached {
 			what = "had other programs"
 		}
 		return t.node.Replace(func() error { return t.node.Objs.AttachOverlay(want) })

@@ -189,7 +189,12 @@ func (t *Tunnel) keepNeighbours(ctx context.Context, hops map[hop]bool) error {
 	}
 	var errs []error
 	for h := range missing {
-		err := t.node.Handle.NeighSet(&netlink.Neigh{LinkIndex: h.link, IP: h.via.AsSlice(), Flags: netlink.NTF_EXT_LEARNED, FlagsExt: netlink.NTF_EXT_MANAGED})
+		err := t.node.Handle.NeighSet(&netlink.Neigh{
+			LinkIndex: h.link,
+			IP:        h.via.AsSlice(),
+			Flags:     netlink.NTF_EXT_LEARNED,
+			FlagsExt:  netlink.NTF_EXT_MANAGED,
+		})
 		if err != nil {
 			errs = append(errs, fmt.Errorf("neighbour %s: %w", h.via, err))
 		}
@@ -214,7 +219,8 @@ func (t *Tunnel) routeMarked(ctx context.Context, device netlink.Link, o Spec) (
 			continue
 		}
 		rules, err := t.node.EnsureRules(ctx, family, "rule for the tunnel", Rules(family)...)
-		if changed = append(changed, rules...); err != nil {
+		changed = append(changed, rules...)
+		if err != nil {
 			return changed, err
 		}
 		route := &netlink.Route{
@@ -222,7 +228,8 @@ func (t *Tunnel) routeMarked(ctx context.Context, device netlink.Link, o Spec) (
 			Dst: &net.IPNet{IP: make(net.IP, gateway.BitLen()/8), Mask: net.CIDRMask(0, gateway.BitLen())},
 			Gw:  overlayHop[gateway.Is4()], Flags: int(netlink.FLAG_ONLINK), Protocol: unix.RTPROT_STATIC,
 		}
-		there, err := t.node.Routes(ctx, family, &netlink.Route{Table: route.Table, LinkIndex: route.LinkIndex}, netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
+		there, err := t.node.Routes(ctx, family, &netlink.Route{Table: route.Table, LinkIndex: route.LinkIndex},
+			netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
 		if err == nil && len(there) == 0 {
 			changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "route through the tunnel", What: "was not there"})
 			err = t.node.Handle.RouteReplace(route)
@@ -240,7 +247,12 @@ func (t *Tunnel) routeMarked(ctx context.Context, device netlink.Link, o Spec) (
 func Rules(family int) []iprule.Rule {
 	return append(iprule.SkipSourceCheck(family, abi.MarkByTunnel, datapath.OverlayDevice),
 		iprule.Rule{Step: iprule.Lookup, Mark: abi.MarkByTunnel, Mask: abi.MarkMask, Table: abi.TunnelTable},
-		iprule.Rule{Step: iprule.Lookup, Mark: abi.MarkFromProxy | abi.MarkTunnelled, Mask: abi.MarkMask | abi.MarkTunnelled, Table: abi.TunnelTable})
+		iprule.Rule{
+			Step:  iprule.Lookup,
+			Mark:  abi.MarkFromProxy | abi.MarkTunnelled,
+			Mask:  abi.MarkMask | abi.MarkTunnelled,
+			Table: abi.TunnelTable,
+		})
 }
 
 // LeftRoutes finds the routes to other nodes of this segment.

@@ -147,7 +147,8 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 		if len(changed) == len(direct) {
 			note(datapath.DriftInterface, object, "was missing")
 		}
-		if device, err = t.makeOverlay(o, paths.Device()); err != nil {
+		device, err = t.makeOverlay(o, paths.Device())
+		if err != nil {
 			return changed, mtu, err
 		}
 	}
@@ -187,7 +188,8 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	}
 	if compare || len(changed) > 0 { // a repaired device may have lost its routes
 		routes, err := t.routeOverlay(ctx, device, o)
-		if changed = append(changed, routes...); err != nil {
+		changed = append(changed, routes...)
+		if err != nil {
 			t.lastRouteCheck = routeCheck{}
 			return changed, mtu, err
 		}

@@ -113,7 +113,7 @@ type measured struct {
 func (t *Tunnel) measure(ways []way) (m measured, err error) {
 	for _, w := range ways {
 		l, err := t.node.Handle.LinkByIndex(w.link)
-		if errors.As(err, new(netlink.LinkNotFoundError)) || err == nil && !kernel.LeadsOutside(l, "") {
+		if errors.As(err, new(netlink.LinkNotFoundError)) || (err == nil && !kernel.LeadsOutside(l, "")) {
 			continue
 		}
 		if err != nil {

@@ -48,7 +48,8 @@ func measure(key, value uint32) cost {
 		if err != nil {
 			return cost{}
 		}
-		if empty[i] = memlock(m); m.Put(make([]byte, key), make([]byte, value)) == nil {
+		empty[i] = memlock(m)
+		if m.Put(make([]byte, key), make([]byte, value)) == nil {
 			full[i] = memlock(m)
 		}
 		m.Close()

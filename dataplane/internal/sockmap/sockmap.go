@@ -132,7 +132,9 @@ func (x *Accelerator) Repair() []datapath.Drift {
 	if x.programs == nil || x.node.Held.Attached("sockets/sockops") {
 		return nil
 	}
-	return []datapath.Drift{{Kind: datapath.DriftLink, Object: "cgroup " + x.cgroup, What: "had lost the program for acceleration", Err: x.programs.Attach(x.cgroup)}}
+	return []datapath.Drift{
+		{Kind: datapath.DriftLink, Object: "cgroup " + x.cgroup, What: "had lost the program for acceleration", Err: x.programs.Attach(x.cgroup)},
+	}
 }
 
 // rows returns the rows for all containers whose network namespace exists.
@@ -145,7 +147,8 @@ func (x *Accelerator) rows(containers []Container) (map[uint64]abi.Accelerated, 
 		cookie := x.cookies[c.Ifindex]
 		if cookie == 0 {
 			var err error
-			if cookie, err = netnsCookie(c.Netns); errors.Is(err, datapath.ErrNoNamespace) {
+			cookie, err = netnsCookie(c.Netns)
+			if errors.Is(err, datapath.ErrNoNamespace) {
 				continue // the container has ended
 			} else if err != nil {
 				errs = append(errs, err)

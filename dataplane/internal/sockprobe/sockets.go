@@ -33,7 +33,8 @@ func connect() (c connection, err error) {
 	if err != nil {
 		return c, err
 	}
-	if c.sender, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0); err != nil {
+	c.sender, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
 		return c, err
 	}
 	if err := errors.Join(unix.SetsockoptInt(c.sender, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1), unix.Connect(c.sender, address)); err != nil {
@@ -75,7 +76,11 @@ func newRedirect() (redirect, error) {
 		asm.Return().WithSymbol("end"),
 	}})
 	if err == nil {
-		err = errors.Join(link.RawAttachProgram(link.RawAttachProgramOptions{Target: sockets.FD(), Program: program, Attach: ebpf.AttachSkMsgVerdict}), program.Close())
+		err = errors.Join(link.RawAttachProgram(link.RawAttachProgramOptions{
+			Target:  sockets.FD(),
+			Program: program,
+			Attach:  ebpf.AttachSkMsgVerdict,
+		}), program.Close())
 	}
 	if err != nil {
 		return redirect{}, errors.Join(fmt.Errorf("program for a trial: %w", err), sockets.Close())
@@ -87,7 +92,8 @@ func (r redirect) close() { _ = r.sockets.Close() }
 
 // join adds a connection to the map, and checks that a byte then arrives without a packet.
 func (r redirect) join(c connection) error {
-	if err := errors.Join(r.sockets.Put(senderKey, uint32(c.sender)), r.sockets.Put(receiverKey, uint32(c.receiver)), c.send("x")); err != nil {
+	err := errors.Join(r.sockets.Put(senderKey, uint32(c.sender)), r.sockets.Put(receiverKey, uint32(c.receiver)), c.send("x"))
+	if err != nil {
 		return err
 	}
 	if _, _, err := unix.Recvfrom(c.receiver, make([]byte, 1), unix.MSG_DONTWAIT); err != nil {

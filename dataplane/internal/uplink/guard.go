@@ -28,10 +28,12 @@ func (s *Set) HasHostPolicy() (bool, error) {
 // its result also fits the policy and the programs of an earlier run.
 func (s *Set) Guard() (g netfilter.Guard, err error) {
 	var host abi.EndpointValue
-	if err := s.node.Objs.Endpoints.Lookup(&abi.EndpointKey{Ifindex: datapath.HostIndex}, &host); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+	if err := s.node.Objs.Endpoints.Lookup(&abi.EndpointKey{Ifindex: datapath.HostIndex}, &host); err != nil &&
+		!errors.Is(err, ebpf.ErrKeyNotExist) {
 		return g, err
 	}
-	if g.Ingress, g.Egress = mayDeny(host.Ingress), mayDeny(host.Egress); !g.Ingress && !g.Egress {
+	g.Ingress, g.Egress = mayDeny(host.Ingress), mayDeny(host.Egress)
+	if !g.Ingress && !g.Egress {
 		return g, nil
 	}
 	var open abi.KeptOpen
@@ -51,7 +53,8 @@ func (s *Set) attachedOutside() (out []int, err error) {
 		return nil, err
 	}
 	err = s.node.Do(func() (err error) {
-		if out, err = s.node.Objs.AttachedUplinks(); err != nil {
+		out, err = s.node.Objs.AttachedUplinks()
+		if err != nil {
 			return err
 		}
 		containers, err := s.node.Objs.Attached()

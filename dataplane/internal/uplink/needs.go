@@ -88,7 +88,7 @@ func AddressedLinks(addrs []netlink.Addr) (links []int) {
 func (s *Set) AttachAtNewAddresses(ctx context.Context) error {
 	s.node.Pins.Lock()
 	defer s.node.Pins.Unlock()
-	if tunnel, err := s.node.Objs.GetOverlay(); err != nil || tunnel == (abi.Overlay{}) && len(s.addressedLinks) == 0 {
+	if tunnel, err := s.node.Objs.GetOverlay(); err != nil || (tunnel == (abi.Overlay{}) && len(s.addressedLinks) == 0) {
 		return err
 	}
 	addrs, err := s.node.Addrs(ctx, nil, netlink.FAMILY_ALL)

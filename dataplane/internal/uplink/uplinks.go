@@ -112,7 +112,8 @@ func (s *Set) wantedUplinks() (map[int]uplinkPrograms, error) {
 // loadUplinks loads the programs for packets from other machines, unless they are loaded.
 func (s *Set) loadUplinks() (err error) {
 	if s.programs == nil {
-		if s.programs, err = s.node.Objs.LoadUplinks(s.config.MaglevPlaces, s.config.Encrypted && xfrm.RedirectClearsState(s.node)); err != nil {
+		s.programs, err = s.node.Objs.LoadUplinks(s.config.MaglevPlaces, s.config.Encrypted && xfrm.RedirectClearsState(s.node))
+		if err != nil {
 			return err
 		}
 	}
@@ -229,7 +230,12 @@ func (s *Set) Repair() (out []datapath.Drift, err error) {
 		}
 		for _, ifindex := range slices.Sorted(maps.Keys(lost)) {
 			if l, err := s.node.Handle.LinkByIndex(ifindex); err == nil { // else it was removed
-				out = append(out, datapath.Drift{Kind: datapath.DriftLink, Object: "interface " + l.Attrs().Name, What: "had lost the programs for outside traffic", Err: s.attach(ifindex, lost[ifindex])})
+				out = append(out, datapath.Drift{
+					Kind:   datapath.DriftLink,
+					Object: "interface " + l.Attrs().Name,
+					What:   "had lost the programs for outside traffic",
+					Err:    s.attach(ifindex, lost[ifindex]),
+				})
 			}
 		}
 		return nil

@@ -47,7 +47,8 @@ func (c Claim) Do(use func() error) error {
 		}
 	}
 	if len(others) == 0 {
-		return fmt.Errorf("%w: another program may have UDP port %d (`ss -uap sport = :%[2]d`); stop it, or give all nodes another --tunnel-port", refused, c.Port)
+		return fmt.Errorf("%w: another program may have UDP port %d (`ss -uap sport = :%[2]d`); stop it, or give all nodes another --tunnel-port",
+			refused, c.Port)
 	}
 	for _, v := range others {
 		if (!c.Replace || !cniconf.IsNetworkTunnel(v.Name)) && !c.isUnused(v) {
@@ -72,7 +73,8 @@ func (c Claim) isUnused(v *netlink.Vxlan) bool {
 		return false
 	}
 	// An address has a route too. The kernel gives every interface some for IPv6.
-	routes, err := c.Handle.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{LinkIndex: v.Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
+	routes, err := c.Handle.RouteListFiltered(netlink.FAMILY_ALL,
+		&netlink.Route{LinkIndex: v.Index}, netlink.RT_FILTER_OIF|netlink.RT_FILTER_TABLE)
 	if err != nil || slices.ContainsFunc(routes, func(r netlink.Route) bool {
 		isAutomatic := r.Dst != nil && (r.Dst.IP.IsLinkLocalUnicast() || r.Dst.IP.IsMulticast())
 		return r.Family != netlink.FAMILY_V6 || !isAutomatic

@@ -34,7 +34,8 @@ func TestClaim(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer ns.Close()
-			if _, err := ns.Output(t.Context(), "sh", "-ec", "ip link add vxlan.calico up type vxlan id 9 dstport 4789; ip link add "+tt.device+tt.setup); err != nil {
+			if _, err := ns.Output(t.Context(), "sh", "-ec",
+				"ip link add vxlan.calico up type vxlan id 9 dstport 4789; ip link add "+tt.device+tt.setup); err != nil {
 				t.Fatal(err)
 			}
 			refused := ns.Do(func() error {
@@ -50,7 +51,7 @@ func TestClaim(t *testing.T) {
 				}
 				return c.Do(func() error { return h.LinkSetUp(own) })
 			})
-			if tt.removed != (refused == nil) || refused != nil && !strings.Contains(refused.Error(), "ip link delete "+tt.device) {
+			if tt.removed != (refused == nil) || (refused != nil && !strings.Contains(refused.Error(), "ip link delete "+tt.device)) {
 				t.Errorf("error %v; want the device removed (%t), or else named", refused, tt.removed)
 			}
 			links, err := ns.Output(t.Context(), "ip", "-brief", "link")

@@ -46,11 +46,13 @@ func redirectedPacketType(home *netspace.Namespace, attach attachFunc) (kind uin
 	// enter moves the thread to a new network namespace, and opens a socket there. Call it inside home.Do, which
 	// moves the thread back when it returns.
 	enter := func() (ns *netspace.Namespace, socket int, err error) {
-		if ns, err = netspace.Unshare(); err != nil {
+		ns, err = netspace.Unshare()
+		if err != nil {
 			return nil, 0, fmt.Errorf("new network namespace: %w", err)
 		}
 		closers = append(closers, ns.Close)
-		if socket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(protocolBE)); err != nil {
+		socket, err = unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(protocolBE))
+		if err != nil {
 			return nil, 0, fmt.Errorf("packet socket: %w", err)
 		}
 		closers = append(closers, func() error { return unix.Close(socket) })

@@ -72,7 +72,8 @@ func Open(j Journal, pin string, salvaged bool, logger *slog.Logger) (*Backlog, 
 	if continuesJournal || (ok && salvaged) {
 		b.records, b.bytes = records, size(records)
 	} else if !ok || len(records) > 0 {
-		logger.Warn("DNS responses of an earlier proxy are dropped, because they are damaged or belong to another journal", "pin", pin, "records", len(records))
+		logger.Warn("DNS responses of an earlier proxy are dropped, because they are damaged or belong to another journal",
+			"pin", pin, "records", len(records))
 		r.head.Store(r.tail.Load())
 	}
 	r.written.Store(b.written)
@@ -114,7 +115,7 @@ func (b *Backlog) Add(records, promised [][]byte) (first uint64, err error) {
 	if b.ring == nil && len(promised) > 0 {
 		b.createRing()
 	}
-	if b.bytes >= maxBytes || len(promised) > 0 && !b.ring.add(promised) {
+	if b.bytes >= maxBytes || (len(promised) > 0 && !b.ring.add(promised)) {
 		if !b.full {
 			b.logger.Error("new DNS responses are refused", "error", ErrFull)
 		}
@@ -132,8 +133,10 @@ func (b *Backlog) Add(records, promised [][]byte) (first uint64, err error) {
 
 func (b *Backlog) createRing() {
 	var err error
-	if b.ring, err = createRing(b.pin); err != nil {
-		b.logger.Error("if this proxy is killed, it loses the DNS responses that wait for the disk; let it write to --bpf-root", "pin", b.pin, "error", err)
+	b.ring, err = createRing(b.pin)
+	if err != nil {
+		b.logger.Error("if this proxy is killed, it loses the DNS responses that wait for the disk; let it write to --bpf-root",
+			"pin", b.pin, "error", err)
 		b.ring = ringIn(make([]byte, ringBytes), nil)
 	}
 	b.ring.written.Store(b.written)

@@ -134,7 +134,8 @@ func (r *ring) records() (all [][]byte, ok bool) {
 	}
 	for at < tail {
 		n := uint64(binary.LittleEndian.Uint32(r.read(at, lengthSize)))
-		if at += lengthSize + n; at > tail {
+		at += lengthSize + n
+		if at > tail {
 			return nil, false
 		}
 		all = append(all, r.read(at-n, n))

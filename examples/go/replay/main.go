@@ -62,13 +62,16 @@ func main() {
 func evaluate(view fsm.View, from, to, port string) string {
 	var q verdict.Question
 	var err error
-	if q.Protocol, q.Port, err = verdict.ParsePort(port); err != nil {
+	q.Protocol, q.Port, err = verdict.ParsePort(port)
+	if err != nil {
 		log.Fatal(err)
 	}
-	if q.From, err = verdict.ParseParty(view, from); err != nil {
+	q.From, err = verdict.ParseParty(view, from)
+	if err != nil {
 		return "absent"
 	}
-	if q.To, err = verdict.ParseParty(view, to); err != nil {
+	q.To, err = verdict.ParseParty(view, to)
+	if err != nil {
 		return "absent"
 	}
 	answer, err := verdict.Ask(view, verdict.Projected(view), q)

@@ -34,7 +34,8 @@ var Forbidden = slices.Concat(
 	only("internal/selector", "pure packages import it", ""),
 	only("internal/model", "the model describes objects without a state", model+helpers+"bpf/abi"),
 	only("internal/view", "these packages read a View, and know no node", tables+helpers),
-	only("internal/feature", "agents and commands share these features, so they need no agent and no BPF", verdicts+client+"service past flows policy/suggest log/raftlog log/history"),
+	only("internal/feature", "agents and commands share these features, so they need no agent and no BPF",
+		verdicts+client+"service past flows policy/suggest log/raftlog log/history"),
 	only("log/eventpb", "the encoding of events must never depend on other packages", ""),
 	only("api/findingpb", "pure packages import it", ""),
 	only("log", "the log does not know what its events mean", events),
@@ -53,7 +54,8 @@ var Forbidden = slices.Concat(
 	only("ipsec", "the choice of keys depends only on the log and on key files", state),
 	only("verdict", "a verdict depends only on the state and the tables of a revision", verdicts),
 	only("past", "the past is computed only from the log, with or without an agent", tables+helpers+"log/history"),
-	only("audit", "answers about the past need only records and states, with or without an agent", verdicts+helpers+"flows internal/feature policy/suggest service"),
+	only("audit", "answers about the past need only records and states, with or without an agent",
+		verdicts+helpers+"flows internal/feature policy/suggest service"),
 	only("traffic", "the data for the web page needs only the flow record and the state", verdicts+helpers+"flows"),
 	only("flows", "the flow record only stores flows", events+helpers+"bpf/abi"),
 	only("flows/explain", "explaining an event needs only the state and tables in force", tables+helpers+"flows"),
@@ -62,7 +64,8 @@ var Forbidden = slices.Concat(
 	only("dataplane", "the dataplane only writes tables into the kernel; it decides nothing", kernel),
 	only("dataplane/dns", "these packages only forward to dns, so they may import what it imports", kernel+"dns dns/link log/journal"),
 	only("dns/link", "the messages between two processes must not depend on either of them", helpers+"log/eventpb bpf/abi"),
-	only("dns", "the DNS proxy works without an agent: it knows the rules, but not the state from which they come", kernel+"dns/link log/journal"),
+	only("dns", "the DNS proxy works without an agent: it knows the rules, but not the state from which they come",
+		kernel+"dns/link log/journal"),
 	only("dns/linkrpc", "agent and proxy are separate processes that call each other with the API's protocol", verdicts+client+"dns/link"),
 	only("dns/process", "the proxies must run without an agent and its API's handlers",
 		verdicts+kernel+client+"dns dns/link dns/linkrpc l7 metrics internal/feature flows log/history log/journal log/raftlog"),
@@ -80,28 +83,51 @@ var Forbidden = slices.Concat(
 	only("integrations/containers", "listing the containers of runtimes must not depend on varve's state", pureHelpers+"policy log/eventpb"),
 	only("integrations/groups", "groups of machines come into force only through the log", state+helpers),
 	only("integrations/hubble", "answers to Hubble's clients need only the flow record and the state", verdicts+helpers+"traffic flows"),
-	only("integrations/kubernetes", "objects of Kubernetes come into force only through the log", state+helpers+"service service/clusterset internal/feature"),
+	only("integrations/kubernetes", "objects of Kubernetes come into force only through the log",
+		state+helpers+"service service/clusterset internal/feature"),
 	only("integrations/monitoring", "rules and dashboards are files", ""),
 	only("deploy", "the chart is files", ""),
 	only("ui", "the web page uses only the API", ""),
 	only("examples", "users copy them, so they must not include the agent", client+verdicts),
 	[]Arrow{
 		{From: "", To: "agent", Except: []string{"agent", "cmd"}, Reason: "only the varve command may start the agent"},
-		{From: "agent", To: "integrations/kubernetes", Reason: "the agent must work without Kubernetes: the varve command passes the follower as agent.Orchestrator"},
-		{From: "", To: "dataplane/dns", Except: []string{"dataplane/dns"}, Reason: "these packages are only for programs of older releases; import dns"},
+		{
+			From:   "agent",
+			To:     "integrations/kubernetes",
+			Reason: "the agent must work without Kubernetes: the varve command passes the follower as agent.Orchestrator",
+		},
+		{
+			From:   "",
+			To:     "dataplane/dns",
+			Except: []string{"dataplane/dns"},
+			Reason: "these packages are only for programs of older releases; import dns",
+		},
 		{From: "", To: "cmd", Except: []string{"cmd"}, Reason: "nothing may import the varve command"},
-		{From: "", To: "internal/testkit", Except: []string{"internal/testkit", "hack", "test"}, Reason: "only tests and tools may use test kits"},
+		{
+			From:   "",
+			To:     "internal/testkit",
+			Except: []string{"internal/testkit", "hack", "test"},
+			Reason: "only tests and tools may use test kits",
+		},
 		{From: "", To: "hack", Except: []string{"hack"}, Reason: "nothing may depend on the tools of the Makefile"},
-		{From: "", To: "test", Except: []string{"test"}, Reason: "nothing may depend on tests; code that several tests share belongs into internal/testkit"},
+		{
+			From:   "",
+			To:     "test",
+			Except: []string{"test"},
+			Reason: "nothing may depend on tests; code that several tests share belongs into internal/testkit",
+		},
 	},
 )
 
 // served are the packages that the API's handlers use.
-const served = verdicts + member + "audit cluster/member cluster/mesh endpoint flows flows/explain integrations/hubble ipsec past policy/advise policy/suggest service traffic "
+const served = verdicts + member + "audit cluster/member cluster/mesh endpoint flows " +
+	"flows/explain integrations/hubble ipsec past policy/advise policy/suggest service traffic "
 
 // folders are all folders that rules can name.
-var folders = slices.Compact(slices.Sorted(strings.FieldsSeq(served + kernel + `agent bugtool cmd dataplane/dns deploy dns dns/link dns/linkrpc dns/process examples hack integrations/cni integrations/containers
-	integrations/groups integrations/kubernetes integrations/monitoring internal/testkit l7 metrics policy/policytest server service/health test ui`)))
+var folders = slices.Compact(slices.Sorted(strings.FieldsSeq(served + kernel +
+	`agent bugtool cmd dataplane/dns deploy dns dns/link dns/linkrpc dns/process examples hack integrations/cni integrations/containers
+	integrations/groups integrations/kubernetes integrations/monitoring internal/testkit l7 metrics
+	policy/policytest server service/health test ui`)))
 
 // only forbids all imports in from, except of from itself and of the allowed folders, which are separated by spaces. An
 // allowed folder does not include subfolders that are also in folders.

@@ -100,7 +100,9 @@ func TestSearchersAreFound(t *testing.T) {
 
 var (
 	// searches matches the functions of strings, bytes and regexp that look for something in a text.
-	searches = regexp.MustCompile(`^(Contains|Has(Prefix|Suffix)|Cut|(Last)?Index|Split|Trim(Prefix|Suffix)|Replace|EqualFold|Match|Find(All)?String)`)
+	searches = regexp.MustCompile(
+		`^(Contains|Has(Prefix|Suffix)|Cut|(Last)?Index|Split|Trim(Prefix|Suffix)|Replace|EqualFold|Match|Find(All)?String)`,
+	)
 	// textFields are the names of fields and methods that have a text for people.
 	textFields = regexp.MustCompile(`^(Get)?(Error|Message|Reason|Problems?|Remedy|Refusal|Warnings)$`)
 )
@@ -167,7 +169,7 @@ func (x texts) has(e ast.Expr) bool {
 	case *ast.Ident:
 		return x[e.Name]
 	case *ast.SelectorExpr:
-		return textFields.MatchString(e.Sel.Name) || e.Sel.Name == "Text" && isNamed(e.X, "w", "warning")
+		return textFields.MatchString(e.Sel.Name) || (e.Sel.Name == "Text" && isNamed(e.X, "w", "warning"))
 	case *ast.IndexExpr:
 		return x.has(e.X)
 	case *ast.BinaryExpr:

@@ -28,7 +28,8 @@ func TestTableOfLimits(t *testing.T) {
 	for _, row := range rows[1:] {
 		for name := range strings.SplitSeq(strings.ReplaceAll(row[2], "`", ""), ", ") {
 			folder, constant, _ := strings.Cut(name, ".")
-			equal, err := types.Eval(token.NewFileSet(), nil, token.NoPos, fmt.Sprintf("%s == %s", units.Replace(row[1]), constantIn(t, folder, constant)))
+			equal, err := types.Eval(token.NewFileSet(), nil, token.NoPos,
+				fmt.Sprintf("%s == %s", units.Replace(row[1]), constantIn(t, folder, constant)))
 			if err != nil || equal.Value.String() != "true" {
 				t.Errorf("%s is %s, but the page says %s (%v)", name, constantIn(t, folder, constant), row[1], err)
 			}

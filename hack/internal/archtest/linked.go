@@ -27,7 +27,8 @@ var Banned = []Ban{
 	},
 	{
 		Prefixes: []string{Module + "/internal/testkit/", "net/http/httptest", "pgregory.net/rapid", "github.com/google/go-cmp", "testing/"},
-		Reason:   "users must not get test code or ways to inject faults; what the demo shares with tests is in internal/netns and internal/feature/lan",
+		Reason: "users must not get test code or ways to inject faults; " +
+			"what the demo shares with tests is in internal/netns and internal/feature/lan",
 	},
 	{
 		Prefixes: []string{"testing"},

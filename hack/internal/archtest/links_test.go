@@ -109,7 +109,8 @@ func TestLinksOfPages(t *testing.T) {
 func TestPagesThatSourcesName(t *testing.T) {
 	t.Parallel()
 	for _, source := range checkoutFiles(t) {
-		if !slices.Contains([]string{".go", ".c", ".h", ".proto", ".ts", ".sh", ".tpl", ".yaml"}, path.Ext(source)) || strings.Contains(source, "/testdata/") {
+		if !slices.Contains([]string{".go", ".c", ".h", ".proto", ".ts", ".sh", ".tpl", ".yaml"}, path.Ext(source)) ||
+			strings.Contains(source, "/testdata/") {
 			continue
 		}
 		for _, link := range pageRE.FindAllString(textOf(t, source), -1) {

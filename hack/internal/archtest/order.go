@@ -20,7 +20,8 @@ type Level struct {
 // so the folders form no cycle.
 //
 // The subfolders of internal are levels. Some others lie below the folder whose subject they share, but have another level.
-// Releases have promised their import paths. Moving their code would not help: a package that forwards from the old path has the same imports.
+// Releases have promised their import paths. Moving their code would not help: a package that forwards from the old path has
+// the same imports.
 var Order = []Level{
 	{Folder: "internal"},
 	{Folder: "log"},

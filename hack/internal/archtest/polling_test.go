@@ -60,7 +60,7 @@ func TestTestsWaitWithOneHelper(t *testing.T) {
 // isTestCode reports whether a file is a test, or a part of a test kit.
 func isTestCode(name string) bool {
 	inKit := strings.HasPrefix(name, "test/") || strings.Contains("/"+path.Dir(name), "/internal/test")
-	return strings.HasSuffix(name, "_test.go") || inKit && path.Ext(name) == ".go"
+	return strings.HasSuffix(name, "_test.go") || (inKit && path.Ext(name) == ".go")
 }
 
 func TestPollingIsFound(t *testing.T) {
@@ -169,7 +169,7 @@ func isBound(condition ast.Expr, post ast.Stmt) bool {
 			return isBound(e.X, post) && isBound(e.Y, post)
 		}
 		counter, ok := post.(*ast.IncDecStmt)
-		return ok && isNamed(e.X, nameOf(counter.X)) || isBound(e.X, post)
+		return (ok && isNamed(e.X, nameOf(counter.X))) || isBound(e.X, post)
 	}
 	return false
 }
@@ -219,7 +219,7 @@ func leavesOnSuccess(body *ast.BlockStmt) (found bool) {
 func isFailure(condition ast.Expr) bool {
 	if e, ok := condition.(*ast.BinaryExpr); ok && e.Op == token.NEQ && isNamed(e.Y, "nil") {
 		call, ok := e.X.(*ast.CallExpr)
-		return isNamed(e.X, "err") || ok && isNamed(call.Fun, "Err")
+		return isNamed(e.X, "err") || (ok && isNamed(call.Fun, "Err"))
 	}
 	return isBound(condition, nil)
 }

@@ -143,11 +143,13 @@ func (sign alive) written() *part {
 
 // lookForLostEnd lets a writer's catalogue know how far the archive has been. It asks only if that may matter.
 func (w *Writer) lookForLostEnd(ctx context.Context, c *catalogue, leads bool, head log.Revision) error {
-	if c.written = w.shown.written(); c.tip.last() >= head || leads && c.written != nil {
+	c.written = w.shown.written()
+	if c.tip.last() >= head || (leads && c.written != nil) {
 		return nil
 	}
 	_, sign, err := w.Archive.signsOfLife(ctx, time.Now().Add(-2*aliveRounds*w.Interval))
-	if c.written = sign.written(); err != nil || c.lostEnd() == nil {
+	c.written = sign.written()
+	if err != nil || c.lostEnd() == nil {
 		return err
 	}
 	return c.load(ctx) // the leader may have written both after the listing

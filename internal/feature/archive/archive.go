@@ -75,7 +75,9 @@ func Open(location string) (*Archive, error) {
 		addressing, ok = strings.CutPrefix(query, "addressing=")
 		known := addressing == addressingAuto || addressing == addressingVirtual || addressing == addressingPath
 		if !ok || !known {
-			return nil, errors.New("the only parameter is addressing=auto, virtual or path; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL")
+			return nil, errors.New(
+				"the only parameter is addressing=auto, virtual or path; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL",
+			)
 		}
 	}
 	if location != "/" && !strings.HasSuffix(location, "://") {
@@ -90,7 +92,9 @@ func Open(location string) (*Archive, error) {
 	case !isURL:
 		a.store = folder{a.location, root, &share{etc: "/etc"}}
 	case scheme != "s3" || name == "" || strings.ContainsAny(name, "@:"):
-		return nil, errors.New("give s3://BUCKET/PREFIX or a folder; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL")
+		return nil, errors.New(
+			"give s3://BUCKET/PREFIX or a folder; endpoint and credentials come from the environment, such as AWS_ENDPOINT_URL",
+		)
 	default:
 		a.store = &s3Store{bucket: &bucket{name: name, addressing: addressing, given: strings.TrimLeft(prefix+"/", "/")}, root: root}
 	}

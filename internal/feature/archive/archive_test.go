@@ -23,10 +23,12 @@ import (
 func TestLocations(t *testing.T) {
 	t.Parallel()
 	for location, good := range map[string]bool{
-		"s3://audit": true, "s3://audit/a/b/": true, "s3://audit/a?addressing=path": true, "s3://audit?addressing=secret": false, "/srv/audit": true,
-		"audit": false, "s3://": false, "https://audit/a": false, "s3://key:secret@audit": false, "s3://audit?region=x": false, "/srv/" + root + "/x": false,
+		"s3://audit": true, "s3://audit/a/b/": true, "s3://audit/a?addressing=path": true,
+		"s3://audit?addressing=secret": false, "/srv/audit": true,
+		"audit": false, "s3://": false, "https://audit/a": false, "s3://key:secret@audit": false,
+		"s3://audit?region=x": false, "/srv/" + root + "/x": false,
 	} {
-		if err := Check(location); (err == nil) != good || err != nil && strings.Contains(err.Error(), "secret") {
+		if err := Check(location); (err == nil) != good || (err != nil && strings.Contains(err.Error(), "secret")) {
 			t.Errorf("%s: %v", location, err)
 		}
 	}
@@ -50,7 +52,8 @@ func TestLeadersGoOnAndMerge(t *testing.T) {
 		n.mustWrite(a)
 	}
 	n.isIn(a)
-	if records, checkpoints := files(t, dir, kindRecords), files(t, dir, kindCheckpoint); len(records) > 20 || len(checkpoints) != 2 || !Is(dir) {
+	records, checkpoints := files(t, dir, kindRecords), files(t, dir, kindCheckpoint)
+	if len(records) > 20 || len(checkpoints) != 2 || !Is(dir) {
 		t.Errorf("60 rounds have left %d objects with records and %d checkpoints", len(records), len(checkpoints))
 	}
 }
@@ -180,7 +183,8 @@ func TestEachRequestFails(t *testing.T) {
 		for fails := 1; ; fails++ {
 			requests := 0
 			err := n.write(withHook(a, func(string) error {
-				if requests++; requests >= fails {
+				requests++
+				if requests >= fails {
 					return errors.New("broken")
 				}
 				return nil
@@ -205,7 +209,8 @@ func TestReaderMeetsAMerge(t *testing.T) {
 	gets := 0
 	n.isIn(withHook(a, func(action string) error {
 		if action == "get" {
-			if gets++; gets == 3 {
+			gets++
+			if gets == 3 {
 				n.mustWrite(a).mustWrite(a)
 			}
 		}

@@ -39,7 +39,8 @@ func (a *Archive) list(ctx context.Context, after string) (*catalogue, error) {
 	}
 	// Two branches have the same rank if two writers began at the same time. The one that is ahead goes on.
 	for _, b := range c.branches {
-		if len(b.records) > 0 && (c.tip == nil || cmp.Or(b.compare(c.tip.rank), cmp.Compare(b.last(), c.tip.last()), cmp.Compare(b.id, c.tip.id)) > 0) {
+		if len(b.records) > 0 &&
+			(c.tip == nil || cmp.Or(b.compare(c.tip.rank), cmp.Compare(b.last(), c.tip.last()), cmp.Compare(b.id, c.tip.id)) > 0) {
 			c.tip = b
 		}
 	}
@@ -163,7 +164,8 @@ func (c *catalogue) each(ctx context.Context, next log.Revision, fn func(content
 	var chain log.Hash // before next; zero: unknown
 	for pieces := c.pieces(); len(pieces) > 0; {
 		p := pieces[0]
-		if pieces = pieces[1:]; p.until < next {
+		pieces = pieces[1:]
+		if p.until < next {
 			continue
 		}
 		got, err := c.fetchRecords(ctx, p.object)
@@ -206,7 +208,8 @@ func (c *catalogue) lost(b *branch, s span) error {
 		return c.damaged(c.incomplete[i], errors.New("its size is not that in its name"))
 	}
 	return &log.CorruptError{Revision: s.first, What: fmt.Sprintf(
-		"%s: no object has %s; they were deleted here, or on the nodes before they were copied; restore them if there is a copy", c.url(b.name()), s)}
+		"%s: no object has %s; they were deleted here, or on the nodes before they were copied; restore them if there is a copy",
+		c.url(b.name()), s)}
 }
 
 // damage returns an error for each part of the tip's log after a revision that cannot be read, as far as that is known.

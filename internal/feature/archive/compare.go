@@ -24,7 +24,8 @@ func (w *Writer) branchFor(ctx context.Context, c *catalogue, view fsm.View) (*b
 	case c.tip == nil:
 		return w.begin(c, branch{rank: own, first: w.Past.Oldest() + 1}), nil
 	case c.tip.epoch > own.epoch:
-		return refuse("it has epoch %d, and this node is in epoch %d; the cluster went on without this node, so let it join again", c.tip.epoch, own.epoch)
+		return refuse("it has epoch %d, and this node is in epoch %d; the cluster went on without this node, so let it join again",
+			c.tip.epoch, own.epoch)
 	case c.tip.compare(own) > 0:
 		return refuse("the cluster was restored from a backup without this node, so let it join again")
 	}
@@ -147,7 +148,8 @@ func (w *Writer) chainAt(ctx context.Context, revision log.Revision) (log.Hash, 
 	chain, err := w.Past.ChainAt(ctx, revision)
 	if errors.Is(err, log.ErrCompacted) || errors.Is(err, log.ErrCorrupt) {
 		var view fsm.View
-		if view, err = w.Past.ViewOnce(ctx, revision); err == nil {
+		view, err = w.Past.ViewOnce(ctx, revision)
+		if err == nil {
 			chain = view.Chain()
 		}
 	}

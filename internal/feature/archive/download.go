@@ -41,7 +41,8 @@ func (a *Archive) Download(ctx context.Context) (*Copy, error) {
 		return nil, err
 	}
 	to := new(Copy)
-	if to.Dir, err = os.MkdirTemp("", "varve-archive-"); err != nil {
+	to.Dir, err = os.MkdirTemp("", "varve-archive-")
+	if err != nil {
 		return nil, err
 	}
 	if err := to.fill(ctx, c); err != nil {
@@ -122,7 +123,8 @@ func (to *Copy) reach(revision log.Revision, chain log.Hash) (err error) {
 			return err
 		}
 	}
-	if to.run, err = history.Open(to.runDir(), slog.New(slog.DiscardHandler)); err != nil {
+	to.run, err = history.Open(to.runDir(), slog.New(slog.DiscardHandler))
+	if err != nil {
 		return err
 	}
 	return to.run.Begin(revision, chain)

@@ -110,7 +110,8 @@ func (f *FlowFolder) listForAdd(ctx context.Context, node string) (used, unused 
 		used, _ = sortFlows(sizesOf(entries))
 		span = FlowSpan{last.oldestNS, spanOf(used).ToNS}
 	}
-	if whole = len(used) == 0; whole {
+	whole = len(used) == 0
+	if whole {
 		used, unused, err = listFlows(ctx, f, node)
 		span = spanOf(used)
 	}
@@ -216,7 +217,7 @@ func groupBy(objects []flowObject, unit time.Duration) (groups [][]flowObject) {
 // when it is two days old, if no flow can get lost.
 func flowsToMerge(objects []flowObject, now time.Time) []flowObject {
 	for _, hour := range groupBy(objects, time.Hour) {
-		if over := hour[0].in(time.Hour) < now.UnixNano()/int64(time.Hour); len(hour) >= mergeCount || over && len(hour) > 1 {
+		if over := hour[0].in(time.Hour) < now.UnixNano()/int64(time.Hour); len(hour) >= mergeCount || (over && len(hour) > 1) {
 			return hour
 		}
 	}
@@ -287,7 +288,7 @@ func (f *FlowFolder) SweepWhile(ctx context.Context, leads func() bool, failed f
 		f.mu.Lock()
 		clear(f.ends) // some nodes have left
 		f.mu.Unlock()
-		if !leads() || f.remover.deniedSince(time.Time{}) && hour%24 != 0 {
+		if !leads() || (f.remover.deniedSince(time.Time{}) && hour%24 != 0) {
 			continue
 		}
 		if err := f.Sweep(ctx); err != nil && ctx.Err() == nil {

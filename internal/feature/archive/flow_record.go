@@ -89,7 +89,8 @@ func (r *FlowRecord) summaries(ctx context.Context, fromNS, toNS int64) iter.Seq
 			data, err := fetchFlows(ctx, r.store, r.node, batch)
 			if errors.Is(err, fs.ErrNotExist) && tries < relistings {
 				tries++
-				if objects, _, err = listFlows(ctx, r.store, r.node); err == nil {
+				objects, _, err = listFlows(ctx, r.store, r.node)
+				if err == nil {
 					continue
 				}
 			}
@@ -99,7 +100,7 @@ func (r *FlowRecord) summaries(ctx context.Context, fromNS, toNS int64) iter.Seq
 			}
 			for i, o := range batch {
 				summary, err := o.decode(r.node, data[i])
-				if !yield(summary, err) || err != nil && !errors.Is(err, log.ErrCorrupt) {
+				if !yield(summary, err) || (err != nil && !errors.Is(err, log.ErrCorrupt)) {
 					return
 				}
 			}

@@ -197,7 +197,10 @@ func TestLastFlowsOfTwoMachinesWithOneName(t *testing.T) {
 		now, recorded := time.Now().UnixNano(), make(chan struct{})
 		record.Observe(flows.Flow{Count: 2, FirstNS: now, LastNS: now, FirstRevision: revision, LastRevision: revision}, 0)
 		go func() { record.Run(stopped); close(recorded) }()
-		s := &FlowSender{Store: k, Node: "w", Record: record, Recorded: recorded, Changed: k.Changed, Nodes: func() int { return 1 }, Interval: time.Hour, MaxAge: day, Logger: record.Logger}
+		s := &FlowSender{
+			Store: k, Node: "w", Record: record, Recorded: recorded, Changed: k.Changed,
+			Nodes: func() int { return 1 }, Interval: time.Hour, MaxAge: day, Logger: record.Logger,
+		}
 		s.Run(stopped)
 		must(t, record.Close())
 	}
@@ -220,7 +223,10 @@ func TestAFloodDoesNotDisplaceOtherFlowsInASummary(t *testing.T) {
 	k.add(file.Bytes())
 	counts, r := map[string]uint64{}, k.record()
 	must(t, r.Read(t.Context(), r.Span().FromNS, r.Span().ToNS,
-		func(f *flows.Flow) error { counts[f.SrcName] += f.Count; return nil }, func(g flows.Gap) error { counts["missing"] += g.Overflowed; return nil }))
+		func(f *flows.Flow) error { counts[f.SrcName] += f.Count; return nil }, func(g flows.Gap) error {
+			counts["missing"] += g.Overflowed
+			return nil
+		}))
 	if diff := cmp.Diff(map[string]uint64{"a/flooded": 2 * (flows.MaxSummaryFlows - 1), "a/quiet": 1, "missing": 20}, counts); diff != "" {
 		t.Error(diff)
 	}

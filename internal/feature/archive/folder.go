@@ -33,7 +33,8 @@ func in[T any](ctx context.Context, f folder, do func() (T, error)) (none T, _ e
 			return
 		}
 		var err error
-		if result, err = do(); err != nil {
+		result, err = do()
+		if err != nil {
 			err = fmt.Errorf("%w; check the folder's permissions and free space", err)
 		}
 		if errors.Is(err, fs.ErrPermission) {
@@ -62,7 +63,8 @@ func (f folder) list(ctx context.Context, after string) (map[string]entry, error
 				return fs.SkipDir
 			case !e.IsDir() && key > after && !strings.HasPrefix(e.Name(), "."): // a file that is being written begins with a dot
 				var info fs.FileInfo
-				if info, err = e.Info(); err == nil {
+				info, err = e.Info()
+				if err == nil {
 					entries[key] = entryOf(info)
 				}
 			}

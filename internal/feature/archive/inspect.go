@@ -69,7 +69,8 @@ func (w *Writer) recall(c *catalogue) {
 			f = finding{changed: true}
 		}
 		f.version = version
-		if w.findings[o] = f; f.damage != nil {
+		w.findings[o] = f
+		if f.damage != nil {
 			c.drop(o, f.damage)
 		}
 	}
@@ -111,7 +112,9 @@ func (w *Writer) scrub(ctx context.Context, c *catalogue) (damaged bool, err err
 	}
 	w.scrubbed++ // a large archive forgets its findings, so the search begins elsewhere each time
 	turn := w.scrubbed % len(all)
-	o := slices.MinFunc(slices.Concat(all[turn:], all[:turn]), func(x, y object) int { return w.findings[x].readAt.Compare(w.findings[y].readAt) })
+	o := slices.MinFunc(slices.Concat(all[turn:], all[:turn]), func(x, y object) int {
+		return w.findings[x].readAt.Compare(w.findings[y].readAt)
+	})
 	w.scrubAt = time.Now().Add(max(aliveRounds*w.Interval, time.Duration(o.size/scrubRate)*time.Second))
 	intact, err := w.read(ctx, c, o)
 	return !intact && err == nil, err

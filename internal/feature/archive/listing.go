@@ -42,7 +42,8 @@ func (w *Writer) list(ctx context.Context) (*catalogue, fsm.View, error) {
 		}
 	}
 	c, err := w.Archive.list(ctx, "")
-	if w.tail = (tail{}); err == nil {
+	w.tail = (tail{})
+	if err == nil {
 		w.listAllAt = time.Time{}
 		if pages := len(c.versions) / pageKeys; pages > 0 {
 			w.listAllAt = time.Now().Add(time.Duration(pages+1) * aliveRounds * w.Interval)

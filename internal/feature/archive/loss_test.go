@@ -108,7 +108,7 @@ func TestOnlyOneNodeClaimsASilence(t *testing.T) {
 			}
 		}
 		claiming.Wait()
-		if !errors.Is(errors.Join(errs[:]...), ErrInUse) || !atOnce && errs[0] != nil {
+		if !errors.Is(errors.Join(errs[:]...), ErrInUse) || (!atOnce && errs[0] != nil) {
 			t.Errorf("at once %t: %v", atOnce, errs)
 		}
 	}

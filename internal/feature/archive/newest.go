@@ -46,7 +46,8 @@ func (a *Archive) Newest(ctx context.Context) (Newest, error) {
 		}
 	}
 	for _, o := range c.checkpoints() {
-		if n.State, err = c.fetchState(ctx, o); !errors.Is(err, log.ErrCorrupt) {
+		n.State, err = c.fetchState(ctx, o)
+		if !errors.Is(err, log.ErrCorrupt) {
 			break
 		}
 		n.Notes = append(n.Notes, err.Error())
@@ -68,7 +69,8 @@ func (a *Archive) Newest(ctx context.Context) (Newest, error) {
 	}
 	if lost, ok := errors.AsType[*log.CorruptError](err); ok && min(lost.Revision-1, last) >= max(from, 1) {
 		err = fmt.Errorf("%w; to give up the later events, stop the agent, and run `varve snapshot save --log %s --at %d -f FILE` "+
-			"and `varve snapshot restore FILE --state-dir DIR --node-name NODE --unverified` with a new state directory", err, a.location+a.query, min(lost.Revision-1, last))
+			"and `varve snapshot restore FILE --state-dir DIR --node-name NODE --unverified` with a new state directory",
+			err, a.location+a.query, min(lost.Revision-1, last))
 	}
 	return n, err
 }

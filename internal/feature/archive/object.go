@@ -99,7 +99,8 @@ func decode(o object, raw []byte) (*content, error) {
 		timeNS, rest = consume(rest, protowire.ConsumeVarint)
 		outcome, rest = consume(rest, protowire.ConsumeVarint)
 		r.Reason, rest = consume(rest, protowire.ConsumeString)
-		if r.Event, rest = consume(rest, protowire.ConsumeBytes); rest == nil {
+		r.Event, rest = consume(rest, protowire.ConsumeBytes)
+		if rest == nil {
 			return nil, fmt.Errorf("it ends before revision %d", revision)
 		}
 		chain = log.Next(chain, log.Leaf(r.Event))

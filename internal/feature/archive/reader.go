@@ -58,7 +58,8 @@ func (a *Archive) OpenReader(ctx context.Context) (*Reader, error) {
 		return nil, err
 	}
 	r := &Reader{ctx: ctx, c: c, pieces: c.pieces()}
-	if r.dir, err = os.MkdirTemp("", "varve-archive-"); err != nil {
+	r.dir, err = os.MkdirTemp("", "varve-archive-")
+	if err != nil {
 		return nil, err
 	}
 	cached := *a
@@ -175,7 +176,7 @@ func (r *Reader) find(ctx context.Context, revision log.Revision) (*content, pie
 // checkLink checks that an object continues the chain of the one before it. The name of that one usually tells.
 func (r *Reader) checkLink(ctx context.Context, before, p piece, got *content) error {
 	at := before.until
-	if at+1 < p.first || at == before.last && short(got.chainAt(at)) == before.chain {
+	if at+1 < p.first || (at == before.last && short(got.chainAt(at)) == before.chain) {
 		return nil
 	}
 	earlier, _, err := r.find(ctx, at)
@@ -225,7 +226,8 @@ func (r *Reader) fetch(ctx context.Context, o object) (got *content, err error) 
 			return nil, err
 		}
 	}
-	if r.decoded = append(r.decoded, decoded{o, got}); len(r.decoded) > keptObjects {
+	r.decoded = append(r.decoded, decoded{o, got})
+	if len(r.decoded) > keptObjects {
 		r.decoded = slices.Delete(r.decoded, 0, 1)
 	}
 	return got, nil
@@ -253,7 +255,8 @@ func (r *Reader) OpenCheckpoint(at log.Revision) (io.ReadCloser, error) {
 			continue
 		}
 		var raw []byte
-		if raw, err = r.c.fetch(r.ctx, o); err == nil {
+		raw, err = r.c.fetch(r.ctx, o)
+		if err == nil {
 			return io.NopCloser(bytes.NewReader(raw)), nil
 		}
 		if errors.Is(err, log.ErrCorrupt) {
@@ -275,7 +278,8 @@ func (c cache) get(ctx context.Context, key string) ([]byte, error) {
 	if err == nil {
 		return data, nil
 	}
-	if data, err = c.store.get(ctx, key); err != nil {
+	data, err = c.store.get(ctx, key)
+	if err != nil {
 		return nil, err
 	}
 	if err := os.WriteFile(path, data, 0o600); err != nil { // callers must not take this error for a missing object

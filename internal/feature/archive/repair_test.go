@@ -15,7 +15,8 @@ import (
 func (n *node) starts(a *Archive) {
 	n.t.Helper()
 	newest, err := a.Newest(n.t.Context())
-	if must(n.t, err); newest.State == nil || newest.State.View().Chain() != n.View().Chain() || newest.State.View().Digest() != n.View().Digest() {
+	if must(n.t, err); newest.State == nil || newest.State.View().Chain() != n.View().Chain() ||
+		newest.State.View().Digest() != n.View().Digest() {
 		n.t.Fatal("a new cluster would get another state")
 	}
 }

@@ -136,7 +136,9 @@ func withRemedy(err error) error {
 	}
 	answer, ok := errors.AsType[smithy.APIError](err)
 	if !ok {
-		return fmt.Errorf("%w; check the network, the endpoint (AWS_ENDPOINT_URL) and the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE, or a role)", err)
+		return fmt.Errorf(
+			"%w; check the network, the endpoint (AWS_ENDPOINT_URL) and the credentials (AWS_ACCESS_KEY_ID, AWS_PROFILE, or a role)", err,
+		)
 	}
 	remedy := "check the server"
 	switch answer.ErrorCode() {

@@ -86,7 +86,8 @@ func (s *bucket) connect(ctx context.Context) (*connection, error) {
 		return nil, errors.New("the region is missing; set AWS_REGION, or AWS_ENDPOINT_URL for a server other than AWS")
 	}
 	if endpoint := c.Options().BaseEndpoint; s.addressing == addressingAuto && endpoint != nil && !hasIPAddress(*endpoint) {
-		if c, err = s.chooseAddressing(ctx, c); err != nil {
+		c, err = s.chooseAddressing(ctx, c)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -131,7 +132,8 @@ func (s *bucket) chooseAddressing(ctx context.Context, standard *s3.Client) (*s3
 		return inPath, nil
 	}
 	if slow {
-		if first = s.probe(ctx, standard); first == nil {
+		first = s.probe(ctx, standard)
+		if first == nil {
 			return standard, nil
 		}
 	}
@@ -147,7 +149,9 @@ func (s *bucket) probe(ctx context.Context, c *s3.Client) error {
 
 // listPage returns one page of a listing. A server that does not find the bucket's name in the request lists its
 // buckets instead. The SDK takes that answer for an empty bucket; here it is an error.
-func (s *bucket) listPage(ctx context.Context, c *s3.Client, request *s3.ListObjectsV2Input, options ...func(*s3.Options)) (*s3.ListObjectsV2Output, error) {
+func (s *bucket) listPage(
+	ctx context.Context, c *s3.Client, request *s3.ListObjectsV2Input, options ...func(*s3.Options),
+) (*s3.ListObjectsV2Output, error) {
 	ctx, cancel := within(ctx, 0)
 	defer cancel()
 	var body bytes.Buffer
@@ -164,7 +168,7 @@ func (s *bucket) listPage(ctx context.Context, c *s3.Client, request *s3.ListObj
 			return answer, err
 		})
 	})...)
-	if err == nil && !bytes.Contains(body.Bytes(), []byte("ListBucketResult")) || errorCode(err) == "NoSuchKey" {
+	if (err == nil && !bytes.Contains(body.Bytes(), []byte("ListBucketResult"))) || errorCode(err) == "NoSuchKey" {
 		return nil, errors.New("the answer is not a listing of the bucket; check the endpoint (AWS_ENDPOINT_URL), which must not name the bucket")
 	}
 	return page, withRemedy(err)

@@ -27,7 +27,7 @@ func (s *bucket) plain() string { return strings.TrimLeft(strings.Join(s.names()
 func (s *bucket) findBase(ctx context.Context, c *s3.Client) (string, error) {
 	plain := s.plain()
 	if s.given != plain {
-		if found, err := s.hasArchive(ctx, c, s.given); found || err != nil && !isRefusal(err) { // some servers allow no such key
+		if found, err := s.hasArchive(ctx, c, s.given); found || (err != nil && !isRefusal(err)) { // some servers allow no such key
 			return s.given, err
 		}
 	}
@@ -41,7 +41,9 @@ func (s *bucket) findBase(ctx context.Context, c *s3.Client) (string, error) {
 }
 
 // findSpelling looks below dir for an archive whose prefix has these names, and a doubled slash. doubled says that dir has one.
-func (s *bucket) findSpelling(ctx context.Context, c *s3.Client, dir string, names []string, doubled bool) (base string, found bool, err error) {
+func (s *bucket) findSpelling(
+	ctx context.Context, c *s3.Client, dir string, names []string, doubled bool,
+) (base string, found bool, err error) {
 	if len(names) == 0 {
 		if doubled {
 			found, err = s.hasArchive(ctx, c, dir)
@@ -49,7 +51,8 @@ func (s *bucket) findSpelling(ctx context.Context, c *s3.Client, dir string, nam
 		return dir, found, err
 	}
 	for dir += names[0] + "/"; ; dir, doubled = dir+"/", true {
-		if base, found, err = s.findSpelling(ctx, c, dir, names[1:], doubled); found || err != nil {
+		base, found, err = s.findSpelling(ctx, c, dir, names[1:], doubled)
+		if found || err != nil {
 			return base, found, err
 		}
 		// A slash sorts before letters and digits, so the first page is enough.
@@ -84,5 +87,6 @@ func (s *bucket) hasArchive(ctx context.Context, c *s3.Client, base string) (boo
 // isRefusal reports whether a server has refused a request that would fail again.
 func isRefusal(err error) bool {
 	answer, ok := errors.AsType[*smithyhttp.ResponseError](err)
-	return ok && errorCode(err) != "RequestTimeout" && slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden}, answer.HTTPStatusCode())
+	return ok && errorCode(err) != "RequestTimeout" &&
+		slices.Contains([]int{http.StatusBadRequest, http.StatusForbidden}, answer.HTTPStatusCode())
 }

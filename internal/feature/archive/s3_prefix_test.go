@@ -10,7 +10,9 @@ import (
 	"github.com/varve-net/varve/internal/testkit/tests3"
 )
 
-var spellings = []string{"s3://audit/eu/prod", "s3://audit/eu/prod/", "s3://audit//eu/prod//", "s3://audit/eu//prod", "s3://audit/eu///prod///?addressing=path"}
+var spellings = []string{
+	"s3://audit/eu/prod", "s3://audit/eu/prod/", "s3://audit//eu/prod//", "s3://audit/eu//prod", "s3://audit/eu///prod///?addressing=path",
+}
 
 func TestAllSpellingsNameOneArchive(t *testing.T) {
 	useEndpoint(t)

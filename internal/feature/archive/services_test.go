@@ -23,7 +23,8 @@ import (
 func onMock(t *testing.T, location string, m *tests3.Mock, wildcard bool) *Archive {
 	a := open(t, location)
 	a.store.(*s3Store).http = smithyhttp.ClientDoFunc(func(r *http.Request) (*http.Response, error) {
-		if r.Host = r.URL.Host; r.Host != "s3.test" && !wildcard {
+		r.Host = r.URL.Host
+		if r.Host != "s3.test" && !wildcard {
 			return nil, &net.DNSError{Name: r.Host, Err: "no such host", IsNotFound: true}
 		}
 		if r.Body == nil {

@@ -37,7 +37,8 @@ func (s *share) check(dir string) error {
 	if before := s.device.Load(); before != 0 && before != device {
 		return fmt.Errorf("the file system that had the archive is no longer mounted; %s", remedy)
 	}
-	if dir, err = filepath.EvalSymlinks(dir); err == nil {
+	dir, err = filepath.EvalSymlinks(dir)
+	if err == nil {
 		dir, err = filepath.Abs(dir)
 	}
 	if err != nil {

@@ -25,7 +25,8 @@ type Silence struct {
 func (a *Archive) AwaitSilence(ctx context.Context, waiting func(node string, limit time.Duration)) (*Silence, error) {
 	s := &Silence{archive: a, since: time.Now().Add(-longDead)}
 	signs, sign, err := a.signsOfLife(ctx, s.since)
-	if s.signs = signs; err != nil || sign.Time.Before(s.since) {
+	s.signs = signs
+	if err != nil || sign.Time.Before(s.since) {
 		return s, err
 	}
 	limit := 5 * sign.Every / 2

@@ -62,11 +62,13 @@ func (w *Writer) copyHistory(ctx context.Context, c *catalogue) (more bool, err 
 	for _, p := range slices.Backward(parts) {
 		if p.branch != c.tip {
 			c.branches[p.name()] = p.branch
-			if more, err = w.copyRecords(ctx, p.branch, p.until, nil); more || err != nil {
+			more, err = w.copyRecords(ctx, p.branch, p.until, nil)
+			if more || err != nil {
 				return more, err
 			}
 		}
-		if more, err = w.copyCheckpoint(ctx, c, p); more || err != nil {
+		more, err = w.copyCheckpoint(ctx, c, p)
+		if more || err != nil {
 			return more, err
 		}
 	}
@@ -75,7 +77,7 @@ func (w *Writer) copyHistory(ctx context.Context, c *catalogue) (more bool, err 
 
 // secureStart writes a checkpoint of the tip's last revision, if no cluster could start without it, or only slowly.
 func (w *Writer) secureStart(ctx context.Context, c *catalogue) error {
-	if objects, err := c.start(); err == nil && len(objects) <= maxStartObjects || len(c.tip.records) == 0 {
+	if objects, err := c.start(); (err == nil && len(objects) <= maxStartObjects) || len(c.tip.records) == 0 {
 		return nil
 	}
 	return w.writeCheckpoint(ctx, c.tip, c.tip.last())
@@ -98,7 +100,8 @@ func (w *Writer) readable(ctx context.Context, s span) (span, error) {
 // writeRecords writes an object with the records of a span. It ends early when it is full, or at a damaged record.
 func (w *Writer) writeRecords(ctx context.Context, b *branch, s span, head *witness.Head) (o object, err error) {
 	h := header{Cluster: w.Past.Cluster, Node: w.Node}
-	if h.Before, err = w.chainAt(ctx, s.first-1); err != nil {
+	h.Before, err = w.chainAt(ctx, s.first-1)
+	if err != nil {
 		return o, err
 	}
 	o = object{branch: b.name(), first: s.first, kind: kindRecords}

@@ -285,7 +285,7 @@ func (w *Writer) Copied() log.Revision { return w.current().copied }
 // Admitted returns nil if the archive is known to belong to this node's log. It returns at once.
 func (w *Writer) Admitted() error {
 	switch s := w.current(); {
-	case errors.Is(s.err, ErrRefused) || !s.seen && s.err != nil:
+	case errors.Is(s.err, ErrRefused) || (!s.seen && s.err != nil):
 		return s.err
 	case !s.seen:
 		return fmt.Errorf("%s has not answered yet", w.Archive)
@@ -320,7 +320,8 @@ func (w *Writer) Check(ctx context.Context) (string, error) {
 	case s.unusable != nil && s.err != nil:
 		return "", fmt.Errorf("no cluster could start from %s: %w; the repair fails: %w", w.Archive, s.unusable, s.err)
 	case s.unusable != nil:
-		return "", fmt.Errorf("no cluster could start from %s: %w; the leader repairs that, and its `varve status` says if it cannot", w.Archive, s.unusable)
+		return "", fmt.Errorf("no cluster could start from %s: %w; the leader repairs that, and its `varve status` says if it cannot",
+			w.Archive, s.unusable)
 	case s.err != nil && behind > MaxBehind:
 		return "", fmt.Errorf("%s behind: %w", behind, s.err)
 	case s.err != nil && time.Since(s.failingSince) > MaxBehind:

@@ -294,7 +294,7 @@ func (c *comparison) prober(from, to *party) func(port) change {
 	was := verdict.Question{From: from.was, To: to.was}
 	is := verdict.Question{From: from.is, To: to.is}
 	if to.addrs == nil {
-		if from.was.Endpoint == nil || !from.subject && !to.peer {
+		if from.was.Endpoint == nil || (!from.subject && !to.peer) {
 			return nil
 		}
 		return func(p port) change { return changeOf(c.reach(c.wasCache, was, p), c.reach(c.isCache, is, p)) }
@@ -310,7 +310,8 @@ func (c *comparison) prober(from, to *party) func(port) change {
 		// The tables of the other direction cost time, and most ports do not need them.
 		for d, may := range mayDiffer {
 			if may && c.passage(c.wasCache, was, p, d) != c.passage(c.isCache, is, p, d) {
-				return changeOf(c.passage(c.wasCache, was, p, policy.Egress, policy.Ingress), c.passage(c.isCache, is, p, policy.Egress, policy.Ingress))
+				return changeOf(c.passage(c.wasCache, was, p, policy.Egress, policy.Ingress),
+					c.passage(c.isCache, is, p, policy.Egress, policy.Ingress))
 			}
 		}
 		return unchanged
@@ -377,7 +378,7 @@ func (c *comparison) effect(complete bool) *Effect {
 	for _, f := range e.Changes {
 		e.Examples = append(e.Examples, finding.Text(f))
 	}
-	e.AtLeast = !complete || c.skippedNodes && ofNode
+	e.AtLeast = !complete || (c.skippedNodes && ofNode)
 	return e
 }
 

@@ -133,7 +133,7 @@ func (c *comparison) addNodes() {
 	for was := range c.was.Nodes() {
 		is, _ := c.is.Node(was.Name)
 		differs := c.nodeDiffers(was.Name)
-		if was.Left || !differs && unchanged == maxNodes {
+		if was.Left || (!differs && unchanged == maxNodes) {
 			c.skippedNodes = c.skippedNodes || !was.Left
 			continue
 		}

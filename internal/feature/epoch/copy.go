@@ -56,8 +56,10 @@ func LoadCopy(stateDir string) (*Copy, error) {
 		return nil, err
 	}
 	if !found {
-		ran := slices.ContainsFunc([]string{"node.pem", "voters.json", "facts", "tables-0.digests"}, func(name string) bool { return exists(stateDir, name) })
-		if ran || !exists(stateDir, "log", "history") && !exists(stateDir, "history") {
+		ran := slices.ContainsFunc([]string{"node.pem", "voters.json", "facts", "tables-0.digests"}, func(name string) bool {
+			return exists(stateDir, name)
+		})
+		if ran || (!exists(stateDir, "log", "history") && !exists(stateDir, "history")) {
 			return nil, nil
 		}
 	}
@@ -188,7 +190,8 @@ func ValidAgain(view fsm.View) string {
 		return ""
 	}
 	slices.Sort(names)
-	return "credentials that were revoked after the copy are valid again, so check these and revoke them again: " + phrase.List(names, maxNames)
+	return "credentials that were revoked after the copy are valid again, so check these and revoke them again: " +
+		phrase.List(names, maxNames)
 }
 
 // maxNames is how many names a message lists.

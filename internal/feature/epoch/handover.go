@@ -82,7 +82,7 @@ func (w *Watcher) offer(ctx context.Context, self Self, r Record) (d Decision, o
 // offers returns the machines that offer their logs, the best first. It returns none if the control plane has a log.
 func (w *Watcher) offers(ctx context.Context, r Record) (all []*Machine, _ error) {
 	for m, err := range w.Registry.Machines(ctx, false) {
-		if err != nil || m.ControlPlane && m.hasLog() {
+		if err != nil || (m.ControlPlane && m.hasLog()) {
 			return nil, err
 		}
 		if m.Mark != nil && m.Mark.Offer.Key != "" && m.Mark.Offer.Ended == r.Epoch {

@@ -35,7 +35,7 @@ func (w *Watcher) mayWork(ctx context.Context, r Record, upToDate bool) (bool, e
 	if len(r.Voters) == 0 || r.Voters[0].Name == "" {
 		return false, nil
 	}
-	gone, err := w.missing(ctx, r.Voters, func(m Mark) bool { return m.Lost || upToDate && m.Leaderless })
+	gone, err := w.missing(ctx, r.Voters, func(m Mark) bool { return m.Lost || (upToDate && m.Leaderless) })
 	return !noQuorum(r.Voters, gone), err
 }
 

@@ -81,7 +81,9 @@ func (r Recovery) Record(ctx context.Context, l Log, epoch uint64, node, server 
 	}
 	for c := range view.Credentials() {
 		if r.NewCA {
-			events = append(events, &eventpb.Event{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: c.ID}}})
+			events = append(events, &eventpb.Event{
+				Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: c.ID}},
+			})
 		}
 	}
 	for _, e := range events {

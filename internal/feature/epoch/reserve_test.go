@@ -35,7 +35,10 @@ func TestReserve(t *testing.T) {
 func TestNoOtherLogGetsAReservedEpoch(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &simCluster{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
+		w := &simCluster{
+			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{},
+			voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0),
+		}
 		for _, name := range names[:rapid.IntRange(1, len(names)).Draw(t, "nodes")] {
 			w.add(name)
 		}

@@ -191,7 +191,7 @@ func (w *Watcher) decide(ctx context.Context, self Self, lost bool, now time.Tim
 	case !lost:
 		return Decision{}, nil
 	}
-	if works, err := w.mayWork(ctx, r, self.Revision >= r.Revision); err != nil || same && works {
+	if works, err := w.mayWork(ctx, r, self.Revision >= r.Revision); err != nil || (same && works) {
 		if slices.ContainsFunc(r.Voters, func(v Voter) bool { return v.ID == self.ID }) {
 			return Decision{}, err
 		}
@@ -235,7 +235,8 @@ func (w *Watcher) enter(ctx context.Context, self Self, r Record, now time.Time)
 	vouched, works := true, false
 	var err error
 	if r.Token != "" {
-		if vouched, err = w.isVouched(ctx, r); err == nil {
+		vouched, err = w.isVouched(ctx, r)
+		if err == nil {
 			works, err = w.mayWork(ctx, r, false)
 		}
 	}
@@ -283,7 +284,9 @@ func (w *Watcher) found(ctx context.Context, self Self, r Record) (Decision, err
 	case keeper != "":
 		return Decision{Waits: waitsFor(keeper)}, nil
 	case !self.MayVote:
-		return Decision{Waits: "a node of the control plane has to start the cluster, or one with the label for voters, since this node does not vote"}, nil
+		return Decision{
+			Waits: "a node of the control plane has to start the cluster, or one with the label for voters, since this node does not vote",
+		}, nil
 	}
 	next := Record{Founder: w.Node, Version: r.Version}
 	if r.Version != "" {

@@ -153,7 +153,8 @@ func (w *simCluster) step(name string) {
 	n.busy = true
 	defer func() { n.busy = false }()
 	leader := w.leader(n.Authority)
-	if n.HasLeader, n.Token = leader != "", ""; n.HasLeader {
+	n.HasLeader, n.Token = leader != "", ""
+	if n.HasLeader {
 		n.Voters = w.voters[n.Authority]
 		n.Revision = max(n.Revision, w.nodes[leader].Revision)
 	}
@@ -187,7 +188,7 @@ func (w *simCluster) step(name string) {
 		n.Authority, n.Epoch, n.Voters = d.Record.Token, d.Record.Epoch, w.voters[d.Record.Token]
 		n.Revision, n.watcher = w.nodes[w.leader(n.Authority)].Revision, w.newWatcher(name)
 	}
-	if n.Epoch < before || n.ID != "" && w.begun[n.Epoch] != n.Authority {
+	if n.Epoch < before || (n.ID != "" && w.begun[n.Epoch] != n.Authority) {
 		w.Fatalf("%s went from epoch %d to %d with %s; the epochs have %v", name, before, n.Epoch, n.Authority, w.begun)
 	}
 }
@@ -279,7 +280,8 @@ func (w *simCluster) run() {
 func (w *simCluster) settle() {
 	w.calm = true
 	for name, n := range w.nodes {
-		if n.off = false; w.machines[name] == nil {
+		n.off = false
+		if w.machines[name] == nil {
 			delete(w.nodes, name)
 		}
 	}
@@ -321,7 +323,10 @@ func TestEachEpochHasOneLogAndNoNodeGoesBack(t *testing.T) {
 func TestTheLongestLogGoesOn(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
-		w := &simCluster{T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{}, voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0)}
+		w := &simCluster{
+			T: t, machines: map[string]*Machine{}, nodes: map[string]*simNode{},
+			voters: map[string][]Voter{}, begun: map[uint64]string{}, now: time.Unix(1e9, 0),
+		}
 		for _, name := range names {
 			w.add(name)
 		}
@@ -351,7 +356,9 @@ func TestTheLeaderPublishesARotatedCA(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		voters := []Voter{{Name: "a", ID: "1"}}
 		for id, want := range map[string]string{"1": "new", "of another cluster": "old"} {
-			w := &simCluster{T: t, calm: true, machines: map[string]*Machine{"a": {Name: "a"}}, record: Record{Token: "old", Voters: []Voter{{Name: "a", ID: id}}}}
+			w := &simCluster{
+				T: t, calm: true, machines: map[string]*Machine{"a": {Name: "a"}}, record: Record{Token: "old", Voters: []Voter{{Name: "a", ID: id}}},
+			}
 			leader := Self{ID: "1", Authority: "new", Token: "new", Voters: voters, Votes: true, HasLeader: true}
 			if _, err := w.newWatcher("a").Step(t.Context(), leader, w.now); w.record.Token != want {
 				t.Fatalf("with the voter %s, the record has the token %s: %v", id, w.record.Token, err)

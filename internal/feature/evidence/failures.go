@@ -39,7 +39,7 @@ type failure struct {
 // ofClient returns the rows of the client. Those of the other pods of its workload count if it has not tried the present servers.
 func (s *Seen) ofClient() []row {
 	own := s.q.ClientPods == nil && slices.ContainsFunc(s.rows, func(r row) bool { return r.Own && r.counted && r.role == roleCurrent })
-	return slices.DeleteFunc(slices.Clone(s.rows), func(r row) bool { return r.role == roleOther || own && !r.Own })
+	return slices.DeleteFunc(slices.Clone(s.rows), func(r row) bool { return r.role == roleOther || (own && !r.Own) })
 }
 
 // failures returns one failure for each server that has one, the newest first.
@@ -115,7 +115,7 @@ func (s *Seen) failureOf(rows []row) failure {
 		}
 	}
 	failedThere := max(h.arrived.Unanswered.LastNS, h.arrived.Refused.LastNS)
-	f.arrived = failedThere > h.arrived.Answered.LastNS || f.finding != "" && failedThere > f.last.LastNS-clockSlack
+	f.arrived = failedThere > h.arrived.Answered.LastNS || (f.finding != "" && failedThere > f.last.LastNS-clockSlack)
 	if f.finding == "" && f.arrived { // a proxy at the server's node has answered the client, or the client's node is silent
 		consider(Refused, h.arrived.Refused, max(h.arrived.Answered.LastNS, s.lastAnswer(f.at)-clockSlack), "")
 	}
@@ -179,8 +179,8 @@ func (s *Seen) isUnexpected(r row) bool {
 // isExact reports whether the verdict is about all connections of a row.
 func (s *Seen) isExact(r row) bool {
 	a := s.q.Answer
-	byName := a.Name != nil && a.Service == nil || a.Egress.ByName
-	ofClient := r.Own || s.q.ClientPods != nil && a.Allowed()
+	byName := (a.Name != nil && a.Service == nil) || a.Egress.ByName
+	ofClient := r.Own || (s.q.ClientPods != nil && a.Allowed())
 	namesIdentity := a.From.Identity != 0 || a.To.Identity != 0
 	return ofClient && !byName && !namesIdentity
 }

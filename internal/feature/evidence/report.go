@@ -183,7 +183,7 @@ func (s *Seen) addCounts(r *Report, failures []failure) {
 	byServer := map[Key]*Backend{}
 	var sum Group
 	for _, x := range rows {
-		if x.AtServer && seenAtClient || s.isRepeated(x, rows) {
+		if (x.AtServer && seenAtClient) || s.isRepeated(x, rows) {
 			continue
 		}
 		key := Key{Pod: x.Pod, Server: x.Server}

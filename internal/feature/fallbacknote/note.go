@@ -87,13 +87,16 @@ func (p Period) Caveat(node string, a *verdict.Answer, askedNS int64) string {
 		return ""
 	}
 	if a.Service != nil && slices.Contains(p.Services, a.Service.Ref.String()) {
-		return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.", p.when(), node, a.Service.Ref)
+		return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.",
+			p.when(), node, a.Service.Ref)
 	}
 	return p.doubt(node)
 }
 
 func (p Period) doubt(node string) string {
-	return fmt.Sprintf("%s, node %s could not rely on the log. The log does not know the pods, policies and backends that were in force there.", p.when(), node)
+	return fmt.Sprintf(
+		"%s, node %s could not rely on the log. The log does not know the pods, policies and backends that were in force there.", p.when(), node,
+	)
 }
 
 // Covers reports whether a time is in the period. The zero Period has none.
@@ -142,7 +145,9 @@ func UnknownPods(ctx context.Context, records Records, newest fsm.View, at log.R
 }
 
 // search returns the first text for the notes that some nodes have appended after a revision.
-func search(ctx context.Context, records Records, newest fsm.View, after log.Revision, nodes func(string) bool, text func(Period, string) string) string {
+func search(
+	ctx context.Context, records Records, newest fsm.View, after log.Revision, nodes func(string) bool, text func(Period, string) string,
+) string {
 	for n := range newest.Notes() {
 		node, ok := strings.CutPrefix(n.Stream, Streams)
 		if !ok || !nodes(node) {

@@ -112,7 +112,7 @@ func (t *Tracker) follow(view fsm.View) {
 		case fsm.ChangeService: // toServices means the pods that it selects
 			was, had := old.Service(c.Service())
 			is, has := view.Service(c.Service())
-			if had != has || has && !proto.Equal(was.Set, is.Set) {
+			if had != has || (has && !proto.Equal(was.Set, is.Set)) {
 				t.changeRules(c.Service().Namespace)
 			}
 		case fsm.ChangeNode:

@@ -54,7 +54,9 @@ func TestContextsDifferOnlyIfAVerdictCan(t *testing.T) {
 		"a node in audit mode":          {node: "audits"},
 		"a named port":                  {node: "two", ports: []*eventpb.NamedPort{{Name: "http", Protocol: 6, Port: 80}}},
 		"a policy of the namespace":     {node: "two", policy: cnp + "default}, " + spec},
-		"a policy of the cluster":       {node: "two", policy: "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, " + spec},
+		"a policy of the cluster": {
+			node: "two", policy: "{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, " + spec,
+		},
 	} {
 		c := newCluster(t)
 		first := c.call("web-0")

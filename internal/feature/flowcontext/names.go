@@ -124,7 +124,13 @@ type Opening struct {
 func Openings(e *eventpb.Event, revision log.Revision) (out []Opening) {
 	add := func(ref *eventpb.EndpointRef, name string, chain []string, addr []byte, expires int64) {
 		if a, ok := netip.AddrFromSlice(addr); ok {
-			out = append(out, Opening{ref.GetNamespace() + "/" + ref.GetName(), verdict.LearnedAddress{Name: name, Addr: a, Chain: chain, ExpiresNS: expires, Revision: revision}})
+			out = append(out, Opening{ref.GetNamespace() + "/" + ref.GetName(), verdict.LearnedAddress{
+				Name:      name,
+				Addr:      a,
+				Chain:     chain,
+				ExpiresNS: expires,
+				Revision:  revision,
+			}})
 		}
 	}
 	o := e.GetDnsObserved()

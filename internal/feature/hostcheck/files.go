@@ -27,7 +27,8 @@ func fileSystem(path string) (fs unix.Statfs_t, dir string, err error) {
 func readOnly(path, dir, setting, breaks string) Finding {
 	return Finding{
 		Severity: Fault, Problem: path + " is on a read-only file system", Breaks: breaks,
-		Remedy: fmt.Sprintf("before the first start, choose another folder with --%s; or: mount -o remount,rw $(findmnt -no TARGET -T %s)", setting, dir),
+		Remedy: fmt.Sprintf("before the first start, choose another folder with --%s; or: mount -o remount,rw $(findmnt -no TARGET -T %s)",
+			setting, dir),
 	}
 }
 
@@ -35,7 +36,9 @@ const noStart = "the agent does not start"
 
 func (c Config) checkBPFFS() ([]Finding, error) {
 	if !strings.Contains(c.read("/proc/filesystems"), "\tbpf\n") {
-		return []Finding{{Severity: Fault, Problem: "the kernel has no bpffs", Breaks: noStart, Remedy: "boot a kernel with CONFIG_BPF_SYSCALL"}}, nil
+		return []Finding{
+			{Severity: Fault, Problem: "the kernel has no bpffs", Breaks: noStart, Remedy: "boot a kernel with CONFIG_BPF_SYSCALL"},
+		}, nil
 	}
 	fs, dir, err := fileSystem(c.BPFRoot)
 	// The agent mounts a bpffs on a folder that exists, or that it can make.
@@ -61,12 +64,17 @@ func (c Config) checkState() ([]Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := Finding{Severity: Fault, Breaks: "the node cannot store events", Remedy: "delete files there, or copy the directory to another disk and set --state-dir; to see the use: df -h " + dir}
+	f := Finding{
+		Severity: Fault,
+		Breaks:   "the node cannot store events",
+		Remedy:   "delete files there, or copy the directory to another disk and set --state-dir; to see the use: df -h " + dir,
+	}
 	switch free := fs.Bavail * uint64(fs.Frsize); {
 	case fs.Flags&unix.ST_RDONLY != 0:
 		f = readOnly(c.StateDir, dir, "state-dir", f.Breaks)
 	case free < durable.ReserveBytes:
-		f.Problem = fmt.Sprintf("the file system of %s has %d MiB free, and the log leaves %d MiB", c.StateDir, free>>20, durable.ReserveBytes>>20)
+		f.Problem = fmt.Sprintf("the file system of %s has %d MiB free, and the log leaves %d MiB",
+			c.StateDir, free>>20, durable.ReserveBytes>>20)
 	case fs.Files > 0 && fs.Ffree < durable.ReserveFiles:
 		f.Problem = fmt.Sprintf("the file system of %s has only %d free inodes", c.StateDir, fs.Ffree)
 	default:

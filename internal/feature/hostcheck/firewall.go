@@ -16,7 +16,7 @@ import (
 func outsidePackets(protocol uint8, port uint16, routes []route) (packets []firewall.Packet) {
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r route) bool {
 		// A bridge without a gateway leads to local containers or virtual machines, not to other nodes.
-		return r.to.Addr().IsLinkLocalUnicast() || r.link.Type() == "bridge" && !r.gateway.IsValid()
+		return r.to.Addr().IsLinkLocalUnicast() || (r.link.Type() == "bridge" && !r.gateway.IsValid())
 	})
 	ipv6 := !slices.ContainsFunc(routes, func(r route) bool { return r.to.Addr().Is4() })
 	for _, r := range routes {

@@ -68,25 +68,33 @@ func TestMachines(t *testing.T) {
 		{"rootless", Config{Running: true}, files{"/proc/self/uid_map": "0 1000 1\n"}, []string{"warning: this process is in a user namespace"}},
 		{"old kernel", Config{LoadPrograms: func() error { return errors.New("lacks X") }}, nil, []string{"fault: lacks X"}},
 		{name: "harmless lockdown", files: files{"/sys/kernel/security/lockdown": "none integrity [confidentiality]"}},
-		{"lockdown", Config{SockOps: true}, files{"/sys/kernel/security/lockdown": "none integrity [confidentiality]"}, []string{"locked down", "no BTF"}},
+		{"lockdown", Config{SockOps: true}, files{"/sys/kernel/security/lockdown": "none integrity [confidentiality]"},
+			[]string{"locked down", "no BTF"}},
 		{"no bpffs", Config{}, files{"/proc/filesystems": "\text4\n"}, []string{"fault: the kernel has no bpffs"}},
 		{"cgroup1", Config{FindCgroup: true}, files{"/proc/self/mountinfo": ""}, []string{"warning: no cgroup2"}},
 		{"no ESP", Config{IPsec: true}, files{"/sys/module/xfrm_user/uevent": ""}, []string{"fault: the kernel is built without esp4"}},
 		{"no vxlan", Config{}, files{dep: strings.Replace(modules, "vxlan", "x", 1)}, []string{"warning: the module vxlan is not installed"}},
 		{"no qdisc", Config{}, files{dep: strings.Replace(modules, "cls_bpf", "x", 1)}, []string{"fault: the module cls_bpf"}},
 		{name: "TCX", files: files{dep: strings.Replace(modules, "cls_bpf", "x", 1), "/boot/config-r": options + "CONFIG_NET_XGRESS=y\n"}},
-		{"update", Config{}, files{dep: "", "/lib/modules/s/modules.dep": modules, "/sys/module/veth/uevent": ""}, []string{"sch_ingress is not loaded, and an update", "vxlan"}},
-		{"hardened", Config{}, files{"/etc/modprobe.d/a.conf": "blacklist vxlan\ninstall veth /bin/false\n"}, []string{"/etc/modprobe.d/a.conf forbids the module veth"}},
-		{"sealed", Config{Peers: true}, files{"/proc/sys/kernel/modules_disabled": "1\n"}, []string{"veth", "sch_ingress", "fault: the module vxlan"}},
+		{"update", Config{}, files{dep: "", "/lib/modules/s/modules.dep": modules, "/sys/module/veth/uevent": ""},
+			[]string{"sch_ingress is not loaded, and an update", "vxlan"}},
+		{"hardened", Config{}, files{"/etc/modprobe.d/a.conf": "blacklist vxlan\ninstall veth /bin/false\n"},
+			[]string{"/etc/modprobe.d/a.conf forbids the module veth"}},
+		{"sealed", Config{Peers: true}, files{"/proc/sys/kernel/modules_disabled": "1\n"},
+			[]string{"veth", "sch_ingress", "fault: the module vxlan"}},
 		{name: "NetworkManager", files: files{manager: "", "/usr/lib/udev/rules.d/85-nm.rules": udev}},
-		{"masked rule", Config{}, files{manager: "", "/usr/lib/udev/rules.d/85-nm.rules": udev, "/etc/udev/rules.d/85-nm.rules": ""}, []string{"NetworkManager"}},
+		{"masked rule", Config{}, files{manager: "", "/usr/lib/udev/rules.d/85-nm.rules": udev, "/etc/udev/rules.d/85-nm.rules": ""},
+			[]string{"NetworkManager"}},
 		{name: "told", files: files{manager: "", "/etc/NetworkManager/conf.d/v.conf": "match-device=interface-name:vv*\nmanaged=0"}},
 		{name: "cards", files: files{networkd: "", dhcp: "[Match]\nName=en* eth*\n"}},
 		{name: "no kind", files: files{networkd: "", dhcp: "[Match]\nType=ether\nKind=!*\n"}},
 		{name: "not running", files: files{dhcp: "[Match]\nName=*\n"}},
 		{"Ethernet", Config{}, files{networkd: "", dhcp: "[Match]\n# all\nType=ether\n"}, []string{"applies " + dhcp}},
-		{"but veth", Config{}, files{networkd: "", dhcp: "[Match]\nName=*\n", dhcp + ".d/a.conf": "[Match]\nDriver=!veth tun\n"}, []string{"applies " + dhcp}},
-		{name: "unmanaged", files: files{networkd: "", dhcp: "[Match]\nName=*\n", "/lib/systemd/network/00-v.network": "[Match]\nName=vv* varve*\n[Link]\nUnmanaged=yes\n"}},
+		{"but veth", Config{}, files{networkd: "", dhcp: "[Match]\nName=*\n", dhcp + ".d/a.conf": "[Match]\nDriver=!veth tun\n"},
+			[]string{"applies " + dhcp}},
+		{name: "unmanaged", files: files{
+			networkd: "", dhcp: "[Match]\nName=*\n", "/lib/systemd/network/00-v.network": "[Match]\nName=vv* varve*\n[Link]\nUnmanaged=yes\n",
+		}},
 	} {
 		all := maps.Clone(good)
 		maps.Copy(all, tt.files)
@@ -97,9 +105,12 @@ func TestMachines(t *testing.T) {
 		c.root = writeFiles(t, all)
 		c.BPFRoot = c.root
 		var found []Finding
-		for _, check := range []func() ([]Finding, error){c.checkPrivileges, c.checkKernel, c.checkModules, c.checkBPFFS, c.checkCgroup, c.checkManagers} {
+		for _, check := range []func() ([]Finding, error){
+			c.checkPrivileges, c.checkKernel, c.checkModules, c.checkBPFFS, c.checkCgroup, c.checkManagers,
+		} {
 			more, err := check()
-			if found = append(found, more...); err != nil {
+			found = append(found, more...)
+			if err != nil {
 				t.Errorf("%s: %v", tt.name, err)
 			}
 		}
@@ -121,8 +132,10 @@ func TestCNIFiles(t *testing.T) {
 		{false, "10-calico.conflist", calico, nil},
 		{false, "01-calico.conflist", calico, []string{"warning: runtimes read"}},
 		{true, "00-multus.conf", `{"type": "multus", "delegates": [` + calico + `]}`, []string{"fault: Multus"}},
-		{true, "00-multus.conflist", `{"plugins": [{"type": "multus", "delegates": [{"plugins": [{"type": "varve-cni"}, {"type": "portmap"}]}]}]}`, nil},
-		{true, "00-multus.conf", `{"type": "multus-shim", "clusterNetwork": "/host/etc/cni/net.d/10-calico.conflist"}`, []string{"fault: Multus"}},
+		{true, "00-multus.conflist",
+			`{"plugins": [{"type": "multus", "delegates": [{"plugins": [{"type": "varve-cni"}, {"type": "portmap"}]}]}]}`, nil},
+		{true, "00-multus.conf", `{"type": "multus-shim", "clusterNetwork": "/host/etc/cni/net.d/10-calico.conflist"}`,
+			[]string{"fault: Multus"}},
 		{true, "00-multus.conf", `{"type": "multus-shim", "clusterNetwork": "/host/etc/cni/net.d/05-varve.conflist"}`, nil},
 		{true, "00-multus.conf", `{"type": "mul`, nil},
 	} {
@@ -144,7 +157,9 @@ func TestFileSystems(t *testing.T) {
 		{0, "size=100m", nil},
 		{0, "size=10m", []string{"has 10 MiB free"}},
 		{0, "size=100m,nr_inodes=9", []string{"inodes"}},
-		{unix.MS_RDONLY, "size=100m", []string{"/state is on a read-only", "/bpf is on a read-only", "/bin is on a read-only", "/net.d is on a read-only"}},
+		{unix.MS_RDONLY, "size=100m", []string{
+			"/state is on a read-only", "/bpf is on a read-only", "/bin is on a read-only", "/net.d is on a read-only",
+		}},
 	} {
 		dir := t.TempDir()
 		if err := unix.Mount("tmpfs", dir, "tmpfs", tt.flags, tt.options); err != nil {
@@ -197,7 +212,9 @@ func (m machine) run(check func() ([]Finding, error)) (found []Finding) {
 func TestPorts(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "ports")
-	c := Config{ClusterAddress: ":4747", OptionalPort: true, TunnelPort: 8472, Listeners: map[string]string{"ui": "192.0.2.2:4747", "none": ""}}
+	c := Config{
+		ClusterAddress: ":4747", OptionalPort: true, TunnelPort: 8472, Listeners: map[string]string{"ui": "192.0.2.2:4747", "none": ""},
+	}
 	expect(t, "free", m.run(c.checkPorts))
 	m.run(func() ([]Finding, error) {
 		l, err1 := net.Listen("tcp", "127.0.0.1:4747")
@@ -224,7 +241,8 @@ func TestRanges(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "ranges")
 	c := Config{Ranges: []netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")}}
-	m.sh("ip route add 10.0.0.0/8 via 192.0.2.1; ip route add 0.0.0.0/1 dev eth0; ip link add varve-x up type bridge; ip route add 10.244.1.0/24 dev varve-x")
+	m.sh("ip route add 10.0.0.0/8 via 192.0.2.1; ip route add 0.0.0.0/1 dev eth0; " +
+		"ip link add varve-x up type bridge; ip route add 10.244.1.0/24 dev varve-x")
 	expect(t, "wide routes", m.run(c.checkRanges))
 	m.sh("ip link add vvprobe5abb769f up type bridge; ip route add 10.244.0.0/32 dev vvprobe5abb769f")
 	expect(t, "the interface for probes", m.run(c.checkRanges))
@@ -254,16 +272,23 @@ func TestFirewalls(t *testing.T) {
 	}{
 		{nft("drop", usual, "chain c { }"), []string{tcp, udp, proxy}},
 		{nft("accept", "udp dport 8472 reject", "chain c { }"), []string{udp}},
-		{nft("drop", "ct state vmap { established: accept, invalid: drop }; tcp dport { 22, 4747 } accept; udp dport { 53, 8000-8471, 9000-9001 } accept", "chain c { }"), []string{udp}},
+		{
+			nft("drop", "ct state vmap { established: accept, invalid: drop }; tcp dport { 22, 4747 } accept; "+
+				"udp dport { 53, 8000-8471, 9000-9001 } accept", "chain c { }"), []string{udp},
+		},
 		{nft("accept", usual+`; iifname "eth0" goto zone; reject`, "chain zone { udp dport 8000-9000 accept; drop; }"), []string{tcp, proxy}},
 		{nft("drop", `meta mark & 0xf00 == 0x200 accept comment "varve: its rule"`, "chain c { }"), []string{tcp, udp}},
 		// These may be for the nodes.
 		{nft("drop", "ip saddr 192.0.2.0/24 accept", "chain c { }"), nil},
 		{nft("drop", "ip saddr . tcp dport { 192.0.2.1 . 4747 } accept; meta l4proto udp accept", "chain c { }"), nil},
-		{nft("accept", "jump c; ip saddr 192.0.2.9 drop; meta l4proto tcp socket transparent 1 drop", "chain c { limit rate 1/second return; drop; }"), nil},
+		{nft("accept", "jump c; ip saddr 192.0.2.9 drop; meta l4proto tcp socket transparent 1 drop",
+			"chain c { limit rate 1/second return; drop; }"), nil},
 		{"t=iptables-nft; " + rules, []string{tcp, proxy}},
 		{"t=iptables-legacy; " + rules, []string{tcp, proxy}},
-		{"t=iptables-legacy; " + rules + `; $t -I INPUT -m mark --mark 0x200/0xf00 -m comment --comment "varve: its rule" -j ACCEPT`, []string{tcp}},
+		{
+			"t=iptables-legacy; " + rules + `; $t -I INPUT -m mark --mark 0x200/0xf00 -m comment --comment "varve: its rule" -j ACCEPT`,
+			[]string{tcp},
+		},
 	} {
 		m := newMachine(t, fmt.Sprint("firewall", i))
 		m.sh(tt.script)

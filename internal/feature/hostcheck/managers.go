@@ -32,7 +32,8 @@ func (c Config) checkNetworkManager() []Finding {
 	}
 	return []Finding{{
 		Severity: Warning, Problem: "NetworkManager manages veth devices", Breaks: managedBreaks,
-		Remedy: `printf '[device-varve]\nmatch-device=interface-name:vv*;interface-name:varve*\nmanaged=0\n' > /etc/NetworkManager/conf.d/varve.conf && systemctl reload NetworkManager`,
+		Remedy: `printf '[device-varve]\nmatch-device=interface-name:vv*;interface-name:varve*\nmanaged=0\n' ` +
+			`> /etc/NetworkManager/conf.d/varve.conf && systemctl reload NetworkManager`,
 	}}
 }
 

@@ -52,7 +52,8 @@ func (k kernelFiles) obstacle(m module) (problem, remedy string) {
 	case k.options != "" && !k.has(m.option, "m"):
 		return "the kernel is built without " + m.name, "boot a kernel with CONFIG_" + m.option
 	case k.loadable != "" && !strings.Contains(k.loadable, "/"+m.name+".ko"):
-		return fmt.Sprintf("the module %s is not installed", m.name), "install the kernel's extra modules, as with: apt install linux-modules-extra-" + k.release
+		return fmt.Sprintf("the module %s is not installed",
+			m.name), "install the kernel's extra modules, as with: apt install linux-modules-extra-" + k.release
 	case k.has(m.option, "m") && k.loadable == "" && len(k.configFiles("*/modules.dep", "/lib/modules")) > 0:
 		return fmt.Sprintf("the module %s is not loaded, and an update has removed the modules of the running kernel", m.name), "reboot"
 	case (k.options != "" || k.loadable != "") && k.read("/proc/sys/kernel/modules_disabled") == "1\n":
@@ -80,10 +81,13 @@ func (c Config) checkModules() (found []Finding, err error) {
 		{!c.IPVLAN, Fault, noContainers, []module{{"veth", "VETH"}}},
 		{c.IPVLAN, Fault, noContainers, []module{{"ipvlan", "IPVLAN"}}},
 		// With TCX, programs need no qdisc.
-		{k.options != "" && !k.has("NET_XGRESS", "y"), Fault, noContainers, []module{{"sch_ingress", "NET_SCH_INGRESS"}, {"cls_bpf", "NET_CLS_BPF"}}},
+		{k.options != "" && !k.has("NET_XGRESS", "y"), Fault, noContainers,
+			[]module{{"sch_ingress", "NET_SCH_INGRESS"}, {"cls_bpf", "NET_CLS_BPF"}}},
 		{true, faultIf(c.Peers), "there is no tunnel to other nodes", []module{{"vxlan", "VXLAN"}}},
-		{c.Nftables, Fault, "containers cannot reach machines outside the cluster", []module{nfTables, {"nft_ct", "NFT_CT"}, {"nft_masq", "NFT_MASQ"}}},
-		{c.IPsec, Fault, "packets to other nodes cannot be encrypted", []module{{"xfrm_user", "XFRM_USER"}, {"esp4", "INET_ESP"}, {"gcm", "CRYPTO_GCM"}}},
+		{c.Nftables, Fault, "containers cannot reach machines outside the cluster",
+			[]module{nfTables, {"nft_ct", "NFT_CT"}, {"nft_masq", "NFT_MASQ"}}},
+		{c.IPsec, Fault, "packets to other nodes cannot be encrypted",
+			[]module{{"xfrm_user", "XFRM_USER"}, {"esp4", "INET_ESP"}, {"gcm", "CRYPTO_GCM"}}},
 	} {
 		for _, m := range need.modules {
 			if !need.needed {

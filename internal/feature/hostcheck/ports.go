@@ -53,7 +53,7 @@ func parseSockets(table io.Reader, protocol string, port uint16) (found []boundS
 	for lines.Scan(); lines.Scan(); { // the first line is the header
 		// NUMBER ADDRESS:PORT PEER STATE QUEUES TIMER RETRIES UID TIMEOUT INODE
 		fields := strings.Fields(lines.Text())
-		if len(fields) < 10 || protocol == "tcp" && fields[3] != "0A" {
+		if len(fields) < 10 || (protocol == "tcp" && fields[3] != "0A") {
 			break // the kernel lists the listeners first
 		}
 		if address, ok := strings.CutSuffix(fields[1], fmt.Sprintf(":%04X", port)); ok {
@@ -96,7 +96,8 @@ func (s boundSocket) holderName() string {
 func splitAddress(address string) (host netip.Addr, port uint16) {
 	hostText, portText, _ := net.SplitHostPort(address)
 	number, _ := strconv.ParseUint(portText, 10, 16)
-	if host, _ = netip.ParseAddr(hostText); host.IsUnspecified() {
+	host, _ = netip.ParseAddr(hostText)
+	if host.IsUnspecified() {
 		host = netip.Addr{}
 	}
 	return host, uint16(number)
@@ -105,13 +106,16 @@ func splitAddress(address string) (host netip.Addr, port uint16) {
 // rival returns a socket that keeps the agent from listening on an address.
 func (c Config) rival(address string) (boundSocket, bool) {
 	host, port := splitAddress(address)
-	all := slices.DeleteFunc(sockets("tcp", port), func(s boundSocket) bool { return host.IsValid() && !s.addr.IsUnspecified() && s.addr != host })
+	all := slices.DeleteFunc(sockets("tcp", port), func(s boundSocket) bool {
+		return host.IsValid() && !s.addr.IsUnspecified() && s.addr != host
+	})
 	if len(all) == 0 {
 		return boundSocket{}, false
 	}
 	if c.Running {
 		agent := strconv.Itoa(c.AgentPID)
-		if _, err := os.ReadDir("/proc/" + agent + "/fd"); err != nil || slices.ContainsFunc(all, func(s boundSocket) bool { return s.holder(agent) != "" }) {
+		_, err := os.ReadDir("/proc/" + agent + "/fd")
+		if err != nil || slices.ContainsFunc(all, func(s boundSocket) bool { return s.holder(agent) != "" }) {
 			return boundSocket{}, false // it is the agent's own, or may be
 		}
 	}

@@ -56,7 +56,8 @@ func hostRoutes() (routes []route, err error) {
 // checkRanges gives at most one finding for the default gateway, and one for each device.
 func (c Config) checkRanges() (found []Finding, err error) {
 	routes, err := hostRoutes()
-	const pool = "give the cluster other addresses with --cluster-pool-ipv4-cidr and --cluster-pool-ipv6-cidr, or this node with --ipv4-range and --ipv6-range"
+	const pool = "give the cluster other addresses with --cluster-pool-ipv4-cidr and --cluster-pool-ipv6-cidr, " +
+		"or this node with --ipv4-range and --ipv6-range"
 	var reported []netlink.Link
 	for _, r := range routes {
 		name := r.link.Attrs().Name

@@ -138,7 +138,7 @@ func (r *reviewer) ask(ctx context.Context, u User, needed, further []string) (m
 	group, asking := errgroup.WithContext(ctx)
 	group.SetLimit(reviewsAtOnce)
 	for i, namespace := range slices.Concat(needed, further) {
-		if asking.Err() != nil || i >= len(needed) && time.Since(began) >= searchTime {
+		if asking.Err() != nil || (i >= len(needed) && time.Since(began) >= searchTime) {
 			break
 		}
 		group.Go(func() error {

@@ -32,7 +32,9 @@ const (
 
 var (
 	// ErrEnded is returned for a secret without a valid login.
-	ErrEnded = errors.New("you are not logged in, or your login has ended: it lasts only while `kubectl varve` runs, and while RBAC gives you a namespace")
+	ErrEnded = errors.New(
+		"you are not logged in, or your login has ended: it lasts only while `kubectl varve` runs, and while RBAC gives you a namespace",
+	)
 
 	errName = errors.New("this login is too old, or the agent has restarted; try again")
 	errBusy = errors.New("too many logins; try again in a minute")
@@ -165,7 +167,8 @@ func (s *Server) finish(ctx context.Context, id digest, r finishRequest) (finish
 	if err != nil {
 		return finishResponse{}, fmt.Errorf("user %s: %w", user.Name, err)
 	}
-	return finishResponse{Unreviewed: unreviewed}, s.keep(id, &session{Rights: Rights{User: user.Name, Limit: limit}, until: until, tried: time.Now()})
+	return finishResponse{Unreviewed: unreviewed}, s.keep(id,
+		&session{Rights: Rights{User: user.Name, Limit: limit}, until: until, tried: time.Now()})
 }
 
 // mayRenew reports whether a secret has a session that was not renewed a moment ago.
@@ -198,7 +201,7 @@ func (s *Server) keep(id digest, next *session) error {
 			ofUser++
 		}
 	}
-	if ofUser >= maxSessionsOfUser || s.sessions[id] == nil && len(s.sessions) >= maxSessions {
+	if ofUser >= maxSessionsOfUser || (s.sessions[id] == nil && len(s.sessions) >= maxSessions) {
 		return errBusy
 	}
 	s.sessions[id] = next

@@ -17,7 +17,7 @@ type object map[string]any
 func (o object) short() object {
 	maps.DeleteFunc(o, func(_ string, v any) bool {
 		value := reflect.ValueOf(v)
-		return value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0
+		return value.IsZero() || (value.Kind() == reflect.Slice && value.Len() == 0)
 	})
 	if len(o) == 0 {
 		return nil
@@ -170,13 +170,17 @@ func advertisement(a *eventpb.BgpAdvertisement) object {
 	slices.Sort(addresses)
 	communities := object{
 		"standard": each(a.Communities, func(c *eventpb.BgpCommunity) string { return fmt.Sprintf("%d:%d", c.Value>>16, c.Value&0xffff) }),
-		"large":    each(a.LargeCommunities, func(c *eventpb.BgpLargeCommunity) string { return fmt.Sprintf("%d:%d:%d", c.Asn, c.First, c.Second) }),
+		"large": each(a.LargeCommunities, func(c *eventpb.BgpLargeCommunity) string {
+			return fmt.Sprintf("%d:%d:%d", c.Asn, c.First, c.Second)
+		}),
 	}
 	return object{
 		"advertisementType": kind,
-		"service":           object{"addresses": addresses, "aggregationLengthIPv4": a.AggregationIpv4, "aggregationLengthIPv6": a.AggregationIpv6}.short(),
-		"selector":          selector(a.Selector),
-		"attributes":        object{"localPreference": a.LocalPreference, "communities": communities.short()}.short(),
+		"service": object{
+			"addresses": addresses, "aggregationLengthIPv4": a.AggregationIpv4, "aggregationLengthIPv6": a.AggregationIpv6,
+		}.short(),
+		"selector":   selector(a.Selector),
+		"attributes": object{"localPreference": a.LocalPreference, "communities": communities.short()}.short(),
 	}.short()
 }
 

@@ -27,16 +27,20 @@ func parse(t *testing.T, text string) service.Manifests {
 func TestEveryFieldOfPoolsL2AndBGPIsWritten(t *testing.T) {
 	const selector = "{matchLabels: {b: c, d: e}, matchExpressions: [{key: a, operator: In, values: [f]}, {key: g, operator: Exists}]}"
 	for kind, spec := range map[string]string{
-		"LoadBalancerIPPool":   `{allowFirstLastIPs: No, disabled: true, serviceSelector: {}, blocks: [{cidr: 192.0.2.0/28}, {start: "2001:db8::1", stop: "2001:db8::9"}]}`,
+		"LoadBalancerIPPool": `{allowFirstLastIPs: No, disabled: true, serviceSelector: {}, ` +
+			`blocks: [{cidr: 192.0.2.0/28}, {start: "2001:db8::1", stop: "2001:db8::9"}]}`,
 		"L2AnnouncementPolicy": `{loadBalancerIPs: true, externalIPs: true, interfaces: ["^eth"], nodeSelector: ` + selector + `}`,
-		"BGPClusterConfig": `{bgpInstances: [{name: i, localASN: 4200000000, localPort: 179, peers: [{name: p, peerAddress: "fe80::1%eth0", peerASN: 65000, peerConfigRef: {name: c}},
+		"BGPClusterConfig": `{bgpInstances: [{name: i, localASN: 4200000000, localPort: 179,
+ peers: [{name: p, peerAddress: "fe80::1%eth0", peerASN: 65000, peerConfigRef: {name: c}},
   {name: q, autoDiscovery: {mode: DefaultGateway, defaultGateway: {addressFamily: ipv6}}}]}]}`,
-		"BGPPeerConfig": `{timers: {holdTimeSeconds: 9}, gracefulRestart: {enabled: true}, authSecretRef: s, bfd: {}, transport: {peerPort: 1179, sourceInterface: lo},
+		"BGPPeerConfig": `{timers: {holdTimeSeconds: 9}, gracefulRestart: {enabled: true}, authSecretRef: s,
+ bfd: {}, transport: {peerPort: 1179, sourceInterface: lo},
   families: [{afi: ipv6, safi: unicast, advertisements: {}}, {afi: ipv4, safi: unicast}]}`,
 		"BGPAdvertisement": `{advertisements: [{advertisementType: PodCIDR}, {advertisementType: Service, selector: {},
   service: {addresses: [ClusterIP, ExternalIP, LoadBalancerIP], aggregationLengthIPv4: 0, aggregationLengthIPv6: 64},
   attributes: {localPreference: 0, communities: {standard: ["1:2", 7], wellKnown: [no-export], large: ["1:2:3"]}}}]}`,
-		"BGPNodeConfigOverride": `{bgpInstances: [{name: i, routerID: 192.0.2.1, localPort: 1, localASN: 2, peers: [{name: p, localAddress: 192.0.2.7, localPort: 3}]}]}`,
+		"BGPNodeConfigOverride": `{bgpInstances: [{name: i, routerID: 192.0.2.1, localPort: 1, ` +
+			`localASN: 2, peers: [{name: p, localAddress: 192.0.2.7, localPort: 3}]}]}`,
 	} {
 		want := parse(t, "{apiVersion: cilium.io/v2alpha1, kind: Cilium"+kind+", metadata: {name: x, labels: {a: b}}, spec: "+spec+"}").Edge[0]
 		written, err := json.Marshal(edgeObject(want))

@@ -27,7 +27,9 @@ func OfObject(o *eventpb.Object) string {
 		value = sliceObject(v.Backends)
 	case *eventpb.Object_Export:
 		ref := v.Export.Ref
-		value = object{"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceExport", "metadata": object{"name": ref.Name, "namespace": ref.Namespace}}
+		value = object{"apiVersion": "multicluster.x-k8s.io/v1alpha1", "kind": "ServiceExport", "metadata": object{
+			"name": ref.Name, "namespace": ref.Namespace,
+		}}
 	case *eventpb.Object_Edge:
 		value = edgeObject(v.Edge)
 	default:
@@ -62,9 +64,11 @@ func sliceObject(list *eventpb.BackendsChanged) object {
 		}.short()
 	})
 	return object{
-		"apiVersion":  "discovery.k8s.io/v1",
-		"kind":        "EndpointSlice",
-		"metadata":    object{"name": list.Ref.Name, "namespace": list.Ref.Namespace, "labels": object{"kubernetes.io/service-name": list.Service}},
+		"apiVersion": "discovery.k8s.io/v1",
+		"kind":       "EndpointSlice",
+		"metadata": object{
+			"name": list.Ref.Name, "namespace": list.Ref.Namespace, "labels": object{"kubernetes.io/service-name": list.Service},
+		},
 		"addressType": family,
 		"endpoints":   endpoints,
 		"ports": each(list.Ports.GetPorts(), func(p *eventpb.BackendPort) object {

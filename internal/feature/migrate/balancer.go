@@ -30,7 +30,8 @@ func balancer(place Line, o input.Object) Line {
 	set := &eventpb.ServiceSet{Annotations: map[string]string{edge.KeyClass: class, edge.KeyAddress: textAt(o.Node, "spec", "loadBalancerIP")}}
 	switch served := edge.HasClass(set, edge.ClassL2, edge.ClassBGP); {
 	case !served && isCiliums(class):
-		return place.with(Lacks, fmt.Sprintf("varve does not serve the loadBalancerClass %s; make the Service anew without it, and apply a CiliumLoadBalancerIPPool", class))
+		return place.with(Lacks, fmt.Sprintf("varve does not serve the loadBalancerClass %s; "+
+			"make the Service anew without it, and apply a CiliumLoadBalancerIPPool", class))
 	case !served:
 		return place.with(Carries, "the controller of its loadBalancerClass gives it its address")
 	}

@@ -88,7 +88,13 @@ func Check(in Installation, chartFiles fs.FS) (*Report, error) {
 }
 
 func (in Installation) check(chart *chart, known *knowledge) *Report {
-	s := &settings{chart: chart, known: known, given: slices.ContainsFunc(in.Values, isPlain), configMaps: map[string][]placed{}, installed: map[string]placed{}}
+	s := &settings{
+		chart:      chart,
+		known:      known,
+		given:      slices.ContainsFunc(in.Values, isPlain),
+		configMaps: map[string][]placed{},
+		installed:  map[string]placed{},
+	}
 	u := &usage{first: map[string]string{}, controllers: map[[2]string]string{}, podLabels: map[string]bool{}}
 	u.proxies, u.vips = map[controller]bool{}, map[string]string{}
 	var holders []placed

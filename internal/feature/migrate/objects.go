@@ -109,10 +109,12 @@ func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
 	}
 	lines = append(lines, c.selectors(place, outlook)...)
 	if outlook.SelectsNodes && c.translation.isUndecided("hostFirewall.enabled") {
-		lines = append(lines, place.with(Unknown, "hostFirewall.enabled has a variable, so Cilium may ignore this policy for nodes; varve enforces it"))
+		lines = append(lines,
+			place.with(Unknown, "hostFirewall.enabled has a variable, so Cilium may ignore this policy for nodes; varve enforces it"))
 	}
 	if outlook.SelectsNodes && c.translation.found && !isOn(c.translation.cilium["hostFirewall.enabled"]) {
-		lines = append(lines, place.with(Lacks, "Cilium ignores this policy for nodes, since hostFirewall is off, but varve enforces it; check it, or delete it"))
+		lines = append(lines,
+			place.with(Lacks, "Cilium ignores this policy for nodes, since hostFirewall is off, but varve enforces it; check it, or delete it"))
 	}
 	enabled := o.Kind == "ClusterNetworkPolicy" && isOn(c.translation.cilium["k8sClusterNetworkPolicy.enabled"])
 	if strings.HasPrefix(o.APIVersion, "policy.networking.k8s.io/") && c.translation.found && !enabled {
@@ -150,7 +152,8 @@ func isCiliums(name string) bool {
 var readAnnotations = []string{
 	"service.cilium.io/global", "service.cilium.io/shared", "service.cilium.io/affinity", "service.cilium.io/global-sync-endpoint-slices",
 	edge.AnnotationRangesPolicy, edge.AnnotationType, edge.AnnotationNode, edge.AnnotationNodeSelector, edge.AnnotationForwardingMode,
-	"lbipam.cilium.io/ips", "lbipam.cilium.io/sharing-key", "lbipam.cilium.io/sharing-cross-namespace", "lbipam.cilium.io/sharing-permit-different-pods",
+	"lbipam.cilium.io/ips", "lbipam.cilium.io/sharing-key",
+	"lbipam.cilium.io/sharing-cross-namespace", "lbipam.cilium.io/sharing-permit-different-pods",
 	"io.cilium/lb-ipam-ips", "io.cilium/lb-ipam-sharing-key", "io.cilium/lb-ipam-sharing-cross-namespace",
 	"io.cilium/global-service", "io.cilium/shared-service", "io.cilium/service-affinity",
 }

@@ -27,7 +27,8 @@ func (s *sieve) keep(path string, value any) any {
 		for _, key := range slices.Sorted(maps.Keys(whole)) {
 			inner := whole[key]
 			if _, isList := inner.([]any); isList && !isEmpty(inner) && !strings.Contains(key, ".") {
-				if inner = s.keep(path+"."+key, inner); inner != nil {
+				inner = s.keep(path+"."+key, inner)
+				if inner != nil {
 					kept[key] = inner
 				}
 			} else if s.takes(path, map[string]any{key: inner}) {

@@ -31,7 +31,8 @@ func refused(place Line, o input.Object) (lines []Line) {
 		default:
 			why = refusedByKubernetes(o.Kind, f)
 		}
-		if place.Line = f.Line; why != "" {
+		place.Line = f.Line
+		if why != "" {
 			lines = append(lines, place.with(Invalid, fmt.Sprintf("%s: the cluster refuses this: %s", f.path(), why)))
 		}
 	}
@@ -42,7 +43,8 @@ func refused(place Line, o input.Object) (lines []Line) {
 var (
 	objectFields   = []string{"apiVersion", "kind", "metadata", "spec", "specs", "status", "description"}
 	metadataFields = []string{
-		"name", "generateName", "namespace", "labels", "annotations", "uid", "resourceVersion", "generation", "creationTimestamp", "deletionTimestamp",
+		"name", "generateName", "namespace", "labels", "annotations", "uid",
+		"resourceVersion", "generation", "creationTimestamp", "deletionTimestamp",
 		"deletionGracePeriodSeconds", "ownerReferences", "finalizers", "managedFields", "selfLink", "description",
 	}
 )
@@ -56,7 +58,8 @@ func refusedOutsideSpec(o input.Object, f field) string {
 	case f.is("metadata", "annotations", "*"):
 		return strings.Join(append(validation.IsQualifiedName(strings.ToLower(f.key())), nonEmpty(needsString(f))...), "; ")
 	case f.is("metadata", "labels", "*"):
-		return strings.Join(slices.Concat(validation.IsQualifiedName(f.key()), validation.IsValidLabelValue(f.Value), nonEmpty(needsString(f))), "; ")
+		return strings.Join(slices.Concat(validation.IsQualifiedName(f.key()), validation.IsValidLabelValue(f.Value), nonEmpty(needsString(f))),
+			"; ")
 	}
 	return ""
 }
@@ -151,7 +154,7 @@ func variables(place Line, o input.Object) (lines []Line) {
 		if o.Class != input.Policy && !strings.HasPrefix(o.APIVersion, "cilium.io/") {
 			matters = f.is("spec", "*") && slices.Contains([]string{"type", "loadBalancerClass", "loadBalancerIP"}, f.key())
 		}
-		if f.is("metadata", "annotations", "*") && slices.Contains(readAnnotations, f.key()) || matters {
+		if (f.is("metadata", "annotations", "*") && slices.Contains(readAnnotations, f.key())) || matters {
 			place.Line = f.Line
 			lines = append(lines, place.with(Unknown, fmt.Sprintf("%s: %.60s has no value; give it one", f.path(), found)))
 		}

@@ -121,16 +121,19 @@ func ingressChanges(o input.Object) []string {
 // keepVIP says how the new controller gets the address of a Gateway or an Ingress.
 func (c objectCheck) keepVIP(o input.Object) string {
 	service, vips := path.Join(o.Namespace, "cilium-"+strings.ToLower(o.Kind)+"-"+o.Name), vipsOf(o)
-	mode := cmp.Or(textAt(o.Node, "metadata", "annotations", "ingress.cilium.io/loadbalancer-mode"), text(c.translation.cilium["ingressController.loadbalancerMode"]))
+	mode := cmp.Or(textAt(o.Node, "metadata", "annotations", "ingress.cilium.io/loadbalancer-mode"),
+		text(c.translation.cilium["ingressController.loadbalancerMode"]))
 	if o.Kind == "Ingress" && mode == "shared" {
 		service = sharedService
 		vips = cmp.Or(joined(at(o.Node, "status", "loadBalancer", "ingress"), "ip"), c.usage.vips[service], c.translation.sharedVIPs())
 	}
 	vips = cmp.Or(vips, c.usage.vips[service])
 	if vips == "" {
-		return fmt.Sprintf("to keep its VIP, which --live shows, put that into the annotation %s of a Service of the controller, and delete the Service %s", vipAnnotations[0], service)
+		return fmt.Sprintf("to keep its VIP, which --live shows, "+
+			"put that into the annotation %s of a Service of the controller, and delete the Service %s", vipAnnotations[0], service)
 	}
-	return fmt.Sprintf("to keep its VIP, annotate a Service of the controller with %s=%s, and delete the Service %s", vipAnnotations[0], vips, service)
+	return fmt.Sprintf("to keep its VIP, annotate a Service of the controller with %s=%s, and delete the Service %s",
+		vipAnnotations[0], vips, service)
 }
 
 // sharedVIPs returns the addresses that Cilium's values request for the shared Service.
@@ -149,7 +152,9 @@ func (c objectCheck) ingressEntity(place Line, outlook *Outlook) []Line {
 	}
 	c.usage.needsEntity = true
 	if outlook.SelectsIngress {
-		return []Line{place.with(Lacks, "with ingressEntity, it applies to the pods of your controller; name their ports, and let them reach kube-apiserver")}
+		return []Line{
+			place.with(Lacks, "with ingressEntity, it applies to the pods of your controller; name their ports, and let them reach kube-apiserver"),
+		}
 	}
 	return []Line{place.with(Carries, "with ingressEntity, the pods of your controller count as the entity ingress")}
 }
@@ -163,6 +168,7 @@ func (u *usage) entityLine(t *translation) Line {
 	selector := nameLabel + "=" + chosen.name
 	t.carried["ingressEntity.namespace"], t.carried["ingressEntity.podSelector"] = chosen.namespace, selector
 	return Line{Source: "policies", Subject: "ingressEntity"}.with(Unknown, fmt.Sprintf(
-		"ingressEntity.namespace=%s and ingressEntity.podSelector=%s give the rights of the entity ingress to %s, %s; check that it replaces Cilium's controller",
+		"ingressEntity.namespace=%s and ingressEntity.podSelector=%s give the rights of the entity ingress to %s, %s; "+
+			"check that it replaces Cilium's controller",
 		chosen.namespace, selector, chosen.name, why))
 }

@@ -125,7 +125,8 @@ func (s *settings) readObject(place Line, o input.Object) {
 	if first, ok := s.installed[o.Kind]; !ok {
 		s.installed[o.Kind] = placed{place, o}
 	} else if first.Source != Cluster && contentOf(first.object) != contentOf(o) {
-		s.problem(place.with(Unknown, "its values are merged with those at "+first.Place()+"; if they are for another cluster, check each cluster by itself"))
+		s.problem(place.with(Unknown,
+			"its values are merged with those at "+first.Place()+"; if they are for another cluster, check each cluster by itself"))
 	}
 	holder := at(o.Node, "spec")
 	switch o.Kind {
@@ -147,7 +148,8 @@ func (s *settings) readObject(place Line, o input.Object) {
 	}
 	var overrides []*yaml.Node // Flux reads the others before the object's own values
 	for _, reference := range contentAt(holder, "valuesFrom") {
-		if place.Line = reference.Line; textAt(reference, "targetPath") == "" {
+		place.Line = reference.Line
+		if textAt(reference, "targetPath") == "" {
 			s.readReferred(place, o.Namespace, reference)
 		} else {
 			overrides = append(overrides, reference)
@@ -187,7 +189,8 @@ func (s *settings) readObject(place Line, o input.Object) {
 }
 
 func contentAt(n *yaml.Node, key string) []*yaml.Node {
-	if n = at(n, key); n != nil {
+	n = at(n, key)
+	if n != nil {
 		return n.Content
 	}
 	return nil
@@ -365,7 +368,8 @@ func (s *settings) readSetting(place Line, key string, value any) {
 	for _, target := range targets {
 		e := entry{Line: place, value: value}
 		var fixed string
-		if e.path, fixed, _ = strings.Cut(target, "="); fixed != "" {
+		e.path, fixed, _ = strings.Cut(target, "=")
+		if fixed != "" {
 			e.value = fixed
 		}
 		s.entries = append(s.entries, e)

@@ -32,7 +32,14 @@ type translation struct {
 }
 
 func (s *settings) translate() *translation {
-	t := &translation{settings: s, cilium: map[string]any{}, carried: map[string]any{}, causes: map[string][]int{}, usedBy: map[int][]string{}, withheld: map[string]bool{}}
+	t := &translation{
+		settings: s,
+		cilium:   map[string]any{},
+		carried:  map[string]any{},
+		causes:   map[string][]int{},
+		usedBy:   map[int][]string{},
+		withheld: map[string]bool{},
+	}
 	last := map[string]entry{}
 	for _, e := range s.entries {
 		if e.Verdict == "" {
@@ -159,7 +166,8 @@ func (t *translation) notCarried(e entry, r rule, parent string) Line {
 		return e.with(Tuning, parent+" is switched off")
 	case parent != "":
 		return r.judge(e.Line, e.value)
-	case isEmpty(e.value) && (t.known.hasBelow(e.path) || slices.ContainsFunc(slices.Collect(maps.Keys(t.chart.defaults)), func(p string) bool { return within(p, e.path) })):
+	case isEmpty(e.value) && (t.known.hasBelow(e.path) ||
+		slices.ContainsFunc(slices.Collect(maps.Keys(t.chart.defaults)), func(p string) bool { return within(p, e.path) })):
 		return e.with(Tuning, "it is empty")
 	}
 	return e.with(Unknown, notKnown)
@@ -209,7 +217,8 @@ func (t *translation) carry(e entry, r rule, path string) {
 		value = convert(value, def)
 	}
 	parts := sieve{chart: t.chart, entry: e, path: path, advice: r.Else}
-	if value = parts.keep(path, value); value != nil {
+	value = parts.keep(path, value)
+	if value != nil {
 		note := "as " + path
 		if _, isMap := value.(map[string]any); !isMap && len(text(value)) <= 60 {
 			note += "=" + text(value)
@@ -271,7 +280,8 @@ func (t *translation) subtractHeaders() {
 	}
 	size, err := strconv.Atoi(text(t.carried[path]))
 	if err != nil {
-		t.drop(path, Unknown, "it has a variable; Cilium's MTU is that of the underlay, and varve's that of pods, so leave it out or subtract the tunnel's headers")
+		t.drop(path, Unknown,
+			"it has a variable; Cilium's MTU is that of the underlay, and varve's that of pods, so leave it out or subtract the tunnel's headers")
 		return
 	}
 	encrypted := isOn(t.inForce("encryption.enabled"))
@@ -308,7 +318,7 @@ func (t *translation) dropOne() bool {
 				verdict, note, needed = Unknown, note+"; that depends on a variable, so set both yourself", true
 				break
 			}
-			needed = needed || want == "..." && !isEmpty(t.cilium[other])
+			needed = needed || (want == "..." && !isEmpty(t.cilium[other]))
 		}
 		if needed && !refuses {
 			continue

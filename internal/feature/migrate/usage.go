@@ -49,7 +49,8 @@ func isRouting(kind string) bool {
 }
 
 func classOf(o input.Object) string {
-	return cmp.Or(textAt(o.Node, "spec", "ingressClassName"), textAt(o.Node, "spec", "gatewayClassName"), textAt(o.Node, "metadata", "annotations", "kubernetes.io/ingress.class"))
+	return cmp.Or(textAt(o.Node, "spec", "ingressClassName"), textAt(o.Node, "spec", "gatewayClassName"),
+		textAt(o.Node, "metadata", "annotations", "kubernetes.io/ingress.class"))
 }
 
 // routedByCilium reports whether an object needs Cilium's controller for Ingress or Gateway API.
@@ -87,7 +88,7 @@ func (u *usage) add(o input.Object, t *translation) {
 	}
 	note(textAt(o.Node, "spec", "loadBalancerClass"))
 	for f := range fieldsOf(o) {
-		if f.is("metadata", "annotations", "*") || f.inSpec() && len(f.Content) > 0 {
+		if f.is("metadata", "annotations", "*") || (f.inSpec() && len(f.Content) > 0) {
 			note(f.key())
 		}
 	}

@@ -49,7 +49,8 @@ func at(n *yaml.Node, keys ...string) *yaml.Node {
 
 // textAt returns the scalar at a path of keys, or "".
 func textAt(n *yaml.Node, keys ...string) string {
-	if n = at(n, keys...); n == nil || n.ShortTag() == "!!null" {
+	n = at(n, keys...)
+	if n == nil || n.ShortTag() == "!!null" {
 		return ""
 	}
 	return n.Value

@@ -40,7 +40,9 @@ func (f field) key() string { return f.keys[len(f.keys)-1] }
 
 // endsWith reports whether these are the last keys. "*" stands for any key.
 func (f field) endsWith(keys ...string) bool {
-	return len(keys) <= len(f.keys) && slices.EqualFunc(f.keys[len(f.keys)-len(keys):], keys, func(have, want string) bool { return want == "*" || have == want })
+	return len(keys) <= len(f.keys) && slices.EqualFunc(f.keys[len(f.keys)-len(keys):], keys, func(have, want string) bool {
+		return want == "*" || have == want
+	})
 }
 
 // is reports whether these are all keys.

@@ -78,7 +78,9 @@ type BackendSource interface {
 	Heartbeat(ctx context.Context) (string, error)
 	// WatchBackends watches until stop is called. lacking returns the whole lists that differ from a View, always in the
 	// same order, or false until it knows them.
-	WatchBackends(ctx context.Context, view func() fsm.View, changed func()) (lacking func(fsm.View) ([]*eventpb.BackendsChanged, bool), stop func())
+	WatchBackends(
+		ctx context.Context, view func() fsm.View, changed func(),
+	) (lacking func(fsm.View) ([]*eventpb.BackendsChanged, bool), stop func())
 }
 
 // LabelFilter is an orchestrator that leaves some labels out of identities.

@@ -47,7 +47,8 @@ func LogPanics(h http.Handler, logger *slog.Logger) http.Handler {
 		defer func() {
 			if p := recover(); p != nil {
 				if p != http.ErrAbortHandler { //nolint:errorlint // package http compares it in the same way
-					logger.Error("a call failed because of a bug in varve; please report it", "call", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
+					logger.Error("a call failed because of a bug in varve; please report it",
+						"call", r.URL.Path, "panic", p, "stack", string(debug.Stack()))
 				}
 				panic(http.ErrAbortHandler)
 			}

@@ -78,7 +78,8 @@ func restrict(path, group, readers string) error {
 		return err
 	}
 	if err := setSocketACL(path, gid >= 0, reading); err != nil {
-		return fmt.Errorf("socket %s: permissions for group %s: %w; choose a file system with access control lists for the socket, or leave out --reader-group", path, readers, err)
+		return fmt.Errorf("socket %s: permissions for group %s: %w; "+
+			"choose a file system with access control lists for the socket, or leave out --reader-group", path, readers, err)
 	}
 	return nil
 }

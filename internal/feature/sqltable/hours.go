@@ -31,7 +31,7 @@ func (h *Hours) Add(f *flows.Flow) error {
 	row := flowRow(h.Node, f)
 	// Small hours are emitted together, since each message of the API is a whole file.
 	isNewHour := len(h.rows) > 0 && row.Hour > h.rows[len(h.rows)-1].Hour
-	if h.bytes > maxHourBytes || isNewHour && h.bytes > maxHourBytes/2 {
+	if h.bytes > maxHourBytes || (isNewHour && h.bytes > maxHourBytes/2) {
 		if err := h.Flush(); err != nil {
 			return err
 		}

@@ -72,7 +72,7 @@ func Change(d fsm.Difference, was, is fsm.View) *varvev1.AuditStateChange {
 		Stream:   d.Row().Stream,
 		Owner:    string(d.Table.Owner),
 	}
-	if d.Was != nil && d.Is != nil || d.Table.Owner == fsm.OwnerApplied {
+	if (d.Was != nil && d.Is != nil) || d.Table.Owner == fsm.OwnerApplied {
 		label := func(v fsm.View) string { return fmt.Sprintf("%s %s at revision %d", out.Kind, out.Name, v.Revision()) }
 		out.Diff = manifest.Diff(d, label(was), label(is))
 	}

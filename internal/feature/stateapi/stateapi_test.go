@@ -61,7 +61,7 @@ func TestEveryChangeSaysWhatHasChanged(t *testing.T) {
 		if c.Name == "" || !hasTexts || manifest.Of(d.Row()) == "" {
 			t.Errorf("a row lacks its name, text or YAML: %v", c)
 		}
-		if want := d.Was != nil && d.Is != nil || d.Table.Owner == fsm.OwnerApplied; want != strings.Contains(c.Diff, "\n@@ ") {
+		if want := (d.Was != nil && d.Is != nil) || d.Table.Owner == fsm.OwnerApplied; want != strings.Contains(c.Diff, "\n@@ ") {
 			t.Errorf("wants a diff: %t: %v", want, c)
 		}
 	}
@@ -97,7 +97,8 @@ func TestManifestsCanBeApplied(t *testing.T) {
 		text := []byte(manifest.Of(d.Row()))
 		switch m := d.Row().Message().(type) {
 		case *eventpb.SnapshotPolicy:
-			if read, _, err := policy.Parse("row", text, policy.Options{Cluster: genhistory.Cluster}); err != nil || !proto.Equal(read[0].Set, m.Set) {
+			read, _, err := policy.Parse("row", text, policy.Options{Cluster: genhistory.Cluster})
+			if err != nil || !proto.Equal(read[0].Set, m.Set) {
 				t.Errorf("not the same policy: %v\n%s", err, text)
 			}
 		case *eventpb.SnapshotService:

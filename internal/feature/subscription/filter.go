@@ -120,7 +120,8 @@ func containsWord(name, part string) bool {
 		if i < 0 {
 			return false
 		}
-		if i += from; !inside(i) && !inside(i+len(part)) {
+		i += from
+		if !inside(i) && !inside(i+len(part)) {
 			return true
 		}
 		from = i + 1

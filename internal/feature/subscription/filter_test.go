@@ -23,7 +23,8 @@ func TestFiltersMatchWholeNames(t *testing.T) {
 	}
 	const actor = "unix:uid=1000,gid=100,pid=17,login=10"
 	for part, want := range map[string]bool{
-		"uid=1000": true, "uid=100": false, "gid=100": true, "id=100": false, "login=10": true, "login=1": false, "1000": true, "uid=1000,gid=100": true, "unix": true, "": true, actor: true,
+		"uid=1000": true, "uid=100": false, "gid=100": true, "id=100": false, "login=10": true,
+		"login=1": false, "1000": true, "uid=1000,gid=100": true, "unix": true, "": true, actor: true,
 	} {
 		if got := containsWord(actor, part); got != want {
 			t.Errorf("actor by %q: %t", part, got)

@@ -37,7 +37,8 @@ func (w *LeaderWatch) Run(ctx context.Context) {
 	for range timing.Ticks(ctx, checkEvery) {
 		head, _ := w.Head()
 		cause := w.Check()
-		if failing += checkEvery; cause == nil || head != before {
+		failing += checkEvery
+		if cause == nil || head != before {
 			failing, before = 0, head
 		}
 		if failing <= w.Patience {

@@ -40,7 +40,8 @@ var followedAs = map[string][3]string{
 // followers returns the filters of those who must learn that an event has changed a row.
 func followers(r log.Record, d fsm.Difference) (all []*varvev1.Filter) {
 	row, own := d.Row(), string(log.PeekStream(r.Event))
-	stream := cmp.Or(row.Stream, map[string]string{"name": "dns", "rewind": "backup", "backend": "backends", "backend-list": "backends"}[d.Table.Kind])
+	stream := cmp.Or(row.Stream,
+		map[string]string{"name": "dns", "rewind": "backup", "backend": "backends", "backend-list": "backends"}[d.Table.Kind])
 	if stream == "" {
 		return nil // no event is about identities
 	}
@@ -75,7 +76,8 @@ func TestAFilterMissesNoChange(t *testing.T) {
 					key := fmt.Sprint(log.PeekKind(r.Event), d.Table.Kind)
 					if err := delivers(filter, r); err != nil && !missed[key] {
 						missed[key] = true
-						t.Errorf("seed %d, revision %d: %s changes %s %s, but with {%v}: %v", seed, r.Revision, log.PeekKind(r.Event), d.Table.Kind, d.Row().Name, filter, err)
+						t.Errorf("seed %d, revision %d: %s changes %s %s, but with {%v}: %v",
+							seed, r.Revision, log.PeekKind(r.Event), d.Table.Kind, d.Row().Name, filter, err)
 					}
 				}
 			}
@@ -121,7 +123,8 @@ func delivers(filter *varvev1.Filter, r log.Record) error {
 func TestAFilterLeavesOutWhatCannotMatter(t *testing.T) {
 	record := func(outcome log.Outcome, e *eventpb.Event) log.Record {
 		var err error
-		if e.Stream, err = log.StreamOf(e); err != nil {
+		e.Stream, err = log.StreamOf(e)
+		if err != nil {
 			t.Fatal(err)
 		}
 		b, err := log.Marshal(e)
@@ -130,13 +133,16 @@ func TestAFilterLeavesOutWhatCannotMatter(t *testing.T) {
 		}
 		return log.Record{Outcome: outcome, Event: b}
 	}
-	namespace := record(log.OutcomeApplied, &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "shop"}}})
+	namespace := record(log.OutcomeApplied,
+		&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "shop"}}})
 	rejected := namespace
 	rejected.Outcome = log.OutcomeRejected
 	revert := record(log.OutcomeApplied, &eventpb.Event{Payload: &eventpb.Event_ObjectsRestored{ObjectsRestored: &eventpb.ObjectsRestored{
 		Restore: "r", Objects: []*eventpb.Object{{Kind: "policy", Stream: "policy/np/shop/web"}},
 	}}})
-	staged := record(log.OutcomeApplied, &eventpb.Event{Payload: &eventpb.Event_ObjectsRestored{ObjectsRestored: &eventpb.ObjectsRestored{Restore: "r", Parts: 1}}})
+	staged := record(log.OutcomeApplied, &eventpb.Event{
+		Payload: &eventpb.Event_ObjectsRestored{ObjectsRestored: &eventpb.ObjectsRestored{Restore: "r", Parts: 1}},
+	})
 	for i, tt := range []struct {
 		record log.Record
 		filter *varvev1.Filter

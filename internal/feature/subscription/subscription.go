@@ -122,7 +122,8 @@ func (r *running) tick(ctx context.Context) error {
 		return err
 	}
 	if head, _ := r.Log.Head(); r.revision < head {
-		if r.stuck++; r.stuck >= stuckMarks && r.Lacks != nil {
+		r.stuck++
+		if r.stuck >= stuckMarks && r.Lacks != nil {
 			return r.Lacks(ctx, r.revision+1)
 		}
 	} else if r.Lost != nil {

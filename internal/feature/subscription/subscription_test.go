@@ -95,7 +95,8 @@ func TestWhatASubscriberGets(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
 				r, want := &reader{log: l, began: time.Now()}, context.DeadlineExceeded
-				if tt.Log = l; tt.Lost != nil {
+				tt.Log = l
+				if tt.Lost != nil {
 					want = ErrNoLeader
 				}
 				if err := tt.Run(ctx, r); !errors.Is(err, want) {
@@ -166,7 +167,9 @@ func TestASubscriberDoesNotWaitForEverAtAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		s := Subscription{Log: gapLog{l}, After: 1, Lacks: func(_ context.Context, next log.Revision) error { return fmt.Errorf("lacks %d", next) }}
+		s := Subscription{Log: gapLog{l}, After: 1, Lacks: func(_ context.Context, next log.Revision) error {
+			return fmt.Errorf("lacks %d", next)
+		}}
 		if got := fmt.Sprint(s.Run(ctx, &reader{log: l})); got != "lacks 2" {
 			t.Error(got)
 		}

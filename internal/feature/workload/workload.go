@@ -52,7 +52,7 @@ func Generated(workload, pod fsm.EndpointRef) bool {
 		return false
 	}
 	wasCut := len(pod.Name) == MaxBase+5
-	return suffix.MatchString(rest) || wasCut && cutSuffix.MatchString(rest)
+	return suffix.MatchString(rest) || (wasCut && cutSuffix.MatchString(rest))
 }
 
 // Pods returns the endpoints of a workload, the newest first. Beside the pods of a Deployment web, web-https is not one.
@@ -93,7 +93,7 @@ func (n Name) Matches(pod string) bool {
 	if n.Ref.Name == "" && n.Ref.Namespace != "" {
 		return ref.Namespace == n.Ref.Namespace
 	}
-	return ref == n.Ref || n.IsWorkload && Has(n.Ref, ref)
+	return ref == n.Ref || (n.IsWorkload && Has(n.Ref, ref))
 }
 
 // Endpoints returns the endpoints of a View that the name means, the newest first.

@@ -24,7 +24,8 @@ const (
 
 // DriftKinds lists all kinds.
 var DriftKinds = []DriftKind{
-	DriftRow, DriftConfig, DriftLink, DriftPin, DriftInterface, DriftRoute, DriftNeighbour, DriftAddress, DriftSysctl, DriftFirewall, DriftEncryption,
+	DriftRow, DriftConfig, DriftLink, DriftPin, DriftInterface, DriftRoute,
+	DriftNeighbour, DriftAddress, DriftSysctl, DriftFirewall, DriftEncryption,
 	DriftBGP,
 }
 

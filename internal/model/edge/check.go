@@ -32,7 +32,10 @@ func Check(set *eventpb.EdgeSet) error {
 		return Errorf("metadata.labels", "%v", err)
 	}
 	// In the order of the kinds.
-	specs := []bool{set.Pool != nil, set.L2Policy != nil, set.BgpCluster != nil, set.BgpPeerConfig != nil, set.BgpAdvertisements != nil, set.BgpOverride != nil}
+	specs := []bool{
+		set.Pool != nil, set.L2Policy != nil, set.BgpCluster != nil,
+		set.BgpPeerConfig != nil, set.BgpAdvertisements != nil, set.BgpOverride != nil,
+	}
 	for i, given := range specs {
 		if given != (eventpb.EdgeKind(i+1) == set.Ref.Kind) {
 			return Errorf("spec", "give the specification of the kind %v, and no other", set.Ref.Kind)

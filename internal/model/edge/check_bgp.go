@@ -51,7 +51,8 @@ func checkCluster(c *eventpb.BgpCluster) error {
 				instances.add(path+".name", in.Name),
 				checkNumber(path+".localPort", in.LocalPort, 0, math.MaxUint16),
 				checkEach(path+".peers", in.Peers, 0, maxPeers, func(path string, p *eventpb.BgpPeer) error {
-					return cmp.Or(names.add(path+".name", p.Name), checkPeerAddress(path, p, addresses), checkReference(path+".peerConfigRef.name", p.Config))
+					return cmp.Or(names.add(path+".name", p.Name), checkPeerAddress(path, p, addresses),
+						checkReference(path+".peerConfigRef.name", p.Config))
 				}),
 			)
 		}),

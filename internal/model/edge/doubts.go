@@ -18,7 +18,8 @@ func Doubts(set *eventpb.EdgeSet) (out []string) {
 	if p := set.L2Policy; p != nil && !p.LoadBalancerIps && !p.ExternalIps {
 		out = append(out, "spec: nothing is announced; set loadBalancerIPs or externalIPs to true")
 	}
-	if c := set.BgpPeerConfig; c != nil && !slices.ContainsFunc(c.Families, func(f *eventpb.BgpFamily) bool { return f.Advertisements != nil }) {
+	c := set.BgpPeerConfig
+	if c != nil && !slices.ContainsFunc(c.Families, func(f *eventpb.BgpFamily) bool { return f.Advertisements != nil }) {
 		out = append(out, "spec.families: nothing is announced; give a family advertisements, with the labels of a CiliumBGPAdvertisement")
 	}
 	for i, a := range set.BgpAdvertisements.GetItems() {

@@ -46,5 +46,5 @@ func ReturnsDirectly(mode string, set *eventpb.ServiceSet, protocol uint8) bool 
 	if own, _ := ForwardingMode(set); own != "" && mode != ModeNone {
 		mode = own
 	}
-	return mode == ModeDSR || mode == ModeHybrid && protocol == protocolTCP
+	return mode == ModeDSR || (mode == ModeHybrid && protocol == protocolTCP)
 }

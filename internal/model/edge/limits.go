@@ -89,7 +89,8 @@ func (l *Limits) readNodes(annotations map[string]string) {
 	if text, ok := annotations[AnnotationNodeSelector]; ok {
 		var err error
 		l.Nodes = strings.TrimSpace(text)
-		if l.nodes, err = selector.Parse(l.Nodes); err != nil || strings.ContainsAny(text, "<>") {
+		l.nodes, err = selector.Parse(l.Nodes)
+		if err != nil || strings.ContainsAny(text, "<>") {
 			l.invalid(AnnotationNodeSelector, text, `a selector such as "role=edge" or "zone in (a, b)", without < and >`)
 			l.closeAll()
 		}

@@ -79,7 +79,7 @@ func Ranges(pool *eventpb.AddressPool) ([]Range, error) {
 }
 
 func blockRange(path string, b *eventpb.AddressBlock, skipFirstLast bool) (Range, error) {
-	if (b.Cidr == "") == (b.Start == "") || b.Cidr != "" && b.Stop != "" {
+	if (b.Cidr == "") == (b.Start == "") || (b.Cidr != "" && b.Stop != "") {
 		return Range{}, Errorf(path, "give either cidr, or start and stop")
 	}
 	if b.Cidr != "" {

@@ -55,7 +55,8 @@ func Wanted(set *eventpb.ServiceSet) ([]netip.Addr, error) {
 			if err != nil {
 				return nil, err
 			}
-			if a = a.Unmap(); !slices.Contains(out, a) {
+			a = a.Unmap()
+			if !slices.Contains(out, a) {
 				out = append(out, a)
 			}
 			if err := checkCount(from[0], len(out), 0, maxWanted); err != nil {

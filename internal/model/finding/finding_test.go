@@ -53,9 +53,11 @@ func TestASentenceWithoutSomeFields(t *testing.T) {
 		"Service a/b has no port 80/TCP.":                      {Kind: NoPort, Service: "a/b", Port: "80/TCP"},
 		"Cause: somebody did it (revisions 4 to 6).":           {Kind: Caused, Detail: "did it", Revisions: []uint64{4, 5, 6}},
 		"Cause: somebody did {it} [x] (revisions 4, 5 and 7).": {Kind: Caused, Detail: "did {it} [x]", Revisions: []uint64{4, 5, 7}},
-		"denied at revision 3: a/b -> [fd00::1]:53/udp":        {Kind: AtState, Reason: "denied", Revisions: []uint64{3}, Client: "a/b", Server: "fd00::1", Port: "53/udp"},
-		"From a later release.":                                {Kind: "later", Text: "From a later release."},
-		"":                                                     {Kind: WantsLabel, Direction: "ingress", Reason: "with", Denying: []string{"np/a/b"}},
+		"denied at revision 3: a/b -> [fd00::1]:53/udp": {
+			Kind: AtState, Reason: "denied", Revisions: []uint64{3}, Client: "a/b", Server: "fd00::1", Port: "53/udp",
+		},
+		"From a later release.": {Kind: "later", Text: "From a later release."},
+		"":                      {Kind: WantsLabel, Direction: "ingress", Reason: "with", Denying: []string{"np/a/b"}},
 	} {
 		if got := Text(f); got != want {
 			t.Errorf("got %q, want %q", got, want)

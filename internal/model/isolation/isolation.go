@@ -15,7 +15,7 @@ func Isolates(spec *policy.Spec, d policy.Direction) bool { return spec.DefaultD
 // Yields reports whether a rule of a spec refuses less on an endpoint that is not isolated.
 func Yields(spec *policy.Spec, r *policy.Rule) bool {
 	return !spec.DefaultDeny[r.Section.Direction()] && slices.ContainsFunc(r.Ports, func(p policy.Port) bool {
-		return p.DNS != nil && !slices.ContainsFunc(p.DNS.Names, policy.FQDNSelector.IsEverything) || HasHTTP(p)
+		return (p.DNS != nil && !slices.ContainsFunc(p.DNS.Names, policy.FQDNSelector.IsEverything)) || HasHTTP(p)
 	})
 }
 

@@ -34,7 +34,8 @@ func (x *Index) Matching(s *policy.Selector) iter.Seq[int] {
 
 // candidates yields the positions of the sets that fulfil the selector's rarest In requirement, or of all sets.
 func (x *Index) candidates(s *policy.Selector) iter.Seq[int] {
-	if x.asked++; x.asked > scans {
+	x.asked++
+	if x.asked > scans {
 		if lists, ok := x.rarest(s); ok {
 			if len(lists) == 1 {
 				return slices.Values(lists[0])

@@ -204,7 +204,8 @@ func (h *Holder) hold(name string) error {
 	if err != nil {
 		return err
 	}
-	if x.id, err = idOf(object); err != nil {
+	x.id, err = idOf(object)
+	if err != nil {
 		return errors.Join(err, object.Close())
 	}
 	if _, hook, _ := strings.Cut(name, "-"); x.id == 0 || hook == "from" || hook == "to" {

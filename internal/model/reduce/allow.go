@@ -45,7 +45,7 @@ func (r *reducer) allowLess(at place, rule object, problems []*policy.FieldError
 	if len(closed) > 0 {
 		rule["toPorts"] = slices.Concat(slots, closed)
 	}
-	if whole && len(closed) == 0 || !sweep(rule) {
+	if (whole && len(closed) == 0) || !sweep(rule) {
 		r.allowNothing(at, rule)
 		whole = true
 	}
@@ -100,7 +100,7 @@ func sweep(o object) bool {
 		case []any:
 			kept := slices.DeleteFunc(value, func(item any) bool {
 				inner, isObject := item.(object)
-				return item == nil || isObject && !sweep(inner)
+				return item == nil || (isObject && !sweep(inner))
 			})
 			o[field] = kept
 			ok = ok && (len(kept) > 0 || len(value) == 0)
@@ -113,8 +113,12 @@ func sweep(o object) bool {
 // restricts: on its ports it takes precedence over a rule for more ports. If the spec may have such a rule, the
 // ports get a rule that no request matches.
 func closedEntry(at place, rule, entry object) []any {
-	restricts := slices.ContainsFunc([]string{"rules", "serverNames", "listener", "terminatingTLS", "originatingTLS"}, func(f string) bool { return entry[f] != nil })
-	wider := slices.ContainsFunc(objects(at.spec, at.section), func(other object) bool { return hasManyPorts(at, other) && mayOverlap(at, rule, other) })
+	restricts := slices.ContainsFunc([]string{"rules", "serverNames", "listener", "terminatingTLS", "originatingTLS"}, func(f string) bool {
+		return entry[f] != nil
+	})
+	wider := slices.ContainsFunc(objects(at.spec, at.section), func(other object) bool {
+		return hasManyPorts(at, other) && mayOverlap(at, rule, other)
+	})
 	if !restricts || !wider || at.head["nodeSelector"] != nil {
 		return nil
 	}

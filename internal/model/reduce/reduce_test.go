@@ -36,7 +36,8 @@ func toJSON(t *testing.T, text string) []byte {
 
 // cnp returns a policy for the pod "me".
 func cnp(spec string) string {
-	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: p}, spec: {endpointSelector: {matchLabels: {app: me}}, " + spec + "}}"
+	return "{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: p}, spec: {endpointSelector: {matchLabels: {app: me}}, " +
+		spec + "}}"
 }
 
 // reduced reduces a policy. Its manifest must mean what is enforced, also to a plain parser.
@@ -167,35 +168,38 @@ func TestNeverWider(t *testing.T) {
 			"terminatingTLS":    {on80(`terminatingTLS: {secret: {name: s}}, rules: {http: [{}]}`), ``, ``},
 			"originatingTLS":    {on80(`originatingTLS: {secret: {name: s}}`), ``, ``},
 			"only a secret":     {on80(`rules: {http: [` + secret + `]}`), ``, ``},
-			"a secret":          {on80(`rules: {http: [` + secret + `, {path: /public}]}`), on80(`rules: {http: [{path: /public}]}`), on80(`rules: {http: [{path: /public}]}`)},
-			"one entry":         {podA + `, toPorts: [{ports: [{port: "443", protocol: TCP}], listener: {}}, {` + tcp80 + `}]`, a80, a80},
-			"only VRRP":         {podA + `, toPorts: [{ports: [{protocol: VRRP}]}]`, ``, ``},
-			"VRRP":              {podA + `, toPorts: [{ports: [{port: "0", protocol: VRRP}, {port: "80", protocol: TCP}]}]`, a80, a80},
-			"no port":           {podA + `, toPorts: [{ports: [{protocol: TCP}]}]`, ``, podA},
-			"range from 0":      {podA + `, toPorts: [{ports: [{port: "0", endPort: 90}]}]`, ``, podA},
-			"names on any":      {podA + `, toPorts: [{ports: [{port: "80"}], serverNames: [a.example]}]`, ``, ``},
-			"source":            {`PEEREndpoints: [{matchLabels: {"node:a": b}}, {matchLabels: {app: a}}], ` + port80, a80, a80},
-			"only a source":     {`PEEREndpoints: [{matchLabels: {"cidr:a": b}}], ` + port80, ``, ``},
-			"no groups":         {`PEERGroups: [], ` + port80, ``, port80},
-			"other provider":    {`PEERGroups: [{azure: {}}], ` + port80, ``, ``},
-			"many exceptions":   {many, ``, `PEERCIDR: [192.0.2.0/24]`},
-			"unknown peer":      {`PEERMoons: [x], ` + port80, ``, ``},
-			"unknown in peer":   {`PEEREndpoints: [{role: x}]`, ``, ``},
-			"unknown in ICMP":   {podA + `, icmps: [{fields: [{type: 8, code: 1}]}]`, ``, ``},
-			"many problems":     {`PEEREndpoints: [` + strings.Repeat(`{role: x}, `, 150) + `]`, ``, ``},
+			"a secret": {on80(`rules: {http: [` + secret + `, {path: /public}]}`),
+				on80(`rules: {http: [{path: /public}]}`), on80(`rules: {http: [{path: /public}]}`)},
+			"one entry":       {podA + `, toPorts: [{ports: [{port: "443", protocol: TCP}], listener: {}}, {` + tcp80 + `}]`, a80, a80},
+			"only VRRP":       {podA + `, toPorts: [{ports: [{protocol: VRRP}]}]`, ``, ``},
+			"VRRP":            {podA + `, toPorts: [{ports: [{port: "0", protocol: VRRP}, {port: "80", protocol: TCP}]}]`, a80, a80},
+			"no port":         {podA + `, toPorts: [{ports: [{protocol: TCP}]}]`, ``, podA},
+			"range from 0":    {podA + `, toPorts: [{ports: [{port: "0", endPort: 90}]}]`, ``, podA},
+			"names on any":    {podA + `, toPorts: [{ports: [{port: "80"}], serverNames: [a.example]}]`, ``, ``},
+			"source":          {`PEEREndpoints: [{matchLabels: {"node:a": b}}, {matchLabels: {app: a}}], ` + port80, a80, a80},
+			"only a source":   {`PEEREndpoints: [{matchLabels: {"cidr:a": b}}], ` + port80, ``, ``},
+			"no groups":       {`PEERGroups: [], ` + port80, ``, port80},
+			"other provider":  {`PEERGroups: [{azure: {}}], ` + port80, ``, ``},
+			"many exceptions": {many, ``, `PEERCIDR: [192.0.2.0/24]`},
+			"unknown peer":    {`PEERMoons: [x], ` + port80, ``, ``},
+			"unknown in peer": {`PEEREndpoints: [{role: x}]`, ``, ``},
+			"unknown in ICMP": {podA + `, icmps: [{fields: [{type: 8, code: 1}]}]`, ``, ``},
+			"many problems":   {`PEEREndpoints: [` + strings.Repeat(`{role: x}, `, 150) + `]`, ``, ``},
 		},
 		"Deny": {
-			"nodes":           {`PEERNodes: [{matchLabels: {"cidr:a": b}}], ` + port80, `PEEREntities: [remote-node], ` + port80, `PEEREntities: [remote-node], ` + port80},
-			"groups":          {`PEERGroups: [{aws: {region: r}}]`, outside, `PEERCIDR: [192.0.2.0/24]`},
-			"names":           {`PEERFQDNs: [{matchName: a.example}], ` + port80, outside + `, ` + port80, `PEERCIDR: [192.0.2.0/24], ` + port80},
-			"services":        {`PEERServices: [{k8sService: {serviceName: a}}]`, all, podA},
-			"authentication":  {a80 + `, authentication: {mode: required}`, a80, a80},
-			"http":            {on80(`rules: {http: [{path: /secret}]}`), a80, a80},
-			"listener":        {on80(`listener: {name: l}, terminatingTLS: {}, serverNames: [a.example]`), a80, a80},
-			"only rules":      {podA + `, toPorts: [{rules: {kafka: [{}]}}]`, podA, podA},
-			"VRRP":            {podA + `, toPorts: [{ports: [{protocol: VRRP}]}]`, podA, ``},
-			"only VRRP":       {`toPorts: [{ports: [{protocol: VRRP}]}]`, all, ``},
-			"range from 0":    {podA + `, toPorts: [{ports: [{port: "0", endPort: 90, protocol: TCP}]}]`, podA + `, toPorts: [{ports: [{port: "0", protocol: TCP}]}]`, a80},
+			"nodes": {`PEERNodes: [{matchLabels: {"cidr:a": b}}], ` + port80,
+				`PEEREntities: [remote-node], ` + port80, `PEEREntities: [remote-node], ` + port80},
+			"groups":         {`PEERGroups: [{aws: {region: r}}]`, outside, `PEERCIDR: [192.0.2.0/24]`},
+			"names":          {`PEERFQDNs: [{matchName: a.example}], ` + port80, outside + `, ` + port80, `PEERCIDR: [192.0.2.0/24], ` + port80},
+			"services":       {`PEERServices: [{k8sService: {serviceName: a}}]`, all, podA},
+			"authentication": {a80 + `, authentication: {mode: required}`, a80, a80},
+			"http":           {on80(`rules: {http: [{path: /secret}]}`), a80, a80},
+			"listener":       {on80(`listener: {name: l}, terminatingTLS: {}, serverNames: [a.example]`), a80, a80},
+			"only rules":     {podA + `, toPorts: [{rules: {kafka: [{}]}}]`, podA, podA},
+			"VRRP":           {podA + `, toPorts: [{ports: [{protocol: VRRP}]}]`, podA, ``},
+			"only VRRP":      {`toPorts: [{ports: [{protocol: VRRP}]}]`, all, ``},
+			"range from 0": {podA + `, toPorts: [{ports: [{port: "0", endPort: 90, protocol: TCP}]}]`,
+				podA + `, toPorts: [{ports: [{port: "0", protocol: TCP}]}]`, a80},
 			"source":          {`PEEREndpoints: [{matchLabels: {"fqdn:a": b}}], ` + port80, port80, a80},
 			"many exceptions": {many, outside, `PEERCIDR: [192.0.2.0/24]`},
 			"unknown peer":    {`PEERMoons: [x]`, all, podA},
@@ -236,13 +240,28 @@ func TestPartsThatNarrowOtherRules(t *testing.T) {
 	t.Parallel()
 	from := strings.NewReplacer("PEER", "from").Replace
 	for name, c := range map[string]struct{ manifest, open, closed string }{
-		"a requirement":             {cnp(from(`ingress: [{fromEntities: [cluster]}, {fromRequires: [{matchLabels: {app: a}}], ` + port80 + `}]`)), "default/a>default/me 22/tcp", "default/b>default/me 22/tcp"},
-		"a requirement has no peer": {cnp(from(`ingress: [{fromRequires: [{matchExpressions: [{key: app, operator: Exists}]}], ` + port80 + `}]`)), "default/me>default/a 80/tcp", "192.0.2.1>default/me 80/tcp"},
-		"a requirement in a deny":   {cnp(`egress: [{toEntities: [all]}], egressDeny: [{toRequires: [{matchLabels: {app: a}}]}]`), "default/me>default/a 22/tcp", "default/me>default/b 22/tcp"},
-		"requests":                  {cnp(from(`ingress: [{` + podA + `}, {` + on80(`rules: {http: [`+secret+`]}`) + `}]`)), "default/a>default/me 22/tcp", "default/a>default/me 80/tcp/secret"},
-		"requests of a whole rule":  {cnp(from(`ingress: [{` + all + `}, {authentication: {}, ` + on80(`rules: {http: [{path: /public}]}`) + `}]`)), "default/b>default/me 80/tcp/secret", "default/a>default/me 80/tcp/secret"},
-		"an unknown field":          {cnp(from(`tier: 1, ingress: [{` + podA + `}]`)), "default/me>default/a 80/tcp", "default/a>default/me 80/tcp"},
-		"an unknown field of log":   {cnp(from(`log: {level: 1}, ingress: [{` + podA + `}]`)), "default/a>default/me 80/tcp", "default/b>default/me 80/tcp"},
+		"a requirement": {
+			cnp(from(`ingress: [{fromEntities: [cluster]}, {fromRequires: [{matchLabels: {app: a}}], ` + port80 + `}]`)),
+			"default/a>default/me 22/tcp", "default/b>default/me 22/tcp",
+		},
+		"a requirement has no peer": {
+			cnp(from(`ingress: [{fromRequires: [{matchExpressions: [{key: app, operator: Exists}]}], ` + port80 + `}]`)),
+			"default/me>default/a 80/tcp", "192.0.2.1>default/me 80/tcp",
+		},
+		"a requirement in a deny": {cnp(`egress: [{toEntities: [all]}], egressDeny: [{toRequires: [{matchLabels: {app: a}}]}]`),
+			"default/me>default/a 22/tcp", "default/me>default/b 22/tcp"},
+		"requests": {cnp(from(`ingress: [{` + podA + `}, {` + on80(`rules: {http: [`+secret+`]}`) + `}]`)),
+			"default/a>default/me 22/tcp", "default/a>default/me 80/tcp/secret"},
+		"requests of a whole rule": {
+			cnp(from(`ingress: [{` + all + `}, {authentication: {}, ` + on80(`rules: {http: [{path: /public}]}`) + `}]`)),
+			"default/b>default/me 80/tcp/secret", "default/a>default/me 80/tcp/secret",
+		},
+		"an unknown field": {
+			cnp(from(`tier: 1, ingress: [{` + podA + `}]`)), "default/me>default/a 80/tcp", "default/a>default/me 80/tcp",
+		},
+		"an unknown field of log": {
+			cnp(from(`log: {level: 1}, ingress: [{` + podA + `}]`)), "default/a>default/me 80/tcp", "default/b>default/me 80/tcp",
+		},
 		"a source in the subject": {
 			strings.Replace(cnp(from(`ingress: [{`+podA+`}]`)), `me}`, `me}, matchExpressions: [{key: "cidr:x", operator: DoesNotExist}]`, 1),
 			"default/a>default/me 80/tcp", "default/b>default/me 80/tcp",
@@ -262,7 +281,8 @@ func TestPartsThatNarrowOtherRules(t *testing.T) {
 
 func TestRulesForNodes(t *testing.T) {
 	t.Parallel()
-	const head = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, specs: [{nodeSelector: {matchLabels: {"%s:rack": x}}, %s}]}`
+	const head = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, ` +
+		`metadata: {name: p}, specs: [{nodeSelector: {matchLabels: {"%s:rack": x}}, %s}]}`
 	got := reduced(t, fmt.Sprintf(head, "node", `egress: [{toFQDNs: [{matchName: a.example}]}, {toEntities: [host]}], `+
 		`ingress: [{toPorts: [{ports: [{port: ssh}]}]}], ingressDeny: [{fromEntities: [world], toPorts: [{ports: [{port: ssh}]}]}]`))
 	want := whole(t, fmt.Sprintf(head, "k8s", `egress: [{}, {toEntities: [host]}], ingress: [{}], ingressDeny: [{fromEntities: [world]}]`))
@@ -299,7 +319,7 @@ func strip(v any, denies bool) {
 		}
 	case object:
 		for key, value := range v {
-			if lacking.MatchString(key) || denies && strings.HasSuffix(key, "Groups") {
+			if lacking.MatchString(key) || (denies && strings.HasSuffix(key, "Groups")) {
 				delete(v, key)
 			}
 			if key != "matchLabels" {
@@ -329,7 +349,8 @@ func probesOf(p *policy.Policy) probeSet {
 		n := len(w.pods) + 1
 		w.pods = append(w.pods, testevent.Endpoint("n1", fmt.Sprint("p", n), byte(n), func(e *eventpb.EndpointCreated) {
 			for _, r := range regexp.MustCompile(`\w+:([^ ,]+) in \(([^,)]*)`).FindAllStringSubmatch(s.String(), -1) {
-				if e.Labels[r[1]] = r[2]; r[1] == policy.KeyNamespace {
+				e.Labels[r[1]] = r[2]
+				if r[1] == policy.KeyNamespace {
 					e.Ref.Namespace = r[2]
 				}
 			}
@@ -342,7 +363,8 @@ func probesOf(p *policy.Policy) probeSet {
 				add(rule.Peers[j].Selector)
 			}
 			for _, port := range rule.Ports {
-				if text := fmt.Sprintf("%d/%s", max(port.First, 1), strings.ToLower(policy.ProtocolName(port.Protocol))); !slices.Contains(w.ports, text) {
+				text := fmt.Sprintf("%d/%s", max(port.First, 1), strings.ToLower(policy.ProtocolName(port.Protocol)))
+				if !slices.Contains(w.ports, text) {
 					w.ports = append(w.ports, text)
 				}
 			}

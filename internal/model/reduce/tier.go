@@ -48,7 +48,7 @@ func (r *reducer) tierSpec(spec object, accept string) bool {
 			for _, p := range problems {
 				r.note(fmt.Sprintf("spec.%s[%d]", section, i), p, effect)
 			}
-			if len(problems) > 0 || len(unknown) > 0 && rule["action"] == accept {
+			if len(problems) > 0 || (len(unknown) > 0 && rule["action"] == accept) {
 				rules[i] = closed
 			}
 		}

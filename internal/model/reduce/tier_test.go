@@ -10,7 +10,8 @@ import (
 )
 
 func clnp(spec string) string {
-	return "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: p}, spec: {tier: Admin, priority: 1, " + spec + "}}"
+	return "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, " +
+		"metadata: {name: p}, spec: {tier: Admin, priority: 1, " + spec + "}}"
 }
 
 func TestRulesWithATierFailClosed(t *testing.T) {
@@ -37,7 +38,8 @@ func TestRulesWithATierFailClosed(t *testing.T) {
 func TestAnUnknownFieldBesideTheTierAcceptsNothing(t *testing.T) {
 	t.Parallel()
 	const (
-		head  = "{apiVersion: policy.networking.k8s.io/v1alpha1, kind: AdminNetworkPolicy, metadata: {name: p}, spec: {priority: 1, subject: {namespaces: {}}, "
+		head = "{apiVersion: policy.networking.k8s.io/v1alpha1, kind: AdminNetworkPolicy, " +
+			"metadata: {name: p}, spec: {priority: 1, subject: {namespaces: {}}, "
 		rules = "ingress: [{action: Allow, from: [%s]}, {action: Pass, from: [{namespaces: {}}]}]}}"
 	)
 	got := reduced(t, head+"schedule: nights, "+fmt.Sprintf(rules, "{namespaces: {}}"))

@@ -20,7 +20,7 @@ const (
 // Policy returns set, or a copy without the manifest if set does not fit into an event with it.
 func Policy(set *eventpb.PolicySet) *eventpb.PolicySet {
 	size := set.SizeVT()
-	if size <= log.MaxEventBytes-envelopeBytes || set.CidrGroup == nil && size-len(set.Manifest) < manyRulesBytes {
+	if size <= log.MaxEventBytes-envelopeBytes || (set.CidrGroup == nil && size-len(set.Manifest) < manyRulesBytes) {
 		return set
 	}
 	return &eventpb.PolicySet{Ref: set.Ref, Uid: set.Uid, Specs: set.Specs, CidrGroup: set.CidrGroup}

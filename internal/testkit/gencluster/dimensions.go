@@ -41,9 +41,10 @@ func Dimensions() []Dimension {
 			return fmt.Sprintf("100.%d.%d.0/24", i>>8, i&255)
 		})},
 		{Name: "ranges of a group", Manifest: groupManifest},
-		{Name: "names", Manifest: manifest(perPolicy, `egress: [{toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchPattern: "*"}]}}]}, %s]`, func(i int) string {
-			return fmt.Sprintf("{toFQDNs: [{matchName: n%d.example.com}], toPorts: [%s]}", i, port(0))
-		})},
+		{Name: "names", Manifest: manifest(perPolicy,
+			`egress: [{toPorts: [{ports: [{port: "53", protocol: UDP}], rules: {dns: [{matchPattern: "*"}]}}]}, %s]`, func(i int) string {
+				return fmt.Sprintf("{toFQDNs: [{matchName: n%d.example.com}], toPorts: [%s]}", i, port(0))
+			})},
 		{Name: "identities", Add: each(func(g *Cluster, i int) error { return g.AddPod(0, 100+i, nodeName(1)) })},
 		{Name: "services", Add: each(func(g *Cluster, i int) error { return g.AddService(i, 1, false) })},
 		{Name: "backends", Add: addBackends},
@@ -63,7 +64,8 @@ func manifest(size int, spec string, item func(i int) string) func(first, end in
 			for i := from; i < min(from+size, end); i++ {
 				items = append(items, item(i))
 			}
-			fmt.Fprintf(&b, "--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: p%d, namespace: %s}, spec: {endpointSelector: {}, %s}}\n",
+			fmt.Fprintf(&b,
+				"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: p%d, namespace: %s}, spec: {endpointSelector: {}, %s}}\n",
 				from/size, namespace(0), fmt.Sprintf(spec, strings.Join(items, ", ")))
 		}
 		return b.String()

@@ -41,6 +41,7 @@ func TierPolicy(c Config, n, version int) string {
 	const telnet = "protocols: [{tcp: {destinationPort: {number: 23}}}]"
 	return fmt.Sprintf("--- {apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: t%d}, spec: {"+
 		"tier: %s, priority: %d, subject: {namespaces: %s}, "+
-		"ingress: [%s, {action: Deny, from: [{namespaces: {}}], "+telnet+"}], egress: [%s, {action: Deny, to: [{networks: [0.0.0.0/0]}], "+telnet+"}]}}\n",
+		"ingress: [%s, {action: Deny, from: [{namespaces: {}}], "+telnet+
+		"}], egress: [%s, {action: Deny, to: [{networks: [0.0.0.0/0]}], "+telnet+"}]}}\n",
 		n, []string{"Admin", "Baseline"}[n%2], n, subject, strings.Join(rules[0], ", "), strings.Join(rules[1], ", "))
 }

@@ -165,7 +165,8 @@ func (w *kindsWriter) add(e *eventpb.Event, role eventpb.Role, actor, node strin
 	if role != eventpb.Role_ROLE_NODE && e.Session == 0 {
 		e.RequestId = fmt.Sprint("request-", len(w.Views))
 	}
-	if w.err = w.apply(e); w.err != nil {
+	w.err = w.apply(e)
+	if w.err != nil {
 		w.err = fmt.Errorf("revision %d: %w", len(w.Views), w.err)
 	}
 }
@@ -175,7 +176,8 @@ func (w *kindsWriter) apply(e *eventpb.Event) error {
 	if err != nil {
 		return err
 	}
-	if e.Stream, err = log.StreamOf(e); err != nil {
+	e.Stream, err = log.StreamOf(e)
+	if err != nil {
 		return err
 	}
 	b, err := log.Marshal(e)

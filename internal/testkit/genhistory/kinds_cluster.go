@@ -53,7 +53,9 @@ func (w *kindsWriter) reportRemote() {
 	} else {
 		report.Nodes = []*eventpb.RemoteNode{{Name: "w1", TunnelAddresses: [][]byte{{192, 0, 2, 101}}, EndpointCidrs: []string{"10.8.0.0/24"}}}
 		report.Identities = []*eventpb.LabelSet{labels}
-		report.Endpoints = []*eventpb.RemoteEndpoint{{Ref: ref, Node: "w1", Addresses: [][]byte{address}, NamedPorts: w.namedPorts(), Revision: report.Revision}}
+		report.Endpoints = []*eventpb.RemoteEndpoint{
+			{Ref: ref, Node: "w1", Addresses: [][]byte{address}, NamedPorts: w.namedPorts(), Revision: report.Revision},
+		}
 		report.Backends = []*eventpb.BackendsChanged{{
 			Ref:     list,
 			Service: "web",
@@ -66,7 +68,8 @@ func (w *kindsWriter) reportRemote() {
 			Ports: []*eventpb.ServicePort{{Name: "http", Protocol: 6, Port: 80}},
 		}}}
 	}
-	w.add(&eventpb.Event{Payload: &eventpb.Event_ClusterChanged{ClusterChanged: report}}, eventpb.Role_ROLE_ADMIN, "leader:"+Nodes[0], Nodes[0])
+	w.add(&eventpb.Event{Payload: &eventpb.Event_ClusterChanged{ClusterChanged: report}},
+		eventpb.Role_ROLE_ADMIN, "leader:"+Nodes[0], Nodes[0])
 }
 
 func (w *kindsWriter) configure() {
@@ -123,7 +126,10 @@ func (w *kindsWriter) applyObjects() {
 	set := pick(w, "default", "shop")
 	for o := range w.view().Objects() {
 		if pick(w, true, false, false) && !slices.Equal(o.Sets, []string{set}) {
-			plan.Changes = append(plan.Changes, undo.Change{From: o, To: &eventpb.Object{Kind: o.Kind, Stream: o.Stream, Value: o.Value, Sets: []string{set}}})
+			plan.Changes = append(plan.Changes, undo.Change{
+				From: o,
+				To:   &eventpb.Object{Kind: o.Kind, Stream: o.Stream, Value: o.Value, Sets: []string{set}},
+			})
 		}
 	}
 	last := plan.Event(fmt.Sprintf("apply-%032x", len(w.Views)), w.view())
@@ -190,7 +196,9 @@ func (w *kindsWriter) revoke() {
 }
 
 func (w *kindsWriter) noteEvent() *eventpb.Event {
-	return &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: pick(w, "deploy/shop", "deploy/ops"), Json: `{"version":2}`}}}
+	return &eventpb.Event{
+		Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: pick(w, "deploy/shop", "deploy/ops"), Json: `{"version":2}`}},
+	}
 }
 
 func (w *kindsWriter) note() { w.admin(w.noteEvent()) }
@@ -198,7 +206,8 @@ func (w *kindsWriter) note() { w.admin(w.noteEvent()) }
 // openSession opens a session, and appends a note in it.
 func (w *kindsWriter) openSession() {
 	const owner = "token:ci"
-	w.add(&eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{Client: "ci"}}}, eventpb.Role_ROLE_ADMIN, owner, Nodes[0])
+	w.add(&eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{Client: "ci"}}},
+		eventpb.Role_ROLE_ADMIN, owner, Nodes[0])
 	e := w.noteEvent()
 	e.Session, e.SessionSeq = uint64(w.view().Revision()), 1
 	w.add(e, eventpb.Role_ROLE_ADMIN, owner, Nodes[0])

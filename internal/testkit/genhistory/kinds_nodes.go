@@ -75,7 +75,11 @@ func (w *kindsWriter) encrypt() {
 	said := &eventpb.NodeEncrypted{Name: node, Ready: uint64(w.view().Revision()), Keys: []*eventpb.EncryptionKey{key}}
 	if len(w.Views)%2 == 0 {
 		key.PublicKey, key.Certificates, key.Signature = key.Nonce, []byte("certificate"), []byte("signature")
-		said.Scope = &eventpb.EncryptionScope{Nodes: true, Exempt: []*eventpb.ExemptPort{{Port: 4747}, {Port: 53, Udp: true}}, Distrusted: Nodes[:1]}
+		said.Scope = &eventpb.EncryptionScope{
+			Nodes:      true,
+			Exempt:     []*eventpb.ExemptPort{{Port: 4747}, {Port: 53, Udp: true}},
+			Distrusted: Nodes[:1],
+		}
 	}
 	w.fact(node, &eventpb.Event{Payload: &eventpb.Event_NodeEncrypted{NodeEncrypted: said}})
 }
@@ -166,18 +170,23 @@ func (w *kindsWriter) deletePod() {
 
 func (w *kindsWriter) setWorkload() {
 	ref := fsm.ParseEndpointRef(pick(w, Pods...))
-	w.admin(&eventpb.Event{Epoch: w.view().Epoch() + pick[uint64](w, 0, 1), Payload: &eventpb.Event_WorkloadSet{WorkloadSet: &eventpb.WorkloadSet{
-		Ref:        podRef(ref),
-		Uid:        pick(w, "uid-", "uid-", "uid-", "later-") + ref.Name,
-		Labels:     w.podLabels(ref.Name),
-		NamedPorts: w.namedPorts(),
-		Node:       pick(w, "", "", pick(w, Nodes...)),
-	}}})
+	w.admin(&eventpb.Event{
+		Epoch: w.view().Epoch() + pick[uint64](w, 0, 1),
+		Payload: &eventpb.Event_WorkloadSet{WorkloadSet: &eventpb.WorkloadSet{
+			Ref:        podRef(ref),
+			Uid:        pick(w, "uid-", "uid-", "uid-", "later-") + ref.Name,
+			Labels:     w.podLabels(ref.Name),
+			NamedPorts: w.namedPorts(),
+			Node:       pick(w, "", "", pick(w, Nodes...)),
+		}},
+	})
 }
 
 func (w *kindsWriter) deleteWorkload() {
 	if x := pick(w, slices.Collect(w.view().Workloads())...); x != nil {
-		w.admin(&eventpb.Event{Payload: &eventpb.Event_WorkloadDeleted{WorkloadDeleted: &eventpb.WorkloadDeleted{Ref: podRef(x.Ref), Uid: x.UID}}})
+		w.admin(&eventpb.Event{
+			Payload: &eventpb.Event_WorkloadDeleted{WorkloadDeleted: &eventpb.WorkloadDeleted{Ref: podRef(x.Ref), Uid: x.UID}},
+		})
 	}
 }
 

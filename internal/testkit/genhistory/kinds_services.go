@@ -28,7 +28,8 @@ func (w *kindsWriter) setService(i int) {
 	if !w.oneIn(3) {
 		annotations += ", " + service.AnnotationHealthCheck + ": tcp"
 	}
-	clusterIP := pick(w, fmt.Sprintf("clusterIP: 10.96.0.%d, ", 100+i), fmt.Sprintf("clusterIP: 10.96.0.%d, ", 100+i), "ipFamilyPolicy: PreferDualStack, ")
+	clusterIP := pick(w, fmt.Sprintf("clusterIP: 10.96.0.%d, ", 100+i),
+		fmt.Sprintf("clusterIP: 10.96.0.%d, ", 100+i), "ipFamilyPolicy: PreferDualStack, ")
 	switch w.rand.IntN(12) {
 	case 0:
 		spec, annotations = "type: ExternalName, externalName: api.example.com, ", ""
@@ -44,7 +45,8 @@ func (w *kindsWriter) setService(i int) {
 		port += fmt.Sprint(", nodePort: ", 30080+i)
 	}
 	read := w.parse(fmt.Sprintf(`{apiVersion: v1, kind: Service, spec: {%sports: [{%s}]},
-  metadata: {namespace: %s, name: %s, labels: {public: %q}, annotations: {%s}}}`, spec, port, ref.Namespace, ref.Name, pick(w, "yes", "no"), annotations))
+  metadata: {namespace: %s, name: %s, labels: {public: %q}, annotations: {%s}}}`,
+		spec, port, ref.Namespace, ref.Name, pick(w, "yes", "no"), annotations))
 	for _, set := range read.Services {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}})
 	}
@@ -106,7 +108,9 @@ func (w *kindsWriter) changeBackends() {
 }
 
 func (w *kindsWriter) deleteBackends() {
-	listed := slices.DeleteFunc(slices.Collect(w.view().BackendLists()), func(l *fsm.BackendList) bool { return l.Ref.Selected() || l.Cluster() != "" })
+	listed := slices.DeleteFunc(slices.Collect(w.view().BackendLists()), func(l *fsm.BackendList) bool {
+		return l.Ref.Selected() || l.Cluster() != ""
+	})
 	if l := pick(w, listed...); l != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_BackendsDeleted{BackendsDeleted: &eventpb.BackendsDeleted{
 			Ref: &eventpb.BackendsRef{Namespace: l.Ref.Namespace, Name: l.Ref.Name},
@@ -131,7 +135,8 @@ func (w *kindsWriter) checkBackends() {
 		if b.List != l.Ref {
 			continue
 		}
-		if addrs = append(addrs, b.Addr); b.FailedBy != "" {
+		addrs = append(addrs, b.Addr)
+		if b.FailedBy != "" {
 			to = &report.Recovered
 		}
 	}
@@ -179,7 +184,9 @@ func (w *kindsWriter) moveAddress() {
 	}
 	if a := pick(w, exposed...); a.IsValid() {
 		w.add(&eventpb.Event{Payload: &eventpb.Event_AddressesMoved{AddressesMoved: &eventpb.AddressesMoved{
-			Moves: []*eventpb.AddressMove{{Addresses: [][]byte{a.AsSlice()}, Node: pick(w, "n1", "n2", "n1", ""), Reason: "its owner does not answer"}},
+			Moves: []*eventpb.AddressMove{
+				{Addresses: [][]byte{a.AsSlice()}, Node: pick(w, "n1", "n2", "n1", ""), Reason: "its owner does not answer"},
+			},
 		}}}, eventpb.Role_ROLE_ADMIN, "leader:"+Nodes[0], Nodes[0])
 	}
 }

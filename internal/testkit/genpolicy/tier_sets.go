@@ -35,7 +35,9 @@ func tierSetRules(t *rapid.T, d policy.Direction, networks []string) (rules []*e
 		{Key: policy.SourceK8s + ":" + policy.KeyCluster, Operator: eventpb.Requirement_IN, Values: []string{policy.DefaultName}},
 	}}
 	for range rapid.IntRange(0, 4).Draw(t, d.String()) {
-		r := &eventpb.Rule{Action: rapid.SampledFrom([]eventpb.Rule_Action{eventpb.Rule_DENY, eventpb.Rule_ACCEPT, eventpb.Rule_PASS}).Draw(t, "action")}
+		r := &eventpb.Rule{
+			Action: rapid.SampledFrom([]eventpb.Rule_Action{eventpb.Rule_DENY, eventpb.Rule_ACCEPT, eventpb.Rule_PASS}).Draw(t, "action"),
+		}
 		for range rapid.IntRange(1, 2).Draw(t, "peers") {
 			p := &eventpb.Peer{Peer: &eventpb.Peer_Endpoints{Endpoints: everyPod}}
 			switch kind := rapid.IntRange(0, 5).Draw(t, "peer kind"); {

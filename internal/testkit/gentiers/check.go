@@ -11,7 +11,8 @@ func Check(t *testing.T, n int, property func(*rapid.T)) {
 	t.Helper()
 	cases, failed := -1, false
 	rapid.Check(t, func(t *rapid.T) {
-		if cases++; cases%n == 0 || failed { // after a failure, rapid repeats and shrinks the case
+		cases++
+		if cases%n == 0 || failed { // after a failure, rapid repeats and shrinks the case
 			returned := false
 			defer func() { failed = failed || !returned }()
 			property(t)

@@ -65,7 +65,8 @@ func (c *Cluster) Change() {
 	t, view := c.t, c.State.View()
 	node := rapid.IntRange(0, len(Nodes)-1).Draw(t, "node")
 	n, ok := view.Node(Nodes[node])
-	switch change := oneOf(t, "change", "policy", "pod", "delete policy", "node labels", "policy", "namespace", "delete pod", "node", "leave"); {
+	switch change := oneOf(t, "change", "policy", "pod", "delete policy",
+		"node labels", "policy", "namespace", "delete pod", "node", "leave"); {
 	case change == "policy":
 		c.SetPolicy()
 	case change == "delete policy" && len(c.manifests) > 0:

@@ -93,7 +93,8 @@ func portRange(t *rapid.T) (first, last int) {
 
 // manifest draws a policy of any kind. With audit, some are in audit mode.
 func manifest(t *rapid.T, audit bool) object {
-	kind := oneOf(t, "kind", "ClusterNetworkPolicy", "CiliumClusterwideNetworkPolicy", "ClusterNetworkPolicy", "NetworkPolicy", "ClusterNetworkPolicy",
+	kind := oneOf(t, "kind", "ClusterNetworkPolicy", "CiliumClusterwideNetworkPolicy",
+		"ClusterNetworkPolicy", "NetworkPolicy", "ClusterNetworkPolicy",
 		"AdminNetworkPolicy", "BaselineAdminNetworkPolicy", "CiliumNetworkPolicy")
 	metadata := object{"name": oneOf(t, "name", "default", "a", "m", "z")}
 	if audit && sometimes(t, "audit", 3) {

@@ -69,7 +69,9 @@ func ciliumRule(t *rapid.T, section string) object {
 	}
 	switch peer := oneOf(t, "peer", "Nodes", "FQDNs", "Entities", "Endpoints", "CIDRSet"); {
 	case peer == "FQDNs" && section == "egress":
-		r["toFQDNs"] = []object{oneOf(t, "name", object{"matchName": "a.io"}, object{"matchPattern": "*.a.io"}, object{"matchPattern": "**.b.io"})}
+		r["toFQDNs"] = []object{
+			oneOf(t, "name", object{"matchName": "a.io"}, object{"matchPattern": "*.a.io"}, object{"matchPattern": "**.b.io"}),
+		}
 	case peer == "Nodes", peer == "Endpoints":
 		r[prefix+peer] = []object{selector(t)}
 	case peer == "CIDRSet":

@@ -44,7 +44,8 @@ type Probe struct {
 
 // String describes the probe, for the message of a failure.
 func (p Probe) String() string {
-	return fmt.Sprintf("%s of %s, peer %s %v, port %d/%s", p.Direction, p.Subject.Endpoint.Ref, p.Addr, p.Other.Names, p.Port, policy.ProtocolName(p.Protocol))
+	return fmt.Sprintf("%s of %s, peer %s %v, port %d/%s",
+		p.Direction, p.Subject.Endpoint.Ref, p.Addr, p.Other.Names, p.Port, policy.ProtocolName(p.Protocol))
 }
 
 // Probes returns connections in both directions between the pods of a node and all kinds of peers, at a few ports.
@@ -56,7 +57,9 @@ func (c *Cluster) Probes(node string) (out []Probe) {
 	t, view := c.t, c.State.View()
 	ports := []port{{policy.ProtoTCP, 80}, {policy.ProtoUDP, 53}, {policy.ProtoICMP, 8}}
 	for range 3 {
-		ports = append(ports, port{oneOf[uint8](t, "protocol", 6, 17, 132), oneOf[uint16](t, "port", 81, 80, 53, 1, 52, 82, 127, 128, 129, 65535)})
+		ports = append(ports, port{
+			oneOf[uint8](t, "protocol", 6, 17, 132), oneOf[uint16](t, "port", 81, 80, 53, 1, 52, 82, 127, 128, 129, 65535),
+		})
 	}
 	peers := c.peers(node)
 	for e := range view.Endpoints() {
@@ -64,11 +67,13 @@ func (c *Cluster) Probes(node string) (out []Probe) {
 			continue
 		}
 		for _, p := range peers {
-			if p.Subject, p.Enforcement, p.Own = party(view, e), view.Enforcement(node), e.IPv4; p.Addr.Is6() {
+			p.Subject, p.Enforcement, p.Own = party(view, e), view.Enforcement(node), e.IPv4
+			if p.Addr.Is6() {
 				p.Own = e.IPv6
 			}
 			for _, at := range ports {
-				if p.Protocol, p.Port = at.protocol, at.number; at.protocol == policy.ProtoICMP && p.Addr.Is6() {
+				p.Protocol, p.Port = at.protocol, at.number
+				if at.protocol == policy.ProtoICMP && p.Addr.Is6() {
 					p.Protocol, p.Port = policy.ProtoICMPv6, 128
 				}
 				for _, p.Direction = range []policy.Direction{policy.Egress, policy.Ingress} {

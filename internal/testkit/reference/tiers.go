@@ -69,7 +69,8 @@ func (c *Cluster) walk(q Connection, all bool) (v Verdict) {
 		return v
 	}
 	isolated, allowed, denied := matches(c.Middle, q.Direction, q.Subject, q.Other, q.Protocol, q.Port, all)
-	if isolated = isolated || q.Enforcement == fsm.EnforceAlways; isolated || allowed || denied {
+	isolated = isolated || q.Enforcement == fsm.EnforceAlways
+	if isolated || allowed || denied {
 		fromHost := q.Direction == policy.Ingress && q.Other.Reserved == abi.IdentityHost
 		v.Step, v.Passes = Middle, !denied && (allowed || fromHost)
 	} else if !c.decides(Baseline, q, all, &v) {
@@ -134,7 +135,7 @@ func (c *Cluster) hasPeer(p peer, q Connection) bool {
 	learned := func(domain string) bool {
 		domain = strings.ToLower(strings.TrimSuffix(domain, ".")) + "."
 		suffix, wild := strings.CutPrefix(domain, "*")
-		return slices.ContainsFunc(q.Other.Names, func(name string) bool { return name == domain || wild && strings.HasSuffix(name, suffix) })
+		return slices.ContainsFunc(q.Other.Names, func(name string) bool { return name == domain || (wild && strings.HasSuffix(name, suffix)) })
 	}
 	byPod := c.selects(p, q.Other.Endpoint)
 	byNode := p.Nodes != nil && q.Other.Node != nil && p.Nodes.matches(nodeLabels(q.Other.Node))

@@ -105,7 +105,8 @@ func (c checker) check() {
 			c.Fatal(err)
 		}
 		if summaryOf(cached) != got || cached.Reason != side.Reason || !slices.Equal(cached.Rules, side.Rules) {
-			c.Fatalf("%s:\ncache:  %s (%s %v)\ntables: %s (%s %v)\n%s", p, summaryOf(cached), cached.Reason, cached.Rules, got, side.Reason, side.Rules, c.cluster)
+			c.Fatalf("%s:\ncache:  %s (%s %v)\ntables: %s (%s %v)\n%s",
+				p, summaryOf(cached), cached.Reason, cached.Rules, got, side.Reason, side.Rules, c.cluster)
 		}
 		c.seen[ref.Decide(p.Connection).Step]++
 	}

@@ -90,7 +90,8 @@ func link(command, name, ldflags, path string) error {
 	// The Makefile has the same flags. The binary does not include the commit, so that its version is the same in
 	// every checkout. It keeps its symbols, which testcluster needs to set its clock.
 	linked := filepath.Join(dir, name)
-	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags", strings.TrimSpace("-w "+ldflags), "-o", linked, module+"/cmd/"+command)
+	build := exec.Command("go", "build", "-trimpath", "-buildvcs=false", "-ldflags",
+		strings.TrimSpace("-w "+ldflags), "-o", linked, module+"/cmd/"+command)
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("build: %w\n%s", err, out)

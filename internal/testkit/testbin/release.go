@@ -93,7 +93,8 @@ func buildOnce(commit, binary string) error {
 	}
 	// With -trimpath, packages that have not changed since the release come from Go's build cache.
 	ldflags := "-s -w -X " + module + "/internal/version.version=" + commit
-	if _, err := outputIn(source, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", ldflags, "-o", binary+".new", "./cmd/varve"); err != nil {
+	_, err = outputIn(source, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", ldflags, "-o", binary+".new", "./cmd/varve")
+	if err != nil {
 		return err
 	}
 	return os.Rename(binary+".new", binary)

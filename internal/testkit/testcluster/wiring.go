@@ -43,7 +43,8 @@ func (m *Machine) Cable(ctx context.Context, to *Machine) error {
 			return err
 		}
 	}
-	if _, err := m.NS.Output(ctx, "ip", "link", "add", lan.Uplink, "type", "veth", "peer", "name", lan.Uplink, "netns", to.NS.Path()); err != nil {
+	_, err := m.NS.Output(ctx, "ip", "link", "add", lan.Uplink, "type", "veth", "peer", "name", lan.Uplink, "netns", to.NS.Path())
+	if err != nil {
 		return err
 	}
 	for _, end := range ends {
@@ -59,7 +60,8 @@ func (m *Machine) Cable(ctx context.Context, to *Machine) error {
 // Forward makes a machine without an agent a router. An agent must do that by itself.
 func (m *Machine) Forward() error {
 	return m.NS.Do(func() error {
-		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0), os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0))
+		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0),
+			os.WriteFile("/proc/sys/net/ipv6/conf/all/forwarding", []byte("1"), 0))
 	})
 }
 
@@ -103,7 +105,9 @@ func (m *Machine) Route(ctx context.Context, mtu int) error {
 func (m *Machine) OnlyIPv6(ctx context.Context) error {
 	before := m.Addr
 	m.Addr = netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 2: 0x0d, 3: 0xb8, 15: byte(m.number)})
-	for _, args := range []string{"address delete " + before.String() + "/24 dev " + lan.Uplink, "address add " + m.Addr.String() + "/64 dev " + lan.Uplink + " nodad"} {
+	for _, args := range []string{
+		"address delete " + before.String() + "/24 dev " + lan.Uplink, "address add " + m.Addr.String() + "/64 dev " + lan.Uplink + " nodad",
+	} {
 		if _, err := m.NS.Output(ctx, "ip", strings.Fields(args)...); err != nil {
 			return err
 		}

@@ -76,7 +76,8 @@ func watch(t testing.TB, p Process) (restarted func()) {
 	var old *Snapshot
 	await(t, "the agent reads the kernel's events", func(ctx context.Context) (err error) {
 		// It may be ready before that. One poller is the runtime's.
-		if old, err = p.Snapshot(ctx); err == nil && old.descriptors[descriptor{name: "anon_inode:[eventpoll]"}] < 2 {
+		old, err = p.Snapshot(ctx)
+		if err == nil && old.descriptors[descriptor{name: "anon_inode:[eventpoll]"}] < 2 {
 			return errors.New("the ring buffer has no poller")
 		}
 		return err

@@ -113,7 +113,10 @@ func ownProcess(t *testing.T) Process {
 	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(pprof.Index), ReadHeaderTimeout: testwait.Patience}}
 	server.Start()
 	t.Cleanup(server.Close)
-	return Process{Pid: os.Getpid(), Socket: socket, Lasting: []string{"testing.(*M).Run", "testing.tRunner", "testing.runTests", "github.com/varve-net/varve/internal/testkit/testleak.occupy.func1", "net/http.(*Server).Serve"}}
+	return Process{Pid: os.Getpid(), Socket: socket, Lasting: []string{
+		"testing.(*M).Run", "testing.tRunner", "testing.runTests",
+		"github.com/varve-net/varve/internal/testkit/testleak.occupy.func1", "net/http.(*Server).Serve",
+	}}
 }
 
 func TestProcessNamesWhatATaskLeaves(t *testing.T) {

@@ -11,7 +11,9 @@ import (
 )
 
 // description matches a [prometheus.Desc] as text. Its fields are not exported.
-var description = regexp.MustCompile(`^Desc\{fqName: "(\w+)", help: ("(?:[^"\\]|\\.)+"), (?:unit: "\w*", )?constLabels: \{\}, variableLabels: \{(.*)\}\}$`)
+var description = regexp.MustCompile(
+	`^Desc\{fqName: "(\w+)", help: ("(?:[^"\\]|\\.)+"), (?:unit: "\w*", )?constLabels: \{\}, variableLabels: \{(.*)\}\}$`,
+)
 
 // Metrics returns the name, the labels and the help of each registered metric, also of those without a series.
 func Metrics(t testing.TB, r *prometheus.Registry) (rows [][]string) {

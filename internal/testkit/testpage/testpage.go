@@ -55,7 +55,8 @@ func Row(cells ...string) string {
 	for _, cell := range cells {
 		parts := strings.Split(strings.Join(strings.Fields(cell), " "), "`")
 		for i, part := range parts {
-			if parts[i] = markup.Replace(part); i%2 == 1 {
+			parts[i] = markup.Replace(part)
+			if i%2 == 1 {
 				parts[i] = strings.ReplaceAll(part, "|", `\|`)
 			}
 		}

@@ -103,7 +103,8 @@ func (m *Mock) answer(r *http.Request, body []byte) (answer []byte, _ Refusal) {
 	key := strings.TrimPrefix(r.URL.Path, "/")
 	bucket, inHost := strings.CutSuffix(r.Host, "."+m.Domain)
 	if !inHost {
-		if bucket, key, _ = strings.Cut(key, "/"); m.Path.Status != 0 {
+		bucket, key, _ = strings.Cut(key, "/")
+		if m.Path.Status != 0 {
 			return nil, m.Path
 		}
 	}
@@ -121,7 +122,7 @@ func (m *Mock) answer(r *http.Request, body []byte) (answer []byte, _ Refusal) {
 			delete(m.objects, key)
 		}
 		return nil, m.Delete
-	case r.Method != http.MethodGet || key == "" && r.URL.Query().Get("list-type") != "2":
+	case r.Method != http.MethodGet || (key == "" && r.URL.Query().Get("list-type") != "2"):
 		return nil, Refusal{http.StatusNotImplemented, "NotImplemented"}
 	case key == "":
 		return m.list(r)

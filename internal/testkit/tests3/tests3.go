@@ -47,7 +47,8 @@ func Start(t testing.TB, ns *netns.NS, address string) (objects string) {
 	if ns != nil {
 		do = ns.Do
 	}
-	server := exec.CommandContext(t.Context(), rclone, "serve", "s3", filepath.Dir(objects), "--addr", address, "--auth-key", accessKey+","+secretKey,
+	server := exec.CommandContext(t.Context(), rclone, "serve", "s3",
+		filepath.Dir(objects), "--addr", address, "--auth-key", accessKey+","+secretKey,
 		"--config", os.DevNull, "--cache-dir", filepath.Join(dir, "cache"))
 	var said strings.Builder
 	server.Stderr = &said

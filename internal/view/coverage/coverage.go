@@ -40,7 +40,10 @@ func NeededPorts(v fsm.View, n *fsm.Node) (ports []uint32) {
 			ports = append(ports, uint32(port))
 		}
 	}
-	controls := n.KubeAPIServer || slices.ContainsFunc(controlPlaneLabels, func(l string) bool { _, has := n.OrchestratorLabels[l]; return has })
+	controls := n.KubeAPIServer || slices.ContainsFunc(controlPlaneLabels, func(l string) bool {
+		_, has := n.OrchestratorLabels[l]
+		return has
+	})
 	for list, b := range v.APIServers() {
 		for _, p := range list.PortsOf(b) {
 			if slices.Contains(n.Addresses, b.Addr) && !slices.Contains(ports, uint32(p.Port)) {
@@ -95,7 +98,8 @@ func Exempt(v fsm.View, me *fsm.Node) (lines []string) {
 	owners := map[string][]string{} // by ports
 	note := func(n *fsm.Node) {
 		if ports := portsText(Scope(v, n)); ports != "" {
-			if owners[ports] = append(owners[ports], n.Name); len(owners[ports]) == 1 {
+			owners[ports] = append(owners[ports], n.Name)
+			if len(owners[ports]) == 1 {
 				order = append(order, ports)
 			}
 		}
@@ -119,17 +123,20 @@ func Exempt(v fsm.View, me *fsm.Node) (lines []string) {
 		}
 	}
 	if len(open) > 0 {
-		lines = append(lines, fmt.Sprintf("the hosts' own connections between %s and %s; start the agents with --encrypt-node", me.Name, phrase.List(open, listed)))
+		lines = append(lines,
+			fmt.Sprintf("the hosts' own connections between %s and %s; start the agents with --encrypt-node", me.Name, phrase.List(open, listed)))
 	}
 	if len(unknown) > 0 {
-		lines = append(lines, fmt.Sprintf("perhaps connections to the hosts' addresses, also from containers, between %s and %s; the log does not say until all nodes are upgraded",
+		lines = append(lines, fmt.Sprintf("perhaps connections to the hosts' addresses, also from containers, between %s and %s; "+
+			"the log does not say until all nodes are upgraded",
 			me.Name, phrase.List(unknown, listed)))
 	}
 	for _, ports := range order {
 		lines = append(lines, ports+" of "+phrase.List(owners[ports], listed))
 	}
 	if len(workers) > 0 {
-		lines = append(lines, fmt.Sprintf("other addresses than those of the tunnel, of %s, which never vote; start %s with --encrypt-node", phrase.List(workers, listed), me.Name))
+		lines = append(lines, fmt.Sprintf("other addresses than those of the tunnel, of %s, which never vote; start %s with --encrypt-node",
+			phrase.List(workers, listed), me.Name))
 	}
 	if remote {
 		lines = append(lines, "further addresses of nodes, between clusters: these know only the addresses of the tunnel")
@@ -167,5 +174,6 @@ func Foreign(v fsm.View) map[string][]string {
 
 // ForeignText describes a result of [Foreign].
 func ForeignText(containers []string) string {
-	return "another network carries the packets of " + phrase.List(containers, listed) + ", without varve's encryption; connect them with varve"
+	return "another network carries the packets of " + phrase.List(containers, listed) +
+		", without varve's encryption; connect them with varve"
 }

@@ -139,7 +139,8 @@ func hosts(view fsm.View, b *fsm.Backend) (names []string) {
 		return append([]string{b.Node}, b.AlsoOn...)
 	}
 	for n := range view.Nodes() {
-		if !n.Left && (slices.Contains(n.Addresses, b.Addr) || slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(b.Addr) })) {
+		if !n.Left &&
+			(slices.Contains(n.Addresses, b.Addr) || slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(b.Addr) })) {
 			names = append(names, n.Name)
 		}
 	}
@@ -205,7 +206,7 @@ func (a Address) judgeServices(n *fsm.Node, v Verdict) Verdict {
 	var flaws Flaws
 	for i, x := range a.needs {
 		switch ready, has := x.backends[n.Name]; {
-		case x.backends != nil && !has || !x.limits.ServedOn(n.PeerLabels()):
+		case (x.backends != nil && !has) || !x.limits.ServedOn(n.PeerLabels()):
 			lacks, flaws = append(lacks, x), flaws|partial<<max(partialBits-1-i, 0)
 		case has && ready == 0:
 			v = v.Add(Terminating, "has only terminating backends of %s", x.name)
@@ -230,16 +231,17 @@ func (a Address) judgeServices(n *fsm.Node, v Verdict) Verdict {
 // should unless it is unable, or the group has a better one.
 func (a Address) Serves(v Verdict, g *Group) bool {
 	own := v.Flaws &^ Reluctant
-	return own == 0 || own < Unable && !slices.ContainsFunc(g.reachable, func(n *fsm.Node) bool {
+	return own == 0 || (own < Unable && !slices.ContainsFunc(g.reachable, func(n *fsm.Node) bool {
 		return n.Name != v.node && a.Judge(n).Flaws&^Reluctant < own
-	})
+	}))
 }
 
 // Best returns a function that reports whether a node of a group [Address.Serves], and has a session.
 func (a Address) Best(g *Group) func(*fsm.Node) bool {
 	least := Unable - 1
 	for _, n := range g.reachable {
-		if least = min(least, a.Judge(n).Flaws&^Reluctant); least == 0 {
+		least = min(least, a.Judge(n).Flaws&^Reluctant)
+		if least == 0 {
 			break
 		}
 	}

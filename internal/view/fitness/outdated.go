@@ -87,7 +87,8 @@ func targets(view fsm.View, x *fsm.Service, node string, addr netip.Addr) []targ
 			t.via = n.TunnelAddresses[0]
 		}
 		for _, p := range l.PortsOf(b) {
-			if t.to, t.port = netip.AddrPortFrom(b.Addr, p.Port), p.Name; b.Usable() {
+			t.to, t.port = netip.AddrPortFrom(b.Addr, p.Port), p.Name
+			if b.Usable() {
 				usable = append(usable, t)
 			} else if b.Draining() {
 				draining = append(draining, t)

@@ -102,7 +102,7 @@ func (f *Finder) problemOf(spec *policy.Spec, r *policy.Rule) string {
 	}
 	for i := range r.Peers {
 		p := &r.Peers[i]
-		if !p.CIDR.IsValid() || !isNarrow(p.CIDR) && !f.hasNodePort(r) {
+		if !p.CIDR.IsValid() || (!isNarrow(p.CIDR) && !f.hasNodePort(r)) {
 			continue
 		}
 		if n, ok := f.firstIn(p); ok && !namesNodes(spec, r.Section) {

@@ -14,7 +14,8 @@ func apply(t *testing.T, state *fsm.State, e *eventpb.Event) {
 	t.Helper()
 	e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN}, &eventpb.Origin{Cluster: "test", Node: "n1"}
 	var err error
-	if e.Stream, err = log.StreamOf(e); err != nil {
+	e.Stream, err = log.StreamOf(e)
+	if err != nil {
 		t.Fatal(err)
 	}
 	b, err := log.Marshal(e)

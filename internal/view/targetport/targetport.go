@@ -22,7 +22,7 @@ func Warning(ref fsm.ServiceRef, port *eventpb.ServicePort, backends []*fsm.Endp
 			continue
 		}
 		for _, p := range e.NamedPorts {
-			same := strings.EqualFold(p.Name, port.TargetName) || port.TargetName == "" && uint32(p.Port) == number
+			same := strings.EqualFold(p.Name, port.TargetName) || (port.TargetName == "" && uint32(p.Port) == number)
 			if same && uint32(p.Protocol) == port.Protocol {
 				return ""
 			}

@@ -156,14 +156,17 @@ func revertOf(ctx context.Context, past Past, now fsm.View, revision log.Revisio
 	r := &Revert{Last: revision, OfRestore: e.GetSnapshotRestored() != nil || restoresObjects}
 	first := revision
 	if !alone && objects == nil && e.Actor.GetRole() != eventpb.Role_ROLE_RESTORER {
-		if first, err = r.endOfGroup(ctx, past, e, past.Oldest()+1); err != nil {
+		first, err = r.endOfGroup(ctx, past, e, past.Oldest()+1)
+		if err != nil {
 			return nil, err
 		}
-		if r.Last, err = r.endOfGroup(ctx, past, e, now.Revision()); err != nil {
+		r.Last, err = r.endOfGroup(ctx, past, e, now.Revision())
+		if err != nil {
 			return nil, err
 		}
 	}
-	if r.Before, err = past.View(ctx, first-1); err != nil {
+	r.Before, err = past.View(ctx, first-1)
+	if err != nil {
 		return nil, fmt.Errorf("the state before revision %d: %w", first, err)
 	}
 	after, err := past.View(ctx, r.Last)

@@ -80,7 +80,8 @@ func parseTerm(text string, views []fsm.View) (term, error) {
 		return func(o *eventpb.Object) bool { return o.GetEdge().GetRef().GetKind() == k.Kind }, nil
 	}
 	if !strings.Contains(text, "/") {
-		return nil, fmt.Errorf("%q is no kind; give one of %s, or namespace/NAME, or a stream such as service/shop/web", text, strings.Join(Kinds(), ", "))
+		return nil, fmt.Errorf("%q is no kind; give one of %s, or namespace/NAME, or a stream such as service/shop/web",
+			text, strings.Join(Kinds(), ", "))
 	}
 	t := func(o *eventpb.Object) bool { return o.Stream == text || o.Stream == "edge/"+text }
 	if name, ok := strings.CutPrefix(text, namespaceStreams); ok && name != "" {

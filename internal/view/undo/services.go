@@ -14,11 +14,14 @@ func (p *Plan) CheckAddresses(source, after fsm.View) error {
 	for x := range p.services(after) {
 		for _, a := range x.ClusterIPs {
 			if theirs, ours := servicePool(source, a), servicePool(after, a); theirs.Contains(a) && !ours.Contains(a) {
-				return fmt.Errorf("service/%s: its cluster IP %s is outside of this cluster's service CIDR %s; restore the kind settings too, which has %s", x.Ref, a, ours, theirs)
+				return fmt.Errorf("service/%s: its cluster IP %s is outside of this cluster's service CIDR %s; "+
+					"restore the kind settings too, which has %s", x.Ref, a, ours, theirs)
 			}
 			for n := range after.Nodes() {
-				if !n.Left && (slices.Contains(n.Addresses, a) || slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a) })) {
-					return fmt.Errorf("service/%s: its cluster IP %s belongs to node %s or to its containers; leave the service out with --except", x.Ref, a, n.Name)
+				if !n.Left &&
+					(slices.Contains(n.Addresses, a) || slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a) })) {
+					return fmt.Errorf("service/%s: its cluster IP %s belongs to node %s or to its containers; leave the service out with --except",
+						x.Ref, a, n.Name)
 				}
 			}
 		}

@@ -28,7 +28,8 @@ func (c Change) Action() string {
 
 // OnlySets reports whether the object keeps its value, and only joins or leaves sets.
 func (c Change) OnlySets() bool {
-	return !slices.Equal(c.From.GetSets(), c.To.GetSets()) && Same(&eventpb.Object{Value: c.From.GetValue()}, &eventpb.Object{Value: c.To.GetValue()})
+	return !slices.Equal(c.From.GetSets(), c.To.GetSets()) &&
+		Same(&eventpb.Object{Value: c.From.GetValue()}, &eventpb.Object{Value: c.To.GetValue()})
 }
 
 // Same reports whether two objects have the same value and sets. Either may be nil.
@@ -51,8 +52,8 @@ func Changes(from, to fsm.View) (changes []Change) {
 	for o := range to.Objects() {
 		was := from.Object(o.Kind, o.Stream)
 		// The older one wins among pools, among BGP configurations, and among services at one address.
-		ageCounts := o.GetEdge() != nil || len(was.GetSharesWith()) > 0 && len(o.SharesWith) > 0
-		if !Same(was, o) || ageCounts && was.CreatedRevision != o.CreatedRevision {
+		ageCounts := o.GetEdge() != nil || (len(was.GetSharesWith()) > 0 && len(o.SharesWith) > 0)
+		if !Same(was, o) || (ageCounts && was.CreatedRevision != o.CreatedRevision) {
 			changes = append(changes, Change{was, o})
 		}
 	}

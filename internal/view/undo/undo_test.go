@@ -145,14 +145,16 @@ func checkRows(t *testing.T, name string, now, source, after fsm.View) {
 	t.Helper()
 	for d := range fsm.Diff(source, after, fsm.ObjectTables()) {
 		backends := strings.HasPrefix(d.Row().Stream, "backends/")
-		applied := d.Table.Owner == fsm.OwnerApplied && !d.Row().Remote && !slices.Contains([]string{"cluster", "restore", "settings"}, d.Table.Kind)
+		applied := d.Table.Owner == fsm.OwnerApplied && !d.Row().Remote &&
+			!slices.Contains([]string{"cluster", "restore", "settings"}, d.Table.Kind)
 		if (applied || backends) && !proto.Equal(timeless(d.Was), timeless(d.Is)) {
 			t.Fatalf("%s: %s %s:\n got %v\nwant %v", name, d.Table.Kind, d.Row().Name, timeless(d.Is), timeless(d.Was))
 		}
 	}
 	for d := range fsm.Diff(now, after, fsm.ObjectTables()) {
 		comesOrGoes := d.Was == nil || d.Is == nil
-		if d.Table.Owner == fsm.OwnerCredential || comesOrGoes && slices.Contains([]string{"node", "endpoint", "cluster", "name"}, d.Table.Kind) {
+		if d.Table.Owner == fsm.OwnerCredential ||
+			(comesOrGoes && slices.Contains([]string{"node", "endpoint", "cluster", "name"}, d.Table.Kind)) {
 			t.Fatalf("%s: it has changed %s %s", name, d.Table.Kind, d.Row().Name)
 		}
 	}
@@ -163,7 +165,8 @@ func checkRows(t *testing.T, name string, now, source, after fsm.View) {
 		}
 	}
 	got, want := after.Settings(), source.Settings()
-	if got.Revision = want.Revision; got != want {
+	got.Revision = want.Revision
+	if got != want {
 		t.Fatalf("%s: settings %v, want %v", name, got, want)
 	}
 }
@@ -193,8 +196,11 @@ func TestRevertEveryEvent(t *testing.T) {
 			t.Fatalf("revision %d, %s: %q, still differ: %v", at, kind, rejected, left)
 		}
 		later := h.Views[min(int(at)+10, len(h.Records))]
-		changed := slices.ContainsFunc(r.Changes, func(c undo.Change) bool { return !undo.Same(c.From, later.Object(c.Object().Kind, c.Object().Stream)) })
-		if _, err = undo.NewRevert(t.Context(), h, later, undo.Request{Revisions: []log.Revision{at}}); changed != errors.Is(err, undo.ErrRefused) {
+		changed := slices.ContainsFunc(r.Changes, func(c undo.Change) bool {
+			return !undo.Same(c.From, later.Object(c.Object().Kind, c.Object().Stream))
+		})
+		_, err = undo.NewRevert(t.Context(), h, later, undo.Request{Revisions: []log.Revision{at}})
+		if changed != errors.Is(err, undo.ErrRefused) {
 			t.Fatalf("revision %d: changed since: %t, but got %v", at, changed, err)
 		}
 		if _, busy := later.Staging(); !changed || busy || len(plan.LeftOut) > 0 {

@@ -25,7 +25,8 @@ func (p *Plan) movedBackends(source, after fsm.View) (warnings []string) {
 		for _, b := range c.To.GetBackends().GetChanged() {
 			a, _ := netip.AddrFromSlice(b.Address)
 			if then, now := cmp.Or(before[a], "no endpoint"), cmp.Or(later[a], "no endpoint"); then != now {
-				warnings = append(warnings, fmt.Sprintf("%s: the backend %s was %s, and is %s now; apply the EndpointSlice with the right addresses", c.To.Stream, a, then, now))
+				warnings = append(warnings,
+					fmt.Sprintf("%s: the backend %s was %s, and is %s now; apply the EndpointSlice with the right addresses", c.To.Stream, a, then, now))
 			}
 		}
 	}
@@ -55,7 +56,8 @@ func (p *Plan) lostPlaces(source, after fsm.View) (warnings []string) {
 				continue
 			}
 			if place < lastPlace {
-				warnings = append(warnings, fmt.Sprintf("%s now comes before %s, which was the older one; if both apply to something, delete %[1]s and apply it again", name, last))
+				warnings = append(warnings, fmt.Sprintf("%s now comes before %s, which was the older one; "+
+					"if both apply to something, delete %[1]s and apply it again", name, last))
 			}
 			last, lastPlace = name, place
 		}
@@ -64,7 +66,9 @@ func (p *Plan) lostPlaces(source, after fsm.View) (warnings []string) {
 }
 
 func byAge(v fsm.View, kind eventpb.EdgeKind) (names []string) {
-	for _, o := range slices.SortedStableFunc(v.EdgeObjects(kind), func(a, b *fsm.EdgeObject) int { return cmp.Compare(a.Created, b.Created) }) {
+	for _, o := range slices.SortedStableFunc(v.EdgeObjects(kind), func(a, b *fsm.EdgeObject) int {
+		return cmp.Compare(a.Created, b.Created)
+	}) {
 		names = append(names, o.String())
 	}
 	return names
@@ -80,8 +84,10 @@ func rulesWithoutGroup(v fsm.View) (warnings []string) {
 	}
 	for p := range v.Policies() {
 		p.RefersTo(func(peer *policy.Peer) bool {
-			if g := peer.CIDRGroups; g != nil && !slices.ContainsFunc(groups, func(x *policy.Policy) bool { return g.Selects(x.Ref.Name, x.CIDRGroup) }) {
-				warnings = append(warnings, fmt.Sprintf("%s: a rule selects no address, since there is no CiliumCIDRGroup %s; apply the group again", p.Policy.Ref, g))
+			g := peer.CIDRGroups
+			if g != nil && !slices.ContainsFunc(groups, func(x *policy.Policy) bool { return g.Selects(x.Ref.Name, x.CIDRGroup) }) {
+				warnings = append(warnings,
+					fmt.Sprintf("%s: a rule selects no address, since there is no CiliumCIDRGroup %s; apply the group again", p.Policy.Ref, g))
 			}
 			return false
 		})

@@ -41,7 +41,7 @@ func FuzzResponse(f *testing.F) {
 			return // such a client ends the connection
 		}
 		defer theirs.Body.Close()
-		if theirs.StatusCode != h.Status || !h.HTTP10 && (len(theirs.TransferEncoding) > 0) != chunked {
+		if theirs.StatusCode != h.Status || (!h.HTTP10 && (len(theirs.TransferEncoding) > 0) != chunked) {
 			t.Errorf("%q is %+v, and for net/http %+v", repaired, h, theirs)
 		}
 	})
@@ -54,7 +54,8 @@ func FuzzRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		head := data[:HeadSize(data)]
 		repaired := Request(head)
-		if repaired != nil && (HeadSize(repaired) != len(repaired) || !bytes.Equal(bytes.ReplaceAll(repaired, []byte("\r\n"), []byte("\n")), head)) {
+		if repaired != nil &&
+			(HeadSize(repaired) != len(repaired) || !bytes.Equal(bytes.ReplaceAll(repaired, []byte("\r\n"), []byte("\n")), head)) {
 			t.Errorf("%q became %q", head, repaired)
 		}
 	})

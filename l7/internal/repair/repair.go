@@ -45,7 +45,7 @@ func Response(head []byte) (repaired []byte, codings string) {
 	text := strings.ReplaceAll(string(head), "\r\n", "\n")
 	clean := []byte(strings.NewReplacer("\n ", " ", "\n\t", " ").Replace(text))
 	for i, c := range clean {
-		if c < ' ' && c != '\n' || c == 127 {
+		if (c < ' ' && c != '\n') || c == 127 {
 			clean[i] = ' '
 		}
 	}
@@ -54,7 +54,8 @@ func Response(head []byte) (repaired []byte, codings string) {
 	var lengths, coded []string
 	for _, line := range lines[1:] {
 		name, value, ok := strings.Cut(line, ":")
-		if name = strings.TrimRight(name, " "); !ok || !http1.IsToken([]byte(name)) {
+		name = strings.TrimRight(name, " ")
+		if !ok || !http1.IsToken([]byte(name)) {
 			continue
 		}
 		switch strings.ToLower(name) {
@@ -76,7 +77,7 @@ func Response(head []byte) (repaired []byte, codings string) {
 	case len(coded) > 0 && coded[len(coded)-1] == "chunked":
 		out = append(out, "Transfer-Encoding: chunked")
 	}
-	if len(coded) > 1 || len(coded) == 1 && coded[0] != "chunked" {
+	if len(coded) > 1 || (len(coded) == 1 && coded[0] != "chunked") {
 		codings = "Transfer-Encoding: " + strings.Join(coded, ", ") + "\r\n"
 	}
 	return []byte(strings.Join(out, "\r\n") + "\r\n\r\n"), codings
@@ -85,7 +86,8 @@ func Response(head []byte) (repaired []byte, codings string) {
 // list returns the elements of a field's value in lower case, without the given ones.
 func list(value string, without ...string) (out []string) {
 	for element := range strings.SplitSeq(strings.ToLower(value), ",") {
-		if element = strings.Trim(element, " "); element != "" && !slices.Contains(without, element) {
+		element = strings.Trim(element, " ")
+		if element != "" && !slices.Contains(without, element) {
 			out = append(out, element)
 		}
 	}

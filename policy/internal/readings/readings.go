@@ -27,7 +27,8 @@ func Of(path string) ([]string, error) {
 	}
 	all, size := []string{path}, 0
 	add := func(p string) bool {
-		if size += len(p); !slices.Contains(all, p) {
+		size += len(p)
+		if !slices.Contains(all, p) {
 			all = append(all, p)
 		}
 		return len(all) <= maxReadings && size <= maxBytes

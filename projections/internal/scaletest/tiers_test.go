@@ -35,7 +35,10 @@ func smallCluster(t *testing.T) (*gencluster.Cluster, *projections.Tables) {
 
 func TestADefaultDenyNeedsNoRowForEachIdentity(t *testing.T) {
 	g, before := smallCluster(t)
-	if err := g.SetParsed(tiered(t, "{}", "ingress: [{action: Deny, from: [{namespaces: {}}]}], egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]")); err != nil {
+	err := g.SetParsed(
+		tiered(t, "{}", "ingress: [{action: Deny, from: [{namespaces: {}}]}], egress: [{action: Deny, to: [{networks: [0.0.0.0/0]}]}]"),
+	)
+	if err != nil {
 		t.Fatal(err)
 	}
 	after, err := projections.Build(g.State.View(), gencluster.Node)
@@ -53,7 +56,8 @@ func TestPreflightLooksAtOtherNodesAndStopsEarly(t *testing.T) {
 		for j := range 25 {
 			ports = append(ports, fmt.Sprintf("{tcp: {destinationPort: {range: {start: %d, end: %d}}}}", 1+64*(25*i+j), 62+64*(25*i+j)))
 		}
-		rules = append(rules, fmt.Sprintf("{action: Deny, to: [{networks: [0.0.0.0/0, 192.0.2.%d/32]}], protocols: [%s]}", i, strings.Join(ports, ",")))
+		rules = append(rules,
+			fmt.Sprintf("{action: Deny, to: [{networks: [0.0.0.0/0, 192.0.2.%d/32]}], protocols: [%s]}", i, strings.Join(ports, ",")))
 	}
 	set := tiered(t, "{matchLabels: {kubernetes.io/metadata.name: ns019}}", "egress: ["+strings.Join(rules, ",")+"]")
 	fits := func(n projections.Need) bool { return n["policy"] < 10_000 }

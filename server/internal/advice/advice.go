@@ -27,8 +27,10 @@ func Policies(view fsm.View, source string, policies []*policy.Policy, noProxies
 		for i, spec := range p.Specs {
 			if slices.ContainsFunc(spec.Rules, needsProxy) {
 				out = append(out, &varvev1.PolicyWarning{
-					Source: source, Path: fmt.Sprintf("%s specs[%d]", p.Ref, i),
-					Problem: "its rules for DNS names or requests keep connections closed there: " + noProxies, Remedy: "use ports and addresses, or run these containers on another node",
+					Source:  source,
+					Path:    fmt.Sprintf("%s specs[%d]", p.Ref, i),
+					Problem: "its rules for DNS names or requests keep connections closed there: " + noProxies,
+					Remedy:  "use ports and addresses, or run these containers on another node",
 				})
 			}
 		}

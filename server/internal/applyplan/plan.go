@@ -101,7 +101,8 @@ func (p *Plan) apply(w *Written) error {
 		return fmt.Errorf("%s:%d: %w", w.Source, w.Line, err)
 	}
 	if others := p.otherSets(have.GetSets()); len(others) > 0 && !p.options.TakeOver {
-		p.warn(w, "it is also in the set "+phrase.List(others, 3)+", whose next apply may change it back", "keep it in one folder; --take-over ends the other memberships")
+		p.warn(w, "it is also in the set "+phrase.List(others, 3)+", whose next apply may change it back",
+			"keep it in one folder; --take-over ends the other memberships")
 	}
 	result.Action = Configured
 	if have == nil {
@@ -187,7 +188,13 @@ func withSets(o *eventpb.Object, sets []string) *eventpb.Object {
 }
 
 func (p *Plan) warn(w *Written, problem, remedy string) {
-	p.Warnings = append(p.Warnings, &varvev1.PolicyWarning{Source: w.Source, Line: uint32(w.Line), Path: w.Stream, Problem: problem, Remedy: remedy})
+	p.Warnings = append(p.Warnings, &varvev1.PolicyWarning{
+		Source:  w.Source,
+		Line:    uint32(w.Line),
+		Path:    w.Stream,
+		Problem: problem,
+		Remedy:  remedy,
+	})
 }
 
 // changed returns the objects of the folder that get another value.
@@ -263,7 +270,10 @@ func (p *Plan) warnOfLostVIPs(after fsm.View) {
 		x, stays := after.Service(before.Ref)
 		for _, address := range before.LoadBalancerIPs {
 			if stays && !slices.Contains(x.LoadBalancerIPs, address) {
-				p.Warnings = append(p.Warnings, &varvev1.PolicyWarning{Path: "service/" + x.Ref.String(), Problem: "it loses its VIP " + address.String()})
+				p.Warnings = append(p.Warnings, &varvev1.PolicyWarning{
+					Path:    "service/" + x.Ref.String(),
+					Problem: "it loses its VIP " + address.String(),
+				})
 			}
 		}
 	}

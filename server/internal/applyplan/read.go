@@ -101,7 +101,8 @@ func (f *Folder) add(w *Written) error {
 	case w.GetNamespace() != nil:
 		return joinLabels(first, w)
 	case !proto.Equal(first.Object, w.Object):
-		return w.errorf("%s is also at %s:%d, with other content; remove one, or name the folder of one cluster", w.Stream, first.Source, first.Line)
+		return w.errorf("%s is also at %s:%d, with other content; remove one, or name the folder of one cluster",
+			w.Stream, first.Source, first.Line)
 	}
 	return nil
 }
@@ -169,7 +170,8 @@ func (r *reader) object(o input.Object) error {
 	case o.Class == input.Other:
 		r.passed.Add(o, input.Policy)
 	case isSettings(o.Node):
-		r.warnings = append(r.warnings, warningOf(&input.Error{Source: r.source, Line: o.Line, Problem: "is skipped, since it has no field of an object"}))
+		r.warnings = append(r.warnings,
+			warningOf(&input.Error{Source: r.source, Line: o.Line, Problem: "is skipped, since it has no field of an object"}))
 	default:
 		return o.Refusal("correct the kind, or take the object out").In(r.source)
 	}
@@ -206,7 +208,8 @@ func setNamespace(object *yaml.Node, namespace string) {
 func (r *reader) add(o input.Object, object *eventpb.Object, ordinary *eventpb.Event) (*Written, error) {
 	w := &Written{Object: object, Source: r.source, Line: o.Line, Protected: input.IsProtected(o)}
 	var err error
-	if w.Stream, err = log.StreamOf(ordinary); err != nil {
+	w.Stream, err = log.StreamOf(ordinary)
+	if err != nil {
 		return w, w.errorf("%s: metadata: %v", o.Kind, err)
 	}
 	r.objects = append(r.objects, w)
@@ -220,14 +223,18 @@ func (r *reader) policy(o input.Object) error {
 	}
 	r.warnings = append(r.warnings, findings.Warnings(warnings)...)
 	p.Set = stored.Policy(p.Set)
-	w, err := r.add(o, &eventpb.Object{Kind: "policy", Value: &eventpb.Object_Policy{Policy: p.Set}}, &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}})
+	w, err := r.add(o, &eventpb.Object{Kind: "policy", Value: &eventpb.Object_Policy{Policy: p.Set}},
+		&eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}})
 	w.Policy = p
 	for _, large := range findings.TooLarge(r.source, []*policy.Policy{p}) {
 		err = w.errorf("%s: %s; %s", large.Path, large.Problem, large.Remedy)
 	}
 	if stored.Manifest(p.Set) == "" {
 		r.warnings = append(r.warnings, &varvev1.PolicyWarning{
-			Source: r.source, Line: uint32(o.Line), Problem: "so large that the log stores only its rules, without the manifest", Remedy: "split the policy",
+			Source:  r.source,
+			Line:    uint32(o.Line),
+			Problem: "so large that the log stores only its rules, without the manifest",
+			Remedy:  "split the policy",
 		})
 	}
 	return err
@@ -244,7 +251,8 @@ func (r *reader) service(o input.Object) error {
 	}
 	for _, list := range m.Lists {
 		value := &eventpb.Object_Backends{Backends: list}
-		_, err = r.add(o, &eventpb.Object{Kind: "backend-list", Value: value}, &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}})
+		_, err = r.add(o, &eventpb.Object{Kind: "backend-list", Value: value},
+			&eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}})
 	}
 	for _, set := range m.Edge {
 		value := &eventpb.Object_Edge{Edge: set}
@@ -270,7 +278,13 @@ func (r *reader) metadataOnly(o input.Object) error {
 	delete(object.Spec, "finalizers")
 	if len(object.Spec) > 0 {
 		fields := strings.Join(slices.Sorted(maps.Keys(object.Spec)), ", ")
-		problem := &input.Error{Source: r.source, Line: input.Field(o.Node, "spec").Line, Path: "spec", Problem: "varve reads only the metadata of a " + o.Kind, Remedy: "remove " + fields}
+		problem := &input.Error{
+			Source:  r.source,
+			Line:    input.Field(o.Node, "spec").Line,
+			Path:    "spec",
+			Problem: "varve reads only the metadata of a " + o.Kind,
+			Remedy:  "remove " + fields,
+		}
 		errs = append(errs, problem)
 	}
 	if len(errs) > 0 {
@@ -283,7 +297,8 @@ func (r *reader) metadataOnly(o input.Object) error {
 		maps.Copy(set.Labels, meta.Labels)
 		set.Labels[nameLabel] = meta.Name
 		value := &eventpb.Object_Namespace{Namespace: set}
-		_, err = r.add(o, &eventpb.Object{Kind: "namespace", Value: value}, &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
+		_, err = r.add(o, &eventpb.Object{Kind: "namespace", Value: value},
+			&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
 	case "Node":
 		set := &eventpb.NodeLabelled{Name: meta.Name, Labels: meta.Labels}
 		value := &eventpb.Object_NodeLabels{NodeLabels: set}
@@ -291,7 +306,8 @@ func (r *reader) metadataOnly(o input.Object) error {
 	default:
 		set := &eventpb.ServiceExported{Ref: &eventpb.ServiceRef{Namespace: cmp.Or(meta.Namespace, policy.DefaultName), Name: meta.Name}}
 		value := &eventpb.Object_Export{Export: set}
-		_, err = r.add(o, &eventpb.Object{Kind: "export", Value: value}, &eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: set}})
+		_, err = r.add(o, &eventpb.Object{Kind: "export", Value: value},
+			&eventpb.Event{Payload: &eventpb.Event_ServiceExported{ServiceExported: set}})
 	}
 	return err
 }

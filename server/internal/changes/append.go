@@ -86,7 +86,8 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 		return nil, apierr.Invalid("earliest_unix_ns: only a recorder sets it; leave it out")
 	}
 	if wr.Node == recorded.Node && isCopied(stream) {
-		return nil, apierr.FailedPrecondition("%s: this is a recorder, whose state is a copy of the cluster; make the change with kubectl", stream)
+		return nil, apierr.FailedPrecondition("%s: this is a recorder, whose state is a copy of the cluster; make the change with kubectl",
+			stream)
 	}
 	if e.GetUpgradeFinished() != nil && !wr.checked {
 		return nil, apierr.Invalid("payload: only `varve cluster upgrade finish` appends this event")
@@ -97,7 +98,9 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 // isCopied reports whether a recorder takes the events of a stream only from Kubernetes.
 func isCopied(stream string) bool {
 	kind, _, _ := strings.Cut(stream, "/")
-	return slices.Contains([]string{"policy", "namespace", "service", "backends", "workload", "endpoint", "node", "dns", "edge", "export", "restore"}, kind) ||
+	return slices.Contains([]string{
+		"policy", "namespace", "service", "backends", "workload", "endpoint", "node", "dns", "edge", "export", "restore",
+	}, kind) ||
 		stream == "note/"+recorded.NoteUnjudged || stream == "note/"+recorded.NoteAllJudged
 }
 
@@ -187,4 +190,6 @@ func (wr *Writer) InForce(ctx context.Context, revision log.Revision) error {
 	return nil
 }
 
-var errNoRestorer = errors.New("role: only somebody who may restore snapshots can give this right to others; run as root, or ask a restorer")
+var errNoRestorer = errors.New(
+	"role: only somebody who may restore snapshots can give this right to others; run as root, or ask a restorer",
+)

@@ -27,8 +27,9 @@ func (wr *Writer) AppendManifest(ctx context.Context, events []*eventpb.Event) (
 	for len(all) < len(events) {
 		results, err := wr.AppendAs(ctx, access.ActorFrom(ctx), firstGroup(events[len(all):])...)
 		if err != nil && len(all) > 0 {
-			return nil, connect.NewError(connect.CodeOf(err), fmt.Errorf("%s; the manifest is too large for one step, and its first %d of %d changes are applied; apply it again for the rest",
-				apierr.As(err).Message(), len(all), len(events)))
+			return nil, connect.NewError(connect.CodeOf(err),
+				fmt.Errorf("%s; the manifest is too large for one step, and its first %d of %d changes are applied; apply it again for the rest",
+					apierr.As(err).Message(), len(all), len(events)))
 		}
 		if err != nil {
 			return nil, err
@@ -43,7 +44,7 @@ func firstGroup(events []*eventpb.Event) []*eventpb.Event {
 	size := log.BatchOverhead
 	for i, e := range events {
 		size += proto.Size(e) + timeBytes + log.BatchEventOverhead
-		if i == MaxGroupEvents || i > 0 && size > log.MaxBatchBytes {
+		if i == MaxGroupEvents || (i > 0 && size > log.MaxBatchBytes) {
 			return events[:i]
 		}
 	}

@@ -48,7 +48,7 @@ func (wr *Writer) Begin(ctx context.Context, id string) (Attempt, error) {
 // the log decides, so that each retry gets the first answer. An id that the client has made by itself asks for that only
 // if the log knows it.
 func RefusesMissing(view fsm.View, id string) bool {
-	return id == "" || strings.HasPrefix(id, socket.GeneratedID) && view.RequestRevision(id) == 0
+	return id == "" || (strings.HasPrefix(id, socket.GeneratedID) && view.RequestRevision(id) == 0)
 }
 
 // ViewAfter returns the state that an answer describes: the current one, or for a retry that after the first attempt.
@@ -75,7 +75,7 @@ func (a Attempt) Number(events []*eventpb.Event) error {
 		e.RequestId = subRequestID(a.id, i)
 	}
 	exact := a.View.Revision() < a.first
-	if a.first == 0 || !exact && len(events) == 0 {
+	if a.first == 0 || (!exact && len(events) == 0) {
 		return nil
 	}
 	// The first attempt may have ended after the first of several groups.
@@ -83,9 +83,11 @@ func (a Attempt) Number(events []*eventpb.Event) error {
 		return nil
 	}
 	if !exact {
-		return apierr.FailedPrecondition("request_id %q: revision %d has it, but this node no longer has the state before that, and cannot compare the two requests; nothing was changed; use a new id to make the change again", a.id, a.first)
+		return apierr.FailedPrecondition("request_id %q: revision %d has it, but this node no longer has the state before that, "+
+			"and cannot compare the two requests; nothing was changed; use a new id to make the change again", a.id, a.first)
 	}
-	return connect.NewError(connect.CodeAborted, fmt.Errorf("conflict: request_id %q: another request has used it at revision %d; give each request its own id", a.id, a.first))
+	return connect.NewError(connect.CodeAborted,
+		fmt.Errorf("conflict: request_id %q: another request has used it at revision %d; give each request its own id", a.id, a.first))
 }
 
 // Has reports whether an earlier attempt has appended the i-th event.

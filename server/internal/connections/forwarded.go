@@ -25,7 +25,14 @@ func (r *Reader) addForwarded(ctx context.Context, c *evidence.Collector) error 
 	return r.Forwarder.UnansweredForwards(ctx, func(o datapath.Opening, idle time.Duration) {
 		ns := now.Add(-idle).UnixNano()
 		f := flows.Flow{FirstNS: ns, LastNS: ns}
-		f.Key = flows.Key{Src: o.Src.Addr(), SrcIdentity: abi.IdentityWorld, Dst: o.Dst.Addr(), Port: o.Dst.Port(), Protocol: o.Protocol, Verdict: flows.Forwarded}
+		f.Key = flows.Key{
+			Src:         o.Src.Addr(),
+			SrcIdentity: abi.IdentityWorld,
+			Dst:         o.Dst.Addr(),
+			Port:        o.Dst.Port(),
+			Protocol:    o.Protocol,
+			Verdict:     flows.Forwarded,
+		}
 		if !c.IsAsked(&f) {
 			return
 		}

@@ -55,7 +55,8 @@ func queryOf(req *varvev1.ConnectionsRequest) (q evidence.Query, err error) {
 	q = evidence.Query{Pod: req.Pod, Protocol: uint8(req.Protocol), FromNS: req.FromUnixNs, ToNS: req.ToUnixNs, Patient: req.Patient}
 	q.AllClients, q.DNSName = req.AllClients, req.DnsName
 	q.Probe = req.Probe
-	if q.Clients, err = addrsOf("client_addresses", req.ClientAddresses); err != nil {
+	q.Clients, err = addrsOf("client_addresses", req.ClientAddresses)
+	if err != nil {
 		return q, err
 	}
 	q.Servers, err = addrsOf("servers", req.Servers)
@@ -120,7 +121,14 @@ func recordOf(node string, resp *varvev1.ConnectionsResponse) *evidence.Record {
 	for _, g := range resp.Groups {
 		server, _ := netip.ParseAddrPort(g.Server) // a packet that is not IP has none
 		r.Groups = append(r.Groups, &evidence.Group{
-			Key:               evidence.Key{Own: g.Own, AtServer: g.AtServer, Several: g.Several, Protocol: uint8(g.Protocol), Server: server, Pod: g.Pod},
+			Key: evidence.Key{
+				Own:      g.Own,
+				AtServer: g.AtServer,
+				Several:  g.Several,
+				Protocol: uint8(g.Protocol),
+				Server:   server,
+				Pod:      g.Pod,
+			},
 			Names:             g.DnsNames,
 			Opened:            g.Opened,
 			Answered:          tally(g.Answered),

@@ -96,7 +96,11 @@ func (s *source) askOnce(ctx context.Context, name string, others []fanout.Node,
 		return record
 	}
 	code := connect.CodeOf(err)
-	record = &evidence.Record{Node: name, Problem: fanout.Problem(err), Silent: code == connect.CodeUnavailable || code == connect.CodeDeadlineExceeded}
+	record = &evidence.Record{
+		Node:    name,
+		Problem: fanout.Problem(err),
+		Silent:  code == connect.CodeUnavailable || code == connect.CodeDeadlineExceeded,
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.failed[name] = record

@@ -107,8 +107,13 @@ func auditParty(view fsm.View, words string, p verdict.Party) *varvev1.AuditPart
 
 func sideProto(direction string, subject verdict.Party, s verdict.Side) *varvev1.AuditSide {
 	out := &varvev1.AuditSide{
-		Direction: direction, Subject: subject.String(), Allowed: s.Allowed, Reason: string(s.Reason), Table: projections.IDText(s.Table), Class: s.ClassName,
-		ByName: s.ByName,
+		Direction: direction,
+		Subject:   subject.String(),
+		Allowed:   s.Allowed,
+		Reason:    string(s.Reason),
+		Table:     projections.IDText(s.Table),
+		Class:     s.ClassName,
+		ByName:    s.ByName,
 	}
 	out.Facts = Learned(s.Learned)
 	for _, r := range s.Rules {
@@ -166,8 +171,15 @@ func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 	if f == nil {
 		return nil
 	}
-	out := &varvev1.AuditFlip{Revision: uint64(f.Revision), TimeUnixNs: f.TimeNS, Before: f.Before.String(), After: f.After.String(), Event: Event(e)}
-	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.Before, f.ReasonBefore), reasonWord(f.After, f.Reason), f.Text, Event(trigger)
+	out := &varvev1.AuditFlip{
+		Revision:   uint64(f.Revision),
+		TimeUnixNs: f.TimeNS,
+		Before:     f.Before.String(),
+		After:      f.After.String(),
+		Event:      Event(e),
+	}
+	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.Before,
+		f.ReasonBefore), reasonWord(f.After, f.Reason), f.Text, Event(trigger)
 	for _, x := range f.Expired {
 		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
 	}
@@ -177,7 +189,12 @@ func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 // learnedProto converts an address that an endpoint learned from DNS to the API's message.
 func learnedProto(f verdict.LearnedAddress, standing string) *varvev1.LearnedAddress {
 	return &varvev1.LearnedAddress{
-		Name: f.Name, Address: f.Addr.String(), Chain: f.Chain, ExpiresUnixNs: Expiry(f.ExpiresNS), Revision: uint64(f.Revision), Standing: standing,
+		Name:          f.Name,
+		Address:       f.Addr.String(),
+		Chain:         f.Chain,
+		ExpiresUnixNs: Expiry(f.ExpiresNS),
+		Revision:      uint64(f.Revision),
+		Standing:      standing,
 	}
 }
 

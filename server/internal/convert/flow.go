@@ -79,13 +79,27 @@ func severalParties(example *varvev1.FlowParty, addresses netip.Prefix) *varvev1
 // Request converts an HTTP request. latencyNS is the average.
 func Request(r *flows.Request, latencyNS int64) *varvev1.HTTPRequest {
 	return &varvev1.HTTPRequest{
-		Protocol: r.Protocol, Method: r.Method, Path: r.Path, Host: r.Host, Status: uint32(r.Status), Rule: r.Rule, Problem: r.Problem, LatencyNs: latencyNS,
+		Protocol:  r.Protocol,
+		Method:    r.Method,
+		Path:      r.Path,
+		Host:      r.Host,
+		Status:    uint32(r.Status),
+		Rule:      r.Rule,
+		Problem:   r.Problem,
+		LatencyNs: latencyNS,
 	}
 }
 
 // Gap converts a gap of the record to the API's message.
 func Gap(g flows.Gap) *varvev1.FlowGap {
-	return &varvev1.FlowGap{FromUnixNs: g.FromNS, ToUnixNs: g.ToNS, Lost: g.Lost, Overflowed: g.Overflowed, Damaged: g.Damaged, Stopped: g.Stopped}
+	return &varvev1.FlowGap{
+		FromUnixNs: g.FromNS,
+		ToUnixNs:   g.ToNS,
+		Lost:       g.Lost,
+		Overflowed: g.Overflowed,
+		Damaged:    g.Damaged,
+		Stopped:    g.Stopped,
+	}
 }
 
 // Refusal returns nil for a flow of packets.
@@ -94,18 +108,35 @@ func Refusal(r *flows.Request) *varvev1.TrafficRefusal {
 	case "":
 		return nil
 	case flows.ProtocolDNS:
-		return &varvev1.TrafficRefusal{Kind: varvev1.TrafficRefusal_DNS_NAME, Text: outages.RefusalText(r), Question: &varvev1.RequestQuestion{DnsName: r.Host}}
+		return &varvev1.TrafficRefusal{
+			Kind:     varvev1.TrafficRefusal_DNS_NAME,
+			Text:     outages.RefusalText(r),
+			Question: &varvev1.RequestQuestion{DnsName: r.Host},
+		}
 	case "tls":
-		return &varvev1.TrafficRefusal{Kind: varvev1.TrafficRefusal_SERVER_NAME, Text: outages.RefusalText(r), Question: &varvev1.RequestQuestion{ServerName: r.Host}}
+		return &varvev1.TrafficRefusal{
+			Kind:     varvev1.TrafficRefusal_SERVER_NAME,
+			Text:     outages.RefusalText(r),
+			Question: &varvev1.RequestQuestion{ServerName: r.Host},
+		}
 	}
 	return &varvev1.TrafficRefusal{
-		Kind: varvev1.TrafficRefusal_REQUEST, Text: outages.RefusalText(r), Question: &varvev1.RequestQuestion{Method: r.Method, Path: r.Path, Host: r.Host},
+		Kind:     varvev1.TrafficRefusal_REQUEST,
+		Text:     outages.RefusalText(r),
+		Question: &varvev1.RequestQuestion{Method: r.Method, Path: r.Path, Host: r.Host},
 	}
 }
 
 // DNSQuery converts a DNS question. latencyNS is the average.
 func DNSQuery(r *flows.Request, latencyNS int64) *varvev1.FlowQuestion {
-	return &varvev1.FlowQuestion{Name: r.Host, Type: r.QueryTypeName(), Rcode: r.RCodeName(), Rule: r.Rule, Problem: r.Problem, LatencyNs: latencyNS}
+	return &varvev1.FlowQuestion{
+		Name:      r.Host,
+		Type:      r.QueryTypeName(),
+		Rcode:     r.RCodeName(),
+		Rule:      r.Rule,
+		Problem:   r.Problem,
+		LatencyNs: latencyNS,
+	}
 }
 
 // Drift converts a change in the kernel that was found at a time.

@@ -10,7 +10,12 @@ import (
 func Results(results []log.Result) (out []*varvev1.AppendResult, head uint64) {
 	out = make([]*varvev1.AppendResult, len(results))
 	for i, r := range results {
-		out[i] = &varvev1.AppendResult{Outcome: varvev1.Outcome(r.Outcome), Revision: uint64(r.Revision), Reason: r.Reason, Rejection: uint32(r.Rejection)}
+		out[i] = &varvev1.AppendResult{
+			Outcome:   varvev1.Outcome(r.Outcome),
+			Revision:  uint64(r.Revision),
+			Reason:    r.Reason,
+			Rejection: uint32(r.Rejection),
+		}
 		head = max(head, uint64(r.Head))
 	}
 	return out, head

@@ -16,13 +16,28 @@ import (
 // Endpoint returns the description of an endpoint in the log.
 func Endpoint(ep *fsm.Endpoint) *varvev1.Endpoint {
 	out := &varvev1.Endpoint{
-		Namespace: ep.Ref.Namespace, Name: ep.Ref.Name, Id: ep.ID, Identity: ep.Identity,
-		Labels: maps.Clone(ep.Labels), ServiceAccount: ep.ServiceAccount,
-		Mac: net.HardwareAddr(ep.MAC[:]).String(), Node: ep.Node, Netns: ep.Netns,
-		HostInterface: ep.HostInterface, ContainerInterface: ep.ContainerInterface,
-		Incarnation: ep.Incarnation, CreatedRevision: uint64(ep.Created), Revision: uint64(ep.Revision),
-		Mtu: uint32(ep.MTU), BigTcp: ep.BigTCP, PolicyAuditMode: ep.AuditMode, Adopted: ep.Adopted, Routed: ep.Routed, SockOps: varvev1.SockOps(ep.SockOps),
-		IngressBandwidth: ep.IngressBandwidth, EgressBandwidth: ep.EgressBandwidth,
+		Namespace:          ep.Ref.Namespace,
+		Name:               ep.Ref.Name,
+		Id:                 ep.ID,
+		Identity:           ep.Identity,
+		Labels:             maps.Clone(ep.Labels),
+		ServiceAccount:     ep.ServiceAccount,
+		Mac:                net.HardwareAddr(ep.MAC[:]).String(),
+		Node:               ep.Node,
+		Netns:              ep.Netns,
+		HostInterface:      ep.HostInterface,
+		ContainerInterface: ep.ContainerInterface,
+		Incarnation:        ep.Incarnation,
+		CreatedRevision:    uint64(ep.Created),
+		Revision:           uint64(ep.Revision),
+		Mtu:                uint32(ep.MTU),
+		BigTcp:             ep.BigTCP,
+		PolicyAuditMode:    ep.AuditMode,
+		Adopted:            ep.Adopted,
+		Routed:             ep.Routed,
+		SockOps:            varvev1.SockOps(ep.SockOps),
+		IngressBandwidth:   ep.IngressBandwidth,
+		EgressBandwidth:    ep.EgressBandwidth,
 	}
 	if ep.IPv4.IsValid() {
 		out.Ipv4 = ep.IPv4.String()
@@ -34,7 +49,8 @@ func Endpoint(ep *fsm.Endpoint) *varvev1.Endpoint {
 		out.Attachment = &varvev1.Attachment{Network: ep.CNINetwork, ContainerId: ep.ContainerID, Interface: ep.ContainerInterface}
 	}
 	for _, p := range ep.NamedPorts {
-		out.NamedPorts = append(out.NamedPorts, &varvev1.NamedPort{Name: p.Name, Protocol: projections.ProtocolText(p.Protocol), Port: uint32(p.Port)})
+		out.NamedPorts = append(out.NamedPorts,
+			&varvev1.NamedPort{Name: p.Name, Protocol: projections.ProtocolText(p.Protocol), Port: uint32(p.Port)})
 	}
 	for _, p := range ep.HostPorts {
 		port := &varvev1.HostPort{Protocol: projections.ProtocolText(p.Protocol), Port: uint32(p.Port), ContainerPort: uint32(p.ContainerPort)}
@@ -67,7 +83,12 @@ func Nodes(view fsm.View) []*varvev1.Node {
 	var out []*varvev1.Node
 	for n := range view.Nodes() {
 		node := &varvev1.Node{
-			Name: n.Name, KubeApiserver: n.KubeAPIServer, Left: n.Left, Endpoints: endpoints[n.Name], Revision: uint64(n.Revision), Labels: n.AllLabels(),
+			Name:          n.Name,
+			KubeApiserver: n.KubeAPIServer,
+			Left:          n.Left,
+			Endpoints:     endpoints[n.Name],
+			Revision:      uint64(n.Revision),
+			Labels:        n.AllLabels(),
 		}
 		for _, a := range n.Addresses {
 			node.Addresses = append(node.Addresses, a.String())

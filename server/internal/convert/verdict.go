@@ -70,8 +70,15 @@ func VerdictParty(view fsm.View, words string, p verdict.Party) *varvev1.Verdict
 // DirectionVerdict converts the verdict at one end of a connection.
 func DirectionVerdict(s verdict.Side) *varvev1.DirectionVerdict {
 	out := &varvev1.DirectionVerdict{
-		Allowed: s.Allowed, Audited: s.Audited, Reason: string(s.Reason), Rules: decidingRules(s.Rules), Table: projections.IDText(s.Table), Peer: s.ClassName,
-		ByName: s.ByName, Facts: Learned(s.Learned), PassedBy: decidingRules(s.PassedBy),
+		Allowed:  s.Allowed,
+		Audited:  s.Audited,
+		Reason:   string(s.Reason),
+		Rules:    decidingRules(s.Rules),
+		Table:    projections.IDText(s.Table),
+		Peer:     s.ClassName,
+		ByName:   s.ByName,
+		Facts:    Learned(s.Learned),
+		PassedBy: decidingRules(s.PassedBy),
 	}
 	for _, i := range s.Isolated {
 		out.IsolatedBy = append(out.IsolatedBy, &varvev1.IsolatingSpec{Policy: i.Policy.PB(), Spec: uint32(i.Spec), Revision: uint64(i.Revision)})

@@ -60,7 +60,9 @@ func (i *Issuer) Revoke(ctx context.Context, kind Kind, id string) (uint64, erro
 		ids := nearest.Names(kind.Valid(i.Log.View(), time.Now().UnixNano()), func(c *fsm.Credential) string { return c.ID })
 		return 0, apierr.NotFound("%s %q does not exist; `varve %s list` shows the valid ones%s", kind.name, id, kind.name, nearest.Hint(id, ids))
 	}
-	r, err := i.Writer.Append(ctx, &eventpb.Event{Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: id}}})
+	r, err := i.Writer.Append(ctx, &eventpb.Event{
+		Payload: &eventpb.Event_CredentialRevoked{CredentialRevoked: &eventpb.CredentialRevoked{Id: id}},
+	})
 	return uint64(r.Revision), err
 }
 

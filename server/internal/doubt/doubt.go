@@ -108,7 +108,8 @@ func byDesign(view fsm.View, a *verdict.Answer) *finding.Finding {
 		}
 		for _, isolation := range side.Isolated {
 			p, ok := view.Policy(isolation.Policy)
-			if ok && p.Policy.Ref.Kind == policy.KindNetworkPolicy && hasBlockFor(p.Policy, policy.Direction(d), insideAddresses(view, peers[d]), a) {
+			if ok && p.Policy.Ref.Kind == policy.KindNetworkPolicy &&
+				hasBlockFor(p.Policy, policy.Direction(d), insideAddresses(view, peers[d]), a) {
 				return &finding.Finding{Kind: finding.DifferInBlocks, Denying: finding.Strings(isolation.Policy), Subject: peers[d].String()}
 			}
 		}

@@ -19,7 +19,8 @@ func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, per
 	archived := new(archive.FlowRecord)
 	if rs.ArchivedFlows != nil {
 		var err error
-		if archived, err = archive.OpenFlows(ctx, rs.ArchivedFlows, node); err != nil {
+		archived, err = archive.OpenFlows(ctx, rs.ArchivedFlows, node)
+		if err != nil {
 			return nil, err
 		}
 	}

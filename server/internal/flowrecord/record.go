@@ -135,7 +135,8 @@ func (r *Record) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.
 func (rs *Records) ErrNoFlows() error {
 	why := "this agent records no flows: --flow-store-max-bytes is 0"
 	if rs.Archive {
-		why = "there is no flow record: an export contains only the log. Use --log with the state directory of an agent or a cluster's archive that has this node's flows, or --log-flows with a copy of its folder flows"
+		why = "there is no flow record: an export contains only the log. Use --log with the state directory of " +
+			"an agent or a cluster's archive that has this node's flows, or --log-flows with a copy of its folder flows"
 	}
 	return connect.NewError(connect.CodeFailedPrecondition, errors.New(why))
 }
@@ -147,13 +148,16 @@ func (rs *Records) Span(since, until string, end int64) (from, to int64, err err
 		return 0, 0, rs.ErrNoFlows()
 	}
 	now := rs.Flows.Now()
-	if from, err = ParseTime("since", since, now, rs.Flows.Stats().FromNS); err != nil {
+	from, err = ParseTime("since", since, now, rs.Flows.Stats().FromNS)
+	if err != nil {
 		return 0, 0, err
 	}
-	if to, err = ParseTime("until", until, now, cmp.Or(end, now.UnixNano())); err == nil && from > to {
+	to, err = ParseTime("until", until, now, cmp.Or(end, now.UnixNano()))
+	if err == nil && from > to {
 		err = rs.errEmptyPeriod(until)
 		if since == "" && until != "" {
-			err = apierr.Invalid("until: the flow record begins later, at %s; give since to read older summaries", time.Unix(0, from).UTC().Format(time.RFC3339))
+			err = apierr.Invalid("until: the flow record begins later, at %s; give since to read older summaries",
+				time.Unix(0, from).UTC().Format(time.RFC3339))
 		}
 	}
 	return from, to, err

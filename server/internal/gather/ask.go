@@ -131,11 +131,13 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 			covered := &varvev1.NodeCoverage{Node: name}
 			if c := answer.GetCoverage(); c != nil {
 				CopyCoverage(covered, c)
-				covered.Archived = c.Archived || s.Records.OfClusterArchive && c.RecordedFromUnixNs != 0
+				covered.Archived = c.Archived || (s.Records.OfClusterArchive && c.RecordedFromUnixNs != 0)
 				q.Take(name, answer)
 			}
-			if done++; !errors.Is(err, flowrecord.ErrBeforePeriod) {
-				if out.Nodes = append(out.Nodes, covered); err != nil {
+			done++
+			if !errors.Is(err, flowrecord.ErrBeforePeriod) {
+				out.Nodes = append(out.Nodes, covered)
+				if err != nil {
 					covered.Problem, out.Incomplete = fanout.Problem(err), true
 				}
 			}

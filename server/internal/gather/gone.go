@@ -42,7 +42,7 @@ func (s *Nodes) markGone(ctx context.Context, c *varvev1.Coverage, askedNS int64
 			g.Gone = g.Lost+g.Overflowed > 0 || g.Damaged != ""
 			c.FlowsGone = c.FlowsGone || g.Gone
 			isLast := !left && g.ToUnixNs >= c.ToUnixNs
-			if g.Gone || isLast && s.comesLater(n, g, askedNS) {
+			if g.Gone || (isLast && s.comesLater(n, g, askedNS)) {
 				continue
 			}
 			d := doubtAbout(n, g)

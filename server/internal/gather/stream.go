@@ -63,7 +63,7 @@ func (c *Stream[T]) coverage(s *Nodes) *varvev1.Coverage {
 	oldest := out.ToUnixNs
 	for _, name := range slices.Sorted(maps.Keys(c.nodes)) {
 		n := proto.CloneOf(c.nodes[name])
-		n.Archived = n.Archived || s.Records.OfClusterArchive && n.Problem == ""
+		n.Archived = n.Archived || (s.Records.OfClusterArchive && n.Problem == "")
 		out.Nodes, out.Incomplete = append(out.Nodes, n), out.Incomplete || n.Problem != ""
 		oldest = min(oldest, cmp.Or(n.RecordedFromUnixNs, oldest))
 	}

@@ -60,7 +60,8 @@ func (ch *Checker) checkClock(context.Context) (string, error) {
 	behind := ch.Log.ClockBehind()
 	if behind > raftlog.ClockTolerance {
 		return "", fmt.Errorf("%s behind the log's time: new events get the time of the last one; correct the clock, "+
-			"or, if it is right, wait until the leader sets the log's time back (all nodes must have a version that can)", behind.Round(time.Millisecond))
+			"or, if it is right, wait until the leader sets the log's time back (all nodes must have a version that can)",
+			behind.Round(time.Millisecond))
 	}
 	if err := ch.Log.CheckClock(); err != nil {
 		return "", err
@@ -75,7 +76,8 @@ func (ch *Checker) checkProjection(view fsm.View, tables *projections.Tables) fu
 			return "", err
 		}
 		if err := ch.Projector.Wait(ctx, view.Revision()); errors.Is(err, context.DeadlineExceeded) {
-			return "", fmt.Errorf("revision %d is not in force after %s; the kernel does not answer, or the node is overloaded", view.Revision(), Timeout)
+			return "", fmt.Errorf("revision %d is not in force after %s; the kernel does not answer, or the node is overloaded",
+				view.Revision(), Timeout)
 		} else if err != nil {
 			return "", err
 		}
@@ -141,9 +143,13 @@ func (ch *Checker) checkEndpoints(view fsm.View) func(context.Context) (string, 
 		var ready, bad int
 		var first string
 		for _, ep := range ch.Local.Of(view) {
-			if state := ch.Endpoints.State(ep.Ref); state == "ready" {
+			state := ch.Endpoints.State(ep.Ref)
+			if state == "ready" {
 				ready++
-			} else if bad++; bad == 1 {
+				continue
+			}
+			bad++
+			if bad == 1 {
 				first = ep.Ref.String() + ": " + state
 			}
 		}

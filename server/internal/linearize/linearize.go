@@ -70,9 +70,11 @@ func (l interceptor) wait(ctx context.Context, h http.Header, writes bool) error
 	case err == nil:
 		return nil
 	case h.Get(api.LinearizableHeader) == socket.Probe:
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("node %s may lack changes of the cluster, and cannot catch up: %s", l.guard.Node, apierr.Message(err)))
+		return connect.NewError(connect.CodeUnavailable,
+			fmt.Errorf("node %s may lack changes of the cluster, and cannot catch up: %s", l.guard.Node, apierr.Message(err)))
 	}
-	return connect.NewError(connect.CodeUnavailable, fmt.Errorf("linearizable: the leader does not answer; without --linearizable, this node answers from its own copy of the log: %w", err))
+	return connect.NewError(connect.CodeUnavailable,
+		fmt.Errorf("linearizable: the leader does not answer; without --linearizable, this node answers from its own copy of the log: %w", err))
 }
 
 // ConfirmView catches up before a change is decided from this node's View. Its error is for the caller of the change.
@@ -83,7 +85,8 @@ func (g *Guard) ConfirmView(ctx context.Context) error {
 	wait, cancel := context.WithTimeout(ctx, catchup.Timeout)
 	defer cancel()
 	if err := g.Members.CatchUp(wait); err != nil {
-		refusal := connect.NewError(connect.CodeUnavailable, fmt.Errorf("nothing was changed: node %s may lack changes of the cluster, and cannot catch up: %s", g.Node, apierr.Message(err)))
+		refusal := connect.NewError(connect.CodeUnavailable,
+			fmt.Errorf("nothing was changed: node %s may lack changes of the cluster, and cannot catch up: %s", g.Node, apierr.Message(err)))
 		refusal.Meta().Set(socket.UnchangedHeader, "true")
 		return refusal
 	}

@@ -78,7 +78,8 @@ func (x *Index) Update(ctx context.Context, head fsm.View, fromNS int64) error {
 		x.sinceNS, x.last, x.lookups, x.count = sinceNS, 0, map[key][]lookup{}, 0
 		x.addOlder(head, max(first, x.Past.Log.First()))
 	}
-	if first = max(first, x.Past.Log.First()); first <= head.Revision() {
+	first = max(first, x.Past.Log.First())
+	if first <= head.Revision() {
 		if err := x.Past.Log.Read(ctx, first, head.Revision(), x.record); err != nil {
 			if errors.Is(err, log.ErrCorrupt) {
 				x.last = head.Revision() // the next call continues after the damage
@@ -156,7 +157,8 @@ func (x *Index) note(pod, name string, addr netip.Addr, ns int64, open bool) {
 			continue
 		}
 		if l.name == name {
-			if l.untilNS = ns; open {
+			l.untilNS = ns
+			if open {
 				l.untilNS = stillOpen // the same name again needs no memory
 			}
 			return
@@ -170,7 +172,8 @@ func (x *Index) note(pod, name string, addr netip.Addr, ns int64, open bool) {
 	} else {
 		x.lookups[k] = slices.Insert(all, 0, lookup{pod: pod, name: name, untilNS: ns})
 	}
-	if x.count++; x.count > maxLookups {
+	x.count++
+	if x.count > maxLookups {
 		x.forget()
 	}
 }
@@ -193,7 +196,8 @@ func (x *Index) forget() {
 	x.count = 0
 	for k, all := range x.lookups {
 		all = slices.DeleteFunc(all, func(l lookup) bool { return changed(l) <= times[len(times)/2] })
-		if x.lookups[k], x.count = all, x.count+len(all); len(all) == 0 {
+		x.lookups[k], x.count = all, x.count+len(all)
+		if len(all) == 0 {
 			delete(x.lookups, k)
 		}
 	}

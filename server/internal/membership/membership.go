@@ -118,7 +118,8 @@ func (m *Node) Raft() raftnode.Node {
 func (m *Node) RefuseToken(node string, refusal error) error {
 	if m != nil && m.Current != nil {
 		if why := m.Current(); why != nil {
-			return connect.NewError(connect.CodeUnavailable, fmt.Errorf("node %s cannot check the token: %w; try again, or use the address of another node", node, why))
+			return connect.NewError(connect.CodeUnavailable,
+				fmt.Errorf("node %s cannot check the token: %w; try again, or use the address of another node", node, why))
 		}
 	}
 	return refusal

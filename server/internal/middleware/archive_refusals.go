@@ -42,11 +42,12 @@ var archiveRefusals = map[string]string{
 	varvev1connect.ClusterServiceUpgradeProcedure:         onlyAgents,
 	varvev1connect.ClusterServiceCompareProcedure:         onlyAgents,
 	varvev1connect.AgentServiceOpenPageProcedure:          "only a running agent serves a web UI for links; `varve ui` shows an archive",
-	varvev1connect.ClusterMeshServiceDescribeProcedure:    "the log does not have the certificate of the cluster's CA; ask an agent, without --log",
-	varvev1connect.FQDNServiceReadQuestionsProcedure:      noProxyLog,
-	varvev1connect.HTTPServiceReadRequestsProcedure:       noProxyLog,
-	varvev1connect.FlowServiceReadAllQuestionsProcedure:   noProxyLog,
-	varvev1connect.FlowServiceReadAllRequestsProcedure:    noProxyLog,
+	varvev1connect.ClusterMeshServiceDescribeProcedure: "the log does not have the certificate of the cluster's CA; " +
+		"ask an agent, without --log",
+	varvev1connect.FQDNServiceReadQuestionsProcedure:    noProxyLog,
+	varvev1connect.HTTPServiceReadRequestsProcedure:     noProxyLog,
+	varvev1connect.FlowServiceReadAllQuestionsProcedure: noProxyLog,
+	varvev1connect.FlowServiceReadAllRequestsProcedure:  noProxyLog,
 }
 
 // missingInArchives has the reasons for services that an archive may have no handler for. The default is onlyAgents.

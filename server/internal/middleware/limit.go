@@ -19,7 +19,8 @@ const maxManifestRequestBytes = input.MaxBytes + input.MaxBytes/2
 // ErrTooLarge is the error for a message above the size limit. It does not have the usual code
 // resource_exhausted, because here that means a full disk.
 func ErrTooLarge(limit int) error {
-	return connect.NewError(connect.CodeOutOfRange, fmt.Errorf("the message is too large: it has more than %d bytes; send less at once", limit))
+	return connect.NewError(connect.CodeOutOfRange,
+		fmt.Errorf("the message is too large: it has more than %d bytes; send less at once", limit))
 }
 
 // LimitMessages returns ErrTooLarge for requests above the size limit. For unary calls it limits the body,

@@ -47,7 +47,8 @@ func (c *conn) publish(ctx context.Context, op operation) {
 	heard := op.reply != "" && c.subscribed(op.reply)
 	c.mu.Unlock()
 	if !heard {
-		c.sendError(fmt.Sprintf("Permissions Violation for Publish to %q: send only requests, with an inbox to which you have subscribed", op.subject))
+		c.sendError(fmt.Sprintf("Permissions Violation for Publish to %q: send only requests, with an inbox to which you have subscribed",
+			op.subject))
 		return
 	}
 	if err == nil {
@@ -77,7 +78,8 @@ func messageOf(err error) string {
 func (c *conn) start(ctx context.Context, op operation, streams bool) (err error) {
 	x := &call{inbox: op.reply, wake: make(chan struct{}, 1)}
 	if text, ok := op.header(windowHeader); ok {
-		if x.window, err = strconv.ParseUint(text, 10, 32); err != nil || x.window == 0 {
+		x.window, err = strconv.ParseUint(text, 10, 32)
+		if err != nil || x.window == 0 {
 			return connect.NewError(connect.CodeInvalidArgument, fmt.Errorf("%s: %.40q; want a number of messages, such as 256", windowHeader, text))
 		}
 	}
@@ -115,7 +117,8 @@ func (c *conn) answer(ctx context.Context, x *call, op operation) {
 			c.holder.worked(ctx, min(took, slice))
 		}
 		reply := ""
-		if x.sent++; x.window > 0 {
+		x.sent++
+		if x.window > 0 {
 			// When ctx has ended, the call stops by itself, and its error must still reach the client.
 			for x.sent-min(x.sent, x.acked.Load()) > x.window && ctx.Err() == nil {
 				select {

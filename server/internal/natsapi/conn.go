@@ -56,7 +56,8 @@ func serve(ctx context.Context, socket net.Conn, client Client, all *holders) {
 		return
 	}
 	var err error
-	if c.holder, err = all.add(client.ID()); err != nil {
+	c.holder, err = all.add(client.ID())
+	if err != nil {
 		c.refuse(r, "Maximum Connections Exceeded: "+err.Error())
 		return
 	}
@@ -65,13 +66,15 @@ func serve(ctx context.Context, socket net.Conn, client Client, all *holders) {
 
 	var invalid error
 	c.running.Go(func() {
-		if invalid = c.watch(ctx); invalid != nil {
+		invalid = c.watch(ctx)
+		if invalid != nil {
 			end(invalid)
 		}
 	})
 	for err == nil {
 		var op operation
-		if op, err = readOperation(r); err == nil {
+		op, err = readOperation(r)
+		if err == nil {
 			err = c.handle(ctx, op)
 		}
 	}
@@ -142,7 +145,9 @@ func (c *conn) handle(ctx context.Context, op operation) error {
 // subscribe returns why it refuses the subscription, or "".
 func (c *conn) subscribe(op operation) string {
 	if strings.HasPrefix(op.subject, "varve.") {
-		return fmt.Sprintf("Permissions Violation for Subscription to %q: subscribe to an inbox, and send a request to varve.v1.LogService.Subscribe", op.subject)
+		return fmt.Sprintf(
+			"Permissions Violation for Subscription to %q: subscribe to an inbox, and send a request to varve.v1.LogService.Subscribe", op.subject,
+		)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -157,7 +162,8 @@ func (c *conn) unsubscribe(op operation) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s := c.subscriptions[op.sid]; s != nil {
-		if s.limit = op.limit; s.delivered >= s.limit {
+		s.limit = op.limit
+		if s.delivered >= s.limit {
 			c.remove(op.sid)
 		}
 	}
@@ -193,7 +199,8 @@ func (c *conn) deliver(inbox, reply string, payload []byte) error {
 	for sid, s := range c.subscriptions {
 		if matches(s.subject, inbox) {
 			sids = append(sids, sid)
-			if s.delivered++; s.delivered == s.limit {
+			s.delivered++
+			if s.delivered == s.limit {
 				c.remove(sid)
 			}
 		}

@@ -57,7 +57,8 @@ func (s *holders) remove(id string) {
 	defer s.mu.Unlock()
 	h := s.byID[id]
 	s.connections--
-	if h.connections--; h.connections == 0 {
+	h.connections--
+	if h.connections == 0 {
 		delete(s.byID, id)
 	}
 }

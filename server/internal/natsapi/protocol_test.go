@@ -13,7 +13,8 @@ func read(text string) (operation, error) {
 
 func TestBadOperations(t *testing.T) {
 	for _, text := range []string{
-		"\r\n", "GET / HTTP/1.1\r\n", "SUB a\r\n", "UNSUB 1 x\r\n", "PUB a -1\r\n", "PUB a 1048577\r\n", "PUB a 1\r\nxyz\r\n", "HPUB a 3 1\r\nx\r\n",
+		"\r\n", "GET / HTTP/1.1\r\n", "SUB a\r\n", "UNSUB 1 x\r\n", "PUB a -1\r\n",
+		"PUB a 1048577\r\n", "PUB a 1\r\nxyz\r\n", "HPUB a 3 1\r\nx\r\n",
 		strings.Repeat("x", maxLine+1),
 	} {
 		if _, err := read(text); !errors.Is(err, errProtocol) {
@@ -35,7 +36,9 @@ func TestMatches(t *testing.T) {
 
 // What a client sends cannot break the line of an answer.
 func FuzzReadOperation(f *testing.F) {
-	for _, seed := range []string{"CONNECT {}\r\n", "sub a q 1\r\n", "UNSUB 1 5\r\n", "PUB a b 2\r\n{}\r\n", "HPUB a b 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\n{}\r\n"} {
+	for _, seed := range []string{
+		"CONNECT {}\r\n", "sub a q 1\r\n", "UNSUB 1 5\r\n", "PUB a b 2\r\n{}\r\n", "HPUB a b 18 20\r\nNATS/1.0\r\nA: 1\r\n\r\n{}\r\n",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -76,7 +76,8 @@ func QuestionOf(f *flows.Flow) audit.Question {
 		Port:   audit.Port{Protocol: f.Protocol, Number: f.Port},
 		TimeNS: f.LastNS,
 	}
-	if q.IPVersion = 4; f.Dst.Is6() {
+	q.IPVersion = 4
+	if f.Dst.Is6() {
 		q.IPVersion = 6
 	}
 	q.Request, q.ServerName, q.DNSName = audit.Asked(&f.Request)

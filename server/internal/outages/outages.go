@@ -54,7 +54,8 @@ func (fi *Finder) Last(ctx context.Context, why *audit.Why, span *Span) (_ *audi
 	if err != nil {
 		return nil, nil, err
 	}
-	if ended = last.repaired; last.gone != nil {
+	ended = last.repaired
+	if last.gone != nil {
 		ended, err = fi.endBySuccessor(ctx, &last, span)
 	}
 	return last.why, ended, err
@@ -170,7 +171,8 @@ func (fi *Finder) Earlier(ctx context.Context, f *flows.Flow, beforeNS int64) (f
 		q := why.Question
 		q.SinceNS, q.TimeNS = why.AskedNS, max(beforeNS, why.AskedNS)
 		var next *audit.Flip
-		if next, err = fi.Auditor.NextFlip(ctx, q, why.Revision, until); next == nil {
+		next, err = fi.Auditor.NextFlip(ctx, q, why.Revision, until)
+		if next == nil {
 			break
 		}
 		atNS = max(atNS, next.TimeNS)

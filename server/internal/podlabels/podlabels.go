@@ -68,7 +68,8 @@ func (g Guard) Commit(ctx context.Context, each bool, events [][]byte) ([]log.Re
 	var results []log.Result
 	if len(passed) > 0 {
 		var err error
-		if results, err = g.Append(ctx, each, passed); err != nil {
+		results, err = g.Append(ctx, each, passed)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -84,7 +85,7 @@ func (g Guard) Commit(ctx context.Context, each bool, events [][]byte) ([]log.Re
 
 // check returns the event as it may be appended. The error is a [log.ErrForbidden] if it may not.
 func (g Guard) check(ctx context.Context, event []byte) ([]byte, error) {
-	if err := g.Permit(event); err != nil || g.Kubernetes == nil && g.Log.View().Epoch() == 0 {
+	if err := g.Permit(event); err != nil || (g.Kubernetes == nil && g.Log.View().Epoch() == 0) {
 		return event, err
 	}
 	e, err := log.Unmarshal(event)

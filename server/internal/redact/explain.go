@@ -25,7 +25,9 @@ func (s sight) ownsLine(req *varvev1.ExplainTrafficRequest) bool {
 	return req.From == "world" && s.owns(bareName(req.To))
 }
 
-func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev1.ExplainTrafficResponse) (*varvev1.ExplainTrafficResponse, error) {
+func explainReply(
+	l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev1.ExplainTrafficResponse,
+) (*varvev1.ExplainTrafficResponse, error) {
 	s := sight{l, e.SeenUnixNs}
 	if !s.ownsLine(req) {
 		return nil, errForeign(l)
@@ -41,7 +43,9 @@ func explainReply(l *tenant.Limit, req *varvev1.ExplainTrafficRequest, e *varvev
 		Requests:   each(e.Requests, visible),
 		Questions:  each(e.Questions, visible),
 	}
-	passedEgress := slices.ContainsFunc(out.Why.GetSides(), func(side *varvev1.AuditSide) bool { return side.Direction == "egress" && side.Allowed })
+	passedEgress := slices.ContainsFunc(out.Why.GetSides(), func(side *varvev1.AuditSide) bool {
+		return side.Direction == "egress" && side.Allowed
+	})
 	out.Refusal = s.refusal(e.Refusal, req.From, passedEgress)
 	findings := s.findings(e.Findings, "")
 	if out.Why == nil && len(finding.In(findings, finding.Failure)) == 0 {

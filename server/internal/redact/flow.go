@@ -64,7 +64,14 @@ func flow(l *tenant.Limit, f *varvev1.Flow) *varvev1.Flow {
 	}
 	ownRules := len(f.Rules) > 0 && !s.hasForeignRule(f.Rules)
 	if r := f.Request; r != nil {
-		out.Request = &varvev1.HTTPRequest{Protocol: r.Protocol, Method: r.Method, Path: r.Path, Host: r.Host, Status: r.Status, LatencyNs: r.LatencyNs}
+		out.Request = &varvev1.HTTPRequest{
+			Protocol:  r.Protocol,
+			Method:    r.Method,
+			Path:      r.Path,
+			Host:      r.Host,
+			Status:    r.Status,
+			LatencyNs: r.LatencyNs,
+		}
 		if ownRules {
 			out.Request.Rule, out.Request.Problem = r.Rule, r.Problem
 		}

@@ -106,7 +106,7 @@ func (s sight) ownsServer(w *varvev1.WhyResponse) bool {
 		return false
 	}
 	evaluated := slices.ContainsFunc(w.GetSides(), func(side *varvev1.AuditSide) bool { return side.Reason != string(verdict.NotEvaluated) })
-	return s.owns(w.GetTo().GetEndpoint()) || !evaluated && s.owns(w.GetService().GetName())
+	return s.owns(w.GetTo().GetEndpoint()) || (!evaluated && s.owns(w.GetService().GetName()))
 }
 
 func (s sight) party(p *varvev1.AuditParty) *varvev1.AuditParty {

@@ -41,15 +41,16 @@ func (rd *Reader) Read(ctx context.Context, q *varvev1.ReadRequestsRequest, send
 	}
 	names := &addressNames{Reader: rd, beganNS: time.Now().UnixNano(), created: map[log.Revision]int64{}}
 	read := func(ctx context.Context, q *varvev1.ReadRequestsRequest, send func(*varvev1.HTTPRequest) error) error {
-		err := fanin.Relay(ctx, varvev1connect.NewHTTPServiceClient(rd.Proxy.HTTP, "http://"+dnsproxy.Host).ReadRequests, q, func(r *varvev1.HTTPRequest) error {
-			if r.From == "" {
-				r.From = names.at(ctx, r.Client, r.TimeUnixNs)
-			}
-			if r.To == "" {
-				r.To = names.at(ctx, r.Server, r.TimeUnixNs)
-			}
-			return send(r)
-		})
+		err := fanin.Relay(ctx, varvev1connect.NewHTTPServiceClient(rd.Proxy.HTTP, "http://"+dnsproxy.Host).ReadRequests,
+			q, func(r *varvev1.HTTPRequest) error {
+				if r.From == "" {
+					r.From = names.at(ctx, r.Client, r.TimeUnixNs)
+				}
+				if r.To == "" {
+					r.To = names.at(ctx, r.Server, r.TimeUnixNs)
+				}
+				return send(r)
+			})
 		return rd.proxyError(err)
 	}
 	view := rd.Log.View()
@@ -74,13 +75,16 @@ func (rd *Reader) Read(ctx context.Context, q *varvev1.ReadRequestsRequest, send
 // proxyError names the proxy if it does not answer.
 func (rd *Reader) proxyError(err error) error {
 	if connect.CodeOf(err) == connect.CodeUnavailable {
-		return connect.NewError(connect.CodeUnavailable, fmt.Errorf("the DNS proxy does not answer on %s: %s", rd.Proxy.Socket, fanout.Problem(err)))
+		return connect.NewError(connect.CodeUnavailable,
+			fmt.Errorf("the DNS proxy does not answer on %s: %s", rd.Proxy.Socket, fanout.Problem(err)))
 	}
 	return err
 }
 
 // tail sends the last entries that read gives, or all if last is 0. With follow, it then sends new ones.
-func tail[T Entry](ctx context.Context, last uint32, follow bool, send func(T) error, read func(context.Context, fanin.Part, func(T) error) error) error {
+func tail[T Entry](
+	ctx context.Context, last uint32, follow bool, send func(T) error, read func(context.Context, fanin.Part, func(T) error) error,
+) error {
 	m := fanin.Merge[T]{
 		Sources: func() []fanin.Source[T] { return []fanin.Source[T]{{Read: read}} },
 		Span:    EntrySpan[T], Last: int(last), Follow: follow, Send: send,
@@ -173,7 +177,8 @@ func EntrySpan[T Entry](e T) (firstNS, lastNS int64) {
 // Part returns the request for a part of a log of requests.
 func Part(asked *varvev1.ReadRequestsRequest, part fanin.Part) *varvev1.ReadRequestsRequest {
 	q := proto.CloneOf(asked)
-	if q.Follow = part.Follow; part.AfterNS != 0 {
+	q.Follow = part.Follow
+	if part.AfterNS != 0 {
 		q.SinceUnixNs, q.Last = part.AfterNS+1, 0
 	}
 	return q

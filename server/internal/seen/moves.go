@@ -12,7 +12,9 @@ import (
 )
 
 // afterMove says which entity a node is for a pod that has moved to or from it. The entity kube-apiserver stays.
-var afterMove = map[string]policy.Entity{string(policy.EntityHost): policy.EntityRemoteNode, string(policy.EntityRemoteNode): policy.EntityHost}
+var afterMove = map[string]policy.Entity{
+	string(policy.EntityHost): policy.EntityRemoteNode, string(policy.EntityRemoteNode): policy.EntityHost,
+}
 
 // onEachNode reports whether an address of a node stands for the own node of any pod, as that of a DNS cache does.
 func onEachNode(view fsm.View, addr netip.Addr) bool {

@@ -69,9 +69,12 @@ func TestASuggestionHasFlaggersCanary(t *testing.T) {
 		t.Errorf("without Flagger's services, %d selectors have app=web", got)
 	}
 	for name, app := range map[string]string{"web-primary": "web-primary", "web-canary": "web"} {
-		testevent.Writer{T: t, Cluster: "test", State: state}.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
-			Ref: &eventpb.ServiceRef{Namespace: "shop", Name: name}, Type: eventpb.ServiceType_CLUSTER_IP, Headless: true, Selector: map[string]string{"app": app},
-		}}})
+		testevent.Writer{T: t, Cluster: "test", State: state}.Admin(&eventpb.Event{
+			Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
+				Ref:  &eventpb.ServiceRef{Namespace: "shop", Name: name},
+				Type: eventpb.ServiceType_CLUSTER_IP, Headless: true, Selector: map[string]string{"app": app},
+			}},
+		})
 	}
 	if got := canaries(); got != 2 {
 		t.Errorf("%d selectors have app=web, want a subject and a peer", got)

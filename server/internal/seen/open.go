@@ -19,7 +19,9 @@ import (
 var senders = map[uint32]uint32{14: abi.IdentityWorld, 15: abi.IdentityUnmanaged}
 
 // Open returns the connections that are open on a node, for [audit.NodeQuestion]. entries lists the node's conntrack.
-func Open(ctx context.Context, view fsm.View, node string, entries func(context.Context, func(datapath.Flow) error) error) ([]flows.Key, error) {
+func Open(
+	ctx context.Context, view fsm.View, node string, entries func(context.Context, func(datapath.Flow) error) error,
+) ([]flows.Key, error) {
 	local := map[netip.Addr]*fsm.Endpoint{} // their addresses may be private
 	for e := range view.Endpoints() {
 		if e.Node == node {

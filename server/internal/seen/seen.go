@@ -55,7 +55,9 @@ type connection struct {
 
 // Connections returns each kind of connection in a node's record once. view is the newest. With a
 // namespace, it returns only the connections with an end in it. The coverage has only a gap for those that it cannot list.
-func Connections(ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, view fsm.View, namespace string) (*varvev1.SuggestNodeResponse, error) {
+func Connections(
+	ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, view fsm.View, namespace string,
+) (*varvev1.SuggestNodeResponse, error) {
 	n := &node{
 		answer:      new(varvev1.SuggestNodeResponse),
 		view:        view,
@@ -131,7 +133,8 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 			return flow(&c)
 		}
 		kind := c.Key
-		if kind.Dst, kind.DstName = (netip.Addr{}), flows.Workload(f.DstName); f.SrcName != "" {
+		kind.Dst, kind.DstName = (netip.Addr{}), flows.Workload(f.DstName)
+		if f.SrcName != "" {
 			kind.Src, kind.SrcName = netip.Addr{}, flows.Workload(f.SrcName)
 		}
 		if had[kind] {
@@ -154,7 +157,12 @@ func (n *node) add(c *audit.Connection) {
 		n.lacks.Overflowed++
 		return
 	}
-	key := connection{from: n.party(c.SrcLabels, c.SrcIdentity, c.Src, ""), protocol: c.Protocol, port: c.Port, dns: strings.Join(c.DNSRules, " ")}
+	key := connection{
+		from:     n.party(c.SrcLabels, c.SrcIdentity, c.Src, ""),
+		protocol: c.Protocol,
+		port:     c.Port,
+		dns:      strings.Join(c.DNSRules, " "),
+	}
 	for d, rules := range c.Requests {
 		if rules != nil {
 			key.requests[d] = rules.Text()
@@ -179,7 +187,8 @@ func (n *node) add(c *audit.Connection) {
 			}
 			n.connections[key], n.answer.Connections = x, append(n.answer.Connections, x)
 		}
-		x.LeftClient, x.ReachedServer, x.Refused = x.LeftClient || !c.AtServer, x.ReachedServer || c.AtServer && c.Allowed, x.Refused || !c.Allowed
+		x.LeftClient, x.ReachedServer, x.Refused = x.LeftClient ||
+			!c.AtServer, x.ReachedServer || (c.AtServer && c.Allowed), x.Refused || !c.Allowed
 	}
 }
 

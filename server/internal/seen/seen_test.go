@@ -27,7 +27,9 @@ func TestASuggestionSaysWhatARowHides(t *testing.T) {
 		"addresses":             {varies: flows.VariesDst, lacks: 9},
 		"ports":                 {server: "shop/db-0", varies: flows.VariesPort, lacks: 9},
 	} {
-		row := &oneRow{Key: flows.Key{SrcName: "shop/web-0", DstName: c.server}, DstNames: c.names, Count: 10, Spread: flows.Spread{Varies: c.varies}}
+		row := &oneRow{
+			Key: flows.Key{SrcName: "shop/web-0", DstName: c.server}, DstNames: c.names, Count: 10, Spread: flows.Spread{Varies: c.varies},
+		}
 		u := usefulFlows{record: row, lacks: &varvev1.FlowGap{ToUnixNs: 5}}
 		err := u.Read(t.Context(), 0, 5, func(*flows.Flow) error { return nil }, nil)
 		if err != nil || u.lacks.Overflowed != c.lacks {

@@ -70,7 +70,8 @@ func DoubtOldNode(part *varvev1.ReplayNodeResult, node string, what audit.Policy
 		policies = append(policies, p.Policy)
 	}
 	isGroup := func(ref policy.Ref) bool { return ref.Kind == policy.KindCiliumCIDRGroup } // it ignores their changes
-	changesGroup := slices.ContainsFunc(what.Delete, isGroup) || slices.ContainsFunc(what.Set, func(p *policy.Policy) bool { return isGroup(p.Ref) })
+	changesGroup := slices.ContainsFunc(what.Delete, isGroup) ||
+		slices.ContainsFunc(what.Set, func(p *policy.Policy) bool { return isGroup(p.Ref) })
 	if changesGroup || slices.ContainsFunc(policies, looksBeyondPackets) {
 		part.Shares = append(part.Shares, &varvev1.ReplayShare{Groups: []*varvev1.AuditReplayGroup{{
 			From:    anything,

@@ -10,7 +10,9 @@ import (
 func part(client, server string, atServer bool, events uint64, last int64, because string) *varvev1.ReplayNodeResult {
 	return &varvev1.ReplayNodeResult{Shares: []*varvev1.ReplayShare{{
 		ClientNode: client, ServerNode: server, AtServer: atServer, Flows: 1, Events: events,
-		Groups: []*varvev1.AuditReplayGroup{{From: "web", To: "db", Was: "allowed", Is: "denied", Because: because, Flows: 1, Events: events, LastUnixNs: last}},
+		Groups: []*varvev1.AuditReplayGroup{
+			{From: "web", To: "db", Was: "allowed", Is: "denied", Because: because, Flows: 1, Events: events, LastUnixNs: last},
+		},
 	}}}
 }
 
@@ -22,7 +24,9 @@ func TestEachConnectionCountsOnce(t *testing.T) {
 	}{
 		"both ends":                   {parts{part("a", "b", false, 3, 10, "x"), part("a", "b", true, 3, 11, "x")}, "1 3 [x 3 11]"},
 		"the client's node is silent": {parts{part("a", "b", true, 3, 11, "x")}, "1 3 [x 3 11]"},
-		"a summary at one end":        {parts{part("a", "*", false, 5, 10, "x"), part("a", "b", true, 3, 9, "x"), part("a", "c", true, 2, 9, "x")}, "2 5 [x 5 10]"},
+		"a summary at one end": {
+			parts{part("a", "*", false, 5, 10, "x"), part("a", "b", true, 3, 9, "x"), part("a", "c", true, 2, 9, "x")}, "2 5 [x 5 10]",
+		},
 		"the client's record has a gap": {
 			parts{part("a", "b", false, 1, 12, "x"), part("a", "b", true, 3, 11, "x")}, "1 3 [x 3 12]",
 		},

@@ -139,5 +139,7 @@ func (a *Appender) WithoutParts(have fsm.View) (fsm.View, error) {
 
 func abandonment(name, reason string) *eventpb.Event {
 	reason = strings.ToValidUTF8(reason[:min(len(reason), maxAbandonReason)], "")
-	return &eventpb.Event{Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{Restore: name, Reason: reason}}}
+	return &eventpb.Event{
+		Payload: &eventpb.Event_SnapshotAbandoned{SnapshotAbandoned: &eventpb.SnapshotAbandoned{Restore: name, Reason: reason}},
+	}
 }

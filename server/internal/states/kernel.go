@@ -110,5 +110,5 @@ func (r *Reader) Lockdown(view fsm.View, a *verdict.Answer, askedNS int64) *find
 
 func inAuditMode(view fsm.View, e *fsm.Endpoint) bool {
 	n, ok := view.Node(e.Node)
-	return e.AuditMode || ok && n.AuditMode
+	return e.AuditMode || (ok && n.AuditMode)
 }

@@ -66,7 +66,12 @@ func (r *Reader) At(ctx context.Context, at string) (*State, error) {
 	if err != nil {
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
 	}
-	return &State{reader: r, View: view, At: &varvev1.Moment{Revision: uint64(moment.Revision), TimeUnixNs: moment.TimeNS}, AskedNS: moment.AskedNS}, nil
+	return &State{
+		reader:  r,
+		View:    view,
+		At:      &varvev1.Moment{Revision: uint64(moment.Revision), TimeUnixNs: moment.TimeNS},
+		AskedNS: moment.AskedNS,
+	}, nil
 }
 
 // Moment resolves a field of a request to a revision and a time.
@@ -139,10 +144,12 @@ func (r *Reader) Digests(ctx context.Context, revision uint64, tables bool) (*va
 	out := &varvev1.StateAtResponse{Revision: revision, FirstRevision: uint64(r.Past.Log.First())}
 	if revision != 0 {
 		chain, err := r.Past.ChainAt(ctx, log.Revision(revision))
-		if out.Chain = chain[:]; err != nil || !tables {
+		out.Chain = chain[:]
+		if err != nil || !tables {
 			return out, err
 		}
-		if view, err = r.Past.View(ctx, log.Revision(revision)); err != nil {
+		view, err = r.Past.View(ctx, log.Revision(revision))
+		if err != nil {
 			return nil, err
 		}
 	} else {

@@ -106,7 +106,7 @@ func (f *finder) isYoung(r *rule) bool {
 	old, ok := f.start.Policy(r.ref.Policy)
 	now := r.spec.policy.Set.Specs[r.spec.index]
 	same := func(x *eventpb.Rule) bool { return proto.Equal(x, rulesOf(now, r.ref.Section)[r.ref.Index]) }
-	return !ok || old.Revision != r.spec.policy.Revision && !slices.ContainsFunc(old.Set.Specs, func(s *eventpb.PolicySpec) bool {
+	return !ok || (old.Revision != r.spec.policy.Revision && !slices.ContainsFunc(old.Set.Specs, func(s *eventpb.PolicySpec) bool {
 		return proto.Equal(s.Subject, now.Subject) && slices.ContainsFunc(rulesOf(s, r.ref.Section), same)
-	})
+	}))
 }

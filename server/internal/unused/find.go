@@ -230,7 +230,9 @@ func (r *rule) onlyIsolates() bool {
 
 // rulesOf returns the rules of a section as they were written, before services and groups were resolved.
 func rulesOf(s *eventpb.PolicySpec, section policy.Section) []*eventpb.Rule {
-	return map[string][]*eventpb.Rule{"ingress": s.Ingress, "egress": s.Egress, "ingressDeny": s.IngressDeny, "egressDeny": s.EgressDeny}[section.String()]
+	return map[string][]*eventpb.Rule{
+		"ingress": s.Ingress, "egress": s.Egress, "ingressDeny": s.IngressDeny, "egressDeny": s.EgressDeny,
+	}[section.String()]
 }
 
 func (s *spec) whyNobody() string {
@@ -277,7 +279,8 @@ func (f *finder) explainShadow(r *rule) {
 	for len(open) > 0 {
 		count, best := map[string]int{}, open[0][0]
 		for _, name := range slices.Concat(open...) {
-			if count[name]++; count[name] > count[best] {
+			count[name]++
+			if count[name] > count[best] {
 				best = name
 			}
 		}

@@ -69,7 +69,8 @@ func (j *Judge) Recorded(f *flows.Flow) error {
 		return nil
 	}
 	key := f.Key
-	if key.Row, key.Request.Status = 0, 0; key.Request.IsDNS() {
+	key.Row, key.Request.Status = 0, 0
+	if key.Request.IsDNS() {
 		key.Request = flows.Request{} // a DNS rule is used as a whole
 	}
 	all, err := j.credits(key, false)
@@ -154,7 +155,7 @@ func (j *Judge) end(addr netip.Addr, name string, identity uint32) (e end, known
 			e.lives = append(e.lives, &life{workload: w, remote: true})
 		}
 	}
-	return e, len(e.lives) > 0 || name == "" && identity < abi.IdentityFirstDynamic
+	return e, len(e.lives) > 0 || (name == "" && identity < abi.IdentityFirstDynamic)
 }
 
 // credits judges both directions of a flow, since a connection within a node is recorded only once. The Key of an open
@@ -208,8 +209,8 @@ func (j *Judge) subjects(e, other end) []*life {
 		return slices.DeleteFunc(slices.Clone(e.lives), func(l *life) bool { return l.remote })
 	}
 	n, ok := j.history.View.Node(j.node)
-	isHost := e.identity == abi.IdentityHost || ok && slices.Contains(n.Addresses, e.addr)
-	if !isHost || len(other.lives) > 0 && !slices.ContainsFunc(other.lives, func(l *life) bool { return l.node != j.node }) {
+	isHost := e.identity == abi.IdentityHost || (ok && slices.Contains(n.Addresses, e.addr))
+	if !isHost || (len(other.lives) > 0 && !slices.ContainsFunc(other.lives, func(l *life) bool { return l.node != j.node })) {
 		return nil // policies for a node do not apply to its own containers
 	}
 	return []*life{{node: j.node}}
@@ -245,11 +246,13 @@ func (j *Judge) effect(k effectKey) projections.TrialEffect {
 }
 
 // credit returns the credits of the rules of one subject.
-func (j *Judge) credit(f *flows.Key, open bool, d policy.Direction, s *projections.TrialSubject, p projections.TrialPeer) (all credits, err error) {
+func (j *Judge) credit(
+	f *flows.Key, open bool, d policy.Direction, s *projections.TrialSubject, p projections.TrialPeer,
+) (all credits, err error) {
 	c := s.Case(p, f.Protocol, f.Port)
 	effect := j.effect(effectKey{of: c})
 	here := f.Direction == abi.Direction(d)
-	passed := f.Verdict != flows.Dropped || !here && d == policy.Egress
+	passed := f.Verdict != flows.Dropped || (!here && d == policy.Egress)
 	unnamedPeer := p.Workload == nil && len(p.Names) == 0
 	guessed := passed && effect.Reason == abi.PolicyDefaultDeny && unnamedPeer
 	if guessed { // the client may have learned the address unseen, before it had a DNS rule
@@ -279,7 +282,8 @@ func (j *Judge) credit(f *flows.Key, open bool, d policy.Direction, s *projectio
 			if err != nil {
 				return nil, err
 			}
-			if all = append(all, &use.PortUnixNs); ok {
+			all = append(all, &use.PortUnixNs)
+			if ok {
 				all = append(all, &use.LastUnixNs)
 			}
 		}
@@ -322,7 +326,8 @@ func (j *Judge) matcher(text string) (matcher, error) {
 		m.texts = append(m.texts, rules.HTTP[i].String())
 		rules.HTTP[i].Headers = nil
 	}
-	if m.L7Matcher, err = rules.Matcher(); err == nil {
+	m.L7Matcher, err = rules.Matcher()
+	if err == nil {
 		j.matchers[text] = m
 	}
 	return m, err
@@ -336,7 +341,8 @@ func Add(sum, of *varvev1.RuleUses) {
 	sum.Unjudged += of.GetUnjudged()
 	for rule, u := range of.GetRules() {
 		s := cmp.Or(sum.Rules[rule], new(varvev1.RuleUse))
-		s.LastUnixNs, s.WouldUnixNs, s.PortUnixNs = max(s.LastUnixNs, u.GetLastUnixNs()), max(s.WouldUnixNs, u.GetWouldUnixNs()), max(s.PortUnixNs, u.GetPortUnixNs())
+		s.LastUnixNs, s.WouldUnixNs, s.PortUnixNs = max(s.LastUnixNs,
+			u.GetLastUnixNs()), max(s.WouldUnixNs, u.GetWouldUnixNs()), max(s.PortUnixNs, u.GetPortUnixNs())
 		sum.Rules[rule] = s
 	}
 }

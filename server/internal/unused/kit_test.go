@@ -61,7 +61,8 @@ func (c *cluster) stop(name string) {
 // policy sets cnp/default/NAME for the endpoints with a label app.
 func (c *cluster) policy(t testing.TB, name, app, rules string) {
 	c.Admin(testevent.Policies(t, fmt.Sprintf(
-		"{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s, namespace: default}, spec: {endpointSelector: {matchLabels: {app: %s}}, %s}}",
+		"{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s, namespace: default}, "+
+			"spec: {endpointSelector: {matchLabels: {app: %s}}, %s}}",
 		name, app, rules))...)
 }
 

@@ -96,7 +96,9 @@ func randomCluster(t *rapid.T) (c *cluster, all []*flows.Flow) {
 			Addresses: []*eventpb.DnsAddress{{Address: []byte{192, 0, 2, last}, ExpiresUnixNs: 1000}},
 		}}})
 	}
-	others := slices.DeleteFunc(append([]string{"192.168.0.1"}, genpolicy.Addrs...), func(s string) bool { return netip.MustParseAddr(s).Is6() })
+	others := slices.DeleteFunc(append([]string{"192.168.0.1"}, genpolicy.Addrs...), func(s string) bool {
+		return netip.MustParseAddr(s).Is6()
+	})
 	protocol := rapid.SampledFrom([]uint8{policy.ProtoTCP, policy.ProtoUDP, policy.ProtoICMP}).Draw(t, "asked protocol")
 	for _, name := range names {
 		for _, other := range slices.Concat(names, others) {
@@ -121,7 +123,8 @@ func TestListedRulesCanGo(t *testing.T) {
 		before := answers(t, c.Log.View(), all)
 		var recorded []*flows.Flow
 		for _, i := range rapid.SliceOfN(rapid.IntRange(0, len(all)-1), 20, 20).Draw(t, "recorded") {
-			if i = i * 7919 % len(all); before[i].Allowed() && !before[i].Audited() { // rapid prefers small numbers
+			i = i * 7919 % len(all)
+			if before[i].Allowed() && !before[i].Audited() { // rapid prefers small numbers
 				recorded = append(recorded, all[i])
 			}
 		}

@@ -41,8 +41,10 @@ func dropped(f *flows.Flow) *flows.Flow {
 
 func TestAFlowUsesEveryRuleThatAdmitsIt(t *testing.T) {
 	c := shop(t)
-	c.policy(t, "db", "db", `ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}, {toPorts: [{ports: [{port: "80"}]}]}, `+from("job", 81)+`]`)
-	expect(t, c.find([]*flows.Flow{c.flow("web", "db", 80, 200), c.flow("job", "db", 81, 40), c.flow("job", "db", 81, 50)}), "db ingress[2]: idle last 50")
+	c.policy(t, "db", "db",
+		`ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}, {toPorts: [{ports: [{port: "80"}]}]}, `+from("job", 81)+`]`)
+	expect(t, c.find([]*flows.Flow{c.flow("web", "db", 80, 200), c.flow("job", "db", 81, 40), c.flow("job", "db", 81, 50)}),
+		"db ingress[2]: idle last 50")
 }
 
 func TestOneOfEqualRulesStays(t *testing.T) {
@@ -86,17 +88,20 @@ func TestDefaultDeny(t *testing.T) {
 	c.policy(t, "open", "job", "enableDefaultDeny: {ingress: false}, ingress: ["+from("web", 80)+"]")
 	expect(t, c.find(nil), "db ingress[0]: selects-nobody"+lifts, "db ingress[1]: idle"+lifts, "open ingress[0]: shadowed")
 	c.policy(t, "closed", "db", "ingress: [{}]")
-	c.Admin(testevent.Policies(t, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: x, namespace: empty}, spec: {podSelector: {}}}")...)
+	c.Admin(testevent.Policies(t,
+		"{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: x, namespace: empty}, spec: {podSelector: {}}}")...)
 	expect(t, c.find(nil), "np/empty/x: selects-nobody", "db ingress[0]: selects-nobody", "db ingress[1]: idle", "open ingress[0]: shadowed")
 }
 
 func TestDenyRules(t *testing.T) {
 	c := shop(t)
-	c.policy(t, "db", "db", "ingress: ["+from("job", 80)+"], ingressDeny: ["+from("job", 80)+", "+from("job", 81)+", "+from("job", 82)+", "+from("job", 80)+"]")
+	c.policy(t, "db", "db",
+		"ingress: ["+from("job", 80)+"], ingressDeny: ["+from("job", 80)+", "+from("job", 81)+", "+from("job", 82)+", "+from("job", 80)+"]")
 	audited := c.flow("job", "db", 82, 200)
 	audited.Verdict = flows.Audited
 	expect(t, c.find([]*flows.Flow{dropped(c.flow("job", "db", 80, 200)), audited}),
-		"db ingress[0]: shadowed by db ingressDeny[0]", "db ingressDeny[1]: idle"+guard, "db ingressDeny[3]: shadowed by db ingressDeny[0] last 200")
+		"db ingress[0]: shadowed by db ingressDeny[0]", "db ingressDeny[1]: idle"+guard,
+		"db ingressDeny[3]: shadowed by db ingressDeny[0] last 200")
 }
 
 func TestWorkloadsThatAreGone(t *testing.T) {
@@ -115,9 +120,12 @@ func TestWorkloadsThatAreGone(t *testing.T) {
 func TestRulesAboutRequests(t *testing.T) {
 	c := shop(t)
 	http := func(port int, rule string) string {
-		return fmt.Sprintf(`{fromEndpoints: [{matchLabels: {app: web}}], toPorts: [{ports: [{port: "%d", protocol: TCP}], rules: {http: [%s]}}]}, `, port, rule)
+		return fmt.Sprintf(
+			`{fromEndpoints: [{matchLabels: {app: web}}], toPorts: [{ports: [{port: "%d", protocol: TCP}], rules: {http: [%s]}}]}, `, port, rule,
+		)
 	}
-	c.policy(t, "db", "db", "ingress: ["+http(80, `{path: /a, headers: ["X-Team: a"]}`)+http(80, "{path: /b}")+http(81, "{path: /c}")+from("web", 81)+"]")
+	c.policy(t, "db", "db",
+		"ingress: ["+http(80, `{path: /a, headers: ["X-Team: a"]}`)+http(80, "{path: /b}")+http(81, "{path: /c}")+from("web", 81)+"]")
 	request := c.flow("web", "db", 80, 200)
 	request.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: "/a"}
 	expect(t, c.find([]*flows.Flow{c.flow("web", "db", 80, 200), request, c.flow("web", "db", 81, 200)}),
@@ -159,9 +167,10 @@ func TestRulesOfTiers(t *testing.T) {
 	rule := func(action string, port int) string {
 		return fmt.Sprintf("{action: %s, to: [{networks: [10.0.0.0/24]}], protocols: [{tcp: {destinationPort: {number: %d}}}]},", action, port)
 	}
-	c.Admin(testevent.Policies(t, "{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: p}, spec: {tier: Admin, priority: 1, "+
-		"subject: {namespaces: {}}, egress: ["+rule("Pass", 80)+rule("Accept", 81)+rule("Deny", 81)+rule("Pass", 82)+
-		"{action: Deny, to: [{networks: [10.0.0.0/8]}]}, {action: Accept, to: [{networks: [192.0.2.0/24]}]}]}}")...)
+	c.Admin(testevent.Policies(t,
+		"{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: p}, spec: {tier: Admin, priority: 1, "+
+			"subject: {namespaces: {}}, egress: ["+rule("Pass", 80)+rule("Accept", 81)+rule("Deny", 81)+rule("Pass", 82)+
+			"{action: Deny, to: [{networks: [10.0.0.0/8]}]}, {action: Accept, to: [{networks: [192.0.2.0/24]}]}]}}")...)
 	refused := c.flow("web", "db", 83, 200)
 	refused.Verdict, refused.Reason = flows.Dropped, abi.PolicyDenied
 	expect(t, c.find([]*flows.Flow{c.flow("web", "db", 80, 200), c.flow("web", "db", 81, 200), refused}),

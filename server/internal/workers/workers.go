@@ -61,7 +61,8 @@ func checkWorkerEvent(view fsm.View, n *fsm.Node, event []byte) error {
 	permitted := kind.IsNodeFact() || asks || notes
 	fromThisNode := e.GetActor().GetRole() == eventpb.Role_ROLE_NODE && e.GetOrigin().GetNode() == n.Name && server == n.ServerID
 	if !permitted || kind == log.KindNodeLeft || !fromThisNode {
-		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself; call a voter with your own certificate (varve certificate create)", log.ErrForbidden, n.Name)
+		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself; "+
+			"call a voter with your own certificate (varve certificate create)", log.ErrForbidden, n.Name)
 	}
 	if err := checkOwnership(view, n, e); err != nil {
 		return fmt.Errorf("%w: node %s never votes, so it may change only facts about itself: %w", log.ErrForbidden, n.Name, err)
@@ -75,7 +76,9 @@ func checkWorkerEvent(view fsm.View, n *fsm.Node, event []byte) error {
 func checkOwnership(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
 	own := func(text string) error {
 		p, err := netip.ParsePrefix(text)
-		if err == nil && !slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Bits() <= p.Bits() && r.Contains(p.Addr()) }) {
+		if err == nil && !slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool {
+			return r.Bits() <= p.Bits() && r.Contains(p.Addr())
+		}) {
 			err = fmt.Errorf("endpoint_cidrs: %s: the cluster gave it %v; `varve node add-range` gives it more", text, n.EndpointCIDRs)
 		}
 		return err
@@ -109,8 +112,10 @@ func checkOwnership(view fsm.View, n *fsm.Node, e *eventpb.Event) error {
 			}
 		case created.Routed: // another network gave the address. Unless it is routed, it means nothing on other nodes.
 			for other := range view.AllNodes() {
-				if other.Name != n.Name && !other.Left && slices.ContainsFunc(other.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a.Unmap()) }) {
-					return fmt.Errorf("endpoint %s: address %s is in a range of node %s; give the other network and the cluster's pool different addresses", ref, a, other.Name)
+				if other.Name != n.Name && !other.Left &&
+					slices.ContainsFunc(other.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a.Unmap()) }) {
+					return fmt.Errorf("endpoint %s: address %s is in a range of node %s; "+
+						"give the other network and the cluster's pool different addresses", ref, a, other.Name)
 				}
 			}
 		}

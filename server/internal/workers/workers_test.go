@@ -24,18 +24,37 @@ func TestWorkersStateOwnFactsAlone(t *testing.T) {
 		node, server string
 		ok           bool
 	}{
-		"its own fact":                  {joined("w", "sw"), node, "w", "sw", true},
-		"of its DNS proxy":              {&eventpb.Event{Payload: &eventpb.Event_DnsChanged{DnsChanged: &eventpb.DnsChanged{Node: "w"}}}, node, "w", "", true},
-		"another node's":                {joined("n1", "s1"), node, "n1", "s1", false},
-		"as another machine":            {joined("w", "new"), node, "w", "new", false},
-		"that it left, to vote later":   {&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "w"}}}, node, "w", "sw", false},
-		"that it needs more addresses":  {&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: "w"}}}, node, "w", "sw", true},
-		"which addresses it gets":       {&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: "w", EndpointCidr: "10.0.0.0/8"}}}, node, "w", "sw", false},
-		"its fallback":                  {&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "kubernetes/fallback/w", Json: "1"}}}, node, "w", "sw", true},
-		"another node's fallback":       {&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "kubernetes/fallback/v", Json: "1"}}}, node, "w", "sw", false},
-		"a note":                        {&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "a", Json: "1"}}}, node, "w", "sw", false},
-		"a policy, as an admin":         {&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: new(eventpb.PolicyDeleted)}}, admin, "w", "sw", false},
-		"that a node left, as an admin": {&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n1"}}}, admin, "w", "sw", false},
+		"its own fact": {joined("w", "sw"), node, "w", "sw", true},
+		"of its DNS proxy": {
+			&eventpb.Event{Payload: &eventpb.Event_DnsChanged{DnsChanged: &eventpb.DnsChanged{Node: "w"}}}, node, "w", "", true,
+		},
+		"another node's":     {joined("n1", "s1"), node, "n1", "s1", false},
+		"as another machine": {joined("w", "new"), node, "w", "new", false},
+		"that it left, to vote later": {
+			&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "w"}}}, node, "w", "sw", false,
+		},
+		"that it needs more addresses": {
+			&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: "w"}}}, node, "w", "sw", true,
+		},
+		"which addresses it gets": {
+			&eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: "w", EndpointCidr: "10.0.0.0/8"}}},
+			node, "w", "sw", false,
+		},
+		"its fallback": {
+			&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "kubernetes/fallback/w", Json: "1"}}}, node, "w", "sw", true,
+		},
+		"another node's fallback": {
+			&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "kubernetes/fallback/v", Json: "1"}}}, node, "w", "sw", false,
+		},
+		"a note": {
+			&eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: "a", Json: "1"}}}, node, "w", "sw", false,
+		},
+		"a policy, as an admin": {
+			&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: new(eventpb.PolicyDeleted)}}, admin, "w", "sw", false,
+		},
+		"that a node left, as an admin": {
+			&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n1"}}}, admin, "w", "sw", false,
+		},
 	} {
 		c.event.Actor = &eventpb.Actor{Role: c.role, Name: "x"}
 		c.event.Origin = &eventpb.Origin{Cluster: "test", Node: c.node, ServerId: c.server}
@@ -43,7 +62,7 @@ func TestWorkersStateOwnFactsAlone(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := checkWorkerEvent(fsm.New("test").View(), worker, b); (err == nil) != c.ok || err != nil && !errors.Is(err, log.ErrForbidden) {
+		if err := checkWorkerEvent(fsm.New("test").View(), worker, b); (err == nil) != c.ok || (err != nil && !errors.Is(err, log.ErrForbidden)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -119,7 +119,8 @@ func (c localPods) Create(ctx context.Context, o client.Object, options ...clien
 		}
 		err = errors.Join(
 			unstructured.SetNestedSlice(set.Object, containers, path...),
-			unstructured.SetNestedField(set.Object, int64(1), "spec", "template", "spec", "terminationGracePeriodSeconds"), // agnhost takes a minute to end
+			// agnhost takes a minute to end
+			unstructured.SetNestedField(set.Object, int64(1), "spec", "template", "spec", "terminationGracePeriodSeconds"),
 		)
 		if err != nil {
 			return err

@@ -139,7 +139,14 @@ func (g Graph) check() error {
 func (g Graph) arrange(start int) (Plan, error) {
 	n := len(g.Boxes)
 	node := func(box int) int { return (box + n - start) % n }
-	in := dagro.LayoutInput{RankDir: "LR", RankSep: 20, NodeSep: boxGap, EdgeSep: lineGap, Acyclicer: "greedy", Nodes: make([]dagro.LayoutNode, n)}
+	in := dagro.LayoutInput{
+		RankDir:   "LR",
+		RankSep:   20,
+		NodeSep:   boxGap,
+		EdgeSep:   lineGap,
+		Acyclicer: "greedy",
+		Nodes:     make([]dagro.LayoutNode, n),
+	}
 	var groups []string // their nodes follow those of the boxes
 	for i := range n {
 		b, parent := g.Boxes[(i+start)%n], -1

@@ -135,7 +135,7 @@ func place(addresses []Address, nodes map[string]Node, balance bool) (moves []Mo
 		p.spread(func(*slot) bool { return true })
 	}
 	for _, s := range slots {
-		if s.owner != s.Node || s.owner == "" && s.reason != "" {
+		if s.owner != s.Node || (s.owner == "" && s.reason != "") {
 			moves = append(moves, Move{s.Addr, s.owner, s.cause, s.reason})
 		}
 	}
@@ -163,7 +163,8 @@ func (p *plan) decide(s *slot) {
 	node, who := p.nodes[s.Node], "node "+s.Node
 	moveIf := func(least State, rankBelow int, cause Cause, reason string) bool {
 		to, found := p.best(s, least)
-		if found = found && to.rank() < rankBelow; found {
+		found = found && to.rank() < rankBelow
+		if found {
 			s.least, s.cause, s.reason = least, cause, reason
 		}
 		return found
@@ -193,7 +194,8 @@ func (p *plan) decide(s *slot) {
 		}
 		return
 	}
-	if moveIf(Well, anyRank, cause, reason) || slices.ContainsFunc(s.Candidates, func(c Candidate) bool { return p.nodes[c.Node].State == Unknown }) {
+	if moveIf(Well, anyRank, cause, reason) ||
+		slices.ContainsFunc(s.Candidates, func(c Candidate) bool { return p.nodes[c.Node].State == Unknown }) {
 		return
 	}
 	lack := cmp.Or(s.Lack, noAgent)

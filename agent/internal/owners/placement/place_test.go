@@ -13,7 +13,10 @@ import (
 )
 
 func address(i int, owner string, candidates []Candidate) Address {
-	a := Address{Announcer: fsm.Announcer{Addr: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), Node: owner}, Candidates: candidates, Dropped: "dropped", Relayed: true}
+	a := Address{
+		Announcer:  fsm.Announcer{Addr: netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), Node: owner},
+		Candidates: candidates, Dropped: "dropped", Relayed: true,
+	}
 	if owner != "" {
 		a.Revision = 5
 	}
@@ -70,7 +73,7 @@ func TestProperties(t *testing.T) {
 			t.Fatalf("after %v come %v", moves, again)
 		}
 		for i, m := range moves {
-			if m.Reason == "" || i > 0 && !moves[i-1].Addr.Less(m.Addr) {
+			if m.Reason == "" || (i > 0 && !moves[i-1].Addr.Less(m.Addr)) {
 				t.Fatalf("%v has no reason, or is not the address's only move", m)
 			}
 			if m.Cause == CauseBalance && !balance {

@@ -124,7 +124,7 @@ func (o *offer) choose(at fitness.Address) *choice {
 	for _, n := range o.group.Nodes {
 		if v := o.judge(at, n); v.Flaws < fitness.Unable {
 			c.candidates = append(c.candidates, Candidate{n.Name, v, n.Name == o.onlyVoter})
-		} else if example.Flaws == 0 || example.NoBackend && !v.NoBackend {
+		} else if example.Flaws == 0 || (example.NoBackend && !v.NoBackend) {
 			example = v
 		}
 	}

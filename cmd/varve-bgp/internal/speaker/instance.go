@@ -143,11 +143,19 @@ func (p peer) settings(restarted bool) *api.Peer {
 	}
 	if graceful {
 		// Without the flag of RFC 8538, each Cease makes the peer drop the routes.
-		out.GracefulRestart = &api.GracefulRestart{Enabled: true, RestartTime: p.RestartSeconds, DeferralTime: deferralSeconds, LocalRestarting: restarted}
+		out.GracefulRestart = &api.GracefulRestart{
+			Enabled:         true,
+			RestartTime:     p.RestartSeconds,
+			DeferralTime:    deferralSeconds,
+			LocalRestarting: restarted,
+		}
 	}
 	if b := p.BFD; b != (link.BFD{}) {
 		out.Bfd = &api.BfdPeerConfig{
-			Enabled: true, DesiredMinimumTxInterval: 1000 * b.TransmitMS, RequiredMinimumReceive: 1000 * b.ReceiveMS, DetectionMultiplier: b.Multiplier,
+			Enabled:                  true,
+			DesiredMinimumTxInterval: 1000 * b.TransmitMS,
+			RequiredMinimumReceive:   1000 * b.ReceiveMS,
+			DetectionMultiplier:      b.Multiplier,
 		}
 	}
 	for _, f := range p.families() {

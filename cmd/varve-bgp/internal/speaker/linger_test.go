@@ -30,7 +30,8 @@ func TestLingeringRoutesGoWithoutAnAgent(t *testing.T) {
 			got := ""
 			for _, name := range []byte("abcde") {
 				if a, ok := p.speaker.shown(key(name)); ok {
-					if got += string(name); a != attributes {
+					got += string(name)
+					if a != attributes {
 						t.Errorf("%c has the attributes %v", name, a)
 					}
 				}

@@ -76,7 +76,8 @@ func serve(ctx context.Context, c Config) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	p := &process{Config: c, end: end, speaker: speaker{logger: c.Logger, instances: map[string]*instance{}}}
-	if p.program, err = os.Executable(); err != nil {
+	p.program, err = os.Executable()
+	if err != nil {
 		return err
 	}
 	listener, err := listen(c.Folder.Socket())
@@ -102,7 +103,7 @@ func serve(ctx context.Context, c Config) error {
 	}
 	why := context.Cause(ctx)
 	restart := errors.Is(why, ErrRestart)
-	err = p.stop(c.Folder.Wanted() && (restart || c.Pod && !nodeLeaves(c.Folder)))
+	err = p.stop(c.Folder.Wanted() && (restart || (c.Pod && !nodeLeaves(c.Folder))))
 	answered, cancel := context.WithTimeout(context.WithoutCancel(ctx), tick)
 	defer cancel()
 	if restart {
@@ -161,7 +162,8 @@ func (p *process) upkeep() {
 	}
 	if err := save(p.Folder, state); err != nil {
 		// A speaker that starts again must not announce older routes.
-		p.Logger.Error("the routes could not be saved; after a crash the speaker needs the agent", "error", errors.Join(err, os.Remove(p.Folder.Saved())))
+		p.Logger.Error("the routes could not be saved; after a crash the speaker needs the agent",
+			"error", errors.Join(err, os.Remove(p.Folder.Saved())))
 	}
 }
 

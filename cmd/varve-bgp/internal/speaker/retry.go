@@ -91,7 +91,8 @@ func (in *instance) watchPeer(ctx context.Context, p peer, h *history) error {
 	}
 	wasCut := h.cut
 	h.cut = !hasPath(local, p.Address)
-	if h.gone++; !h.cut || p.LocalAddress.IsValid() || !isReplaced(local, p.Address) {
+	h.gone++
+	if !h.cut || p.LocalAddress.IsValid() || !isReplaced(local, p.Address) {
 		h.gone = 0
 	}
 	switch {

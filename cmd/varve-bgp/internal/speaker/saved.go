@@ -29,7 +29,8 @@ func (s *speaker) whole() saved {
 }
 
 func save(f link.Folder, s saved) (err error) {
-	if s.Boot, err = bootID(); err != nil {
+	s.Boot, err = bootID()
+	if err != nil {
 		return err
 	}
 	return durable.Replace(f.Saved(), 0o600, func(w io.Writer) error { return json.NewEncoder(w).Encode(s) })

@@ -72,7 +72,8 @@ func (s *speaker) reconcile(ctx context.Context, changed map[netip.Prefix]bool, 
 			if failure == nil {
 				continue
 			}
-			if s.failed[session.PeerID] = failure; before[session.PeerID] == nil && !errors.Is(failure, errNoPassword) {
+			s.failed[session.PeerID] = failure
+			if before[session.PeerID] == nil && !errors.Is(failure, errNoPassword) {
 				s.logger.Error("a session cannot be set up; it is tried again", "peer", session.PeerID.String(), "error", failure)
 			}
 		}
@@ -80,14 +81,19 @@ func (s *speaker) reconcile(ctx context.Context, changed map[netip.Prefix]bool, 
 }
 
 // prepareInstance returns a running instance that has its routes, and no session that is not wanted.
-func (s *speaker) prepareInstance(ctx context.Context, name string, sessions []link.Session, changed map[netip.Prefix]bool, all bool) (in *instance, err error) {
-	if in = s.instances[name]; in == nil {
-		if in, err = startInstance(sessions[0].Router, s.logger.With("instance", name)); err != nil {
+func (s *speaker) prepareInstance(
+	ctx context.Context, name string, sessions []link.Session, changed map[netip.Prefix]bool, all bool,
+) (in *instance, err error) {
+	in = s.instances[name]
+	if in == nil {
+		in, err = startInstance(sessions[0].Router, s.logger.With("instance", name))
+		if err != nil {
 			return nil, fmt.Errorf("instance %s: %w", name, err)
 		}
 		s.instances[name], all = in, true
 	}
-	if in.wanted = sessions; all {
+	in.wanted = sessions
+	if all {
 		changed = map[netip.Prefix]bool{}
 		for _, r := range s.table.Routes() {
 			changed[r.Prefix] = true

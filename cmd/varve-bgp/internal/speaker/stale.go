@@ -63,7 +63,8 @@ func (p *process) beat(ctx context.Context, b link.Beat) (bool, error) {
 // withhold withdraws the stale routes of an answer, and announces all others.
 func (p *process) withhold(ctx context.Context, found link.Answer) {
 	same := slices.Equal(found.Stale, p.speaker.past.Found.Stale)
-	if p.speaker.past.Found = found; same {
+	p.speaker.past.Found = found
+	if same {
 		return
 	}
 	p.Logger.Warn("the number of stale prefixes, which are withdrawn, has changed", "now", len(found.Stale), "reason", found.Reason)
@@ -86,7 +87,7 @@ func (p *process) followVoters(ctx context.Context) {
 		p.mu.Lock()
 		b := p.speaker.past.Beat
 		due := len(b.Voters) > 0 && (b.Behind || time.Since(p.beatAt) > agentSilence)
-		p.unsaved = p.unsaved || due && len(voters) == 0 // for the revision
+		p.unsaved = p.unsaved || (due && len(voters) == 0) // for the revision
 		q := link.Question{Node: b.Node, Pass: b.Pass, Revision: b.Revision, NoSession: due && !p.hasSession(ctx)}
 		p.mu.Unlock()
 		if !due {
@@ -104,7 +105,8 @@ func (p *process) followVoters(ctx context.Context) {
 		}
 		asking.Wait()
 		was := failing
-		if failing = !slices.Contains(errs, nil); failing && !was && ctx.Err() == nil {
+		failing = !slices.Contains(errs, nil)
+		if failing && !was && ctx.Err() == nil {
 			p.Logger.Warn("neither the agent nor a voter says whether the routes are still right; they stay", "error", errors.Join(errs...))
 		}
 	}

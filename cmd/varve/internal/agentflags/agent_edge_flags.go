@@ -26,7 +26,8 @@ type edgeFlags struct {
 
 func (f *Agent) fillEdge(*agent.Config) error {
 	for _, name := range []string{
-		"enable-lb-ipam", "default-lb-service-ipam", "enable-l2-announcements", "enable-bgp-control-plane", "bgp-secrets-namespace", "k8s-client-qps", "k8s-client-burst",
+		"enable-lb-ipam", "default-lb-service-ipam", "enable-l2-announcements",
+		"enable-bgp-control-plane", "bgp-secrets-namespace", "k8s-client-qps", "k8s-client-burst",
 		"k8s-api-server-urls",
 	} {
 		if !f.kube && f.Given(name) {

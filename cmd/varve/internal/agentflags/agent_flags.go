@@ -93,7 +93,8 @@ const (
 // Fill checks the settings and puts them into cfg. Its errors name the setting.
 func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 	for _, part := range []func(*agent.Config) error{
-		f.checkFiles, checkIntervals, f.fillNode, f.fillRouting, f.fillServices, f.fillSizes, f.fillContainers, f.fillEdge, f.fillUpgrade, f.checkTaint,
+		f.checkFiles, checkIntervals, f.fillNode, f.fillRouting, f.fillServices,
+		f.fillSizes, f.fillContainers, f.fillEdge, f.fillUpgrade, f.checkTaint,
 	} {
 		if err := part(cfg); err != nil {
 			return err
@@ -102,7 +103,8 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 	if f.UI != (agent.UI{}) {
 		cfg.UI = &f.UI
 	}
-	if cfg.Logger, err = newLogger(stderr, f.logLevel, f.logFormat); err != nil {
+	cfg.Logger, err = newLogger(stderr, f.logLevel, f.logFormat)
+	if err != nil {
 		return err
 	}
 	if err := f.fillLifetimes(cfg); err != nil {
@@ -246,7 +248,8 @@ func (f *Agent) fillServices(cfg *agent.Config) error {
 		f.services.CgroupRoot = cfg.CgroupRoot
 		cfg.Services = &f.services
 	} else if f.services.Masquerade {
-		return errors.New("enable-bpf-masquerade: needs kube-proxy-replacement, since both use the same BPF programs; without enable-bpf-masquerade nftables masquerades")
+		return errors.New("enable-bpf-masquerade: needs kube-proxy-replacement, since both use the same BPF programs; " +
+			"without enable-bpf-masquerade nftables masquerades")
 	}
 	return nil
 }
@@ -265,7 +268,9 @@ func (f *Agent) fillSizes(cfg *agent.Config) error {
 	}
 	if both := f.ctTCP + f.ctAny; both > 0 {
 		if cfg.ConntrackMax > 0 {
-			return errors.New("bpf-ct-max: cannot be combined with bpf-ct-global-tcp-max and bpf-ct-global-any-max; give either the first or the other two")
+			return errors.New(
+				"bpf-ct-max: cannot be combined with bpf-ct-global-tcp-max and bpf-ct-global-any-max; give either the first or the other two",
+			)
 		}
 		cfg.ConntrackMax = both
 	}
@@ -290,7 +295,8 @@ func (f *Agent) fillContainers(cfg *agent.Config) error {
 			cfg.TunnelPort = chainedTunnelPort
 		}
 		if f.ipam == ipamKubernetes {
-			return fmt.Errorf("ipam: %s would use the same addresses as the other CNI plugin; with cni-chaining-mode give %s, and other addresses in cluster-pool-ipv4-cidr", f.ipam, ipamPool)
+			return fmt.Errorf("ipam: %s would use the same addresses as the other CNI plugin; "+
+				"with cni-chaining-mode give %s, and other addresses in cluster-pool-ipv4-cidr", f.ipam, ipamPool)
 		}
 	}
 	if f.cni {

@@ -40,7 +40,8 @@ func (f *Proxy) AddAll(cmd *cobra.Command, cfg *process.Config, file string) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringVar(&f.config, settings.FileFlag, file, "YAML file with settings; the default file may be missing")
-	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir, "the agent's state directory; the proxy keeps its files in the folder dns there")
+	flags.StringVar(&f.stateDir, "state-dir", agent.DefaultStateDir,
+		"the agent's state directory; the proxy keeps its files in the folder dns there")
 	flags.StringVar(&cfg.Socket, "dns-socket", agent.DefaultDNS, "unix socket where the proxy answers the agent")
 	flags.StringVar(&cfg.PinDir, "bpf-root", agent.DefaultBPFRoot, "directory of the BPF pins")
 	flags.StringVar(&cfg.Cluster, "cluster-name", agent.DefaultCluster, "name of the cluster")
@@ -48,7 +49,8 @@ func (f *Proxy) AddAll(cmd *cobra.Command, cfg *process.Config, file string) {
 	shared := &list{cmd: cmd}
 	f.addFQDN(shared, &cfg.Config)
 	addQueryLog(shared, &cfg.Config)
-	flags.StringVar(&cfg.PrometheusServeAddr, dnsMetricsFlag, "", "TCP address of the proxy's /metrics and /healthz, without authentication (empty: none)")
+	flags.StringVar(&cfg.PrometheusServeAddr, dnsMetricsFlag, "",
+		"TCP address of the proxy's /metrics and /healthz, without authentication (empty: none)")
 	flags.Var(cmdline.Duration(&cfg.Linger, 0), "linger",
 		"for a DaemonSet: stand by after a handover, and serve open connections for this long after SIGTERM (0: end at once)")
 	cmdline.AddChoiceFlag(cmd, &f.logLevel, "log-level", "info", "least severe level to log: debug, info, warn, error", logLevels...)
@@ -79,7 +81,8 @@ func (f *Proxy) Check(cfg *dns.Config) error {
 		return fmt.Errorf("tofqdns-min-ttl: %d; give a number of seconds", f.minTTL)
 	}
 	cfg.MinTTL = time.Duration(f.minTTL) * time.Second
-	if cfg.RejectCode = wire.Refused; f.reject == "nameError" {
+	cfg.RejectCode = wire.Refused
+	if f.reject == "nameError" {
 		cfg.RejectCode = wire.NXDomain
 	}
 	return nil

@@ -71,7 +71,9 @@ func (k kubernetesAgent) ReportStuck(ctx context.Context, f agent.FollowConfig, 
 }
 
 // WatchBackends implements [orchestrator.BackendSource].
-func (k kubernetesAgent) WatchBackends(ctx context.Context, view func() fsm.View, changed func()) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
+func (k kubernetesAgent) WatchBackends(
+	ctx context.Context, view func() fsm.View, changed func(),
+) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
 	return k.follower(agent.FollowConfig{}).WatchBackends(ctx, view, changed)
 }
 
@@ -82,8 +84,21 @@ func (k kubernetesAgent) BGPPassword(ctx context.Context, secret string) ([]byte
 
 func (k kubernetesAgent) follower(f agent.FollowConfig) *kubernetes.Follower {
 	return &kubernetes.Follower{
-		Client: k.Client, Log: f.Log, Cluster: f.Cluster, Node: f.Node, Authority: f.Authority, Addresses: f.Addresses, Silent: f.Silent, Logger: k.logger,
-		BlocksMatchPods: k.blocksMatchPods, Connects: k.isCNI, Fits: f.Fits, InForce: f.InForce, PodRanges: f.PodRanges, Edge: k.edge,
-		RecordUsers: k.recordUsers, WriteEndpoints: k.writeEndpoints,
+		Client:          k.Client,
+		Log:             f.Log,
+		Cluster:         f.Cluster,
+		Node:            f.Node,
+		Authority:       f.Authority,
+		Addresses:       f.Addresses,
+		Silent:          f.Silent,
+		Logger:          k.logger,
+		BlocksMatchPods: k.blocksMatchPods,
+		Connects:        k.isCNI,
+		Fits:            f.Fits,
+		InForce:         f.InForce,
+		PodRanges:       f.PodRanges,
+		Edge:            k.edge,
+		RecordUsers:     k.recordUsers,
+		WriteEndpoints:  k.writeEndpoints,
 	}
 }

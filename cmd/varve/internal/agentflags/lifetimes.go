@@ -23,12 +23,18 @@ func (f *Agent) addLifetimes(l *list) {
 	}
 	c := abi.DefaultConfig([6]byte{})
 	lifetime("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection").extraConfig(isLifetime)
-	lifetime("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection whose handshake is not complete").extraConfig(isLifetime)
-	lifetime("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection, and NAT reserves its port").extraConfig(isLifetime)
-	lifetime("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow that is neither TCP nor SCTP, such as UDP").extraConfig(isLifetime)
-	lifetime("service-tcp", c.TCPEstablishedSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections").extraConfig(isLifetime)
-	lifetime("service-any", c.OtherSeconds, "for compatibility with Cilium: if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows").extraConfig(isLifetime)
-	lifetime("service-tcp-grace", c.TCPSynSeconds, "for compatibility with Cilium: it has no effect, because each new connection gets its backend chosen again").
+	lifetime("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection whose handshake is not complete").
+		extraConfig(isLifetime)
+	lifetime("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection, and NAT reserves its port").
+		extraConfig(isLifetime)
+	lifetime("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow that is neither TCP nor SCTP, such as UDP").
+		extraConfig(isLifetime)
+	lifetime("service-tcp", c.TCPEstablishedSeconds, "for compatibility with Cilium: "+
+		"if it is given and longer than --bpf-ct-timeout-regular-tcp, it replaces that for all connections").extraConfig(isLifetime)
+	lifetime("service-any", c.OtherSeconds, "for compatibility with Cilium: "+
+		"if it is given and longer than --bpf-ct-timeout-regular-any, it replaces that for all flows").extraConfig(isLifetime)
+	lifetime("service-tcp-grace", c.TCPSynSeconds,
+		"for compatibility with Cilium: it has no effect, because each new connection gets its backend chosen again").
 		noValue("it has no effect")
 }
 
@@ -54,7 +60,9 @@ func (f *Agent) fillLifetimes(cfg *agent.Config) error {
 			"flags", "--"+lifetimePrefix+service+", --"+lifetimePrefix+regular, "lifetime", longer)
 	}
 	if given["service-tcp-grace"] != 0 {
-		cfg.Logger.Warn("--" + lifetimePrefix + "service-tcp-grace has no effect: each new connection gets its backend chosen again; leave it out")
+		cfg.Logger.Warn(
+			"--" + lifetimePrefix + "service-tcp-grace has no effect: each new connection gets its backend chosen again; leave it out",
+		)
 	}
 	l := &cfg.Lifetimes
 	l.TCP, l.TCPSyn, l.TCPFin, l.Any = given["regular-tcp"], given["regular-tcp-syn"], given["regular-tcp-fin"], given["regular-any"]

@@ -34,7 +34,8 @@ func (f *peerFlags) blocksMatchPods() bool { return slices.Contains(f.modes(), c
 func (f *peerFlags) settings(kubernetes bool) (*eventpb.PolicyConfigured, error) {
 	for _, mode := range f.modes() {
 		if mode != cidrMatchNodes && (mode != cidrMatchPods || !kubernetes) {
-			return nil, fmt.Errorf("policy-cidr-match-mode: %q; give nothing, %s, or for an agent with --kubernetes %s", mode, cidrMatchNodes, cidrMatchPods)
+			return nil, fmt.Errorf("policy-cidr-match-mode: %q; give nothing, %s, or for an agent with --kubernetes %s",
+				mode, cidrMatchNodes, cidrMatchPods)
 		}
 	}
 	if !slices.Contains(f.modes(), cidrMatchNodes) && f.ingressNamespace+f.ingressSelector == "" {
@@ -61,7 +62,8 @@ func (f *peerFlags) ingress() (*eventpb.Selector, error) {
 	}
 	pb := new(eventpb.Selector)
 	for _, t := range append(terms, selector.Term{Key: policy.KeyNamespace, Values: []string{f.ingressNamespace}}) {
-		pb.Requirements = append(pb.Requirements, &eventpb.Requirement{Key: policy.SourceK8s + ":" + t.Key, Operator: operatorOf(t), Values: t.Values})
+		pb.Requirements = append(pb.Requirements,
+			&eventpb.Requirement{Key: policy.SourceK8s + ":" + t.Key, Operator: operatorOf(t), Values: t.Values})
 	}
 	if _, err := policy.CompileSelector(pb); err != nil {
 		return nil, fmt.Errorf("ingress-entity-pod-selector: %w", err)

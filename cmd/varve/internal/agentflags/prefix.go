@@ -18,10 +18,12 @@ func (v prefixValue) String() string {
 }
 
 func (v prefixValue) Set(s string) (err error) {
-	if *v.to = (netip.Prefix{}); s == "" {
+	*v.to = (netip.Prefix{})
+	if s == "" {
 		return nil
 	}
-	if *v.to, err = netip.ParsePrefix(s); err != nil {
+	*v.to, err = netip.ParsePrefix(s)
+	if err != nil {
 		return errors.New("is no range; give one such as 10.244.0.0/24 or fd00:10:244::/64")
 	}
 	return nil

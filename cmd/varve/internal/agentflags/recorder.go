@@ -44,20 +44,27 @@ func (f *Recorder) AddAll(cmd *cobra.Command) {
 	cmd.Flags().SortFlags = false
 	l := &list{cmd: cmd}
 	l.heading("The cluster and its flows", "")
-	add(l, &f.kubeconfig, "kubeconfig", "", "follow the cluster of this file (default $KUBECONFIG, ~/.kube/config, or the pod's own cluster)").file()
+	add(l, &f.kubeconfig, "kubeconfig", "",
+		"follow the cluster of this file (default $KUBECONFIG, ~/.kube/config, or the pod's own cluster)").file()
 	add(l, &f.kubeContext, "kube-context", "", "follow the cluster of this context of Kubernetes (default the current one)")
-	add(l, &f.recordUsers, "k8s-record-users", false, "make users the authors of changes; it needs the chart's admission policy (history.recordUsers)")
+	add(l, &f.recordUsers, "k8s-record-users", false,
+		"make users the authors of changes; it needs the chart's admission policy (history.recordUsers)")
 	add(l, &hubble.Server, "hubble", "", "record the flows of Hubble Relay at HOST:PORT, tls://HOST:PORT or unix:///PATH")
-	add(l, &hubble.CAFile, "hubble-ca-file", "", "with tls://: PEM file with the CA of the relay (default the system's CAs)").file("pem", "crt")
+	add(l, &hubble.CAFile, "hubble-ca-file", "",
+		"with tls://: PEM file with the CA of the relay (default the system's CAs)").file("pem", "crt")
 	add(l, &hubble.CertFile, "hubble-cert-file", "", "with tls://: PEM file with a client certificate").file("pem", "crt")
 	add(l, &hubble.KeyFile, "hubble-key-file", "", "with tls://: PEM file with the key of --hubble-cert-file").file("pem", "key")
-	add(l, &hubble.ServerName, "hubble-server-name", "", "with tls://: the name in the relay's certificate, such as x.hubble-relay.cilium.io (default the host)")
-	l.array(&f.Recording.HubbleFiles, "hubble-file", "at the start, record the flows in this output of \"hubble observe -o jsonpb\"; repeatable").file()
-	add(l, &f.shared.dropEvents, "hubble-drop-events", false, "give pods whose connections are dropped a Warning event with the cause; it needs the right to create and patch events")
+	add(l, &hubble.ServerName, "hubble-server-name", "",
+		"with tls://: the name in the relay's certificate, such as x.hubble-relay.cilium.io (default the host)")
+	l.array(&f.Recording.HubbleFiles, "hubble-file",
+		"at the start, record the flows in this output of \"hubble observe -o jsonpb\"; repeatable").file()
+	add(l, &f.shared.dropEvents, "hubble-drop-events", false,
+		"give pods whose connections are dropped a Warning event with the cause; it needs the right to create and patch events")
 	l.heading("Common flags", "")
 	add(l, &f.shared.Config, settings.FileFlag, "", "YAML file with settings").file("yaml", "yml")
 	add(l, &cfg.StateDir, "state-dir", "", "directory of the log and the flow record (default ~/.local/state/varve/recorder)").folder()
-	add(l, &cfg.Socket, "socket", "", "unix socket of the API (default ~/.local/state/varve/recorder.sock, where commands look if no agent runs)")
+	add(l, &cfg.Socket, "socket", "",
+		"unix socket of the API (default ~/.local/state/varve/recorder.sock, where commands look if no agent runs)")
 	for _, name := range sharedWithRecorder {
 		cmd.Flags().AddFlag(all.Flags().Lookup(name))
 	}
@@ -88,13 +95,15 @@ func (f *Recorder) Fill(stderr io.Writer) (err error) {
 			}
 		}
 	}
-	if cfg.PolicySettings, err = f.shared.peers.settings(false); err != nil {
+	cfg.PolicySettings, err = f.shared.peers.settings(false)
+	if err != nil {
 		return err
 	}
 	if f.shared.UI != (agent.UI{}) {
 		cfg.UI = &f.shared.UI
 	}
-	if cfg.Logger, err = newLogger(stderr, f.shared.logLevel, f.shared.logFormat); err != nil {
+	cfg.Logger, err = newLogger(stderr, f.shared.logLevel, f.shared.logFormat)
+	if err != nil {
 		return err
 	}
 	f.Recording.Source, err = kubernetes.NewRecorder(f.kubeconfig, f.kubeContext, f.recordUsers, cfg.Logger)

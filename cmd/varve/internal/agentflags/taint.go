@@ -23,7 +23,8 @@ func (f *Agent) checkTaint(*agent.Config) error {
 		return errors.New("agent-not-ready-taint-key: works only with --kubernetes")
 	}
 	if len(validation.IsQualifiedName(f.taintKey)) > 0 {
-		return fmt.Errorf("agent-not-ready-taint-key: %q; give the key of a taint without value and effect, such as example.com/not-ready", f.taintKey)
+		return fmt.Errorf("agent-not-ready-taint-key: %q; give the key of a taint without value and effect, such as example.com/not-ready",
+			f.taintKey)
 	}
 	switch prefix, _, _ := strings.Cut(f.taintKey, "/"); prefix {
 	case "node.kubernetes.io", "node.cloudprovider.kubernetes.io", "node-role.kubernetes.io":

@@ -29,13 +29,21 @@ type Map struct {
 // All has the maps, in the order of the help text.
 var All = append([]*Map{
 	{
-		Name: projections.EndpointMap.Command(), Short: projections.EndpointMap.Title(), kind: varvev1.Map_MAP_ENDPOINT, Logged: true, Show: ShowEndpointMap,
+		Name:   projections.EndpointMap.Command(),
+		Short:  projections.EndpointMap.Title(),
+		kind:   varvev1.Map_MAP_ENDPOINT,
+		Logged: true,
+		Show:   ShowEndpointMap,
 		Keys: func(r *varvev1.DumpResponse) []string {
 			return mapStrings(r.Endpoints, func(e *varvev1.EndpointRow) string { return e.Endpoint })
 		},
 	},
 	{
-		Name: projections.IPCacheMap.Command(), Short: projections.IPCacheMap.Title(), kind: varvev1.Map_MAP_IPCACHE, Logged: true, Show: ShowIPCache,
+		Name:   projections.IPCacheMap.Command(),
+		Short:  projections.IPCacheMap.Title(),
+		kind:   varvev1.Map_MAP_IPCACHE,
+		Logged: true,
+		Show:   ShowIPCache,
 		Keys: func(r *varvev1.DumpResponse) []string {
 			return mapStrings(r.Ipcache, func(e *varvev1.IPCacheRow) string { return e.Prefix + "\t" + e.Peer })
 		},
@@ -126,9 +134,11 @@ func mapStrings[T any](rows []T, word func(T) string) []string {
 
 // ShowEndpointMap prints the rows of the endpoint map.
 func ShowEndpointMap(out *output.Printer, resp *varvev1.DumpResponse) {
-	g := output.NewGrid("IFINDEX", "ENDPOINT", "ID", "IDENTITY", "IPV4", "IPV6", "MAC", "INGRESS", "EGRESS").Optional("MAC", "IPV6", "IFINDEX", "IDENTITY", "ID", "IPV4")
+	g := output.NewGrid("IFINDEX", "ENDPOINT", "ID", "IDENTITY", "IPV4", "IPV6", "MAC", "INGRESS", "EGRESS").
+		Optional("MAC", "IPV6", "IFINDEX", "IDENTITY", "ID", "IPV4")
 	for _, e := range resp.Endpoints {
-		g.Add(human.Number(e.Ifindex), human.OrDash(e.Endpoint), human.Number(e.Id), human.Number(e.Identity), human.OrDash(e.Ipv4), human.OrDash(e.Ipv6), human.OrDash(e.Mac),
+		g.Add(human.Number(e.Ifindex), human.OrDash(e.Endpoint), human.Number(e.Id),
+			human.Number(e.Identity), human.OrDash(e.Ipv4), human.OrDash(e.Ipv6), human.OrDash(e.Mac),
 			tableUse(e.IngressTable, e.IngressEnforced), tableUse(e.EgressTable, e.EgressEnforced))
 	}
 	out.PrintGrid(g, "no endpoints in the kernel")
@@ -164,7 +174,8 @@ func ShowIPCache(out *output.Printer, resp *varvev1.DumpResponse) {
 
 // ShowPolicyMap prints the rows of the policy map.
 func ShowPolicyMap(out *output.Printer, resp *varvev1.DumpResponse) {
-	g := output.NewGrid("TABLE", "DIRECTION", "CLASS", "PROTOCOL", "PORTS", "VERDICT", "ENDPOINTS", "RULES").Optional("TABLE", "ENDPOINTS", "RULES")
+	g := output.NewGrid("TABLE", "DIRECTION", "CLASS", "PROTOCOL", "PORTS", "VERDICT", "ENDPOINTS", "RULES").
+		Optional("TABLE", "ENDPOINTS", "RULES")
 	for _, p := range resp.Policies {
 		g.Add(p.Table, p.Direction, human.OrDash(human.LabelShortener.Replace(p.Class)), p.Protocol, p.Ports, render.Verdict(out, p.Verdict),
 			human.OrDash(strings.Join(p.Endpoints, " ")), human.OrDash(render.RuleList(p.Rules, p.Revisions)))
@@ -233,7 +244,8 @@ func ShowFQDNMap(out *output.Printer, resp *varvev1.DumpResponse) {
 			names, told = append(names, name), append(told, human.OrDash(strings.Join(c.Told, " ")))
 			expires = append(expires, expiry(out, c.ExpiresUnixNs, resp.At))
 		}
-		g.Add(endpoint, r.Address, human.OrDash(strings.Join(names, "\n")), human.OrDash(strings.Join(expires, "\n")), human.OrDash(strings.Join(told, "\n")),
+		g.Add(endpoint, r.Address, human.OrDash(strings.Join(names, "\n")),
+			human.OrDash(strings.Join(expires, "\n")), human.OrDash(strings.Join(told, "\n")),
 			human.OrDash(render.RuleList(r.Rules, r.Revisions)))
 	}
 	out.PrintGrid(g, "no addresses of DNS names in the kernel")

@@ -33,7 +33,10 @@ func BeforeChangeIf[T any](change bool, message *T) *connect.Request[T] {
 func AndPrint[Q, R any, M interface {
 	*R
 	proto.Message
-}](out *output.Printer, cmd *cobra.Command, method func(context.Context, *connect.Request[Q]) (*connect.Response[R], error), request *Q, human func(M)) error {
+}](
+	out *output.Printer, cmd *cobra.Command,
+	method func(context.Context, *connect.Request[Q]) (*connect.Response[R], error), request *Q, human func(M),
+) error {
 	resp, err := method(cmd.Context(), connect.NewRequest(request))
 	if err != nil {
 		return err
@@ -49,11 +52,15 @@ func AboutMoment[Q, R any, PQ interface {
 }, PR interface {
 	*R
 	GetAt() *varvev1.Moment
-}](call func(context.Context, *connect.Request[Q]) (*connect.Response[R], error)) func(context.Context, *connect.Request[Q]) (*connect.Response[R], error) {
+}](
+	call func(context.Context, *connect.Request[Q]) (*connect.Response[R], error),
+) func(context.Context, *connect.Request[Q]) (*connect.Response[R], error) {
 	return func(ctx context.Context, req *connect.Request[Q]) (*connect.Response[R], error) {
 		resp, err := call(ctx, req)
 		if err == nil && PQ(req.Msg).GetAt() != "" && PR(resp.Msg).GetAt() == nil {
-			return nil, errors.New("--at: the agent is too old to answer this about the past; upgrade it, or ask the file of `varve log export` with --log")
+			return nil, errors.New(
+				"--at: the agent is too old to answer this about the past; upgrade it, or ask the file of `varve log export` with --log",
+			)
 		}
 		return resp, err
 	}

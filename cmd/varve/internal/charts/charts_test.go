@@ -56,11 +56,15 @@ func chartWith(template string) Files {
 func TestNamesAreNoOptions(t *testing.T) {
 	h, calls := fakeHelm(t, "")
 	const url = "http://127.0.0.1:1"
-	sources := []Source{{URL: "file:///etc", Name: "a"}, {URL: "s3://bucket", Name: "a"}, {URL: "/etc"}, {URL: "http://me:secret@127.0.0.1:1", Name: "a"}, {URL: url, Name: "../a"}}
+	sources := []Source{
+		{URL: "file:///etc", Name: "a"}, {URL: "s3://bucket", Name: "a"}, {URL: "/etc"},
+		{URL: "http://me:secret@127.0.0.1:1", Name: "a"}, {URL: url, Name: "../a"},
+	}
 	var releases []Release
 	for _, odd := range []string{"--post-renderer=./x", "-x", "a\n--debug", "a;b", "$(id)", "{{ env }}", "${NAME}", "a\x00"} {
 		sources = append(sources, Source{URL: odd, Name: "a"}, Source{URL: url, Name: odd}, Source{URL: url, Name: "a", Version: odd})
-		releases = append(releases, Release{Name: odd}, Release{Name: "a", Namespace: odd}, Release{Name: "a", KubeVersion: odd}, Release{Name: "a", APIVersions: []string{odd}})
+		releases = append(releases, Release{Name: odd}, Release{Name: "a", Namespace: odd},
+			Release{Name: "a", KubeVersion: odd}, Release{Name: "a", APIVersions: []string{odd}})
 	}
 	for _, s := range sources {
 		if _, err := h.Load(t.Context(), Chart{Source: s}); err == nil || strings.Contains(err.Error(), "secret") {
@@ -171,11 +175,12 @@ func TestWhatOnlyAClusterKnows(t *testing.T) {
 		`{{ if .Capabilities.APIVersions.Has "cilium.io/v2/CiliumNetworkPolicy" }}` + policy + "{{ end }}": "NetworkPolicy",
 		"{{ if " + monitoring + " }}" + other + "{{ end }}" + policy:                                       "NetworkPolicy",
 		"{{ if not (" + monitoring + `) }}{{ fail "no" }}{{ end }}` + policy:                               "NetworkPolicy",
-		"{{ if " + monitoring + " }}" + policy + "{{ end }}":                                               "depend on whether the cluster has monitoring.coreos.com/v1",
-		`{{ if lookup "v1" "Namespace" "" "a" }}` + other + "{{ end }}":                                    "with lookup",
-		`{{ if false }}{{ lookup "v1" "Namespace" "" "a" }}{{ end }}` + other:                              "ConfigMap",
-		`{{ $old := (lookup "v1" "Secret" "a" "a") }}` + other:                                             "ConfigMap",
-		`{{ if (lookup "v1" "Secret" "a" "a") }}` + policy + "{{ end }}":                                   "with lookup",
+		"{{ if " + monitoring + " }}" + policy +
+			"{{ end }}": "depend on whether the cluster has monitoring.coreos.com/v1",
+		`{{ if lookup "v1" "Namespace" "" "a" }}` + other + "{{ end }}":       "with lookup",
+		`{{ if false }}{{ lookup "v1" "Namespace" "" "a" }}{{ end }}` + other: "ConfigMap",
+		`{{ $old := (lookup "v1" "Secret" "a" "a") }}` + other:                "ConfigMap",
+		`{{ if (lookup "v1" "Secret" "a" "a") }}` + policy + "{{ end }}":      "with lookup",
 	} {
 		files := chartWith(template)
 		files["values.schema.json"] = []byte(`{"$ref": "` + server.URL + `/schema.json"}`)
@@ -198,8 +203,10 @@ func TestSet(t *testing.T) {
 	}
 	values, args := Values{}, []string{"template", dir + "/chart"}
 	for _, p := range []Parameter{
-		{Path: "a.b", Value: "TRUE"}, {Path: "a.c", Value: "007"}, {Path: "a.d", Value: "-80"}, {Path: "a.e", Value: "1.5"}, {Path: "a.f"}, {Path: "a.g", Value: "0"},
-		{Path: `b.app\.io/name`, Value: `x\,y=z`}, {Path: "c[1].d[0]", Value: "x"}, {Path: "c[1].e", Value: "{1,false,x}"}, {Path: "d[0][1]", Value: "{}"},
+		{Path: "a.b", Value: "TRUE"}, {Path: "a.c", Value: "007"}, {Path: "a.d", Value: "-80"},
+		{Path: "a.e", Value: "1.5"}, {Path: "a.f"}, {Path: "a.g", Value: "0"},
+		{Path: `b.app\.io/name`, Value: `x\,y=z`}, {Path: "c[1].d[0]", Value: "x"},
+		{Path: "c[1].e", Value: "{1,false,x}"}, {Path: "d[0][1]", Value: "{}"},
 		{Path: "e", Value: "80", IsString: true},
 	} {
 		if err := values.Set(p); err != nil {
@@ -213,7 +220,9 @@ func TestSet(t *testing.T) {
 	if diff := cmp.Diff(want, string(got)); diff != "" || err != nil {
 		t.Error(diff, err)
 	}
-	for _, p := range []Parameter{{Path: "x", Value: "1,y=2"}, {Path: "x=1,y"}, {Path: "e.x"}, {Path: "a[0]"}, {Path: "x[99999]"}, {Path: ""}, {Path: "x", Value: "ENC[x]"}} {
+	for _, p := range []Parameter{
+		{Path: "x", Value: "1,y=2"}, {Path: "x=1,y"}, {Path: "e.x"}, {Path: "a[0]"}, {Path: "x[99999]"}, {Path: ""}, {Path: "x", Value: "ENC[x]"},
+	} {
 		if values.Set(p) == nil {
 			t.Errorf("%+v is taken", p)
 		}

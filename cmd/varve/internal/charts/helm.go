@@ -111,7 +111,7 @@ func reasonIn(stderr, dir string) string {
 	}
 	stderr, _, _ = strings.Cut(stderr, "Use --debug flag")
 	stderr = strings.ReplaceAll(stderr, dir+"/", "")
-	return strings.Join(strings.FieldsFunc(stderr, func(r rune) bool { return r <= ' ' || r >= 0x7f && r <= 0xa0 }), " ")
+	return strings.Join(strings.FieldsFunc(stderr, func(r rune) bool { return r <= ' ' || (r >= 0x7f && r <= 0xa0) }), " ")
 }
 
 // environment leaves helm the user's proxies, CAs and logins to registries.

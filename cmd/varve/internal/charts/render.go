@@ -104,7 +104,8 @@ func (h *Helm) template(ctx context.Context, dir string, r Release) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	return h.run(ctx, dir, slices.Concat([]string{"template", "--values=" + filepath.Join(dir, "values.yaml")}, args, []string{filepath.Join(dir, "chart")})...)
+	return h.run(ctx, dir,
+		slices.Concat([]string{"template", "--values=" + filepath.Join(dir, "values.yaml")}, args, []string{filepath.Join(dir, "chart")})...)
 }
 
 // write puts the chart and its values into a folder. It leaves out schemas, since helm reads each file and URL that they name.

@@ -21,7 +21,8 @@ func FuzzLabelEdits(f *testing.F) {
 		}
 		var got []string
 		for key, value := range set {
-			if got = append(got, key+"="+value); key == "" || slices.Contains(remove, key) {
+			got = append(got, key+"="+value)
+			if key == "" || slices.Contains(remove, key) {
 				t.Errorf("%q is set, and %q are removed", key, remove)
 			}
 		}

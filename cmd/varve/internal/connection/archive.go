@@ -29,13 +29,15 @@ func (c *Connection) openClusterArchive(ctx context.Context) (node string, err e
 		return "", exit.Usagef("--log: %w", err)
 	}
 	if !c.WholeLog {
-		if c.archiveReader, err = from.OpenReader(ctx); err != nil {
+		c.archiveReader, err = from.OpenReader(ctx)
+		if err != nil {
 			return "", fmt.Errorf("--log: %w", err)
 		}
 		c.warnOfArchive(c.archiveReader.Warnings()...)
 		return c.archiveReader.Node, nil
 	}
-	if c.downloaded, err = from.Download(ctx); err != nil {
+	c.downloaded, err = from.Download(ctx)
+	if err != nil {
 		return "", fmt.Errorf("--log: %w", err)
 	}
 	for _, err := range c.downloaded.Damage {
@@ -74,7 +76,8 @@ func (c *Connection) lostEnd() (log.Revision, string) {
 	if len(all) == 0 || all[len(all)-1] <= last {
 		return 0, ""
 	}
-	return last + 1, fmt.Sprintf("the history ends at revision %d, but has a checkpoint of revision %d: the records after its end are lost; use another copy", last, all[len(all)-1])
+	return last + 1, fmt.Sprintf("the history ends at revision %d, "+
+		"but has a checkpoint of revision %d: the records after its end are lost; use another copy", last, all[len(all)-1])
 }
 
 // AddArchiveFindings adds to the result of a verification what only the files or the download know.
@@ -106,11 +109,13 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		if node, archivedFlows = cmp.Or(node, writer), c.archivedFlows(); c.downloaded != nil {
+		node, archivedFlows = cmp.Or(node, writer), c.archivedFlows()
+		if c.downloaded != nil {
 			path = c.downloaded.Dir
 		}
 	} else if info, serr := os.Stat(path); serr == nil && info.Mode().IsRegular() {
-		if c.bugtoolArchive, err = bugtool.Open(path); err != nil {
+		c.bugtoolArchive, err = bugtool.Open(path)
+		if err != nil {
 			return nil, fmt.Errorf("--log: %w", err)
 		}
 		if c.bugtoolArchive != nil {
@@ -138,7 +143,8 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 		c.warnOfArchive(text + "; the later flows of this file are missing")
 	}
 	c.suggestLogNode(ctx, server.Archive.Past)
-	if c.client, err = server.Client(); err != nil {
+	c.client, err = server.Client()
+	if err != nil {
 		return nil, err
 	}
 	return c.client, nil

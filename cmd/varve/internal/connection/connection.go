@@ -59,20 +59,25 @@ func New(out *output.Printer) *Connection { return &Connection{out: out} }
 func (c *Connection) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.Socket, "socket", "", "the agent's unix socket (default $"+api.SocketEnv+" or "+api.DefaultSocket+")")
-	flags.Var((*serverList)(&c.Server), "server", "connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+
-		"; with commas or repeated, to the first node that works (default $"+contexts.ServerEnv+")")
+	flags.Var((*serverList)(&c.Server), "server",
+		"connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+
+			"; with commas or repeated, to the first node that works (default $"+contexts.ServerEnv+")")
 	if c.Kubernetes == nil {
-		flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+contexts.ContextEnv+", then the one chosen with 'varve context use')")
+		flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+
+			contexts.ContextEnv+", then the one chosen with 'varve context use')")
 		_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			return contexts.Names(prefix), cobra.ShellCompDirectiveNoFileComp
 		})
 	}
-	flags.StringVar(&c.Archive, "log", "", "answer from an exported log (- is standard input), a state directory, a cluster's archive (s3://BUCKET/PREFIX or a folder) or an archive of varve bugtool instead of asking an agent")
+	flags.StringVar(&c.Archive, "log", "", "answer from an exported log (- is standard input), a state directory, "+
+		"a cluster's archive (s3://BUCKET/PREFIX or a folder) or an archive of varve bugtool instead of asking an agent")
 	flags.StringVar(&c.node, "log-node", "", "with --log: answer as the agent of this node (default: the node that wrote the archive)")
-	flags.StringVar(&c.flows, "log-flows", "", "with --log: read flows from this copy of a node's folder \"flows\" (default: the one in the state directory)")
+	flags.StringVar(&c.flows, "log-flows", "",
+		"with --log: read flows from this copy of a node's folder \"flows\" (default: the one in the state directory)")
 	_ = root.MarkPersistentFlagFilename("log")
 	_ = root.MarkPersistentFlagDirname("log-flows")
-	flags.BoolVar(&c.linearizable, "linearizable", false, "ask the cluster's leader first, so that the answer has every change that was acknowledged before (default: the node answers at once from its own copy of the log)")
+	flags.BoolVar(&c.linearizable, "linearizable", false, "ask the cluster's leader first, "+
+		"so that the answer has every change that was acknowledged before (default: the node answers at once from its own copy of the log)")
 }
 
 // recordersSocket returns the default socket of this user's recorder, if only that one exists; else "".

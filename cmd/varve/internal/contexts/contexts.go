@@ -69,7 +69,8 @@ func Load() (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	if all.unread, err = input.DecodeSettings(doc, all); err != nil {
+	all.unread, err = input.DecodeSettings(doc, all)
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return all, nil
@@ -106,7 +107,8 @@ func (c *File) Get(name string) (*Remote, error) {
 		return nil, exit.Usagef("context %q: is not in the file of contexts: %w", name, c.unread)
 	}
 	names := append([]string{Local}, slices.Sorted(maps.Keys(c.All))...)
-	return nil, exit.Usagef("context %q: does not exist; there are %s; `varve context add` makes one%s", name, strings.Join(names, ", "), nearest.Hint(name, slices.Values(names)))
+	return nil, exit.Usagef("context %q: does not exist; there are %s; `varve context add` makes one%s",
+		name, strings.Join(names, ", "), nearest.Hint(name, slices.Values(names)))
 }
 
 // Open returns the server and the credentials of the context with this name, or of the current one. A server that is
@@ -127,7 +129,9 @@ func Open(name, server string, warn func(error)) (string, *trust.Credentials, er
 	}
 	name = cmp.Or(name, all.Current, Local)
 	if name == Local && server != "" {
-		return "", nil, exit.Usagef("--server: a credential is missing; name a --context, or a file in $%s; `varve certificate create` on a node makes one", CredentialEnv)
+		return "", nil, exit.Usagef(
+			"--server: a credential is missing; name a --context, or a file in $%s; `varve certificate create` on a node makes one", CredentialEnv,
+		)
 	}
 	if name == Local {
 		return "", nil, nil

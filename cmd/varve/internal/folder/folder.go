@@ -30,7 +30,8 @@ type Flags struct {
 func (f *Flags) AddTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.files, "filename", "f", nil, "a folder, a file, or - for standard input; repeatable")
-	flags.StringVar(&f.set, "set", "", "name of the set that the objects join (default: default, or with a team's certificate team/ and its name)")
+	flags.StringVar(&f.set, "set", "",
+		"name of the set that the objects join (default: default, or with a team's certificate team/ and its name)")
 	flags.BoolVar(&f.prune, "prune", false, "delete the objects of the set that the files no longer have")
 	flags.BoolVar(&f.takeOver, "take-over", false, "take the objects out of all other sets, as after renaming a set")
 	flags.StringVarP(&f.namespace, "namespace", "n", "", "namespace of objects that name none (default: default)")
@@ -77,7 +78,10 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 	for _, note := range t.Notes {
 		out.Warn(note)
 	}
-	folder := &Folder{paths: paths, Request: &varvev1.ApplyObjectsRequest{Set: f.set, Prune: f.prune, TakeOver: f.takeOver, Namespace: f.namespace}}
+	folder := &Folder{
+		paths:   paths,
+		Request: &varvev1.ApplyObjectsRequest{Set: f.set, Prune: f.prune, TakeOver: f.takeOver, Namespace: f.namespace},
+	}
 	for path := range t.Deployed {
 		folder.used = append(folder.used, path)
 	}
@@ -115,7 +119,8 @@ func (f *Folder) take(parts []tree.Part) (problems []string) {
 		f.Request.Files = append(f.Request.Files, &varvev1.ManifestFile{Name: strings.ToValidUTF8(p.Name, "?"), Text: string(p.Text)})
 	}
 	if size > input.MaxBytes {
-		problems = append(problems, fmt.Sprintf("the files have more than the limit of %d MiB; split them into folders with sets of their own", input.MaxBytes>>20))
+		problems = append(problems,
+			fmt.Sprintf("the files have more than the limit of %d MiB; split them into folders with sets of their own", input.MaxBytes>>20))
 	}
 	return problems
 }

@@ -15,7 +15,8 @@ import (
 
 // git runs a command that only reads. It starts no file system monitor that the repository names.
 func git(ctx context.Context, dir string, args ...string) (string, error) {
-	out, err := exec.CommandContext(ctx, "git", append([]string{"-C", dir, "-c", "core.fsmonitor=false", "--no-optional-locks"}, args...)...).Output()
+	out, err := exec.CommandContext(ctx, "git",
+		append([]string{"-C", dir, "-c", "core.fsmonitor=false", "--no-optional-locks"}, args...)...).Output()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && len(exit.Stderr) > 0 {
 		first, _, _ := bytes.Cut(exit.Stderr, []byte("\n"))
 		err = errors.New(string(first))
@@ -87,7 +88,7 @@ func (f *Folder) commitOf(ctx context.Context, path string) (commit string, diff
 // otherInputs returns the pathspecs of the files that a folder uses besides its manifests, such as bases of kustomize.
 func (f *Folder) otherInputs(dir string) (specs []string) {
 	for _, used := range f.used {
-		if len(f.paths) > 1 || filepath.IsLocal(used) && isManifest(used) {
+		if len(f.paths) > 1 || (filepath.IsLocal(used) && isManifest(used)) {
 			continue
 		}
 		if info, err := os.Stat(filepath.Join(dir, used)); err == nil && info.Mode().IsRegular() {

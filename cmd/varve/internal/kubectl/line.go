@@ -33,7 +33,8 @@ var (
 	namespaceFilters = map[string]string{"observe": "pod", "monitor": "endpoint", "http log": "endpoint", "fqdn log": "endpoint"}
 	// commandsOfTheNode need the node's kernel or files. A group stands for its commands.
 	commandsOfTheNode = []string{
-		"agent", "dns-proxy", "cni", "cleanup", "doctor", "demo", "kubernetes", "cluster create", "cluster recover", "endpoint add", "endpoint adopt",
+		"agent", "dns-proxy", "cni", "cleanup", "doctor", "demo", "kubernetes",
+		"cluster create", "cluster recover", "endpoint add", "endpoint adopt",
 	}
 	// podFolders are those that only the pod has.
 	podFolders = []string{"/var/lib/varve", "/run/varve", "/var/run/varve", "/var/run/secrets", "/etc/varve", "/etc/clustermesh", "/etc/ipsec"}

@@ -21,7 +21,8 @@ func newTunnel(ctx context.Context, serve func(context.Context, io.ReadWriter) e
 	ctx, t.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
 		defer remote.Close()
-		if t.err = serve(ctx, remote); t.err != nil {
+		t.err = serve(ctx, remote)
+		if t.err != nil {
 			close(t.failed)
 		}
 	}()

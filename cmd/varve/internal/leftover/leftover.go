@@ -29,10 +29,15 @@ func Proxy(ctx context.Context, socket string) []dataplane.Leftover {
 
 // Speaker finds a BGP speaker, or its empty folder.
 func Speaker(f link.Folder) []dataplane.Leftover {
-	if files, err := os.ReadDir(string(f)); err != nil || !f.Wanted() && len(files) > 0 {
+	if files, err := os.ReadDir(string(f)); err != nil || (!f.Wanted() && len(files) > 0) {
 		return nil
 	}
-	return []dataplane.Leftover{{Kind: "BGP", Name: string(f), What: "withdraw all routes, end the speaker, and remove", Remove: func() error { return errors.Join(dismiss.Speaker(f), f.Remove()) }}}
+	return []dataplane.Leftover{{
+		Kind:   "BGP",
+		Name:   string(f),
+		What:   "withdraw all routes, end the speaker, and remove",
+		Remove: func() error { return errors.Join(dismiss.Speaker(f), f.Remove()) },
+	}}
 }
 
 // Files finds the sockets and the files of the state directory. With state, that includes the log.
@@ -61,7 +66,10 @@ func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Le
 	}
 	if state {
 		found = append(found, dataplane.Leftover{
-			Kind: "state", Name: stateDir, What: "delete the log and varve's other files in it", Remove: func() error { return removeState(stateDir) },
+			Kind:   "state",
+			Name:   stateDir,
+			What:   "delete the log and varve's other files in it",
+			Remove: func() error { return removeState(stateDir) },
 		})
 		others, _ := owned.State.Others(stateDir) // removeState reports an error
 		for _, path := range others {

@@ -28,7 +28,8 @@ func describe(values []*value) (schema, defaults object, err error) {
 			properties[v.key] = object{"type": []any{"object", "null"}, "additionalProperties": false, "properties": groups[v.Path+"."]}
 			continue
 		}
-		if properties[v.key], defaults[v.Path], err = describeValue(v); err != nil {
+		properties[v.key], defaults[v.Path], err = describeValue(v)
+		if err != nil {
 			return nil, nil, fmt.Errorf("%s: %w", v.Path, err)
 		}
 	}

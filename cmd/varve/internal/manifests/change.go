@@ -40,7 +40,8 @@ func Combine(sides [2]*Side, cluster fsm.View, enforcement fsm.Enforcement) (*Ch
 	c.Unread = unreadOf(sides)
 	c.Cluster, c.Enforcement = cluster.Cluster(), enforcement
 	c.L7NeedsIsolation = cluster.Revision() == 0 || cluster.Corrected(fsm.CorrectionL7WithoutIsolation) // a new cluster has it
-	if len(sides[0].places)+len(sides[1].places)+len(sides[0].opaque)+len(sides[1].opaque) == 0 && !sides[0].incomplete && !sides[1].incomplete {
+	if len(sides[0].places)+len(sides[1].places)+len(sides[0].opaque)+len(sides[1].opaque) == 0 &&
+		!sides[0].incomplete && !sides[1].incomplete {
 		return nil, errors.New("neither side has a policy, workload, service or namespace; name the folders with the manifests")
 	}
 	c.Warnings = slices.Concat(sides[0].warnings, sides[1].warnings)
@@ -127,7 +128,11 @@ func (c *Change) addWorkloads() {
 			p.Name, p.Namespace, p.Kind, p.Single = name, key.namespace, policydiff.Workload, key.kind == "Pod" && (p.Single || !known)
 			p.Forms[side] = &policydiff.Form{Node: &fsm.Node{}}
 			if !w.hostNetwork {
-				p.Forms[side] = &policydiff.Form{Labels: c.podLabels(side, key.namespace, w.labels, w.account), Ports: w.ports, Enforcement: c.Enforcement}
+				p.Forms[side] = &policydiff.Form{
+					Labels:      c.podLabels(side, key.namespace, w.labels, w.account),
+					Ports:       w.ports,
+					Enforcement: c.Enforcement,
+				}
 			}
 			parties[name] = p
 		}
@@ -166,7 +171,12 @@ func (c *Change) addEndpoints() {
 			p.Name += fmt.Sprintf(" (+%d)", len(group)-1)
 		}
 		for side := range p.Forms {
-			f := &policydiff.Form{Ports: e.NamedPorts, Enforcement: c.base.Enforcement(e.Node), Remote: e.Cluster() != "", Addr: cmp.Or(e.IPv4, e.IPv6)}
+			f := &policydiff.Form{
+				Ports:       e.NamedPorts,
+				Enforcement: c.base.Enforcement(e.Node),
+				Remote:      e.Cluster() != "",
+				Addr:        cmp.Or(e.IPv4, e.IPv6),
+			}
 			if id, ok := c.base.Identity(e.Identity); ok && f.Remote {
 				f.Labels = id.Labels
 			} else {
@@ -213,7 +223,8 @@ func (c *Change) warnOfUnknownNamespaces() {
 		}
 	}
 	byLabel := func(s *policy.Selector) bool {
-		return s != nil && strings.Contains(strings.ReplaceAll(s.String(), policy.KeyNamespaceLabelPrefix+nameLabel, ""), policy.KeyNamespaceLabelPrefix)
+		return s != nil &&
+			strings.Contains(strings.ReplaceAll(s.String(), policy.KeyNamespaceLabelPrefix+nameLabel, ""), policy.KeyNamespaceLabelPrefix)
 	}
 	if unknown != nil && slices.ContainsFunc(slices.Concat(c.Policies[:]...), func(p *policy.Policy) bool {
 		return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool {

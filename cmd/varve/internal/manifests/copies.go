@@ -163,7 +163,7 @@ func readings(sides [2]*Side) (all []Reading) {
 	var disputed []string
 	var options [][]choice
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if len(before.places[name]) < 2 && len(after.places[name]) < 2 || strings.HasPrefix(name, fluxLabel) {
+		if (len(before.places[name]) < 2 && len(after.places[name]) < 2) || strings.HasPrefix(name, fluxLabel) {
 			continue
 		}
 		some := choices(name, before.places[name], after.places[name])
@@ -178,7 +178,8 @@ func readings(sides [2]*Side) (all []Reading) {
 	after.warnf("one cluster gets copies that differ: %s; keep one of each", phrase.List(disputed, 3))
 	chosen, complete := combinations(options)
 	if !complete {
-		text := fmt.Sprintf("%s: their copies differ in over %d ways, and not all are compared; keep one of each", phrase.List(disputed, 3), maxReadings)
+		text := fmt.Sprintf("%s: their copies differ in over %d ways, and not all are compared; keep one of each",
+			phrase.List(disputed, 3), maxReadings)
 		after.opaque[text] = text
 	}
 	for _, some := range chosen {

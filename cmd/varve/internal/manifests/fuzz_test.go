@@ -22,12 +22,14 @@ spec: {template: {metadata: {labels: {app: web}}, spec: {serviceAccountName: a, 
 ---
 {apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {}}}
 `))
-	f.Add([]byte(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": {"hostNetwork": true}} {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}`))
+	f.Add([]byte(`{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, ` +
+		`"spec": {"hostNetwork": true}} {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var sources [2]*Source
 		for i := range sources {
 			var err error
-			if sources[i], err = Read(t.Context(), input.StdinPath, Options{Cluster: "default", Options: tree.Options{Stdin: bytes.NewReader(text)}}); err != nil {
+			sources[i], err = Read(t.Context(), input.StdinPath, Options{Cluster: "default", Options: tree.Options{Stdin: bytes.NewReader(text)}})
+			if err != nil {
 				return
 			}
 		}

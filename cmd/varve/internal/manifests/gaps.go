@@ -33,7 +33,8 @@ func (s *Source) keyed() map[string]gap {
 }
 
 var gapNames = map[tree.Gap]string{
-	tree.Chart: "charts", tree.Remote: "remote sources, plugins and generators", tree.Encrypted: "encrypted files", tree.Broken: "invalid files and objects", tree.Aside: "files that nothing deploys",
+	tree.Chart: "charts", tree.Remote: "remote sources, plugins and generators", tree.Encrypted: "encrypted files",
+	tree.Broken: "invalid files and objects", tree.Aside: "files that nothing deploys",
 	tree.Paused: "objects that Flux or Argo CD skip",
 }
 
@@ -89,14 +90,16 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 	}
 	for _, kept := range sources[0].kept {
 		if side := sources[1].sides[kept[0]]; side == nil || !side.names[kept[1]] {
-			changed = append(changed, kept[1]+": it is removed, but stays in the cluster, since it is protected from pruning, as by prune: false; delete it there")
+			changed = append(changed,
+				kept[1]+": it is removed, but stays in the cluster, since it is protected from pruning, as by prune: false; delete it there")
 		}
 	}
 	unknown := maps.Clone(sources[0].unknown)
 	maps.Copy(unknown, sources[1].unknown)
 	if names := slices.Sorted(maps.Keys(unknown)); len(names) > 0 {
 		problem, remedy := tree.Lacking(names)
-		warnings = append(warnings, fmt.Sprintf("%s; %s stands for one in names, and rules with one in a range or port are left out; %s", problem, standIn(names[0]), remedy))
+		warnings = append(warnings, fmt.Sprintf("%s; %s stands for one in names, and rules with one in a range or port are left out; %s",
+			problem, standIn(names[0]), remedy))
 	}
 	return changed, warnings
 }

@@ -72,7 +72,8 @@ func checkOut(ctx context.Context, name string) (*checkout, error) {
 	if first, _, _ := strings.Cut(within, "/"); !hasPath || first == "." || first == ".." {
 		within = path.Join(strings.TrimSuffix(string(prefix), "\n"), within)
 	}
-	if within = path.Clean(within); !filepath.IsLocal(within) {
+	within = path.Clean(within)
+	if !filepath.IsLocal(within) {
 		return nil, fmt.Errorf("%s: the path is outside of the repository", name)
 	}
 	c := &checkout{revision: revision, submodules: map[string]string{}}
@@ -82,7 +83,8 @@ func checkOut(ctx context.Context, name string) (*checkout, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	if c.root, err = os.MkdirTemp("", "varve-diff-"); err != nil {
+	c.root, err = os.MkdirTemp("", "varve-diff-")
+	if err != nil {
 		return nil, err
 	}
 	c.path = filepath.Join(c.root, within)
@@ -150,7 +152,8 @@ func (c *checkout) write(ctx context.Context, blobs []blob, within string) error
 	for _, b := range blobs {
 		data := make([]byte, b.size+1) // a line feed follows
 		var head string
-		if head, err = r.ReadString('\n'); strings.HasSuffix(head, " missing\n") { // as in a partial clone without its server
+		head, err = r.ReadString('\n')
+		if strings.HasSuffix(head, " missing\n") { // as in a partial clone without its server
 			data, b.size = []byte("\x00"+head), len(head) // it cannot be parsed, and changes with the file
 		} else if err == nil {
 			_, err = io.ReadFull(r, data)

@@ -85,7 +85,8 @@ func (s *Side) add(file string, o input.Object) (err error) {
 	case o.Class == input.Other:
 		s.addMaker(o)
 		s.passed.Add(o, input.Policy)
-	case o.Class == input.Foreign, !o.IsTwo() && slices.ContainsFunc(input.Ignored(), func(k input.IgnoredKinds) bool { return slices.Contains(k.Kinds, o.Kind) }):
+	case o.Class == input.Foreign, !o.IsTwo() &&
+		slices.ContainsFunc(input.Ignored(), func(k input.IgnoredKinds) bool { return slices.Contains(k.Kinds, o.Kind) }):
 		s.warnf("%s: varve does not enforce it, so it is left out", tree.NameOf(o))
 		s.addOpaque(o, false)
 	case o.Kind == "" && o.APIVersion == "" && !hasSpec(o):
@@ -163,7 +164,7 @@ func (s *Side) addPolicy(file string, o input.Object) error {
 	p, _, err := policy.ParseObject(file, o, options)
 	if err != nil {
 		isMistake := func(e *policy.FieldError) bool {
-			return e.Code == policy.CodeMisspelt || !errors.Is(e, policy.ErrUnsupported) && e.Code != policy.CodeStricter
+			return e.Code == policy.CodeMisspelt || (!errors.Is(e, policy.ErrUnsupported) && e.Code != policy.CodeStricter)
 		}
 		text, jsonErr := jsonOf(o)
 		if jsonErr != nil || slices.ContainsFunc(policy.FieldErrors(err), isMistake) {
@@ -200,8 +201,13 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 		s.claim(o.Kind+" "+key, place{file: file, namespace: namespace, digest: digestOf(o), put: put})
 	}
 	if o.Kind == "Service" {
-		set := &eventpb.ServiceSet{Ref: &eventpb.ServiceRef{Namespace: namespace, Name: o.Name}, Type: eventpb.ServiceType_CLUSTER_IP, Headless: true}
-		if set.Labels, err = labelsOf(o.Node); err == nil {
+		set := &eventpb.ServiceSet{
+			Ref:      &eventpb.ServiceRef{Namespace: namespace, Name: o.Name},
+			Type:     eventpb.ServiceType_CLUSTER_IP,
+			Headless: true,
+		}
+		set.Labels, err = labelsOf(o.Node)
+		if err == nil {
 			set.Selector, err = stringMap(input.Field(input.Field(o.Node, "spec"), "selector"))
 		}
 		claim(func(s *Side) { s.services[key] = set })

@@ -56,7 +56,7 @@ func (c *Change) resolve() {
 		servicesByLabel := peer.Service != nil && peer.Service.Labels != nil
 		groupsByLabel := peer.CIDRGroups != nil && peer.CIDRGroups.Labels != nil
 		byLabel := servicesByLabel || groupsByLabel
-		if none || byLabel && c.base.Revision() == 0 {
+		if none || (byLabel && c.base.Revision() == 0) {
 			standIn := c.standInFor(peer)
 			c.Unknown[standIn[0].Key()] = key
 			members[0][key], members[1][key] = append(members[0][key], standIn...), append(members[1][key], standIn...)
@@ -151,12 +151,14 @@ func (c *Change) viewOf(side int) fsm.View {
 	state, revision := c.base.Excerpt(nil, func(policy.Ref) bool { return false }), c.base.Revision()
 	apply := func(e *eventpb.Event) (err error) {
 		e.Actor, e.Origin = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "policy diff"}, &eventpb.Origin{Cluster: c.Cluster}
-		if e.Stream, err = log.StreamOf(e); err != nil {
+		e.Stream, err = log.StreamOf(e)
+		if err != nil {
 			return err
 		}
 		revision++
 		r := &log.Record{Revision: revision, Outcome: log.OutcomeApplied}
-		if r.Event, err = log.Marshal(e); err != nil {
+		r.Event, err = log.Marshal(e)
+		if err != nil {
 			return err
 		}
 		return state.Fold(r)

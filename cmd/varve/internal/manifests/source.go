@@ -47,8 +47,14 @@ func Read(ctx context.Context, name string, options Options) (*Source, error) {
 		defer c.remove()
 		path, options.Checkout = c.path, &tree.Checkout{Top: c.root, Revision: c.revision, Remotes: c.remotes}
 		for _, module := range slices.Sorted(maps.Keys(c.submodules)) {
-			problem := &input.Error{Source: c.revision + ":" + module, Problem: "the submodule is not read", Remedy: "compare its commits in its own folder"}
-			s.gaps = append(s.gaps, gap{Part: tree.Part{File: input.File{Err: problem}, Gap: tree.Remote, Subject: module, Digest: c.submodules[module]}})
+			problem := &input.Error{
+				Source:  c.revision + ":" + module,
+				Problem: "the submodule is not read",
+				Remedy:  "compare its commits in its own folder",
+			}
+			s.gaps = append(s.gaps, gap{
+				Part: tree.Part{File: input.File{Err: problem}, Gap: tree.Remote, Subject: module, Digest: c.submodules[module]},
+			})
 		}
 	}
 	options.Aside = true
@@ -56,7 +62,8 @@ func Read(ctx context.Context, name string, options Options) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.notes = t.Notes; len(t.Parts) == 0 {
+	s.notes = t.Notes
+	if len(t.Parts) == 0 {
 		s.notes = append(s.notes, name+": has no manifests")
 	}
 	s.tree = t
@@ -155,7 +162,13 @@ func (s *Source) add(p tree.Part) (problems []error) {
 	root, side := s.side(p), newSide(s.options)
 	defer root.addPart(p, side)
 	for o, err := range p.Objects() {
-		g := gap{Part: tree.Part{Gap: tree.Broken, Root: p.Root, Stray: p.Stray, Paths: p.Paths, Subject: p.Name[strings.LastIndexAny(p.Name, "/:")+1:]}}
+		g := gap{Part: tree.Part{
+			Gap:     tree.Broken,
+			Root:    p.Root,
+			Stray:   p.Stray,
+			Paths:   p.Paths,
+			Subject: p.Name[strings.LastIndexAny(p.Name, "/:")+1:],
+		}}
 		switch {
 		case err != nil:
 			g.Digest = string(p.Text)
@@ -165,14 +178,16 @@ func (s *Source) add(p tree.Part) (problems []error) {
 			}
 			if err == nil {
 				s.noteDeployer(p, o)
-				if root.names[tree.NameOf(o)] = true; (p.Kept || input.IsProtected(o)) && o.Class == input.Policy {
+				root.names[tree.NameOf(o)] = true
+				if (p.Kept || input.IsProtected(o)) && o.Class == input.Policy {
 					s.kept = append(s.kept, [2]string{p.Root, tree.NameOf(o)})
 				}
 				continue
 			}
 			g.Target.Namespace = o.Namespace
 			g.noPolicy = o.Class != input.Policy
-			if g.Digest = tree.Canonical(o.Node, false); o.Class == input.Policy {
+			g.Digest = tree.Canonical(o.Node, false)
+			if o.Class == input.Policy {
 				g.invalid = err
 			}
 		}
@@ -189,7 +204,8 @@ func (s *Source) add(p tree.Part) (problems []error) {
 func NewlyInvalid(sources [2]*Source) error {
 	var errs []error
 	for _, g := range sources[1].gaps {
-		if g.invalid != nil && len(errs) < input.MaxProblems && !slices.ContainsFunc(sources[0].gaps, func(old gap) bool { return old.Digest == g.Digest }) {
+		if g.invalid != nil && len(errs) < input.MaxProblems &&
+			!slices.ContainsFunc(sources[0].gaps, func(old gap) bool { return old.Digest == g.Digest }) {
 			errs = append(errs, g.invalid)
 		}
 	}

@@ -53,7 +53,7 @@ func (s *Side) addWithVariables(p tree.Part, o input.Object, all map[string]bool
 	if !whole {
 		s.addUnread(o, elsewhere == nil)
 	}
-	if !whole && !filled(rest) || elsewhere != nil {
+	if (!whole && !filled(rest)) || elsewhere != nil {
 		note(tree.With(o.Node, nil, "metadata", "annotations"), "")
 	}
 	return true
@@ -86,9 +86,12 @@ func seenByPolicies(o input.Object) *yaml.Node {
 		parts = append(parts, at("metadata", "labels"))
 	case o.IsWorkload():
 		spec := tree.At(o.PodTemplate(), "spec")
-		parts = append(parts, tree.At(o.PodTemplate(), "metadata", "labels"), tree.At(spec, "serviceAccountName"), tree.At(spec, "serviceAccount"), tree.At(spec, "hostNetwork"))
+		parts = append(parts, tree.At(o.PodTemplate(), "metadata", "labels"),
+			tree.At(spec, "serviceAccountName"), tree.At(spec, "serviceAccount"), tree.At(spec, "hostNetwork"))
 		for _, container := range slices.Concat(tree.Items(spec, "initContainers"), tree.Items(spec, "containers")) {
-			parts = append(parts, slices.DeleteFunc(slices.Clone(tree.Items(container, "ports")), func(port *yaml.Node) bool { return tree.Text(port, "name") == "" })...)
+			parts = append(parts, slices.DeleteFunc(slices.Clone(tree.Items(container, "ports")), func(port *yaml.Node) bool {
+				return tree.Text(port, "name") == ""
+			})...)
 		}
 	default:
 		return nil
@@ -120,7 +123,10 @@ func mapRules(policy *yaml.Node, keep func(rule *yaml.Node, context string) bool
 			case len(kept) == 0 && strings.HasPrefix(kind, "Cilium"):
 				kept = []*yaml.Node{{Kind: yaml.MappingNode}}
 			case len(kept) == 0 && impliesEgress:
-				spec = tree.With(spec, &yaml.Node{Kind: yaml.SequenceNode, Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "Ingress"}, {Kind: yaml.ScalarNode, Value: "Egress"}}}, "policyTypes")
+				spec = tree.With(spec, &yaml.Node{
+					Kind:    yaml.SequenceNode,
+					Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "Ingress"}, {Kind: yaml.ScalarNode, Value: "Egress"}},
+				}, "policyTypes")
 			}
 			spec = tree.With(spec, &yaml.Node{Kind: yaml.SequenceNode, Content: kept}, key)
 		}

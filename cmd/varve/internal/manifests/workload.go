@@ -32,17 +32,23 @@ func (s *Side) addWorkload(file string, o input.Object) (err error) {
 	metadata, template := input.Field(o.Node, "metadata"), o.PodTemplate()
 	key := workloadKey{cmp.Or(o.Namespace, policy.DefaultName), cmp.Or(o.Name, tree.Text(metadata, "generateName")), o.Kind}
 	if key.name == "" || template == nil {
-		return &input.Error{Line: o.Line, Problem: tree.NameOf(o) + ": lacks its name or the template of its pods", Remedy: "give whole objects, not patches"}
+		return &input.Error{
+			Line:    o.Line,
+			Problem: tree.NameOf(o) + ": lacks its name or the template of its pods",
+			Remedy:  "give whole objects, not patches",
+		}
 	}
 	spec := input.Field(template, "spec")
 	w := &workload{account: cmp.Or(tree.Text(spec, "serviceAccountName"), tree.Text(spec, "serviceAccount"))}
-	if w.labels, err = labelsOf(template); err != nil {
+	w.labels, err = labelsOf(template)
+	if err != nil {
 		return err
 	}
 	if err := decode(input.Field(spec, "hostNetwork"), &w.hostNetwork); err != nil {
 		return err
 	}
-	if w.ports, err = namedPorts(spec); err != nil {
+	w.ports, err = namedPorts(spec)
+	if err != nil {
 		return err
 	}
 	if o.Kind == "Job" { // Kubernetes adds these
@@ -71,7 +77,9 @@ func namedPorts(spec *yaml.Node) (ports []fsm.NamedPort, err error) {
 			}
 			if decode(input.Field(n, "containerPort"), &p.Port) != nil || p.Port == 0 || p.Protocol == 0 {
 				return nil, &input.Error{
-					Line: n.Line, Problem: fmt.Sprintf("port %.64q: %.64q of %.64q is no port", p.Name, tree.Text(n, "containerPort"), cmp.Or(tree.Text(n, "protocol"), "TCP")),
+					Line: n.Line,
+					Problem: fmt.Sprintf("port %.64q: %.64q of %.64q is no port",
+						p.Name, tree.Text(n, "containerPort"), cmp.Or(tree.Text(n, "protocol"), "TCP")),
 					Remedy: "give a containerPort from 1 to 65535, of TCP, UDP or SCTP",
 				}
 			}

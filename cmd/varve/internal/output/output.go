@@ -67,7 +67,8 @@ func (v formatValue) Set(s string) error {
 	if !slices.Contains(v.formats, s) {
 		return fmt.Errorf("is not one of %s", strings.Join(v.formats, ", "))
 	}
-	if v.out.Wide = s == wide; v.out.Wide {
+	v.out.Wide = s == wide
+	if v.out.Wide {
 		s = Table
 	}
 	v.out.Format = s

@@ -23,7 +23,9 @@ func (s *standIns) unanswered(c *comparison, statements []statement) (rest []sta
 		case st.allows() && isolated[at]:
 		case restricts && len(subjects) > 0 && every(subjects, func(i int) bool { return c.parties[i].Forms[1-st.side] == nil }):
 			// The rows of a workload that comes or goes have all that it can do.
-		case slices.ContainsFunc(c.differences(st, subjects, c.knownPeers(st, s.peerSelector(st))), func(d difference) bool { return c.givesRow(st, d) }):
+		case slices.ContainsFunc(c.differences(st, subjects, c.knownPeers(st, s.peerSelector(st))), func(d difference) bool {
+			return c.givesRow(st, d)
+		}):
 			isolated[at] = isolated[at] || st.isolates
 		default:
 			rest = append(rest, st)
@@ -150,7 +152,7 @@ func (r *rule) upsets(st statement) bool {
 
 // mayHide reports whether a related rule can be the reason why a statement has no effect, whatever is assumed.
 func (r *rule) mayHide(st statement) bool {
-	return r.tiered() || st.tiered() || st.isolates || !r.isolates && (st.allows() || !r.allows())
+	return r.tiered() || st.tiered() || st.isolates || (!r.isolates && (st.allows() || !r.allows()))
 }
 
 // repeated finds the rules of the other side that plainly say the same as a statement. whole reports whether one of them
@@ -213,7 +215,7 @@ func (s *standIns) isRefused(st statement, index *ruleIndex) bool {
 	for _, r := range index.related(statement{rule: &rule{Rule: isolations[1-st.direction()]}, subjects: x, port: st.port}) {
 		switch {
 		case r.isolates:
-			isolated[r.side] = isolated[r.side] || !r.of().Audit && x.implies(r.subject)
+			isolated[r.side] = isolated[r.side] || (!r.of().Audit && x.implies(r.subject))
 		case (r.tiered() || r.allows()) && slices.ContainsFunc(r.peers(), mayAdmit):
 			return false
 		}

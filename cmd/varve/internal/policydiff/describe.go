@@ -26,7 +26,8 @@ func (r *Result) describe(has func(int) bool, limit int) (text string, items int
 	allNodes := true
 	for i, p := range r.Parties {
 		if p.Namespace == "" && p.Kind != Range {
-			if allNodes = allNodes && has(i); has(i) {
+			allNodes = allNodes && has(i)
+			if has(i) {
 				nodes = append(nodes, p.Name)
 			}
 		}
@@ -110,7 +111,8 @@ func (r *Result) world(has func(int) bool, limit int) (names []string, items int
 		around = append(around, i)
 	}
 	for _, b := range blocks {
-		if items += 1 + len(b.except); b.except != nil {
+		items += 1 + len(b.except)
+		if b.except != nil {
 			b.name += " (except " + phrase.List(b.except, limit) + ")"
 		}
 		names = append(names, b.name)

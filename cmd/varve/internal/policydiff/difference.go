@@ -79,7 +79,8 @@ func (c *comparison) peersOf(st statement) Set {
 		case f.Remote || f.reserved == abi.IdentityOtherCluster:
 			matches = p.Entity == policy.EntityAll || p.Entity == policy.EntityClusterMesh
 		case p.Selector != nil:
-			matches = !f.isPod() && p.Selector.Matches(policy.ReservedLabels(f.base())) && (&selector{reqs: p.Selector.PB().Requirements}).asksForReserved()
+			matches = !f.isPod() && p.Selector.Matches(policy.ReservedLabels(f.base())) &&
+				(&selector{reqs: p.Selector.PB().Requirements}).asksForReserved()
 		default:
 			matches = p.Entity.MatchesIdentity(f.base())
 		}
@@ -139,7 +140,8 @@ func (c *comparison) atPort(st statement, d difference) (all []difference) {
 	if st.port == nil {
 		return []difference{d}
 	}
-	if d.ports = (PortRange{st.port.Protocol, st.port.First, st.port.Last}); st.port.Name == "" {
+	d.ports = (PortRange{st.port.Protocol, st.port.First, st.port.Last})
+	if st.port.Name == "" {
 		return []difference{d}
 	}
 	servers, byNumber := d.peers.All(), map[uint16]Set{}
@@ -154,7 +156,8 @@ func (c *comparison) atPort(st statement, d difference) (all []difference) {
 		}
 	}
 	for _, number := range slices.Sorted(maps.Keys(byNumber)) {
-		if d.ports.First, d.ports.Last = number, number; st.direction() == policy.Egress {
+		d.ports.First, d.ports.Last = number, number
+		if st.direction() == policy.Egress {
 			d.peers = byNumber[number]
 		}
 		all = append(all, d)
@@ -183,11 +186,13 @@ func (d difference) clip(effects []effect) (all []effect) {
 	for _, e := range effects {
 		var ports Ports
 		for _, r := range e.ports {
-			if r.First, r.Last = max(r.First, d.ports.First), min(r.Last, d.ports.Last); r.Protocol == d.ports.Protocol && r.First <= r.Last {
+			r.First, r.Last = max(r.First, d.ports.First), min(r.Last, d.ports.Last)
+			if r.Protocol == d.ports.Protocol && r.First <= r.Last {
 				ports = append(ports, r)
 			}
 		}
-		if e.ports = ports; ports != nil {
+		e.ports = ports
+		if ports != nil {
 			all = append(all, e)
 		}
 	}
@@ -202,7 +207,9 @@ func (c *comparison) givesRow(st statement, d difference) bool {
 	}
 	for peer := range d.peers.All() {
 		for _, class := range c.classified(peer).classes[1-dir] {
-			if tried[class.pair] || !slices.ContainsFunc(d.subjects, func(i int) bool { return class.peers.Has(i) && (i != peer || !c.parties[i].Single) }) {
+			if tried[class.pair] || !slices.ContainsFunc(d.subjects, func(i int) bool {
+				return class.peers.Has(i) && (i != peer || !c.parties[i].Single)
+			}) {
 				continue
 			}
 			tried[class.pair] = true

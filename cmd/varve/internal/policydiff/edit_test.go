@@ -23,7 +23,9 @@ func inNamespace(name string) *eventpb.Requirement {
 }
 
 func clusterwide(name string, spec *eventpb.PolicySpec) *eventpb.PolicySet {
-	return &eventpb.PolicySet{Ref: &eventpb.PolicyRef{Kind: eventpb.PolicyKind_CILIUM_CLUSTERWIDE_NETWORK_POLICY, Name: name}, Specs: []*eventpb.PolicySpec{spec}}
+	return &eventpb.PolicySet{
+		Ref: &eventpb.PolicyRef{Kind: eventpb.PolicyKind_CILIUM_CLUSTERWIDE_NETWORK_POLICY, Name: name}, Specs: []*eventpb.PolicySpec{spec},
+	}
 }
 
 // drawEdit returns policies for the namespace ns, before and after one edit, and the ports of the edited rule.
@@ -51,7 +53,8 @@ func drawEdit(t *rapid.T) (sides [2][]*eventpb.PolicySet, edited []*eventpb.Port
 	}
 	set := rapid.SampledFrom(sides[1]).Draw(t, "policy")
 	spec := rapid.SampledFrom(set.Specs).Draw(t, "spec")
-	lists := slices.DeleteFunc([]*[]*eventpb.Rule{&spec.Ingress, &spec.Egress, &spec.IngressDeny, &spec.EgressDeny}, func(l *[]*eventpb.Rule) bool { return len(*l) == 0 })
+	lists := slices.DeleteFunc([]*[]*eventpb.Rule{&spec.Ingress, &spec.Egress, &spec.IngressDeny, &spec.EgressDeny},
+		func(l *[]*eventpb.Rule) bool { return len(*l) == 0 })
 	if len(lists) == 0 {
 		t.Skip("no rule")
 	}
@@ -86,7 +89,9 @@ func drawEdit(t *rapid.T) (sides [2][]*eventpb.PolicySet, edited []*eventpb.Port
 	return sides, append(edited, r.Ports...)
 }
 
-func compareSides(t *rapid.T, pods []*eventpb.EndpointCreated, sets [2][]*eventpb.PolicySet, knownOnly, complete bool, more ...policydiff.Party) *policydiff.Result {
+func compareSides(
+	t *rapid.T, pods []*eventpb.EndpointCreated, sets [2][]*eventpb.PolicySet, knownOnly, complete bool, more ...policydiff.Party,
+) *policydiff.Result {
 	in := inputOf([2]*cluster{newCluster(t, pods, sets[0]), newCluster(t, pods, sets[1])})
 	in.Parties = slices.DeleteFunc(append(in.Parties, more...), func(p policydiff.Party) bool { return p.Forms[1] == nil })
 	in.KnownOnly, in.Complete = knownOnly, complete
@@ -135,7 +140,8 @@ func TestSilenceIsRight(t *testing.T) {
 		name := rapid.SampledFrom(append([]string{""}, dnsNames...)).Draw(t, "name")
 		nobody, everybody := []*eventpb.Rule{{}}, []*eventpb.Rule{{AnyPeer: true}}
 		for _, spec := range []*eventpb.PolicySpec{
-			{Ingress: nobody}, {Ingress: nobody, DefaultDenyIngress: true}, {Egress: nobody, DefaultDenyEgress: true}, {Ingress: everybody, Egress: everybody},
+			{Ingress: nobody}, {Ingress: nobody, DefaultDenyIngress: true},
+			{Egress: nobody, DefaultDenyEgress: true}, {Ingress: everybody, Egress: everybody},
 		} {
 			if len(r.Refused) > 0 && len(spec.Ingress) > 0 && spec.Ingress[0].AnyPeer { // a complete input lacks no such policy
 				continue
@@ -152,7 +158,8 @@ func TestSilenceIsRight(t *testing.T) {
 						}
 						was, _, _ := sides[0].passes(t, from, to, q)
 						if is, _, _ := sides[1].passes(t, from, to, q); is != was {
-							t.Fatalf("beside %v: %s -> %s, %d/%d: allowed %v, then %v\nold: %v\nnew: %v", spec, from, to, q.Port, q.Protocol, was, is, sets[0], sets[1])
+							t.Fatalf("beside %v: %s -> %s, %d/%d: allowed %v, then %v\nold: %v\nnew: %v",
+								spec, from, to, q.Port, q.Protocol, was, is, sets[0], sets[1])
 						}
 					}
 				}

@@ -93,7 +93,8 @@ func (c *comparison) effectOf(a [2]access) effect {
 	key := [2]contents{was.contents, is.contents}
 	e, ok := c.contents[key]
 	if !ok {
-		if e.kind = compareContents(was.contents, is.contents); e.kind != "" {
+		e.kind = compareContents(was.contents, is.contents)
+		if e.kind != "" {
 			e.before, e.after = was.contents.String(), is.contents.String()
 		}
 		c.contents[key] = e

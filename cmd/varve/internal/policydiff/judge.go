@@ -183,7 +183,8 @@ func (c *comparison) ask(judges [2]*judge, d policy.Direction, peer int, names [
 	var p pair
 	for side, j := range judges {
 		var err error
-		if p[side], err = c.outcomeOf(j, d, peer, names); err != nil {
+		p[side], err = c.outcomeOf(j, d, peer, names)
+		if err != nil {
 			return 0, err
 		}
 	}

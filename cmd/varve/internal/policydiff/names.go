@@ -35,7 +35,8 @@ func sampleNames(selectors, others []policy.FQDNSelector) (samples []sampleName)
 		if s.IsEverything() {
 			text, deep = "", true
 		}
-		if text = strings.ReplaceAll(text, "*", filler); !deep {
+		text = strings.ReplaceAll(text, "*", filler)
+		if !deep {
 			samples = append(samples, sampleName{s, text})
 		}
 		for n := 1; deep && n <= depth; n++ {
@@ -117,7 +118,8 @@ func (c *comparison) compareNames(p *profile, judges [2]*judge, groups []Set) er
 		pairs := make([]int, len(samples))
 		for k := range samples {
 			var err error
-			if pairs[k], err = c.ask(judges, policy.Egress, i, matching[k]); err != nil {
+			pairs[k], err = c.ask(judges, policy.Egress, i, matching[k])
+			if err != nil {
 				return err
 			}
 		}

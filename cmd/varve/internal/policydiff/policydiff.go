@@ -190,7 +190,12 @@ func (s *standIns) result(c *comparison, probes []*probe, undecided []string) (*
 	for _, p := range probes {
 		p.addChanges(c)
 	}
-	r := &Result{Parties: c.parties, Changes: c.sortedChanges(), Undecided: undecided, Refused: slices.Compact(slices.Sorted(slices.Values(s.refused)))}
+	r := &Result{
+		Parties:   c.parties,
+		Changes:   c.sortedChanges(),
+		Undecided: undecided,
+		Refused:   slices.Compact(slices.Sorted(slices.Values(s.refused))),
+	}
 	for i := range r.Changes {
 		s.ports.restoreNames(&r.Changes[i])
 	}

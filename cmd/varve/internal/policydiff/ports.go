@@ -81,7 +81,8 @@ func (ps Ports) String() string {
 func (ps Ports) list() string {
 	texts := make([]string, len(ps))
 	for i, r := range ps {
-		if texts[i] = (policy.Port{Protocol: r.Protocol, First: r.First, Last: r.Last}).String(); slices.Contains(allPorts, r) {
+		texts[i] = (policy.Port{Protocol: r.Protocol, First: r.First, Last: r.Last}).String()
+		if slices.Contains(allPorts, r) {
 			texts[i] = fmt.Sprintf("any/%s", policy.ProtocolName(r.Protocol))
 		}
 	}

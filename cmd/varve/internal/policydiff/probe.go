@@ -38,7 +38,11 @@ func (a assumption) condition(d policy.Direction, hidden bool) string {
 	if d == policy.Egress {
 		subject, otherEnd = "client", "the server's ingress allows it"
 	}
-	text := map[assumption]string{isolates: "another policy isolates the " + subject, allows: "another policy allows it", denies: "another policy denies it"}[a]
+	text := map[assumption]string{
+		isolates: "another policy isolates the " + subject,
+		allows:   "another policy allows it",
+		denies:   "another policy denies it",
+	}[a]
 	switch {
 	case a == nothing:
 		return otherEnd
@@ -63,7 +67,10 @@ func (a assumption) policy(d policy.Direction) *policy.Policy {
 	}
 	ofNodes := spec
 	ofNodes.Nodes = true
-	return &policy.Policy{Ref: policy.Ref{Kind: policy.KindCiliumClusterwideNetworkPolicy, Name: "(assumed)"}, Specs: []policy.Spec{spec, ofNodes}}
+	return &policy.Policy{
+		Ref:   policy.Ref{Kind: policy.KindCiliumClusterwideNetworkPolicy, Name: "(assumed)"},
+		Specs: []policy.Spec{spec, ofNodes},
+	}
 }
 
 type assumedAt struct {
@@ -112,7 +119,8 @@ func (s *standIns) account(c *comparison) (probes []*probe, undecided []string, 
 	for _, q := range questions {
 		switch found := wider.find(q, !s.in.KnownOnly); {
 		case found && s.in.KnownOnly:
-			undecided = append(undecided, fmt.Sprint(q.rule, ": it concerns only pods or nodes that are not known; leave out --known-only to see them"))
+			undecided = append(undecided,
+				fmt.Sprint(q.rule, ": it concerns only pods or nodes that are not known; leave out --known-only to see them"))
 		case !found && q.doubt != "":
 			undecided = append(undecided, fmt.Sprint(q.rule, ": ", q.doubt))
 		}
@@ -181,7 +189,9 @@ func (p *probe) search(c *comparison, q *question, withRow bool) []difference {
 			continue
 		}
 		for _, some := range peers {
-			found := slices.DeleteFunc(c.differences(q.statement, members, some), func(d difference) bool { return withRow && !c.givesRow(q.statement, d) })
+			found := slices.DeleteFunc(c.differences(q.statement, members, some), func(d difference) bool {
+				return withRow && !c.givesRow(q.statement, d)
+			})
 			if len(found) > 0 {
 				return found
 			}

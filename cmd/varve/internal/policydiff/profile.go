@@ -142,7 +142,8 @@ func (c *comparison) findProfiles() {
 		}
 		var key []byte
 		for side, f := range party.Forms {
-			if key = fmt.Append(key, "|", f != nil, selected[side][i]); f != nil {
+			key = fmt.Append(key, "|", f != nil, selected[side][i])
+			if f != nil {
 				key = fmt.Append(key, f.Enforcement, f.isPod() && !f.Remote)
 			}
 			if len(selected[side][i]) > 0 {
@@ -264,7 +265,8 @@ func (c *comparison) divide(p *profile) []Set {
 		if done[by] {
 			return
 		}
-		if done[by] = true; c.splits[by] == nil {
+		done[by] = true
+		if c.splits[by] == nil {
 			c.splits[by] = find()
 		}
 		for _, s := range c.splits[by] {

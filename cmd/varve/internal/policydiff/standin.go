@@ -95,7 +95,8 @@ func (s *standIns) choices(t target, reqs requirements) choices {
 	in := c[policy.KeyCluster]
 	namesNoCluster := in == nil || in[0] == other
 	if c != nil && t == pods && namesNoCluster {
-		if c[policy.KeyCluster] = []string{other}; solve(reqs, requirements{hasLabel(policy.KeyCluster, s.in.Cluster)}) != nil {
+		c[policy.KeyCluster] = []string{other}
+		if solve(reqs, requirements{hasLabel(policy.KeyCluster, s.in.Cluster)}) != nil {
 			delete(c, policy.KeyCluster)
 		}
 	}
@@ -104,7 +105,8 @@ func (s *standIns) choices(t target, reqs requirements) choices {
 
 // party returns the stand-in with just some labels. A node without labels has no name: an entity stands for it.
 func (s *standIns) party(t target, labels map[string]string) Party {
-	if labels = maps.Clone(labels); t == pods {
+	labels = maps.Clone(labels)
+	if t == pods {
 		return s.pod(labels)
 	}
 	_, servesAPI := labels[apiServerLabel]
@@ -153,7 +155,8 @@ func (s *standIns) pod(labels map[string]string) Party {
 	if remote {
 		p.Namespace = cluster + "/" + namespace
 	}
-	if p.Name = p.Namespace; len(ofNamespace) > 0 {
+	p.Name = p.Namespace
+	if len(ofNamespace) > 0 {
 		p.Name += braces(ofNamespace)
 	}
 	if account != other {

@@ -79,7 +79,9 @@ func newCluster(t *rapid.T, pods []*eventpb.EndpointCreated, sets []*eventpb.Pol
 			t.Fatal(e, err, applyErr, r.Reason)
 		}
 	}
-	for _, n := range []*eventpb.NodeJoined{{Name: "one"}, {Name: "two", Addresses: [][]byte{nodeAddr.AsSlice()}, Labels: map[string]string{"app": "a"}}} {
+	for _, n := range []*eventpb.NodeJoined{
+		{Name: "one"}, {Name: "two", Addresses: [][]byte{nodeAddr.AsSlice()}, Labels: map[string]string{"app": "a"}},
+	} {
 		n.Corrections = &eventpb.Corrections{ExactPeers: true, OtherProtocols: true} // a diff has the rules of a new cluster
 		apply(eventpb.Role_ROLE_NODE, n.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: n}})
 	}
@@ -182,7 +184,8 @@ func TestAgreesWithVerdicts(t *testing.T) {
 		var pods [2][]*eventpb.EndpointCreated
 		for i := range podCount {
 			pod := drawPod(t, i)
-			if pods[0] = append(pods[0], pod); rapid.IntRange(0, 3).Draw(t, "pod changes") == 3 {
+			pods[0] = append(pods[0], pod)
+			if rapid.IntRange(0, 3).Draw(t, "pod changes") == 3 {
 				pod = drawPod(t, i)
 			}
 			pods[1] = append(pods[1], pod)
@@ -213,7 +216,9 @@ func TestAgreesWithVerdicts(t *testing.T) {
 			}
 			questions = append(questions, q)
 		}
-		byAddress := slices.ContainsFunc(slices.Concat(before, after), func(s *eventpb.PolicySet) bool { return s.Specs[0].Tier != 0 && s.Specs[0].Egress != nil })
+		byAddress := slices.ContainsFunc(slices.Concat(before, after), func(s *eventpb.PolicySet) bool {
+			return s.Specs[0].Tier != 0 && s.Specs[0].Egress != nil
+		})
 		name, parties := rapid.SampledFrom(dnsNames).Draw(t, "name"), partiesOf(r)
 		for from, i := range parties {
 			for to, j := range parties {
@@ -261,13 +266,13 @@ func checkPortless(t *rapid.T, sides [2]*cluster, r *policydiff.Result) {
 
 // byRules reports whether rules decide a question. For a pod, they do not decide about a protocol without ports.
 func byRules(from, to string, q verdict.Question) bool {
-	return q.Protocol != policydiff.OtherProtocols || !strings.HasPrefix(from, "ns/") && !strings.HasPrefix(to, "ns/")
+	return q.Protocol != policydiff.OtherProtocols || (!strings.HasPrefix(from, "ns/") && !strings.HasPrefix(to, "ns/"))
 }
 
 func check(t *rapid.T, sides [2]*cluster, from, to string, q verdict.Question, kinds []policydiff.ChangeKind) {
 	was, wasAudited, possibleBefore := sides[0].passes(t, from, to, q)
 	is, isAudited, possibleAfter := sides[1].passes(t, from, to, q)
-	if !possibleBefore && !possibleAfter || !byRules(from, to, q) {
+	if (!possibleBefore && !possibleAfter) || !byRules(from, to, q) {
 		return
 	}
 	has := func(any ...policydiff.ChangeKind) bool { return len(kinds) == 1 && slices.Contains(any, kinds[0]) }
@@ -279,7 +284,8 @@ func check(t *rapid.T, sides [2]*cluster, from, to string, q verdict.Question, k
 	wrongAccess := has(policydiff.Opened) != opens || has(policydiff.Closed) != closes
 	wrongAudit := has(policydiff.Audited) != auditBegins || has(policydiff.Unaudited) != auditEnds
 	if tooMany || wrongAccess || (staysOpen && !inside && wrongAudit) {
-		t.Fatalf("%s -> %s, %d/%d: allowed %v, then %v; audited %v, then %v; the result says %v", from, to, q.Port, q.Protocol, was, is, wasAudited, isAudited, kinds)
+		t.Fatalf("%s -> %s, %d/%d: allowed %v, then %v; audited %v, then %v; the result says %v",
+			from, to, q.Port, q.Protocol, was, is, wasAudited, isAudited, kinds)
 	}
 	audited := wasAudited || isAudited
 	if !staysOpen || q.Protocol != policy.ProtoTCP || audited {

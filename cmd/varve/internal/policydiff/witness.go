@@ -49,11 +49,12 @@ func (s *standIns) witnesses(x *selector, side, end int, around *surroundings) (
 			if seen[key] {
 				continue
 			}
-			if seen[key] = true; len(seen) > cmp.Or(s.in.witnesses, maxWitnesses) {
+			seen[key] = true
+			if len(seen) > cmp.Or(s.in.witnesses, maxWitnesses) {
 				return found, false
 			}
 			p := s.party(x.target, labels)
-			if !x.matches(p.Forms[side]) || end == subjectEnd && p.Forms[side].Remote {
+			if !x.matches(p.Forms[side]) || (end == subjectEnd && p.Forms[side].Remote) {
 				continue
 			}
 			own := slices.Concat(x.reqs, hasLabels(labels))

@@ -74,7 +74,9 @@ func splitPolicyArg(cmd *cobra.Command, arg string) (ref policy.Ref, bare bool, 
 // Find returns the policies that the arguments name. If an argument has no kind, it asks the agent
 // for the list of policies, at a moment of the past or now (""). If some do not exist, it returns the others
 // with an cmdline.ErrNotFound. change says that the caller will change the policies.
-func Find(ctx context.Context, conn *connection.Connection, cmd *cobra.Command, args []string, at string, change bool) ([]policy.Ref, error) {
+func Find(
+	ctx context.Context, conn *connection.Connection, cmd *cobra.Command, args []string, at string, change bool,
+) ([]policy.Ref, error) {
 	var refs []policy.Ref
 	var all []*varvev1.Policy
 	var absent []error
@@ -104,7 +106,8 @@ func Find(ctx context.Context, conn *connection.Connection, cmd *cobra.Command, 
 			all, asked = resp.Msg.Policies, true
 		}
 		// A namespace may be called anp. Its policies keep the names that they had before there was such a kind.
-		if slices.ContainsFunc(all, func(p *varvev1.Policy) bool { return p.Ref.GetNamespace() == namespace && p.Ref.GetName() == want.Name }) && want.Kind != 0 {
+		if slices.ContainsFunc(all, func(p *varvev1.Policy) bool { return p.Ref.GetNamespace() == namespace && p.Ref.GetName() == want.Name }) &&
+			want.Kind != 0 {
 			want = policy.Ref{Namespace: namespace, Name: want.Name}
 		}
 		if want.Kind != 0 {
@@ -126,7 +129,8 @@ func Find(ctx context.Context, conn *connection.Connection, cmd *cobra.Command, 
 			if at != "" {
 				then = " at " + at
 			}
-			hint := nearest.Hint(want.Namespace+"/"+want.Name, nearest.Names(slices.Values(all), func(p *varvev1.Policy) string { return Arg(p.Ref) }))
+			hint := nearest.Hint(want.Namespace+"/"+want.Name,
+				nearest.Names(slices.Values(all), func(p *varvev1.Policy) string { return Arg(p.Ref) }))
 			absent = append(absent, exit.Nof("policy %s %w%s; `varve policy list` shows what does%s", arg, cmdline.ErrNotFound, then, hint))
 		case 1:
 			refs = append(refs, found[0])

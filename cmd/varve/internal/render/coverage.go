@@ -38,7 +38,8 @@ func CoverageLines(out *output.Printer, c *varvev1.Coverage) []string {
 		}
 	}
 	lines := []string{fmt.Sprintf("Covers %s (%s), from %s to %s",
-		human.Plural(len(covered), "node"), strings.Join(human.FirstOf(covered, "more"), ", "), out.Time(c.GetFromUnixNs()), out.Time(c.GetToUnixNs()))}
+		human.Plural(len(covered), "node"), strings.Join(human.FirstOf(covered, "more"),
+			", "), out.Time(c.GetFromUnixNs()), out.Time(c.GetToUnixNs()))}
 	lines = append(lines, summariesLine(out, c)...)
 	lines = append(lines, human.FirstOf(append(gone, gaps...), "more gaps; -o json lists them")...)
 	if c.GetFlowsGone() {

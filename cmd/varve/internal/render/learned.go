@@ -21,7 +21,8 @@ func LearnedText(out *output.Printer, f *varvev1.LearnedAddress) string {
 	default:
 		standing = out.Colors.Dim.Sprint(standing)
 	}
-	text := fmt.Sprintf("%s, for %s%s: %s", f.Address, strings.TrimSuffix(f.Name, "."), strings.Replace(human.Until(f.ExpiresUnixNs), " ", ", ", 1), standing)
+	text := fmt.Sprintf("%s, for %s%s: %s",
+		f.Address, strings.TrimSuffix(f.Name, "."), strings.Replace(human.Until(f.ExpiresUnixNs), " ", ", ", 1), standing)
 	if len(f.Chain) > 0 {
 		text += ", by way of " + strings.Join(f.Chain, " ")
 	}

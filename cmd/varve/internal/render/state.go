@@ -42,7 +42,8 @@ func KindNames() []string {
 
 // ShowNodes prints a table of nodes.
 func ShowNodes(out *output.Printer, nodes []*varvev1.Node) {
-	g := output.NewGrid("NAME", "ROLE", "HEALTH", "REVISION", "LAG", "AGE", "ENDPOINTS", "ADDRESS", "VERSION", "ENDPOINT RANGES").Optional("ENDPOINT RANGES", "VERSION", "REVISION", "LAG")
+	g := output.NewGrid("NAME", "ROLE", "HEALTH", "REVISION", "LAG", "AGE", "ENDPOINTS", "ADDRESS", "VERSION", "ENDPOINT RANGES").
+		Optional("ENDPOINT RANGES", "VERSION", "REVISION", "LAG")
 	for _, n := range nodes {
 		role, health, revision, lag, age, address, version := "joined", "-", "-", "-", "-", strings.Join(n.Addresses, " "), "-"
 		switch {
@@ -57,7 +58,8 @@ func ShowNodes(out *output.Printer, nodes []*varvev1.Node) {
 				age = AgeOf(out.Now().Sub(time.Unix(0, n.Now.JoinedUnixNs)))
 			}
 		}
-		g.Add(n.Name, role, health, revision, lag, age, human.Number(n.Endpoints), human.OrDash(address), human.OrDash(version), human.OrDash(strings.Join(n.EndpointCidrs, " ")))
+		g.Add(n.Name, role, health, revision, lag, age, human.Number(n.Endpoints),
+			human.OrDash(address), human.OrDash(version), human.OrDash(strings.Join(n.EndpointCidrs, " ")))
 	}
 	out.PrintGrid(g, "no nodes")
 }

@@ -53,7 +53,8 @@ func RuleList(rules []string, revisions []uint64) string {
 // ShowExplanation prints the reason for a result, unless the table of directions says it all.
 func ShowExplanation(out *output.Printer, reason, explanation, caveat string) {
 	var lines []string
-	if !slices.Contains([]verdict.Result{"", verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultPolicy, verdict.ResultRequestRefused}, verdict.Result(reason)) {
+	if !slices.Contains([]verdict.Result{"", verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultPolicy, verdict.ResultRequestRefused},
+		verdict.Result(reason)) {
 		lines = append(lines, explanation)
 	}
 	if caveat != "" {
@@ -69,7 +70,8 @@ func ShowVerdictService(out *output.Printer, s *varvev1.VerdictService) {
 	if len(s.GetBackends()) == 0 {
 		return
 	}
-	fmt.Fprintf(out.Stdout, "\nThis is the answer for one backend of service %s, port %s. All backends that get new connections:\n", s.Name, s.Port)
+	fmt.Fprintf(out.Stdout, "\nThis is the answer for one backend of service %s, port %s. All backends that get new connections:\n",
+		s.Name, s.Port)
 	g := output.NewGrid("BACKEND", "NAME", "VERDICT")
 	for _, b := range s.Backends {
 		verdict := Verdict(out, "deny")

@@ -58,7 +58,8 @@ func (g *generation) applications() (all []item, problem string) {
 		for _, parameters := range sets {
 			made := filled(template, parameters)
 			objects, err := input.ObjectsOf(made)
-			needed := Canonical(At(made, "spec", "source"), false) + Canonical(At(made, "spec", "sources"), false) + Text(made, "spec", "destination", "namespace")
+			needed := Canonical(At(made, "spec", "source"), false) +
+				Canonical(At(made, "spec", "sources"), false) + Text(made, "spec", "destination", "namespace")
 			isOneObject := err == nil && len(objects) == 1
 			if !isOneObject || strings.Contains(needed, "{{") || At(spec, "templatePatch") != nil {
 				problem = cmp.Or(problem, "its template")
@@ -126,7 +127,8 @@ func (g *generation) matrix(generators []*yaml.Node) (all []map[string]string, o
 	for _, first := range firsts {
 		second := filled(generators[1], first)
 		seconds, known := g.parameters(second)
-		if ok = ok && known && !strings.Contains(Canonical(At(second, "git"), false), "{{"); len(all) > maxBuilds {
+		ok = ok && known && !strings.Contains(Canonical(At(second, "git"), false), "{{")
+		if len(all) > maxBuilds {
 			return nil, false
 		}
 		for _, parameters := range seconds {
@@ -142,7 +144,8 @@ func (g *generation) git(n *yaml.Node) (all []map[string]string) {
 	add := func(dir string, p map[string]string) {
 		base := filepath.Base(dir)
 		maps.Copy(p, flatten(At(n, "values"), "values."))
-		p["path"], p["path.path"], p["path.basename"], p["path.basenameNormalized"] = dir, dir, base, notInNames.ReplaceAllString(strings.ToLower(base), "-")
+		p["path"], p["path.path"], p["path.basename"], p["path.basenameNormalized"] = dir,
+			dir, base, notInNames.ReplaceAllString(strings.ToLower(base), "-")
 		for i, name := range strings.Split(dir, "/") {
 			p[fmt.Sprintf("path[%d]", i)] = name
 		}

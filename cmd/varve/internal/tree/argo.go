@@ -87,7 +87,7 @@ func (r *root) argoSource(it item, parent *build, node *yaml.Node, namespace str
 	}
 	b := &build{}
 	switch {
-	case source.Chart != "" || dir != "" && isChart(dir):
+	case source.Chart != "" || (dir != "" && isChart(dir)):
 		return r.argoChart(it, parent, node, dir, content)
 	case dir == "":
 		return &build{gaps: []Part{r.notAtHand(it, source.Path, foreign, content)}}
@@ -105,7 +105,8 @@ func (r *root) argoSource(it item, parent *build, node *yaml.Node, namespace str
 			b.gaps = append(b.gaps, r.gap(Remote, path, 0, "overrides of Argo CD are not read", "write them into the Application", r.content(path)))
 		}
 	}
-	b.sources, b.gaps = []string{source.RepoURL}, append(b.gaps, r.setting(it, versionChange, versionRemedy, cmp.Or(Text(node, "targetRevision"), "HEAD")))
+	b.sources, b.gaps = []string{source.RepoURL}, append(b.gaps,
+		r.setting(it, versionChange, versionRemedy, cmp.Or(Text(node, "targetRevision"), "HEAD")))
 	return b
 }
 
@@ -118,9 +119,14 @@ func argoOverrides(it item, dir string) []string {
 func (s argoSource) edit(dir string) func(*types.Kustomization) {
 	o := s.Kustomize
 	return func(k *types.Kustomization) {
-		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(o.Namespace, k.Namespace), cmp.Or(o.NamePrefix, k.NamePrefix), cmp.Or(o.NameSuffix, k.NameSuffix)
+		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(o.Namespace,
+			k.Namespace), cmp.Or(o.NamePrefix, k.NamePrefix), cmp.Or(o.NameSuffix, k.NameSuffix)
 		if len(o.CommonLabels) > 0 {
-			k.Labels = append(k.Labels, types.Label{Pairs: o.CommonLabels, IncludeSelectors: !o.LabelWithoutSelector, IncludeTemplates: o.LabelIncludeTemplates})
+			k.Labels = append(k.Labels, types.Label{
+				Pairs:            o.CommonLabels,
+				IncludeSelectors: !o.LabelWithoutSelector,
+				IncludeTemplates: o.LabelIncludeTemplates,
+			})
 		}
 		for key, value := range o.CommonAnnotations {
 			if k.CommonAnnotations == nil {
@@ -169,7 +175,8 @@ func (r *root) argoFiles(b *build, base, dir string, source argoSource) {
 
 // globMatches matches as Argo CD does for include and exclude: * also matches slashes, and {a,b} is a choice.
 func globMatches(pattern, name string) bool {
-	expression := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(", `\}`, ")", `\[!`, "[^", `\[`, "[", `\]`, "]").Replace(regexp.QuoteMeta(pattern))
+	expression := strings.NewReplacer(`\*`, ".*", `\?`, ".", `\{`, "(", `\}`, ")", `\[!`, "[^", `\[`, "[", `\]`, "]").
+		Replace(regexp.QuoteMeta(pattern))
 	if strings.Contains(pattern, "{") {
 		expression = strings.ReplaceAll(expression, ",", "|")
 	}

@@ -90,14 +90,18 @@ func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
 		rel.name = cmp.Or(Text(spec, "releaseName"), strings.TrimPrefix(target+"-"+it.Name, "-"))
 	}
 	names, _ := unknown.In(spec)
-	content := []string{rel.file(), unknown.Versions(names), without(spec, append([]string{"chart"}, fluxTuning...)...), Text(spec, "chart"), without(At(spec, "chart", "spec"), "interval")}
+	content := []string{
+		rel.file(), unknown.Versions(names), without(spec, append([]string{"chart"}, fluxTuning...)...),
+		Text(spec, "chart"), without(At(spec, "chart", "spec"), "interval"),
+	}
 	ref := At(spec, "chart", "spec", "sourceRef")
 	refs := slices.Concat([]*yaml.Node{ref, At(spec, "chartRef")}, Items(spec, "valuesFrom"))
 	for _, ref := range refs {
 		found := r.sourceOf(it, ref)
 		content = slices.Concat(content, specsOf(r.variablesOf(parent).inItems(found)), r.makersOf(it, ref))
 	}
-	if path := Text(spec, "chart", "spec", "chart"); Text(ref, "kind") != "HelmRepository" && path != "" && !r.isForeign(it, parent, ref, path) {
+	path := Text(spec, "chart", "spec", "chart")
+	if Text(ref, "kind") != "HelmRepository" && path != "" && !r.isForeign(it, parent, ref, path) {
 		if dir := r.folderOf(it, parent, path); dir != "" {
 			content = append(content, r.content(dir))
 			r.namedCharts[dir] = r.Helm != nil
@@ -151,7 +155,8 @@ func (r *root) startRelease(it item, parent *build, rel release, unknown Unknown
 		made := r.finish(b, b.items, r.variablesOf(b))
 		for _, o := range b.items {
 			if IsDeployer(o.Object) {
-				made = append(made, r.about(o, Remote, "a release makes it, so it is not followed", "read what it deploys by itself", Canonical(At(o.Node, "spec"), false)))
+				made = append(made, r.about(o, Remote, "a release makes it, so it is not followed",
+					"read what it deploys by itself", Canonical(At(o.Node, "spec"), false)))
 			}
 		}
 		return made
@@ -167,7 +172,9 @@ func (r *root) finishChart(b *build) []Part {
 	for i, it := range b.items {
 		b.items[i] = b.deployed(it)
 	}
-	return []Part{{File: input.File{Name: r.shown(b.items[0].path), Text: input.Write(nodesOf(b.items))}, Paths: []string{r.relative(b.items[0].path)}}}
+	return []Part{
+		{File: input.File{Name: r.shown(b.items[0].path), Text: input.Write(nodesOf(b.items))}, Paths: []string{r.relative(b.items[0].path)}},
+	}
 }
 
 // argoChart is for a source that is a chart. dir is its folder, if the repository has it.

@@ -35,7 +35,8 @@ type fluxSpec struct {
 
 // fluxTuning are the fields of a Kustomization or HelmRelease that change no object.
 var fluxTuning = []string{
-	"interval", "retryInterval", "timeout", "dependsOn", "wait", "healthChecks", "healthCheckExprs", "force", "prune", "suspend", "deletionPolicy", "decryption",
+	"interval", "retryInterval", "timeout", "dependsOn", "wait", "healthChecks",
+	"healthCheckExprs", "force", "prune", "suspend", "deletionPolicy", "decryption",
 	"install", "upgrade", "rollback", "uninstall", "test", "maxHistory", "driftDetection",
 }
 
@@ -54,13 +55,15 @@ func (r *root) flux(it item, parent *build) *build {
 		return &build{gaps: []Part{gap}, namespace: spec.TargetNamespace, cluster: fluxCluster(it)}
 	}
 	edit := func(k *types.Kustomization) {
-		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(spec.TargetNamespace, k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix), cmp.Or(spec.NameSuffix, k.NameSuffix)
+		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(spec.TargetNamespace,
+			k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix), cmp.Or(spec.NameSuffix, k.NameSuffix)
 		k.Patches, k.Images = append(k.Patches, spec.Patches...), append(k.Images, spec.Images...)
 		for _, patch := range Items(node, "patchesStrategicMerge") { // before v1
 			k.PatchesStrategicMerge = append(k.PatchesStrategicMerge, types.PatchStrategicMerge(input.OneLine(patch)))
 		}
 		for _, patch := range Items(node, "patchesJson6902") {
-			if p := (types.Patch{}); At(patch, "patch") != nil && decode(With(patch, scalar(string(input.OneLine(At(patch, "patch")))), "patch"), &p) == nil {
+			p := (types.Patch{})
+			if At(patch, "patch") != nil && decode(With(patch, scalar(string(input.OneLine(At(patch, "patch")))), "patch"), &p) == nil {
 				k.PatchesJson6902 = append(k.PatchesJson6902, p)
 			}
 		}
@@ -92,7 +95,8 @@ func (r *root) flux(it item, parent *build) *build {
 	for _, s := range source {
 		b.sources, versions = append(b.sources, Text(s.Node, "spec", "url")), append(versions, Canonical(At(s.Node, "spec", "ref"), false))
 	}
-	b.gaps = append(b.gaps, r.setting(it, versionChange, versionRemedy, versions...), r.setting(it, clusterChange, "", Canonical(At(node, "kubeConfig"), false)),
+	b.gaps = append(b.gaps, r.setting(it, versionChange, versionRemedy, versions...),
+		r.setting(it, clusterChange, "", Canonical(At(node, "kubeConfig"), false)),
 		r.setting(it, "suspend, so earlier changes may come into force", "", fmt.Sprint(Text(node, "suspend") == "true")))
 	return b
 }
@@ -103,9 +107,11 @@ func (r *root) notAtHand(it item, path string, foreign bool, content []string) P
 	case foreign:
 		return r.about(it, Remote, fmt.Sprintf("%.200q is in another repository", path), "read that repository by itself", content...)
 	case r.top != "" && !r.alone():
-		return r.about(it, Remote, fmt.Sprintf("the repository has no folder %.200q", path), "correct the path, or read its repository by itself", content...)
+		return r.about(it, Remote, fmt.Sprintf("the repository has no folder %.200q", path),
+			"correct the path, or read its repository by itself", content...)
 	}
-	return r.about(it, Missing, fmt.Sprintf("the folder %.200q is not at hand", path), "name the top folder of its repository, or a git revision", content...)
+	return r.about(it, Missing, fmt.Sprintf("the folder %.200q is not at hand", path),
+		"name the top folder of its repository, or a git revision", content...)
 }
 
 func (r *root) sourceOf(it item, ref *yaml.Node) []item {
@@ -153,7 +159,10 @@ func (r *reader) scan(base, dir string, ignored func(path string, isDir bool) bo
 }
 
 // ignoredByDefault has the files of YAML that Flux leaves out of each source.
-var ignoredByDefault = []string{".sops.yaml", ".flux.yaml", ".gitlab-ci.yml", ".travis.yml", ".drone.yml", ".goreleaser.yml", "appveyor.yml", "cloudbuild.yaml", "codeship-services.yml", "codeship-steps.yml"}
+var ignoredByDefault = []string{
+	".sops.yaml", ".flux.yaml", ".gitlab-ci.yml", ".travis.yml", ".drone.yml", ".goreleaser.yml",
+	"appveyor.yml", "cloudbuild.yaml", "codeship-services.yml", "codeship-steps.yml",
+}
 
 // ignoredBy returns whether Flux leaves a path out of its source, by .sourceignore and by the source's field ignore. As in
 // Flux, the last pattern that matches decides: deeper files come later, and the field comes last.

@@ -27,11 +27,11 @@ func (r *root) argoJob(it item, parent *build, source *yaml.Node, dir string, re
 	if r.variablesOf(parent).byFlux {
 		j.needValues(Canonical(source, false), r.unknownIn(parent, it))
 	}
-	if At(source, "plugin") != nil || dir != "" && slices.ContainsFunc(argoOverrides(it, dir), isFile) {
+	if At(source, "plugin") != nil || (dir != "" && slices.ContainsFunc(argoOverrides(it, dir), isFile)) {
 		j.failf("it has a plugin, or overrides in .argocd-source.yaml")
 	}
 	for _, s := range append([]*yaml.Node{source}, Items(it.Node, "spec", "sources")...) {
-		if s == source && dir != "" || Text(s, "ref") != "" {
+		if (s == source && dir != "") || Text(s, "ref") != "" {
 			settings = append(settings, r.setting(it, versionChange, versionRemedy, Text(s, "ref"), cmp.Or(Text(s, "targetRevision"), "HEAD")))
 		}
 	}
@@ -65,7 +65,7 @@ func (r *root) argoValueFile(j *job, it item, parent *build, dir, name string, o
 		j.failf("valueFiles: %.200q is a pattern or a URL, or has a variable", name)
 	case ref >= 0 && r.isOther(Text(sources[ref], "repoURL"), parent.sources):
 		j.failf("valueFiles: %.200q is in another repository", name)
-	case ref >= 0 || dir != "" && first == "":
+	case ref >= 0 || (dir != "" && first == ""):
 		return r.repositoryLayer(it, parent, name, rest, optional)
 	case dir != "":
 		return r.fileLayer(name, filepath.Join(dir, name), optional)

@@ -95,7 +95,12 @@ func (r *root) fluxChart(j *job, it item, parent *build, spec *yaml.Node) (setti
 	switch Text(ref, "kind") {
 	case "HelmRepository":
 		repository := At(r.fluxSource(j, it, parent, ref).Node, "spec")
-		j.chart.Source = charts.Source{URL: Text(repository, "url"), Name: name, Version: Text(spec, "version"), PlainHTTP: Text(repository, "insecure") == "true"}
+		j.chart.Source = charts.Source{
+			URL:       Text(repository, "url"),
+			Name:      name,
+			Version:   Text(spec, "version"),
+			PlainHTTP: Text(repository, "insecure") == "true",
+		}
 		for _, file := range valuesFiles {
 			j.defaults = append(j.defaults, chartLayer(file, optional))
 		}
@@ -124,7 +129,7 @@ func (j *job) useArtifact(spec *yaml.Node) {
 	ref := At(spec, "ref")
 	tag := strings.ReplaceAll(Text(ref, "tag"), "_", "+") // a tag cannot have the + of a version
 	version := cmp.Or(Text(ref, "digest"), Text(ref, "semver"), tag)
-	if version == "" || version == Text(ref, "semver") && Text(ref, "semverFilter") != "" {
+	if version == "" || (version == Text(ref, "semver") && Text(ref, "semverFilter") != "") {
 		j.failf("its OCIRepository has no ref, or a semverFilter")
 	}
 	j.chart.Source = charts.Source{URL: Text(spec, "url"), Version: version, PlainHTTP: Text(spec, "insecure") == "true"}

@@ -70,7 +70,7 @@ func (r *reader) addChartFiles(files charts.Files, path, name string, budget *ch
 		return fmt.Errorf("its folders, links or dependencies have over the limit of %d levels", maxNesting)
 	case !r.mayRead(path):
 		return fmt.Errorf("%.200q %s", name, outside)
-	case err != nil || !info.IsDir() && !info.Mode().IsRegular():
+	case err != nil || (!info.IsDir() && !info.Mode().IsRegular()):
 		return fmt.Errorf("%.200q is no regular file, or a link that leads nowhere in the repository", name)
 	case !info.IsDir():
 		data, err := readBytes(path)

@@ -21,7 +21,12 @@ func (r *root) k3sObjects(it item, kind string) []item {
 func (r *root) k3sJob(it item, parent *build, rel release) *job {
 	spec := At(it.Node, "spec")
 	j := &job{hooks: deployHooks, Release: charts.Release{Name: rel.name, Namespace: rel.namespace}}
-	j.chart.Source = charts.Source{URL: Text(spec, "repo"), Name: Text(spec, "chart"), Version: Text(spec, "version"), PlainHTTP: Text(spec, "plainHTTP") == "true"}
+	j.chart.Source = charts.Source{
+		URL:       Text(spec, "repo"),
+		Name:      Text(spec, "chart"),
+		Version:   Text(spec, "version"),
+		PlainHTTP: Text(spec, "plainHTTP") == "true",
+	}
 	if strings.Contains(j.chart.Source.Name, "://") {
 		j.chart.Source.URL, j.chart.Source.Name = j.chart.Source.Name, ""
 	}

@@ -11,15 +11,20 @@ import (
 )
 
 var (
-	proseSuffixes = []string{".md", ".mdx", ".rst", ".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".ico", ".pdf", ".mp4", ".woff", ".woff2", ".ttf", ".drawio"}
+	proseSuffixes = []string{
+		".md", ".mdx", ".rst", ".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".ico", ".pdf", ".mp4", ".woff", ".woff2", ".ttf", ".drawio",
+	}
 	// templateSuffixes are those of files from which other tools make manifests.
-	templateSuffixes = []string{".j2", ".jinja", ".jinja2", ".tpl", ".tmpl", ".gotmpl", ".template", ".tftpl", ".tf", ".jsonnet", ".libsonnet", ".cue", ".erb", ".in"}
-	cipherSuffixes   = []string{".age", ".gpg", ".enc"}
+	templateSuffixes = []string{
+		".j2", ".jinja", ".jinja2", ".tpl", ".tmpl", ".gotmpl", ".template", ".tftpl", ".tf", ".jsonnet", ".libsonnet", ".cue", ".erb", ".in",
+	}
+	cipherSuffixes = []string{".age", ".gpg", ".enc"}
 
 	// mentionsPolicy matches the kind of a policy, or a setting or function for one.
 	mentionsPolicy = regexp.MustCompile(`(?i)kind\W{1,8}\w*(networkpolicy|cidrgroup)|network_?polic\w*["']?\s*[:"{(]`)
 	// mentionsDeployed matches the kinds that a comparison reads.
-	mentionsDeployed = regexp.MustCompile(`kind"?: *["']?(Pod|CronJob|DaemonSet|Deployment|Job|StatefulSet|Namespace|Service|EndpointSlice|HelmRelease|Kustomization|Application(Set)?|Component|ENC)\b`)
+	mentionsDeployed = regexp.MustCompile(`kind"?: *["']?(Pod|CronJob|DaemonSet|Deployment|Job|StatefulSet|` +
+		`Namespace|Service|EndpointSlice|HelmRelease|Kustomization|Application(Set)?|Component|ENC)\b`)
 )
 
 func isProse(path string) bool {
@@ -84,7 +89,8 @@ func (r *reader) leftOut(used map[string]bool) (parts []Part) {
 		case slices.ContainsFunc(r.skipped, func(skipped string) bool { return within(realPath(skipped), path) }):
 		case slices.ContainsFunc(upwards(dir), func(dir string) bool { return used[dir] && isChart(dir) }):
 		case isManifest(path) && used[dir]:
-			parts = append(parts, r.gap(Unlisted, path, 0, "is not read, since the kustomization beside it does not list it", "", r.relative(path), r.content(path)))
+			parts = append(parts,
+				r.gap(Unlisted, path, 0, "is not read, since the kustomization beside it does not list it", "", r.relative(path), r.content(path)))
 		case isCipher(path):
 			parts = append(parts, r.gap(Aside, path, 0, "is encrypted", "", r.content(path)))
 		case isManifest(path) && r.matches(path, mentionsPolicy, mentionsDeployed):
@@ -100,7 +106,8 @@ func (r *reader) leftOut(used map[string]bool) (parts []Part) {
 }
 
 func (r *reader) matches(path string, patterns ...*regexp.Regexp) bool {
-	if path = realPath(path); !r.mayRead(path) {
+	path = realPath(path)
+	if !r.mayRead(path) {
 		return false
 	}
 	f := r.read(path)
@@ -118,7 +125,7 @@ func (r *reader) listOf(paths []string) string {
 func (r *reader) notePatches(dir string, paths []string) {
 	for _, dir := range upwards(dir) {
 		by := kustomizationIn(dir)
-		if by == "" || r.top != "" && !within(r.top, realPath(by)) {
+		if by == "" || (r.top != "" && !within(r.top, realPath(by))) {
 			continue
 		}
 		objects, _ := r.read(realPath(by)).parse() // it is not what the user asked for

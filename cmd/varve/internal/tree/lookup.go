@@ -15,7 +15,10 @@ import (
 )
 
 // referredKinds are those that objects of Flux and of k3s refer to.
-var referredKinds = []string{"ConfigMap", "Secret", "GitRepository", "OCIRepository", "HelmRepository", "HelmChart", "HelmChartConfig", "Bucket", "SealedSecret", "ExternalSecret"}
+var referredKinds = []string{
+	"ConfigMap", "Secret", "GitRepository", "OCIRepository", "HelmRepository",
+	"HelmChart", "HelmChartConfig", "Bucket", "SealedSecret", "ExternalSecret",
+}
 
 func (r *root) register(items []item) {
 	for _, it := range items {
@@ -30,7 +33,9 @@ func (r *root) register(items []item) {
 func (r *root) lookup(from item, kind, namespace, name string) []item {
 	key := kind + " " + name
 	fitting := func(items []item) []item {
-		return slices.DeleteFunc(slices.Clone(items), func(it item) bool { return it.Namespace != namespace && it.Namespace != "" && namespace != "" })
+		return slices.DeleteFunc(slices.Clone(items), func(it item) bool {
+			return it.Namespace != namespace && it.Namespace != "" && namespace != ""
+		})
 	}
 	found := fitting(r.objects[key])
 	if len(found) == 0 {
@@ -83,7 +88,7 @@ func (r *reader) inRepository(key string) []item {
 // may also begin in a subfolder, from which an artifact is made, or in a copy.
 func (r *root) folderOf(it item, parent *build, name string) string {
 	name = path.Clean("/" + name)
-	if r.alone() || it.Kind == fluxKind && r.isForeign(it, parent, At(it.Node, "spec", "sourceRef"), name) {
+	if r.alone() || (it.Kind == fluxKind && r.isForeign(it, parent, At(it.Node, "spec", "sourceRef"), name)) {
 		return ""
 	}
 	cwd := realPath(".")

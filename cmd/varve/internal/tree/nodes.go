@@ -32,7 +32,8 @@ func At(n *yaml.Node, keys ...string) *yaml.Node {
 
 // Text returns the scalar at a path of keys, or "".
 func Text(n *yaml.Node, keys ...string) string {
-	if n = At(n, keys...); n != nil && n.ShortTag() != "!!null" {
+	n = At(n, keys...)
+	if n != nil && n.ShortTag() != "!!null" {
 		return n.Value
 	}
 	return ""
@@ -40,7 +41,8 @@ func Text(n *yaml.Node, keys ...string) string {
 
 // Items returns the items of the list at a path of keys.
 func Items(n *yaml.Node, keys ...string) []*yaml.Node {
-	if n = At(n, keys...); n != nil && n.Kind == yaml.SequenceNode {
+	n = At(n, keys...)
+	if n != nil && n.Kind == yaml.SequenceNode {
 		return n.Content
 	}
 	return nil

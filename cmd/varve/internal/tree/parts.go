@@ -65,7 +65,8 @@ func (r *root) parts() (all []Part) {
 			} else if len(r.builds) == 1 && r.kind != namedFile {
 				p.Stray = p.Root
 			}
-			if p.Kept = b.by != nil && Text(b.by.Node, "spec", "prune") == "false"; b.cluster != "" {
+			p.Kept = b.by != nil && Text(b.by.Node, "spec", "prune") == "false"
+			if b.cluster != "" {
 				p.Root += " (" + b.cluster + ")"
 			}
 			if key := [4]string{p.Root, p.Name, p.Subject + p.Digest, string(p.Text)}; !seen[key] { // two objects may deploy one folder
@@ -109,7 +110,7 @@ func (r *root) plainParts(b *build, path string, v *variables) []Part {
 
 // isRepository reports whether a tool deploys a part of what was read.
 func (f *finder) isRepository() bool {
-	return slices.ContainsFunc(f.roots, func(r *root) bool { return r.kind == kustomization || r.kind != namedFile && len(r.builds) > 1 })
+	return slices.ContainsFunc(f.roots, func(r *root) bool { return r.kind == kustomization || (r.kind != namedFile && len(r.builds) > 1) })
 }
 
 // finish does to objects what their tool does after it has rendered them, and returns one part for each file. Those
@@ -135,7 +136,8 @@ func (r *root) finish(b *build, items []item, v *variables) (parts []Part) {
 		own = slices.DeleteFunc(own, b.skips)
 		slices.SortStableFunc(own, func(x, y item) int { return cmp.Compare(x.Line, y.Line) })
 		for i, it := range own {
-			if own[i] = b.deployed(it); it.Kind == "CustomResourceDefinition" { // no command reads its schema, which is large
+			own[i] = b.deployed(it)
+			if it.Kind == "CustomResourceDefinition" { // no command reads its schema, which is large
 				own[i].Node = With(it.Node, nil, "spec", "versions")
 			}
 			if out := r.renderings[path]; out != nil {
@@ -174,7 +176,8 @@ func (b *build) skips(it item) bool {
 
 // pause returns the gap for an object that its tool skips. The cluster keeps what it has of it.
 func (r *root) pause(it item) Part {
-	p := r.gap(Paused, it.path, it.Line, NameOf(it.Object)+" is skipped, as its annotation asks, so a cluster keeps what it has of it", "", NameOf(it.Object))
+	p := r.gap(Paused, it.path, it.Line, NameOf(it.Object)+" is skipped, as its annotation asks, so a cluster keeps what it has of it",
+		"", NameOf(it.Object))
 	p.Subject = NameOf(it.Object)
 	return p
 }

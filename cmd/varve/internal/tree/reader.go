@@ -44,7 +44,8 @@ func (f *finder) newReader(path string) *reader {
 			r.top = dir
 		}
 	}
-	if r.allowed = []string{r.dir}; r.top != "" {
+	r.allowed = []string{r.dir}
+	if r.top != "" {
 		r.allowed = []string{r.top}
 	}
 	if f.Charts != "" {
@@ -152,7 +153,8 @@ func (r *reader) keep(path string, text []byte, err error) *file {
 	if err != nil {
 		f.problem = input.AsError(err)
 	}
-	if r.bytes += len(text); r.bytes > input.MaxTotalBytes && r.err == nil {
+	r.bytes += len(text)
+	if r.bytes > input.MaxTotalBytes && r.err == nil {
 		r.err = fmt.Errorf("%s: the files are larger than the limit of %d MiB; name a smaller folder", r.shown(r.dir), input.MaxTotalBytes>>20)
 	}
 	r.files[path] = f
@@ -163,10 +165,13 @@ func (f *file) parse() ([]input.Object, *input.Error) {
 	if f.parsed || f.problem != nil {
 		return f.objects, cmp.Or(f.problem, f.invalid)
 	}
-	if f.parsedBytes += len(f.text); f.parsedBytes > maxParsedBytes && f.err == nil {
-		f.err = fmt.Errorf("the files for kustomize, Flux and Argo CD are larger than the limit of %d MiB; name a smaller folder", maxParsedBytes>>20)
+	f.parsedBytes += len(f.text)
+	if f.parsedBytes > maxParsedBytes && f.err == nil {
+		f.err = fmt.Errorf("the files for kustomize, Flux and Argo CD are larger than the limit of %d MiB; name a smaller folder",
+			maxParsedBytes>>20)
 	}
-	if f.parsed = true; f.err != nil {
+	f.parsed = true
+	if f.err != nil {
 		f.invalid = input.AsError(f.err)
 		return nil, f.invalid
 	}

@@ -69,7 +69,8 @@ func (r *reader) render(s *stage) *build {
 	if !known {
 		go func() {
 			defer close(work.done)
-			if work.objects, work.err = inBatches(r.ctx, s, false); work.err != nil && lenient && !isFatal(work.err) {
+			work.objects, work.err = inBatches(r.ctx, s, false)
+			if work.err != nil && lenient && !isFatal(work.err) {
 				work.objects, work.err = inBatches(r.ctx, s, true)
 			}
 			if isFatal(work.err) {
@@ -119,7 +120,7 @@ func isFatal(err error) bool {
 }
 
 func inBatches(ctx context.Context, s *stage, lenient bool) (all []rendered, err error) {
-	if s.objects-s.free > maxObjects || s.coupled && s.objects > maxObjects {
+	if s.objects-s.free > maxObjects || (s.coupled && s.objects > maxObjects) {
 		return nil, fmt.Errorf("it has over the limit of %d objects that patches or names may connect; split it", maxObjects)
 	}
 	slots <- struct{}{}
@@ -147,7 +148,8 @@ func inBatches(ctx context.Context, s *stage, lenient bool) (all []rendered, err
 	return all, nil
 }
 
-var errGrowth = fmt.Errorf("kustomize needs more than the limit of %d MiB of memory for it; look for patches that copy values", maxGrowth>>20)
+var errGrowth = fmt.Errorf("kustomize needs more than the limit of %d MiB of memory for it; look for patches that copy values",
+	maxGrowth>>20)
 
 // watch runs f, but does not wait for it once it takes too much memory or the context ends.
 func watch(ctx context.Context, f func() ([]rendered, error)) ([]rendered, error) {
@@ -193,7 +195,11 @@ func kustomize(box *sandbox, s *stage) (objects []rendered, err error) {
 		schemaLock.RLock()
 		defer schemaLock.RUnlock()
 	}
-	options := &krusty.Options{Reorder: krusty.ReorderOptionNone, LoadRestrictions: types.LoadRestrictionsNone, PluginConfig: types.DisabledPluginConfig()}
+	options := &krusty.Options{
+		Reorder:          krusty.ReorderOptionNone,
+		LoadRestrictions: types.LoadRestrictionsNone,
+		PluginConfig:     types.DisabledPluginConfig(),
+	}
 	resources, err := krusty.MakeKustomizer(options).Run(box, s.home)
 	if err != nil {
 		return nil, err

@@ -105,7 +105,8 @@ func withoutExcluded(roots []*root) []*root {
 		if len(r.builds) != 1 || isArgument {
 			return false
 		}
-		r.entries, r.builds[0].plain = slices.DeleteFunc(slices.Clone(r.entries), isExcluded), slices.DeleteFunc(slices.Clone(r.builds[0].plain), isExcluded)
+		r.entries, r.builds[0].plain = slices.DeleteFunc(slices.Clone(r.entries),
+			isExcluded), slices.DeleteFunc(slices.Clone(r.builds[0].plain), isExcluded)
 		return len(r.entries) == 0
 	})
 }
@@ -116,7 +117,7 @@ func isManaged(roots []*root) (managed bool) {
 			if b.by != nil && b.by.Kind == "ApplicationSet" && len(b.gaps) > 0 {
 				return false
 			}
-			managed = managed || b.by != nil && len(b.used) > 0
+			managed = managed || (b.by != nil && len(b.used) > 0)
 		}
 	}
 	return managed
@@ -226,8 +227,10 @@ func (r *root) deploy(it item, parent *build) (builds []*build) {
 		return nil
 	}
 	r.seen[key] = true
-	if r.finder.builds++; r.finder.builds > maxBuilds || parent.depth >= maxNesting {
-		r.err = fmt.Errorf("%s: objects of Flux and Argo CD lead to over the limit of %d others, or of %d levels; name a smaller folder", r.shown(it.path), maxBuilds, maxNesting)
+	r.finder.builds++
+	if r.finder.builds > maxBuilds || parent.depth >= maxNesting {
+		r.err = fmt.Errorf("%s: objects of Flux and Argo CD lead to over the limit of %d others, or of %d levels; name a smaller folder",
+			r.shown(it.path), maxBuilds, maxNesting)
 		return nil
 	}
 	switch it.Kind {

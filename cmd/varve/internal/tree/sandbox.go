@@ -46,7 +46,8 @@ func (box *sandbox) add(s *stage, batches int) {
 }
 
 func (box *sandbox) CleanedAbs(path string) (filesys.ConfirmedDir, string, error) {
-	if path = filepath.Clean(path); box.stages[path] != nil {
+	path = filepath.Clean(path)
+	if box.stages[path] != nil {
 		return filesys.ConfirmedDir(path), "", nil
 	}
 	return "", "", fs.ErrNotExist

@@ -145,7 +145,12 @@ func (r *reader) stageFolder(dir string, n nesting, edit func(*types.Kustomizati
 }
 
 func (r *reader) newStage(dir, path string, k *types.Kustomization, n nesting) *stage {
-	s := &stager{reader: r, k: k, nesting: n, stage: &stage{home: dir, path: path, served: map[string][]byte{}, resources: map[string][]staged{}}}
+	s := &stager{
+		reader:  r,
+		k:       k,
+		nesting: n,
+		stage:   &stage{home: dir, path: path, served: map[string][]byte{}, resources: map[string][]staged{}},
+	}
 	if own := kustomizationIn(dir); own != "" {
 		s.used = []string{dir, realPath(own)}
 	}
@@ -163,7 +168,8 @@ func (r *reader) newStage(dir, path string, k *types.Kustomization, n nesting) *
 	s.digest = digest(slices.Concat([]string{string(s.strict)}, s.inputs, s.changes)...)
 
 	// What is done to the objects of a gap is a part of it.
-	k.Resources, k.Components, k.Images, k.Replicas, k.ConfigMapGenerator, k.SecretGenerator, k.GeneratorOptions = nil, nil, nil, nil, nil, nil, nil
+	k.Resources, k.Components, k.Images, k.Replicas, k.ConfigMapGenerator, k.SecretGenerator, k.GeneratorOptions = nil,
+		nil, nil, nil, nil, nil, nil
 	k.CommonAnnotations, k.MetaData, k.TypeMeta = nil, nil, types.TypeMeta{}
 	if text := string(marshal(k)); text != "{}" || len(s.changes) > 0 {
 		s.effects = digest(append(s.changes, text)...)
@@ -183,7 +189,8 @@ func marshal(v any) []byte {
 // each stages names, and leaves out those for which f returns "".
 func (s *stager) each(names []string, f func(string) string) (out []string) {
 	for _, name := range names {
-		if name = f(name); name != "" {
+		name = f(name)
+		if name != "" {
 			out = append(out, name)
 		}
 	}
@@ -267,7 +274,8 @@ func (s *stager) addResource(path string) {
 		s.origins[origin] = it
 		text := input.OneLine(With(it.Node, scalar(origin), "metadata", "annotations", originKey))
 		free := it.Class != input.Other || it.IsWorkload() || IsDeployer(it.Object)
-		if s.resources[path] = append(s.resources[path], staged{it.Name, text, free}); free {
+		s.resources[path] = append(s.resources[path], staged{it.Name, text, free})
+		if free {
 			s.free++
 		}
 		s.inputs = append(s.inputs, string(text))
@@ -281,7 +289,8 @@ func (s *stager) component(name string) string {
 	if path == "" {
 		return ""
 	}
-	if name = s.include(name, path); name != "" && s.children[len(s.children)-1].effects != "" {
+	name = s.include(name, path)
+	if name != "" && s.children[len(s.children)-1].effects != "" {
 		s.changes = append(s.changes, s.children[len(s.children)-1].effects)
 	}
 	return name

@@ -38,9 +38,12 @@ func (s *stager) transformations() {
 			k.Replacements[i].Path = s.yamlFile(replacement.Path)
 		}
 	}
-	k.Replacements = slices.DeleteFunc(k.Replacements, func(r types.ReplacementField) bool { return r.Path == "" && r.Source == nil && r.SourceValue == nil })
+	k.Replacements = slices.DeleteFunc(k.Replacements, func(r types.ReplacementField) bool {
+		return r.Path == "" && r.Source == nil && r.SourceValue == nil
+	})
 	k.Configurations, k.Crds = s.each(k.Configurations, s.yamlFile), s.each(k.Crds, s.rawFile)
-	if s.schema = s.schema || len(k.OpenAPI) > 0; k.OpenAPI["path"] != "" {
+	s.schema = s.schema || len(k.OpenAPI) > 0
+	if k.OpenAPI["path"] != "" {
 		k.OpenAPI = map[string]string{"path": s.rawFile(k.OpenAPI["path"])}
 	}
 	for i := range k.ConfigMapGenerator {
@@ -59,7 +62,8 @@ func (s *stager) patches(patches []types.Patch) (out []types.Patch) {
 		} else {
 			p.Path = s.yamlText("patch", s.path, []byte(p.Patch))
 		}
-		if p.Patch = ""; p.Path != "" {
+		p.Patch = ""
+		if p.Path != "" {
 			out = append(out, p)
 		}
 	}
@@ -68,7 +72,8 @@ func (s *stager) patches(patches []types.Patch) (out []types.Patch) {
 
 // text returns the text of a file that the kustomization names. If there is none, it adds a gap and returns "" as path.
 func (s *stager) text(name string) (path string, text []byte) {
-	if path = s.locate(name); path == "" {
+	path = s.locate(name)
+	if path == "" {
 		return "", nil
 	}
 	f := s.read(path)
@@ -157,7 +162,8 @@ func (s *stager) generator(sources *types.KvPairSources) {
 		if !ok {
 			key, name = filepath.Base(source), source
 		}
-		if name = data(name); name == "" {
+		name = data(name)
+		if name == "" {
 			return ""
 		}
 		return key + "=" + name
@@ -185,7 +191,8 @@ func (s *stager) plugin(name string) string {
 	roots, _ := s.documents(name, path, text)
 	var builtin []*yaml.Node
 	for _, root := range roots {
-		if Text(root, "apiVersion") == "builtin" && slices.Contains(builtinKinds, Text(root, "kind")) && input.Decode(root, new(map[string]any)) == nil {
+		if Text(root, "apiVersion") == "builtin" && slices.Contains(builtinKinds, Text(root, "kind")) &&
+			input.Decode(root, new(map[string]any)) == nil {
 			builtin = append(builtin, s.builtin(root, ""))
 			continue
 		}
@@ -217,8 +224,10 @@ func (s *stager) onlySecrets(root *yaml.Node) bool {
 
 // builtinKinds read files only by the fields that builtin knows.
 var builtinKinds = []string{
-	"AnnotationsTransformer", "ImageTagTransformer", "LabelTransformer", "NamespaceTransformer", "PatchJson6902Transformer", "PatchStrategicMergeTransformer",
-	"PatchTransformer", "PrefixSuffixTransformer", "PrefixTransformer", "ReplacementTransformer", "ReplicaCountTransformer", "SuffixTransformer",
+	"AnnotationsTransformer", "ImageTagTransformer", "LabelTransformer",
+	"NamespaceTransformer", "PatchJson6902Transformer", "PatchStrategicMergeTransformer",
+	"PatchTransformer", "PrefixSuffixTransformer", "PrefixTransformer",
+	"ReplacementTransformer", "ReplicaCountTransformer", "SuffixTransformer",
 }
 
 // builtin stages the files and patches in the settings of a transformer. kustomize matches keys in any case.
@@ -232,7 +241,7 @@ func (s *stager) builtin(n *yaml.Node, key string) *yaml.Node {
 	case n.Kind == yaml.ScalarNode && Text(n) != "" && among("patch", "patches", "jsonOp"):
 		roots, _ := s.documents(key, s.path, []byte(n.Value))
 		return scalar(string(join(roots)))
-	case n.Kind == yaml.ScalarNode || key != "" && !among("paths", "replacements"):
+	case n.Kind == yaml.ScalarNode || (key != "" && !among("paths", "replacements")):
 		return n
 	}
 	out := &yaml.Node{Kind: n.Kind}
@@ -256,12 +265,22 @@ func (s *stager) lenientOf(k types.Kustomization) types.Kustomization {
 		}
 		for o, err := range (input.File{Text: s.served[filepath.Join(s.home, p.Path)]}).Objects() {
 			if err == nil {
-				id := resid.ResId{Gvk: resid.Gvk{Kind: regexp.QuoteMeta(o.Kind)}, Name: regexp.QuoteMeta(o.Name), Namespace: regexp.QuoteMeta(o.Namespace)}
-				k.Patches = append(k.Patches, types.Patch{Patch: string(join([]*yaml.Node{o.Node})), Target: &types.Selector{ResId: id}, Options: p.Options})
+				id := resid.ResId{
+					Gvk:       resid.Gvk{Kind: regexp.QuoteMeta(o.Kind)},
+					Name:      regexp.QuoteMeta(o.Name),
+					Namespace: regexp.QuoteMeta(o.Namespace),
+				}
+				k.Patches = append(k.Patches, types.Patch{
+					Patch:   string(join([]*yaml.Node{o.Node})),
+					Target:  &types.Selector{ResId: id},
+					Options: p.Options,
+				})
 			}
 		}
 	}
-	k.ConfigMapGenerator = slices.DeleteFunc(slices.Clone(k.ConfigMapGenerator), func(g types.ConfigMapArgs) bool { return needsBase(g.Behavior) })
+	k.ConfigMapGenerator = slices.DeleteFunc(slices.Clone(k.ConfigMapGenerator), func(g types.ConfigMapArgs) bool {
+		return needsBase(g.Behavior)
+	})
 	k.SecretGenerator = slices.DeleteFunc(slices.Clone(k.SecretGenerator), func(g types.SecretArgs) bool { return needsBase(g.Behavior) })
 	return k
 }

@@ -188,7 +188,8 @@ func (f *finder) notef(format string, args ...any) {
 
 // spend counts output, and reports whether the work may go on.
 func (f *finder) spend(bytes int) bool {
-	if f.output += bytes; f.err == nil && f.output > input.MaxTotalBytes {
+	f.output += bytes
+	if f.err == nil && f.output > input.MaxTotalBytes {
 		f.err = fmt.Errorf("kustomizations and variables make more than the limit of %d MiB; name a smaller folder", input.MaxTotalBytes>>20)
 	}
 	return f.err == nil

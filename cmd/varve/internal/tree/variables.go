@@ -76,7 +76,8 @@ func (u Unknown) Versions(names []string) (text string) {
 
 // Lacking says that variables have no value, and how to give them one.
 func Lacking(names []string) (problem, remedy string) {
-	if problem = "the variable " + names[0] + " has no value"; len(names) > 1 {
+	problem = "the variable " + names[0] + " has no value"
+	if len(names) > 1 {
 		problem = "the variables " + phrase.List(names, 5) + " have no value"
 	}
 	return problem, "give --var " + names[0] + "=VALUE"
@@ -117,8 +118,10 @@ func (r *root) variablesOf(b *build) *variables {
 	}
 	for _, name := range slices.Sorted(maps.Keys(hidden)) {
 		r.versions[name] = hidden[name]
-		if v.values[name] = "${" + name + "}"; r.Variables[name] != "" {
-			p := r.gap(Aside, b.by.path, b.by.Line, "its value in the repository is not known, and --var gives one for both sides", "", name, hidden[name])
+		v.values[name] = "${" + name + "}"
+		if r.Variables[name] != "" {
+			p := r.gap(Aside, b.by.path, b.by.Line,
+				"its value in the repository is not known, and --var gives one for both sides", "", name, hidden[name])
 			p.Subject, v.overridden = "the variable "+name, append(v.overridden, p)
 		}
 	}
@@ -160,7 +163,8 @@ func (v *variables) take(candidates []item, hidden Unknown) {
 	}
 	for name, values := range all {
 		v.complete = v.complete && name != unreadKey
-		if values = slices.Compact(values); len(values) > 1 || isCiphertext(values[0]) {
+		values = slices.Compact(values)
+		if len(values) > 1 || isCiphertext(values[0]) {
 			hidden[name] = digest(values...)
 		} else {
 			v.values[name] = values[0]
@@ -223,7 +227,8 @@ func (v *variables) replace(n *yaml.Node) *yaml.Node {
 		}
 	}
 	for _, name := range missing {
-		if v.unknown[name] = v.versions[name] + v.makers; !strings.Contains(text, "${"+name) { // a function has changed it
+		v.unknown[name] = v.versions[name] + v.makers
+		if !strings.Contains(text, "${"+name) { // a function has changed it
 			text += "${" + name + "}"
 		}
 	}

@@ -91,7 +91,8 @@ func (r *reader) folder(path string, recursive bool, visited map[string]bool) er
 	u := &unit{reader: r, dir: dir, entries: []string{dir}}
 	switch {
 	case kustomizationIn(dir) != "":
-		if u.kind = kustomization; dir == r.dir || !r.isComponent(dir) {
+		u.kind = kustomization
+		if dir == r.dir || !r.isComponent(dir) {
 			r.units = append(r.units, u)
 		}
 		return nil
@@ -114,7 +115,8 @@ func (r *reader) folder(path string, recursive bool, visited map[string]bool) er
 		}
 	}
 	if len(u.entries) > 0 {
-		if r.units = append(r.units, u); !recursive {
+		r.units = append(r.units, u)
+		if !recursive {
 			r.skipped = append(r.skipped, slices.DeleteFunc(folders, func(sub string) bool { return realPath(sub) == r.charts })...)
 			return nil
 		}
@@ -143,7 +145,7 @@ func listAll(dir string) (files, folders []string, err error) {
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
 		switch {
-		case e.IsDir() || e.Type() == os.ModeSymlink && isDir(path):
+		case e.IsDir() || (e.Type() == os.ModeSymlink && isDir(path)):
 			if !slices.Contains([]string{".git", ".github", ".circleci"}, e.Name()) {
 				folders = append(folders, path)
 			}
@@ -199,5 +201,9 @@ func tooLarge(paths []string, units []*unit) *input.Error {
 	if total <= input.MaxTotalBytes {
 		return nil
 	}
-	return &input.Error{Source: phrase.List(paths, 3), Problem: fmt.Sprintf("larger than the limit of %d MiB", input.MaxTotalBytes>>20), Remedy: "split the input"}
+	return &input.Error{
+		Source:  phrase.List(paths, 3),
+		Problem: fmt.Sprintf("larger than the limit of %d MiB", input.MaxTotalBytes>>20),
+		Remedy:  "split the input",
+	}
 }

@@ -88,7 +88,7 @@ func (s *Secrets) setVariables(ctx context.Context) error {
 		}
 		s.set[name] = true
 	}
-	s.hasToken = s.hasToken || s.set[roleVariable] && os.Getenv(tokenVariable) == ""
+	s.hasToken = s.hasToken || (s.set[roleVariable] && os.Getenv(tokenVariable) == "")
 	if s.hasToken {
 		if err := s.renewToken(ctx); err != nil {
 			return err

@@ -28,7 +28,8 @@ type Flag struct {
 // Add adds the flag to a command.
 func Add(conn *connection.Connection, cmd *cobra.Command) *Flag {
 	w := &Flag{cmd: cmd, conn: conn}
-	cmd.Flags().StringArrayVar(&w.Given, "witness", nil, "a head that 'varve log head' printed earlier: the line itself, a file that contains it, or - for standard input; repeatable")
+	cmd.Flags().StringArrayVar(&w.Given, "witness", nil,
+		"a head that 'varve log head' printed earlier: the line itself, a file that contains it, or - for standard input; repeatable")
 	return w
 }
 
@@ -112,7 +113,8 @@ func ShowResults(out *output.Printer, all []*varvev1.Testimony) {
 			says = out.Colors.Warn.Sprint("cannot be compared") + ": " + t.Message
 		}
 		if !t.KeyKnown {
-			says += fmt.Sprintf(" (this head was signed with the key %x, which the log does not have)", t.Head.GetKey()[:min(8, len(t.Head.GetKey()))])
+			says += fmt.Sprintf(" (this head was signed with the key %x, which the log does not have)",
+				t.Head.GetKey()[:min(8, len(t.Head.GetKey()))])
 		}
 		g.Add(t.Head.GetNode(), out.Time(t.Head.GetSignedUnixNs()), human.Number(t.Head.GetRevision()), says)
 	}
@@ -134,5 +136,6 @@ func VerifySigner(s *past.Source, heads []*witness.Head) (string, error) {
 	if len(heads) > 0 {
 		return "nobody", fmt.Errorf("it was signed as node %s with key %s, but none of the given heads has this key", h.Node, h.KeyID())
 	}
-	return "nobody", fmt.Errorf("it was signed as node %s with key %s, which is unknown here; give a head of the log that you have kept: --witness FILE|LINE", h.Node, h.KeyID())
+	return "nobody", fmt.Errorf("it was signed as node %s with key %s, which is unknown here; "+
+		"give a head of the log that you have kept: --witness FILE|LINE", h.Node, h.KeyID())
 }

@@ -90,7 +90,8 @@ func (p *Program) scenarios() []scenario {
 		{command: top, name: "with --help", args: []string{"--help"}},
 	}
 	for _, c := range p.commands {
-		if len(c.Counts) == 0 || len(c.Commands) > 0 || !slices.ContainsFunc(c.Names, func(n string) bool { return slices.Contains(harmless, n) }) {
+		if len(c.Counts) == 0 || len(c.Commands) > 0 ||
+			!slices.ContainsFunc(c.Names, func(n string) bool { return slices.Contains(harmless, n) }) {
 			continue
 		}
 		args := strings.Fields(c.paths[0])[1:]

@@ -20,7 +20,8 @@ func (p *Program) Output(documents *jsonapi.Documents) (fact.Set, error) {
 		}
 		delete(fields, "") // otherwise the subcommands would be parts of the document
 		if len(fields) == 0 && c.printsJSON() {
-			errs = append(errs, fmt.Errorf("%s: the source does not show what -o json prints; give the command a constant Use and Short, and encode in its package", c.paths[0]))
+			errs = append(errs, fmt.Errorf("%s: the source does not show what -o json prints; "+
+				"give the command a constant Use and Short, and encode in its package", c.paths[0]))
 		}
 		for _, path := range p.names(c) {
 			jsonapi.Add(facts, "output "+path, fields)

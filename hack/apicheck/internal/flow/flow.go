@@ -131,12 +131,12 @@ func (c *Code) indexPassed(n ast.Node, info *types.Info) {
 var libraries = []string{"manifests", "policydiff"}
 
 // together reports whether a walk goes from one package into the other.
-func together(a, b *types.Package) bool { return a == b || inCommandLine(a) && inCommandLine(b) }
+func together(a, b *types.Package) bool { return a == b || (inCommandLine(a) && inCommandLine(b)) }
 
 func inCommandLine(p *types.Package) bool {
 	if p == nil {
 		return false
 	}
 	_, name, below := strings.Cut(p.Path(), "/cmd/varve/internal/")
-	return below && !slices.Contains(libraries, name) || strings.HasSuffix(p.Path(), "/cmd/varve/cli")
+	return (below && !slices.Contains(libraries, name)) || strings.HasSuffix(p.Path(), "/cmd/varve/cli")
 }

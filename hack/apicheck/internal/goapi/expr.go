@@ -18,7 +18,7 @@ func (d *declarer) expr(t types.Type) string {
 		return t.Name()
 	case *types.Alias:
 		// An alias in another module may be what remains of a type that a release used.
-		if t.Obj().Pkg() == nil || d.isForeign(t.Obj()) && t.TypeArgs().Len() == 0 {
+		if t.Obj().Pkg() == nil || (d.isForeign(t.Obj()) && t.TypeArgs().Len() == 0) {
 			return d.name(t.Obj())
 		}
 		return d.expr(t.Rhs())

@@ -59,7 +59,8 @@ type chart struct {
 
 // add adds a value with its default. used says whether a template uses a mapping that contains it.
 func (c chart) add(name string, value any, used bool) error {
-	if used = used || c.used[name]; used {
+	used = used || c.used[name]
+	if used {
 		c.facts[name] = ""
 	}
 	if mapping, ok := value.(map[string]any); ok {

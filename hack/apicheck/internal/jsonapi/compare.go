@@ -31,7 +31,8 @@ func byDocument(facts fact.Set) map[string]fact.Set {
 	for name, description := range facts {
 		format, rest, _ := strings.Cut(name, " ")
 		document, path, _ := strings.Cut(rest, " ")
-		if document = format + " " + document; documents[document] == nil {
+		document = format + " " + document
+		if documents[document] == nil {
 			documents[document] = fact.Set{}
 		}
 		documents[document][path] = description

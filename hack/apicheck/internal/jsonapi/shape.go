@@ -41,7 +41,8 @@ func (s shape) addValue(path string, v flow.Value) {
 
 // addType adds the fields of a type. outer has the types that contain it, to end a recursion.
 func (s shape) addType(path string, t types.Type, outer []types.Type) {
-	if t = pointee(t); slices.Contains(outer, t) {
+	t = pointee(t)
+	if slices.Contains(outer, t) {
 		s.set(path, "an object")
 		return
 	}

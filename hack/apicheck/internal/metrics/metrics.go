@@ -90,7 +90,8 @@ func fromOptions(m *metric, call flow.Value) {
 }
 
 func fromDesc(m *metric, call flow.Value) {
-	if m.kind = withDesc.FindStringSubmatch(constructor(call))[1]; m.kind == "Metric" {
+	m.kind = withDesc.FindStringSubmatch(constructor(call))[1]
+	if m.kind == "Metric" {
 		m.kind = ""
 		if c := call.Args()[1].Constant(); c != nil {
 			number, _ := constant.Int64Val(c)
@@ -98,7 +99,8 @@ func fromDesc(m *metric, call flow.Value) {
 		}
 	}
 	desc := call.Args()[0].Result()
-	if m.unknown = m.kind == "" || constructor(desc) != "NewDesc"; m.unknown {
+	m.unknown = m.kind == "" || constructor(desc) != "NewDesc"
+	if m.unknown {
 		return
 	}
 	args := desc.Args()

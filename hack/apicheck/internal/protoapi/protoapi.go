@@ -79,7 +79,8 @@ func describeField(m *descriptorpb.DescriptorProto, f *descriptorpb.FieldDescrip
 
 func addServices(facts fact.Set, scope string, services []*descriptorpb.ServiceDescriptorProto) {
 	message := func(name string, stream bool) string {
-		if name = strings.TrimPrefix(name, "."); stream {
+		name = strings.TrimPrefix(name, ".")
+		if stream {
 			return "stream " + name
 		}
 		return name
@@ -88,7 +89,8 @@ func addServices(facts fact.Set, scope string, services []*descriptorpb.ServiceD
 		facts[scope+"."+s.GetName()] = "a service"
 		for _, m := range s.GetMethod() {
 			name := scope + "." + s.GetName() + "." + m.GetName()
-			facts[name] = fmt.Sprintf("rpc(%s) returns (%s)", message(m.GetInputType(), m.GetClientStreaming()), message(m.GetOutputType(), m.GetServerStreaming()))
+			facts[name] = fmt.Sprintf("rpc(%s) returns (%s)",
+				message(m.GetInputType(), m.GetClientStreaming()), message(m.GetOutputType(), m.GetServerStreaming()))
 			if m.GetOptions().GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS {
 				facts[name+" with GET"] = ""
 			}

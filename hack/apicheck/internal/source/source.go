@@ -44,7 +44,8 @@ func Load(ctx context.Context, dir string) (*Module, error) {
 	}
 	m := &Module{Dir: dir, Path: all[0].Module.Path}
 	config.Mode |= packages.NeedTypes | packages.NeedSyntax | packages.NeedTypesInfo
-	if m.Packages, err = packages.Load(config, m.delivered(all)...); err != nil {
+	m.Packages, err = packages.Load(config, m.delivered(all)...)
+	if err != nil {
 		return nil, fmt.Errorf("packages in %s: %w", dir, err)
 	}
 	slices.SortFunc(m.Packages, func(a, b *packages.Package) int { return strings.Compare(a.PkgPath, b.PkgPath) })

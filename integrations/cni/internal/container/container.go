@@ -22,7 +22,8 @@ type Network struct{ *netlink.Handle }
 // call Close.
 func Open(path string) (Network, error) {
 	invalid := func(problem any) error {
-		return types.NewError(types.ErrInvalidEnvironmentVariables, fmt.Sprintf("CNI_NETNS: %s: %v; give the path of the container's network namespace", path, problem), "")
+		return types.NewError(types.ErrInvalidEnvironmentVariables,
+			fmt.Sprintf("CNI_NETNS: %s: %v; give the path of the container's network namespace", path, problem), "")
 	}
 	file, err := netns.GetFromPath(path)
 	if err != nil {
@@ -93,7 +94,8 @@ func (n Network) Compare(result *current.Result, name string) error {
 	if link.Attrs().Flags&net.FlagUp == 0 {
 		return fmt.Errorf("interface %s is down", name)
 	}
-	if i, has := Index(result, name), link.Attrs().HardwareAddr.String(); i >= 0 && result.Interfaces[i].Mac != "" && result.Interfaces[i].Mac != has {
+	i, has := Index(result, name), link.Attrs().HardwareAddr.String()
+	if i >= 0 && result.Interfaces[i].Mac != "" && result.Interfaces[i].Mac != has {
 		return fmt.Errorf("interface %s has the MAC address %s, not %s", name, has, result.Interfaces[i].Mac)
 	}
 	addresses, err := n.AddrList(link, netlink.FAMILY_ALL)

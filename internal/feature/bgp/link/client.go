@@ -84,7 +84,8 @@ func post[T any](ctx context.Context, h *http.Client, path string, in any) (out 
 		return out, err
 	}
 	defer resp.Body.Close()
-	if body, err = io.ReadAll(resp.Body); err != nil {
+	body, err = io.ReadAll(resp.Body)
+	if err != nil {
 		return out, err
 	}
 	if resp.StatusCode != http.StatusOK {

@@ -97,13 +97,15 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 				continue
 			}
 			verdict := a.Judge(s.self)
-			if verdict.Flaws &^= fitness.Stale; !a.Serves(verdict, s.group) {
+			verdict.Flaws &^= fitness.Stale
+			if !a.Serves(verdict, s.group) {
 				continue
 			}
 			why := fitness.Outdated(then, now, node, addr)
 			for _, c := range claims {
 				prefix, why := c.key.Prefix, why
-				if keeps[prefix] = true; why == "" && !had[prefix] {
+				keeps[prefix] = true
+				if why == "" && !had[prefix] {
 					why = "has no route for " + x.Ref.String()
 				}
 				if why == "" || stale[prefix] != "" {
@@ -122,7 +124,8 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 			stale[prefix] = "should no longer announce " + prefix.String()
 		}
 	}
-	if prefixes = slices.SortedFunc(maps.Keys(stale), netip.Prefix.Compare); len(prefixes) > 0 {
+	prefixes = slices.SortedFunc(maps.Keys(stale), netip.Prefix.Compare)
+	if len(prefixes) > 0 {
 		reason = stale[prefixes[0]]
 	}
 	return prefixes, reason, wrong

@@ -51,7 +51,8 @@ func (s *setup) sameRoutes(other *setup) bool {
 
 func newSetup(v fsm.View, node string) (s setup) {
 	var ok bool
-	if s.self, ok = v.Node(node); !ok {
+	s.self, ok = v.Node(node)
+	if !ok {
 		return s
 	}
 	config := s.chooseConfig(v)
@@ -134,7 +135,10 @@ func (s *setup) addInstance(v fsm.View, in *eventpb.BgpInstance, override *event
 		return
 	}
 	for _, p := range in.Peers {
-		peer := Peer{Session: link.Session{PeerID: link.PeerID{Instance: in.Name, Peer: p.Name}, Router: router, ASN: p.Asn}, Gateway: p.GatewayFamily}
+		peer := Peer{
+			Session: link.Session{PeerID: link.PeerID{Instance: in.Name, Peer: p.Name}, Router: router, ASN: p.Asn},
+			Gateway: p.GatewayFamily,
+		}
 		own := named(override.GetPeers(), p.Name)
 		peer.Address, peer.LocalAddress, peer.LocalPort = address(p.Address), address(own.GetLocalAddress()), own.GetLocalPort()
 		config := &eventpb.BgpPeerConfig{HoldSeconds: 90, KeepaliveSeconds: 30, ConnectRetrySeconds: 120, EbgpMultihop: 1, PeerPort: 179}
@@ -156,11 +160,13 @@ func address(text string) netip.Addr {
 
 func (s *setup) addPeer(v fsm.View, p Peer, c *eventpb.BgpPeerConfig) {
 	p.Port, p.Multihop, p.Secret, p.SourceInterface = c.PeerPort, c.EbgpMultihop, c.AuthSecret, c.SourceInterface
-	p.HoldSeconds, p.KeepaliveSeconds, p.ConnectRetrySeconds, p.RestartSeconds = c.HoldSeconds, c.KeepaliveSeconds, c.ConnectRetrySeconds, c.RestartSeconds
+	p.HoldSeconds, p.KeepaliveSeconds, p.ConnectRetrySeconds, p.RestartSeconds = c.HoldSeconds,
+		c.KeepaliveSeconds, c.ConnectRetrySeconds, c.RestartSeconds
 	if b := c.Bfd; b != nil {
 		// Each instance would open UDP port 3784, and only one would get the packets.
 		if i := slices.IndexFunc(s.peers, func(x Peer) bool { return x.BFD != link.BFD{} && x.Instance != p.Instance }); i >= 0 {
-			s.problem("peer %s has no BFD, since only one instance of a node can use it, and %s does; move the peer there", p.PeerID, s.peers[i].Instance)
+			s.problem("peer %s has no BFD, since only one instance of a node can use it, and %s does; move the peer there",
+				p.PeerID, s.peers[i].Instance)
 		} else {
 			p.BFD = link.BFD{TransmitMS: b.TransmitMs, ReceiveMS: b.ReceiveMs, Multiplier: b.Multiplier}
 		}

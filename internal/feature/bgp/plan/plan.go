@@ -159,7 +159,8 @@ func concerns(c fsm.Change, was, is fsm.View) (fsm.ServiceRef, bool) {
 	ref, _ := c.Backend()
 	l, ok := is.BackendList(ref)
 	if !ok {
-		if l, ok = was.BackendList(ref); !ok {
+		l, ok = was.BackendList(ref)
+		if !ok {
 			return fsm.ServiceRef{}, false
 		}
 	}
@@ -197,7 +198,8 @@ func (p *Plan) replace(ref fsm.ServiceRef, claims []claim, touched []link.Key) [
 		p.lost[c.key] = append(p.lost[c.key], c.addr)
 		touched = append(touched, c.key)
 	}
-	if p.claims[ref] = claims; len(claims) == 0 {
+	p.claims[ref] = claims
+	if len(claims) == 0 {
 		delete(p.claims, ref)
 	}
 	return touched
@@ -209,10 +211,12 @@ func (p *Plan) count(c claim, by int) {
 	if i < 0 {
 		i, counts = len(counts), append(counts, count{what: c.what})
 	}
-	if counts[i].claims += by; counts[i].claims == 0 {
+	counts[i].claims += by
+	if counts[i].claims == 0 {
 		counts = slices.Delete(counts, i, i+1)
 	}
-	if p.routes[c.key] = counts; len(counts) == 0 {
+	p.routes[c.key] = counts
+	if len(counts) == 0 {
 		delete(p.routes, c.key)
 	}
 }

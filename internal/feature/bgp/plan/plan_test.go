@@ -86,7 +86,8 @@ func balancer(n int, spec string) string {
 }
 
 func backend(n int, node string, ready bool) string {
-	return fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: s%d, labels: {kubernetes.io/service-name: s%[1]d}},
+	return fmt.Sprintf(
+		`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: s%d, labels: {kubernetes.io/service-name: s%[1]d}},
  addressType: IPv4, ports: [{port: 80}], endpoints: [{addresses: [10.7.0.1], nodeName: %s, conditions: {ready: %t}}]}`, n, node, ready)
 }
 
@@ -98,7 +99,8 @@ const (
 
 var (
 	peering  = config("all", instance)
-	onlyIPv4 = object("PeerConfig", "name: c", "families: [{afi: ipv4, safi: unicast, advertisements: {matchLabels: {to: router}}}, {afi: ipv6, safi: unicast}]")
+	onlyIPv4 = object("PeerConfig", "name: c",
+		"families: [{afi: ipv4, safi: unicast, advertisements: {matchLabels: {to: router}}}, {afi: ipv6, safi: unicast}]")
 )
 
 func routesOf(p *Plan) (lines []string) {
@@ -114,17 +116,25 @@ func routesOf(p *Plan) (lines []string) {
 
 func TestRoutes(t *testing.T) {
 	for name, c := range map[string]struct{ manifests, excluded, want []string }{
-		"a family without a selector gets nothing": {manifests: []string{advertise("advertisementType: PodCIDR")}, want: []string{"10.244.1.0/24"}},
+		"a family without a selector gets nothing": {
+			manifests: []string{advertise("advertisementType: PodCIDR")}, want: []string{"10.244.1.0/24"},
+		},
 		"an absent selector selects no service": {
 			manifests: []string{advertise("advertisementType: Service, service: {addresses: [LoadBalancerIP]}"), balancer(1, "")},
 		},
 		"a selector knows the name": {
-			manifests: []string{strings.Replace(advertise(addresses("ExternalIP")), "selector: {}", "selector: {matchLabels: {io.kubernetes.service.name: s2}}", 1), balancer(1, ""), balancer(2, "")},
-			want:      []string{"10.98.0.2/32 default/s2"},
+			manifests: []string{
+				strings.Replace(advertise(addresses("ExternalIP")), "selector: {}", "selector: {matchLabels: {io.kubernetes.service.name: s2}}", 1),
+				balancer(1, ""), balancer(2, ""),
+			},
+			want: []string{"10.98.0.2/32 default/s2"},
 		},
 		"another class keeps only its load balancer's address out": {
-			manifests: []string{advertise(addresses("LoadBalancerIP, ExternalIP")), balancer(1, "loadBalancerClass: io.cilium/l2-announcer"), balancer(2, "loadBalancerClass: io.cilium/bgp-control-plane")},
-			want:      []string{"10.98.0.1/32 default/s1", "10.98.0.2/32 default/s2", "10.99.0.2/32 default/s2"},
+			manifests: []string{
+				advertise(addresses("LoadBalancerIP, ExternalIP")), balancer(1, "loadBalancerClass: io.cilium/l2-announcer"),
+				balancer(2, "loadBalancerClass: io.cilium/bgp-control-plane"),
+			},
+			want: []string{"10.98.0.1/32 default/s1", "10.98.0.2/32 default/s2", "10.99.0.2/32 default/s2"},
 		},
 		"Local needs a ready backend here, and is no part of an aggregate": {
 			manifests: []string{
@@ -145,9 +155,11 @@ func TestRoutes(t *testing.T) {
 			want: []string{"10.99.0.1/32 1:2 1:10 65535:65281 1:2:3 default/s1 7"},
 		},
 		"an excluded node keeps what only it can serve": {
-			manifests: []string{advertise(addresses("LoadBalancerIP"), "advertisementType: PodCIDR"), balancer(1, ""), balancer(2, local), backend(2, "n1", true)},
-			excluded:  []string{"n1"},
-			want:      []string{"10.99.0.2/32 default/s2", "10.244.1.0/24"},
+			manifests: []string{
+				advertise(addresses("LoadBalancerIP"), "advertisementType: PodCIDR"), balancer(1, ""), balancer(2, local), backend(2, "n1", true),
+			},
+			excluded: []string{"n1"},
+			want:     []string{"10.99.0.2/32 default/s2", "10.244.1.0/24"},
 		},
 		"if all are excluded, none is": {
 			manifests: []string{advertise(addresses("LoadBalancerIP")), balancer(1, "")},
@@ -177,17 +189,20 @@ func TestPeersAndProblems(t *testing.T) {
 		{"n1", []string{peering, onlyIPv4}, "i/p AS 1 id 192.0.2.1 from invalid IP;"},
 		{"n1", []string{config("other", "nodeSelector: {matchLabels: {kubernetes.io/hostname: n2}}, "+instance), onlyIPv4}, ""},
 		{"n1", []string{peering}, "peer i/p has no session, since the CiliumBGPPeerConfig c does not exist"},
-		{"n1", []string{config("z", instance), config("a", strings.Replace(instance, "1,", "2,", 1)), onlyIPv4}, "AS 1 id 192.0.2.1 from invalid IP;bgp-cluster/a is ignored"},
+		{"n1", []string{config("z", instance), config("a", strings.Replace(instance, "1,", "2,", 1)), onlyIPv4},
+			"AS 1 id 192.0.2.1 from invalid IP;bgp-cluster/a is ignored"},
 		{"n1", []string{config("all", strings.Replace(instance, "localASN: 1, ", "", 1)), onlyIPv4}, "instance i has no ASN"},
 		{"n3", []string{peering, onlyIPv4}, "instance i has no router id"},
-		{"n3", []string{peering, onlyIPv4, override("n3", "name: i, routerID: 1.2.3.4, localASN: 7, peers: [{name: p, localAddress: 10.0.0.3}]")}, "i/p AS 7 id 1.2.3.4 from 10.0.0.3;"},
+		{"n3", []string{peering, onlyIPv4, override("n3", "name: i, routerID: 1.2.3.4, localASN: 7, peers: [{name: p, localAddress: 10.0.0.3}]")},
+			"i/p AS 7 id 1.2.3.4 from 10.0.0.3;"},
 		{"n1", []string{peering, onlyIPv4, override("n1", "name: x, routerID: 1.2.3.4")}, `names the instance "x"`},
 	} {
 		p, got := Of(newCluster(t, c.manifests...).state.View(), c.node), ""
 		for _, peer := range p.Peers() {
 			got += fmt.Sprintf("%s AS %d id %s from %s;", peer.PeerID, peer.LocalASN, peer.RouterID, peer.LocalAddress)
 		}
-		if got += strings.Join(p.Problems(), ";"); !strings.Contains(got, c.want) || c.want == "" && got != "" {
+		got += strings.Join(p.Problems(), ";")
+		if !strings.Contains(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%s with %v:\ngot  %s\nwant %s", c.node, c.manifests, got, c.want)
 		}
 	}
@@ -203,7 +218,8 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 			switch n := number.Draw(t, "service"); rapid.IntRange(0, 8).Draw(t, "step") {
 			case 0:
 				w.apply(advertise(rapid.SliceOfN(rapid.SampledFrom([]string{
-					aggregated, "advertisementType: PodCIDR", addresses("ClusterIP, ExternalIP"), addresses("LoadBalancerIP") + ", attributes: {localPreference: 7}",
+					aggregated, "advertisementType: PodCIDR", addresses("ClusterIP, ExternalIP"),
+					addresses("LoadBalancerIP") + ", attributes: {localPreference: 7}",
 				}), 1, 2).Draw(t, "items")...))
 			case 1, 2:
 				w.apply(balancer(n, rapid.SampledFrom([]string{"", local, "internalTrafficPolicy: Local"}).Draw(t, "policy")))
@@ -220,7 +236,9 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 				w.assess(&eventpb.NodeAssessed{Name: node.Draw(t, "node"), Dead: bit(), Leaving: bit(), NoSession: bit()})
 			case 5:
 				ref := &eventpb.ServiceRef{Namespace: "default", Name: fmt.Sprint("s", n)}
-				w.Try(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: ref}}})
+				w.Try(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{
+					Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: ref}},
+				})
 			}
 			if rapid.Bool().Draw(t, "same round") {
 				continue
@@ -263,7 +281,8 @@ func TestAnUpdateTouchesOnlyWhatHasChanged(t *testing.T) {
 		w.apply(balancer(n+1, ""))
 	}
 	p := Of(w.state.View(), "n1")
-	w.apply(balancer(101, ""), backend(1, "n1", true), object("NodeConfigOverride", "name: n2", "bgpInstances: [{name: i, routerID: 1.2.3.4}]"))
+	w.apply(balancer(101, ""), backend(1, "n1", true),
+		object("NodeConfigOverride", "name: n2", "bgpInstances: [{name: i, routerID: 1.2.3.4}]"))
 	w.exclude("n2", true)
 	if touched := p.Update(w.state.View()); len(touched) != 1 {
 		t.Errorf("touched: %v", touched)

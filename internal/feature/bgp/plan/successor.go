@@ -60,7 +60,8 @@ func (p *Plan) Successor(addr netip.Addr, earlier ...Moment) (best Successor) {
 				state = min(state, Connected)
 			}
 		}
-		if best = max(best, state); best == Announcing {
+		best = max(best, state)
+		if best == Announcing {
 			break
 		}
 	}

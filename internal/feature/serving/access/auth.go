@@ -87,7 +87,8 @@ func (a Authenticator) Identify(ctx context.Context, c net.Conn) context.Context
 	}
 	var p Peer
 	cred, login := socket.Caller(c) // an unknown caller is refused
-	if p.Actor, p.err = a.actor(cred); p.err == nil {
+	p.Actor, p.err = a.actor(cred)
+	if p.err == nil {
 		p.Actor.Name += login
 	}
 	return WithPeer(ctx, &p)
@@ -109,7 +110,8 @@ type Authenticator struct {
 // actor turns a connection's credentials, nil for none, into an Actor.
 func (a Authenticator) actor(cred *system.Process) (Actor, error) {
 	if cred == nil {
-		return Actor{}, connect.NewError(connect.CodeUnauthenticated, fmt.Errorf("the connection carries no credential: connect over the agent's unix socket"))
+		return Actor{}, connect.NewError(connect.CodeUnauthenticated,
+			fmt.Errorf("the connection carries no credential: connect over the agent's unix socket"))
 	}
 	name := fmt.Sprintf("unix:uid=%d,gid=%d,pid=%d", cred.Uid, cred.Gid, cred.Pid)
 	owner := cred.Uid == 0 || cred.Uid == a.UID
@@ -211,7 +213,8 @@ func (a Authenticator) Authenticate(h http.Handler) http.Handler {
 }
 
 // ErrMayNotRestore is the error for a caller without the right to restore snapshots.
-var ErrMayNotRestore = errors.New("you may not restore a snapshot: run as root, join the group that the agent's --restore-group names, or call with a certificate of a restorer; you may use --dry-run")
+var ErrMayNotRestore = errors.New("you may not restore a snapshot: run as root, " +
+	"join the group that the agent's --restore-group names, or call with a certificate of a restorer; you may use --dry-run")
 
 // MayRestore returns an error if the caller may not restore snapshots.
 func MayRestore(ctx context.Context, dryRun bool) error {

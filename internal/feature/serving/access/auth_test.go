@@ -74,7 +74,8 @@ func TestWhoMayRestore(t *testing.T) {
 	}
 	// The server refuses before it reads the file. A dry run is allowed for everybody who may call.
 	ctx := WithPeer(t.Context(), &Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN}})
-	if err := MayRestore(ctx, false); connect.CodeOf(err) != connect.CodePermissionDenied || !strings.Contains(err.Error(), "--restore-group") {
+	err := MayRestore(ctx, false)
+	if connect.CodeOf(err) != connect.CodePermissionDenied || !strings.Contains(err.Error(), "--restore-group") {
 		t.Errorf("a member of the group alone: %v", err)
 	}
 	if err := MayRestore(ctx, true); err != nil {
@@ -101,7 +102,8 @@ func TestReadersOnlyRead(t *testing.T) {
 	if err != nil || reader.Role != eventpb.Role_ROLE_READER {
 		t.Fatalf("%+v, %v", reader, err)
 	}
-	if both, _ := (Authenticator{UID: 1000, Group: "root", Readers: "root"}).actor(&syscall.Ucred{Uid: 4711, Gid: 0}); both.Role != eventpb.Role_ROLE_ADMIN {
+	both, _ := (Authenticator{UID: 1000, Group: "root", Readers: "root"}).actor(&syscall.Ucred{Uid: 4711, Gid: 0})
+	if both.Role != eventpb.Role_ROLE_ADMIN {
 		t.Errorf("a member of both groups: %+v", both)
 	}
 	reached := false
@@ -139,7 +141,9 @@ func TestReadersOnlyRead(t *testing.T) {
 
 // A new method or kind of event is closed to delegates.
 func TestDelegateIsRefusedEverythingElse(t *testing.T) {
-	actor := Actor{Role: eventpb.Role_ROLE_DELEGATE, ID: "x", scope: &eventpb.Scope{Namespaces: []string{"shop", "default"}, Streams: []string{"deploy/shop"}}}
+	actor := Actor{Role: eventpb.Role_ROLE_DELEGATE, ID: "x", scope: &eventpb.Scope{
+		Namespaces: []string{"shop", "default"}, Streams: []string{"deploy/shop"},
+	}}
 	var open []string
 	protoregistry.GlobalFiles.RangeFilesByPackage("varve.v1", func(f protoreflect.FileDescriptor) bool {
 		for i := range f.Services().Len() {
@@ -160,12 +164,15 @@ func TestDelegateIsRefusedEverythingElse(t *testing.T) {
 		if log.Authorize(e) == nil {
 			open = append(open, string(payloads.Get(i).Name()))
 		}
-		if e.Actor.Role = eventpb.Role_ROLE_RESTORER; log.Authorize(e) == nil {
+		e.Actor.Role = eventpb.Role_ROLE_RESTORER
+		if log.Authorize(e) == nil {
 			t.Errorf("%s: a delegate got another role", payloads.Get(i).Name())
 		}
 	}
 	slices.Sort(open)
-	if got, want := strings.Join(open, " "), "LogService/Append LogService/AppendStream ObjectService/Apply PolicyService/Apply PolicyService/Delete session_opened"; got != want {
+	got, want := strings.Join(open,
+		" "), "LogService/Append LogService/AppendStream ObjectService/Apply PolicyService/Apply PolicyService/Delete session_opened"
+	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

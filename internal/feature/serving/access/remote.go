@@ -155,7 +155,8 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 	case actor.Role == eventpb.Role_ROLE_READER:
 		return Denied("you may only read: to call %s, run as root or join the group %q", method, a.Group)
 	case actor.Role == eventpb.Role_ROLE_DELEGATE && !slices.Contains(forDelegates, procedure):
-		return Denied("%s needs the certificate of an admin; yours may change only %s", method, phrase.Scope(actor.scope.GetNamespaces(), actor.scope.GetStreams()))
+		return Denied("%s needs the certificate of an admin; yours may change only %s",
+			method, phrase.Scope(actor.scope.GetNamespaces(), actor.scope.GetStreams()))
 	case a.Worker && !isNodeLocal(procedure):
 		return a.NeedVoterError("this node never votes, so it may change only its own part of the cluster")
 	default:

@@ -12,7 +12,9 @@ import (
 )
 
 // OpenPage implements AgentService.
-func (s *Service) OpenPage(ctx context.Context, req *connect.Request[varvev1.OpenPageRequest]) (*connect.Response[varvev1.OpenPageResponse], error) {
+func (s *Service) OpenPage(
+	ctx context.Context, req *connect.Request[varvev1.OpenPageRequest],
+) (*connect.Response[varvev1.OpenPageResponse], error) {
 	if s.Page == nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition,
 			errors.New("this node does not serve the page: start its agent with --ui-serve-addr, or run `varve ui` on your own machine"))

@@ -73,7 +73,9 @@ type Service struct {
 }
 
 // Status implements AgentService.
-func (s *Service) Status(ctx context.Context, req *connect.Request[varvev1.StatusRequest]) (*connect.Response[varvev1.StatusResponse], error) {
+func (s *Service) Status(
+	ctx context.Context, req *connect.Request[varvev1.StatusRequest],
+) (*connect.Response[varvev1.StatusResponse], error) {
 	s.States.AwaitInForce(ctx)
 	view, tables := s.Projector.InForce()
 	resp := s.status(view, tables)
@@ -87,7 +89,8 @@ func (s *Service) Status(ctx context.Context, req *connect.Request[varvev1.Statu
 			return nil, err
 		}
 	}
-	resp.Checks = append(health.Run(ctx, append(s.Checker.All(view, tables), s.StatusOnly...)), resp.Checks...) // outside of Hold, so that a slow check delays no policy
+	// outside of Hold, so that a slow check delays no policy
+	resp.Checks = append(health.Run(ctx, append(s.Checker.All(view, tables), s.StatusOnly...)), resp.Checks...)
 	if req.Msg.Reach {
 		resp.Reach = s.reach(ctx)
 	}
@@ -128,10 +131,20 @@ func (s *Service) status(view fsm.View, tables *projections.Tables) *varvev1.Sta
 	head, chain := s.Log.Head()
 	digest := view.Digest()
 	resp := &varvev1.StatusResponse{
-		Version: info.Version, Cluster: info.Cluster, Node: info.Node, ServerId: info.ServerID, Pid: uint64(info.PID), StartedUnixNs: info.StartedUnixNS,
-		Revision: uint64(head), Chain: chain[:], StateDigest: digest[:], Epoch: view.Recovery().Epoch,
-		ReplayedEvents: info.ReplayedEvents, ReplayNanoseconds: uint64(info.ReplayNS),
-		BootstrapNanoseconds: uint64(info.BootstrapNS), BootstrapRowsWritten: info.BootstrapWritten,
+		Version:              info.Version,
+		Cluster:              info.Cluster,
+		Node:                 info.Node,
+		ServerId:             info.ServerID,
+		Pid:                  uint64(info.PID),
+		StartedUnixNs:        info.StartedUnixNS,
+		Revision:             uint64(head),
+		Chain:                chain[:],
+		StateDigest:          digest[:],
+		Epoch:                view.Recovery().Epoch,
+		ReplayedEvents:       info.ReplayedEvents,
+		ReplayNanoseconds:    uint64(info.ReplayNS),
+		BootstrapNanoseconds: uint64(info.BootstrapNS),
+		BootstrapRowsWritten: info.BootstrapWritten,
 	}
 	for range view.Identities() {
 		resp.Identities++
@@ -194,7 +207,8 @@ func (s *Service) checkKernel(tables *projections.Tables, resp *varvev1.StatusRe
 			resp.Tables[i].KernelDigest = sum.Digest[:]
 		}
 		for _, x := range diffs {
-			resp.Differences = append(resp.Differences, &varvev1.Difference{Table: x.Map, Kind: x.Kind.String(), Key: x.Key, Want: x.Want, Have: x.Have})
+			resp.Differences = append(resp.Differences,
+				&varvev1.Difference{Table: x.Map, Kind: x.Kind.String(), Key: x.Key, Want: x.Want, Have: x.Have})
 		}
 		// The log gets DNS answers a moment after the kernel. So the map for DNS names is compared with the
 		// data of the DNS proxy, which alone writes it.
@@ -225,7 +239,8 @@ func (s *Service) verifyNames(ctx context.Context, resp *varvev1.StatusResponse)
 		return 0, fmt.Errorf("cannot check the map fqdn: %w", err)
 	}
 	for _, x := range told {
-		resp.Differences = append(resp.Differences, &varvev1.Difference{Table: x.Map, Kind: x.Kind.String(), Key: x.Key, Want: x.Want, Have: x.Have})
+		resp.Differences = append(resp.Differences,
+			&varvev1.Difference{Table: x.Map, Kind: x.Kind.String(), Key: x.Key, Want: x.Want, Have: x.Have})
 	}
 	return n, nil
 }

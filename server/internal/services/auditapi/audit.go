@@ -39,7 +39,9 @@ type Service struct {
 var kindsWithField = []string{"namespace", "node", "identity", "endpoint", "policy", "name"}
 
 // At implements AuditService.
-func (s *Service) At(ctx context.Context, req *connect.Request[varvev1.AuditAtRequest]) (*connect.Response[varvev1.AuditAtResponse], error) {
+func (s *Service) At(
+	ctx context.Context, req *connect.Request[varvev1.AuditAtRequest],
+) (*connect.Response[varvev1.AuditAtResponse], error) {
 	c, err := s.States.At(ctx, cmp.Or(req.Msg.At, "now"))
 	if err != nil {
 		return nil, err
@@ -76,7 +78,9 @@ func (s *Service) At(ctx context.Context, req *connect.Request[varvev1.AuditAtRe
 }
 
 // tablesAt adds a node's tables to the response.
-func (s *Service) tablesAt(ctx context.Context, c *states.State, req *varvev1.AuditAtRequest, resp *varvev1.AuditAtResponse) (*connect.Response[varvev1.AuditAtResponse], error) {
+func (s *Service) tablesAt(
+	ctx context.Context, c *states.State, req *varvev1.AuditAtRequest, resp *varvev1.AuditAtResponse,
+) (*connect.Response[varvev1.AuditAtResponse], error) {
 	t, err := s.Past.Tables(ctx, c.View.Revision(), req.Node)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, fmt.Errorf("node: %w", err))
@@ -99,7 +103,9 @@ func (s *Service) tablesAt(ctx context.Context, c *states.State, req *varvev1.Au
 }
 
 // Replay implements AuditService.
-func (s *Service) Replay(ctx context.Context, req *connect.Request[varvev1.AuditReplayRequest]) (*connect.Response[varvev1.AuditReplayResponse], error) {
+func (s *Service) Replay(
+	ctx context.Context, req *connect.Request[varvev1.AuditReplayRequest],
+) (*connect.Response[varvev1.AuditReplayResponse], error) {
 	out, err := s.ReplayCluster(ctx, req.Msg, func(*varvev1.ReplayUpdate) {})
 	if err != nil {
 		return nil, err

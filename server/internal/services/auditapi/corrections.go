@@ -10,7 +10,9 @@ import (
 )
 
 // Corrections implements AuditService.
-func (s *Service) Corrections(ctx context.Context, req *connect.Request[varvev1.CorrectionsRequest]) (*connect.Response[varvev1.CorrectionsResponse], error) {
+func (s *Service) Corrections(
+	ctx context.Context, req *connect.Request[varvev1.CorrectionsRequest],
+) (*connect.Response[varvev1.CorrectionsResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err

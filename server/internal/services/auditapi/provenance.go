@@ -18,10 +18,13 @@ import (
 )
 
 // Provenance implements AuditService.
-func (s *Service) Provenance(ctx context.Context, req *connect.Request[varvev1.ProvenanceRequest]) (*connect.Response[varvev1.ProvenanceResponse], error) {
+func (s *Service) Provenance(
+	ctx context.Context, req *connect.Request[varvev1.ProvenanceRequest],
+) (*connect.Response[varvev1.ProvenanceResponse], error) {
 	which := slices.Index(maprows.Names, req.Msg.Map)
 	if which < 0 {
-		return nil, apierr.Invalid("map: %q is not one of %s%s", req.Msg.Map, strings.Join(maprows.Names, ", "), nearest.Hint(req.Msg.Map, slices.Values(maprows.Names)))
+		return nil, apierr.Invalid("map: %q is not one of %s%s",
+			req.Msg.Map, strings.Join(maprows.Names, ", "), nearest.Hint(req.Msg.Map, slices.Values(maprows.Names)))
 	}
 	key := strings.Join(strings.Fields(strings.Join(req.Msg.Key, " ")), " ")
 	if key == "" {
@@ -41,7 +44,8 @@ func (s *Service) Provenance(ctx context.Context, req *connect.Request[varvev1.P
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
 	if !ok {
-		return nil, apierr.NotFound("map %s has no row %q%s on node %s; `varve bpf %s list` prints the keys", req.Msg.Map, key, c.AtSuffix(), node, req.Msg.Map)
+		return nil, apierr.NotFound("map %s has no row %q%s on node %s; `varve bpf %s list` prints the keys",
+			req.Msg.Map, key, c.AtSuffix(), node, req.Msg.Map)
 	}
 	resp := &varvev1.ProvenanceResponse{At: c.At, Node: node, Map: req.Msg.Map, Key: row.Key, Value: row.Value}
 	resp.Rules, _ = convert.Cause(row.Cause)

@@ -96,7 +96,9 @@ func (s *Service) sources(ctx context.Context, at string, moment past.Moment) au
 }
 
 // Connections implements AuditService.
-func (s *Service) Connections(ctx context.Context, req *connect.Request[varvev1.ConnectionsRequest]) (*connect.Response[varvev1.ConnectionsResponse], error) {
+func (s *Service) Connections(
+	ctx context.Context, req *connect.Request[varvev1.ConnectionsRequest],
+) (*connect.Response[varvev1.ConnectionsResponse], error) {
 	resp, err := s.Evidence.Answer(ctx, req.Msg)
 	if err != nil {
 		return nil, err
@@ -136,7 +138,9 @@ func (s *Service) auditorFor(ends party.Pair, at log.Revision) *audit.Auditor {
 }
 
 // Bisect implements AuditService.
-func (s *Service) Bisect(ctx context.Context, req *connect.Request[varvev1.BisectRequest]) (*connect.Response[varvev1.BisectResponse], error) {
+func (s *Service) Bisect(
+	ctx context.Context, req *connect.Request[varvev1.BisectRequest],
+) (*connect.Response[varvev1.BisectResponse], error) {
 	q, err := parseQuestion(req.Msg)
 	if err != nil {
 		return nil, err
@@ -233,7 +237,9 @@ func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *v
 }
 
 // flipsOf returns the changes of the outcome that a request asks for: all, the first or the last.
-func flipsOf(ctx context.Context, auditor *audit.Auditor, req *varvev1.BisectRequest, q audit.Question, since, at log.Revision) ([]audit.Flip, error) {
+func flipsOf(
+	ctx context.Context, auditor *audit.Auditor, req *varvev1.BisectRequest, q audit.Question, since, at log.Revision,
+) ([]audit.Flip, error) {
 	var flips []audit.Flip
 	if req.All {
 		return flips, auditor.Flips(ctx, q, since, at, func(f audit.Flip) error { flips = append(flips, f); return nil })
@@ -269,13 +275,16 @@ func parseQuestion(req questionRequest) (q question, err error) {
 	if req.GetPort() == "" {
 		return q, apierr.Invalid("port: empty; give e.g. 80, 53/udp, http or 8/icmp")
 	}
-	if q.Port, err = audit.ParsePort(req.GetPort()); err != nil {
+	q.Port, err = audit.ParsePort(req.GetPort())
+	if err != nil {
 		return q, apierr.Invalid("%v", err)
 	}
-	if q.ends.From, err = party.Parse(req.GetFrom()); err != nil {
+	q.ends.From, err = party.Parse(req.GetFrom())
+	if err != nil {
 		return q, apierr.Invalid("%v: from: %v", audit.ErrQuestion, err)
 	}
-	if q.ends.To, err = party.Parse(req.GetTo()); err != nil {
+	q.ends.To, err = party.Parse(req.GetTo())
+	if err != nil {
 		return q, apierr.Invalid("%v: to: %v", audit.ErrQuestion, err)
 	}
 	q.DNSName = req.GetRequest().GetDnsName()

@@ -31,9 +31,12 @@ type Service struct {
 }
 
 // ListPeers implements BGPService.
-func (s *Service) ListPeers(ctx context.Context, _ *connect.Request[varvev1.ListBGPPeersRequest]) (*connect.Response[varvev1.ListBGPPeersResponse], error) {
+func (s *Service) ListPeers(
+	ctx context.Context, _ *connect.Request[varvev1.ListBGPPeersRequest],
+) (*connect.Response[varvev1.ListBGPPeersResponse], error) {
 	if s.Speaker == nil {
-		return nil, connect.NewError(connect.CodeFailedPrecondition, errors.New("only a running agent knows its sessions; `varve bgp routes` works without one"))
+		return nil, connect.NewError(connect.CodeFailedPrecondition,
+			errors.New("only a running agent knows its sessions; `varve bgp routes` works without one"))
 	}
 	ctx, cancel := context.WithTimeout(ctx, health.Timeout)
 	defer cancel()
@@ -41,14 +44,17 @@ func (s *Service) ListPeers(ctx context.Context, _ *connect.Request[varvev1.List
 }
 
 // ListRoutes implements BGPService.
-func (s *Service) ListRoutes(ctx context.Context, req *connect.Request[varvev1.ListBGPRoutesRequest]) (*connect.Response[varvev1.ListBGPRoutesResponse], error) {
+func (s *Service) ListRoutes(
+	ctx context.Context, req *connect.Request[varvev1.ListBGPRoutesRequest],
+) (*connect.Response[varvev1.ListBGPRoutesResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
 	node := cmp.Or(req.Msg.Node, s.Node)
 	if _, ok := c.View.Node(node); !ok {
-		return nil, apierr.NotFound("node %s does not exist%s; `varve node list` shows what does%s", node, c.AtSuffix(), hints.Nodes(c.View, node))
+		return nil, apierr.NotFound("node %s does not exist%s; `varve node list` shows what does%s",
+			node, c.AtSuffix(), hints.Nodes(c.View, node))
 	}
 	p := plan.Of(c.View, node)
 	resp := &varvev1.ListBGPRoutesResponse{Node: node, Revision: uint64(c.View.Revision()), At: c.At, Problems: p.Problems()}

@@ -35,7 +35,9 @@ const certificateLifetime = 30 * 24 * time.Hour
 var _ varvev1connect.CertificateServiceHandler = (*Service)(nil)
 
 // Create implements CertificateService.
-func (s *Service) Create(ctx context.Context, req *connect.Request[varvev1.CreateCertificateRequest]) (*connect.Response[varvev1.CreateCertificateResponse], error) {
+func (s *Service) Create(
+	ctx context.Context, req *connect.Request[varvev1.CreateCertificateRequest],
+) (*connect.Response[varvev1.CreateCertificateResponse], error) {
 	m := req.Msg
 	if err := s.Issuer.Check("issue certificates"); err != nil {
 		return nil, err
@@ -70,13 +72,22 @@ func (s *Service) Create(ctx context.Context, req *connect.Request[varvev1.Creat
 		return nil, err
 	}
 	return connect.NewResponse(&varvev1.CreateCertificateResponse{
-		Certificate: &varvev1.Certificate{Id: id, Name: m.Name, Role: m.Role, ExpiresUnixNs: expires.UnixNano(), Revision: uint64(r.Revision), Scope: m.Scope},
-		Der:         der, Authority: ca,
+		Certificate: &varvev1.Certificate{
+			Id:            id,
+			Name:          m.Name,
+			Role:          m.Role,
+			ExpiresUnixNs: expires.UnixNano(),
+			Revision:      uint64(r.Revision),
+			Scope:         m.Scope,
+		},
+		Der: der, Authority: ca,
 	}), nil
 }
 
 // List implements CertificateService.
-func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListCertificatesRequest]) (*connect.Response[varvev1.ListCertificatesResponse], error) {
+func (s *Service) List(
+	ctx context.Context, req *connect.Request[varvev1.ListCertificatesRequest],
+) (*connect.Response[varvev1.ListCertificatesResponse], error) {
 	then, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -92,7 +103,9 @@ func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListCer
 }
 
 // Revoke implements CertificateService.
-func (s *Service) Revoke(ctx context.Context, req *connect.Request[varvev1.RevokeCertificateRequest]) (*connect.Response[varvev1.RevokeCertificateResponse], error) {
+func (s *Service) Revoke(
+	ctx context.Context, req *connect.Request[varvev1.RevokeCertificateRequest],
+) (*connect.Response[varvev1.RevokeCertificateResponse], error) {
 	revision, err := s.Issuer.Revoke(ctx, credential.Certificates, req.Msg.Id)
 	if err != nil {
 		return nil, err

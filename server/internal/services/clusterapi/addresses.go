@@ -19,7 +19,9 @@ import (
 )
 
 // HandOver implements ClusterService.
-func (s *Service) HandOver(ctx context.Context, _ *connect.Request[varvev1.HandOverRequest]) (*connect.Response[varvev1.HandOverResponse], error) {
+func (s *Service) HandOver(
+	ctx context.Context, _ *connect.Request[varvev1.HandOverRequest],
+) (*connect.Response[varvev1.HandOverResponse], error) {
 	err := s.Members.CheckOwners(s.Node)
 	if err != nil {
 		return nil, err
@@ -37,7 +39,9 @@ func (s *Service) HandOver(ctx context.Context, _ *connect.Request[varvev1.HandO
 }
 
 // SpreadAddresses implements ClusterService. The leader plans the moves, and the log has them as the caller's.
-func (s *Service) SpreadAddresses(ctx context.Context, req *connect.Request[varvev1.SpreadAddressesRequest]) (*connect.Response[varvev1.SpreadAddressesResponse], error) {
+func (s *Service) SpreadAddresses(
+	ctx context.Context, req *connect.Request[varvev1.SpreadAddressesRequest],
+) (*connect.Response[varvev1.SpreadAddressesResponse], error) {
 	plan, err := s.planSpread(ctx)
 	if err != nil {
 		return nil, err
@@ -72,7 +76,8 @@ func (s *Service) SpreadAddresses(ctx context.Context, req *connect.Request[varv
 func (s *Service) planSpread(ctx context.Context) (*varvev1.PlanSpreadResponse, error) {
 	m := s.Members
 	leader, _ := m.Leader()
-	if leader = cmp.Or(leader, m.Peers.Leader()); leader == "" || leader == m.Self {
+	leader = cmp.Or(leader, m.Peers.Leader())
+	if leader == "" || leader == m.Self {
 		return m.PlanSpread()
 	}
 	ctx, cancel := context.WithTimeout(ctx, membership.LeaderTimeout)

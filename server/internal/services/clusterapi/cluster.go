@@ -39,12 +39,14 @@ type Service struct {
 	Authority  *trust.Authority        // nil: this node does not vote
 	Members    *membership.Node        // nil for an archive
 	Health     func() map[string]error // the last result of each health check
-	MeshStatus func(context.Context, *connect.Request[varvev1.ClusterMeshStatusRequest]) (*connect.Response[varvev1.ClusterMeshStatusResponse], error)
-	Access     access.Authenticator
-	States     *states.Reader
-	Writer     *changes.Writer
-	Guard      *linearize.Guard
-	Issuer     *credential.Issuer
+	MeshStatus func(
+		context.Context, *connect.Request[varvev1.ClusterMeshStatusRequest],
+	) (*connect.Response[varvev1.ClusterMeshStatusResponse], error)
+	Access access.Authenticator
+	States *states.Reader
+	Writer *changes.Writer
+	Guard  *linearize.Guard
+	Issuer *credential.Issuer
 
 	rotating  sync.Mutex // locked while a rotation of the CA begins
 	joinTimes sync.Map   // when nodes joined, in ns since 1970; key: log.Revision
@@ -54,7 +56,9 @@ var _ varvev1connect.ClusterServiceHandler = (*Service)(nil)
 
 // Status asks the leader, because only the leader gets reports from all nodes. Without a leader, the answer
 // has only what this node's log says.
-func (s *Service) Status(ctx context.Context, req *connect.Request[varvev1.ClusterStatusRequest]) (*connect.Response[varvev1.ClusterStatusResponse], error) {
+func (s *Service) Status(
+	ctx context.Context, req *connect.Request[varvev1.ClusterStatusRequest],
+) (*connect.Response[varvev1.ClusterStatusResponse], error) {
 	if req.Msg.At != "" || s.Archive {
 		return s.statusAt(ctx, req.Msg.At)
 	}
@@ -66,7 +70,8 @@ func (s *Service) Status(ctx context.Context, req *connect.Request[varvev1.Clust
 	}
 	var why error
 	leader, _ := m.Leader()
-	if leader = cmp.Or(leader, m.Peers.Leader(), m.Peers.NamedLeader()); leader != "" && leader != m.Self {
+	leader = cmp.Or(leader, m.Peers.Leader(), m.Peers.NamedLeader())
+	if leader != "" && leader != m.Self {
 		wait, cancel := context.WithTimeout(ctx, membership.LeaderTimeout)
 		defer cancel()
 		r, err := m.Peers.Cluster(leader).Status(wait, connect.NewRequest(req.Msg))
@@ -116,7 +121,13 @@ func (s *Service) clusterStatus(ctx context.Context, states []member.State) *var
 	voters, mayFail := member.MayFail(states)
 	view := s.Log.View()
 	out := &varvev1.ClusterStatusResponse{
-		Cluster: s.Cluster, Voters: uint32(voters), MayFail: uint32(mayFail), Revision: uint64(view.Revision()), Problems: member.Problems(states), Pools: pools(view), ServicePools: servicePools(view),
+		Cluster:      s.Cluster,
+		Voters:       uint32(voters),
+		MayFail:      uint32(mayFail),
+		Revision:     uint64(view.Revision()),
+		Problems:     member.Problems(states),
+		Pools:        pools(view),
+		ServicePools: servicePools(view),
 	}
 	out.CaRotation = s.rotationStatus()
 	if err := s.Members.Coordinator.CheckQuorum(); err != nil {
@@ -125,7 +136,8 @@ func (s *Service) clusterStatus(ctx context.Context, states []member.State) *var
 	for i := range states {
 		x := &states[i]
 		n := s.clusterNode(ctx, x)
-		if n.Lag = out.Revision - min(n.Revision, out.Revision); x.Heard.IsZero() {
+		n.Lag = out.Revision - min(n.Revision, out.Revision)
+		if x.Heard.IsZero() {
 			n.Lag = 0 // the lag is unknown
 		}
 		if x.Role == member.RoleLeader {
@@ -183,11 +195,20 @@ func (s *Service) joinTime(ctx context.Context, n *fsm.Node) int64 {
 // withoutLeader answers from this node's log, and adds the reason why the leader did not answer.
 func (s *Service) withoutLeader(ctx context.Context, why error) *varvev1.ClusterStatusResponse {
 	view := s.Log.View()
-	problem := "there is no leader: everything in force stays in force, but nothing can be appended; check that most of the voters run and can reach each other"
+	problem := "there is no leader: everything in force stays in force, but nothing can be appended; " +
+		"check that most of the voters run and can reach each other"
 	if why != nil {
-		problem = fmt.Sprintf("the leader does not answer (%v): everything in force stays in force, but nothing can be appended here; check that it runs, and that its port is open", why)
+		problem = fmt.Sprintf("the leader does not answer (%v): everything in force stays in force, but nothing can be appended here; "+
+			"check that it runs, and that its port is open", why)
 	}
-	out := &varvev1.ClusterStatusResponse{Cluster: s.Cluster, Revision: uint64(view.Revision()), Partial: true, Problems: []string{problem}, Pools: pools(view), ServicePools: servicePools(view)}
+	out := &varvev1.ClusterStatusResponse{
+		Cluster:      s.Cluster,
+		Revision:     uint64(view.Revision()),
+		Partial:      true,
+		Problems:     []string{problem},
+		Pools:        pools(view),
+		ServicePools: servicePools(view),
+	}
 	voters := map[string]bool{}
 	for _, v := range s.Members.Peers.Voters() {
 		voters[v.ID] = true
@@ -210,42 +231,61 @@ func (s *Service) withoutLeader(ctx context.Context, why error) *varvev1.Cluster
 }
 
 // CreateToken implements ClusterService.
-func (s *Service) CreateToken(ctx context.Context, req *connect.Request[varvev1.CreateTokenRequest]) (*connect.Response[varvev1.CreateTokenResponse], error) {
+func (s *Service) CreateToken(
+	ctx context.Context, req *connect.Request[varvev1.CreateTokenRequest],
+) (*connect.Response[varvev1.CreateTokenResponse], error) {
 	if err := s.Issuer.Check("let others in"); err != nil {
 		return nil, err
 	}
 	if s.Members.OwnAddress(s.Log.View()) == "" {
-		return nil, apierr.FailedPrecondition("no other machine can reach this node: its agent runs with --cluster-address off, or the port is taken; see its log")
+		return nil, apierr.FailedPrecondition(
+			"no other machine can reach this node: its agent runs with --cluster-address off, or the port is taken; see its log",
+		)
 	}
 	if req.Msg.LifetimeNs < 0 {
 		return nil, apierr.Invalid("lifetime: is negative")
 	}
 	ca := s.Authority.Certificate()
-	token, expires, err := s.Members.Admitter.CreateToken(ctx, access.ActorFrom(ctx).Proto(), time.Duration(req.Msg.LifetimeNs), req.Msg.Worker)
+	token, expires, err := s.Members.Admitter.CreateToken(ctx,
+		access.ActorFrom(ctx).Proto(), time.Duration(req.Msg.LifetimeNs), req.Msg.Worker)
 	if err != nil {
 		return nil, apierr.FromLog(err)
 	}
 	if err := s.Issuer.Confirm(ctx, credential.Tokens, token.ID, ca); err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&varvev1.CreateTokenResponse{Token: token.Line(), Id: token.ID, Address: s.Members.OwnAddress(s.Log.View()), ExpiresUnixNs: expires.UnixNano()}), nil
+	return connect.NewResponse(&varvev1.CreateTokenResponse{
+		Token:         token.Line(),
+		Id:            token.ID,
+		Address:       s.Members.OwnAddress(s.Log.View()),
+		ExpiresUnixNs: expires.UnixNano(),
+	}), nil
 }
 
 // ListTokens implements ClusterService.
-func (s *Service) ListTokens(ctx context.Context, req *connect.Request[varvev1.ListTokensRequest]) (*connect.Response[varvev1.ListTokensResponse], error) {
+func (s *Service) ListTokens(
+	ctx context.Context, req *connect.Request[varvev1.ListTokensRequest],
+) (*connect.Response[varvev1.ListTokensResponse], error) {
 	then, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
 	out := &varvev1.ListTokensResponse{At: then.At}
 	for c := range credential.Tokens.Valid(then.View, then.AskedNS) {
-		out.Tokens = append(out.Tokens, &varvev1.JoinToken{Id: c.ID, ExpiresUnixNs: c.ExpiresNS, Worker: c.Worker, Cluster: c.Role == eventpb.Role_ROLE_FOLLOWER})
+		out.Tokens = append(out.Tokens, &varvev1.JoinToken{
+			Id:            c.ID,
+			ExpiresUnixNs: c.ExpiresNS,
+			Worker:        c.Worker,
+			Cluster:       c.Role == eventpb.Role_ROLE_FOLLOWER,
+		})
 	}
 	return connect.NewResponse(out), nil
 }
 
 // RevokeToken implements ClusterService.
-func (s *Service) RevokeToken(ctx context.Context, req *connect.Request[varvev1.RevokeTokenRequest]) (*connect.Response[varvev1.RevokeTokenResponse], error) {
+func (s *Service) RevokeToken(
+	ctx context.Context, req *connect.Request[varvev1.RevokeTokenRequest],
+) (*connect.Response[varvev1.RevokeTokenResponse], error) {
 	revision, err := s.Issuer.Revoke(ctx, credential.Tokens, req.Msg.Id)
 	if err != nil {
 		return nil, err
@@ -254,16 +294,20 @@ func (s *Service) RevokeToken(ctx context.Context, req *connect.Request[varvev1.
 }
 
 // RemoveNode implements ClusterService.
-func (s *Service) RemoveNode(ctx context.Context, req *connect.Request[varvev1.RemoveNodeRequest]) (*connect.Response[varvev1.RemoveNodeResponse], error) {
+func (s *Service) RemoveNode(
+	ctx context.Context, req *connect.Request[varvev1.RemoveNodeRequest],
+) (*connect.Response[varvev1.RemoveNodeResponse], error) {
 	n, ok := s.Log.View().Node(req.Msg.Name)
 	switch {
 	case !ok || n.Left:
-		return nil, apierr.NotFound("node %q is not in the cluster; `varve node list` shows all nodes%s", req.Msg.Name, hints.Nodes(s.Log.View(), req.Msg.Name))
+		return nil, apierr.NotFound("node %q is not in the cluster; `varve node list` shows all nodes%s",
+			req.Msg.Name, hints.Nodes(s.Log.View(), req.Msg.Name))
 	case n.ServerID == s.Members.Self:
 		return nil, apierr.FailedPrecondition("node %q cannot remove itself; run the command on another node", req.Msg.Name)
 	}
 	if voters := s.Members.Peers.Voters(); len(voters) == 1 && voters[0].ID == n.ServerID {
-		return nil, apierr.FailedPrecondition("node %q is the only voter; let machines join until there are three voters, then remove it", req.Msg.Name)
+		return nil, apierr.FailedPrecondition("node %q is the only voter; let machines join until there are three voters, then remove it",
+			req.Msg.Name)
 	}
 	s.saveLastFlows(ctx, n.ServerID)
 	r, err := s.Writer.Append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: req.Msg.Name}}})
@@ -282,7 +326,9 @@ func (s *Service) saveLastFlows(ctx context.Context, serverID string) {
 }
 
 // AddNodeRange implements ClusterService.
-func (s *Service) AddNodeRange(ctx context.Context, req *connect.Request[varvev1.AddNodeRangeRequest]) (*connect.Response[varvev1.AddNodeRangeResponse], error) {
+func (s *Service) AddNodeRange(
+	ctx context.Context, req *connect.Request[varvev1.AddNodeRangeRequest],
+) (*connect.Response[varvev1.AddNodeRangeResponse], error) {
 	r, err := s.Writer.Append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{
 		Name: req.Msg.Name, EndpointCidr: req.Msg.EndpointCidr, Ipv6: req.Msg.Ipv6,
 	}}})

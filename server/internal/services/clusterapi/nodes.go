@@ -26,7 +26,9 @@ type Nodes struct {
 }
 
 // List implements NodeService.
-func (s *Nodes) List(ctx context.Context, req *connect.Request[varvev1.ListNodesRequest]) (*connect.Response[varvev1.ListNodesResponse], error) {
+func (s *Nodes) List(
+	ctx context.Context, req *connect.Request[varvev1.ListNodesRequest],
+) (*connect.Response[varvev1.ListNodesResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -48,7 +50,9 @@ func (s *Nodes) List(ctx context.Context, req *connect.Request[varvev1.ListNodes
 }
 
 // Encryption implements varvev1connect.NodeServiceHandler.
-func (s *Nodes) Encryption(ctx context.Context, req *connect.Request[varvev1.EncryptionRequest]) (*connect.Response[varvev1.EncryptionResponse], error) {
+func (s *Nodes) Encryption(
+	ctx context.Context, req *connect.Request[varvev1.EncryptionRequest],
+) (*connect.Response[varvev1.EncryptionResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err

@@ -20,7 +20,9 @@ import (
 )
 
 // RotateCA implements ClusterService.
-func (s *Service) RotateCA(ctx context.Context, req *connect.Request[varvev1.RotateCARequest]) (*connect.Response[varvev1.RotateCAResponse], error) {
+func (s *Service) RotateCA(
+	ctx context.Context, req *connect.Request[varvev1.RotateCARequest],
+) (*connect.Response[varvev1.RotateCAResponse], error) {
 	if s.Authority == nil || s.Members.Rotator == nil {
 		return nil, s.Access.NeedVoterError("this node does not vote, and cannot make a CA")
 	}
@@ -33,7 +35,9 @@ func (s *Service) RotateCA(ctx context.Context, req *connect.Request[varvev1.Rot
 	defer s.rotating.Unlock()
 	rotator, known := s.Members.Rotator, uint64(s.Log.View().StreamRevision("cluster/ca"))
 	if now := rotator.Rotation(); now.UnderWay() && !req.Msg.Force {
-		return nil, apierr.FailedPrecondition("a rotation is under way since revision %d; end it with `varve cluster retire-ca`, or replace its new CA with --force", now.Began)
+		return nil, apierr.FailedPrecondition(
+			"a rotation is under way since revision %d; end it with `varve cluster retire-ca`, or replace its new CA with --force", now.Began,
+		)
 	}
 	next, err := trust.NewAuthority()
 	if err == nil {
@@ -42,9 +46,10 @@ func (s *Service) RotateCA(ctx context.Context, req *connect.Request[varvev1.Rot
 	if err != nil {
 		return nil, err
 	}
-	revision, err := s.appendRotation(ctx, &eventpb.Event{ExpectedRevision: &known, Payload: &eventpb.Event_CaRotated{CaRotated: &eventpb.CaRotated{
-		OldCertificate: rotator.Credentials.Authority(), NewCertificate: next.Certificate(),
-	}}})
+	revision, err := s.appendRotation(ctx,
+		&eventpb.Event{ExpectedRevision: &known, Payload: &eventpb.Event_CaRotated{CaRotated: &eventpb.CaRotated{
+			OldCertificate: rotator.Credentials.Authority(), NewCertificate: next.Certificate(),
+		}}})
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +57,9 @@ func (s *Service) RotateCA(ctx context.Context, req *connect.Request[varvev1.Rot
 }
 
 // RetireCA implements ClusterService.
-func (s *Service) RetireCA(ctx context.Context, req *connect.Request[varvev1.RetireCARequest]) (*connect.Response[varvev1.RetireCAResponse], error) {
+func (s *Service) RetireCA(
+	ctx context.Context, req *connect.Request[varvev1.RetireCARequest],
+) (*connect.Response[varvev1.RetireCAResponse], error) {
 	status, err := s.awaitRenewals(ctx)
 	if err != nil {
 		return nil, err
@@ -64,12 +71,16 @@ func (s *Service) RetireCA(ctx context.Context, req *connect.Request[varvev1.Ret
 	case now == nil:
 		return nil, apierr.FailedPrecondition("no rotation is under way; begin one with `varve cluster rotate-ca`")
 	case !now.Quorum:
-		return nil, apierr.FailedPrecondition("the cluster would stop, because too few voters have the new CA; try again when they run. These need the old CA: %s", who)
+		return nil, apierr.FailedPrecondition(
+			"the cluster would stop, because too few voters have the new CA; try again when they run. These need the old CA: %s", who,
+		)
 	case who != "" && !req.Msg.Force:
 		return nil, apierr.FailedPrecondition("these need the old CA: %s. Nodes and clusters get the new one by themselves while they run. "+
 			"Replace and revoke certificates and tokens. --force cuts them all off", who)
 	}
-	revision, err := s.appendRotation(ctx, &eventpb.Event{Payload: &eventpb.Event_CaRetired{CaRetired: &eventpb.CaRetired{Rotation: now.Revision, CutOff: now.Dependents}}})
+	revision, err := s.appendRotation(ctx, &eventpb.Event{
+		Payload: &eventpb.Event_CaRetired{CaRetired: &eventpb.CaRetired{Rotation: now.Revision, CutOff: now.Dependents}},
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -93,8 +104,12 @@ func (s *Service) awaitRenewals(ctx context.Context) (*varvev1.ClusterStatusResp
 			return nil, err
 		}
 		needs := func(who string) bool { return slices.Contains(status.Msg.CaRotation.GetDependents(), who) }
-		renewing := slices.ContainsFunc(status.Msg.Nodes, func(n *varvev1.ClusterNode) bool { return n.HeardUnixNs != 0 && !n.Silent && needs("node "+n.Name) }) ||
-			slices.ContainsFunc(clusters.Msg.Clusters, func(c *varvev1.OtherCluster) bool { return c.State == mesh.StateWell && needs("cluster "+c.Name) })
+		renewing := slices.ContainsFunc(status.Msg.Nodes, func(n *varvev1.ClusterNode) bool {
+			return n.HeardUnixNs != 0 && !n.Silent && needs("node "+n.Name)
+		}) ||
+			slices.ContainsFunc(clusters.Msg.Clusters, func(c *varvev1.OtherCluster) bool {
+				return c.State == mesh.StateWell && needs("cluster "+c.Name)
+			})
 		if !renewing || !timing.Sleep(wait, renewalTime/50) {
 			return status.Msg, nil
 		}
@@ -130,7 +145,7 @@ func (s *Service) rotationStatus() *varvev1.CARotation {
 	}
 	for c := range view.Credentials() {
 		switch {
-		case c.Revision > now.Began || c.ExpiresNS != 0 && c.ExpiresNS <= time.Now().UnixNano():
+		case c.Revision > now.Began || (c.ExpiresNS != 0 && c.ExpiresNS <= time.Now().UnixNano()):
 		case credential.Tokens.Is(c):
 			out.Dependents = append(out.Dependents, "token "+c.ID)
 		default:

@@ -82,7 +82,8 @@ func (s *Service) Dump(ctx context.Context, req *connect.Request[varvev1.DumpReq
 		return connect.NewResponse(resp), apierr.Internal(err)
 	case c.IsCurrent():
 		d.Ifindex = s.Kernel.Ifindex
-		if have, err = s.Kernel.KernelTables(ctx); err != nil {
+		have, err = s.Kernel.KernelTables(ctx)
+		if err != nil {
 			return nil, apierr.Internal(err)
 		}
 	case have == nil:
@@ -93,7 +94,9 @@ func (s *Service) Dump(ctx context.Context, req *connect.Request[varvev1.DumpReq
 			return connect.NewResponse(resp), apierr.Internal(m.Dump(d, have, resp))
 		}
 	}
-	return nil, apierr.Invalid("map: unknown; give MAP_ENDPOINT, MAP_IPCACHE, MAP_POLICY, MAP_CLASS, MAP_FQDN, MAP_CT or MAP_NAT, or the name of another map")
+	return nil, apierr.Invalid(
+		"map: unknown; give MAP_ENDPOINT, MAP_IPCACHE, MAP_POLICY, MAP_CLASS, MAP_FQDN, MAP_CT or MAP_NAT, or the name of another map",
+	)
 }
 
 func (s *Service) flows(ctx context.Context, only states.Only) ([]*varvev1.ConntrackRow, error) {
@@ -151,7 +154,9 @@ func flowState(f datapath.Flow) string {
 }
 
 // Counters implements DatapathService.
-func (s *Service) Counters(context.Context, *connect.Request[varvev1.CountersRequest]) (*connect.Response[varvev1.CountersResponse], error) {
+func (s *Service) Counters(
+	context.Context, *connect.Request[varvev1.CountersRequest],
+) (*connect.Response[varvev1.CountersResponse], error) {
 	counters, lost, err := s.Kernel.Counters()
 	if err != nil {
 		return nil, apierr.Internal(err)

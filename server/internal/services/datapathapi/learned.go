@@ -24,7 +24,11 @@ func (s *Service) learned(ctx context.Context, e *explain.Event) (learned []*var
 		return nil, false
 	}
 	q := verdict.Question{
-		From: verdict.Party{Endpoint: e.Subject, Addr: e.Src}, To: verdict.Party{Addr: e.Dst}, Protocol: e.Protocol, Port: e.DstPort, TimeNS: e.TimeNS,
+		From:     verdict.Party{Endpoint: e.Subject, Addr: e.Src},
+		To:       verdict.Party{Addr: e.Dst},
+		Protocol: e.Protocol,
+		Port:     e.DstPort,
+		TimeNS:   e.TimeNS,
 	}
 	if e.Protocol == policy.ProtoICMP || e.Protocol == policy.ProtoICMPv6 {
 		q.Port = e.SrcPort
@@ -35,7 +39,8 @@ func (s *Service) learned(ctx context.Context, e *explain.Event) (learned []*var
 		return nil, false
 	}
 	q.ExtraLearned = s.Proxy.Learned(ctx, e.Subject, e.Dst, "")
-	if a, err = verdict.Ask(e.View, tables, q); err != nil {
+	a, err = verdict.Ask(e.View, tables, q)
+	if err != nil {
 		return nil, false
 	}
 	return convert.Learned(a.Egress.Learned), true

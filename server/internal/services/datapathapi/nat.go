@@ -15,7 +15,9 @@ import (
 	"github.com/varve-net/varve/server/internal/states"
 )
 
-var hookNames = map[abi.NATHook]string{abi.NATIn: "in", abi.NATOut: "out", abi.NATFromClient: "from-container", abi.NATToClient: "to-container"}
+var hookNames = map[abi.NATHook]string{
+	abi.NATIn: "in", abi.NATOut: "out", abi.NATFromClient: "from-container", abi.NATToClient: "to-container",
+}
 
 // natRows returns the sorted NAT rows. If only is not nil, it returns those that have an address of these endpoints.
 func (s *Service) natRows(ctx context.Context, only states.Only) (out []*varvev1.NATRow, err error) {

@@ -65,13 +65,17 @@ func endpointRef(namespace, name string) (fsm.EndpointRef, error) {
 }
 
 // Add implements EndpointService.
-func (s *Service) Add(ctx context.Context, req *connect.Request[varvev1.AddEndpointRequest]) (*connect.Response[varvev1.AddEndpointResponse], error) {
+func (s *Service) Add(
+	ctx context.Context, req *connect.Request[varvev1.AddEndpointRequest],
+) (*connect.Response[varvev1.AddEndpointResponse], error) {
 	before := s.Log.View()
 	spec, err := endpointSpec(req.Msg)
 	node, ok := before.Node(s.Node)
 	encrypts := ok && node.Encryption != nil
 	if err == nil && spec.Routed && encrypts {
-		err = apierr.Invalid("routed: node %s encrypts, but another network would carry this container's packets in clear text; connect it with varve", s.Node)
+		err = apierr.Invalid(
+			"routed: node %s encrypts, but another network would carry this container's packets in clear text; connect it with varve", s.Node,
+		)
 	}
 	if err == nil {
 		err = s.confirmIfRemote(ctx, fsm.EndpointRef{Namespace: cmp.Or(spec.Ref.Namespace, endpoint.DefaultNamespace), Name: spec.Ref.Name})
@@ -153,10 +157,16 @@ func endpointSpec(req *varvev1.AddEndpointRequest) (endpoint.Spec, error) {
 		if err != nil && p.Address != "" {
 			return spec, apierr.Invalid("host_ports[%d].address: %q is not an address", i, p.Address)
 		}
-		ports = append(ports, &eventpb.HostPort{Address: addr.Unmap().AsSlice(), Protocol: uint32(protocol), Port: p.Port, ContainerPort: p.ContainerPort})
+		ports = append(ports, &eventpb.HostPort{
+			Address:       addr.Unmap().AsSlice(),
+			Protocol:      uint32(protocol),
+			Port:          p.Port,
+			ContainerPort: p.ContainerPort,
+		})
 	}
 	var err error
-	if spec.HostPorts, err = fsm.ParseHostPorts(ports); err != nil {
+	spec.HostPorts, err = fsm.ParseHostPorts(ports)
+	if err != nil {
 		return spec, apierr.Invalid("%v", err)
 	}
 	return spec, nil
@@ -186,7 +196,9 @@ func endpointError(err error) error {
 }
 
 // List implements EndpointService.
-func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListEndpointsRequest]) (*connect.Response[varvev1.ListEndpointsResponse], error) {
+func (s *Service) List(
+	ctx context.Context, req *connect.Request[varvev1.ListEndpointsRequest],
+) (*connect.Response[varvev1.ListEndpointsResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -205,7 +217,9 @@ func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListEnd
 }
 
 // Get implements EndpointService.
-func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetEndpointRequest]) (*connect.Response[varvev1.GetEndpointResponse], error) {
+func (s *Service) Get(
+	ctx context.Context, req *connect.Request[varvev1.GetEndpointRequest],
+) (*connect.Response[varvev1.GetEndpointResponse], error) {
 	ref, err := endpointRef(req.Msg.Namespace, req.Msg.Name)
 	if err != nil {
 		return nil, err
@@ -216,7 +230,8 @@ func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetEndpo
 	}
 	ep, ok := c.View.Endpoint(ref)
 	if !ok {
-		return nil, apierr.NotFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s", ref, c.AtSuffix(), hints.Endpoints(c.View, ref))
+		return nil, apierr.NotFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s",
+			ref, c.AtSuffix(), hints.Endpoints(c.View, ref))
 	}
 	tables, err := c.Tables(ctx)
 	if err != nil {
@@ -230,7 +245,9 @@ func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetEndpo
 }
 
 // SetLabels implements EndpointService.
-func (s *Service) SetLabels(ctx context.Context, req *connect.Request[varvev1.SetEndpointLabelsRequest]) (*connect.Response[varvev1.SetEndpointLabelsResponse], error) {
+func (s *Service) SetLabels(
+	ctx context.Context, req *connect.Request[varvev1.SetEndpointLabelsRequest],
+) (*connect.Response[varvev1.SetEndpointLabelsResponse], error) {
 	ref, err := endpointRef(req.Msg.Namespace, req.Msg.Name)
 	if err != nil {
 		return nil, err
@@ -244,7 +261,9 @@ func (s *Service) SetLabels(ctx context.Context, req *connect.Request[varvev1.Se
 }
 
 // Configure implements EndpointService.
-func (s *Service) Configure(ctx context.Context, req *connect.Request[varvev1.ConfigureEndpointRequest]) (*connect.Response[varvev1.ConfigureEndpointResponse], error) {
+func (s *Service) Configure(
+	ctx context.Context, req *connect.Request[varvev1.ConfigureEndpointRequest],
+) (*connect.Response[varvev1.ConfigureEndpointResponse], error) {
 	ref, err := endpointRef(req.Msg.Namespace, req.Msg.Name)
 	if err != nil {
 		return nil, err
@@ -274,7 +293,9 @@ func attachment(a *varvev1.Attachment) endpoint.Attachment {
 }
 
 // Collect implements EndpointService.
-func (s *Service) Collect(ctx context.Context, req *connect.Request[varvev1.CollectEndpointsRequest]) (*connect.Response[varvev1.CollectEndpointsResponse], error) {
+func (s *Service) Collect(
+	ctx context.Context, req *connect.Request[varvev1.CollectEndpointsRequest],
+) (*connect.Response[varvev1.CollectEndpointsResponse], error) {
 	keep := make([]endpoint.Attachment, len(req.Msg.Keep))
 	for i, a := range req.Msg.Keep {
 		keep[i] = attachment(a)
@@ -291,7 +312,9 @@ func (s *Service) Collect(ctx context.Context, req *connect.Request[varvev1.Coll
 }
 
 // Delete implements EndpointService.
-func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.DeleteEndpointRequest]) (*connect.Response[varvev1.DeleteEndpointResponse], error) {
+func (s *Service) Delete(
+	ctx context.Context, req *connect.Request[varvev1.DeleteEndpointRequest],
+) (*connect.Response[varvev1.DeleteEndpointResponse], error) {
 	if a := req.Msg.Attachment; a != nil {
 		deleted, err := s.Endpoints.Detach(ctx, access.ActorFrom(ctx).Name, attachment(a))
 		if err != nil {

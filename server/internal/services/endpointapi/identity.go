@@ -18,7 +18,9 @@ type Identities struct {
 }
 
 // List implements IdentityService.
-func (s *Identities) List(ctx context.Context, req *connect.Request[varvev1.ListIdentitiesRequest]) (*connect.Response[varvev1.ListIdentitiesResponse], error) {
+func (s *Identities) List(
+	ctx context.Context, req *connect.Request[varvev1.ListIdentitiesRequest],
+) (*connect.Response[varvev1.ListIdentitiesResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err

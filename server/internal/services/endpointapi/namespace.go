@@ -22,7 +22,9 @@ type Namespaces struct {
 }
 
 // Apply implements NamespaceService.
-func (s *Namespaces) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyNamespaceRequest]) (*connect.Response[varvev1.ApplyNamespaceResponse], error) {
+func (s *Namespaces) Apply(
+	ctx context.Context, req *connect.Request[varvev1.ApplyNamespaceRequest],
+) (*connect.Response[varvev1.ApplyNamespaceResponse], error) {
 	if req.Msg.Name == "" {
 		return nil, apierr.Invalid("name: empty; name the namespace")
 	}
@@ -49,12 +51,18 @@ func (s *Namespaces) Apply(ctx context.Context, req *connect.Request[varvev1.App
 }
 
 // List implements NamespaceService.
-func (s *Namespaces) List(ctx context.Context, req *connect.Request[varvev1.ListNamespacesRequest]) (*connect.Response[varvev1.ListNamespacesResponse], error) {
+func (s *Namespaces) List(
+	ctx context.Context, req *connect.Request[varvev1.ListNamespacesRequest],
+) (*connect.Response[varvev1.ListNamespacesResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
-	return connect.NewResponse(&varvev1.ListNamespacesResponse{Namespaces: namespaces(c.View), Revision: uint64(c.View.Revision()), At: c.At}), nil
+	return connect.NewResponse(&varvev1.ListNamespacesResponse{
+		Namespaces: namespaces(c.View),
+		Revision:   uint64(c.View.Revision()),
+		At:         c.At,
+	}), nil
 }
 
 // namespaces returns all namespaces: those that were applied, and those that only endpoints use.

@@ -97,7 +97,13 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 	req := &varvev1.ObserveRequest{Filter: a.filter, Since: states.Stamp(part.AfterNS + 1), Follow: part.Follow}
 	if isPast {
 		// With all_nodes, a node that is asked by another one adds its own coverage. An older agent sends only gaps.
-		req = &varvev1.ObserveRequest{Filter: a.filter, Since: stampIfSet(a.Period.FromUnixNs), Until: stampIfSet(a.Period.ToUnixNs), Last: uint64(a.Last), AllNodes: true}
+		req = &varvev1.ObserveRequest{
+			Filter:   a.filter,
+			Since:    stampIfSet(a.Period.FromUnixNs),
+			Until:    stampIfSet(a.Period.ToUnixNs),
+			Last:     uint64(a.Last),
+			AllNodes: true,
+		}
 		a.Note(node, func(n *varvev1.NodeCoverage) { gather.CopyCoverage(n, new(varvev1.NodeCoverage)) })
 	}
 	sent := false

@@ -52,7 +52,8 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 		for ; n < abi.ReasonCount && !strings.EqualFold(n.String(), name); n++ {
 		}
 		if n == abi.ReasonCount {
-			return out, apierr.Invalid("filter.drop_reasons[%d]: %q is unknown; `varve bpf metrics list` shows the reasons that occurred, e.g. %q", i, name, abi.PolicyDenied)
+			return out, apierr.Invalid("filter.drop_reasons[%d]: %q is unknown; `varve bpf metrics list` shows the reasons that occurred, e.g. %q",
+				i, name, abi.PolicyDenied)
 		}
 		out.reasons = append(out.reasons, n)
 	}
@@ -74,11 +75,13 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 		out.protocols = append(out.protocols, all[n])
 	}
 	var err error
-	if out.questions, err = flows.NewQuestionFilter(f.GetDnsQueries()); err != nil {
+	out.questions, err = flows.NewQuestionFilter(f.GetDnsQueries())
+	if err != nil {
 		return out, apierr.Invalid("filter: DNS %v", err)
 	}
 	if len(f.GetHttpMethods())+len(f.GetHttpPaths())+len(f.GetHttpStatuses()) > 0 {
-		if out.requests, err = flows.NewRequestFilter(f.GetHttpMethods(), f.GetHttpPaths(), f.GetHttpStatuses()); err != nil {
+		out.requests, err = flows.NewRequestFilter(f.GetHttpMethods(), f.GetHttpPaths(), f.GetHttpStatuses())
+		if err != nil {
 			return out, apierr.Invalid("filter: HTTP %v", err)
 		}
 		out.anyPath, _ = flows.NewRequestFilter(f.GetHttpMethods(), nil, f.GetHttpStatuses()) // these terms were valid above
@@ -92,7 +95,10 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 		to        *ends
 		name      string
 		pods, ips []string
-	}{{&out.from, "from_", f.GetFromPods(), f.GetFromIps()}, {&out.to, "to_", f.GetToPods(), f.GetToIps()}, {&out.any, "", f.GetPods(), f.GetIps()}} {
+	}{
+		{&out.from, "from_", f.GetFromPods(), f.GetFromIps()},
+		{&out.to, "to_", f.GetToPods(), f.GetToIps()}, {&out.any, "", f.GetPods(), f.GetIps()},
+	} {
 		for i, pod := range e.pods {
 			if namespace, _, ok := strings.Cut(pod, "/"); !ok || namespace == "" {
 				return out, apierr.Invalid("filter.%spods[%d]: %q; give NAMESPACE/NAME, or NAMESPACE/ for all in it", e.name, i, pod)

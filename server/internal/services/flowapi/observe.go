@@ -48,7 +48,9 @@ type Service struct {
 }
 
 // Observe implements FlowService.
-func (s *Service) Observe(ctx context.Context, req *connect.Request[varvev1.ObserveRequest], stream *connect.ServerStream[varvev1.ObserveResponse]) error {
+func (s *Service) Observe(
+	ctx context.Context, req *connect.Request[varvev1.ObserveRequest], stream *connect.ServerStream[varvev1.ObserveResponse],
+) error {
 	s.AllNodes.NameNode(stream.ResponseHeader())
 	keep, err := newFlowFilter(s.Log.View(), req.Msg.Filter)
 	if err != nil {
@@ -76,7 +78,8 @@ func (s *Service) observeOwn(ctx context.Context, req *varvev1.ObserveRequest, k
 		return err
 	}
 	out := flowSender{node: s.Node, view: s.Log.View, keep: keep, last: req.Last, withGaps: req.WithGaps, send: send}
-	if out.onMap, err = s.Namer.Filter(ctx, req.Filter.GetMap(), s.Node, from, to); err != nil {
+	out.onMap, err = s.Namer.Filter(ctx, req.Filter.GetMap(), s.Node, from, to)
+	if err != nil {
 		return apierr.FromPast(ctx, err)
 	}
 	if req.Follow {
@@ -93,7 +96,9 @@ func (s *Service) observeOwn(ctx context.Context, req *varvev1.ObserveRequest, k
 }
 
 // Export implements FlowService.
-func (s *Service) Export(ctx context.Context, req *connect.Request[varvev1.ExportFlowsRequest], stream *connect.ServerStream[varvev1.ExportChunk]) error {
+func (s *Service) Export(
+	ctx context.Context, req *connect.Request[varvev1.ExportFlowsRequest], stream *connect.ServerStream[varvev1.ExportChunk],
+) error {
 	from, to, err := s.Records.Span(req.Msg.Since, req.Msg.Until, 0)
 	if err != nil {
 		return err
@@ -155,7 +160,8 @@ func (o *flowSender) gap(g flows.Gap) error {
 		return o.send(gapResponse(g))
 	}
 	if beforeRecord := g.FromNS == 0 && g.Damaged == ""; o.withGaps && !beforeRecord {
-		if o.gaps = append(o.gaps, g); uint64(len(o.gaps)) > o.last {
+		o.gaps = append(o.gaps, g)
+		if uint64(len(o.gaps)) > o.last {
 			o.gaps = o.gaps[1:]
 		}
 	}

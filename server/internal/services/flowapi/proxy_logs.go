@@ -22,7 +22,9 @@ func newProxyLogStream[T requestlog.Entry](sinceNS int64, last uint32, follow bo
 }
 
 // ReadAllRequests implements FlowService.
-func (s *Service) ReadAllRequests(ctx context.Context, req *connect.Request[varvev1.ReadRequestsRequest], stream *connect.ServerStream[varvev1.ReadAllRequestsResponse]) error {
+func (s *Service) ReadAllRequests(
+	ctx context.Context, req *connect.Request[varvev1.ReadRequestsRequest], stream *connect.ServerStream[varvev1.ReadAllRequestsResponse],
+) error {
 	s.AllNodes.NameNode(stream.ResponseHeader())
 	c := newProxyLogStream(req.Msg.SinceUnixNs, req.Msg.Last, req.Msg.Follow, func(r *varvev1.HTTPRequest) error {
 		return stream.Send(&varvev1.ReadAllRequestsResponse{Response: &varvev1.ReadAllRequestsResponse_Request{Request: r}})
@@ -42,7 +44,9 @@ func (s *Service) ReadAllRequests(ctx context.Context, req *connect.Request[varv
 }
 
 // ReadAllQuestions implements FlowService.
-func (s *Service) ReadAllQuestions(ctx context.Context, req *connect.Request[varvev1.ReadQuestionsRequest], stream *connect.ServerStream[varvev1.ReadAllQuestionsResponse]) error {
+func (s *Service) ReadAllQuestions(
+	ctx context.Context, req *connect.Request[varvev1.ReadQuestionsRequest], stream *connect.ServerStream[varvev1.ReadAllQuestionsResponse],
+) error {
 	s.AllNodes.NameNode(stream.ResponseHeader())
 	c := newProxyLogStream(req.Msg.SinceUnixNs, req.Msg.Last, req.Msg.Follow, func(q *varvev1.Question) error {
 		return stream.Send(&varvev1.ReadAllQuestionsResponse{Response: &varvev1.ReadAllQuestionsResponse_Question{Question: q}})

@@ -22,7 +22,9 @@ import (
 
 // listNames implements ListNames of FQDNService. For the present it asks the DNS proxy, which is ahead of the log; for the
 // past it uses the log.
-func (s *Service) listNames(ctx context.Context, req *connect.Request[varvev1.ListNamesRequest]) (*connect.Response[varvev1.ListNamesResponse], error) {
+func (s *Service) listNames(
+	ctx context.Context, req *connect.Request[varvev1.ListNamesRequest],
+) (*connect.Response[varvev1.ListNamesResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -64,17 +66,21 @@ func (s *Service) endpointFilter(c *states.State, name string) (states.Only, err
 }
 
 // pastNames lists names from the log.
-func (s *Service) pastNames(ctx context.Context, c *states.State, only states.Only, req *varvev1.ListNamesRequest) (*connect.Response[varvev1.ListNamesResponse], error) {
+func (s *Service) pastNames(
+	ctx context.Context, c *states.State, only states.Only, req *varvev1.ListNamesRequest,
+) (*connect.Response[varvev1.ListNamesResponse], error) {
 	var pattern policy.FQDNSelector
 	var addr netip.Addr
 	var err error
 	if req.Pattern != "" {
-		if pattern, err = policy.ParseFQDN("", req.Pattern); err != nil {
+		pattern, err = policy.ParseFQDN("", req.Pattern)
+		if err != nil {
 			return nil, apierr.Invalid("pattern: %w", err)
 		}
 	}
 	if req.Address != "" {
-		if addr, err = netip.ParseAddr(req.Address); err != nil {
+		addr, err = netip.ParseAddr(req.Address)
+		if err != nil {
 			return nil, apierr.Invalid("address: %q; give one such as 203.0.113.7", req.Address)
 		}
 		addr = addr.Unmap()

@@ -16,10 +16,13 @@ import (
 )
 
 // BackupKeys implements LogService.
-func (s *Service) BackupKeys(ctx context.Context, _ *connect.Request[varvev1.BackupKeysRequest]) (*connect.Response[varvev1.BackupKeysResponse], error) {
+func (s *Service) BackupKeys(
+	ctx context.Context, _ *connect.Request[varvev1.BackupKeysRequest],
+) (*connect.Response[varvev1.BackupKeysResponse], error) {
 	actor, m := access.ActorFrom(ctx), s.Members
 	if !actor.MayRestore {
-		return nil, access.Denied("only those who may restore get the keys: run as root, join the group that the agent's --restore-group names, or call with a certificate of a restorer")
+		return nil, access.Denied("only those who may restore get the keys: run as root, " +
+			"join the group that the agent's --restore-group names, or call with a certificate of a restorer")
 	}
 	if m == nil || m.Coordinator == nil || m.Rotator == nil {
 		return nil, apierr.FailedPrecondition("only voters have the key of the CA; make the backup at one of them, see `varve node list`")

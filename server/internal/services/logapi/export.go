@@ -19,7 +19,9 @@ import (
 )
 
 // Export implements LogService.
-func (s *Service) Export(ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.ExportChunk]) error {
+func (s *Service) Export(
+	ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.ExportChunk],
+) error {
 	keep, err := newFilter(req.Msg.Filter)
 	if err != nil {
 		return err
@@ -38,7 +40,8 @@ func (s *Service) Export(ctx context.Context, req *connect.Request[varvev1.ReadR
 	}
 	var before fsm.View
 	if err := s.whenFetched(ctx, func() (err error) {
-		if before, err = s.Past.View(ctx, first-1); err != nil {
+		before, err = s.Past.View(ctx, first-1)
+		if err != nil {
 			return apierr.FromPast(ctx, fmt.Errorf("export: %w", err))
 		}
 		return nil

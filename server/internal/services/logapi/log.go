@@ -68,7 +68,9 @@ type Service struct {
 }
 
 // Append implements LogService.
-func (s *Service) Append(ctx context.Context, req *connect.Request[varvev1.AppendRequest]) (*connect.Response[varvev1.AppendResponse], error) {
+func (s *Service) Append(
+	ctx context.Context, req *connect.Request[varvev1.AppendRequest],
+) (*connect.Response[varvev1.AppendResponse], error) {
 	events, err := s.group(ctx, req.Msg)
 	if err != nil {
 		return nil, err
@@ -105,7 +107,8 @@ func (s *Service) group(ctx context.Context, req *varvev1.AppendRequest) ([]*eve
 		if err := s.Writer.FillPolicy(e.GetPolicySet()); err != nil {
 			return nil, fieldError(i, err)
 		}
-		if events[i], err = s.Writer.Event(ctx, e); err != nil {
+		events[i], err = s.Writer.Event(ctx, e)
+		if err != nil {
 			return nil, fieldError(i, err)
 		}
 	}
@@ -136,7 +139,9 @@ func newFilter(f *varvev1.Filter) (subscription.Filter, error) {
 }
 
 // Verify checks the log on disk, and compares the result with the current state.
-func (s *Service) Verify(ctx context.Context, req *connect.Request[varvev1.VerifyRequest]) (*connect.Response[varvev1.VerifyResponse], error) {
+func (s *Service) Verify(
+	ctx context.Context, req *connect.Request[varvev1.VerifyRequest],
+) (*connect.Response[varvev1.VerifyResponse], error) {
 	if s.Log.History() == nil {
 		return nil, apierr.FailedPrecondition("only parts of the archive were fetched; run `varve log verify`")
 	}
@@ -175,14 +180,16 @@ func (s *Service) Verify(ctx context.Context, req *connect.Request[varvev1.Verif
 	case v.Chain != chain:
 		resp.BadRevision, resp.Problem = uint64(v.Last), fmt.Sprintf("the records have the chain value %s, the state has %s", v.Chain, chain)
 	case v.Digest != digest && v.Last > 0:
-		resp.BadRevision, resp.Problem = uint64(v.Last), fmt.Sprintf("a replay gives the state digest %s, the current state has %s", v.Digest, digest)
+		resp.BadRevision, resp.Problem = uint64(v.Last), fmt.Sprintf("a replay gives the state digest %s, the current state has %s",
+			v.Digest, digest)
 	}
 	if segments, err := s.Log.History().Segments(); err == nil {
 		for _, seg := range segments {
 			resp.Bytes += uint64(seg.Bytes)
 		}
 	}
-	if resp.Testimonies, err = s.Witnesses.Check(ctx, req.Msg.Witnesses); err != nil {
+	resp.Testimonies, err = s.Witnesses.Check(ctx, req.Msg.Witnesses)
+	if err != nil {
 		return nil, err
 	}
 	if h := s.Log.History(); h.Exported() != nil && resp.Problem == "" {

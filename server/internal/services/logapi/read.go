@@ -30,7 +30,9 @@ func (s *Service) Read(ctx context.Context, req *connect.Request[varvev1.ReadReq
 }
 
 // readMatches calls fn for the records of a range that a filter keeps.
-func (s *Service) readMatches(ctx context.Context, first, last log.Revision, keep subscription.Filter, fn func(*varvev1.Record) error) (err error) {
+func (s *Service) readMatches(
+	ctx context.Context, first, last log.Revision, keep subscription.Filter, fn func(*varvev1.Record) error,
+) (err error) {
 	match := func(r log.Record) error {
 		m, err := keep.Keep(r)
 		if m == nil {
@@ -71,7 +73,8 @@ func (s *Service) span(ctx context.Context, req *varvev1.ReadRequest, keep subsc
 		}
 	}
 	err = s.whenFetched(ctx, func() (err error) {
-		if first, last, err = s.bounds(ctx, req); err == nil && req.Tail > 0 {
+		first, last, err = s.bounds(ctx, req)
+		if err == nil && req.Tail > 0 {
 			first, err = s.tailStart(ctx, first, last, req.Tail, keep)
 		}
 		if err != nil {

@@ -48,7 +48,8 @@ func (s *Service) CheckResume(ctx context.Context, after log.Revision, chain []b
 		if now.Recovery().Epoch > 0 && after > now.Revision() && s.Members != nil { // this node may only be behind
 			if err := s.Members.Current(); err != nil {
 				return connect.NewError(connect.CodeUnavailable, fmt.Errorf(
-					"after: %d, but this node has only revision %d, and cannot tell whether the later ones are lost: %w; try again, or give after_chain", after, now.Revision(), err))
+					"after: %d, but this node has only revision %d, and cannot tell whether the later ones are lost: %w; try again, or give after_chain",
+					after, now.Revision(), err))
 			}
 			if err := s.awaitPosition(ctx, after); err != nil {
 				return err
@@ -58,13 +59,15 @@ func (s *Service) CheckResume(ctx context.Context, after log.Revision, chain []b
 		for r := range now.Rewinds() {
 			if after >= r.Revision && after <= r.Known {
 				return apierr.FailedPrecondition(
-					"after: there were two different revisions %d, since node %s was restored from a backup that ended at revision %d: give after_chain, the chain value of the record that you have read, or read from revision %d on",
+					"after: there were two different revisions %d, since node %s was restored from a backup that ended at revision %d: "+
+						"give after_chain, the chain value of the record that you have read, or read from revision %d on",
 					after, r.Node, r.Revision-1, r.Revision)
 			}
 		}
 		if begun := now.Recovery(); begun.Epoch > 0 && s.lost.has(after, now) {
 			return apierr.FailedPrecondition(
-				"after: %d was asked for before this log had it, and epoch %d has begun at revision %d: the revisions that you have read since may be lost; give after_chain, or read from revision %d on",
+				"after: %d was asked for before this log had it, and epoch %d has begun at revision %d: "+
+					"the revisions that you have read since may be lost; give after_chain, or read from revision %d on",
 				after, begun.Epoch, begun.Revision, begun.Revision)
 		}
 		return nil
@@ -78,7 +81,8 @@ func (s *Service) CheckResume(ctx context.Context, after log.Revision, chain []b
 	now = s.Log.View()
 	err := s.Past.CheckChain(ctx, now, after, log.Hash(chain), 0)
 	if _, contradicts := errors.AsType[*past.DivergedError](err); contradicts {
-		return apierr.FailedPrecondition("after_chain: this log differs from the one that you have read: %w%s", err, s.adviceOnEpochs(ctx, now, after))
+		return apierr.FailedPrecondition("after_chain: this log differs from the one that you have read: %w%s",
+			err, s.adviceOnEpochs(ctx, now, after))
 	}
 	return s.subscriptionError(after, err) // memory may still have the next records, but they may be of another log
 }
@@ -102,7 +106,8 @@ func (s *Service) awaitRevision(ctx context.Context, field string, value uint64,
 	}
 	if head, _ := s.Log.Head(); err != nil && revision > head {
 		return connect.NewError(connect.CodeUnavailable, fmt.Errorf(
-			"%s: %d, but this node has only revision %d, and gets no later ones from a leader; try again, or at another node: %s", field, value, head, apierr.Message(err)))
+			"%s: %d, but this node has only revision %d, and gets no later ones from a leader; try again, or at another node: %s",
+			field, value, head, apierr.Message(err)))
 	}
 	return nil
 }
@@ -152,6 +157,7 @@ func (s *Service) adviceOnEpochs(ctx context.Context, now fsm.View, after log.Re
 	case 1:
 		return fmt.Sprintf("; the cluster has begun %s, so keep what you have read, and read again from there", epochs[0])
 	}
-	return fmt.Sprintf("; the cluster has begun %s; keep what you have read, and read again from the first epoch after yours, in doubt from revision %d",
+	return fmt.Sprintf("; the cluster has begun %s; "+
+		"keep what you have read, and read again from the first epoch after yours, in doubt from revision %d",
 		strings.Join(epochs, ", "), from)
 }

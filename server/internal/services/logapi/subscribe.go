@@ -18,7 +18,9 @@ import (
 )
 
 // Subscribe implements LogService.
-func (s *Service) Subscribe(ctx context.Context, req *connect.Request[varvev1.SubscribeRequest], stream *connect.ServerStream[varvev1.Record]) error {
+func (s *Service) Subscribe(
+	ctx context.Context, req *connect.Request[varvev1.SubscribeRequest], stream *connect.ServerStream[varvev1.Record],
+) error {
 	epoch := func() uint64 { return s.Log.View().Recovery().Epoch }
 	var sub subscription.Subscription
 	err := s.whenFetched(ctx, func() (err error) {
@@ -56,7 +58,8 @@ func (s *Service) subscriptionError(after log.Revision, err error) error {
 // subscription checks a request, and finds where it begins.
 func (s *Service) subscription(ctx context.Context, req *varvev1.SubscribeRequest) (sub subscription.Subscription, err error) {
 	sub = subscription.Subscription{Log: s.Log, After: log.Revision(req.After), Lost: s.Members.CheckLeader, Lacks: s.lacks}
-	if sub.Filter, err = newFilter(req.Filter); err != nil {
+	sub.Filter, err = newFilter(req.Filter)
+	if err != nil {
 		return sub, err
 	}
 	head, _ := s.Log.Head()
@@ -64,7 +67,8 @@ func (s *Service) subscription(ctx context.Context, req *varvev1.SubscribeReques
 	case req.Tail != nil && *req.Tail == 0:
 		sub.After = head
 	case req.Tail != nil:
-		if oldest, err = s.tailStart(ctx, oldest, head, *req.Tail, sub.Filter); err != nil {
+		oldest, err = s.tailStart(ctx, oldest, head, *req.Tail, sub.Filter)
+		if err != nil {
 			return sub, err
 		}
 		fallthrough
@@ -83,7 +87,9 @@ func (s *Service) subscription(ctx context.Context, req *varvev1.SubscribeReques
 			return sub, err
 		}
 		if head, _ := s.Log.Head(); sub.After > head {
-			return sub, apierr.FailedPrecondition("after: %d, but the log ends at revision %d; you have read another log, so begin again with after: 0", sub.After, head)
+			return sub, apierr.FailedPrecondition(
+				"after: %d, but the log ends at revision %d; you have read another log, so begin again with after: 0", sub.After, head,
+			)
 		}
 		if chain, err := s.Past.ChainAt(ctx, sub.After); err == nil { // the record may be deleted
 			sub.Chain = &chain

@@ -24,14 +24,16 @@ func (s *Service) Meet(ctx context.Context, req *connect.Request[varvev1.MeetReq
 	c, ok := s.Log.View().Credential(token.ID)
 	isInvitation := err == nil && ok && c.Role == eventpb.Role_ROLE_FOLLOWER
 	if !isInvitation || !token.Matches(c.SecretHash[:]) || time.Now().UnixNano() > c.ExpiresNS {
-		return nil, s.Members.RefuseToken(s.Node, access.Denied("the token is not known, was used, was revoked or has expired; make another one with `varve clustermesh invite`"))
+		return nil, s.Members.RefuseToken(s.Node,
+			access.Denied("the token is not known, was used, was revoked or has expired; make another one with `varve clustermesh invite`"))
 	}
 	if err := trust.CheckClock(time.Unix(0, r.TimeUnixNs), time.Now()); err != nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
 	name := cmp.Or(c.Name, r.GetFacts().GetName())
 	if name == s.Cluster {
-		return nil, apierr.FailedPrecondition("both clusters are called %q; invite again with a name for the one that connects (`varve clustermesh invite --as NAME`), "+
+		return nil, apierr.FailedPrecondition("both clusters are called %q; "+
+			"invite again with a name for the one that connects (`varve clustermesh invite --as NAME`), "+
 			"and add a name for this one to the command that it prints (`--as NAME`)", name)
 	}
 	if err := checkRanges(s.Log.View(), r.GetFacts().GetRanges()); err != nil {
@@ -44,7 +46,8 @@ func (s *Service) Meet(ctx context.Context, req *connect.Request[varvev1.MeetReq
 	if r.OnlyAsk {
 		return connect.NewResponse(out), nil
 	}
-	if _, err := s.connectCluster(ctx, access.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "token:" + token.ID}, name, r.Facts, token.ID); err != nil {
+	_, err = s.connectCluster(ctx, access.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "token:" + token.ID}, name, r.Facts, token.ID)
+	if err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(out), nil

@@ -64,7 +64,9 @@ type outcome struct {
 }
 
 // Plan implements ObjectService.
-func (s *Service) Plan(ctx context.Context, req *connect.Request[varvev1.ApplyObjectsRequest]) (*connect.Response[varvev1.ApplyObjectsResponse], error) {
+func (s *Service) Plan(
+	ctx context.Context, req *connect.Request[varvev1.ApplyObjectsRequest],
+) (*connect.Response[varvev1.ApplyObjectsResponse], error) {
 	c, err := s.read(ctx, req.Msg)
 	if err != nil {
 		return nil, err
@@ -88,7 +90,9 @@ func (s *Service) Plan(ctx context.Context, req *connect.Request[varvev1.ApplyOb
 }
 
 // Apply implements ObjectService.
-func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyObjectsRequest]) (*connect.Response[varvev1.ApplyObjectsResponse], error) {
+func (s *Service) Apply(
+	ctx context.Context, req *connect.Request[varvev1.ApplyObjectsRequest],
+) (*connect.Response[varvev1.ApplyObjectsResponse], error) {
 	c, err := s.read(ctx, req.Msg)
 	if err != nil {
 		return nil, err
@@ -155,12 +159,16 @@ func (s *Service) rehearse(c *call, have fsm.View) (*outcome, error) {
 	if err != nil {
 		return nil, refused(err)
 	}
-	o := &outcome{after: have, response: &varvev1.ApplyObjectsResponse{Set: c.set, Objects: plan.Objects, BaseRevision: uint64(have.Revision())}}
+	o := &outcome{
+		after:    have,
+		response: &varvev1.ApplyObjectsResponse{Set: c.set, Objects: plan.Objects, BaseRevision: uint64(have.Revision())},
+	}
 	if len(plan.Changes) > 0 {
 		last := plan.Event(c.name, have)
 		last.Applied = applied
 		o.events = fsm.ObjectEvents(last, staged.PartBytes)
-		if o.after, err = s.try(c, have, plan, o.events); err != nil {
+		o.after, err = s.try(c, have, plan, o.events)
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -14,7 +14,9 @@ import (
 )
 
 // List implements ObjectService.
-func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListObjectsRequest]) (*connect.Response[varvev1.ListObjectsResponse], error) {
+func (s *Service) List(
+	ctx context.Context, req *connect.Request[varvev1.ListObjectsRequest],
+) (*connect.Response[varvev1.ListObjectsResponse], error) {
 	c, err := s.States.WithBackends(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err

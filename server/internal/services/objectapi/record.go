@@ -107,11 +107,13 @@ func (s *Service) repeat(ctx context.Context, c *call, first log.Revision) (*var
 	}
 	switch {
 	case errors.Is(err, log.ErrCompacted):
-		return nil, apierr.FailedPrecondition("request_id %q: revision %d has it, but this node no longer has the state before that; nothing was changed; use a new id to apply the files again", c.RequestId, first)
+		return nil, apierr.FailedPrecondition("request_id %q: revision %d has it, but this node no longer has the state before that; "+
+			"nothing was changed; use a new id to apply the files again", c.RequestId, first)
 	case err != nil:
 		return nil, apierr.FromPast(ctx, err)
 	case string(log.PeekStream(record.Event)) != "restore/"+c.name:
-		return nil, connect.NewError(connect.CodeAborted, fmt.Errorf("conflict: request_id %q: another request has used it at revision %d; give each request its own id", c.RequestId, first))
+		return nil, connect.NewError(connect.CodeAborted,
+			fmt.Errorf("conflict: request_id %q: another request has used it at revision %d; give each request its own id", c.RequestId, first))
 	case record.Outcome != log.OutcomeApplied:
 		return nil, refused(&staged.Refusal{Revision: first, Reason: record.Reason})
 	}

@@ -28,13 +28,17 @@ func (s *Service) flowArchiveFor(ctx context.Context, copies bool) (archive.Flow
 	}
 	store, direct := s.ArchivedFlows.(*archive.FlowFolder)
 	if !direct {
-		return nil, "", apierr.FailedPrecondition("node %s does not open an archive for flows; give all agents the same --archive and --archive-flows-max-age", s.Node)
+		return nil, "", apierr.FailedPrecondition(
+			"node %s does not open an archive for flows; give all agents the same --archive and --archive-flows-max-age", s.Node,
+		)
 	}
 	return store, from.Name, nil
 }
 
 // ArchiveFlows implements PeerService. A node can add only to its own flows.
-func (s *Service) ArchiveFlows(ctx context.Context, req *connect.Request[varvev1.ArchiveFlowsRequest]) (*connect.Response[varvev1.ArchiveFlowsResponse], error) {
+func (s *Service) ArchiveFlows(
+	ctx context.Context, req *connect.Request[varvev1.ArchiveFlowsRequest],
+) (*connect.Response[varvev1.ArchiveFlowsResponse], error) {
 	store, node, err := s.flowArchiveFor(ctx, req.Msg.Copies)
 	if err != nil {
 		return nil, err
@@ -52,7 +56,9 @@ func (s *Service) ArchiveFlows(ctx context.Context, req *connect.Request[varvev1
 }
 
 // ListArchivedFlows implements PeerService.
-func (s *Service) ListArchivedFlows(ctx context.Context, req *connect.Request[varvev1.ListArchivedFlowsRequest]) (*connect.Response[varvev1.ListArchivedFlowsResponse], error) {
+func (s *Service) ListArchivedFlows(
+	ctx context.Context, req *connect.Request[varvev1.ListArchivedFlowsRequest],
+) (*connect.Response[varvev1.ListArchivedFlowsResponse], error) {
 	store, _, err := s.flowArchiveFor(ctx, req.Msg.Copies)
 	if err != nil {
 		return nil, err
@@ -79,7 +85,9 @@ func listFlows(ctx context.Context, store archive.FlowStore, node string) (map[s
 }
 
 // GetArchivedFlows implements PeerService.
-func (s *Service) GetArchivedFlows(ctx context.Context, req *connect.Request[varvev1.GetArchivedFlowsRequest]) (*connect.Response[varvev1.GetArchivedFlowsResponse], error) {
+func (s *Service) GetArchivedFlows(
+	ctx context.Context, req *connect.Request[varvev1.GetArchivedFlowsRequest],
+) (*connect.Response[varvev1.GetArchivedFlowsResponse], error) {
 	store, _, err := s.flowArchiveFor(ctx, req.Msg.Copies)
 	if err != nil {
 		return nil, err

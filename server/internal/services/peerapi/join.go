@@ -72,7 +72,9 @@ func (s *Joiner) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequ
 			Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster, NodeToken: r.NodeToken,
 		}, token)
 	case !known:
-		err = fmt.Errorf("this cluster does not have the node %s of the copy; to join as a new node, add --reset, which disconnects its containers", r.Node)
+		err = fmt.Errorf(
+			"this cluster does not have the node %s of the copy; to join as a new node, add --reset, which disconnects its containers", r.Node,
+		)
 	default:
 		if err = trust.CheckClock(time.Unix(0, r.TimeUnixNs), time.Now()); err == nil {
 			err = mayStandIn(ctx, m.Admitter, n, token)
@@ -85,7 +87,8 @@ func (s *Joiner) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequ
 	switch {
 	case errors.Is(err, raftlog.ErrStalled):
 		return nil, connect.NewError(connect.CodeUnavailable, err)
-	case errors.Is(err, log.ErrNotLeader), errors.Is(err, log.ErrUncertain), errors.Is(err, member.ErrAskAgain): // the machine tries another node
+	// the machine tries another node
+	case errors.Is(err, log.ErrNotLeader), errors.Is(err, log.ErrUncertain), errors.Is(err, member.ErrAskAgain):
 		return connect.NewResponse(out), nil
 	case err != nil:
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
@@ -111,8 +114,11 @@ func mayStandIn(ctx context.Context, g *member.Admitter, n *fsm.Node, token *fsm
 }
 
 // keep gives a node a certificate for the id that it has. The node comes from an older epoch, or from a copy without keys.
-func (s *Joiner) keep(ctx context.Context, r *varvev1.JoinRequest, out *varvev1.JoinResponse) (_ *connect.Response[varvev1.JoinResponse], err error) {
-	if out.Certificate, err = s.Members.Admitter.IssueCertificate(r.ServerId, r.PublicKey, r.PeerAddress); err != nil {
+func (s *Joiner) keep(
+	ctx context.Context, r *varvev1.JoinRequest, out *varvev1.JoinResponse,
+) (_ *connect.Response[varvev1.JoinResponse], err error) {
+	out.Certificate, err = s.Members.Admitter.IssueCertificate(r.ServerId, r.PublicKey, r.PeerAddress)
+	if err != nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
 	out.Authority = s.Members.Admitter.Authority.Certificates()

@@ -23,7 +23,9 @@ func (s *Service) checkLeaderCall(ctx context.Context) error {
 }
 
 // Announcing implements PeerService.
-func (s *Service) Announcing(ctx context.Context, req *connect.Request[varvev1.AnnouncingRequest]) (*connect.Response[varvev1.AnnouncingResponse], error) {
+func (s *Service) Announcing(
+	ctx context.Context, req *connect.Request[varvev1.AnnouncingRequest],
+) (*connect.Response[varvev1.AnnouncingResponse], error) {
 	if err := s.checkLeaderCall(ctx); err != nil {
 		return nil, err
 	}
@@ -31,7 +33,9 @@ func (s *Service) Announcing(ctx context.Context, req *connect.Request[varvev1.A
 }
 
 // ProbeMachine implements PeerService. It probes only addresses that the log has for nodes of this cluster.
-func (s *Service) ProbeMachine(ctx context.Context, req *connect.Request[varvev1.ProbeMachineRequest]) (*connect.Response[varvev1.ProbeMachineResponse], error) {
+func (s *Service) ProbeMachine(
+	ctx context.Context, req *connect.Request[varvev1.ProbeMachineRequest],
+) (*connect.Response[varvev1.ProbeMachineResponse], error) {
 	if err := s.checkLeaderCall(ctx); err != nil {
 		return nil, err
 	}
@@ -44,7 +48,9 @@ func (s *Service) ProbeMachine(ctx context.Context, req *connect.Request[varvev1
 }
 
 // PlanSpread implements PeerService.
-func (s *Service) PlanSpread(context.Context, *connect.Request[varvev1.PlanSpreadRequest]) (*connect.Response[varvev1.PlanSpreadResponse], error) {
+func (s *Service) PlanSpread(
+	context.Context, *connect.Request[varvev1.PlanSpreadRequest],
+) (*connect.Response[varvev1.PlanSpreadResponse], error) {
 	plan, err := s.Members.PlanSpread()
 	if err != nil {
 		return nil, err

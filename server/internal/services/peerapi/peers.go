@@ -61,7 +61,9 @@ var errNoNode = access.Denied("only nodes of the cluster may call this")
 
 // Commit appends events that another node has accepted. A node that never votes may append only events about
 // itself. Without events, the answer has only the newest revision.
-func (s *Service) Commit(ctx context.Context, req *connect.Request[varvev1.CommitRequest]) (*connect.Response[varvev1.CommitResponse], error) {
+func (s *Service) Commit(
+	ctx context.Context, req *connect.Request[varvev1.CommitRequest],
+) (*connect.Response[varvev1.CommitResponse], error) {
 	from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID)
 	if !ok {
 		return nil, errNoNode
@@ -114,7 +116,9 @@ func (s *Service) Commit(ctx context.Context, req *connect.Request[varvev1.Commi
 }
 
 // Report implements PeerService.
-func (s *Service) Report(ctx context.Context, req *connect.Request[varvev1.ReportRequest]) (*connect.Response[varvev1.ReportResponse], error) {
+func (s *Service) Report(
+	ctx context.Context, req *connect.Request[varvev1.ReportRequest],
+) (*connect.Response[varvev1.ReportResponse], error) {
 	m, id := s.Members, access.ActorFrom(ctx).ID
 	from, ok := s.Log.View().NodeByServer(id)
 	if !ok {
@@ -147,7 +151,12 @@ func (s *Service) Report(ctx context.Context, req *connect.Request[varvev1.Repor
 		return nil, err
 	}
 	vote = vote && (r.Voter || !oldCA) // a new voter gets the keys of the CAs, so it must have the new certificate first
-	out := &varvev1.ReportResponse{TimeUnixNs: m.Coordinator.Clock.Cluster().UnixNano(), Leader: m.Self, Vote: vote, Peers: peersProto(m.Coordinator.Peers())}
+	out := &varvev1.ReportResponse{
+		TimeUnixNs: m.Coordinator.Clock.Cluster().UnixNano(),
+		Leader:     m.Self,
+		Vote:       vote,
+		Peers:      peersProto(m.Coordinator.Peers()),
+	}
 	out.Revision = uint64(s.Log.View().Revision())
 	if err := m.Coordinator.CheckQuorum(); err != nil {
 		out.Refusal = err.Error()
@@ -157,7 +166,8 @@ func (s *Service) Report(ctx context.Context, req *connect.Request[varvev1.Repor
 	}
 	out.WantVocabulary = m.Coordinator.Vocabularies.Learn(req.Msg.VocabularyId, req.Msg.Vocabulary)
 	if vote && !r.Voter {
-		if out.Authority, err = m.Admitter.Authority.Encode(); err != nil {
+		out.Authority, err = m.Admitter.Authority.Encode()
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -200,15 +210,18 @@ func (s *Service) checkSameHistory(ctx context.Context, r *member.Report) error 
 	if r.Chain.IsZero() {
 		return nil
 	}
-	const remedy = "somebody changed the files of one of the two nodes. Find out which one with a head that you have kept (varve log verify --witness); remove that node and let it join again"
+	const remedy = "somebody changed the files of one of the two nodes. " +
+		"Find out which one with a head that you have kept (varve log verify --witness); remove that node and let it join again"
 	if r.Voter {
 		chain, err := s.Past.ChainAt(ctx, r.Revision)
 		if err == nil && chain != r.Chain {
-			return fmt.Errorf("its past differs from that of node %s: at revision %d its chain value is %.8s, there it is %.8s; %s", s.Node, r.Revision, r.Chain, chain, remedy)
+			return fmt.Errorf("its past differs from that of node %s: at revision %d its chain value is %.8s, there it is %.8s; %s",
+				s.Node, r.Revision, r.Chain, chain, remedy)
 		}
 	}
 	if now := s.Log.View(); now.Revision() == r.Revision && now.Digest() != r.Digest {
-		return fmt.Errorf("its state differs from that of node %s: at revision %d its digest is %.8s, there it is %.8s; %s", s.Node, r.Revision, r.Digest, now.Digest(), remedy)
+		return fmt.Errorf("its state differs from that of node %s: at revision %d its digest is %.8s, there it is %.8s; %s",
+			s.Node, r.Revision, r.Digest, now.Digest(), remedy)
 	}
 	return nil // equal, or not comparable: this node has deleted the record, or does not have it yet
 }
@@ -222,7 +235,9 @@ func peersProto(all []member.Peer) []*varvev1.Peer {
 }
 
 // InForce implements PeerService.
-func (s *Service) InForce(ctx context.Context, req *connect.Request[varvev1.InForceRequest]) (*connect.Response[varvev1.InForceResponse], error) {
+func (s *Service) InForce(
+	ctx context.Context, req *connect.Request[varvev1.InForceRequest],
+) (*connect.Response[varvev1.InForceResponse], error) {
 	if _, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID); !ok {
 		return nil, errNoNode
 	}
@@ -238,7 +253,9 @@ func (s *Service) InForce(ctx context.Context, req *connect.Request[varvev1.InFo
 }
 
 // StateAt implements PeerService.
-func (s *Service) StateAt(ctx context.Context, req *connect.Request[varvev1.StateAtRequest]) (*connect.Response[varvev1.StateAtResponse], error) {
+func (s *Service) StateAt(
+	ctx context.Context, req *connect.Request[varvev1.StateAtRequest],
+) (*connect.Response[varvev1.StateAtResponse], error) {
 	out, err := s.States.Digests(ctx, req.Msg.Revision, req.Msg.Tables)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)

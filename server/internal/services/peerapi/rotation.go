@@ -13,7 +13,9 @@ import (
 )
 
 // ShareCA implements PeerService. The log says which CA is the new one, so the caller cannot choose it.
-func (s *Service) ShareCA(_ context.Context, req *connect.Request[varvev1.ShareCARequest]) (*connect.Response[varvev1.ShareCAResponse], error) {
+func (s *Service) ShareCA(
+	_ context.Context, req *connect.Request[varvev1.ShareCARequest],
+) (*connect.Response[varvev1.ShareCAResponse], error) {
 	next, err := trust.ParseAuthority(req.Msg.Authority)
 	if err != nil {
 		return nil, apierr.Invalid("authority: %v", err)
@@ -34,7 +36,8 @@ func (s *Service) observeCertificate(ctx context.Context, id string) (old bool, 
 	if !ok || s.Members.Rotator == nil {
 		return false, nil
 	}
-	if old, err = s.Members.Rotator.Observe(id, p.Shown); err != nil {
+	old, err = s.Members.Rotator.Observe(id, p.Shown)
+	if err != nil {
 		refusal := connect.NewError(connect.CodeUnauthenticated, err)
 		refusal.Meta().Set("Connection", "close") // the node may have used a connection from before its renewal
 		return old, refusal

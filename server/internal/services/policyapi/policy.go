@@ -45,7 +45,9 @@ type Service struct {
 }
 
 // Apply implements PolicyService.
-func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyPolicyRequest]) (*connect.Response[varvev1.ApplyPolicyResponse], error) {
+func (s *Service) Apply(
+	ctx context.Context, req *connect.Request[varvev1.ApplyPolicyRequest],
+) (*connect.Response[varvev1.ApplyPolicyResponse], error) {
 	policies, warnings, err := s.parse(req.Msg.Source, req.Msg.Manifest)
 	if err != nil {
 		return nil, apierr.FromPolicy(err)
@@ -64,7 +66,9 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyP
 		return nil, err
 	}
 	view := try.View
-	resp := &varvev1.ApplyPolicyResponse{Warnings: append(findings.Warnings(warnings), advice.Policies(view, req.Msg.Source, policies, s.NoProxies)...)}
+	resp := &varvev1.ApplyPolicyResponse{
+		Warnings: append(findings.Warnings(warnings), advice.Policies(view, req.Msg.Source, policies, s.NoProxies)...),
+	}
 	var events []*eventpb.Event
 	var setting []*policy.Policy
 	var changed []*varvev1.AppliedPolicy
@@ -78,7 +82,10 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyP
 				continue
 			}
 		}
-		e, err := s.Writer.Event(ctx, &eventpb.Event{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}})
+		e, err := s.Writer.Event(ctx, &eventpb.Event{
+			ExpectedRevision: req.Msg.ExpectedRevision,
+			Payload:          &eventpb.Event_PolicySet{PolicySet: p.Set},
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -124,7 +131,8 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyP
 func (s *Service) parse(source, manifest string) ([]*policy.Policy, []policy.Warning, error) {
 	policies, warnings, err := policy.Parse(source, []byte(manifest), policy.Options{Cluster: s.Cluster})
 	for _, p := range policies {
-		if p.Set = stored.Policy(p.Set); stored.Manifest(p.Set) == "" {
+		p.Set = stored.Policy(p.Set)
+		if stored.Manifest(p.Set) == "" {
 			warnings = append(warnings, policy.Warning{
 				Source: source, Path: p.Ref.String(), Text: "so large that the log stores only its rules, without the manifest",
 				Remedy: "keep the file, or split the policy",
@@ -135,7 +143,9 @@ func (s *Service) parse(source, manifest string) ([]*policy.Policy, []policy.War
 }
 
 // Validate implements PolicyService.
-func (s *Service) Validate(ctx context.Context, req *connect.Request[varvev1.ValidatePolicyRequest]) (*connect.Response[varvev1.ValidatePolicyResponse], error) {
+func (s *Service) Validate(
+	ctx context.Context, req *connect.Request[varvev1.ValidatePolicyRequest],
+) (*connect.Response[varvev1.ValidatePolicyResponse], error) {
 	policies, warnings, err := s.parse(req.Msg.Source, req.Msg.Manifest)
 	resp := &varvev1.ValidatePolicyResponse{Errors: findings.Errors(err), Warnings: findings.Warnings(warnings)}
 	if err != nil && len(resp.Errors) == 0 {
@@ -143,7 +153,7 @@ func (s *Service) Validate(ctx context.Context, req *connect.Request[varvev1.Val
 	}
 	view := s.Log.View()
 	for _, p := range policies { // a delegate learns of a refusal before it applies the first of several files
-		if old, ok := view.Policy(p.Ref); !access.IsDelegate(ctx) || ok && proto.Equal(old.Set, p.Set) {
+		if old, ok := view.Policy(p.Ref); !access.IsDelegate(ctx) || (ok && proto.Equal(old.Set, p.Set)) {
 			continue
 		}
 		if _, err := s.Writer.Event(ctx, &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: p.Set}}); err != nil {
@@ -179,7 +189,9 @@ func (s *Service) refusals(view fsm.View, source string, policies []*policy.Poli
 }
 
 // List implements PolicyService.
-func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListPoliciesRequest]) (*connect.Response[varvev1.ListPoliciesResponse], error) {
+func (s *Service) List(
+	ctx context.Context, req *connect.Request[varvev1.ListPoliciesRequest],
+) (*connect.Response[varvev1.ListPoliciesResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -194,7 +206,9 @@ func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListPol
 }
 
 // Get implements PolicyService.
-func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetPolicyRequest]) (*connect.Response[varvev1.GetPolicyResponse], error) {
+func (s *Service) Get(
+	ctx context.Context, req *connect.Request[varvev1.GetPolicyRequest],
+) (*connect.Response[varvev1.GetPolicyResponse], error) {
 	ref, err := policy.RefFromPB(req.Msg.Ref)
 	if err != nil {
 		return nil, apierr.Invalid("ref: %v", err)
@@ -205,13 +219,20 @@ func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetPolic
 	}
 	p, ok := c.View.Policy(ref)
 	if !ok {
-		return nil, apierr.NotFound("%s does not exist%s; `varve policy list` shows all policies%s", ref, c.AtSuffix(), hints.Policies(c.View, ref))
+		return nil, apierr.NotFound("%s does not exist%s; `varve policy list` shows all policies%s",
+			ref, c.AtSuffix(), hints.Policies(c.View, ref))
 	}
-	return connect.NewResponse(&varvev1.GetPolicyResponse{Policy: convert.Policy(c.View, p, s.Node), Revision: uint64(c.View.Revision()), At: c.At}), nil
+	return connect.NewResponse(&varvev1.GetPolicyResponse{
+		Policy:   convert.Policy(c.View, p, s.Node),
+		Revision: uint64(c.View.Revision()),
+		At:       c.At,
+	}), nil
 }
 
 // Delete implements PolicyService.
-func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.DeletePolicyRequest]) (*connect.Response[varvev1.DeletePolicyResponse], error) {
+func (s *Service) Delete(
+	ctx context.Context, req *connect.Request[varvev1.DeletePolicyRequest],
+) (*connect.Response[varvev1.DeletePolicyResponse], error) {
 	ref, err := policy.RefFromPB(req.Msg.Ref)
 	if err != nil {
 		return nil, apierr.Invalid("ref: %v", err)

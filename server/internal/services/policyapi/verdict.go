@@ -20,7 +20,9 @@ import (
 
 // Verdict answers questions about now with the tables in force on this node, which may be behind the log. For
 // the past it uses tables computed from the log.
-func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.VerdictRequest]) (*connect.Response[varvev1.VerdictResponse], error) {
+func (s *Service) Verdict(
+	ctx context.Context, req *connect.Request[varvev1.VerdictRequest],
+) (*connect.Response[varvev1.VerdictResponse], error) {
 	c, tables, err := s.States.WithTables(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -29,7 +31,8 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	if err != nil {
 		return nil, err
 	}
-	if pair, err = s.States.MarkWorkloads(ctx, c.View, pair); err != nil {
+	pair, err = s.States.MarkWorkloads(ctx, c.View, pair)
+	if err != nil {
 		return nil, err
 	}
 	choice, err := party.Worst(c.View, pair, func(p party.Pair) (*verdict.Answer, error) {
@@ -43,7 +46,7 @@ func (s *Service) Verdict(ctx context.Context, req *connect.Request[varvev1.Verd
 	}
 	a := choice.Answer
 	to := choice.To.String()
-	if a.Service != nil && a.Service.Judged.IsValid() || a.HostPort.IsValid() {
+	if (a.Service != nil && a.Service.Judged.IsValid()) || a.HostPort.IsValid() {
 		to = a.To.Addr.String()
 	}
 	return connect.NewResponse(&varvev1.VerdictResponse{
@@ -72,7 +75,8 @@ func parseEnds(req *varvev1.VerdictRequest) (ends party.Pair, err error) {
 		if side.words == "" {
 			return ends, apierr.Invalid("%s: empty; name an endpoint or an address", side.field)
 		}
-		if *side.name, err = party.Parse(side.words); err != nil {
+		*side.name, err = party.Parse(side.words)
+		if err != nil {
 			return ends, apierr.NotFound("%s: %v", side.field, err)
 		}
 	}
@@ -115,16 +119,20 @@ func (s *Service) reach(
 func (s *Service) verdictQuestion(
 	ctx context.Context, c *states.State, ends party.Pair, req *varvev1.VerdictRequest,
 ) (q verdict.Question, err error) {
-	if q.From, err = ends.From.Find(c.View); err != nil {
+	q.From, err = ends.From.Find(c.View)
+	if err != nil {
 		return q, apierr.NotFound("from: %v%s", err, hints.Party(c.View, nil, ends.From))
 	}
-	if q.To, err = ends.To.Find(c.View); err != nil {
+	q.To, err = ends.To.Find(c.View)
+	if err != nil {
 		return q, apierr.NotFound("to: %v%s", err, hints.Party(c.View, nil, ends.To))
 	}
-	if q.Protocol, q.Port, err = verdict.ParsePort(req.Port); err != nil {
+	q.Protocol, q.Port, err = verdict.ParsePort(req.Port)
+	if err != nil {
 		return q, apierr.Invalid("%v", err)
 	}
-	if q.Request, q.ServerName, err = convert.RequestAsked(req.Request, q.Protocol); err != nil {
+	q.Request, q.ServerName, err = convert.RequestAsked(req.Request, q.Protocol)
+	if err != nil {
 		return q, err
 	}
 	q.TimeNS, q.TunnelPort, q.DNSName = c.AskedNS, uint16(s.TunnelPort), req.Request.GetDnsName()

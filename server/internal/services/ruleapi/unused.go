@@ -47,7 +47,9 @@ type Service struct {
 const lookBack = 30 * 24 * time.Hour
 
 // Unused implements RuleService.
-func (s *Service) Unused(ctx context.Context, req *connect.Request[varvev1.UnusedRulesRequest]) (*connect.Response[varvev1.UnusedRulesResponse], error) {
+func (s *Service) Unused(
+	ctx context.Context, req *connect.Request[varvev1.UnusedRulesRequest],
+) (*connect.Response[varvev1.UnusedRulesResponse], error) {
 	return s.unused(ctx, req, nil)
 }
 
@@ -142,7 +144,9 @@ func (s *Service) Uses(ctx context.Context, req *connect.Request[varvev1.RuleUse
 		_ = s.Members.Await(wait, revision) // the check below reports it
 	}
 	if newest := s.Past.Newest(); revision > newest || revision < s.Past.Oldest() {
-		return nil, apierr.FailedPrecondition("revision %d: is not in the log of node %s, which ends at %d; `varve node list` shows how far each node is", revision, s.Node, newest)
+		return nil, apierr.FailedPrecondition(
+			"revision %d: is not in the log of node %s, which ends at %d; `varve node list` shows how far each node is", revision, s.Node, newest,
+		)
 	}
 	done, err := flowrecord.AwaitTurn(ctx)
 	if err != nil {
@@ -227,7 +231,8 @@ func (s *Service) unusedWarnings(history *unused.History, uses *varvev1.RuleUses
 		warnings = append(warnings, "the log is shorter than the period; workloads that ended before it begins are unknown")
 	}
 	if n := uses.GetUnjudged(); n > 0 {
-		warnings = append(warnings, fmt.Sprintf("%d events are about endpoints that the log does not have, or DNS names that a summary has joined; they count only for the rules that the record names", n))
+		warnings = append(warnings, fmt.Sprintf("%d events are about endpoints that the log does not have, "+
+			"or DNS names that a summary has joined; they count only for the rules that the record names", n))
 	}
 	switch {
 	case uses == nil:

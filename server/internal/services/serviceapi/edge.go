@@ -43,7 +43,13 @@ func balancerAddresses(view fsm.View, x *fsm.Service) (out []*varvev1.BalancerAd
 			}
 		}
 		if row, ok := view.Announcer(a); ok {
-			pb.Owner = &varvev1.AddressOwner{Node: row.Node, Previous: row.Previous, Reason: row.Reason, Revision: uint64(row.Revision), TimeUnixNs: row.TimeNS}
+			pb.Owner = &varvev1.AddressOwner{
+				Node:       row.Node,
+				Previous:   row.Previous,
+				Reason:     row.Reason,
+				Revision:   uint64(row.Revision),
+				TimeUnixNs: row.TimeNS,
+			}
 		}
 		out = append(out, pb)
 	}
@@ -94,7 +100,9 @@ func problemsOf(view fsm.View, pb *varvev1.Service) (problems []string) {
 }
 
 // ListEdge implements ServiceService.
-func (s *Service) ListEdge(ctx context.Context, req *connect.Request[varvev1.ListEdgeRequest]) (*connect.Response[varvev1.ListEdgeResponse], error) {
+func (s *Service) ListEdge(
+	ctx context.Context, req *connect.Request[varvev1.ListEdgeRequest],
+) (*connect.Response[varvev1.ListEdgeResponse], error) {
 	c, err := s.States.At(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -114,10 +122,13 @@ func (s *Service) ListEdge(ctx context.Context, req *connect.Request[varvev1.Lis
 }
 
 // DeleteEdge implements ServiceService.
-func (s *Service) DeleteEdge(ctx context.Context, req *connect.Request[varvev1.DeleteEdgeRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {
+func (s *Service) DeleteEdge(
+	ctx context.Context, req *connect.Request[varvev1.DeleteEdgeRequest],
+) (*connect.Response[varvev1.DeleteServiceResponse], error) {
 	ref := req.Msg.GetRef()
 	if _, ok := s.Log.View().EdgeObject(ref.GetKind(), ref.GetName()); !ok && changes.RefusesMissing(s.Log.View(), req.Msg.RequestId) {
-		return nil, apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s", edge.Name(ref), hints.EdgeObjects(s.Log.View(), ref))
+		return nil, apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s",
+			edge.Name(ref), hints.EdgeObjects(s.Log.View(), ref))
 	}
 	results, err := s.Writer.AppendAs(ctx, access.ActorFrom(ctx), &eventpb.Event{
 		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,

@@ -31,7 +31,9 @@ type Service struct {
 }
 
 // Apply implements ServiceService.
-func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyServicesRequest]) (*connect.Response[varvev1.ApplyServicesResponse], error) {
+func (s *Service) Apply(
+	ctx context.Context, req *connect.Request[varvev1.ApplyServicesRequest],
+) (*connect.Response[varvev1.ApplyServicesResponse], error) {
 	manifests, err := service.Parse(req.Msg.Source, []byte(req.Msg.Manifest))
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
@@ -77,7 +79,8 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyS
 	if err := s.Writer.InForce(ctx, changes.NewestOf(results)); err != nil {
 		return nil, err
 	}
-	if view, err = s.Writer.ViewAfter(ctx, results[len(results)-1]); err != nil {
+	view, err = s.Writer.ViewAfter(ctx, results[len(results)-1])
+	if err != nil {
 		return nil, err
 	}
 	p.Describe(view)
@@ -85,7 +88,9 @@ func (s *Service) Apply(ctx context.Context, req *connect.Request[varvev1.ApplyS
 }
 
 // List implements ServiceService.
-func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListServicesRequest]) (*connect.Response[varvev1.ListServicesResponse], error) {
+func (s *Service) List(
+	ctx context.Context, req *connect.Request[varvev1.ListServicesRequest],
+) (*connect.Response[varvev1.ListServicesResponse], error) {
 	c, err := s.States.WithBackends(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -102,7 +107,9 @@ func (s *Service) List(ctx context.Context, req *connect.Request[varvev1.ListSer
 }
 
 // Get implements ServiceService.
-func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetServiceRequest]) (*connect.Response[varvev1.GetServiceResponse], error) {
+func (s *Service) Get(
+	ctx context.Context, req *connect.Request[varvev1.GetServiceRequest],
+) (*connect.Response[varvev1.GetServiceResponse], error) {
 	c, err := s.States.WithBackends(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
@@ -123,7 +130,8 @@ func findService(c *states.State, req *varvev1.GetServiceRequest) (*fsm.Service,
 		if x, ok := c.View.Service(ref); ok {
 			return x, nil
 		}
-		return nil, apierr.NotFound("service %s does not exist%s; `varve service list` shows what does%s", ref, c.AtSuffix(), hints.Services(c.View, ref))
+		return nil, apierr.NotFound("service %s does not exist%s; `varve service list` shows what does%s",
+			ref, c.AtSuffix(), hints.Services(c.View, ref))
 	}
 	a, err := netip.ParseAddr(req.Address)
 	if err != nil {
@@ -138,7 +146,9 @@ func findService(c *states.State, req *varvev1.GetServiceRequest) (*fsm.Service,
 }
 
 // Delete implements ServiceService.
-func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.DeleteServiceRequest]) (*connect.Response[varvev1.DeleteServiceResponse], error) {
+func (s *Service) Delete(
+	ctx context.Context, req *connect.Request[varvev1.DeleteServiceRequest],
+) (*connect.Response[varvev1.DeleteServiceResponse], error) {
 	ref := fsm.ServiceRef{Namespace: req.Msg.Ref.GetNamespace(), Name: req.Msg.Ref.GetName()}
 	try, err := s.Writer.Begin(ctx, req.Msg.RequestId)
 	if err != nil {
@@ -148,7 +158,10 @@ func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.Delet
 	if _, ok := view.Service(ref); !ok && changes.RefusesMissing(try.Now, req.Msg.RequestId) {
 		return nil, apierr.NotFound("service %s does not exist; `varve service list` shows what does%s", ref, hints.Services(view, ref))
 	}
-	payloads := []*eventpb.Event{{ExpectedRevision: req.Msg.ExpectedRevision, Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: req.Msg.Ref}}}}
+	payloads := []*eventpb.Event{{
+		ExpectedRevision: req.Msg.ExpectedRevision,
+		Payload:          &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: req.Msg.Ref}},
+	}}
 	for l := range view.BackendListsOf(ref) {
 		if !l.Ref.Selected() && l.Cluster() == "" {
 			payloads = append(payloads, &eventpb.Event{Payload: &eventpb.Event_BackendsDeleted{
@@ -171,7 +184,12 @@ func (s *Service) Delete(ctx context.Context, req *connect.Request[varvev1.Delet
 }
 
 func serviceProto(view fsm.View, x *fsm.Service) *varvev1.Service {
-	out := &varvev1.Service{Set: x.Set, CreatedRevision: uint64(x.Created), Revision: uint64(x.Revision), Limited: edge.LimitsIf(view.Corrected(fsm.CorrectionServiceLimits), x.Set).Any()}
+	out := &varvev1.Service{
+		Set:             x.Set,
+		CreatedRevision: uint64(x.Created),
+		Revision:        uint64(x.Revision),
+		Limited:         edge.LimitsIf(view.Corrected(fsm.CorrectionServiceLimits), x.Set).Any(),
+	}
 	for _, b := range slices.Concat(x.Set.GetClusterIps(), x.Set.GetExternalIps(), x.Set.GetLoadBalancerIps()) {
 		if a, ok := netip.AddrFromSlice(b); ok {
 			out.Addresses = append(out.Addresses, a.String())

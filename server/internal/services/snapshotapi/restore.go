@@ -32,7 +32,9 @@ const maxSnapshotBytes = 1 << 30
 var errRestoring = errors.New("another snapshot is being restored; try again when that is done")
 
 // Restore implements SnapshotService.
-func (s *Service) Restore(ctx context.Context, stream *connect.ClientStream[varvev1.RestoreSnapshotRequest]) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
+func (s *Service) Restore(
+	ctx context.Context, stream *connect.ClientStream[varvev1.RestoreSnapshotRequest],
+) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
 	source, options, err := s.receive(ctx, stream)
 	if err == nil && !options.dryRun {
 		err = s.Guard.ConfirmView(ctx)
@@ -42,7 +44,8 @@ func (s *Service) Restore(ctx context.Context, stream *connect.ClientStream[varv
 	}
 	r := restoration{dryRun: options.dryRun}
 	r.want, r.vouched, err = s.verifySource(ctx, source, options.unverified)
-	if r.otherLog = options.otherLog && errors.Is(err, errOtherLog) && r.want.Cluster() == s.Cluster; r.otherLog {
+	r.otherLog = options.otherLog && errors.Is(err, errOtherLog) && r.want.Cluster() == s.Cluster
+	if r.otherLog {
 		r.vouched, err = "nobody: it is from another log", nil
 	}
 	if err != nil {
@@ -54,7 +57,9 @@ func (s *Service) Restore(ctx context.Context, stream *connect.ClientStream[varv
 }
 
 // RestoreAt implements SnapshotService.
-func (s *Service) RestoreAt(ctx context.Context, req *connect.Request[varvev1.RestoreAtRequest]) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
+func (s *Service) RestoreAt(
+	ctx context.Context, req *connect.Request[varvev1.RestoreAtRequest],
+) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
 	if req.Msg.At == "" {
 		return nil, apierr.Invalid("at: missing; give a revision or a time")
 	}
@@ -82,13 +87,19 @@ type restoration struct {
 }
 
 // restoreScope restores the objects of r.want that a scope chooses.
-func (s *Service) restoreScope(ctx context.Context, r restoration, chosen *varvev1.RestoreScope) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
+func (s *Service) restoreScope(
+	ctx context.Context, r restoration, chosen *varvev1.RestoreScope,
+) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
 	r.have = s.Log.View()
 	scope, err := undo.NewScope(chosen.GetAll(), chosen.GetOnly(), chosen.GetExcept(), r.have, r.want)
 	if err != nil {
 		return nil, apierr.Invalid("scope.%v", err)
 	}
-	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), undo.Options{Scope: scope, Kubernetes: s.Workloads != nil && !r.whole || recorded.Log(r.have), OtherLog: r.otherLog})
+	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), undo.Options{
+		Scope:      scope,
+		Kubernetes: (s.Workloads != nil && !r.whole) || recorded.Log(r.have),
+		OtherLog:   r.otherLog,
+	})
 	for _, c := range r.plan.Changes {
 		if set := c.To.GetPolicy(); set != nil && r.otherLog {
 			if err := s.checkManifest(c.To.Stream, set); err != nil {
@@ -123,7 +134,8 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 	if err != nil {
 		return nil, err
 	}
-	if resp.Warnings = r.plan.Warnings(r.have, r.want, after); r.dryRun {
+	resp.Warnings = r.plan.Warnings(r.have, r.want, after)
+	if r.dryRun {
 		return connect.NewResponse(resp), nil
 	}
 	revision, err := s.Staged.Append(ctx, access.ActorFrom(ctx), events)
@@ -149,7 +161,8 @@ func (r restoration) events() []*eventpb.Event {
 		return r.want.RestoreEvents(hex.EncodeToString(id), staged.PartBytes)
 	}
 	last := r.plan.Event(hex.EncodeToString(id), r.want)
-	if last.Reverts = uint64(r.reverts); r.partial {
+	last.Reverts = uint64(r.reverts)
+	if r.partial {
 		last.Restore = undo.PartialPrefix + last.Restore
 	}
 	return fsm.ObjectEvents(last, staged.PartBytes)
@@ -159,11 +172,13 @@ func (r restoration) events() []*eventpb.Event {
 // them, or this node's maps are too small, it returns an error before anything is recorded.
 func (s *Service) rehearse(actor access.Actor, r restoration) (events []*eventpb.Event, after fsm.View, err error) {
 	events = r.events()
-	if after, err = s.Staged.Rehearse(actor, r.have, events); err != nil {
+	after, err = s.Staged.Rehearse(actor, r.have, events)
+	if err != nil {
 		return nil, after, r.explain(err)
 	}
 	if r.whole && after.DeclaredDigest() != r.want.DeclaredDigest() {
-		return nil, after, connect.NewError(connect.CodeInternal, fmt.Errorf("the restore would give the digest %s, but the file has %s", after.DeclaredDigest(), r.want.DeclaredDigest()))
+		return nil, after, connect.NewError(connect.CodeInternal,
+			fmt.Errorf("the restore would give the digest %s, but the file has %s", after.DeclaredDigest(), r.want.DeclaredDigest()))
 	}
 	if r.otherLog {
 		if err := r.plan.CheckAddresses(r.want, after); err != nil {
@@ -198,7 +213,9 @@ type restoreOptions struct {
 }
 
 // receive reads the uploaded file and checks it.
-func (s *Service) receive(ctx context.Context, stream *connect.ClientStream[varvev1.RestoreSnapshotRequest]) (*past.Source, restoreOptions, error) {
+func (s *Service) receive(
+	ctx context.Context, stream *connect.ClientStream[varvev1.RestoreSnapshotRequest],
+) (*past.Source, restoreOptions, error) {
 	var o restoreOptions
 	f, err := os.CreateTemp("", "varve-restore-*")
 	if err != nil {
@@ -214,7 +231,8 @@ func (s *Service) receive(ctx context.Context, stream *connect.ClientStream[varv
 		if err := access.MayRestore(ctx, o.dryRun); err != nil {
 			return nil, o, err
 		}
-		if size += len(m.Data); size > maxSnapshotBytes {
+		size += len(m.Data)
+		if size > maxSnapshotBytes {
 			return nil, o, apierr.Invalid("data: more than %d bytes", maxSnapshotBytes)
 		}
 		if _, err := f.Write(m.Data); err != nil {

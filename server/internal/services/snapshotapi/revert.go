@@ -18,13 +18,16 @@ import (
 const maxReverted = 1000
 
 // Revert implements SnapshotService.
-func (s *Service) Revert(ctx context.Context, req *connect.Request[varvev1.RevertRequest]) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
+func (s *Service) Revert(
+	ctx context.Context, req *connect.Request[varvev1.RevertRequest],
+) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
 	have, asked := s.Log.View(), req.Msg.Revisions
 	if len(asked) == 0 || req.Msg.Revision != 0 {
 		asked = append(asked, req.Msg.Revision)
 	}
 	if len(asked) > maxReverted {
-		return nil, apierr.Invalid("revisions: %d, want at most %d; `varve snapshot restore --at` undoes all changes since a moment", len(asked), maxReverted)
+		return nil, apierr.Invalid("revisions: %d, want at most %d; `varve snapshot restore --at` undoes all changes since a moment",
+			len(asked), maxReverted)
 	}
 	var revisions []log.Revision
 	for _, r := range asked {

@@ -47,7 +47,9 @@ type Service struct {
 }
 
 // Save implements SnapshotService.
-func (s *Service) Save(ctx context.Context, req *connect.Request[varvev1.SaveSnapshotRequest], stream *connect.ServerStream[varvev1.ExportChunk]) error {
+func (s *Service) Save(
+	ctx context.Context, req *connect.Request[varvev1.SaveSnapshotRequest], stream *connect.ServerStream[varvev1.ExportChunk],
+) error {
 	c, err := s.stateToRestore(ctx, req.Msg.At)
 	if err != nil {
 		return err

@@ -26,7 +26,9 @@ type Service struct {
 }
 
 // ReadFlowRows implements TableService.
-func (s *Service) ReadFlowRows(ctx context.Context, req *connect.Request[varvev1.ReadFlowRowsRequest], stream *connect.ServerStream[varvev1.FlowRows]) error {
+func (s *Service) ReadFlowRows(
+	ctx context.Context, req *connect.Request[varvev1.ReadFlowRowsRequest], stream *connect.ServerStream[varvev1.FlowRows],
+) error {
 	period, err := s.period(ctx, req.Msg)
 	if err != nil {
 		return err
@@ -73,7 +75,9 @@ func (s *Service) withoutRecord(ctx context.Context, period *varvev1.FlowPeriod,
 }
 
 // ReadNodeFlowRows implements TableService.
-func (s *Service) ReadNodeFlowRows(ctx context.Context, req *connect.Request[varvev1.FlowPeriod], stream *connect.ServerStream[varvev1.NodeFlowRows]) error {
+func (s *Service) ReadNodeFlowRows(
+	ctx context.Context, req *connect.Request[varvev1.FlowPeriod], stream *connect.ServerStream[varvev1.NodeFlowRows],
+) error {
 	record, err := s.Records.Own(req.Msg)
 	if err != nil {
 		return err

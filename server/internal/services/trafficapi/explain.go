@@ -30,7 +30,9 @@ import (
 const maxRequests = 50
 
 // Explain implements TrafficService.
-func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.ExplainTrafficRequest]) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
+func (s *Service) Explain(
+	ctx context.Context, req *connect.Request[varvev1.ExplainTrafficRequest],
+) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
 	if s.Flows == nil {
 		return nil, s.Records.ErrNoFlows()
 	}
@@ -49,7 +51,8 @@ func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.Expl
 	}
 	// The server's node may refuse what the client's node has allowed.
 	var silent []*varvev1.SilentNode
-	if rank := func(e *varvev1.ExplainTrafficResponse) int { return explanationRank(e, req.Msg.RefusalText) }; !req.Msg.ThisNode && rank(found) < explainsBroken {
+	rank := func(e *varvev1.ExplainTrafficResponse) int { return explanationRank(e, req.Msg.RefusalText) }
+	if !req.Msg.ThisNode && rank(found) < explainsBroken {
 		request := &varvev1.ExplainTrafficRequest{
 			From:        req.Msg.From,
 			To:          req.Msg.To,
@@ -59,20 +62,22 @@ func (s *Service) Explain(ctx context.Context, req *connect.Request[varvev1.Expl
 			RefusalText: req.Msg.RefusalText,
 			ThisNode:    true,
 		}
-		silent = askTraffic(ctx, s.OtherNodes, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
-			return c.Explain(ctx, connect.NewRequest(request))
-		}, func(more *varvev1.ExplainTrafficResponse) {
-			if rank(more) > rank(found) {
-				found = more
-			}
-		})
+		silent = askTraffic(ctx, s.OtherNodes,
+			func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.ExplainTrafficResponse], error) {
+				return c.Explain(ctx, connect.NewRequest(request))
+			}, func(more *varvev1.ExplainTrafficResponse) {
+				if rank(more) > rank(found) {
+					found = more
+				}
+			})
 	}
 	if found == nil {
 		missing := ""
 		if len(silent) > 0 {
 			missing = fmt.Sprintf(" on the nodes that answer; %s does not", silent[0].Node)
 		}
-		return nil, apierr.NotFound("no flow from %s to %s, port %s, was recorded in that time%s", req.Msg.From, req.Msg.To, req.Msg.Port, missing)
+		return nil, apierr.NotFound("no flow from %s to %s, port %s, was recorded in that time%s",
+			req.Msg.From, req.Msg.To, req.Msg.Port, missing)
 	}
 	return connect.NewResponse(found), nil
 }
@@ -90,7 +95,9 @@ func parsePorts(text string) (traffic.Edge, error) {
 }
 
 // explainLine explains a line with the flows of this node. It returns nil if there are none.
-func (s *Service) explainLine(ctx context.Context, way traffic.Edge, refusalText string, span *outages.Span) (*varvev1.ExplainTrafficResponse, error) {
+func (s *Service) explainLine(
+	ctx context.Context, way traffic.Edge, refusalText string, span *outages.Span,
+) (*varvev1.ExplainTrafficResponse, error) {
 	flow, err := traffic.Sample(ctx, s.Flows, span.Names, way, span.FromNS, span.ToNS)
 	if flow == nil || err != nil {
 		return nil, err
@@ -152,7 +159,8 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 	}
 	var err error
 	if f.Verdict == flows.Dropped {
-		if why, err = s.addOutages(ctx, out, f, why, span); err != nil {
+		why, err = s.addOutages(ctx, out, f, why, span)
+		if err != nil {
 			out.Ended, out.Earlier = nil, nil
 			answer.Explain(out, outages.Failed(err))
 			return out, ctx.Err()
@@ -234,7 +242,9 @@ func sourceProtos(all []*traffic.Source) (out []*varvev1.PolicySource) {
 
 // addOutages adds the end of the last outage of a dropped flow, and the outages before it. It returns the answer that
 // explains that last outage.
-func (s *Service) addOutages(ctx context.Context, out *varvev1.ExplainTrafficResponse, f *flows.Flow, why *audit.Why, span *outages.Span) (*audit.Why, error) {
+func (s *Service) addOutages(
+	ctx context.Context, out *varvev1.ExplainTrafficResponse, f *flows.Flow, why *audit.Why, span *outages.Span,
+) (*audit.Why, error) {
 	why, ended, err := s.Outages.Last(ctx, why, span)
 	if err != nil {
 		return nil, err
@@ -262,7 +272,9 @@ func (s *Service) addOutages(ctx context.Context, out *varvev1.ExplainTrafficRes
 
 // stillRefused explains another pod, address or request of a line that the log still refuses. If there is none, it
 // returns ended, the explanation of f.
-func (s *Service) stillRefused(ctx context.Context, way traffic.Edge, f *flows.Flow, span *outages.Span, ended *varvev1.ExplainTrafficResponse) (*varvev1.ExplainTrafficResponse, error) {
+func (s *Service) stillRefused(
+	ctx context.Context, way traffic.Edge, f *flows.Flow, span *outages.Span, ended *varvev1.ExplainTrafficResponse,
+) (*varvev1.ExplainTrafficResponse, error) {
 	other, err := s.Outages.StillRefused(ctx, way, f, span)
 	switch {
 	case other != nil:

@@ -36,7 +36,11 @@ func emptyService(view fsm.View, x *fsm.Service) *varvev1.EmptyService {
 		revision = max(revision, l.Revision)
 	}
 	port := x.Set.Ports[0]
-	return &varvev1.EmptyService{Name: x.Ref.String(), Port: traffic.PortText(uint8(port.Protocol), uint16(port.Port)), Revision: uint64(revision)}
+	return &varvev1.EmptyService{
+		Name:     x.Ref.String(),
+		Port:     traffic.PortText(uint8(port.Protocol), uint16(port.Port)),
+		Revision: uint64(revision),
+	}
 }
 
 // deletedServiceAt returns a function for [traffic.Names.Deleted]. If the log cannot be read, the address keeps the name

@@ -58,7 +58,9 @@ const (
 )
 
 // Timeline implements TrafficService.
-func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.TimelineRequest]) (*connect.Response[varvev1.TimelineResponse], error) {
+func (s *Service) Timeline(
+	ctx context.Context, req *connect.Request[varvev1.TimelineRequest],
+) (*connect.Response[varvev1.TimelineResponse], error) {
 	from, to, err := s.Records.Span(cmp.Or(req.Msg.Since, "-1h"), req.Msg.Until, 0)
 	if err != nil {
 		return nil, err
@@ -95,24 +97,31 @@ func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.Tim
 		}
 		a, b := names.At(outage.ToNS).LinkEnds(l)
 		out.Breaks = append(out.Breaks, &varvev1.TrafficBreak{
-			From: a.Name, To: b.Name, Port: traffic.PortText(l.Protocol, l.Port), FromUnixNs: outage.FromNS, ToUnixNs: outage.ToNS, Drops: outage.Drops,
-			Refusal: convert.Refusal(&outage.Request),
+			From:       a.Name,
+			To:         b.Name,
+			Port:       traffic.PortText(l.Protocol, l.Port),
+			FromUnixNs: outage.FromNS,
+			ToUnixNs:   outage.ToNS,
+			Drops:      outage.Drops,
+			Refusal:    convert.Refusal(&outage.Request),
 		})
 	})
 	out.Breaks = limitRequestBreaks(out.Breaks)
 	if !req.Msg.ThisNode {
-		if out.Changes, out.ChangesOmitted, err = s.changesIn(ctx, from, to, selected.reader); err != nil {
+		out.Changes, out.ChangesOmitted, err = s.changesIn(ctx, from, to, selected.reader)
+		if err != nil {
 			return nil, err
 		}
 		request := &varvev1.TimelineRequest{Since: states.Stamp(from), Until: states.Stamp(to), Parts: parts, ThisNode: true}
 		request.Namespaces, request.SeenBy = req.Msg.Namespaces, req.Msg.SeenBy
-		out.Silent = askTraffic(ctx, s.OtherNodes, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TimelineResponse], error) {
-			more, err := c.Timeline(ctx, connect.NewRequest(request))
-			if err == nil && more.Msg.GetOfNamespaces() != out.GetOfNamespaces() {
-				return nil, errors.New("its agent is too old to select namespaces; upgrade it")
-			}
-			return more, err
-		}, func(more *varvev1.TimelineResponse) { addTimeline(out, more) })
+		out.Silent = askTraffic(ctx, s.OtherNodes,
+			func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TimelineResponse], error) {
+				more, err := c.Timeline(ctx, connect.NewRequest(request))
+				if err == nil && more.Msg.GetOfNamespaces() != out.GetOfNamespaces() {
+					return nil, errors.New("its agent is too old to select namespaces; upgrade it")
+				}
+				return more, err
+			}, func(more *varvev1.TimelineResponse) { addTimeline(out, more) })
 	}
 	slices.SortFunc(out.Breaks, func(a, b *varvev1.TrafficBreak) int {
 		return cmp.Or(cmp.Compare(a.FromUnixNs, b.FromUnixNs), strings.Compare(a.From, b.From), strings.Compare(a.To, b.To))
@@ -121,7 +130,9 @@ func (s *Service) Timeline(ctx context.Context, req *connect.Request[varvev1.Tim
 }
 
 // changesIn returns the newest changes in a time range that a reader sees, and the number of the others.
-func (s *Service) changesIn(ctx context.Context, fromNS, toNS int64, reader *tenant.Limit) (events []*varvev1.AuditEvent, omitted uint64, err error) {
+func (s *Service) changesIn(
+	ctx context.Context, fromNS, toNS int64, reader *tenant.Limit,
+) (events []*varvev1.AuditEvent, omitted uint64, err error) {
 	last, err := s.States.RevisionAt(ctx, toNS)
 	if err != nil {
 		return nil, 0, apierr.FromPast(ctx, err)
@@ -166,7 +177,9 @@ func (s *Service) changesIn(ctx context.Context, fromNS, toNS int64, reader *ten
 }
 
 // Map implements TrafficService.
-func (s *Service) Map(ctx context.Context, req *connect.Request[varvev1.TrafficMapRequest]) (*connect.Response[varvev1.TrafficMapResponse], error) {
+func (s *Service) Map(
+	ctx context.Context, req *connect.Request[varvev1.TrafficMapRequest],
+) (*connect.Response[varvev1.TrafficMapResponse], error) {
 	if s.Flows == nil {
 		return nil, s.Records.ErrNoFlows()
 	}
@@ -190,9 +203,10 @@ func (s *Service) Map(ctx context.Context, req *connect.Request[varvev1.TrafficM
 			sheet.party(traffic.Party{Name: flows.Workload(e.Ref.String()), Kind: traffic.Workload}).Pods++
 		}
 		request := &varvev1.TrafficMapRequest{At: states.Stamp(span.ToNS), Seconds: secondsOf(span), ThisNode: true}
-		out.Silent = askTraffic(ctx, s.OtherNodes, func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TrafficMapResponse], error) {
-			return c.Map(ctx, connect.NewRequest(request))
-		}, func(more *varvev1.TrafficMapResponse) { sheet.merge(more) })
+		out.Silent = askTraffic(ctx, s.OtherNodes,
+			func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TrafficMapResponse], error) {
+				return c.Map(ctx, connect.NewRequest(request))
+			}, func(more *varvev1.TrafficMapResponse) { sheet.merge(more) })
 		deleted, err := dialledDeleted(s.Auditor.Lookups(ctx), span.View, out)
 		if err != nil {
 			return nil, apierr.FromPast(ctx, err)
@@ -231,7 +245,8 @@ func (s *Service) span(ctx context.Context, at string, seconds uint32) (*outages
 			views = append(views, earlier)
 		}
 	}
-	if out.Names, err = s.Namer.Names(ctx, s.Node, out.FromNS, views...); err != nil {
+	out.Names, err = s.Namer.Names(ctx, s.Node, out.FromNS, views...)
+	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	out.Names.Deleted = deletedServiceAt(s.Auditor.Lookups(ctx), out.View)

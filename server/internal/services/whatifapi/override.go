@@ -53,7 +53,8 @@ func (s *Service) checkDeletable(ctx context.Context, what audit.PolicyOverride,
 				continue
 			}
 		}
-		return apierr.NotFound("delete[%d]: %s exists neither now nor at the beginning of that time; `varve policy list` shows all policies", i, ref)
+		return apierr.NotFound("delete[%d]: %s exists neither now nor at the beginning of that time; `varve policy list` shows all policies",
+			i, ref)
 	}
 	return nil
 }

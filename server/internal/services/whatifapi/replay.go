@@ -60,7 +60,9 @@ type Service struct {
 const progressPause = 250 * time.Millisecond
 
 // Replay implements WhatIfService.
-func (s *Service) Replay(ctx context.Context, req *connect.Request[varvev1.AuditReplayRequest], stream *connect.ServerStream[varvev1.ReplayUpdate]) error {
+func (s *Service) Replay(
+	ctx context.Context, req *connect.Request[varvev1.AuditReplayRequest], stream *connect.ServerStream[varvev1.ReplayUpdate],
+) error {
 	result, err := s.ReplayCluster(ctx, req.Msg, func(u *varvev1.ReplayUpdate) {
 		_ = stream.Send(u) // if the client is gone, ctx ends
 	})
@@ -71,7 +73,9 @@ func (s *Service) Replay(ctx context.Context, req *connect.Request[varvev1.Audit
 }
 
 // ReplayNode implements WhatIfService.
-func (s *Service) ReplayNode(ctx context.Context, req *connect.Request[varvev1.ReplayNodeRequest], stream *connect.ServerStream[varvev1.ReplayNodeUpdate]) error {
+func (s *Service) ReplayNode(
+	ctx context.Context, req *connect.Request[varvev1.ReplayNodeRequest], stream *connect.ServerStream[varvev1.ReplayNodeUpdate],
+) error {
 	what, err := s.parseWhatIf(cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest)))
 	if err != nil {
 		return err
@@ -100,7 +104,9 @@ func (s *Service) ReplayNode(ctx context.Context, req *connect.Request[varvev1.R
 
 // ReplayCluster lets all nodes replay their flows, and adds up the results. It calls show now and then, one call at a
 // time.
-func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayRequest, show func(*varvev1.ReplayUpdate)) (*varvev1.AuditReplayResponse, error) {
+func (s *Service) ReplayCluster(
+	ctx context.Context, req *varvev1.AuditReplayRequest, show func(*varvev1.ReplayUpdate),
+) (*varvev1.AuditReplayResponse, error) {
 	period, err := s.Records.Period(req.Since, req.Until)
 	if err != nil {
 		return nil, err
@@ -144,7 +150,12 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 	unjudged := doubt.Unjudged(ctx, s.Records.Past, s.Log.View())
 	for _, namespace := range slices.Sorted(maps.Keys(unjudged)) {
 		out.UndecidedGroups = append(out.UndecidedGroups, &varvev1.AuditReplayGroup{
-			From: "any", To: cmp.Or(namespace, "any"), Port: "any", Was: audit.Allowed.String(), Is: "undecided", Missing: []string{"meaning of " + unjudged[namespace]},
+			From:    "any",
+			To:      cmp.Or(namespace, "any"),
+			Port:    "any",
+			Was:     audit.Allowed.String(),
+			Is:      "undecided",
+			Missing: []string{"meaning of " + unjudged[namespace]},
 		})
 	}
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
@@ -156,7 +167,10 @@ func (s *Service) ReplayCluster(ctx context.Context, req *varvev1.AuditReplayReq
 }
 
 // replayRecord replays the flows of one node. alone says that no other node is asked.
-func (s *Service) replayRecord(ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride, req *varvev1.AuditReplayRequest, alone bool, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+func (s *Service) replayRecord(
+	ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride,
+	req *varvev1.AuditReplayRequest, alone bool, progress func(judged, found int),
+) (*varvev1.ReplayNodeResult, error) {
 	q, err := s.nodeQuestion(ctx, record)
 	if err != nil {
 		return nil, err
@@ -190,7 +204,8 @@ func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (
 	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
 	hasConntrack := record.Node == s.Node && !s.Archive && s.Node != recorded.Node
 	if hasConntrack && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
-		if q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows); err != nil {
+		q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows)
+		if err != nil {
 			return q, apierr.FromStream(fmt.Errorf("open connections: %w", err))
 		}
 	}
@@ -198,7 +213,9 @@ func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (
 }
 
 // replayAt asks another node for its part.
-func replayAt(ctx context.Context, o fanout.Node, req *varvev1.ReplayNodeRequest, progress func(judged, found int)) (*varvev1.ReplayNodeResult, error) {
+func replayAt(
+	ctx context.Context, o fanout.Node, req *varvev1.ReplayNodeRequest, progress func(judged, found int),
+) (*varvev1.ReplayNodeResult, error) {
 	stream, err := varvev1connect.NewWhatIfServiceClient(o.HTTP, o.URL).ReplayNode(ctx, connect.NewRequest(req))
 	if err != nil {
 		return nil, err

@@ -15,7 +15,9 @@ import (
 )
 
 // Suggest implements WhatIfService.
-func (s *Service) Suggest(ctx context.Context, req *connect.Request[varvev1.SuggestRequest]) (*connect.Response[varvev1.SuggestResponse], error) {
+func (s *Service) Suggest(
+	ctx context.Context, req *connect.Request[varvev1.SuggestRequest],
+) (*connect.Response[varvev1.SuggestResponse], error) {
 	return s.suggest(ctx, req, nil)
 }
 
@@ -47,7 +49,8 @@ func (s *Service) suggest(
 			return s.connectionsIn(ctx, record, req.Msg.Namespace)
 		},
 		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.SuggestNodeResponse, error) {
-			r, err := varvev1connect.NewWhatIfServiceClient(o.HTTP, o.URL).SuggestNode(ctx, connect.NewRequest(&varvev1.SuggestNodeRequest{Period: period, Namespace: req.Msg.Namespace}))
+			r, err := varvev1connect.NewWhatIfServiceClient(o.HTTP, o.URL).
+				SuggestNode(ctx, connect.NewRequest(&varvev1.SuggestNodeRequest{Period: period, Namespace: req.Msg.Namespace}))
 			if err != nil {
 				return nil, err
 			}
@@ -68,7 +71,9 @@ func (s *Service) suggest(
 }
 
 // SuggestNode implements WhatIfService.
-func (s *Service) SuggestNode(ctx context.Context, req *connect.Request[varvev1.SuggestNodeRequest]) (*connect.Response[varvev1.SuggestNodeResponse], error) {
+func (s *Service) SuggestNode(
+	ctx context.Context, req *connect.Request[varvev1.SuggestNodeRequest],
+) (*connect.Response[varvev1.SuggestNodeResponse], error) {
 	record, err := s.Records.Own(req.Msg.Period)
 	if err != nil {
 		return nil, err

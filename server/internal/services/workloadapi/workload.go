@@ -24,7 +24,9 @@ type Service struct {
 }
 
 // Get implements WorkloadService.
-func (s *Service) Get(ctx context.Context, req *connect.Request[varvev1.GetWorkloadRequest]) (*connect.Response[varvev1.GetWorkloadResponse], error) {
+func (s *Service) Get(
+	ctx context.Context, req *connect.Request[varvev1.GetWorkloadRequest],
+) (*connect.Response[varvev1.GetWorkloadResponse], error) {
 	namespace, name, _ := strings.Cut(req.Msg.Name, "/")
 	if namespace == "" || name == "" {
 		return nil, apierr.Invalid("name: %q is no workload; give NAMESPACE/NAME, such as shop/web", req.Msg.Name)

@@ -98,7 +98,8 @@ of these namespaces, with audit why, observe, audit replay and the web UI.`,
 		}),
 	}
 	flags := cmd.Flags()
-	cmdline.AddChoiceFlag(cmd, &role, "role", "admin", "what the certificate allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
+	cmdline.AddChoiceFlag(cmd, &role, "role", "admin",
+		"what the certificate allows: admin, reader, restorer, delegate", "admin", "reader", "restorer", "delegate")
 	flags.StringSliceVar(&namespaces, "policies-in", nil, "make a delegate who may apply and delete the policies of these namespaces")
 	flags.StringSliceVar(&streams, "notes-in", nil, "make a delegate who may append notes to these streams, and to those below them")
 	flags.StringSliceVar(&seen, "namespaces", nil, "make a reader who sees only the connections of these namespaces")
@@ -189,9 +190,10 @@ func certificateRevoke(conn *connection.Connection, out *output.Printer) *cobra.
 				return ambiguousName(args[0], found)
 			}
 			id := found[0].Id
-			return calls.AndPrint(out, cmd, c.Certificates.Revoke, &varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
-				printRevoked(out, "certificate", id, r.Revision)
-			})
+			return calls.AndPrint(out, cmd, c.Certificates.Revoke,
+				&varvev1.RevokeCertificateRequest{Id: id}, func(r *varvev1.RevokeCertificateResponse) {
+					printRevoked(out, "certificate", id, r.Revision)
+				})
 		}),
 	})
 }
@@ -218,7 +220,8 @@ func findCertificates(ctx context.Context, c *api.Client, name string) (found []
 		}
 	}
 	if len(found) == 0 {
-		return nil, exit.Nof("certificate %q: does not exist; `varve certificate list` shows the valid ones%s", name, nearest.Hint(name, slices.Values(known)))
+		return nil, exit.Nof("certificate %q: does not exist; `varve certificate list` shows the valid ones%s",
+			name, nearest.Hint(name, slices.Values(known)))
 	}
 	return found, nil
 }

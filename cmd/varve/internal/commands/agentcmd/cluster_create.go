@@ -76,7 +76,8 @@ func awaitAgent(ctx context.Context, socket string) (last error) {
 	ctx, cancel := context.WithTimeout(ctx, createTimeout)
 	defer cancel()
 	for {
-		if _, last = c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{})); last == nil || !timing.Sleep(ctx, time.Second/5) {
+		_, last = c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+		if last == nil || !timing.Sleep(ctx, time.Second/5) {
 			return last
 		}
 	}

@@ -65,7 +65,8 @@ follower. Stop the agent first. The command says what it will do, and asks.`,
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out.Format != output.Table && !yes && !dryRun {
-				return exit.Usagef("--output %s: the command cannot ask for a confirmation; give --yes, or --dry-run to see what would be lost", out.Format)
+				return exit.Usagef("--output %s: the command cannot ask for a confirmation; give --yes, or --dry-run to see what would be lost",
+					out.Format)
 			}
 			if err := settings.Load(agentFlags); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
@@ -127,7 +128,8 @@ func recoverCluster(ctx context.Context, out *output.Printer, stdin io.Reader, d
 		return out.PrintJSON(doc)
 	}
 	if r.Done {
-		fmt.Fprintf(out.Stdout, "%s: node %s is the only one that votes, at revision %d; start its agent\n", out.Colors.Good.Sprint("recovered"), r.Node, r.Revision)
+		fmt.Fprintf(out.Stdout, "%s: node %s is the only one that votes, at revision %d; start its agent\n",
+			out.Colors.Good.Sprint("recovered"), r.Node, r.Revision)
 	}
 	return nil
 }
@@ -150,7 +152,8 @@ func (r *recovery) readLog(ctx context.Context, dir string, copied *epoch.Copy) 
 		if err != nil {
 			return err
 		}
-		if r.access = epoch.ValidAgain(view); r.NewAuthority {
+		r.access = epoch.ValidAgain(view)
+		if r.NewAuthority {
 			r.access = epoch.LockedOut(view, r.Node)
 		}
 		if copied != nil {

@@ -56,7 +56,8 @@ func (s *agentSettings) ofThisMachine(cmd *cobra.Command, configFile, only strin
 			return needs, exit.Usagef("--%s: %s the machine on which it runs; run it on that node", flag, only)
 		}
 	}
-	if needs, err = machineNeeds(cmd.Context(), configFile, s); err != nil {
+	needs, err = machineNeeds(cmd.Context(), configFile, s)
+	if err != nil {
 		return needs, &exit.Error{Code: exit.Usage, Err: err}
 	}
 	return needs, nil
@@ -76,7 +77,8 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 		}
 		path = first.cfg.Socket
 	}
-	if path, err = socket.Path(path); err != nil {
+	path, err = socket.Path(path)
+	if err != nil {
 		return needs, fmt.Errorf("socket: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, calls.LastAnswerTimeout)
@@ -91,7 +93,8 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 	}
 	s.cfg.Defaulted.ClusterAddress = !s.flags.Given("cluster-address")
 	needs = s.cfg.MachineNeeds()
-	if needs.Running, needs.AgentPID = running, pid; running {
+	needs.Running, needs.AgentPID = running, pid
+	if running {
 		needs.Ranges, needs.Peers = clusterRanges(ctx, path)
 	}
 	return needs, nil

@@ -41,7 +41,8 @@ func Kubernetes(out *output.Printer) *cobra.Command {
 				return nil
 			}
 			if len(skipped) > 0 {
-				err = errors.Join(err, fmt.Errorf("the nodes %s do not answer, and still have varve; run `varve cleanup` there, or delete them", strings.Join(skipped, ", ")))
+				err = errors.Join(err,
+					fmt.Errorf("the nodes %s do not answer, and still have varve; run `varve cleanup` there, or delete them", strings.Join(skipped, ", ")))
 			}
 			return err
 		},

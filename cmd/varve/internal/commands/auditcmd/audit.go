@@ -30,7 +30,8 @@ who had it then. Moments are revisions, times or how long ago:
   varve audit diff -1h now --kind policy-set
   varve audit provenance ipcache 10.244.0.5
   varve audit replay lockdown.yaml --since 24h`)
-	cmd.AddCommand(auditAt(conn, out), auditVerify(conn, out), auditWhy(conn, out), auditBisect(conn, out), auditDiff(conn, out), auditProvenance(conn, out), auditReplay(conn, out))
+	cmd.AddCommand(auditAt(conn, out), auditVerify(conn, out), auditWhy(conn, out),
+		auditBisect(conn, out), auditDiff(conn, out), auditProvenance(conn, out), auditReplay(conn, out))
 	return cmd
 }
 
@@ -38,8 +39,10 @@ who had it then. Moments are revisions, times or how long ago:
 func addQuestionFlags(conn *connection.Connection, cmd *cobra.Command, from, to, port *string, about *varvev1.RequestQuestion) {
 	flags := cmd.Flags()
 	flags.StringVar(from, "from", "", "client: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY")
-	flags.StringVar(to, "to", "", "server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
-	flags.StringVar(port, "port", "", "server's port: 80 (TCP), 53/udp, a named port such as http, a type such as 8/icmp, or a protocol such as gre or 47/ip")
+	flags.StringVar(to, "to", "",
+		"server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
+	flags.StringVar(port, "port", "",
+		"server's port: 80 (TCP), 53/udp, a named port such as http, a type such as 8/icmp, or a protocol such as gre or 47/ip")
 	for _, name := range []string{"from", "to", "port"} {
 		_ = cmd.MarkFlagRequired(name)
 	}

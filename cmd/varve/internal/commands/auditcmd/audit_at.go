@@ -36,7 +36,8 @@ log. A moment is one of
   varve audit at now --log march.varve`,
 		Args: cmdline.OneArg("MOMENT"),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if req.At, err = cmdline.Moment(out, args[0]); err != nil {
+			req.At, err = cmdline.Moment(out, args[0])
+			if err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			c, err := conn.Dial(cmd.Context())
@@ -77,7 +78,10 @@ func showAt(out *output.Printer, r *varvev1.AuditAtResponse, summary bool) {
 		for _, show := range []struct {
 			name string
 			show func(*output.Printer, *varvev1.DumpResponse)
-		}{{"Endpoints", bpfmaps.ShowEndpointMap}, {"IP cache", bpfmaps.ShowIPCache}, {"Classes", bpfmaps.ShowClasses}, {"Policy", bpfmaps.ShowPolicyMap}, {"Names", bpfmaps.ShowFQDNMap}} {
+		}{
+			{"Endpoints", bpfmaps.ShowEndpointMap}, {"IP cache", bpfmaps.ShowIPCache},
+			{"Classes", bpfmaps.ShowClasses}, {"Policy", bpfmaps.ShowPolicyMap}, {"Names", bpfmaps.ShowFQDNMap},
+		} {
 			heading(out, show.name)
 			show.show(out, r.Rows)
 		}
@@ -96,15 +100,18 @@ func showAt(out *output.Printer, r *varvev1.AuditAtResponse, summary bool) {
 	}
 	out.PrintGrid(g, "no namespaces")
 	heading(out, "Endpoints")
-	g = output.NewGrid("NAMESPACE", "NAME", "NODE", "IDENTITY", "IPV4", "IPV6", "REVISION", "LABELS").Optional("IPV6", "IDENTITY", "NODE", "LABELS")
+	g = output.NewGrid("NAMESPACE", "NAME", "NODE", "IDENTITY", "IPV4", "IPV6", "REVISION", "LABELS").
+		Optional("IPV6", "IDENTITY", "NODE", "LABELS")
 	for _, e := range r.Endpoints {
-		g.Add(e.Namespace, e.Name, e.Node, human.Number(e.Identity), human.OrDash(e.Ipv4), human.OrDash(e.Ipv6), human.Number(e.Revision), human.OrDash(human.Labels(e.Labels)))
+		g.Add(e.Namespace, e.Name, e.Node, human.Number(e.Identity), human.OrDash(e.Ipv4),
+			human.OrDash(e.Ipv6), human.Number(e.Revision), human.OrDash(human.Labels(e.Labels)))
 	}
 	out.PrintGrid(g, "no endpoints")
 	heading(out, "Policies")
 	g = output.NewGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").Optional("REVISION", "RULES")
 	for _, p := range r.Policies {
-		g.Add(policy.KindName(p.Ref.GetKind()), human.OrDash(p.Ref.GetNamespace()), p.Ref.GetName(), human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(len(p.Endpoints)))
+		g.Add(policy.KindName(p.Ref.GetKind()), human.OrDash(p.Ref.GetNamespace()), p.Ref.GetName(),
+			human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(len(p.Endpoints)))
 	}
 	out.PrintGrid(g, "no policies")
 	heading(out, "Identities")

@@ -47,7 +47,8 @@ exit code is 1 if nothing changed.`,
 		}),
 	}
 	addQuestionFlags(conn, cmd, &req.From, &req.To, &req.Port, &about)
-	cmd.Flags().Var(cmdline.MomentFlag(out, &req.Since), "since", "find the first change after this moment, instead of the last change: "+cmdline.MomentHelp)
+	cmd.Flags().Var(cmdline.MomentFlag(out, &req.Since), "since",
+		"find the first change after this moment, instead of the last change: "+cmdline.MomentHelp)
 	cmd.Flags().Var(cmdline.MomentFlag(out, &req.At), "at", "look only for changes up to this moment: "+cmdline.MomentHelp)
 	cmd.Flags().BoolVar(&req.All, "all", false, "find all changes, not only one")
 	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)
@@ -57,7 +58,8 @@ exit code is 1 if nothing changed.`,
 
 func showBisect(out *output.Printer, r *varvev1.BisectResponse) {
 	if r.Reason == string(verdict.ResultLockdown) {
-		fmt.Fprintf(out.Stdout, "%s at revision %d by a lockdown, which is no event of the log\n%s\n", render.Outcome(out, r.Outcome), r.At, r.Explanation)
+		fmt.Fprintf(out.Stdout, "%s at revision %d by a lockdown, which is no event of the log\n%s\n",
+			render.Outcome(out, r.Outcome), r.At, r.Explanation)
 		if len(r.Flips) == 0 {
 			return
 		}

@@ -11,7 +11,9 @@ import (
 
 func TestWhyAndBisectNameTheDeniedFamily(t *testing.T) {
 	for reason, want := range map[string]string{"ipv4-denied": "denied (only IPv4)", "ipv6-denied": "denied (only IPv6)"} {
-		flip := &varvev1.AuditFlip{Revision: 7, Before: "allowed", After: "denied", ReasonBefore: "allowed", Reason: reason, Event: &varvev1.AuditEvent{Revision: 7}}
+		flip := &varvev1.AuditFlip{
+			Revision: 7, Before: "allowed", After: "denied", ReasonBefore: "allowed", Reason: reason, Event: &varvev1.AuditEvent{Revision: 7},
+		}
 		var out strings.Builder
 		printer := output.New(&out, io.Discard)
 		showBisect(printer, &varvev1.BisectResponse{Flips: []*varvev1.AuditFlip{flip}})

@@ -51,7 +51,8 @@ ids, is shown only if --kind names it. Moments are
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			for i, to := range []*string{&req.From, &req.To} {
 				var err error
-				if *to, err = cmdline.Moment(out, args[i]); err != nil {
+				*to, err = cmdline.Moment(out, args[i])
+				if err != nil {
 					return &exit.Error{Code: exit.Usage, Err: err}
 				}
 			}
@@ -116,20 +117,23 @@ func (p *diffPrinter) part(r *varvev1.AuditDiffResponse) error {
 	}
 	switch part := r.Part.(type) {
 	case *varvev1.AuditDiffResponse_Span:
-		fmt.Fprintf(p.out.Stdout, "From %s to %s\n", p.out.RevisionAt(part.Span.From.GetRevision(), part.Span.From.GetTimeUnixNs()), p.out.RevisionAt(part.Span.To.GetRevision(), part.Span.To.GetTimeUnixNs()))
+		fmt.Fprintf(p.out.Stdout, "From %s to %s\n", p.out.RevisionAt(part.Span.From.GetRevision(), part.Span.From.GetTimeUnixNs()),
+			p.out.RevisionAt(part.Span.To.GetRevision(), part.Span.To.GetTimeUnixNs()))
 	case *varvev1.AuditDiffResponse_Event:
 		p.tableFor("Events", "REVISION", "TIME", "ACTOR", "EVENT").Add(eventCells(p.out, part.Event)...)
 	case *varvev1.AuditDiffResponse_State:
 		s := part.State
 		sign, text := p.sign(human.Printable(s.Was), human.Printable(s.Is))
-		p.tableFor("State", "", "KIND", "NAME", "ROW", "REVISION").Add(sign, s.Kind, human.Printable(s.Name), human.LabelShortener.Replace(text), revisionOrDash(s.Revision))
+		p.tableFor("State", "", "KIND", "NAME", "ROW", "REVISION").
+			Add(sign, s.Kind, human.Printable(s.Name), human.LabelShortener.Replace(text), revisionOrDash(s.Revision))
 		if s.Diff != "" {
 			p.diffs = append(p.diffs, s.Diff)
 		}
 	case *varvev1.AuditDiffResponse_Row:
 		row := part.Row
 		sign, text := p.sign(row.Was, row.Is)
-		p.tableFor("Map "+row.Map, "", "KEY", "ROW", "BEHIND IT").Add(sign, human.LabelShortener.Replace(row.Key), human.LabelShortener.Replace(text), rowCause(row))
+		p.tableFor("Map "+row.Map, "", "KEY", "ROW", "BEHIND IT").
+			Add(sign, human.LabelShortener.Replace(row.Key), human.LabelShortener.Replace(text), rowCause(row))
 	}
 	return nil
 }
@@ -264,7 +268,8 @@ revision. Maps and keys are as "varve bpf MAP list" prints them:
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req.Map, req.Key = args[0], args[1:]
 			if !slices.Contains(bpfmaps.Logged, req.Map) {
-				return exit.Usagef("map %q: give one of %s%s", req.Map, strings.Join(bpfmaps.Logged, ", "), nearest.Hint(req.Map, slices.Values(bpfmaps.Logged)))
+				return exit.Usagef("map %q: give one of %s%s",
+					req.Map, strings.Join(bpfmaps.Logged, ", "), nearest.Hint(req.Map, slices.Values(bpfmaps.Logged)))
 			}
 			resp, err := c.Audit.Provenance(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
@@ -279,7 +284,8 @@ revision. Maps and keys are as "varve bpf MAP list" prints them:
 
 func showProvenance(out *output.Printer, r *varvev1.ProvenanceResponse) {
 	g := output.NewGrid()
-	g.Add("Row", fmt.Sprintf("%s of map %s, node %s, at %s", human.LabelShortener.Replace(r.Key), r.Map, r.Node, out.RevisionAt(r.At.GetRevision(), r.At.GetTimeUnixNs())))
+	g.Add("Row", fmt.Sprintf("%s of map %s, node %s, at %s",
+		human.LabelShortener.Replace(r.Key), r.Map, r.Node, out.RevisionAt(r.At.GetRevision(), r.At.GetTimeUnixNs())))
 	g.Add("Value", human.LabelShortener.Replace(r.Value))
 	g.Add("Rules", human.OrDash(strings.Join(r.Rules, ", ")))
 	out.PrintGrid(g, "")

@@ -113,7 +113,9 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 }
 
 // replayWithProgress runs a replay, and draws a progress bar meanwhile.
-func replayWithProgress(ctx context.Context, out *output.Printer, c *api.Client, req *varvev1.AuditReplayRequest) (*varvev1.AuditReplayResponse, error) {
+func replayWithProgress(
+	ctx context.Context, out *output.Printer, c *api.Client, req *varvev1.AuditReplayRequest,
+) (*varvev1.AuditReplayResponse, error) {
 	stream, err := c.WhatIf.Replay(ctx, connect.NewRequest(req))
 	if err != nil {
 		return nil, err
@@ -135,7 +137,8 @@ func replayWithProgress(ctx context.Context, out *output.Printer, c *api.Client,
 func showReplay(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	switch {
 	case len(r.Groups) == 0 && r.Coverage.GetIncomplete():
-		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("The answer is incomplete.")+" The nodes that answered have found no difference; the others may have one.")
+		fmt.Fprintln(out.Stdout,
+			out.Colors.Bad.Sprint("The answer is incomplete.")+" The nodes that answered have found no difference; the others may have one.")
 	case len(r.Groups) == 0 && r.Coverage.GetFlowsGone():
 		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("The answer is incomplete.")+" Some flows of this period are gone, and they may change.")
 	case len(r.Groups) == 0 && len(r.UndecidedGroups) > 0:
@@ -143,10 +146,13 @@ func showReplay(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	case len(r.Groups) == 0:
 		fmt.Fprintln(out.Stdout, out.Colors.Good.Sprint("No recorded flow would have been allowed or denied differently."))
 	default:
-		fmt.Fprintf(out.Stdout, "%s, seen %s, would have been allowed or denied differently:\n\n", out.Colors.Bad.Sprint(human.Plural(int(r.DifferingFlows), "flow")), human.Times(r.DifferingEvents))
-		g := output.NewGrid("FROM", "TO", "PORT", "WAS", "WOULD BE", "FLOWS", "SEEN", "LAST", "BECAUSE", "FOR EXAMPLE").Optional("FOR EXAMPLE", "LAST", "SEEN", "FLOWS")
+		fmt.Fprintf(out.Stdout, "%s, seen %s, would have been allowed or denied differently:\n\n",
+			out.Colors.Bad.Sprint(human.Plural(int(r.DifferingFlows), "flow")), human.Times(r.DifferingEvents))
+		g := output.NewGrid("FROM", "TO", "PORT", "WAS", "WOULD BE", "FLOWS", "SEEN", "LAST", "BECAUSE", "FOR EXAMPLE").
+			Optional("FOR EXAMPLE", "LAST", "SEEN", "FLOWS")
 		for _, x := range r.Groups {
-			g.Add(x.From, x.To, x.Port, render.Outcome(out, x.Was), render.Outcome(out, x.Is), human.Number(x.Flows), human.Number(x.Events), out.Time(x.LastUnixNs), human.OrDash(x.Because), x.Samples[0])
+			g.Add(x.From, x.To, x.Port, render.Outcome(out, x.Was), render.Outcome(out, x.Is), human.Number(x.Flows),
+				human.Number(x.Events), out.Time(x.LastUnixNs), human.OrDash(x.Because), x.Samples[0])
 		}
 		out.PrintGrid(g, "")
 	}
@@ -179,14 +185,17 @@ func showUndecided(out *output.Printer, r *varvev1.AuditReplayResponse) {
 		}
 	}
 	if len(objects) > 0 {
-		fmt.Fprintf(out.Stdout, "\n%s, because a replay judges only policies, and the file also changes:\n\n  %s\n\n", out.Colors.Bad.Sprint("Undecided"), strings.Join(objects, "\n  "))
+		fmt.Fprintf(out.Stdout, "\n%s, because a replay judges only policies, and the file also changes:\n\n  %s\n\n",
+			out.Colors.Bad.Sprint("Undecided"), strings.Join(objects, "\n  "))
 		fmt.Fprintln(out.Stdout, "Apply these objects first, or take them out of the file.")
 	}
 	if len(groups) == 0 {
 		return
 	}
-	fmt.Fprintf(out.Stdout, "\n%s, because the record lacks something that the policies would look at:\n\n", out.Colors.Bad.Sprint("Undecided"))
-	g := output.NewGrid("FROM", "TO", "PORT", "WAS", "NOT RECORDED", "FLOWS", "SEEN", "RULES", "FOR EXAMPLE").Optional("FOR EXAMPLE", "SEEN", "FLOWS")
+	fmt.Fprintf(out.Stdout, "\n%s, because the record lacks something that the policies would look at:\n\n",
+		out.Colors.Bad.Sprint("Undecided"))
+	g := output.NewGrid("FROM", "TO", "PORT", "WAS", "NOT RECORDED", "FLOWS", "SEEN", "RULES", "FOR EXAMPLE").
+		Optional("FOR EXAMPLE", "SEEN", "FLOWS")
 	for _, x := range groups {
 		flows, events, was := human.Number(x.Flows), human.Number(x.Events), render.Outcome(out, x.Was)
 		if x.Flows == 0 { // they are not in the record at all

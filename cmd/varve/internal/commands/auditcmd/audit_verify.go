@@ -35,7 +35,8 @@ such heads; by default those in the cluster's archive.`),
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			var err error
-			if req.Witnesses, err = witnesses.Lines(); err != nil {
+			req.Witnesses, err = witnesses.Lines()
+			if err != nil {
 				return err
 			}
 			resp, err := c.Audit.Verify(cmd.Context(), connect.NewRequest(&req))

@@ -145,17 +145,25 @@ func queryOtherCluster(ctx context.Context, out *output.Printer, own *varvev1.Wh
 	if err != nil {
 		return err
 	}
-	own.Others = append(own.Others, &varvev1.ClusterWhy{Cluster: known, Proven: bytes.Equal(then.Msg.Chain, known.Chain), Why: why.Msg, Chain: now.Msg.Chain})
+	own.Others = append(own.Others, &varvev1.ClusterWhy{
+		Cluster: known,
+		Proven:  bytes.Equal(then.Msg.Chain, known.Chain),
+		Why:     why.Msg,
+		Chain:   now.Msg.Chain,
+	})
 	return nil
 }
 
 // showOther prints what the log of the other cluster says about the connection.
 func showOther(out *output.Printer, o *varvev1.ClusterWhy, isPast bool) {
-	heading(out, fmt.Sprintf("The log of cluster %s says, at revision %d, chain value %x", o.Cluster.Name, o.Why.Revision, o.Chain[:min(len(o.Chain), 6)]))
+	heading(out, fmt.Sprintf("The log of cluster %s says, at revision %d, chain value %x",
+		o.Cluster.Name, o.Why.Revision, o.Chain[:min(len(o.Chain), 6)]))
 	if o.Proven {
-		fmt.Fprintf(out.Stdout, "%s: this cluster was told the same chain value for revision %d, %x\n", out.Colors.Good.Sprint("proven"), o.Cluster.Revision, o.Cluster.Chain[:min(len(o.Cluster.Chain), 6)])
+		fmt.Fprintf(out.Stdout, "%s: this cluster was told the same chain value for revision %d, %x\n",
+			out.Colors.Good.Sprint("proven"), o.Cluster.Revision, o.Cluster.Chain[:min(len(o.Cluster.Chain), 6)])
 	} else {
-		fmt.Fprintf(out.Stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n", out.Colors.Bad.Sprint("not proven"), o.Cluster.Revision)
+		fmt.Fprintf(out.Stdout, "%s: this cluster was told another chain value for revision %d, so this is another log, or somebody changed it\n",
+			out.Colors.Bad.Sprint("not proven"), o.Cluster.Revision)
 	}
 	r := remedy{cluster: o.Cluster.Name}
 	if isPast {
@@ -193,7 +201,8 @@ func showSides(out *output.Printer, w *varvev1.WhyResponse) {
 		if !s.Allowed {
 			verdict = "deny"
 		}
-		g.Add(s.Direction, s.Subject, render.Verdict(out, verdict), strings.Join(append(slices.Clone(s.PassedBy), sideReason(s)), "\n"), human.OrDash(s.Row))
+		g.Add(s.Direction, s.Subject, render.Verdict(out, verdict),
+			strings.Join(append(slices.Clone(s.PassedBy), sideReason(s)), "\n"), human.OrDash(s.Row))
 	}
 	out.PrintGrid(g, "")
 	render.ShowVerdictService(out, w.Service)

@@ -32,10 +32,11 @@ func showEvidence(out *output.Printer, e *varvev1.AuditEvidence) {
 // showBackends prints the counts of each server, unless the sentence about all has said the same.
 func showBackends(out *output.Printer, w *varvev1.WhyResponse) {
 	all := w.Evidence.GetBackends()
-	if len(all) == 0 || len(all) == 1 && w.Service == nil {
+	if len(all) == 0 || (len(all) == 1 && w.Service == nil) {
 		return
 	}
-	g := output.NewGrid("SERVER", "ADDRESS", "NODE", "ANSWERED", "REFUSED", "UNANSWERED", "DROPPED", "LAST WORKED", "NOTE").Optional("NODE", "NOTE")
+	g := output.NewGrid("SERVER", "ADDRESS", "NODE", "ANSWERED", "REFUSED", "UNANSWERED", "DROPPED", "LAST WORKED", "NOTE").
+		Optional("NODE", "NOTE")
 	for _, b := range all[:min(len(all), maxBackends)] {
 		worked, note := "-", "-"
 		if b.WorkedUnixNs != 0 {

@@ -24,7 +24,8 @@ import (
 func Cluster(conn *connection.Connection, out *output.Printer, create, recovery *cobra.Command) *cobra.Command {
 	cmd := cmdline.Group("cluster", "Show the cluster's health, recover it, and rotate its CA", "", "  varve cluster status")
 	cmd.AddCommand(clusterUpgrade(conn, out))
-	cmd.AddCommand(clusterStatus(conn, out), clusterPools(conn, out), clusterCorrections(conn, out), create, recovery, clusterRotateCA(conn, out), clusterRetireCA(conn, out))
+	cmd.AddCommand(clusterStatus(conn, out), clusterPools(conn, out), clusterCorrections(conn, out),
+		create, recovery, clusterRotateCA(conn, out), clusterRetireCA(conn, out))
 	return cmd
 }
 
@@ -64,7 +65,8 @@ led, and who was healthy.`,
 
 func showCluster(out *output.Printer, s *varvev1.ClusterStatusResponse) {
 	if out.PrintMoment(s.At); s.At != nil {
-		fmt.Fprintf(out.Stdout, "cluster %s at revision %d; the log does not say who voted or led, and who was healthy\n\n", s.Cluster, s.Revision)
+		fmt.Fprintf(out.Stdout, "cluster %s at revision %d; the log does not say who voted or led, and who was healthy\n\n",
+			s.Cluster, s.Revision)
 		return
 	}
 	leader := out.Colors.Bad.Sprint("nobody")
@@ -83,7 +85,8 @@ func showCluster(out *output.Printer, s *varvev1.ClusterStatusResponse) {
 }
 
 func showClusterNodes(out *output.Printer, s *varvev1.ClusterStatusResponse) {
-	g := output.NewGrid("NAME", "ROLE", "HEALTH", "LAG", "HEARD", "ADDRESS", "VERSION", "ENDPOINT RANGES").Optional("ENDPOINT RANGES", "VERSION", "HEARD")
+	g := output.NewGrid("NAME", "ROLE", "HEALTH", "LAG", "HEARD", "ADDRESS", "VERSION", "ENDPOINT RANGES").
+		Optional("ENDPOINT RANGES", "VERSION", "HEARD")
 	for _, n := range s.Nodes {
 		heard, lag := "-", human.Number(n.Lag)
 		if s.At != nil {
@@ -92,7 +95,8 @@ func showClusterNodes(out *output.Printer, s *varvev1.ClusterStatusResponse) {
 		if n.HeardUnixNs > 0 {
 			heard = human.Duration(time.Since(time.Unix(0, n.HeardUnixNs)).Round(100*time.Millisecond)) + " ago"
 		}
-		g.Add(n.Name, human.OrDash(n.Role), render.HealthOf(out, n), lag, heard, human.OrDash(n.Address), human.OrDash(n.Version), human.OrDash(strings.Join(n.EndpointCidrs, " ")))
+		g.Add(n.Name, human.OrDash(n.Role), render.HealthOf(out, n), lag, heard, human.OrDash(n.Address),
+			human.OrDash(n.Version), human.OrDash(strings.Join(n.EndpointCidrs, " ")))
 	}
 	out.PrintGrid(g, "no nodes")
 }

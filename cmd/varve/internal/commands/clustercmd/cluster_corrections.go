@@ -77,7 +77,9 @@ entity cluster first, if they need the node.`,
 				return exit.Usagef("give the name %s; the cluster enables all other corrections by itself", strings.Join(names, " or "))
 			}
 			enabled := &eventpb.CorrectionsEnabled{Corrections: isolation.Waits[slices.Index(names, args[0])].Message()}
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}}}})
+			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
+				Events: []*eventpb.Event{{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}}},
+			})
 		},
 	})
 }

@@ -58,7 +58,9 @@ from the old one.`,
 			if now := resp.Msg.ServicePools; len(now) == 2 {
 				want.ServiceIpv4Cidr, want.ServiceIpv6Cidr = now[0], now[1]
 			}
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: want}}}})
+			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
+				Events: []*eventpb.Event{{Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: want}}},
+			})
 		}),
 	}
 	flags := cmd.Flags()

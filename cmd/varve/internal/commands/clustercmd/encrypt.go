@@ -23,7 +23,8 @@ import (
 
 // Encrypt returns `varve encrypt`.
 func Encrypt(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("encrypt", "Show IPsec encryption between nodes, and rotate its keys", "", "  varve encrypt status\n  varve encrypt rotate")
+	cmd := cmdline.Group("encrypt", "Show IPsec encryption between nodes, and rotate its keys",
+		"", "  varve encrypt status\n  varve encrypt rotate")
 	cmd.AddCommand(encryptStatus(conn, out), encryptRotate(conn, out))
 	return cmd
 }
@@ -100,7 +101,9 @@ old key file, is cut off until it has the new keys.`,
 		Example: "  varve encrypt rotate\n  varve encrypt rotate --now",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(_ *api.Client, cmd *cobra.Command, _ []string) error {
-			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{Events: []*eventpb.Event{{Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{Now: now}}}}})
+			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
+				Events: []*eventpb.Event{{Payload: &eventpb.Event_KeysRotated{KeysRotated: &eventpb.KeysRotated{Now: now}}}},
+			})
 		}),
 	}
 	cmd.Flags().BoolVar(&now, "now", false, "remove the old keys at once")

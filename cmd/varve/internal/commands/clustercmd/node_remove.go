@@ -23,7 +23,9 @@ const (
 type remover struct{ *api.Client }
 
 // remove looks up the result if the agent cannot tell it. It never repeats the call, since the node may have joined again.
-func (r remover) remove(ctx context.Context, req *connect.Request[varvev1.RemoveNodeRequest]) (*connect.Response[varvev1.RemoveNodeResponse], error) {
+func (r remover) remove(
+	ctx context.Context, req *connect.Request[varvev1.RemoveNodeRequest],
+) (*connect.Response[varvev1.RemoveNodeResponse], error) {
 	resp, err := r.Cluster.RemoveNode(ctx, req)
 	if !mayBeRecorded(err) {
 		return resp, err

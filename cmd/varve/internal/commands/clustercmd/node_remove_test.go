@@ -21,7 +21,9 @@ type failingRemoval struct {
 	calls int
 }
 
-func (f *failingRemoval) RemoveNode(context.Context, *connect.Request[varvev1.RemoveNodeRequest]) (*connect.Response[varvev1.RemoveNodeResponse], error) {
+func (f *failingRemoval) RemoveNode(
+	context.Context, *connect.Request[varvev1.RemoveNodeRequest],
+) (*connect.Response[varvev1.RemoveNodeResponse], error) {
 	f.calls++
 	return nil, f.err
 }
@@ -33,7 +35,9 @@ type restartingNodes struct {
 	calls   int
 }
 
-func (n *restartingNodes) List(context.Context, *connect.Request[varvev1.ListNodesRequest]) (*connect.Response[varvev1.ListNodesResponse], error) {
+func (n *restartingNodes) List(
+	context.Context, *connect.Request[varvev1.ListNodesRequest],
+) (*connect.Response[varvev1.ListNodesResponse], error) {
 	n.calls++
 	node := n.present
 	switch n.calls {

@@ -54,7 +54,7 @@ type contextInfo struct {
 }
 
 func infoOf(c *contexts.File, name string) contextInfo {
-	info := contextInfo{Name: name, Current: name == c.Current || name == contexts.Local && c.Current == ""}
+	info := contextInfo{Name: name, Current: name == c.Current || (name == contexts.Local && c.Current == "")}
 	r := c.All[name]
 	if r == nil {
 		return info
@@ -148,7 +148,8 @@ func contextUse(out *output.Printer) *cobra.Command {
 				return err
 			}
 			server := "the agent of this machine"
-			if all.Current = ""; args[0] != contexts.Local {
+			all.Current = ""
+			if args[0] != contexts.Local {
 				r, err := all.Get(args[0])
 				if err != nil {
 					return err
@@ -189,7 +190,8 @@ give several, commands use the first that works. The credential is a file that
 			if err := all.Save(); err != nil {
 				return err
 			}
-			fmt.Fprintf(out.Stdout, "context %s %s; `varve context use %s` makes all commands use it\n", args[0], out.Colors.Good.Sprint("added"), args[0])
+			fmt.Fprintf(out.Stdout, "context %s %s; `varve context use %s` makes all commands use it\n",
+				args[0], out.Colors.Good.Sprint("added"), args[0])
 			return nil
 		},
 	}

@@ -34,7 +34,8 @@ pair, addresses, routes, an identity that follows from its labels, and policy.`,
   varve endpoint label web tier=front
   varve endpoint delete web`)
 	cmd.Aliases = []string{"endpoints", "ep"}
-	cmd.AddCommand(endpointAdd(conn, out), endpointList(conn, out), endpointGet(conn, out), endpointLabel(conn, out), endpointConfig(conn, out), endpointDelete(conn, out),
+	cmd.AddCommand(endpointAdd(conn, out), endpointList(conn, out), endpointGet(conn, out),
+		endpointLabel(conn, out), endpointConfig(conn, out), endpointDelete(conn, out),
 		endpointAdopt(conn, out), endpointRelease(conn, out))
 	return cmd
 }
@@ -59,7 +60,8 @@ func endpointList(conn *connection.Connection, out *output.Printer) *cobra.Comma
 			resp.Msg.Endpoints = slices.DeleteFunc(resp.Msg.Endpoints, func(e *varvev1.Endpoint) bool { return !wanted.Matches(e.Labels) })
 			return out.Print(resp.Msg, func() {
 				out.PrintMoment(resp.Msg.At)
-				g := output.NewGrid("NAMESPACE", "NAME", "ID", "IDENTITY", "IPV4", "IPV6", "INGRESS", "EGRESS", "STATE", "LABELS").Optional("ID", "IPV6", "IDENTITY", "LABELS", "NAMESPACE")
+				g := output.NewGrid("NAMESPACE", "NAME", "ID", "IDENTITY", "IPV4", "IPV6", "INGRESS", "EGRESS", "STATE", "LABELS").
+					Optional("ID", "IPV6", "IDENTITY", "LABELS", "NAMESPACE")
 				for _, e := range resp.Msg.Endpoints {
 					g.Add(e.Namespace, e.Name, human.Number(e.Id), human.Number(e.Identity), human.OrDash(e.Ipv4), human.OrDash(e.Ipv6),
 						enforced(e, e.IngressEnforced), enforced(e, e.EgressEnforced), endpointState(out, e.State), human.OrDash(human.Labels(e.Labels)))
@@ -91,14 +93,16 @@ func endpointGet(conn *connection.Connection, out *output.Printer) *cobra.Comman
 			if err != nil {
 				return err
 			}
-			resp, err := c.Endpoints.Get(cmd.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.Namespace, Name: ref.Name, At: at}))
+			resp, err := c.Endpoints.Get(cmd.Context(),
+				connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.Namespace, Name: ref.Name, At: at}))
 			if connect.CodeOf(err) == connect.CodeNotFound {
 				pods := podsOf(cmd.Context(), c, ref, at, isWorkload)
 				if len(pods) == 0 {
 					return err
 				}
 				out.Warn(fmt.Sprintf("workload %s has %s; this is %s", ref, human.Plural(len(pods), "pod"), pods[0]))
-				resp, err = c.Endpoints.Get(cmd.Context(), connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.Namespace, Name: pods[0], At: at}))
+				resp, err = c.Endpoints.Get(cmd.Context(),
+					connect.NewRequest(&varvev1.GetEndpointRequest{Namespace: ref.Namespace, Name: pods[0], At: at}))
 			}
 			if err != nil {
 				return err

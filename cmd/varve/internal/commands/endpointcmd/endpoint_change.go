@@ -50,7 +50,8 @@ only what differs.`,
 				return err
 			}
 			req.Namespace, req.Name = ref.Namespace, ref.Name
-			if req.Labels, err = cmdline.ParseLabels("--labels", labels); err != nil {
+			req.Labels, err = cmdline.ParseLabels("--labels", labels)
+			if err != nil {
 				return err
 			}
 			for _, p := range ports {
@@ -76,20 +77,25 @@ only what differs.`,
 	flags.StringVar(&req.ServiceAccount, "service-account", "", "service account (default \"default\")")
 	flags.StringSliceVar(&req.Addresses, "address", nil, "address, at most one IPv4 and one IPv6 (default the next free ones)")
 	flags.StringSliceVar(&ports, "port", nil, "named port, name=number/protocol, repeatable")
-	flags.StringSliceVar(&published, "publish", nil, "host port that leads to the endpoint, [address:]port:container-port[/protocol], repeatable")
+	flags.StringSliceVar(&published, "publish", nil,
+		"host port that leads to the endpoint, [address:]port:container-port[/protocol], repeatable")
 	flags.StringVar(&req.ContainerInterface, "interface", "", "name of the interface in the network namespace (default eth0)")
 	flags.BoolVar(&req.PolicyAuditMode, "policy-audit-mode", false, "do not drop the endpoint's packets that policy denies; only report them")
 	flags.Uint32Var(&req.Mtu, "mtu", 0, "MTU of the interface, in bytes; lowered if it does not fit the network (default the agent's)")
-	flags.BoolVar(&req.BigTcp, "big-tcp", false, "BIG TCP: let the endpoint's TCP packets to containers of this node grow to 192 KiB (default as the agent has it)")
-	flags.Var(bandwidth{&req.IngressBandwidth}, "ingress-bandwidth", "limit for what the endpoint receives, in bits a second, such as 10M (default no limit)")
-	flags.Var(bandwidth{&req.EgressBandwidth}, "egress-bandwidth", "limit for what the endpoint sends, in bits a second, such as 10M (default no limit)")
+	flags.BoolVar(&req.BigTcp, "big-tcp", false,
+		"BIG TCP: let the endpoint's TCP packets to containers of this node grow to 192 KiB (default as the agent has it)")
+	flags.Var(bandwidth{&req.IngressBandwidth}, "ingress-bandwidth",
+		"limit for what the endpoint receives, in bits a second, such as 10M (default no limit)")
+	flags.Var(bandwidth{&req.EgressBandwidth}, "egress-bandwidth",
+		"limit for what the endpoint sends, in bits a second, such as 10M (default no limit)")
 	_ = cmd.MarkFlagRequired("netns")
 	return namespaced.WithFlag(conn, out, out.WithFlag(cmd), namespaced.Default)
 }
 
 // addEndpoint sends req and prints the result. created is the word for a new endpoint.
 func addEndpoint(ctx context.Context, out *output.Printer, c *api.Client, req *varvev1.AddEndpointRequest, created string) (err error) {
-	if req.Netns, err = netnsPath(req.Netns); err != nil {
+	req.Netns, err = netnsPath(req.Netns)
+	if err != nil {
 		return err
 	}
 	resp, err := c.AddEndpoint(ctx, req)
@@ -273,7 +279,8 @@ func endpointDelete(conn *connection.Connection, out *output.Printer) *cobra.Com
 				if resp.Msg.Deleted {
 					deleted.Add("endpoint", ref.String(), 0)
 				} else if !ignore {
-					return exit.Nof("endpoint %s %w; `varve endpoint list` shows what does%s", ref, cmdline.ErrNotFound, nearEndpoints(cmd.Context(), c, ref))
+					return exit.Nof("endpoint %s %w; `varve endpoint list` shows what does%s",
+						ref, cmdline.ErrNotFound, nearEndpoints(cmd.Context(), c, ref))
 				}
 				return nil
 			}), deleted.End())
@@ -289,5 +296,7 @@ func nearEndpoints(ctx context.Context, c *api.Client, ref namespaced.Name) stri
 	if err != nil {
 		return ""
 	}
-	return nearest.Hint(ref.String(), nearest.Names(slices.Values(resp.Msg.Endpoints), func(e *varvev1.Endpoint) string { return e.Namespace + "/" + e.Name }))
+	return nearest.Hint(ref.String(), nearest.Names(slices.Values(resp.Msg.Endpoints), func(e *varvev1.Endpoint) string {
+		return e.Namespace + "/" + e.Name
+	}))
 }

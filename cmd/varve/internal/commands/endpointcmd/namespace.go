@@ -41,7 +41,8 @@ identities of its endpoints change with them.`,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			var err error
 			req.Name = args[0]
-			if req.Labels, err = cmdline.ParseLabels("--labels", labels); err != nil {
+			req.Labels, err = cmdline.ParseLabels("--labels", labels)
+			if err != nil {
 				return err
 			}
 			if cmd.Flags().Changed("expected-revision") {

@@ -24,7 +24,9 @@ func addAllNodes(cmd *cobra.Command, to *bool, entries string) {
 
 // receiveOwn is like receive, for the entries of one node. If the cluster has others, it first tells people so on
 // standard error.
-func receiveOwn[T any](ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(*T) error) error {
+func receiveOwn[T any](
+	ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(*T) error,
+) error {
 	h := stream.ResponseHeader()
 	nodes, err := strconv.Atoi(h.Get(api.NodesHeader))
 	hasOthers := err == nil && nodes > 1
@@ -42,7 +44,9 @@ type withCoverage[T any] interface {
 
 // receiveAll is like receive, for the entries of all nodes. It prints the coverage on standard error, and then how it
 // changes. The last one decides the exit code.
-func receiveAll[T any, M withCoverage[T]](ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(M) error) error {
+func receiveAll[T any, M withCoverage[T]](
+	ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(M) error,
+) error {
 	var last *varvev1.Coverage
 	err := calls.Receive(ctx, stream, follows, func(m *T) error {
 		c := M(m).GetCoverage()
@@ -72,7 +76,10 @@ func receiveAll[T any, M withCoverage[T]](ctx context.Context, out *output.Print
 }
 
 // errOnlyOwnNode is the error for an agent that ignores the request for all nodes.
-var errOnlyOwnNode = &exit.Error{Code: exit.Incomplete, Err: errors.New("--all-nodes: this agent is too old for it; upgrade it, or ask another node")}
+var errOnlyOwnNode = &exit.Error{
+	Code: exit.Incomplete,
+	Err:  errors.New("--all-nodes: this agent is too old for it; upgrade it, or ask another node"),
+}
 
 // coverageChanges says which nodes have failed, are back, have joined or have left.
 func coverageChanges(before, after *varvev1.Coverage) (lines []string) {

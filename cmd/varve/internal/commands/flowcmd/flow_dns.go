@@ -13,7 +13,8 @@ import (
 // dnsText describes a DNS question and its answer: "dns A api.example.com: NOERROR in 3ms". The proxy has escaped
 // control codes in the name.
 func dnsText(out *output.Printer, q *varvev1.FlowQuestion) string {
-	text := fmt.Sprintf("dns %s %s: %s", q.Type, human.OrDash(q.Name), q.Rcode) + out.Colors.Dim.Sprintf(" in %s", human.Duration(time.Duration(q.LatencyNs)))
+	text := fmt.Sprintf("dns %s %s: %s", q.Type, human.OrDash(q.Name), q.Rcode) +
+		out.Colors.Dim.Sprintf(" in %s", human.Duration(time.Duration(q.LatencyNs)))
 	if q.Problem != "" {
 		text += " (" + q.Problem + ")"
 	}
@@ -26,7 +27,8 @@ func dnsEventLine(out *output.Printer, e *varvev1.DatapathEvent) string {
 	if e.Reason != "" {
 		verdict = out.Colors.Bad.Sprintf("%-8s", "drop")
 	}
-	line := fmt.Sprintf("%s %-30s %s -> %s %s", verdict, "question, "+e.Direction, endpointText(out, e.SourceName, e.Source, e.SourcePort, e.Protocol),
+	line := fmt.Sprintf("%s %-30s %s -> %s %s",
+		verdict, "question, "+e.Direction, endpointText(out, e.SourceName, e.Source, e.SourcePort, e.Protocol),
 		endpointText(out, e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), dnsText(out, e.Dns))
 	if rules := render.RuleList(e.Rules, e.Revisions); rules != "" {
 		line += out.Colors.Dim.Sprint(" by ") + rules

@@ -21,7 +21,8 @@ import (
 
 // FQDN returns `varve fqdn`.
 func FQDN(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("fqdn", "Show the DNS names that endpoints look up, and their addresses", "", "  varve fqdn cache list\n  varve fqdn log --follow")
+	cmd := cmdline.Group("fqdn", "Show the DNS names that endpoints look up, and their addresses",
+		"", "  varve fqdn cache list\n  varve fqdn log --follow")
 	cache := cmdline.Group("cache", "Show the DNS names and addresses that endpoints know", "", "  varve fqdn cache list web")
 	cache.AddCommand(fqdnCacheList(conn, out))
 	cmd.AddCommand(cache, fqdnLog(conn, out))
@@ -107,7 +108,8 @@ queries, up to a limit (--dns-log-max-bytes).`,
 			req.Follow, req.Verdict, req.Last = l.follow, l.verdict, l.last
 			req.Endpoint, req.SinceUnixNs = l.filter(out.Now())
 			if l.allNodes {
-				return printProxyLogs(cmd.Context(), out, c.Flows.ReadAllQuestions, &req, l.follow, (*varvev1.ReadAllQuestionsResponse).GetQuestion, questionLine)
+				return printProxyLogs(cmd.Context(), out, c.Flows.ReadAllQuestions, &req,
+					l.follow, (*varvev1.ReadAllQuestionsResponse).GetQuestion, questionLine)
 			}
 			return printProxyLog(cmd.Context(), out, c.FQDN.ReadQuestions, &req, l.follow, questionLine)
 		}),

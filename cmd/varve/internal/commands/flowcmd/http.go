@@ -44,7 +44,8 @@ because they may hold secrets. The node keeps the newest requests, up to a limit
 			req.Follow, req.Verdict, req.Last = l.follow, l.verdict, l.last
 			req.Endpoint, req.SinceUnixNs = l.filter(out.Now())
 			if l.allNodes {
-				return printProxyLogs(cmd.Context(), out, c.Flows.ReadAllRequests, &req, l.follow, (*varvev1.ReadAllRequestsResponse).GetRequest, requestLine)
+				return printProxyLogs(cmd.Context(), out, c.Flows.ReadAllRequests, &req,
+					l.follow, (*varvev1.ReadAllRequestsResponse).GetRequest, requestLine)
 			}
 			return printProxyLog(cmd.Context(), out, c.HTTP.ReadRequests, &req, l.follow, requestLine)
 		}),

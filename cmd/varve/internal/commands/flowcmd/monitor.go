@@ -87,14 +87,16 @@ func printLine(out *output.Printer, m proto.Message, line string) error {
 func eventLine(out *output.Printer, e *varvev1.DatapathEvent) string {
 	at := out.Colors.Dim.Sprint(time.Unix(0, e.TimeUnixNs).In(out.Zone).Format("15:04:05.000000"))
 	if e.Type == "lost" {
-		return fmt.Sprintf("%s %s %s: too many events; filter them", at, out.Colors.Warn.Sprintf("%-8s", "lost"), human.Plural(int(e.Lost), "event"))
+		return fmt.Sprintf("%s %s %s: too many events; filter them",
+			at, out.Colors.Warn.Sprintf("%-8s", "lost"), human.Plural(int(e.Lost), "event"))
 	}
 	if d := e.Drift; d != nil {
 		state := "repaired"
 		if d.Error != "" {
 			state = out.Colors.Bad.Sprint("NOT REPAIRED: " + d.Error)
 		}
-		return fmt.Sprintf("%s %s %s %s: %s; %s", at, out.Colors.Warn.Sprintf("%-8s", "drift"), d.Kind, strings.TrimPrefix(d.Object, d.Kind+" "), d.What, state)
+		return fmt.Sprintf("%s %s %s %s: %s; %s",
+			at, out.Colors.Warn.Sprintf("%-8s", "drift"), d.Kind, strings.TrimPrefix(d.Object, d.Kind+" "), d.What, state)
 	}
 	if e.Type == "overuse" {
 		return fmt.Sprintf("%s %s %s %s", at, out.Colors.Warn.Sprintf("%-8s", e.Type), out.Colors.Strong.Sprint(e.Endpoint), e.Reason)
@@ -110,7 +112,8 @@ func eventLine(out *output.Printer, e *varvev1.DatapathEvent) string {
 		case "denied", "malformed":
 			verdict = out.Colors.Bad.Sprintf("%-8s", "drop")
 		}
-		line := fmt.Sprintf("%s %s %-30s %s -> %s %s", at, verdict, "request, "+e.Direction, endpointText(out, e.SourceName, e.Source, e.SourcePort, e.Protocol),
+		line := fmt.Sprintf("%s %s %-30s %s -> %s %s",
+			at, verdict, "request, "+e.Direction, endpointText(out, e.SourceName, e.Source, e.SourcePort, e.Protocol),
 			endpointText(out, e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), requestText(out, r))
 		if rules := render.RuleList(e.Rules, e.Revisions); rules != "" {
 			line += out.Colors.Dim.Sprint(" by ") + rules

@@ -101,12 +101,14 @@ end of the record.`,
 	flags.StringSliceVar(&f.ToIps, "to-ip", nil, "destination address or CIDR")
 	flags.StringSliceVar(&f.Ips, "ip", nil, "address or CIDR at either end")
 	flags.UintSliceVar(&ports, "port", nil, "destination port, or ICMP type")
-	flags.StringSliceVar(&f.Protocols, "protocol", nil, "tcp, udp, sctp, icmp, icmpv6, or one without ports such as gre or 47; http, tls or dns for what a proxy has evaluated")
+	flags.StringSliceVar(&f.Protocols, "protocol", nil,
+		"tcp, udp, sctp, icmp, icmpv6, or one without ports such as gre or 47; http, tls or dns for what a proxy has evaluated")
 	flags.UintSliceVar(&identities, "identity", nil, "identity at either end")
 	flags.StringSliceVar(&f.HttpMethods, "http-method", nil, "HTTP requests with this method")
 	flags.StringArrayVar(&f.HttpPaths, "http-path", nil, "HTTP requests whose path contains a match of this regular expression")
 	flags.StringSliceVar(&f.HttpStatuses, "http-status", nil, "HTTP requests with this status in the response: 404, or 5+ for 500 to 599")
-	flags.StringArrayVar(&f.DnsQueries, "dns-query", nil, "DNS queries whose name, with a dot at its end, contains a match of this regular expression")
+	flags.StringArrayVar(&f.DnsQueries, "dns-query", nil,
+		"DNS queries whose name, with a dot at its end, contains a match of this regular expression")
 	fixed := func(flag string, values ...string) {
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	}

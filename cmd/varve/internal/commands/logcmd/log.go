@@ -40,7 +40,8 @@ it. With -o json a record is one line of JSON, with -o yaml one document.`, `
   varve log backup /backup/varve
   varve log revert 4711
   varve log append event.json`)
-	cmd.AddCommand(logTail(conn, out), logRead(conn, out), logExport(conn, out), logBackup(conn, out), logAppend(conn, out), logRevert(conn, out), logVerify(conn, out), logHead(conn, out), logFollow(conn, out), logConfirmBackup(conn, out))
+	cmd.AddCommand(logTail(conn, out), logRead(conn, out), logExport(conn, out), logBackup(conn, out), logAppend(conn, out),
+		logRevert(conn, out), logVerify(conn, out), logHead(conn, out), logFollow(conn, out), logConfirmBackup(conn, out))
 	return cmd
 }
 
@@ -49,10 +50,12 @@ func withFilter(cmd *cobra.Command, f *varvev1.Filter) {
 	cmd.Flags().StringSliceVar(&f.Kinds, "kind", nil, "only these kinds, e.g. policy-set")
 	cmd.Flags().StringSliceVar(&f.StreamPrefixes, "stream", nil, "only these streams, and streams below them, e.g. policy or endpoint/shop")
 	cmd.Flags().StringSliceVar(&f.Actors, "actor", nil, "only events of actors whose name has this as a whole part, e.g. uid=1000")
-	cmd.Flags().BoolVar(&f.Related, "related", false, "also events of other kinds and streams that may have changed the same objects, e.g. a restore")
+	cmd.Flags().BoolVar(&f.Related, "related", false,
+		"also events of other kinds and streams that may have changed the same objects, e.g. a restore")
 	_ = cmd.RegisterFlagCompletionFunc("actor", cobra.NoFileCompletions)
 	_ = cmd.RegisterFlagCompletionFunc("kind", cobra.FixedCompletions(render.KindNames(), cobra.ShellCompDirectiveNoFileComp))
-	_ = cmd.RegisterFlagCompletionFunc("stream", cobra.FixedCompletions([]string{"policy/", "namespace/", "endpoint/", "node/", "note/"}, cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveNoSpace))
+	_ = cmd.RegisterFlagCompletionFunc("stream", cobra.FixedCompletions([]string{"policy/", "namespace/", "endpoint/", "node/", "note/"},
+		cobra.ShellCompDirectiveNoFileComp|cobra.ShellCompDirectiveNoSpace))
 }
 
 func checkFilter(f *varvev1.Filter) error {
@@ -132,7 +135,8 @@ func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {
 			return tailLog(cmd.Context(), out, c, filter, lines, follow)
 		},
 	}
-	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "also show each new record, until interrupted, or until no node of --server has answered for 30s")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false,
+		"also show each new record, until interrupted, or until no node of --server has answered for 30s")
 	cmd.Flags().Uint64VarP(&lines, "lines", "n", 10, "how many of the newest records")
 	withFilter(cmd, filter)
 	return out.WithFlag(cmd)
@@ -146,7 +150,8 @@ func tailLog(ctx context.Context, out *output.Printer, c *api.Client, filter *va
 		return err
 	}
 	save := func(next api.Position) error { at = next; return nil }
-	err = calls.StreamEnd(ctx, api.Follow(ctx, []*api.Client{c}, api.FollowOptions{From: at, Filter: filter, Save: save, OnRetry: retryTail(ctx, out)}, printer.print))
+	err = calls.StreamEnd(ctx,
+		api.Follow(ctx, []*api.Client{c}, api.FollowOptions{From: at, Filter: filter, Save: save, OnRetry: retryTail(ctx, out)}, printer.print))
 	if errors.Is(err, api.ErrNewEpoch) || errors.Is(err, api.ErrOtherLog) || errors.Is(err, api.ErrGap) { // the error says where to go on
 		fmt.Fprintf(out.Stderr, "the output ends at revision %d\n", at.Revision)
 	} else if err != nil {
@@ -167,7 +172,8 @@ func retryTail(ctx context.Context, out *output.Printer) func(error) error {
 			first = time.Now()
 			sayRetry(ctx, out, err)
 		}
-		if last = time.Now(); last.Sub(first) > tailPatience {
+		last = time.Now()
+		if last.Sub(first) > tailPatience {
 			return err
 		}
 		return nil
@@ -175,13 +181,16 @@ func retryTail(ctx context.Context, out *output.Printer) func(error) error {
 }
 
 // lastRecords calls fn for the last n records that match the filter. It returns the position up to which it has read.
-func lastRecords(ctx context.Context, c *api.Client, filter *varvev1.Filter, n uint64, fn func(*varvev1.Record) error) (end api.Position, err error) {
+func lastRecords(
+	ctx context.Context, c *api.Client, filter *varvev1.Filter, n uint64, fn func(*varvev1.Record) error,
+) (end api.Position, err error) {
 	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
 		return end, err
 	}
 	head := status.Msg.Revision
-	if end = (api.Position{Revision: head, Chain: status.Msg.Chain, Epoch: status.Msg.Epoch}); head == 0 || n == 0 {
+	end = (api.Position{Revision: head, Chain: status.Msg.Chain, Epoch: status.Msg.Epoch})
+	if head == 0 || n == 0 {
 		return end, nil
 	}
 	tail, cancel := context.WithCancel(ctx)
@@ -266,8 +275,9 @@ machine that nobody else has changed.
 
 With --peers it compares this node's events and state with those of every other node
 instead, and says who differs, since which revision, and in which table.`),
-		Example: "  varve log verify\n  varve log verify --log copy.varve --witness heads\n  varve log verify --log /var/lib/varve\n  varve log verify --log yesterday.varve",
-		Args:    cmdline.NoArgs,
+		Example: "  varve log verify\n  varve log verify --log copy.varve --witness heads\n" +
+			"  varve log verify --log /var/lib/varve\n  varve log verify --log yesterday.varve",
+		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := conn.Dial(cmd.Context())
 			if err != nil {

@@ -66,7 +66,8 @@ Whoever can read these keys controls the cluster. A run without the flag removes
 	}
 	cmd.Flags().Uint64Var(&b.from, "from", 0, "first revision of a new backup (0: the oldest kept)")
 	cmd.Flags().BoolVar(&b.withKeys, "with-keys", false, "also copy the keys of this voter and of the CA; only for those who may restore")
-	cmd.Flags().Var(cmdline.Size(&b.maxBytes, 0), "max-bytes", "delete the backup's oldest records above about this size, such as 2GiB (0: never)")
+	cmd.Flags().Var(cmdline.Size(&b.maxBytes, 0), "max-bytes",
+		"delete the backup's oldest records above about this size, such as 2GiB (0: never)")
 	cmd.Flags().Var(cmdline.Size(&b.minFree, 0), "min-free", "fail, and keep the old backup, if the disk would have less free space than this")
 	return out.WithFlag(cmd)
 }
@@ -121,11 +122,12 @@ func (b *backup) run(ctx context.Context) (err error) {
 	}
 	view := state.State.View()
 	head := view.Revision()
-	if have > head || have == head && chain != view.Chain() {
+	if have > head || (have == head && chain != view.Chain()) {
 		return b.otherLog(have)
 	}
 	copied := epoch.Copy{Revision: head}
-	if copied.Voters, err = b.voters(ctx, view); err != nil {
+	copied.Voters, err = b.voters(ctx, view)
+	if err != nil {
 		return err
 	}
 	records, err := b.records(ctx, have, head)
@@ -213,7 +215,8 @@ func (b *backup) last(ctx context.Context) (have log.Revision, chain log.Hash, e
 	case err != nil:
 		return 0, chain, fmt.Errorf("%s ends at revision %d, which the agent cannot read; choose an empty directory: %w", b.dir, have, err)
 	case found == nil:
-		return 0, chain, exit.Nof("%s: has revision %d, which the agent's log does not have yet, so that log is new, or was restored from an older copy; choose another directory", b.dir, have)
+		return 0, chain, exit.Nof("%s: has revision %d, which the agent's log does not have yet, "+
+			"so that log is new, or was restored from an older copy; choose another directory", b.dir, have)
 	case log.Hash(found.Chain) != chain:
 		return 0, chain, b.otherLog(have)
 	}
@@ -264,7 +267,8 @@ func (b *backup) records(ctx context.Context, have, head log.Revision) (string, 
 	case code == connect.CodeDataLoss:
 		err = fmt.Errorf("a part of the history is lost; `varve status` shows which, and a new backup can begin after it with --from: %w", err)
 	case code == connect.CodeOutOfRange && have > 0:
-		err = fmt.Errorf("%s ends at revision %d, and the agent no longer has the records after it; choose an empty directory: %w", b.dir, have, err)
+		err = fmt.Errorf("%s ends at revision %d, and the agent no longer has the records after it; choose an empty directory: %w",
+			b.dir, have, err)
 	}
 	return path, err
 }
@@ -345,9 +349,11 @@ func testStart(ctx context.Context, out *output.Printer, path string, v *varvev1
 		return err.Error(), nil
 	case uint64(state.Revision()) > v.Last && lost > 0:
 		v.BadRevision = v.Last + 1
-		v.Problem = fmt.Sprintf("the history ends too early: an agent would start at revision %d, and %s would be lost", state.Revision(), human.Plural(int(lost), "record"))
+		v.Problem = fmt.Sprintf("the history ends too early: an agent would start at revision %d, and %s would be lost",
+			state.Revision(), human.Plural(int(lost), "record"))
 	case uint64(state.Revision()) != v.Last:
-		fmt.Fprintf(out.Stderr, "an agent would start at revision %d, so its state was not compared with that at revision %d\n", state.Revision(), v.Last)
+		fmt.Fprintf(out.Stderr, "an agent would start at revision %d, so its state was not compared with that at revision %d\n",
+			state.Revision(), v.Last)
 	case state.Digest().String() != hex.EncodeToString(v.StateDigest):
 		return fmt.Sprintf("its state would be %s, but its events lead to another one: somebody changed a snapshot in %s",
 			state.Digest(), filepath.Join(path, "log", "snapshots")), nil

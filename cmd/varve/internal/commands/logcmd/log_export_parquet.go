@@ -42,7 +42,8 @@ func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out.Stdout, "Wrote %s and %s of flows to %s\n", human.Plural(tables.EventRows(), "event"), human.Plural(tables.FlowRows(), "row"), dir)
+	fmt.Fprintf(out.Stdout, "Wrote %s and %s of flows to %s\n",
+		human.Plural(tables.EventRows(), "event"), human.Plural(tables.FlowRows(), "row"), dir)
 	if replaced {
 		fmt.Fprintf(out.Stdout, "They replace the earlier export of cluster %s\n", end.Cluster)
 	}
@@ -77,7 +78,9 @@ func exportEvents(ctx context.Context, c *api.Client, bar *output.Bar, req *varv
 }
 
 // exportFlows returns the last message, which has the coverage.
-func exportFlows(ctx context.Context, c *api.Client, bar *output.Bar, req *varvev1.ReadRequest, to *sqltable.Writer) (end *varvev1.FlowRows, err error) {
+func exportFlows(
+	ctx context.Context, c *api.Client, bar *output.Bar, req *varvev1.ReadRequest, to *sqltable.Writer,
+) (end *varvev1.FlowRows, err error) {
 	defer bar.Clear()
 	limits := &varvev1.ReadFlowRowsRequest{First: req.First, Last: req.Last, Since: req.Since, Until: req.Until}
 	stream, err := c.Tables.ReadFlowRows(ctx, connect.NewRequest(limits))

@@ -72,13 +72,15 @@ nodes are kept in DIR/heads.
 
 If the nodes have deleted records that the copy lacks, the command takes them from
 --archive. It first checks that they link the copy's chain to that of the node.`,
-		Example: "  varve log follow --server 192.0.2.1,192.0.2.2 /srv/audit\n  varve audit why --log /srv/audit --log-node n1 --from web --to db --port 5432",
-		Args:    cmdline.OneArg("DIR"),
+		Example: "  varve log follow --server 192.0.2.1,192.0.2.2 /srv/audit\n" +
+			"  varve audit why --log /srv/audit --log-node n1 --from web --to db --port 5432",
+		Args: cmdline.OneArg("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var from *archive.Archive
 			if location != "" {
 				var err error
-				if from, err = archive.Open(location); err != nil {
+				from, err = archive.Open(location)
+				if err != nil {
 					return exit.Usagef("--archive: %w", err)
 				}
 			}
@@ -89,7 +91,8 @@ If the nodes have deleted records that the copy lacks, the command takes them fr
 			return followLog(cmd.Context(), out, c, from, filepath.Clean(args[0]))
 		},
 	}
-	cmd.Flags().StringVar(&location, "archive", "", "the cluster's archive (s3://BUCKET/PREFIX or a folder), for records that the nodes have deleted")
+	cmd.Flags().StringVar(&location, "archive", "",
+		"the cluster's archive (s3://BUCKET/PREFIX or a folder), for records that the nodes have deleted")
 	return cmd
 }
 
@@ -183,7 +186,8 @@ func openCopy(ctx context.Context, out *output.Printer, c *api.Client, dir strin
 		return nil, err
 	}
 	l := &logCopy{dir: dir, state: fsm.Resume(view)}
-	if l.heads, err = cluster.OpenWitnessFile(filepath.Join(dir, cluster.HeadsFile)); err != nil {
+	l.heads, err = cluster.OpenWitnessFile(filepath.Join(dir, cluster.HeadsFile))
+	if err != nil {
 		return nil, err
 	}
 	l.history, err = history.Open(historyOfCopy(dir), slog.New(slog.DiscardHandler))
@@ -258,14 +262,16 @@ func beginCopy(ctx context.Context, out *output.Printer, c *api.Client, dir stri
 	}
 	if err = to.AppendFrom(from.History); err == nil && first > 1 {
 		var before fsm.View
-		if before, err = from.ViewOnce(ctx, log.Revision(first)-1); err == nil {
+		before, err = from.ViewOnce(ctx, log.Revision(first)-1)
+		if err == nil {
 			err = to.WriteCheckpoint(before.Revision(), before.WriteSnapshot)
 		}
 	}
 	if err = errors.Join(err, to.Close()); err != nil {
 		return err
 	}
-	if err := cluster.WriteIdentity(dir, cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: cluster.NewServerID()}); err != nil {
+	if err := cluster.WriteIdentity(dir,
+		cluster.Identity{Cluster: status.Msg.Cluster, Node: status.Msg.Node, ServerID: cluster.NewServerID()}); err != nil {
 		return err
 	}
 	return errors.Join(os.Remove(path), durable.SyncDir(dir))
@@ -352,7 +358,8 @@ func (l *logCopy) addRecord(r log.Record) error {
 	if err := l.checkHead(); err != nil {
 		return err
 	}
-	if l.sinceCheckpoint++; l.sinceCheckpoint >= followCheckpointEvents {
+	l.sinceCheckpoint++
+	if l.sinceCheckpoint >= followCheckpointEvents {
 		return l.saveCheckpoint()
 	}
 	return nil
@@ -407,7 +414,8 @@ func (l *logCopy) checkHead() error {
 	if h == nil || h.Revision != last {
 		return nil
 	}
-	if l.signed = nil; h.Chain != chain {
+	l.signed = nil
+	if h.Chain != chain {
 		return &log.CorruptError{Revision: last, What: "the node has signed a different history than it has sent: " + h.String()}
 	}
 	return l.heads.Keep(h)

@@ -14,7 +14,8 @@ import (
 )
 
 // catchUp adds to the copy from an archive what a node no longer has. It adds nothing unless these records link the
-// copy's chain to the node's oldest record, or to its head if it has none. The error wraps log.ErrCorrupt if the archive cannot close the gap.
+// copy's chain to the node's oldest record, or to its head if it has none. The error wraps log.ErrCorrupt if the archive
+// cannot close the gap.
 func (l *logCopy) catchUp(ctx context.Context, c *api.Client, from *archive.Archive) (err error) {
 	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
 	if err != nil {
@@ -39,7 +40,8 @@ func (l *logCopy) catchUp(ctx context.Context, c *api.Client, from *archive.Arch
 	defer func() { err = errors.Join(err, r.Close()) }()
 	if head, _ := r.Head(); r.First() > have+1 || head < last {
 		return &log.CorruptError{Revision: have + 1, What: fmt.Sprintf(
-			"the node has deleted revisions %d to %d, and %s has only %d to %d; keep this copy, and start a new one", have+1, last, from, r.First(), head)}
+			"the node has deleted revisions %d to %d, and %s has only %d to %d; keep this copy, and start a new one",
+			have+1, last, from, r.First(), head)}
 	}
 	if err := r.Read(ctx, have+1, last, func(record log.Record) error {
 		chain = log.Next(chain, log.Leaf(record.Event))
@@ -56,7 +58,8 @@ func (l *logCopy) catchUp(ctx context.Context, c *api.Client, from *archive.Arch
 	}
 	if string(chain[:]) != string(theirs) {
 		return &log.CorruptError{Revision: have + 1, What: fmt.Sprintf(
-			"revisions %d to %d of %s do not link this copy to the node's log; give the archive of this cluster, or keep this copy and start a new one", have+1, last, from)}
+			"revisions %d to %d of %s do not link this copy to the node's log; "+
+				"give the archive of this cluster, or keep this copy and start a new one", have+1, last, from)}
 	}
 	return r.Read(ctx, have+1, last, l.addRecord)
 }

@@ -61,7 +61,8 @@ agent's --restore-group.`,
 				return err
 			}
 			return out.Print(resp.Msg, func() {
-				fmt.Fprintf(out.Stdout, "%s: the log continues after revision %d; before, it had reached at least revision %d\n", out.Colors.Good.Sprint("confirmed"), revision, resp.Msg.Known)
+				fmt.Fprintf(out.Stdout, "%s: the log continues after revision %d; before, it had reached at least revision %d\n",
+					out.Colors.Good.Sprint("confirmed"), revision, resp.Msg.Known)
 			})
 		}),
 	})

@@ -228,13 +228,16 @@ give --unverified.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would change, and change nothing")
 	cmd.Flags().BoolVar(&unverified, "unverified", false, "accept a file even if neither the log nor a signature confirms it")
 	cmd.Flags().BoolVar(&scope.All, "all", false, "restore all that people have applied, not only policies and namespaces")
-	cmd.Flags().StringSliceVar(&scope.Only, "only", nil, "restore only these kinds, streams or namespace/NAME; kinds: "+strings.Join(undo.Kinds(), ", "))
+	cmd.Flags().StringSliceVar(&scope.Only, "only", nil,
+		"restore only these kinds, streams or namespace/NAME; kinds: "+strings.Join(undo.Kinds(), ", "))
 	cmd.Flags().StringSliceVar(&scope.Except, "except", nil, "leave these kinds, streams or namespace/NAME as they are")
-	cmd.Flags().BoolVar(&otherLog, "other-log", false, "accept a file of another log with the same cluster name, which nobody here can confirm")
+	cmd.Flags().BoolVar(&otherLog, "other-log", false,
+		"accept a file of another log with the same cluster name, which nobody here can confirm")
 	for _, name := range []string{"only", "except"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(undo.Kinds(), cobra.ShellCompDirectiveNoFileComp))
 	}
-	cmdline.WithAt(out, cmd, &at).Flags().Lookup("at").Usage = "without a file: restore the objects of a revision or time: " + cmdline.MomentHelp
+	cmdline.WithAt(out, cmd, &at).
+		Flags().Lookup("at").Usage = "without a file: restore the objects of a revision or time: " + cmdline.MomentHelp
 	witnesses = witnessflag.Add(conn, cmd)
 	_ = cmd.MarkFlagDirname("state-dir")
 	return out.WithFlag(cmd)
@@ -271,7 +274,8 @@ func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string,
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out.Stdout, "%s %s for cluster %s, node %s: its log continues after revision %d\n", dir, out.Colors.Good.Sprint("made"), identity.Cluster, node, v.Revision())
+	fmt.Fprintf(out.Stdout, "%s %s for cluster %s, node %s: its log continues after revision %d\n",
+		dir, out.Colors.Good.Sprint("made"), identity.Cluster, node, v.Revision())
 	fmt.Fprintf(out.Stderr, "vouched for by %s\n", vouched)
 	if who := epoch.LockedOut(v, node); who != "" {
 		fmt.Fprintf(out.Stderr, "a snapshot has no keys, so if this node continues alone, %s\n", who)
@@ -292,7 +296,9 @@ func identityIn(dir string, state fsm.View, clusterName, node string) (cluster.I
 // restoreChunk is how much of the file one message has.
 const restoreChunk = 256 << 10
 
-func restoreRunning(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, file string, options *varvev1.RestoreSnapshotRequest) error {
+func restoreRunning(
+	conn *connection.Connection, out *output.Printer, cmd *cobra.Command, file string, options *varvev1.RestoreSnapshotRequest,
+) error {
 	f, err := os.Open(file)
 	if err != nil {
 		return err

@@ -29,7 +29,8 @@ func ClusterMesh(conn *connection.Connection, out *output.Printer) *cobra.Comman
 Connect clusters: their endpoints reach each other under policy, and a service that both
 have, with the annotation service.cilium.io/global: "true", has the backends of both.`,
 		"  varve clustermesh invite      # in one cluster\n  varve clustermesh connect ...  # in the other, as invite printed it")
-	cmd.AddCommand(clustermeshInvite(conn, out), clustermeshConnect(conn, out), clustermeshDescribe(conn, out), clustermeshStatus(conn, out), clustermeshExport(conn, out), clustermeshDisconnect(conn, out))
+	cmd.AddCommand(clustermeshInvite(conn, out), clustermeshConnect(conn, out), clustermeshDescribe(conn, out),
+		clustermeshStatus(conn, out), clustermeshExport(conn, out), clustermeshDisconnect(conn, out))
 	return cmd
 }
 
@@ -64,7 +65,8 @@ command on a voter of the other cluster. It works once, until it expires.`,
 		}),
 	}
 	cmd.Flags().StringVar(&req.Name, "as", "", "name for the other cluster here (default its own name)")
-	cmd.Flags().StringVar(&address, "address", "", "address where the other cluster reaches this one, such as a load balancer's (default the node's)")
+	cmd.Flags().StringVar(&address, "address", "",
+		"address where the other cluster reaches this one, such as a load balancer's (default the node's)")
 	cmd.Flags().Var(cmdline.Lifetime(&lifetime, time.Hour), "expires",
 		"how long the other cluster can connect with the token, such as 30m or 7d")
 	return out.WithFlag(cmd)
@@ -91,7 +93,8 @@ other one (-f).`,
 				if err != nil {
 					return err
 				}
-				if req.Facts, err = mesh.ParseDescription(text); err != nil {
+				req.Facts, err = mesh.ParseDescription(text)
+				if err != nil {
 					return fmt.Errorf("%s: %w", file, err)
 				}
 			} else {
@@ -108,8 +111,10 @@ other one (-f).`,
 	}
 	cmd.Flags().StringVar(&req.Token, "token", "", "token that \"varve clustermesh invite\" printed in the other cluster")
 	cmd.Flags().StringVar(&req.Name, "as", "", "name for the other cluster here (default its own name)")
-	cmd.Flags().StringSliceVar(&req.OwnAddresses, "own-address", nil, "HOST:PORT where the other cluster reaches this one, such as a load balancer's, repeatable (default this cluster's nodes)")
-	cmd.Flags().StringVarP(&file, "filename", "f", "", "file with the output of \"varve clustermesh describe\" in the other cluster, instead of address and token")
+	cmd.Flags().StringSliceVar(&req.OwnAddresses, "own-address", nil,
+		"HOST:PORT where the other cluster reaches this one, such as a load balancer's, repeatable (default this cluster's nodes)")
+	cmd.Flags().StringVarP(&file, "filename", "f", "",
+		"file with the output of \"varve clustermesh describe\" in the other cluster, instead of address and token")
 	_ = cmd.MarkFlagFilename("filename", "json")
 	return out.WithFlag(cmd)
 }
@@ -145,9 +150,10 @@ command there as well: this cluster no longer answers it.`,
 		Example: "  varve clustermesh disconnect west",
 		Args:    cobra.ExactArgs(1),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return calls.AndPrint(out, cmd, c.Mesh.Disconnect, &varvev1.DisconnectClusterRequest{Name: args[0]}, func(r *varvev1.DisconnectClusterResponse) {
-				fmt.Fprintf(out.Stdout, "cluster %s disconnected at revision %d\n", args[0], r.Revision)
-			})
+			return calls.AndPrint(out, cmd, c.Mesh.Disconnect,
+				&varvev1.DisconnectClusterRequest{Name: args[0]}, func(r *varvev1.DisconnectClusterResponse) {
+					fmt.Fprintf(out.Stdout, "cluster %s disconnected at revision %d\n", args[0], r.Revision)
+				})
 		}),
 	})
 }
@@ -166,13 +172,14 @@ knows all.`,
 			if all == (len(args) > 1) {
 				return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("name namespaces, or give --all")}
 			}
-			return calls.AndPrint(out, cmd, c.Mesh.Export, &varvev1.ExportToClusterRequest{Name: args[0], Namespaces: args[1:]}, func(r *varvev1.ExportToClusterResponse) {
-				what := "all namespaces"
-				if !all {
-					what = strings.Join(args[1:], ", ")
-				}
-				fmt.Fprintf(out.Stdout, "cluster %s can see %s from revision %d on\n", args[0], what, r.Revision)
-			})
+			return calls.AndPrint(out, cmd, c.Mesh.Export,
+				&varvev1.ExportToClusterRequest{Name: args[0], Namespaces: args[1:]}, func(r *varvev1.ExportToClusterResponse) {
+					what := "all namespaces"
+					if !all {
+						what = strings.Join(args[1:], ", ")
+					}
+					fmt.Fprintf(out.Stdout, "cluster %s can see %s from revision %d on\n", args[0], what, r.Revision)
+				})
 		}),
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "all namespaces")
@@ -213,7 +220,7 @@ With --at or --log, STATE is what the log has: connected, or silent for a long t
 
 // isUnwell reports whether the state of another cluster is a problem. Of the past, the log knows only silence.
 func isUnwell(s *varvev1.ClusterMeshStatusResponse, x *varvev1.OtherCluster) bool {
-	return x.State == mesh.StateSilent || s.At == nil && x.State != mesh.StateWell
+	return x.State == mesh.StateSilent || (s.At == nil && x.State != mesh.StateWell)
 }
 
 func showMesh(out *output.Printer, s *varvev1.ClusterMeshStatusResponse) {
@@ -231,7 +238,8 @@ func showMesh(out *output.Printer, s *varvev1.ClusterMeshStatusResponse) {
 		if isUnwell(s, x) {
 			state = out.Colors.Bad.Sprint(state)
 		}
-		g.Add(x.Name, state, heard, lag, human.Number(x.Revision), human.Number(x.Nodes), human.Number(x.Endpoints), human.Number(x.Services), human.OrDash(strings.Join(x.Ranges, " ")))
+		g.Add(x.Name, state, heard, lag, human.Number(x.Revision), human.Number(x.Nodes),
+			human.Number(x.Endpoints), human.Number(x.Services), human.OrDash(strings.Join(x.Ranges, " ")))
 	}
 	out.PrintGrid(g, "no other cluster is connected; `varve clustermesh invite` prints how to connect one")
 	for _, x := range s.Clusters {
@@ -240,6 +248,7 @@ func showMesh(out *output.Printer, s *varvev1.ClusterMeshStatusResponse) {
 		}
 	}
 	if s.Partial && s.At == nil {
-		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("problem: ")+"this cluster has no leader at the moment, and only the leader follows other clusters; nothing changes until there is one")
+		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("problem: ")+
+			"this cluster has no leader at the moment, and only the leader follows other clusters; nothing changes until there is one")
 	}
 }

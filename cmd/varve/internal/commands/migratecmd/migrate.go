@@ -31,7 +31,8 @@ const formatValues = "values"
 
 // Migrate returns `varve migrate`.
 func Migrate(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	cmd := cmdline.Group("migrate", "Prepare the move from Cilium", "Prepare the move from Cilium to varve.", "  varve migrate check --values cilium.yaml manifests/")
+	cmd := cmdline.Group("migrate", "Prepare the move from Cilium",
+		"Prepare the move from Cilium to varve.", "  varve migrate check --values cilium.yaml manifests/")
 	cmd.AddCommand(migrateCheck(conn, out))
 	return cmd
 }
@@ -60,7 +61,8 @@ With -o values, standard output has only the values, and the report goes to stan
   varve migrate check --values cilium.yaml -o values > varve.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			files = append(files, args...)
-			if live = live || kubeconfig != "" || kubeContext != ""; !live && !recorder && len(values)+len(files) == 0 {
+			live = live || kubeconfig != "" || kubeContext != ""
+			if !live && !recorder && len(values)+len(files) == 0 {
 				return exit.Usagef("nothing to check; give --values FILE, files or folders of manifests, or --live")
 			}
 			if since != "" && !recorder {
@@ -128,7 +130,8 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 		return in, fmt.Errorf("--values: %w", err)
 	}
 	in.Values = t.Files(input.Policy)
-	if t, err = tree.Find(cmd.Context(), manifests, options); err != nil {
+	t, err = tree.Find(cmd.Context(), manifests, options)
+	if err != nil {
 		return in, err
 	}
 	for _, note := range t.Notes {

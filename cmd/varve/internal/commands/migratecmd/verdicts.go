@@ -62,7 +62,8 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []migrate.Line) {
 	case r.Flows == 0:
 		add(migrate.Unknown, "", "no connection is recorded; start the recorder with --hubble or --hubble-file")
 	case same > 0:
-		add(migrate.Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared", same, period(fromNS, r.ToUnixNs))
+		add(migrate.Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared",
+			same, period(fromNS, r.ToUnixNs))
 	}
 	return lines
 }

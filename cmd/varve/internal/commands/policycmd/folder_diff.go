@@ -77,7 +77,9 @@ refused, 3 the cluster cannot be asked.`,
 	return out.WithFlag(cmd, formatMarkdown)
 }
 
-func diffFolder(ctx context.Context, conn *connection.Connection, out *output.Printer, req *varvev1.ApplyObjectsRequest, o diffOptions) (*folderDiff, error) {
+func diffFolder(
+	ctx context.Context, conn *connection.Connection, out *output.Printer, req *varvev1.ApplyObjectsRequest, o diffOptions,
+) (*folderDiff, error) {
 	c, err := conn.Dial(ctx)
 	if err != nil {
 		return nil, err
@@ -107,7 +109,8 @@ func diffFolder(ctx context.Context, conn *connection.Connection, out *output.Pr
 	change.Warnings = append(folder.Warnings(d.plan), change.Warnings...)
 	change.Undecided = append(change.Undecided, beyondPolicy(changed)...)
 	d.connections = &diffReport{change: change}
-	if d.connections.Result, err = policydiff.Compare(change.Input); err != nil || o.since == "" {
+	d.connections.Result, err = policydiff.Compare(change.Input)
+	if err != nil || o.since == "" {
 		return d, err
 	}
 	return d, replayChange(ctx, conn, out, d.connections, cluster, o.since)
@@ -124,7 +127,9 @@ func beyondPolicy(changed []*varvev1.AppliedObject) []string {
 	if streams == nil {
 		return nil
 	}
-	return []string{phrase.List(streams, diffNames) + ": may change which clients reach a Service; the rows cover only policies, so review the manifests"}
+	return []string{
+		phrase.List(streams, diffNames) + ": may change which clients reach a Service; the rows cover only policies, so review the manifests",
+	}
 }
 
 func (d *folderDiff) print(out *output.Printer) error {
@@ -208,7 +213,8 @@ func (d *folderDiff) printJSON(out *output.Printer) (err error) {
 		doc.Objects = append(doc.Objects, object{o.Stream, o.Action, o.Reason, o.Diff})
 	}
 	if d.connections != nil {
-		if doc.Connections, err = d.connections.json(); err != nil {
+		doc.Connections, err = d.connections.json()
+		if err != nil {
 			return err
 		}
 	}

@@ -44,7 +44,8 @@ in YAML or JSON, and CiliumCIDRGroup, the CIDRs that they name. varve refuses a 
   varve policy test cases.jsonl
   varve policy suggest --since 24h`)
 	cmd.Aliases = []string{"policies"}
-	cmd.AddCommand(policyApply(conn, out), policyList(conn, out), policyGet(conn, out), policyDelete(conn, out), policyValidate(conn, out), policyVerdict(conn, out), policyDiff(conn, out), policyTest(out, newKernel), policySuggest(conn, out))
+	cmd.AddCommand(policyApply(conn, out), policyList(conn, out), policyGet(conn, out), policyDelete(conn, out),
+		policyValidate(conn, out), policyVerdict(conn, out), policyDiff(conn, out), policyTest(out, newKernel), policySuggest(conn, out))
 	cmd.AddCommand(policyUnused(conn, out))
 	return cmd
 }
@@ -58,15 +59,16 @@ func policyList(conn *connection.Connection, out *output.Printer) *cobra.Command
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			ns, _ := cmd.Flags().GetString("namespace")
-			return calls.AndPrint(out, cmd, c.Policies.List, &varvev1.ListPoliciesRequest{Namespace: ns, At: at}, func(r *varvev1.ListPoliciesResponse) {
-				out.PrintMoment(r.At)
-				g := output.NewGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").Optional("REVISION", "RULES")
-				for _, p := range r.Policies {
-					g.Add(policy.KindName(p.Ref.GetKind()), human.OrDash(p.Ref.GetNamespace()), p.Ref.GetName(),
-						human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(selectedCount(p)))
-				}
-				out.PrintGrid(g, "no policies")
-			})
+			return calls.AndPrint(out, cmd, c.Policies.List,
+				&varvev1.ListPoliciesRequest{Namespace: ns, At: at}, func(r *varvev1.ListPoliciesResponse) {
+					out.PrintMoment(r.At)
+					g := output.NewGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").Optional("REVISION", "RULES")
+					for _, p := range r.Policies {
+						g.Add(policy.KindName(p.Ref.GetKind()), human.OrDash(p.Ref.GetNamespace()), p.Ref.GetName(),
+							human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(selectedCount(p)))
+					}
+					out.PrintGrid(g, "no policies")
+				})
 		}),
 	}
 	return namespaced.WithFlag(conn, out, cmdline.WithAt(out, out.WithFlag(cmd), &at), "")
@@ -184,7 +186,9 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	return namespaced.WithFlag(conn, out, fileargs.WithTree(out.WithFlag(cmd)), namespaced.Default)
 }
 
-func policiesToDelete(conn *connection.Connection, out *output.Printer, cmd *cobra.Command, c *api.Client, args, files []string, requestID string) ([]policy.Ref, error) {
+func policiesToDelete(
+	conn *connection.Connection, out *output.Printer, cmd *cobra.Command, c *api.Client, args, files []string, requestID string,
+) ([]policy.Ref, error) {
 	if len(files) == 0 {
 		if len(args) == 0 {
 			return nil, exit.Usagef("no policy is given; name policies, or a manifest with -f")
@@ -227,7 +231,7 @@ func policyRefs(out *output.Printer, files []input.File, namespace string) ([]po
 			if err != nil {
 				return nil, exit.Usagef("%w", err)
 			}
-			if o.Kind == "" && o.Name == "" || passed.Add(o, input.Policy) {
+			if (o.Kind == "" && o.Name == "") || passed.Add(o, input.Policy) {
 				continue
 			}
 			ref, err := policyRefOf(o, namespace)
@@ -244,12 +248,18 @@ func policyRefs(out *output.Printer, files []input.File, namespace string) ([]po
 func policyRefOf(o input.Object, namespace string) (policy.Ref, error) {
 	kind, err := policy.ParseKind(o.Kind)
 	if err != nil || o.Class == input.Foreign || o.IsTwo() {
-		return policy.Ref{}, o.Refusal("use CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy, NetworkPolicy, ClusterNetworkPolicy or CiliumCIDRGroup")
+		return policy.Ref{}, o.Refusal(
+			"use CiliumNetworkPolicy, CiliumClusterwideNetworkPolicy, NetworkPolicy, ClusterNetworkPolicy or CiliumCIDRGroup",
+		)
 	}
 	r := policy.Ref{Kind: kind, Name: o.Name}
 	if policy.KindNamespaced(kind) {
-		if r.Namespace = cmp.Or(o.Namespace, namespace, namespaced.Default); namespace != "" && r.Namespace != namespace {
-			return r, &input.Error{Line: o.Line, Problem: fmt.Sprintf("metadata.namespace: is %.80q, but --namespace is %.80q; leave the flag out", r.Namespace, namespace)}
+		r.Namespace = cmp.Or(o.Namespace, namespace, namespaced.Default)
+		if namespace != "" && r.Namespace != namespace {
+			return r, &input.Error{
+				Line:    o.Line,
+				Problem: fmt.Sprintf("metadata.namespace: is %.80q, but --namespace is %.80q; leave the flag out", r.Namespace, namespace),
+			}
 		}
 	}
 	if err := r.Check(); err != nil {

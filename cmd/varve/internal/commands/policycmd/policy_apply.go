@@ -111,7 +111,8 @@ func applyError(m input.File, err error) error {
 func validateAll(ctx context.Context, c *api.Client, manifests []input.File, dryRun bool) error {
 	catchUp := !dryRun
 	return cmdline.EachOf(manifests, func(m input.File) error {
-		resp, err := c.Policies.Validate(ctx, calls.BeforeChangeIf(catchUp, &varvev1.ValidatePolicyRequest{Manifest: string(m.Text), Source: m.Name}))
+		resp, err := c.Policies.Validate(ctx,
+			calls.BeforeChangeIf(catchUp, &varvev1.ValidatePolicyRequest{Manifest: string(m.Text), Source: m.Name}))
 		catchUp = false // once is enough
 		if err != nil {
 			return applyError(m, err)

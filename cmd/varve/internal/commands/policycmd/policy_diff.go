@@ -80,7 +80,8 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 			o.useCluster = o.useCluster || o.at+conn.Archive+conn.Socket+conn.Server+conn.Context != ""
 			for i, flag := range chartFlags {
 				var err error
-				if o.sides[i].Options, err = fileargs.Options(cmd, flag); err != nil {
+				o.sides[i].Options, err = fileargs.Options(cmd, flag)
+				if err != nil {
 					return err
 				}
 			}
@@ -117,19 +118,24 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 	flags.BoolVar(&o.noFlows, "no-flows", false, "with a cluster: do not test its recorded flows")
 	flags.BoolVar(&o.knownOnly, "known-only", false, "make no stand-ins for selectors")
 	flags.StringVar(&o.name, "cluster-name", "default", "without a cluster: name of the local cluster, for selectors that name one")
-	flags.StringVar(&o.enforcement, "enable-policy", "", "enforcement mode for the workloads in the manifests: default, always or never (default: that of the cluster's nodes)")
+	flags.StringVar(&o.enforcement, "enable-policy", "",
+		"enforcement mode for the workloads in the manifests: default, always or never (default: that of the cluster's nodes)")
 	flags.BoolP("recursive", "R", true, "also read the subdirectories of a directory that has files of its own")
 	for _, name := range []string{"since", "cluster-name", "enable-policy"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}
-	fileargs.WithCharts(fileargs.WithCharts(fileargs.WithHelm(fileargs.WithVariables(cmd)), chartFlags[0], " of OLD"), chartFlags[1], " of NEW")
+	fileargs.WithCharts(fileargs.WithCharts(fileargs.WithHelm(fileargs.WithVariables(cmd)), chartFlags[0], " of OLD"),
+		chartFlags[1], " of NEW")
 	return cmdline.WithAt(out, out.WithFlag(cmd, formatMarkdown), &o.at)
 }
 
-func diff(ctx context.Context, conn *connection.Connection, out *output.Printer, names [2]string, o diffOptions) (_ *diffReport, err error) {
+func diff(
+	ctx context.Context, conn *connection.Connection, out *output.Printer, names [2]string, o diffOptions,
+) (_ *diffReport, err error) {
 	cluster := fsm.New(o.name).View()
 	if o.useCluster {
-		if cluster, err = clusterView(ctx, conn, o.at); err != nil {
+		cluster, err = clusterView(ctx, conn, o.at)
+		if err != nil {
 			return nil, err
 		}
 		o.name = cluster.Cluster()
@@ -162,7 +168,8 @@ func diff(ctx context.Context, conn *connection.Connection, out *output.Printer,
 		}
 		change.KnownOnly = o.knownOnly
 		r := &diffReport{change: change}
-		if r.Result, err = policydiff.Compare(change.Input); err == nil && len(r.Refused) > 0 {
+		r.Result, err = policydiff.Compare(change.Input)
+		if err == nil && len(r.Refused) > 0 {
 			change.Warnings = append(change.Warnings, "no effect, since the other end refuses these connections: "+phrase.List(r.Refused, diffNames))
 		}
 		return r, err
@@ -173,7 +180,8 @@ func diff(ctx context.Context, conn *connection.Connection, out *output.Printer,
 	switch {
 	case !o.useCluster || o.noFlows:
 	case len(r.others) > 0:
-		r.change.Warnings = append(r.change.Warnings, "recorded flows are not tested, since several environments change; name the folder of this cluster")
+		r.change.Warnings = append(r.change.Warnings,
+			"recorded flows are not tested, since several environments change; name the folder of this cluster")
 	case o.at != "":
 		r.change.Warnings = append(r.change.Warnings, "recorded flows are not tested with --at; `varve audit replay` takes --since and --until")
 	default:
@@ -229,7 +237,9 @@ func clusterView(ctx context.Context, conn *connection.Connection, at string) (f
 }
 
 // replayChange asks the cluster which recorded flows the changed policies would have judged differently.
-func replayChange(ctx context.Context, conn *connection.Connection, out *output.Printer, r *diffReport, cluster fsm.View, since string) error {
+func replayChange(
+	ctx context.Context, conn *connection.Connection, out *output.Printer, r *diffReport, cluster fsm.View, since string,
+) error {
 	warn := func(text string) { r.change.Warnings = append(r.change.Warnings, text) }
 	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: since, OnlyChange: true}
 	var documents []string
@@ -259,13 +269,15 @@ func replayChange(ctx context.Context, conn *connection.Connection, out *output.
 	} else if err != nil {
 		return fmt.Errorf("recorded flows (--no-flows leaves them out): %w", err)
 	}
-	if r.replay = resp.Msg; r.replay.Coverage == nil { // an agent of an earlier release asks no other node
+	r.replay = resp.Msg
+	if r.replay.Coverage == nil { // an agent of an earlier release asks no other node
 		coverage := &varvev1.Coverage{FromUnixNs: r.replay.FromUnixNs, ToUnixNs: r.replay.ToUnixNs}
 		for n := range cluster.Nodes() {
 			if n.Name == r.replay.Node {
 				coverage.Nodes = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Gaps: r.replay.Gaps})
 			} else if !n.Left {
-				coverage.Nodes, coverage.Incomplete = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Problem: "the agent is too old to ask it"}), true
+				coverage.Nodes, coverage.Incomplete = append(coverage.Nodes,
+					&varvev1.NodeCoverage{Node: n.Name, Problem: "the agent is too old to ask it"}), true
 			}
 		}
 		r.replay.Coverage = coverage

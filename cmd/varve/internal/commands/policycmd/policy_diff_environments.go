@@ -22,7 +22,8 @@ func compareAll(sources [2]*manifests.Source, compare compareFunc) (first *diffR
 	environments, doubts := manifests.Environments(sources)
 	for i, e := range environments {
 		if i >= maxEnvironments {
-			first.change.Undecided = append(first.change.Undecided, fmt.Sprintf("%s: over the limit of %d environments change; name its folder", e.Name, maxEnvironments))
+			first.change.Undecided = append(first.change.Undecided,
+				fmt.Sprintf("%s: over the limit of %d environments change; name its folder", e.Name, maxEnvironments))
 			continue
 		}
 		reports, err := compareReadings(e, compare)
@@ -113,7 +114,8 @@ func (r *diffReport) addDoubts(doubts iter.Seq[manifests.Environment], compare c
 	onlyOpening, count := len(listed) > 0, 0
 	for e := range doubts {
 		reading := e.Readings[0]
-		if count++; count > maxEnvironments {
+		count++
+		if count > maxEnvironments {
 			const text = "%s: not compared for the case that %s, since over %d such cases change; name the folder of one cluster"
 			r.change.Undecided = append(r.change.Undecided, fmt.Sprintf(text, e.Name, reading.If[0], maxEnvironments))
 			break

@@ -90,7 +90,8 @@ func diffMarkdown(out *output.Printer, r *diffReport, limits diffLimits) string 
 	}
 	for _, s := range sections {
 		before := b.cuts
-		fmt.Fprintf(&b, "#### %s\n\n| %s |\n|%s\n", s.title, strings.ToLower(strings.Join(s.header, " | ")), strings.Repeat("---|", len(s.header)))
+		fmt.Fprintf(&b, "#### %s\n\n| %s |\n|%s\n",
+			s.title, strings.ToLower(strings.Join(s.header, " | ")), strings.Repeat("---|", len(s.header)))
 		for _, row := range s.rows {
 			for _, cell := range row {
 				b.WriteString("| " + strings.ReplaceAll(b.codeSpan(cell), "|", `\|`) + " ")
@@ -101,7 +102,7 @@ func diffMarkdown(out *output.Printer, r *diffReport, limits diffLimits) string 
 			b.WriteString("\n" + b.codeSpan(s.more) + "\n")
 		}
 		b.WriteString("\n")
-		hidesOpening = hidesOpening || s.opens && b.cuts > before
+		hidesOpening = hidesOpening || (s.opens && b.cuts > before)
 	}
 	for _, w := range human.FirstOf(r.change.Warnings, "more warnings") {
 		b.WriteString("- **Warning:** " + b.codeSpan(w) + "\n")
@@ -135,7 +136,8 @@ var shortened = regexp.MustCompile(`\band \d+ more\b`)
 // codeSpan returns Markdown in which a text is only text: no markup, link or mention of a user. It cuts the middle out of
 // a long text, since the end may have the world, or say how many more there are.
 func (b *markdown) codeSpan(text string) string {
-	if text = human.Printable(text); len(text) > maxCell || shortened.MatchString(text) {
+	text = human.Printable(text)
+	if len(text) > maxCell || shortened.MatchString(text) {
 		b.cuts++
 	}
 	if len(text) > maxCell {

@@ -102,7 +102,9 @@ var diffTitles = map[policydiff.ChangeKind]string{
 	policydiff.Unaudited:   "No longer needs audit mode",
 }
 
-var openingKinds = []policydiff.ChangeKind{policydiff.Opened, policydiff.WouldOpen, policydiff.Widened, policydiff.Changed, policydiff.WouldChange}
+var openingKinds = []policydiff.ChangeKind{
+	policydiff.Opened, policydiff.WouldOpen, policydiff.Widened, policydiff.Changed, policydiff.WouldChange,
+}
 
 // ownSections returns the tables of one environment.
 func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (sections []diffSection) {
@@ -153,7 +155,10 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 		undecided.rows = append(undecided.rows, []string{name, human.OrDash(why)}[:len(undecided.header)])
 	}
 	header := []string{"FROM", "TO", "PORT", "SEEN", "LAST", "BECAUSE"}
-	cut, passed := diffSection{title: "Real connections that would have been cut", header: header}, diffSection{title: "Real drops that would have passed", header: header}
+	cut, passed := diffSection{title: "Real connections that would have been cut", header: header}, diffSection{
+		title:  "Real drops that would have passed",
+		header: header,
+	}
 	for _, g := range r.replay.GetGroups() {
 		row := []string{g.From, g.To, g.Port, human.Times(g.Events), out.Time(g.LastUnixNs), human.OrDash(g.Because)}
 		if g.Is == "allowed" {
@@ -301,7 +306,12 @@ func (r *diffReport) json() (_ []byte, err error) {
 		Closed    []string        `json:"portlessClosed,omitempty"`
 		Parties   []party         `json:"parties"`
 		Replay    json.RawMessage `json:"replay,omitempty"`
-	}{Differs: r.differs(), Changes: []change{}, Undecided: append([]string{}, r.undecided()...), Warnings: append([]string{}, r.change.Warnings...)}
+	}{
+		Differs:   r.differs(),
+		Changes:   []change{},
+		Undecided: append([]string{}, r.undecided()...),
+		Warnings:  append([]string{}, r.change.Warnings...),
+	}
 	doc.Opened, doc.Closed = r.portless()
 	doc.Unread = r.unread()
 	listed := map[string]bool{}
@@ -339,7 +349,8 @@ func (r *diffReport) json() (_ []byte, err error) {
 		}
 	}
 	if r.replay != nil {
-		if doc.Replay, err = pbjson.MarshalWhole(r.replay); err != nil {
+		doc.Replay, err = pbjson.MarshalWhole(r.replay)
+		if err != nil {
 			return nil, err
 		}
 	}

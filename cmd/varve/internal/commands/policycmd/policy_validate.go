@@ -45,12 +45,14 @@ no agent.`,
 			}
 			var resp *varvev1.ValidatePolicyResponse
 			if !without && !cmd.Flags().Changed("cluster-name") {
-				if resp, err = validateOnAgent(cmd.Context(), conn, manifests); err != nil {
+				resp, err = validateOnAgent(cmd.Context(), conn, manifests)
+				if err != nil {
 					return err
 				}
 			}
 			if resp == nil {
-				if resp, err = validateOffline(manifests, cluster); err != nil {
+				resp, err = validateOffline(manifests, cluster)
+				if err != nil {
 					return err
 				}
 			}
@@ -114,11 +116,19 @@ func addTies(resp *varvev1.ValidatePolicyResponse, manifests []input.File, clust
 const noPolicy = "has no policy"
 
 // validateEach sums up what check says about each manifest that could be read.
-func validateEach(manifests []input.File, check func(m input.File) (*varvev1.ValidatePolicyResponse, error)) (*varvev1.ValidatePolicyResponse, error) {
+func validateEach(
+	manifests []input.File, check func(m input.File) (*varvev1.ValidatePolicyResponse, error),
+) (*varvev1.ValidatePolicyResponse, error) {
 	all, seen := &varvev1.ValidatePolicyResponse{}, fileargs.Sources{}
 	for _, m := range manifests {
 		if e := m.Err; e != nil {
-			all.Errors = append(all.Errors, &varvev1.PolicyError{Source: e.Source, Line: uint32(e.Line), Path: e.Path, Problem: e.Problem, Remedy: e.Remedy})
+			all.Errors = append(all.Errors, &varvev1.PolicyError{
+				Source:  e.Source,
+				Line:    uint32(e.Line),
+				Path:    e.Path,
+				Problem: e.Problem,
+				Remedy:  e.Remedy,
+			})
 			continue
 		}
 		resp, err := check(m)

@@ -73,8 +73,10 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&req.From, "from", "", "client: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address or reserved:IDENTITY")
-	flags.StringVar(&req.To, "to", "", "server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
-	flags.StringVar(&req.Port, "port", "", "server's port: 80/tcp, 53/udp, 3868/sctp; a type: 8/icmp, 128/icmpv6; or a protocol without ports: gre, 47/ip")
+	flags.StringVar(&req.To, "to", "",
+		"server: [NAMESPACE/]NAME of a pod or workload, node:NAME, an address, reserved:IDENTITY, a DNS name, or service:[NAMESPACE/]NAME")
+	flags.StringVar(&req.Port, "port", "",
+		"server's port: 80/tcp, 53/udp, 3868/sctp; a type: 8/icmp, 128/icmpv6; or a protocol without ports: gre, 47/ip")
 	cmdline.AddRequestFlags(cmd, &about)
 	for _, name := range []string{"from", "to", "port"} {
 		_ = cmd.MarkFlagRequired(name)
@@ -93,7 +95,8 @@ func showVerdict(out *output.Printer, v *varvev1.VerdictResponse) {
 	case v.Allowed:
 		outcome = "allowed"
 	}
-	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n\n", render.Outcome(out, outcome), verdictParty(out, v.From), verdictParty(out, v.To), v.Port,
+	fmt.Fprintf(out.Stdout, "%s  %s -> %s, port %s, at %s\n\n",
+		render.Outcome(out, outcome), verdictParty(out, v.From), verdictParty(out, v.To), v.Port,
 		out.RevisionAt(v.Revision, v.At.GetTimeUnixNs()))
 	render.ShowExplanation(out, v.Reason, v.Explanation, v.Caveat)
 	if v.Egress.Reason == string(verdict.NotEvaluated) {
@@ -125,7 +128,8 @@ func showVerdict(out *output.Printer, v *varvev1.VerdictResponse) {
 		return
 	}
 	if v.Name.Judged == "" {
-		fmt.Fprintf(out.Stdout, "\nThis is the answer for any outside address that no rule names: %s knows no valid address of %s.\n", v.From.Name, v.Name.Name)
+		fmt.Fprintf(out.Stdout, "\nThis is the answer for any outside address that no rule names: %s knows no valid address of %s.\n",
+			v.From.Name, v.Name.Name)
 	} else {
 		fmt.Fprintf(out.Stdout, "\nThis is the answer for %s.\n", v.Name.Judged)
 	}
@@ -136,7 +140,8 @@ func showVerdict(out *output.Printer, v *varvev1.VerdictResponse) {
 		fmt.Fprintf(out.Stdout, "No toFQDNs rule selects %s on this port.\n", v.Name.Name)
 		return
 	}
-	fmt.Fprintf(out.Stdout, "These rules select %s; unless a deny comes first, they allow the addresses that %s gets when it looks up the name:\n", v.Name.Name, v.From.Name)
+	fmt.Fprintf(out.Stdout, "These rules select %s; "+
+		"unless a deny comes first, they allow the addresses that %s gets when it looks up the name:\n", v.Name.Name, v.From.Name)
 	for _, r := range v.Name.Rules {
 		fmt.Fprintf(out.Stdout, "  %s (revision %d)\n", r.Text, r.Revision)
 	}

@@ -49,7 +49,8 @@ func bgpPeers(conn *connection.Connection, out *output.Printer) *cobra.Command {
 					for _, f := range p.Families {
 						sent = append(sent, fmt.Sprintf("%d %s", f.Advertised, f.Family))
 					}
-					g.Add(p.Instance+"/"+p.Name, human.Number(p.LocalAsn), asn, human.OrDash(p.Address), p.State, since, human.OrDash(p.Bfd), strings.Join(sent, ", "))
+					g.Add(p.Instance+"/"+p.Name, human.Number(p.LocalAsn), asn, human.OrDash(p.Address),
+						p.State, since, human.OrDash(p.Bfd), strings.Join(sent, ", "))
 				}
 				out.PrintGrid(g, "no CiliumBGPClusterConfig gives node "+r.Node+" a peer")
 				printBGPProblems(out, r.Problems)

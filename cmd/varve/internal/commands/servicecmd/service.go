@@ -41,7 +41,8 @@ and an EndpointSlice that lists addresses.`, `
   varve service get web
   varve service get 10.96.3.7 --at -1d`)
 	cmd.Aliases = []string{"services", "svc"}
-	cmd.AddCommand(serviceApply(conn, out), serviceList(conn, out), serviceGet(conn, out), serviceDelete(conn, out), serviceEdge(conn, out), serviceSpread(conn, out),
+	cmd.AddCommand(serviceApply(conn, out), serviceList(conn, out), serviceGet(conn, out),
+		serviceDelete(conn, out), serviceEdge(conn, out), serviceSpread(conn, out),
 		serviceExport(conn, out), serviceExports(conn, out))
 	return cmd
 }
@@ -134,16 +135,17 @@ func serviceList(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			ns, _ := cmd.Flags().GetString("namespace")
-			return calls.AndPrint(out, cmd, c.Services.List, &varvev1.ListServicesRequest{Namespace: ns, At: at}, func(r *varvev1.ListServicesResponse) {
-				out.PrintMoment(r.At)
-				g := output.NewGrid("NAMESPACE", "NAME", "TYPE", "ADDRESSES", "PORTS", "BACKENDS", "REVISION").Optional("REVISION", "TYPE")
-				for _, s := range r.Services {
-					object := service.ToKubernetes(s.Set)
-					g.Add(object.Metadata.Namespace, object.Metadata.Name, object.Spec.Type, human.OrDash(strings.Join(serviceAddresses(object), " ")),
-						human.OrDash(strings.Join(servicePorts(object), " ")), human.Number(s.Usable), human.Number(s.Revision))
-				}
-				out.PrintGrid(g, "no services")
-			})
+			return calls.AndPrint(out, cmd, c.Services.List,
+				&varvev1.ListServicesRequest{Namespace: ns, At: at}, func(r *varvev1.ListServicesResponse) {
+					out.PrintMoment(r.At)
+					g := output.NewGrid("NAMESPACE", "NAME", "TYPE", "ADDRESSES", "PORTS", "BACKENDS", "REVISION").Optional("REVISION", "TYPE")
+					for _, s := range r.Services {
+						object := service.ToKubernetes(s.Set)
+						g.Add(object.Metadata.Namespace, object.Metadata.Name, object.Spec.Type, human.OrDash(strings.Join(serviceAddresses(object), " ")),
+							human.OrDash(strings.Join(servicePorts(object), " ")), human.Number(s.Usable), human.Number(s.Revision))
+					}
+					out.PrintGrid(g, "no services")
+				})
 		}),
 	}
 	return namespaced.WithFlag(conn, out, cmdline.WithAt(out, out.WithFlag(cmd), &at), "")
@@ -270,7 +272,8 @@ func showService(out *output.Printer, resp *varvev1.GetServiceResponse) {
 		case b.FailedBy != "" || state == "dead":
 			state = out.Colors.Bad.Sprint(state)
 		}
-		backends.Add(b.Address, human.OrDash(strings.Join(b.Ports, " ")), state, human.OrDash(b.Name), human.OrDash(strings.Join(append([]string{b.Node}, b.AlsoOn...), " ")), b.List, human.Number(b.Revision))
+		backends.Add(b.Address, human.OrDash(strings.Join(b.Ports, " ")), state, human.OrDash(b.Name),
+			human.OrDash(strings.Join(append([]string{b.Node}, b.AlsoOn...), " ")), b.List, human.Number(b.Revision))
 	}
 	out.PrintGrid(backends, "no backends")
 }
@@ -333,7 +336,8 @@ namespace. In Kubernetes, create a ServiceExport instead.`,
 		Args:              cmdline.OneArg("NAME"),
 		ValidArgsFunction: complete.First(conn, serviceNames),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) (err error) {
-			if req.Ref, err = serviceArg(cmd, args[0]); err != nil {
+			req.Ref, err = serviceArg(cmd, args[0])
+			if err != nil {
 				return err
 			}
 			return calls.AndPrint(out, cmd, c.Services.Export, &req, func(r *varvev1.ExportServiceResponse) {

@@ -93,7 +93,8 @@ VIPs of a deleted pool.`,
 				kindName, name, _ := strings.Cut(arg, "/")
 				kind, ok := edge.FindKind(kindName)
 				if !ok || name == "" {
-					return exit.Usagef("%q: want KIND/NAME, such as pool/lan; `varve service edge list` shows the names%s", arg, nearEdgeObjects(cmd.Context(), c, arg))
+					return exit.Usagef("%q: want KIND/NAME, such as pool/lan; `varve service edge list` shows the names%s",
+						arg, nearEdgeObjects(cmd.Context(), c, arg))
 				}
 				req := &varvev1.DeleteEdgeRequest{Ref: &eventpb.EdgeRef{Kind: kind.Kind, Name: name}, RequestId: requestID}
 				if cmd.Flags().Changed("expected-revision") {
@@ -117,7 +118,8 @@ VIPs of a deleted pool.`,
 func showBalancerAddresses(out *output.Printer, addresses []*varvev1.BalancerAddress, advertised []*varvev1.AdvertisedAddress) {
 	routes := map[string]*varvev1.AdvertisedAddress{}
 	for _, r := range advertised {
-		if routes[r.Address] = r; !slices.ContainsFunc(addresses, func(x *varvev1.BalancerAddress) bool { return x.Address == r.Address }) {
+		routes[r.Address] = r
+		if !slices.ContainsFunc(addresses, func(x *varvev1.BalancerAddress) bool { return x.Address == r.Address }) {
 			addresses = append(slices.Clip(addresses), &varvev1.BalancerAddress{Address: r.Address}) // a cluster IP
 		}
 	}

@@ -25,7 +25,9 @@ func BugtoolFile(now time.Time) string {
 }
 
 // Bugtool returns `varve bugtool`. doctor writes the findings about this machine; it may be nil.
-func Bugtool(conn *connection.Connection, out *output.Printer, doctor func(ctx context.Context, socket string, w io.Writer) error) *cobra.Command {
+func Bugtool(
+	conn *connection.Connection, out *output.Printer, doctor func(ctx context.Context, socket string, w io.Writer) error,
+) *cobra.Command {
 	var file, flowsSince string
 	var opts bugtool.Options
 	cmd := &cobra.Command{
@@ -38,8 +40,9 @@ interfaces, routes, firewall and eBPF programs, and what 'varve doctor' finds. I
 names, labels and addresses of your workloads. Run it on the node, as root.
 
 With --log FILE, commands that read the state, the events or the flows answer from the archive.`,
-		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n  varve --log varve-bugtool.tar.gz ui",
-		Args:    cmdline.NoArgs,
+		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n" +
+			"  varve --log varve-bugtool.tar.gz ui",
+		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			opts.Flows = max(cmdline.Age(flowsSince, out.Now()), 0)
 			opts.Now, opts.Maps = out.Now(), map[string]*varvev1.DumpRequest{}

@@ -139,7 +139,9 @@ func showStatusHead(conn *connection.Connection, out *output.Printer, s *varvev1
 	if running {
 		g.Add("Kernel", enforced)
 	}
-	g.Add("Holds", strings.Join([]string{human.Plural(int(s.Endpoints), "endpoint"), human.Plural(int(s.Identities), "identity"), human.Plural(int(s.Policies), "policy")}, ", "))
+	g.Add("Holds", strings.Join([]string{
+		human.Plural(int(s.Endpoints), "endpoint"), human.Plural(int(s.Identities), "identity"), human.Plural(int(s.Policies), "policy"),
+	}, ", "))
 	if running {
 		g.Add("Start", fmt.Sprintf("replayed %s in %s, enforcing after %s, %s written",
 			human.Plural(int(s.ReplayedEvents), "event"), human.Duration(time.Duration(s.ReplayNanoseconds)),
@@ -264,7 +266,7 @@ func showReach(out *output.Printer, r *varvev1.ReachResponse) {
 // latency formats the latency of the last answer.
 func latency(out *output.Printer, p *varvev1.Path) string {
 	switch {
-	case p == nil || p.Sent < 2 && !p.Reached:
+	case p == nil || (p.Sent < 2 && !p.Reached):
 		return "-"
 	case !p.Reached:
 		return out.Colors.Bad.Sprint("no answer")

@@ -75,7 +75,9 @@ func namespaceParameter(cmd *cobra.Command) (string, error) {
 // serve serves the web UI until the command is stopped. It prints intro before the first link.
 func serve(cmd *cobra.Command, conn *connection.Connection, out *output.Printer, listen string, changes bool, intro string) error {
 	if !ui.Loopback(listen) {
-		return exit.Usagef("--listen %s: the page is not encrypted, so it works only on this machine; give 127.0.0.1:PORT, and use `ssh -L` from others", listen)
+		return exit.Usagef(
+			"--listen %s: the page is not encrypted, so it works only on this machine; give 127.0.0.1:PORT, and use `ssh -L` from others", listen,
+		)
 	}
 	namespace, err := namespaceParameter(cmd)
 	if err != nil {

@@ -75,14 +75,14 @@ type Chain struct {
 // DropsAll reports whether the chain is sure to drop each of the packets. It is false without packets.
 func (c Chain) DropsAll(packets []Packet) (bool, error) {
 	for _, p := range packets {
-		if p.IPv6 && !c.ipv6 || !p.IPv6 && !c.ipv4 {
+		if (p.IPv6 && !c.ipv6) || (!p.IPv6 && !c.ipv4) {
 			return false, nil
 		}
 		accepted, returned, err := c.walk(c.start, p)
 		if err != nil {
 			return false, fmt.Errorf("%s: %w", c.Name, err)
 		}
-		if accepted || returned && c.accepts {
+		if accepted || (returned && c.accepts) {
 			return false, nil
 		}
 	}
@@ -101,7 +101,8 @@ func (c Chain) walk(chain string, p Packet) (accepted, returned bool, err error)
 			continue
 		}
 		back := s.action == leave
-		if accepted = s.action == accept; s.action == jump || s.action == goTo {
+		accepted = s.action == accept
+		if s.action == jump || s.action == goTo {
 			accepted, back, err = c.walk(s.target, p)
 		}
 		if accepted || err != nil {
@@ -110,7 +111,8 @@ func (c Chain) walk(chain string, p Packet) (accepted, returned bool, err error)
 		if s.action == jump && back {
 			continue
 		}
-		if returned = returned || back; s.applies == yes {
+		returned = returned || back
+		if s.applies == yes {
 			return false, returned, nil
 		}
 	}

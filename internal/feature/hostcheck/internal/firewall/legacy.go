@@ -18,7 +18,8 @@ import (
 func Legacy(ctx context.Context) (chains []Chain, err error) {
 	for _, family := range []string{"ip", "ip6"} {
 		// Without this look, the command would make the kernel create the table.
-		if names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names"); !slices.Contains(strings.Fields(string(names)), "filter") {
+		names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
+		if !slices.Contains(strings.Fields(string(names)), "filter") {
 			continue
 		}
 		tool := family + "tables-legacy"
@@ -56,7 +57,9 @@ func Legacy(ctx context.Context) (chains []Chain, err error) {
 var word = regexp.MustCompile(`"(\\.|[^"\\])*"|\S+`)
 
 // targets are the targets of iptables that end a chain. Any other is taken for a chain, which is empty if it is none.
-var targets = map[string]action{"ACCEPT": accept, "NFQUEUE": accept, "QUEUE": accept, "SYNPROXY": accept, "DROP": drop, "REJECT": drop, "RETURN": leave}
+var targets = map[string]action{
+	"ACCEPT": accept, "NFQUEUE": accept, "QUEUE": accept, "SYNPROXY": accept, "DROP": drop, "REJECT": drop, "RETURN": leave,
+}
 
 // legacyStep reads a rule as iptables-save prints it.
 func legacyStep(words []string, p Packet) step {
@@ -68,7 +71,8 @@ func legacyStep(words []string, p Packet) step {
 		holds, value := maybe, words[i+1]
 		switch words[i] {
 		case "-j", "-g":
-			if s.action, s.target = targets[value], value; s.action == next {
+			s.action, s.target = targets[value], value
+			if s.action == next {
 				s.action = map[string]action{"-j": jump, "-g": goTo}[words[i]]
 			}
 			return s
@@ -80,7 +84,7 @@ func legacyStep(words []string, p Packet) step {
 			holds = is(map[string]uint8{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP}[value] == p.Protocol)
 		case "-i":
 			prefix, wild := strings.CutSuffix(value, "+")
-			holds = is(value == p.Interface || wild && strings.HasPrefix(p.Interface, prefix))
+			holds = is(value == p.Interface || (wild && strings.HasPrefix(p.Interface, prefix)))
 		case "--state", "--ctstate":
 			holds = is(slices.Contains(strings.Split(value, ","), "NEW"))
 		case "--dport", "--dports":

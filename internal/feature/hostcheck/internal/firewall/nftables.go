@@ -23,7 +23,9 @@ func Nftables() (chains []Chain, err error) {
 		return nil, fmt.Errorf("nftables: %w", err)
 	}
 	for _, c := range all {
-		family := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}[c.Table.Family]
+		family := map[nftables.TableFamily]string{
+			nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6",
+		}[c.Table.Family]
 		isInput := c.Hooknum != nil && *c.Hooknum == *nftables.ChainHookInput
 		if family == "" || !isInput || strings.HasPrefix(c.Table.Name, "varve") {
 			continue
@@ -69,7 +71,8 @@ func (t *table) steps(chain string, p Packet) (steps []step, err error) {
 }
 
 var verdicts = map[expr.VerdictKind]action{
-	expr.VerdictAccept: accept, expr.VerdictQueue: accept, expr.VerdictDrop: drop, expr.VerdictReturn: leave, expr.VerdictJump: jump, expr.VerdictGoto: goTo,
+	expr.VerdictAccept: accept, expr.VerdictQueue: accept, expr.VerdictDrop: drop,
+	expr.VerdictReturn: leave, expr.VerdictJump: jump, expr.VerdictGoto: goTo,
 }
 
 // step runs a rule's expressions.
@@ -97,7 +100,8 @@ func (t *table) step(r *nftables.Rule, p Packet) step {
 		case *expr.Range:
 			holds = min(compare(value, expr.CmpOpGte, e.FromData), compare(value, expr.CmpOpLte, e.ToData)).invertedIf(e.Op == expr.CmpOpNeq)
 		case *expr.Lookup:
-			if holds = t.contains(e.SetName, value).invertedIf(e.Invert); e.IsDestRegSet && e.DestRegister == unix.NFT_REG_VERDICT {
+			holds = t.contains(e.SetName, value).invertedIf(e.Invert)
+			if e.IsDestRegSet && e.DestRegister == unix.NFT_REG_VERDICT {
 				s.action = accept // the library does not decode the verdicts of a map
 			}
 		case *expr.Match:
@@ -114,7 +118,8 @@ func (t *table) step(r *nftables.Rule, p Packet) step {
 		default:
 			holds = maybe
 		}
-		if value, s.applies = loaded, min(s.applies, holds); s.applies == no {
+		value, s.applies = loaded, min(s.applies, holds)
+		if s.applies == no {
 			break
 		}
 	}
@@ -158,7 +163,8 @@ func compare(value []byte, op expr.CmpOp, data []byte) truth {
 	}
 	order := bytes.Compare(value[:len(data)], data)
 	return is(map[expr.CmpOp]bool{
-		expr.CmpOpEq: order == 0, expr.CmpOpNeq: order != 0, expr.CmpOpLt: order < 0, expr.CmpOpLte: order <= 0, expr.CmpOpGt: order > 0, expr.CmpOpGte: order >= 0,
+		expr.CmpOpEq: order == 0, expr.CmpOpNeq: order != 0, expr.CmpOpLt: order < 0,
+		expr.CmpOpLte: order <= 0, expr.CmpOpGt: order > 0, expr.CmpOpGte: order >= 0,
 	}[op])
 }
 
@@ -202,7 +208,8 @@ func match(m *expr.Match, p Packet) truth {
 		return min(within(info.DstPorts[0], info.DstPorts[1]).invertedIf(info.InvFlags&xt.TcpInvDestPorts != 0),
 			max(maybe, is(info.SrcPorts == anySource && info.FlagsMask == 0 && info.Option == 0)))
 	case *xt.Udp:
-		return min(within(info.DstPorts[0], info.DstPorts[1]).invertedIf(info.InvFlags&xt.UdpInvDestPorts != 0), max(maybe, is(info.SrcPorts == anySource)))
+		return min(within(info.DstPorts[0], info.DstPorts[1]).invertedIf(info.InvFlags&xt.UdpInvDestPorts != 0),
+			max(maybe, is(info.SrcPorts == anySource)))
 	case *xt.ConntrackMtinfo3:
 		if xt.ConntrackFlags(info.MatchFlags)&^xt.ConntrackStateAlias == xt.ConntrackState {
 			return is(info.StateMask&stateNew != 0).invertedIf(xt.ConntrackFlags(info.InvertFlags)&xt.ConntrackState != 0)
