@@ -67,8 +67,8 @@ func FlagError(err error) error {
 // ValueError returns the error for a wrong value of the flag f. cause is the error of f.
 func ValueError(f *pflag.Flag, value string, cause error) error {
 	value = strings.TrimSpace(value) // see MomentArgs
-	want := flagTypeHints[f.Value.Type()]
-	if want != "" && errors.As(cause, new(*strconv.NumError)) {
+	_, hasOwnErrors := f.Value.(unitValue[int64])
+	if want := flagTypeHints[f.Value.Type()]; want != "" && !hasOwnErrors {
 		return fmt.Errorf("%q is not %s", value, want)
 	}
 	if strings.HasPrefix(cause.Error(), strconv.Quote(value)) {
