@@ -2,6 +2,7 @@ package cli
 
 import (
 	"os"
+	"runtime/debug"
 	"strings"
 	"testing"
 )
@@ -16,5 +17,6 @@ func TestMain(m *testing.M) {
 		}
 	}
 	os.Setenv("XDG_CONFIG_HOME", "/nonexistent") // the user's contexts
+	debug.SetGCPercent(400)                      // thousands of commands each build the tree of all commands
 	os.Exit(m.Run())
 }
