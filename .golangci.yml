@@ -17,8 +17,10 @@ linters:
     - errorlint       # errors.Is and %w, never ==
     - forbidigo
     - gocheckcompilerdirectives
+    - gocritic        # only the rules in hack/lint_rules.go
     - govet
     - ineffassign
+    - lll
     - makezero
     - misspell
     - nolintlint
@@ -47,8 +49,17 @@ linters:
           msg: use net/netip; if a library needs net.IP, convert there, and give the reason
         - pattern: ^slog\.(Debug|Info|Warn|Error)$
           msg: take a *slog.Logger
+    gocritic:
+      disable-all: true
+      enabled-checks: [ruleguard]
+      settings:
+        ruleguard:
+          rules: ${config-path}/hack/lint_rules.go
+          failOn: all
     govet:
       enable: [nilness, unusedwrite]
+    lll:
+      line-length: 140
     misspell:
       locale: UK
       ignore-rules: [color, colors, serialize, normalize, synchronize, license, neighbor, artifact, behavior]

@@ -364,7 +364,7 @@ ACTIONLINT := $(BIN)/actionlint-$(ACTIONLINT_VERSION)/bin/actionlint
 lint: deps-go $(GOLANGCI_LINT) $(ACTIONLINT) ## Check the workflow and the pure packages, and run the linters in .golangci.yml on new files
 	$(ACTIONLINT) .github/workflows/*.yml examples/ci/*.yml
 	$(GO) test ./hack/internal/purity -vet=off -count=1 -run TestPurePackages
-	hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
+	$(FAST) hack/lint.sh $(LINT_SINCE) $(GOLANGCI_LINT) --build-tags guest,apiserver,distro
 
 $(ACTIONLINT):
 	hack/program.sh $(@D) actionlint $(ACTIONLINT_VERSION) github.com/rhysd/actionlint/cmd/actionlint

@@ -6,6 +6,8 @@
 set -euo pipefail
 since=$1 linter=$2
 shift 2
+# hack/lint_rules.go imports this module. Only the linter's copy of the sources requires it.
+rules_module=github.com/quasilyte/go-ruleguard/dsl@v0.3.23
 if ! git cat-file -e "$since^{commit}" 2>/dev/null; then
 	echo "lint: this clone lacks the commit $since, after which files count as new; run: git fetch --unshallow" >&2
 	exit 1
@@ -44,6 +46,10 @@ for file in "${files[@]}"; do
 done
 for module in "${!packages[@]}"; do
 	mapfile -t dirs < <(printf %s "${packages[$module]}" | sort -u)
+	"${GO:-go}" -C "$tree/$module" get "$rules_module"
+	# Go would compile the root module again for a module that requires it. In a workspace, both share its packages.
+	rm -f "$tree"/go.work*
+	if grep -qs '^replace .* => \.\.' "$module/go.mod"; then "${GO:-go}" -C "$tree" work init . "$module"; fi
 	(cd "$module" && added --relative >"$work/patch" && cd "$tree/$module" &&
 		"$linter" run --config "$tree/.golangci.yml" --new-from-patch "$work/patch" --whole-files "$@" "${dirs[@]}") || code=1
 done

@@ -74,6 +74,7 @@ func TestLintChoosesNewFiles(t *testing.T) {
 
 	cache := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
+	t.Setenv("GO", "true") // downloads nothing
 	tree := cache + "/varve/lint/tree"
 	r.must("mkdir -p " + tree + " && touch " + tree + "/of_another_checkout.go")
 	out := r.must("$HACK/lint.sh release $PWD/linter")

@@ -243,7 +243,8 @@ func (x *trial) checkVerdict(c connection) error {
 		return fmt.Errorf("policy verdict %v: %w", q, err)
 	}
 	// The verdict about a DNS server is about the connection, whatever name the client asks for.
-	if v := got.Msg; v.Allowed != (c.want == passes || c.want == audited || c.question) || v.Audited != (c.want == audited) {
+	allowed := c.want == passes || c.want == audited || c.question
+	if v := got.Msg; v.Allowed != allowed || v.Audited != (c.want == audited) {
 		return fmt.Errorf("policy verdict %v says allowed %t, audited %t; egress: %s; ingress: %s",
 			q, v.Allowed, v.Audited, v.Egress.GetReason(), v.Ingress.GetReason())
 	}
