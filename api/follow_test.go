@@ -38,9 +38,10 @@ func chained(letters string) (records []*varvev1.Record) {
 		}
 		leaf := log.Leaf(event)
 		chain := log.Next(before, leaf)
-		records, before = append(records, &varvev1.Record{
+		records = append(records, &varvev1.Record{
 			Revision: uint64(i + 1), Kind: "namespace-set", Event: e, Leaf: leaf[:], Chain: chain[:],
-		}), chain
+		})
+		before = chain
 	}
 	return records
 }

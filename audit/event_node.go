@@ -51,8 +51,9 @@ func (s *nodeSettings) follow(e *eventpb.Event) string {
 	case *eventpb.Event_NodeUpdated:
 		if n := s.node(name); n != nil {
 			next := proto.CloneOf(n.joined)
-			next.Addresses, next.KubeApiserver, next.PolicyAuditMode = p.NodeUpdated.Addresses,
-				p.NodeUpdated.KubeApiserver, p.NodeUpdated.PolicyAuditMode
+			next.Addresses = p.NodeUpdated.Addresses
+			next.KubeApiserver = p.NodeUpdated.KubeApiserver
+			next.PolicyAuditMode = p.NodeUpdated.PolicyAuditMode
 			changes = s.describe(name, next)
 		}
 	case *eventpb.Event_NodeLabelled:

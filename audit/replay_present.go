@@ -239,8 +239,11 @@ func (r *replayRun) unrecorded(recorded []flowCount, nowNS int64) (out []*flowCo
 				name:     k.DstName,
 				identity: k.DstIdentity,
 			})
-			f.request, f.protocol, f.port, f.allowed, f.atServer = r.requests.of(flows.Request{}),
-				k.Protocol, k.Port, true, k.Direction == abi.Ingress
+			f.request = r.requests.of(flows.Request{})
+			f.protocol = k.Protocol
+			f.port = k.Port
+			f.allowed = true
+			f.atServer = k.Direction == abi.Ingress
 			out = append(out, f)
 		}
 	}

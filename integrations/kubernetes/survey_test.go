@@ -168,8 +168,8 @@ func TestPoliciesThatAreNotInForceSaySo(t *testing.T) {
 	if counts := s.Client.FindingCounts(); counts["reduced_policy"] != 2 || counts["invalid_policy"] != 2 {
 		t.Errorf("the counts are %v", counts)
 	}
-	got, want := s.summary(),
-		"policies in force only in part: CiliumNetworkPolicy shop/changed, CiliumNetworkPolicy shop/new; invalid policies: "
+	got := s.summary()
+	want := "policies in force only in part: CiliumNetworkPolicy shop/changed, CiliumNetworkPolicy shop/new; invalid policies: "
 	if !strings.HasPrefix(got, want) {
 		t.Errorf("the summary is %q", got)
 	}

@@ -15,8 +15,8 @@ func TestRetentionWaitsForTheArchive(t *testing.T) {
 	var archived log.Revision
 	k := b.keeper(func(c *Config) {
 		c.MaxAge, c.Now = time.Nanosecond, func() time.Time { return time.Unix(0, b.View().TimeNS()).Add(time.Hour) }
-		c.Archived, c.Logger = func() log.Revision { return archived },
-			slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelError}))
+		c.Archived = func() log.Revision { return archived }
+		c.Logger = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelError}))
 	})
 	first := func() log.Revision {
 		t.Helper()

@@ -40,8 +40,12 @@ func newWestCluster(t *testing.T) *westCluster {
 	t.Helper()
 	w := &westCluster{Kit: testcluster.NewKitOf(t, binary), archive: t.TempDir(), containers: map[*testcluster.Machine][]*container{}}
 	w.Settings = testcluster.BusyMachine + "node-silent-after: 1500ms\n" // a machine waits three times this long for the name of a lost one
-	w.outside, w.n1, w.n2, w.n3, w.worker, w.east = w.AddMachine("outside"), w.AddMachine("n1"),
-		w.AddMachine("n2"), w.AddMachine("n3"), w.AddMachine("w1"), w.AddMachine("east")
+	w.outside = w.AddMachine("outside")
+	w.n1 = w.AddMachine("n1")
+	w.n2 = w.AddMachine("n2")
+	w.n3 = w.AddMachine("n3")
+	w.worker = w.AddMachine("w1")
+	w.east = w.AddMachine("east")
 	w.voters = []*testcluster.Machine{w.n1, w.n2, w.n3}
 
 	w.Must(w.east.Start(append(pools(9), "--bpf-lb-sock=false")...))

@@ -83,8 +83,9 @@ func newMachines(t *testing.T, mode value, hosts profile) *topology {
 	w.Kit = testcluster.NewKitOf(t, binary)
 	w.Patience = startLimit
 	w.Settings = testcluster.BusyMachine + "tofqdns-proxy-response-max-delay: 5s\n" // a busy machine must not cause SERVFAIL
-	w.here, w.there, w.far = w.addNode("here", "home", 1, cgroups[0]), w.addNode("there",
-		"home", 2, cgroups[1]), w.addNode("far", "far", 3, cgroups[2])
+	w.here = w.addNode("here", "home", 1, cgroups[0])
+	w.there = w.addNode("there", "home", 2, cgroups[1])
+	w.far = w.addNode("far", "far", 3, cgroups[2])
 	w.connectOutside()
 	return w
 }

@@ -67,8 +67,10 @@ func (x *wire) see(packet []byte) {
 	var protocol byte
 	var rest []byte
 	if packet[0]>>4 == 4 {
-		from, to, protocol, rest = netip.AddrFrom4([4]byte(packet[12:])),
-			netip.AddrFrom4([4]byte(packet[16:])), packet[9], packet[4*(packet[0]&15):]
+		from = netip.AddrFrom4([4]byte(packet[12:]))
+		to = netip.AddrFrom4([4]byte(packet[16:]))
+		protocol = packet[9]
+		rest = packet[4*(packet[0]&15):]
 	} else {
 		from, to, protocol, rest = netip.AddrFrom16([16]byte(packet[8:])), netip.AddrFrom16([16]byte(packet[24:])), packet[6], packet[40:]
 	}

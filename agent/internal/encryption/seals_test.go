@@ -43,8 +43,9 @@ func (c *nodes) join(n byte, local ...[]byte) {
 	name := fmt.Sprint("n", n)
 	c.Writer.Node(name, testevent.Node(name, func(j *eventpb.NodeJoined) {
 		j.Addresses, j.LocalAddresses = [][]byte{{192, 0, 2, n}, {198, 51, 100, n}}, local
-		j.TunnelAddresses, j.PeerAddress, j.EndpointCidrs = j.Addresses[:1], fmt.Sprintf("192.0.2.%d:4747",
-			n), []string{fmt.Sprintf("10.244.%d.0/24", n)}
+		j.TunnelAddresses = j.Addresses[:1]
+		j.PeerAddress = fmt.Sprintf("192.0.2.%d:4747", n)
+		j.EndpointCidrs = []string{fmt.Sprintf("10.244.%d.0/24", n)}
 	}))
 }
 

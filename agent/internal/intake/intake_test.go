@@ -40,8 +40,9 @@ func shop(tb testing.TB) *memlog.Log {
 	tb.Helper()
 	l := memlog.New(tb, "default")
 	fact := func(stream string, e *eventpb.Event) {
-		e.Actor, e.Origin, e.Stream = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"},
-			&eventpb.Origin{Cluster: "default", Node: "one"}, stream
+		e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: "test"}
+		e.Origin = &eventpb.Origin{Cluster: "default", Node: "one"}
+		e.Stream = stream
 		if results, err := l.Append(tb.Context(), e); err != nil || results[0].Reason != "" {
 			tb.Fatal(results, err)
 		}

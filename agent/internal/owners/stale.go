@@ -143,9 +143,10 @@ func (t *term) setOutdated(w *watch, outdated map[netip.Addr]string) {
 // askKernel lets some nodes in the same network ask the programs of a node. The caller holds t.mu.
 func (t *term) askKernel(view fsm.View, of *watch, well []string) {
 	owner, known := view.Node(of.name)
-	policies, asked := slices.DeleteFunc(slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY)), func(p *fsm.EdgeObject) bool {
+	policies := slices.DeleteFunc(slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY)), func(p *fsm.EdgeObject) bool {
 		return !known || !fsm.SelectsNode(p.Set.L2Policy.NodeSelector, owner)
-	}), 0
+	})
+	asked := 0
 	for _, name := range well {
 		n, ok := view.Node(name)
 		w := t.watches[name]

@@ -28,13 +28,13 @@ func (c Config) lackedCapabilities() (names []string) {
 func (c Config) checkPrivileges() ([]Finding, error) {
 	f := Finding{Severity: faultIf(!c.Running), Breaks: "an agent that is started in the same way cannot load BPF programs or make interfaces"}
 	if ids := strings.Fields(c.read("/proc/self/uid_map")); len(ids) > 0 && strings.Join(ids, " ") != "0 0 4294967295" {
-		f.Problem, f.Remedy = "this process is in a user namespace",
-			"run varve as root of the machine, not in a rootless container: sudo varve doctor"
+		f.Problem = "this process is in a user namespace"
+		f.Remedy = "run varve as root of the machine, not in a rootless container: sudo varve doctor"
 		return []Finding{f}, nil
 	}
 	if lacked := c.lackedCapabilities(); len(lacked) > 0 {
-		f.Problem, f.Remedy = "this process lacks "+
-			strings.Join(lacked, ", "), "run varve as root, or in a privileged container: sudo varve doctor"
+		f.Problem = "this process lacks " + strings.Join(lacked, ", ")
+		f.Remedy = "run varve as root, or in a privileged container: sudo varve doctor"
 		return []Finding{f}, nil
 	}
 	return nil, nil

@@ -178,8 +178,10 @@ func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 		After:      f.After.String(),
 		Event:      Event(e),
 	}
-	out.ReasonBefore, out.Reason, out.Explanation, out.Trigger = reasonWord(f.Before,
-		f.ReasonBefore), reasonWord(f.After, f.Reason), f.Text, Event(trigger)
+	out.ReasonBefore = reasonWord(f.Before, f.ReasonBefore)
+	out.Reason = reasonWord(f.After, f.Reason)
+	out.Explanation = f.Text
+	out.Trigger = Event(trigger)
 	for _, x := range f.Expired {
 		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
 	}

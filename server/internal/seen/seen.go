@@ -187,8 +187,9 @@ func (n *node) add(c *audit.Connection) {
 			}
 			n.connections[key], n.answer.Connections = x, append(n.answer.Connections, x)
 		}
-		x.LeftClient, x.ReachedServer, x.Refused = x.LeftClient ||
-			!c.AtServer, x.ReachedServer || (c.AtServer && c.Allowed), x.Refused || !c.Allowed
+		x.LeftClient = x.LeftClient || !c.AtServer
+		x.ReachedServer = x.ReachedServer || (c.AtServer && c.Allowed)
+		x.Refused = x.Refused || !c.Allowed
 	}
 }
 

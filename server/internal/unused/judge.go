@@ -341,8 +341,9 @@ func Add(sum, of *varvev1.RuleUses) {
 	sum.Unjudged += of.GetUnjudged()
 	for rule, u := range of.GetRules() {
 		s := cmp.Or(sum.Rules[rule], new(varvev1.RuleUse))
-		s.LastUnixNs, s.WouldUnixNs, s.PortUnixNs = max(s.LastUnixNs,
-			u.GetLastUnixNs()), max(s.WouldUnixNs, u.GetWouldUnixNs()), max(s.PortUnixNs, u.GetPortUnixNs())
+		s.LastUnixNs = max(s.LastUnixNs, u.GetLastUnixNs())
+		s.WouldUnixNs = max(s.WouldUnixNs, u.GetWouldUnixNs())
+		s.PortUnixNs = max(s.PortUnixNs, u.GetPortUnixNs())
 		sum.Rules[rule] = s
 	}
 }

@@ -144,8 +144,10 @@ func (g *generation) git(n *yaml.Node) (all []map[string]string) {
 	add := func(dir string, p map[string]string) {
 		base := filepath.Base(dir)
 		maps.Copy(p, flatten(At(n, "values"), "values."))
-		p["path"], p["path.path"], p["path.basename"], p["path.basenameNormalized"] = dir,
-			dir, base, notInNames.ReplaceAllString(strings.ToLower(base), "-")
+		p["path"] = dir
+		p["path.path"] = dir
+		p["path.basename"] = base
+		p["path.basenameNormalized"] = notInNames.ReplaceAllString(strings.ToLower(base), "-")
 		for i, name := range strings.Split(dir, "/") {
 			p[fmt.Sprintf("path[%d]", i)] = name
 		}

@@ -119,8 +119,9 @@ func argoOverrides(it item, dir string) []string {
 func (s argoSource) edit(dir string) func(*types.Kustomization) {
 	o := s.Kustomize
 	return func(k *types.Kustomization) {
-		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(o.Namespace,
-			k.Namespace), cmp.Or(o.NamePrefix, k.NamePrefix), cmp.Or(o.NameSuffix, k.NameSuffix)
+		k.Namespace = cmp.Or(o.Namespace, k.Namespace)
+		k.NamePrefix = cmp.Or(o.NamePrefix, k.NamePrefix)
+		k.NameSuffix = cmp.Or(o.NameSuffix, k.NameSuffix)
 		if len(o.CommonLabels) > 0 {
 			k.Labels = append(k.Labels, types.Label{
 				Pairs:            o.CommonLabels,

@@ -55,8 +55,9 @@ func (r *root) flux(it item, parent *build) *build {
 		return &build{gaps: []Part{gap}, namespace: spec.TargetNamespace, cluster: fluxCluster(it)}
 	}
 	edit := func(k *types.Kustomization) {
-		k.Namespace, k.NamePrefix, k.NameSuffix = cmp.Or(spec.TargetNamespace,
-			k.Namespace), cmp.Or(spec.NamePrefix, k.NamePrefix), cmp.Or(spec.NameSuffix, k.NameSuffix)
+		k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
+		k.NamePrefix = cmp.Or(spec.NamePrefix, k.NamePrefix)
+		k.NameSuffix = cmp.Or(spec.NameSuffix, k.NameSuffix)
 		k.Patches, k.Images = append(k.Patches, spec.Patches...), append(k.Images, spec.Images...)
 		for _, patch := range Items(node, "patchesStrategicMerge") { // before v1
 			k.PatchesStrategicMerge = append(k.PatchesStrategicMerge, types.PatchStrategicMerge(input.OneLine(patch)))

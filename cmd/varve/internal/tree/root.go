@@ -105,8 +105,8 @@ func withoutExcluded(roots []*root) []*root {
 		if len(r.builds) != 1 || isArgument {
 			return false
 		}
-		r.entries, r.builds[0].plain = slices.DeleteFunc(slices.Clone(r.entries),
-			isExcluded), slices.DeleteFunc(slices.Clone(r.builds[0].plain), isExcluded)
+		r.entries = slices.DeleteFunc(slices.Clone(r.entries), isExcluded)
+		r.builds[0].plain = slices.DeleteFunc(slices.Clone(r.builds[0].plain), isExcluded)
 		return len(r.entries) == 0
 	})
 }

@@ -168,8 +168,13 @@ func (r *reader) newStage(dir, path string, k *types.Kustomization, n nesting) *
 	s.digest = digest(slices.Concat([]string{string(s.strict)}, s.inputs, s.changes)...)
 
 	// What is done to the objects of a gap is a part of it.
-	k.Resources, k.Components, k.Images, k.Replicas, k.ConfigMapGenerator, k.SecretGenerator, k.GeneratorOptions = nil,
-		nil, nil, nil, nil, nil, nil
+	k.Resources = nil
+	k.Components = nil
+	k.Images = nil
+	k.Replicas = nil
+	k.ConfigMapGenerator = nil
+	k.SecretGenerator = nil
+	k.GeneratorOptions = nil
 	k.CommonAnnotations, k.MetaData, k.TypeMeta = nil, nil, types.TypeMeta{}
 	if text := string(marshal(k)); text != "{}" || len(s.changes) > 0 {
 		s.effects = digest(append(s.changes, text)...)

@@ -160,8 +160,10 @@ func address(text string) netip.Addr {
 
 func (s *setup) addPeer(v fsm.View, p Peer, c *eventpb.BgpPeerConfig) {
 	p.Port, p.Multihop, p.Secret, p.SourceInterface = c.PeerPort, c.EbgpMultihop, c.AuthSecret, c.SourceInterface
-	p.HoldSeconds, p.KeepaliveSeconds, p.ConnectRetrySeconds, p.RestartSeconds = c.HoldSeconds,
-		c.KeepaliveSeconds, c.ConnectRetrySeconds, c.RestartSeconds
+	p.HoldSeconds = c.HoldSeconds
+	p.KeepaliveSeconds = c.KeepaliveSeconds
+	p.ConnectRetrySeconds = c.ConnectRetrySeconds
+	p.RestartSeconds = c.RestartSeconds
 	if b := c.Bfd; b != nil {
 		// Each instance would open UDP port 3784, and only one would get the packets.
 		if i := slices.IndexFunc(s.peers, func(x Peer) bool { return x.BFD != link.BFD{} && x.Instance != p.Instance }); i >= 0 {

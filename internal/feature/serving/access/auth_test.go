@@ -170,8 +170,8 @@ func TestDelegateIsRefusedEverythingElse(t *testing.T) {
 		}
 	}
 	slices.Sort(open)
-	got, want := strings.Join(open,
-		" "), "LogService/Append LogService/AppendStream ObjectService/Apply PolicyService/Apply PolicyService/Delete session_opened"
+	got := strings.Join(open, " ")
+	want := "LogService/Append LogService/AppendStream ObjectService/Apply PolicyService/Apply PolicyService/Delete session_opened"
 	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

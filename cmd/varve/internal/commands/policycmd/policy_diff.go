@@ -276,8 +276,8 @@ func replayChange(
 			if n.Name == r.replay.Node {
 				coverage.Nodes = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Gaps: r.replay.Gaps})
 			} else if !n.Left {
-				coverage.Nodes, coverage.Incomplete = append(coverage.Nodes,
-					&varvev1.NodeCoverage{Node: n.Name, Problem: "the agent is too old to ask it"}), true
+				coverage.Nodes = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Problem: "the agent is too old to ask it"})
+				coverage.Incomplete = true
 			}
 		}
 		r.replay.Coverage = coverage
