@@ -187,7 +187,7 @@ func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 	}
 	needs := make([]*identityNeed, len(p.Identities))
 	for i, pb := range p.Identities {
-		needs[i] = remoteNeed(&next, pb)
+		needs[i] = remoteNeed(&next, pb, s.labelLimit())
 	}
 	for _, pb := range p.Endpoints {
 		if pb.GetIdentity() < uint32(len(needs)) {
@@ -201,7 +201,7 @@ func (s *State) clusterChanged(c *change, p *eventpb.ClusterChanged) error {
 		s.removeExport(&Export{Ref: ServiceRef{ref.GetNamespace(), ref.GetName()}, Cluster: x.Name})
 	}
 	for _, pb := range p.Exports {
-		if e, err := exportRow(x.Name, pb); err == nil {
+		if e, err := exportRow(x.Name, pb, s.labelLimit()); err == nil {
 			e.Revision = c.rev
 			s.putExport(e)
 		}
@@ -292,8 +292,8 @@ func (s *State) removeRemoteNode(c *change, n *Node) {
 
 // remoteNeed returns the need for an identity that workloads of another cluster have. It is
 // nil if their labels are not valid, or name a third cluster.
-func remoteNeed(x *Cluster, pb *eventpb.LabelSet) *identityNeed {
-	if len(pb.GetLabels()) > 2*maxLabels {
+func remoteNeed(x *Cluster, pb *eventpb.LabelSet, labelLimit int) *identityNeed {
+	if len(pb.GetLabels()) > 2*labelLimit {
 		return nil
 	}
 	var labels policy.Labels

@@ -14,7 +14,7 @@ import (
 // may be on another node: a workload can move before its old node reports that it is gone,
 // and even if that node never does.
 func (s *State) endpointCreated(c *change) error {
-	if err := c.decoded.payloadErr; err != nil {
+	if err := s.endpointErr(c.decoded); err != nil {
 		return err
 	}
 	e := &c.decoded.endpoint
@@ -96,7 +96,7 @@ func (s *State) endpointUpdated(c *change, u *eventpb.EndpointUpdated) error {
 		return err
 	}
 	live, e := &cell.row, &c.decoded.endpoint
-	if err := c.decoded.payloadErr; err != nil {
+	if err := s.endpointErr(c.decoded); err != nil {
 		return fmt.Errorf("endpoint %s: %w", live.Ref, err)
 	}
 	need := s.needOf(live.Ref.Namespace, e, s.applyWorkload(c, live.Ref, live.WorkloadUID))

@@ -23,7 +23,7 @@ func (s *State) namespaceSet(c *change, set *eventpb.NamespaceSet) error {
 		labels = map[string]string{}
 	}
 	labels[labelNamespaceName] = set.Name
-	if err := checkLabels(labels); err != nil {
+	if err := checkLabels(labels, s.labelLimit()); err != nil {
 		return fmt.Errorf("namespace %s: %w", set.Name, err)
 	}
 	changes := []relabelling{s.relabelling(set.Name, labels)}

@@ -104,7 +104,7 @@ func (s *State) nodeLabelled(l *eventpb.NodeLabelled) error {
 	if err := s.checkMember(l.Name); err != nil {
 		return err
 	}
-	if err := checkLabels(l.Labels); err != nil {
+	if err := checkLabels(l.Labels, s.labelLimit()); err != nil {
 		return fmt.Errorf("node %s: %w", l.Name, err)
 	}
 	n, _ := lookup(s.nodes, l.Name)

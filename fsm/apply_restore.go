@@ -31,7 +31,7 @@ func (s *State) snapshotStaged(c *change, staged *eventpb.SnapshotStaged) error 
 		return fmt.Errorf("restore %s: %w", staged.Restore, err)
 	}
 	p := part{restore: staged.Restore, set: staged, policies: c.decoded.policies, node: c.event.GetOrigin().GetNode(), revision: c.rev, timeNS: c.now}
-	if err := next.add(&p); err != nil {
+	if err := next.add(&p, s.labelLimit()); err != nil {
 		return fmt.Errorf("restore %s: %w", staged.Restore, err)
 	}
 	if staged.Part == 0 {

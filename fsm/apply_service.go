@@ -16,7 +16,7 @@ import (
 // serviceSet stores a service, and replaces one of the same name. If the service asks for
 // addresses or ports from the pools, it gets them here.
 func (s *State) serviceSet(c *change, set *eventpb.ServiceSet) error {
-	x, err := serviceRow(set)
+	x, err := serviceRow(set, s.labelLimit())
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,8 @@ import (
 
 // Limits, so that a hostile event cannot create rows that slow down every node. They are far above normal use.
 const (
-	maxLabels        = 256 // of an endpoint, and of a namespace
+	maxLabels        = 256  // of an object, without CorrectionManyLabels
+	maxManyLabels    = 8192 // with it, and in snapshots
 	maxNamedPorts    = 256
 	maxNodeAddresses = 64
 	maxNodeCIDRs     = 64
@@ -27,11 +28,21 @@ const (
 	maxHostPort      = maxNodeText + len(":65535")
 )
 
+// MaxLabels returns how many labels a node, a namespace, an endpoint or a service may have.
+func (v View) MaxLabels() int { return v.tables().labelLimit() }
+
+func (t *tables) labelLimit() int {
+	if t.corrected(CorrectionManyLabels) {
+		return maxManyLabels
+	}
+	return maxLabels
+}
+
 // checkLabels checks labels of namespaces and endpoints by the exact rules of Kubernetes:
 // selectors accept no other labels, so nothing could select them.
-func checkLabels(labels map[string]string) error {
-	if len(labels) > maxLabels {
-		return fmt.Errorf("labels: got %d, at most %d are allowed", len(labels), maxLabels)
+func checkLabels(labels map[string]string, labelLimit int) error {
+	if len(labels) > labelLimit {
+		return fmt.Errorf("labels: got %d, at most %d are allowed", len(labels), labelLimit)
 	}
 	if err := policy.CheckLabels(labels); err != nil {
 		return fmt.Errorf("labels: %w", err)
@@ -51,7 +62,7 @@ func checkRef(ref EndpointRef) error {
 
 // endpointRow checks an EndpointCreated and makes the endpoint's row, without ID,
 // Identity and revisions: these follow from the state.
-func endpointRow(c *eventpb.EndpointCreated) (Endpoint, error) {
+func endpointRow(c *eventpb.EndpointCreated, labelLimit int) (Endpoint, error) {
 	if c == nil {
 		return Endpoint{}, errors.New("created: missing")
 	}
@@ -84,7 +95,7 @@ func endpointRow(c *eventpb.EndpointCreated) (Endpoint, error) {
 	if err := policy.CheckName(e.Node); err != nil {
 		return Endpoint{}, fmt.Errorf("node: %w", err)
 	}
-	if err := checkLabels(e.Labels); err != nil {
+	if err := checkLabels(e.Labels, labelLimit); err != nil {
 		return Endpoint{}, err
 	}
 	err := checkSockOps(c.SockOps)
@@ -151,10 +162,10 @@ func endpointRow(c *eventpb.EndpointCreated) (Endpoint, error) {
 
 // endpointChanges checks an EndpointUpdated and returns the fields that it changes: labels,
 // service account, named ports, audit mode, and the settings of the interface.
-func endpointChanges(u *eventpb.EndpointUpdated) (Endpoint, error) {
+func endpointChanges(u *eventpb.EndpointUpdated, labelLimit int) (Endpoint, error) {
 	e := Endpoint{Labels: u.GetLabels(), AuditMode: u.GetPolicyAuditMode(), BigTCP: u.GetBigTcp(), SockOps: u.GetSockOps()}
 	e.IngressBandwidth, e.EgressBandwidth = u.GetIngressBandwidth(), u.GetEgressBandwidth()
-	err := checkLabels(e.Labels)
+	err := checkLabels(e.Labels, labelLimit)
 	if err == nil {
 		err = checkSockOps(e.SockOps)
 	}
@@ -281,7 +292,7 @@ func nodeRow(j *eventpb.NodeJoined, exact bool) (Node, error) {
 	if err := cmp.Or(n.Enforcement.check(), edge.CheckLBMode(n.LBMode), checkSettings(n.Settings)); err != nil {
 		return Node{}, err
 	}
-	if err := checkLabels(n.Labels); err != nil {
+	if err := checkLabels(n.Labels, maxLabels); err != nil {
 		return Node{}, err
 	}
 	if err := policy.CheckName(n.Name); err != nil {

@@ -26,7 +26,7 @@ const (
 
 // serviceRow checks a ServiceSet and makes the service's row, without the fields that
 // follow from the state.
-func serviceRow(set *eventpb.ServiceSet) (Service, error) {
+func serviceRow(set *eventpb.ServiceSet, labelLimit int) (Service, error) {
 	x := Service{Ref: ServiceRef{set.GetRef().GetNamespace(), set.GetRef().GetName()}, Set: set}
 	if err := checkRef(EndpointRef(x.Ref)); err != nil {
 		return x, err
@@ -34,7 +34,7 @@ func serviceRow(set *eventpb.ServiceSet) (Service, error) {
 	if _, ok := eventpb.ServiceType_name[int32(set.Type)]; !ok || set.Type == eventpb.ServiceType_SERVICE_TYPE_UNSPECIFIED {
 		return x, fmt.Errorf("type: %v is no type of service", set.Type)
 	}
-	if err := checkLabels(set.Labels); err != nil {
+	if err := checkLabels(set.Labels, labelLimit); err != nil {
 		return x, err
 	}
 	if err := checkAnnotations(set.Annotations); err != nil {
@@ -60,7 +60,7 @@ func serviceRow(set *eventpb.ServiceSet) (Service, error) {
 			return x, fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
-	if err := checkLabels(set.Selector); err != nil {
+	if err := checkLabels(set.Selector, labelLimit); err != nil {
 		return x, fmt.Errorf("selector.%w", err)
 	}
 	return x, checkHealthCheck(set.HealthCheck)

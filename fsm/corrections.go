@@ -32,6 +32,7 @@ const (
 	CorrectionDirectServerReturn
 	CorrectionPoolsAroundNodes
 	CorrectionOtherProtocols
+	CorrectionManyLabels
 
 	correctionsEnd
 )
@@ -51,6 +52,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionPoolsAroundNodes: "a pool may contain the addresses of nodes and their gateways, and leaves them out; " +
 		"a service keeps an address that it had first",
 	CorrectionOtherProtocols: "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
+	CorrectionManyLabels:     "nodes, namespaces, endpoints and services may have thousands of labels",
 }
 
 // repair corrects what the old rule has left in the state.

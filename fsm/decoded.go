@@ -59,15 +59,29 @@ func (d *Decoded) check() {
 	switch p := e.Payload.(type) {
 	case *eventpb.Event_PolicySet:
 		d.policy, d.payloadErr = policy.CompileStored(p.PolicySet)
-	case *eventpb.Event_EndpointCreated:
-		d.endpoint, d.payloadErr = endpointRow(p.EndpointCreated)
-		d.workload = workloadKey(d.workload[:0], &d.endpoint)
-	case *eventpb.Event_EndpointUpdated:
-		d.endpoint, d.payloadErr = endpointChanges(p.EndpointUpdated)
-		d.workload = workloadKey(d.workload[:0], &d.endpoint)
+	case *eventpb.Event_EndpointCreated, *eventpb.Event_EndpointUpdated:
+		d.checkEndpoint(maxLabels)
 	case *eventpb.Event_SnapshotStaged:
 		d.policies, d.payloadErr = compileAll(p.SnapshotStaged.Policies)
 	}
+}
+
+// checkEndpoint checks an EndpointCreated or an EndpointUpdated.
+func (d *Decoded) checkEndpoint(labelLimit int) {
+	if updated, ok := d.event.Payload.(*eventpb.Event_EndpointUpdated); ok {
+		d.endpoint, d.payloadErr = endpointChanges(updated.EndpointUpdated, labelLimit)
+	} else {
+		d.endpoint, d.payloadErr = endpointRow(d.event.GetEndpointCreated(), labelLimit)
+	}
+	d.workload = workloadKey(d.workload[:0], &d.endpoint)
+}
+
+// endpointErr returns the result of checkEndpoint for this state. Decode knows no state, so it has used the lower limit.
+func (s *State) endpointErr(d *Decoded) error {
+	if d.payloadErr != nil || len(d.endpoint.Labels) > maxLabels {
+		d.checkEndpoint(s.labelLimit())
+	}
+	return d.payloadErr
 }
 
 // hasRequestID reports whether the event's request id is kept, to recognize a repetition.

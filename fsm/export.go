@@ -48,7 +48,7 @@ func (v View) ExportOf(cluster string, ref ServiceRef) (*Export, bool) {
 }
 
 func (s *State) serviceExported(c *change, p *eventpb.ServiceExported) error {
-	x, err := exportRow("", &eventpb.ServiceExport{Service: &eventpb.ServiceSet{Ref: p.GetRef()}, SinceUnixNs: p.GetSinceUnixNs()})
+	x, err := exportRow("", &eventpb.ServiceExport{Service: &eventpb.ServiceSet{Ref: p.GetRef()}, SinceUnixNs: p.GetSinceUnixNs()}, maxLabels)
 	if err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (s *State) removeExport(x *Export) {
 
 // exportRow checks what a cluster says about a service that it exports. cluster is "" for
 // this one.
-func exportRow(cluster string, pb *eventpb.ServiceExport) (Export, error) {
+func exportRow(cluster string, pb *eventpb.ServiceExport, labelLimit int) (Export, error) {
 	x := Export{Cluster: cluster, SinceNS: pb.GetSinceUnixNs(), Set: pb.GetService()}
 	x.Ref = ServiceRef{x.Set.GetRef().GetNamespace(), x.Set.GetRef().GetName()}
 	if err := checkRef(EndpointRef(x.Ref)); err != nil {
@@ -92,7 +92,7 @@ func exportRow(cluster string, pb *eventpb.ServiceExport) (Export, error) {
 	if cluster == "" {
 		return x, nil
 	}
-	set, err := serviceRow(x.Set)
+	set, err := serviceRow(x.Set, labelLimit)
 	if err != nil {
 		return x, err
 	}
@@ -117,7 +117,7 @@ func exportPB(x *Export) *eventpb.SnapshotExport {
 }
 
 func (l *loader) export(pb *eventpb.SnapshotExport) error {
-	x, err := exportRow(pb.Cluster, pb.Export)
+	x, err := exportRow(pb.Cluster, pb.Export, maxManyLabels)
 	if err != nil {
 		return err
 	}

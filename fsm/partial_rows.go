@@ -71,7 +71,7 @@ func (o *otherRows) skip(s *State, record []byte) bool {
 		if pb.UnmarshalVTUnsafe(b) != nil {
 			return false
 		}
-		w, err := workloadOf(pb.Set)
+		w, err := workloadOf(pb.Set, maxManyLabels)
 		w.Revision = log.Revision(pb.Revision)
 		return err == nil && o.foreign(w.Ref.Namespace) && addToDigest(s, &s.write.workload, &w)
 	}

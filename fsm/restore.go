@@ -184,7 +184,7 @@ func (l *loader) revisions(revs ...uint64) error {
 
 func (l *loader) namespace(pb *eventpb.SnapshotNamespace) error {
 	n := Namespace{Name: pb.GetSet().GetName(), Labels: pb.GetSet().GetLabels(), Revision: log.Revision(pb.Revision)}
-	if err := checkNamespace(n.Name, n.Labels); err != nil {
+	if err := checkNamespace(n.Name, n.Labels, maxManyLabels); err != nil {
 		return err
 	}
 	if err := l.next(sectionNamespaces, n.Name); err != nil {
@@ -210,7 +210,7 @@ func (l *loader) node(pb *eventpb.SnapshotNode) error {
 	if n.AddedRanges = int(pb.AddedRanges); n.AddedRanges > len(n.EndpointCIDRs) {
 		return fmt.Errorf("%d added ranges, but only %d in all", n.AddedRanges, len(n.EndpointCIDRs))
 	}
-	if err := checkLabels(pb.OrchestratorLabels); err != nil {
+	if err := checkLabels(pb.OrchestratorLabels, maxManyLabels); err != nil {
 		return err
 	}
 	n.OrchestratorLabels = pb.OrchestratorLabels
@@ -290,7 +290,7 @@ func (l *loader) identity(pb *eventpb.SnapshotIdentity) error {
 }
 
 func endpointOf(pb *eventpb.SnapshotEndpoint) (Endpoint, error) {
-	e, err := endpointRow(pb.GetCreated())
+	e, err := endpointRow(pb.GetCreated(), maxManyLabels)
 	e.ID, e.Identity, e.NoInterface = pb.Id, pb.Identity, pb.NoInterface
 	e.Created, e.Revision = log.Revision(pb.CreatedRevision), log.Revision(pb.Revision)
 	e.IdentityRevision = log.Revision(pb.IdentityRevision)
@@ -436,7 +436,7 @@ func (l *loader) part(pb *eventpb.SnapshotPart) error {
 	if err := l.next(sectionParts, fmt.Sprintf("%010d", p.set.Part)); err != nil {
 		return err
 	}
-	if err := l.s.staged.add(&p); err != nil {
+	if err := l.s.staged.add(&p, maxManyLabels); err != nil {
 		return err
 	}
 	l.s.putPart(p)

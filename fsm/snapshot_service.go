@@ -96,7 +96,7 @@ func backendPortsPB(ports []BackendPort) *eventpb.BackendPorts {
 }
 
 func (l *loader) service(pb *eventpb.SnapshotService) error {
-	x, err := serviceRow(pb.GetSet())
+	x, err := serviceRow(pb.GetSet(), maxManyLabels)
 	if err != nil {
 		return err
 	}

@@ -69,7 +69,7 @@ func (s *Staging) add(p *part) {
 
 // add adds a part, after checking it and that it is the next one. Do not use the staging
 // after an error.
-func (s *staging) add(p *part) error {
+func (s *staging) add(p *part, labelLimit int) error {
 	if p.set.Part != s.Parts {
 		return fmt.Errorf("part: got %d, but the next one is %d", p.set.Part, s.Parts)
 	}
@@ -94,7 +94,7 @@ func (s *staging) add(p *part) error {
 		return nil
 	}
 	for i, n := range p.set.Namespaces {
-		err := checkNamespace(n.GetName(), n.GetLabels())
+		err := checkNamespace(n.GetName(), n.GetLabels(), labelLimit)
 		if scratch = appendMap(scratch[:0], n.GetLabels()); err == nil {
 			err = row("n"+n.Name, declaredNamespace(n.Name, scratch))
 		}
@@ -123,11 +123,11 @@ func (s *staging) add(p *part) error {
 }
 
 // checkNamespace checks a namespace of a snapshot.
-func checkNamespace(name string, labels map[string]string) error {
+func checkNamespace(name string, labels map[string]string, labelLimit int) error {
 	if err := policy.CheckNamespace(name); err != nil {
 		return err
 	}
-	if err := checkLabels(labels); err != nil {
+	if err := checkLabels(labels, labelLimit); err != nil {
 		return err
 	}
 	if labels[labelNamespaceName] != name {
@@ -167,7 +167,7 @@ func (s *State) stagingOf(c *change, restore string) (*staging, error) {
 func (s *State) rebuildStaged() {
 	s.staged = staging{}
 	for p := range all(s.parts) {
-		if err := s.staged.add(p); err != nil {
+		if err := s.staged.add(p, maxManyLabels); err != nil {
 			panic(fmt.Sprintf("fsm: staged part %d of restore %s is not valid: %v", p.set.Part, p.restore, err))
 		}
 	}

@@ -42,7 +42,7 @@ func (s *State) applyWorkload(c *change, ref EndpointRef, uid string) []byte {
 
 // workloadSet stores a workload. If the workload has an endpoint, that changes, too.
 func (s *State) workloadSet(c *change, p *eventpb.WorkloadSet) error {
-	w, err := workloadOf(p)
+	w, err := workloadOf(p, s.labelLimit())
 	if err != nil {
 		return err
 	}
@@ -104,11 +104,11 @@ func (s *State) workloadDeleted(p *eventpb.WorkloadDeleted) error {
 	return nil
 }
 
-func workloadOf(p *eventpb.WorkloadSet) (Workload, error) {
+func workloadOf(p *eventpb.WorkloadSet, labelLimit int) (Workload, error) {
 	w := Workload{Ref: EndpointRef{p.GetRef().GetNamespace(), p.GetRef().GetName()}, UID: p.GetUid(), Labels: p.GetLabels()}
 	err := checkRef(w.Ref)
 	if err == nil {
-		err = checkLabels(w.Labels)
+		err = checkLabels(w.Labels, labelLimit)
 	}
 	if err == nil && w.UID == "" {
 		err = errors.New("uid: missing")
@@ -158,7 +158,7 @@ func portsPB(ports []NamedPort) (out []*eventpb.NamedPort) {
 }
 
 func (l *loader) workload(pb *eventpb.SnapshotWorkload) error {
-	w, err := workloadOf(pb.GetSet())
+	w, err := workloadOf(pb.GetSet(), maxManyLabels)
 	if err != nil {
 		return err
 	}
@@ -172,6 +172,6 @@ func (l *loader) workload(pb *eventpb.SnapshotWorkload) error {
 
 // Matches reports whether an event would change nothing about the workload.
 func (w *Workload) Matches(p *eventpb.WorkloadSet) bool {
-	other, err := workloadOf(p)
+	other, err := workloadOf(p, maxManyLabels)
 	return err == nil && w.UID == other.UID && maps.Equal(w.Labels, other.Labels) && w.ServiceAccount == other.ServiceAccount && slices.Equal(w.NamedPorts, other.NamedPorts)
 }

@@ -7853,8 +7853,10 @@ type Corrections struct {
 	PoolsAroundNodes bool `protobuf:"varint,10,opt,name=pools_around_nodes,json=poolsAroundNodes,proto3" json:"pools_around_nodes,omitempty"`
 	// Protocols without ports, such as GRE, pass for endpoints that no policy selects.
 	OtherProtocols bool `protobuf:"varint,11,opt,name=other_protocols,json=otherProtocols,proto3" json:"other_protocols,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Nodes, namespaces, endpoints and services may have thousands of labels.
+	ManyLabels    bool `protobuf:"varint,12,opt,name=many_labels,json=manyLabels,proto3" json:"many_labels,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7960,6 +7962,13 @@ func (x *Corrections) GetPoolsAroundNodes() bool {
 func (x *Corrections) GetOtherProtocols() bool {
 	if x != nil {
 		return x.OtherProtocols
+	}
+	return false
+}
+
+func (x *Corrections) GetManyLabels() bool {
+	if x != nil {
+		return x.ManyLabels
 	}
 	return false
 }
@@ -14795,7 +14804,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xf6\x03\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x97\x04\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14809,7 +14818,9 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x14direct_server_return\x18\t \x01(\bR\x12directServerReturn\x12,\n" +
 	"\x12pools_around_nodes\x18\n" +
 	" \x01(\bR\x10poolsAroundNodes\x12'\n" +
-	"\x0fother_protocols\x18\v \x01(\bR\x0eotherProtocols\"7\n" +
+	"\x0fother_protocols\x18\v \x01(\bR\x0eotherProtocols\x12\x1f\n" +
+	"\vmany_labels\x18\f \x01(\bR\n" +
+	"manyLabels\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +

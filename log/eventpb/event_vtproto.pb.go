@@ -7512,6 +7512,16 @@ func (m *Corrections) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ManyLabels {
+		i--
+		if m.ManyLabels {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x60
+	}
 	if m.OtherProtocols {
 		i--
 		if m.OtherProtocols {
@@ -16862,6 +16872,9 @@ func (m *Corrections) SizeVT() (n int) {
 		n += 2
 	}
 	if m.OtherProtocols {
+		n += 2
+	}
+	if m.ManyLabels {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -37706,6 +37719,26 @@ func (m *Corrections) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.OtherProtocols = bool(v != 0)
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ManyLabels", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ManyLabels = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -71090,6 +71123,26 @@ func (m *Corrections) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.OtherProtocols = bool(v != 0)
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ManyLabels", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ManyLabels = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

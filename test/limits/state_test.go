@@ -30,14 +30,14 @@ func TestContainers(t *testing.T) {
 		fill          func(c *cluster, n int) error
 		rule, allowed string // an egress rule of the client that needs the last item, and its destination
 	}{
-		{"labels of an endpoint", 256, func(c *cluster, n int) error {
+		{"labels of an endpoint", 8192, func(c *cluster, n int) error {
 			return endpoint(c, func(e *eventpb.EndpointCreated) { e.Labels = labels(n) })
-		}, "{toEndpoints: [{matchLabels: {k255: v}}]}", "full 80"},
-		{"labels of a namespace", 256, func(c *cluster, n int) error { // varve adds its name
+		}, "{toEndpoints: [{matchLabels: {k8191: v}}]}", "full 80"},
+		{"labels of a namespace", 8192, func(c *cluster, n int) error { // varve adds its name
 			return c.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{
 				Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: "default", Labels: labels(n - 1)}},
 			})
-		}, "{toEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.k254: v}}]}", "server 80"},
+		}, "{toEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.k8190: v}}]}", "server 80"},
 		{"named ports", 256, func(c *cluster, n int) error {
 			return endpoint(c, func(e *eventpb.EndpointCreated) {
 				for i := range uint32(n) { //nolint:gosec // it is small
