@@ -151,10 +151,22 @@ func namesOf(texts []string) (names []string) {
 	return names[:min(len(names), maxNames)]
 }
 
+// maxText is where varve's proxy cuts the texts of a request. A replay takes each shorter text for whole.
+const maxText = 1 << 10
+
+// cut returns the beginning of a long text, with at least maxText bytes.
+func cut(text string) string {
+	text = strings.ToValidUTF8(text, "")
+	for at := range text {
+		if at >= maxText {
+			return text[:at]
+		}
+	}
+	return text
+}
+
 // requestOf returns the request of a flow of layer 7. It is false for one that its response will report.
 func requestOf(l7 *flow.Layer7, p *packet) (r flows.Request, ok bool) {
-	const maxText = 256
-	cut := func(text string) string { return strings.ToValidUTF8(text[:min(len(text), maxText)], "") }
 	if l7.GetType() != flow.L7FlowType_RESPONSE && p.reason == 0 {
 		return r, false
 	}
