@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
 )
 
 // Labels with which Kubernetes marks Services and EndpointSlices.
@@ -68,7 +69,10 @@ func FromKubernetes(s *Service) (*eventpb.ServiceSet, error) {
 	}
 	var ingress []string
 	for _, i := range s.Status.LoadBalancer.Ingress {
-		if i.IP != "" && i.IPMode != "Proxy" {
+		// Tunnels of local clusters publish 127.0.0.1. Like a proxy, they take the connections themselves.
+		a, _ := netip.ParseAddr(i.IP) // sortedAddresses reports the error
+		isProxy := i.IPMode == "Proxy" || a.IsLoopback() || a.IsUnspecified()
+		if i.IP != "" && !isProxy {
 			ingress = append(ingress, i.IP)
 		}
 	}
@@ -263,10 +267,10 @@ func (s *EndpointSlice) Headless() bool {
 
 // SliceFromKubernetes converts an EndpointSlice to an event with its complete list of
 // backends. It returns nil for a slice that nobody needs: one with names instead of
-// addresses, or without a service.
+// addresses, or without a name that a service can have.
 func SliceFromKubernetes(s *EndpointSlice) (*eventpb.BackendsChanged, error) {
 	service := s.Metadata.Labels[labelServiceName]
-	if service == "" || s.AddressType == "FQDN" {
+	if policy.CheckName(service) != nil || s.AddressType == "FQDN" {
 		return nil, nil
 	}
 	list := &eventpb.BackendsChanged{
