@@ -16,6 +16,9 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
+// maxIdentityBytes limits the labels of an endpoint of another cluster, so that it fits into any event.
+const maxIdentityBytes = log.MaxEventBytes / 4
+
 // difference returns the events after which the log is equal to m, for all touched objects. Removals come
 // first, so that their addresses can be used again. No event is larger than the log accepts.
 func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.ClusterChanged {
@@ -53,11 +56,14 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 		if e == nil || d.hasEndpoint(ref, e) {
 			continue
 		}
+		key := strings.Join(e.labels, "\x00")
+		if len(key) > maxIdentityBytes {
+			continue
+		}
 		if len(now.Endpoints) == pieceObjects || labels > log.MaxEventBytes/2 {
 			now, labels = d.add(), 0
 			clear(identities)
 		}
-		key := strings.Join(e.labels, "\x00")
 		at, ok := identities[key]
 		if !ok {
 			at = len(now.Identities)
