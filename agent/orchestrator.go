@@ -45,14 +45,25 @@ type FindingReporter interface {
 	FindingCounts() map[string]int
 }
 
-// findingLines returns the line of `varve status` about these objects. It never fails, since nothing is wrong with
-// the node.
+// findingLines returns the line of `varve status` about these objects. It is no part of the node's health.
 func (n node) findingLines() []server.Check {
 	f, ok := n.Orchestrator.(FindingReporter)
 	if !ok {
 		return nil
 	}
-	return []server.Check{{Name: "objects", Run: func(ctx context.Context) (string, error) { return f.FindingSummary(ctx), nil }}}
+	return []server.Check{objectsCheck(f)}
+}
+
+// summarizer is a [FindingReporter] or the source of a recorder.
+type summarizer interface {
+	FindingSummary(ctx context.Context) string
+}
+
+func objectsCheck(s summarizer) server.Check {
+	if checker, ok := s.(orchestrator.ObjectChecker); ok {
+		return server.Check{Name: "objects", Run: checker.CheckObjects}
+	}
+	return server.Check{Name: "objects", Run: func(ctx context.Context) (string, error) { return s.FindingSummary(ctx), nil }}
 }
 
 // description has those answers of the orchestrator that are no settings.

@@ -26,7 +26,6 @@ import (
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/projections"
-	"github.com/varve-net/varve/server"
 )
 
 // Recording has the settings that only a recorder has.
@@ -148,9 +147,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	n.parts.Add(n.logParts(c)...)
 	cfg := n.serverConfig(listener, o, c)
 	cfg.Log, cfg.NotInForce = n.log, follower.Stale
-	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: func(ctx context.Context) (string, error) {
-		return r.Source.FindingSummary(ctx), nil
-	}})
+	cfg.StatusOnly = append(cfg.StatusOnly, objectsCheck(r.Source))
 	api, err := n.newServer(ctx, cfg, o)
 	if err != nil {
 		return err

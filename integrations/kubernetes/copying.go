@@ -14,6 +14,8 @@ type copying struct {
 	listing
 	sources []*source
 	awake   chan struct{}
+	// unjudged is the text of the last note about such objects. Only the survey uses it.
+	unjudged string
 }
 
 func (c *copying) wake() { timing.Wake(c.awake) }
@@ -38,6 +40,7 @@ func (f *Follower) watchKinds(ctx context.Context, running *sync.WaitGroup, kind
 func (c *copying) run(ctx context.Context, after func(began time.Time, err error)) {
 	f := c.Follower
 	f.blocksCurrent, f.outer, f.held = false, nil, nil
+	f.cut = cutLabels{}
 	start := time.Now()
 	retry := time.NewTicker(retryAfter)
 	defer retry.Stop()

@@ -3,6 +3,7 @@ package kubernetes
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -33,6 +34,11 @@ const (
 
 	problemStaleEndpoint problem = "stale_endpoint"
 )
+
+// lacksInLog reports whether the log lacks an object with this problem, or a part of it.
+func (p problem) lacksInLog() bool {
+	return slices.Contains([]problem{problemReduced, problemInvalid, problemWaiting, problemTooLarge, problemRefused}, p)
+}
 
 // problems has, in the order of `varve status`, the words for each problem and the reason of its Event.
 var problems = []struct {
@@ -70,6 +76,8 @@ const (
 	findingsMap = "varve-findings"
 	keySummary  = "summary"
 	keyFindings = "findings"
+	// keyFailing repeats the summary if that fails the check. So it is void once an older release writes another one.
+	keyFailing = "failing"
 )
 
 const (
@@ -143,7 +151,10 @@ type knownFindings struct {
 	mu      sync.Mutex
 	counts  map[string]int // by problem; empty unless this node is the follower
 	summary string
+	failing bool
 	read    time.Time // when summary was read
+	// unpublished is set while this node knows of unserved objects, and cannot tell the others.
+	unpublished error
 }
 
 func (k *knownFindings) count(found []finding) {
@@ -154,6 +165,12 @@ func (k *knownFindings) count(found []finding) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.counts = counts
+}
+
+func (k *knownFindings) setUnpublished(err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.unpublished = err
 }
 
 // FindingCounts returns how many objects do not do what they say, for each kind of problem. All numbers are 0
@@ -171,16 +188,35 @@ func (c *Client) FindingCounts() map[string]int {
 // FindingSummary says in one line which objects do not do what they say, or why that is not known. It works on
 // every node. It asks the API server, so call it only for a user.
 func (c *Client) FindingSummary(ctx context.Context) string {
+	summary, _ := c.readSummary(ctx)
+	return summary
+}
+
+// CheckObjects is like FindingSummary, but returns the line as an error if varve does not serve an object. It is for varve's agent.
+func (c *Client) CheckObjects(ctx context.Context) (string, error) {
+	return asCheck(c.readSummary(ctx))
+}
+
+func asCheck(summary string, failing bool) (string, error) {
+	if failing {
+		return "", errors.New(summary)
+	}
+	return summary, nil
+}
+
+func (c *Client) readSummary(ctx context.Context) (summary string, failing bool) {
 	k := c.findings
 	k.mu.Lock()
-	summary, fresh := k.summary, time.Since(k.read) < summaryFor
+	summary, failing = k.summary, k.failing
+	fresh := time.Since(k.read) < summaryFor
 	k.mu.Unlock()
 	if fresh {
-		return summary
+		return summary, failing
 	}
 	ctx, cancel := context.WithTimeout(ctx, summaryTimeout)
 	defer cancel()
-	switch data, err := c.published(ctx); {
+	data, err := c.published(ctx)
+	switch {
 	case err != nil:
 		summary = fmt.Sprintf("unknown which objects varve does not serve: read ConfigMap %s/%s: %v", c.namespace, findingsMap, err)
 	case data[keySummary] == "":
@@ -190,8 +226,12 @@ func (c *Client) FindingSummary(ctx context.Context) string {
 	default:
 		summary = fmt.Sprintf("%s; `kubectl -n %s describe configmap %s` says what to do", data[keySummary], c.namespace, findingsMap)
 	}
+	failing = data[keyFailing] != "" && data[keyFailing] == data[keySummary]
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.summary, k.read = summary, time.Now()
-	return summary
+	if k.unpublished != nil {
+		summary, failing = k.unpublished.Error(), true
+	}
+	k.summary, k.failing, k.read = summary, failing, time.Now()
+	return summary, failing
 }

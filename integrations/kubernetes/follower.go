@@ -76,6 +76,7 @@ type Follower struct {
 	outerAt time.Time            // when outer was computed
 
 	held map[string]heldChange // by heldKey
+	cut  cutLabels
 
 	noted map[string]rangesNote // by node
 
@@ -149,7 +150,7 @@ func (f *Follower) follow(ctx context.Context) {
 		running.Go(func() { f.restartUnmanaged(ctx, pods) })
 	}
 	running.Go(func() { f.removeGone(ctx, sourceNamed(c.sources, nodesName), c.epoch) })
-	running.Go(func() { f.survey(ctx, c.sources, reports) })
+	running.Go(func() { f.survey(ctx, c, reports) })
 	statuses := f.newStatusWriter(c.sources)
 	running.Go(func() { statuses.run(ctx) })
 	running.Go(func() { statuses.enforcement.run(ctx) })
@@ -180,6 +181,9 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 		}
 	}
 	f.release(time.Now())
+	if err := f.relabelCut(ctx, nil, sources, epoch); err != nil {
+		return err
+	}
 	f.findOuterNodes(sources)
 	f.caughtUp = map[string]bool{}
 	policiesAppended := f.fence.prepare()
@@ -215,6 +219,9 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 				break
 			}
 			changes = f.admitted(changes)
+			if err := f.relabelCut(ctx, changes, sources, epoch); err != nil {
+				return err
+			}
 			if err := f.labelPods(ctx, changes, sources, epoch); errors.Is(err, errPodsUnknown) {
 				return nil // the list wakes the follower
 			} else if err != nil {
@@ -316,6 +323,10 @@ func (f *Follower) refused(c change, reason string) {
 		c.requeue() // another change of its group may have taken the address
 		return
 	}
+	if _, plain := plainKinds[c.source.name]; plain && mayBeHeld(c) {
+		f.hold(c, reasonInvalid, errors.New("varve cannot serve this version: "+reason))
+		return
+	}
 	f.Logger.Warn("the log refuses an object of Kubernetes", "kind", c.source.name, "name", c.name, "reason", reason)
 	if c.want != nil && c.want.object != nil {
 		if c.GetServiceSet() != nil && c.want.object.invalid == "" {
@@ -352,6 +363,7 @@ func (f *Follower) namespaces() kind {
 		namesInLog: names(fsm.View.Namespaces, func(n *fsm.Namespace) (string, bool) { return n.Name, true }),
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			old, ok := view.Namespace(name)
+			w = f.fitLabels(view, namespacesResource.Resource, name, w)
 			switch {
 			case w == nil && ok:
 				for range view.EndpointsIn(name) {
@@ -393,12 +405,18 @@ func (f *Follower) pods() kind {
 			if set == nil {
 				return nil
 			}
-			return &desired{event: &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}}, addresses: addressesOf(p), ending: p.DeletionTimestamp != nil}
+			return &desired{
+				event:     &eventpb.Event{Payload: &eventpb.Event_WorkloadSet{WorkloadSet: set}},
+				addresses: addressesOf(p),
+				ending:    p.DeletionTimestamp != nil,
+				hostPorts: hostPortsOf(p),
+			}
 		},
 		namesInLog: names(fsm.View.Workloads, func(w *fsm.Workload) (string, bool) { return w.Ref.String(), true }),
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			namespace, pod, _ := strings.Cut(name, "/")
 			old, ok := view.Workload(fsm.EndpointRef{Namespace: namespace, Name: pod})
+			w = f.fitLabels(view, podsName, name, w)
 			switch {
 			case w == nil && ok:
 				return &eventpb.Event{Payload: &eventpb.Event_WorkloadDeleted{WorkloadDeleted: &eventpb.WorkloadDeleted{

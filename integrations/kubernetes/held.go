@@ -24,7 +24,10 @@ type heldChange struct {
 }
 
 // heldFor is how long an object is held, for each reason. To check a policy's size may take as long as to compute all tables.
-var heldFor = map[string]time.Duration{reasonWaiting: 5 * time.Second, reasonTooLarge: time.Minute}
+var heldFor = map[string]time.Duration{reasonWaiting: 5 * time.Second, reasonTooLarge: time.Minute, reasonInvalid: 5 * time.Second}
+
+// maxDoublings is how often the time doubles for an object that the log refuses, since each attempt leaves a record.
+const maxDoublings = 10
 
 func heldKey(c change) string { return c.source.name + "/" + c.name }
 
@@ -45,12 +48,20 @@ func (c change) target() *reportTarget {
 	c.source.mu.Lock()
 	defer c.source.mu.Unlock()
 	if c.want.object == nil {
-		ref := plainKinds[c.source.name]
-		ref.Namespace, ref.Name, _ = cache.SplitMetaNamespaceKey(c.name) // nameOf has made the name
-		ref.UID = c.want.uid
-		c.want.object = &reportTarget{ref: ref}
+		c.want.object = &reportTarget{ref: referenceTo(c.source.name, c.name, c.want)}
 	}
 	return c.want.object
+}
+
+// referenceTo returns the reference to an object of any kind. The caller must hold the lock of its source.
+func referenceTo(kind, name string, w *desired) corev1.ObjectReference {
+	if w.object != nil {
+		return w.object.ref
+	}
+	ref := plainKinds[kind]
+	ref.Namespace, ref.Name, _ = cache.SplitMetaNamespaceKey(name) // nameOf has made the name
+	ref.UID = w.uid
+	return ref
 }
 
 // holdsNamespace reports whether a namespace is held. Its new pods must wait, since policies select by its labels.
@@ -76,14 +87,24 @@ func (f *Follower) hold(c change, reason string, why error) {
 	if c.target().reportHeld(reason, why.Error()) {
 		f.Logger.Warn("an object of Kubernetes cannot enter the log now", "kind", c.source.name, "name", c.name, "error", why)
 	}
-	f.held[heldKey(c)] = heldChange{c, reason, why.Error(), time.Now().Add(heldFor[reason])}
+	pause := heldFor[reason]
+	if reason == reasonInvalid {
+		pause <<= min(c.want.holds, maxDoublings)
+		c.want.holds++
+	}
+	f.held[heldKey(c)] = heldChange{c, reason, why.Error(), time.Now().Add(pause)}
 }
 
-// release makes the held objects whose time is over be compared with the log again.
+// release makes the held objects be compared with the log again if their time is over, or if they have changed.
 func (f *Follower) release(now time.Time) {
 	maps.DeleteFunc(f.held, func(_ string, h heldChange) bool {
-		if now.Before(h.until) {
+		w := h.source.wanted(h.name)
+		same := w != nil && w.uid == h.want.uid && proto.Equal(w.event, h.want.event)
+		if same && now.Before(h.until) {
 			return false
+		}
+		if same {
+			w.holds = h.want.holds
 		}
 		h.requeue()
 		return true

@@ -42,6 +42,7 @@ func (f *Follower) nodes() kind {
 		},
 		namesInLog: func(fsm.View) iter.Seq[string] { return func(func(string) bool) {} }, // removeGone removes nodes
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
+			w = f.fitLabels(view, nodesName, name, w)
 			if w == nil {
 				return nil
 			}

@@ -204,7 +204,7 @@ func (f *Follower) labelPods(ctx context.Context, changes []change, sources []*s
 		}
 		if !ok || old.UID != pod.Uid {
 			if len(w.addresses) > 0 { // it runs already, so it need not wait for older policies
-				labelled = append(labelled, change{Event: f.withBlockLabels(w), source: pods, name: name})
+				labelled = append(labelled, change{Event: f.withBlockLabels(f.fitLabels(view, podsName, name, w)), source: pods, name: name})
 				pods.dirty[name] = true
 			}
 			return

@@ -2,11 +2,9 @@ package kubernetes
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -33,7 +31,10 @@ type recorder struct {
 
 	mu      sync.Mutex
 	summary string
+	failing bool // see [survey.isUnserved]
 }
+
+var _ orchestrator.ObjectChecker = (*recorder)(nil)
 
 // NewRecorder returns the recorder of a cluster. Empty arguments mean what they mean to kubectl, also in a pod.
 func NewRecorder(kubeconfig, kubeContext string, recordUsers bool, logger *slog.Logger) (orchestrator.Recorder, error) {
@@ -99,6 +100,13 @@ func (r *recorder) FindingSummary(context.Context) string {
 	return r.summary
 }
 
+// CheckObjects implements [orchestrator.ObjectChecker].
+func (r *recorder) CheckObjects(context.Context) (string, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return asCheck(r.summary, r.failing)
+}
+
 // Record implements [orchestrator.Recorder].
 func (r *recorder) Record(ctx context.Context, c orchestrator.RecordConfig) {
 	var running sync.WaitGroup
@@ -134,11 +142,10 @@ func (r *recorder) Record(ctx context.Context, c orchestrator.RecordConfig) {
 	})
 }
 
-// survey notes in the log which policies varve cannot judge, until ctx ends.
+// survey notes in the log which objects varve cannot judge, until ctx ends.
 func (r *recorder) survey(ctx context.Context, c *copying) {
 	f := r.follower
 	s := survey{Follower: f, sources: c.sources}
-	var noted map[string]string
 	var absent []string
 	since := r.sight.lostAt(podsName)
 	for range timing.Every(ctx, time.Second) {
@@ -151,20 +158,21 @@ func (r *recorder) survey(ctx context.Context, c *copying) {
 		found = slices.DeleteFunc(found, func(x finding) bool { return slices.Contains(absent, x.about.Kind) })
 		r.mu.Lock()
 		r.summary = describe(found)[keySummary]
+		r.failing = slices.ContainsFunc(found, s.isUnserved)
 		r.mu.Unlock()
 		if slices.ContainsFunc(s.foreign, isUnanswered) {
 			s.listed = time.Time{}
 			continue
 		}
-		unjudged := unjudgedIn(slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() }))
-		changed := len(unjudged) > 0 && !maps.Equal(unjudged, noted)
-		cleared := len(unjudged) == 0 && recorded.HasUnjudged(f.Log.View())
-		if changed || cleared {
-			if err := c.noteUnjudged(ctx, unjudged, since); err != nil {
-				continue // the follower's loop reports it
-			}
+		found = slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() })
+		view, u := f.Log.View(), unjudged{}
+		u.addPolicies(found)
+		u.addLabelled(view, c.sources, found)
+		u.addServices(view, c.sources, found)
+		if err := c.noteUnjudged(ctx, u, since); err != nil {
+			continue // the follower's loop reports it
 		}
-		noted, since = unjudged, s.listed
+		since = s.listed
 	}
 }
 
@@ -187,43 +195,6 @@ func (c *Client) absentPolicyKinds(ctx context.Context) (resources []string) {
 
 // isUnanswered reports whether a finding only says that the API server did not answer.
 func isUnanswered(f finding) bool { return f.about.Kind == allGroups }
-
-// maxUnjudged is how many namespaces a note names. With more, the doubt is about the whole cluster.
-const maxUnjudged = 256
-
-// unjudgedIn returns the content of [recorded.NoteUnjudged].
-func unjudgedIn(found []finding) map[string]string {
-	all := map[string]string{}
-	for i := range found {
-		f := &found[i]
-		var what string
-		switch {
-		case f.problem == problemIgnored:
-			what = fmt.Sprintf("%s of %s", f.object(), f.about.GroupVersionKind().Group)
-		case f.problem == problemInvalid, f.problem == problemReduced:
-			what = "all of " + f.object()
-		case f.problem == problemUnchecked:
-			what = fmt.Sprintf("the kind %s (the recorder may not list it)", f.about.Kind)
-		default:
-			continue
-		}
-		if first, ok := all[f.about.Namespace]; !ok || what < first {
-			all[f.about.Namespace] = what
-		}
-	}
-	if len(all) > maxUnjudged {
-		return map[string]string{"": slices.Min(slices.Collect(maps.Values(all)))}
-	}
-	return all
-}
-
-func (c *copying) noteUnjudged(ctx context.Context, unjudged map[string]string, since time.Time) error {
-	if len(unjudged) == 0 {
-		return c.noteLate(ctx, recorded.NoteAllJudged, "{}", since)
-	}
-	text, _ := json.Marshal(unjudged) // texts always have JSON
-	return c.noteLate(ctx, recorded.NoteUnjudged, string(text), since)
-}
 
 // noteLate appends a note about something that has happened after some time.
 func (c *copying) noteLate(ctx context.Context, stream, text string, since time.Time) error {

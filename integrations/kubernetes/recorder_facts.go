@@ -32,7 +32,7 @@ func (f *Follower) recordedNodes() kind {
 			return nil
 		}
 		w := read(n)
-		w.internal = internalAddresses(n)
+		w.internal = slices.DeleteFunc(internalAddresses(n), isOnlyLocal)
 		w.addresses = slices.DeleteFunc(w.addresses, func(a netip.Addr) bool { return slices.Contains(w.internal, a) })
 		return w
 	}
@@ -67,6 +67,11 @@ func (f *Follower) recordedNodes() kind {
 		return deferred // a node that has gone may still have one of its addresses
 	}
 	return k
+}
+
+// isOnlyLocal reports whether an address means nothing on other machines. The log refuses a node with such an address.
+func isOnlyLocal(a netip.Addr) bool {
+	return a.IsLoopback() || a.IsUnspecified() || (a.Is6() && a.IsLinkLocalUnicast())
 }
 
 func sorted(addrs []netip.Addr) []netip.Addr {
@@ -110,7 +115,7 @@ func (f *Follower) recordedPods() kind {
 		if e := workload(view, name, w); e != nil || !lacksEndpoint {
 			return e
 		}
-		return f.creationOf(view, w)
+		return f.creationOf(view, name, w)
 	}
 	return k
 }
@@ -131,7 +136,7 @@ var unknownMAC = []byte{2, 0, 0, 0, 0, 0}
 
 // creationOf returns the next step to the endpoint of a pod. A CNI may give an address again while the status of an
 // older pod still has it. So the incarnation is the pod's age, and the younger pod gets the address.
-func (f *Follower) creationOf(view fsm.View, w *desired) *eventpb.Event {
+func (f *Follower) creationOf(view fsm.View, name string, w *desired) *eventpb.Event {
 	pod := w.event.GetWorkloadSet()
 	if n, ok := view.Node(pod.Node); !ok || n.Left {
 		return deferred
@@ -147,7 +152,7 @@ func (f *Follower) creationOf(view fsm.View, w *desired) *eventpb.Event {
 			return deferred
 		}
 	}
-	set := f.withSelectedLabels(payload(w)).GetWorkloadSet()
+	set := f.withSelectedLabels(payload(f.fitLabels(view, podsName, name, w))).GetWorkloadSet()
 	created := &eventpb.EndpointCreated{
 		Ref:            pod.Ref,
 		Incarnation:    incarnation,

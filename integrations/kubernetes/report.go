@@ -43,13 +43,21 @@ type reporter struct {
 	client *Client
 	logger *slog.Logger
 	awake  chan struct{}
+	// retryAfter is the pause after an Event could not be created.
+	retryAfter time.Duration
 
 	mu      sync.Mutex
 	waiting map[string]func(context.Context) error // by object; a newer report replaces an older one
 }
 
+// aboutEvent begins the key of an Event in waiting.
+const aboutEvent = "event "
+
 func newReporter(c *Client, logger *slog.Logger) *reporter {
-	return &reporter{client: c, logger: logger, awake: make(chan struct{}, 1), waiting: map[string]func(context.Context) error{}}
+	return &reporter{
+		client: c, logger: logger, awake: make(chan struct{}, 1), retryAfter: foreignEvery,
+		waiting: map[string]func(context.Context) error{},
+	}
 }
 
 func (r *reporter) enqueue(about string, write func(context.Context) error) {
@@ -63,20 +71,37 @@ func (r *reporter) enqueue(about string, write func(context.Context) error) {
 }
 
 func (r *reporter) run(ctx context.Context) {
+	var retry <-chan time.Time
+	failed := map[string]func(context.Context) error{} // only Events: a status may be out of date by then
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-r.awake:
+		case <-retry:
+			for about, write := range failed {
+				r.enqueue(about, write)
+			}
+			clear(failed)
+			retry = nil
 		}
 		r.mu.Lock()
 		writes := r.waiting
 		r.waiting = map[string]func(context.Context) error{}
 		r.mu.Unlock()
 		for about, write := range writes {
-			if err := write(ctx); err != nil && !errors.IsNotFound(err) && ctx.Err() == nil {
-				r.logger.Warn("cannot write the status of an object to Kubernetes", "object", about, "error", err)
+			err := write(ctx)
+			if err == nil || errors.IsNotFound(err) || ctx.Err() != nil {
+				continue
 			}
+			r.logger.Warn("cannot write the status of an object to Kubernetes", "object", about, "error", err)
+			isFinal := errors.IsForbidden(err) || errors.IsInvalid(err)
+			if strings.HasPrefix(about, aboutEvent) && !isFinal {
+				failed[about] = write
+			}
+		}
+		if len(failed) > 0 && retry == nil {
+			retry = time.After(r.retryAfter)
 		}
 	}
 }
@@ -153,8 +178,11 @@ func (o *reportTarget) report() {
 // reportHeld says why a valid object is not in the log. It returns false if it has said the same before.
 func (o *reportTarget) reportHeld(reason, why string) (isNew bool) {
 	p, before := problemWaiting, o.finding.Load()
-	if reason == reasonTooLarge {
+	switch reason {
+	case reasonTooLarge:
 		p = problemTooLarge
+	case reasonInvalid:
+		p = problemRefused
 	}
 	o.reportAbsent(p, reason, why)
 	return before == nil || before.problem != p
@@ -209,7 +237,7 @@ func (o *reportTarget) condition(status metav1.ConditionStatus, reason, message 
 // created only once.
 func (o *reportTarget) event(reason, message string) {
 	e := newWarning(o.ref, reason, message, cut(message, maxEventBytes))
-	o.enqueue("event "+e.Name, func(ctx context.Context) error {
+	o.enqueue(aboutEvent+e.Name, func(ctx context.Context) error {
 		err := o.client.core.Post().Namespace(e.Namespace).Resource("events").Body(e).Do(ctx).Error()
 		if errors.IsAlreadyExists(err) {
 			return nil

@@ -3,6 +3,8 @@ package kubernetes
 import (
 	"encoding/json"
 	"iter"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -34,6 +36,17 @@ func objectOf[T any](o *unstructured.Unstructured) (*T, error) {
 	return out, json.Unmarshal(text, out)
 }
 
+// serviceAddresses returns the addresses of a Service, also if varve cannot convert it.
+func serviceAddresses(s *service.Service) (all []netip.Addr) {
+	for _, text := range slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs) {
+		all = appendIP(all, text)
+	}
+	for _, ingress := range s.Status.LoadBalancer.Ingress {
+		all = appendIP(all, ingress.IP)
+	}
+	return all
+}
+
 func (f *Follower) services(reports *reporter) kind {
 	refOf := func(name string) fsm.ServiceRef {
 		namespace, name, _ := strings.Cut(name, "/")
@@ -48,11 +61,12 @@ func (f *Follower) services(reports *reporter) kind {
 			}
 			w := &desired{object: reports.object(servicesResource, o)}
 			ref := fsm.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetName()}
+			w.service = ref
 			w.object.inLog = func() bool { _, ok := f.Log.View().Service(ref); return ok }
 			w.object.withoutAddress, w.closesAll = withoutAddressSince(o), closesAll(o.GetAnnotations())
 			s, err := objectOf[service.Service](o)
 			if err == nil {
-				w.families = s.Spec.IPFamilies
+				w.families, w.addresses = s.Spec.IPFamilies, serviceAddresses(s)
 				var set *eventpb.ServiceSet
 				set, err = service.FromKubernetes(s)
 				w.event = &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}}
@@ -69,6 +83,7 @@ func (f *Follower) services(reports *reporter) kind {
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
 			ref := refOf(name)
 			old, ok := view.Service(ref)
+			w = f.fitLabels(view, servicesResource.Resource, name, w)
 			var set *eventpb.ServiceSet
 			switch {
 			case w == nil && ok && edge.FromKubernetes(old.Set):
@@ -98,13 +113,14 @@ func (f *Follower) slices(reports *reporter) kind {
 			if !ok {
 				return nil
 			}
+			of := fsm.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetLabels()["kubernetes.io/service-name"]}
 			var list *eventpb.BackendsChanged
 			s, err := objectOf[service.EndpointSlice](o)
 			if err == nil {
 				list, err = service.SliceFromKubernetes(s)
 			}
 			if err != nil {
-				w := &desired{object: reports.object(slicesResource, o)}
+				w := &desired{object: reports.object(slicesResource, o), service: of}
 				ref := fsm.BackendsRef{Namespace: o.GetNamespace(), Name: o.GetName()}
 				w.object.inLog = func() bool { _, ok := f.Log.View().BackendList(ref); return ok }
 				w.object.markInvalid(err.Error())
@@ -113,7 +129,8 @@ func (f *Follower) slices(reports *reporter) kind {
 			if list == nil || o.GetLabels()[labelSliceOwner] == managedByValue {
 				return nil
 			}
-			return &desired{headless: s.Headless(), event: &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}}}
+			e := &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: list}}
+			return &desired{headless: s.Headless(), service: of, event: e}
 		},
 		namesInLog: func(view fsm.View) iter.Seq[string] {
 			return names(fsm.View.BackendLists, func(l *fsm.BackendList) (string, bool) {

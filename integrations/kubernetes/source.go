@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -66,9 +67,11 @@ type desired struct {
 	families []string       // for a Service: "IPv4", "IPv6" or both
 	// closesAll is for a Service, and local for a Namespace; see [closesAll] and [localNamespaces].
 	closesAll, local bool
-	// addresses are the addresses of a pod or of a Node.
+	// addresses are the addresses of a pod, a Node or a Service.
 	addresses []netip.Addr
-	ending    bool // a pod is terminating
+	service   fsm.ServiceRef // of a Service or an EndpointSlice
+	hostPorts int            // of a pod
+	ending    bool           // a pod is terminating
 	// created and claim are for [kind.order]; see [claimOf].
 	created time.Time
 	claim   int
@@ -79,6 +82,8 @@ type desired struct {
 	// These are for a recorder. internal are the addresses of a Node for the log.
 	internal []netip.Addr
 	refusals int
+	// holds is how often the object was held because the log has refused it.
+	holds int
 
 	// The source sets these. arrived is when it first got an object with this uid.
 	uid     types.UID
@@ -193,6 +198,9 @@ func (s *source) put(name string, w *desired) {
 	}
 	if old := s.wants[name]; old != nil && w != nil && old.uid == w.uid {
 		w.arrived = old.arrived
+		if w.object == nil && old.object != nil && proto.Equal(old.event, w.event) {
+			w.object = old.object // its finding still holds
+		}
 	}
 	if w == nil {
 		delete(s.wants, name)

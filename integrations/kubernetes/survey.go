@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -9,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/nodeblocks"
@@ -38,15 +40,43 @@ type survey struct {
 }
 
 // survey reports findings until ctx ends.
-func (f *Follower) survey(ctx context.Context, sources []*source, reports *reporter) {
+func (f *Follower) survey(ctx context.Context, c *copying, reports *reporter) {
 	defer f.Client.findings.count(nil)
-	s := survey{Follower: f, sources: sources, reports: reports}
+	defer f.Client.findings.setUnpublished(nil)
+	s := survey{Follower: f, sources: c.sources, reports: reports}
 	for timing.Sleep(ctx, surveyEvery) {
-		s.round(ctx, time.Now())
+		_ = c.noteMissingLabels(ctx, s.round(ctx, time.Now())) // the next round tries again, and the follower's loop reports it
 	}
 }
 
-func (s *survey) round(ctx context.Context, now time.Time) {
+// noteMissingLabels notes the objects whose labels the log lacks. Other unserved objects leave no doubt in a cluster
+// with agents: a verdict says what the nodes enforce.
+func (c *copying) noteMissingLabels(ctx context.Context, found []finding) error {
+	for _, name := range []string{namespacesResource.Resource, nodesName, podsName} {
+		if !sourceNamed(c.sources, name).ready() {
+			return nil // the last follower's note stays
+		}
+	}
+	u := unjudged{}
+	u.addLabelled(c.Log.View(), c.sources, found)
+	return c.noteUnjudged(ctx, u, time.Time{})
+}
+
+// isUnserved reports whether a finding fails the check of `varve status`. It does not if the user has switched something
+// off, or if another CNI plugin may serve the object.
+func (s *survey) isUnserved(f finding) bool {
+	if f.problem != problemIgnored {
+		return f.problem.lacksInLog()
+	}
+	if f.about.APIVersion == "v1" {
+		return f.about.Kind == "Service"
+	}
+	isOff := slices.ContainsFunc(s.Edge.ignored(), func(off input.IgnoredKinds) bool { return slices.Contains(off.Kinds, f.about.Kind) })
+	return s.Connects && !isOff
+}
+
+// round reports the findings, and returns them.
+func (s *survey) round(ctx context.Context, now time.Time) []finding {
 	if now.Sub(s.listed) >= foreignEvery {
 		s.listed, s.published = now, nil
 		s.foreign = s.Client.foreignObjects(ctx, append(input.Ignored(), s.Edge.ignored()...))
@@ -67,13 +97,30 @@ func (s *survey) round(ctx context.Context, now time.Time) {
 		}
 	}
 	s.reported = reported
-	if data := describe(found); !maps.Equal(data, s.published) {
-		s.published = data
-		if err := s.Client.publish(ctx, data); err != nil && ctx.Err() == nil {
-			s.Logger.Warn("cannot publish which objects varve does not serve; install the chart or manifest of this version",
-				"configmap", findingsMap, "error", err)
+	s.publish(ctx, found)
+	return found
+}
+
+// publish writes findings to the ConfigMap if they are new.
+func (s *survey) publish(ctx context.Context, found []finding) {
+	data := describe(found)
+	data[keyFailing] = ""
+	if slices.ContainsFunc(found, s.isUnserved) {
+		data[keyFailing] = data[keySummary]
+	}
+	if maps.Equal(data, s.published) {
+		return
+	}
+	s.published = data
+	var unpublished error
+	if err := s.Client.publish(ctx, data); err != nil && ctx.Err() == nil {
+		s.Logger.Warn("cannot publish which objects varve does not serve; install the chart or manifest of this version",
+			"configmap", findingsMap, "error", err)
+		if data[keyFailing] != "" {
+			unpublished = fmt.Errorf("%s; other nodes do not know that: write ConfigMap %s: %w", data[keySummary], findingsMap, err)
 		}
 	}
+	s.Client.findings.setUnpublished(unpublished)
 }
 
 // watched returns the findings about the objects that the follower watches.
@@ -90,6 +137,11 @@ func (s *survey) watched(now time.Time) (found []finding) {
 		source.each(func(name string, w *desired) {
 			if w.local && view.IsMeshed() {
 				found = append(found, localFinding(name))
+			}
+			found = append(found, labelFindings(view, source.name, name, w)...)
+			if w.hostPorts > fsm.MaxHostPorts && s.Connects {
+				text := fmt.Sprintf("it cannot start with over %d host ports; use fewer, or the host's network", fsm.MaxHostPorts)
+				found = append(found, finding{problemRefused, referenceTo(source.name, name, w), text})
 			}
 			if w.object == nil {
 				return

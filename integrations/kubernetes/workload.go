@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	netutils "k8s.io/utils/net"
 
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -48,11 +49,29 @@ func workloadOf(p *corev1.Pod) *eventpb.WorkloadSet {
 // addressesOf returns the addresses that a pod has so far.
 func addressesOf(p *corev1.Pod) (out []netip.Addr) {
 	for _, ip := range p.Status.PodIPs {
-		if a, err := netip.ParseAddr(ip.IP); err == nil {
-			out = append(out, a)
-		}
+		out = appendIP(out, ip.IP)
 	}
 	return out
+}
+
+// appendIP appends the address in a text, if it has one. Like the API server, it accepts leading zeros.
+func appendIP(to []netip.Addr, text string) []netip.Addr {
+	if a, ok := netip.AddrFromSlice(netutils.ParseIPSloppy(text)); ok {
+		return append(to, a.Unmap())
+	}
+	return to
+}
+
+// hostPortsOf returns how many host ports the runtime asks for.
+func hostPortsOf(p *corev1.Pod) (n int) {
+	for i := range p.Spec.Containers {
+		for _, port := range p.Spec.Containers[i].Ports {
+			if port.HostPort != 0 {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 var protocols = map[corev1.Protocol]uint32{"": 6, corev1.ProtocolTCP: 6, corev1.ProtocolUDP: 17, corev1.ProtocolSCTP: 132}

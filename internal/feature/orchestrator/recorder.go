@@ -22,6 +22,12 @@ type Recorder interface {
 	PodWarner() PodWarner
 }
 
+// ObjectChecker is an orchestrator or a [Recorder] that tells a failure from a remark about its objects.
+type ObjectChecker interface {
+	// CheckObjects returns the line of FindingSummary, as an error if varve does not serve an object.
+	CheckObjects(ctx context.Context) (string, error)
+}
+
 // RecordConfig is what [Recorder.Record] needs.
 type RecordConfig struct {
 	Log interface {

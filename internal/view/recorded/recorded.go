@@ -2,7 +2,9 @@
 package recorded
 
 import (
+	"cmp"
 	"iter"
+	"net/netip"
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
@@ -14,12 +16,65 @@ const Node = "recorder.varve.net"
 // NoAgent is the setting of each node that a recorder has copied from Kubernetes.
 const NoAgent = "agent=none"
 
-// Streams of notes. The later one says whether the cluster has policies that varve cannot judge.
+// Streams of notes. The later one says whether the cluster has objects that varve cannot judge.
 const (
-	// NoteUnjudged has an object that names one such policy for each namespace, and for "" if it is cluster-wide.
+	// NoteUnjudged has an object that names one of them for each key. A key says which connections it may touch: "" all,
+	// and the name of a namespace those of its pods. Read it with [Touching].
 	NoteUnjudged  = "kubernetes/unjudged"
 	NoteAllJudged = "kubernetes/all-judged"
 )
+
+// AllNodesKey is the key of [NoteUnjudged] for the connections of all nodes.
+const AllNodesKey = "node/*"
+
+// NodeKey returns the key of [NoteUnjudged] for the connections of a node itself.
+func NodeKey(name string) string { return "node/" + name }
+
+// PodKey returns the key of [NoteUnjudged] for the connections of a pod.
+func PodKey(ref fsm.EndpointRef) string { return "pod/" + ref.String() }
+
+// ServiceKey returns the key of [NoteUnjudged] for the connections to a service.
+func ServiceKey(ref fsm.ServiceRef) string { return "service/" + ref.String() }
+
+// AddressKey returns the key of [NoteUnjudged] for the connections of an address whose owner the log may lack.
+func AddressKey(a netip.Addr) string { return "address/" + a.String() }
+
+// End is the source or the destination of a connection. Set the fields that are known. The log need not have them.
+type End struct {
+	Pod     fsm.EndpointRef
+	Node    string
+	Service fsm.ServiceRef
+	Addr    netip.Addr
+}
+
+// Touching returns the object in the content of a [NoteUnjudged] that may touch the connections of an end; else "".
+func Touching(view fsm.View, unjudged map[string]string, e End) string {
+	var keys []string
+	if e.Addr.IsValid() {
+		keys = append(keys, AddressKey(e.Addr))
+		if pod, ok := view.EndpointAt(e.Addr); ok {
+			e.Pod = cmp.Or(e.Pod, pod.Ref)
+		}
+		if n, ok := view.NodeWithAddress(e.Addr); ok {
+			e.Node = cmp.Or(e.Node, n.Name)
+		}
+	}
+	if e.Pod.Name != "" {
+		keys = append(keys, PodKey(e.Pod), e.Pod.Namespace)
+	}
+	if e.Node != "" {
+		keys = append(keys, NodeKey(e.Node), AllNodesKey)
+	}
+	if e.Service.Name != "" {
+		keys = append(keys, ServiceKey(e.Service))
+	}
+	for _, key := range keys {
+		if what := unjudged[key]; what != "" {
+			return what
+		}
+	}
+	return unjudged[""]
+}
 
 // NoteResumed is the stream of the notes that end a time in which the recorder did not follow its cluster.
 const NoteResumed = "kubernetes/resumed"
@@ -47,7 +102,7 @@ func Members(view fsm.View) iter.Seq[*fsm.Node] {
 	}
 }
 
-// HasUnjudged reports whether the cluster has policies that varve cannot judge.
+// HasUnjudged reports whether the cluster has objects that varve cannot judge.
 func HasUnjudged(view fsm.View) bool {
 	return view.StreamRevision("note/"+NoteUnjudged) > view.StreamRevision("note/"+NoteAllJudged)
 }

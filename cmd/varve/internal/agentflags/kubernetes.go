@@ -29,9 +29,10 @@ type kubernetesAgent struct {
 }
 
 var (
-	_ agent.Orchestrator    = kubernetesAgent{}
-	_ agent.FindingReporter = kubernetesAgent{}
-	_ orchestrator.Complete = kubernetesAgent{}
+	_ agent.Orchestrator         = kubernetesAgent{}
+	_ agent.FindingReporter      = kubernetesAgent{}
+	_ orchestrator.Complete      = kubernetesAgent{}
+	_ orchestrator.ObjectChecker = kubernetesAgent{}
 )
 
 // Machine returns what Kubernetes knows about a node.
