@@ -17,7 +17,7 @@ import (
 )
 
 // maxIdentityBytes limits the labels of an endpoint of another cluster, so that it fits into any event.
-const maxIdentityBytes = log.MaxEventBytes / 4
+const maxIdentityBytes = 256 << 10
 
 // difference returns the events after which the log is equal to m, for all touched objects. Removals come
 // first, so that their addresses can be used again. No event is larger than the log accepts.
