@@ -96,7 +96,7 @@ func TestEnvironment(t *testing.T) {
 	t.Setenv("HELM_REGISTRY_CONFIG", "logins")
 	out, err := h.Render(t.Context(), chartWith(""), nil, Release{Name: "a"})
 	for _, want := range []string{"HELM_REGISTRY_CONFIG=logins", "/no-kubeconfig", "/no-plugins"} {
-		if err != nil || !strings.Contains(string(out), want) || strings.Contains(string(out), "from-the-user") {
+		if err != nil || !strings.Contains(string(out.Text), want) || strings.Contains(string(out.Text), "from-the-user") {
 			t.Errorf("the environment lacks %s, or has too much: %v", want, err)
 		}
 	}
@@ -126,8 +126,8 @@ func TestRendersOnce(t *testing.T) {
 		wg.Go(func() { h.Render(t.Context(), chartWith(fmt.Sprint(i%2)), Values{"a": i % 3}, Release{Name: "a"}) })
 	}
 	wg.Wait()
-	if runs := strings.Count(calls(), "\n"); runs != 6 {
-		t.Errorf("helm has run %d times for 6 releases", runs)
+	if runs := strings.Count(calls(), "\n"); runs != 12 {
+		t.Errorf("helm has run %d times for 6 releases with 2 variants", runs)
 	}
 }
 
@@ -176,7 +176,7 @@ func TestWhatOnlyAClusterKnows(t *testing.T) {
 		"{{ if " + monitoring + " }}" + other + "{{ end }}" + policy:                                       "NetworkPolicy",
 		"{{ if not (" + monitoring + `) }}{{ fail "no" }}{{ end }}` + policy:                               "NetworkPolicy",
 		"{{ if " + monitoring + " }}" + policy +
-			"{{ end }}": "depend on whether the cluster has monitoring.coreos.com/v1",
+			"{{ end }}": "depends on whether the cluster has monitoring.coreos.com/v1",
 		`{{ if lookup "v1" "Namespace" "" "a" }}` + other + "{{ end }}":       "with lookup",
 		`{{ if false }}{{ lookup "v1" "Namespace" "" "a" }}{{ end }}` + other: "ConfigMap",
 		`{{ $old := (lookup "v1" "Secret" "a" "a") }}` + other:                "ConfigMap",
@@ -185,8 +185,8 @@ func TestWhatOnlyAClusterKnows(t *testing.T) {
 		files := chartWith(template)
 		files["values.schema.json"] = []byte(`{"$ref": "` + server.URL + `/schema.json"}`)
 		out, err := h.Render(t.Context(), files, nil, Release{Name: "a"})
-		if !strings.Contains(fmt.Sprint(string(out), err), want) {
-			t.Errorf("%s: got %s, %v, want %s", template, out, err, want)
+		if !strings.Contains(fmt.Sprint(string(out.Text), err), want) {
+			t.Errorf("%s: got %s, %v, want %s", template, out.Text, err, want)
 		}
 	}
 	if server.Requests() > 0 {
@@ -198,7 +198,7 @@ func TestWhatOnlyAClusterKnows(t *testing.T) {
 func TestSet(t *testing.T) {
 	setUp(t)
 	h, dir := newHelm(t), t.TempDir()
-	if err := write(dir, chartWith("values: {{ toJson .Values }}"), nil); err != nil {
+	if err := (&chartCopy{dir: dir, written: Files{}}).write(chartWith("values: {{ toJson .Values }}"), nil); err != nil {
 		t.Fatal(err)
 	}
 	values, args := Values{}, []string{"template", dir + "/chart"}

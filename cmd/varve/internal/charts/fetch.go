@@ -129,7 +129,7 @@ func store(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }()
+	defer func() { _ = os.Remove(f.Name()) }() // it is gone after the rename
 	_, err = f.Write(data)
 	if err = cmp.Or(err, f.Close()); err != nil {
 		return err

@@ -104,6 +104,7 @@ type Dependency struct {
 // Metadata is what Chart.yaml says.
 type Metadata struct {
 	Name         string       `json:"name"`
+	Version      string       `json:"version"`
 	Type         string       `json:"type"`
 	Dependencies []Dependency `json:"dependencies"`
 }
@@ -117,7 +118,7 @@ func (f Files) Metadata() (Metadata, error) {
 	}
 	present := map[string]bool{}
 	for _, name := range slices.Sorted(maps.Keys(f)) {
-		if matches, _ := path.Match("charts/*/Chart.yaml", name); matches {
+		if matches, _ := path.Match("charts/*/Chart.yaml", name); matches { // the pattern is valid
 			var sub Metadata
 			if err := f.decode(&sub, name); err != nil {
 				return own, err

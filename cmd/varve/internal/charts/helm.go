@@ -5,7 +5,6 @@
 package charts
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -70,7 +69,7 @@ func (h *Helm) inFolder(f func(dir string) ([]byte, error)) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer func() { _ = os.RemoveAll(dir) }() // a folder that stays changes no result
 	return f(dir)
 }
 
@@ -94,14 +93,22 @@ func (h *Helm) run(ctx context.Context, dir string, args ...string) ([]byte, err
 		return nil, context.Cause(ctx)
 	case err == nil:
 		return stdout.data, nil
-	case bytes.Contains(stderr.data, []byte(failedLookup)):
-		return nil, errLookup
 	}
 	reason := reasonIn(string(stderr.data), dir)
 	if reason == "" {
 		return nil, fmt.Errorf("helm %s: %w", args[0], err)
 	}
-	return nil, fmt.Errorf("helm %s: %.400s", args[0], reason)
+	return nil, &refusal{args[0], reason}
+}
+
+// refusal is the error with which helm has ended by itself.
+type refusal struct{ command, reason string }
+
+func (r *refusal) Error() string { return fmt.Sprintf("helm %s: %.400s", r.command, r.reason) }
+
+func isRefusal(err error) bool {
+	_, ok := errors.AsType[*refusal](err)
+	return ok
 }
 
 // reasonIn returns helm's last message as one line without control characters.

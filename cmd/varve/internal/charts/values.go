@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,7 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/input"
 )
 
-// Values are those of a release. They reach helm only as a file.
+// Values are those of a release. They reach helm as a file; only the integers of parameters need a flag.
 type Values map[string]any
 
 // unmarshal reads YAML by the rules of Helm, within the limits of all input.
@@ -39,20 +41,48 @@ func (v Values) Merge(text []byte) error {
 	if err := unmarshal(text, &more); err != nil {
 		return err
 	}
-	merge(v, more)
+	v.Add(more)
 	return nil
 }
 
-func merge(into, from map[string]any) {
-	for key, value := range from {
+// Add adds values that are parsed. As in Flux, v then shares the lists of more, and the maps that only more has. So a
+// later [Values.Set] within them changes both.
+func (v Values) Add(more Values) {
+	for key, value := range more {
 		inner, isMap := value.(map[string]any)
-		earlier, wasMap := into[key].(map[string]any)
+		earlier, wasMap := v[key].(map[string]any)
 		if isMap && wasMap {
-			merge(earlier, inner)
-		} else {
-			into[key] = value
+			both := maps.Clone(earlier)
+			Values(both).Add(inner)
+			value = both
+		}
+		v[key] = value
+	}
+}
+
+var special = regexp.MustCompile(`[\\.,=\[]`)
+
+// integers returns PATH=VALUE for each integer that a parameter has set, sorted. From a file Helm would read a float,
+// which templates print and compare otherwise.
+func (v Values) integers() (all []string) {
+	var visit func(path string, value any)
+	visit = func(path string, value any) {
+		switch value := value.(type) {
+		case int64:
+			all = append(all, fmt.Sprintf("%s=%d", path[1:], value))
+		case []any:
+			for i, item := range value {
+				visit(fmt.Sprintf("%s[%d]", path, i), item)
+			}
+		case map[string]any:
+			for key, item := range value {
+				visit(path+"."+special.ReplaceAllString(key, `\$0`), item)
+			}
 		}
 	}
+	visit("", map[string]any(v))
+	slices.Sort(all)
+	return all
 }
 
 // Parameter is one value, with the path and the syntax of Helm's --set.

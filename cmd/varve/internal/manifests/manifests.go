@@ -27,6 +27,8 @@ import (
 type Options struct {
 	Cluster string // name of the local cluster
 	tree.Options
+
+	found *tree.Tree // what Read has found
 }
 
 // Side has the objects of one side of a change.
@@ -151,7 +153,7 @@ func (s *Side) addMaker(o input.Object) {
 	if labels := tree.At(o.Node, "spec", "template", "metadata", "labels"); labels != nil && !makesNoPods {
 		s.opaque[tree.NameOf(o)+tree.Canonical(labels, false)] = tree.NameOf(o) + ": it may make pods, and varve does not know its kind"
 	}
-	if tree.IsDeployer(o) || !mentions(o.Node, "NetworkPolicy") {
+	if tree.IsDeployer(o) || s.options.found.Covers(o) || !mentions(o.Node, "NetworkPolicy") {
 		return
 	}
 	if text := content(o.Node, false); embeddedPolicy.MatchString(text) {

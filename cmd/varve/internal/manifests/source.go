@@ -46,6 +46,7 @@ func Read(ctx context.Context, name string, options Options) (*Source, error) {
 		}
 		defer c.remove()
 		path, options.Checkout = c.path, &tree.Checkout{Top: c.root, Revision: c.revision, Remotes: c.remotes}
+		options.Checkout.Unreleased = unreleasedIn(ctx, c.revision)
 		for _, module := range slices.Sorted(maps.Keys(c.submodules)) {
 			problem := &input.Error{
 				Source:  c.revision + ":" + module,
@@ -66,7 +67,7 @@ func Read(ctx context.Context, name string, options Options) (*Source, error) {
 	if len(t.Parts) == 0 {
 		s.notes = append(s.notes, name+": has no manifests")
 	}
-	s.tree = t
+	s.tree, s.options.found = t, t
 	return s, nil
 }
 
@@ -87,6 +88,7 @@ func Parse(sources [2]*Source) error {
 		})
 	}
 	wg.Wait()
+	sources[1].addHeldBack(sources[0])
 	sources[1].keepHidden(sources[0])
 	sources[1].keepUnrendered(sources[0])
 	sources[0].keepUnrendered(sources[1])

@@ -44,6 +44,8 @@ type generation struct {
 	parent  *build
 	files   []string // that have parameters
 	content []string // all that the generators see of the repository
+	// unreadable says that one of the files cannot be parsed.
+	unreadable bool
 }
 
 // applications returns what the set makes, or the part of it that is not known.
@@ -103,7 +105,8 @@ func (g *generation) parameters(generator *yaml.Node) (all []map[string]string, 
 			mayLookUp := known && At(n, "pathParamPrefix") == nil && !g.alone()
 			known = mayLookUp && !g.isOther(Text(n, "repoURL"), g.parent.sources)
 			all = g.git(n)
-			known = known && (all != nil || g.top != "")
+			complete := !g.unreadable && (all != nil || g.top != "")
+			known = known && complete
 		case "matrix":
 			var both bool
 			all, both = g.matrix(Items(n, "generators"))
@@ -162,7 +165,11 @@ func (g *generation) git(n *yaml.Node) (all []map[string]string) {
 	for _, file := range chosen(Items(n, "files"), func(pattern string) []string {
 		return slices.DeleteFunc(filesBelow(top), func(file string) bool { return !globMatches(path.Clean(pattern), relative(top, file)) })
 	}) {
-		root, _, _ := input.Settings(g.read(file).text) // without parameters, the template is not filled
+		root, _, err := input.Settings(g.read(file).text)
+		if err != nil || g.read(file).problem != nil {
+			g.unreadable = true
+			g.content = append(g.content, string(g.read(file).text))
+		}
 		g.files = append(g.files, file)
 		sets := Items(root)
 		if sets == nil {

@@ -85,9 +85,13 @@ func (r *root) argoSource(it item, parent *build, node *yaml.Node, namespace str
 	if !foreign && source.Chart == "" {
 		dir = r.folderOf(it, parent, source.Path)
 	}
+	// The options of a tool choose it. Without any, a kustomization wins over a chart.
+	forOther := At(node, "kustomize") != nil || At(node, "directory") != nil || kustomizationIn(dir) != ""
+	forHelm := At(node, "helm") != nil || !forOther
+	isHelm := forHelm && dir != "" && isChart(dir)
 	b := &build{}
 	switch {
-	case source.Chart != "" || (dir != "" && isChart(dir)):
+	case source.Chart != "" || isHelm:
 		return r.argoChart(it, parent, node, dir, content)
 	case dir == "":
 		return &build{gaps: []Part{r.notAtHand(it, source.Path, foreign, content)}}
@@ -146,7 +150,10 @@ func (s argoSource) edit(dir string) func(*types.Kustomization) {
 
 // argoFiles adds the files of a source of the type directory. Argo CD passes over files without objects.
 func (r *root) argoFiles(b *build, base, dir string, source argoSource) {
-	files, folders, _ := listAll(dir) // folderOf has found it
+	files, folders, err := listAll(dir)
+	if err != nil {
+		b.gaps = append(b.gaps, r.unlistable(dir, err))
+	}
 	for _, name := range files {
 		path, rel, ext := realPath(name), relative(base, name), filepath.Ext(name)
 		if !slices.Contains(suffixes, ext) && ext != ".jsonnet" {

@@ -80,9 +80,22 @@ func (r *reader) localChart(dir string) *build {
 
 // chartOf returns the parts for a HelmRelease of Flux or a HelmChart of k3s, and nothing for other objects.
 func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
-	if !is(it.Object, fluxHelmGroup, "HelmRelease") && !is(it.Object, k3sGroup, "HelmChart", "HelmChartConfig") {
+	if !isRelease(it.Object) {
 		return nil
 	}
+	sources := r.sourceOf(it, cmp.Or(At(it.Node, "spec", "chartRef"), At(it.Node, "spec", "chart", "spec", "sourceRef")))
+	for _, chart := range sources { // a HelmChart has a source of its own
+		sources = append(sources, r.sourceOf(chart, At(chart.Node, "spec", "sourceRef"))...)
+	}
+	h := r.newHold(it, sources)
+	parts := r.releaseParts(it, parent, unknown, h)
+	for i := range parts {
+		parts[i].holds = []*hold{h}
+	}
+	return append(parts, h.carrier())
+}
+
+func (r *root) releaseParts(it item, parent *build, unknown Unknown, h *hold) []Part {
 	spec := At(it.Node, "spec")
 	target := Text(spec, "targetNamespace")
 	rel := release{cmp.Or(target, it.Namespace), it.Name}
@@ -98,6 +111,9 @@ func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
 	refs := slices.Concat([]*yaml.Node{ref, At(spec, "chartRef")}, Items(spec, "valuesFrom"))
 	for _, ref := range refs {
 		found := r.sourceOf(it, ref)
+		if Text(ref, "kind") == "ConfigMap" && len(found) > 0 {
+			r.valueHolders[NameOf(input.Object{Kind: "ConfigMap", Namespace: it.Namespace, Name: Text(ref, "name")})] = true
+		}
 		content = slices.Concat(content, specsOf(r.variablesOf(parent).inItems(found)), r.makersOf(it, ref))
 	}
 	path := Text(spec, "chart", "spec", "chart")
@@ -115,7 +131,7 @@ func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
 	switch {
 	case !r.renders(rel, gap.OfCilium):
 	case it.Kind != "HelmChartConfig":
-		return r.startRelease(it, parent, rel, unknown, gap)
+		return r.startRelease(it, parent, rel, unknown, gap, h)
 	case len(r.k3sObjects(it, "HelmChart")) > 0: // that one has its values
 		return nil
 	}
@@ -124,10 +140,11 @@ func (r *root) chartOf(it item, parent *build, unknown Unknown) []Part {
 }
 
 // startRelease starts Helm for a HelmRelease or a HelmChart. The gap stands for its output until that is needed.
-func (r *root) startRelease(it item, parent *build, rel release, unknown Unknown, gap Part) (parts []Part) {
+func (r *root) startRelease(it item, parent *build, rel release, unknown Unknown, gap Part, h *hold) (parts []Part) {
 	var j *job
 	if it.Kind == "HelmRelease" {
 		j, parts = r.fluxJob(it, parent, rel)
+		h.pinned = j.pinned
 	} else {
 		j = r.k3sJob(it, parent, rel)
 	}

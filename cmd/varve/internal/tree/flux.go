@@ -54,6 +54,7 @@ func (r *root) flux(it item, parent *build) *build {
 		gap := r.notAtHand(it, spec.Path, r.isForeign(it, parent, ref, spec.Path), content)
 		return &build{gaps: []Part{gap}, namespace: spec.TargetNamespace, cluster: fluxCluster(it)}
 	}
+	files := r.artifactOf(dir, source)
 	edit := func(k *types.Kustomization) {
 		k.Namespace = cmp.Or(spec.TargetNamespace, k.Namespace)
 		k.NamePrefix = cmp.Or(spec.NamePrefix, k.NamePrefix)
@@ -66,6 +67,8 @@ func (r *root) flux(it item, parent *build) *build {
 			p := (types.Patch{})
 			if At(patch, "patch") != nil && decode(With(patch, scalar(string(input.OneLine(At(patch, "patch")))), "patch"), &p) == nil {
 				k.PatchesJson6902 = append(k.PatchesJson6902, p)
+			} else {
+				files.gaps = append(files.gaps, r.about(it, Broken, "patchesJson6902 has an invalid patch", "give a target and a patch", content...))
 			}
 		}
 		for _, name := range spec.Components {
@@ -75,30 +78,23 @@ func (r *root) flux(it item, parent *build) *build {
 		}
 	}
 	var b *build
-	if kustomizationIn(dir) != "" {
+	if files.hasKustomization(dir) {
 		b = r.render(r.stageFolder(dir, nesting{}, edit))
 	} else {
-		var excluded []string
-		ignored := r.ignoredBy(dir, source)
-		k := &types.Kustomization{Resources: r.scan(dir, dir, func(path string, isDir bool) bool {
-			if !ignored(path, isDir) {
-				return false
-			}
-			excluded = append(excluded, path)
-			return true
-		})}
+		k := &types.Kustomization{Resources: files.scan(dir, dir)}
 		edit(k)
 		b = r.render(r.newStage(dir, it.path, k, nesting{}))
-		b.excluded = excluded
+		b.excluded = files.excluded
 	}
+	files.check(b.used)
+	b.gaps = append(b.gaps, files.gaps...)
 	b.cluster = fluxCluster(it)
 	var versions []string
 	for _, s := range source {
 		b.sources, versions = append(b.sources, Text(s.Node, "spec", "url")), append(versions, Canonical(At(s.Node, "spec", "ref"), false))
 	}
 	b.gaps = append(b.gaps, r.setting(it, versionChange, versionRemedy, versions...),
-		r.setting(it, clusterChange, "", Canonical(At(node, "kubeConfig"), false)),
-		r.setting(it, "suspend, so earlier changes may come into force", "", fmt.Sprint(Text(node, "suspend") == "true")))
+		r.setting(it, clusterChange, "", Canonical(At(node, "kubeConfig"), false)))
 	return b
 }
 
@@ -142,16 +138,77 @@ func (r *root) isForeign(it item, parent *build, ref *yaml.Node, path string) bo
 	return source[0].Kind != "GitRepository" || len(r.ownURLs(known)) == 0
 }
 
+// artifact is what a source of Flux takes of the repository. Flux matches each file by itself, so a pattern with "!" takes
+// a file back in even below a folder that is ignored.
+type artifact struct {
+	*reader
+	ofSource []gitignore.Pattern
+	ofFolder map[string][]gitignore.Pattern
+	// excluded has what scan has left out.
+	excluded []string
+	gaps     []Part
+}
+
+// artifactOf returns the artifact from which Flux reads a folder.
+func (r *reader) artifactOf(dir string, source []item) *artifact {
+	a := &artifact{reader: r, ofFolder: map[string][]gitignore.Pattern{}}
+	top := cmp.Or(r.top, r.dir)
+	if !within(top, dir) { // the paths in the source begin elsewhere
+		return a
+	}
+	for _, s := range source {
+		a.ofSource = append(a.ofSource, ignorePatterns(top, Text(s.Node, "spec", "ignore"))...)
+		for _, include := range Items(s.Node, "spec", "include") {
+			name := Text(include, "repository", "name")
+			if to := filepath.Join(top, cmp.Or(Text(include, "toPath"), name)); within(dir, to) || within(to, dir) {
+				a.gaps = append(a.gaps, r.about(s, Remote, fmt.Sprintf("it includes the repository %.200q", name),
+					"read that repository by itself", Canonical(include, false)))
+			}
+		}
+	}
+	return a
+}
+
+// lacks reports whether Flux leaves a file or a link out. It takes no links.
+func (a *artifact) lacks(path string) bool {
+	return isLink(path) || (!isDir(path) && a.ignores(path, false))
+}
+
+func (a *artifact) hasKustomization(dir string) bool {
+	return kustomizationIn(dir) != "" && !a.lacks(kustomizationIn(dir))
+}
+
+const isIgnored = "is left out of the source, by .sourceignore or by the field ignore"
+
+// check adds a gap for each file that kustomize needs and Flux lacks. Flux then deploys nothing.
+func (a *artifact) check(used []string) {
+	for _, path := range used {
+		// A folder whose kustomization is left out has been scanned.
+		isNeeded := isFile(path) && !slices.Contains(a.excluded, path)
+		if isNeeded && a.lacks(path) {
+			a.gaps = append(a.gaps, a.gap(Remote, path, 0, isIgnored, "take it back in, or do not list it", a.content(path)))
+		}
+	}
+}
+
 // scan lists a folder without a kustomization as Flux does: each file of YAML, and each subfolder with a kustomization.
-func (r *reader) scan(base, dir string, ignored func(path string, isDir bool) bool) (names []string) {
-	files, folders, _ := listAll(dir) // folderOf has found it
+func (a *artifact) scan(base, dir string) (names []string) {
+	files, folders, err := listAll(dir)
+	if err != nil {
+		a.gaps = append(a.gaps, a.unlistable(dir, err))
+	}
 	for _, path := range slices.Sorted(slices.Values(slices.Concat(files, folders))) {
 		folder, ext := isDir(path), filepath.Ext(path)
 		switch {
-		case ignored(path, folder), folder && realPath(path) != path:
-		case folder && isChart(path) && kustomizationIn(path) == "": // Flux needs it ignored
-		case folder && kustomizationIn(path) == "":
-			names = append(names, r.scan(base, path, ignored)...)
+		case a.lacks(path):
+			a.excluded = append(a.excluded, path)
+		case folder && !a.hasKustomization(path):
+			if kustomizationIn(path) != "" || a.ignores(path, true) {
+				a.excluded = append(a.excluded, path)
+			}
+			if !isChart(path) { // Flux needs a chart ignored
+				names = append(names, a.scan(base, path)...)
+			}
 		case folder, ext == ".yaml", ext == ".yml":
 			names = append(names, "./"+relative(base, path))
 		}
@@ -165,38 +222,32 @@ var ignoredByDefault = []string{
 	"appveyor.yml", "cloudbuild.yaml", "codeship-services.yml", "codeship-steps.yml",
 }
 
-// ignoredBy returns whether Flux leaves a path out of its source, by .sourceignore and by the source's field ignore. As in
-// Flux, the last pattern that matches decides: deeper files come later, and the field comes last.
-func (r *reader) ignoredBy(dir string, source []item) func(path string, isDir bool) bool {
-	top := cmp.Or(r.top, r.dir)
-	var ofSource []gitignore.Pattern
-	if within(top, dir) {
-		for _, s := range source {
-			ofSource = append(ofSource, ignorePatterns(top, Text(s.Node, "spec", "ignore"))...)
+// ignores matches a path with .sourceignore and with the source's field ignore. As in Flux, the last pattern that matches
+// decides: deeper files come later, and the field comes last.
+func (a *artifact) ignores(path string, isDir bool) bool {
+	patterns := a.ofSource
+	for _, above := range upwards(filepath.Dir(path)) {
+		if _, known := a.ofFolder[above]; !known {
+			a.ofFolder[above] = a.readSourceIgnore(above)
 		}
+		patterns = slices.Concat(a.ofFolder[above], patterns)
 	}
-	ofFolder := map[string][]gitignore.Pattern{}
-	return func(path string, isDir bool) bool {
-		if slices.Contains(ignoredByDefault, filepath.Base(path)) {
-			return true
-		}
-		patterns := ofSource
-		for _, above := range upwards(filepath.Dir(path)) {
-			if _, known := ofFolder[above]; !known {
-				ofFolder[above] = r.readSourceIgnore(above)
-			}
-			patterns = slices.Concat(ofFolder[above], patterns)
-		}
-		return gitignore.NewMatcher(patterns).Match(splitPath(path), isDir)
-	}
+	return gitignore.NewMatcher(slices.Concat(defaultPatterns, patterns)).Match(splitPath(path), isDir)
 }
 
-func (r *reader) readSourceIgnore(dir string) []gitignore.Pattern {
-	file := filepath.Join(dir, sourceIgnore)
-	if !r.mayRead(dir) || !isFile(file) {
+var defaultPatterns = ignorePatterns("", strings.Join(ignoredByDefault, "\n"))
+
+func (a *artifact) readSourceIgnore(dir string) []gitignore.Pattern {
+	path := realPath(filepath.Join(dir, sourceIgnore))
+	if !a.mayRead(path) || !isFile(path) {
 		return nil
 	}
-	return ignorePatterns(dir, string(r.read(file).text))
+	f := a.read(path)
+	if f.problem != nil {
+		a.gaps = append(a.gaps, a.broken(path, f.problem, string(f.text)))
+		return nil
+	}
+	return ignorePatterns(dir, string(f.text))
 }
 
 // ignorePatterns parses the text of a .sourceignore in dir.

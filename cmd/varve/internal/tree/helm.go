@@ -20,9 +20,12 @@ type job struct {
 	chart charts.Chart
 	// folder is set for a chart that no object names.
 	folder string
-	// defaults replace the chart's own values, if there are any. values follow, and then parameters.
+	// dirs has the real paths of the chart's folder, of its dependencies, and of what its links lead to.
+	dirs []string
+	// defaults replace the chart's own values, if there are any. values follow.
 	defaults, values []layer
-	parameters       []charts.Parameter
+	// pinned is set for a chart that Flux builds only when its version changes.
+	pinned *pinnedChart
 	// hooks has a word of each kind of hook that the deployer runs.
 	hooks []string
 	// err is the first reason why the release cannot be rendered.
@@ -36,14 +39,37 @@ func (j *job) fail(err error) { j.err = cmp.Or(j.err, err) }
 
 func (j *job) failf(format string, args ...any) { j.fail(fmt.Errorf(format, args...)) }
 
+// paths returns the files and folders of the repository from which the job renders.
+func (j *job) paths() []string {
+	paths := slices.Clone(j.dirs)
+	for _, l := range slices.Concat(j.defaults, j.values) {
+		if l.path != "" {
+			paths = append(paths, l.path)
+		}
+	}
+	return paths
+}
+
 // layer is a file of values. It may be in a chart that is not yet fetched. read must not use the reader.
 type layer struct {
 	name string
 	read func(charts.Files) ([]byte, error)
+	// path is the real path of a file of the repository.
+	path string
+	// parameter is set if the text is one value.
+	parameter *charts.Parameter
+	// parsed replaces the text. Several layers may share it.
+	parsed charts.Values
 }
 
 func textLayer(name string, text []byte) layer {
-	return layer{name, func(charts.Files) ([]byte, error) { return text, nil }}
+	return layer{name: name, read: func(charts.Files) ([]byte, error) { return text, nil }}
+}
+
+func parameterLayer(p charts.Parameter) layer {
+	l := textLayer(p.Path, []byte(p.Value))
+	l.parameter = &p
+	return l
 }
 
 // fieldLayer is for a field that has values, or their text.
@@ -57,7 +83,7 @@ func fieldLayer(n *yaml.Node, key string) layer {
 var errNoFile = errors.New("there is no such file")
 
 func chartLayer(name string, optional bool) layer {
-	return layer{name, func(files charts.Files) ([]byte, error) {
+	return layer{name: name, read: func(files charts.Files) ([]byte, error) {
 		text, ok := files[strings.TrimPrefix(path.Clean(name), "/")]
 		if !ok && !optional {
 			return nil, errNoFile
@@ -68,6 +94,7 @@ func chartLayer(name string, optional bool) layer {
 
 // fileLayer is for a file of the repository. name is how the manifest names it.
 func (r *reader) fileLayer(name, path string, optional bool) layer {
+	optional = optional && (r.Checkout == nil || isManifest(path)) // a checkout lacks most other files
 	var text []byte
 	var err error
 	switch path = realPath(path); {
@@ -81,14 +108,24 @@ func (r *reader) fileLayer(name, path string, optional bool) layer {
 	default:
 		text = r.read(path).text
 	}
-	return layer{name, func(charts.Files) ([]byte, error) { return text, err }}
+	return layer{name: name, path: path, read: func(charts.Files) ([]byte, error) { return text, err }}
 }
 
 func merged(layers []layer, files charts.Files) (charts.Values, error) {
 	values := charts.Values{}
 	for _, l := range layers {
 		text, err := l.read(files)
-		if err == nil {
+		switch {
+		case err != nil:
+		case l.parameter != nil:
+			p := *l.parameter
+			p.Value = string(text)
+			if err := values.Set(p); err != nil {
+				return nil, err
+			}
+		case l.parsed != nil:
+			values.Add(l.parsed)
+		default:
 			err = values.Merge(text)
 		}
 		if err != nil {
@@ -99,39 +136,36 @@ func merged(layers []layer, files charts.Files) (charts.Values, error) {
 }
 
 // runHelm may run beside the reader.
-func (f *finder) runHelm(j *job) ([]byte, error) {
+func (f *finder) runHelm(j *job) (out charts.Output, err error) {
 	if j.err != nil {
-		return nil, j.err
+		return out, j.err
 	}
 	files, err := f.Helm.Load(f.ctx, j.chart)
 	if err != nil {
-		return nil, err
+		return out, err
 	}
 	if j.defaults != nil {
 		defaults, err := merged(j.defaults, files)
 		if err != nil {
-			return nil, err
+			return out, err
 		}
 		files["values.yaml"] = defaults.Text()
 	}
 	values, err := merged(j.values, files)
 	if err != nil {
-		return nil, err
-	}
-	for _, p := range j.parameters {
-		if err := values.Set(p); err != nil {
-			return nil, err
-		}
+		return out, err
 	}
 	return f.Helm.Render(f.ctx, files, values, j.Release)
 }
 
 // rendering is the output of Helm. It has a path as a file does, but is only in memory.
 type rendering struct {
-	owner     string // the file that asks for it
-	release   string // as in Part.Unrendered
-	namespace string
-	items     []item
+	owner        string // the file that asks for it
+	release      string // as in Part.Unrendered
+	namespace    string
+	items        []item
+	unstable     []string // as in charts.Output
+	hookPolicies []string // their effects
 }
 
 // key names the release in each copy of the tree.
@@ -139,12 +173,15 @@ func (j *job) key() string { return cmp.Or(j.folder, j.Namespace+"/"+j.Name) }
 
 // start begins to render a release that the file owner asks for. wait returns the path of the output.
 func (r *reader) start(j *job, owner string) (wait func() (string, error)) {
-	var text []byte
+	for _, path := range j.paths() {
+		r.helmInputs[path] = true
+	}
+	var output charts.Output
 	var err error
 	done := make(chan struct{})
 	r.jobs.Go(func() {
 		defer close(done)
-		text, err = r.runHelm(j)
+		output, err = r.runHelm(j)
 	})
 	return func() (string, error) {
 		<-done
@@ -152,29 +189,22 @@ func (r *reader) start(j *job, owner string) (wait func() (string, error)) {
 			r.err = cmp.Or(r.err, r.ctx.Err())
 			return "", err
 		}
-		path := fmt.Sprintf("%s#%.8x", owner, digest(string(text), j.key(), fmt.Sprint(j.hooks)))
+		path := fmt.Sprintf("%s#%.8x", owner, digest(string(output.Text), j.key(), fmt.Sprint(j.hooks, j.Deployer, output.Unstable)))
 		if r.renderings[path] != nil {
 			return path, nil
 		}
-		objects, problem := r.keep(path, text, nil).parse()
+		objects, problem := r.keep(path, output.Text, nil).parse()
 		if problem != nil {
 			return "", fmt.Errorf("helm's output: %w", problem)
 		}
-		out := &rendering{owner: r.ownerOf(owner), release: j.key(), namespace: j.Namespace}
+		out := &rendering{owner: r.ownerOf(owner), release: j.key(), namespace: j.Namespace, unstable: output.Unstable}
 		for _, o := range objects {
-			if j.deploys(o) {
-				out.items = append(out.items, item{path, o})
-			}
+			j.take(out, item{path, o})
 		}
 		r.renderings[path] = out
 		r.names[path] = fmt.Sprintf("%s (release %s)", r.shown(owner), j.Name)
 		return path, nil
 	}
-}
-
-func (j *job) deploys(o input.Object) bool {
-	hook := strings.ToLower(Text(o.Node, "metadata", "annotations", "helm.sh/hook"))
-	return hook == "" || slices.ContainsFunc(j.hooks, func(word string) bool { return strings.Contains(hook, word) })
 }
 
 // ownerOf returns the file that asks for a rendering. Each other path is its own owner.
@@ -230,6 +260,9 @@ func (r *reader) failed(gap Part, rel release, j *job, err error) Part {
 	}
 	gap.Err = &problem
 	gap.Unrendered = j.key()
+	for _, path := range j.paths() {
+		gap.Digest = digest(gap.Digest, r.content(path))
+	}
 	gap.Target.Namespace, gap.Target.Release = j.Namespace, rel.name
 	return gap
 }

@@ -40,6 +40,7 @@ func (r *root) fluxJob(it item, parent *build, rel release) (j *job, settings []
 	case "":
 		settings = r.fluxChart(j, it, parent, At(spec, "chart", "spec"))
 	case "OCIRepository":
+		j.HasSuffix = true // the digest
 		j.useArtifact(At(r.fluxSource(j, it, parent, ref).Node, "spec"))
 	case "HelmChart":
 		chart := r.fluxSource(j, it, parent, ref)
@@ -48,18 +49,30 @@ func (r *root) fluxJob(it item, parent *build, rel release) (j *job, settings []
 	default:
 		j.failf("chartRef: the kind %.200q is not read", Text(ref, "kind"))
 	}
+	// Flux adds the release's own values before each targetPath, and at the end. The layers share their maps as Flux's do.
+	own := fieldLayer(spec, "values")
+	ownText, _ := own.read(nil) // a field is at hand
+	own.parsed = charts.Values{}
+	if err := own.parsed.Merge(ownText); err != nil {
+		j.failf("its values: %w", err)
+	}
+	inputs := []string{without(spec, append([]string{"chart"}, fluxTuning...)...)}
 	for _, ref := range Items(spec, "valuesFrom") {
 		key := cmp.Or(Text(ref, "valuesKey"), "values.yaml")
 		text, ok := r.referredValue(j, it, parent, Text(ref, "kind"), Text(ref, "name"), key, Text(ref, "optional") == "true")
+		inputs = append(inputs, text)
 		switch {
 		case !ok:
 		case Text(ref, "targetPath") == "":
 			j.values = append(j.values, textLayer(Text(ref, "name"), []byte(text)))
 		default:
-			j.parameters = append(j.parameters, fluxParameter(ref, text))
+			j.values = append(j.values, own, parameterLayer(fluxParameter(ref, text)))
 		}
 	}
-	j.values = append(j.values, fieldLayer(spec, "values"))
+	j.values = append(j.values, own)
+	if j.pinned != nil {
+		j.pinned.values = digest(inputs...)
+	}
 	return j, settings
 }
 
@@ -92,6 +105,7 @@ func (r *root) fluxChart(j *job, it item, parent *build, spec *yaml.Node) (setti
 			valuesFiles = append(valuesFiles, n.Value)
 		}
 	}
+	j.HasSuffix = valuesFiles != nil // the generation of the HelmChart
 	switch Text(ref, "kind") {
 	case "HelmRepository":
 		repository := At(r.fluxSource(j, it, parent, ref).Node, "spec")
@@ -111,9 +125,28 @@ func (r *root) fluxChart(j *job, it item, parent *build, spec *yaml.Node) (setti
 			return nil
 		}
 		r.namedCharts[dir] = true
-		r.useFolder(j, dir)
+		source := r.artifactOf(dir, r.sourceOf(it, ref))
+		r.useFolder(j, dir, source)
 		for _, file := range valuesFiles {
-			j.defaults = append(j.defaults, r.repositoryLayer(it, parent, file, file, optional))
+			switch l := r.repositoryLayer(it, parent, file, file, optional); {
+			case l.path == "" || !source.lacks(l.path):
+				j.defaults = append(j.defaults, l)
+			case optional:
+				j.defaults = append(j.defaults, textLayer(file, nil))
+			default:
+				j.failf("valuesFiles: %.200q %s", file, isIgnored)
+			}
+		}
+		for _, gap := range source.gaps {
+			j.fail(gap.Err)
+		}
+		switch {
+		case Text(spec, "reconcileStrategy") == "Revision":
+			j.HasSuffix = true // the commit
+		case j.HasSuffix: // each change of the spec makes a new version
+			j.pinned = r.pin(j, dir, Canonical(spec, false))
+		default:
+			j.pinned = r.pin(j, dir, "")
 		}
 		for _, source := range r.sourceOf(it, ref) {
 			settings = append(settings, r.setting(it, versionChange, versionRemedy, Canonical(At(source.Node, "spec", "ref"), false)))
@@ -226,7 +259,8 @@ func (r *root) postRender(it item, path string) ([]item, error) {
 			k.Patches = append(k.Patches, types.Patch{Patch: p.Patch, Target: p.Target})
 		}
 	}
-	items, _ := r.items(path) // a rendering has no gaps
+	original, _ := r.items(path) // a rendering has no gaps
+	items := slices.Clone(original)
 	if k.Patches != nil {
 		b := r.render(r.newStage(filepath.Dir(it.path), it.path, k, nesting{}))
 		b.wait()
@@ -235,13 +269,37 @@ func (r *root) postRender(it item, path string) ([]item, error) {
 		}
 		items = b.items
 	}
+
+	// Helm 3 gives no hooks to post-renderers, and Helm 4 does. Flux may have either.
+	strategy := Text(it.Node, "spec", "postRenderStrategy")
+	if strategy == "" && !slices.Equal(effectsOfHooks(original), effectsOfHooks(items)) {
+		return nil, errors.New("postRenderers changes a hook, which only some versions of Flux do, and postRenderStrategy is not set")
+	}
 	for i := range items {
-		label := func(key, value string) { items[i].Node = With(items[i].Node, scalar(value), "metadata", "labels", key) }
-		for key, value := range input.Fields(At(it.Node, "spec", "commonMetadata", "labels")) {
-			label(key.Value, value.Value)
+		set := func(field, key, value string) {
+			items[i].Node = With(items[i].Node, scalar(value), "metadata", field, key)
 		}
-		label(fluxHelmGroup+"name", it.Name)
-		label(fluxHelmGroup+"namespace", it.Namespace)
+		for _, field := range []string{"labels", "annotations"} {
+			for key, value := range input.Fields(At(it.Node, "spec", "commonMetadata", field)) {
+				set(field, key.Value, value.Value)
+			}
+		}
+		set("labels", fluxHelmGroup+"name", it.Name)
+		set("labels", fluxHelmGroup+"namespace", it.Namespace)
+	}
+	if strategy == "nohooks" {
+		items = slices.Concat(slices.DeleteFunc(items, func(it item) bool { return isHook(it.Object) }),
+			slices.DeleteFunc(original, func(it item) bool { return !isHook(it.Object) }))
 	}
 	return items, nil
+}
+
+func effectsOfHooks(items []item) (effects []string) {
+	for _, it := range items {
+		if effect, ok := charts.EffectOf(it.Object); ok && isHook(it.Object) {
+			effects = append(effects, fmt.Sprint(effect))
+		}
+	}
+	slices.Sort(effects)
+	return effects
 }

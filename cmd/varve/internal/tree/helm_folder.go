@@ -13,7 +13,7 @@ import (
 // It returns nil for a library.
 func (r *reader) folderJob(dir string) *job {
 	j := &job{folder: r.relative(dir), hooks: deployHooks}
-	metadata := r.useFolder(j, dir)
+	metadata := r.useFolder(j, dir, nil)
 	if metadata.Type == "library" {
 		return nil
 	}
@@ -21,17 +21,28 @@ func (r *reader) folderJob(dir string) *job {
 	return j
 }
 
-// useFolder gives a job the chart in a folder.
-func (r *reader) useFolder(j *job, dir string) charts.Metadata {
-	chart, metadata, err := r.readChart(dir, &charts.Budget{}, 0)
-	j.chart = chart
+// chartReader reads a chart with its dependencies.
+type chartReader struct {
+	*reader
+	budget charts.Budget
+	// source is what Flux takes of the repository. It is nil for other deployers.
+	source *artifact
+	dirs   []string
+}
+
+// useFolder gives a job the chart in a folder. source may be nil.
+func (r *reader) useFolder(j *job, dir string, source *artifact) charts.Metadata {
+	c := &chartReader{reader: r, source: source}
+	chart, metadata, err := c.readChart(dir, 0)
+	j.chart, j.dirs = chart, c.dirs
 	j.fail(err)
 	return metadata
 }
 
-func (r *reader) readChart(dir string, budget *charts.Budget, depth int) (chart charts.Chart, metadata charts.Metadata, err error) {
+func (r *chartReader) readChart(dir string, depth int) (chart charts.Chart, metadata charts.Metadata, err error) {
+	r.dirs = append(r.dirs, dir)
 	chart.Files = charts.Files{}
-	if err := r.addChartFiles(chart.Files, dir, "", budget, depth); err != nil {
+	if err := r.addChartFiles(chart.Files, dir, "", depth); err != nil {
 		return chart, metadata, err
 	}
 	metadata, err = chart.Files.Metadata()
@@ -50,7 +61,7 @@ func (r *reader) readChart(dir string, budget *charts.Budget, depth int) (chart 
 		case isLocal && !isChart(path):
 			return chart, metadata, fmt.Errorf("the dependency %.200q is no folder with a chart", d.Repository)
 		case isLocal:
-			dependency, _, err = r.readChart(path, budget, depth+1)
+			dependency, _, err = r.readChart(path, depth+1)
 			if err != nil {
 				return chart, metadata, err
 			}
@@ -62,7 +73,13 @@ func (r *reader) readChart(dir string, budget *charts.Budget, depth int) (chart 
 }
 
 // addChartFiles adds a file or folder under its name in the chart. It follows links within the repository, as Helm does.
-func (r *reader) addChartFiles(files charts.Files, path, name string, budget *charts.Budget, depth int) error {
+func (r *chartReader) addChartFiles(files charts.Files, path, name string, depth int) error {
+	if r.source != nil && r.source.lacks(path) {
+		return nil
+	}
+	if isLink(path) {
+		r.dirs = append(r.dirs, realPath(path))
+	}
 	path = realPath(path)
 	info, err := os.Stat(path)
 	switch {
@@ -75,14 +92,14 @@ func (r *reader) addChartFiles(files charts.Files, path, name string, budget *ch
 	case !info.IsDir():
 		data, err := readBytes(path)
 		if err == nil {
-			err = files.Add(name, data, budget)
+			err = files.Add(name, data, &r.budget)
 		}
 		if err != nil {
 			return fmt.Errorf("%.200q: %w", name, r.renamed(err))
 		}
 		return nil
 	}
-	if err := budget.Spend(0); err != nil {
+	if err := r.budget.Spend(0); err != nil {
 		return err
 	}
 	names, folders, err := listAll(path)
@@ -93,7 +110,7 @@ func (r *reader) addChartFiles(files charts.Files, path, name string, budget *ch
 		if isProse(below) { // a checkout lacks it
 			continue
 		}
-		if err := r.addChartFiles(files, below, filepath.Join(name, filepath.Base(below)), budget, depth+1); err != nil {
+		if err := r.addChartFiles(files, below, filepath.Join(name, filepath.Base(below)), depth+1); err != nil {
 			return err
 		}
 	}

@@ -48,10 +48,13 @@ func (r *root) k3sJob(it item, parent *build, rel release) *job {
 			}
 		}
 	}
+	var parameters []layer
 	for key, value := range input.Fields(At(spec, "set")) {
 		isTyped := value.ShortTag() == "!!int" || slices.Contains([]string{"true", "false", "null"}, strings.ToLower(value.Value))
-		j.parameters = append(j.parameters, charts.Parameter{Path: key.Value, Value: escapeCommas(value.Value), IsString: !isTyped})
+		p := charts.Parameter{Path: key.Value, Value: escapeCommas(value.Value), IsString: !isTyped}
+		parameters = append(parameters, parameterLayer(p))
 	}
-	slices.SortFunc(j.parameters, func(a, b charts.Parameter) int { return cmp.Compare(a.Path, b.Path) })
+	slices.SortFunc(parameters, func(a, b layer) int { return cmp.Compare(a.name, b.name) })
+	j.values = append(j.values, parameters...)
 	return j
 }

@@ -19,6 +19,8 @@ func (s *stager) kustomizeJob(c types.HelmChart, home string) *job {
 		Namespace:   cmp.Or(c.Namespace, s.k.Namespace, s.nesting.namespace),
 		KubeVersion: c.KubeVersion,
 		APIVersions: c.ApiVersions,
+		Deployer:    charts.Kustomize,
+		SkipCRDs:    !c.IncludeCRDs,
 	}}
 	if !c.SkipHooks { // kustomize prints hooks like other objects
 		j.hooks = []string{"install", "upgrade", "rollback", "delete"}
@@ -35,7 +37,7 @@ func (s *stager) kustomizeJob(c types.HelmChart, home string) *job {
 		j.failf("its folder %s", outside)
 	case isDir(dir):
 		s.used = append(s.used, dir)
-		s.useFolder(j, dir)
+		s.useFolder(j, dir, nil)
 	case c.Repo == "":
 		j.failf("it has no repo, and %.200q does not exist", filepath.Join(home, c.Name))
 	default:
@@ -66,7 +68,7 @@ func (s *stager) kustomizeJob(c types.HelmChart, home string) *job {
 
 // withInline merges valuesInline and a file as kustomize does. Its null removes a value, while Helm's removes a default.
 func withInline(file layer, inline map[string]any, inlineWins bool) layer {
-	return layer{file.name, func(files charts.Files) ([]byte, error) {
+	return layer{name: file.name, path: file.path, read: func(files charts.Files) ([]byte, error) {
 		text, err := file.read(files)
 		if err != nil {
 			return nil, err

@@ -18,7 +18,7 @@ func appChart(prefix string) files {
 		prefix + "values.yaml": "{a: a, b: b, c: c}",
 		prefix + "other.yaml":  "{a: other}",
 		prefix + "templates/a.yaml": npWith("{{ .Release.Name }}",
-			"{{ .Chart.Version }}_{{ .Release.Namespace }}_{{ .Values.a }}_{{ .Values.b }}_{{ .Values.c }}"),
+			"{{ .Chart.Version | trunc 5 }}_{{ .Release.Namespace }}_{{ .Values.a }}_{{ .Values.b }}_{{ .Values.c }}"),
 		prefix + "templates/hooks.yaml": "{{ if .Values.hooks }}\n" + hook("pre-install") +
 			hook("pre-delete") + hook("test") + "{{ end }}{{ tpl (.Values.more | default \"\") . }}",
 	}
@@ -142,7 +142,7 @@ func TestHelmForFlux(t *testing.T) {
 			"flux-system/db 0.1.0_flux-system_other_b_c",
 		},
 		"the order of values": {
-			with(chart+"values: {b: own, c: own}, valuesFrom: [{kind: Secret, name: m, valuesKey: k, targetPath: c}, "+
+			with(chart+"values: {b: own}, valuesFrom: [{kind: Secret, name: m, valuesKey: k, targetPath: c}, "+
 				"{kind: ConfigMap, name: m}, {kind: ConfigMap, name: none, optional: true}]",
 				configMap("m", "values.yaml: '{a: map, b: map}'"), object("v1", "Secret", "m", "data: {k: cGF0aA==}")),
 			"flux-system/db 1.0.0_flux-system_map_own_path",

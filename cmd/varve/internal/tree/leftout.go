@@ -27,8 +27,9 @@ var (
 		`Namespace|Service|EndpointSlice|HelmRelease|Kustomization|Application(Set)?|Component|ENC)\b`)
 )
 
+// isProse reports whether a file is for people. Helm renders each template, whatever its suffix.
 func isProse(path string) bool {
-	return slices.Contains(proseSuffixes, strings.ToLower(filepath.Ext(path)))
+	return filepath.Base(filepath.Dir(path)) != "templates" && slices.Contains(proseSuffixes, strings.ToLower(filepath.Ext(path)))
 }
 
 func isCipher(path string) bool {

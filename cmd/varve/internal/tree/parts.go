@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/varve-net/varve/internal/input"
 )
 
@@ -35,6 +37,7 @@ func withRendered(parts []Part) (all []Part) {
 		for _, p := range withRendered(gap.rendered()) {
 			p.Root, p.Named = gap.Root, gap.Named
 			p.Stray, p.Kept = gap.Stray, gap.Kept
+			p.holds = slices.Concat(p.holds, gap.holds)
 			p.Target.Deployed, p.Target.Cluster = gap.Target.Deployed, gap.Target.Cluster
 			all = append(all, p)
 		}
@@ -65,7 +68,8 @@ func (r *root) parts() (all []Part) {
 			} else if len(r.builds) == 1 && r.kind != namedFile {
 				p.Stray = p.Root
 			}
-			p.Kept = b.by != nil && Text(b.by.Node, "spec", "prune") == "false"
+			p.Kept = b.keepsRemoved()
+			p.holds = slices.Concat(p.holds, b.holds)
 			if b.cluster != "" {
 				p.Root += " (" + b.cluster + ")"
 			}
@@ -76,6 +80,16 @@ func (r *root) parts() (all []Part) {
 		r.notePatches(r.dir, b.plain)
 	}
 	return all
+}
+
+// keepsRemoved reports whether the tool leaves an object in the cluster when the repository drops it.
+func (b *build) keepsRemoved() bool {
+	if b.by == nil {
+		return false
+	}
+	automated := At(b.by.Node, "spec", "syncPolicy", "automated") // whoever syncs by hand chooses each time
+	isAutomated := automated != nil && automated.Kind == yaml.MappingNode && Text(automated, "enabled") != "false"
+	return Text(b.by.Node, "spec", "prune") == "false" || (isAutomated && Text(automated, "prune") != "true")
 }
 
 // plainParts returns a file that no tool changes. It keeps its text if it can.
@@ -129,7 +143,8 @@ func (r *root) finish(b *build, items []item, v *variables) (parts []Part) {
 		v.unknown = Unknown{}
 		own := v.inItems(byPath[path])
 		for _, it := range own {
-			if b.skips(it) && input.IsApplied(it.Object) {
+			matters := input.IsApplied(it.Object) || IsDeployer(it.Object) || isRelease(it.Object)
+			if matters && b.skips(it) {
 				charts = append(charts, r.pause(it))
 			}
 		}
@@ -150,7 +165,11 @@ func (r *root) finish(b *build, items []item, v *variables) (parts []Part) {
 			Variables: v.unknown,
 			Paths:     []string{r.relative(r.ownerOf(path))},
 			Releases:  r.releasesOf(b, path),
+			rendering: r.renderings[path],
 		})
+		if r.renderings[path] != nil {
+			charts = append(charts, r.hookSetting(path))
+		}
 		if f := r.files[path]; f != nil && !slices.Contains(b.plain, path) {
 			for _, w := range f.warnings {
 				r.notef("%s", w.In(r.shown(path)))

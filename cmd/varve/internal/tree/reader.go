@@ -237,6 +237,11 @@ func isFile(path string) bool {
 	return err == nil && !info.IsDir()
 }
 
+func isLink(path string) bool {
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode().Type() == os.ModeSymlink
+}
+
 // realPath returns one name for all paths to a file.
 func realPath(path string) string {
 	if abs, err := filepath.Abs(path); err == nil {

@@ -37,6 +37,7 @@ type build struct {
 	sources   []string
 	releases  []string // whose output leads to it
 	depth     int
+	holds     []*hold
 }
 
 // root is a unit with all that it leads to.
@@ -240,6 +241,12 @@ func (r *root) deploy(it item, parent *build) (builds []*build) {
 		builds = r.application(it, parent)
 	default:
 		builds = r.applicationSet(it, parent)
+	}
+	if it.Kind != "ApplicationSet" { // its Applications have their own
+		h := r.newHold(it, r.sourceOf(it, At(it.Node, "spec", "sourceRef")))
+		for _, b := range builds {
+			b.holds = []*hold{h}
+		}
 	}
 	for _, b := range builds {
 		b.by, b.depth, b.cluster = cmp.Or(b.by, &it), parent.depth+1, cmp.Or(b.cluster, parent.cluster)

@@ -146,7 +146,8 @@ var separator = []byte("\n---\n")
 func (s *stager) generator(sources *types.KvPairSources) {
 	data := func(name string) string {
 		path := realPath(filepath.Join(s.home, name))
-		if filepath.IsAbs(name) || !s.mayRead(path) || !isFile(path) {
+		isAtHand := !filepath.IsAbs(name) && s.mayRead(path) && isFile(path)
+		if !isAtHand || s.read(path).problem != nil {
 			if literal := unreadKey + "="; !slices.Contains(sources.LiteralSources, literal) {
 				sources.LiteralSources = append(sources.LiteralSources, literal)
 			}
@@ -188,7 +189,7 @@ func (s *stager) plugin(name string) string {
 	if path == "" {
 		return ""
 	}
-	roots, _ := s.documents(name, path, text)
+	roots, _ := s.documents(name, path, text) // it has added the gap
 	var builtin []*yaml.Node
 	for _, root := range roots {
 		if Text(root, "apiVersion") == "builtin" && slices.Contains(builtinKinds, Text(root, "kind")) &&
@@ -239,7 +240,7 @@ func (s *stager) builtin(n *yaml.Node, key string) *yaml.Node {
 	case n.Kind == yaml.ScalarNode && Text(n) != "" && among("path", "paths"):
 		return scalar(cmp.Or(s.yamlFile(n.Value), s.serve(nil)))
 	case n.Kind == yaml.ScalarNode && Text(n) != "" && among("patch", "patches", "jsonOp"):
-		roots, _ := s.documents(key, s.path, []byte(n.Value))
+		roots, _ := s.documents(key, s.path, []byte(n.Value)) // it has added the gap
 		return scalar(string(join(roots)))
 	case n.Kind == yaml.ScalarNode || (key != "" && !among("paths", "replacements")):
 		return n
@@ -264,7 +265,7 @@ func (s *stager) lenientOf(k types.Kustomization) types.Kustomization {
 			continue
 		}
 		for o, err := range (input.File{Text: s.served[filepath.Join(s.home, p.Path)]}).Objects() {
-			if err == nil {
+			if err == nil { // the strict kustomization has failed with it
 				id := resid.ResId{
 					Gvk:       resid.Gvk{Kind: regexp.QuoteMeta(o.Kind)},
 					Name:      regexp.QuoteMeta(o.Name),

@@ -50,6 +50,8 @@ type Checkout struct {
 	Top, Revision string
 	// Remotes are the URLs of the repository.
 	Remotes []string
+	// Unreleased reports whether some paths may have changed since the version in a Chart.yaml has. It may be nil.
+	Unreleased func(chartFile string, paths []string) bool
 }
 
 // Gap says why a part is not read.
@@ -86,7 +88,7 @@ type Part struct {
 	Paths []string
 	// Stray is set unless the root has objects of Flux or Argo CD. It is the file or folder at which the root begins.
 	Stray string
-	// Kept says that Flux does not delete an object that is removed.
+	// Kept says that Flux or Argo CD does not delete an object that is removed.
 	Kept bool
 	// OfCilium says that the gap is an object for Cilium's chart.
 	OfCilium bool
@@ -99,6 +101,13 @@ type Part struct {
 
 	// rendered waits for Helm, and returns the parts that replace this gap.
 	rendered func() []Part
+	// rendering is the output of Helm from which the part is made.
+	rendering *rendering
+	// path is the real path of a gap's file.
+	path string
+	// holds may keep a change of the part from the cluster.
+	holds     []*hold
+	isCarrier bool
 }
 
 // Tree is what [Find] has read.
@@ -112,12 +121,16 @@ type Tree struct {
 	Paused []*input.Error
 	// Notes tell the user what was left out, and why.
 	Notes []string
+
+	held         map[string]*held // by root and object
+	valueHolders map[string]bool
 }
 
 // Find reads files, standard input and folders. docs/policy/manifests.md has the rules. The error is for an argument that
 // cannot be read at all, or for input past a limit.
 func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	f := &finder{ctx: ctx, Options: opt, files: map[string]*file{}, renderings: map[string]*rendering{}, namedCharts: map[string]bool{}}
+	f.helmInputs, f.valueHolders = map[string]bool{}, map[string]bool{}
 	defer f.jobs.Wait()
 	var units []*unit
 	var readers []*reader
@@ -136,7 +149,8 @@ func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	}
 	f.roots = rootsOf(units)
 	t, used := &Tree{Managed: isManaged(f.roots), Deployed: map[string]bool{}}, map[string]bool{}
-	t.Parts = f.parts()
+	t.Parts, t.valueHolders = f.parts(), f.valueHolders
+	t.takeHolds()
 	for _, root := range f.roots {
 		for _, path := range slices.Concat(root.used, root.entries) {
 			used[path] = true
@@ -149,6 +163,13 @@ func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	}
 	for _, r := range readers {
 		t.Parts = append(t.Parts, r.leftOut(used)...)
+	}
+	t.Parts = slices.DeleteFunc(t.Parts, func(p Part) bool { // the output of Helm, or its gap, stands for these
+		isLeftOut := p.Gap == Aside || p.Gap == Unlisted
+		return isLeftOut && slices.ContainsFunc(upwards(p.path), func(path string) bool { return f.helmInputs[path] })
+	})
+	if opt.Aside {
+		t.Parts = append(t.Parts, unstableGaps(t.Parts)...)
 	}
 	for _, p := range t.Parts {
 		if p.Gap == Paused {
@@ -175,9 +196,11 @@ type finder struct {
 	notes       []string
 	err         error // ends the work
 
-	jobs        sync.WaitGroup
-	renderings  map[string]*rendering // by their paths
-	namedCharts map[string]bool       // folders that a release or another chart uses
+	jobs         sync.WaitGroup
+	renderings   map[string]*rendering // by their paths
+	namedCharts  map[string]bool       // folders that a release or another chart uses
+	helmInputs   map[string]bool       // the files and folders from which Helm renders
+	valueHolders map[string]bool       // the names of the objects with the values of a release
 }
 
 func (f *finder) notef(format string, args ...any) {
@@ -235,8 +258,13 @@ func (r *reader) gap(gap Gap, path string, line int, problem, remedy string, con
 	path = r.ownerOf(path)
 	return Part{
 		File: input.File{Name: name, Err: &input.Error{Source: name, Line: line, Problem: problem, Remedy: remedy}},
-		Gap:  gap, Subject: r.relative(path), Digest: digest(content...), Paths: []string{r.relative(path)},
+		Gap:  gap, Subject: r.relative(path), Digest: digest(content...), Paths: []string{r.relative(path)}, path: path,
 	}
+}
+
+// unlistable returns the part for a folder whose files are not known.
+func (r *reader) unlistable(dir string, err error) Part {
+	return r.gap(Missing, dir, 0, "the folder cannot be listed: "+r.renamed(err).Error(), "make it readable", r.relative(dir))
 }
 
 // broken returns the part for a file that cannot be used.

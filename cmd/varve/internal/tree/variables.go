@@ -122,7 +122,8 @@ func (r *root) variablesOf(b *build) *variables {
 		if r.Variables[name] != "" {
 			p := r.gap(Aside, b.by.path, b.by.Line,
 				"its value in the repository is not known, and --var gives one for both sides", "", name, hidden[name])
-			p.Subject, v.overridden = "the variable "+name, append(v.overridden, p)
+			p.Subject, p.path = "the variable "+name, "" // it is about no file
+			v.overridden = append(v.overridden, p)
 		}
 	}
 	for name, value := range r.Variables {
@@ -153,7 +154,7 @@ func (v *variables) take(candidates []item, hidden Unknown) {
 	for _, it := range candidates {
 		for _, field := range []string{"data", "stringData"} {
 			for name, node := range input.Fields(At(it.Node, field)) {
-				value := Text(node)
+				value := Text(node) // a Secret without base64 is encrypted, or Kubernetes refuses it
 				if data, err := base64.StdEncoding.DecodeString(value); err == nil && it.Kind == "Secret" && field == "data" {
 					value = string(data)
 				}
@@ -185,7 +186,8 @@ func (v *variables) inItems(items []item) (out []item) {
 		if node != it.Node {
 			objects, err = input.ObjectsOf(node)
 		}
-		if err != nil {
+		if err != nil { // the command reports it when it reads the part
+			it.Node = node
 			objects = []input.Object{it.Object}
 		}
 		for _, o := range objects {

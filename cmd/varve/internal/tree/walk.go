@@ -122,7 +122,7 @@ func (r *reader) folder(path string, recursive bool, visited map[string]bool) er
 		}
 	}
 	for _, sub := range folders {
-		if r.Checkout != nil && !within(r.top, realPath(sub)) {
+		if r.Checkout != nil && !within(r.top, realPath(sub)) { // no deployer follows a link out of the repository
 			continue
 		}
 		if err := r.folder(sub, true, visited); err != nil {
