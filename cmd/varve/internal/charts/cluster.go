@@ -195,6 +195,21 @@ func (e *exploration) compare() (Output, error) {
 	return reference.output(), nil
 }
 
+// readsNoSecret fails if the chart reads a Secret. It is for the templates with policies, which may compare a Secret with
+// any value, so that no made-up one would do. facts are those of the whole chart.
+func (e *exploration) readsNoSecret(facts []string) error {
+	e.likely = variant(facts).flipped(factSecret)
+	for _, v := range []variant{{factChance}, slices.Concat(e.unlikely, e.likely)} {
+		switch _, err := e.run(v); {
+		case errors.Is(err, errNewFact):
+			return errors.New(readsCluster)
+		case err != nil:
+			return fmt.Errorf("its policies may depend on %s: %w", factSecret, err)
+		}
+	}
+	return nil
+}
+
 // cause names the fact by which a variant differs from the reference, or else all that may do so together.
 func (e *exploration) cause(assumed, v variant, reference *comparison) string {
 	var facts []string

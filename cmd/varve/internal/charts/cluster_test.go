@@ -59,6 +59,9 @@ func TestVariants(t *testing.T) {
 			want: "kind: NetworkPolicy",
 		},
 		"a Secret behind a helper": {template: when(`include "p" .`), more: map[string]string{"templates/_p.tpl": password}, want: factSecret},
+		"a Secret with one value": {
+			template: when(`eq (include "p" .) "ODA="`), more: map[string]string{"templates/_p.tpl": password}, want: readsCluster,
+		},
 		"a password": {
 			template: policy, more: map[string]string{"templates/b.yaml": password + `# {{ include "p" . }}`}, want: "[] <nil>",
 		},

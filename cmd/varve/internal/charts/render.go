@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -122,21 +123,45 @@ func (h *Helm) Render(ctx context.Context, files Files, values Values, r Release
 			return out, err
 		}
 		_, err = h.inFolder(func(dir string) (_ []byte, err error) {
-			c := &chartCopy{Release: r, dir: dir, files: files, values: values, rewritten: map[bool]Files{}, written: Files{}}
-			e := &exploration{results: map[string]result{}}
-			e.likely, e.unlikely = c.facts()
-			e.render = func(v variant, asked []string) ([]byte, error) {
-				args, err := c.prepare(v, asked)
-				if err != nil {
-					return nil, err
-				}
-				return h.run(ctx, dir, args...)
-			}
+			e := h.explore(ctx, dir, files, values, r)
 			out, err = e.output()
+			if err == nil && slices.Contains(e.likely, factSecret) {
+				err = h.explore(ctx, filepath.Join(dir, "policies"), onlyPolicies(files), values, r).readsNoSecret(e.likely)
+			}
 			return nil, err
 		})
 		return out, err
 	})
+}
+
+// explore returns an exploration that keeps its copy of the chart in dir.
+func (h *Helm) explore(ctx context.Context, dir string, files Files, values Values, r Release) *exploration {
+	c := &chartCopy{Release: r, dir: dir, files: files, values: values, rewritten: map[bool]Files{}, written: Files{}}
+	e := &exploration{results: map[string]result{}}
+	e.likely, e.unlikely = c.facts()
+	e.render = func(v variant, asked []string) ([]byte, error) {
+		args, err := c.prepare(v, asked)
+		if err != nil {
+			return nil, err
+		}
+		return h.run(ctx, dir, args...)
+	}
+	return e
+}
+
+var templateFile = regexp.MustCompile(`^(charts/[^/]+/)*templates/`)
+
+// onlyPolicies returns a chart in which Helm renders only the templates that mention a policy. The others become
+// partials, so that what they define stays.
+func onlyPolicies(files Files) Files {
+	out := Files{}
+	for name, data := range files {
+		if templateFile.MatchString(name) && !bytes.Contains(data, []byte("NetworkPolicy")) {
+			name = path.Join(path.Dir(name), "_varve-"+path.Base(name))
+		}
+		out[name] = data
+	}
+	return out
 }
 
 // chartCopy is a chart with its values in a temporary folder.
@@ -249,6 +274,9 @@ func hasOthersAmongCRDs(files Files) bool {
 
 // write puts the files that have changed into the folder.
 func (c *chartCopy) write(files Files, values []byte) error {
+	if err := os.MkdirAll(c.dir, 0o700); err != nil {
+		return err
+	}
 	root, err := os.OpenRoot(c.dir)
 	if err != nil {
 		return err
