@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,21 +25,16 @@ func git(ctx context.Context, dir string, args ...string) (string, error) {
 	return string(out), err
 }
 
-// inRepository reports whether a folder is in a working tree of git. It needs no git.
-func inRepository(dir string) bool {
-	dir, err := filepath.Abs(dir)
-	if err == nil {
-		dir, err = filepath.EvalSymlinks(dir)
-	}
-	for ; err == nil; dir = filepath.Dir(dir) {
-		if _, missing := os.Lstat(filepath.Join(dir, ".git")); missing == nil {
-			return true
+// topOf returns the top of the working tree that has a folder, or "". dir is a [realPath]. It needs no git.
+func topOf(dir string) string {
+	for ; ; dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(filepath.Join(dir, ".git")); !errors.Is(err, fs.ErrNotExist) {
+			return dir
 		}
 		if dir == filepath.Dir(dir) {
-			break
+			return ""
 		}
 	}
-	return false
 }
 
 // NameCommit puts the commit that the files are from into the request. Outside git it does nothing.
@@ -74,8 +70,8 @@ func (f *Folder) commitOf(ctx context.Context, path string) (commit string, diff
 		dir = path
 		specs = append([]string{":(glob)**/*.yaml", ":(glob)**/*.yml", ":(glob)**/*.json"}, f.otherInputs(dir)...)
 	}
-	if !inRepository(dir) {
-		return "", false, nil
+	if resolved, err := realPath(dir); err != nil || topOf(resolved) == "" {
+		return "", false, err
 	}
 	head, err := git(ctx, dir, "rev-parse", "--verify", "HEAD")
 	if err != nil {

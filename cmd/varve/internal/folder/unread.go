@@ -22,37 +22,79 @@ func exists(path string) bool {
 	return err == nil
 }
 
+// realPath returns an absolute path without links.
+func realPath(path string) (string, error) {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return "", err
+	}
+	return filepath.EvalSymlinks(path)
+}
+
 // unreadParts returns the parts of a folder that look as if they had no manifests, because these are out of reach.
 // A prune would delete their objects. inputs has the files that Flux or Argo CD use, such as the values of a chart.
-func unreadParts(ctx context.Context, dir string, inputs map[string]bool) (problems []string) {
-	add := func(path, why string) {
-		if why != "" {
-			problems = append(problems, path+": "+why)
-		}
+func unreadParts(ctx context.Context, dir string, inputs map[string]bool) []string {
+	s := search{inputs: inputs, seen: map[string]bool{}}
+	info, err := os.Stat(dir)
+	switch {
+	case err != nil: // standard input; reading the files has reported any other path
+	case info.IsDir():
+		s.walk(ctx, dir, ".")
+	case info.Mode().IsRegular() && !namesItsFiles(filepath.Dir(dir)):
+		s.add(dir, whyNoManifest(dir))
 	}
-	if info, err := os.Stat(dir); err != nil || !info.IsDir() {
-		if err == nil && info.Mode().IsRegular() && !namesItsFiles(filepath.Dir(dir)) {
-			add(dir, whyNoManifest(dir))
-		}
-		return problems
+	return s.problems
+}
+
+// search looks for the unread parts of one folder.
+type search struct {
+	inputs   map[string]bool
+	seen     map[string]bool // the real paths of the folders at which a walk has begun
+	problems []string
+}
+
+func (s *search) add(path, why string) {
+	if problem := path + ": " + why; why != "" && !slices.Contains(s.problems, problem) {
+		s.problems = append(s.problems, problem)
 	}
+}
+
+// walk searches a folder, and those to which it has links. prefix is its name in s.inputs.
+func (s *search) walk(ctx context.Context, dir, prefix string) {
+	resolved, err := realPath(dir)
+	if err != nil {
+		s.add(dir, err.Error())
+		return
+	}
+	if s.seen[resolved] {
+		return
+	}
+	s.seen[resolved] = true
 	_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error { // it returns no error of its own
 		path := filepath.Join(dir, name)
 		hidden := err == nil && name != "." && strings.HasPrefix(entry.Name(), ".")
 		switch {
 		case err != nil:
-			add(path, err.Error())
-		case entry.IsDir() && (hidden || namesItsFiles(path)):
+			s.add(path, err.Error())
+		case entry.IsDir() && hidden:
 			return fs.SkipDir
-		case entry.IsDir(), inputs[name] && strings.Contains(entry.Name(), "values"):
-		case exists(path) && isManifest(name) && !strings.HasPrefix(entry.Name(), "."):
-			add(path, whyNoManifest(path))
+		case entry.IsDir():
+			if name == "." || exists(filepath.Join(path, ".git")) || exists(filepath.Join(path, ".gitmodules")) {
+				s.checkCheckout(ctx, path, filepath.Join(resolved, name))
+			}
+			if namesItsFiles(path) {
+				return fs.SkipDir
+			}
+		case !hidden && exists(path+"/."): // a link to a folder
+			s.walk(ctx, path, filepath.Join(prefix, name))
+		case s.inputs[filepath.Join(prefix, name)] && strings.Contains(entry.Name(), "values"):
+		case exists(path) && isManifest(name) && !hidden:
+			s.add(path, whyNoManifest(path))
 		default:
-			add(path, whyUnread(path))
+			s.add(path, whyUnread(path))
 		}
 		return nil
 	})
-	return append(problems, notCheckedOut(ctx, dir)...)
 }
 
 // namesItsFiles reports whether kustomize or Helm reads a folder. These fail if they lack a file.
@@ -91,23 +133,4 @@ func whyNoManifest(path string) string {
 		return "has no object, and --prune would delete what it had; repair it, or keep it outside the folder"
 	}
 	return ""
-}
-
-// notCheckedOut names the submodules that are not initialised, and the manifests that a sparse checkout lacks.
-func notCheckedOut(ctx context.Context, dir string) (problems []string) {
-	if !inRepository(dir) {
-		return nil
-	}
-	index, _ := git(ctx, dir, "ls-files", "-z", "--stage", "-t") // `varve apply` warns if git fails
-	for entry := range strings.SplitSeq(index, "\x00") {
-		head, name, _ := strings.Cut(entry, "\t") // "TAG MODE ID STAGE"
-		path := filepath.Join(dir, name)
-		switch {
-		case strings.HasPrefix(head, "S ") && isManifest(name) && !exists(path):
-			problems = append(problems, path+": the sparse checkout lacks it; check out the whole folder")
-		case strings.Contains(head, " 160000 ") && !exists(filepath.Join(path, ".git")):
-			problems = append(problems, path+": is a submodule that is not checked out; run `git submodule update --init`")
-		}
-	}
-	return problems
 }
