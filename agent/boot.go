@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"net"
 	"strconv"
 
@@ -11,20 +13,13 @@ import (
 	"github.com/varve-net/varve/agent/internal/early"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/reconcile"
+	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 // enforceStored reads the state directory. After a boot, it puts the host's policies into the kernel.
 func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Config, *join.Stored, error) {
-	_, number, _ := net.SplitHostPort(cfg.ClusterAddress)
-	clusterPort, _ := strconv.ParseUint(number, 10, 16) // 0 if it is off
-	firewall := &early.Firewall{
-		Kernel:      cfg.KernelConfig(s.mapSizes),
-		Configured:  config.MapSizes(&cfg),
-		ClusterPort: uint16(clusterPort),
-		TunnelPort:  uint16(cfg.TunnelPort),
-		Logger:      cfg.Logger,
-	}
+	firewall := newFirewall(cfg, s.mapSizes)
 	s.parts.OnClose(firewall.Close)
 	j := cfg.StartSettings(s.named)
 	j.Removed = s.removed
@@ -41,12 +36,65 @@ func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Confi
 		if _, grows := errors.AsType[reconcile.Growth](err); grows || err == nil {
 			return err
 		}
+		if _, loaded := dataplane.Pinned(cfg.BPFRoot); !loaded && enforceWithDefaults(ctx, cfg, stored) == nil {
+			cfg.Logger.Warn("the host firewall cannot be loaded with these settings, and uses the default ones", "error", err)
+			return nil
+		}
 		cfg.Logger.Error("the stored policies of this host are not in force until the agent has started", "error", err)
 		return nil
 	}
 	stored := j.Read(ctx)
-	if stored.ID.Node == recorded.Node || cfg.Node == recorded.Node {
+	if stored.ID.Node == recorded.Node {
 		return j, stored, errRecordersLog
 	}
-	return j, stored, j.Enforce(ctx, stored)
+	err := j.Enforce(ctx, stored)
+	if err == nil && cfg.Node == recorded.Node {
+		err = errRecordersLog
+	}
+	return j, stored, err
+}
+
+// EnforceStored puts the stored policies of the host into the kernel after a boot. It is for an agent that cannot
+// start because of its settings, and needs only StateDir, BPFRoot and Logger. It writes no file.
+func (c Config) EnforceStored(ctx context.Context) error {
+	if started, _ := dataplane.Pinned(c.BPFRoot); started {
+		return nil
+	}
+	cfg := config.Config(c)
+	err := enforceWithDefaults(ctx, cfg, cfg.StartSettings(false).Read(ctx))
+	if err != nil {
+		return fmt.Errorf("the stored policies of this host are not in force: %w", err)
+	}
+	return nil
+}
+
+// enforceWithDefaults enforces the host's policies without the settings that can keep the programs from loading.
+func enforceWithDefaults(ctx context.Context, cfg config.Config, stored *join.Stored) error {
+	plain := config.Config{
+		StateDir: cfg.StateDir, BPFRoot: cfg.BPFRoot, ClusterAddress: cfg.ClusterAddress, TunnelPort: cfg.TunnelPort,
+		EnableIPv4: true, EnableIPv6: true, Logger: cfg.Logger,
+	}
+	sizes := map[string]uint32{}
+	for {
+		firewall := newFirewall(plain, sizes)
+		err := firewall.Enforce(ctx, stored.View, stored.ID.Node)
+		closeErr := firewall.Close()
+		larger, grows := errors.AsType[reconcile.Growth](err)
+		if !grows || closeErr != nil {
+			return errors.Join(err, closeErr)
+		}
+		maps.Copy(sizes, larger)
+	}
+}
+
+func newFirewall(cfg config.Config, mapSizes map[string]uint32) *early.Firewall {
+	_, number, _ := net.SplitHostPort(cfg.ClusterAddress) // empty if it is off
+	clusterPort, _ := strconv.ParseUint(number, 10, 16)   // then 0
+	return &early.Firewall{
+		Kernel:      cfg.KernelConfig(mapSizes),
+		Configured:  config.MapSizes(&cfg),
+		ClusterPort: uint16(clusterPort),
+		TunnelPort:  uint16(cfg.TunnelPort),
+		Logger:      cfg.Logger,
+	}
 }

@@ -38,6 +38,7 @@ type app struct {
 	agentConfig string
 	// newMachine makes the commands that need Linux, or their substitutes.
 	newMachine func(out *output.Printer, agentConfig string) machine
+	machine    machine // what newMachine has made
 	// rename writes the commands in a text as the user must type them.
 	rename func(string) string
 
@@ -70,6 +71,11 @@ func (a *app) execute(ctx context.Context, root *cobra.Command, args []string) e
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		err = a.unknownCmdErr
+	}
+	if err != nil && cmd == a.machine.agent && a.machine.enforceStored != nil {
+		if _, code := exit.Explain(ctx, err); code == exit.Usage || !a.running {
+			a.report(ctx, a.machine.enforceStored(ctx, cmd, args)) // the mistake decides the exit code
+		}
 	}
 	err = errors.Join(err, a.conn.Close(), a.stdin.removeCopy())
 	if err != nil && !a.running {
@@ -125,7 +131,8 @@ reached, or something broke, 4 an answer about the cluster lacks some node.`, `
 	a.conn.AddFlags(root)
 	root.PersistentFlags().BoolVar(&a.out.NoColor, "no-color", false, "print without colours, as if NO_COLOR were set")
 	root.PersistentPreRun = func(*cobra.Command, []string) { a.out.ChooseColors() }
-	addCommands(root, a.conn, a.out, a.newMachine(a.out, a.agentConfig))
+	a.machine = a.newMachine(a.out, a.agentConfig)
+	addCommands(root, a.conn, a.out, a.machine)
 	a.prepareCommand(root)
 	return root
 }

@@ -16,6 +16,8 @@ type machine struct {
 	agent, recorder, dnsProxy, demo, doctor, cni, cleanup, kubernetes *cobra.Command
 	// create and recover are below `cluster`.
 	create, recover *cobra.Command
+	// enforceStored runs when the command agent has refused its settings, which must not open the host.
+	enforceStored func(ctx context.Context, agent *cobra.Command, args []string) error
 	// newKernelEngine makes the engine "bpf" of `policy test`.
 	newKernelEngine func() (policytest.Engine, error)
 	// writeFindings writes what the doctor finds, for `bugtool`. It is nil if there is no doctor.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"io"
 
+	"github.com/spf13/cobra"
+
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/agentcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
@@ -12,8 +14,9 @@ import (
 
 // Functions that run the agent and the DNS proxy. Tests replace them.
 var (
-	runAgent    = agent.Run
-	runDNSProxy = process.Run
+	runAgent      = agent.Run
+	runDNSProxy   = process.Run
+	enforceStored = agent.Config.EnforceStored
 )
 
 func thisMachine(out *output.Printer, agentConfig string) machine {
@@ -29,6 +32,9 @@ func thisMachine(out *output.Printer, agentConfig string) machine {
 		create:     agentcmd.Create(out, agentConfig),
 		recover:    agentcmd.Recover(out, agentConfig),
 
+		enforceStored: func(ctx context.Context, cmd *cobra.Command, args []string) error {
+			return enforceStored(agentcmd.SalvageConfig(cmd, args), ctx)
+		},
 		newKernelEngine: agentcmd.NewKernelEngine,
 		writeFindings: func(ctx context.Context, socket string, w io.Writer) error {
 			return agentcmd.WriteFindings(ctx, agentConfig, socket, w)

@@ -1,10 +1,13 @@
 package cli
 
 import (
+	"context"
 	"os"
 	"runtime/debug"
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/agent"
 )
 
 // TestMain removes settings from the environment, so that those of the user who runs the tests have no
@@ -16,7 +19,8 @@ func TestMain(m *testing.M) {
 			os.Unsetenv(name)
 		}
 	}
-	os.Setenv("XDG_CONFIG_HOME", "/nonexistent") // the user's contexts
-	debug.SetGCPercent(400)                      // thousands of commands each build the tree of all commands
+	os.Setenv("XDG_CONFIG_HOME", "/nonexistent")                             // the user's contexts
+	debug.SetGCPercent(400)                                                  // thousands of commands each build the tree of all commands
+	enforceStored = func(agent.Config, context.Context) error { return nil } // it would read the state of this machine
 	os.Exit(m.Run())
 }

@@ -78,6 +78,7 @@ empty if the parent would hide files of the container.
   secret:
     secretName: {{ .Values.encryption.ipsec.secretName }}
     defaultMode: 0400
+    optional: true # without it, the agent enforces the stored host firewall, and then fails
 {{- end }}
 {{- if or .Values.archive.secretName .Values.jetstream.secretName }}
 - name: voter-secrets # a voter fetches them itself; every kubelet could read a Secret that the pod names
@@ -129,6 +130,7 @@ empty if the parent would hide files of the container.
   secret:
     secretName: {{ . }}
     defaultMode: 0400
+    optional: true # without it, the agent enforces the stored host firewall, and then fails
 {{- end }}
 {{- range .Values.extraHostPathMounts }}
 - name: {{ .name }}

@@ -5,6 +5,7 @@ package agentcmd
 import (
 	"context"
 	"errors"
+	"log/slog"
 
 	"github.com/spf13/cobra"
 
@@ -58,4 +59,14 @@ keys are named as the flags are, and the default.`,
 	}
 	f.AddAll(cmd, &cfg, &df, &proxy, configFile)
 	return cmd
+}
+
+// SalvageConfig returns what [agent.Config.EnforceStored] needs, from settings that `varve agent` has refused. cmd is
+// that command, and args is its whole command line.
+func SalvageConfig(cmd *cobra.Command, args []string) agent.Config {
+	return agent.Config{
+		StateDir: settings.Salvage(cmd.Flags(), args, "state-dir"),
+		BPFRoot:  settings.Salvage(cmd.Flags(), args, "bpf-root"),
+		Logger:   slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
+	}
 }
