@@ -67,3 +67,28 @@ func TestAdopt(t *testing.T) {
 		t.Error(d)
 	}
 }
+
+// A namespace that cannot be looked at may still have its container, which would lose its policy.
+func TestAnUnreadableNamespaceKeepsItsEndpoint(t *testing.T) {
+	n := newNode(t)
+	req := request("web")
+	other := req
+	req.Netns = filepath.Join(t.TempDir(), "netns")
+	req.Adopt, other.Adopt = true, true
+	if err := os.WriteFile(req.Netns, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ep, _ := n.add(t, req)
+	if err := errors.Join(os.Remove(req.Netns), os.Symlink("netns", req.Netns)); err != nil { // stat fails with ELOOP
+		t.Fatal(err)
+	}
+	if err := n.eps.DeleteGone(t.Context()); err != nil {
+		t.Error(err)
+	}
+	if _, ok := n.log.View().Endpoint(ep.Ref); !ok {
+		t.Error("the endpoint was deleted")
+	}
+	if _, _, err := n.eps.Add(t.Context(), testlog.Actor, other); !errors.Is(err, ErrExists) {
+		t.Errorf("another container took the name: %v", err)
+	}
+}

@@ -212,7 +212,7 @@ func (m *Manager) Add(ctx context.Context, actor string, spec Spec) (ref fsm.End
 	case exists && old.NetnsID == want.netnsID && old.ContainerInterface == want.ContainerInterface &&
 		(want.Attachment == Attachment{} || want.Attachment == attachmentOf(old)):
 		return want.Ref, false, m.addAgain(ctx, actor, old, want)
-	case exists && want.Adopt && want.Attachment == Attachment{} && ContainerExists(old):
+	case exists && want.Adopt && want.Attachment == Attachment{} && !namespaceGone(old):
 		// The user gave a wrong name or interface. Without this check, the other container
 		// would lose its policy.
 		return want.Ref, false, withKind(ErrExists, fmt.Errorf("endpoint %s: is interface %s of the running container in %s; release that one first, or choose another name", want.Ref, old.ContainerInterface, old.Netns))

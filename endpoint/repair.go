@@ -96,7 +96,7 @@ func (m *Manager) DeleteGone(ctx context.Context) error {
 // interfaceGone reports whether an adopted interface no longer exists, because its container has
 // ended or was connected to another network.
 func (m *Manager) interfaceGone(ctx context.Context, ep *fsm.Endpoint) bool {
-	if !ContainerExists(ep) {
+	if namespaceGone(ep) {
 		return true
 	}
 	if m.Bindings.get(ep.HostInterface) != 0 {

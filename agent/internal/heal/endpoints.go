@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -33,7 +34,7 @@ func RestoreEndpoints(ctx context.Context, facts *cluster.Facts, saved [][]byte)
 		if err := proto.Unmarshal(b, c); err != nil {
 			return fmt.Errorf("saved endpoint: %w", err)
 		}
-		if exists(c.Netns, c.NetnsId) {
+		if mayExist(c.Netns, c.NetnsId) {
 			running[fsm.EndpointRef{Namespace: c.Ref.GetNamespace(), Name: c.Ref.GetName()}] = c
 		}
 	}
@@ -43,7 +44,7 @@ func RestoreEndpoints(ctx context.Context, facts *cluster.Facts, saved [][]byte)
 		case e.Node != facts.Node:
 		case c != nil && c.Incarnation <= e.Incarnation:
 			delete(running, e.Ref)
-		case !exists(e.Netns, e.NetnsID): // a running container may have its address now
+		case !mayExist(e.Netns, e.NetnsID): // a running container may have its address now
 			deleted := &eventpb.EndpointDeleted{Ref: e.Event().Ref, Incarnation: e.Incarnation}
 			events = append(events, &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{EndpointDeleted: deleted}})
 		}
@@ -59,7 +60,11 @@ func RestoreEndpoints(ctx context.Context, facts *cluster.Facts, saved [][]byte)
 	return errors.Join(errs...)
 }
 
-func exists(netns, id string) bool {
+// mayExist is true unless a network namespace is known to be gone.
+func mayExist(netns, id string) bool {
 	now, err := dataplane.NetnsID(netns)
-	return err == nil && now == id
+	if err != nil {
+		return !errors.Is(err, datapath.ErrNoNamespace)
+	}
+	return now == id
 }
