@@ -309,6 +309,11 @@ func (s *Service) RemoveNode(
 		return nil, apierr.FailedPrecondition("node %q is the only voter; let machines join until there are three voters, then remove it",
 			req.Msg.Name)
 	}
+	if !n.Worker {
+		if err := s.awaitQuorumWithout(ctx, n.Name); err != nil {
+			return nil, err
+		}
+	}
 	s.saveLastFlows(ctx, n.ServerID)
 	r, err := s.Writer.Append(ctx, &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: req.Msg.Name}}})
 	if err != nil {
