@@ -32,10 +32,19 @@ type Checker struct {
 	Kernel    Kernel
 }
 
+// tables returns the tables in force; empty ones if there are none yet, and nil on a node that has no maps either.
+func (c *Checker) tables() *projections.Tables {
+	tables := c.Projector.Current()
+	if tables == nil && len(c.Kernel.Capacities()) > 0 {
+		return &projections.Tables{Node: c.Node}
+	}
+	return tables
+}
+
 // Policies returns an error if new policies do not fit into this node's maps. It is called before they are
 // recorded.
 func (c *Checker) Policies(view fsm.View, policies []*policy.Policy) error {
-	tables := c.Projector.Current()
+	tables := c.tables()
 	if tables == nil || len(policies) == 0 {
 		return nil
 	}
@@ -63,7 +72,7 @@ func (c *Checker) Policies(view fsm.View, policies []*policy.Policy) error {
 
 // State is like Policies, for a whole new state.
 func (c *Checker) State(view fsm.View) error {
-	tables := c.Projector.Current()
+	tables := c.tables()
 	if tables == nil {
 		return nil
 	}
