@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -301,5 +302,19 @@ func TestFirewalls(t *testing.T) {
 			m.sh(f.Remedy)
 		}
 		expect(t, "after the remedies for "+tt.script, m.run(check))
+	}
+}
+
+func TestAFirewallWithoutItsCommandIsNotCalledGood(t *testing.T) {
+	m := newMachine(t, "nocommand")
+	m.sh("iptables-legacy -P INPUT DROP")
+	t.Setenv("PATH", "")
+	var err error
+	m.run(func() ([]Finding, error) {
+		_, err = Config{ClusterAddress: ":4747"}.checkFirewall(t.Context())
+		return nil, nil
+	})
+	if !errors.Is(err, exec.ErrNotFound) {
+		t.Errorf("got %v, want that the command is missing", err)
 	}
 }

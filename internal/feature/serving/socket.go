@@ -9,6 +9,7 @@ import (
 	"os/user"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 )
 
@@ -17,9 +18,13 @@ import (
 // dead agent, but fails if somebody answers on it. Clients can connect from now on, and wait until Serve is
 // called.
 func Bind(path, group, readers string) (net.Listener, error) {
-	if c, err := net.DialTimeout("unix", path, time.Second); err == nil {
+	c, err := net.DialTimeout("unix", path, time.Second)
+	if err == nil {
 		c.Close()
 		return nil, fmt.Errorf("socket %s: another agent answers on it; stop that one or choose another --socket", path)
+	}
+	if os.IsTimeout(err) || errors.Is(err, syscall.EAGAIN) || errors.Is(err, syscall.EACCES) {
+		return nil, fmt.Errorf("socket %s: another agent may use it (%w); stop that one or choose another --socket", path, err)
 	}
 	return Replace(path, group, readers)
 }

@@ -11,14 +11,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/api"
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
@@ -29,6 +25,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/socket"
 )
 
 // cleanupItem is one thing that `varve cleanup` removes, as printed by -o json.
@@ -168,17 +165,19 @@ func confirm(out *output.Printer, stdin io.Reader) bool {
 	return answer == "y" || answer == "yes"
 }
 
-func refuseIfAgentRuns(ctx context.Context, socket string) error {
-	c, err := api.New(socket)
+// refuseIfAgentRuns asks for no status: an agent that waits or hangs gives none, and may hold no pins.
+func refuseIfAgentRuns(ctx context.Context, address string) error {
+	path, err := socket.Path(address)
 	if err != nil {
 		return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("--socket: %w", err)}
 	}
-	defer c.Close()
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	s, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
-	if err != nil {
-		return nil // if an agent runs but does not answer, dataplane.Leftovers finds that its pins are in use
+	const remedy = "would put everything back; stop it first: `systemctl stop varve-agent`"
+	switch pid, listens := listeningProcess(ctx, path); {
+	case !listens:
+		return nil
+	case pid == 0:
+		return exit.Nof("an agent may run behind %s, and %s, or remove that socket if none does", path, remedy)
+	default:
+		return exit.Nof("an agent runs (pid %d) and %s, or `kill %d`", pid, remedy, pid)
 	}
-	return exit.Nof("an agent runs (pid %d) and would put everything back; stop it first: `systemctl stop varve-agent`, or `kill %d`", s.Msg.Pid, s.Msg.Pid)
 }

@@ -78,6 +78,7 @@ func WriteFindings(ctx context.Context, configFile string, socket string, w io.W
 // diagnose checks the machine, and adds how its agent would start.
 func diagnose(ctx context.Context, given *agentSettings, needs hostcheck.Config) hostcheck.Report {
 	report := hostcheck.Run(ctx, needs)
+	report.Findings = append(report.Findings, given.unseen...)
 	start, err := given.cfg.PlanStart(ctx)
 	if err == nil {
 		report.Start, report.OK = &start, report.OK && !start.Blocked

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"connectrpc.com/connect"
@@ -35,6 +36,8 @@ type agentSettings struct {
 	set   *pflag.FlagSet
 	flags agentflags.Agent
 	cfg   agent.Config
+	// unseen has a warning for each input that a running agent has not given.
+	unseen []hostcheck.Finding
 }
 
 func addAgentSettings(configFile string, cmd *cobra.Command) *agentSettings {
@@ -84,7 +87,10 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 	ctx, cancel := context.WithTimeout(ctx, calls.LastAnswerTimeout)
 	defer cancel()
 	pid, running := listeningProcess(ctx, path)
-	if err := errors.Join(s.takeFrom(pid), settings.Load(s.set)); err != nil {
+	if running {
+		err = s.takeFrom(pid)
+	}
+	if err := errors.Join(err, settings.Load(s.set)); err != nil {
 		return needs, err
 	}
 	// After the logger, fill only makes the client for Kubernetes, which works only in a pod.
@@ -95,16 +101,27 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 	needs = s.cfg.MachineNeeds()
 	needs.Running, needs.AgentPID = running, pid
 	if running {
-		needs.Ranges, needs.Peers = clusterRanges(ctx, path)
+		ranges, several, err := clusterRanges(ctx, path)
+		if err == nil {
+			needs.Ranges, needs.Peers = ranges, several
+		} else {
+			s.noteUnseen("ranges", "the agent does not list the cluster's nodes: "+err.Error(), "varve status")
+		}
 	}
 	return needs, nil
+}
+
+func (s *agentSettings) noteUnseen(check, problem, remedy string) {
+	s.unseen = append(s.unseen, hostcheck.Finding{
+		Check: check, Severity: hostcheck.Warning, Problem: problem, Breaks: "a problem may stay hidden", Remedy: remedy,
+	})
 }
 
 // listeningProcess reports whether a process listens on a unix socket. pid is 0 if it is hidden from this one.
 func listeningProcess(ctx context.Context, path string) (pid int, listens bool) {
 	conn, err := (&net.Dialer{Timeout: 5 * time.Second}).DialContext(ctx, "unix", path)
 	if err != nil {
-		return 0, errors.Is(err, os.ErrPermission)
+		return 0, errors.Is(err, os.ErrPermission) || errors.Is(err, syscall.EAGAIN) // EAGAIN: it accepts no calls
 	}
 	defer conn.Close()
 	if peer, err := system.Peer(conn.(*net.UnixConn)); err == nil {
@@ -116,7 +133,11 @@ func listeningProcess(ctx context.Context, path string) (pid int, listens bool) 
 // takeFrom sets what is not set yet from the flags and the environment of a running agent, as far as it can read them.
 func (s *agentSettings) takeFrom(pid int) error {
 	read := func(file string) []string {
-		text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/%s", pid, file))
+		if err != nil {
+			s.noteUnseen("settings", "the settings of the running agent cannot be read: "+err.Error(),
+				"run `sudo varve doctor` where the agent's process is visible, or give it the agent's flags")
+		}
 		return strings.Split(strings.TrimSuffix(string(text), "\x00"), "\x00")
 	}
 	given := map[string]bool{}
@@ -151,17 +172,16 @@ func (s *agentSettings) takeFrom(pid int) error {
 	return nil
 }
 
-// clusterRanges asks an agent for the ranges of all nodes, and whether there are several. An agent that does not
-// answer has none; `varve status` reports it.
-func clusterRanges(ctx context.Context, path string) (ranges []netip.Prefix, several bool) {
+// clusterRanges asks an agent for the ranges of all nodes, and whether there are several.
+func clusterRanges(ctx context.Context, path string) (ranges []netip.Prefix, several bool, err error) {
 	c, err := api.New(path)
 	if err != nil {
-		return nil, false
+		return nil, false, err
 	}
 	defer c.Close()
 	list, err := c.Nodes.List(ctx, connect.NewRequest(&varvev1.ListNodesRequest{}))
 	if err != nil {
-		return nil, false
+		return nil, false, err
 	}
 	nodes := slices.DeleteFunc(list.Msg.Nodes, (*varvev1.Node).GetLeft)
 	for _, node := range nodes {
@@ -171,5 +191,5 @@ func clusterRanges(ctx context.Context, path string) (ranges []netip.Prefix, sev
 			}
 		}
 	}
-	return ranges, len(nodes) > 1
+	return ranges, len(nodes) > 1, nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"regexp"
@@ -14,18 +15,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Legacy returns the input chains of iptables-legacy. It returns none if the command is not installed.
+// Legacy returns the input chains of iptables-legacy. It fails if there are some, and the command is not installed.
 func Legacy(ctx context.Context) (chains []Chain, err error) {
 	for _, family := range []string{"ip", "ip6"} {
 		// Without this look, the command would make the kernel create the table.
-		names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
+		names, err := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return chains, err
+		}
 		if !slices.Contains(strings.Fields(string(names)), "filter") {
 			continue
 		}
 		tool := family + "tables-legacy"
 		out, err := exec.CommandContext(ctx, tool+"-save", "-t", "filter").Output()
 		if errors.Is(err, exec.ErrNotFound) {
-			continue
+			return chains, fmt.Errorf("the kernel has a table of %s, and only that command lists its rules: %w", tool, err)
 		}
 		if err != nil {
 			return chains, fmt.Errorf("%s-save: %w", tool, err)
