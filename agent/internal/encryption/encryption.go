@@ -112,7 +112,7 @@ func (e *encryption) Start(ctx context.Context) error {
 	var err error
 	e.exemptTCP, e.exemptUDP, err = ParsePorts(e.ExemptPorts)
 	if err == nil {
-		err = e.checkLink()
+		err = e.checkLink(ctx)
 	}
 	if slices.Contains(e.exemptUDP, uint32(e.Settings.Port)) {
 		err = fmt.Errorf("encrypt-node-exempt-ports: %d/udp is varve's tunnel, which is always encrypted; leave it out", e.Settings.Port)
@@ -142,8 +142,8 @@ func (e *encryption) Start(ctx context.Context) error {
 			e.keyring.load(line)
 		}
 	}
-	if e.replacesPolicies(ctx) {
-		return nil
+	if replaces, err := e.replacesPolicies(ctx); replaces || err != nil {
+		return err
 	}
 	if _, _, err := e.apply(ctx); err != nil {
 		return fmt.Errorf("encryption: %w", err)
@@ -153,13 +153,19 @@ func (e *encryption) Start(ctx context.Context) error {
 
 // replacesPolicies reports whether an older version may have encrypted the node's own packets with policies of IPsec.
 // These must stay until the first round has attached the programs that take over.
-func (e *encryption) replacesPolicies(ctx context.Context) bool {
+func (e *encryption) replacesPolicies(ctx context.Context) (bool, error) {
 	if !e.Nodes {
-		return false
+		return false, nil
 	}
-	states, _ := e.kernel.States(ctx) // apply reports errors
 	rows, err := e.Seals.Rows(ctx)
-	return err == nil && len(states) > 0 && len(rows) == 0
+	if err != nil {
+		return false, fmt.Errorf("encryption: %w", err)
+	}
+	states, err := e.kernel.States(ctx)
+	if err != nil {
+		return false, fmt.Errorf("encryption: %w", err)
+	}
+	return len(states) > 0 && len(rows) == 0, nil
 }
 
 // inMemory reports whether files in a folder never reach a disk, other than by swap.

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/netdump"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/view/coverage"
 	"github.com/varve-net/varve/log"
@@ -96,7 +97,7 @@ func (e *encryption) announceWith(ctx context.Context, keys *eventpb.NodeEncrypt
 }
 
 // checkLink refuses to encrypt the node's own packets if they may carry varve's tunnel: each would enter it again.
-func (e *encryption) checkLink() error {
+func (e *encryption) checkLink(ctx context.Context) error {
 	if !e.Nodes {
 		return nil
 	}
@@ -104,8 +105,8 @@ func (e *encryption) checkLink() error {
 	if !ok {
 		return nil
 	}
-	addrs, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
-	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
+	addrs, err := netdump.Whole(ctx, func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
 		return err
 	}
 	for _, a := range addrs {
