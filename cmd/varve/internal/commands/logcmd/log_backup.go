@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -332,7 +333,11 @@ func appendWithState(to, from *history.History) error {
 // "" if there is none or if the path is no state directory. v is the result of replaying the records.
 // If the start would lose records, it notes that in v.
 func testStart(ctx context.Context, out *output.Printer, path string, v *varvev1.VerifyResponse) (problem string, err error) {
-	if info, err := os.Stat(filepath.Join(path, "log")); err != nil || !info.IsDir() {
+	info, err := os.Stat(filepath.Join(path, "log"))
+	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
+		return err.Error(), nil
+	}
+	if err != nil || !info.IsDir() {
 		return "", nil // an exported file, only a history, or a copy that `varve log follow` has made
 	}
 	identity, err := cluster.LoadIdentity(path)

@@ -260,7 +260,11 @@ func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string,
 	if node == "" {
 		return exit.Usagef("--node-name: the file does not say which node saved it; name the node")
 	}
-	if empty, err := owned.Empty(dir); err == nil && !empty {
+	empty, err := owned.Empty(dir)
+	if err != nil {
+		return fmt.Errorf("--state-dir: %w; choose another directory", err)
+	}
+	if !empty {
 		return exit.Nof("%s: is not empty; choose another directory, or move this one away", dir)
 	}
 	v := s.State.View()
