@@ -61,7 +61,7 @@ func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Le
 			}})
 		}
 	}
-	if _, err := os.Stat(stateDir); err != nil {
+	if _, err := os.Stat(stateDir); errors.Is(err, fs.ErrNotExist) { // the removal reports any other error
 		return found
 	}
 	if state {
