@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -109,6 +110,19 @@ func (s *State) SimulatePolicy(p *policy.Policy) { s.putPolicy(Policy{Policy: s.
 
 // SimulatePolicyRemoval removes a policy that the log has, to simulate its absence. Call it only on an Excerpt.
 func (s *State) SimulatePolicyRemoval(ref policy.Ref) { s.removePolicy(ref) }
+
+// SimulateObjects sets and deletes objects as an apply does. They must be sorted by stream. Call it only on an Excerpt, and
+// do not call Fold afterwards. After an error, the State is of no use.
+func (s *State) SimulateObjects(objects []*eventpb.Object) error {
+	c := &change{rev: s.revision + 1, now: s.timeNS, authorized: true, folded: true, applying: true}
+	s.begin(c.rev)
+	steps, err := s.restoreSteps(c, objects)
+	if err != nil {
+		return err
+	}
+	s.revision = c.rev
+	return s.restoreObjects(c, steps)
+}
 
 // SimulateEndpoint adds an endpoint of an earlier View again, with the labels that its namespace has now. One of another
 // cluster keeps labels, which are those of its identity then. The endpoint does not own its addresses, since another

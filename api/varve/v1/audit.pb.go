@@ -758,6 +758,9 @@ type AuditReplayRequest struct {
 	// Test no change, but compare the recorded verdict of each connection (was) with the policies of its time (is).
 	AgainstRecord bool         `protobuf:"varint,9,opt,name=against_record,json=againstRecord,proto3" json:"against_record,omitempty"`
 	SeenBy        *ReaderLimit `protobuf:"bytes,10,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"` // test only connections with an end in these namespaces
+	// Test what ObjectService.Apply would do. It takes the place of manifest and manifests. With only_change, or if it changes
+	// more than policies, all flows are judged only in the newest state.
+	Apply         *ApplyObjectsRequest `protobuf:"bytes,11,opt,name=apply,proto3" json:"apply,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -862,6 +865,13 @@ func (x *AuditReplayRequest) GetSeenBy() *ReaderLimit {
 	return nil
 }
 
+func (x *AuditReplayRequest) GetApply() *ApplyObjectsRequest {
+	if x != nil {
+		return x.Apply
+	}
+	return nil
+}
+
 // ReplayManifest is one file with policies.
 type ReplayManifest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -936,9 +946,11 @@ type AuditReplayResponse struct {
 	Coverage *Coverage `protobuf:"bytes,13,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// Flows for which the record lacks something that the other policies would look at. They may have been allowed or
 	// denied differently. They are not in groups, and do not count as differing.
-	UndecidedGroups []*AuditReplayGroup `protobuf:"bytes,14,rep,name=undecided_groups,json=undecidedGroups,proto3" json:"undecided_groups,omitempty"`
-	UndecidedFlows  uint64              `protobuf:"varint,15,opt,name=undecided_flows,json=undecidedFlows,proto3" json:"undecided_flows,omitempty"`
-	UndecidedEvents uint64              `protobuf:"varint,16,opt,name=undecided_events,json=undecidedEvents,proto3" json:"undecided_events,omitempty"`
+	UndecidedGroups []*AuditReplayGroup   `protobuf:"bytes,14,rep,name=undecided_groups,json=undecidedGroups,proto3" json:"undecided_groups,omitempty"`
+	UndecidedFlows  uint64                `protobuf:"varint,15,opt,name=undecided_flows,json=undecidedFlows,proto3" json:"undecided_flows,omitempty"`
+	UndecidedEvents uint64                `protobuf:"varint,16,opt,name=undecided_events,json=undecidedEvents,proto3" json:"undecided_events,omitempty"`
+	Doubts          []*findingpb.Finding  `protobuf:"bytes,17,rep,name=doubts,proto3" json:"doubts,omitempty"`
+	Plan            *ApplyObjectsResponse `protobuf:"bytes,18,opt,name=plan,proto3" json:"plan,omitempty"` // what happens to the objects; not set by an agent of release 2a528011 or earlier
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1083,6 +1095,20 @@ func (x *AuditReplayResponse) GetUndecidedEvents() uint64 {
 		return x.UndecidedEvents
 	}
 	return 0
+}
+
+func (x *AuditReplayResponse) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
+	}
+	return nil
+}
+
+func (x *AuditReplayResponse) GetPlan() *ApplyObjectsResponse {
+	if x != nil {
+		return x.Plan
+	}
+	return nil
 }
 
 // AuditReplayGroup has flows from one workload to another whose verdict would have been different, or is undecided.
@@ -2140,7 +2166,7 @@ type WhyResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Revision   uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	TimeUnixNs int64                  `protobuf:"varint,2,opt,name=time_unix_ns,json=timeUnixNs,proto3" json:"time_unix_ns,omitempty"` // of the revision
-	Outcome    string                 `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`                            // allowed, denied; from a recorder's log also undecided, and then caveat says why
+	Outcome    string                 `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`                            // allowed, denied; undecided if the log may not show what was in force
 	From       *AuditParty            `protobuf:"bytes,4,opt,name=from,proto3" json:"from,omitempty"`
 	To         *AuditParty            `protobuf:"bytes,5,opt,name=to,proto3" json:"to,omitempty"`
 	Port       string                 `protobuf:"bytes,6,opt,name=port,proto3" json:"port,omitempty"` // with the number of a named port at that time
@@ -2175,6 +2201,7 @@ type WhyResponse struct {
 	// All that varve has found, the most important first. The fields explanation, caveat, diagnosis.text and evidence.text
 	// have the sentences of some. An agent of release 2a528011 or earlier sends none.
 	Findings      []*findingpb.Finding `protobuf:"bytes,22,rep,name=findings,proto3" json:"findings,omitempty"`
+	Doubts        []*findingpb.Finding `protobuf:"bytes,23,rep,name=doubts,proto3" json:"doubts,omitempty"` // they are among the findings too
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2359,6 +2386,13 @@ func (x *WhyResponse) GetEvidence() *AuditEvidence {
 func (x *WhyResponse) GetFindings() []*findingpb.Finding {
 	if x != nil {
 		return x.Findings
+	}
+	return nil
+}
+
+func (x *WhyResponse) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
 	}
 	return nil
 }
@@ -4153,6 +4187,7 @@ type BisectResponse struct {
 	Outcome       string                 `protobuf:"bytes,4,opt,name=outcome,proto3" json:"outcome,omitempty"`         // outcome at the end: allowed, denied, absent
 	Reason        string                 `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`           // at the end, as in AuditFlip
 	Explanation   string                 `protobuf:"bytes,6,opt,name=explanation,proto3" json:"explanation,omitempty"` // of reason; for "absent" it says what is missing, and suggests names
+	Doubts        []*findingpb.Finding   `protobuf:"bytes,7,rep,name=doubts,proto3" json:"doubts,omitempty"`           // about outcome
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4227,6 +4262,13 @@ func (x *BisectResponse) GetExplanation() string {
 		return x.Explanation
 	}
 	return ""
+}
+
+func (x *BisectResponse) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
+	}
+	return nil
 }
 
 type CorrectionsRequest struct {
@@ -4398,7 +4440,7 @@ var File_api_varve_v1_audit_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\n" +
-	"\x18api/varve/v1/audit.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/agent.proto\x1a\x1bapi/varve/v1/endpoint.proto\x1a\x17api/varve/v1/flow.proto\x1a\x17api/varve/v1/fqdn.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"\xa0\x01\n" +
+	"\x18api/varve/v1/audit.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/agent.proto\x1a\x1bapi/varve/v1/endpoint.proto\x1a\x17api/varve/v1/flow.proto\x1a\x17api/varve/v1/fqdn.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/object.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"\xa0\x01\n" +
 	"\x10AuditDiffRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -4452,7 +4494,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\tR\x05value\x12\x14\n" +
 	"\x05rules\x18\x06 \x03(\tR\x05rules\x12,\n" +
-	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\x85\x03\n" +
+	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\xba\x03\n" +
 	"\x12AuditReplayRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x121\n" +
@@ -4465,12 +4507,13 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"onlyChange\x12%\n" +
 	"\x0eagainst_record\x18\t \x01(\bR\ragainstRecord\x123\n" +
 	"\aseen_by\x18\n" +
-	" \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01B\n" +
+	" \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01\x123\n" +
+	"\x05apply\x18\v \x01(\v2\x1d.varve.v1.ApplyObjectsRequestR\x05applyB\n" +
 	"\n" +
 	"\b_seen_by\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\xe6\x04\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xcd\x05\n" +
 	"\x13AuditReplayResponse\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -4490,7 +4533,9 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\bcoverage\x18\r \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12E\n" +
 	"\x10undecided_groups\x18\x0e \x03(\v2\x1a.varve.v1.AuditReplayGroupR\x0fundecidedGroups\x12'\n" +
 	"\x0fundecided_flows\x18\x0f \x01(\x04R\x0eundecidedFlows\x12)\n" +
-	"\x10undecided_events\x18\x10 \x01(\x04R\x0fundecidedEvents\"\x8e\x03\n" +
+	"\x10undecided_events\x18\x10 \x01(\x04R\x0fundecidedEvents\x121\n" +
+	"\x06doubts\x18\x11 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\x122\n" +
+	"\x04plan\x18\x12 \x01(\v2\x1e.varve.v1.ApplyObjectsResponseR\x04plan\"\x8e\x03\n" +
 	"\x10AuditReplayGroup\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
@@ -4590,7 +4635,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x12\n" +
 	"\x04port\x18\x03 \x01(\tR\x04port\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\tR\x02at\x123\n" +
-	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xef\x06\n" +
+	"\arequest\x18\x05 \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xa2\a\n" +
 	"\vWhyResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12 \n" +
 	"\ftime_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -4615,7 +4660,8 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x04name\x18\x13 \x01(\v2\x15.varve.v1.NameVerdictR\x04name\x126\n" +
 	"\tdiagnosis\x18\x14 \x01(\v2\x18.varve.v1.AuditDiagnosisR\tdiagnosis\x123\n" +
 	"\bevidence\x18\x15 \x01(\v2\x17.varve.v1.AuditEvidenceR\bevidence\x125\n" +
-	"\bfindings\x18\x16 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\"\xbb\x03\n" +
+	"\bfindings\x18\x16 \x03(\v2\x19.varve.finding.v1.FindingR\bfindings\x121\n" +
+	"\x06doubts\x18\x17 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xbb\x03\n" +
 	"\rAuditEvidence\x12\x18\n" +
 	"\afinding\x18\x01 \x01(\tR\afinding\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x18\n" +
@@ -4802,14 +4848,15 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x05since\x18\x04 \x01(\tR\x05since\x12\x0e\n" +
 	"\x02at\x18\x05 \x01(\tR\x02at\x12\x10\n" +
 	"\x03all\x18\x06 \x01(\bR\x03all\x123\n" +
-	"\arequest\x18\a \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xb5\x01\n" +
+	"\arequest\x18\a \x01(\v2\x19.varve.v1.RequestQuestionR\arequest\"\xe8\x01\n" +
 	"\x0eBisectResponse\x12)\n" +
 	"\x05flips\x18\x01 \x03(\v2\x13.varve.v1.AuditFlipR\x05flips\x12\x14\n" +
 	"\x05since\x18\x02 \x01(\x04R\x05since\x12\x0e\n" +
 	"\x02at\x18\x03 \x01(\x04R\x02at\x12\x18\n" +
 	"\aoutcome\x18\x04 \x01(\tR\aoutcome\x12\x16\n" +
 	"\x06reason\x18\x05 \x01(\tR\x06reason\x12 \n" +
-	"\vexplanation\x18\x06 \x01(\tR\vexplanation\"$\n" +
+	"\vexplanation\x18\x06 \x01(\tR\vexplanation\x121\n" +
+	"\x06doubts\x18\a \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"$\n" +
 	"\x12CorrectionsRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\"\x8b\x01\n" +
 	"\x13CorrectionsResponse\x126\n" +
@@ -4847,70 +4894,72 @@ func file_api_varve_v1_audit_proto_rawDescGZIP() []byte {
 
 var file_api_varve_v1_audit_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
 var file_api_varve_v1_audit_proto_goTypes = []any{
-	(*AuditDiffRequest)(nil),    // 0: varve.v1.AuditDiffRequest
-	(*AuditDiffResponse)(nil),   // 1: varve.v1.AuditDiffResponse
-	(*AuditSpan)(nil),           // 2: varve.v1.AuditSpan
-	(*AuditStateChange)(nil),    // 3: varve.v1.AuditStateChange
-	(*AuditRowChange)(nil),      // 4: varve.v1.AuditRowChange
-	(*AuditDiffCount)(nil),      // 5: varve.v1.AuditDiffCount
-	(*ProvenanceRequest)(nil),   // 6: varve.v1.ProvenanceRequest
-	(*ProvenanceResponse)(nil),  // 7: varve.v1.ProvenanceResponse
-	(*AuditReplayRequest)(nil),  // 8: varve.v1.AuditReplayRequest
-	(*ReplayManifest)(nil),      // 9: varve.v1.ReplayManifest
-	(*AuditReplayResponse)(nil), // 10: varve.v1.AuditReplayResponse
-	(*AuditReplayGroup)(nil),    // 11: varve.v1.AuditReplayGroup
-	(*ReplayReason)(nil),        // 12: varve.v1.ReplayReason
-	(*AuditVerifyRequest)(nil),  // 13: varve.v1.AuditVerifyRequest
-	(*AuditVerifyResponse)(nil), // 14: varve.v1.AuditVerifyResponse
-	(*AuditMismatch)(nil),       // 15: varve.v1.AuditMismatch
-	(*AuditAtRequest)(nil),      // 16: varve.v1.AuditAtRequest
-	(*AuditAtResponse)(nil),     // 17: varve.v1.AuditAtResponse
-	(*AuditStateTable)(nil),     // 18: varve.v1.AuditStateTable
-	(*AuditStateRow)(nil),       // 19: varve.v1.AuditStateRow
-	(*LearnedName)(nil),         // 20: varve.v1.LearnedName
-	(*AuditCount)(nil),          // 21: varve.v1.AuditCount
-	(*WhyRequest)(nil),          // 22: varve.v1.WhyRequest
-	(*WhyResponse)(nil),         // 23: varve.v1.WhyResponse
-	(*AuditEvidence)(nil),       // 24: varve.v1.AuditEvidence
-	(*AuditBackend)(nil),        // 25: varve.v1.AuditBackend
-	(*AuditEffect)(nil),         // 26: varve.v1.AuditEffect
-	(*AuditAllow)(nil),          // 27: varve.v1.AuditAllow
-	(*ConnectionsRequest)(nil),  // 28: varve.v1.ConnectionsRequest
-	(*PathFault)(nil),           // 29: varve.v1.PathFault
-	(*ConnectionsResponse)(nil), // 30: varve.v1.ConnectionsResponse
-	(*ConnectionGroup)(nil),     // 31: varve.v1.ConnectionGroup
-	(*ConnectionTally)(nil),     // 32: varve.v1.ConnectionTally
-	(*AuditDiagnosis)(nil),      // 33: varve.v1.AuditDiagnosis
-	(*KnownCluster)(nil),        // 34: varve.v1.KnownCluster
-	(*ClusterWhy)(nil),          // 35: varve.v1.ClusterWhy
-	(*AuditParty)(nil),          // 36: varve.v1.AuditParty
-	(*AuditSide)(nil),           // 37: varve.v1.AuditSide
-	(*AuditEvent)(nil),          // 38: varve.v1.AuditEvent
-	(*AuditFlip)(nil),           // 39: varve.v1.AuditFlip
-	(*BisectRequest)(nil),       // 40: varve.v1.BisectRequest
-	(*BisectResponse)(nil),      // 41: varve.v1.BisectResponse
-	(*CorrectionsRequest)(nil),  // 42: varve.v1.CorrectionsRequest
-	(*CorrectionsResponse)(nil), // 43: varve.v1.CorrectionsResponse
-	(*Correction)(nil),          // 44: varve.v1.Correction
-	(*Moment)(nil),              // 45: varve.v1.Moment
-	(*eventpb.PolicyRef)(nil),   // 46: varve.event.v1.PolicyRef
-	(*ReaderLimit)(nil),         // 47: varve.v1.ReaderLimit
-	(*FlowGap)(nil),             // 48: varve.v1.FlowGap
-	(*Coverage)(nil),            // 49: varve.v1.Coverage
-	(*Testimony)(nil),           // 50: varve.v1.Testimony
-	(*Namespace)(nil),           // 51: varve.v1.Namespace
-	(*Node)(nil),                // 52: varve.v1.Node
-	(*Identity)(nil),            // 53: varve.v1.Identity
-	(*Endpoint)(nil),            // 54: varve.v1.Endpoint
-	(*Policy)(nil),              // 55: varve.v1.Policy
-	(*TableStatus)(nil),         // 56: varve.v1.TableStatus
-	(*DumpResponse)(nil),        // 57: varve.v1.DumpResponse
-	(*KnownAddress)(nil),        // 58: varve.v1.KnownAddress
-	(*RequestQuestion)(nil),     // 59: varve.v1.RequestQuestion
-	(*VerdictService)(nil),      // 60: varve.v1.VerdictService
-	(*NameVerdict)(nil),         // 61: varve.v1.NameVerdict
-	(*findingpb.Finding)(nil),   // 62: varve.finding.v1.Finding
-	(*LearnedAddress)(nil),      // 63: varve.v1.LearnedAddress
+	(*AuditDiffRequest)(nil),     // 0: varve.v1.AuditDiffRequest
+	(*AuditDiffResponse)(nil),    // 1: varve.v1.AuditDiffResponse
+	(*AuditSpan)(nil),            // 2: varve.v1.AuditSpan
+	(*AuditStateChange)(nil),     // 3: varve.v1.AuditStateChange
+	(*AuditRowChange)(nil),       // 4: varve.v1.AuditRowChange
+	(*AuditDiffCount)(nil),       // 5: varve.v1.AuditDiffCount
+	(*ProvenanceRequest)(nil),    // 6: varve.v1.ProvenanceRequest
+	(*ProvenanceResponse)(nil),   // 7: varve.v1.ProvenanceResponse
+	(*AuditReplayRequest)(nil),   // 8: varve.v1.AuditReplayRequest
+	(*ReplayManifest)(nil),       // 9: varve.v1.ReplayManifest
+	(*AuditReplayResponse)(nil),  // 10: varve.v1.AuditReplayResponse
+	(*AuditReplayGroup)(nil),     // 11: varve.v1.AuditReplayGroup
+	(*ReplayReason)(nil),         // 12: varve.v1.ReplayReason
+	(*AuditVerifyRequest)(nil),   // 13: varve.v1.AuditVerifyRequest
+	(*AuditVerifyResponse)(nil),  // 14: varve.v1.AuditVerifyResponse
+	(*AuditMismatch)(nil),        // 15: varve.v1.AuditMismatch
+	(*AuditAtRequest)(nil),       // 16: varve.v1.AuditAtRequest
+	(*AuditAtResponse)(nil),      // 17: varve.v1.AuditAtResponse
+	(*AuditStateTable)(nil),      // 18: varve.v1.AuditStateTable
+	(*AuditStateRow)(nil),        // 19: varve.v1.AuditStateRow
+	(*LearnedName)(nil),          // 20: varve.v1.LearnedName
+	(*AuditCount)(nil),           // 21: varve.v1.AuditCount
+	(*WhyRequest)(nil),           // 22: varve.v1.WhyRequest
+	(*WhyResponse)(nil),          // 23: varve.v1.WhyResponse
+	(*AuditEvidence)(nil),        // 24: varve.v1.AuditEvidence
+	(*AuditBackend)(nil),         // 25: varve.v1.AuditBackend
+	(*AuditEffect)(nil),          // 26: varve.v1.AuditEffect
+	(*AuditAllow)(nil),           // 27: varve.v1.AuditAllow
+	(*ConnectionsRequest)(nil),   // 28: varve.v1.ConnectionsRequest
+	(*PathFault)(nil),            // 29: varve.v1.PathFault
+	(*ConnectionsResponse)(nil),  // 30: varve.v1.ConnectionsResponse
+	(*ConnectionGroup)(nil),      // 31: varve.v1.ConnectionGroup
+	(*ConnectionTally)(nil),      // 32: varve.v1.ConnectionTally
+	(*AuditDiagnosis)(nil),       // 33: varve.v1.AuditDiagnosis
+	(*KnownCluster)(nil),         // 34: varve.v1.KnownCluster
+	(*ClusterWhy)(nil),           // 35: varve.v1.ClusterWhy
+	(*AuditParty)(nil),           // 36: varve.v1.AuditParty
+	(*AuditSide)(nil),            // 37: varve.v1.AuditSide
+	(*AuditEvent)(nil),           // 38: varve.v1.AuditEvent
+	(*AuditFlip)(nil),            // 39: varve.v1.AuditFlip
+	(*BisectRequest)(nil),        // 40: varve.v1.BisectRequest
+	(*BisectResponse)(nil),       // 41: varve.v1.BisectResponse
+	(*CorrectionsRequest)(nil),   // 42: varve.v1.CorrectionsRequest
+	(*CorrectionsResponse)(nil),  // 43: varve.v1.CorrectionsResponse
+	(*Correction)(nil),           // 44: varve.v1.Correction
+	(*Moment)(nil),               // 45: varve.v1.Moment
+	(*eventpb.PolicyRef)(nil),    // 46: varve.event.v1.PolicyRef
+	(*ReaderLimit)(nil),          // 47: varve.v1.ReaderLimit
+	(*ApplyObjectsRequest)(nil),  // 48: varve.v1.ApplyObjectsRequest
+	(*FlowGap)(nil),              // 49: varve.v1.FlowGap
+	(*Coverage)(nil),             // 50: varve.v1.Coverage
+	(*findingpb.Finding)(nil),    // 51: varve.finding.v1.Finding
+	(*ApplyObjectsResponse)(nil), // 52: varve.v1.ApplyObjectsResponse
+	(*Testimony)(nil),            // 53: varve.v1.Testimony
+	(*Namespace)(nil),            // 54: varve.v1.Namespace
+	(*Node)(nil),                 // 55: varve.v1.Node
+	(*Identity)(nil),             // 56: varve.v1.Identity
+	(*Endpoint)(nil),             // 57: varve.v1.Endpoint
+	(*Policy)(nil),               // 58: varve.v1.Policy
+	(*TableStatus)(nil),          // 59: varve.v1.TableStatus
+	(*DumpResponse)(nil),         // 60: varve.v1.DumpResponse
+	(*KnownAddress)(nil),         // 61: varve.v1.KnownAddress
+	(*RequestQuestion)(nil),      // 62: varve.v1.RequestQuestion
+	(*VerdictService)(nil),       // 63: varve.v1.VerdictService
+	(*NameVerdict)(nil),          // 64: varve.v1.NameVerdict
+	(*LearnedAddress)(nil),       // 65: varve.v1.LearnedAddress
 }
 var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	2,  // 0: varve.v1.AuditDiffResponse.span:type_name -> varve.v1.AuditSpan
@@ -4925,89 +4974,94 @@ var file_api_varve_v1_audit_proto_depIdxs = []int32{
 	46, // 9: varve.v1.AuditReplayRequest.delete:type_name -> varve.event.v1.PolicyRef
 	9,  // 10: varve.v1.AuditReplayRequest.manifests:type_name -> varve.v1.ReplayManifest
 	47, // 11: varve.v1.AuditReplayRequest.seen_by:type_name -> varve.v1.ReaderLimit
-	11, // 12: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
-	48, // 13: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
-	49, // 14: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
-	11, // 15: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
-	12, // 16: varve.v1.AuditReplayGroup.named:type_name -> varve.v1.ReplayReason
-	15, // 17: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
-	50, // 18: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	45, // 19: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
-	21, // 20: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
-	51, // 21: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
-	52, // 22: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
-	53, // 23: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
-	54, // 24: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
-	55, // 25: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
-	56, // 26: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
-	57, // 27: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
-	20, // 28: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
-	38, // 29: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
-	18, // 30: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
-	19, // 31: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
-	58, // 32: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
-	59, // 33: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
-	36, // 34: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
-	36, // 35: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
-	37, // 36: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
-	38, // 37: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
-	39, // 38: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
-	38, // 39: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
-	34, // 40: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
-	35, // 41: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
-	60, // 42: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
-	61, // 43: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
-	33, // 44: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
-	24, // 45: varve.v1.WhyResponse.evidence:type_name -> varve.v1.AuditEvidence
-	62, // 46: varve.v1.WhyResponse.findings:type_name -> varve.finding.v1.Finding
-	25, // 47: varve.v1.AuditEvidence.backends:type_name -> varve.v1.AuditBackend
-	38, // 48: varve.v1.AuditEvidence.changes:type_name -> varve.v1.AuditEvent
-	62, // 49: varve.v1.AuditEffect.changes:type_name -> varve.finding.v1.Finding
-	26, // 50: varve.v1.AuditAllow.effect:type_name -> varve.v1.AuditEffect
-	31, // 51: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
-	48, // 52: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
-	29, // 53: varve.v1.ConnectionsResponse.faults:type_name -> varve.v1.PathFault
-	32, // 54: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
-	32, // 55: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
-	32, // 56: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
-	32, // 57: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
-	38, // 58: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
-	38, // 59: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
-	26, // 60: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
-	27, // 61: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
-	34, // 62: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
-	23, // 63: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
-	63, // 64: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
-	38, // 65: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
-	63, // 66: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
-	38, // 67: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
-	59, // 68: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
-	39, // 69: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
-	44, // 70: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
-	45, // 71: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
-	16, // 72: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
-	42, // 73: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
-	13, // 74: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
-	22, // 75: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
-	28, // 76: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
-	40, // 77: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
-	0,  // 78: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
-	6,  // 79: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
-	8,  // 80: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
-	17, // 81: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
-	43, // 82: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
-	14, // 83: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
-	23, // 84: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
-	30, // 85: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
-	41, // 86: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
-	1,  // 87: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
-	7,  // 88: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
-	10, // 89: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
-	81, // [81:90] is the sub-list for method output_type
-	72, // [72:81] is the sub-list for method input_type
-	72, // [72:72] is the sub-list for extension type_name
-	72, // [72:72] is the sub-list for extension extendee
-	0,  // [0:72] is the sub-list for field type_name
+	48, // 12: varve.v1.AuditReplayRequest.apply:type_name -> varve.v1.ApplyObjectsRequest
+	11, // 13: varve.v1.AuditReplayResponse.groups:type_name -> varve.v1.AuditReplayGroup
+	49, // 14: varve.v1.AuditReplayResponse.gaps:type_name -> varve.v1.FlowGap
+	50, // 15: varve.v1.AuditReplayResponse.coverage:type_name -> varve.v1.Coverage
+	11, // 16: varve.v1.AuditReplayResponse.undecided_groups:type_name -> varve.v1.AuditReplayGroup
+	51, // 17: varve.v1.AuditReplayResponse.doubts:type_name -> varve.finding.v1.Finding
+	52, // 18: varve.v1.AuditReplayResponse.plan:type_name -> varve.v1.ApplyObjectsResponse
+	12, // 19: varve.v1.AuditReplayGroup.named:type_name -> varve.v1.ReplayReason
+	15, // 20: varve.v1.AuditVerifyResponse.mismatches:type_name -> varve.v1.AuditMismatch
+	53, // 21: varve.v1.AuditVerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	45, // 22: varve.v1.AuditAtResponse.at:type_name -> varve.v1.Moment
+	21, // 23: varve.v1.AuditAtResponse.counts:type_name -> varve.v1.AuditCount
+	54, // 24: varve.v1.AuditAtResponse.namespaces:type_name -> varve.v1.Namespace
+	55, // 25: varve.v1.AuditAtResponse.nodes:type_name -> varve.v1.Node
+	56, // 26: varve.v1.AuditAtResponse.identities:type_name -> varve.v1.Identity
+	57, // 27: varve.v1.AuditAtResponse.endpoints:type_name -> varve.v1.Endpoint
+	58, // 28: varve.v1.AuditAtResponse.policies:type_name -> varve.v1.Policy
+	59, // 29: varve.v1.AuditAtResponse.tables:type_name -> varve.v1.TableStatus
+	60, // 30: varve.v1.AuditAtResponse.rows:type_name -> varve.v1.DumpResponse
+	20, // 31: varve.v1.AuditAtResponse.names:type_name -> varve.v1.LearnedName
+	38, // 32: varve.v1.AuditAtResponse.notes:type_name -> varve.v1.AuditEvent
+	18, // 33: varve.v1.AuditAtResponse.state:type_name -> varve.v1.AuditStateTable
+	19, // 34: varve.v1.AuditStateTable.rows:type_name -> varve.v1.AuditStateRow
+	61, // 35: varve.v1.LearnedName.addresses:type_name -> varve.v1.KnownAddress
+	62, // 36: varve.v1.WhyRequest.request:type_name -> varve.v1.RequestQuestion
+	36, // 37: varve.v1.WhyResponse.from:type_name -> varve.v1.AuditParty
+	36, // 38: varve.v1.WhyResponse.to:type_name -> varve.v1.AuditParty
+	37, // 39: varve.v1.WhyResponse.sides:type_name -> varve.v1.AuditSide
+	38, // 40: varve.v1.WhyResponse.events:type_name -> varve.v1.AuditEvent
+	39, // 41: varve.v1.WhyResponse.flip:type_name -> varve.v1.AuditFlip
+	38, // 42: varve.v1.WhyResponse.notes:type_name -> varve.v1.AuditEvent
+	34, // 43: varve.v1.WhyResponse.clusters:type_name -> varve.v1.KnownCluster
+	35, // 44: varve.v1.WhyResponse.others:type_name -> varve.v1.ClusterWhy
+	63, // 45: varve.v1.WhyResponse.service:type_name -> varve.v1.VerdictService
+	64, // 46: varve.v1.WhyResponse.name:type_name -> varve.v1.NameVerdict
+	33, // 47: varve.v1.WhyResponse.diagnosis:type_name -> varve.v1.AuditDiagnosis
+	24, // 48: varve.v1.WhyResponse.evidence:type_name -> varve.v1.AuditEvidence
+	51, // 49: varve.v1.WhyResponse.findings:type_name -> varve.finding.v1.Finding
+	51, // 50: varve.v1.WhyResponse.doubts:type_name -> varve.finding.v1.Finding
+	25, // 51: varve.v1.AuditEvidence.backends:type_name -> varve.v1.AuditBackend
+	38, // 52: varve.v1.AuditEvidence.changes:type_name -> varve.v1.AuditEvent
+	51, // 53: varve.v1.AuditEffect.changes:type_name -> varve.finding.v1.Finding
+	26, // 54: varve.v1.AuditAllow.effect:type_name -> varve.v1.AuditEffect
+	31, // 55: varve.v1.ConnectionsResponse.groups:type_name -> varve.v1.ConnectionGroup
+	49, // 56: varve.v1.ConnectionsResponse.gaps:type_name -> varve.v1.FlowGap
+	29, // 57: varve.v1.ConnectionsResponse.faults:type_name -> varve.v1.PathFault
+	32, // 58: varve.v1.ConnectionGroup.answered:type_name -> varve.v1.ConnectionTally
+	32, // 59: varve.v1.ConnectionGroup.refused:type_name -> varve.v1.ConnectionTally
+	32, // 60: varve.v1.ConnectionGroup.unanswered:type_name -> varve.v1.ConnectionTally
+	32, // 61: varve.v1.ConnectionGroup.dropped:type_name -> varve.v1.ConnectionTally
+	38, // 62: varve.v1.AuditDiagnosis.causes:type_name -> varve.v1.AuditEvent
+	38, // 63: varve.v1.AuditDiagnosis.also_undone:type_name -> varve.v1.AuditEvent
+	26, // 64: varve.v1.AuditDiagnosis.effect:type_name -> varve.v1.AuditEffect
+	27, // 65: varve.v1.AuditDiagnosis.allow:type_name -> varve.v1.AuditAllow
+	34, // 66: varve.v1.ClusterWhy.cluster:type_name -> varve.v1.KnownCluster
+	23, // 67: varve.v1.ClusterWhy.why:type_name -> varve.v1.WhyResponse
+	65, // 68: varve.v1.AuditSide.facts:type_name -> varve.v1.LearnedAddress
+	38, // 69: varve.v1.AuditFlip.event:type_name -> varve.v1.AuditEvent
+	65, // 70: varve.v1.AuditFlip.expired:type_name -> varve.v1.LearnedAddress
+	38, // 71: varve.v1.AuditFlip.trigger:type_name -> varve.v1.AuditEvent
+	62, // 72: varve.v1.BisectRequest.request:type_name -> varve.v1.RequestQuestion
+	39, // 73: varve.v1.BisectResponse.flips:type_name -> varve.v1.AuditFlip
+	51, // 74: varve.v1.BisectResponse.doubts:type_name -> varve.finding.v1.Finding
+	44, // 75: varve.v1.CorrectionsResponse.corrections:type_name -> varve.v1.Correction
+	45, // 76: varve.v1.CorrectionsResponse.at:type_name -> varve.v1.Moment
+	16, // 77: varve.v1.AuditService.At:input_type -> varve.v1.AuditAtRequest
+	42, // 78: varve.v1.AuditService.Corrections:input_type -> varve.v1.CorrectionsRequest
+	13, // 79: varve.v1.AuditService.Verify:input_type -> varve.v1.AuditVerifyRequest
+	22, // 80: varve.v1.AuditService.Why:input_type -> varve.v1.WhyRequest
+	28, // 81: varve.v1.AuditService.Connections:input_type -> varve.v1.ConnectionsRequest
+	40, // 82: varve.v1.AuditService.Bisect:input_type -> varve.v1.BisectRequest
+	0,  // 83: varve.v1.AuditService.Diff:input_type -> varve.v1.AuditDiffRequest
+	6,  // 84: varve.v1.AuditService.Provenance:input_type -> varve.v1.ProvenanceRequest
+	8,  // 85: varve.v1.AuditService.Replay:input_type -> varve.v1.AuditReplayRequest
+	17, // 86: varve.v1.AuditService.At:output_type -> varve.v1.AuditAtResponse
+	43, // 87: varve.v1.AuditService.Corrections:output_type -> varve.v1.CorrectionsResponse
+	14, // 88: varve.v1.AuditService.Verify:output_type -> varve.v1.AuditVerifyResponse
+	23, // 89: varve.v1.AuditService.Why:output_type -> varve.v1.WhyResponse
+	30, // 90: varve.v1.AuditService.Connections:output_type -> varve.v1.ConnectionsResponse
+	41, // 91: varve.v1.AuditService.Bisect:output_type -> varve.v1.BisectResponse
+	1,  // 92: varve.v1.AuditService.Diff:output_type -> varve.v1.AuditDiffResponse
+	7,  // 93: varve.v1.AuditService.Provenance:output_type -> varve.v1.ProvenanceResponse
+	10, // 94: varve.v1.AuditService.Replay:output_type -> varve.v1.AuditReplayResponse
+	86, // [86:95] is the sub-list for method output_type
+	77, // [77:86] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_audit_proto_init() }
@@ -5021,6 +5075,7 @@ func file_api_varve_v1_audit_proto_init() {
 	file_api_varve_v1_fqdn_proto_init()
 	file_api_varve_v1_log_proto_init()
 	file_api_varve_v1_moment_proto_init()
+	file_api_varve_v1_object_proto_init()
 	file_api_varve_v1_policy_proto_init()
 	file_api_varve_v1_audit_proto_msgTypes[1].OneofWrappers = []any{
 		(*AuditDiffResponse_Span)(nil),

@@ -9,6 +9,7 @@
 package varvev1
 
 import (
+	findingpb "github.com/varve-net/varve/api/findingpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -254,6 +255,7 @@ type ObserveRequest struct {
 	// With last, only flows are sent. This adds the gaps that may hide one of the newest flows; at most last, the newest.
 	// It has no effect with all_nodes.
 	WithGaps      bool `protobuf:"varint,7,opt,name=with_gaps,json=withGaps,proto3" json:"with_gaps,omitempty"`
+	WithDoubts    bool `protobuf:"varint,8,opt,name=with_doubts,json=withDoubts,proto3" json:"with_doubts,omitempty"` // with all_nodes: also find out which gaps hide flows, and set Coverage.doubts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -333,6 +335,13 @@ func (x *ObserveRequest) GetAllNodes() bool {
 func (x *ObserveRequest) GetWithGaps() bool {
 	if x != nil {
 		return x.WithGaps
+	}
+	return false
+}
+
+func (x *ObserveRequest) GetWithDoubts() bool {
+	if x != nil {
+		return x.WithDoubts
 	}
 	return false
 }
@@ -1288,7 +1297,8 @@ type Coverage struct {
 	// Some node has given no answer. Then the answer may lack what only that node has seen.
 	Incomplete bool `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
 	// The period has flows that no record has any more. Only replays, suggestions and unused rules set it.
-	FlowsGone     bool `protobuf:"varint,5,opt,name=flows_gone,json=flowsGone,proto3" json:"flows_gone,omitempty"`
+	FlowsGone     bool                 `protobuf:"varint,5,opt,name=flows_gone,json=flowsGone,proto3" json:"flows_gone,omitempty"`
+	Doubts        []*findingpb.Finding `protobuf:"bytes,6,rep,name=doubts,proto3" json:"doubts,omitempty"` // only with ObserveRequest.with_doubts; other responses have their own field
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1356,6 +1366,13 @@ func (x *Coverage) GetFlowsGone() bool {
 		return x.FlowsGone
 	}
 	return false
+}
+
+func (x *Coverage) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
+	}
+	return nil
 }
 
 // NodeCoverage is one node's part of a Coverage.
@@ -1524,7 +1541,7 @@ var File_api_varve_v1_flow_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/varve/v1/flow.proto\x12\bvarve.v1\x1a\x17api/varve/v1/fqdn.proto\x1a\x17api/varve/v1/http.proto\x1a\x16api/varve/v1/log.proto\"\x8a\x01\n" +
+	"\x17api/varve/v1/flow.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x17api/varve/v1/fqdn.proto\x1a\x17api/varve/v1/http.proto\x1a\x16api/varve/v1/log.proto\"\x8a\x01\n" +
 	"\x17ReadAllRequestsResponse\x121\n" +
 	"\arequest\x18\x01 \x01(\v2\x15.varve.v1.HTTPRequestH\x00R\arequest\x120\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
@@ -1537,7 +1554,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\bresponse\"@\n" +
 	"\x12ExportFlowsRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\tR\x05until\"\xd0\x01\n" +
+	"\x05until\x18\x02 \x01(\tR\x05until\"\xf1\x01\n" +
 	"\x0eObserveRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x12\n" +
@@ -1545,7 +1562,9 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x06follow\x18\x04 \x01(\bR\x06follow\x12,\n" +
 	"\x06filter\x18\x05 \x01(\v2\x14.varve.v1.FlowFilterR\x06filter\x12\x1b\n" +
 	"\tall_nodes\x18\x06 \x01(\bR\ballNodes\x12\x1b\n" +
-	"\twith_gaps\x18\a \x01(\bR\bwithGaps\"\x9d\x04\n" +
+	"\twith_gaps\x18\a \x01(\bR\bwithGaps\x12\x1f\n" +
+	"\vwith_doubts\x18\b \x01(\bR\n" +
+	"withDoubts\"\x9d\x04\n" +
 	"\n" +
 	"FlowFilter\x12\x1a\n" +
 	"\bverdicts\x18\x01 \x03(\tR\bverdicts\x12\x1b\n" +
@@ -1652,7 +1671,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\adamaged\x18\x05 \x01(\tR\adamaged\x12\x12\n" +
 	"\x04node\x18\x06 \x01(\tR\x04node\x12\x18\n" +
 	"\astopped\x18\a \x01(\bR\astopped\x12\x12\n" +
-	"\x04gone\x18\b \x01(\bR\x04gone\"\xb7\x01\n" +
+	"\x04gone\x18\b \x01(\bR\x04gone\"\xea\x01\n" +
 	"\bCoverage\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -1663,7 +1682,8 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"incomplete\x18\x04 \x01(\bR\n" +
 	"incomplete\x12\x1d\n" +
 	"\n" +
-	"flows_gone\x18\x05 \x01(\bR\tflowsGone\"\xa6\x02\n" +
+	"flows_gone\x18\x05 \x01(\bR\tflowsGone\x121\n" +
+	"\x06doubts\x18\x06 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xa6\x02\n" +
 	"\fNodeCoverage\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x18\n" +
 	"\aproblem\x18\x02 \x01(\tR\aproblem\x12\x1a\n" +
@@ -1717,9 +1737,10 @@ var file_api_varve_v1_flow_proto_goTypes = []any{
 	nil,                              // 15: varve.v1.ReaderLimit.SinceUnixNsEntry
 	(*HTTPRequest)(nil),              // 16: varve.v1.HTTPRequest
 	(*Question)(nil),                 // 17: varve.v1.Question
-	(*ReadRequestsRequest)(nil),      // 18: varve.v1.ReadRequestsRequest
-	(*ReadQuestionsRequest)(nil),     // 19: varve.v1.ReadQuestionsRequest
-	(*ExportChunk)(nil),              // 20: varve.v1.ExportChunk
+	(*findingpb.Finding)(nil),        // 18: varve.finding.v1.Finding
+	(*ReadRequestsRequest)(nil),      // 19: varve.v1.ReadRequestsRequest
+	(*ReadQuestionsRequest)(nil),     // 20: varve.v1.ReadQuestionsRequest
+	(*ExportChunk)(nil),              // 21: varve.v1.ExportChunk
 }
 var file_api_varve_v1_flow_proto_depIdxs = []int32{
 	16, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
@@ -1738,20 +1759,21 @@ var file_api_varve_v1_flow_proto_depIdxs = []int32{
 	16, // 13: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
 	9,  // 14: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
 	13, // 15: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
-	11, // 16: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
-	3,  // 17: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
-	2,  // 18: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
-	18, // 19: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
-	19, // 20: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
-	7,  // 21: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
-	20, // 22: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
-	0,  // 23: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
-	1,  // 24: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
-	21, // [21:25] is the sub-list for method output_type
-	17, // [17:21] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	18, // 16: varve.v1.Coverage.doubts:type_name -> varve.finding.v1.Finding
+	11, // 17: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
+	3,  // 18: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
+	2,  // 19: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
+	19, // 20: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
+	20, // 21: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
+	7,  // 22: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
+	21, // 23: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
+	0,  // 24: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
+	1,  // 25: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
+	22, // [22:26] is the sub-list for method output_type
+	18, // [18:22] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_flow_proto_init() }

@@ -9,6 +9,7 @@
 package varvev1
 
 import (
+	findingpb "github.com/varve-net/varve/api/findingpb"
 	eventpb "github.com/varve-net/varve/log/eventpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -194,9 +195,11 @@ type ApplyObjectsResponse struct {
 	Revision     uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`                             // of the event; 0 if none was needed, and for Plan
 	Warnings     []*PolicyWarning       `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	// These three are as in ApplyPolicyResponse.
-	Nodes         uint32        `protobuf:"varint,6,opt,name=nodes,proto3" json:"nodes,omitempty"`
-	Behind        []*NodeBehind `protobuf:"bytes,7,rep,name=behind,proto3" json:"behind,omitempty"`
-	StaysOpen     []string      `protobuf:"bytes,8,rep,name=stays_open,json=staysOpen,proto3" json:"stays_open,omitempty"`
+	Nodes     uint32        `protobuf:"varint,6,opt,name=nodes,proto3" json:"nodes,omitempty"`
+	Behind    []*NodeBehind `protobuf:"bytes,7,rep,name=behind,proto3" json:"behind,omitempty"`
+	StaysOpen []string      `protobuf:"bytes,8,rep,name=stays_open,json=staysOpen,proto3" json:"stays_open,omitempty"`
+	// For Plan: whether this node has the whole log. With wait: whether the change is in force everywhere.
+	Doubts        []*findingpb.Finding `protobuf:"bytes,9,rep,name=doubts,proto3" json:"doubts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -283,6 +286,13 @@ func (x *ApplyObjectsResponse) GetBehind() []*NodeBehind {
 func (x *ApplyObjectsResponse) GetStaysOpen() []string {
 	if x != nil {
 		return x.StaysOpen
+	}
+	return nil
+}
+
+func (x *ApplyObjectsResponse) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
 	}
 	return nil
 }
@@ -590,7 +600,7 @@ var File_api_varve_v1_object_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/varve/v1/object.proto\x12\bvarve.v1\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"6\n" +
+	"\x19api/varve/v1/object.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"6\n" +
 	"\fManifestFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\"\x93\x02\n" +
@@ -604,7 +614,7 @@ const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\vuncommitted\x18\a \x01(\bR\vuncommitted\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\b \x01(\tR\trequestId\x12\x12\n" +
-	"\x04wait\x18\t \x01(\bR\x04wait\"\xb4\x02\n" +
+	"\x04wait\x18\t \x01(\bR\x04wait\"\xe7\x02\n" +
 	"\x14ApplyObjectsResponse\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\tR\x03set\x121\n" +
 	"\aobjects\x18\x02 \x03(\v2\x17.varve.v1.AppliedObjectR\aobjects\x12#\n" +
@@ -614,7 +624,8 @@ const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\x05nodes\x18\x06 \x01(\rR\x05nodes\x12,\n" +
 	"\x06behind\x18\a \x03(\v2\x14.varve.v1.NodeBehindR\x06behind\x12\x1d\n" +
 	"\n" +
-	"stays_open\x18\b \x03(\tR\tstaysOpen\"\xf5\x01\n" +
+	"stays_open\x18\b \x03(\tR\tstaysOpen\x121\n" +
+	"\x06doubts\x18\t \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xf5\x01\n" +
 	"\rAppliedObject\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x16\n" +
@@ -666,29 +677,31 @@ var file_api_varve_v1_object_proto_goTypes = []any{
 	(*ListedObject)(nil),         // 6: varve.v1.ListedObject
 	(*PolicyWarning)(nil),        // 7: varve.v1.PolicyWarning
 	(*NodeBehind)(nil),           // 8: varve.v1.NodeBehind
-	(*eventpb.Object)(nil),       // 9: varve.event.v1.Object
-	(*Moment)(nil),               // 10: varve.v1.Moment
+	(*findingpb.Finding)(nil),    // 9: varve.finding.v1.Finding
+	(*eventpb.Object)(nil),       // 10: varve.event.v1.Object
+	(*Moment)(nil),               // 11: varve.v1.Moment
 }
 var file_api_varve_v1_object_proto_depIdxs = []int32{
 	0,  // 0: varve.v1.ApplyObjectsRequest.files:type_name -> varve.v1.ManifestFile
 	3,  // 1: varve.v1.ApplyObjectsResponse.objects:type_name -> varve.v1.AppliedObject
 	7,  // 2: varve.v1.ApplyObjectsResponse.warnings:type_name -> varve.v1.PolicyWarning
 	8,  // 3: varve.v1.ApplyObjectsResponse.behind:type_name -> varve.v1.NodeBehind
-	9,  // 4: varve.v1.AppliedObject.before:type_name -> varve.event.v1.Object
-	9,  // 5: varve.v1.AppliedObject.after:type_name -> varve.event.v1.Object
-	6,  // 6: varve.v1.ListObjectsResponse.objects:type_name -> varve.v1.ListedObject
-	10, // 7: varve.v1.ListObjectsResponse.at:type_name -> varve.v1.Moment
-	1,  // 8: varve.v1.ObjectService.Apply:input_type -> varve.v1.ApplyObjectsRequest
-	1,  // 9: varve.v1.ObjectService.Plan:input_type -> varve.v1.ApplyObjectsRequest
-	4,  // 10: varve.v1.ObjectService.List:input_type -> varve.v1.ListObjectsRequest
-	2,  // 11: varve.v1.ObjectService.Apply:output_type -> varve.v1.ApplyObjectsResponse
-	2,  // 12: varve.v1.ObjectService.Plan:output_type -> varve.v1.ApplyObjectsResponse
-	5,  // 13: varve.v1.ObjectService.List:output_type -> varve.v1.ListObjectsResponse
-	11, // [11:14] is the sub-list for method output_type
-	8,  // [8:11] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	9,  // 4: varve.v1.ApplyObjectsResponse.doubts:type_name -> varve.finding.v1.Finding
+	10, // 5: varve.v1.AppliedObject.before:type_name -> varve.event.v1.Object
+	10, // 6: varve.v1.AppliedObject.after:type_name -> varve.event.v1.Object
+	6,  // 7: varve.v1.ListObjectsResponse.objects:type_name -> varve.v1.ListedObject
+	11, // 8: varve.v1.ListObjectsResponse.at:type_name -> varve.v1.Moment
+	1,  // 9: varve.v1.ObjectService.Apply:input_type -> varve.v1.ApplyObjectsRequest
+	1,  // 10: varve.v1.ObjectService.Plan:input_type -> varve.v1.ApplyObjectsRequest
+	4,  // 11: varve.v1.ObjectService.List:input_type -> varve.v1.ListObjectsRequest
+	2,  // 12: varve.v1.ObjectService.Apply:output_type -> varve.v1.ApplyObjectsResponse
+	2,  // 13: varve.v1.ObjectService.Plan:output_type -> varve.v1.ApplyObjectsResponse
+	5,  // 14: varve.v1.ObjectService.List:output_type -> varve.v1.ListObjectsResponse
+	12, // [12:15] is the sub-list for method output_type
+	9,  // [9:12] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_object_proto_init() }

@@ -9,6 +9,7 @@
 package varvev1
 
 import (
+	findingpb "github.com/varve-net/varve/api/findingpb"
 	eventpb "github.com/varve-net/varve/log/eventpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
@@ -134,6 +135,7 @@ type UnusedRulesResponse struct {
 	Coverage      *Coverage              `protobuf:"bytes,2,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`  // why a listed rule may be needed after all
 	Revision      uint64                 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"` // the positions of rules are those at this revision
+	Doubts        []*findingpb.Finding   `protobuf:"bytes,5,rep,name=doubts,proto3" json:"doubts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -194,6 +196,13 @@ func (x *UnusedRulesResponse) GetRevision() uint64 {
 		return x.Revision
 	}
 	return 0
+}
+
+func (x *UnusedRulesResponse) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
+	}
+	return nil
 }
 
 type UnusedRule struct {
@@ -474,18 +483,19 @@ var File_api_varve_v1_rule_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_rule_proto_rawDesc = "" +
 	"\n" +
-	"\x17api/varve/v1/rule.proto\x12\bvarve.v1\x1a\x17api/varve/v1/flow.proto\x1a\x17log/eventpb/event.proto\"H\n" +
+	"\x17api/varve/v1/rule.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x17api/varve/v1/flow.proto\x1a\x17log/eventpb/event.proto\"H\n" +
 	"\x12UnusedRulesRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"y\n" +
 	"\fUnusedUpdate\x122\n" +
 	"\bprogress\x18\x01 \x01(\v2\x16.varve.v1.FlowProgressR\bprogress\x125\n" +
-	"\x06result\x18\x02 \x01(\v2\x1d.varve.v1.UnusedRulesResponseR\x06result\"\xa9\x01\n" +
+	"\x06result\x18\x02 \x01(\v2\x1d.varve.v1.UnusedRulesResponseR\x06result\"\xdc\x01\n" +
 	"\x13UnusedRulesResponse\x12*\n" +
 	"\x05rules\x18\x01 \x03(\v2\x14.varve.v1.UnusedRuleR\x05rules\x12.\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12\x1a\n" +
-	"\brevision\x18\x04 \x01(\x04R\brevision\"\x97\x02\n" +
+	"\brevision\x18\x04 \x01(\x04R\brevision\x121\n" +
+	"\x06doubts\x18\x05 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\x97\x02\n" +
 	"\n" +
 	"UnusedRule\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x121\n" +
@@ -544,29 +554,31 @@ var file_api_varve_v1_rule_proto_goTypes = []any{
 	nil,                         // 7: varve.v1.RuleUses.RulesEntry
 	(*FlowProgress)(nil),        // 8: varve.v1.FlowProgress
 	(*Coverage)(nil),            // 9: varve.v1.Coverage
-	(*eventpb.PolicyRef)(nil),   // 10: varve.event.v1.PolicyRef
-	(*NodeCoverage)(nil),        // 11: varve.v1.NodeCoverage
+	(*findingpb.Finding)(nil),   // 10: varve.finding.v1.Finding
+	(*eventpb.PolicyRef)(nil),   // 11: varve.event.v1.PolicyRef
+	(*NodeCoverage)(nil),        // 12: varve.v1.NodeCoverage
 }
 var file_api_varve_v1_rule_proto_depIdxs = []int32{
 	8,  // 0: varve.v1.UnusedUpdate.progress:type_name -> varve.v1.FlowProgress
 	2,  // 1: varve.v1.UnusedUpdate.result:type_name -> varve.v1.UnusedRulesResponse
 	3,  // 2: varve.v1.UnusedRulesResponse.rules:type_name -> varve.v1.UnusedRule
 	9,  // 3: varve.v1.UnusedRulesResponse.coverage:type_name -> varve.v1.Coverage
-	10, // 4: varve.v1.UnusedRule.policy:type_name -> varve.event.v1.PolicyRef
-	11, // 5: varve.v1.RuleUses.coverage:type_name -> varve.v1.NodeCoverage
-	7,  // 6: varve.v1.RuleUses.rules:type_name -> varve.v1.RuleUses.RulesEntry
-	6,  // 7: varve.v1.RuleUses.RulesEntry.value:type_name -> varve.v1.RuleUse
-	0,  // 8: varve.v1.RuleService.Unused:input_type -> varve.v1.UnusedRulesRequest
-	0,  // 9: varve.v1.RuleService.UnusedWithProgress:input_type -> varve.v1.UnusedRulesRequest
-	4,  // 10: varve.v1.RuleService.Uses:input_type -> varve.v1.RuleUsesRequest
-	2,  // 11: varve.v1.RuleService.Unused:output_type -> varve.v1.UnusedRulesResponse
-	1,  // 12: varve.v1.RuleService.UnusedWithProgress:output_type -> varve.v1.UnusedUpdate
-	5,  // 13: varve.v1.RuleService.Uses:output_type -> varve.v1.RuleUses
-	11, // [11:14] is the sub-list for method output_type
-	8,  // [8:11] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	10, // 4: varve.v1.UnusedRulesResponse.doubts:type_name -> varve.finding.v1.Finding
+	11, // 5: varve.v1.UnusedRule.policy:type_name -> varve.event.v1.PolicyRef
+	12, // 6: varve.v1.RuleUses.coverage:type_name -> varve.v1.NodeCoverage
+	7,  // 7: varve.v1.RuleUses.rules:type_name -> varve.v1.RuleUses.RulesEntry
+	6,  // 8: varve.v1.RuleUses.RulesEntry.value:type_name -> varve.v1.RuleUse
+	0,  // 9: varve.v1.RuleService.Unused:input_type -> varve.v1.UnusedRulesRequest
+	0,  // 10: varve.v1.RuleService.UnusedWithProgress:input_type -> varve.v1.UnusedRulesRequest
+	4,  // 11: varve.v1.RuleService.Uses:input_type -> varve.v1.RuleUsesRequest
+	2,  // 12: varve.v1.RuleService.Unused:output_type -> varve.v1.UnusedRulesResponse
+	1,  // 13: varve.v1.RuleService.UnusedWithProgress:output_type -> varve.v1.UnusedUpdate
+	5,  // 14: varve.v1.RuleService.Uses:output_type -> varve.v1.RuleUses
+	12, // [12:15] is the sub-list for method output_type
+	9,  // [9:12] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_rule_proto_init() }

@@ -9,6 +9,8 @@
 package varvev1
 
 import (
+	findingpb "github.com/varve-net/varve/api/findingpb"
+	eventpb "github.com/varve-net/varve/log/eventpb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -153,9 +155,12 @@ func (x *ReplayUpdate) GetResult() *AuditReplayResponse {
 }
 
 type ReplayNodeRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Change        *AuditReplayRequest    `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"` // only its policies count
-	Period        *FlowPeriod            `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Change *AuditReplayRequest    `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"` // only its policies count
+	Period *FlowPeriod            `protobuf:"bytes,2,opt,name=period,proto3" json:"period,omitempty"`
+	// The objects to set, and without a value those to delete. They take the place of the policies in change.
+	Objects       []*eventpb.Object `protobuf:"bytes,3,rep,name=objects,proto3" json:"objects,omitempty"`
+	Now           bool              `protobuf:"varint,4,opt,name=now,proto3" json:"now,omitempty"` // judge all flows only in the newest state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -202,6 +207,20 @@ func (x *ReplayNodeRequest) GetPeriod() *FlowPeriod {
 		return x.Period
 	}
 	return nil
+}
+
+func (x *ReplayNodeRequest) GetObjects() []*eventpb.Object {
+	if x != nil {
+		return x.Objects
+	}
+	return nil
+}
+
+func (x *ReplayNodeRequest) GetNow() bool {
+	if x != nil {
+		return x.Now
+	}
+	return false
 }
 
 type ReplayNodeUpdate struct {
@@ -273,6 +292,7 @@ type ReplayNodeResult struct {
 	TooOld      uint64                 `protobuf:"varint,5,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
 	// False for an agent of an earlier release, which counts undecided flows as unchanged.
 	FindsUndecided bool `protobuf:"varint,6,opt,name=finds_undecided,json=findsUndecided,proto3" json:"finds_undecided,omitempty"`
+	TakesObjects   bool `protobuf:"varint,7,opt,name=takes_objects,json=takesObjects,proto3" json:"takes_objects,omitempty"` // false for an agent of release 2a528011 or earlier
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -345,6 +365,13 @@ func (x *ReplayNodeResult) GetTooOld() uint64 {
 func (x *ReplayNodeResult) GetFindsUndecided() bool {
 	if x != nil {
 		return x.FindsUndecided
+	}
+	return false
+}
+
+func (x *ReplayNodeResult) GetTakesObjects() bool {
+	if x != nil {
+		return x.TakesObjects
 	}
 	return false
 }
@@ -559,7 +586,8 @@ type SuggestResponse struct {
 	Manifest string                 `protobuf:"bytes,1,opt,name=manifest,proto3" json:"manifest,omitempty"` // YAML, one document for each policy
 	Coverage *Coverage              `protobuf:"bytes,2,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// Where the policies select more than a workload, or depend on something that may change.
-	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Warnings      []string             `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	Doubts        []*findingpb.Finding `protobuf:"bytes,4,rep,name=doubts,proto3" json:"doubts,omitempty"` // why the policies may lack connections
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -611,6 +639,13 @@ func (x *SuggestResponse) GetCoverage() *Coverage {
 func (x *SuggestResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *SuggestResponse) GetDoubts() []*findingpb.Finding {
+	if x != nil {
+		return x.Doubts
 	}
 	return nil
 }
@@ -926,7 +961,7 @@ var File_api_varve_v1_whatif_proto protoreflect.FileDescriptor
 
 const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\n" +
-	"\x19api/varve/v1/whatif.proto\x12\bvarve.v1\x1a\x18api/varve/v1/audit.proto\x1a\x17api/varve/v1/flow.proto\"L\n" +
+	"\x19api/varve/v1/whatif.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x18api/varve/v1/audit.proto\x1a\x17api/varve/v1/flow.proto\x1a\x17log/eventpb/event.proto\"L\n" +
 	"\n" +
 	"FlowPeriod\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
@@ -939,21 +974,24 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\n" +
 	"nodes_done\x18\x03 \x01(\rR\tnodesDone\x12\x14\n" +
 	"\x05nodes\x18\x04 \x01(\rR\x05nodes\x125\n" +
-	"\x06result\x18\x05 \x01(\v2\x1d.varve.v1.AuditReplayResponseR\x06result\"w\n" +
+	"\x06result\x18\x05 \x01(\v2\x1d.varve.v1.AuditReplayResponseR\x06result\"\xbb\x01\n" +
 	"\x11ReplayNodeRequest\x124\n" +
 	"\x06change\x18\x01 \x01(\v2\x1c.varve.v1.AuditReplayRequestR\x06change\x12,\n" +
-	"\x06period\x18\x02 \x01(\v2\x14.varve.v1.FlowPeriodR\x06period\"t\n" +
+	"\x06period\x18\x02 \x01(\v2\x14.varve.v1.FlowPeriodR\x06period\x120\n" +
+	"\aobjects\x18\x03 \x03(\v2\x16.varve.event.v1.ObjectR\aobjects\x12\x10\n" +
+	"\x03now\x18\x04 \x01(\bR\x03now\"t\n" +
 	"\x10ReplayNodeUpdate\x12\x16\n" +
 	"\x06judged\x18\x01 \x01(\x04R\x06judged\x12\x14\n" +
 	"\x05found\x18\x02 \x01(\x04R\x05found\x122\n" +
-	"\x06result\x18\x03 \x01(\v2\x1a.varve.v1.ReplayNodeResultR\x06result\"\xf3\x01\n" +
+	"\x06result\x18\x03 \x01(\v2\x1a.varve.v1.ReplayNodeResultR\x06result\"\x98\x02\n" +
 	"\x10ReplayNodeResult\x122\n" +
 	"\bcoverage\x18\x01 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\x12-\n" +
 	"\x06shares\x18\x02 \x03(\v2\x15.varve.v1.ReplayShareR\x06shares\x12\x18\n" +
 	"\askipped\x18\x03 \x01(\x04R\askipped\x12 \n" +
 	"\vunexplained\x18\x04 \x01(\x04R\vunexplained\x12\x17\n" +
 	"\atoo_old\x18\x05 \x01(\x04R\x06tooOld\x12'\n" +
-	"\x0ffinds_undecided\x18\x06 \x01(\bR\x0efindsUndecided\"\xce\x01\n" +
+	"\x0ffinds_undecided\x18\x06 \x01(\bR\x0efindsUndecided\x12#\n" +
+	"\rtakes_objects\x18\a \x01(\bR\ftakesObjects\"\xce\x01\n" +
 	"\vReplayShare\x12\x1f\n" +
 	"\vclient_node\x18\x01 \x01(\tR\n" +
 	"clientNode\x12\x1f\n" +
@@ -970,11 +1008,12 @@ const file_api_varve_v1_whatif_proto_rawDesc = "" +
 	"\tthis_node\x18\x04 \x01(\bR\bthisNode\"v\n" +
 	"\rSuggestUpdate\x122\n" +
 	"\bprogress\x18\x01 \x01(\v2\x16.varve.v1.FlowProgressR\bprogress\x121\n" +
-	"\x06result\x18\x02 \x01(\v2\x19.varve.v1.SuggestResponseR\x06result\"y\n" +
+	"\x06result\x18\x02 \x01(\v2\x19.varve.v1.SuggestResponseR\x06result\"\xac\x01\n" +
 	"\x0fSuggestResponse\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12.\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageR\bcoverage\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"`\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x121\n" +
+	"\x06doubts\x18\x04 \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"`\n" +
 	"\x12SuggestNodeRequest\x12,\n" +
 	"\x06period\x18\x01 \x01(\v2\x14.varve.v1.FlowPeriodR\x06period\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\"\xb4\x01\n" +
@@ -1042,42 +1081,46 @@ var file_api_varve_v1_whatif_proto_goTypes = []any{
 	nil,                         // 13: varve.v1.SeenParty.LabelsEntry
 	(*AuditReplayResponse)(nil), // 14: varve.v1.AuditReplayResponse
 	(*AuditReplayRequest)(nil),  // 15: varve.v1.AuditReplayRequest
-	(*NodeCoverage)(nil),        // 16: varve.v1.NodeCoverage
-	(*AuditReplayGroup)(nil),    // 17: varve.v1.AuditReplayGroup
-	(*FlowProgress)(nil),        // 18: varve.v1.FlowProgress
-	(*Coverage)(nil),            // 19: varve.v1.Coverage
+	(*eventpb.Object)(nil),      // 16: varve.event.v1.Object
+	(*NodeCoverage)(nil),        // 17: varve.v1.NodeCoverage
+	(*AuditReplayGroup)(nil),    // 18: varve.v1.AuditReplayGroup
+	(*FlowProgress)(nil),        // 19: varve.v1.FlowProgress
+	(*Coverage)(nil),            // 20: varve.v1.Coverage
+	(*findingpb.Finding)(nil),   // 21: varve.finding.v1.Finding
 }
 var file_api_varve_v1_whatif_proto_depIdxs = []int32{
 	14, // 0: varve.v1.ReplayUpdate.result:type_name -> varve.v1.AuditReplayResponse
 	15, // 1: varve.v1.ReplayNodeRequest.change:type_name -> varve.v1.AuditReplayRequest
 	0,  // 2: varve.v1.ReplayNodeRequest.period:type_name -> varve.v1.FlowPeriod
-	4,  // 3: varve.v1.ReplayNodeUpdate.result:type_name -> varve.v1.ReplayNodeResult
-	16, // 4: varve.v1.ReplayNodeResult.coverage:type_name -> varve.v1.NodeCoverage
-	5,  // 5: varve.v1.ReplayNodeResult.shares:type_name -> varve.v1.ReplayShare
-	17, // 6: varve.v1.ReplayShare.groups:type_name -> varve.v1.AuditReplayGroup
-	18, // 7: varve.v1.SuggestUpdate.progress:type_name -> varve.v1.FlowProgress
-	8,  // 8: varve.v1.SuggestUpdate.result:type_name -> varve.v1.SuggestResponse
-	19, // 9: varve.v1.SuggestResponse.coverage:type_name -> varve.v1.Coverage
-	0,  // 10: varve.v1.SuggestNodeRequest.period:type_name -> varve.v1.FlowPeriod
-	16, // 11: varve.v1.SuggestNodeResponse.coverage:type_name -> varve.v1.NodeCoverage
-	11, // 12: varve.v1.SuggestNodeResponse.parties:type_name -> varve.v1.SeenParty
-	12, // 13: varve.v1.SuggestNodeResponse.connections:type_name -> varve.v1.SeenConnection
-	13, // 14: varve.v1.SeenParty.labels:type_name -> varve.v1.SeenParty.LabelsEntry
-	15, // 15: varve.v1.WhatIfService.Replay:input_type -> varve.v1.AuditReplayRequest
-	2,  // 16: varve.v1.WhatIfService.ReplayNode:input_type -> varve.v1.ReplayNodeRequest
-	6,  // 17: varve.v1.WhatIfService.Suggest:input_type -> varve.v1.SuggestRequest
-	6,  // 18: varve.v1.WhatIfService.SuggestWithProgress:input_type -> varve.v1.SuggestRequest
-	9,  // 19: varve.v1.WhatIfService.SuggestNode:input_type -> varve.v1.SuggestNodeRequest
-	1,  // 20: varve.v1.WhatIfService.Replay:output_type -> varve.v1.ReplayUpdate
-	3,  // 21: varve.v1.WhatIfService.ReplayNode:output_type -> varve.v1.ReplayNodeUpdate
-	8,  // 22: varve.v1.WhatIfService.Suggest:output_type -> varve.v1.SuggestResponse
-	7,  // 23: varve.v1.WhatIfService.SuggestWithProgress:output_type -> varve.v1.SuggestUpdate
-	10, // 24: varve.v1.WhatIfService.SuggestNode:output_type -> varve.v1.SuggestNodeResponse
-	20, // [20:25] is the sub-list for method output_type
-	15, // [15:20] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	16, // 3: varve.v1.ReplayNodeRequest.objects:type_name -> varve.event.v1.Object
+	4,  // 4: varve.v1.ReplayNodeUpdate.result:type_name -> varve.v1.ReplayNodeResult
+	17, // 5: varve.v1.ReplayNodeResult.coverage:type_name -> varve.v1.NodeCoverage
+	5,  // 6: varve.v1.ReplayNodeResult.shares:type_name -> varve.v1.ReplayShare
+	18, // 7: varve.v1.ReplayShare.groups:type_name -> varve.v1.AuditReplayGroup
+	19, // 8: varve.v1.SuggestUpdate.progress:type_name -> varve.v1.FlowProgress
+	8,  // 9: varve.v1.SuggestUpdate.result:type_name -> varve.v1.SuggestResponse
+	20, // 10: varve.v1.SuggestResponse.coverage:type_name -> varve.v1.Coverage
+	21, // 11: varve.v1.SuggestResponse.doubts:type_name -> varve.finding.v1.Finding
+	0,  // 12: varve.v1.SuggestNodeRequest.period:type_name -> varve.v1.FlowPeriod
+	17, // 13: varve.v1.SuggestNodeResponse.coverage:type_name -> varve.v1.NodeCoverage
+	11, // 14: varve.v1.SuggestNodeResponse.parties:type_name -> varve.v1.SeenParty
+	12, // 15: varve.v1.SuggestNodeResponse.connections:type_name -> varve.v1.SeenConnection
+	13, // 16: varve.v1.SeenParty.labels:type_name -> varve.v1.SeenParty.LabelsEntry
+	15, // 17: varve.v1.WhatIfService.Replay:input_type -> varve.v1.AuditReplayRequest
+	2,  // 18: varve.v1.WhatIfService.ReplayNode:input_type -> varve.v1.ReplayNodeRequest
+	6,  // 19: varve.v1.WhatIfService.Suggest:input_type -> varve.v1.SuggestRequest
+	6,  // 20: varve.v1.WhatIfService.SuggestWithProgress:input_type -> varve.v1.SuggestRequest
+	9,  // 21: varve.v1.WhatIfService.SuggestNode:input_type -> varve.v1.SuggestNodeRequest
+	1,  // 22: varve.v1.WhatIfService.Replay:output_type -> varve.v1.ReplayUpdate
+	3,  // 23: varve.v1.WhatIfService.ReplayNode:output_type -> varve.v1.ReplayNodeUpdate
+	8,  // 24: varve.v1.WhatIfService.Suggest:output_type -> varve.v1.SuggestResponse
+	7,  // 25: varve.v1.WhatIfService.SuggestWithProgress:output_type -> varve.v1.SuggestUpdate
+	10, // 26: varve.v1.WhatIfService.SuggestNode:output_type -> varve.v1.SuggestNodeResponse
+	22, // [22:27] is the sub-list for method output_type
+	17, // [17:22] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_whatif_proto_init() }

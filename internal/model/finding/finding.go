@@ -43,7 +43,8 @@ const (
 	always   weight = iota
 	wide            // never
 	withUndo        // unless its remedy is a new policy
-	doubt           // even if other findings must go
+	kept            // even if other findings must go
+	doubt           // like kept. It also says that the answer itself may be wrong
 )
 
 type kind struct {
@@ -70,6 +71,11 @@ func PartOf(f *Finding) Part {
 		return k.part
 	}
 	return Part(f.Part)
+}
+
+// Doubts returns the findings that make an answer undecided, with their sentences (ADR 146). The list may have nil.
+func Doubts(all ...*Finding) []*Finding {
+	return Rank(slices.DeleteFunc(slices.Clone(all), func(f *Finding) bool { return kinds[f.GetKind()].weight != doubt }))
 }
 
 // In returns the findings of some parts.

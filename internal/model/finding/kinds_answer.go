@@ -101,8 +101,8 @@ var (
 	NoFlows           = define("no-flows", Evidence, always, "There is no evidence: no such connection is recorded.")
 	NoFlowsForName    = define("no-flows-for-name", Evidence, always,
 		"There is no evidence: without a DNS rule, varve does not see the addresses of the name. Ask about an address.")
-	FlowsMissing   = define("flows-missing", Evidence, doubt, "The flows of node {nodes} are missing[: {detail}].")
-	FlowGaps       = define("flow-gaps", Evidence, doubt, "The flow record of node {nodes} has gaps in that time.")
+	FlowsMissing   = define("flows-missing", Evidence, kept, "The flows of node {nodes} are missing[: {detail}].")
+	FlowGaps       = define("flow-gaps", Evidence, kept, "The flow record of node {nodes} has gaps in that time.")
 	FlowsTruncated = define("flows-truncated", Evidence, wide, "On node {nodes}, the client has too many other servers to find earlier ones.")
 )
 
@@ -115,7 +115,7 @@ var (
 	NodeSuspect = define("node-suspect", Cause, always, "Since it last worked: {detail} ({revisions}).")
 	Expired     = define("expired", Cause, always, "Cause: the address that the client learned at {revisions} has expired.")
 	NotKept     = define("not-kept", Cause, always, "Cause: {revisions}, which the log no longer has.")
-	FoundLate   = define("found-late", Cause, doubt, "The recorder found that late: it happened after {time}.")
-	FoundFirst  = define("found-first", Cause, doubt, "The recorder found that when it began, so it may be older.")
+	FoundLate   = define("found-late", Cause, kept, "The recorder found that late: it happened after {time}.")
+	FoundFirst  = define("found-first", Cause, kept, "The recorder found that when it began, so it may be older.")
 	FromBirth   = define("from-birth", Cause, always, "It has been so since {author|somebody} {detail} ({revisions}).")
 )

@@ -98,25 +98,9 @@ var (
 			"by {author},] would have denied the connection[: {detail}].")
 )
 
-// What the log cannot know.
+// What an answer leaves out.
 var (
-	// NotInForce has the words of a node about a time in which its kernel or its backends differed from the log.
-	NotInForce = define("not-in-force", Caveat, doubt,
-		"{detail|The log may not show what was in force at that time; an admin who asks the same sees why.}")
 	Hidden = define("hidden", Caveat, always,
 		"The answer assumes something about objects outside your namespaces; an admin who asks the same sees what.")
-	Recorder      = define("recorder", Caveat, always, "A recorder says what the policies mean, not what the cluster's CNI did.")
-	UnknownKinds  = define("unknown-kinds", Caveat, doubt, "It is not known whether other kinds of policies apply[: {detail}].")
-	Unjudged      = define("unjudged", Caveat, doubt, "varve cannot judge {detail|a policy of another kind}, which may apply.")
-	NotListed     = define("not-listed", Caveat, doubt, "The recorder did not have the whole cluster yet.")
-	MissedChanges = define("missed-changes", Caveat, doubt, "The recorder may have missed changes between {because: and}; see {revisions}.")
-	At            = define("at", fragment, always, "{time}")
-	UnseenDNS     = define("unseen-dns", Caveat, doubt,
-		"A DNS response may have opened the address. The recorder sees only those that Hubble reports.")
-	DifferInSNAT = define("differ-in-snat", Caveat, doubt,
-		"CNIs differ here: a client outside the cluster may reach the backend with the address of a node.")
-	DifferInProtocols = define("differ-in-protocols", Caveat, doubt,
-		"CNIs differ here: a NetworkPolicy says nothing about other protocols than TCP, UDP and SCTP.")
-	DifferInBlocks = define("differ-in-blocks", Caveat, doubt,
-		"CNIs differ here: an ipBlock of {denying} has the address of {subject}. With varve and Cilium, an ipBlock selects no pods and no nodes.")
+	Recorder = define("recorder", Caveat, always, "A recorder says what the policies mean, not what the cluster's CNI did.")
 )

@@ -48,11 +48,11 @@ var (
 	Autopath  = define("autopath", Trial, always, "The client's next query does not help. "+
 		"Its DNS server has answered for {found|another name}, with a search domain, as the plugin autopath of CoreDNS does. "+
 		"Allow that name too.")
-	TrialFailed  = define("trial-failed", Trial, doubt, "It is not known whether an undoing helps[: {detail}].")
-	WholeObjects = define("whole-objects", Trial, doubt, "It is not known whether an undoing helps: a revert of whole objects does not.")
-	TooManyTried = define("too-many-tried", Trial, doubt,
+	TrialFailed  = define("trial-failed", Trial, kept, "It is not known whether an undoing helps[: {detail}].")
+	WholeObjects = define("whole-objects", Trial, kept, "It is not known whether an undoing helps: a revert of whole objects does not.")
+	TooManyTried = define("too-many-tried", Trial, kept,
 		"It is not known whether an undoing helps: those of the changes since {revisions} do not.")
-	Compacted     = define("compacted", Trial, doubt, "No undoing of a change since {revisions} helps. The log has deleted earlier ones.")
+	Compacted     = define("compacted", Trial, kept, "No undoing of a change since {revisions} helps. The log has deleted earlier ones.")
 	StrangerLabel = define("stranger-label", Trial, withUndo, "Without the label {found} of {subject}, the connection works. "+
 		"New pods of that workload need other labels, or the service a narrower selector.")
 	RevertRefused = define("revert-refused", Trial, withUndo, "But the log would refuse the revert[: {detail}].")
@@ -60,7 +60,7 @@ var (
 		"Other pods of the workload would then fail. For a command that repairs one pod, ask about that pod.")
 	OthersStay  = define("others-stay", Trial, withUndo, "The connection stays denied for other pods of the workload.")
 	LookupStays = define("lookup-stays", Trial, withUndo, "The undoing does not repair the look-up.")
-	Obstacle    = define("obstacle", Trial, doubt, "That is not enough, since {because}")
+	Obstacle    = define("obstacle", Trial, kept, "That is not enough, since {because}")
 	UntriedPort = define("untried-port", Trial, wide,
 		"A new rule may not help: {server} has never answered on port {port}. For such a rule, ask about that backend.")
 	MatchNodes = define("match-nodes", Trial, always,

@@ -95,7 +95,7 @@ func shorten(all []paragraph) (_ []paragraph, cut bool) {
 			cost := ofPart[part]
 			follows := PartOf(all[i].Finding) == part
 			switch {
-			case kinds[p.Kind].weight == doubt, part == Remedy:
+			case kinds[p.Kind].weight >= kept, part == Remedy:
 				cost = 0
 			case part == Caveat:
 				cost += 2 * MaxLines

@@ -1,0 +1,51 @@
+package finding
+
+// What the log cannot know.
+var (
+	// NotInForce has the words of a node about a time in which its kernel or its backends differed from the log.
+	NotInForce = define("not-in-force", Caveat, doubt,
+		"{detail|The log may not show what was in force at that time; an admin who asks the same sees why.}")
+	UnknownKinds  = define("unknown-kinds", Caveat, doubt, "It is not known whether other kinds of policies apply[: {detail}].")
+	Unjudged      = define("unjudged", Caveat, doubt, "varve cannot judge {detail|a policy of another kind}, which may apply.")
+	NotListed     = define("not-listed", Caveat, doubt, "The recorder did not have the whole cluster yet.")
+	MissedChanges = define("missed-changes", Caveat, doubt, "The recorder may have missed changes between {because: and}; see {revisions}.")
+	At            = define("at", fragment, always, "{time}")
+	UnseenDNS     = define("unseen-dns", Caveat, doubt,
+		"A DNS response may have opened the address. The recorder sees only those that Hubble reports.")
+	DifferInSNAT = define("differ-in-snat", Caveat, doubt,
+		"CNIs differ here: a client outside the cluster may reach the backend with the address of a node.")
+	DifferInProtocols = define("differ-in-protocols", Caveat, doubt,
+		"CNIs differ here: a NetworkPolicy says nothing about other protocols than TCP, UDP and SCTP.")
+	DifferInBlocks = define("differ-in-blocks", Caveat, doubt,
+		"CNIs differ here: an ipBlock of {denying} has the address of {subject}. With varve and Cilium, an ipBlock selects no pods and no nodes.")
+)
+
+// Nodes that may enforce something else than the log of the node that answers.
+var (
+	StaleLog  = define("stale-log", Caveat, doubt, "Node {nodes} may lack changes of the cluster[: {detail}]. Ask another node.")
+	OldTables = define("old-tables", Caveat, doubt,
+		"Node {nodes} has not confirmed revision {revisions:0}[, and its last revision, {revisions:1}, gives another answer].")
+	NotEnforced = define("not-enforced", Caveat, doubt, "Node {nodes} may not enforce it yet[: {detail}].")
+	HiddenDoubt = define("hidden-doubt", Caveat, doubt,
+		"Something outside your namespaces may change the answer; an admin who asks the same sees what.")
+)
+
+// What the flow records lack.
+var (
+	NodeSilent = define("node-silent", Caveat, doubt, "Node {nodes} does not answer[: {detail}].")
+	NodeTooOld = define("node-too-old", Caveat, doubt, "The agent of node {nodes} is too old to test all of this; upgrade it.")
+	FlowsGone  = define("flows-gone", Caveat, doubt,
+		"Flows of this period are gone[ on {nodes}][; to leave them out, give --since {time}].")
+	NothingRecorded = define("nothing-recorded", Caveat, doubt, "No connection is recorded in this period[; {reason}].")
+	OpenUnknown     = define("open-unknown", Caveat, doubt,
+		"These files do not show which connections from before the period were still open; ask an agent, or begin at {time}.")
+	FlowsUndecided = define("flows-undecided", Caveat, doubt, "The record does not show what would happen to {count:flow}.")
+	NotRecorded    = define("not-recorded", Caveat, doubt, "The record[ of {subject}] lacks the {reason}[, on which {detail} depends].")
+	FlowsUnjudged  = define("flows-unjudged", Caveat, doubt,
+		"The log or a summary lacks the endpoints or names of {count:event}; they count only for the rules that the record names.")
+	ShortLog = define("short-log", Caveat, doubt, "The log is shorter than the period, so workloads that ended before it are unknown.")
+	CutText  = define("cut-text", Caveat, doubt, "The record has only the beginning of the request's {reason}.")
+)
+
+// Unread is a part of some manifests whose effect is not known. name is the file, object or rule, and detail says why.
+var Unread = define("unread", Caveat, doubt, "varve cannot judge {name|a part of the input}[: {detail}].")
