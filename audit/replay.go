@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -24,6 +25,9 @@ import (
 type PolicyOverride struct {
 	Set    []*policy.Policy
 	Delete []policy.Ref
+	// Objects are changes of Namespaces, Services and the like, sorted by stream. One without a value is deleted. With any,
+	// [Auditor.ReplayNode] judges flows only in the newest state.
+	Objects []*eventpb.Object
 }
 
 // Recording is the flow record of a node, for example a *flows.Store.
@@ -117,6 +121,7 @@ type replayRun struct {
 	alone         bool // the records of other nodes are not read
 	// onlyChange is [NodeQuestion.OnlyChange].
 	onlyChange bool
+	onlyNow    bool // [NodeQuestion.Now], or the override has objects
 	progress   func(judged, found int)
 	askProxy   func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// connection is set if flows are not judged, but passed to it.
@@ -159,10 +164,11 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 		return err
 	}
 	r.addUnlogged(toNS)
-	r.startAt(view, keep)
+	r.startAt(view, keep, false)
 	r.checkNodeTraffic()
 	all := r.flows
 	r.now = present{endpoints: make([]recordedEndpoint, len(r.parties.all)), names: map[[2]uint32][]string{}, changedFor: map[string]log.Revision{}}
+	r.now.services = map[destination]servedBy{}
 	alsoNow := r.connection == nil && !r.nodeOnly
 	if alsoNow {
 		if r.now.view, err = r.Past.View(ctx, r.Past.Newest()); err != nil {
@@ -170,6 +176,9 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 		}
 		if r.onlyChange {
 			r.now.notePolicies(keep)
+		}
+		if r.onlyNow {
+			r.now.policiesSince = r.now.view.Revision() + 1
 		}
 	}
 	judge := func(until log.Revision) error {
@@ -211,19 +220,22 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	return r.report(ctx, found, found)
 }
 
-// startAt makes the states from a View.
-func (r *replayRun) startAt(view fsm.View, keep *recordFilter) {
+// startAt makes the states from a View. With ownState, the caller must change the supposed state, and call applyOverride.
+func (r *replayRun) startAt(view fsm.View, keep *recordFilter, ownState bool) {
 	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
 	if r.connection != nil {
 		return
 	}
 	r.supposed = &replayState{verdicts: verdict.NewCache(r.Options)}
+	if ownState {
+		r.supposed.state = keep.excerpt(view)
+		return
+	}
 	if x := fsm.NewSimulation(r.override.Set, r.override.Delete); x != nil && !r.plainReplay {
 		r.supposed.base, r.supposed.simulation, r.supposed.override = r.real, x, r.override
 		return
 	}
-	unchanged := func(ref policy.Ref) bool { return keep.maySelect(ref) && !slices.Contains(r.changed, ref) }
-	r.supposed.state = view.Excerpt(keep.endpoints, unchanged)
+	r.supposed.state = keep.excerpt(view)
 	r.applyOverride(r.supposed)
 }
 
@@ -333,6 +345,7 @@ type replayState struct {
 	// asBase says that the other policies have no effect on a direction, and neither have those that they replace.
 	asBase   [2]bool
 	override PolicyOverride
+	detour   *detour
 	podCIDRs *bool // see hasPodCIDRs; nil: not known
 }
 

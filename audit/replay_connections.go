@@ -48,7 +48,7 @@ func (r *replayRun) describeOpen(ctx context.Context, recorded []flowCount, keep
 	for _, ref := range r.endpoints() {
 		keep.addEndpoint(ref)
 	}
-	r.startAt(view, keep)
+	r.startAt(view, keep, false)
 	for _, f := range open {
 		f.revision = view.Revision()
 		if err := cmp.Or(ctx.Err(), r.describe(f, true)); err != nil {
@@ -80,6 +80,9 @@ func (r *replayRun) describe(f *flowCount, withNames bool) error {
 	was, ok, err := r.askReal(f, &q)
 	if !ok {
 		return err
+	}
+	if f.onlyOpen { // conntrack has no verdict of a server that never answers
+		c.Allowed, c.AtServer = was.outcome() == Allowed, true
 	}
 	src, dst := r.ends(f)
 	c.SrcLabels, c.DstLabels = r.real.labelsOf(q.From.Endpoint), r.real.labelsOf(q.To.Endpoint)

@@ -61,6 +61,8 @@ type NodeQuestion struct {
 	// OnlyChange judges the flows that are older than today's policies only in the newest state. The result then has
 	// nothing that earlier changes have already done to them.
 	OnlyChange bool
+	// Now judges all flows only in the newest state. The result then has what applying the Override would do.
+	Now bool
 	// AgainstRecord ignores Override, and reports the connections whose recorded verdict the policies do not give.
 	AgainstRecord bool
 	// Progress, if set, is told now and then how many distinct flows were judged, of those that were found so far.
@@ -88,6 +90,7 @@ func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, 
 		progress:   q.Progress,
 		open:       q.Open,
 		onlyChange: q.OnlyChange,
+		onlyNow:    q.Now || len(q.Override.Objects) > 0,
 	}
 	r.againstRecord = q.AgainstRecord
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {
@@ -209,6 +212,11 @@ func (s sides) named() (names []string) {
 // ask returns the verdicts of a state on a flow, and sets the parties of q. It is false if they did not exist.
 func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bool, err error) {
 	w.refresh()
+	if d := w.detour; d != nil && d.from == netip.AddrPortFrom(dst.addr, q.Port) {
+		dst = d.to
+		defer func(port uint16) { q.Port = port }(q.Port)
+		q.Port = d.port
+	}
 	if !cmp.Or(w.base, w).setParties(q, src, dst) {
 		return s, false, nil
 	}
@@ -441,7 +449,8 @@ func (r *replayRun) checkNodeTraffic() {
 	forNodes := func(p *policy.Policy) bool {
 		return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes })
 	}
-	if r.nodeOnly || !slices.ContainsFunc(r.override.Set, forNodes) {
+	mayRelabel := len(r.override.Objects) > 0 // then an unchanged policy may select the node
+	if r.nodeOnly || (!mayRelabel && !slices.ContainsFunc(r.override.Set, forNodes)) {
 		return
 	}
 	r.real.refresh()
@@ -461,9 +470,9 @@ func (r *replayRun) checkNodeTraffic() {
 		}
 		return s.DefaultDeny != [2]bool{} || slices.ContainsFunc(s.Rules, func(x policy.Rule) bool { return x.Section.Denies() })
 	}
-	for _, p := range r.override.Set {
-		if slices.ContainsFunc(p.Specs, mayDeny) {
-			r.addUnknownFlows(missingNodeTraffic, p.Ref.String())
+	for p := range r.supposed.view.Policies() {
+		if slices.ContainsFunc(p.Policy.Specs, mayDeny) {
+			r.addUnknownFlows(missingNodeTraffic, p.Policy.Ref.String())
 		}
 	}
 }

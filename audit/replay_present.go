@@ -39,6 +39,7 @@ type present struct {
 	policiesSince log.Revision
 	workloads     map[string][]sibling // see [replayRun.siblings]
 	identities    map[string]uint32    // of the recorded pods; 0: several
+	services      map[destination]servedBy
 }
 
 func (p *present) notePolicies(keep *recordFilter) {
@@ -83,6 +84,9 @@ func (p *present) noteChange(rec *log.Record) {
 // remember keeps what the newest state may not know of a flow. q and was are from [replayRun.askReal].
 func (r *replayRun) remember(f *flowCount, q *verdict.Question, was sides) {
 	f.proxied = was.proxies()
+	if !r.nodeOnly {
+		r.noteServices(r.real.view, f)
+	}
 	for i, e := range [2]*fsm.Endpoint{q.From.Endpoint, q.To.Endpoint} {
 		if known := &r.now.endpoints[[2]uint32{f.src, f.dst}[i]]; e != nil && known.Endpoint != e {
 			*known = recordedEndpoint{e, r.real.labelsOf(e), f.revision}
@@ -112,24 +116,28 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 			return err
 		}
 	}
-	var again []*flowCount
+	var again, dialling []*flowCount
 	for i := range all {
 		f := &all[i]
 		src, dst := r.ends(f)
 		if f.reported || !r.mayCut(f) {
 			continue
 		}
+		if len(r.servicesOf(f)) > 0 {
+			dialling = append(dialling, f)
+		}
 		diverged := r.joinedPods(f) != 0 && len(r.podsNow(f, 0))*len(r.podsNow(f, 1)) > 1
 		if diverged || f.revision < max(r.now.policiesSince, r.now.changed, r.now.changedFor[src.name], r.now.changedFor[dst.name]) {
 			again = append(again, f)
 		}
 	}
-	again = append(again, r.unrecorded(all, toNS)...)
+	open := r.unrecorded(all, toNS)
+	again, dialling = append(again, open...), append(dialling, open...)
 	var checks []healthCheck
 	if !r.unfinished {
 		checks = healthChecks(view, r.node)
 	}
-	if len(again)+len(checks) == 0 {
+	if len(again)+len(dialling)+len(checks)+len(r.override.Objects) == 0 {
 		return nil
 	}
 	for _, c := range checks {
@@ -138,9 +146,11 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	for _, ref := range r.endpoints() {
 		keep.addEndpoint(ref)
 	}
+	r.keepServices(keep, dialling)
 	if err := r.moveTo(view, keep); err != nil {
 		return err
 	}
+	r.checkNodeTraffic()
 	if !r.plainReplay {
 		again = r.withoutUnchanged(ctx, again)
 	}
@@ -151,6 +161,9 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 		if err := r.judgeNow(f); err != nil {
 			return fmt.Errorf("revision %d: %w", head, err)
 		}
+	}
+	if err := r.judgeServices(ctx, dialling); err != nil {
+		return err
 	}
 	return r.judgeChecks(checks)
 }
@@ -257,6 +270,9 @@ func (r *replayRun) mayCut(f *flowCount) bool {
 		return false
 	}
 	from, to := r.now.endpoints[f.src].Endpoint, r.now.endpoints[f.dst].Endpoint
+	if len(r.override.Objects) > 0 {
+		return true
+	}
 	if from != nil && to == nil {
 		return true // a policy of the DNS server may take the address away
 	}
@@ -269,7 +285,13 @@ func (r *replayRun) mayCut(f *flowCount) bool {
 
 // moveTo makes both states those of the newest View. They also get the endpoints that are gone, as they were recorded.
 func (r *replayRun) moveTo(view fsm.View, keep *recordFilter) error {
-	r.startAt(view, keep)
+	r.startAt(view, keep, len(r.override.Objects) > 0)
+	if len(r.override.Objects) > 0 {
+		if err := r.supposed.state.SimulateObjects(r.override.Objects); err != nil {
+			return err
+		}
+		r.applyOverride(r.supposed)
+	}
 	r.real.present, r.supposed.present = true, true
 	var anyNode string
 	for n := range view.Nodes() {

@@ -8,14 +8,13 @@ import (
 
 	"github.com/varve-net/varve/audit/internal/queries"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/policy"
 )
 
 const (
 	// maxVariants limits how many variants of one request are tried.
 	maxVariants = 4096
-	// maxRecordedText is the length at which the proxy cuts off a method, a path or a host.
-	maxRecordedText = 1 << 10
 	// maxKeptVariants limits how many results of [requestRules.variantsOf] are kept.
 	maxKeptVariants = 10_000
 )
@@ -193,16 +192,14 @@ func looksAtPath(r policy.HTTPRule) bool { return r.Path != "" && r.Path != ".*"
 
 // cutOff returns the texts of a request that are recorded only in part, if a rule looks at them.
 func cutOff(request *flows.Request, rules []policy.HTTPRule) (missing []string) {
-	for _, field := range []struct {
-		name, text string
-		looks      func(policy.HTTPRule) bool
-	}{
-		{"method", request.Method, func(r policy.HTTPRule) bool { return r.Method != "" }},
-		{"path", request.Path, looksAtPath},
-		{"host", request.Host, func(r policy.HTTPRule) bool { return r.Host != "" || looksAtPath(r) }},
-	} {
-		if len(field.text) >= maxRecordedText && slices.ContainsFunc(rules, field.looks) {
-			missing = append(missing, missingEnd+field.name)
+	looksAt := map[string]func(policy.HTTPRule) bool{
+		"method": func(r policy.HTTPRule) bool { return r.Method != "" },
+		"path":   looksAtPath,
+		"host":   func(r policy.HTTPRule) bool { return r.Host != "" || looksAtPath(r) },
+	}
+	for _, field := range flowcontext.CutFields(request) {
+		if slices.ContainsFunc(rules, looksAt[field]) {
+			missing = append(missing, missingEnd+field)
 		}
 	}
 	return missing

@@ -110,7 +110,7 @@ func TestReplayOfAConnectionUnderRulesForItsContent(t *testing.T) {
 func TestReplayOfARequest(t *testing.T) {
 	t.Parallel()
 	const team, token = "{path: '/a.*', headers: ['X-Team: blue']}", "{path: '/a.*', headers: [X-Token]}"
-	long := "/a/" + strings.Repeat("x", maxRecordedText-3)
+	long := "/a/" + strings.Repeat("x", 1024-3)
 	for name, c := range map[string]struct {
 		real, other, path, rule string
 		query                   flows.Query

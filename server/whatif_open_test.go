@@ -2,7 +2,10 @@ package server
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -117,23 +120,83 @@ func TestSuggestHasOpenConnections(t *testing.T) {
 	}
 }
 
-func TestReplayDoubtsWhatItPassesOver(t *testing.T) {
+func TestEachReaderOfFlowsSeesTheSameOpenConnections(t *testing.T) {
 	t.Parallel()
-	k := openKit(t)
-	const service = "{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: None, selector: {app: db}, ports: [{port: 80}]}}"
-	if _, err := k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: service})); err != nil {
+	entry := func(port string, change func(*dataplane.Flow)) dataplane.Flow {
+		f := openEntry("10.1.0.2", "10.1.0.3:"+port, 256)
+		change(&f)
+		return f
+	}
+	k := openKit(t,
+		entry("8001", func(f *dataplane.Flow) { f.Protocol, f.SeenReply = 17, false }),
+		entry("8002", func(f *dataplane.Flow) { f.SrcTCP = abi.TCPFin }),
+		entry("9001", func(f *dataplane.Flow) { f.SeenReply = false }),
+		entry("9002", func(f *dataplane.Flow) { f.SrcTCP, f.DstTCP = abi.TCPFin, abi.TCPFin }),
+		entry("9003", func(f *dataplane.Flow) { f.Protocol, f.Refused = 17, true }),
+	)
+	var rules []string
+	for _, port := range []string{"8001", "8002", "9001", "9002", "9003"} {
+		rules = append(rules, "toPorts: [{ports: [{port: '"+port+"'}]}]")
+	}
+	manifest := ingressOfDB(strings.Join(rules, "}, {"))
+	if _, err := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest})); err != nil {
 		t.Fatal(err)
 	}
-	for object, want := range map[string]string{
-		service: "",
-		strings.Replace(service, "app: db", "app: nobody", 1):                              "? effect of Service db",
-		strings.Replace(service, "port: 80", "port: eighty", 1):                            "? effect of Service db",
-		"{apiVersion: v1, kind: Namespace, metadata: {name: default}}":                     "",
-		"{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {team: a}}}":  "? effect of Namespace default",
-		"{apiVersion: v1, kind: ConfigMap, metadata: {name: settings, labels: {team: a}}}": "",
+	replay, errReplay := k.Audit.Replay(t.Context(), connect.NewRequest(&varvev1.AuditReplayRequest{Manifest: ingressOfDB("")}))
+	suggested, errSuggest := k.WhatIf.Suggest(t.Context(), connect.NewRequest(new(varvev1.SuggestRequest)))
+	unused, errUnused := k.Rules.Unused(t.Context(), connect.NewRequest(new(varvev1.UnusedRulesRequest)))
+	if err := errors.Join(errReplay, errSuggest, errUnused); err != nil {
+		t.Fatal(err)
+	}
+	for i, port := range []string{"8001", "8002", "9001", "9002", "9003"} {
+		cut := slices.ContainsFunc(replay.Msg.Groups, func(g *varvev1.AuditReplayGroup) bool { return strings.HasPrefix(g.Port, port) })
+		idle := slices.ContainsFunc(unused.Msg.Rules, func(r *varvev1.UnusedRule) bool { return strings.HasSuffix(r.Rule, fmt.Sprint(i, "]")) })
+		allowed := strings.Contains(suggested.Msg.Manifest, port)
+		if isOpen := port[0] == '8'; cut != isOpen || allowed != isOpen || idle == isOpen {
+			t.Errorf("port %s: cut %t, suggested %t, idle %t", port, cut, allowed, idle)
+		}
+	}
+}
+
+func TestReplayTestsWhatApplyWouldDo(t *testing.T) {
+	t.Parallel()
+	const (
+		service = "{apiVersion: v1, kind: Service, metadata: {name: db}, " +
+			"spec: {clusterIP: 10.96.0.7, selector: {app: db}, ports: [{port: 80}]}}"
+		namespace = "{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {team: a}}}"
+	)
+	k := openKit(t, openEntry("10.1.0.2", "10.1.0.3:80", 256))
+	allow := ingressOfDB("fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.team: a}}]")
+	closed := strings.Replace(ingressOfDB(""), "name: db", "name: closed", 1)
+	rename := strings.NewReplacer("team: a", "team: b")
+	folder := func(texts ...string) *varvev1.ApplyObjectsRequest {
+		return &varvev1.ApplyObjectsRequest{Prune: true, Files: []*varvev1.ManifestFile{{Name: "all", Text: strings.Join(texts, "\n---\n")}}}
+	}
+	if _, err := k.Objects.Apply(t.Context(), connect.NewRequest(folder(service, namespace, allow, closed))); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		apply *varvev1.ApplyObjectsRequest
+		want  string
+	}{
+		"no change":           {folder(service, namespace, allow, closed), ""},
+		"a harmless prune":    {folder(service, namespace, allow), ""},
+		"a pruned policy":     {folder(service, namespace, closed), "default/app=db"},
+		"a pruned Namespace":  {folder(service, allow, closed), "default/app=db"},
+		"a pruned Service":    {folder(namespace, allow, closed), "service default/db"},
+		"another selector":    {folder(strings.Replace(service, "app: db", "app: x", 1), namespace, allow, closed), "service default/db"},
+		"label and its rules": {folder(service, rename.Replace(namespace), rename.Replace(allow)), ""},
 	} {
-		if got := k.replayed(t, ingressOfDB("")+"---\n"+object); got != want {
-			t.Errorf("%s: got %q, want %q", object, got, want)
+		r, err := k.Audit.Replay(t.Context(), connect.NewRequest(&varvev1.AuditReplayRequest{Apply: c.apply, OnlyChange: true}))
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		var cut []string
+		for _, g := range r.Msg.Groups {
+			cut = append(cut, g.To)
+		}
+		if got := strings.Join(cut, "; "); got != c.want || len(r.Msg.Doubts) > 0 {
+			t.Errorf("%s: got %q, want %q; doubts: %v", name, got, c.want, r.Msg.Doubts)
 		}
 	}
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/server/internal/outages"
 	"github.com/varve-net/varve/server/internal/preflight"
 	"github.com/varve-net/varve/server/internal/requestlog"
+	"github.com/varve-net/varve/server/internal/seen"
 	"github.com/varve-net/varve/server/internal/services/agentapi"
 	"github.com/varve-net/varve/server/internal/services/auditapi"
 	"github.com/varve-net/varve/server/internal/services/bgpapi"
@@ -72,6 +73,7 @@ type shared struct {
 	proxy     *dnsproxy.Client
 	requests  *requestlog.Reader
 	checker   *health.Checker
+	traffic   *seen.Source
 }
 
 func newShared(c Config) *shared {
@@ -94,6 +96,7 @@ func newShared(c Config) *shared {
 		Projector:  c.Projector,
 		NotInForce: c.NotInForce,
 		LockedDown: c.LockedDown,
+		OtherNodes: c.OtherNodes,
 	}
 	p.writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
 	p.guard = &linearize.Guard{Node: c.Node, Log: c.Log, Members: p.members}
@@ -127,6 +130,7 @@ func newShared(c Config) *shared {
 		Names:  c.Names,
 		Logger: c.Logger,
 	}
+	p.traffic = &seen.Source{Node: c.Node, Archive: c.Archive, Log: c.Log, Kernel: c.Kernel, Proxy: p.proxy}
 	p.requests = &requestlog.Reader{Node: c.Node, Log: c.Log, Past: c.Past, Flows: c.Flows, Proxy: p.proxy}
 	p.checker = &health.Checker{
 		Archive:   c.Archive,
@@ -187,6 +191,9 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 	s.wireFlows(c, p)
 	s.wireAgent(c, p, handlerFor)
 	s.wireCluster(c, p)
+	if p.members != nil && !c.Archive {
+		p.states.Current, p.states.Reported = p.members.Current, s.cluster.Reported
+	}
 	return s
 }
 
@@ -251,27 +258,25 @@ func (s *services) wirePolicies(c Config, p *shared) {
 	}
 	s.rule = &ruleapi.Service{
 		Node:     c.Node,
-		Archive:  c.Archive,
 		Past:     c.Past,
-		Kernel:   c.Kernel,
+		States:   p.states,
+		Source:   p.traffic,
 		Flows:    c.Flows,
 		Members:  p.members,
 		Records:  p.records,
 		AllNodes: p.allNodes,
 	}
 	s.whatIf = &whatifapi.Service{
-		Cluster:  c.Cluster,
 		Node:     c.Node,
-		Archive:  c.Archive,
 		Log:      c.Log,
-		Kernel:   c.Kernel,
+		Source:   p.traffic,
+		Preview:  s.object.Preview,
 		Flows:    c.Flows,
 		Auditor:  p.auditor,
 		States:   p.states,
 		Records:  p.records,
 		AllNodes: p.allNodes,
 		Namer:    p.namer,
-		Proxy:    p.proxy,
 	}
 	waiter, _ := c.Monitor.(connections.Waiter)
 	forwarder, _ := c.Kernel.(connections.Forwarder)

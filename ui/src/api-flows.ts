@@ -13,7 +13,7 @@ export interface Coverage {
   from: number;
   to: number;
   incomplete: boolean;
-  gone: string[]; // the nodes that lack flows of the period for good
+  doubts: string[]; // only from getCoverage
   nodes: { node: string; archived: boolean; copied: boolean; summariesUntil: number; begins: number; gaps: { from: number; to: number }[] }[]; // those that have answered
   silent: Silent[];
 }
@@ -69,6 +69,9 @@ export function request(f: Json): Request {
   };
 }
 
+/** doubts returns the sentences about what the agent could not see. A silent node has a note of its own. */
+export const doubts = (r: Json): string[] => list(r.doubts).filter((f) => f.kind !== "node-silent").map((f) => String(f.text));
+
 export function coverage(c: Json): Coverage {
   if (!c) throw new CallError("unimplemented", "The agent is too old to answer for the whole cluster. Upgrade it.");
   const gaps = (n: Json) => list(n.gaps).map((g) => ({ from: ms(g.fromUnixNs), to: ms(g.toUnixNs) }));
@@ -76,7 +79,7 @@ export function coverage(c: Json): Coverage {
     from: ms(c.fromUnixNs),
     to: ms(c.toUnixNs),
     incomplete: c.incomplete ?? false,
-    gone: list(c.nodes).filter((n) => list(n.gaps).some((g) => g.gone)).map((n) => n.node),
+    doubts: doubts(c),
     nodes: list(c.nodes).filter((n) => !n.problem).map((n) => ({
       node: n.node,
       archived: n.archived ?? false,
@@ -134,4 +137,4 @@ export async function getFlows(period: Period, { ns, dport, verdict, ...names }:
 }
 
 /** getCoverage says what the records of all nodes cover. It asks for the flows of an identity that nobody has. */
-export const getCoverage = async (period: Period): Promise<Coverage> => (await observe(period, { filter: { identities: [2 ** 32 - 1] } })).coverage;
+export const getCoverage = async (period: Period): Promise<Coverage> => (await observe(period, { withDoubts: true, filter: { identities: [2 ** 32 - 1] } })).coverage;

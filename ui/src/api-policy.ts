@@ -1,13 +1,14 @@
 // Testing and applying policies.
 import { call, list, num, type Json } from "./api-call";
 import { asClient, asServer } from "./api-common";
-import { coverage, type Coverage } from "./api-flows";
+import { coverage, doubts, type Coverage } from "./api-flows";
 
 export interface Verdicts {
   flows: number;
   events: number;
   unexplained: number;
   coverage: Coverage;
+  doubts: string[];
   groups: Group[];
   undecided: Group[]; // the record lacks something that the new rules would look at
 }
@@ -53,7 +54,9 @@ export async function replay(manifest: string, since: string, until: string, sig
     unexplained: num(r.unexplained) + num(r.tooOld),
     coverage: coverage(r.coverage),
     groups: list(r.groups).map(group),
-    undecided: list(r.undecidedGroups).map(group),
+    doubts: doubts(r),
+    // The doubts have the groups that stand for unknown flows.
+    undecided: list(r.undecidedGroups).filter((g) => !r.plan || num(g.flows) > 0).map(group),
   };
 }
 

@@ -15,9 +15,8 @@ export function SilentNodes({ nodes }: { nodes: Silent[] }) {
   );
 }
 
-export function GoneFlows({ nodes }: { nodes: string[] }) {
-  if (!nodes.length) return null;
-  return <p class="note" role="status">Some flows of <b>{names(nodes)}</b> in this time are gone, so they were not tested.</p>;
+export function Doubts({ all }: { all: string[] }) {
+  return <>{all.map((text) => <p key={text} class="note" role="status">{text}</p>)}</>;
 }
 
 /** Covered names the nodes that have answered, the period, and what their records lack. */

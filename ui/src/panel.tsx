@@ -7,7 +7,7 @@ import { Close, Command, Copy, Name, ShowFlows } from "./buttons";
 import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided } from "./causes";
 import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
-import { Covered, SilentNodes } from "./coverage";
+import { Covered, Doubts, SilentNodes } from "./coverage";
 import { coverage, moment, namespace, now, picture, seconds, selected, timeline, traffic } from "./data";
 import { beginning, deed, ending, originOf, textOf } from "./events";
 import { mismatch, Packets, useEvidence } from "./evidence";
@@ -80,20 +80,25 @@ function Overview() {
   const refused = s.lines.filter((l) => l.standing === "refused").sort((a, b) => b.count - a.count);
   const failing = s.lines.filter((l) => l.standing === "failing").sort((a, b) => b.count - a.count);
   const over = s.lines.flatMap((l) => l.ways.filter((w) => w.over).map((way) => ({ l, way }))).sort((a, b) => b.way.since - a.way.since);
-  const calm = failing.length ? "Some allowed connections fail" : traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
+  const nothingSeen = s.lines.length === 0;
+  const whole = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
+  const calm = failing.length ? "Some allowed connections fail" : nothingSeen ? "No flows are recorded" : whole;
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
   const covered = broken.length || undecided.value ? null : coverage.value;
   const silent = [...new Map([...(covered?.silent ?? []), ...traffic.value!.silent].map((n) => [n.node, n])).values()];
+  const doubts = covered?.doubts ?? [];
+  const incomplete = silent.length > 0 || (doubts.length > 0 && !failing.length);
   return (
     <>
-      {broken.length === 0 && <h1>{silent.length ? "Incomplete: something may be broken" : covered ? calm + (namespace.value && ` in ${namespace.value}`) : "Asking all nodes …"}</h1>}
+      {broken.length === 0 && <h1>{incomplete ? "Incomplete: something may be broken" : covered ? calm + (namespace.value && ` in ${namespace.value}`) : "Asking all nodes …"}</h1>}
       <SilentNodes nodes={silent} />
+      <Doubts all={doubts} />
       {covered && (
         <>
           <p>
             {silent.length > 0 && "On the nodes that answer: "}
-            {refused.length ? "The connections under “Refused” are not known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
+            {nothingSeen ? "So varve cannot tell whether something is broken." : refused.length ? "The connections under “Refused” are not known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
           </p>
           <Covered by={covered} />
           {last && (

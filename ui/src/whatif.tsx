@@ -2,7 +2,7 @@ import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { apply, replay, type Change, type Group, type Verdicts } from "./api-policy";
 import { Close, Command } from "./buttons";
-import { Covered, GoneFlows, SilentNodes } from "./coverage";
+import { Covered, Doubts, SilentNodes } from "./coverage";
 import { moment, namespace, picture, supposed } from "./data";
 import { limit } from "./reader";
 import { nothing, show, view } from "./state";
@@ -88,7 +88,7 @@ export function WhatIf() {
 
 const refused = (v: Verdicts) => v.groups.filter((g) => g.is !== "allowed");
 
-const incomplete = (v: Verdicts) => v.coverage.incomplete || v.coverage.gone.length > 0;
+const incomplete = (v: Verdicts) => v.coverage.incomplete || v.doubts.length > 0;
 
 /** certain tells whether the test has decided each flow of each node. */
 const certain = (v: Verdicts) => !incomplete(v) && v.undecided.length === 0 && v.unexplained === 0;
@@ -104,7 +104,7 @@ function Result({ v }: { v: Verdicts }) {
           {passes.length > 0 && <span class="chip pass">✓ {full(passes.length)} newly allowed</span>}
         </p>
       )}
-      {incomplete(v) && <><h2 class="bad">Incomplete: more may change than is shown</h2><SilentNodes nodes={v.coverage.silent} /><GoneFlows nodes={v.coverage.gone} /></>}
+      {incomplete(v) && <><h2 class="bad">Incomplete: more may change than is shown</h2><SilentNodes nodes={v.coverage.silent} /><Doubts all={v.doubts} /></>}
       <Groups title="Would be refused" groups={falls} bad />
       <Groups title="Undecided: the record cannot tell" groups={v.undecided} bad />
       <Groups title="Would pass" groups={passes} />

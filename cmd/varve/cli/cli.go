@@ -102,7 +102,7 @@ varve is an eBPF CNI: it connects containers, enforces network policy and load-b
 services. Its whole state is one replicated log of events, from which it computes its BPF maps.
 
 Exit codes: 0 yes or success, 1 the answer is no, 2 wrong usage, 3 the agent cannot be
-reached, or something broke, 4 an answer about the cluster lacks some node.`, `
+reached, or something broke, 4 varve could not see something that may change the answer.`, `
   varve agent
   varve endpoint add web --netns web --labels app=web
   varve policy apply -f web.yaml

@@ -10,6 +10,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/server/internal/states"
 )
 
 // Complete adds the first line, the causes and the remedies to the findings, ranks them, and fills the fields that have
@@ -26,6 +27,19 @@ func Complete(w *varvev1.WhyResponse) {
 	}
 	if w.Evidence != nil {
 		w.Evidence.Text = text(finding.Failure, finding.Evidence)
+	}
+}
+
+// Undecided is the outcome where the log may not show what was in force.
+const Undecided = "undecided"
+
+// Qualify adds what the server knows beside the log. The caller must call [Complete] afterwards. An agent that has seen the
+// packets fail knows what the client experiences, so its outcome stays.
+func Qualify(w *varvev1.WhyResponse, q states.Qualified) {
+	w.Findings, w.Doubts = slices.Concat(q.Findings, w.Findings), q.Doubts
+	ofRecorder := finding.First(q.Findings, finding.Recorder) != nil
+	if q.Undecided() && (ofRecorder || !w.Evidence.GetFailing()) {
+		w.Outcome = Undecided
 	}
 }
 

@@ -8,7 +8,9 @@ import (
 
 	"connectrpc.com/connect"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"
@@ -70,10 +72,28 @@ func Internal(err error) error {
 }
 
 // FromPolicy converts an error of policy.Parse, and adds each finding as a detail.
-func FromPolicy(err error) error {
-	code := connect.CodeInvalidArgument
-	out := connect.NewError(code, err)
-	for _, pe := range findings.Errors(err) {
+func FromPolicy(err error) error { return withDetails(err, findings.Errors(err)) }
+
+// FromFiles is [FromPolicy] for the joined errors of files with objects of all kinds.
+func FromFiles(err error) error { return withDetails(err, problemsIn(err)) }
+
+func problemsIn(err error) (all []*varvev1.PolicyError) {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		for _, one := range joined.Unwrap() {
+			all = append(all, problemsIn(one)...)
+		}
+		return all
+	}
+	if inPolicy := findings.Errors(err); inPolicy != nil {
+		return inPolicy
+	}
+	e := input.AsError(err)
+	return append(all, &varvev1.PolicyError{Source: e.Source, Line: uint32(e.Line), Path: e.Path, Problem: e.Problem, Remedy: e.Remedy})
+}
+
+func withDetails(err error, problems []*varvev1.PolicyError) error {
+	out := connect.NewError(connect.CodeInvalidArgument, err)
+	for _, pe := range problems {
 		if d, derr := connect.NewErrorDetail(pe); derr == nil {
 			out.AddDetail(d)
 		}

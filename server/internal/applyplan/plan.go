@@ -217,6 +217,27 @@ func (p *Plan) Policies() (policies []*policy.Policy) {
 	return policies
 }
 
+// Set returns the set that the objects join.
+func (p *Plan) Set() string { return p.options.Set }
+
+// Values returns the objects that get another value, and without a value those that are deleted. They are sorted by stream.
+// withUnchanged adds the other policies of the folder.
+func (p *Plan) Values(withUnchanged bool) (all []*eventpb.Object) {
+	changes := map[string]undo.Change{}
+	for _, c := range p.Changes {
+		changes[c.Object().Stream] = c
+	}
+	for _, o := range p.Objects {
+		switch c := changes[o.Stream]; {
+		case o.Action == Unchanged && withUnchanged && p.folder.Objects[o.Stream].Policy != nil:
+			all = append(all, p.folder.Objects[o.Stream].Object)
+		case o.Action != Unchanged && o.Action != Kept:
+			all = append(all, &eventpb.Object{Kind: c.Object().Kind, Stream: o.Stream, Value: c.To.GetValue(), SharesWith: c.To.GetSharesWith()})
+		}
+	}
+	return all
+}
+
 // Locate adds the file and line to a reason for which the log rejects the plan. Such a reason begins with a stream.
 func (p *Plan) Locate(reason string) error {
 	stream, _, _ := strings.Cut(reason, ": ")

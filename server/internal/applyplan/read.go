@@ -80,6 +80,20 @@ func Read(files []*varvev1.ManifestFile, defaults Defaults) (*Folder, error) {
 	return f, nil
 }
 
+// OfReplay returns the apply that a replay asks about. It may have no files.
+func OfReplay(req *varvev1.AuditReplayRequest) *varvev1.ApplyObjectsRequest {
+	if req.Apply != nil {
+		return req.Apply
+	}
+	apply := new(varvev1.ApplyObjectsRequest)
+	for _, m := range append([]*varvev1.ReplayManifest{{Source: req.Source, Text: req.Manifest}}, req.Manifests...) {
+		if m.Text != "" {
+			apply.Files = append(apply.Files, &varvev1.ManifestFile{Name: m.Source, Text: m.Text})
+		}
+	}
+	return apply
+}
+
 // firstErrors joins as many errors as a person will read. The list may have nil.
 func firstErrors(errs []error) error {
 	errs = slices.DeleteFunc(errs, func(err error) bool { return err == nil })

@@ -1,12 +1,15 @@
-// Package doubt says where a recorder cannot know what the cluster's CNI does with a connection (ADR 137).
+// Package doubt says where the log of a cluster with Kubernetes lacks an object, and where a recorder cannot know what the
+// cluster's CNI does with a connection (ADR 137).
 package doubt
 
 import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/evidence"
@@ -24,10 +27,9 @@ func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) 
 	if err != nil {
 		return &finding.Finding{Kind: finding.UnknownKinds, Detail: err.Error()}
 	}
-	why := Missed(ctx, p, a.Revision, askedNS)
-	unjudged := Unjudged(ctx, p, view)
+	why := cmp.Or(Missed(ctx, p, a.Revision, askedNS), Touching(ctx, p, view, a))
 	for _, b := range append([]*verdict.Answer{a}, evidence.Backends(a)...) {
-		why = cmp.Or(why, mayApply(unjudged, b), byDesign(view, b))
+		why = cmp.Or(why, byDesign(view, b))
 	}
 	fromOutside := a.From.Endpoint == nil && a.From.Node == nil
 	if a.Service != nil && fromOutside && isNetworkPolicy(&a.Ingress) {
@@ -62,34 +64,80 @@ func Missed(ctx context.Context, p *past.Past, at log.Revision, askedNS int64) (
 
 func moment(ns int64) *finding.Finding { return &finding.Finding{Kind: finding.At, TimeUnixNs: ns} }
 
-// Unjudged returns the content of the note [recorded.NoteUnjudged] that holds in a View; nil if none does.
-func Unjudged(ctx context.Context, p *past.Past, view fsm.View) (byNamespace map[string]string) {
+// unjudged returns the content of the note [recorded.NoteUnjudged] that holds in a View; nil if none does.
+func unjudged(ctx context.Context, p *past.Past, view fsm.View) (byKey map[string]string) {
 	if !recorded.HasUnjudged(view) {
 		return nil
 	}
-	lost := map[string]string{"": "a policy whose note the log has deleted"}
+	lost := map[string]string{"": "an object whose note the log has deleted"}
 	r, err := p.Record(ctx, view.StreamRevision("note/"+recorded.NoteUnjudged))
 	if err != nil {
 		return lost
 	}
 	e, err := log.Unmarshal(r.Event)
-	if err != nil || json.Unmarshal([]byte(e.GetNote().GetJson()), &byNamespace) != nil {
+	if err != nil || json.Unmarshal([]byte(e.GetNote().GetJson()), &byKey) != nil {
 		return lost
 	}
-	return byNamespace
+	return byKey
 }
 
-func mayApply(unjudged map[string]string, a *verdict.Answer) *finding.Finding {
-	found := unjudged[""]
-	for _, e := range []*fsm.Endpoint{a.From.Endpoint, a.To.Endpoint} {
-		if e != nil {
-			found = cmp.Or(unjudged[e.Ref.Namespace], found)
-		}
-	}
-	if found == "" {
+// Touching returns a finding if an object that varve does not serve may change an answer; else nil.
+func Touching(ctx context.Context, p *past.Past, view fsm.View, a *verdict.Answer) *finding.Finding {
+	objects := unjudged(ctx, p, view)
+	if objects == nil {
 		return nil
 	}
-	return &finding.Finding{Kind: finding.Unjudged, Detail: found}
+	ends := []recorded.End{endOf(a.From), endOf(a.To)}
+	if a.Service != nil {
+		ends = append(ends, recorded.End{Service: a.Service.Ref})
+	}
+	for _, b := range evidence.Backends(a) {
+		ends = append(ends, endOf(b.To))
+	}
+	for _, end := range ends {
+		if found := recorded.Touching(view, objects, end); found != "" {
+			return &finding.Finding{Kind: finding.Unjudged, Detail: found}
+		}
+	}
+	return nil
+}
+
+func endOf(p verdict.Party) recorded.End {
+	end := recorded.End{Addr: p.Addr, Service: p.Service}
+	if p.Endpoint != nil {
+		end.Pod = p.Endpoint.Ref
+	}
+	if p.Node != nil {
+		end.Node = p.Node.Name
+	}
+	return end
+}
+
+// Lacking returns a finding if the log lacks a pod or a Service of one of some names, because varve does not serve it; else nil.
+func Lacking(ctx context.Context, p *past.Past, view fsm.View, names ...fsm.EndpointRef) *finding.Finding {
+	objects := unjudged(ctx, p, view)
+	for _, ref := range names {
+		if found := cmp.Or(objects[recorded.PodKey(ref)], objects[recorded.ServiceKey(fsm.ServiceRef(ref))]); found != "" {
+			return &finding.Finding{Kind: finding.Unjudged, Detail: found}
+		}
+	}
+	return nil
+}
+
+// Near returns a finding for each object that varve does not serve, and that may matter to the policies of the namespaces
+// which a function accepts. A pod, a node or a Service may be a peer of any. Found has the object's namespace, or "".
+func Near(ctx context.Context, p *past.Past, view fsm.View, matters func(namespace string) bool) (all []*finding.Finding) {
+	objects := unjudged(ctx, p, view)
+	for _, key := range slices.Sorted(maps.Keys(objects)) {
+		namespace := key
+		if strings.Contains(key, "/") {
+			namespace = ""
+		}
+		if matters(namespace) {
+			all = append(all, &finding.Finding{Kind: finding.Unjudged, Detail: objects[key], Found: []string{namespace}})
+		}
+	}
+	return all
 }
 
 // byDesign returns a finding if a NetworkPolicy leaves the verdict to the CNI, or only the CNI knows the DNS responses.

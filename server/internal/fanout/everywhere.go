@@ -48,6 +48,36 @@ func (n Nodes) Behind(ctx context.Context, revision log.Revision) []*varvev1.Nod
 	return behind
 }
 
+// confirmTimeout is how long a question waits for a node to confirm a revision.
+const confirmTimeout = time.Second
+
+// Unconfirmed is a node that has not confirmed a revision.
+type Unconfirmed struct {
+	Name    string
+	Answers bool // its agent runs, and can be reached
+}
+
+// Unconfirmed returns those of some other nodes that do not confirm a revision at once, sorted by name.
+func (n Nodes) Unconfirmed(ctx context.Context, names []string, revision log.Revision) (all []Unconfirmed) {
+	chosen := slices.DeleteFunc(slices.Clone(n.Targets(ctx)), func(o Node) bool { return !slices.Contains(names, o.Name) })
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	Ask(ctx, func() []Node { return chosen }, func(ctx context.Context, o Node) (answers bool, err error) {
+		peer := varvev1connect.NewPeerServiceClient(o.HTTP, o.URL)
+		if _, err := peer.InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: 1})); err != nil {
+			return false, err
+		}
+		_, err = peer.InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
+		return true, err
+	}, func(node string, answers bool, err error) {
+		if err != nil {
+			all = append(all, Unconfirmed{node, answers})
+		}
+	})
+	slices.SortFunc(all, func(a, b Unconfirmed) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
 // inForceAt waits until a revision is in force on another node. To find out whether the node is reachable, it
 // first asks for revision 1, which is in force everywhere.
 func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revision log.Revision) error {

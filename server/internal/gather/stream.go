@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/fanin"
+	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/fanout"
@@ -41,6 +42,7 @@ type Stream[T any] struct {
 	// Read sends the entries of a node. other is nil for this node.
 	Read         func(ctx context.Context, other *fanout.Node, part fanin.Part, send func(T) error) error
 	SendCoverage func(*varvev1.Coverage) error
+	WithDoubts   bool // as in ObserveRequest
 
 	mu    sync.Mutex
 	nodes map[string]*varvev1.NodeCoverage
@@ -96,6 +98,7 @@ func (c *Stream[T]) Run(ctx context.Context, s *Nodes) error {
 	if fanout.AsksAll(ctx) {
 		s.Names(ctx) // it catches up with the leader
 	}
+	askedNS := s.Records.Now().UnixNano()
 	c.nodes = map[string]*varvev1.NodeCoverage{}
 	c.Sources = func() []fanin.Source[T] { return c.sources(ctx, s) }
 	first, live := c.Sources(), false
@@ -104,7 +107,14 @@ func (c *Stream[T]) Run(ctx context.Context, s *Nodes) error {
 	}
 	c.Live = func() error {
 		live = true
-		return c.SendCoverage(c.coverage(s))
+		covered := c.coverage(s)
+		if c.WithDoubts {
+			if err := s.markGone(ctx, covered, askedNS, s.Former(ctx, c.Period)); err != nil {
+				return err
+			}
+			covered.Doubts = unseen.OfCoverage(covered)
+		}
+		return c.SendCoverage(covered)
 	}
 	c.State = func(node string, err error) error {
 		ownBeforeLive := node == s.Node && !live

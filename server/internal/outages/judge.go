@@ -3,10 +3,12 @@ package outages
 import (
 	"cmp"
 	"context"
+	"strings"
 
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/lookups"
 )
@@ -37,9 +39,12 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 		q.To = f.Dst.String()
 		why, err = fi.why(ctx, f, q)
 	}
+	cut := flowcontext.CutFields(&f.Request)
 	switch {
 	case err != nil:
 		return nil, Failed(err)
+	case cut != nil && why.Answer.Egress.Requests != nil, cut != nil && why.Answer.Ingress.Requests != nil:
+		return nil, &finding.Finding{Kind: finding.CutText, Reason: strings.Join(cut, " and ")}
 	case request && dropped && why.Outcome == audit.Allowed:
 		const lacks = "the record lacks queries, headers, and TLS connections without a server name"
 		return nil, &finding.Finding{Kind: finding.Unrecorded, Detail: cmp.Or(f.Request.Problem, lacks)}

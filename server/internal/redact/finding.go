@@ -66,6 +66,15 @@ func (s sight) finding(f *finding.Finding, asked string) *finding.Finding {
 	return out
 }
 
+// doubts filters a list of doubts. One that loses its sentence still counts.
+func (s sight) doubts(all []*finding.Finding, asked string) []*finding.Finding {
+	visible := finding.Doubts(s.findings(all, asked)...)
+	if len(visible) < len(all) {
+		return finding.Doubts(append(visible, &finding.Finding{Kind: finding.HiddenDoubt})...)
+	}
+	return visible
+}
+
 // whyFindings filters the findings of an answer. A shorter sentence stands for a verdict or a caveat that is left out.
 func (s sight) whyFindings(all []*finding.Finding, asked, reason string) []*finding.Finding {
 	var visible []*finding.Finding

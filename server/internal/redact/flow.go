@@ -7,6 +7,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/feature/tenant"
+	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/server/internal/convert"
 )
 
@@ -141,6 +142,9 @@ func coverage(c *varvev1.Coverage) *varvev1.Coverage {
 			SummariesUntilUnixNs: n.SummariesUntilUnixNs,
 			Gaps:                 each(n.Gaps, gap),
 		})
+	}
+	if c.Doubts != nil {
+		out.Doubts = unseen.OfCoverage(out)
 	}
 	return out
 }

@@ -2,21 +2,19 @@ package redact
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/tenant"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/applyplan"
 	"github.com/varve-net/varve/server/internal/convert"
 )
-
-func manifestsOf(req *varvev1.AuditReplayRequest) []*varvev1.ReplayManifest {
-	return append([]*varvev1.ReplayManifest{{Source: req.Source, Text: req.Manifest}}, req.Manifests...)
-}
 
 // checkReplay accepts only objects in the reader's namespaces.
 func checkReplay(l *tenant.Limit, req *varvev1.AuditReplayRequest) error {
@@ -24,10 +22,8 @@ func checkReplay(l *tenant.Limit, req *varvev1.AuditReplayRequest) error {
 	if req.AgainstRecord {
 		return access.Denied("against_record: only a reader of the whole cluster may ask for that")
 	}
-	for _, m := range manifestsOf(req) {
-		if err := s.checkManifest(m); err != nil {
-			return err
-		}
+	if err := s.checkFiles(applyplan.OfReplay(req)); err != nil {
+		return err
 	}
 	for i, pb := range req.Delete {
 		ref, err := policy.RefFromPB(pb)
@@ -42,30 +38,24 @@ func checkReplay(l *tenant.Limit, req *varvev1.AuditReplayRequest) error {
 	return nil
 }
 
-func (s sight) checkManifest(m *varvev1.ReplayManifest) error {
-	if m.Text == "" {
-		return nil
+// checkFiles refuses foreign objects, and a prune, since the set may have some.
+func (s sight) checkFiles(apply *varvev1.ApplyObjectsRequest) error {
+	if apply.Prune {
+		return access.Denied("prune: only a reader of the whole cluster may test that; name the policies with --delete")
 	}
-	policies, _, err := policy.Parse(m.Source, []byte(m.Text), policy.Options{})
+	folder, err := applyplan.Read(apply.Files, applyplan.Defaults{Namespace: apply.Namespace})
 	if err != nil {
-		return apierr.FromPolicy(err)
+		return apierr.FromFiles(err)
 	}
-	for _, p := range policies {
-		if !s.ownsPolicy(p.Ref) {
-			return s.errForeignObject(p.Ref.String())
+	for _, stream := range slices.Sorted(maps.Keys(folder.Objects)) {
+		o := folder.Objects[stream]
+		if o.Policy != nil && !s.ownsPolicy(o.Policy.Ref) {
+			return s.errForeignObject(o.Policy.Ref.String())
 		}
-	}
-	// A replay tells whether a Service or a Namespace differs from the cluster's.
-	for o, err := range (input.File{Text: []byte(m.Text)}).Objects() {
-		if err != nil {
-			return apierr.Invalid("%s: %v", m.Source, err)
-		}
-		namespace := cmp.Or(o.Namespace, "default")
-		if o.Kind == "Namespace" {
-			namespace = o.Name
-		}
-		if (o.Class == input.Service || o.Kind == "Namespace") && !s.limit.Sees(namespace, s.atNS) {
-			return s.errForeignObject(o.Kind + " " + o.Name)
+		namespace := cmp.Or(o.GetNamespace().GetName(), o.GetService().GetSet().GetRef().GetNamespace(), o.GetBackends().GetRef().GetNamespace(),
+			o.GetExport().GetRef().GetNamespace())
+		if o.Policy == nil && (namespace == "" || !s.limit.Sees(namespace, s.atNS)) {
+			return s.errForeignObject(stream)
 		}
 	}
 	return nil
@@ -98,6 +88,7 @@ func replayReply(l *tenant.Limit, req *varvev1.AuditReplayRequest, r *varvev1.Au
 		Coverage:        coverage(r.Coverage),
 		Groups:          each(r.Groups, visible),
 		UndecidedGroups: each(r.UndecidedGroups, visible),
+		Plan:            ownPlan(r.Plan),
 	}
 	for _, g := range out.Groups {
 		out.DifferingFlows += g.Flows
@@ -107,7 +98,26 @@ func replayReply(l *tenant.Limit, req *varvev1.AuditReplayRequest, r *varvev1.Au
 		out.UndecidedFlows += g.Flows
 		out.UndecidedEvents += g.Events
 	}
+	doubts := slices.DeleteFunc(slices.Clone(r.Doubts), func(f *finding.Finding) bool { return f.Kind == finding.FlowsUndecided })
+	if out.UndecidedFlows > 0 {
+		doubts = append(doubts, &finding.Finding{Kind: finding.FlowsUndecided, Count: out.UndecidedFlows})
+	}
+	out.Doubts = present(l).doubts(doubts, "")
 	return out, nil
+}
+
+// ownPlan has the objects of the reader's files. The others of the set, and the warnings about sets, may be foreign.
+func ownPlan(plan *varvev1.ApplyObjectsResponse) *varvev1.ApplyObjectsResponse {
+	if plan == nil {
+		return nil
+	}
+	out := &varvev1.ApplyObjectsResponse{Set: plan.Set}
+	for _, o := range plan.Objects {
+		if o.Source != "" {
+			out.Objects = append(out.Objects, &varvev1.AppliedObject{Stream: o.Stream, Action: o.Action, Source: o.Source, Line: o.Line})
+		}
+	}
+	return out
 }
 
 // group returns nil for foreign flows. A group without flows stays, since it says that the answer is incomplete.
@@ -165,10 +175,10 @@ func missing(req *varvev1.AuditReplayRequest, what string) string {
 		return "meaning of a policy that varve cannot judge"
 	}
 	header, isHeader := strings.CutPrefix(what, "header ")
-	inManifest := func(m *varvev1.ReplayManifest) bool {
+	inManifest := func(m *varvev1.ManifestFile) bool {
 		return strings.Contains(strings.ToLower(m.Text), strings.ToLower(header))
 	}
-	if isHeader && !slices.ContainsFunc(manifestsOf(req), inManifest) {
+	if isHeader && !slices.ContainsFunc(applyplan.OfReplay(req).Files, inManifest) {
 		return "a header"
 	}
 	return what

@@ -78,7 +78,7 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 		Evidence:    s.evidence(w, ownClient),
 		Diagnosis:   s.diagnosis(w),
 	}
-	out.Findings = s.whyFindings(w.Findings, w.Service.GetName(), w.Reason)
+	out.Findings, out.Doubts = s.whyFindings(w.Findings, w.Service.GetName(), w.Reason), s.doubts(w.Doubts, w.Service.GetName())
 	if slices.ContainsFunc(w.Diagnosis.GetCauses(), func(e *varvev1.AuditEvent) bool { return !s.ownsEvent(e) }) {
 		out.Findings = append(out.Findings, &finding.Finding{Kind: finding.AskOwner})
 	}

@@ -41,12 +41,13 @@ func Open(
 	nodes := nodeIdentities(view, node)
 	var all []flows.Key
 	err := entries(ctx, func(f datapath.Flow) error {
-		isPing := f.Protocol == policy.ProtoICMP || f.Protocol == policy.ProtoICMPv6
-		ended := f.ExpiresIn <= 0 || (f.SrcTCP|f.DstTCP)&(abi.TCPRst|abi.TCPFin) != 0
-		if ended || f.Denied || f.Proxy || isPing || !f.SeenReply {
+		if !isOpen(&f) {
 			return nil
 		}
 		key := flows.Key{Src: f.Src.Addr(), Dst: f.Dst.Addr(), Protocol: f.Protocol, Port: f.Dst.Port()}
+		if echo, isPing := echoRequest[f.Protocol]; isPing {
+			key.Port = echo
+		}
 		key.SrcName, key.DstName = nameAt(key.Src), nameAt(key.Dst)
 		key.SrcIdentity, key.DstIdentity = f.SrcIdentity, nodes[key.Dst]
 		hidden := f.Hidden && f.SrcIdentity != abi.IdentityHost && f.SrcIdentity < abi.IdentityFirstDynamic
@@ -65,12 +66,25 @@ func Open(
 		}
 		ofProxy := key.SrcName == "" && f.SrcIdentity >= abi.IdentityFirstDynamic // the client's own connection is there too
 		first := ownprobe.Flow{SrcIdentity: f.SrcIdentity, Src: key.Src, Dst: key.Dst, Protocol: key.Protocol, Port: key.Port}
-		if !ofProxy && !ownprobe.IsEntry(view, first, f.Src.Port(), false) {
+		if !ofProxy && !ownprobe.IsEntry(view, first, f.Src.Port(), f.SeenReply && f.SrcTCP&abi.TCPFin == 0) {
 			all = append(all, key)
 		}
 		return nil
 	})
 	return all, err
+}
+
+// echoRequest has the only types of ICMP that have entries.
+var echoRequest = map[uint8]uint16{policy.ProtoICMP: 8, policy.ProtoICMPv6: 128}
+
+// isOpen reports whether an entry may still carry data. A stream of datagrams needs no reply, and TCP may send in one direction
+// after a FIN. The record has each query to the DNS proxy.
+func isOpen(f *datapath.Flow) bool {
+	closed := (f.SrcTCP|f.DstTCP)&abi.TCPRst != 0 || f.SrcTCP&f.DstTCP&abi.TCPFin != 0
+	hasHandshake := f.Protocol == policy.ProtoTCP || f.Protocol == policy.ProtoSCTP
+	neverOpened := f.Refused || (hasHandshake && !f.SeenReply)
+	ended := f.ExpiresIn <= 0 || closed || f.Denied
+	return !ended && !neverOpened && !f.Proxy
 }
 
 // nodeIdentities returns the identities that the addresses of all nodes have on one node.
@@ -124,7 +138,6 @@ func usefulOpen(open []flows.Key, view fsm.View, node, namespace string) (out []
 			continue
 		}
 		if !isGone(k.Src, k.SrcName) && !isGone(k.Dst, k.DstName) && hasEndIn(&k, namespace) {
-			k.Direction = abi.Ingress // the server has answered
 			out = append(out, k)
 		}
 	}

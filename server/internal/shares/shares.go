@@ -13,8 +13,6 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
-	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/traffic"
 )
 
@@ -23,7 +21,8 @@ const maxSamples = 5
 
 // Proto converts a node's part to the API's message.
 func Proto(r *audit.NodeReplay, names *traffic.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
-	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld, FindsUndecided: true}
+	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld}
+	out.FindsUndecided, out.TakesObjects = true, true
 	for _, s := range r.Shares {
 		share := &varvev1.ReplayShare{ClientNode: s.ClientNode, ServerNode: s.ServerNode, AtServer: s.AtServer, Flows: s.Flows, Events: s.Events}
 		for _, g := range slices.Concat(s.Groups, s.Undecided) {
@@ -58,41 +57,6 @@ func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplay
 		out.Port = strings.Replace(out.Port, fmt.Sprint(g.Port, "/"), fmt.Sprint(g.Port, "-", g.LastPort, "/"), 1)
 	}
 	return out
-}
-
-// DoubtOldNode adds an undecided group to the part of an agent that does not find undecided flows, if there can be any.
-func DoubtOldNode(part *varvev1.ReplayNodeResult, node string, what audit.PolicyOverride, view fsm.View) {
-	if part.FindsUndecided {
-		return
-	}
-	policies := slices.Clone(what.Set)
-	for p := range view.Policies() {
-		policies = append(policies, p.Policy)
-	}
-	isGroup := func(ref policy.Ref) bool { return ref.Kind == policy.KindCiliumCIDRGroup } // it ignores their changes
-	changesGroup := slices.ContainsFunc(what.Delete, isGroup) ||
-		slices.ContainsFunc(what.Set, func(p *policy.Policy) bool { return isGroup(p.Ref) })
-	if changesGroup || slices.ContainsFunc(policies, looksBeyondPackets) {
-		part.Shares = append(part.Shares, &varvev1.ReplayShare{Groups: []*varvev1.AuditReplayGroup{{
-			From:    anything,
-			To:      anything,
-			Port:    anything,
-			Was:     audit.Allowed.String(),
-			Is:      undecided,
-			Because: "the agent of node " + node + " is too old to find undecided flows; upgrade it",
-			Samples: []string{"any connection"},
-			Missing: []string{"undecided flows of node " + node},
-		}}})
-	}
-}
-
-// looksBeyondPackets reports whether a policy needs more than the addresses and ports of containers' connections.
-func looksBeyondPackets(p *policy.Policy) bool {
-	inRule := func(r policy.Rule) bool {
-		return slices.ContainsFunc(r.Ports, func(x policy.Port) bool { return x.DNS != nil || x.L7 != nil }) ||
-			slices.ContainsFunc(r.Peers, func(x policy.Peer) bool { return x.FQDN.String() != "" })
-	}
-	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes || slices.ContainsFunc(s.Rules, inRule) })
 }
 
 // route is a pair of nodes.

@@ -1,12 +1,13 @@
 package states
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"slices"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
@@ -15,15 +16,6 @@ import (
 	"github.com/varve-net/varve/server/internal/doubt"
 	"github.com/varve-net/varve/verdict"
 )
-
-// Doubts says what kernels did otherwise than the log at the time of an answer, or what a recorder cannot know.
-func (r *Reader) Doubts(ctx context.Context, a *verdict.Answer, askedNS int64) []*finding.Finding {
-	all := finding.Of(r.Undecided(ctx, a, askedNS), &finding.Finding{Kind: finding.Recorder})
-	if !r.isRecorder() {
-		all = finding.Of(r.notInForce(a, askedNS), nodesWords(fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)))
-	}
-	return slices.DeleteFunc(all, func(f *finding.Finding) bool { return f == nil })
-}
 
 func (r *Reader) notInForce(a *verdict.Answer, askedNS int64) *finding.Finding {
 	if r.NotInForce == nil {
@@ -42,22 +34,14 @@ func nodesWords(text string) *finding.Finding {
 
 func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
 
-// Undecided returns why a recorder cannot know what the cluster's CNI does with a connection; else nil.
-func (r *Reader) Undecided(ctx context.Context, a *verdict.Answer, askedNS int64) *finding.Finding {
-	if !r.isRecorder() {
-		return nil
-	}
-	if stale := r.notInForce(a, askedNS); stale != nil {
-		return stale
-	}
-	return doubt.About(ctx, r.Past, a, askedNS)
-}
-
 // DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
-func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment) error {
+func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment, ends party.Pair) error {
 	why := nodesWords(fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS))
 	if r.isRecorder() {
 		why = doubt.Missed(ctx, r.Past, at.Revision, at.AskedNS)
+	}
+	if view, err := r.Past.View(ctx, at.Revision); err == nil { // the question has read it before
+		why = cmp.Or(why, doubt.Lacking(ctx, r.Past, view, ends.From.Ref, ends.To.Ref, fsm.EndpointRef(ends.To.Service)))
 	}
 	if why == nil { // the log may not have this node's note yet
 		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -41,6 +42,11 @@ type Reader struct {
 	// NotInForce and LockedDown are those of server.Config.
 	NotInForce func(answer *verdict.Answer, askedNS int64) string
 	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
+	// Current returns why this node may lack new events of its cluster. Reported returns the revision that each node has last
+	// told the leader. Both are nil without a cluster.
+	Current    func() error
+	Reported   func(context.Context) map[string]log.Revision
+	OtherNodes fanout.Nodes
 }
 
 // State is the state that a request is about: the current one, or one of the past.

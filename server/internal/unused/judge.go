@@ -11,9 +11,8 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/model/portless"
-	"github.com/varve-net/varve/internal/view/ownprobe"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -90,29 +89,8 @@ func (j *Judge) Recorded(f *flows.Flow) error {
 	return err
 }
 
-// Open adds an entry of conntrack, which was read at the time nowNS.
-func (j *Judge) Open(f datapath.Flow, nowNS int64) error {
-	closed := (f.SrcTCP|f.DstTCP)&abi.TCPRst != 0 || f.SrcTCP&f.DstTCP&abi.TCPFin != 0
-	if f.ExpiresIn <= 0 || f.Denied || closed {
-		return nil
-	}
-	key := flows.Key{Src: f.Src.Addr(), Dst: f.Dst.Addr(), SrcIdentity: f.SrcIdentity, Protocol: f.Protocol, Port: f.Dst.Port()}
-	switch f.Protocol { // only echo requests have entries
-	case policy.ProtoICMP:
-		key.Port = 8
-	case policy.ProtoICMPv6:
-		key.Port = 128
-	}
-	first := ownprobe.Flow{SrcIdentity: f.SrcIdentity, Src: key.Src, Dst: key.Dst, Protocol: key.Protocol, Port: key.Port}
-	if ownprobe.IsEntry(j.history.View, first, f.Src.Port(), f.SeenReply && f.SrcTCP&abi.TCPFin == 0) {
-		return nil
-	}
-	if e := j.endpointAt(key.Src); e != nil {
-		key.SrcName = e.Ref.String()
-	}
-	if e := j.endpointAt(key.Dst); e != nil {
-		key.DstName = e.Ref.String()
-	}
+// Open adds a connection that was open at the time nowNS.
+func (j *Judge) Open(key flows.Key, nowNS int64) error {
 	all, err := j.credits(key, true)
 	for _, ns := range all {
 		*ns = max(*ns, nowNS)
@@ -296,6 +274,9 @@ func (j *Judge) credit(
 func (j *Judge) allows(requests string, r *flows.Request) (bool, error) {
 	if requests == "" || r.Protocol == "" {
 		return requests == "", nil
+	}
+	if flowcontext.CutFields(r) != nil { // each rule may have allowed the whole request
+		return true, nil
 	}
 	for text := range strings.SplitSeq(requests, "\n") {
 		m, err := j.matcher(text)

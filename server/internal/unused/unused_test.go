@@ -2,12 +2,9 @@ package unused_test
 
 import (
 	"fmt"
-	"net/netip"
 	"testing"
-	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
@@ -71,15 +68,10 @@ func TestRulesThatMovedOrAreYoung(t *testing.T) {
 func TestAnOpenConnectionUsesItsRule(t *testing.T) {
 	c := shop(t)
 	c.policy(t, "db", "db", "ingress: ["+from("web", 80)+", "+from("web", 81)+", "+from("web", 82)+"]")
-	entry := func(port uint16, client, server uint8) func(*unused.Judge) error {
-		return func(j *unused.Judge) error {
-			return j.Open(dataplane.Flow{
-				Src: netip.AddrPortFrom(c.addrs["web"], 40000), Dst: netip.AddrPortFrom(c.addrs["db"], port),
-				Protocol: policy.ProtoTCP, ExpiresIn: time.Hour, SrcTCP: client, DstTCP: server,
-			}, 300)
-		}
+	open := func(port uint16) func(*unused.Judge) error {
+		return func(j *unused.Judge) error { return j.Open(c.flow("web", "db", port, 0).Key, 300) }
 	}
-	expect(t, c.find(nil, entry(80, 0, 0), entry(81, abi.TCPFin, 0), entry(82, abi.TCPFin, abi.TCPFin)), "db ingress[2]: idle")
+	expect(t, c.find(nil, open(80), open(81)), "db ingress[2]: idle")
 }
 
 func TestDefaultDeny(t *testing.T) {

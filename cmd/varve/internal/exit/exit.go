@@ -25,8 +25,7 @@ const (
 	No      = 1
 	Usage   = 2
 	Failure = 3
-	// Incomplete is for an answer about the cluster that lacks some node, whatever the others say, for one whose
-	// period has flows that are gone, and for an undecided replay.
+	// Incomplete is for an answer with doubts: varve could not see something that may change it. Package conclude gives it.
 	Incomplete = 4
 )
 
@@ -177,20 +176,4 @@ func FindingLine(source string, line uint32, path, problem, remedy string) strin
 		b.WriteString("; " + remedy)
 	}
 	return b.String()
-}
-
-// IfIncomplete returns the error for an answer that lacks some node or flows, and else otherwise. The output explains it.
-func IfIncomplete(c *varvev1.Coverage, otherwise error) error {
-	if c.GetIncomplete() || c.GetFlowsGone() {
-		return &Error{Code: Incomplete}
-	}
-	return otherwise
-}
-
-// OfReplay is [IfIncomplete] for a replay, which may be nil. There a known difference counts more than flows that are gone.
-func OfReplay(r *varvev1.AuditReplayResponse, otherwise error) error {
-	if r.GetDifferingFlows() > 0 && !r.GetCoverage().GetIncomplete() {
-		return ErrNo
-	}
-	return IfIncomplete(r.GetCoverage(), otherwise)
 }

@@ -1,9 +1,11 @@
-// Package folder makes the request with which `varve apply` and `varve diff` send a folder of manifests.
+// Package folder makes the request with which `varve apply`, `varve diff` and `varve audit replay` send a folder of manifests.
 package folder
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -17,12 +19,14 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/tree"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/model/setname"
+	"github.com/varve-net/varve/policy"
 )
 
-// Flags are those that both commands have.
+// Flags are those that these commands have.
 type Flags struct {
+	Namespace       string // the default of its flag
 	files           []string
-	set, namespace  string
+	set             string
 	prune, takeOver bool
 }
 
@@ -34,7 +38,11 @@ func (f *Flags) AddTo(cmd *cobra.Command) {
 		"name of the set that the objects join (default: default, or with a team's certificate team/ and its name)")
 	flags.BoolVar(&f.prune, "prune", false, "delete the objects of the set that the files no longer have")
 	flags.BoolVar(&f.takeOver, "take-over", false, "take the objects out of all other sets, as after renaming a set")
-	flags.StringVarP(&f.namespace, "namespace", "n", "", "namespace of objects that name none (default: default)")
+	usage := "namespace of objects that name none"
+	if f.Namespace == "" {
+		usage += " (default: default)"
+	}
+	flags.StringVarP(&f.Namespace, "namespace", "n", f.Namespace, usage)
 	for _, name := range []string{"set", "namespace"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}
@@ -80,7 +88,7 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 	}
 	folder := &Folder{
 		paths:   paths,
-		Request: &varvev1.ApplyObjectsRequest{Set: f.set, Prune: f.prune, TakeOver: f.takeOver, Namespace: f.namespace},
+		Request: &varvev1.ApplyObjectsRequest{Set: f.set, Prune: f.prune, TakeOver: f.takeOver, Namespace: f.Namespace},
 	}
 	for path := range t.Deployed {
 		folder.used = append(folder.used, path)
@@ -102,6 +110,18 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 		return nil, exit.Nof("%s\nnothing was changed", strings.Join(human.FirstOf(problems, "more problems"), "\n"))
 	}
 	return folder, nil
+}
+
+// AskReplay puts the folder into a request for a replay. Only a single file is also tested against the past.
+func (f *Folder) AskReplay(req *varvev1.AuditReplayRequest) {
+	req.Apply = f.Request
+	info, err := os.Stat(f.paths[0]) // standard input has none
+	isFolder := err == nil && info.IsDir()
+	req.OnlyChange = isFolder || len(f.paths) > 1 || f.Request.Prune
+	isPlain := !f.Request.Prune && cmp.Or(f.Request.Namespace, policy.DefaultName) == policy.DefaultName
+	if files := f.Request.Files; len(files) == 1 && isPlain { // an agent of release 2a528011 reads only this
+		req.Source, req.Manifest = files[0].Name, files[0].Text
+	}
 }
 
 // take adds the files to the request, and returns the problems of the others.
@@ -134,7 +154,7 @@ func Warn(out *output.Printer, resp *varvev1.ApplyObjectsResponse) {
 
 // Warnings returns the warnings of a response as lines.
 func Warnings(resp *varvev1.ApplyObjectsResponse) (lines []string) {
-	for _, w := range resp.Warnings {
+	for _, w := range resp.GetWarnings() {
 		lines = append(lines, exit.FindingLine(w.Source, w.Line, w.Path, w.Problem, w.Remedy))
 	}
 	return lines

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/internal/selector"
 	"github.com/varve-net/varve/policy"
@@ -24,9 +25,9 @@ type Change struct {
 	// Set has the policies of the new side that the old one lacks or has otherwise. Deleted has those that it drops.
 	Set     []*policy.Policy
 	Deleted []policy.Ref
-	// Undecided names objects that change in a way that the comparison may not see.
-	Undecided []string
-	Warnings  []string
+	// Doubts name objects that change in a way that the comparison may not see.
+	Doubts   []*finding.Finding
+	Warnings []string
 
 	sides [2]*Side
 	base  fsm.View
@@ -35,7 +36,7 @@ type Change struct {
 // Combine lays each side over a cluster, which may be empty. Whatever either side has replaces the cluster's object of
 // that name on both sides. enforcement is for the workloads that are not in the cluster.
 func Combine(sides [2]*Side, cluster fsm.View, enforcement fsm.Enforcement) (*Change, error) {
-	c := &Change{sides: sides, base: cluster, Undecided: undecided(sides)}
+	c := &Change{sides: sides, base: cluster, Doubts: undecided(sides)}
 	c.Complete = !sides[0].incomplete && !sides[1].incomplete && len(sides[0].opaque)+len(sides[1].opaque) == 0
 	c.Unread = unreadOf(sides)
 	c.Cluster, c.Enforcement = cluster.Cluster(), enforcement
@@ -75,7 +76,7 @@ func Combine(sides [2]*Side, cluster fsm.View, enforcement fsm.Enforcement) (*Ch
 	for side, all := range overlay(policies, before, after) {
 		c.Policies[side] = slices.SortedFunc(maps.Values(all), func(a, b *policy.Policy) int { return a.Ref.Compare(b.Ref) })
 	}
-	c.Undecided = append(c.Undecided, c.unusedGroups()...)
+	c.Doubts = append(c.Doubts, c.unusedGroups()...)
 	c.resolve()
 	c.locate()
 	c.addWorkloads()

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/tree"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/reduce"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -232,8 +233,8 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 	return nil
 }
 
-// undecided returns the names of the opaque objects that are not the same on both sides.
-func undecided(sides [2]*Side) []string {
+// undecided returns a doubt for each of the opaque objects that are not the same on both sides.
+func undecided(sides [2]*Side) (doubts []*finding.Finding) {
 	names := map[string]bool{}
 	for i, s := range sides {
 		for content, name := range s.opaque {
@@ -245,7 +246,11 @@ func undecided(sides [2]*Side) []string {
 	for _, name := range relabelled(sides) {
 		names[name] = true
 	}
-	return slices.Sorted(maps.Keys(names))
+	for _, text := range slices.Sorted(maps.Keys(names)) {
+		name, why, _ := strings.Cut(text, ": ") // a gap has the text of its error
+		doubts = append(doubts, policydiff.Doubt(name, why))
+	}
+	return doubts
 }
 
 func hasSpec(o input.Object) bool {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -102,8 +103,9 @@ func (c *Change) dropRangesWithoutNodes() {
 
 // unusedGroups returns the groups of ranges that change, although no policy refers to them. Without a cluster, the
 // policies that do so may be elsewhere.
-func (c *Change) unusedGroups() (undecided []string) {
+func (c *Change) unusedGroups() (doubts []*finding.Finding) {
 	all := slices.Concat(c.Policies[:]...)
+	var unused []string
 	for _, g := range all {
 		if g.CIDRGroup == nil || c.base.Revision() > 0 {
 			continue
@@ -116,11 +118,14 @@ func (c *Change) unusedGroups() (undecided []string) {
 			return peer.CIDRGroups != nil && peer.CIDRGroups.Selects(g.Ref.Name, g.CIDRGroup)
 		}
 		if !slices.ContainsFunc(all, func(p *policy.Policy) bool { return p.RefersTo(selects) }) {
-			undecided = append(undecided, g.Ref.String()+": no policy of the input refers to this group, but others may")
+			unused = append(unused, g.Ref.String())
 		}
 	}
-	slices.Sort(undecided)
-	return slices.Compact(undecided)
+	slices.Sort(unused)
+	for _, group := range slices.Compact(unused) {
+		doubts = append(doubts, policydiff.Doubt(group, "no policy of the input refers to this group, but others may"))
+	}
+	return doubts
 }
 
 // resolveRule replaces the references of a rule by their members. differs has each reference, and says whether the two

@@ -109,7 +109,7 @@ func TestSilenceIsRight(t *testing.T) {
 		sets, edited := drawEdit(t)
 		pods := []*eventpb.EndpointCreated{drawPod(t, 0)}
 		r := compareSides(t, pods, sets, rapid.Bool().Draw(t, "known only"), rapid.Bool().Draw(t, "complete"))
-		if len(r.Changes)+len(r.Undecided) > 0 {
+		if len(r.Changes)+len(r.Doubts) > 0 {
 			return
 		}
 		ends := []string{nodeAddr.String()}
@@ -180,7 +180,8 @@ func facts(r *policydiff.Result) map[string]bool {
 			}
 		}
 	}
-	for _, text := range r.Undecided {
+	for _, f := range r.Doubts {
+		text := f.Name + ": " + f.Detail
 		all[text] = true
 	}
 	return all

@@ -22,6 +22,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -154,13 +155,18 @@ type Change struct {
 type Result struct {
 	Parties []Party
 	Changes []Change // by kind; then those with the most parties first
-	// Undecided has "RULE: reason" for each changed rule that has no change, and may still have an effect.
-	Undecided []string
+	// Doubts name each changed rule that has no change, and may still have an effect.
+	Doubts []*finding.Finding
 	// Refused has the changed rules that have no effect because the other end refuses all their connections.
 	Refused []string
 	// PortlessOpened and PortlessClosed name the pods that the last policy stops, or the first one begins, to select.
 	// Only that decides about their protocols without ports.
 	PortlessOpened, PortlessClosed []string
+}
+
+// Doubt returns the doubt that the effect of a file, an object or a rule is not known. why may be empty.
+func Doubt(name, why string) *finding.Finding {
+	return finding.Doubts(&finding.Finding{Kind: finding.Unread, Name: name, Detail: why})[0]
 }
 
 // Compare finds the changes. If there are none, and nothing is undecided, the changed rules have no effect on any pod.
@@ -179,7 +185,7 @@ func Compare(in Input) (*Result, error) {
 }
 
 // result finds the changes between all parties of a comparison, and adds those of some probes.
-func (s *standIns) result(c *comparison, probes []*probe, undecided []string) (*Result, error) {
+func (s *standIns) result(c *comparison, probes []*probe, undecided []*finding.Finding) (*Result, error) {
 	for _, profile := range c.profiles {
 		c.classified(profile.members[0])
 	}
@@ -191,10 +197,10 @@ func (s *standIns) result(c *comparison, probes []*probe, undecided []string) (*
 		p.addChanges(c)
 	}
 	r := &Result{
-		Parties:   c.parties,
-		Changes:   c.sortedChanges(),
-		Undecided: undecided,
-		Refused:   slices.Compact(slices.Sorted(slices.Values(s.refused))),
+		Parties: c.parties,
+		Changes: c.sortedChanges(),
+		Doubts:  undecided,
+		Refused: slices.Compact(slices.Sorted(slices.Values(s.refused))),
 	}
 	for i := range r.Changes {
 		s.ports.restoreNames(&r.Changes[i])

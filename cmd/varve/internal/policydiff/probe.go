@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -96,7 +97,7 @@ type conditionalRow struct {
 
 // account gives each statement a row, or a conditional one, or an entry in undecided, unless it has no effect. It tries
 // the parties of c first, and then witnesses. It adds those that have rows to s.used.
-func (s *standIns) account(c *comparison) (probes []*probe, undecided []string, err error) {
+func (s *standIns) account(c *comparison) (probes []*probe, undecided []*finding.Finding, err error) {
 	var questions []*question
 	rules, all := s.rules(), table[string, Party]{numbers: maps.Clone(s.used.numbers), values: slices.Clone(s.used.values)}
 	index, known := newRuleIndex(rules), &probe{standIns: s, parties: c.parties, comparisons: map[assumedAt]*comparison{{}: c}}
@@ -120,9 +121,9 @@ func (s *standIns) account(c *comparison) (probes []*probe, undecided []string, 
 		switch found := wider.find(q, !s.in.KnownOnly); {
 		case found && s.in.KnownOnly:
 			undecided = append(undecided,
-				fmt.Sprint(q.rule, ": it concerns only pods or nodes that are not known; leave out --known-only to see them"))
+				Doubt(q.rule.String(), "it concerns only pods or nodes that are not known; leave out --known-only to see them"))
 		case !found && q.doubt != "":
-			undecided = append(undecided, fmt.Sprint(q.rule, ": ", q.doubt))
+			undecided = append(undecided, Doubt(q.rule.String(), q.doubt))
 		}
 	}
 	probes = []*probe{known, wider}
@@ -131,8 +132,8 @@ func (s *standIns) account(c *comparison) (probes []*probe, undecided []string, 
 			err = cmp.Or(err, c.err)
 		}
 	}
-	slices.Sort(undecided)
-	return probes, slices.Compact(undecided), err
+	slices.SortFunc(undecided, func(a, b *finding.Finding) int { return cmp.Compare(a.Text, b.Text) })
+	return probes, slices.CompactFunc(undecided, func(a, b *finding.Finding) bool { return a.Text == b.Text }), err
 }
 
 func (p *probe) assuming(a assumption, d policy.Direction) *comparison {

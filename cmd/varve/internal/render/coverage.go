@@ -12,14 +12,10 @@ import (
 	"github.com/varve-net/varve/internal/view/recorded"
 )
 
-// CoverageLines says, without colours, which nodes and which period an answer covers, and what it lacks.
+// CoverageLines says, without colours, which nodes and which period an answer covers, and the gaps in their records.
 func CoverageLines(out *output.Printer, c *varvev1.Coverage) []string {
-	var covered, silent, gaps, gone []string
-	var goneUntilNS int64
+	var covered, gaps, gone []string
 	for _, n := range c.GetNodes() {
-		if n.Problem != "" {
-			silent = append(silent, fmt.Sprintf("INCOMPLETE: node %s does not answer: %s", n.Node, n.Problem))
-		}
 		switch {
 		case n.Copied:
 			covered = append(covered, n.Node+" (copy)")
@@ -31,7 +27,6 @@ func CoverageLines(out *output.Printer, c *varvev1.Coverage) []string {
 		for _, g := range n.Gaps {
 			if g.Gone {
 				gone = append(gone, gapLine(out, n.Node, g)+"; these flows are gone")
-				goneUntilNS = max(goneUntilNS, g.ToUnixNs)
 			} else {
 				gaps = append(gaps, gapLine(out, n.Node, g))
 			}
@@ -41,16 +36,7 @@ func CoverageLines(out *output.Printer, c *varvev1.Coverage) []string {
 		human.Plural(len(covered), "node"), strings.Join(human.FirstOf(covered, "more"),
 			", "), out.Time(c.GetFromUnixNs()), out.Time(c.GetToUnixNs()))}
 	lines = append(lines, summariesLine(out, c)...)
-	lines = append(lines, human.FirstOf(append(gone, gaps...), "more gaps; -o json lists them")...)
-	if c.GetFlowsGone() {
-		line := "INCOMPLETE: flows of this period are gone"
-		since := time.Unix(0, goneUntilNS).Add(time.Second).Truncate(time.Second)
-		if since.UnixNano() < c.ToUnixNs {
-			line += "; to leave them out, give --since " + since.UTC().Format(time.RFC3339)
-		}
-		lines = append(lines, line)
-	}
-	return append(lines, human.FirstOf(silent, "more nodes do not answer")...)
+	return append(lines, human.FirstOf(append(gone, gaps...), "more gaps; -o json lists them")...)
 }
 
 func gapLine(out *output.Printer, node string, g *varvev1.FlowGap) string {

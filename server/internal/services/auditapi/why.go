@@ -27,8 +27,7 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// undecided is the outcome where a recorder cannot know what the cluster's CNI does.
-const undecided = "undecided"
+func isPresent(at string) bool { return at == "" || at == "now" }
 
 // Why implements AuditService.
 func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
@@ -55,16 +54,13 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		err = fmt.Errorf("%w%s", err, hints.Party(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
 	}
 	if errors.Is(err, audit.ErrAbsent) {
-		err = s.States.DoubtAbsence(ctx, err, moment)
+		err = s.States.DoubtAbsence(ctx, err, moment, q.ends)
 	}
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	resp := convert.Investigation(view, why)
-	resp.Findings = append(s.States.Doubts(ctx, why.Answer, moment.AskedNS), resp.Findings...)
-	if s.States.Undecided(ctx, why.Answer, moment.AskedNS) != nil {
-		resp.Outcome = undecided
-	}
+	answer.Qualify(resp, s.States.Qualify(ctx, view, why.Answer, moment.AskedNS, isPresent(req.Msg.At)))
 	if locked := s.States.Lockdown(view, why.Answer, moment.AskedNS); locked != nil && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
 		resp.Outcome, resp.Reason = audit.Denied.String(), string(verdict.ResultLockdown)
@@ -82,7 +78,7 @@ func (s *Service) sources(ctx context.Context, at string, moment past.Moment) au
 	_, err := strconv.ParseUint(strings.TrimSpace(at), 10, 64)
 	isRevision := err == nil
 	isNewest := isRevision && moment.Revision == s.Past.Newest()
-	if at == "" || at == "now" || isNewest {
+	if isPresent(at) || isNewest {
 		from.Present, from.UntilNS = true, max(from.UntilNS, s.Evidence.Records.Now().UnixNano())
 		return from
 	}
@@ -171,7 +167,7 @@ func (s *Service) Bisect(
 		return nil, apierr.FromPast(ctx, err)
 	}
 	resp := &varvev1.BisectResponse{Since: uint64(since), At: uint64(at)}
-	if err := s.addResult(ctx, auditor, resp, q, at); err != nil {
+	if err := s.addResult(ctx, auditor, resp, q, isPresent(req.Msg.At)); err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
 	for _, f := range flips {
@@ -205,8 +201,9 @@ func addRevert(ctx context.Context, auditor *audit.Auditor, resp *varvev1.Bisect
 }
 
 // addResult adds the result at the end of a search to the response.
-func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q question, at log.Revision) error {
-	answer, err := auditor.Answer(ctx, q.Question, at)
+func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q question, present bool) error {
+	at := log.Revision(resp.At)
+	a, err := auditor.Answer(ctx, q.Question, at)
 	if errors.Is(err, audit.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
 		resp.Outcome, resp.Reason = audit.Absent.String(), audit.Absent.String()
@@ -216,21 +213,19 @@ func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *v
 	if err != nil {
 		return err
 	}
-	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(answer.Result), answer.Text
-	if why := s.States.Undecided(ctx, answer, q.TimeNS); why != nil {
-		resp.Outcome, resp.Explanation = undecided, answer.Text+" "+finding.Text(why)
-		return nil
-	}
-	if !answer.Allowed() {
-		return nil
-	}
 	view, err := auditor.Past.View(ctx, at)
 	if err != nil {
 		return err
 	}
-	if locked := s.States.Lockdown(view, answer, q.TimeNS); locked != nil {
+	qualified := s.States.Qualify(ctx, view, a, q.TimeNS, present)
+	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(a.Result), a.Text
+	resp.Doubts = qualified.Doubts
+	switch locked := s.States.Lockdown(view, a, q.TimeNS); {
+	case qualified.Undecided():
+		resp.Outcome, resp.Explanation = answer.Undecided, a.Text+" "+finding.Text(resp.Doubts...)
+	case a.Allowed() && locked != nil:
 		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), finding.Text(locked)
-	} else {
+	case a.Allowed():
 		resp.Outcome = audit.Allowed.String()
 	}
 	return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -89,6 +90,17 @@ func (s *Service) Status(
 		}
 	}
 	return connect.NewResponse(out), nil
+}
+
+// Reported returns the last revision of each node that the leader knows. Without an answer it is empty.
+func (s *Service) Reported(ctx context.Context) map[string]log.Revision {
+	all := map[string]log.Revision{}
+	if status, err := s.Status(ctx, connect.NewRequest(new(varvev1.ClusterStatusRequest))); err == nil {
+		for _, n := range status.Msg.Nodes {
+			all[n.Name] = log.Revision(n.Revision)
+		}
+	}
+	return all
 }
 
 // statusAt answers from the log, which does not say who has voted or led, and who was healthy.

@@ -15,6 +15,8 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/manifest"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/feature/unseen"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/setname"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
@@ -86,7 +88,33 @@ func (s *Service) Plan(
 			result.Diff = manifest.DiffObject(result.Stream, result.Before, result.After)
 		}
 	}
+	o.response.Doubts = finding.Doubts(s.States.Stale())
 	return connect.NewResponse(o.response), nil
+}
+
+// Preview plans a request for a replay. It refuses less than Plan: people also test what they will apply with kubectl.
+func (s *Service) Preview(ctx context.Context, req *varvev1.ApplyObjectsRequest) (*applyplan.Plan, error) {
+	c, err := newCall(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	c.folder, err = applyplan.Read(req.Files, applyplan.Defaults{Cluster: s.Cluster, Namespace: req.Namespace})
+	if err != nil {
+		return nil, apierr.FromFiles(err)
+	}
+	have := s.Log.View()
+	plan, err := applyplan.New(have, c.folder, applyplan.Options{
+		Set:        c.set,
+		Prune:      c.Prune,
+		TakeOver:   c.TakeOver,
+		Kubernetes: c.Prune && s.followsKubernetes(have),
+		Permit:     func(*eventpb.Object) error { return nil },
+		NowNS:      time.Now().UnixNano(),
+	})
+	if err != nil {
+		return nil, apierr.FromFiles(err)
+	}
+	return plan, nil
 }
 
 // Apply implements ObjectService.
@@ -107,14 +135,15 @@ func (s *Service) Apply(
 	}
 	if c.Wait {
 		resp.Nodes, resp.Behind = s.OtherNodes.AwaitInForce(ctx, revision)
+		resp.Doubts = unseen.OfApply(resp)
 	} else {
 		resp.Behind = s.OtherNodes.Behind(ctx, revision)
 	}
 	return connect.NewResponse(resp), nil
 }
 
-// read checks a request, and parses its files.
-func (s *Service) read(ctx context.Context, req *varvev1.ApplyObjectsRequest) (*call, error) {
+// newCall checks all of a request but its files.
+func newCall(ctx context.Context, req *varvev1.ApplyObjectsRequest) (*call, error) {
 	c := &call{ApplyObjectsRequest: req, actor: access.ActorFrom(ctx), set: cmp.Or(req.Set, "default")}
 	if req.Set == "" && access.IsDelegate(ctx) { // else an admin's prune would delete the team's policies
 		c.set = setname.From("team/" + access.Holder(c.actor))
@@ -128,8 +157,16 @@ func (s *Service) read(ctx context.Context, req *varvev1.ApplyObjectsRequest) (*
 	if err := policy.CheckNamespace(cmp.Or(req.Namespace, policy.DefaultName)); err != nil {
 		return nil, apierr.Invalid("%v", err)
 	}
+	return c, nil
+}
+
+// read checks a request, and parses its files.
+func (s *Service) read(ctx context.Context, req *varvev1.ApplyObjectsRequest) (*call, error) {
+	c, err := newCall(ctx, req)
+	if err != nil {
+		return nil, err
+	}
 	c.name = nameOf(req)
-	var err error
 	c.folder, err = applyplan.Read(req.Files, applyplan.Defaults{Cluster: s.Cluster, Namespace: req.Namespace})
 	if err != nil {
 		return nil, refused(err)

@@ -49,6 +49,7 @@ func (s *Service) Verdict(
 	if (a.Service != nil && a.Service.Judged.IsValid()) || a.HostPort.IsValid() {
 		to = a.To.Addr.String()
 	}
+	qualified := s.States.Qualify(ctx, c.View, a, c.AskedNS, c.IsCurrent() || req.Msg.At == "now")
 	return connect.NewResponse(&varvev1.VerdictResponse{
 		Allowed:     a.Allowed(),
 		Audited:     a.Audited(),
@@ -63,7 +64,8 @@ func (s *Service) Verdict(
 		Service:     convert.ServiceVerdict(a),
 		Reason:      string(a.Result),
 		Explanation: a.Text,
-		Caveat:      finding.Text(slices.Concat(s.States.Doubts(ctx, a, c.AskedNS), choice.Notes, a.Assumptions)...),
+		Caveat:      finding.Text(slices.Concat(qualified.Findings, choice.Notes, a.Assumptions)...),
+		Doubts:      qualified.Doubts,
 	}), nil
 }
 

@@ -13,30 +13,28 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/internal/feature/unseen"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/doubt"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/flowrecord"
 	"github.com/varve-net/varve/server/internal/gather"
 	"github.com/varve-net/varve/server/internal/membership"
+	"github.com/varve-net/varve/server/internal/seen"
+	"github.com/varve-net/varve/server/internal/states"
 	"github.com/varve-net/varve/server/internal/unused"
 )
-
-// Kernel is the part of server.Kernel that this package calls.
-type Kernel interface {
-	Flows(ctx context.Context, fn func(datapath.Flow) error) error
-}
 
 // Service implements RuleService.
 type Service struct {
 	Node     string
-	Archive  bool // the server answers from an archive
 	Past     *past.Past
-	Kernel   Kernel
+	States   *states.Reader
+	Source   *seen.Source
 	Flows    *flows.Store     // nil: flows are not recorded
 	Members  *membership.Node // nil for an archive
 	Records  *flowrecord.Records
@@ -126,9 +124,12 @@ func (s *Service) unused(
 			r.Cautions = append(r.Cautions, "flows that are gone may have used it")
 		}
 	}
-	return connect.NewResponse(&varvev1.UnusedRulesResponse{
-		Rules: rules, Coverage: coverage, Warnings: s.unusedWarnings(history, uses, coverage), Revision: ask.Revision,
-	}), nil
+	out := &varvev1.UnusedRulesResponse{Rules: rules, Coverage: coverage, Revision: ask.Revision}
+	out.Warnings, out.Doubts = shortRecords(coverage), s.doubts(ctx, out, history, uses)
+	for _, f := range out.Doubts {
+		out.Warnings = append(out.Warnings, f.Text)
+	}
+	return connect.NewResponse(out), nil
 }
 
 // Uses implements RuleService.
@@ -187,58 +188,63 @@ func (s *Service) usesIn(ctx context.Context, history *unused.History, r *flowre
 		}
 		judge.Uses.Unjudged = 0
 	}
-	if err := r.Read(ctx, r.FromNS, r.ToNS, judge.Recorded, nil); err != nil {
+	q, err := s.Source.Flows(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if err := q.Record.Read(ctx, q.FromNS, q.ToNS, judge.Recorded, nil); err != nil {
 		return nil, apierr.FromStream(err)
 	}
-	if r.Node == s.Node && !s.Archive && s.Node != recorded.Node {
+	for _, open := range q.Open {
 		// This node's clock may be behind that of the node that chose the period.
-		nowNS := max(r.ToNS, r.FromNS)
-		if err := s.Kernel.Flows(ctx, func(f datapath.Flow) error { return judge.Open(f, nowNS) }); err != nil {
-			return nil, apierr.FromStream(fmt.Errorf("open connections: %w", err))
+		if err := judge.Open(open, max(q.ToNS, q.FromNS)); err != nil {
+			return nil, apierr.FromStream(err)
 		}
 	}
 	judge.Uses.Coverage = r.Coverage
 	return judge.Uses, nil
 }
 
-// unusedWarnings says what the answer could not take into account.
-func (s *Service) unusedWarnings(history *unused.History, uses *varvev1.RuleUses, c *varvev1.Coverage) (warnings []string) {
-	var short []*varvev1.NodeCoverage
-	gaps := false
-	for _, n := range c.Nodes {
-		for _, g := range n.Gaps {
-			if n.RecordedFromUnixNs != 0 && g.ToUnixNs > n.RecordedFromUnixNs {
-				gaps = true
-			}
-		}
-		if n.Problem == "" && cmp.Or(n.RecordedFromUnixNs, c.ToUnixNs) > c.FromUnixNs {
-			short = append(short, n)
-		}
+// doubts returns what may make a list wrong. Flows that were not seen can only use more rules, so they matter only if one is
+// listed as idle. uses is nil if no record was read.
+func (s *Service) doubts(
+	ctx context.Context, out *varvev1.UnusedRulesResponse, history *unused.History, uses *varvev1.RuleUses,
+) []*finding.Finding {
+	has := func(kind string) bool {
+		return slices.ContainsFunc(out.Rules, func(r *varvev1.UnusedRule) bool { return r.Kind == kind })
+	}
+	all := finding.Of(s.States.Stale())
+	if uses == nil || has(unused.Idle) {
+		all = append(all, unseen.OfCoverage(out.Coverage)...)
+		all = append(all, s.Source.Doubt(&varvev1.FlowPeriod{FromUnixNs: out.Coverage.FromUnixNs}, out.Coverage))
+	}
+	if uses.GetUnjudged() > 0 && has(unused.Idle) {
+		all = append(all, &finding.Finding{Kind: finding.FlowsUnjudged, Count: uses.Unjudged})
+	}
+	if history.ShortLog && len(out.Rules) > 0 {
+		all = append(all, &finding.Finding{Kind: finding.ShortLog})
+	}
+	all = append(all, doubt.Near(ctx, s.Past, history.View, func(namespace string) bool {
+		return slices.ContainsFunc(out.Rules, func(r *varvev1.UnusedRule) bool {
+			return namespace == "" || r.Policy.GetNamespace() == "" || r.Policy.GetNamespace() == namespace
+		})
+	})...)
+	return finding.Doubts(all...)
+}
+
+// shortRecords warns if nodes have recorded only a part of the period. Whether that hides flows is a matter of the doubts.
+func shortRecords(c *varvev1.Coverage) []string {
+	short := slices.DeleteFunc(slices.Clone(c.Nodes), func(n *varvev1.NodeCoverage) bool {
+		return n.Problem != "" || cmp.Or(n.RecordedFromUnixNs, c.ToUnixNs) <= c.FromUnixNs
+	})
+	if len(short) == 0 {
+		return nil
 	}
 	length := func(n *varvev1.NodeCoverage) time.Duration {
 		return time.Duration(max(0, c.ToUnixNs-cmp.Or(n.RecordedFromUnixNs, c.ToUnixNs))).Round(time.Second)
 	}
-	if len(short) > 0 {
-		n := slices.MinFunc(short, func(a, b *varvev1.NodeCoverage) int { return cmp.Compare(length(a), length(b)) })
-		warnings = append(warnings, fmt.Sprintf(
-			"the flow record is shorter than the period on %d of %d nodes, on %s only %s; a rule that is needed less often may be listed",
-			len(short), len(c.Nodes), n.Node, length(n)))
-	}
-	if gaps {
-		warnings = append(warnings, "the flow records have gaps; a rule that was used only then is listed as idle")
-	}
-	if history.ShortLog {
-		warnings = append(warnings, "the log is shorter than the period; workloads that ended before it begins are unknown")
-	}
-	if n := uses.GetUnjudged(); n > 0 {
-		warnings = append(warnings, fmt.Sprintf("%d events are about endpoints that the log does not have, "+
-			"or DNS names that a summary has joined; they count only for the rules that the record names", n))
-	}
-	switch {
-	case uses == nil:
-		warnings = append(warnings, "no flow record was read, so no rule is listed as idle")
-	case s.Archive:
-		warnings = append(warnings, "these files do not show open connections; one that is older than the period may need an idle rule")
-	}
-	return warnings
+	n := slices.MinFunc(short, func(a, b *varvev1.NodeCoverage) int { return cmp.Compare(length(a), length(b)) })
+	return []string{fmt.Sprintf(
+		"the flow record is shorter than the period on %d of %d nodes, on %s only %s; a rule that is needed less often may be listed",
+		len(short), len(c.Nodes), n.Node, length(n))}
 }

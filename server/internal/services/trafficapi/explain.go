@@ -173,6 +173,10 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 		return out, ctx.Err()
 	}
 	out.Why = convert.Why(view, why)
+	if q := s.States.Qualify(ctx, view, why.Answer, f.LastNS, false); len(q.Doubts) > 0 { // the outcome stays, since the flow shows it
+		out.Why.Findings, out.Why.Doubts = append(q.Findings, out.Why.Findings...), q.Doubts
+		answer.Complete(out.Why)
+	}
 	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
 	answer.Explain(out, enforcementNotes(why.Answer)...)
 	if why.FlipEvent != nil {

@@ -5,9 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -18,13 +16,10 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/applyplan"
 	"github.com/varve-net/varve/server/internal/convert"
-	"github.com/varve-net/varve/server/internal/dnsproxy"
-	"github.com/varve-net/varve/server/internal/doubt"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/flownames"
 	"github.com/varve-net/varve/server/internal/flowrecord"
@@ -32,28 +27,20 @@ import (
 	"github.com/varve-net/varve/server/internal/seen"
 	"github.com/varve-net/varve/server/internal/shares"
 	"github.com/varve-net/varve/server/internal/states"
-	"github.com/varve-net/varve/verdict"
 )
-
-// Kernel is the part of server.Kernel that this package calls.
-type Kernel interface {
-	Flows(ctx context.Context, fn func(datapath.Flow) error) error
-}
 
 // Service implements WhatIfService. It answers questions about policies from the flow records of all nodes.
 type Service struct {
-	Cluster  string
 	Node     string
-	Archive  bool // the server answers from an archive
 	Log      states.Source
-	Kernel   Kernel
+	Source   *seen.Source
+	Preview  func(context.Context, *varvev1.ApplyObjectsRequest) (*applyplan.Plan, error)
 	Flows    *flows.Store // nil: flows are not recorded
 	Auditor  *audit.Auditor
 	States   *states.Reader
 	Records  *flowrecord.Records
 	AllNodes *gather.Nodes
 	Namer    *flownames.Namer
-	Proxy    *dnsproxy.Client
 }
 
 // progressPause is the shortest time between two messages about progress.
@@ -76,7 +63,15 @@ func (s *Service) Replay(
 func (s *Service) ReplayNode(
 	ctx context.Context, req *connect.Request[varvev1.ReplayNodeRequest], stream *connect.ServerStream[varvev1.ReplayNodeUpdate],
 ) error {
-	what, err := s.parseWhatIf(cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest)))
+	req.Msg.Change = cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest))
+	if len(req.Msg.Objects) == 0 { // a node of release 2a528011 asks
+		c, err := s.changeOf(ctx, req.Msg.Change)
+		if err != nil {
+			return err
+		}
+		req.Msg.Objects = c.objects
+	}
+	what, err := overrideOf(req.Msg.Objects)
 	if err != nil {
 		return err
 	}
@@ -90,7 +85,7 @@ func (s *Service) ReplayNode(
 	}
 	defer done()
 	var sent time.Time
-	result, err := s.replayRecord(ctx, record, what, req.Msg.Change, false, func(judged, found int) {
+	result, err := s.replayRecord(ctx, record, what, req.Msg, false, func(judged, found int) {
 		if time.Since(sent) >= progressPause {
 			sent = time.Now()
 			_ = stream.Send(&varvev1.ReplayNodeUpdate{Judged: uint64(judged), Found: uint64(found)}) // if the client is gone, ctx ends
@@ -111,10 +106,15 @@ func (s *Service) ReplayCluster(
 	if err != nil {
 		return nil, err
 	}
-	what, err := s.parseWhatIf(req)
+	c, err := s.changeOf(ctx, req)
 	if err != nil {
 		return nil, err
 	}
+	if len(c.objects) == 0 && !req.AgainstRecord { // no flow can change
+		covered := &varvev1.Coverage{FromUnixNs: period.FromUnixNs, ToUnixNs: cmp.Or(period.ToUnixNs, s.Records.Now().UnixNano())}
+		return &varvev1.AuditReplayResponse{Node: s.Node, Plan: c.plan, Coverage: covered, Doubts: finding.Doubts(s.States.Stale())}, nil
+	}
+	what, ask := c.PolicyOverride, c.forNode(req, period)
 	begins := period.FromUnixNs
 	if begins == 0 && s.Flows != nil {
 		begins, _ = s.Records.Begins()
@@ -128,10 +128,10 @@ func (s *Service) ReplayCluster(
 		Period:   period,
 		ThisNode: req.ThisNode,
 		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.ReplayNodeResult, error) {
-			return s.replayRecord(ctx, record, what, req, req.ThisNode, progress.ofNode())
+			return s.replayRecord(ctx, record, what, ask, req.ThisNode, progress.ofNode())
 		},
 		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.ReplayNodeResult, error) {
-			return replayAt(ctx, o, &varvev1.ReplayNodeRequest{Change: req, Period: period}, progress.ofNode())
+			return replayAt(ctx, o, ask, progress.ofNode())
 		},
 		Take:     func(node string, part *varvev1.ReplayNodeResult) { parts[node] = part },
 		Progress: func(done, all int) { progress.update(func() { progress.done, progress.nodes = done, all }) },
@@ -141,24 +141,12 @@ func (s *Service) ReplayCluster(
 	}
 	var inOrder []*varvev1.ReplayNodeResult
 	for _, node := range slices.Sorted(maps.Keys(parts)) {
-		shares.DoubtOldNode(parts[node], node, what, s.Log.View())
 		inOrder = append(inOrder, parts[node])
 	}
 	out := shares.Sum(inOrder)
-	out.UndecidedGroups = append(out.UndecidedGroups, shares.Unjudged(req, s.Log.View())...)
-	out.UndecidedGroups = append(out.UndecidedGroups, shares.Gone(covered)...)
-	unjudged := doubt.Unjudged(ctx, s.Records.Past, s.Log.View())
-	for _, namespace := range slices.Sorted(maps.Keys(unjudged)) {
-		out.UndecidedGroups = append(out.UndecidedGroups, &varvev1.AuditReplayGroup{
-			From:    "any",
-			To:      cmp.Or(namespace, "any"),
-			Port:    "any",
-			Was:     audit.Allowed.String(),
-			Is:      "undecided",
-			Missing: []string{"meaning of " + unjudged[namespace]},
-		})
-	}
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
+	out.Plan = c.plan
+	s.addDoubts(ctx, out, c, period, parts)
 	for _, n := range covered.Nodes {
 		out.Gaps = append(out.Gaps, n.Gaps...)
 	}
@@ -169,15 +157,15 @@ func (s *Service) ReplayCluster(
 // replayRecord replays the flows of one node. alone says that no other node is asked.
 func (s *Service) replayRecord(
 	ctx context.Context, record *flowrecord.Record, what audit.PolicyOverride,
-	req *varvev1.AuditReplayRequest, alone bool, progress func(judged, found int),
+	req *varvev1.ReplayNodeRequest, alone bool, progress func(judged, found int),
 ) (*varvev1.ReplayNodeResult, error) {
-	q, err := s.nodeQuestion(ctx, record)
+	q, err := s.Source.Flows(ctx, record)
 	if err != nil {
 		return nil, err
 	}
-	q.Override, q.OnlyChange, q.Alone, q.Progress = what, req.GetOnlyChange(), alone, progress
-	q.AgainstRecord = req.GetAgainstRecord()
-	narrow(&q, convert.LimitOf(req.GetSeenBy()))
+	q.Override, q.OnlyChange, q.Alone, q.Progress = what, req.Change.OnlyChange, alone, progress
+	q.AgainstRecord, q.Now = req.Change.AgainstRecord, req.Now
+	narrow(&q, convert.LimitOf(req.Change.SeenBy))
 	r, err := s.Auditor.ReplayNode(ctx, q)
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
@@ -187,29 +175,6 @@ func (s *Service) replayRecord(
 		return nil, apierr.FromPast(ctx, err)
 	}
 	return shares.Proto(r, names, record.Coverage), nil
-}
-
-// nodeQuestion returns the question about a record, with the open connections if the record ends now. It stops
-// asking the DNS proxy if that is slow.
-func (s *Service) nodeQuestion(ctx context.Context, record *flowrecord.Record) (q audit.NodeQuestion, err error) {
-	var waited time.Duration
-	learned := func(ref fsm.EndpointRef, addr netip.Addr) []verdict.LearnedAddress {
-		if waited >= dnsproxy.Timeout || time.Since(time.Unix(0, record.ToNS)) > time.Minute { // it knows only the present
-			return nil
-		}
-		defer func(began time.Time) { waited += time.Since(began) }(time.Now())
-		e, _ := s.Log.View().Endpoint(ref)
-		return s.Proxy.Learned(ctx, e, addr, "")
-	}
-	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
-	hasConntrack := record.Node == s.Node && !s.Archive && s.Node != recorded.Node
-	if hasConntrack && time.Since(time.Unix(0, record.ToNS)) < time.Minute {
-		q.Open, err = seen.Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows)
-		if err != nil {
-			return q, apierr.FromStream(fmt.Errorf("open connections: %w", err))
-		}
-	}
-	return q, nil
 }
 
 // replayAt asks another node for its part.

@@ -7,6 +7,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/feature/unseen"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/flowrecord"
@@ -67,6 +69,11 @@ func (s *Service) suggest(
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}
 	out.Coverage = covered
+	doubts := append(unseen.OfCoverage(covered), s.Source.Doubt(period, covered))
+	if out.Manifest == "" && len(finding.Doubts(doubts...)) == 0 {
+		doubts = append(doubts, s.noFlows())
+	}
+	out.Doubts = finding.Doubts(append(doubts, s.States.Stale())...)
 	return connect.NewResponse(out), nil
 }
 
@@ -92,7 +99,7 @@ func (s *Service) SuggestNode(
 
 // connectionsIn returns each kind of connection in a record once.
 func (s *Service) connectionsIn(ctx context.Context, record *flowrecord.Record, namespace string) (*varvev1.SuggestNodeResponse, error) {
-	q, err := s.nodeQuestion(ctx, record)
+	q, err := s.Source.Flows(ctx, record)
 	if err != nil {
 		return nil, err
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/verdict"
@@ -26,7 +26,7 @@ func auditBisect(conn *connection.Connection, out *output.Printer) *cobra.Comman
 Find the last event that changed whether a connection is allowed, or with --since the
 first one after that moment. The outcome is allowed, denied, or absent: one end did not
 exist. The cause can also be an expired DNS response, for which there is no event. The
-exit code is 1 if nothing changed.`,
+exit code is 1 if nothing changed, and 4 if the last outcome is in doubt.`,
 		Example: `
   varve audit bisect --from web --to db --port 5432
   varve audit bisect --from web --to db --port 5432 --since -24h --all`,
@@ -37,13 +37,8 @@ exit code is 1 if nothing changed.`,
 			if err != nil {
 				return err
 			}
-			if err := out.Print(resp.Msg, func() { showBisect(out, resp.Msg) }); err != nil {
-				return err
-			}
-			if len(resp.Msg.Flips) == 0 {
-				return exit.ErrNo
-			}
-			return nil
+			answer := conclude.Answer{No: len(resp.Msg.Flips) == 0, Doubts: resp.Msg.Doubts}
+			return answer.Print(out, resp.Msg, func() { showBisect(out, resp.Msg) })
 		}),
 	}
 	addQuestionFlags(conn, cmd, &req.From, &req.To, &req.Port, &about)

@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
@@ -39,7 +40,8 @@ Tell whether a connection was allowed, at any revision. The first line says what
 experiences, and since when. Then come the rule that decides or nearly allows it, the
 change with its author, one remedy with its side effects, and what the packets did.
 -o wide has all rules, events, assumptions and remedies. The exit code is 1 if the
-connection was denied, or one end did not exist. It is 0 for "allowed, but failing".
+connection was denied, or one end did not exist. It is 0 for "allowed, but failing", and 4
+if varve could not see something that may change the answer.
 
 varve has tried each remedy in a copy of the state. With --at, it prints one only if that
 also repairs the present. The commands in JSON are those for the moment of --at.
@@ -77,6 +79,7 @@ cluster has followed.`,
 					return fmt.Errorf("--other %s: %w", other, err)
 				}
 			}
+			resp.Msg.Doubts = openDoubts(resp.Msg)
 			show := func() {
 				showWhy(out, resp.Msg, checkRemedy(cmd.Context(), c, &req, resp.Msg))
 				for _, o := range resp.Msg.Others {
@@ -86,23 +89,36 @@ cluster has followed.`,
 			if err := out.Print(resp.Msg, show); err != nil {
 				return err
 			}
-			for _, o := range resp.Msg.Others {
-				if !o.Proven || o.Why.Outcome != "allowed" {
-					return exit.ErrNo
-				}
-			}
-			if resp.Msg.Outcome == "undecided" {
-				return &exit.Error{Code: exit.Incomplete}
-			}
-			if resp.Msg.Outcome != "allowed" {
-				return exit.ErrNo
-			}
-			return nil
+			return conclusionOf(resp.Msg).Exit() // the answer has its doubts among its findings
 		}),
 	}
 	addQuestionFlags(conn, cmd, &req.From, &req.To, &req.Port, &about)
 	cmd.Flags().StringArrayVar(&others, "other", nil, "CLUSTER=FILE or CLUSTER=CONTEXT: also ask the log of that cluster, repeatable")
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
+}
+
+// openDoubts replaces the doubt about each other cluster that was asked by the doubts of its own answer.
+func openDoubts(w *varvev1.WhyResponse) []*finding.Finding {
+	all := w.Doubts
+	for _, o := range w.Others {
+		all = append(all, o.Why.Doubts...)
+	}
+	return slices.DeleteFunc(all, func(f *finding.Finding) bool {
+		asked := slices.ContainsFunc(w.Others, func(o *varvev1.ClusterWhy) bool { return o.Cluster.Name == f.Name })
+		aboutThisCluster := len(w.Others) > 0 && !slices.ContainsFunc(w.Clusters, func(c *varvev1.KnownCluster) bool { return c.Name == f.Name })
+		return f.Kind == finding.OtherCluster && (asked || aboutThisCluster)
+	})
+}
+
+func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
+	answer := conclude.Answer{No: w.Outcome != "allowed", Doubts: w.Doubts}
+	if w.Outcome == "undecided" && len(w.Doubts) == 0 { // from a recorder of release 2a528011
+		answer.Doubts = finding.Doubts(&finding.Finding{Kind: finding.NotInForce, Detail: w.Caveat})
+	}
+	answer.Final = slices.ContainsFunc(w.Others, func(o *varvev1.ClusterWhy) bool {
+		return !o.Proven || (o.Why.Outcome != "allowed" && o.Why.Outcome != "undecided")
+	})
+	return answer
 }
 
 // queryOtherCluster asks the log of another cluster about the same connection. It names client and server by their

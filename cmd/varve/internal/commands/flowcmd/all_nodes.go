@@ -12,9 +12,11 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/view/recorded"
 )
 
@@ -58,7 +60,7 @@ func receiveAll[T any, M withCoverage[T]](
 		}
 		lines := coverageChanges(last, c)
 		if last == nil {
-			lines = render.CoverageLines(out, c)
+			lines = append(render.CoverageLines(out, c), conclude.Answer{Doubts: unseen.OfCoverage(c)}.Lines()...)
 		}
 		for _, line := range lines {
 			fmt.Fprintln(out.Stderr, line)
@@ -72,7 +74,7 @@ func receiveAll[T any, M withCoverage[T]](
 	if last == nil && ctx.Err() == nil {
 		return errOnlyOwnNode
 	}
-	return exit.IfIncomplete(last, nil)
+	return conclude.Answer{Doubts: unseen.OfCoverage(last)}.Exit()
 }
 
 // errOnlyOwnNode is the error for an agent that ignores the request for all nodes.

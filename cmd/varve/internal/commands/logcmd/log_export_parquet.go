@@ -13,12 +13,13 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/feature/sqltable"
+	"github.com/varve-net/varve/internal/feature/unseen"
 )
 
 // exportTables writes events, flows and their coverage into a folder, as Parquet.
@@ -50,7 +51,9 @@ func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *
 	for _, line := range render.CoverageLines(out, end.Coverage) {
 		fmt.Fprintln(out.Stdout, strings.Replace(line, "-o json lists", "the table coverage lists", 1))
 	}
-	return exit.IfIncomplete(end.Coverage, nil)
+	answer := conclude.Answer{Doubts: unseen.OfCoverage(end.Coverage)}
+	answer.Write(out.Stdout)
+	return answer.Exit()
 }
 
 func exportEvents(ctx context.Context, c *api.Client, bar *output.Bar, req *varvev1.ReadRequest, to *sqltable.Writer) error {

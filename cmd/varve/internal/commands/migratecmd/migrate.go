@@ -2,6 +2,7 @@
 package migratecmd
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/fileargs"
@@ -24,6 +26,7 @@ import (
 	"github.com/varve-net/varve/integrations/kubernetes"
 	"github.com/varve-net/varve/internal/feature/migrate"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 // formatValues prints only the values for varve's chart on standard output.
@@ -81,16 +84,19 @@ With -o values, standard output has only the values, and the report goes to stan
 				}
 			}
 			report, err := migrate.Check(in, helm.Files)
-			if err == nil && recorder {
-				err = compareVerdicts(cmd.Context(), conn, since, report)
+			if err != nil {
+				return err
 			}
-			if err == nil {
-				err = printMigration(out, report)
+			answer := conclude.Answer{Doubts: doubtsOf(report.Lines)}
+			if recorder {
+				doubts, err := compareVerdicts(cmd.Context(), conn, since, report)
+				if err != nil {
+					return err
+				}
+				answer.Doubts = append(answer.Doubts, doubts...)
 			}
-			if err == nil && !report.OK {
-				return exit.ErrNo
-			}
-			return err
+			answer.Final = !report.OK // what is not checked needs a decision too
+			return cmp.Or(printMigration(out, report, answer), answer.Exit())
 		},
 	}
 	flags := cmd.Flags()
@@ -152,9 +158,27 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 	return in, nil
 }
 
-func printMigration(out *output.Printer, r *migrate.Report) error {
+// doubtsOf returns a doubt for each line that is not checked.
+func doubtsOf(lines []migrate.Line) []*finding.Finding {
+	var all []*finding.Finding
+	for _, l := range lines {
+		if l.Verdict == migrate.Unknown {
+			all = append(all, &finding.Finding{Kind: finding.Unread, Name: strings.TrimSpace(l.Place() + " " + l.Subject), Detail: l.Note})
+		}
+	}
+	return finding.Doubts(all...)
+}
+
+func printMigration(out *output.Printer, r *migrate.Report, answer conclude.Answer) error {
 	if out.Format != output.Table && out.Format != formatValues {
-		doc, err := json.Marshal(r)
+		doubts, err := answer.JSON()
+		if err != nil {
+			return err
+		}
+		doc, err := json.Marshal(struct {
+			*migrate.Report
+			Doubts []json.RawMessage `json:"doubts"`
+		}{r, doubts})
 		if err != nil {
 			return err
 		}

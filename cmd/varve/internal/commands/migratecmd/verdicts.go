@@ -12,25 +12,29 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/internal/feature/migrate"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
-// compareVerdicts adds to a report where the verdicts in a recorder's flows differ from varve's.
-func compareVerdicts(ctx context.Context, conn *connection.Connection, since string, r *migrate.Report) error {
+// compareVerdicts adds to a report where the verdicts in a recorder's flows differ from varve's. It returns the doubts.
+func compareVerdicts(ctx context.Context, conn *connection.Connection, since string, r *migrate.Report) ([]*finding.Finding, error) {
 	c, err := conn.Dial(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	resp, err := c.Audit.Replay(ctx, connect.NewRequest(&varvev1.AuditReplayRequest{AgainstRecord: true, Since: since}))
+	req := &varvev1.AuditReplayRequest{AgainstRecord: true, Since: since}
+	resp, err := c.Audit.Replay(ctx, connect.NewRequest(req))
 	if err != nil {
-		return err
+		return nil, err
 	}
+	doubts := conclude.Replay(req, resp.Msg).Doubts
 	lines := verdictLines(resp.Msg)
 	r.Lines = append(r.Lines, lines...)
 	r.OK = r.OK && !slices.ContainsFunc(lines, func(l migrate.Line) bool { return l.Verdict != migrate.Carries })
-	return nil
+	return doubts, nil
 }
 
 func verdictLines(r *varvev1.AuditReplayResponse) (lines []migrate.Line) {
@@ -48,10 +52,14 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []migrate.Line) {
 			human.Plural(int(min(g.Events, math.MaxInt32)), "connection"), period(g.FirstUnixNs, g.LastUnixNs))
 	}
 	for _, g := range r.UndecidedGroups {
-		add(migrate.Unknown, subject(g), "the recorder lacks the %s", strings.Join(g.Missing, ", the "))
+		if g.Flows > 0 {
+			add(migrate.Unknown, subject(g), "the recorder lacks the %s", strings.Join(g.Missing, ", the "))
+		}
 	}
-	if r.TooOld > 0 {
-		add(migrate.Unknown, "", "%d connections are older than the log", r.TooOld)
+	for _, f := range r.Doubts {
+		if f.Kind != finding.FlowsUndecided { // each has its line
+			add(migrate.Unknown, "", "%s", f.Text)
+		}
 	}
 	fromNS := r.FromUnixNs
 	for _, n := range r.Coverage.GetNodes() {
@@ -59,7 +67,7 @@ func verdictLines(r *varvev1.AuditReplayResponse) (lines []migrate.Line) {
 	}
 	compared := r.Events - min(r.Events, r.Skipped)
 	switch same := compared - min(compared, r.DifferingEvents+r.UndecidedEvents); {
-	case r.Flows == 0:
+	case r.Flows == 0 && finding.First(r.Doubts, finding.NothingRecorded) == nil:
 		add(migrate.Unknown, "", "no connection is recorded; start the recorder with --hubble or --hubble-file")
 	case same > 0:
 		add(migrate.Carries, "", "%d connections %s get the same verdict; HTTP requests and DNS queries are not compared",

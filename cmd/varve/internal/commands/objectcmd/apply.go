@@ -12,11 +12,13 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/folder"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/model/setname"
 )
 
@@ -43,7 +45,8 @@ The objects join a set. --prune deletes those of the set that the files no longe
 unless another set has them too. Give each folder a set of its own.
 
 The command returns once the kernel of this node enforces the change, and names the nodes
-that have not confirmed it three seconds later.`,
+that have not confirmed it three seconds later. With --wait, the exit code is 4 if a node
+does not confirm it.`,
 		Example: `
   varve apply cluster/
   varve apply --prune --wait cluster/
@@ -73,7 +76,11 @@ that have not confirmed it three seconds later.`,
 			if err != nil {
 				return err
 			}
-			return out.Print(resp.Msg, func() { printApplied(out, req, resp.Msg, o.dryRun) })
+			answer := conclude.Answer{Doubts: resp.Msg.Doubts}
+			if o.wait {
+				answer.Doubts = unseen.OfApply(resp.Msg)
+			}
+			return answer.Print(out, resp.Msg, func() { printApplied(out, req, resp.Msg, o.dryRun) })
 		}),
 	}
 	files.AddTo(cmd)
@@ -107,6 +114,9 @@ func printApplied(out *output.Printer, req *varvev1.ApplyObjectsRequest, resp *v
 		fmt.Fprintf(w, "in force on %s\n", human.Plural(int(resp.Nodes), "node"))
 	}
 	_ = w.Flush() // like the prints of other commands
+	if req.Wait { // the doubts name the nodes that are behind
+		return
+	}
 	for _, b := range resp.Behind {
 		out.Warn(fmt.Sprintf("node %s: may not enforce it yet: %s", b.Node, b.Reason))
 	}

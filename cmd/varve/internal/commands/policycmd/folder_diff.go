@@ -14,6 +14,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/folder"
@@ -21,6 +22,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/manifests"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/phrase"
 )
 
@@ -46,7 +48,7 @@ connections that open and close. It changes nothing, and a reader's certificate 
 Where a selector matches no endpoint, a stand-in such as shop/{app=web} takes its place.
 
 Exit codes, as for kubectl diff: 0 no object changes, 1 some do, 2 the apply would be
-refused, 3 the cluster cannot be asked.`,
+refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack changes.`,
 		Example: `
   varve diff cluster/
   varve diff --prune cluster/ -o markdown
@@ -55,7 +57,7 @@ refused, 3 the cluster cannot be asked.`,
 			var d *folderDiff
 			f, err := files.Read(out, cmd, args)
 			if err == nil {
-				d, err = diffFolder(cmd.Context(), conn, out, f.Request, o)
+				d, err = diffFolder(cmd.Context(), conn, f, o)
 			}
 			if err == nil {
 				err = d.print(out)
@@ -64,10 +66,7 @@ refused, 3 the cluster cannot be asked.`,
 				message, code := exit.Explain(cmd.Context(), err)
 				return &exit.Error{Code: max(code, exit.Usage), Err: errors.New(message)} // 1 means only that something changes
 			}
-			if d.connections != nil {
-				return exit.ErrNo
-			}
-			return nil
+			return d.answer().Exit()
 		},
 	}
 	files.AddTo(cmd)
@@ -77,14 +76,24 @@ refused, 3 the cluster cannot be asked.`,
 	return out.WithFlag(cmd, formatMarkdown)
 }
 
-func diffFolder(
-	ctx context.Context, conn *connection.Connection, out *output.Printer, req *varvev1.ApplyObjectsRequest, o diffOptions,
-) (*folderDiff, error) {
+// answer returns what the diff says. No doubt changes that an object differs.
+func (d *folderDiff) answer() conclude.Answer {
+	if d.connections == nil {
+		return conclude.Answer{Doubts: d.plan.Doubts}
+	}
+	doubts := d.connections.answer().Doubts
+	if d.connections.replay == nil { // a replay has the doubts of the plan too
+		doubts = slices.Concat(d.plan.Doubts, doubts)
+	}
+	return conclude.Answer{Final: true, Doubts: doubts}
+}
+
+func diffFolder(ctx context.Context, conn *connection.Connection, f *folder.Folder, o diffOptions) (*folderDiff, error) {
 	c, err := conn.Dial(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.Objects.Plan(ctx, connect.NewRequest(req))
+	resp, err := c.Objects.Plan(ctx, connect.NewRequest(f.Request))
 	if err != nil {
 		return nil, err
 	}
@@ -107,17 +116,20 @@ func diffFolder(
 	}
 	change.KnownOnly = o.knownOnly
 	change.Warnings = append(folder.Warnings(d.plan), change.Warnings...)
-	change.Undecided = append(change.Undecided, beyondPolicy(changed)...)
+	change.Doubts = append(change.Doubts, beyondPolicy(changed)...)
 	d.connections = &diffReport{change: change}
 	d.connections.Result, err = policydiff.Compare(change.Input)
 	if err != nil || o.since == "" {
 		return d, err
 	}
-	return d, replayChange(ctx, conn, out, d.connections, cluster, o.since)
+	req := &varvev1.AuditReplayRequest{Since: o.since}
+	f.AskReplay(req)
+	req.OnlyChange = true
+	return d, d.connections.askReplay(ctx, conn, req, cluster)
 }
 
 // beyondPolicy names the changes that can open or close connections whatever policies say, such as new source ranges.
-func beyondPolicy(changed []*varvev1.AppliedObject) []string {
+func beyondPolicy(changed []*varvev1.AppliedObject) []*finding.Finding {
 	var streams []string
 	for _, o := range changed {
 		if kind, _, _ := strings.Cut(o.Stream, "/"); kind != "policy" && kind != "namespace" && kind != "node" {
@@ -127,9 +139,8 @@ func beyondPolicy(changed []*varvev1.AppliedObject) []string {
 	if streams == nil {
 		return nil
 	}
-	return []string{
-		phrase.List(streams, diffNames) + ": may change which clients reach a Service; the rows cover only policies, so review the manifests",
-	}
+	const why = "may change which clients reach a Service; the rows cover only policies, so review the manifests"
+	return finding.Of(policydiff.Doubt(phrase.List(streams, diffNames), why))
 }
 
 func (d *folderDiff) print(out *output.Printer) error {
@@ -146,6 +157,9 @@ func (d *folderDiff) print(out *output.Printer) error {
 		fmt.Fprint(out.Stdout, d.objectsMarkdown())
 	default:
 		return d.printJSON(out)
+	}
+	if d.connections == nil || d.connections.replay == nil {
+		conclude.Answer{Doubts: d.plan.Doubts}.Write(out.Stdout)
 	}
 	if d.connections == nil {
 		return nil
@@ -204,11 +218,16 @@ func (d *folderDiff) printJSON(out *output.Printer) (err error) {
 		Diff   string `json:"diff,omitempty"`
 	}
 	doc := struct {
-		Differs     bool            `json:"differs"`
-		Set         string          `json:"set"`
-		Objects     []object        `json:"objects"`
-		Connections json.RawMessage `json:"connections"`
+		Differs     bool              `json:"differs"`
+		Set         string            `json:"set"`
+		Objects     []object          `json:"objects"`
+		Connections json.RawMessage   `json:"connections"`
+		Doubts      []json.RawMessage `json:"doubts"`
 	}{Differs: d.connections != nil, Set: d.plan.Set}
+	doc.Doubts, err = d.answer().JSON()
+	if err != nil {
+		return err
+	}
 	for _, o := range d.plan.Objects {
 		doc.Objects = append(doc.Objects, object{o.Stream, o.Action, o.Reason, o.Diff})
 	}

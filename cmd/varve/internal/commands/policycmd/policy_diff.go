@@ -17,6 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/fileargs"
@@ -90,7 +91,7 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 				o.sides[i].ChartsFlags = "--old-charts DIR --new-charts DIR, with a folder for each side"
 				o.sides[i].ChartsShared = filepath.Clean(o.sides[0].Charts) == filepath.Clean(o.sides[1].Charts)
 			}
-			report, err := diff(cmd.Context(), conn, out, [2]string(args), o)
+			report, err := diff(cmd.Context(), conn, [2]string(args), o)
 			if err == nil {
 				err = printDiff(out, report)
 			}
@@ -105,10 +106,7 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 			if report.invalid != nil {
 				return exit.Usagef("%w", report.invalid)
 			}
-			if report.differs() {
-				err = exit.ErrNo
-			}
-			return exit.OfReplay(report.replay, err)
+			return report.answer().Exit()
 		},
 	}
 	flags := cmd.Flags()
@@ -129,9 +127,7 @@ cannot be asked, 4 a node does not answer, or flows are gone and no other flow w
 	return cmdline.WithAt(out, out.WithFlag(cmd, formatMarkdown), &o.at)
 }
 
-func diff(
-	ctx context.Context, conn *connection.Connection, out *output.Printer, names [2]string, o diffOptions,
-) (_ *diffReport, err error) {
+func diff(ctx context.Context, conn *connection.Connection, names [2]string, o diffOptions) (_ *diffReport, err error) {
 	cluster := fsm.New(o.name).View()
 	if o.useCluster {
 		cluster, err = clusterView(ctx, conn, o.at)
@@ -185,7 +181,7 @@ func diff(
 	case o.at != "":
 		r.change.Warnings = append(r.change.Warnings, "recorded flows are not tested with --at; `varve audit replay` takes --since and --until")
 	default:
-		err = replayChange(ctx, conn, out, r, cluster, o.since)
+		err = replayChange(ctx, conn, r, cluster, o.since)
 	}
 	return r, err
 }
@@ -237,9 +233,7 @@ func clusterView(ctx context.Context, conn *connection.Connection, at string) (f
 }
 
 // replayChange asks the cluster which recorded flows the changed policies would have judged differently.
-func replayChange(
-	ctx context.Context, conn *connection.Connection, out *output.Printer, r *diffReport, cluster fsm.View, since string,
-) error {
+func replayChange(ctx context.Context, conn *connection.Connection, r *diffReport, cluster fsm.View, since string) error {
 	warn := func(text string) { r.change.Warnings = append(r.change.Warnings, text) }
 	req := &varvev1.AuditReplayRequest{Source: "NEW", Since: since, OnlyChange: true}
 	var documents []string
@@ -261,10 +255,15 @@ func replayChange(
 	if len(r.changedWorkloads()) > 0 {
 		warn("recorded flows are tested with the new policies, but with the labels and ports that the workloads had")
 	}
+	return r.askReplay(ctx, conn, req, cluster)
+}
+
+// askReplay adds the answer to a request for a replay to a report.
+func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection, req *varvev1.AuditReplayRequest, cluster fsm.View) error {
 	resp, err := conn.Client().Audit.Replay(ctx, connect.NewRequest(req))
 	if conn.Past() != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition {
 		message, _ := exit.Explain(ctx, err)
-		warn("recorded flows are not tested: " + message)
+		r.change.Warnings = append(r.change.Warnings, "recorded flows are not tested: "+message)
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("recorded flows (--no-flows leaves them out): %w", err)
@@ -282,5 +281,6 @@ func replayChange(
 		}
 		r.replay.Coverage = coverage
 	}
+	r.flows = conclude.Replay(req, r.replay)
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/manifests"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 // maxEnvironments is how many environments that change are compared.
@@ -22,8 +23,8 @@ func compareAll(sources [2]*manifests.Source, compare compareFunc) (first *diffR
 	environments, doubts := manifests.Environments(sources)
 	for i, e := range environments {
 		if i >= maxEnvironments {
-			first.change.Undecided = append(first.change.Undecided,
-				fmt.Sprintf("%s: over the limit of %d environments change; name its folder", e.Name, maxEnvironments))
+			first.change.Doubts = append(first.change.Doubts,
+				policydiff.Doubt(e.Name, fmt.Sprintf("over the limit of %d environments change; name its folder", maxEnvironments)))
 			continue
 		}
 		reports, err := compareReadings(e, compare)
@@ -116,8 +117,8 @@ func (r *diffReport) addDoubts(doubts iter.Seq[manifests.Environment], compare c
 		reading := e.Readings[0]
 		count++
 		if count > maxEnvironments {
-			const text = "%s: not compared for the case that %s, since over %d such cases change; name the folder of one cluster"
-			r.change.Undecided = append(r.change.Undecided, fmt.Sprintf(text, e.Name, reading.If[0], maxEnvironments))
+			const text = "not compared for the case that %s, since over %d such cases change; name the folder of one cluster"
+			r.change.Doubts = append(r.change.Doubts, policydiff.Doubt(e.Name, fmt.Sprintf(text, reading.If[0], maxEnvironments)))
 			break
 		}
 		other, err := compare(reading.Sides)
@@ -156,9 +157,12 @@ func (r *diffReport) effectOf(c policydiff.Change) string {
 }
 
 func (r *diffReport) takeUndecided(other *diffReport) {
-	more := slices.DeleteFunc(other.undecided(), func(text string) bool { return slices.Contains(r.Undecided, text) })
-	r.change.Undecided = appendNew(r.change.Undecided, more)
-	other.change.Undecided, other.Undecided = nil, nil
+	have := map[string]bool{}
+	for _, f := range r.undecided() {
+		have[f.Text] = true
+	}
+	r.change.Doubts = append(r.change.Doubts, slices.DeleteFunc(other.undecided(), func(f *finding.Finding) bool { return have[f.Text] })...)
+	other.change.Doubts, other.Doubts = nil, nil
 }
 
 func (r *diffReport) addOther(other *diffReport) {

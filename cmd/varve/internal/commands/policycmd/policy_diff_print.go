@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 // Limits of a report for people.
@@ -112,7 +113,7 @@ func diffMarkdown(out *output.Printer, r *diffReport, limits diffLimits) string 
 	}
 	const remedy = "To see all, run the same command with `-o wide` in place of `-o markdown`."
 	head := "### Network policy\n\n"
-	if r.lacksFlows() {
+	if r.flows.Has(finding.NodeSilent, finding.FlowsGone) {
 		head += "**Incomplete:** the flows of some nodes are missing.\n\n"
 	}
 	switch {

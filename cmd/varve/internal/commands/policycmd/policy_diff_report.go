@@ -7,11 +7,13 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/manifests"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/pbjson"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/policy"
@@ -26,6 +28,7 @@ type diffReport struct {
 	notAlone    bool                         // other reports have other parties
 	invalid     error                        // about policies that the new side brings
 	replay      *varvev1.AuditReplayResponse // nil if no flows were tested
+	flows       conclude.Answer              // of that replay
 	reserved    int                          // bytes of a comment that another text takes
 }
 
@@ -34,8 +37,10 @@ func (r *diffReport) differs() bool {
 		slices.ContainsFunc(r.others, (*diffReport).differs)
 }
 
-func (r *diffReport) lacksFlows() bool {
-	return r.replay.GetCoverage().GetIncomplete() || r.replay.GetCoverage().GetFlowsGone()
+// answer returns what the report says. A change that may have an effect counts as one, so only missing flows give the exit code 4.
+func (r *diffReport) answer() conclude.Answer {
+	lacksFlows := r.flows.Has(finding.NodeSilent, finding.FlowsGone)
+	return conclude.Answer{Final: r.flows.Final || (r.differs() && !lacksFlows), Doubts: slices.Concat(r.undecided(), r.flows.Doubts)}
 }
 
 // changeOf says what happens to a party itself; "" if nothing does.
@@ -69,8 +74,8 @@ func (r *diffReport) count(kind policydiff.PartyKind) (n int) {
 	return n
 }
 
-// undecided returns the objects and rules that may change something, each as "NAME" or "NAME: reason".
-func (r *diffReport) undecided() []string { return slices.Concat(r.change.Undecided, r.Undecided) }
+// undecided returns the doubts about objects and rules that may change something.
+func (r *diffReport) undecided() []*finding.Finding { return slices.Concat(r.change.Doubts, r.Doubts) }
 
 // diffSection is a table of the report. Its title and header are ours; its cells may have users' text.
 type diffSection struct {
@@ -147,12 +152,11 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 		sections = append(sections, s)
 	}
 	undecided := diffSection{title: "Changes that varve cannot judge in full", header: []string{"OBJECT"}}
-	if slices.ContainsFunc(r.undecided(), func(text string) bool { return strings.Contains(text, ": ") }) {
+	if slices.ContainsFunc(r.undecided(), func(f *finding.Finding) bool { return f.Detail != "" }) {
 		undecided.header = append(undecided.header, "WHY")
 	}
-	for _, text := range r.undecided() {
-		name, why, _ := strings.Cut(text, ": ")
-		undecided.rows = append(undecided.rows, []string{name, human.OrDash(why)}[:len(undecided.header)])
+	for _, f := range r.undecided() {
+		undecided.rows = append(undecided.rows, []string{f.Name, human.OrDash(f.Detail)}[:len(undecided.header)])
 	}
 	header := []string{"FROM", "TO", "PORT", "SEEN", "LAST", "BECAUSE"}
 	cut, passed := diffSection{title: "Real connections that would have been cut", header: header}, diffSection{
@@ -169,7 +173,9 @@ func ownSections(out *output.Printer, r *diffReport, limits diffLimits) (section
 	}
 	open := diffSection{title: "Real connections that are undecided", header: []string{"FROM", "TO", "PORT", "NOT RECORDED", "RULES"}}
 	for _, g := range r.replay.GetUndecidedGroups() {
-		open.rows = append(open.rows, []string{g.From, g.To, g.Port, strings.Join(g.Missing, ", "), human.OrDash(g.Because)})
+		if g.Flows > 0 { // the doubts have the others
+			open.rows = append(open.rows, []string{g.From, g.To, g.Port, strings.Join(g.Missing, ", "), human.OrDash(g.Because)})
+		}
 	}
 	for _, s := range []diffSection{undecided, cut, passed, open} {
 		if n := len(s.rows) - maxRows; n > 0 {
@@ -218,7 +224,7 @@ func diffFooter(out *output.Printer, r *diffReport, maxNames int) (lines []strin
 		}
 		lines = append(append(lines, tested), render.CoverageLines(out, p.Coverage)...)
 	}
-	return lines
+	return append(lines, r.flows.Lines()...)
 }
 
 // portless returns the pods of all environments for which protocols without ports open, and those for which they close.
@@ -243,8 +249,8 @@ func (r *diffReport) portlessLines(maxNames int) (lines []string) {
 
 // headline is the first line of a report without tables.
 func (r *diffReport) headline() string {
-	if r.lacksFlows() {
-		return "The manifests open and close no connection, but the flows of some nodes are missing."
+	if len(r.flows.Doubts) > 0 {
+		return "The manifests open and close no connection, but the test of recorded flows is incomplete."
 	}
 	return "No connection opens or closes."
 }
@@ -297,20 +303,28 @@ func (r *diffReport) json() (_ []byte, err error) {
 		}
 	)
 	doc := struct {
-		Differs   bool            `json:"differs"`
-		Changes   []change        `json:"changes"`
-		Undecided []string        `json:"undecided"`
-		Warnings  []string        `json:"warnings"`
-		Unread    []string        `json:"unread,omitempty"`
-		Opened    []string        `json:"portlessOpened,omitempty"`
-		Closed    []string        `json:"portlessClosed,omitempty"`
-		Parties   []party         `json:"parties"`
-		Replay    json.RawMessage `json:"replay,omitempty"`
+		Differs   bool              `json:"differs"`
+		Changes   []change          `json:"changes"`
+		Undecided []string          `json:"undecided"`
+		Doubts    []json.RawMessage `json:"doubts"`
+		Warnings  []string          `json:"warnings"`
+		Unread    []string          `json:"unread,omitempty"`
+		Opened    []string          `json:"portlessOpened,omitempty"`
+		Closed    []string          `json:"portlessClosed,omitempty"`
+		Parties   []party           `json:"parties"`
+		Replay    json.RawMessage   `json:"replay,omitempty"`
 	}{
 		Differs:   r.differs(),
 		Changes:   []change{},
-		Undecided: append([]string{}, r.undecided()...),
+		Undecided: []string{},
 		Warnings:  append([]string{}, r.change.Warnings...),
+	}
+	for _, f := range r.undecided() {
+		doc.Undecided = append(doc.Undecided, strings.TrimSuffix(f.Name+": "+f.Detail, ": "))
+	}
+	doc.Doubts, err = r.answer().JSON()
+	if err != nil {
+		return nil, err
 	}
 	doc.Opened, doc.Closed = r.portless()
 	doc.Unread = r.unread()

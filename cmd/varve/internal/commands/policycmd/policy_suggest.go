@@ -11,11 +11,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/feature/unseen"
 )
 
 func policySuggest(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -33,8 +34,8 @@ policies before you apply them, and test them with "varve audit replay" on other
 With --log and a state directory no agent is needed.
 
 Standard error says which nodes and period are covered, and which selectors may match more
-than one workload. The exit code is 4 if a node does not answer, or if flows of the period
-are gone: then the policies may lack connections.`,
+than one workload. The exit code is 4 if a node does not answer, flows of the period are
+gone, or none is recorded: then the policies may lack connections.`,
 		Example: `
   varve policy suggest --since 24h -n shop > seen.yaml
   varve audit replay seen.yaml --since 7d
@@ -53,7 +54,9 @@ are gone: then the policies may lack connections.`,
 				out.Warn(warning)
 			}
 			fmt.Fprintln(out.Stderr, strings.Join(render.CoverageLines(out, r.Msg.Coverage), "\n"))
-			return exit.IfIncomplete(r.Msg.Coverage, nil)
+			answer := conclude.Answer{Doubts: unseen.Or(r.Msg.Doubts, unseen.OfCoverage, r.Msg.Coverage)}
+			answer.Write(out.Stderr)
+			return answer.Exit()
 		}),
 	}
 	flags := cmd.Flags()

@@ -2,6 +2,7 @@ package policycmd
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -9,12 +10,14 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/feature/unseen"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 func policyUnused(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -30,8 +33,8 @@ List the rules of the cluster's policies that can go:
   selects-nobody  its policy or its peers have matched nobody in the period
 
 Read the cautions and warnings before you remove a rule. Nothing is changed. The
-exit code is 1 if a rule is listed, and 4 if a node does not answer or flows of the
-period are gone. With --log no agent is needed.`),
+exit code is 1 if a rule is listed, and 4 if varve could not see something that may
+change the list, such as the flows of a node. With --log no agent is needed.`),
 		Example: `
   varve policy unused
   varve policy unused --since 24h -n shop
@@ -44,16 +47,17 @@ period are gone. With --log no agent is needed.`),
 			if err != nil {
 				return err
 			}
-			if err := out.Print(resp.Msg, func() { showUnused(out, resp.Msg) }); err != nil {
-				return err
+			r := resp.Msg
+			answer := conclude.Answer{No: len(r.Rules) > 0, Doubts: r.Doubts}
+			if slices.ContainsFunc(r.Rules, func(x *varvev1.UnusedRule) bool { return x.Kind == "idle" }) {
+				answer.Doubts = unseen.Or(r.Doubts, unseen.OfCoverage, r.Coverage)
 			}
-			for _, w := range resp.Msg.Warnings {
-				out.Warn(w)
+			for _, w := range r.Warnings {
+				if !slices.ContainsFunc(r.Doubts, func(f *finding.Finding) bool { return f.Text == w }) {
+					out.Warn(w)
+				}
 			}
-			if len(resp.Msg.Rules) > 0 {
-				err = exit.ErrNo
-			}
-			return exit.IfIncomplete(resp.Msg.Coverage, err)
+			return answer.Print(out, r, func() { showUnused(out, r) })
 		}),
 	}
 	cmd.Flags().Var(cmdline.TimeFlag(out, &since, "7d"), "since",
@@ -80,7 +84,7 @@ func showUnused(out *output.Printer, r *varvev1.UnusedRulesResponse) {
 	switch {
 	case len(r.Rules) > 0:
 		out.PrintGrid(g, "")
-	case r.Coverage.GetIncomplete(), r.Coverage.GetFlowsGone():
+	case len(r.Doubts) > 0:
 		fmt.Fprintln(out.Stdout, "No unused rule was found, but the answer is incomplete.")
 	default:
 		fmt.Fprintln(out.Stdout, out.Colors.Good.Sprint("No rule is unused."))

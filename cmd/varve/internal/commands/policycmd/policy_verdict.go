@@ -11,8 +11,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/complete"
+	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/internal/model/portless"
@@ -28,7 +28,8 @@ func policyVerdict(conn *connection.Connection, out *output.Printer) *cobra.Comm
 		Long: `
 Tell whether a source may open a connection to a destination, by the policies of now or of
 --at. The answer has both directions, egress of --from and ingress of --to, each with
-the rules that decide, or the default. The exit code is 1 if the connection is denied.
+the rules that decide, or the default. The exit code is 1 if the connection is denied,
+and 4 if it is undecided: varve could not see something that may change the answer.
 "audited" means that policy would deny it, but audit mode lets it pass.
 
 Addresses that --from learned from DNS count until they expire. If --to is a DNS name,
@@ -65,10 +66,7 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 			if err := out.Print(resp.Msg, func() { showVerdict(out, resp.Msg) }); err != nil {
 				return err
 			}
-			if !resp.Msg.Allowed {
-				return exit.ErrNo
-			}
-			return nil
+			return conclude.Answer{No: !resp.Msg.Allowed, Doubts: resp.Msg.Doubts}.Exit() // the caveat has their sentences
 		}),
 	}
 	flags := cmd.Flags()
@@ -90,6 +88,8 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
 func showVerdict(out *output.Printer, v *varvev1.VerdictResponse) {
 	outcome := "denied"
 	switch {
+	case len(v.Doubts) > 0:
+		outcome = "undecided"
 	case v.Audited:
 		outcome = "audited"
 	case v.Allowed:
