@@ -101,7 +101,12 @@ func (w *sharedCluster) serve(ns *testns.NS, port int) {
 func httpGet(ctx context.Context, from *testns.NS, to netip.AddrPort) error {
 	ctx, cancel := context.WithTimeout(ctx, dialLimit)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+to.String(), nil)
+	return httpGetPath(ctx, from, to, "")
+}
+
+// httpGetPath asks for a path over a new connection, until ctx ends.
+func httpGetPath(ctx context.Context, from *testns.NS, to netip.AddrPort, path string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+to.String()+path, nil)
 	if err != nil {
 		return err
 	}

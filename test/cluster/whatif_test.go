@@ -196,3 +196,34 @@ func TestReplayReadsArchivedFlows(t *testing.T) {
 		t.Errorf("a replay of the archive exits with %d:\n%s", replay.ProcessState.ExitCode(), out)
 	}
 }
+
+// A node whose agent is dead keeps its tables. That matters only to the questions whose answers have changed since.
+func TestAVerdictDoubtsANodeThatIsBehind(t *testing.T) {
+	t.Parallel()
+	w := found(t)
+	n1, n2 := w.nodes[0], w.join("n2")
+	w.Connect(n1, "web", "web")
+	w.Connect(n2, "db", "db")
+	w.Connect(n2, "cache", "cache")
+	w.Eventually("the report of n2", func(ctx context.Context) error {
+		s, err := n1.ClusterStatus(ctx)
+		if err != nil || slices.ContainsFunc(s.Nodes, func(n *varvev1.ClusterNode) bool { return n.Revision < s.Revision }) {
+			return fmt.Errorf("%v: %w", s, err)
+		}
+		return nil
+	})
+	n2.Agent.Kill()
+	closed := w.File("closed.yaml", "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: db}, "+
+		"spec: {podSelector: {matchLabels: {app: db}}}}")
+	if out, code := w.exitOf(n1, "apply", "--wait", closed); code != 4 || !strings.Contains(out, "node n2 may not enforce it yet") {
+		t.Errorf("apply exits with %d:\n%s", code, out)
+	}
+	for _, command := range []string{"policy verdict", "audit why", "audit bisect"} {
+		for server, want := range map[string]int{"db": 4, "cache": 0} {
+			out, code := w.exitOf(n1, strings.Fields(command+" --from web --port 80 --to "+server)...)
+			if code != want || strings.Contains(out, "n2 has not confirmed revision") != (want == 4) {
+				t.Errorf("%s about %s exits with %d, want %d:\n%s", command, server, code, want, out)
+			}
+		}
+	}
+}
