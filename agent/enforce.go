@@ -108,7 +108,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 		e.dns, err = dnsclient.New(dnsclient.Config{
 			Cluster: n.Cluster, Node: n.Node, Version: n.Version, StateDir: n.StateDir, BPFRoot: n.BPFRoot, Socket: n.DNSSocket,
 			Child: n.DNSProxy == DNSProxyChild, Args: n.DNSProxyArgs, Log: n.log, Logger: n.Logger,
-			Behind: func() bool { waiting, _, _ := j.facts.Waiting(); return waiting > 0 },
+			Behind: func() bool { waiting, _, _ := j.facts.Waiting(); return waiting > 0 }, // the error says why they wait
 		})
 		if err != nil {
 			return nil, err

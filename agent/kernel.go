@@ -57,7 +57,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		return h, err
 	}
 	n.parts.OnClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // runs before the scraped parts close
-	if private, err := bpf.IsPrivate(n.BPFRoot); err == nil && private {
+	if private, err := bpf.IsPrivate(n.BPFRoot); err == nil && private {                  // only for the warning
 		n.Logger.Warn("the pins are in a mount namespace of this process's own, as `ip netns exec` makes one: when its last process ends, "+
 			"containers lose network and policy; start the agent with `nsenter --net=/run/netns/NAME varve agent` instead", "bpf_root", n.BPFRoot)
 	}

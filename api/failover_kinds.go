@@ -98,7 +98,7 @@ func kindOf(procedure string, request any) callKind {
 // describedKind returns the kind that follows from a call's description in its protobuf file.
 func describedKind(procedure string) callKind {
 	name := strings.ReplaceAll(strings.TrimPrefix(procedure, "/"), "/", ".")
-	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
+	found, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name)) // an unknown call is never repeated
 	method, ok := found.(protoreflect.MethodDescriptor)
 	if !ok {
 		return changesOnce

@@ -133,7 +133,7 @@ func (s *failoverStream) retry(err error) error {
 	case s.isBidi():
 		return err
 	}
-	_ = s.CloseResponse()
+	_ = s.CloseResponse() // the stream has failed already
 	return s.attempt()
 }
 

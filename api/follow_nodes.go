@@ -110,7 +110,7 @@ func (n followedNode) awaitBetter(ctx context.Context, servers []*Client) error 
 		<-ctx.Done()
 	}
 	for due := uint64(0); timing.Sleep(ctx, followCompare); {
-		nodes, _ := askNodes(ctx, servers, followSilence)
+		nodes, _ := askNodes(ctx, servers, followSilence) // a node that fails is not in the list
 		i := slices.IndexFunc(nodes, func(x followedNode) bool { return x.client == n.client })
 		if i < 0 && !n.marks {
 			return fmt.Errorf("node %s does not answer", n.name)

@@ -64,7 +64,7 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	if err != nil {
 		return nil, err
 	}
-	to, _ := q.to.Find(view)
+	to, _ := q.to.Find(view) // zero if the state lacks it
 	isOutside := to.Addr.IsValid() && to.Endpoint == nil && len(keep.services) == 0
 	if _, needsLookup := q.lookup(); isOutside || needsLookup {
 		// The client may know the address by a name, so its DNS server matters.
@@ -290,7 +290,7 @@ func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bo
 	ask := d.ask(view)
 	works, err := d.names.works(q, ask)
 	if works && (d.toService || d.avoidsServers) {
-		a, _ := ask(q)
+		a, _ := ask(q) // works has just got the answer
 		// Without the service, policy allows its address, but nobody has that.
 		hasTarget := a != nil && (a.Service != nil || !d.toService)
 		works = hasTarget && d.mayListen(a)

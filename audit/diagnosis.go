@@ -206,11 +206,11 @@ func (d *diagnoser) addCommands(out *Diagnosis, undone []*trial.Change) {
 	if steps.Manual {
 		out.withholdCommands()
 	}
-	after, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints)
+	after, supposed, _ := state.Settled(d.keep.services, d.keep.endpoints) // a step that fails is left out of the state
 	if supposed {
 		out.add(&finding.Finding{Kind: finding.AssumesReady})
 	}
-	repaired, err := d.ask(after)(d.q)
+	repaired, err := d.ask(after)(d.q) // commands that cannot be tried are not offered
 	if err != nil {
 		return
 	}

@@ -99,7 +99,7 @@ type nameFinder struct {
 func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lookedUp)) *nameFinder {
 	f := &nameFinder{found: lookedUp{}, each: each}
 	from, err := q.from.Find(now)
-	f.to, _ = q.to.Find(now)
+	f.to, _ = q.to.Find(now) // zero if the state lacks it
 	if err != nil || from.Endpoint == nil || f.to.Endpoint != nil {
 		return f
 	}

@@ -164,7 +164,7 @@ func (d *diagnoser) narrowest(whole fsm.View, kind allow.Kind) *Allow {
 
 // addRules adds a rule for what denies a question now.
 func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
-	a, err := ask(q)
+	a, err := ask(q) // no rule is offered without an answer
 	if err != nil {
 		return
 	}
@@ -187,7 +187,7 @@ func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
 func addDNSRules(rules *allow.Rules, q Question, a *verdict.Answer, ask asker) {
 	for _, protocol := range []uint8{policy.ProtoUDP, policy.ProtoTCP} {
 		lookup := Question{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
-		query, err := ask(lookup.Between(q.from, party.OfService(dnsServiceOf(a))))
+		query, err := ask(lookup.Between(q.from, party.OfService(dnsServiceOf(a)))) // no rule is offered without an answer
 		if err != nil {
 			return
 		}

@@ -51,7 +51,7 @@ func explain(spec *ebpf.CollectionSpec, err error) error {
 			"so raise its limit, or choose smaller maps with --bpf-ct-max and --bpf-map-max", err), err}
 	case refused:
 		if m := unknownHelper.FindStringSubmatch(strings.Join(refusal.Log, "\n")); m != nil {
-			number, _ := strconv.Atoi(m[1])
+			number, _ := strconv.Atoi(m[1]) // the pattern matches only digits
 			name := strings.TrimPrefix(asm.BuiltinFunc(number).String(), "Fn")
 			return lacks("the BPF helper bpf" + strings.ToLower(capital.ReplaceAllString(name, "_$0")) + ", or its lockdown forbids it")
 		}

@@ -13,8 +13,8 @@ import (
 // Pinned reports what earlier agents have left in the kernel: the tables of a complete start, and a policy for the node
 // itself. Pins that cannot be read count as none; [Load] reports them.
 func Pinned(pinDir string) (tables, hostPolicy bool) {
-	head, _ := readHead(pinDir)
-	host, _ := lookupPinned(pins.MapPath(pinDir, "endpoints"), &abi.EndpointKey{Ifindex: HostIndex})
+	head, _ := readHead(pinDir)                                                                      // Load reports it
+	host, _ := lookupPinned(pins.MapPath(pinDir, "endpoints"), &abi.EndpointKey{Ifindex: HostIndex}) // Load reports it
 	return head != nil && binary.LittleEndian.Uint64(head) != 0, host != nil
 }
 

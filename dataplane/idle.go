@@ -35,7 +35,7 @@ func (*Dataplane) CheckCgroup(root string, paths []string) error {
 
 // socketCgroups returns the cgroup of each listening or established TCP socket in a network namespace.
 func socketCgroups(path string) (ids []uint64) {
-	_ = netspace.Visit(path, func() error {
+	_ = netspace.Visit(path, func() error { // the container may have ended
 		sockets, err := sockdiag.List(unix.IPPROTO_TCP, sockdiag.Listening|sockdiag.Established)
 		for _, s := range sockets {
 			if id, ok := s.Cgroup(); ok {

@@ -62,7 +62,7 @@ func (s *socketServices) frontend(a abi.Addr, port [2]byte, nodePort bool) (f ab
 // hasMissed reports whether a socket is connected to the address of a service that has backends, and not to one of them.
 func (s *socketServices) hasMissed(socket sockdiag.Socket) (bool, error) {
 	peer := peerOf(socket)
-	if through, err := s.translation(socket); err == nil && through.Used != 0 {
+	if through, err := s.translation(socket); err == nil && through.Used != 0 { // else it has no translation
 		return false, nil
 	}
 	own := peer.Addr.Addr().IsLoopback() || s.nodeAddresses.Lookup(&peer.Addr, new(abi.NodeAddress)) == nil

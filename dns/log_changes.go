@@ -23,7 +23,7 @@ type dirChanges struct {
 
 // watchDir returns the changes of dir, and a function that the caller must call at its end.
 func watchDir(dir string) (_ *dirChanges, stop func()) {
-	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK) // wait then polls
 	if err != nil {
 		return &dirChanges{}, func() {}
 	}
@@ -41,7 +41,7 @@ func (c *dirChanges) wait(ctx context.Context) bool {
 		return timing.Tick(ctx, followEvery)
 	}
 	if watch == c.watched { // a new watch has missed earlier writes
-		defer context.AfterFunc(ctx, func() { _ = c.file.SetReadDeadline(time.Now()) })()
+		defer context.AfterFunc(ctx, func() { _ = c.file.SetReadDeadline(time.Now()) })() // fails only if it is closed
 		var events [4096]byte
 		_, _ = c.file.Read(events[:]) // after a timeout, the caller reads too
 	}

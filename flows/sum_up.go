@@ -89,7 +89,7 @@ func (s *Store) sumUpBeyond(seg *segment) {
 		return
 	}
 	beyond := 0
-	_ = s.sumUpWhile(func(_ *block, at piece) bool {
+	_ = s.sumUpWhile(func(_ *block, at piece) bool { // sumUp reports it
 		if at.segment > seg.name {
 			beyond++
 		}

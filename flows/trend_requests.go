@@ -40,7 +40,7 @@ func (x *requestHistories) id(r *Request) uint64 {
 	h.SetSeed(x.seed)
 	add := func(text string) {
 		_, _ = h.WriteString(text) // it never fails
-		_ = h.WriteByte('/')
+		_ = h.WriteByte('/')       // it never fails
 	}
 	add(r.Kind())
 	add(r.Method)

@@ -25,7 +25,7 @@ func (p *Past) times(ctx context.Context, head log.Revision, nowNS int64) (times
 	if running, ok := p.Log.(viewer); ok {
 		return times{running.View(), nowNS}, nil
 	}
-	view, _ := p.View(ctx, head)
+	view, _ := p.View(ctx, head) // without a state, no clock is known to have been wrong
 	return times{view, nowNS}, ctx.Err()
 }
 

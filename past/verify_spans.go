@@ -117,7 +117,7 @@ func sumOf(v fsm.View) log.Hash {
 
 // hasBytesOf reports whether a checkpoint is the snapshot of a state, byte for byte. That is much faster than loading it.
 func (p *Past) hasBytesOf(at log.Revision, v fsm.View) bool {
-	r, err := p.Checkpoints.OpenCheckpoint(at)
+	r, err := p.Checkpoints.OpenCheckpoint(at) // the caller loads it, and reports that
 	if err != nil {
 		return false
 	}

@@ -55,7 +55,7 @@ func (s *bgpClusterSpec) fill(set *eventpb.EdgeSet, _ *Metadata, left *omissions
 			path := fmt.Sprintf("%s[%d]", list, j)
 			peer := &eventpb.BgpPeer{Name: p.Name, Address: p.Address, Asn: p.ASN, Config: p.ConfigRef.Name}
 			if p.Interface != "" {
-				if a, _ := netip.ParseAddr(p.Address); !a.Is6() || !a.IsLinkLocalUnicast() || a.Zone() != "" {
+				if a, _ := netip.ParseAddr(p.Address); !a.Is6() || !a.IsLinkLocalUnicast() || a.Zone() != "" { // an invalid one is not IPv6
 					left.omit(list, j,
 						"peerInterface without a link-local peerAddress is not supported, so this peer has no session; give one, such as fe80::1")
 					continue

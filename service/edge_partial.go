@@ -45,7 +45,7 @@ func (o *omissions) inManifest(err error) error {
 		for _, item := range o.items {
 			rest, inList := strings.CutPrefix(field.Path, item.list+"[")
 			index, rest, _ := strings.Cut(rest, "]")
-			if i, _ := strconv.Atoi(index); inList && i >= item.index {
+			if i, _ := strconv.Atoi(index); inList && i >= item.index { // in a list, it is a number
 				field.Path = fmt.Sprintf("%s[%d]%s", item.list, i+1, rest)
 			}
 		}

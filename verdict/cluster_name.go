@@ -108,7 +108,7 @@ func (p Party) AddrInName() netip.Addr {
 func dashed(label string) netip.Addr {
 	addr, err := netip.ParseAddr(strings.ReplaceAll(label, "-", "."))
 	if err != nil {
-		addr, _ = netip.ParseAddr(strings.ReplaceAll(label, "-", ":"))
+		addr, _ = netip.ParseAddr(strings.ReplaceAll(label, "-", ":")) // zero if the label is no address
 	}
 	return addr.Unmap()
 }
@@ -122,7 +122,7 @@ func (r resolver) complete(q Question) Party {
 		return q.To
 	}
 	for _, domain := range searchDomains(e) {
-		full, err := dnsName(q.To.Name + domain + ".")
+		full, err := dnsName(q.To.Name + domain + ".") // too long with this domain
 		if err != nil {
 			continue
 		}

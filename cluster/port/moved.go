@@ -88,7 +88,7 @@ func dialAny(ctx context.Context, addresses []string, dial func(context.Context,
 	case <-time.After(headStart):
 	}
 	if ctx.Err() == nil {
-		other, _ = dialAny(ctx, addresses[1:], dial)
+		other, _ = dialAny(ctx, addresses[1:], dial) // the caller gets the error of the known address
 		if other != nil {
 			cancel()
 		}

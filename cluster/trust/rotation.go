@@ -106,7 +106,7 @@ func ShownAuthorities(peer []*x509.Certificate) (der []byte) {
 // nothing, so a retired CA never comes back.
 func NextAuthorities(shown, trusted []byte) []byte {
 	known, err := parseList(trusted)
-	has, shownErr := parseList(shown)
+	has, shownErr := parseList(shown) // an invalid list changes no trust
 	if err != nil || shownErr != nil {
 		return trusted
 	}
@@ -120,7 +120,7 @@ func NextAuthorities(shown, trusted []byte) []byte {
 // first certificate, and callers read only that one.
 func sameHolder(a, b *x509.Certificate) bool {
 	x, _ := IDOf(a) // callers refuse a certificate without an id
-	y, _ := IDOf(b)
+	y, _ := IDOf(b) // as for x
 	sameDates := a.NotBefore.Equal(b.NotBefore) && a.NotAfter.Equal(b.NotAfter)
 	return x == y && bytes.Equal(a.RawSubjectPublicKeyInfo, b.RawSubjectPublicKeyInfo) && sameDates
 }

@@ -34,7 +34,7 @@ func (p *Installer) installLoopback() error {
 
 // isOurProgram reports whether path is a regular file that was built from varve's source.
 func isOurProgram(path string) bool {
-	if st, err := os.Lstat(path); err != nil || !st.Mode().IsRegular() {
+	if st, err := os.Lstat(path); err != nil || !st.Mode().IsRegular() { // in doubt, it is somebody else's
 		return false
 	}
 	info, err := buildinfo.ReadFile(path)

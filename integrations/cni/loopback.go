@@ -29,7 +29,7 @@ var loopbackFuncs = skel.CNIFuncs{
 	}),
 	Del: func(args *skel.CmdArgs) error {
 		// The namespace may be gone already.
-		_ = withLoopback(func(_ *skel.CmdArgs, n container.Network, lo netlink.Link) error { return n.LinkSetDown(lo) })(args)
+		_ = withLoopback(func(_ *skel.CmdArgs, n container.Network, lo netlink.Link) error { return n.LinkSetDown(lo) })(args) // DEL must succeed
 		return nil
 	},
 }

@@ -64,7 +64,7 @@ func (v versions) Encode(w io.Writer) error {
 	named := make(chan string, 1)
 	go func() {
 		var input answer
-		_ = json.NewDecoder(os.Stdin).Decode(&input)
+		_ = json.NewDecoder(os.Stdin).Decode(&input) // without a version, the answer has the current one
 		named <- input.Version
 	}()
 	a := answer{Version: version.Current(), Supported: v.SupportedVersions()}

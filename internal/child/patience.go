@@ -69,7 +69,7 @@ func readStat(path string) activity {
 	if err != nil || len(fields) <= systemTime {
 		return activity{}
 	}
-	user, _ := strconv.ParseInt(fields[userTime], 10, 64)
-	system, _ := strconv.ParseInt(fields[systemTime], 10, 64)
+	user, _ := strconv.ParseInt(fields[userTime], 10, 64)     // the kernel writes numbers
+	system, _ := strconv.ParseInt(fields[systemTime], 10, 64) // as for user
 	return activity{runnable: fields[state] == "R", cpu: time.Duration(user+system) * clockTick}
 }

@@ -39,7 +39,7 @@ func Others(dir string) (found []Config, err error) {
 		}
 		c := Config{Path: filepath.Join(dir, e.Name())}
 		if text, err := os.ReadFile(c.Path); err == nil {
-			_ = json.Unmarshal(text, &c)
+			_ = json.Unmarshal(text, &c) // runtimes still try the file, so it is listed
 		}
 		found = append(found, c)
 	}

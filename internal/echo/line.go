@@ -43,7 +43,7 @@ func (l *Line) Answered() (answered bool) {
 		return false
 	}
 	b := make([]byte, 128)
-	_ = raw.Control(func(fd uintptr) {
+	_ = raw.Control(func(fd uintptr) { // a closed socket has no answer
 		for !answered {
 			n, err := unix.Read(int(fd), b)
 			if err != nil { // nothing is left, or an ICMP error has come, which the kernel reports only once

@@ -96,7 +96,7 @@ func (r *follower[T]) read(ctx context.Context, f *feed[T], told bool) {
 		f.down = true
 		if !told {
 			told = true
-			_ = r.call(ctx, func() error { return r.State(f.Name, cmp.Or(err, errEnded)) })
+			_ = r.call(ctx, func() error { return r.State(f.Name, cmp.Or(err, errEnded)) }) // an error ends ctx
 		}
 		timing.Sleep(ctx, retry)
 		r.mu.Lock()

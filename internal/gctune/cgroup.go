@@ -25,7 +25,7 @@ type cgroups struct {
 // free returns how many bytes are left in the fullest cgroup above this process.
 func (c *cgroups) free() int64 {
 	if now := read("/proc/self", "cgroup"); now != c.membership {
-		mounts, err := mountinfo.GetMounts(nil)
+		mounts, err := mountinfo.GetMounts(nil) // then no limit is known
 		if err != nil {
 			return unlimited
 		}

@@ -51,7 +51,7 @@ func StartWithEnv(ns *NS, env []string, name string, args ...string) (*Process, 
 	}
 	go func() {
 		defer close(p.Ended)
-		_ = p.Cmd.Wait()
+		_ = p.Cmd.Wait() // Cmd.ProcessState has the result
 	}()
 	return p, nil
 }
@@ -70,20 +70,20 @@ func (p *Process) Log() string {
 
 // Kill ends the process with SIGKILL, and waits until it has ended.
 func (p *Process) Kill() {
-	_ = p.Cmd.Process.Kill()
+	_ = p.Cmd.Process.Kill() // it may have ended
 	<-p.Ended
 }
 
 // Stop ends the process with SIGTERM, and waits until it has ended.
 func (p *Process) Stop() {
-	_ = p.Cmd.Process.Signal(syscall.SIGTERM)
+	_ = p.Cmd.Process.Signal(syscall.SIGTERM) // it may have ended
 	<-p.Ended
 }
 
 // KillUsersOf kills each process that has a path below dir among its arguments. It ends what outlives an agent, such as
 // the DNS proxy, and waits for that, so that the caller can remove dir.
 func KillUsersOf(dir string) {
-	all, _ := filepath.Glob("/proc/[0-9]*/cmdline")
+	all, _ := filepath.Glob("/proc/[0-9]*/cmdline") // the pattern is valid
 	for _, file := range all {
 		args, err := os.ReadFile(file)
 		if pid, perr := strconv.Atoi(filepath.Base(filepath.Dir(file))); err == nil && perr == nil && strings.Contains(string(args), dir+"/") {
@@ -101,7 +101,7 @@ func killAndWait(pid int) {
 		return // it has ended
 	}
 	defer unix.Close(fd)
-	_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0)
+	_ = unix.PidfdSendSignal(fd, unix.SIGKILL, nil, 0) // it may have ended
 	for err = unix.EINTR; errors.Is(err, unix.EINTR); {
 		_, err = unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, killWaitMS)
 	}

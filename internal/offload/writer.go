@@ -32,7 +32,7 @@ func (w *Writer) Write(p []byte) (int, error) {
 	}
 	line := bytes.Clone(p)
 	w.queue.Do(jobBytes+len(line), func() {
-		_, _ = w.To.Write(line)
+		_, _ = w.To.Write(line) // this is the log, so nobody can be told
 		if waiting, _ := w.queue.Backlog(); waiting < writerBytes/2 {
 			if lines := w.dropped.Swap(0); lines > 0 {
 				go w.Dropped(lines)

@@ -122,7 +122,7 @@ func (l Layout) MoveOthers(from, to string) error {
 	}
 	for _, path := range others {
 		source, target := filepath.Join(from, path), filepath.Join(to, path)
-		if _, err := os.Lstat(target); err == nil {
+		if _, err := os.Lstat(target); err == nil { // else the rename reports it
 			return &os.LinkError{Op: "move", Old: source, New: target, Err: fs.ErrExist}
 		}
 		if err := os.MkdirAll(filepath.Dir(target), 0o750); err != nil {

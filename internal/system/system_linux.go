@@ -19,7 +19,7 @@ func SyncData(f *os.File) error { return unix.Fdatasync(int(f.Fd())) }
 // BeginWriting lets the disk begin to write a part of a file. It does not wait.
 func BeginWriting(f *os.File, offset, n int64) {
 	// The kernel keeps an error of the disk for the next SyncData.
-	_ = unix.SyncFileRange(int(f.Fd()), offset, n, unix.SYNC_FILE_RANGE_WRITE)
+	_ = unix.SyncFileRange(int(f.Fd()), offset, n, unix.SYNC_FILE_RANGE_WRITE) // only a hint
 }
 
 // Reserve sets space aside for the first bytes of a file. Some file systems cannot do that.

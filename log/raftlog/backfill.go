@@ -44,7 +44,7 @@ func (l *Log) backfillLoop() {
 	backoff := timing.Backoff{First: minBackfillPause, Max: maxBackfillPause}
 	for {
 		due, wait := l.backfill.due.next(), backfillEvery
-		_, err := l.backfillFrom(ctx, l.config.Sources)
+		_, err := l.backfillFrom(ctx, l.config.Sources) // the history reports what a refusal loses
 		if err == nil {
 			backoff.Reset()
 		} else if ctx.Err() == nil && len(l.history.Awaited()) > 0 {

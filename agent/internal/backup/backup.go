@@ -156,7 +156,7 @@ func Check(ctx context.Context, n Config) (*Confirmed, error) {
 		// This can happen without a backup: a worker whose disk is full enforces events that it cannot store.
 		n.OnWait("the node waits for events that it had before")
 		behind, stop := context.WithCancel(ctx)
-		go func() { _ = n.Log.Wait(behind, newestOf(found)); stop() }()
+		go func() { _ = n.Log.Wait(behind, newestOf(found)); stop() }() // fails only when the agent ends
 		var confirmed *Confirmed
 		if timing.Sleep(behind, catchUpTime) {
 			confirmed, err = n.awaitOperator(behind, found, reasons)

@@ -43,7 +43,7 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 		own, usual netip.Prefix
 		pool       string
 	}{{c.EnableIPv4, c.IPv4Range, pools.IPv4Pool.CIDR, c.IPv4Pool.CIDR}, {c.EnableIPv6, c.IPv6Range, pools.IPv6Pool.CIDR, c.IPv6Pool.CIDR}} {
-		pool, _ := netip.ParsePrefix(family.pool)
+		pool, _ := netip.ParsePrefix(family.pool)   // zero if it is not set
 		othersChoose := c.PodRanges || c.Join != "" // Kubernetes or the other nodes
 		if family.on && (family.own.IsValid() || !othersChoose) {
 			needs.Ranges = append(needs.Ranges, cmp.Or(family.own, pool, family.usual))

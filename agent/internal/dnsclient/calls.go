@@ -88,7 +88,7 @@ func (m *proxyMismatch) Error() string {
 
 // binaryReplaced reports whether another file has taken the place of this process's binary.
 func binaryReplaced() bool {
-	running, err := os.Stat("/proc/self/exe")
+	running, err := os.Stat("/proc/self/exe") // in doubt, it is the same
 	if err != nil {
 		return false
 	}

@@ -65,7 +65,7 @@ func (d *dnsChild) runningPID(ctx context.Context) int {
 	pid, _ := child.ListenerOf(d.socket)
 	wait, cancel := child.WithPatience(ctx, pid, time.Second)
 	defer cancel()
-	s, err := d.proxy.Status(wait)
+	s, err := d.proxy.Status(wait) // no proxy answers
 	if err != nil {
 		return 0
 	}

@@ -47,7 +47,7 @@ func (p OldProxy) need(ctx context.Context) datapath.OldProxy {
 	}
 	ctx, cancel := context.WithTimeout(ctx, unhealthyAfter)
 	defer cancel()
-	if s, err := p.Client.client.Status(ctx); err != nil || s.Version != p.Version {
+	if s, err := p.Client.client.Status(ctx); err != nil || s.Version != p.Version { // a silent one may be old
 		return datapath.OldProxyMayRun
 	}
 	return datapath.NoOldProxy

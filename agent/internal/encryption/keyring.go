@@ -179,7 +179,7 @@ func (r *keyring) Secret(own, other *fsm.EncryptionKey) ipsec.Secret {
 	if secret, ok := p.secrets[other.PublicKey]; ok {
 		return secret
 	}
-	public, err := ecdh.P256().NewPublicKey([]byte(other.PublicKey))
+	public, err := ecdh.P256().NewPublicKey([]byte(other.PublicKey)) // an invalid key gives no secret
 	if err != nil {
 		return nil
 	}

@@ -114,7 +114,7 @@ func (e *encryption) checkLink(ctx context.Context) error {
 			if !a.IP.Equal(end.AsSlice()) {
 				continue
 			}
-			if l, err := netlink.LinkByIndex(a.LinkIndex); err == nil {
+			if l, err := netlink.LinkByIndex(a.LinkIndex); err == nil { // else it was just removed
 				if err := checkUnderlay(l.Attrs().Name, l.Type(), l.Attrs().EncapType, len(e.exemptUDP) > 0); err != nil {
 					return err
 				}

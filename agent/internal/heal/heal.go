@@ -235,10 +235,10 @@ func (h *Healer) joinAt(ctx context.Context, v epoch.Voter, request member.JoinR
 	defer cancel()
 	go func() {
 		for timing.Sleep(ctx, calm) {
-			if now, err := h.Registry.Read(ctx); err == nil && pin(now.Token) != pin(request.Token) {
+			if now, err := h.Registry.Read(ctx); err == nil && pin(now.Token) != pin(request.Token) { // in doubt, go on
 				cancel()
 			}
-			if m, err := h.Registry.Machine(ctx, cmp.Or(v.Name, h.Node)); err == nil && m == nil {
+			if m, err := h.Registry.Machine(ctx, cmp.Or(v.Name, h.Node)); err == nil && m == nil { // in doubt, go on
 				cancel()
 			}
 		}

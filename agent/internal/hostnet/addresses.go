@@ -22,7 +22,7 @@ func Addresses() ([]netip.Addr, error) {
 		return nil, err
 	}
 	ipvs := 0
-	if l, err := netlink.LinkByName(ipvsDevice); err == nil {
+	if l, err := netlink.LinkByName(ipvsDevice); err == nil { // most hosts lack it
 		ipvs = l.Attrs().Index
 	}
 	var linkLocal, global []netip.Addr

@@ -83,7 +83,7 @@ func (a Address) rank() int {
 }
 
 func routeSource(to netip.Addr) netip.Addr {
-	routes, err := netlink.RouteGet(to.AsSlice())
+	routes, err := netlink.RouteGet(to.AsSlice()) // there is no route
 	if err != nil || len(routes) == 0 {
 		return netip.Addr{}
 	}

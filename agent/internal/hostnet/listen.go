@@ -16,7 +16,7 @@ import (
 func ListenAhead(logger *slog.Logger) net.ListenConfig {
 	return net.ListenConfig{Control: func(network, address string, c syscall.RawConn) error {
 		if at, err := netip.ParseAddrPort(address); err == nil && at.Addr().IsGlobalUnicast() {
-			if have, err := Addresses(); err == nil && !slices.Contains(have, at.Addr()) {
+			if have, err := Addresses(); err == nil && !slices.Contains(have, at.Addr()) { // only for the warning
 				logger.Warn("no interface has this address; the agent answers there as soon as one does", "address", address)
 			}
 		}

@@ -65,7 +65,7 @@ func hasNews(datagram []byte, containerPrefix string) bool {
 			if a.Family != unix.AF_INET6 || a.Scope != unix.RT_SCOPE_LINK {
 				return true
 			}
-			if l, err := netlink.LinkByIndex(int(a.Index)); err == nil && !strings.HasPrefix(l.Attrs().Name, containerPrefix) {
+			if l, err := netlink.LinkByIndex(int(a.Index)); err == nil && !strings.HasPrefix(l.Attrs().Name, containerPrefix) { // else it is gone
 				return true
 			}
 		case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:

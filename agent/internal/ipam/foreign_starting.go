@@ -66,7 +66,7 @@ func (s *startingPods) remaining(ctx context.Context, dir, own string) ([]string
 }
 
 func isStarting(ctx context.Context, file string) bool {
-	info, err := os.Stat(file)
+	info, err := os.Stat(file) // after an error, it is gone
 	if err != nil || time.Since(info.ModTime()).Abs() >= connectTime {
 		return false
 	}

@@ -62,7 +62,7 @@ func (f *Feed) send(ctx context.Context, s *stream, c *cursor, view fsm.View) (a
 	}
 	// Encoding takes about as long as a publish, so the next batch is encoded meanwhile.
 	var encoder sync.WaitGroup
-	encoder.Go(func() { c.encoded, _ = f.encode(ctx, s, c.next+log.Revision(len(messages)), view) })
+	encoder.Go(func() { c.encoded, _ = f.encode(ctx, s, c.next+log.Revision(len(messages)), view) }) // the next call encodes it again
 	sequence, err := s.publish(ctx, c.after, messages...)
 	encoder.Wait()
 	if err != nil {

@@ -176,7 +176,7 @@ type stored struct {
 }
 
 func (m stored) position() position {
-	header, err := nats.DecodeHeadersMsg(m.Header)
+	header, err := nats.DecodeHeadersMsg(m.Header) // not a message of varve
 	if err != nil {
 		return position{}
 	}

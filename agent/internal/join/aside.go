@@ -58,7 +58,7 @@ func moveAside(dir string) (string, error) {
 func wasMovedAside(stateDir, server string) bool {
 	entries, _ := os.ReadDir(stateDir) // the caller has read files in it
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
-		id, _ := cluster.LoadIdentity(filepath.Join(stateDir, e.Name()))
+		id, _ := cluster.LoadIdentity(filepath.Join(stateDir, e.Name())) // most entries are no state directory
 		return strings.HasPrefix(e.Name(), asidePrefix) && id.ServerID == server
 	})
 }

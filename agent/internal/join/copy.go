@@ -130,7 +130,7 @@ func (n Config) readLog(ctx context.Context, read func(*past.Past, fsm.View) err
 }
 
 func isEmpty(dir string, logger *slog.Logger) bool {
-	h, err := history.OpenReadOnly(dir, logger)
+	h, err := history.OpenReadOnly(dir, logger) // in doubt, it has records
 	if err != nil {
 		return false
 	}

@@ -39,8 +39,8 @@ func IsShared(list, clusterAddress string) bool {
 	if len(all) != 1 {
 		return len(all) > 1
 	}
-	host, number, _ := net.SplitHostPort(all[0])
-	ownHost, ownNumber, _ := net.SplitHostPort(clusterAddress)
+	host, number, _ := net.SplitHostPort(all[0])               // Addresses has added the port
+	ownHost, ownNumber, _ := net.SplitHostPort(clusterAddress) // empty if it is off
 	if number != ownNumber {
 		return false
 	}
@@ -49,9 +49,9 @@ func IsShared(list, clusterAddress string) bool {
 
 // isOwnHost reports whether "HOST:PORT" has this machine's name or one of its IP addresses. It sends no DNS query.
 func isOwnHost(address string) bool {
-	host, _, _ := net.SplitHostPort(address)
-	name, _ := os.Hostname()
-	all, _ := net.InterfaceAddrs()
+	host, _, _ := net.SplitHostPort(address) // Addresses has added the port
+	name, _ := os.Hostname()                 // an empty name matches no host
+	all, _ := net.InterfaceAddrs()           // after an error, the address counts as another machine's
 	return host == name || slices.ContainsFunc(all, func(a net.Addr) bool {
 		prefix, err := netip.ParsePrefix(a.String())
 		return err == nil && prefix.Addr().String() == host

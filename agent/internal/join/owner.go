@@ -27,7 +27,7 @@ func (n Config) noteOwner(ctx context.Context, anew bool) error {
 	}
 	owner := epoch.Owner{Created: identity.ModTime()}
 	// A damaged history is reported when the log opens.
-	_ = n.readLog(ctx, func(_ *past.Past, view fsm.View) error {
+	_ = n.readLog(ctx, func(_ *past.Past, view fsm.View) error { // the owner then stays as it is above
 		if view.Epoch() == 0 { // it has never followed an orchestrator
 			owner = epoch.Owner{}
 		}

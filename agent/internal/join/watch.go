@@ -220,7 +220,7 @@ func (n *Watcher) checkEpoch(context.Context) (string, error) {
 	if r := view.Recovery(); r.Epoch > 0 {
 		text = fmt.Sprintf("epoch %d since revision %d, whose event says why and what may be lost", r.Epoch, r.Revision)
 	}
-	if aside, _ := filepath.Glob(filepath.Join(n.StateDir, asidePrefix+"*")); len(aside) > 0 {
+	if aside, _ := filepath.Glob(filepath.Join(n.StateDir, asidePrefix+"*")); len(aside) > 0 { // only for the text
 		text += "; older logs of this node were set aside in " + strings.Join(aside, ", ")
 	}
 	return text, nil

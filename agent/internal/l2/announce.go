@@ -126,7 +126,7 @@ func announcement(addr netip.Addr, l dataplane.L2Link, reply bool) frame {
 	all := netip.IPv6LinkLocalAllNodes().AsSlice()
 	body := &icmp.RawBody{Data: slices.Concat([]byte{override, 0, 0, 0}, ip, []byte{targetLinkAddress, 1}, l.MAC[:])}
 	// fails only for an unknown type
-	message, _ := (&icmp.Message{Type: ipv6.ICMPTypeNeighborAdvertisement, Body: body}).Marshal(icmp.IPv6PseudoHeader(ip, all))
+	message, _ := (&icmp.Message{Type: ipv6.ICMPTypeNeighborAdvertisement, Body: body}).Marshal(icmp.IPv6PseudoHeader(ip, all)) // a known type
 	header := []byte{6 << 4, 0, 0, 0, 0, byte(len(message)), unix.IPPROTO_ICMPV6, hops}
 	return frame{l.Index, [6]byte{0x33, 0x33, 0, 0, 0, 1}, unix.ETH_P_IPV6, slices.Concat(header, ip, all, message)}
 }

@@ -63,8 +63,8 @@ func (p *peer) ignoresClaims() bool {
 // message returns the frame for m and its moves. If secret is not nil, it has a tag.
 func (a *Announcer) message(to frame, m abi.L2Message, secret *abi.L2Secret, moves ...abi.L2Move) frame {
 	m.Cluster, m.Node, m.Moves = a.plan.spec.Config.Cluster, a.plan.spec.Config.Node, uint16(len(moves))
-	b, _ := binary.Append(nil, le, m) // both types have a fixed size
-	b, _ = binary.Append(b, le, moves)
+	b, _ := binary.Append(nil, le, m)  // both types have a fixed size
+	b, _ = binary.Append(b, le, moves) // as above
 	if secret != nil {
 		le.PutUint64(b, tag(*secret, b))
 	}

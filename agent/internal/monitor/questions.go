@@ -102,8 +102,8 @@ func cutQuestion(line []byte) (l questionLine, ok bool) {
 		return l, false
 	}
 	l.client, l.asked = client[:port], rest[:total]
-	l.clientPort, _ = strconv.Atoi(string(client[port+1:]))
-	l.latencyNS, _ = strconv.ParseInt(string(bytes.TrimRight(rest[total+len(`,"total_ns":`):], "}\n")), 10, 64)
+	l.clientPort, _ = strconv.Atoi(string(client[port+1:]))                                                     // a number
+	l.latencyNS, _ = strconv.ParseInt(string(bytes.TrimRight(rest[total+len(`,"total_ns":`):], "}\n")), 10, 64) // a number
 	l.asked, _, _ = bytes.Cut(l.asked, []byte(`,"upstream_ns":`))
 	if before, ttls, found := bytes.Cut(l.asked, []byte(`,"ttl_seconds":`)); found {
 		l.addresses = 1 + bytes.Count(ttls, []byte(","))

@@ -58,7 +58,7 @@ func probeMachine(ctx context.Context, address string, rounds int) bool {
 			}
 		case 1:
 			for _, to := range targets {
-				if k, err := newKnock(to); err == nil {
+				if k, err := newKnock(to); err == nil { // else the pings must do
 					knocks = append(knocks, k)
 					if k.answered() {
 						return true
@@ -81,14 +81,14 @@ func resolve(ctx context.Context, address string) (all []netip.AddrPort) {
 	if at, err := netip.ParseAddrPort(address); err == nil {
 		return []netip.AddrPort{netip.AddrPortFrom(at.Addr().Unmap(), at.Port())}
 	}
-	host, service, _ := net.SplitHostPort(address)
+	host, service, _ := net.SplitHostPort(address) // then the port is invalid
 	port, err := strconv.ParseUint(service, 10, 16)
 	if err != nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeRounds*probeRound)
 	defer cancel()
-	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // the name of a dead machine may be gone
 	for _, a := range addrs {
 		all = append(all, netip.AddrPortFrom(a.Unmap(), uint16(port)))
 	}
@@ -128,7 +128,7 @@ func (k knock) answered() bool {
 
 func (k knock) close() {
 	// without it, the socket only stays a minute longer
-	_ = unix.SetsockoptLinger(k.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
+	_ = unix.SetsockoptLinger(k.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // only an optimisation
 	unix.Close(k.fd)
 }
 

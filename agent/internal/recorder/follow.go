@@ -74,7 +74,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		return err
 	}
 	config := f.RecordConfig
-	config.Seen, _ = f.Current()
+	config.Seen, _ = f.Current() // the error says only that the log is not current yet
 	var running sync.WaitGroup
 	running.Go(func() { f.Source.Record(ctx, config) })
 	for range timing.Every(ctx, saveEvery) {

@@ -115,7 +115,7 @@ func (n Finder) advertisedOn(host hostnet.Host, view fsm.View) string {
 	}
 	if self, ok := In(view, n.Identity); ok {
 		// A node that has only just joined has no tunnel yet, and the address of its request is a guess.
-		if at, _ := netip.ParseAddrPort(self.PeerAddress); len(self.TunnelAddresses) > 0 || !host.Has(at.Addr()) {
+		if at, _ := netip.ParseAddrPort(self.PeerAddress); len(self.TunnelAddresses) > 0 || !host.Has(at.Addr()) { // zero for a host name
 			known.Recorded = at.Addr()
 		}
 	}

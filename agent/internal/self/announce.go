@@ -153,7 +153,7 @@ func (n *Announcer) announceAtStart(ctx context.Context) error {
 		if err == nil || !timing.Sleep(ctx, part.Retry) {
 			return err
 		}
-		if now, _ := n.findAddresses(n.Facts.State()); slices.Equal(now.all, before.all) {
+		if now, _ := n.findAddresses(n.Facts.State()); slices.Equal(now.all, before.all) { // announceWith returns the error
 			return err
 		}
 	}

@@ -73,7 +73,7 @@ func (n *Announcer) watchAddresses(ctx context.Context, changed <-chan struct{})
 
 // lacksAddress reports whether the node has a port for others, but the host does not have the address in peerAddress.
 func (n *Announcer) lacksAddress(peerAddress string) bool {
-	at, _ := netip.ParseAddrPort(peerAddress)
+	at, _ := netip.ParseAddrPort(peerAddress) // zero for a host name
 	host, err := n.readHost(n.Facts.State())
 	return n.Port != 0 && (err != nil || !host.Has(at.Addr()))
 }

@@ -101,7 +101,7 @@ func (g *Guard) Admit(ctx context.Context, c *tls.Conn, id string, offered []str
 func (g *Guard) serve(ctx context.Context, c *tls.Conn, id string, from netip.Addr) {
 	var q query
 	if c.SetDeadline(time.Now().Add(relayTimeout)) == nil && receive(c, &q) == nil {
-		_ = json.NewEncoder(c).Encode(g.respond(ctx, q, id, from))
+		_ = json.NewEncoder(c).Encode(g.respond(ctx, q, id, from)) // fails only if the caller has gone
 	}
 }
 

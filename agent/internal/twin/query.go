@@ -102,6 +102,6 @@ func receive(from io.Reader, message any) error {
 
 // hostOf returns the IP address in "HOST:PORT"; zero for a host name.
 func hostOf(address string) netip.Addr {
-	at, _ := netip.ParseAddrPort(address)
+	at, _ := netip.ParseAddrPort(address) // zero for a host name
 	return at.Addr().Unmap().WithZone("")
 }

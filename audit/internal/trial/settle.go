@@ -145,7 +145,7 @@ func (s *State) check(start fsm.View, x *fsm.Service) error {
 
 // blocks reports whether there is such a probe, and policy denies it.
 func blocks(view fsm.View, p verdict.Probe) bool {
-	q, checked, err := p.Question(view)
+	q, checked, err := p.Question(view) // the state lacks a party of the probe
 	if err != nil || !checked {
 		return false
 	}

@@ -79,7 +79,7 @@ func HasSelf(group string) (found bool) {
 	pid := strconv.Itoa(os.Getpid())
 	_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error { // groups come and go meanwhile
 		if err == nil && entry.IsDir() {
-			pids, _ := os.ReadFile(filepath.Join(path, "cgroup.procs"))
+			pids, _ := os.ReadFile(filepath.Join(path, "cgroup.procs")) // a group that is gone has no processes
 			found = slices.Contains(strings.Fields(string(pids)), pid)
 			if found {
 				return fs.SkipAll

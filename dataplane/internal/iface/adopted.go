@@ -104,7 +104,7 @@ func (set *Set) InContainer(ctx context.Context, netns string) (map[string]strin
 	links, err := pod.Links(ctx)
 	found := map[string]string{}
 	for _, l := range links {
-		if host, err := set.hostSideOf(pod, l); err == nil {
+		if host, err := set.hostSideOf(pod, l); err == nil { // else it is no veth pair to this node
 			found[l.Attrs().Name] = host.Attrs().Name
 		}
 	}

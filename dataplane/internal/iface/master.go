@@ -97,7 +97,7 @@ func (x *ipvlanSlaves) routeSlaves(
 		if gateway.Is6() {
 			family = netlink.FAMILY_V6
 		}
-		lost, _, err := x.node.Rules(family).Ensure(ctx, NodeSlaveRule)
+		lost, _, err := x.node.Rules(family).Ensure(ctx, NodeSlaveRule) // in a bad place, the rule still gets the usual one
 		if err != nil {
 			return fmt.Errorf("node: rule for containers: %w", err)
 		}

@@ -306,7 +306,7 @@ func eachSlave(ctx context.Context, by kernel.Owner, fn func(*netspace.Namespace
 	seen := map[string]bool{}
 	var errs []error
 	for _, p := range paths {
-		id, err := datapath.NetnsID(p)
+		id, err := datapath.NetnsID(p) // after an error, its process has ended
 		if err != nil || seen[id] {
 			continue
 		}
@@ -333,7 +333,7 @@ func (x *ipvlanSlaves) suspects(ctx context.Context, all []datapath.Bound) (susp
 		if !x.isDue(i) {
 			continue
 		}
-		if wrong, err := x.slaveDrift(ctx, b, false); err != nil || len(wrong) > 0 {
+		if wrong, err := x.slaveDrift(ctx, b, false); err != nil || len(wrong) > 0 { // the repair reports the error
 			suspects = append(suspects, b.HostName)
 		}
 	}

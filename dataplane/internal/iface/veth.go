@@ -206,7 +206,7 @@ func CreatePair(node, pod *netspace.Namespace, by kernel.Owner, s datapath.Inter
 	for _, side := range []side{{node, host}, {pod, peer}} {
 		// ipv6Sysctls sets this too. But a write to the sysctl spins on rtnl_trylock while other interfaces change,
 		// whereas this call sleeps. If it fails, the sysctl still sets the mode.
-		_ = side.ns.Handle.LinkSetIP6AddrGenMode(side.l, netspace.AddrGenNone)
+		_ = side.ns.Handle.LinkSetIP6AddrGenMode(side.l, netspace.AddrGenNone) // only an optimisation
 	}
 	return host, setPairGSO(node, pod, host, peer, s)
 }

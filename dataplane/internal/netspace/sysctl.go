@@ -37,7 +37,7 @@ func (n *Namespace) SetSysctls(settings []Sysctl) error {
 func (s Sysctl) Set() error {
 	path := filepath.Join("/proc/sys/net", s.File)
 	now := make([]byte, 64)
-	if fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
+	if fd, err := unix.Open(path, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil { // else the write reports it
 		n, err := unix.Read(fd, now)
 		unix.Close(fd)
 		if err == nil && strings.TrimSpace(string(now[:n])) == s.Value {
@@ -70,7 +70,7 @@ func (n *Namespace) SetIfPresent(settings []Sysctl) error {
 
 // ReadSysctl returns a setting of the calling thread's namespace; empty: it does not exist.
 func ReadSysctl(file string) string {
-	value, _ := os.ReadFile(filepath.Join("/proc/sys/net", file))
+	value, _ := os.ReadFile(filepath.Join("/proc/sys/net", file)) // all are readable, so it is missing
 	return strings.TrimSpace(string(value))
 }
 

@@ -207,7 +207,7 @@ func startThread(read func() error) (*thread, error) {
 func (t *thread) awaitCall(call, socket int) error {
 	want, text := fmt.Sprintf("%d %#x ", call, socket), make([]byte, 32)
 	for limit := time.After(patience); ; {
-		if n, _ := t.call.ReadAt(text, 0); strings.HasPrefix(string(text[:n]), want) {
+		if n, _ := t.call.ReadAt(text, 0); strings.HasPrefix(string(text[:n]), want) { // a short read ends with io.EOF
 			return nil
 		}
 		select {

@@ -95,7 +95,7 @@ func redirectedPacketType(home *netspace.Namespace, attach attachFunc) (kind uin
 		}
 		// A new interface drops frames until the kernel has noticed its carrier.
 		for end := time.Now().Add(30 * time.Second); time.Now().Before(end); {
-			_ = unix.Sendto(sender, frame, 0, &unix.SockaddrLinklayer{Ifindex: peer.Attrs().Index, Protocol: protocolBE})
+			_ = unix.Sendto(sender, frame, 0, &unix.SockaddrLinklayer{Ifindex: peer.Attrs().Index, Protocol: protocolBE}) // repeated
 			if _, from, err := unix.Recvfrom(receiver, make([]byte, len(frame)), 0); err == nil {
 				kind = from.(*unix.SockaddrLinklayer).Pkttype
 				return nil

@@ -28,7 +28,7 @@ func (a *Archive) createFirst(ctx context.Context, key string, data []byte) ([]b
 	if err == nil {
 		return data, nil
 	}
-	if there, failed := a.store.get(ctx, key); failed == nil {
+	if there, failed := a.store.get(ctx, key); failed == nil { // else the error of the write counts
 		return there, nil
 	}
 	return nil, a.explain("write", key, err)

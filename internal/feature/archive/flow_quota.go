@@ -136,8 +136,8 @@ func (q *quota) removeLeftovers(node string) {
 	entries, _ := os.ReadDir(q.path(node)) // the next sweep tries again
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") && strings.HasSuffix(e.Name(), durable.Unfinished) {
-			_ = os.Remove(filepath.Join(q.path(node), e.Name()))
+			_ = os.Remove(filepath.Join(q.path(node), e.Name())) // the next sweep tries again
 		}
 	}
-	_ = os.Remove(q.path(node))
+	_ = os.Remove(q.path(node)) // it stays if it has files
 }

@@ -80,7 +80,7 @@ func (w *Writer) recall(c *catalogue) {
 // ones out of the catalogue. more says that further objects wait.
 func (w *Writer) inspect(ctx context.Context, c *catalogue) (more bool, err error) {
 	for range readAtOnce {
-		due, _ := c.start()
+		due, _ := c.start() // secureStart repairs a missing start
 		for o, f := range w.findings {
 			if f.changed {
 				due = append(due, o)

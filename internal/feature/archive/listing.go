@@ -36,7 +36,7 @@ func (w *Writer) list(ctx context.Context) (*catalogue, fsm.View, error) {
 		}
 		if c.tip != nil && c.tip.name() == t.branch && c.tip.rank == rankOf(view) {
 			c.tip.listedFrom = t.from
-			if _, err := c.start(); err == nil {
+			if _, err := c.start(); err == nil { // else the whole list may have a start
 				return c, view, nil
 			}
 		}

@@ -17,8 +17,8 @@ func originalPath(stateDir string) string { return filepath.Join(stateDir, "log"
 
 // birthTimes returns the time that a file holds, and the one that it has. 0 means unknown.
 func birthTimes(path string) (recorded, actual int64) {
-	text, _ := os.ReadFile(path) // a missing or damaged file says nothing
-	recorded, _ = strconv.ParseInt(string(text), 10, 64)
+	text, _ := os.ReadFile(path)                         // a missing or damaged file says nothing
+	recorded, _ = strconv.ParseInt(string(text), 10, 64) // 0 if it is damaged
 	return recorded, system.BirthTime(path)
 }
 

@@ -129,7 +129,7 @@ func faultIf(sure bool) Severity {
 
 // read returns the text of one of the machine's files, or "" if it cannot be read.
 func (c Config) read(path string) string {
-	text, _ := os.ReadFile(c.root + path)
+	text, _ := os.ReadFile(c.root + path) // most of these files are optional
 	return string(text)
 }
 
@@ -142,7 +142,7 @@ func (c Config) exists(path string) bool {
 // file hides those of the same name in later folders.
 func (c Config) configFiles(pattern string, dirs ...string) (paths []string) {
 	for _, dir := range dirs {
-		found, _ := filepath.Glob(filepath.Join(c.root, dir, pattern))
+		found, _ := filepath.Glob(filepath.Join(c.root, dir, pattern)) // the patterns are valid
 		for _, path := range found {
 			paths = append(paths, strings.TrimPrefix(path, c.root))
 		}

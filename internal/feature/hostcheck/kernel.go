@@ -13,7 +13,7 @@ import (
 func (c Config) lackedCapabilities() (names []string) {
 	_, after, _ := strings.Cut("\n"+c.read("/proc/self/status"), "\nCapEff:\t")
 	digits, _, _ := strings.Cut(after, "\n")
-	has, _ := strconv.ParseUint(digits, 16, 64)
+	has, _ := strconv.ParseUint(digits, 16, 64) // 0 if it cannot be read, so all are reported
 	for _, capability := range []struct {
 		name string
 		bit  int
@@ -54,7 +54,7 @@ func (c Config) checkKernel() (found []Finding, err error) {
 			Remedy: "boot a kernel with CONFIG_DEBUG_INFO_BTF, or set --sockops-enable=false",
 		})
 	}
-	if unprivileged, _ := c.checkPrivileges(); c.LoadPrograms == nil || len(found) > 0 {
+	if unprivileged, _ := c.checkPrivileges(); c.LoadPrograms == nil || len(found) > 0 { // it returns no error
 		return found, nil
 	} else if len(unprivileged) > 0 {
 		return nil, fmt.Errorf("loading BPF programs: %w", unix.EPERM)

@@ -104,7 +104,7 @@ func matchPatterns(patterns []string, value string) bool {
 	wanted, found := false, false
 	for _, p := range patterns {
 		p, inverted := strings.CutPrefix(p, "!")
-		is, _ := filepath.Match(p, value)
+		is, _ := filepath.Match(p, value) // an invalid pattern matches nothing
 		if inverted && is {
 			return false
 		}

@@ -59,7 +59,7 @@ func parseSockets(table io.Reader, protocol string, port uint16) (found []boundS
 		if address, ok := strings.CutSuffix(fields[1], fmt.Sprintf(":%04X", port)); ok {
 			var b []byte
 			for word := range slices.Chunk([]byte(address), 8) {
-				n, _ := strconv.ParseUint(string(word), 16, 32)
+				n, _ := strconv.ParseUint(string(word), 16, 32) // the kernel has written it
 				b = binary.NativeEndian.AppendUint32(b, uint32(n))
 			}
 			addr, _ := netip.AddrFromSlice(b)
@@ -74,9 +74,9 @@ func Listens(port uint16) bool { return len(sockets("tcp", port)) > 0 }
 
 // holder returns the number of a process that has the socket open, or "". pid is a pattern of the processes to search.
 func (s boundSocket) holder(pid string) string {
-	files, _ := filepath.Glob("/proc/" + pid + "/fd/*")
+	files, _ := filepath.Glob("/proc/" + pid + "/fd/*") // the pattern is valid
 	for _, file := range files {
-		if to, _ := os.Readlink(file); to == "socket:["+s.inode+"]" {
+		if to, _ := os.Readlink(file); to == "socket:["+s.inode+"]" { // the file may be closed by now
 			return strings.Split(file, "/")[2]
 		}
 	}
@@ -94,9 +94,9 @@ func (s boundSocket) holderName() string {
 
 // splitAddress splits "[HOST]:PORT". host is invalid unless HOST is one address.
 func splitAddress(address string) (host netip.Addr, port uint16) {
-	hostText, portText, _ := net.SplitHostPort(address)
-	number, _ := strconv.ParseUint(portText, 10, 16)
-	host, _ = netip.ParseAddr(hostText)
+	hostText, portText, _ := net.SplitHostPort(address) // empty if the listener is off
+	number, _ := strconv.ParseUint(portText, 10, 16)    // then 0
+	host, _ = netip.ParseAddr(hostText)                 // zero for a name
 	if host.IsUnspecified() {
 		host = netip.Addr{}
 	}

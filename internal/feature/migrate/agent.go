@@ -36,11 +36,11 @@ func agentRefusal(path string, value any) string {
 			return "write an address and a port, such as [::]:10256"
 		}
 	case slices.Contains([]string{"bpf.ctTcpMax", "bpf.ctAnyMax", "bpf.fragmentsMapMax"}, path):
-		if n, _ := strconv.ParseFloat(s, 64); n > math.MaxInt32 {
+		if n, _ := strconv.ParseFloat(s, 64); n > math.MaxInt32 { // the schema refuses what is no number
 			return "no map has so many entries"
 		}
 	case path == "dnsProxy.proxyResponseMaxDelay":
-		if d, _ := units.ParseDuration(s); d <= 0 {
+		if d, _ := units.ParseDuration(s); d <= 0 { // an invalid one is 0
 			return "give more than 0"
 		}
 	case strings.HasPrefix(path, "extraConfig.bpf-ct-timeout-"):
@@ -62,8 +62,8 @@ func (t *translation) dropMismatches() {
 		if len(pools) == 0 {
 			continue
 		}
-		prefix, _ := netip.ParsePrefix(text(pools[0]))
-		if bits, _ := strconv.Atoi(text(t.inForce(mask))); bits < prefix.Bits() {
+		prefix, _ := netip.ParsePrefix(text(pools[0]))                            // agentRefusal has checked it
+		if bits, _ := strconv.Atoi(text(t.inForce(mask))); bits < prefix.Bits() { // the schema has checked it
 			verdict := Invalid
 			if t.isUndecided(pool) || t.isUndecided(mask) {
 				verdict = Unknown

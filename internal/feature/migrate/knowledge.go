@@ -52,7 +52,7 @@ func (k *knowledge) forValue(path string) (found rule, parent string) {
 // forSetting returns the first rule for a key of the ConfigMap.
 func (k *knowledge) forSetting(key string) (rule, bool) {
 	for _, r := range k.Rules {
-		if slices.ContainsFunc(r.Settings, func(pattern string) bool { ok, _ := path.Match(pattern, key); return ok }) {
+		if slices.ContainsFunc(r.Settings, func(pattern string) bool { ok, _ := path.Match(pattern, key); return ok }) { // our patterns
 			return r, true
 		}
 	}

@@ -34,7 +34,7 @@ func Replace(path, group, readers string) (net.Listener, error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return nil, fmt.Errorf("socket directory: %w", err)
 	}
-	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket {
+	if info, err := os.Lstat(path); err == nil && info.Mode().Type() != fs.ModeSocket { // else Remove reports it
 		return nil, fmt.Errorf("socket %s: exists, and is not a socket; choose another path, or move that file away", path)
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -91,7 +91,7 @@ func restrict(path, group, readers string) error {
 
 // groupID returns a group's number, or -1 if the group does not exist.
 func groupID(name string) (int, error) {
-	g, err := user.LookupGroup(name)
+	g, err := user.LookupGroup(name) // only the owner gets access
 	if name == "" || err != nil {
 		return -1, nil
 	}

@@ -43,7 +43,7 @@ func ForwardingMode(set *eventpb.ServiceSet) (string, error) {
 // ReturnsDirectly reports whether a node in a mode uses direct server return for the ports of a service that have an IP
 // protocol. An invalid annotation counts as none.
 func ReturnsDirectly(mode string, set *eventpb.ServiceSet, protocol uint8) bool {
-	if own, _ := ForwardingMode(set); own != "" && mode != ModeNone {
+	if own, _ := ForwardingMode(set); own != "" && mode != ModeNone { // empty if it is invalid
 		mode = own
 	}
 	return mode == ModeDSR || (mode == ModeHybrid && protocol == protocolTCP)

@@ -35,8 +35,8 @@ func NeededPorts(v fsm.View, n *fsm.Node) (ports []uint32) {
 		ports, addresses = []uint32{defaultClusterPort}, x.Addresses
 	}
 	for _, a := range addresses {
-		_, text, _ := net.SplitHostPort(a)
-		if port, _ := strconv.ParseUint(text, 10, 16); port != 0 && !slices.Contains(ports, uint32(port)) {
+		_, text, _ := net.SplitHostPort(a)                                                                  // empty for a node without a port
+		if port, _ := strconv.ParseUint(text, 10, 16); port != 0 && !slices.Contains(ports, uint32(port)) { // 0 if it is empty
 			ports = append(ports, uint32(port))
 		}
 	}

@@ -20,7 +20,7 @@ func checkCondition(e *eventpb.Event) error {
 	if e.ExpectedRevision == nil {
 		return nil
 	}
-	if kind, _ := log.KindOf(e); slices.Contains(Unconditional, kind) {
+	if kind, _ := log.KindOf(e); slices.Contains(Unconditional, kind) { // the append refuses an event without a kind
 		return apierr.Invalid("expected_revision: the state does not keep the revision of %s, so it cannot check this field; leave it out", kind)
 	}
 	return nil

@@ -64,7 +64,7 @@ func transport(socket string) *http.Transport {
 func (c *Client) Forward() http.Handler {
 	if c.Socket == "" {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			_ = connect.NewErrorWriter().Write(w, r, ErrNoProxy)
+			_ = connect.NewErrorWriter().Write(w, r, ErrNoProxy) // fails only if the client has gone
 		})
 	}
 	writer := connect.NewErrorWriter()
@@ -77,7 +77,8 @@ func (c *Client) Forward() http.Handler {
 			if errors.Is(err, context.Canceled) {
 				return
 			}
-			_ = writer.Write(w, r, connect.NewError(connect.CodeUnavailable, fmt.Errorf("the DNS proxy does not answer on %s: %w", c.Socket, err)))
+			err = fmt.Errorf("the DNS proxy does not answer on %s: %w", c.Socket, err)
+			_ = writer.Write(w, r, connect.NewError(connect.CodeUnavailable, err)) // fails only if the client has gone
 		},
 	}
 }

@@ -136,8 +136,8 @@ func (c *conn) answer(ctx context.Context, x *call, op operation) {
 // acknowledge records that the client has handled an answer and all before it. It ignores calls that have ended.
 func (c *conn) acknowledge(numbers string) {
 	first, second, _ := strings.Cut(numbers, ".")
-	which, _ := number(first) // no call and no answer has the number 0
-	answer, _ := number(second)
+	which, _ := number(first)   // no call and no answer has the number 0
+	answer, _ := number(second) // as for which
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if x := c.calls[which]; x != nil && answer > x.acked.Load() {

@@ -42,8 +42,8 @@ func serve(ctx context.Context, socket net.Conn, client Client, all *holders) {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
 	context.AfterFunc(ctx, func() {
-		_ = socket.SetReadDeadline(time.Now()) // these fail only if the connection is closed
-		_ = socket.SetWriteDeadline(time.Now().Add(closeTime))
+		_ = socket.SetReadDeadline(time.Now())                 // these fail only if the connection is closed
+		_ = socket.SetWriteDeadline(time.Now().Add(closeTime)) // as above
 	})
 	r := bufio.NewReaderSize(socket, maxLine)
 	late := time.AfterFunc(connectTime, func() { end(nil) })
@@ -103,7 +103,7 @@ func (c *conn) connect(r *bufio.Reader) bool {
 // the client might never read the error.
 func (c *conn) refuse(r *bufio.Reader, why string) {
 	c.sendError(why)
-	_, _ = readOperation(r)
+	_, _ = readOperation(r) // the connection is closed anyway
 }
 
 // watch returns an error when the client's certificate becomes invalid, or nil when ctx ends.

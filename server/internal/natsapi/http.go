@@ -69,7 +69,7 @@ func (c httpClient) Call(ctx context.Context, subject string, request []byte, se
 	w := &responseWriter{header: http.Header{}, status: http.StatusOK, send: send, streams: access.MethodOf(r.URL.Path).IsStreamingServer()}
 	defer func() {
 		if recover() != nil { // serving.LogPanics has logged it
-			_ = send(Failure(connect.NewError(connect.CodeInternal, fmt.Errorf("%s failed; see the agent's log", subject))))
+			_ = send(Failure(connect.NewError(connect.CodeInternal, fmt.Errorf("%s failed; see the agent's log", subject)))) // last message
 		}
 	}()
 	c.handler.ServeHTTP(w, r.WithContext(ctx))
@@ -77,11 +77,11 @@ func (c httpClient) Call(ctx context.Context, subject string, request []byte, se
 	switch {
 	case w.status == http.StatusOK && w.streams:
 	case w.status == http.StatusOK:
-		_ = send(w.body)
+		_ = send(w.body) // the last message fails only if the client has gone
 	case w.header.Get("Content-Type") == "application/json":
-		_ = send(fmt.Appendf(nil, `{"error":%s}`, w.body))
+		_ = send(fmt.Appendf(nil, `{"error":%s}`, w.body)) // last message
 	default:
-		_ = send(Failure(connect.NewError(connect.CodeUnimplemented, fmt.Errorf("%s: %s", subject, bytes.TrimSpace(w.body)))))
+		_ = send(Failure(connect.NewError(connect.CodeUnimplemented, fmt.Errorf("%s: %s", subject, bytes.TrimSpace(w.body))))) // last message
 	}
 }
 

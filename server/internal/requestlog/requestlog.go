@@ -159,7 +159,7 @@ func (n *addressNames) load(ctx context.Context, hourNS int64) {
 		}
 	}
 	// If the record cannot be read, the log shows addresses, and the check of the record says why.
-	_ = n.Flows.Read(ctx, hourNS, hourNS+int64(time.Hour+time.Minute), func(f *flows.Flow) error {
+	_ = n.Flows.Read(ctx, hourNS, hourNS+int64(time.Hour+time.Minute), func(f *flows.Flow) error { // only for names
 		note(f.Src, f.SrcName, f)
 		note(f.Dst, f.DstName, f)
 		return nil

@@ -148,7 +148,7 @@ func addrStrings(addrs []netip.Addr) []string {
 func (p *Plan) servicesAndEdge(services []*eventpb.ServiceSet, objects []*eventpb.EdgeSet) {
 	var later []*eventpb.ServiceSet
 	for _, set := range services {
-		if wanted, _ := edge.Wanted(set); len(objects) > 0 && len(wanted)+len(set.LoadBalancerIps) == 0 {
+		if wanted, _ := edge.Wanted(set); len(objects) > 0 && len(wanted)+len(set.LoadBalancerIps) == 0 { // the log reports the error
 			later = append(later, set)
 		} else {
 			p.service(set)

@@ -175,7 +175,7 @@ func (r *Reader) Digests(ctx context.Context, revision uint64, tables bool) (*va
 func (r *Reader) AwaitInForce(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_ = r.Projector.Wait(ctx, r.Log.View().Revision())
+	_ = r.Projector.Wait(ctx, r.Log.View().Revision()) // the check "projection" reports it
 }
 
 // RevisionAt returns the revision at a time. A time in the future means now.

@@ -155,7 +155,7 @@ func (c *Connection) suggestLogNode(ctx context.Context, p *past.Past) {
 	if c.node == "" {
 		return
 	}
-	view, err := p.Narrow(0).View(ctx, p.Newest())
+	view, err := p.Narrow(0).View(ctx, p.Newest()) // the command itself reports it
 	if err != nil {
 		return
 	}

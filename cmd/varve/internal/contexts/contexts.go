@@ -175,7 +175,7 @@ func (r *Remote) Credentials() (*trust.Credentials, error) {
 
 // Names returns the contexts that begin with prefix, each with a description, for a shell.
 func Names(prefix string) []string {
-	all, err := Load()
+	all, err := Load() // a shell can show no error
 	if err != nil {
 		return nil
 	}

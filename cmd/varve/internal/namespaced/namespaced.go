@@ -84,7 +84,7 @@ func suggestNamespace(conn *connection.Connection, out *output.Printer, cmd *cob
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), complete.Timeout)
 	defer cancel()
-	resp, err := conn.Client().Namespaces.List(ctx, connect.NewRequest(req))
+	resp, err := conn.Client().Namespaces.List(ctx, connect.NewRequest(req)) // only for a hint
 	if err != nil {
 		return
 	}

@@ -54,7 +54,7 @@ func (n Network) OtherDefault(name string) string {
 		if !isDefault(r) {
 			continue
 		}
-		if l, err := n.LinkByIndex(r.LinkIndex); err == nil && l.Attrs().Name != name {
+		if l, err := n.LinkByIndex(r.LinkIndex); err == nil && l.Attrs().Name != name { // else it was just removed
 			return l.Attrs().Name
 		}
 	}

@@ -154,7 +154,7 @@ func (s *setup) addInstance(v fsm.View, in *eventpb.BgpInstance, override *event
 
 // address returns zero for an empty text.
 func address(text string) netip.Addr {
-	a, _ := netip.ParseAddr(text)
+	a, _ := netip.ParseAddr(text) // the log has checked it
 	return a.Unmap()
 }
 

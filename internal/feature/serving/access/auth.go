@@ -128,14 +128,14 @@ func inGroup(group string, cred *system.Process) bool {
 	if group == "" {
 		return false
 	}
-	g, err := user.LookupGroup(group)
+	g, err := user.LookupGroup(group) // in doubt, no access
 	if err != nil {
 		return false
 	}
 	if g.Gid == strconv.FormatUint(uint64(cred.Gid), 10) {
 		return true
 	}
-	u, err := user.LookupId(strconv.FormatUint(uint64(cred.Uid), 10))
+	u, err := user.LookupId(strconv.FormatUint(uint64(cred.Uid), 10)) // in doubt, no access
 	if err != nil {
 		return false
 	}
@@ -198,7 +198,7 @@ func (a Authenticator) Authenticate(h http.Handler) http.Handler {
 			return
 		}
 		if errors.IsSupported(r) {
-			_ = errors.Write(w, r, err)
+			_ = errors.Write(w, r, err) // fails only if the client has gone
 			return
 		}
 		http.Error(w, err.Error(), http.StatusForbidden)

@@ -65,7 +65,7 @@ func (s *Service) Status(
 	}
 	m := s.Members
 	if m.Coordinator != nil {
-		if states, err := m.Coordinator.States(m.Report(s.Health())); err == nil {
+		if states, err := m.Coordinator.States(m.Report(s.Health())); err == nil { // else another node leads
 			return connect.NewResponse(s.clusterStatus(ctx, states)), nil
 		}
 	}
@@ -339,7 +339,7 @@ func (s *Service) RemoveNode(
 func (s *Service) saveLastFlows(ctx context.Context, serverID string) {
 	ctx, cancel := context.WithTimeout(ctx, fanout.ReachTimeout)
 	defer cancel()
-	_, _ = s.Members.Peers.Node(serverID).SendLastFlows(ctx, connect.NewRequest(new(varvev1.SendLastFlowsRequest)))
+	_, _ = s.Members.Peers.Node(serverID).SendLastFlows(ctx, connect.NewRequest(new(varvev1.SendLastFlowsRequest))) // it may be dead
 }
 
 // AddNodeRange implements ClusterService.

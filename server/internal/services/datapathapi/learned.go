@@ -34,7 +34,7 @@ func (s *Service) learned(ctx context.Context, e *explain.Event) (learned []*var
 		q.Port = e.SrcPort
 	}
 	tables := func(*fsm.Endpoint) (*projections.Tables, error) { return e.Tables, nil }
-	a, err := verdict.Ask(e.View, tables, q)
+	a, err := verdict.Ask(e.View, tables, q) // the answers only add detail to an event
 	if err != nil || !a.Egress.ByName {
 		return nil, false
 	}

@@ -183,7 +183,7 @@ func (s *Service) Verify(
 		resp.BadRevision, resp.Problem = uint64(v.Last), fmt.Sprintf("a replay gives the state digest %s, the current state has %s",
 			v.Digest, digest)
 	}
-	if segments, err := s.Log.History().Segments(); err == nil {
+	if segments, err := s.Log.History().Segments(); err == nil { // only for the size
 		for _, seg := range segments {
 			resp.Bytes += uint64(seg.Bytes)
 		}

@@ -221,7 +221,7 @@ func (s *Service) receive(
 	if err != nil {
 		return nil, o, connect.NewError(connect.CodeInternal, err)
 	}
-	defer func() { _ = os.Remove(f.Name()) }()
+	defer func() { _ = os.Remove(f.Name()) }() // a temporary file that stays does no harm
 	defer f.Close()
 	size := 0
 	for stream.Receive() {

@@ -56,7 +56,8 @@ with the same settings: flags, environment or configuration file.`,
 		Args:    cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if out.Format != output.Table && !yes && !dryRun {
-				return exit.Usagef("--output %s: the command cannot ask for a confirmation; give --yes, or --dry-run to see what would be removed", out.Format)
+				return exit.Usagef("--output %s: the command cannot ask for a confirmation; "+
+					"give --yes, or --dry-run to see what would be removed", out.Format)
 			}
 			if s := cmd.Flags().Lookup("socket"); s != nil && s.Changed {
 				if err := agentFlags.Set("socket", s.Value.String()); err != nil {
@@ -66,7 +67,8 @@ with the same settings: flags, environment or configuration file.`,
 			if err := settings.Load(agentFlags); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
-			err := cleanup(cmd.Context(), out, cmd.InOrStdin(), func(name string) string { return agentFlags.Lookup(name).Value.String() }, yes, dryRun, state)
+			setting := func(name string) string { return agentFlags.Lookup(name).Value.String() }
+			err := cleanup(cmd.Context(), out, cmd.InOrStdin(), setting, yes, dryRun, state)
 			if err == nil && stay {
 				<-cmd.Context().Done()
 			}
@@ -91,14 +93,15 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 	if err := refuseIfAgentRuns(ctx, socket); err != nil {
 		return err
 	}
-	left, release, err := dataplane.Leftovers(ctx, dataplane.Config{PinDir: setting("bpf-root"), HostRecord: agent.HostRecord(dir)}, endpoint.HostPrefix)
+	kernel := dataplane.Config{PinDir: setting("bpf-root"), HostRecord: agent.HostRecord(dir)}
+	left, release, err := dataplane.Leftovers(ctx, kernel, endpoint.HostPrefix)
 	if errors.Is(err, dataplane.ErrPinsBusy) {
 		return exit.Nof("%w", err)
 	}
 	if err != nil {
 		return err
 	}
-	defer func() { _ = release() }()
+	defer func() { _ = release() }() // the lock ends with the process anyway
 	dnsSocket := setting("dns-socket")
 	if dnsSocket == "" {
 		dnsSocket = filepath.Join(filepath.Dir(socket), filepath.Base(agent.DefaultDNS))
@@ -160,7 +163,7 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 // confirm asks the user for a confirmation.
 func confirm(out *output.Printer, stdin io.Reader) bool {
 	fmt.Fprint(out.Stdout, "\nDo all this? [y/N] ")
-	line, _ := bufio.NewReader(stdin).ReadString('\n')
+	line, _ := bufio.NewReader(stdin).ReadString('\n') // no answer means no
 	answer := strings.ToLower(strings.TrimSpace(line))
 	return answer == "y" || answer == "yes"
 }

@@ -60,7 +60,7 @@ func infoOf(c *contexts.File, name string) contextInfo {
 		return info
 	}
 	info.Server = r.Server
-	if credentials, err := r.Credentials(); err == nil {
+	if credentials, err := r.Credentials(); err == nil { // else a call with this context reports it
 		info.ID = credentials.ID()
 		info.Expires = credentials.Certificate().NotAfter.UTC().Format(time.RFC3339)
 	}

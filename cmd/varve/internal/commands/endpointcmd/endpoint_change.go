@@ -292,7 +292,7 @@ func endpointDelete(conn *connection.Connection, out *output.Printer) *cobra.Com
 
 // nearEndpoints returns the end of an error about an unknown endpoint: the nearest names, or "".
 func nearEndpoints(ctx context.Context, c *api.Client, ref namespaced.Name) string {
-	resp, err := c.Endpoints.List(ctx, connect.NewRequest(&varvev1.ListEndpointsRequest{}))
+	resp, err := c.Endpoints.List(ctx, connect.NewRequest(&varvev1.ListEndpointsRequest{})) // only for a hint
 	if err != nil {
 		return ""
 	}

@@ -215,7 +215,7 @@ func mayBeginCopy(dir string) (bool, error) {
 	if info.Size() == 0 {
 		return !exists(historyOfCopy(dir)), nil // the history is made after the mark has its record
 	}
-	first, err := history.OpenFile(mark, slog.New(slog.DiscardHandler))
+	first, err := history.OpenFile(mark, slog.New(slog.DiscardHandler)) // in doubt, the files are not ours
 	if err != nil {
 		return false, nil
 	}

@@ -158,7 +158,7 @@ func showBalancerAddresses(out *output.Printer, addresses []*varvev1.BalancerAdd
 
 // nearEdgeObjects is like nearEndpoints for pools, L2 policies and objects of BGP.
 func nearEdgeObjects(ctx context.Context, c *api.Client, name string) string {
-	resp, err := c.Services.ListEdge(ctx, connect.NewRequest(&varvev1.ListEdgeRequest{}))
+	resp, err := c.Services.ListEdge(ctx, connect.NewRequest(&varvev1.ListEdgeRequest{})) // only for a hint
 	if err != nil {
 		return ""
 	}

@@ -94,8 +94,8 @@ func legacyStep(words []string, p Packet) step {
 		case "--dport", "--dports":
 			holds = is(slices.ContainsFunc(strings.Split(value, ","), func(ports string) bool {
 				ends := strings.Split(ports, ":")
-				first, _ := strconv.Atoi(ends[0])
-				last, _ := strconv.Atoi(ends[len(ends)-1])
+				first, _ := strconv.Atoi(ends[0])          // iptables-save prints numbers
+				last, _ := strconv.Atoi(ends[len(ends)-1]) // as for first
 				return first <= int(p.Port) && int(p.Port) <= last
 			}))
 		}
