@@ -34,11 +34,25 @@ linters:
     - wastedassign
   settings:
     errcheck:
+      check-blank: true # see the exclusions
       exclude-functions:
         - fmt.Fprint
         - fmt.Fprintf
         - fmt.Fprintln
         - io.WriteString
+        # These fail only for a flag that the command does not have.
+        - (*github.com/spf13/cobra.Command).MarkFlagDirname
+        - (*github.com/spf13/cobra.Command).MarkFlagFilename
+        - (*github.com/spf13/cobra.Command).MarkFlagRequired
+        - (*github.com/spf13/cobra.Command).MarkPersistentFlagDirname
+        - (*github.com/spf13/cobra.Command).MarkPersistentFlagFilename
+        - (*github.com/spf13/cobra.Command).RegisterFlagCompletionFunc
+        - (*github.com/spf13/pflag.FlagSet).GetBool
+        - (*github.com/spf13/pflag.FlagSet).GetString
+        - (*github.com/spf13/pflag.FlagSet).MarkHidden
+        - (*github.com/spf13/pflag.FlagSet).SetAnnotation
+        # It only writes to the terminal.
+        - (*github.com/spf13/cobra.Command).Help
     forbidigo:
       analyze-types: true
       forbid:
@@ -100,6 +114,12 @@ linters:
       # Errors of Close are checked only where data can be lost. Reviewers check that.
       - linters: [errcheck]
         text: "[cC]lose. is not checked"
+      # An error that is assigned to _ needs its reason on the same line. Tools and test kits need none.
+      - linters: [errcheck]
+        source: '\b_\b[^=]*= .* // \S'
+      - path: ^(test|hack|internal/testkit)/
+        linters: [errcheck]
+        source: '\b_\b[^=]*= '
       - path: _test\.go
         linters: [errcheck, revive, forbidigo, errorlint, makezero, unconvert]
 formatters:
