@@ -218,7 +218,7 @@ func (r *replayRun) isUnchanged(q *verdict.Question, f *flowCount) bool {
 	if was.outcome() == Denied {
 		return true
 	}
-	is, ok, _ := r.supposed.ask(q, src, dst)
+	is, ok, _ := r.supposed.ask(q, src, dst) // judgeNow reports the error
 	return ok && is.outcome() == Allowed && !slices.ContainsFunc(is[:], special)
 }
 

@@ -169,8 +169,8 @@ func (f *Follower) notListedYet() string {
 // withoutAddressSince returns when a Service of type LoadBalancer that has no address was last changed. For all
 // other Services it returns the zero time.
 func withoutAddressSince(o *unstructured.Unstructured) time.Time {
-	kind, _, _ := unstructured.NestedString(o.Object, "spec", "type") // missing fields are fine
-	addresses, _, _ := unstructured.NestedSlice(o.Object, "status", "loadBalancer", "ingress")
+	kind, _, _ := unstructured.NestedString(o.Object, "spec", "type")                          // missing fields are fine
+	addresses, _, _ := unstructured.NestedSlice(o.Object, "status", "loadBalancer", "ingress") // missing fields are fine
 	if kind != "LoadBalancer" || len(addresses) > 0 || o.GetDeletionTimestamp() != nil {
 		return time.Time{}
 	}

@@ -140,7 +140,7 @@ func (u unjudged) text() string {
 			return string(text)
 		}
 	}
-	text, _ := json.Marshal(unjudged{"": slices.Min(slices.Collect(maps.Values(u)))})
+	text, _ := json.Marshal(unjudged{"": slices.Min(slices.Collect(maps.Values(u)))}) // texts always have JSON
 	return string(text)
 }
 

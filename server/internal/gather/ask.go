@@ -123,7 +123,7 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 			if _, left := former[name]; err != nil && !left && s.Records.ArchivedFlows != nil {
 				// If this fails too, the first error says enough.
 				if record, err := s.Records.Archived(ctx, name, out.ToUnixNs, q.Period); err == nil && record.Coverage.Archived {
-					answer, _ = read(record, nil)
+					answer, _ = read(record, nil) // the node's error is reported
 				}
 			}
 			mu.Lock()

@@ -43,7 +43,7 @@ type blob struct {
 	size     int
 }
 
-func (c *checkout) remove() { _ = os.RemoveAll(c.root) }
+func (c *checkout) remove() { _ = os.RemoveAll(c.root) } // a temporary folder that stays does no harm
 
 func git(ctx context.Context, stdin io.Reader, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "git", args...)

@@ -47,7 +47,7 @@ func emptyService(view fsm.View, x *fsm.Service) *varvev1.EmptyService {
 // "world", and the explanation of its line reports the error.
 func deletedServiceAt(lookups verdict.Lookups, view fsm.View) func(netip.Addr) (fsm.ServiceRef, bool) {
 	return func(addr netip.Addr) (fsm.ServiceRef, bool) {
-		released, _ := lookups.Released(view, addr)
+		released, _ := lookups.Released(view, addr) // the explanation reports it
 		// An external IP belongs to a machine, which stays when the service goes.
 		if len(released) == 0 || released[0].Kind == fsm.FrontendExternal || len(view.ServicesWithAddress(addr)) > 0 {
 			return fsm.ServiceRef{}, false

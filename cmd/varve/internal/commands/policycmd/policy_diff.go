@@ -213,7 +213,7 @@ func clusterView(ctx context.Context, conn *connection.Connection, at string) (f
 	if err != nil {
 		return fsm.View{}, err
 	}
-	defer func() { _ = os.RemoveAll(dir) }()
+	defer func() { _ = os.RemoveAll(dir) }() // a temporary folder that stays does no harm
 	f, err := os.Create(filepath.Join(dir, "state.varve"))
 	if err != nil {
 		return fsm.View{}, err
