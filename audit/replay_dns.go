@@ -514,6 +514,9 @@ func (r *replayRun) learn(
 		return nil, "", err
 	}
 	other.ExtraLearned = slices.Clone(q.ExtraLearned)
+	if missing == missingConnectionEnds { // these names had expired
+		other.NotLearned = nil
+	}
 	for _, name := range names {
 		other.ExtraLearned = append(other.ExtraLearned, verdict.LearnedAddress{Name: name, Addr: dst.addr, ExpiresNS: fsm.UntilClosed})
 	}

@@ -60,6 +60,7 @@ type flowCount struct {
 	// These are set when the flow is judged at its revision.
 	proxied  proxies
 	reported bool // it is in a group
+	knewName bool // its client had a valid DNS response for the destination
 	// onlyOpen says that it is an open connection, and not from the record.
 	onlyOpen bool
 }

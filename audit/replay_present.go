@@ -98,6 +98,7 @@ func (r *replayRun) remember(f *flowCount, q *verdict.Question, was sides) {
 	for _, l := range slices.Concat(verdict.LearnedAt(r.real.view, q.From.Endpoint, q.To.Addr), q.ExtraLearned) {
 		key := [2]uint32{f.src, f.dst}
 		r.now.names[key] = appendOnce(r.now.names[key], l.Name)
+		f.knewName = true
 	}
 }
 
@@ -151,6 +152,11 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 		return err
 	}
 	r.checkNodeTraffic()
+	if len(r.override.Objects) > 0 {
+		r.judgeTaken(again)
+		r.checkUnrecorded()
+		again = slices.DeleteFunc(again, func(f *flowCount) bool { return f.reported })
+	}
 	if !r.plainReplay {
 		again = r.withoutUnchanged(ctx, again)
 	}
@@ -353,11 +359,14 @@ func (r *replayRun) judgeNow(f *flowCount) error {
 
 // evaluateNow compares the verdicts of both newest states on a flow.
 func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, flowResult, error) {
-	var names []string
+	var names, expired []string
 	if r.parties.all[f.dst].name == "" {
 		names = r.now.names[[2]uint32{f.src, f.dst}]
 	}
-	q, found, err := r.compareNow(f, names)
+	if r.now.supersedes(f) && !f.knewName { // the client keeps addresses for longer than their TTL
+		names, expired = nil, names
+	}
+	q, found, err := r.compareNow(f, names, expired)
 	if err != nil {
 		return q, found, err
 	}
@@ -367,7 +376,7 @@ func (r *replayRun) evaluateNow(f *flowCount) (*verdict.Question, flowResult, er
 	if deniedByName && workedWithoutName && q.From.Endpoint != nil {
 		// The client has got a rule with toFQDNs since. It may know the address by any of these names.
 		for _, name := range r.dnsRulesOf(r.real, q.From.Endpoint, "").opened {
-			q, found, err = r.compareNow(f, []string{name})
+			q, found, err = r.compareNow(f, []string{name}, nil)
 			if err != nil {
 				return q, found, err
 			}
@@ -412,11 +421,11 @@ func (w *replayState) ingressPolicies(e *fsm.Endpoint) (out []*policy.Policy) {
 	return out
 }
 
-// compareNow judges a flow whose client has just asked for some DNS names. If the real policies deny it, the result has
+// compareNow judges a flow whose client has just asked for some DNS names, and not for others. If the real policies deny it, the result has
 // their verdicts and does not differ, unless it is a drop that was not judged at its own revision.
-func (r *replayRun) compareNow(f *flowCount, names []string) (*verdict.Question, flowResult, error) {
+func (r *replayRun) compareNow(f *flowCount, names, expired []string) (*verdict.Question, flowResult, error) {
 	src, dst := r.ends(f)
-	q := &verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS}
+	q := &verdict.Question{Protocol: f.protocol, Port: f.port, TimeNS: f.firstNS, NotLearned: expired}
 	for _, name := range names {
 		q.ExtraLearned = append(q.ExtraLearned, verdict.LearnedAddress{Name: name, Addr: dst.addr, ExpiresNS: fsm.UntilClosed})
 	}

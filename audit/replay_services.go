@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
 )
@@ -23,6 +24,7 @@ import (
 // What a record cannot show about a Service, for [ReplayGroup.Missing].
 const (
 	missingFrontend = "address that the client dials"
+	missingName     = "name that the client dials"
 	missingListener = "answer of a new backend"
 	missingHealth   = "result of the new health check"
 	missingEffect   = "effect of "
@@ -64,9 +66,10 @@ func (r *replayRun) noteServices(view fsm.View, f *flowCount) []servicePort {
 	if known.view == view {
 		return known.ports
 	}
-	for l, b := range view.BackendsAt(r.parties.all[f.dst].addr) {
+	dst := r.parties.all[f.dst]
+	for l, b := range view.BackendsAt(dst.addr) {
 		x, ok := view.Service(l.ServiceRef())
-		if !ok || !view.Serves(l) {
+		if !ok || !view.Serves(l) || hasOtherOwner(view, dst) {
 			continue
 		}
 		for _, p := range x.Set.Ports {
@@ -84,16 +87,14 @@ func (r *replayRun) noteServices(view fsm.View, f *flowCount) []servicePort {
 	return known.ports
 }
 
-// servicesOf returns the Services that the client of a flow may have dialled. A flow may last until the newest state.
-func (r *replayRun) servicesOf(f *flowCount) []servicePort {
-	dst := r.parties.all[f.dst]
-	e, isPod := r.now.view.EndpointAt(dst.addr)
-	hasNewOwner := isPod && e.Ref.String() != dst.name
-	if f.allowed && hasNewOwner {
-		return r.now.services[destinationOf(f)].ports
-	}
-	return r.noteServices(r.now.view, f)
+// hasOtherOwner reports whether another pod has got the address of a recorded one.
+func hasOtherOwner(view fsm.View, end flowEnd) bool {
+	e, isPod := view.EndpointAt(end.addr)
+	return isPod && end.name != "" && e.Ref.String() != end.name
 }
+
+// servicesOf returns the Services that the client of a flow may have dialled. A flow may last until the newest state.
+func (r *replayRun) servicesOf(f *flowCount) []servicePort { return r.noteServices(r.now.view, f) }
 
 // dialKey is equal for flows that get the same result from a Service.
 type dialKey struct {
@@ -258,14 +259,14 @@ func (r *replayRun) entryNodes(x *fsm.Service, is6 bool) (addrs []netip.Addr) {
 	return addrs
 }
 
-// backendsAt returns the answer for the client of a flow at an address, and the backends of a Service that it may get there.
-func (w *replayState) backendsAt(src flowEnd, service fsm.ServiceRef, q verdict.Question) (*verdict.Answer, []*verdict.Answer, error) {
+// backendsAt returns the answer for the client of a flow at an address, and the backends that it may get there.
+func (w *replayState) backendsAt(src flowEnd, q verdict.Question) (*verdict.Answer, []*verdict.Answer, error) {
 	q.From, _ = w.client(src) // both states have the same endpoints
 	a, err := w.verdicts.Reach(q)
 	if err != nil {
 		return nil, nil, err
 	}
-	if a.Service == nil || a.Service.Ref != service || a.Result == verdict.ResultNotAnnounced {
+	if a.Service == nil || a.Result == verdict.ResultNotAnnounced {
 		return a, nil, nil
 	}
 	return a, a.Service.Backends, nil
@@ -282,17 +283,17 @@ type backendKind struct {
 func (r *replayRun) dialAt(f *flowCount, service fsm.ServiceRef, q verdict.Question) (worst dialResult, works bool, _ error) {
 	worst.flowResult = flowResult{was: Allowed, is: Allowed}
 	src, _ := r.ends(f)
-	_, before, err := r.real.backendsAt(src, service, q)
+	_, before, err := r.real.backendsAt(src, q)
 	working := slices.IndexFunc(before, func(b *verdict.Answer) bool { return b.Allowed() || b.Egress.ByName })
 	if err != nil || working < 0 {
 		return worst, false, ignoreFamily(err)
 	}
-	answer, after, err := r.supposed.backendsAt(src, service, q)
+	answer, after, err := r.supposed.backendsAt(src, q)
 	if ignoreFamily(err) != nil {
 		return worst, true, err
 	}
 	if len(after) == 0 {
-		return dialResult{flowResult{was: Allowed, is: Denied}, whyNoBackend(answer, service)}, true, nil
+		return dialResult{flowResult{was: Allowed, is: Denied}, whyNoBackend(answer)}, true, nil
 	}
 	former := map[netip.AddrPort]*verdict.Answer{}
 	for _, b := range before {
@@ -312,7 +313,8 @@ func (r *replayRun) dialAt(f *flowCount, service fsm.ServiceRef, q verdict.Quest
 		if err != nil || (found.differs() && found.missing == nil) {
 			return dialResult{flowResult: found}, true, err
 		}
-		if !found.differs() && was == nil && !r.isListening(b) {
+		// A port that a pod declares proves no listener.
+		if !found.differs() && was == nil && len(r.real.view.ServicesAt(b.To.Addr, b.Port, b.Protocol)) == 0 {
 			found.was = Allowed
 			found.undecided(missingListener)
 			worst.because = fmt.Sprintf("the service leads to port %d of %s", b.Port, r.supposed.workload(b.To))
@@ -320,6 +322,10 @@ func (r *replayRun) dialAt(f *flowCount, service fsm.ServiceRef, q verdict.Quest
 		if found.differs() {
 			worst.flowResult = found
 		}
+	}
+	if !worst.differs() && answer.Service.Ref != service {
+		worst.undecided(missingName)
+		worst.because = "another service has its address"
 	}
 	return worst, true, nil
 }
@@ -332,12 +338,13 @@ func ignoreFamily(err error) error {
 	return err
 }
 
-// whyNoBackend names no other object than the Service, since a team may read it. a may be nil.
-func whyNoBackend(a *verdict.Answer, service fsm.ServiceRef) string {
-	if a == nil || a.Service == nil || a.Service.Ref != service {
-		return "the service no longer has this address and port"
+// whyNoBackend names no object, since a team may read it. a may be nil.
+func whyNoBackend(a *verdict.Answer) string {
+	if a == nil || a.Service == nil {
+		return "no service has this address and port"
 	}
-	return "the service gives " + string(a.Result)
+	text := finding.Text(&finding.Finding{Kind: finding.Result, Reason: string(a.Result)})
+	return strings.ToLower(strings.TrimSuffix(text, "."))
 }
 
 // compareBackends judges a flow as if it reached one backend in the real state, and another in the supposed one.
@@ -366,15 +373,6 @@ func endOf(p verdict.Party) flowEnd {
 		return flowEnd{addr: p.Addr}
 	}
 	return flowEnd{addr: p.Addr, name: p.Endpoint.Ref.String(), identity: p.Endpoint.Identity}
-}
-
-// isListening reports whether a backend declares its port, or is behind a Service on that port already.
-func (r *replayRun) isListening(b *verdict.Answer) bool {
-	if len(r.real.view.ServicesAt(b.To.Addr, b.Port, b.Protocol)) > 0 {
-		return true
-	}
-	declares := func(p fsm.NamedPort) bool { return p.Port == b.Port && p.Protocol == b.Protocol }
-	return b.To.Endpoint != nil && slices.ContainsFunc(b.To.Endpoint.NamedPorts, declares)
 }
 
 // keepServices makes a filter keep the backends of the Services that flows may have dialled, and of those that change.

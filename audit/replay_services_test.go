@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"
 )
@@ -26,9 +27,14 @@ func serviceObject(t *testing.T, manifest string) []*eventpb.Object {
 func TestReplayDialsTheServiceAgain(t *testing.T) {
 	t.Parallel()
 	const (
-		toServer = "selector: {app: server}, ports: [{port: 8, targetPort: 80}]"
-		toCanary = "selector: {app: canary}, ports: [{port: 8, targetPort: 80}]"
+		toServer   = "selector: {app: server}, ports: [{port: 8, targetPort: 80}]"
+		toCanary   = "selector: {app: canary}, ports: [{port: 8, targetPort: 80}]"
+		farService = `{apiVersion: v1, kind: Service, metadata: {name: far, namespace: shop}, spec: {clusterIP: 10.96.0.7, ports: [{port: 80}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: far, namespace: shop, labels: {kubernetes.io/service-name: far}},
+ addressType: IPv4, ports: [{port: 80}], endpoints: [{addresses: [198.51.100.9]}]}`
 	)
+	renamed := strings.NewReplacer("name: api", "name: next", "0.9", "0.8")
 	switched := func(m *memory) { m.serve(shopService(toCanary)) }
 	labelled := func(labels map[string]string) []*eventpb.Object {
 		value := &eventpb.Object_Namespace{Namespace: &eventpb.NamespaceSet{Name: "shop", Labels: labels}}
@@ -51,12 +57,22 @@ func TestReplayDialsTheServiceAgain(t *testing.T) {
 		},
 		"a cut flow counts once":          {policies: podPolicy("server", "server", "ingress: [{}]"), want: "80 denied"},
 		"the Service is deleted":          {objects: []*eventpb.Object{{Kind: "service", Stream: "service/shop/api"}}, want: "8 denied"},
-		"it gets another port":            {objects: serviceObject(t, shopService(strings.Replace(toServer, "8,", "9,", 1))), want: "8 denied"},
+		"another port":                    {objects: serviceObject(t, shopService(strings.Replace(toServer, "8,", "9,", 1))), want: "8 denied"},
 		"it selects nobody":               {objects: serviceObject(t, shopService(strings.Replace(toServer, "server", "x", 1))), want: "8 denied"},
 		"it gets affinity":                {objects: serviceObject(t, shopService(toServer+", sessionAffinity: ClientIP"))},
-		"its new backends declare a port": {objects: serviceObject(t, shopService(toCanary))},
-		"they do not declare it": {
-			objects: serviceObject(t, shopService(strings.Replace(toCanary, "80", "81", 1))), want: "8 ? answer of a new backend",
+		"its new backends declare a port": {objects: serviceObject(t, shopService(toCanary)), want: "8 ? answer of a new backend"},
+		"another Service uses them": {
+			objects: serviceObject(t, shopService(toCanary)),
+			since: func(m *memory) {
+				m.serve(renamed.Replace(shopService(toCanary)))
+			},
+		},
+		"it takes an address that is in use": {
+			objects: serviceObject(t, shopService(toServer+", externalIPs: ["+apiAddr+"]")), want: "8 denied",
+		},
+		"it loses a backend that is no pod": {
+			objects: []*eventpb.Object{{Kind: "backend-list", Stream: "backends/shop/far"}},
+			since:   func(m *memory) { m.serve(farService) }, want: "0 ? connections of nodes and outside clients",
 		},
 		"a policy closes its new backends": {
 			objects: serviceObject(t, shopService(toCanary)), want: "8 denied",
@@ -72,7 +88,7 @@ func TestReplayDialsTheServiceAgain(t *testing.T) {
 		m := twoPods(t)
 		m.must(m.pod("two", "shop", "canary", 7, map[string]string{"app": "canary"}, &eventpb.NamedPort{Name: "http", Protocol: 6, Port: 80}))
 		m.serve(shopService(toServer))
-		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true))
+		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true), m.flow(m.Newest(), clientAddr, apiAddr, 8, true))
 		if c.since != nil {
 			c.since(m)
 		}
@@ -96,5 +112,28 @@ func TestReplayDialsTheServiceAgain(t *testing.T) {
 		if strings.Join(got, "; ") != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestReplayOfNowKnowsAClientThatKeepsAddresses(t *testing.T) {
+	t.Parallel()
+	const dns = "{toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*'}]}}]}"
+	m := twoPods(t)
+	m.apply(podPolicy("names", "client", "egress: [{toEntities: [world]}, "+dns+"]"))
+	record := m.lookUp("api.example.com")
+	m.must(m.observe("shop", "client", "api.example.com.", fsm.UntilClosed, apiAddr))
+	byName := podPolicy("names", "client", "egress: [{toFQDNs: [{matchName: api.example.com}]}, "+dns+"]")
+	ask := func() string {
+		record = append(record, m.flow(m.Newest(), clientAddr, apiAddr, 443, true))
+		q := recordOf(record...)
+		q.Now = true
+		return findings(t, m, q, byName)
+	}
+	if got := ask(); got != "" {
+		t.Errorf("within the TTL: got %q", got)
+	}
+	m.must(m.forget("shop", "client", "api.example.com.", apiAddr))
+	if got := ask(); got != "443 ? ends of earlier connections" {
+		t.Errorf("after it: got %q", got)
 	}
 }

@@ -144,7 +144,11 @@ func (s *shop) changeObject() string {
 	isFixed := func(f field) bool {
 		return slices.Contains(identifying, f.path) || strings.HasSuffix(f.path, ".clusterIP")
 	}
-	f := pick(s.r, slices.DeleteFunc(fieldsOf("", edited.content, nil), isFixed)...)
+	fields := slices.DeleteFunc(fieldsOf("", edited.content, nil), isFixed)
+	if len(fields) == 0 { // an earlier change has taken the last one
+		return s.changeObject()
+	}
+	f := pick(s.r, fields...)
 	value := s.otherValue(f.value)
 	if f.value == "v1" {
 		value = "v2"

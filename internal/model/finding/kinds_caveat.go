@@ -49,7 +49,7 @@ var (
 	Unmanaged    = define("unmanaged", Caveat, always, "Other nodes do not know the address of {subject}, so it counts as unmanaged there.")
 	OtherLink    = define("other-link", Caveat, wide,
 		"If {server} is not on the link that joins the nodes {nodes:and}, {subject} counts as remote-node there.")
-	OtherCluster = define("other-cluster", Caveat, doubt, "The policies of cluster {name} are not in this log.")
+	OtherCluster = define("other-cluster", Caveat, kept, "The policies of cluster {name} are not in this log.")
 	OverIPv6     = define("over-ipv6", Caveat, always, "This is the answer for IPv4. Over IPv6[, to {found}], it is {reason}.[ {because}]")
 	Masqueraded  = define("masqueraded", Caveat, always,
 		"If node {nodes} masquerades this destination with --enable-bpf-masquerade, it drops the protocol; the log does not know that setting.")

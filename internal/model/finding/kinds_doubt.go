@@ -22,7 +22,7 @@ var (
 
 // Nodes that may enforce something else than the log of the node that answers.
 var (
-	StaleLog  = define("stale-log", Caveat, doubt, "Node {nodes} may lack changes of the cluster[: {detail}]. Ask another node.")
+	StaleLog  = define("stale-log", Caveat, doubt, "The node[ {nodes}] may lack changes of the cluster[: {detail}]. Ask another node.")
 	OldTables = define("old-tables", Caveat, doubt,
 		"Node {nodes} has not confirmed revision {revisions:0}[, and its last revision, {revisions:1}, gives another answer].")
 	NotEnforced = define("not-enforced", Caveat, doubt, "Node {nodes} may not enforce it yet[: {detail}].")

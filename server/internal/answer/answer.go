@@ -38,7 +38,7 @@ const Undecided = "undecided"
 func Qualify(w *varvev1.WhyResponse, q states.Qualified) {
 	w.Findings, w.Doubts = slices.Concat(q.Findings, w.Findings), q.Doubts
 	ofRecorder := finding.First(q.Findings, finding.Recorder) != nil
-	if q.Undecided() && (ofRecorder || !w.Evidence.GetFailing()) {
+	if len(q.Doubts) > 0 && (ofRecorder || !w.Evidence.GetFailing()) {
 		w.Outcome = Undecided
 	}
 }

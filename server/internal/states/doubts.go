@@ -23,11 +23,6 @@ type Qualified struct {
 	Doubts []*finding.Finding
 }
 
-// Undecided reports whether the log may not show what this cluster did. Another cluster's policies do not count for that.
-func (q Qualified) Undecided() bool {
-	return slices.ContainsFunc(q.Doubts, func(f *finding.Finding) bool { return f.Kind != finding.OtherCluster })
-}
-
 // Qualify says what kernels did otherwise than the log at the time of an answer, or what a recorder cannot know. Each question
 // about one connection gets its doubts here (ADR 146). isPresent says that it is about now.
 func (r *Reader) Qualify(ctx context.Context, view fsm.View, a *verdict.Answer, askedNS int64, isPresent bool) (q Qualified) {
@@ -47,16 +42,7 @@ func (r *Reader) Qualify(ctx context.Context, view fsm.View, a *verdict.Answer, 
 	if r.Lockdown(view, a, askedNS) != nil { // whatever else holds, it is denied
 		return q
 	}
-	assumed := slices.Clone(a.Assumptions)
-	for _, b := range evidence.Backends(a) {
-		if remote := finding.First(b.Assumptions, finding.OtherCluster); finding.First(assumed, finding.OtherCluster) == nil && remote != nil {
-			assumed = append(assumed, remote)
-		}
-	}
-	if !a.Allowed() { // another cluster can only deny it once more
-		assumed = slices.DeleteFunc(assumed, func(f *finding.Finding) bool { return f.Kind == finding.OtherCluster })
-	}
-	q.Doubts = finding.Doubts(slices.Concat(q.Findings, assumed)...)
+	q.Doubts = finding.Doubts(slices.Concat(q.Findings, a.Assumptions)...)
 	return q
 }
 

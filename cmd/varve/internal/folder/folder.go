@@ -88,7 +88,10 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 	}
 	folder := &Folder{
 		paths:   paths,
-		Request: &varvev1.ApplyObjectsRequest{Set: f.set, Prune: f.prune, TakeOver: f.takeOver, Namespace: f.Namespace},
+		Request: &varvev1.ApplyObjectsRequest{Set: f.set, Prune: f.prune, TakeOver: f.takeOver},
+	}
+	if cmd.Flags().Changed("namespace") { // it becomes a part of the stored manifests
+		folder.Request.Namespace = f.Namespace
 	}
 	for path := range t.Deployed {
 		folder.used = append(folder.used, path)

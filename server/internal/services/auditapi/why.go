@@ -221,7 +221,7 @@ func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *v
 	resp.Outcome, resp.Reason, resp.Explanation = audit.Denied.String(), string(a.Result), a.Text
 	resp.Doubts = qualified.Doubts
 	switch locked := s.States.Lockdown(view, a, q.TimeNS); {
-	case qualified.Undecided():
+	case len(resp.Doubts) > 0:
 		resp.Outcome, resp.Explanation = answer.Undecided, a.Text+" "+finding.Text(resp.Doubts...)
 	case a.Allowed() && locked != nil:
 		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), finding.Text(locked)

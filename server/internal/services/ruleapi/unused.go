@@ -205,17 +205,16 @@ func (s *Service) usesIn(ctx context.Context, history *unused.History, r *flowre
 	return judge.Uses, nil
 }
 
-// doubts returns what may make a list wrong. Flows that were not seen can only use more rules, so they matter only if one is
-// listed as idle. uses is nil if no record was read.
+// doubts returns what may make a list wrong. uses is nil if no record was read. Scripts rely on the doubts of the coverage,
+// also if no rule is idle.
 func (s *Service) doubts(
 	ctx context.Context, out *varvev1.UnusedRulesResponse, history *unused.History, uses *varvev1.RuleUses,
 ) []*finding.Finding {
 	has := func(kind string) bool {
 		return slices.ContainsFunc(out.Rules, func(r *varvev1.UnusedRule) bool { return r.Kind == kind })
 	}
-	all := finding.Of(s.States.Stale())
-	if uses == nil || has(unused.Idle) {
-		all = append(all, unseen.OfCoverage(out.Coverage)...)
+	all := append(unseen.OfCoverage(out.Coverage), s.States.Stale())
+	if has(unused.Idle) {
 		all = append(all, s.Source.Doubt(&varvev1.FlowPeriod{FromUnixNs: out.Coverage.FromUnixNs}, out.Coverage))
 	}
 	if uses.GetUnjudged() > 0 && has(unused.Idle) {

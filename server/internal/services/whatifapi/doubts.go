@@ -3,7 +3,6 @@ package whatifapi
 import (
 	"cmp"
 	"context"
-	"maps"
 	"slices"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -11,6 +10,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/doubt"
 )
 
@@ -19,7 +19,12 @@ func (s *Service) addDoubts(
 	ctx context.Context, out *varvev1.AuditReplayResponse, c *change, period *varvev1.FlowPeriod, parts map[string]*varvev1.ReplayNodeResult,
 ) {
 	all := slices.Concat(finding.Of(s.States.Stale(), s.Source.Doubt(period, out.Coverage)), unseen.OfReplay(out))
-	old := slices.DeleteFunc(slices.Sorted(maps.Keys(parts)), func(node string) bool { return parts[node].TakesObjects })
+	var old []string
+	for _, n := range out.Coverage.Nodes {
+		if part := parts[n.Node]; part != nil && !part.TakesObjects && s.oldNodeMayMiss(c, period, part) {
+			old = append(old, n.Node)
+		}
+	}
 	if len(old) > 0 {
 		all = append(all, &finding.Finding{Kind: finding.NodeTooOld, Nodes: old})
 	}
@@ -33,6 +38,17 @@ func (s *Service) addDoubts(
 			out.UndecidedGroups = append(out.UndecidedGroups, g)
 		}
 	}
+}
+
+// oldNodeMayMiss reports whether an agent of release 2a528011 or earlier may lack something in its part. It tests only policies,
+// dials no Service, and does not find streams without replies that began before the period.
+func (s *Service) oldNodeMayMiss(c *change, period *varvev1.FlowPeriod, part *varvev1.ReplayNodeResult) bool {
+	for range s.Log.View().Services() {
+		return true
+	}
+	lacksManifest := func(p *policy.Policy) bool { return p.Set.Manifest == "" }
+	getsAll := len(c.Objects) == 0 && !slices.ContainsFunc(c.Set, lacksManifest)
+	return !getsAll || !part.FindsUndecided || period.FromUnixNs > part.Coverage.GetRecordedFromUnixNs()
 }
 
 // noFlows returns the doubt that a period has no connection.

@@ -81,9 +81,8 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 			if err != nil {
 				return err
 			}
-			answer := conclude.Replay(&req, result)
-			folder.Warn(out, result.Plan)
-			return answer.Print(out, result, func() { showReplay(out, result) })
+			defer folder.Warn(out, result.Plan)
+			return conclude.Replay(&req, result).Print(out, result, func() { showReplay(out, result) })
 		}),
 	}
 	files.AddTo(cmd)
@@ -168,7 +167,7 @@ func showUndecided(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	if len(groups) == 0 {
 		return
 	}
-	fmt.Fprintf(out.Stdout, "\n%s, because the record lacks something that the policies would look at:\n\n",
+	fmt.Fprintf(out.Stdout, "\n%s, because the record lacks something that the change depends on:\n\n",
 		out.Colors.Bad.Sprint("Undecided"))
 	g := output.NewGrid("FROM", "TO", "PORT", "WAS", "NOT RECORDED", "FLOWS", "SEEN", "RULES", "FOR EXAMPLE").
 		Optional("FOR EXAMPLE", "SEEN", "FLOWS")
@@ -177,5 +176,7 @@ func showUndecided(out *output.Printer, r *varvev1.AuditReplayResponse) {
 			human.OrDash(x.Because), x.Samples[0])
 	}
 	out.PrintGrid(g, "")
-	fmt.Fprintln(out.Stdout, "\nTo record more, apply the new rules in audit mode for a while, and replay only that time.")
+	if slices.ContainsFunc(groups, func(x *varvev1.AuditReplayGroup) bool { return len(x.Named.GetRules()) > 0 || x.Named == nil }) {
+		fmt.Fprintln(out.Stdout, "\nTo record more, apply the new rules in audit mode for a while, and replay only that time.")
+	}
 }

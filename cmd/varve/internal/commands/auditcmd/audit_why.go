@@ -79,7 +79,6 @@ cluster has followed.`,
 					return fmt.Errorf("--other %s: %w", other, err)
 				}
 			}
-			resp.Msg.Doubts = openDoubts(resp.Msg)
 			show := func() {
 				showWhy(out, resp.Msg, checkRemedy(cmd.Context(), c, &req, resp.Msg))
 				for _, o := range resp.Msg.Others {
@@ -97,27 +96,16 @@ cluster has followed.`,
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
 }
 
-// openDoubts replaces the doubt about each other cluster that was asked by the doubts of its own answer.
-func openDoubts(w *varvev1.WhyResponse) []*finding.Finding {
-	all := w.Doubts
-	for _, o := range w.Others {
-		all = append(all, o.Why.Doubts...)
-	}
-	return slices.DeleteFunc(all, func(f *finding.Finding) bool {
-		asked := slices.ContainsFunc(w.Others, func(o *varvev1.ClusterWhy) bool { return o.Cluster.Name == f.Name })
-		aboutThisCluster := len(w.Others) > 0 && !slices.ContainsFunc(w.Clusters, func(c *varvev1.KnownCluster) bool { return c.Name == f.Name })
-		return f.Kind == finding.OtherCluster && (asked || aboutThisCluster)
-	})
-}
-
 func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
 	answer := conclude.Answer{No: w.Outcome != "allowed", Doubts: w.Doubts}
 	if w.Outcome == "undecided" && len(w.Doubts) == 0 { // from a recorder of release 2a528011
 		answer.Doubts = finding.Doubts(&finding.Finding{Kind: finding.NotInForce, Detail: w.Caveat})
 	}
-	answer.Final = slices.ContainsFunc(w.Others, func(o *varvev1.ClusterWhy) bool {
-		return !o.Proven || (o.Why.Outcome != "allowed" && o.Why.Outcome != "undecided")
-	})
+	for _, o := range w.Others {
+		other := conclusionOf(o.Why)
+		answer.Doubts = slices.Concat(answer.Doubts, other.Doubts)
+		answer.Final = answer.Final || !o.Proven || (other.No && len(other.Doubts) == 0)
+	}
 	return answer
 }
 

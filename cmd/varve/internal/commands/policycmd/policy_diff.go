@@ -8,12 +8,14 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
@@ -27,6 +29,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/policydiff"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/past"
 )
@@ -183,7 +186,20 @@ func diff(ctx context.Context, conn *connection.Connection, names [2]string, o d
 	default:
 		err = replayChange(ctx, conn, r, cluster, o.since)
 	}
+	isLive := o.useCluster && o.at == "" && conn.Past() == nil
+	if err == nil && isLive && r.replay == nil { // a replay would have this doubt
+		r.flows.Doubts, err = staleLog(ctx, conn.Client())
+	}
 	return r, err
+}
+
+// staleLog returns a doubt if the node that has given the cluster's state cannot catch up with its leader.
+func staleLog(ctx context.Context, c *api.Client) ([]*finding.Finding, error) {
+	_, err := c.Namespaces.List(ctx, calls.BeforeChange(new(varvev1.ListNamespacesRequest)))
+	if connect.CodeOf(err) != connect.CodeUnavailable {
+		return nil, err
+	}
+	return finding.Doubts(&finding.Finding{Kind: finding.StaleLog}), nil
 }
 
 // usualEnforcement returns the mode that all nodes have, or else the default.
@@ -282,5 +298,10 @@ func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection,
 		r.replay.Coverage = coverage
 	}
 	r.flows = conclude.Replay(req, r.replay)
+	if len(r.Changes)+len(r.undecided()) == 0 { // the rules have the same meaning for each flow that was not seen
+		r.flows.Doubts = slices.DeleteFunc(slices.Clone(r.flows.Doubts), func(f *finding.Finding) bool {
+			return f.Kind == finding.NothingRecorded || f.Kind == finding.OpenUnknown
+		})
+	}
 	return nil
 }

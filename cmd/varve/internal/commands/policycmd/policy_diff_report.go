@@ -33,11 +33,11 @@ type diffReport struct {
 }
 
 func (r *diffReport) differs() bool {
-	return len(r.Changes)+len(r.undecided())+len(r.replay.GetGroups())+len(r.replay.GetUndecidedGroups()) > 0 ||
-		slices.ContainsFunc(r.others, (*diffReport).differs)
+	mayDiffer := len(r.undecided()) > 0 || r.flows.Has(finding.FlowsUndecided, finding.NotRecorded, finding.FlowsGone, finding.Unjudged)
+	return mayDiffer || len(r.Changes)+len(r.replay.GetGroups()) > 0 || slices.ContainsFunc(r.others, (*diffReport).differs)
 }
 
-// answer returns what the report says. A change that may have an effect counts as one, so only missing flows give the exit code 4.
+// answer returns what the report says. A change that may have an effect counts as one, so only what nodes lack gives the exit code 4.
 func (r *diffReport) answer() conclude.Answer {
 	lacksFlows := r.flows.Has(finding.NodeSilent, finding.FlowsGone)
 	return conclude.Answer{Final: r.flows.Final || (r.differs() && !lacksFlows), Doubts: slices.Concat(r.undecided(), r.flows.Doubts)}

@@ -48,16 +48,14 @@ change the list, such as the flows of a node. With --log no agent is needed.`),
 				return err
 			}
 			r := resp.Msg
-			answer := conclude.Answer{No: len(r.Rules) > 0, Doubts: r.Doubts}
-			if slices.ContainsFunc(r.Rules, func(x *varvev1.UnusedRule) bool { return x.Kind == "idle" }) {
-				answer.Doubts = unseen.Or(r.Doubts, unseen.OfCoverage, r.Coverage)
-			}
+			r.Doubts = unseen.Or(r.Doubts, unseen.OfCoverage, r.Coverage)
+			err = conclude.Answer{No: len(r.Rules) > 0, Doubts: r.Doubts}.Print(out, r, func() { showUnused(out, r) })
 			for _, w := range r.Warnings {
 				if !slices.ContainsFunc(r.Doubts, func(f *finding.Finding) bool { return f.Text == w }) {
 					out.Warn(w)
 				}
 			}
-			return answer.Print(out, r, func() { showUnused(out, r) })
+			return err
 		}),
 	}
 	cmd.Flags().Var(cmdline.TimeFlag(out, &since, "7d"), "since",
