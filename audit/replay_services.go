@@ -30,6 +30,9 @@ const (
 	missingEffect   = "effect of "
 )
 
+// ifDialled follows ifAppliedNow, since the client may have dialled the backend itself.
+const ifDialled = "if the client dials the service: "
+
 // destination is the address and the ports that a flow has reached.
 type destination struct {
 	party       uint32
@@ -148,7 +151,7 @@ func (r *replayRun) addDialled(f *flowCount, dialled servicePort, found *dialRes
 		share:   r.shareOf(f, q),
 		from:    r.real.workload(q.From),
 		to:      "service " + dialled.ref.String(),
-		reason:  ifAppliedNow + cmp.Or(found.because, found.by.reason()),
+		reason:  ifAppliedNow + ifDialled + cmp.Or(found.because, found.by.reason()),
 		service: dialled.ref.String(),
 	}, &shown, &found.flowResult)
 	f.reported = true
@@ -317,7 +320,7 @@ func (r *replayRun) dialAt(f *flowCount, service fsm.ServiceRef, q verdict.Quest
 		if !found.differs() && was == nil && len(r.real.view.ServicesAt(b.To.Addr, b.Port, b.Protocol)) == 0 {
 			found.was = Allowed
 			found.undecided(missingListener)
-			worst.because = fmt.Sprintf("the service leads to port %d of %s", b.Port, r.supposed.workload(b.To))
+			worst.because = fmt.Sprintf("it leads to port %d of %s", b.Port, r.supposed.workload(b.To))
 		}
 		if found.differs() {
 			worst.flowResult = found

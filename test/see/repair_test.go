@@ -53,6 +53,7 @@ func story(t *testing.T, steps string) (dir string, times []time.Time) {
 		return fmt.Sprintf(`{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s, namespace: team-00},
   spec: {endpointSelector: {matchLabels: {app: db}}, ingress: [%s]}}`, name, rule)
 	}
+	must(record.Write(at.UnixNano(), at.Add(10*time.Second).UnixNano(), nil)) // else the record has a gap that hides flows
 	for step := range strings.FieldsSeq(steps) {
 		at = at.Add(10 * time.Second)
 		times = append(times, at)
@@ -200,6 +201,9 @@ func TestFailingLine(t *testing.T) {
 		dir, _ := story(t, steps)
 		b.call("Page.navigate", map[string]any{"url": pageOf(t, clientOf(t, dir))}, nil)
 	}
+	open("")
+	b.sees("No flows are recorded")
+
 	open("ok refuse refuse")
 	b.sees("Some allowed connections fail")
 	b.waits(`document.querySelectorAll(".line.failing").length === 1`, "to draw the failing line")

@@ -97,7 +97,7 @@ function Overview() {
       {covered && (
         <>
           <p>
-            {silent.length > 0 && "On the nodes that answer: "}
+            {silent.length > 0 ? "On the nodes that answer: " : incomplete && "In the flows that are left: "}
             {nothingSeen ? "So varve cannot tell whether something is broken." : refused.length ? "The connections under “Refused” are not known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
           </p>
           <Covered by={covered} />

@@ -5,6 +5,7 @@ package effect
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"net/netip"
@@ -65,6 +66,7 @@ type comparison struct {
 	parties, dialled    []*party
 	named               map[string]bool
 	skippedNodes        bool
+	failed              bool // some verdict is not known
 	asked               map[connection][]port
 	found               map[change]map[connection]string // with the ports
 	probes, connections int
@@ -98,7 +100,7 @@ func Compare(ctx context.Context, was, is fsm.View, asked ...*verdict.Answer) (*
 	c.findParties()
 	c.findServices()
 	complete := c.compareAll(ctx)
-	return c.effect(complete), ctx.Err()
+	return c.effect(complete && !c.failed), ctx.Err()
 }
 
 func (c *comparison) leaveOut(a *verdict.Answer) {
@@ -337,11 +339,19 @@ func (c *comparison) passage(cache *verdict.Cache, q verdict.Question, p port, d
 	for _, d := range directions {
 		side, err := cache.Side(d, &q)
 		if err != nil {
+			c.noteError(err)
 			return passage{}
 		}
 		sides = append(sides, side)
 	}
 	return passageOf(sides...)
+}
+
+// noteError makes the counts lower bounds, unless err is nil or says that the connection cannot exist.
+func (c *comparison) noteError(err error) {
+	if err != nil && !errors.Is(err, verdict.ErrFamily) && !errors.Is(err, verdict.ErrParty) {
+		c.failed = true
+	}
 }
 
 // reach asks about a service or a DNS name.
@@ -350,6 +360,7 @@ func (c *comparison) reach(cache *verdict.Cache, q verdict.Question, p port) pas
 	c.probes += cost
 	q.Protocol, q.Port = p.protocol, p.number
 	a, err := cache.Reach(q)
+	c.noteError(err)
 	if err != nil || a.Refused() {
 		return passage{}
 	}

@@ -97,7 +97,8 @@ func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revis
 	began := time.Now()
 	err = wait(revision, ForceTimeout)
 	if connect.CodeOf(err) == connect.CodeDeadlineExceeded {
-		return fmt.Errorf("does not enforce revision %d after %s; `varve node list` shows its revision", revision, time.Since(began).Round(time.Second))
+		waited := time.Since(began).Round(time.Second)
+		return fmt.Errorf("does not enforce revision %d after %s; `varve node list` shows its revision", revision, waited)
 	}
 	return err
 }
