@@ -17,7 +17,7 @@ import (
 // whole command line. The order of the places is that of Load. Mistakes in other settings have no effect.
 func Salvage(flags *pflag.FlagSet, args []string, name string) string {
 	given := func(name string) string {
-		return cmp.Or(find(flags, entriesOfArgs(args), name), os.Getenv(EnvName(name)))
+		return cmp.Or(find(flags, entriesOfArgs(args), name), find(flags, entriesOfEnvironment(), name))
 	}
 	file := flags.Lookup(FileFlag)
 	path := given(FileFlag)
@@ -58,6 +58,16 @@ func entriesOfArgs(args []string) (entries []entry) {
 			value = args[i+1]
 		}
 		entries = append(entries, entry{name, value})
+	}
+	return entries
+}
+
+func entriesOfEnvironment() (entries []entry) {
+	for _, variable := range os.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+		if name, isOurs := strings.CutPrefix(name, envPrefix); isOurs {
+			entries = append(entries, entry{strings.ToLower(strings.ReplaceAll(name, "_", "-")), value})
+		}
 	}
 	return entries
 }
