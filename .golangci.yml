@@ -117,6 +117,9 @@ linters:
       # An error that is assigned to _ needs its reason on the same line. Tools and test kits need none.
       - linters: [errcheck]
         source: '\b_\b[^=]*= .* // \S'
+      # The first result of errors.AsType is the error that the caller already has.
+      - linters: [errcheck]
+        source: '_, \w+ := errors\.AsType\['
       - path: ^(test|hack|internal/testkit)/
         linters: [errcheck]
         source: '\b_\b[^=]*= '

@@ -55,12 +55,12 @@ func TestReplayDialsTheServiceAgain(t *testing.T) {
 			since: switched, want: "8 ? HTTP requests",
 			policies: strings.ReplaceAll(serverHTTP("{path: /a}"), "server", "canary"),
 		},
-		"a cut flow counts once":          {policies: podPolicy("server", "server", "ingress: [{}]"), want: "80 denied"},
-		"the Service is deleted":          {objects: []*eventpb.Object{{Kind: "service", Stream: "service/shop/api"}}, want: "8 denied"},
-		"another port":                    {objects: serviceObject(t, shopService(strings.Replace(toServer, "8,", "9,", 1))), want: "8 denied"},
-		"it selects nobody":               {objects: serviceObject(t, shopService(strings.Replace(toServer, "server", "x", 1))), want: "8 denied"},
-		"it gets affinity":                {objects: serviceObject(t, shopService(toServer+", sessionAffinity: ClientIP"))},
-		"its new backends declare a port": {objects: serviceObject(t, shopService(toCanary)), want: "8 ? answer of a new backend"},
+		"a cut flow counts once":      {policies: podPolicy("server", "server", "ingress: [{}]"), want: "80 denied"},
+		"the Service is deleted":      {objects: []*eventpb.Object{{Kind: "service", Stream: "service/shop/api"}}, want: "8 denied"},
+		"another port":                {objects: serviceObject(t, shopService(strings.Replace(toServer, "8,", "9,", 1))), want: "8 denied"},
+		"it selects nobody":           {objects: serviceObject(t, shopService(strings.Replace(toServer, "server", "x", 1))), want: "8 denied"},
+		"it gets affinity":            {objects: serviceObject(t, shopService(toServer+", sessionAffinity: ClientIP"))},
+		"its new backends declare it": {objects: serviceObject(t, shopService(toCanary)), want: "8 ? answer of a new backend"},
 		"another Service uses them": {
 			objects: serviceObject(t, shopService(toCanary)),
 			since: func(m *memory) {

@@ -27,7 +27,7 @@ func TestBootWithWrongSettings(t *testing.T) {
 		args                 []string
 		says                 string
 	}{
-		{name: "key", text: "log-levle: info\n" + places, says: "log-levle"},
+		{name: "key", text: "log-lvel: info\n" + places, says: "log-lvel"},
 		{name: "key of the directory", text: strings.Replace(places, "state-dir", "state-dri", 1), says: "state-dri"},
 		{name: "syntax", text: "mtu: [\n" + places, says: "wrong.yaml"},
 		{name: "range", text: "mtu: 1\n" + places, says: "mtu: 1"},

@@ -119,7 +119,7 @@ func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Table
 		w, err = p.writeWithout(ctx, view, want, unfit, full)
 		if refused, ok := errors.AsType[*dataplane.FullError](err); ok && p.overflows(err) {
 			// The change also needs rows for its transition. No new table gets any room, then.
-			unfit, _ = unfitTables(held, want, nil)
+			unfit, _ = unfitTables(held, want, nil) // refused names the full map
 			w, err = p.writeWithout(ctx, view, want, unfit, refused)
 		}
 		if err != nil || w.lockdown == nil {

@@ -11,6 +11,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
 
@@ -88,8 +89,9 @@ func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revis
 		return err
 	}
 	err := wait(1, ReachTimeout)
-	for end := time.Now().Add(ForceTimeout); isUnknownNode(err) && time.Now().Before(end) && ctx.Err() == nil; err = wait(1, ReachTimeout) {
-		time.Sleep(unknownNodePause)
+	end := time.Now().Add(ForceTimeout)
+	for isUnknownNode(err) && time.Now().Before(end) && timing.Sleep(ctx, unknownNodePause) {
+		err = wait(1, ReachTimeout)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot be reached: %w", err)

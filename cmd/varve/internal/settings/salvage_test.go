@@ -12,7 +12,7 @@ import (
 func TestSalvage(t *testing.T) {
 	for _, c := range []struct{ args, variable, text, want string }{
 		{want: "/default"},
-		{text: "log-levle: info\nstate-dir: /a", want: "/a"},
+		{text: "log-lvel: info\nstate-dir: /a", want: "/a"},
 		{text: "mtu: 1\nmtu: 2\nstate-dir:\n  '/a, b'", want: "/a, b"},
 		{text: "mtu: [\r\n# old, state-dir: /old\r\nstate-dir: \"/a b\" # here\r\n", want: "/a b"},
 		{text: "mtu: 1\n\tstate-dir: /a", want: "/a"},

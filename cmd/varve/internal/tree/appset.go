@@ -165,7 +165,7 @@ func (g *generation) git(n *yaml.Node) (all []map[string]string) {
 	for _, file := range chosen(Items(n, "files"), func(pattern string) []string {
 		return slices.DeleteFunc(filesBelow(top), func(file string) bool { return !globMatches(path.Clean(pattern), relative(top, file)) })
 	}) {
-		root, _, err := input.Settings(g.read(file).text)
+		root, _, err := input.Settings(g.read(file).text) // the parameters are those of the first document
 		if err != nil || g.read(file).problem != nil {
 			g.unreadable = true
 			g.content = append(g.content, string(g.read(file).text))

@@ -99,7 +99,7 @@ func (r *reader) readKustomization(dir string) (*types.Kustomization, *input.Err
 	if f.problem != nil {
 		return nil, f.problem
 	}
-	root, _, err := input.Settings(f.text)
+	root, _, err := input.Settings(f.text) // a kustomization is the first document
 	if problems := input.Decode(root, new(map[string]any)); len(problems) > 0 {
 		return nil, problems[0]
 	}

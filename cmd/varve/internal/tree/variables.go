@@ -236,7 +236,7 @@ func (v *variables) replace(n *yaml.Node) *yaml.Node {
 	}
 	out := scalar(text)
 	if missing == nil && unquoted.MatchString(n.Value) {
-		if root, _, err := input.Settings([]byte(text)); err == nil && root != nil {
+		if root, _, err := input.Settings([]byte(text)); err == nil && root != nil { // a value is one document
 			out = relocate(root, nil)
 		}
 	}

@@ -30,7 +30,11 @@ func Open(path string) (Network, error) {
 		return Network{}, invalid(err)
 	}
 	defer file.Close()
-	if own, _ := ns.CheckNetNS(path); own {
+	own, unknown := ns.CheckNetNS(path)
+	if unknown != nil {
+		return Network{}, unknown
+	}
+	if own {
 		return Network{}, invalid("is the namespace of the node")
 	}
 	h, err := netlink.NewHandleAt(file, unix.NETLINK_ROUTE)

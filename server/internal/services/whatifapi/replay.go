@@ -163,8 +163,12 @@ func (s *Service) replayRecord(
 	if err != nil {
 		return nil, err
 	}
-	q.Override, q.OnlyChange, q.Alone, q.Progress = what, req.Change.OnlyChange, alone, progress
-	q.AgainstRecord, q.Now = req.Change.AgainstRecord, req.Now
+	q.Override = what
+	q.OnlyChange = req.Change.OnlyChange
+	q.Now = req.Now
+	q.AgainstRecord = req.Change.AgainstRecord
+	q.Alone = alone
+	q.Progress = progress
 	narrow(&q, convert.LimitOf(req.Change.SeenBy))
 	r, err := s.Auditor.ReplayNode(ctx, q)
 	if err != nil {

@@ -104,7 +104,8 @@ func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
 	for _, o := range w.Others {
 		other := conclusionOf(o.Why)
 		answer.Doubts = slices.Concat(answer.Doubts, other.Doubts)
-		answer.Final = answer.Final || !o.Proven || (other.No && len(other.Doubts) == 0)
+		denies := other.No && len(other.Doubts) == 0
+		answer.Final = answer.Final || !o.Proven || denies
 	}
 	return answer
 }
