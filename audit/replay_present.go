@@ -98,7 +98,7 @@ func (r *replayRun) remember(f *flowCount, q *verdict.Question, was sides) {
 	for _, l := range slices.Concat(verdict.LearnedAt(r.real.view, q.From.Endpoint, q.To.Addr), q.ExtraLearned) {
 		key := [2]uint32{f.src, f.dst}
 		r.now.names[key] = appendOnce(r.now.names[key], l.Name)
-		f.knewName = true
+		f.knewName = f.knewName || l.ExpiresNS > f.firstNS
 	}
 }
 

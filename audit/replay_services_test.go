@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"
 )
@@ -118,22 +118,28 @@ func TestReplayDialsTheServiceAgain(t *testing.T) {
 func TestReplayOfNowKnowsAClientThatKeepsAddresses(t *testing.T) {
 	t.Parallel()
 	const dns = "{toPorts: [{ports: [{port: '53'}], rules: {dns: [{matchPattern: '*'}]}}]}"
-	m := twoPods(t)
-	m.apply(podPolicy("names", "client", "egress: [{toEntities: [world]}, "+dns+"]"))
-	record := m.lookUp("api.example.com")
-	m.must(m.observe("shop", "client", "api.example.com.", fsm.UntilClosed, apiAddr))
 	byName := podPolicy("names", "client", "egress: [{toFQDNs: [{matchName: api.example.com}]}, "+dns+"]")
-	ask := func() string {
-		record = append(record, m.flow(m.Newest(), clientAddr, apiAddr, 443, true))
-		q := recordOf(record...)
-		q.Now = true
-		return findings(t, m, q, byName)
-	}
-	if got := ask(); got != "" {
-		t.Errorf("within the TTL: got %q", got)
-	}
-	m.must(m.forget("shop", "client", "api.example.com.", apiAddr))
-	if got := ask(); got != "443 ? ends of earlier connections" {
-		t.Errorf("after it: got %q", got)
+	for _, name := range []string{"expired", "deleted"} {
+		m := twoPods(t)
+		m.apply(podPolicy("names", "client", "egress: [{toEntities: [world]}, "+dns+"]"))
+		record := m.lookUp("api.example.com")
+		m.must(m.observe("shop", "client", "api.example.com.", m.now+3*int64(time.Second), apiAddr))
+		ask := func() string {
+			record = append(record, m.flow(m.Newest(), clientAddr, apiAddr, 443, true))
+			q := recordOf(record...)
+			q.Now = true
+			return findings(t, m, q, byName)
+		}
+		if got := ask(); got != "" {
+			t.Errorf("within the TTL: got %q", got)
+		}
+		m.now += int64(time.Minute)
+		m.must(m.namespace("later", nil))
+		if name == "deleted" {
+			m.must(m.forget("shop", "client", "api.example.com.", apiAddr))
+		}
+		if got := ask(); got != "443 ? ends of earlier connections" {
+			t.Errorf("%s: got %q", name, got)
+		}
 	}
 }
