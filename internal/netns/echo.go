@@ -4,33 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"os"
-	"sync"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/echoserver"
 )
 
 // Echo is a server that sends back everything that it receives.
-type Echo struct {
-	addr  netip.AddrPort
-	close func() error
-	wg    sync.WaitGroup
-}
-
-// Addr returns the server's address.
-func (e *Echo) Addr() netip.AddrPort { return e.addr }
-
-// Close stops the server, closes its connections, and waits for its goroutines.
-func (e *Echo) Close() error {
-	err := e.close()
-	e.wg.Wait()
-	return err
-}
+type Echo = echoserver.Server
 
 // EchoTCP starts a TCP echo server inside the namespace. With port 0 it uses a free port.
 func (n *NS) EchoTCP(at netip.AddrPort) (*Echo, error) {
@@ -42,37 +28,7 @@ func (n *NS) EchoTCP(at netip.AddrPort) (*Echo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("TCP echo %s in %s: %w", at, n.name, err)
 	}
-	var mu sync.Mutex
-	conns := make(map[net.Conn]struct{})
-	e := &Echo{addr: l.Addr().(*net.TCPAddr).AddrPort()}
-	e.close = func() error {
-		err := l.Close()
-		mu.Lock()
-		defer mu.Unlock()
-		for c := range conns {
-			err = errors.Join(err, c.Close())
-		}
-		return err
-	}
-	e.wg.Go(func() {
-		for {
-			c, err := l.AcceptTCP()
-			if err != nil {
-				return
-			}
-			mu.Lock()
-			conns[c] = struct{}{}
-			mu.Unlock()
-			e.wg.Go(func() {
-				_, _ = io.Copy(c, c) // ends when the connection ends; the error does not matter
-				mu.Lock()
-				defer mu.Unlock()
-				delete(conns, c)
-				_ = c.Close()
-			})
-		}
-	})
-	return e, nil
+	return echoserver.TCP(l, nil), nil
 }
 
 // EchoUDP is like EchoTCP, for UDP.
@@ -85,20 +41,7 @@ func (n *NS) EchoUDP(at netip.AddrPort) (*Echo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("UDP echo %s in %s: %w", at, n.name, err)
 	}
-	e := &Echo{addr: c.LocalAddr().(*net.UDPAddr).AddrPort(), close: c.Close}
-	e.wg.Go(func() {
-		buf := make([]byte, 1<<16)
-		for {
-			size, from, err := c.ReadFromUDPAddrPort(buf)
-			if errors.Is(err, net.ErrClosed) {
-				return
-			}
-			if err == nil {
-				_, _ = c.WriteToUDPAddrPort(buf[:size], from) // the client sees a loss
-			}
-		}
-	})
-	return e, nil
+	return echoserver.UDP(c), nil
 }
 
 // echoBuffer is the size of the socket's buffer. It is large enough for the packets that arrive while a busy
@@ -130,21 +73,7 @@ func (n *NS) EchoUDPEverywhere(port uint16) (*Echo, error) {
 	if err != nil {
 		return nil, fmt.Errorf("UDP echo %s in %s: %w", at, n.name, err)
 	}
-	e := &Echo{addr: c.LocalAddr().(*net.UDPAddr).AddrPort(), close: c.Close}
-	e.wg.Go(func() {
-		buf, oob := make([]byte, 1<<16), make([]byte, 256)
-		for {
-			size, about, _, from, err := c.ReadMsgUDPAddrPort(buf, oob)
-			if errors.Is(err, net.ErrClosed) {
-				return
-			}
-			if err == nil {
-				// The control message with the packet's destination also sets the source of the answer.
-				_, _, _ = c.WriteMsgUDPAddrPort(buf[:size], oob[:about], from) // the client sees a loss
-			}
-		}
-	})
-	return e, nil
+	return echoserver.UDP(c), nil
 }
 
 // DialTCP opens a TCP connection from inside the namespace.
@@ -170,30 +99,9 @@ func (n *NS) dial(ctx context.Context, network string, to netip.AddrPort) (net.C
 	return c, nil
 }
 
-// writeLimit is how long a write to a connection may take.
-const writeLimit = time.Minute
-
-// RoundTrip sends a message over a connection to an echo server, and waits until it comes back. The timeout
-// starts after the message was sent, so that a busy machine does not cause a wrong timeout. After a timeout,
-// os.IsTimeout is true for the error.
+// RoundTrip is [echoserver.RoundTrip].
 func RoundTrip(c net.Conn, message string, timeout time.Duration) error {
-	if err := c.SetWriteDeadline(time.Now().Add(writeLimit)); err != nil {
-		return err
-	}
-	if _, err := io.WriteString(c, message); err != nil {
-		return err
-	}
-	if err := c.SetReadDeadline(time.Now().Add(timeout)); err != nil {
-		return err
-	}
-	buf := make([]byte, len(message))
-	if _, err := io.ReadFull(c, buf); err != nil {
-		return err
-	}
-	if string(buf) != message {
-		return fmt.Errorf("sent %q, got %q back", message, buf)
-	}
-	return nil
+	return echoserver.RoundTrip(c, message, timeout)
 }
 
 // ExchangeTCP opens a connection, makes one round trip, and closes it. It always sends at least one packet,
