@@ -79,6 +79,11 @@ func NewKubectl(f KubectlFlags) (*Kubectl, error) {
 	return k, nil
 }
 
+// Call sends body as JSON to a path of the API server, which may have a query, and decodes the response into answer. Both may be nil.
+func (k *Kubectl) Call(ctx context.Context, method, path string, body, answer any) error {
+	return callJSON(ctx, k.client.core.Verb(method).RequestURI(path).Timeout(requestsWithin), body, answer)
+}
+
 // FindPod returns the pod of an agent, or else of a recorder. Without a namespace it looks for agents in kube-system, and
 // for a recorder everywhere. Without a node it prefers the holder of the Lease, since a worker refuses changes.
 func (k *Kubectl) FindPod(ctx context.Context, namespace, node string) (Pod, error) {

@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/commands/auditcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/bpfcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/clustercmd"
+	"github.com/varve-net/varve/cmd/varve/internal/commands/connectivitycmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/contextcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/endpointcmd"
 	"github.com/varve-net/varve/cmd/varve/internal/commands/flowcmd"
@@ -41,6 +42,7 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 	section("run", "Run:",
 		m.recorder, m.agent, m.dnsProxy, m.demo, m.doctor, m.cni, m.cleanup,
 		statuscmd.Status(conn, out),
+		connectivitycmd.Connectivity(out),
 	)
 	section("cluster", "Many machines:",
 		clustercmd.Cluster(conn, out, m.create, m.recover),

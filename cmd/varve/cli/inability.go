@@ -23,6 +23,7 @@ type inability struct {
 
 const (
 	actsHere      = "this command works only at the machine on which it runs, as it is now; leave the flag out"
+	sendsPackets  = "this command sends packets through the running cluster; `varve audit why` answers about the past"
 	onlyInKernels = "the log does not have what packets write into the kernel; " +
 		"`varve observe --since TIME --until TIME` shows recorded connections"
 )
@@ -44,6 +45,11 @@ var inabilities = []inability{
 		noLog: actsHere,
 		commands: "agent, recorder, dns-proxy, cni, cleanup, doctor, demo, " +
 			"demo cluster, demo clustermesh, cluster create, cluster recover, kubernetes",
+	},
+	{
+		noAt:     sendsPackets,
+		noLog:    sendsPackets,
+		commands: "connectivity",
 	},
 	{
 		noAt:     "this command compares the cluster with the running agent; `varve node list --at` shows earlier versions",
