@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -18,13 +19,13 @@ import (
 // that the test has: a pod in the host's network counts as its node.
 type externalClient []entrance
 
-// entrance is a node, as this machine reaches it.
+// entrance is a node, as this machine reaches it in one IP family.
 type entrance struct {
 	server *pod
 	// node is the address that this machine dials, and seen its own address as it arrives there, after any NAT on the way.
 	node, seen netip.Addr
-	// gap says why this machine is no external client of the node, if so.
-	gap string
+	// gap says why this machine is no external client of the node, and exempt why it is none in this family.
+	gap, exempt string
 }
 
 func (c externalClient) addresses() (all []netip.Addr) {
@@ -38,17 +39,17 @@ func (c externalClient) addresses() (all []netip.Addr) {
 
 func (r *run) findExternalClient(ctx context.Context) externalClient {
 	servers := r.podsOf(server)
-	found := make(externalClient, len(servers))
+	found := make([]externalClient, len(servers))
 	ownNode := r.nodeWith(addressesOfThisMachine()...)
 	var running sync.WaitGroup
 	for i, s := range servers {
-		found[i] = entrance{server: s, gap: "this machine is the node " + ownNode + "; run the test outside the cluster"}
+		found[i] = externalClient{{server: s, gap: "this machine is the node " + ownNode + "; run the test outside the cluster"}}
 		if ownNode == "" {
-			running.Go(func() { found[i] = r.findEntrance(ctx, s) })
+			running.Go(func() { found[i] = r.findEntrances(ctx, s) })
 		}
 	}
 	running.Wait()
-	return found
+	return slices.Concat(found...)
 }
 
 // addressesOfThisMachine returns none if they cannot be read. The address that a server sees still gives a node away.
@@ -74,44 +75,68 @@ func (s *survey) nodeWith(addresses ...netip.Addr) string {
 	return ""
 }
 
-// findEntrance dials a server's local Service at all addresses of its node, and takes the first that answers.
-func (r *run) findEntrance(ctx context.Context, s *pod) entrance {
+// findEntrances returns an entrance to a server's node for each IP family.
+func (r *run) findEntrances(ctx context.Context, s *pod) (found externalClient) {
 	candidates := served(s, addressesOf(s.node, corev1.NodeInternalIP, corev1.NodeExternalIP))
-	dialling, stop := context.WithCancel(ctx)
+	seen := r.dialLocalService(ctx, s, candidates)
+	for _, family := range served(s, slices.Clone(s.addresses)) {
+		e := entrance{server: s}
+		for i, node := range candidates {
+			if sameFamily(family)(node) && seen[i].IsValid() {
+				e.node, e.seen, e.gap = node, seen[i], r.whyNotExternal(ctx, seen[i])
+				break
+			}
+		}
+		if !e.node.IsValid() {
+			e.node = r.findKubelet(ctx, s.node, candidates, family)
+		}
+		if !e.node.IsValid() {
+			e.exempt = fmt.Sprintf("this machine does not reach %s over %s", s.node.Name, familyOf(family))
+		}
+		found = append(found, e)
+	}
+	if !slices.ContainsFunc(found, func(e entrance) bool { return e.node.IsValid() }) {
+		return externalClient{{server: s, gap: "this machine reaches neither a NodePort nor the kubelet of " + s.node.Name}}
+	}
+	return found
+}
+
+func familyOf(a netip.Addr) string {
+	if a.Is4() {
+		return "IPv4"
+	}
+	return "IPv6"
+}
+
+// dialLocalService returns the address that a server sees, for each address of its node. It is zero where nothing answers.
+func (r *run) dialLocalService(ctx context.Context, s *pod, addresses []netip.Addr) []netip.Addr {
+	seen := make([]netip.Addr, len(addresses))
+	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	answered := make(chan entrance, len(candidates))
 	var running sync.WaitGroup
-	for _, node := range candidates {
+	for i, node := range addresses {
 		running.Go(func() {
-			found := r.ProbeHere(r.request(mustWork, fromOutside(node, s, s.localService).Probe), dialling)[0]
-			if found.Problem == "" {
-				answered <- entrance{server: s, node: node, seen: found.Seen}
-				stop()
+			seen[i] = r.ProbeHere(r.request(mustWork, fromOutside(node, s, s.localService).Probe), ctx)[0].Seen
+			if seen[i].IsValid() { // the node has the Service, so its other addresses need little more time
+				time.AfterFunc(2*r.ConnectTimeout, stop)
 			}
 		})
 	}
 	running.Wait()
-	if len(answered) == 0 {
-		return r.findByKubelet(ctx, s, candidates)
-	}
-	e := <-answered
-	e.gap = r.whyNotExternal(ctx, e.seen)
-	return e
+	return seen
 }
 
-// findByKubelet tells a broken NodePort from a node that this machine cannot reach at all.
-func (r *run) findByKubelet(ctx context.Context, s *pod, candidates []netip.Addr) entrance {
-	request := probe.Request{Timeout: r.ConnectTimeout}
-	for _, node := range candidates {
-		kubelet := netip.AddrPortFrom(node, uint16(s.node.Status.DaemonEndpoints.KubeletEndpoint.Port))
-		request.Probes = append(request.Probes, probe.Probe{Kind: probe.Connect, To: kubelet.String()})
-	}
-	for i, found := range r.ProbeHere(request, ctx) {
-		if found.Problem == "" {
-			return entrance{server: s, node: candidates[i]}
+// findKubelet returns an address of a family at which a kubelet answers, or zero. That tells a broken NodePort from a
+// node that this machine cannot reach at all.
+func (r *run) findKubelet(ctx context.Context, n *corev1.Node, addresses []netip.Addr, family netip.Addr) netip.Addr {
+	for _, a := range addresses {
+		kubelet := netip.AddrPortFrom(a, uint16(n.Status.DaemonEndpoints.KubeletEndpoint.Port))
+		request := probe.Request{Probes: []probe.Probe{{Kind: probe.Connect, To: kubelet.String()}}, Timeout: r.ConnectTimeout}
+		if sameFamily(family)(a) && r.ProbeHere(request, ctx)[0].Problem == "" {
+			return a
 		}
 	}
-	return entrance{server: s, gap: "this machine reaches neither a NodePort nor the kubelet of " + s.node.Name}
+	return netip.Addr{}
 }
 
 // whyNotExternal returns "" if an address is that of no node and no pod.
@@ -147,6 +172,10 @@ func (r *run) externalChecks(ctx context.Context, c externalClient) (open, guard
 				open.gaps, guarded.gaps = append(open.gaps, e.gap), append(guarded.gaps, e.gap)
 				continue
 			}
+			if e.exempt != "" {
+				open.exempt, guarded.exempt = append(open.exempt, e.exempt), append(guarded.exempt, e.exempt)
+				continue
+			}
 			one := fromOutside(e.node, s, service)
 			open.connections = append(open.connections, one)
 			// docs/networking/source-identity.md says when a forwarded client loses its address.
@@ -159,11 +188,11 @@ func (r *run) externalChecks(ctx context.Context, c externalClient) (open, guard
 			case !r.hasAgent(forwarder):
 				guarded.gaps = append(guarded.gaps, noAgent(forwarder))
 			case r.leavesServices(forwarder):
-				guarded.exempt = append(guarded.exempt, "kube-proxy on "+forwarder+" replaces the address of a client that it forwards")
+				guarded.exempt = slices.Insert(guarded.exempt, 0, "kube-proxy on "+forwarder+" replaces the address of a client that it forwards")
 			case err != nil:
 				guarded.gaps = append(guarded.gaps, err.Error())
 			case adopted[forwarder] || adopted[s.node.Name]:
-				guarded.exempt = append(guarded.exempt, "the chained CNI may replace the address of a client that "+forwarder+" forwards")
+				guarded.exempt = slices.Insert(guarded.exempt, 0, "the chained CNI may replace the address of a client that "+forwarder+" forwards")
 			default:
 				guarded.connections = append(guarded.connections, one)
 			}
