@@ -281,11 +281,11 @@ func TestAServiceDependsOnKubeProxy(t *testing.T) {
 	m.serve(dbService("type: NodePort, clusterIP: 10.96.0.50, selector: {app: db}, ports: [{port: 80, nodePort: 30080}]"))
 	m.apply(webEgress("egress: [{toEndpoints: [{matchLabels: {app: db}}]}]"))
 	for question, want := range map[string]string{
-		"db-1 10.96.0.50 80":         "This depends on kube-proxy: node one",
-		"db-1 service:db 80":         "This depends on kube-proxy: node one",
+		"node:one 10.96.0.50 80":     "This depends on kube-proxy: node one",
 		"203.0.113.7 10.0.0.1 30080": "This depends on kube-proxy: node one",
-		"web 10.96.0.50 80":          "sees 10.96.0.50 instead of a backend, and denies that",
-		"db-2 10.96.0.50 80":         "This may depend on kube-proxy",
+		"node:two 10.96.0.50 80":     "This may depend on kube-proxy",
+		"db-1 service:db 80":         "",
+		"web 10.96.0.50 80":          "",
 		"web db-2 80":                "",
 	} {
 		a, err := (&Auditor{Past: m, KubeProxyNode: "one"}).Answer(t.Context(), dialled(t, question), m.Newest())

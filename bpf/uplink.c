@@ -38,9 +38,7 @@ static __always_inline bool has_flow(const struct packet *p, enum parsed parsed)
 /* Reports whether there are services. The programs are also attached for other purposes. */
 static __always_inline bool serves(void)
 {
-	const struct service_config *cfg = service_config_get();
-
-	return cfg && cfg->flags;
+	return serves_outside(service_config_get());
 }
 
 /*

@@ -44,6 +44,9 @@ type ServiceSpec struct {
 	// Masquerade: the programs at Devices masquerade packets of containers, instead of the
 	// firewall rules.
 	Masquerade bool
+	// Beside: kube-proxy serves the node's own processes and other machines. Only packets of containers are
+	// translated, so that their egress policy applies to the backend.
+	Beside bool
 }
 
 // serviceState contains what this run of the agent has loaded and attached for services.
@@ -51,6 +54,7 @@ type serviceState struct {
 	sockets  *bpf.Sockets
 	cgroup   string
 	inside   bool // this process is in cgroup
+	beside   bool // serveContainers has detached what other clients need
 	unserved unservedState
 }
 
@@ -76,6 +80,10 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 	if s.HostSockets {
 		c.Flags |= abi.ServicesHostSockets
 	}
+	if s.Beside {
+		return d.serveContainers(s, c)
+	}
+	d.services.beside = false
 	outside, err := uplink.Find(d.node.Namespace, s.Devices, s.Addresses, s.HostPrefix)
 	if err != nil {
 		return fmt.Errorf("services: %w", err)
@@ -113,6 +121,19 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 	return errors.Join(err, d.attachSockets(s), d.node.NotePins())
 }
 
+// serveContainers does the work of ServeServices for [ServiceSpec.Beside]. The connections of containers go on.
+func (d *Dataplane) serveContainers(s ServiceSpec, c abi.ServiceConfig) error {
+	c.Flags = abi.ServicesPackets | abi.ServicesBeside
+	err := errors.Join(d.setNodeAddresses(slices.Concat(s.Addresses, s.LocalAddresses)), d.objs.SetServiceConfig(c))
+	if err != nil || d.services.beside {
+		return err
+	}
+	d.services.close()
+	err = errors.Join(d.forgetStaleAddresses(), d.objs.DetachSockets(), d.uplinks.StopServices(d.config.Master != ""))
+	d.services.beside = err == nil
+	return err
+}
+
 // masquerade sets the source address for packets that leave the node, for each uplink. If on is set, the programs
 // masquerade packets of containers, and the firewall rules stop doing so.
 func (d *Dataplane) masquerade(on bool, at []uplink.Device, main []netip.Addr) error {
@@ -123,10 +144,10 @@ func (d *Dataplane) masquerade(on bool, at []uplink.Device, main []netip.Addr) e
 	return d.firewall.MasqueradeByPrograms(on, ranges)
 }
 
-// Serves reports whether services are translated, also by programs of an earlier process.
+// Serves reports whether services are translated for all clients, also by programs of an earlier process.
 func (d *Dataplane) Serves() (bool, error) {
 	c, err := d.objs.GetServiceConfig()
-	return c.Flags != 0, err
+	return c.Flags != 0 && c.Flags&abi.ServicesBeside == 0, err
 }
 
 // ServesOwnSockets reports whether [Dataplane.ServeServices] has attached programs that translate this process's sockets.

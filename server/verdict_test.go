@@ -209,11 +209,11 @@ func TestAnswersSayThatTheNodeLeavesServicesToKubeProxy(t *testing.T) {
 		if _, err := k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest})); err != nil {
 			t.Fatal(err)
 		}
-		now, err := k.verdict(t, "web", "10.96.0.9", "80/tcp")
+		now, err := k.verdict(t, "host", "10.96.0.9", "80/tcp")
 		if err != nil {
 			t.Fatal(err)
 		}
-		why, err := k.Audit.Why(t.Context(), connect.NewRequest(&varvev1.WhyRequest{From: "web", To: "10.96.0.9", Port: "80"}))
+		why, err := k.Audit.Why(t.Context(), connect.NewRequest(&varvev1.WhyRequest{From: "host", To: "10.96.0.9", Port: "80"}))
 		if err != nil {
 			t.Fatal(err)
 		}

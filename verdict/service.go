@@ -174,32 +174,21 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 			a.assume(&finding.Finding{Kind: finding.NodeBehind, Nodes: []string{n.Name}, Detail: found.Wrong})
 		}
 	}
-	return a, r.kubeProxy(q, a, best.nodes, frontends[0])
+	kubeProxy(q, a, best.nodes)
+	return a, nil
 }
 
-// kubeProxy adds a caveat if kube-proxy may translate a frontend at the nodes that get the client's packets.
-func (r resolver) kubeProxy(q Question, a *Answer, nodes []*fsm.Node, f fsm.Frontend) error {
-	if q.KubeProxyNode == "" {
-		return nil
+// kubeProxy adds a caveat if kube-proxy may translate a frontend at the nodes that get the client's packets. varve
+// translates those of containers in any case.
+func kubeProxy(q Question, a *Answer, nodes []*fsm.Node) {
+	if q.KubeProxyNode == "" || q.From.Endpoint != nil {
+		return
 	}
-	if !slices.ContainsFunc(nodes, func(n *fsm.Node) bool { return n.Name == q.KubeProxyNode }) {
-		a.assume(ofNode(finding.MaybeKubeProxy, q.KubeProxyNode))
-		return nil
+	kind := finding.MaybeKubeProxy
+	if slices.ContainsFunc(nodes, func(n *fsm.Node) bool { return n.Name == q.KubeProxyNode }) {
+		kind = finding.KubeProxy
 	}
-	a.assume(ofNode(finding.KubeProxy, q.KubeProxyNode))
-	if q.From.Endpoint == nil || f.Kind == fsm.FrontendNode {
-		return nil
-	}
-	q.To = Party{Addr: f.Addr}
-	dialled, err := r.ask(q)
-	if err == nil && dialled.Egress.Allowed != a.Egress.Allowed && a.Egress.Reason != NotEvaluated {
-		decides := "denies"
-		if dialled.Egress.Allowed {
-			decides = "allows"
-		}
-		a.assume(&finding.Finding{Kind: finding.SeesFrontend, Client: q.From.String(), Server: f.Addr.String(), Reason: decides})
-	}
-	return err
+	a.assume(ofNode(kind, q.KubeProxyNode))
 }
 
 // inRanges reports whether a client is in one of the ranges. A client without an address is only in a whole family.

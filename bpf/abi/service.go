@@ -201,6 +201,7 @@ const (
 	ServicesSockets     uint32 = 1 // programs at sockets translate addresses
 	ServicesHostSockets uint32 = 2 // only for processes in the node's network namespace
 	ServicesPackets     uint32 = 4 // packets from containers to services are translated
+	ServicesBeside      uint32 = 8 // only those; kube-proxy has all other clients
 )
 
 // ServiceConfig is the only element of the map service_config.

@@ -146,7 +146,6 @@ func (c *Config) KernelConfig(mapSizes map[string]uint32) dataplane.Config {
 		Master:        c.IPVLANMaster,
 		BBR:           c.BBR,
 		BBRHostOnly:   c.BBRHostOnly,
-		NoServices:    c.Services == nil,
 		NoDNSProxy:    c.DNSProxy == DNSProxyOff,
 		NewFlowEvents: true,
 		MaglevPlaces:  c.MaglevPlaces,

@@ -31,7 +31,7 @@ func (s *Services) followAddresses() {
 	s.mu.Lock()
 	serving, v := s.serving, s.inForce
 	s.mu.Unlock()
-	if !serving {
+	if !serving || s.Spec == nil {
 		return
 	}
 	err := errors.Join(s.Kernel.SetEntry(entry(v, s.Node)), s.Kernel.SetServiceAddresses(addresses(v)), s.Kernel.DisconnectEarlySockets())

@@ -40,7 +40,7 @@ const (
 // Config says how a node serves services.
 type Config struct {
 	Node string
-	// Spec is nil if another program serves services.
+	// Spec is nil if another program serves services. Then only packets of containers are translated.
 	Spec   *dataplane.ServiceSpec
 	Kernel Kernel
 	// LBMode is the mode that the node is configured for.
@@ -57,7 +57,6 @@ type Config struct {
 // Kernel has the methods of [dataplane.Dataplane] for services.
 type Kernel interface {
 	ServeServices(dataplane.ServiceSpec) error
-	StopServices() error
 	Serves() (bool, error)
 	ServesOwnSockets() bool
 	CheckCgroup(root string, netns []string) error
@@ -121,7 +120,11 @@ func New(c Config) *Services {
 // Start finds or removes what an earlier agent has attached.
 func (s *Services) Start(context.Context) (err error) {
 	if s.Spec == nil {
-		return s.Kernel.StopServices()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.ports.Follow(s.View())
+		s.attach()
+		return s.err
 	}
 	s.served, err = s.Kernel.Serves()
 	return err
@@ -142,7 +145,7 @@ func (s *Services) Run(ctx context.Context) error {
 func (s *Services) Checks() []part.Check {
 	all := []part.Check{{Name: "host", Run: s.checkHost}}
 	if s.Spec == nil {
-		return all
+		return append(all, part.Check{Name: "services", Run: s.checkBeside})
 	}
 	all = append(all, part.Check{Name: "services", Run: func(context.Context) (string, error) {
 		if err := s.View().CheckServiceAddresses(); err != nil {
@@ -164,6 +167,11 @@ func (s *Services) Checks() []part.Check {
 		all = append(all, part.Check{Name: "masquerade", Run: s.checkMasquerade})
 	}
 	return all
+}
+
+// checkBeside checks that containers reach services while another program serves all other clients.
+func (s *Services) checkBeside(context.Context) (string, error) {
+	return "varve serves containers, and leaves other clients to kube-proxy", s.Err()
 }
 
 // idleSockets says so if the programs at the socket do not see the containers. Their packets are then translated.
@@ -200,7 +208,7 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 		timing.Wake(s.changed)
 	}
 	s.self = self
-	wider := s.Spec != nil && s.ports.Follow(s.View())
+	wider := s.ports.Follow(s.View())
 	hasFrontends := projections.FrontendMap.In(t).Len() > 0
 	hasSpec := s.Spec != nil
 	needed := hasSpec && (s.served || s.Spec.Masquerade || hasFrontends)
@@ -263,7 +271,10 @@ func (s *Services) checkHost(context.Context) (string, error) {
 
 // attach attaches the programs for services at the node's current interfaces and addresses.
 func (s *Services) attach() {
-	spec := *s.Spec
+	spec := dataplane.ServiceSpec{Beside: true}
+	if s.Spec != nil {
+		spec = *s.Spec
+	}
 	s.complete(&spec)
 	before := s.err
 	// The kernel is asked, so that node ports follow an address also while the log takes no events.

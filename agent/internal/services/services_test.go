@@ -16,7 +16,6 @@ import (
 type kernel struct {
 	Kernel
 	served   bool
-	stopped  int
 	guarded  int
 	attached []dataplane.ServiceSpec
 	refuses  error
@@ -25,7 +24,6 @@ type kernel struct {
 func (k *kernel) Serves() (bool, error)                   { return k.served, nil }
 func (k *kernel) CheckCgroup(string, []string) error      { return nil }
 func (k *kernel) ServesOwnSockets() bool                  { return false }
-func (k *kernel) StopServices() error                     { k.stopped++; return nil }
 func (k *kernel) GuardNewInterfaces() error               { k.guarded++; return nil }
 func (k *kernel) GoneBackends() ([]abi.BackendKey, error) { return make([]abi.BackendKey, 1), nil }
 func (k *kernel) ServeServices(s dataplane.ServiceSpec) error {
@@ -40,14 +38,14 @@ func TestProgramsAreAttachedOnlyWhenNeeded(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, c := range map[string]struct {
-		spec              *dataplane.ServiceSpec
-		kernel            kernel
-		attached, stopped int
+		spec     *dataplane.ServiceSpec
+		kernel   kernel
+		attached int
 	}{
-		"another program serves":  {nil, kernel{served: true}, 0, 1},
-		"no service":              {&dataplane.ServiceSpec{}, kernel{}, 0, 0},
-		"an earlier agent served": {&dataplane.ServiceSpec{}, kernel{served: true}, 1, 0},
-		"masquerade, but refused": {&dataplane.ServiceSpec{Masquerade: true}, kernel{refuses: errors.ErrUnsupported}, 1, 0},
+		"another program serves":  {nil, kernel{served: true}, 1},
+		"no service":              {&dataplane.ServiceSpec{}, kernel{}, 0},
+		"an earlier agent served": {&dataplane.ServiceSpec{}, kernel{served: true}, 1},
+		"masquerade, but refused": {&dataplane.ServiceSpec{Masquerade: true}, kernel{refuses: errors.ErrUnsupported}, 1},
 	} {
 		k := &c.kernel
 		s := New(Config{Node: testlog.Node, Spec: c.spec, Kernel: k, View: l.View, Logger: slog.New(slog.DiscardHandler)})
@@ -60,9 +58,9 @@ func TestProgramsAreAttachedOnlyWhenNeeded(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		rightCalls := len(k.attached) == c.attached && k.stopped == c.stopped
+		rightCalls := len(k.attached) == c.attached && (c.attached == 0 || k.attached[0].Beside == (c.spec == nil))
 		if !rightCalls || !errors.Is(s.Err(), k.refuses) || len(<-s.gone) != 2 {
-			t.Errorf("%s: attached %d times, stopped %d times, %v", name, len(k.attached), k.stopped, s.Err())
+			t.Errorf("%s: attached %+v, %v", name, k.attached, s.Err())
 		}
 		if k.guarded != 1 {
 			t.Errorf("%s: the guard of an earlier agent was checked %d times, want once", name, k.guarded)

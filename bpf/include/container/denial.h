@@ -80,6 +80,8 @@ static __noinline enum answer_way way_to_sender(struct __sk_buff *skb, const str
 	peer = ipcache_peer(&p->src, p->ethertype, &side.ifindex);
 	if ((peer & PEER_CIDR) || (__u32)peer < ID_FIRST_DYNAMIC || find_tunnel(skb, p, &side))
 		return ANSWER_NOWHERE;
+	if (sender == SENDER_NODE && routed_node(&p->src))
+		return ANSWER_TO_NODE; /* crossing.h */
 	return side_is_tunnelled(&side) ? ANSWER_TO_NODE : ANSWER_BY_HOST;
 }
 

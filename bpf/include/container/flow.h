@@ -6,6 +6,7 @@
 #pragma once
 
 #include "track/record.h"
+#include "tunnel/crossing.h"
 #include "container/deliver.h"
 #include "container/denial.h"
 #include "policy/entry.h"
@@ -32,7 +33,8 @@ static __noinline enum way way_of(struct __sk_buff *skb, const struct packet *p)
 		return WAY_ROUTED;
 	if (!o || !is_off_tunnel(skb, o))
 		return WAY_TRACKED;
-	t = o->native & NATIVE_SENDS ? 0 : tunnel_find(&p->src); /* as in send_to_node() */
+	/* as in send_to_node() */
+	t = o->native & NATIVE_SENDS ? 0 : tunnel_find(place_of(&p->src));
 	return t && t->flags == TUNNEL_NODE ? WAY_TUNNELLED : WAY_ROUTED;
 }
 
@@ -153,6 +155,8 @@ __noinline enum result open_flow(struct __sk_buff *skb, struct packet *p,
 		reason = find_tunnel(skb, p, &a.other);
 	if (reason)
 		return deny(skb, p, &a.t, reason);
+	if (!(a.t.flags & (TRACE_DNS | TRACE_L7)))
+		cross(skb, p, own, &a);
 	/*
 	 * We translate services, so a backend here must be reached directly: others may not
 	 * know its address.

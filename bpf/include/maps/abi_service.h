@@ -176,6 +176,7 @@ struct uplink_source {
 #define SERVICES_SOCKETS 1U	 /* programs at sockets translate addresses */
 #define SERVICES_HOST_SOCKETS 2U /* only for processes in the node's network namespace */
 #define SERVICES_PACKETS 4U	 /* packets from containers to services are translated */
+#define SERVICES_BESIDE 8U	 /* only those; kube-proxy has all other clients */
 
 /* The only element of the map `service_config`. */
 struct service_config {

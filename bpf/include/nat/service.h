@@ -24,6 +24,12 @@ static __always_inline const struct service_config *service_config_get(void)
 	return bpf_map_lookup_elem(&service_config, &zero);
 }
 
+/* Reports whether the programs translate the packets of other machines. cfg may be NULL. */
+static __always_inline bool serves_outside(const struct service_config *cfg)
+{
+	return cfg && cfg->flags && !(cfg->flags & SERVICES_BESIDE);
+}
+
 /* Changes key to the frontend for every address of the node. */
 static __always_inline void frontend_anywhere(struct frontend_key *key)
 {

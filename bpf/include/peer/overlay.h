@@ -106,6 +106,12 @@ static __noinline const union addr *routed_node(const union addr *a)
 	return bpf_map_lookup_elem(&routed, &key);
 }
 
+/* Returns the address under which `tunnels` has the node of a. */
+static __always_inline const union addr *place_of(const union addr *a)
+{
+	return routed_node(a) ?: a;
+}
+
 /*
  * Returns the IPv4 address of the other side's node; 0: it has none, or is not behind the
  * tunnel.
@@ -200,7 +206,7 @@ static __noinline void renew_tunnel(const struct packet *p, struct ct_side *side
 
 	if (!side_is_tunnelled(side))
 		return;
-	t = tunnel_find(p->direction == DIR_EGRESS ? &p->dst : &p->src);
+	t = tunnel_find(place_of(p->direction == DIR_EGRESS ? &p->dst : &p->src));
 	if (o && t && !(t->flags & TUNNEL_HERE))
 		side_set_tunnel(side, t, o);
 	else

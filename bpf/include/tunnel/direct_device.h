@@ -80,7 +80,7 @@ static __always_inline enum reason accept_direct(struct __sk_buff *skb, struct p
 {
 	const struct service_config *services = service_config_get();
 
-	if (!services || !services->flags || slaves)
+	if (!serves_outside(services) || slaves)
 		return REASON_NO_SERVICE;
 	if (!read_backend(skb, backend) || !parse_again(skb, p) || is_icmp(p))
 		return REASON_MALFORMED;

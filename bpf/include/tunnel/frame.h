@@ -164,22 +164,49 @@ static __noinline enum result frame_send(struct __sk_buff *skb, const struct pac
 	return send_to_hop(skb, hop);
 }
 
+/* Reports whether a packet from a container is a fragment. parse() has read its IP header. */
+static __always_inline bool is_fragment(const struct __sk_buff *skb, const struct packet *p)
+{
+	const struct ipv4 *ip = packet_start(skb) + ETH_LEN;
+
+	if ((p->flags & PKT_NUMBERED) || (void *)(ip + 1) > packet_end(skb))
+		return false;
+	return is_mapped(&p->dst) ? ip->fragment & bpf_htons(0x3fff) :
+				    ((const struct ipv6 *)ip)->next == PROTO_FRAGMENT;
+}
+
+/*
+ * Lets the host's network stack send p, a packet of another network's container (crossing.h). That
+ * may have a larger MTU than the tunnel. The stack makes fragments or tells the sender, and does
+ * not track packets with this mark.
+ */
+static __always_inline enum result send_untracked(struct __sk_buff *skb)
+{
+	set_mark(skb, MARK_SERVED);
+	return TC_ACT_OK;
+}
+
 /* Sends an allowed packet through the tunnel: in a frame, or else through the device. */
 static __noinline enum result send_by_tunnel(struct __sk_buff *skb, const struct packet *p,
 					     const struct overlay *o, __be32 node)
 {
+	const union addr *to = node ? &p->dst : place_of(&p->dst);
 	enum result sent;
 
 	if (!node && o->enable_ipv4) {
-		const struct tunnel *t = tunnel_find(&p->dst);
+		const struct tunnel *t = tunnel_find(to);
 
 		node = t ? t->ipv4 : 0;
 	}
+	if (is_fragment(skb, p) && routed_node(&p->src))
+		return send_untracked(skb); /* if one is too long, netfilter waits for the others */
 	clamp_mss(skb, p);
 	sent = frame_send(skb, p, o->port, node, 0);
 	if (sent != RESULT_CONTINUE)
 		return sent;
-	if (address_tunnel(skb, node, &p->dst, 0))
+	if (routed_node(&p->src) && !fits_link(skb, p, o->ifindex))
+		return send_untracked(skb);
+	if (address_tunnel(skb, node, to, 0))
 		return TC_ACT_OK;
 	if (framing_get().encrypted)
 		set_mark(skb, MARK_STRAIGHT); /* so that nftables recognizes the frame at once */
@@ -206,17 +233,6 @@ static __always_inline enum result send_to_node(struct __sk_buff *skb, const str
 		return TC_ACT_OK; /* the host's network stack sends it */
 	set_mark(skb, MARK_STRAIGHT);
 	return send_to_hop(skb, hop);
-}
-
-/* Reports whether a packet from a container is a fragment. parse() has read its IP header. */
-static __always_inline bool is_fragment(const struct __sk_buff *skb, const struct packet *p)
-{
-	const struct ipv4 *ip = packet_start(skb) + ETH_LEN;
-
-	if ((p->flags & PKT_NUMBERED) || (void *)(ip + 1) > packet_end(skb))
-		return false;
-	return is_mapped(&p->dst) ? ip->fragment & bpf_htons(0x3fff) :
-				    ((const struct ipv6 *)ip)->next == PROTO_FRAGMENT;
 }
 
 /*

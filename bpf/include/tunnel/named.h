@@ -368,7 +368,7 @@ static __noinline void note_container(struct __sk_buff *skb, const struct packet
 	__u32 ifindex;
 	__u64 peer;
 
-	t = origin_read(skb, told) ? tunnel_find(routed_node(told) ?: told) : 0;
+	t = origin_read(skb, told) ? tunnel_find(place_of(told)) : 0;
 	if (node && t && t->node == node->node) {
 		peer = ipcache_peer(told, p->ethertype, &ifindex);
 		if (!(peer & PEER_CIDR) && (__u32)peer >= ID_FIRST_DYNAMIC &&

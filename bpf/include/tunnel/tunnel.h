@@ -133,7 +133,7 @@ static __noinline enum reason check_machine(const struct packet *p, const union 
 	if (!t || t->flags != TUNNEL_NODE)
 		return REASON_TUNNEL_STRANGER;
 	node = t->node;
-	t = tunnel_find(routed_node(&p->src) ?: &p->src);
+	t = tunnel_find(place_of(&p->src));
 	return t && t->node == node ? 0 : REASON_TUNNEL_SOURCE;
 }
 
@@ -255,7 +255,7 @@ static __always_inline bool may_be_client(struct __sk_buff *skb, struct packet *
 {
 	const struct service_config *services = service_config_get();
 
-	return services && services->flags && parse_again(skb, p);
+	return serves_outside(services) && parse_again(skb, p);
 }
 
 /*
@@ -324,7 +324,8 @@ __noinline int note_client(struct __sk_buff *skb, const struct packet *p, const 
 /*
  * Reports whether p, which goes to a container and is not plain TCP or UDP, must pass the host's
  * network stack. Packets with a node's own address avoid it if they can: replies would pass it
- * too, and its route to that address does not lead through the tunnel.
+ * too, and its route to that address does not lead through the tunnel. So do those that cross
+ * networks (crossing.h).
  */
 static __noinline bool needs_host(struct __sk_buff *skb, struct packet *p, __u32 ifindex)
 {
@@ -332,7 +333,8 @@ static __noinline bool needs_host(struct __sk_buff *skb, struct packet *p, __u32
 	const struct tunnel *t = tunnel_find(&p->src);
 	struct ct_value *ct;
 
-	if (!t || (t->flags != TUNNEL_NODE && !client))
+	if ((!t || (t->flags != TUNNEL_NODE && !client)) && !routed_node(&p->src) &&
+	    !routed_node(&p->dst))
 		return true;
 	known = parse_again(skb, p);
 	if (client && known)
@@ -363,7 +365,7 @@ __noinline enum result order_at_tunnel(struct __sk_buff *skb, struct packet *p)
 	enum parsed parsed;
 	enum result result;
 
-	if (!p || !cfg || !services || !services->flags || (skb->mark & MARK_MASK) ||
+	if (!p || !cfg || !serves_outside(services) || (skb->mark & MARK_MASK) ||
 	    !addr_equal(&p->dst, (const union addr *)nat_node(services, p)))
 		return RESULT_CONTINUE;
 	*p = (struct packet){ .direction = DIR_INGRESS, .ifindex = skb->ifindex };
@@ -422,7 +424,8 @@ __noinline enum result enter_slowly(struct __sk_buff *skb, struct packet *p, boo
 	if (ifindex && !by_host && !(rare && needs_host(skb, p, ifindex)))
 		return send_if_fits(skb, p, ifindex);
 	t = tunnel_find(&p->dst);
-	if (t ? t->flags & TUNNEL_HERE : ifindex && (skb->mark & MARK_MASK) == MARK_CLIENT)
+	if (t ? t->flags & TUNNEL_HERE :
+		ifindex && ((skb->mark & MARK_MASK) == MARK_CLIENT || routed_node(&p->dst)))
 		return TC_ACT_OK; /* an adopted container is in no range */
 	return drop_at_tunnel(skb, p, REASON_NO_ENDPOINT);
 }

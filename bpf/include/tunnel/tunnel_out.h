@@ -73,7 +73,7 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 	parsed = parse_plain(skb, &p);
 	if (is_refused(parsed))
 		return drop_at_tunnel(skb, &p, why_refused(parsed));
-	to = routed_node(&p.dst) ?: &p.dst;
+	to = place_of(&p.dst);
 	t = tunnel_find(to);
 	if (!t || (t->flags & TUNNEL_HERE))
 		return drop_at_tunnel(skb, &p, to_many ? REASON_MULTICAST : REASON_NO_ENDPOINT);

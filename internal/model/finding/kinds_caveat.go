@@ -79,9 +79,7 @@ var (
 	MaybeKubeProxy = define("maybe-kube-proxy", Caveat, always, "This may depend on kube-proxy: "+
 		"node {nodes} now runs with --kube-proxy-replacement=false, and the log does not have that setting of other nodes.")
 	KubeProxy = define("kube-proxy", Caveat, always, "This depends on kube-proxy: "+
-		"node {nodes} now runs with --kube-proxy-replacement=false, so varve does not translate the addresses of services there.")
-	SeesFrontend = define("sees-frontend", Caveat, doubt,
-		"The egress policy of {client} then sees {server} instead of a backend, and {reason} that.")
+		"node {nodes} now runs with --kube-proxy-replacement=false, so varve translates the addresses of services only for containers there.")
 	Undeclared = define("undeclared", Caveat, always, "The backends may refuse the connection: {detail}.")
 )
 
