@@ -255,6 +255,13 @@ func (p *Installer) conf() ([]byte, error) {
 
 // chain returns the configuration of another network, with varve's plugin added at the end.
 func (p *Installer) chain() ([]byte, error) {
+	aside, err := renamedConfs(p.ConfDir) // by an agent that did not chain
+	for _, file := range aside {
+		err = errors.Join(err, file.Remove())
+	}
+	if err != nil {
+		return nil, err
+	}
 	others, err := confs(p.ConfDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -356,9 +363,15 @@ func Leftovers(confDir, binDir, cacheDir, socket string) (found []Leftover, err 
 	if to, err := os.Readlink(link); err == nil && slices.Contains(distroPluginDirs, filepath.Dir(to)) {
 		found = append(found, Leftover{link, "remove: a link to " + to, func() error { return os.Remove(link) }})
 	}
+	aside, err := renamedConfs(confDir)
+	return append(found, aside...), err
+}
+
+// renamedConfs finds the configurations of other networks that an Installer has renamed.
+func renamedConfs(confDir string) (found []Leftover, err error) {
 	entries, err := os.ReadDir(confDir)
 	if errors.Is(err, fs.ErrNotExist) {
-		return found, nil
+		return nil, nil
 	}
 	for _, e := range entries {
 		if old, ok := strings.CutSuffix(e.Name(), backupSuffix); ok {

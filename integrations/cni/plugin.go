@@ -214,10 +214,10 @@ func resultOf(resp *addResponse, netns string) (*current.Result, error) {
 }
 
 func del(ctx context.Context, c *call) error {
-	req := struct {
-		Attachment *attachment `json:"attachment"`
-	}{c.attachment()}
-	err := c.agent.call(ctx, "EndpointService/Delete", req, nil)
+	err := c.agent.delete(ctx, c.attachment())
+	if failed := c.deleteEarlier(ctx, DefaultCacheDir); failed != nil { // an error would keep the pod from ending
+		fmt.Fprintln(os.Stderr, Plugin+": the container's earlier network may keep its address or host ports:", failed)
+	}
 	if no := (agentError{}); c.Routed != nil && err != nil && !errors.As(err, &no) {
 		return nil // the earlier plugins disconnect the container, and the agent notices that when it starts
 	}
