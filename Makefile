@@ -259,6 +259,8 @@ test-kube: deps-kube build ## Start a Kubernetes cluster on this machine, and te
 	test/kube/voters
 	test/kube/rollback
 	test/kube/move
+	test/kube/beside
+	test/kube/connectivity
 	test/kube/sockmap
 	test/kube/recorder
 	test/kube/teams
