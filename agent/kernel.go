@@ -72,7 +72,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	h.tunnel, err = overlay.Open(overlay.Config{ // before the host's rules change
 		Node: n.Node, TunnelPort: n.TunnelPort, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		Native: n.Native, DirectRoutes: n.DirectRoutes, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
-		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "", ReplaceOthers: n.ReplacesOtherNetworks(),
+		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "",
 		MTU: h.mtu, WantMTU: wantMTU, Kernel: h.kernel, Logger: n.Logger,
 	}, n.log.View())
 	if err != nil {

@@ -384,7 +384,8 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 		t.Fatal("never:", what)
 	}
 	for _, damage := range []string{
-		"route del 10.78.0.0/24", "route replace 10.78.0.0/24 dev uplink", "route add 10.79.0.0/24 dev " + OverlayDevice + " proto static",
+		"route del 10.78.0.0/24", "route replace 10.78.0.0/24 dev " + OverlayDevice,
+		"route add 10.79.0.0/24 dev " + OverlayDevice + " proto static",
 		"link set " + OverlayDevice + " down", // the kernel does not announce that the route goes with it
 	} {
 		until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })

@@ -11,8 +11,8 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/dataplane/netfilter/internal/xtables"
 	"github.com/varve-net/varve/internal/nftcomment"
+	"github.com/varve-net/varve/internal/xtables"
 )
 
 // comment marks our rules in the chains of other firewalls.

@@ -37,8 +37,6 @@ type Config struct {
 	Native, DirectRoutes                 bool
 	IPv4NativeRouting, IPv6NativeRouting netip.Prefix
 	Encrypted, IPVLAN                    bool
-	// ReplaceOthers is as in [dataplane.Overlay].
-	ReplaceOthers bool
 	// MTU is that of containers. It is limited to the largest one that fits the network.
 	MTU *endpoint.MTU
 	// WantMTU is the agent's setting; 0: containers get the largest MTU that fits.
@@ -259,7 +257,7 @@ func routed(cfg Config, n *fsm.Node, r netip.Prefix) bool {
 func overlayOf(cfg Config, view fsm.View) dataplane.Overlay {
 	o := dataplane.Overlay{
 		Port: uint16(cfg.TunnelPort), Gateway4: endpoint.Gateway(cfg.IPv4Range), Gateway6: endpoint.Gateway(cfg.IPv6Range),
-		Native: cfg.Native, Encrypted: cfg.Encrypted, ReplaceOthers: cfg.ReplaceOthers,
+		Native: cfg.Native, Encrypted: cfg.Encrypted,
 	}
 	if cfg.Native {
 		o.Endpoints = []netip.Prefix{view.Settings().IPv4Pool.CIDR, view.Settings().IPv6Pool.CIDR}

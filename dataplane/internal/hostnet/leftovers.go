@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
@@ -37,7 +36,7 @@ func LeftRoutes(
 		if err != nil {
 			return nil, err
 		}
-		for _, r := range rules {
+		for _, r := range slices.Backward(rules) { // a Skip rule shows whose the Lookup rule after it is
 			found = append(found, kernel.Leftover{Kind: "rule", Name: name + " " + r.String(), What: "remove", Remove: func() error {
 				return table.Remove(context.WithoutCancel(ctx), r)
 			}})
@@ -49,8 +48,9 @@ func LeftRoutes(
 			return nil, fmt.Errorf("routes: %w", err)
 		}
 		for _, r := range routes {
-			isOurUnreachable := r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32 && r.Protocol == unix.RTPROT_STATIC
-			if r.Table == abi.ProxyTable || isOurUnreachable {
+			isUnreachable := r.Type == unix.RTN_UNREACHABLE && r.Priority == math.MaxInt32
+			toProxy := r.Type == unix.RTN_LOCAL && r.Table == abi.ProxyTable
+			if r.Protocol == unix.RTPROT_STATIC && (toProxy || isUnreachable) { // Cilium's route to its proxy has another protocol
 				found = append(found, kernel.Leftover{
 					Kind:   "route",
 					Name:   fmt.Sprintf("%s table %d", r.Dst, r.Table),
@@ -65,8 +65,9 @@ func LeftRoutes(
 		return nil, fmt.Errorf("addresses: %w", err)
 	}
 	for _, a := range addrs {
-		if ip, ok := netip.AddrFromSlice(a.IP); ok && slices.Contains(record.Gateways, ip.Unmap()) {
-			found = append(found, kernel.Leftover{Kind: "address", Name: ip.Unmap().String() + " on lo", What: "remove", Remove: func() error {
+		address := netspace.PrefixOf(a.IPNet)
+		if address.IsSingleIP() && slices.Contains(record.Gateways, address.Addr()) {
+			found = append(found, kernel.Leftover{Kind: "address", Name: address.Addr().String() + " on lo", What: "remove", Remove: func() error {
 				return node.Handle.AddrDel(lo, &a)
 			}})
 		}

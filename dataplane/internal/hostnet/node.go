@@ -113,7 +113,7 @@ func setupNode(ctx context.Context, node *netspace.Namespace, s Spec, settings [
 	}
 	var noIPv6 error // IPv4 must go on
 	for _, g := range Gateways(s) {
-		if err := node.Handle.AddrReplace(lo, netspace.HostAddr(g)); g.Is6() && errors.Is(err, unix.EACCES) {
+		if err := node.AddAddress(lo, netspace.HostAddr(g)); g.Is6() && errors.Is(err, unix.EACCES) {
 			noIPv6 = fmt.Errorf("node: gateway %s on loopback: %w: IPv6 is switched off; run `sysctl net.ipv6.conf.all.disable_ipv6=0`, "+
 				"or restart the agent without IPv6", g, err)
 			s.Gateway6 = netip.Addr{}
@@ -121,11 +121,12 @@ func setupNode(ctx context.Context, node *netspace.Namespace, s Spec, settings [
 			return fmt.Errorf("node: gateway %s on loopback: %w", g, err)
 		}
 	}
+	routes := netspace.RouteWriter{Node: node}
 	for _, r := range s.Ranges {
 		if r.Addr().Is6() && noIPv6 != nil {
 			continue
 		}
-		if err := node.Handle.RouteReplace(unreachable(r)); err != nil {
+		if _, err := routes.Put(ctx, unreachable(r)); err != nil {
 			return fmt.Errorf("node: range %s: %w", r, err)
 		}
 	}

@@ -61,8 +61,9 @@ func ProxyRoute(lo netlink.Link, family int) *netlink.Route {
 
 // setupProxy makes the node deliver packets with the proxy's mark to the proxy.
 func setupProxy(ctx context.Context, node *netspace.Namespace, lo netlink.Link, s Spec) error {
+	routes := netspace.RouteWriter{Node: node} // Cilium has the same route in the same table
 	for _, family := range proxyFamilies(s) {
-		if err := node.Handle.RouteReplace(ProxyRoute(lo, family)); err != nil {
+		if _, err := routes.Put(ctx, ProxyRoute(lo, family)); err != nil {
 			return fmt.Errorf("node: route to the DNS proxy: %w", err)
 		}
 		if _, _, err := node.Rules(family).Ensure(ctx, ProxyRules(family)...); err != nil { // RepairProxyRules reports a bad place

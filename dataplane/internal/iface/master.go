@@ -76,7 +76,7 @@ func (x *ipvlanSlaves) setupNode(ctx context.Context, gateways []netip.Addr, ran
 func (x *ipvlanSlaves) routeSlaves(
 	ctx context.Context, l netlink.Link, gateways []netip.Addr, ranges []netip.Prefix, note func(datapath.DriftKind, string, ...any),
 ) error {
-	h := x.node.Handle
+	writer := netspace.RouteWriter{Node: x.node.Namespace}
 	addrs, err := x.node.Addrs(ctx, l, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("interface %s: addresses: %w", kernel.NodeSlave, err)
@@ -89,7 +89,7 @@ func (x *ipvlanSlaves) routeSlaves(
 	for _, gateway := range gateways {
 		if !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return netspace.AddrOf(a.IP) == gateway }) {
 			note(datapath.DriftAddress, "had lost the address %s", gateway)
-			if err := h.AddrReplace(l, netspace.HostAddr(gateway)); err != nil {
+			if err := x.node.AddAddress(l, netspace.HostAddr(gateway)); err != nil {
 				return fmt.Errorf("interface %s: address %s: %w", kernel.NodeSlave, gateway, err)
 			}
 		}
@@ -110,7 +110,7 @@ func (x *ipvlanSlaves) routeSlaves(
 				continue
 			}
 			note(datapath.DriftRoute, "had lost the route to %s", r)
-			if err := h.RouteReplace(slaveRoute(l, r, gateway)); err != nil {
+			if _, err := writer.Put(ctx, slaveRoute(l, r, gateway)); err != nil {
 				return fmt.Errorf("interface %s: route to %s: %w", kernel.NodeSlave, r, err)
 			}
 		}

@@ -147,7 +147,7 @@ func ensureInterface(
 			return 0, fmt.Errorf("interface %s: %w", s.HostName, err)
 		}
 	}
-	if err := hostRoutes(node, host, s); err != nil {
+	if err := hostRoutes(ctx, node, host, s); err != nil {
 		return 0, fmt.Errorf("interface %s: %w", s.HostName, err)
 	}
 	return ifindex, nil
@@ -255,11 +255,21 @@ func hostSysctls(node *netspace.Namespace, s datapath.InterfaceSpec) []netspace.
 // hostRoutes adds the routes and neighbour entries from the host to the container. The
 // gateway address is their source, and the host need not ask for the container's MAC
 // address.
-func hostRoutes(node *netspace.Namespace, host netlink.Link, s datapath.InterfaceSpec) error {
+func hostRoutes(ctx context.Context, node *netspace.Namespace, host netlink.Link, s datapath.InterfaceSpec) error {
 	ifindex := host.Attrs().Index
+	// An earlier container with this address may still have its interface. All host sides have the same MAC address.
+	routes := netspace.RouteWriter{Node: node, IsOwn: func(r netlink.Route) bool {
+		l, err := node.Handle.LinkByIndex(r.LinkIndex)
+		if r.LinkIndex != 0 && errors.As(err, &netlink.LinkNotFoundError{}) {
+			return true // the route has gone with its interface
+		}
+		return r.LinkIndex == ifindex || (err == nil && bytes.Equal(l.Attrs().HardwareAddr, host.Attrs().HardwareAddr))
+	}}
 	for _, f := range familiesOf(s) {
 		route := &netlink.Route{LinkIndex: ifindex, Dst: netspace.HostNet(f.addr), Src: f.gateway.AsSlice(), Scope: netlink.SCOPE_LINK}
-		if err := node.Handle.RouteReplace(route); err != nil {
+		if _, err := routes.Put(ctx, route); errors.Is(err, netspace.ErrForeignRoute) {
+			return fmt.Errorf("route to %s: %w", f.addr, err)
+		} else if err != nil {
 			return fmt.Errorf("route to %s from %s: %w; does the node have the gateway's address?", f.addr, f.gateway, err)
 		}
 		neigh := &netlink.Neigh{LinkIndex: ifindex, Family: f.netlink, State: netlink.NUD_PERMANENT, IP: f.addr.AsSlice(), HardwareAddr: s.MAC[:]}
@@ -281,7 +291,8 @@ func removeOldRoutes(ctx context.Context, node *netspace.Namespace, host netlink
 		return fmt.Errorf("routes: %w", err)
 	}
 	for _, r := range routes {
-		if r.Protocol == unix.RTPROT_KERNEL || (r.Dst != nil && wanted(r.Dst.IP)) {
+		isOwn := r.Protocol == unix.RTPROT_BOOT && r.Src != nil && netspace.PrefixOf(r.Dst).IsSingleIP() // as from hostRoutes
+		if !isOwn || wanted(r.Dst.IP) {
 			continue
 		}
 		if err := node.Handle.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {

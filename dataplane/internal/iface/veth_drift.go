@@ -89,7 +89,7 @@ func (v vethPairs) restore(ctx context.Context, host netlink.Link, s datapath.In
 			return fmt.Errorf("up: %w", err)
 		}
 	}
-	return errors.Join(removeOldRoutes(ctx, v.node.Namespace, host, s), hostRoutes(v.node.Namespace, host, s))
+	return errors.Join(removeOldRoutes(ctx, v.node.Namespace, host, s), hostRoutes(ctx, v.node.Namespace, host, s))
 }
 
 // snapshot contains the host's interfaces, and its routes and neighbour entries for

@@ -101,20 +101,31 @@ func takesAll(r netlink.Rule) bool {
 	return !isLocalRule && (r.Invert || anyPacket)
 }
 
+// ciliumPriority is that of Cilium's rule for its proxy, which has the same mark and table as varve's.
+const ciliumPriority = 9
+
+// ciliumRule returns the index of that rule, or -1. A rule of varve at this priority has a Skip rule before it.
+func ciliumRule(have []netlink.Rule) int {
+	if slices.ContainsFunc(have, func(h netlink.Rule) bool { return h.Priority == ciliumPriority-1 && h.Goto == ciliumPriority+1 }) {
+		return -1
+	}
+	return slices.IndexFunc(have, func(h netlink.Rule) bool { return h.Priority == ciliumPriority && h.Table == abi.ProxyTable })
+}
+
 // firstPriority returns the priority of the first step. A rule that is added without a priority, as by wg-quick,
 // comes before all others. If it takes all packets, varve's rules must move before it.
-func firstPriority(have []netlink.Rule) (int, error) {
+func firstPriority(have []netlink.Rule, usual int) (int, error) {
 	i := slices.IndexFunc(have, takesAll) // the kernel lists rules by priority
 	if i < 0 {
-		return usualPriority, nil
+		return usual, nil
 	}
-	if first := min(usualPriority, have[i].Priority-int(steps)); first >= lowestPriority {
+	if first := min(usual, have[i].Priority-int(steps)); first >= lowestPriority {
 		return first, nil
 	}
 	if !have[i].Invert && have[i].Table != unix.RT_TABLE_MAIN {
-		return usualPriority, nil // its table may have only a few routes
+		return usual, nil // its table may have only a few routes
 	}
-	return usualPriority,
+	return usual,
 		fmt.Errorf("the routing rule with priority %d comes before varve's, and takes packets from its proxies and its tunnel; "+
 			"give it a priority of %d or more, or restart the program that has added it", have[i].Priority, usualPriority+steps)
 }
@@ -125,32 +136,37 @@ type Table struct {
 	Family int
 }
 
-// list returns all rules; none if the kernel lacks the family.
-func (t Table) list(ctx context.Context) ([]netlink.Rule, error) {
-	have, err := netdump.Whole(ctx, func() ([]netlink.Rule, error) { return t.Handle.RuleList(t.Family) })
+// list returns all rules except Cilium's for its proxy; none if the kernel lacks the family. usual is the priority of
+// the first step. Skip must come before Cilium's rule, because that leads to the same table.
+func (t Table) list(ctx context.Context) (have []netlink.Rule, usual int, err error) {
+	have, err = netdump.Whole(ctx, func() ([]netlink.Rule, error) { return t.Handle.RuleList(t.Family) })
 	if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) {
-		return nil, fmt.Errorf("routing rules: %w", err)
+		return nil, 0, fmt.Errorf("routing rules: %w", err)
 	}
-	return have, nil
+	i := ciliumRule(have)
+	if i < 0 {
+		return have, usualPriority, nil
+	}
+	return slices.Delete(have, i, i+1), ciliumPriority - int(steps), nil
 }
 
 // Ensure adds the rules that are missing or in the wrong place, and reports whether there were any. It adds a
 // rule before it removes its old form. If there is no good place, the rules get the usual one, and blocked says why.
 func (t Table) Ensure(ctx context.Context, want ...Rule) (changed bool, blocked, err error) {
-	have, err := t.list(ctx)
+	have, usual, err := t.list(ctx)
 	if err != nil {
 		return false, nil, err
 	}
-	first, blocked := firstPriority(have)
+	first, blocked := firstPriority(have, usual)
 	if slices.ContainsFunc(have, func(h netlink.Rule) bool {
 		return slices.ContainsFunc(want, func(r Rule) bool { return r.is(h) && h.Priority > first+int(r.Step) })
 	}) {
 		pause(ctx)
-		have, err = t.list(ctx)
+		have, usual, err = t.list(ctx)
 		if err != nil {
 			return false, nil, err
 		}
-		first, blocked = firstPriority(have)
+		first, blocked = firstPriority(have, usual)
 	}
 	var old []netlink.Rule
 	for _, r := range want {
@@ -178,13 +194,13 @@ func (t Table) Ensure(ctx context.Context, want ...Rule) (changed bool, blocked,
 
 // Find returns those of the rules that the kernel has, in any place.
 func (t Table) Find(ctx context.Context, rules ...Rule) ([]Rule, error) {
-	have, err := t.list(ctx)
+	have, _, err := t.list(ctx)
 	return slices.DeleteFunc(slices.Clone(rules), func(r Rule) bool { return !slices.ContainsFunc(have, r.is) }), err
 }
 
 // Remove removes the rules, in any place. Missing ones are no error.
 func (t Table) Remove(ctx context.Context, rules ...Rule) error {
-	have, err := t.list(ctx)
+	have, _, err := t.list(ctx)
 	if err != nil {
 		return err
 	}

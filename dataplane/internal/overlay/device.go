@@ -27,26 +27,17 @@ func (t *Tunnel) isOverlay(l netlink.Link, o Spec) bool {
 	return listensAsWanted && bytes.Equal(v.HardwareAddr, abi.OverlayMAC[:]) && t.node.Owner.MadeOverlay(l)
 }
 
-// claimPort calls use, which needs the tunnel's port; see [vxlanport.Claim.Do].
-func (t *Tunnel) claimPort(o Spec, use func() error) error {
-	claim := vxlanport.Claim{
-		Handle:  t.node.Handle,
-		Device:  datapath.OverlayDevice,
-		Port:    int(o.Port),
-		Replace: o.ReplaceOthers,
-		Logger:  t.node.Log,
-	}
-	return t.node.Do(func() error { return claim.Do(use) })
+// explainPort adds to an error of the device who has the tunnel's port; see [vxlanport.Explain].
+func (t *Tunnel) explainPort(err error, o Spec) error {
+	return vxlanport.Explain(err, t.node.Handle, datapath.OverlayDevice, int(o.Port))
 }
 
 func (t *Tunnel) makeOverlay(o Spec, mtu int) (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr, attrs.Group = datapath.OverlayDevice, mtu, abi.OverlayMAC[:], t.node.Owner.Group
-	err := t.claimPort(o, func() error {
-		return t.node.Handle.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, FlowBased: true, Port: int(o.Port)})
-	})
+	err := t.node.Handle.LinkAdd(&netlink.Vxlan{LinkAttrs: attrs, FlowBased: true, Port: int(o.Port)})
 	if err != nil {
-		return nil, fmt.Errorf("interface %s: create: %w", datapath.OverlayDevice, err)
+		return nil, fmt.Errorf("interface %s: create: %w", datapath.OverlayDevice, t.explainPort(err, o))
 	}
 	return t.node.NewLink(datapath.OverlayDevice)
 }
@@ -82,8 +73,8 @@ func (t *Tunnel) addressOverlay(l netlink.Link, gateway netip.Addr) error {
 		return nil
 	}
 	// The kernel would announce a replaced address at each check, and wake all who watch the host's network.
-	err := t.node.Handle.AddrAdd(l, &netlink.Addr{IPNet: netlink.NewIPNet(gateway.AsSlice()), Scope: unix.RT_SCOPE_LINK})
-	if err != nil && !errors.Is(err, unix.EEXIST) {
+	err := t.node.AddAddress(l, &netlink.Addr{IPNet: netlink.NewIPNet(gateway.AsSlice()), Scope: unix.RT_SCOPE_LINK})
+	if err != nil {
 		return fmt.Errorf("interface %s: address %s: %w", datapath.OverlayDevice, gateway, err)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -18,10 +20,6 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
-
-// nativeRouteProtocol is the protocol (ip-route(8)) of our routes to other nodes of this segment.
-// It marks them as varve's.
-const nativeRouteProtocol = 'v'
 
 // overlayHop is the next hop of every route into the tunnel. So the host needs only one
 // neighbour entry there, and not one for each container in the cluster. No host has these
@@ -62,17 +60,42 @@ func (t *Tunnel) routeOverlay(ctx context.Context, l netlink.Link, o Spec) (chan
 			note(to, "had a route, but belongs to no other node")
 		}
 	}
+	var routes []*netlink.Route
 	for to, source := range missing {
-		r := &netlink.Route{
+		routes = append(routes, &netlink.Route{
 			LinkIndex: index, Dst: netspace.IPNet(to),
 			Gw: overlayHop[to.Addr().Is4()], Flags: int(netlink.FLAG_ONLINK), Src: source.AsSlice(), Protocol: unix.RTPROT_STATIC,
+		})
+	}
+	added, err := t.addRoutes(ctx, routes)
+	return append(changed, added...), err
+}
+
+// addRoutes adds routes to the ranges of other nodes. If another program has the route to a range, that range's drift
+// has an error, and the other ranges still get their routes.
+func (t *Tunnel) addRoutes(ctx context.Context, routes []*netlink.Route) (changed []datapath.Drift, err error) {
+	slices.SortFunc(routes, func(a, b *netlink.Route) int { return bytes.Compare(a.Dst.IP, b.Dst.IP) }) // for a steady status
+	writer := netspace.RouteWriter{Node: t.node.Namespace, IsOwn: t.isOwnRoute}
+	for _, r := range routes {
+		written, err := writer.Put(ctx, r)
+		drift := datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.Dst.String(), What: "had no route"}
+		switch {
+		case errors.Is(err, netspace.ErrForeignRoute):
+			drift.What, drift.Err = "has a route of another network", err
+			changed = append(changed, drift)
+		case err != nil:
+			return changed, fmt.Errorf("range %s: route through %s: %w", r.Dst, r.Gw, err)
+		case written:
+			changed = append(changed, drift)
 		}
-		if err := t.node.Handle.RouteReplace(r); err != nil {
-			return changed, fmt.Errorf("range %s: route through %s: %w", to, datapath.OverlayDevice, err)
-		}
-		note(to, "had no route")
 	}
 	return changed, nil
+}
+
+// isOwnRoute reports whether a route leads into the tunnel, or is one of routeDirectly.
+func (t *Tunnel) isOwnRoute(r netlink.Route) bool {
+	throughDevice := t.configured != 0 && r.LinkIndex == t.configured
+	return throughDevice || r.Protocol == datapath.NativeRouteProtocol || r.Gw.Equal(overlayHop[r.Family == netlink.FAMILY_V4])
 }
 
 // hop is a neighbour on an interface.
@@ -118,13 +141,14 @@ func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare
 		return nil, err
 	}
 	t.noDirectRoutes = len(have)+len(want) == 0
+	remove := nativeRouteRemover(ctx, t.node.Namespace)
 	for i := range have {
 		r := &have[i]
 		to := netspace.PrefixOf(r.Dst)
 		if h, ok := want[to]; ok && h.link == r.LinkIndex && h.via == netspace.AddrOf(r.Gw) {
 			delete(want, to)
 		} else if !ok && !slices.Contains(o.Ranges, to) { // otherwise the route of the tunnel replaces it
-			if err := removeNativeRoute(t.node.Namespace, r); err != nil {
+			if err := remove(r); err != nil {
 				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
 			}
 			note(to, "had a route, but belongs to no other node of this segment")
@@ -133,36 +157,42 @@ func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare
 	if err := t.keepNeighbours(ctx, hops); err != nil {
 		return changed, err
 	}
+	var routes []*netlink.Route
 	for to, h := range want {
-		r := &netlink.Route{
-			LinkIndex: h.link, Dst: netspace.IPNet(to),
-			Gw: h.via.AsSlice(), Protocol: nativeRouteProtocol,
-		}
-		if err := t.node.Handle.RouteReplace(r); err != nil {
-			return changed, fmt.Errorf("range %s: route through %s: %w", to, h.via, err)
-		}
-		note(to, "had no route")
+		routes = append(routes, &netlink.Route{
+			LinkIndex: h.link, Dst: netspace.IPNet(to), Gw: h.via.AsSlice(), Protocol: datapath.NativeRouteProtocol,
+		})
 	}
-	return changed, nil
+	added, err := t.addRoutes(ctx, routes)
+	return append(changed, added...), err
 }
 
-// removeNativeRoute removes a route of routeDirectly. The kernel then no longer updates the
-// MAC address of its next hop. If another route needs that, the next repair enables it
-// again.
-func removeNativeRoute(node *netspace.Namespace, r *netlink.Route) error {
-	if err := node.Handle.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
+// nativeRouteRemover returns a function that removes a route of routeDirectly. The kernel then no longer updates the
+// MAC address of its next hop. If another route needs that, the next repair enables it again. A neighbour entry that
+// keepNeighbours has not made stays.
+func nativeRouteRemover(ctx context.Context, node *netspace.Namespace) func(*netlink.Route) error {
+	neighbours := sync.OnceValues(func() ([]netlink.Neigh, error) { return node.Neighbours(ctx, 0, netlink.FAMILY_ALL) })
+	return func(r *netlink.Route) error {
+		if err := node.Handle.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
+			return err
+		}
+		all, err := neighbours()
+		isManaged := slices.ContainsFunc(all, func(n netlink.Neigh) bool {
+			return n.LinkIndex == r.LinkIndex && n.IP.Equal(r.Gw) && n.FlagsExt&netlink.NTF_EXT_MANAGED != 0
+		})
+		if isManaged {
+			err = node.Handle.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.Gw})
+		}
+		if errors.Is(err, unix.ENOENT) {
+			return nil
+		}
 		return err
 	}
-	err := node.Handle.NeighDel(&netlink.Neigh{LinkIndex: r.LinkIndex, IP: r.Gw})
-	if errors.Is(err, unix.ENOENT) {
-		return nil
-	}
-	return err
 }
 
 // listNativeRoutes returns the routes that routeDirectly has made.
 func listNativeRoutes(ctx context.Context, node *netspace.Namespace) ([]netlink.Route, error) {
-	all, err := node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Protocol: nativeRouteProtocol}, netlink.RT_FILTER_PROTOCOL)
+	all, err := node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{Protocol: datapath.NativeRouteProtocol}, netlink.RT_FILTER_PROTOCOL)
 	if err != nil {
 		return nil, fmt.Errorf("routes between nodes: %w", err)
 	}
@@ -232,7 +262,7 @@ func (t *Tunnel) routeMarked(ctx context.Context, device netlink.Link, o Spec) (
 			netlink.RT_FILTER_TABLE|netlink.RT_FILTER_OIF)
 		if err == nil && len(there) == 0 {
 			changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "route through the tunnel", What: "was not there"})
-			err = t.node.Handle.RouteReplace(route)
+			_, err = (&netspace.RouteWriter{Node: t.node.Namespace}).Put(ctx, route)
 		}
 		if err != nil {
 			return changed, fmt.Errorf("route through the tunnel: %w", err)
@@ -258,10 +288,11 @@ func Rules(family int) []iprule.Rule {
 // LeftRoutes finds the routes to other nodes of this segment.
 func LeftRoutes(ctx context.Context, node *netspace.Namespace) (found []kernel.Leftover, err error) {
 	routes, err := listNativeRoutes(ctx, node)
+	remove := nativeRouteRemover(context.WithoutCancel(ctx), node)
 	for _, r := range routes {
 		found = append(found, kernel.Leftover{
 			Kind: "route", Name: fmt.Sprintf("%s via %s", r.Dst, r.Gw), What: "remove: containers can no longer reach that node",
-			Remove: func() error { return removeNativeRoute(node, &r) },
+			Remove: func() error { return remove(&r) },
 		})
 	}
 	return found, err

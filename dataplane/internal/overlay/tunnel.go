@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -59,8 +60,7 @@ type Spec struct {
 	Direct []DirectNode
 	// Encrypted: packets in the tunnel need room for ESP.
 	Encrypted bool
-	// ReplaceOthers says that varve takes the place of the machine's container network, so it may remove that
-	// network's VXLAN device from Port.
+	// Deprecated: ReplaceOthers has no effect. varve removes no device of another network.
 	ReplaceOthers bool
 	// Endpoints are ranges, besides the node's own, within which source addresses are not
 	// translated.
@@ -179,8 +179,8 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	}
 	if device.Attrs().Flags&net.FlagUp == 0 {
 		compare = true // its routes went with it, and the kernel's message may not have arrived yet
-		if err := t.claimPort(o, func() error { return t.node.Handle.LinkSetUp(device) }); err != nil {
-			return changed, mtu, fmt.Errorf("%s: up: %w", object, err)
+		if err := t.node.Handle.LinkSetUp(device); err != nil {
+			return changed, mtu, fmt.Errorf("%s: up: %w", object, t.explainPort(err, o))
 		}
 	}
 	if err := t.addressOverlay(device, o.Gateway4); err != nil {
@@ -194,7 +194,9 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 			return changed, mtu, err
 		}
 	}
-	if compare {
+	if slices.ContainsFunc(changed, func(d datapath.Drift) bool { return d.Err != nil }) {
+		t.lastRouteCheck = routeCheck{} // each check must report the route of another program again
+	} else if compare {
 		t.lastRouteCheck = now
 	}
 	marked, err := t.routeMarked(ctx, device, o)

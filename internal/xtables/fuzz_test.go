@@ -29,6 +29,14 @@ func FuzzTable(f *testing.F) {
 		if from, to := tab.rules[tab.start].offset, tab.rules[tab.end-1].offset; from != first || to != policy {
 			t.Errorf("the chain goes from %d to %d, want %d to %d", from, to, first, policy)
 		}
+		tab.info.Hooks = 1 << Forward
+		listed := 0
+		for _, chain := range tab.chains(func(string) bool { return true }) {
+			listed += len(chain.Rules)
+		}
+		if listed >= len(tab.rules) {
+			t.Errorf("the chains have %d of %d rules, although the last one is no part of any", listed, len(tab.rules))
+		}
 		var joined []byte
 		for _, r := range tab.rules {
 			joined = append(joined, r.data...)

@@ -1,5 +1,5 @@
-// Package xtables reads and changes the chains INPUT and FORWARD of iptables-legacy without its command, which the image of
-// varve does not have. It uses the kernel's socket options (linux/netfilter_ipv4/ip_tables.h), with the layout of
+// Package xtables reads the tables of iptables-legacy, and changes the chains INPUT and FORWARD, without the command, which
+// the image of varve does not have. It uses the kernel's socket options (linux/netfilter_ipv4/ip_tables.h), with the layout of
 // 64-bit machines. All calls work in the network namespace of the calling thread.
 package xtables
 
@@ -23,14 +23,14 @@ import (
 // Family is IPv4 or IPv6.
 type Family struct {
 	domain, level int
-	// Offsets in struct ipt_entry: the names of the interfaces, nfcache (the end of the selectors), and the matches.
-	names, selectors, matches int
+	// Offsets in struct ipt_entry: the names of the interfaces, invflags, nfcache (the end of the selectors), and the matches.
+	names, inversions, selectors, matches int
 }
 
 // The address families.
 var (
-	IPv4 = Family{unix.AF_INET, unix.SOL_IP, 16, 84, 112}
-	IPv6 = Family{unix.AF_INET6, unix.SOL_IPV6, 64, 136, 168}
+	IPv4 = Family{unix.AF_INET, unix.SOL_IP, 16, 83, 84, 112}
+	IPv6 = Family{unix.AF_INET6, unix.SOL_IPV6, 64, 132, 136, 168}
 )
 
 // Socket options.
@@ -161,8 +161,9 @@ func (r Rule) DropsAll() bool {
 	return takesAll && (verdict == verdictDrop || nameOf(r.target()) == "REJECT")
 }
 
-// table is the table filter.
+// table is one of the kernel's tables.
 type table struct {
+	name       string
 	family     Family
 	socket     int
 	info       info
@@ -174,7 +175,7 @@ type table struct {
 // Chain returns the rules of a chain. The last one is its policy. The table filter must exist, or else
 // the kernel makes it.
 func (f Family) Chain(hook Hook) (rules []Rule, err error) {
-	err = f.withTable(hook, func(t *table) error {
+	err = f.withTable("filter", hook, func(t *table) error {
 		rules = t.rules[t.start:t.end]
 		return nil
 	})
@@ -189,7 +190,7 @@ func (f Family) Edit(hook Hook, edit func([]Rule) []Rule) error {
 		return err
 	}
 	defer unlock()
-	return f.withTable(hook, func(t *table) error {
+	return f.withTable("filter", hook, func(t *table) error {
 		return t.replace(slices.Concat(t.rules[:t.start], edit(slices.Clone(t.rules[t.start:t.end])), t.rules[t.end:]))
 	})
 }
@@ -213,30 +214,36 @@ func lock() (unlock func(), err error) {
 }
 
 // withTable reads the table and calls use. It repeats that if another program changes the table meanwhile.
-func (f Family) withTable(hook Hook, use func(*table) error) error {
+func (f Family) withTable(name string, hook Hook, use func(*table) error) error {
 	const tries = 8
+	return f.withSocket(func(socket int) (err error) {
+		for range tries {
+			t := &table{name: name, family: f, socket: socket, hook: hook}
+			if err = t.read(); err == nil {
+				err = use(t)
+			}
+			if !errors.Is(err, unix.EAGAIN) {
+				break
+			}
+		}
+		return err
+	})
+}
+
+func (f Family) withSocket(use func(socket int) error) error {
 	socket, err := unix.Socket(f.domain, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.IPPROTO_RAW)
 	if err != nil {
 		return fmt.Errorf("socket: %w", err)
 	}
 	defer unix.Close(socket)
-	for range tries {
-		t := &table{family: f, socket: socket, hook: hook}
-		if err = t.read(); err == nil {
-			err = use(t)
-		}
-		if !errors.Is(err, unix.EAGAIN) {
-			break
-		}
-	}
-	return err
+	return use(socket)
 }
 
 func (t *table) get(option int, value unsafe.Pointer, size uint32) error {
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(t.socket), uintptr(t.family.level), uintptr(option),
 		uintptr(value), uintptr(unsafe.Pointer(&size)), 0)
 	if errno != 0 {
-		return fmt.Errorf("table filter: read: %w", errno)
+		return fmt.Errorf("table %s: read: %w", t.name, errno)
 	}
 	return nil
 }
@@ -256,9 +263,13 @@ func (t *table) request(number uint32, room int) (all, data []byte) {
 	return all, all[head:]
 }
 
+func (t *table) readInfo() error {
+	copy(t.info.Name[:], t.name)
+	return t.get(getInfo, unsafe.Pointer(&t.info), uint32(unsafe.Sizeof(t.info)))
+}
+
 func (t *table) read() error {
-	copy(t.info.Name[:], "filter")
-	if err := t.get(getInfo, unsafe.Pointer(&t.info), uint32(unsafe.Sizeof(t.info))); err != nil {
+	if err := t.readInfo(); err != nil {
 		return err
 	}
 	all, data := t.request(t.info.Size, int(t.info.Size))
@@ -274,7 +285,7 @@ func (t *table) parse(data []byte) error {
 	for offset := uint32(0); int(offset) < len(data); {
 		entry, ok := t.family.firstEntry(data[offset:])
 		if !ok {
-			return fmt.Errorf("table filter: the rule at offset %d has an unknown layout", offset)
+			return fmt.Errorf("table %s: the rule at offset %d has an unknown layout", t.name, offset)
 		}
 		if offset == t.info.First[t.hook] {
 			t.start = len(t.rules)
@@ -286,7 +297,7 @@ func (t *table) parse(data []byte) error {
 		offset += uint32(len(entry))
 	}
 	if t.start < 0 || t.end <= t.start {
-		return fmt.Errorf("table filter: it has changed: %w", unix.EAGAIN)
+		return fmt.Errorf("table %s: it has changed: %w", t.name, unix.EAGAIN)
 	}
 	return nil
 }
