@@ -93,6 +93,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		n.proxyProbes(e),
 		n.installer(),
 		n.watchMachine(),
+		n.watchOtherNetworks(),
 		n.apiServerProbes(),
 		shares.Collect(k),
 		e.nat,
@@ -253,4 +254,10 @@ func (n node) followGroups(c *membership) part.Part {
 func (n node) watchMachine() part.Part {
 	w := &hostcheck.Watcher{Config: func() hostcheck.Config { return n.RunningNeeds(n.log.View()) }}
 	return part.Task(w.Run, part.Check{Name: "machine", Run: w.Check})
+}
+
+// watchOtherNetworks returns the part that looks for what other container networks have left.
+func (n node) watchOtherNetworks() part.Part {
+	w := &hostcheck.NetworkWatcher{Config: func() hostcheck.Config { return n.RunningNeeds(n.log.View()) }}
+	return part.Task(w.Run, part.Check{Name: hostcheck.CheckOtherNetworks, Run: w.Check})
 }

@@ -35,6 +35,9 @@ func (s start) join(ctx context.Context, cfg config.Config, j join.Config, store
 			return m, err
 		}
 	}
+	if err := m.CheckFirstStart(ctx); err != nil { // before the log has the pool, and before anything on the machine changes
+		return m, err
+	}
 	j.Node = m.Node
 	j.Worker = m.Worker
 	j.Registry = m.Registry()

@@ -216,21 +216,27 @@ func (c *Client) Workload(ctx context.Context, ref fsm.EndpointRef, uid string) 
 
 // Running returns the pods of a node that have their own network, by their addresses.
 func (c *Client) Running(ctx context.Context, node string) (map[netip.Addr]*eventpb.WorkloadSet, error) {
-	var pods corev1.PodList
-	// The API server may answer from its cache, which is cheaper. Pods that are missing there are found the
-	// next time.
-	if err := c.core.Get().Resource("pods").Param("fieldSelector", "spec.nodeName="+node).Param("resourceVersion", "0").Do(ctx).Into(&pods); err != nil {
+	pods, err := c.podsOn(ctx, node)
+	if err != nil {
 		return nil, err
 	}
 	out := map[netip.Addr]*eventpb.WorkloadSet{}
-	for i := range pods.Items {
-		if w := workloadOf(&pods.Items[i]); w != nil {
-			for _, a := range addressesOf(&pods.Items[i]) {
+	for i := range pods {
+		if w := workloadOf(&pods[i]); w != nil {
+			for _, a := range addressesOf(&pods[i]) {
 				out[a] = w
 			}
 		}
 	}
 	return out, nil
+}
+
+// podsOn lists the pods of a node. The API server may answer from its cache, which is cheaper. Pods that are missing
+// there are found the next time.
+func (c *Client) podsOn(ctx context.Context, node string) ([]corev1.Pod, error) {
+	var pods corev1.PodList
+	err := c.core.Get().Resource("pods").Param("fieldSelector", "spec.nodeName="+node).Param("resourceVersion", fromCache).Do(ctx).Into(&pods)
+	return pods.Items, err
 }
 
 // SelectTaint sets the key of the taint that [Client.NetworkReady] removes, in place of the default. Call it before all

@@ -20,9 +20,10 @@ const (
 
 // Config is the configuration of a network, or of one plugin in it.
 type Config struct {
-	Path    string   `json:"-"`
-	Type    string   `json:"type"`
-	Plugins []Config `json:"plugins"`
+	Path    string          `json:"-"`
+	Type    string          `json:"type"`
+	Plugins []Config        `json:"plugins"`
+	IPAM    json.RawMessage `json:"ipam"`
 	// Delegates and ClusterNetwork belong to Multus. It has a copy of the configuration of the pods' default
 	// network as its first delegate, or it names that configuration.
 	Delegates      []Config `json:"delegates"`

@@ -19,6 +19,8 @@ func TestAddressesOfAnotherNetwork(t *testing.T) {
 	t.Parallel()
 	k := testcluster.NewKit(t)
 	n1 := k.AddMachine("n1")
+	// A new node would refuse this range beside the bridge.
+	k.Start(n1, "--ipv4-range=10.9.0.0/29", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
 	k.IP(n1.NS, "link add cni0 up type bridge", "address add 10.9.0.1/29 dev cni0")
 	connect := func(name string, last int, hostSide ...string) {
 		ns := k.NewNS(name)
@@ -35,8 +37,8 @@ func TestAddressesOfAnotherNetwork(t *testing.T) {
 		}
 	}
 	connect("bridged", 2, "link set bridged master cni0")
-	k.IP(n1.NS, "route add blackhole 10.9.0.3/32")
-	k.Start(n1, "--ipv4-range=10.9.0.0/29", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
+	k.IP(n1.NS, "route add blackhole 10.9.0.2/31")
+	k.Restart(n1)
 	want("a", 4, 3)
 
 	connect("routed", 5, "route add 10.9.0.5/32 dev routed")
@@ -63,6 +65,8 @@ func TestContainersOfAnotherNetworkKeepWorking(t *testing.T) {
 	const port, patience, silence = 80, 2 * time.Second, 300 * time.Millisecond
 	k := testcluster.NewKit(t)
 	n1, outside := k.AddMachine("n1"), k.AddMachine("outside")
+	// A new node would refuse these ranges beside the bridge.
+	k.Start(n1, "--ipv4-range=10.9.0.0/24", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
 	old := &testcluster.Container{NS: k.NewNS("old"), IPv4: netip.MustParseAddr("10.9.0.2"), IPv6: netip.MustParseAddr("fd00:9::2")}
 	k.IP(n1.NS, "link add cni0 up type bridge", "address add 10.9.0.1/24 dev cni0", "address add fd00:9::1/64 dev cni0 nodad",
 		"link add old up master cni0 type veth peer name eth0 netns "+old.Path(), "address add 2001:db8::1/64 dev eth0 nodad")
@@ -71,7 +75,7 @@ func TestContainersOfAnotherNetworkKeepWorking(t *testing.T) {
 	k.IP(outside.NS, "address add 2001:db8::2/64 dev eth0 nodad")
 	hostAddrs := []netip.Addr{n1.Addr, netip.MustParseAddr("2001:db8::1")}
 	outsideAddrs := []netip.Addr{outside.Addr, netip.MustParseAddr("2001:db8::2")}
-	k.Start(n1, "--ipv4-range=10.9.0.0/24", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
+	k.Restart(n1)
 	web := k.Connect(n1, "web", "web")
 	k.Sh(n1.NS, "echo 1 >/proc/sys/net/ipv4/conf/cni0/proxy_arp") // as the manual says
 	k.Echo(old.NS, port, old.Addrs()...)

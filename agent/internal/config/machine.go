@@ -2,12 +2,18 @@ package config
 
 import (
 	"cmp"
+	"context"
+	"fmt"
 	"net/netip"
 	"os"
 
+	"github.com/varve-net/varve/agent/internal/hostnet"
+	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // MachineNeeds returns what an agent with these settings needs of its machine, for `varve doctor`.
@@ -23,6 +29,13 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 		Nftables:     (c.IPv4Masquerade || c.IPv6Masquerade) && !bpfMasquerades,
 		IPsec:        c.Encryption != nil, IPVLAN: c.IPVLANMaster != "", SockOps: c.SockOps, OpensFirewall: !c.LeaveHostFirewall,
 	}
+	needs.Node, needs.CgroupRoot = c.Node, c.CgroupRoot
+	needs.FirstStart, needs.Kubernetes, needs.PodRanges = !c.HasRun(), c.Orchestrator != nil, c.PodRanges
+	needs.OwnRange = !c.PodRanges && (c.IPv4Range.IsValid() || c.IPv6Range.IsValid())
+	needs.Cluster, _ = c.Orchestrator.(orchestrator.NetworkSource)
+	needs.OtherContainers = func(ctx context.Context) (map[netip.Addr]string, error) {
+		return hostnet.PeerAddresses(ctx, endpoint.HostPrefix)
+	}
 	if c.ClusterAddress != ClusterAddressOff {
 		needs.ClusterAddress = c.ClusterAddress
 	}
@@ -34,6 +47,7 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 			ConfDir:   c.CNI.ConfDir,
 			BinDir:    c.CNI.BinDir,
 			Exclusive: c.ReplacesOtherNetworks(),
+			Chained:   cmp.Or(c.CNI.Chaining, cni.ChainNone) != cni.ChainNone,
 			Flannel:   c.CNI.Chaining == cni.ChainFlannel,
 		}
 	}
@@ -50,6 +64,20 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 		}
 	}
 	return needs
+}
+
+// CheckFirstStart returns an error if the machine is no node yet, and another network has the CIDRs or the port that it
+// would take.
+func (c *Config) CheckFirstStart(ctx context.Context) error {
+	needs := c.MachineNeeds()
+	if !needs.FirstStart {
+		return nil
+	}
+	needs.AgentPID = os.Getpid()
+	if err := hostcheck.Refusal(ctx, needs); err != nil {
+		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+	}
+	return nil
 }
 
 // RunningNeeds returns what this agent needs of its machine among the nodes of a view.

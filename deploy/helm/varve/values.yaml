@@ -194,7 +194,7 @@ cni:
   install: true # install the CNI plugin and its configuration, so that this machine's container runtimes use varve
   confPath: /etc/cni/net.d
   binPath: /opt/cni/bin
-  exclusive: true # with cni.install: rename the configurations of other CNIs to *.varve_bak, and remove their VXLAN device if it has the tunnel's port
+  exclusive: true # with cni.install: rename the configurations of other CNIs to *.varve_bak
   chainingMode: none # generic-veth or flannel: another plugin connects pods; see docs/networking/cni-chaining.md
   version: 1.0.0 # version of CNI in the configuration; 1.1.0 lets runtimes ask for the plugin's status, and containerd 1.6 refuses it
 flannel:

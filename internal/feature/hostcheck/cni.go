@@ -13,6 +13,15 @@ import (
 	"github.com/varve-net/varve/internal/cniconf"
 )
 
+// others returns the configurations of other networks; none if the folder does not exist yet.
+func (c CNI) others() ([]cniconf.Config, error) {
+	others, err := cniconf.Others(c.ConfDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return others, err
+}
+
 func (c Config) checkCNI() (found []Finding, err error) {
 	if c.CNI == nil {
 		return nil, nil
@@ -27,10 +36,7 @@ func (c Config) checkCNI() (found []Finding, err error) {
 			found = append(found, f)
 		}
 	}
-	others, err := cniconf.Others(c.CNI.ConfDir)
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
+	others, err := c.CNI.others()
 	for _, other := range others {
 		if c.CNI.Exclusive && !other.IsMultus() {
 			continue // the agent renames it

@@ -13,11 +13,13 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Config says how the agent runs, or is going to run.
 type Config struct {
+	Node     string
 	Running  bool // an agent runs
 	AgentPID int  // its process; 0 if this process cannot see it
 	Peers    bool // the node has other nodes, or is going to join some
@@ -32,6 +34,14 @@ type Config struct {
 	OptionalPort   bool
 	Listeners      map[string]string // other TCP addresses of the agent, by their settings
 	CNI            *CNI              // nil: the agent does not install its plugin
+
+	// FirstStart says that the machine is no node yet. With PodRanges, Kubernetes gives it its Ranges; with OwnRange, a setting.
+	FirstStart, Kubernetes, PodRanges, OwnRange bool
+	// Cluster is what an orchestrator knows of other networks; nil: there is none.
+	Cluster orchestrator.NetworkSource
+	// OtherContainers returns the addresses of the containers of other networks; nil: they are not known.
+	OtherContainers func(context.Context) (map[netip.Addr]string, error)
+	CgroupRoot      string // empty: the usual one
 
 	OpensFirewall bool // the agent adds rules to the host's firewall
 
@@ -48,7 +58,8 @@ type Config struct {
 type CNI struct {
 	ConfDir, BinDir string
 	Exclusive       bool // it renames the configurations of other networks
-	Flannel         bool // it adds its plugin to flannel's configuration
+	Chained         bool // it adds its plugin to the configuration of another network
+	Flannel         bool // that network is flannel
 }
 
 // Severity says how bad a finding is.
@@ -68,6 +79,11 @@ type Finding struct {
 	Breaks   string   `json:"breaks"`
 	Remedy   string   `json:"remedy"` // a command or a setting
 
+	// Commands belong to the remedy. Each is one line for a shell.
+	Commands []string `json:"commands,omitempty"`
+
+	// refuses is set if the fault keeps a machine from becoming a node.
+	refuses bool
 	// unnoticed is set if a running agent has no other way to see the effect. Only such a fault makes its status fail.
 	unnoticed bool
 }
@@ -93,17 +109,29 @@ type Start struct {
 	Blocked bool `json:"blocked"`
 }
 
+type check struct {
+	name string
+	run  func() ([]Finding, error)
+}
+
 // Run runs all checks. A check that cannot look gives a warning.
 func Run(ctx context.Context, c Config) Report {
-	r := Report{Findings: []Finding{}}
-	for _, check := range []struct {
-		name string
-		run  func() ([]Finding, error)
-	}{
+	return runChecks(append(c.machineChecks(ctx), check{CheckOtherNetworks, func() ([]Finding, error) { return c.checkOtherNetworks(ctx) }}))
+}
+
+// machineChecks returns the checks of a [Watcher].
+func (c Config) machineChecks(ctx context.Context) []check {
+	return []check{
 		{"privileges", c.checkPrivileges}, {"kernel", c.checkKernel}, {"modules", c.checkModules}, {"bpffs", c.checkBPFFS},
-		{"cgroup2", c.checkCgroup}, {"state", c.checkState}, {"clock", checkClock}, {"ports", c.checkPorts}, {"ranges", c.checkRanges},
+		{"cgroup2", c.checkCgroup}, {"state", c.checkState}, {"clock", checkClock}, {"ports", c.checkPorts},
+		{"ranges", func() ([]Finding, error) { return c.checkOverlapOrRanges(ctx) }},
 		{"firewall", func() ([]Finding, error) { return c.checkFirewall(ctx) }}, {"cni", c.checkCNI}, {"managers", c.checkManagers},
-	} {
+	}
+}
+
+func runChecks(checks []check) Report {
+	r := Report{Findings: []Finding{}}
+	for _, check := range checks {
 		found, err := check.run()
 		if err != nil {
 			found = append(found, Finding{
@@ -113,6 +141,9 @@ func Run(ctx context.Context, c Config) Report {
 		r.Checks = append(r.Checks, check.name)
 		for _, f := range found {
 			f.Check = check.name
+			for i, earlier := range r.Findings { // a command would fail the second time
+				r.Findings[i].Commands = slices.DeleteFunc(earlier.Commands, func(c string) bool { return slices.Contains(f.Commands, c) })
+			}
 			r.Findings = append(r.Findings, f)
 		}
 	}

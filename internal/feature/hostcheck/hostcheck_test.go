@@ -231,11 +231,9 @@ func TestPorts(t *testing.T) {
 	m.sh("ip link add flannel.1 up type vxlan id 1 dstport 8473")
 	expect(t, "flannel", m.run(c.checkPorts), "fault: the VXLAN device flannel.1")
 	c.CNI = &CNI{Exclusive: true}
-	expect(t, "replaced", m.run(c.checkPorts))
-	m.sh("ip link delete flannel.1; ip link add left up type vxlan external dstport 8473")
-	expect(t, "unused", m.run(c.checkPorts))
-	m.sh("ip route add 198.51.100.0/24 dev left")
-	expect(t, "used", m.run(c.checkPorts), "device left")
+	expect(t, "replaced", m.run(c.checkPorts), "fault: the VXLAN device flannel.1")
+	m.sh("ip link delete flannel.1; ip link add left type vxlan external dstport 8473")
+	expect(t, "down, in external mode", m.run(c.checkPorts), "device left")
 }
 
 func TestRanges(t *testing.T) {

@@ -15,8 +15,6 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
-
-	"github.com/varve-net/varve/internal/cniconf"
 )
 
 // boundSocket is a listening TCP socket, or any UDP socket.
@@ -144,40 +142,48 @@ func (c Config) checkPorts() (found []Finding, err error) {
 }
 
 func (c Config) checkTunnelPort() ([]Finding, error) {
-	all := sockets("udp", c.TunnelPort)
-	if len(all) == 0 {
-		return nil, nil
-	}
 	links, err := list(func(h *netlink.Handle) ([]netlink.Link, error) { return h.LinkList() })
 	if err != nil {
 		return nil, err
 	}
+	taken := map[int]bool{}
+	var rival *netlink.Vxlan
 	for _, l := range links {
-		if v, ok := l.(*netlink.Vxlan); ok && v.Port == int(c.TunnelPort) && v.Flags&net.FlagUp != 0 {
-			return c.checkTunnelDevice(v)
+		v, ok := l.(*netlink.Vxlan)
+		if !ok {
+			continue
+		}
+		taken[v.Port] = true
+		if v.Port == int(c.TunnelPort) && (v.FlowBased || v.Flags&net.FlagUp != 0) {
+			rival = v
 		}
 	}
-	return []Finding{{
-		Severity: faultIf(c.Peers), Problem: fmt.Sprintf("%s uses UDP port %d", all[0].holderName(), c.TunnelPort),
-		Breaks: "there is no tunnel to other nodes", Remedy: "stop that program, or give all nodes another --tunnel-port",
-	}}, nil
-}
-
-// checkTunnelDevice judges the VXLAN device that has the tunnel's port. The agent removes it if varve replaces its
-// network, or if nothing uses it (ADR 67).
-func (c Config) checkTunnelDevice(v *netlink.Vxlan) ([]Finding, error) {
-	replaced := c.CNI != nil && c.CNI.Exclusive && cniconf.IsNetworkTunnel(v.Name)
-	if isOurDevice(v.Name) || replaced {
+	f := Finding{Severity: faultIf(c.Peers), Breaks: "there is no tunnel to other nodes"}
+	if rival == nil {
+		all := sockets("udp", c.TunnelPort)
+		if len(all) == 0 {
+			return nil, nil
+		}
+		f.Problem = fmt.Sprintf("%s uses UDP port %d", all[0].holderName(), c.TunnelPort)
+		f.Remedy = "stop that program, or give all nodes another --tunnel-port"
+		return []Finding{f}, nil
+	}
+	if isOurDevice(rival.Name) {
 		return nil, nil
 	}
-	routes, err := hostRoutes()
-	routed := slices.ContainsFunc(routes, func(r route) bool { return r.link.Attrs().Index == v.Index && !r.to.Addr().IsLinkLocalUnicast() })
-	if v.FlowBased && v.MasterIndex == 0 && !routed {
-		return nil, err
+	// A single node of Kubernetes gets others, and the port is hard to change once they run.
+	f.refuses = c.Kubernetes && c.FirstStart && !c.Running && !slices.ContainsFunc(links, func(l netlink.Link) bool {
+		return isOurDevice(l.Attrs().Name)
+	})
+	if f.refuses {
+		f.Severity, f.Breaks = Fault, noStart
 	}
-	return []Finding{{
-		Severity: faultIf(c.Peers), Problem: fmt.Sprintf("the VXLAN device %s of another network uses UDP port %d", v.Name, c.TunnelPort),
-		Breaks: "there is no tunnel to other nodes",
-		Remedy: "give all nodes another --tunnel-port, or if that network is gone: ip link delete " + v.Name,
-	}}, err
+	free := c.TunnelPort
+	for taken[int(free)] || len(sockets("udp", free)) > 0 {
+		free++
+	}
+	f.Problem = fmt.Sprintf("the VXLAN device %s of another network uses UDP port %d", rival.Name, c.TunnelPort)
+	f.Remedy = fmt.Sprintf("give all nodes --tunnel-port=%d (Helm: tunnelPort=%[1]d), or if that network is gone, run `ip link delete %s`",
+		free, rival.Name)
+	return []Finding{f}, nil
 }

@@ -53,6 +53,15 @@ func hostRoutes() (routes []route, err error) {
 	return routes, nil
 }
 
+// checkOverlapOrRanges returns what keeps a new node from starting, or else the lesser findings about routes.
+func (c Config) checkOverlapOrRanges(ctx context.Context) ([]Finding, error) {
+	found, err := c.checkOverlap(ctx)
+	if len(found) > 0 || err != nil {
+		return found, err
+	}
+	return c.checkRanges()
+}
+
 // checkRanges gives at most one finding for the default gateway, and one for each device.
 func (c Config) checkRanges() (found []Finding, err error) {
 	routes, err := hostRoutes()

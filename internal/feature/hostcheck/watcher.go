@@ -25,7 +25,7 @@ type Watcher struct {
 // Run looks at the machine until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
 	for {
-		report, pause := Run(ctx, w.Config()), watchInterval
+		report, pause := runChecks(w.Config().machineChecks(ctx)), watchInterval
 		w.last.Store(&report)
 		if !report.OK {
 			pause = faultInterval

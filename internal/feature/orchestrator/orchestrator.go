@@ -28,6 +28,7 @@ type Complete interface {
 	LabelFilter
 	PodLocator
 	FamilySource
+	NetworkSource
 }
 
 // PasswordSource is an orchestrator that stores secrets.
@@ -106,6 +107,14 @@ type Pod struct {
 type FamilySource interface {
 	// ServiceFamilies returns an address of each family. It counts for a node to which the orchestrator gives no ranges.
 	ServiceFamilies(ctx context.Context, node string) ([]netip.Addr, error)
+}
+
+// NetworkSource is an orchestrator that knows more of other container networks than a machine does.
+type NetworkSource interface {
+	// PodCIDRs returns the CIDRs that it has given to all nodes.
+	PodCIDRs(ctx context.Context) ([]netip.Prefix, error)
+	// HostPods returns the names of the containers, and the labels app and k8s-app, of the pods in a node's own network.
+	HostPods(ctx context.Context, node string) ([]string, error)
 }
 
 // FollowConfig is what an orchestrator needs to append its changes.

@@ -53,8 +53,9 @@ after-cilium:
   flags: [--cni, --cni-conf-dir=$DIR/net.d, --cni-bin-dir=$DIR/bin]
   before:
   - ip link add cilium_host up type veth peer name cilium_net
-  - ip link add cilium_vxlan up type vxlan external dstport 8472
+  - ip link add cilium_vxlan up type vxlan external dstport 8471 # varve needs a port of its own
   - tc qdisc add dev cilium_vxlan clsact
+  - ip link add lxc0123456789ab type veth # one of its pods still runs; otherwise the check other-networks fails
   - ip rule add pref 9 fwmark 0x200/0xf00 lookup 2004
   - ip rule add pref 10 fwmark 0xa00/0xf00 lookup 2005
   - ip rule add pref 100 lookup local

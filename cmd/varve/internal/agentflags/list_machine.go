@@ -16,7 +16,7 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 	add(l, &f.cniInstall.BinDir, "cni-bin-dir", cni.DefaultBinDir, "directory where runtimes look for CNI plugins").noValue(fixedByMounts)
 	l.value("cni.binPath", "/opt/cni/bin", "").schema(isPath)
 	add(l, &f.cniInstall.Exclusive, "cni-exclusive", true,
-		"with --cni: rename the configurations of other CNIs to *.varve_bak, and remove their VXLAN device if it has the tunnel's port").
+		"with --cni: rename the configurations of other CNIs to *.varve_bak").
 		helm("cni.exclusive").example(false).always()
 	l.choice((*string)(&f.cniInstall.Chaining), "cni-chaining-mode", string(cni.ChainNone), "CNI chaining: another "+
 		"plugin connects containers, and varve applies policy: none, flannel, or generic-veth for any plugin that makes veth pairs",

@@ -129,7 +129,11 @@ func showFindings(out *output.Printer, r hostcheck.Report) {
 		}
 		found[f.Check] = true
 		// No table, which would break the lines of a command.
-		fmt.Fprintf(out.Stdout, "%s %s: %s\n  breaks: %s\n  remedy: %s\n\n", severity, f.Check, f.Problem, f.Breaks, f.Remedy)
+		fmt.Fprintf(out.Stdout, "%s %s: %s\n  breaks: %s\n  remedy: %s\n", severity, f.Check, f.Problem, f.Breaks, f.Remedy)
+		for _, command := range f.Commands {
+			fmt.Fprintln(out.Stdout, "    "+command)
+		}
+		fmt.Fprintln(out.Stdout)
 	}
 	if s := r.Start; s != nil {
 		fmt.Fprintf(out.Stdout, "start: %s\n  reason: %s\n", s.Action, s.Reason)

@@ -27,6 +27,9 @@ import (
 // waitInterval is how often `varve status --wait` asks the agent.
 const waitInterval = 100 * time.Millisecond
 
+// commandLine begins each command at the end of a check's message.
+const commandLine = "\n    "
+
 // Status returns `varve status`.
 func Status(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.StatusRequest
@@ -99,17 +102,23 @@ func healthy(s *varvev1.StatusResponse, verify bool) bool {
 func showStatus(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse, verify bool) {
 	showStatusHead(conn, out, s)
 	g := output.NewGrid("CHECK", "STATE", "TOOK", "MESSAGE").Optional("TOOK")
+	var remedies strings.Builder
 	for _, c := range s.Checks {
+		message, commands, hasCommands := strings.Cut(c.Message, commandLine)
+		if hasCommands { // below the table, which would break their lines
+			fmt.Fprintf(&remedies, "\nCommands for %s, as root on node %s:%s%s\n", c.Name, s.Node, commandLine, commands)
+		}
 		state := out.Colors.Good.Sprint("ok")
 		if !c.Ok {
 			state = out.Colors.Bad.Sprint("FAILED")
 		}
-		g.Add(c.Name, state, human.Duration(time.Duration(c.Nanoseconds)), human.OrDash(c.Message))
+		g.Add(c.Name, state, human.Duration(time.Duration(c.Nanoseconds)), human.OrDash(message))
 	}
 	if len(g.Rows) > 0 {
 		fmt.Fprintln(out.Stdout)
 		out.PrintGrid(g, "")
 	}
+	fmt.Fprint(out.Stdout, remedies.String())
 	showReach(out, s.Reach)
 	showStatusTables(out, s, verify)
 	showStatusDigests(out, s, verify)
