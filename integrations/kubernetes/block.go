@@ -126,11 +126,7 @@ func (f *Follower) withBlockLabels(w *desired) *eventpb.Event {
 
 // blockFindings returns a finding if the log has a policy with a CIDR that was evidently meant for nodes.
 func blockFindings(view fsm.View, finder *nodeblocks.Finder, w *desired) []finding {
-	set := w.event.GetPolicySet()
-	if set == nil {
-		return nil
-	}
-	p, ok := view.Policy(policy.Ref{Kind: set.Ref.Kind, Namespace: set.Ref.Namespace, Name: set.Ref.Name})
+	p, ok := storedPolicy(view, w)
 	if !ok {
 		return nil
 	}
@@ -142,4 +138,13 @@ func blockFindings(view fsm.View, finder *nodeblocks.Finder, w *desired) []findi
 		return nil
 	}
 	return []finding{{problemNodeBlock, w.object.ref, strings.Join(lines, "\n")}}
+}
+
+// storedPolicy returns the policy that the log has for an object.
+func storedPolicy(view fsm.View, w *desired) (*fsm.Policy, bool) {
+	set := w.event.GetPolicySet()
+	if set == nil {
+		return nil, false
+	}
+	return view.Policy(policy.Ref{Kind: set.Ref.Kind, Namespace: set.Ref.Namespace, Name: set.Ref.Name})
 }

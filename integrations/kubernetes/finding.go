@@ -31,6 +31,7 @@ const (
 	problemNoUsers   problem = "no_users"
 
 	problemNodeBlock problem = "cidr_of_nodes"
+	problemAlias     problem = "external_name"
 
 	problemStaleEndpoint problem = "stale_endpoint"
 )
@@ -54,6 +55,7 @@ var problems = []struct {
 	{problemNoAddress, "load balancers without an address", "NoAddress"},
 	{problemSelector, "policies that select by a label that no pod has", "ImpossibleSelector"},
 	{problemNodeBlock, "policies with a CIDR that matches no nodes", "CIDROfNodes"},
+	{problemAlias, "policies whose toServices has an ExternalName Service", "ExternalName"},
 	{problemUnchecked, "kinds that cannot be listed", ""},
 	{problemNoUsers, "users are not recorded, for lack of", ""},
 	{problemStaleEndpoint, "not up to date", ""},

@@ -46,6 +46,7 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 	}
 	set := parsed.Policy.Set
 	outlook := &migrate.Outlook{
+		Policy:       parsed.Policy,
 		Lacks:        parsed.Changes,
 		SelectsNodes: slices.ContainsFunc(set.GetSpecs(), (*eventpb.PolicySpec).GetSelectsNodes),
 	}

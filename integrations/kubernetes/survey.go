@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/aliases"
 	"github.com/varve-net/varve/internal/view/nodeblocks"
 )
 
@@ -128,6 +129,7 @@ func (s *survey) watched(now time.Time) (found []finding) {
 	var policies []*desired
 	view := s.Log.View()
 	blocks := nodeblocks.New(view)
+	externalNames := aliases.Of(view)
 	for _, source := range s.sources {
 		if err := source.forbidden.Load(); err != nil {
 			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, (*err).Error()})
@@ -148,6 +150,7 @@ func (s *survey) watched(now time.Time) (found []finding) {
 			}
 			found = append(found, limitFindings(view, w)...)
 			found = append(found, blockFindings(view, blocks, w)...)
+			found = append(found, aliasFindings(view, externalNames, w)...)
 			if f := w.object.finding.Load(); f != nil {
 				found = append(found, *f)
 			}

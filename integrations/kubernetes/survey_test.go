@@ -308,3 +308,16 @@ func TestABlockOfNodesGetsAWarning(t *testing.T) {
 		ciliumPolicy(t, "world", `endpointSelector: {}, egress: [{toCIDR: [0.0.0.0/0]}]`))
 	s.round(0, "Warning CIDROfNodes CiliumNetworkPolicy/api: spec.egress[0]: 192.0.2.0/24 has the address of node")
 }
+
+func TestToServicesGetsAWarningWhenAnExternalNameComes(t *testing.T) {
+	t.Parallel()
+	s := newSurveyed(t)
+	s.list("ciliumnetworkpolicies",
+		ciliumPolicy(t, "db", `endpointSelector: {}, egress: [{toServices: [{k8sService: {serviceName: db, namespace: shop}}]}]`))
+	s.round(0)
+	s.list("services", &unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": "v1", "kind": "Service", "metadata": map[string]any{"namespace": "shop", "name": "db"},
+		"spec": map[string]any{"type": "ExternalName", "externalName": "db.example.com"},
+	}})
+	s.round(0, "Warning ExternalName CiliumNetworkPolicy/db: spec.egress[0]: toServices does not cover db.example.com")
+}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/labelindex"
+	"github.com/varve-net/varve/internal/view/aliases"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -38,8 +39,12 @@ func Warnings(view fsm.View, given []*policy.Policy) []Warning {
 			others = append(others, p.Policy)
 		}
 	}
+	externalNames := aliases.Of(view)
 	for _, p := range given {
 		a.checkPolicy(p.With(policy.Settings{Ingress: view.PolicySettings().Ingress}))
+		for _, w := range aliases.Warnings(p, externalNames) {
+			a.warn(p.Ref, w.Path, w.Problem, w.Remedy)
+		}
 	}
 	return append(a.out, Ties(given, others)...)
 }

@@ -108,3 +108,16 @@ func TestSelectorOfTheEntityIngressMatchesItsPods(t *testing.T) {
 		t.Errorf("got %v, want no warning", got)
 	}
 }
+
+func TestToServicesWithAnExternalName(t *testing.T) {
+	s := fsm.New("default")
+	w := testevent.Writer{T: t, Cluster: "default", State: s}
+	w.Node("n", testevent.Node("n"), testevent.Endpoint("n", "web", 1))
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
+		Ref: &eventpb.ServiceRef{Namespace: "default", Name: "db"}, Type: eventpb.ServiceType_EXTERNAL_NAME, ExternalName: "db.example.com",
+	}}})
+	got := Warnings(s.View(), parse(t, cnp("p", web+", egress: [{toServices: [{k8sService: {serviceName: db}}]}]")))
+	if len(got) != 1 || got[0].Path != "spec.egress[0]" {
+		t.Errorf("got %v, want a warning for the rule", got)
+	}
+}

@@ -221,3 +221,14 @@ func TestMigrateKnowsTheLimitsOfServices(t *testing.T) {
 		}
 	}
 }
+
+func TestMigrateWarnsOfToServicesWithAnExternalName(t *testing.T) {
+	t.Parallel()
+	report := checkMigration(t, `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: p},
+ spec: {endpointSelector: {}, egress: [{toServices: [{k8sService: {serviceName: db}}]}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {type: ExternalName, externalName: db.example.com}}`, "-f", "-")
+	if !slices.ContainsFunc(report.Lines, func(l migrate.Line) bool { return strings.Contains(l.Note, "toFQDNs") }) {
+		t.Errorf("no line names toFQDNs: %v", report.Lines)
+	}
+}

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/policy"
 )
 
 // Verdict is what becomes of a setting or an object.
@@ -47,6 +48,7 @@ type Report struct {
 // Outlook is what the agent would do with a policy, a pool, an object of L2 or BGP, or one of a kind that it ignores.
 type Outlook struct {
 	Invalid  error
+	Policy   *policy.Policy // nil if the object is no valid policy
 	Lacks    []string
 	Warnings []string
 	// NeverMatches says why selectors match nothing, in Cilium too.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/aliases"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -122,6 +123,11 @@ func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
 	}
 	if outlook.Switch != "" && c.translation.found && !c.translation.switchedOn(outlook.Switch) {
 		lines = append(lines, place.with(Tuning, "it does nothing while "+outlook.Switch+" is off"))
+	}
+	if outlook.Policy != nil { // in Cilium, such an entry does nothing either
+		for _, w := range aliases.Warnings(outlook.Policy, c.usage.externalNames) {
+			outlook.Warnings = append(outlook.Warnings, w.String())
+		}
 	}
 	if lines == nil {
 		lines = append(lines, place.with(Carries, strings.Join(outlook.Warnings, "; ")))

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/view/aliases"
 )
 
 // usage knows what the objects of an installation ask of Cilium.
@@ -16,11 +17,12 @@ type usage struct {
 	// routes count only if Cilium serves them.
 	first map[string]string
 	// controllers has the controller of each IngressClass and GatewayClass, by kind and name. The default class also has the name "".
-	controllers map[[2]string]string
-	podLabels   map[string]bool
-	proxies     map[controller]bool
-	vips        map[string]string // of Cilium's Services for Ingresses and Gateways, by namespace and name
-	needsEntity bool              // a policy names the entity ingress
+	controllers   map[[2]string]string
+	podLabels     map[string]bool
+	proxies       map[controller]bool
+	vips          map[string]string // of Cilium's Services for Ingresses and Gateways, by namespace and name
+	externalNames []aliases.Service
+	needsEntity   bool // a policy names the entity ingress
 }
 
 // declare notes what other objects may refer to. It must see all objects before [usage.add] sees one.
@@ -34,6 +36,9 @@ func (u *usage) declare(o input.Object) {
 			u.podLabels[key.Value] = true
 		}
 	}
+	if o.Kind == "Service" && textAt(o.Node, "spec", "type") == "ExternalName" {
+		u.externalNames = append(u.externalNames, externalNameOf(o))
+	}
 	if o.Kind == "IngressClass" || o.Kind == "GatewayClass" {
 		controller := cmp.Or(textAt(o.Node, "spec", "controller"), textAt(o.Node, "spec", "controllerName"))
 		u.controllers[[2]string{o.Kind, o.Name}] = controller
@@ -41,6 +46,15 @@ func (u *usage) declare(o input.Object) {
 			u.controllers[[2]string{o.Kind, ""}] = controller
 		}
 	}
+}
+
+func externalNameOf(o input.Object) aliases.Service {
+	s := aliases.Service{Namespace: cmp.Or(o.Namespace, "default"), Name: o.Name, Labels: map[string]string{}}
+	s.ExternalName = textAt(o.Node, "spec", "externalName")
+	for key, value := range input.Fields(at(o.Node, "metadata", "labels")) {
+		s.Labels[key.Value] = value.Value
+	}
+	return s
 }
 
 // isRouting reports whether a controller for Ingress or Gateway API serves objects of a kind.
