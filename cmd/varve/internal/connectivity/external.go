@@ -116,7 +116,7 @@ func (r *run) dialLocalService(ctx context.Context, s *pod, addresses []netip.Ad
 	var running sync.WaitGroup
 	for i, node := range addresses {
 		running.Go(func() {
-			seen[i] = r.ProbeHere(r.request(mustWork, fromOutside(node, s, s.localService).Probe), ctx)[0].Seen
+			seen[i] = r.ProbeHere(ctx, r.request(mustWork, fromOutside(node, s, s.localService).Probe))[0].Seen
 			if seen[i].IsValid() { // the node has the Service, so its other addresses need little more time
 				time.AfterFunc(2*r.ConnectTimeout, stop)
 			}
@@ -132,7 +132,7 @@ func (r *run) findKubelet(ctx context.Context, n *corev1.Node, addresses []netip
 	for _, a := range addresses {
 		kubelet := netip.AddrPortFrom(a, uint16(n.Status.DaemonEndpoints.KubeletEndpoint.Port))
 		request := probe.Request{Probes: []probe.Probe{{Kind: probe.Connect, To: kubelet.String()}}, Timeout: r.ConnectTimeout}
-		if sameFamily(family)(a) && r.ProbeHere(request, ctx)[0].Problem == "" {
+		if sameFamily(family)(a) && r.ProbeHere(ctx, request)[0].Problem == "" {
 			return a
 		}
 	}

@@ -14,9 +14,15 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 )
 
-// awaitPods waits until all pods are ready, or one has ended. They get half of the test's time.
+const (
+	// A pod is stuck if it has got that many warnings, and has not started in that time. Others may still pull their image.
+	stuckWarnings = 3
+	stuckAfter    = 40 * time.Second
+)
+
+// awaitPods waits until all pods are ready, or one has ended or is stuck. They get half of the test's time.
 func (r *run) awaitPods(ctx context.Context) (Result, error) {
-	end := time.Now().Add(r.Timeout / 2)
+	began := time.Now()
 	for range timing.Every(ctx, pollInterval) {
 		var list corev1.PodList
 		if err := r.get(ctx, path(r.namespace, "pods"), &list); err != nil {
@@ -30,12 +36,17 @@ func (r *run) awaitPods(ctx context.Context) (Result, error) {
 			message := fmt.Sprintf("%d pods run, with the image %s", len(r.pods), r.template.Containers[0].Image)
 			return Result{Name: podsCheck, State: OK, Message: message}, r.takeAddresses(list.Items)
 		}
-		ended := slices.DeleteFunc(slices.Clone(waiting), func(p corev1.Pod) bool { return p.Status.Phase != corev1.PodFailed })
-		if len(ended) > 0 {
-			return r.notStarted(ctx, ended), nil
+		var warnings corev1.EventList
+		if err := r.get(ctx, path(r.namespace, "events?fieldSelector=type%3DWarning"), &warnings); err != nil {
+			return Result{}, fmt.Errorf("events of the test's pods: %w", err)
 		}
-		if time.Now().After(end) {
-			return r.notStarted(ctx, waiting), nil
+		waited := time.Since(began)
+		lost := slices.DeleteFunc(waiting, func(p corev1.Pod) bool {
+			stuck := waited > stuckAfter && occurrences(eventsOf(p, warnings)) >= stuckWarnings
+			return !stuck && p.Status.Phase != corev1.PodFailed && waited < r.Timeout/2
+		})
+		if len(lost) > 0 {
+			return notStarted(lost, warnings), nil
 		}
 	}
 	return Result{}, ctx.Err()
@@ -64,14 +75,23 @@ func (l *lab) takeAddresses(running []corev1.Pod) error {
 	return nil
 }
 
-func (r *run) notStarted(ctx context.Context, pods []corev1.Pod) Result {
-	result := Result{Name: podsCheck, State: Failed, Message: "some pods do not run, so no connection is tried"}
-	var events corev1.EventList
-	if err := r.get(ctx, path(r.namespace, "events?fieldSelector=type%3DWarning"), &events); err != nil {
-		r.Warn("events of the test's pods: " + err.Error())
+func eventsOf(p corev1.Pod, all corev1.EventList) []corev1.Event {
+	return slices.DeleteFunc(slices.Clone(all.Items), func(e corev1.Event) bool {
+		return e.InvolvedObject.Kind != "Pod" || e.InvolvedObject.Name != p.Name
+	})
+}
+
+func occurrences(events []corev1.Event) (n int32) {
+	for _, e := range events {
+		n += max(e.Count, 1)
 	}
+	return n
+}
+
+func notStarted(pods []corev1.Pod, warnings corev1.EventList) Result {
+	result := Result{Name: podsCheck, State: Failed, Message: "some pods do not run, so no connection is tried"}
 	for _, p := range pods {
-		result.Details = append(result.Details, fmt.Sprintf("%s on %s: %s", p.Name, p.Spec.NodeName, whyNotReady(p, events.Items)))
+		result.Details = append(result.Details, fmt.Sprintf("%s on %s: %s", p.Name, p.Spec.NodeName, whyNotReady(p, eventsOf(p, warnings))))
 	}
 	return result
 }
@@ -86,10 +106,10 @@ func whyNotReady(p corev1.Pod, warnings []corev1.Event) string {
 			return fmt.Sprintf("%s, exit code %d: %s", ended.Reason, ended.ExitCode, strings.TrimSpace(ended.Message))
 		}
 	}
-	for _, e := range slices.Backward(warnings) {
-		if e.InvolvedObject.Name == p.Name && e.InvolvedObject.Kind == "Pod" {
-			return e.Reason + ": " + e.Message
-		}
+	if len(warnings) > 0 {
+		// The longest has the cause. Others only say that the kubelet tries again.
+		e := slices.MaxFunc(warnings, func(a, b corev1.Event) int { return len(a.Message) - len(b.Message) })
+		return e.Reason + ": " + e.Message
 	}
 	return strings.TrimSpace(fmt.Sprintf("%s %s", p.Status.Phase, p.Status.Message))
 }

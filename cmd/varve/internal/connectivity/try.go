@@ -82,7 +82,7 @@ func (r *run) try(ctx context.Context, connections []connection, want expectatio
 
 func (r *run) probeFrom(ctx context.Context, from *pod, request probe.Request) ([]probe.Outcome, error) {
 	if from == nil {
-		return r.ProbeHere(request, ctx), nil
+		return r.ProbeHere(ctx, request), nil
 	}
 	text, err := json.Marshal(request)
 	if err != nil {

@@ -46,7 +46,7 @@ func Connectivity(out *output.Printer) *cobra.Command {
 			if err := json.Unmarshal([]byte(args[0]), &request); err != nil {
 				return exit.Usagef("JSON: %w", err)
 			}
-			return json.NewEncoder(out.Stdout).Encode(request.Run(cmd.Context()))
+			return json.NewEncoder(out.Stdout).Encode(probe.Run(cmd.Context(), request))
 		},
 	})
 	return cmd
@@ -55,7 +55,7 @@ func Connectivity(out *output.Printer) *cobra.Command {
 func testCommand(out *output.Printer) *cobra.Command {
 	var kubectl kubernetes.KubectlFlags
 	var expressions []string
-	test := connectivity.Test{ProbeHere: probe.Request.Run, Warn: out.Warn}
+	test := connectivity.Test{ProbeHere: probe.Run, Warn: out.Warn}
 	cmd := &cobra.Command{
 		Use:   "test",
 		Short: "Test pods, Services, DNS and policies with real packets",

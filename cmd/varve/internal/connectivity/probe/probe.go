@@ -70,7 +70,7 @@ const (
 var errNotDenied = errors.New("the connection works, although the policy denies it")
 
 // Run tries all probes at once, and returns their outcomes in the same order.
-func (r Request) Run(ctx context.Context) []Outcome {
+func Run(ctx context.Context, r Request) []Outcome {
 	outcomes := make([]Outcome, len(r.Probes))
 	var running sync.WaitGroup
 	for i, p := range r.Probes {
