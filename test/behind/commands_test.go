@@ -107,7 +107,8 @@ var calls = []call{
 const groups = `audit, bgp, bpf, bpf backends, bpf class, bpf ct, bpf endpoint, bpf fqdn, bpf frontends, bpf ipcache, bpf l2_addresses,
 	bpf lb, bpf metrics, bpf nat, bpf policy, bpf short_ipv6, bpf snat_nodes, bpf source_ranges, bpf tunnels,
 	certificate, cluster, clustermesh, completion, context, encrypt, endpoint,
-	fqdn, fqdn cache, http, identity, log, migrate, monitoring, namespace, node, policy, service, service edge, snapshot, token`
+	fqdn, fqdn cache, http, identity, log, migrate, monitoring, namespace, node, policy, service, service edge, snapshot, token,
+	connectivity`
 
 // readers are the commands that ask an agent, and change nothing in the cluster.
 const readers = `audit at, audit bisect, audit diff, audit provenance, audit replay, audit verify, audit why, bgp peers, bgp routes,
@@ -125,7 +126,8 @@ const readers = `audit at, audit bisect, audit diff, audit provenance, audit rep
 const local = `agent, recorder, cleanup, cluster create, cluster recover, cni, completion bash,
 	completion fish, completion powershell, completion zsh,
 	context add, context delete, context list, context show, context use, demo, demo cluster, demo clustermesh, dns-proxy, migrate check,
-	monitoring install, monitoring manifests, policy test, snapshot inspect, ui demo, version`
+	monitoring install, monitoring manifests, policy test, snapshot inspect, ui demo, version,
+	connectivity test`
 
 func TestEveryCommandIsClassified(t *testing.T) {
 	dir := t.TempDir()

@@ -101,7 +101,8 @@ cluster's settings rule out is "n/a", and does not count.`,
 	flags.BoolVar(&test.SingleNode, "single-node", false, "test one node, and leave out the checks between nodes")
 	flags.StringVar(&test.ExternalTarget, "external-target", "",
 		"HOST[:PORT] of a TCP server that pods must reach, by default at port 443 (default the API server's own address)")
-	flags.StringSliceVar(&expressions, "test", nil, "run the checks whose names match a regular expression; one that begins with ! leaves them out")
+	flags.StringSliceVar(&expressions, "test", nil,
+		"run the checks whose names match a regular expression; one that begins with ! leaves them out")
 	flags.Var(cmdline.Duration(&test.ConnectTimeout, 2*time.Second), "connect-timeout",
 		"how long a connection may take to answer; a new Service or policy may take ten times as long")
 	flags.Var(cmdline.Duration(&test.Timeout, 5*time.Minute), "timeout", "how long the test may take; its pods must start in half of that")

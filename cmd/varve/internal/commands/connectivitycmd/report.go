@@ -88,7 +88,8 @@ func (r *report) end(ctx context.Context, err error) error {
 	case failed > 0:
 		r.printf("%s: %d of %s, in %s\n", r.out.Colors.Bad.Sprint("FAILED"), failed, human.Plural(passed+failed, "check"), took)
 	case skipped > 0:
-		r.printf("INCOMPLETE: %d passed in %s, but %s could not run; --test '!NAME' leaves one out\n", passed, took, human.Plural(skipped, "check"))
+		r.printf("INCOMPLETE: %d passed in %s, but %s could not run; --test '!NAME' leaves one out\n",
+			passed, took, human.Plural(skipped, "check"))
 	default:
 		r.printf("All %s passed, in %s\n", human.Plural(passed, "check"), took)
 	}
