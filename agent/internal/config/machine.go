@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 // MachineNeeds returns what an agent with these settings needs of its machine, for `varve doctor`.
@@ -70,7 +71,7 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 // would take.
 func (c *Config) CheckFirstStart(ctx context.Context) error {
 	needs := c.MachineNeeds()
-	if !needs.FirstStart {
+	if !needs.FirstStart || c.Node == recorded.Node { // a recorder connects no containers
 		return nil
 	}
 	needs.AgentPID = os.Getpid()

@@ -26,6 +26,8 @@ var socketHooks = []struct {
 
 // findPrograms notes the BPF programs of networks at the cgroup, and at the interfaces that outlive them.
 func (s *survey) findPrograms() error {
+	s.seenPrograms = map[ebpf.ProgramID]string{}
+	defer func() { s.programs = s.seenPrograms }()
 	err := s.findAtCgroup()
 	for _, l := range s.links {
 		name := l.Attrs().Name
@@ -125,10 +127,18 @@ func (s *survey) findXDP(l netlink.Link) error {
 // addAttached notes a program if it is one of a network. A link ends with its pin. If the network has no pins, the
 // command is detach.
 func (s *survey) addAttached(id ebpf.ProgramID, at, detach string) error {
-	name, err := programName(id)
+	name, known := s.programs[id]
+	if !known {
+		var err error
+		name, err = programName(id)
+		if err != nil {
+			return err
+		}
+	}
+	s.seenPrograms[id] = name
 	n := ofProgram(name)
 	if n == nil {
-		return err
+		return nil
 	}
 	o := Object{Kind: ProgramKind, Name: "BPF programs at " + at}
 	for _, dir := range n.pins {
@@ -143,7 +153,7 @@ func (s *survey) addAttached(id ebpf.ProgramID, at, detach string) error {
 	return nil
 }
 
-// programName returns "" for a program that has gone.
+// programName returns "" for a program that has gone. The library also reads all of its instructions.
 func programName(id ebpf.ProgramID) (string, error) {
 	p, err := ebpf.NewProgramFromID(id)
 	if errors.Is(err, fs.ErrNotExist) {

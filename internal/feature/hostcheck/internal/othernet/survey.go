@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/cilium/ebpf"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -85,10 +86,11 @@ func (p *Presence) Commands() (all []string) {
 	return all
 }
 
-// Surveyor makes surveys, one at a time. It remembers the tables of iptables-legacy. The zero value is ready.
+// Surveyor makes surveys, one at a time. It remembers what is costly to read. The zero value is ready.
 type Surveyor struct {
 	legacy    map[string]legacyTable
-	hostPorts map[string][]Object // the last result for each command of iptables
+	hostPorts map[string][]Object       // the last result for each command of iptables
+	programs  map[ebpf.ProgramID]string // the names of those that the last survey saw
 }
 
 // survey is one look at the machine.
@@ -96,9 +98,10 @@ type survey struct {
 	Config
 	*Surveyor
 	Machine
-	handle *netlink.Handle
-	links  []netlink.Link
-	found  map[*Network]*Presence
+	handle       *netlink.Handle
+	links        []netlink.Link
+	found        map[*Network]*Presence
+	seenPrograms map[ebpf.ProgramID]string
 }
 
 // Survey looks at the machine. It fails only if it cannot read interfaces, addresses or routes.
