@@ -37,6 +37,8 @@ var textReaders = map[string]string{
 	"cmd/varve/internal/cmdline.ValueError":             "it names a wrong value only once",
 	"internal/feature/migrate.byKind":                   "it leaves out the separator before an empty remedy",
 	"cmd/varve/internal/commands/policycmd.showCase":    "it indents the lines of a reason",
+	"cmd/varve/internal/commands/statuscmd.showStatus":  "it prints the commands of a check below the table",
+	"internal/feature/hostcheck.Run":                    "it puts the error on one line",
 	"internal/feature/migrate.previewed":                "it puts the error on one line",
 	"log/raftlog.DryRunWithLosses":                      "it names the original directory, not its copy",
 	"policy.trimErrInvalid":                             "it leaves out the word \"invalid\"",
