@@ -9,7 +9,6 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/hostnet"
 	"github.com/varve-net/varve/agent/internal/part"
-	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
@@ -34,8 +33,9 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 	needs.FirstStart, needs.Kubernetes, needs.PodRanges = !c.HasRun(), c.Orchestrator != nil, c.PodRanges
 	needs.OwnRange = !c.PodRanges && (c.IPv4Range.IsValid() || c.IPv6Range.IsValid())
 	needs.Cluster, _ = c.Orchestrator.(orchestrator.NetworkSource)
-	needs.OtherContainers = func(ctx context.Context) (map[netip.Addr]string, error) {
-		return hostnet.PeerAddresses(ctx, endpoint.HostPrefix)
+	needs.Containers = func(ctx context.Context) (map[netip.Addr]string, error) {
+		const noInterface = "/" // varve's own containers count too: their CNI configuration may have any name
+		return hostnet.PeerAddresses(ctx, noInterface)
 	}
 	if c.ClusterAddress != ClusterAddressOff {
 		needs.ClusterAddress = c.ClusterAddress

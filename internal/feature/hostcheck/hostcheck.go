@@ -39,9 +39,9 @@ type Config struct {
 	FirstStart, Kubernetes, PodRanges, OwnRange bool
 	// Cluster is what an orchestrator knows of other networks; nil: there is none.
 	Cluster orchestrator.NetworkSource
-	// OtherContainers returns the addresses of the containers of other networks; nil: they are not known.
-	OtherContainers func(context.Context) (map[netip.Addr]string, error)
-	CgroupRoot      string // empty: the usual one
+	// Containers returns the addresses of all containers with a veth pair; nil: they are not known.
+	Containers func(context.Context) (map[netip.Addr]string, error)
+	CgroupRoot string // empty: the usual one
 
 	OpensFirewall bool // the agent adds rules to the host's firewall
 

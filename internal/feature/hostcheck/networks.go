@@ -28,7 +28,7 @@ func (c Config) survey(ctx context.Context, surveyor *othernet.Surveyor) (othern
 		Nftables:    c.AgentPID == os.Getpid() || c.kernelFiles().isLoaded(nfTables), // an agent uses nftables anyway
 		Cgroup:      cmp.Or(c.CgroupRoot, c.root+"/sys/fs/cgroup"),
 		BPFFS:       c.root + "/sys/fs/bpf",
-		Containers:  c.OtherContainers,
+		Containers:  c.Containers,
 	}
 	if c.Native {
 		where.Routed = c.Ranges

@@ -88,7 +88,7 @@ END
 func besideConfig(t *testing.T) Config {
 	return Config{
 		Ranges: cidrs("10.245.0.0/24", "fd00:10:245::/64"), root: writeFiles(t, files{"/sys/module/nf_tables/uevent": ""}),
-		OtherContainers: func(context.Context) (map[netip.Addr]string, error) {
+		Containers: func(context.Context) (map[netip.Addr]string, error) {
 			return map[netip.Addr]string{netip.MustParseAddr("10.244.0.2"): "veth1"}, nil
 		},
 	}

@@ -64,7 +64,7 @@ func readChain(conn *nftables.Conn, t *nftables.Table, name string) (chain xtabl
 		return chain, err
 	}
 	for _, r := range rules {
-		chain.Rules = append(chain.Rules, summarize(r, t.Family == nftables.TableFamilyIPv6))
+		chain.Rules = append(chain.Rules, summarise(r, t.Family == nftables.TableFamilyIPv6))
 	}
 	if name == "FORWARD" {
 		head, err := conn.ListChain(t, name)
@@ -76,7 +76,7 @@ func readChain(conn *nftables.Conn, t *nftables.Table, name string) (chain xtabl
 	return chain, nil
 }
 
-func summarize(r *nftables.Rule, ipv6 bool) (s xtables.Summary) {
+func summarise(r *nftables.Rule, ipv6 bool) (s xtables.Summary) {
 	if comment := nftcomment.Of(r.UserData); comment != "" {
 		s.Comments = []string{comment}
 	}

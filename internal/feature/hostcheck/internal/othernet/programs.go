@@ -31,7 +31,8 @@ func (s *survey) findPrograms() error {
 	err := s.findAtCgroup()
 	for _, l := range s.links {
 		name := l.Attrs().Name
-		ofNetwork := ofDevice(name) != nil || ofContainer(name) != nil || name == "cilium_net" || name == "bpfout.cali"
+		isPeer := name == "cilium_net" || name == "bpfout.cali" // it goes with the other end
+		ofNetwork := isPeer || ofDevice(name) != nil || ofContainer(name) != nil
 		isBridged := l.Type() == "veth" && l.Attrs().MasterIndex != 0
 		if ofNetwork || isBridged || s.IsOwnDevice(name) {
 			continue

@@ -24,7 +24,7 @@ type Config struct {
 	Nftables bool
 	// Cgroup is the root of the cgroup2, and BPFFS the folder in which other programs pin their links.
 	Cgroup, BPFFS string
-	// Containers returns the addresses of the containers of other networks; nil: host ports are not checked.
+	// Containers returns the addresses of all containers; nil: host ports are not checked.
 	Containers func(context.Context) (map[netip.Addr]string, error)
 }
 
