@@ -116,8 +116,3 @@ func (a agent) call(ctx context.Context, method string, req, resp any) error {
 	}
 	return json.Unmarshal(body, resp)
 }
-
-// delete removes the endpoint of an attachment, if there is one.
-func (a agent) delete(ctx context.Context, of *attachment) error {
-	return a.call(ctx, "EndpointService/Delete", map[string]*attachment{"attachment": of}, nil)
-}

@@ -24,22 +24,23 @@ type storedAttachment struct {
 }
 
 // deleteEarlier disconnects a container that the runtime has connected with another configuration, before the node
-// moved to varve or back. containerd calls only the present one, so leases and host ports would stay.
-func (c *call) deleteEarlier(ctx context.Context, cacheDir string) error {
+// moved to varve or back. containerd calls only the present one, so leases and host ports would stay. release
+// deletes its endpoint in a network.
+func (c *call) deleteEarlier(ctx context.Context, cacheDir string, release func(network string) error) error {
 	results, suffix := filepath.Join(cacheDir, "results"), "-"+c.cmd.ContainerID+"-"+c.cmd.IfName
 	if _, err := os.Stat(filepath.Join(results, c.Name+suffix)); err == nil {
 		return nil
 	}
 	files, err := filepath.Glob(filepath.Join(results, "*"+suffix))
 	for _, file := range files {
-		if failed := c.deleteStored(ctx, file); failed != nil {
+		if failed := c.deleteStored(ctx, file, release); failed != nil {
 			err = errors.Join(err, fmt.Errorf("%s: %w", file, failed))
 		}
 	}
 	return err
 }
 
-func (c *call) deleteStored(ctx context.Context, file string) error {
+func (c *call) deleteStored(ctx context.Context, file string, release func(network string) error) error {
 	var stored storedAttachment
 	var list struct {
 		CNIVersion string
@@ -59,7 +60,7 @@ func (c *call) deleteStored(ctx context.Context, file string) error {
 	for _, plugin := range slices.Backward(list.Plugins) {
 		switch name, _ := plugin["type"].(string); {
 		case name == Plugin:
-			err = errors.Join(err, c.agent.delete(ctx, new(attachmentOf(stored.NetworkName, c.cmd.ContainerID, c.cmd.IfName))))
+			err = errors.Join(err, release(stored.NetworkName))
 		case slices.Contains(selfContained, name):
 			plugin["name"], plugin["cniVersion"], plugin["runtimeConfig"] = stored.NetworkName, list.CNIVersion, stored.CapabilityArgs
 			err = errors.Join(err, c.runPlugin(ctx, name, plugin))

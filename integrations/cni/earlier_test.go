@@ -15,14 +15,14 @@ import (
 func TestDeleteCallsTheEarlierNetwork(t *testing.T) {
 	dir := t.TempDir()
 	calls := filepath.Join(dir, "calls")
-	for _, name := range []string{"flannel", "portmap", "calico"} {
+	for _, name := range []string{"flannel", "portmap", "calico", Plugin} {
 		script := "#!/bin/sh\ncat >>" + calls + "\necho '{\"cniVersion\": \"0.3.1\"}'\n"
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(script), 0o700); err != nil {
 			t.Fatal(err)
 		}
 	}
 	list, err := libcni.ConfListFromBytes([]byte(`{"name": "cbr0", "cniVersion": "0.3.1", "plugins": [{"type": "flannel"}, {"type": "calico"},
-		{"type": "portmap", "capabilities": {"portMappings": true}}]}`))
+		{"type": "portmap", "capabilities": {"portMappings": true}}, {"type": "varve-cni"}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,15 +33,16 @@ func TestDeleteCallsTheEarlierNetwork(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const both = `{"capabilities":{"portMappings":true},"cniVersion":"0.3.1","name":"cbr0","runtimeConfig":PORTS,"type":"portmap"}` +
+	const all = `cbr0{"capabilities":{"portMappings":true},"cniVersion":"0.3.1","name":"cbr0","runtimeConfig":PORTS,"type":"portmap"}` +
 		`{"cniVersion":"0.3.1","name":"cbr0","runtimeConfig":PORTS,"type":"flannel"}`
-	for _, step := range []struct{ network, want string }{{"cbr0", ""}, {"varve", both}, {"varve", ""}} {
+	for _, step := range []struct{ network, want string }{{"cbr0", ""}, {"varve", all}, {"varve", ""}} {
 		if err := os.WriteFile(calls, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 		c := &call{cmd: &skel.CmdArgs{ContainerID: "web", IfName: "eth0", Path: "/nowhere:" + dir}}
 		c.Name = step.network
-		if err := c.deleteEarlier(t.Context(), dir); err != nil {
+		release := func(network string) error { return os.WriteFile(calls, []byte(network), 0o600) }
+		if err := c.deleteEarlier(t.Context(), dir, release); err != nil {
 			t.Fatal(err)
 		}
 		got, err := os.ReadFile(calls)

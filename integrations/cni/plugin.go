@@ -214,8 +214,14 @@ func resultOf(resp *addResponse, netns string) (*current.Result, error) {
 }
 
 func del(ctx context.Context, c *call) error {
-	err := c.agent.delete(ctx, c.attachment())
-	if failed := c.deleteEarlier(ctx, DefaultCacheDir); failed != nil { // an error would keep the pod from ending
+	release := func(network string) error {
+		req := struct {
+			Attachment *attachment `json:"attachment"`
+		}{new(attachmentOf(network, c.cmd.ContainerID, c.cmd.IfName))}
+		return c.agent.call(ctx, "EndpointService/Delete", req, nil)
+	}
+	err := release(c.Name)
+	if failed := c.deleteEarlier(ctx, DefaultCacheDir, release); failed != nil { // an error would keep the pod from ending
 		fmt.Fprintln(os.Stderr, Plugin+": the container's earlier network may keep its address or host ports:", failed)
 	}
 	if no := (agentError{}); c.Routed != nil && err != nil && !errors.As(err, &no) {
