@@ -284,7 +284,7 @@ func TestAServiceDependsOnKubeProxy(t *testing.T) {
 		"node:one 10.96.0.50 80":     "This depends on kube-proxy: node one",
 		"203.0.113.7 10.0.0.1 30080": "This depends on kube-proxy: node one",
 		"node:two 10.96.0.50 80":     "This may depend on kube-proxy",
-		"db-1 service:db 80":         "",
+		"db-1 10.96.0.50 80":         "",
 		"web 10.96.0.50 80":          "",
 		"web db-2 80":                "",
 	} {

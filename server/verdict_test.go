@@ -205,15 +205,16 @@ func TestAnswersSayThatTheNodeLeavesServicesToKubeProxy(t *testing.T) {
 		k := newKit(t, func(c *Config) { c.NoServices = noServices })
 		k.endpoint(t, "web", "web", "10.1.0.5", 5)
 		k.endpoint(t, "db", "db", "10.1.0.6", 6)
-		const manifest = "{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: 10.96.0.9, selector: {app: db}, ports: [{port: 80}]}}"
+		const manifest = "{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {externalIPs: [198.51.100.9], selector: {app: db}, " +
+			"ports: [{port: 80}]}}"
 		if _, err := k.Services.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyServicesRequest{Manifest: manifest})); err != nil {
 			t.Fatal(err)
 		}
-		now, err := k.verdict(t, "host", "10.96.0.9", "80/tcp")
+		now, err := k.verdict(t, "203.0.113.7", "198.51.100.9", "80/tcp")
 		if err != nil {
 			t.Fatal(err)
 		}
-		why, err := k.Audit.Why(t.Context(), connect.NewRequest(&varvev1.WhyRequest{From: "host", To: "10.96.0.9", Port: "80"}))
+		why, err := k.Audit.Why(t.Context(), connect.NewRequest(&varvev1.WhyRequest{From: "203.0.113.7", To: "198.51.100.9", Port: "80"}))
 		if err != nil {
 			t.Fatal(err)
 		}
