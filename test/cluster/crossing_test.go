@@ -64,7 +64,8 @@ func TestOldAndNewContainers(t *testing.T) {
 	bad := []way{e.onBridge(e.n1, 1, 4, "old-bad1"), e.onBridge(e.n2, 2, 3, "old-bad2"), own("bad", e.run(e.n2, "bad"))}
 	const (
 		servers = `{"endpointSelector": {"matchExpressions": [{"key": "app", "operator": "In", "values": ["old", "web"]}]}, `
-		clients = `"fromEndpoints": [{"matchExpressions": [{"key": "app", "operator": "In", "values": ["old-near", "old-far", "near", "other"]}]}]`
+		clients = `"fromEndpoints": [{"matchExpressions": [{"key": "app", "operator": "In",
+			"values": ["old-near", "old-far", "near", "other"]}]}]`
 	)
 	var ways []way
 	for _, server := range []way{old, web} {

@@ -234,5 +234,6 @@ func (f *fakeCluster) allows(p packet, external netip.Addr) bool {
 	inPolicies := func(text string) bool { return strings.Contains(strings.Join(f.made["networkpolicies"], ""), text) }
 	mayLeave := strings.HasPrefix(p.to, "server") || (p.Kind == probe.DNS && inPolicies("kube-dns"))
 	mayEnter := strings.HasPrefix(p.from, "client") || (p.from == "" && inPolicies(`"cidr":"`+external.String()+"/"))
-	return (mayLeave || !isolated(p.from, client)) && (mayEnter || !isolated(p.to, server))
+	leaves, enters := mayLeave || !isolated(p.from, client), mayEnter || !isolated(p.to, server)
+	return leaves && enters
 }

@@ -49,7 +49,7 @@ type Address struct {
 	Owner  *Network // nil: not known
 }
 
-func prefixOf(n *net.IPNet) netip.Prefix {
+func prefixOf(n *net.IPNet) netip.Prefix { //nolint:forbidigo // netlink has this type
 	p, _ := netip.ParsePrefix(n.String()) // an invalid prefix overlaps nothing
 	return p
 }

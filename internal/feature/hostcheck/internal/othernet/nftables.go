@@ -125,7 +125,7 @@ func summarise(r *nftables.Rule, ipv6 bool) (s xtables.Summary) {
 
 // dnatAddress returns the address of the target DNAT, and the zero address for any other.
 func dnatAddress(t *expr.Target) netip.Addr {
-	var to net.IP
+	var to []byte
 	switch info := t.Info.(type) {
 	case *xt.NatRange2:
 		to = info.MinIP
