@@ -216,9 +216,12 @@ func TestForgedTunnel(t *testing.T) {
 	file := w.File("service.yaml", `{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {type: NodePort, selector: {app: b}, ports: [
 		{protocol: UDP, port: 80, nodePort: 30080}]}}`)
 	w.Varve(n1, "service", "apply", "-f", file)
+	// varve would translate the node port on n1, so the host's firewall leads another port there.
+	w.Exec(n1.NS, "nft", "table ip detour { chain pre { type nat hook prerouting priority dstnat; udp dport 7080 dnat to "+
+		netip.AddrPortFrom(n2.Addr, 30080).String()+"; }; }")
 	w.dropped(n2, "forged tunnel", func() error {
 		return a.Do(func() error {
-			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: 8472}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(n2.Addr, 30080)))
+			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: 8472}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(n2.Addr, 7080)))
 			if err != nil {
 				return err
 			}
