@@ -63,6 +63,8 @@ type Objects struct {
 	Shares  *ebpf.Map `ebpf:"shares"`  // 0 -> abi.Shares; see Recount
 	Overlay *ebpf.Map `ebpf:"overlay"` // 0 -> abi.Overlay; see SetOverlay
 	Origins *ebpf.Map `ebpf:"origins"` // abi.OriginKey -> abi.OriginValue
+	Tunnels *ebpf.Map `ebpf:"tunnels"` // abi.IPCacheLPMKey -> abi.Tunnel
+	Routed  *ebpf.Map `ebpf:"routed"`  // abi.IPCacheLPMKey -> abi.Addr
 
 	FromContainer *ebpf.Program `ebpf:"from_container"`
 	ToContainer   *ebpf.Program `ebpf:"to_container"`

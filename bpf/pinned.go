@@ -47,7 +47,7 @@ func (o *Objects) openPins() (err error) {
 			path = filepath.Join(o.dir, "maps", name)
 		}
 		*m, err = ebpf.LoadPinnedMap(path, nil)
-		if errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(name, "_overflow") || name == "shares" || name == "origins" || name == "fqdn_flows") {
+		if errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(name, "_overflow") || name == "shares" || name == "origins" || name == "fqdn_flows" || name == "routed" || name == "tunnels") {
 			err = nil // the agent has not been upgraded yet
 		}
 		if err != nil {

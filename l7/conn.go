@@ -160,7 +160,11 @@ func (c *conn) resetClient() {
 
 // dial connects to the server, with the client's address.
 func (c *conn) dial(ctx context.Context) error {
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: control(c.origin.dialMark()), Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
+	mark, err := c.dialMark()
+	if err != nil {
+		return err
+	}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: control(mark), Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
 	d.SetMultipathTCP(false)
 	network := "tcp4"
 	if c.to.Addr().Is6() {

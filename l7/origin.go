@@ -75,11 +75,12 @@ func (o origin) peer(maps *bpf.Lookup, source abi.Addr) uint64 {
 }
 
 // dialMark returns the mark of the connection to the server.
-func (o origin) dialMark() int {
-	if o.identity != 0 {
-		return abi.MarkFromProxy | abi.MarkJudged
+func (c *conn) dialMark() (int, error) {
+	mark, err := c.proxy.maps.ProxyMark(c.from.Addr(), c.to.Addr())
+	if c.origin.identity != 0 {
+		mark |= abi.MarkJudged
 	}
-	return abi.MarkFromProxy
+	return int(mark), err
 }
 
 // ruling returns the rules that apply to the connection now.

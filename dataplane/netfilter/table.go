@@ -60,6 +60,8 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	// that server happened to use the same port, it would count as the reply, and its
 	// source address would not be translated.
 	out(markedIn(abi.MarkMask|abi.MarkAnswers, abi.MarkFromProxy|abi.MarkAnswers), []expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept))
+	// Between containers of varve and of another network, either one would masquerade the proxy's connection.
+	out(markedIn(abi.MarkMask|abi.MarkCrossing, abi.MarkFromProxy|abi.MarkCrossing), []expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept))
 	out(marked(abi.MarkFromProxy), matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpEq, c.Interfaces), []expr.Any{&expr.Notrack{}})
 
 	limit := c.opening
@@ -159,7 +161,7 @@ var afterNAT = nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource + 1)
 func dropUntranslated(add rule, leaving []expr.Any, containers string) {
 	drop := slices.Concat([]expr.Any{&expr.Counter{}}, verdict(expr.VerdictDrop))
 	add(leaving, matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, containers), marked(0), drop)
-	add(leaving, markedIn(abi.MarkMask|abi.MarkAnswers, abi.MarkFromProxy), drop)
+	add(leaving, markedIn(abi.MarkMask|abi.MarkAnswers|abi.MarkCrossing, abi.MarkFromProxy), drop)
 }
 
 // addChain adds a chain, and returns the function that adds its rules.

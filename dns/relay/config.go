@@ -22,6 +22,8 @@ type Config struct {
 	Port uint16
 	// Mark is on all sockets and packets.
 	Mark uint32
+	// DialMark, if set, returns the mark of a socket to a server, in place of Mark.
+	DialMark func(client, server netip.Addr) (uint32, error)
 	// Workers is the number of threads for UDP; 0: one for each CPU, at most 4.
 	Workers int
 	// RejectCode is the code for questions that no rule allows: wire.Refused or wire.NXDomain.
@@ -42,6 +44,13 @@ type Config struct {
 	// its share. Several goroutines may call it at once.
 	Exceeded func(client netip.Addr, of Share)
 	Logger   *slog.Logger
+}
+
+func (c *Config) dialMark(client, server netip.Addr) (uint32, error) {
+	if c.DialMark == nil {
+		return c.Mark, nil
+	}
+	return c.DialMark(client, server)
 }
 
 // Share is a resource of the proxy of which each client may use only a part.

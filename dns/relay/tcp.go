@@ -286,7 +286,11 @@ func (s *session) upstream() (*tcpUpstream, Problem) {
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.r.cfg.Timeout)
 	defer cancel()
-	c, err := sock.DialTCP(ctx, s.client.Addr(), s.server, s.r.cfg.Mark)
+	mark, err := s.r.cfg.dialMark(s.client.Addr(), s.server.Addr())
+	if err != nil {
+		return nil, ServerGone
+	}
+	c, err := sock.DialTCP(ctx, s.client.Addr(), s.server, mark)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, ServerSilent

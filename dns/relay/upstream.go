@@ -119,7 +119,11 @@ func (w *worker) spent(u *upstream) bool {
 }
 
 func (w *worker) dial(p *pool) (*upstream, error) {
-	fd, err := sock.DialUDP(p.key.from, p.key.server, w.r.cfg.Mark)
+	mark, err := w.r.cfg.dialMark(p.key.from, p.key.server.Addr())
+	if err != nil {
+		return nil, err
+	}
+	fd, err := sock.DialUDP(p.key.from, p.key.server, mark)
 	if err != nil {
 		return nil, err
 	}

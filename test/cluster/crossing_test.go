@@ -89,6 +89,41 @@ func TestOldAndNewContainers(t *testing.T) {
 
 	e.policy(e.n1, "servers", servers+`"ingress": [`+requestRule(clients+",", "/container")+`]}`)
 	e.each("a rule for requests", ways, httpPort, getsOnly("/container"))
+
+	e.policy(e.n1, "servers", servers+`"ingress": [{`+clients+`}], "egress": [{"toEntities": ["world"]}]}`)
+	e.policy(e.n1, "clients", `{"endpointSelector": {"matchExpressions": [{"key": "app", "operator": "NotIn", "values": ["old", "web"]}]},
+		"egress": [`+requestRule(`"toEndpoints": [{}],`, "/node")+`]}`)
+	e.each("an egress rule for requests", ways, httpPort, getsOnly("/node"))
+}
+
+// portmap masquerades the clients on its own node. Their identity and their egress rules still count at the backend.
+func TestMasqueradedClientOnTheSameNode(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, "--bpf-lb-sock=false")
+	e.startBridgeNetwork(e.n1, 1)
+	const offset = 1000
+	e.translate(e.n1.NS, n1Addrs, offset, true)
+	ways := []way{{"old", e.onBridge(e.n1, 1, 2, "old").from, n1Addrs, offset}, {"near", e.near.NS, n1Addrs, offset}}
+	const clients = `{"matchExpressions": [{"key": "app", "operator": "In", "values": ["old", "near"]}]}`
+	egress := func(rules string) {
+		e.policy(e.n1, "clients", `{"endpointSelector": `+clients+`, "egress": [{"toEntities": ["all"]}]`+rules+`}`)
+		e.equal()
+	}
+	egress("")
+	e.ingress(`{"fromEndpoints": [` + clients + `]}`)
+	e.each("an allowed client", ways, echoPort, answers)
+	open, err := e.near.NS.DialTCP(t.Context(), netip.AddrPortFrom(n1Addrs[0], echoPort+offset))
+	e.Must(err)
+	defer open.Close()
+	e.Must(testns.RoundTrip(open, "before", 10*time.Second))
+
+	egress(`, "egressDeny": [{"toEndpoints": [{"matchLabels": {"app": "web"}}]}]`)
+	for _, w := range ways {
+		e.never("denied by egress: "+w.name, w.from, w.addrs, w.offset)
+	}
+	if testns.RoundTrip(open, "after", time.Second) == nil {
+		t.Error("an open connection outlives its rule")
+	}
 }
 
 // Beside kube-proxy, egress policy applies to the backend at each kind of address, and other clients stay with kube-proxy.

@@ -74,7 +74,7 @@ static __noinline enum answer_way way_to_sender(struct __sk_buff *skb, const str
 		return ANSWER_BACK; /* check_owner() has seen p */
 	if (slaves || !own || (own->flags & ENDPOINT_ADOPTED) || from_host(skb))
 		return ANSWER_NOWHERE;
-	sender = find_sender(skb, p);
+	sender = find_sender(skb, p, &side.ifindex);
 	if (sender != SENDER_AS_ADDRESS && sender != SENDER_NODE)
 		return ANSWER_NOWHERE;
 	peer = ipcache_peer(&p->src, p->ethertype, &side.ifindex);

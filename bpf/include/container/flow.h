@@ -38,6 +38,13 @@ static __noinline enum way way_of(struct __sk_buff *skb, const struct packet *p)
 	return t && t->flags == TUNNEL_NODE ? WAY_TUNNELLED : WAY_ROUTED;
 }
 
+/* Sets who has sent p. It is not inline, because open_flow() needs the stack. */
+static __noinline void note_sender(struct __sk_buff *skb, const struct packet *p,
+				   struct admission *a)
+{
+	a->sender = find_sender(skb, p, &a->other.ifindex);
+}
+
 /* Sets or clears CT_UNLISTED. It is not inline, because judge_again() needs the stack. */
 static __noinline void note_unlisted(struct __sk_buff *skb, const struct packet *p,
 				     struct admission *a)
@@ -133,7 +140,7 @@ __noinline enum result open_flow(struct __sk_buff *skb, struct packet *p,
 		return drop(skb, p, &a.t, REASON_ICMP_UNSOLICITED);
 	if (p->direction == DIR_INGRESS && from_proxy(skb) && (skb->mark & MARK_JUDGED))
 		return pass(skb, DIR_INGRESS); /* each packet of its client is judged here */
-	a.sender = find_sender(skb, p);
+	note_sender(skb, p, &a);
 	if (a.sender == SENDER_CHANGED)
 		return RESULT_AGAIN;
 	if (a.sender == ID_WORLD && is_elsewhere(&p->src))
@@ -276,8 +283,10 @@ __noinline enum result judge_again(struct __sk_buff *skb, const struct packet *p
 	if ((a.judged.flags & CT_DENIED) && may_open_flow(p, ct))
 		return RESULT_CONTINUE;
 	note_unlisted(skb, p, &a);
-	if (a.judged.flags & CT_HIDDEN)
+	if (a.judged.flags & CT_HIDDEN) {
 		a.sender = ct->src_identity;
+		a.other.ifindex = ct->side[a.judged.flags & CT_ORIGIN].ifindex;
+	}
 	reason = judge(p, own, ct_src_side(p) == (a.judged.flags & CT_ORIGIN), &a);
 	if (reason == REASON_STALE)
 		return RESULT_AGAIN;

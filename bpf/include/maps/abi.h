@@ -217,8 +217,9 @@ struct proxy {
 /* With MARK_TO_PROXY: the packet enters through another interface than the loopback (ADR 67). */
 #define MARK_NOT_LOOPED 0x8U
 /* Bits in addition to MARK_FROM_PROXY. bpf/abi has all of them. */
+#define MARK_CROSSING 0x8U   /* to servers, past connection tracking (crossing.h) */
 #define MARK_ANSWERS 0x10U   /* to clients, not to servers */
-#define MARK_TUNNELLED 0x40U /* answers that a routing rule sends to the tunnel */
+#define MARK_TUNNELLED 0x40U /* packets that a routing rule sends to the tunnel */
 #define MARK_JUDGED 0x80U    /* requests of a client that only the proxy knows */
 
 /* An interface of the node. The key is its number. */

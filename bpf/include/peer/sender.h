@@ -31,6 +31,24 @@ static __always_inline bool from_adopted(const struct __sk_buff *skb)
 	return (skb->mark & MARK_MASK) == MARK_ADOPTED;
 }
 
+#define INDEX_ROUNDS 32 /* of 65,536 interface numbers each */
+
+/*
+ * Returns the interface of the adopted container that has sent skb through a bridge, or 0. The
+ * packet has only the low 16 bits of that number (deliver.h). Global, so verified only once.
+ */
+__noinline __u32 adopted_behind(struct __sk_buff *skb)
+{
+	for (__u32 high = 0; high < INDEX_ROUNDS; high++) {
+		__u32 ifindex = high << 16 | skb->tc_index;
+		const struct endpoint_value *e = endpoint_find(ifindex);
+
+		if (e && (e->flags & ENDPOINT_ADOPTED))
+			return ifindex;
+	}
+	return 0;
+}
+
 /*
  * Reports whether the packet entered the node through an interface that belongs to no
  * container, or nothing proves the contrary.
@@ -131,12 +149,12 @@ static __always_inline bool is_ambient_probe(const union addr *a)
 /*
  * Returns the identity of the sender of p. It is ID_WORLD for a packet from outside, and
  * SENDER_NODE or SENDER_CLIENT for one from another node. If a container's address was
- * translated, it is the identity of that container. Otherwise it is SENDER_AS_ADDRESS. A
- * container that reaches itself through the host counts as the host, which has translated
- * its address for that. The host itself sends packets to adopted endpoints from the address
- * of their bridge, which other nodes may also have.
+ * translated, it is the identity of that container; for one on this node, *hidden is set to its
+ * interface. Otherwise it is SENDER_AS_ADDRESS. A container that reaches itself through the host
+ * counts as the host, which has translated its address for that. The host itself sends packets
+ * to adopted endpoints from the address of their bridge, which other nodes may also have.
  */
-static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct packet *p)
+static __noinline __u32 find_sender(struct __sk_buff *skb, const struct packet *p, __u32 *hidden)
 {
 	__u32 in = entered_by(skb), identity;
 	const struct endpoint_value *from;
@@ -162,8 +180,12 @@ static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct pa
 	from = endpoint_find(in);
 	if (!from && from_adopted(skb)) {
 		ipcache_peer(&p->src, p->ethertype, &in);
-		return in ? SENDER_AS_ADDRESS :
-			    ID_WORLD; /* otherwise the host has translated the address */
+		if (in)
+			return SENDER_AS_ADDRESS;
+		in = adopted_behind(skb); /* the host has translated the address */
+		from = in == p->ifindex ? 0 : endpoint_find(in);
+		if (!from)
+			return ID_WORLD;
 	}
 	if (!from) {
 		const struct overlay *o = overlay_get();
@@ -187,6 +209,8 @@ static __noinline __u32 find_sender(const struct __sk_buff *skb, const struct pa
 		return identity == ID_WORLD ? SENDER_CLIENT : SENDER_NODE;
 	}
 	identity = owns(from, &p->src, p->ethertype) ? SENDER_AS_ADDRESS : from->identity;
+	if (identity)
+		*hidden = in;
 	return endpoint_is(from, in) ? identity : SENDER_CHANGED;
 }
 

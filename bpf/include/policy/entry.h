@@ -16,16 +16,19 @@ static __always_inline void put_side(struct ct_side *side, __u32 ifindex, const 
 /*
  * Sets the sides of a record: self is that of this interface, far is the other one. A packet that
  * enters has come through the host's stack, which may translate addresses, or straight off the
- * tunnel. So do its replies, even if the sender is local.
+ * tunnel. So do its replies, even if the sender is local. If the address hides a local sender, only
+ * the record says who that is.
  */
 static __always_inline void set_sides(struct ct_side *self, struct ct_side *far,
 				      const struct packet *p, const struct endpoint_value *own,
-				      const struct ct_side *other)
+				      const struct admission *a)
 {
+	const struct ct_side *other = &a->other;
+	bool known = other->ifindex ? a->judged.flags & CT_HIDDEN : other->mac[4];
 	const __u8 none[6] = {};
 
 	put_side(self, p->ifindex, own->mac, other->by_host);
-	if (p->direction == DIR_EGRESS || (!other->ifindex && other->mac[4]))
+	if (p->direction == DIR_EGRESS || known)
 		put_side(far, other->ifindex, other->mac, other->by_host);
 	else
 		put_side(far, 0, none, other->by_host);
@@ -81,9 +84,9 @@ __noinline int put_verdict(struct ct_value *ct, const struct packet *p,
 	ct->src_identity = a->judged.flags & CT_HIDDEN ? a->sender : (__u32)a->t.src_peer;
 	/* If p leaves the container, its source is here, else its destination is. */
 	if ((p->direction == DIR_EGRESS) == !ct_src_side(p))
-		set_sides(&ct->side[0], &ct->side[1], p, own, &a->other);
+		set_sides(&ct->side[0], &ct->side[1], p, own, a);
 	else
-		set_sides(&ct->side[1], &ct->side[0], p, own, &a->other);
+		set_sides(&ct->side[1], &ct->side[0], p, own, a);
 	return 0;
 }
 

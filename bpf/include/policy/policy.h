@@ -361,8 +361,8 @@ struct admission {
 /*
  * Finds the peer on the other side of p's flow. forward has the same meaning as for
  * judge(). It sets the peer in a->t, CT_HOME and CT_HIDDEN, and for a local endpoint
- * a->other.ifindex. It returns 0 or the reason to drop. It is not inline, because judge()
- * needs the stack.
+ * a->other.ifindex, which find_sender() has set if the address hides it. It returns 0 or the reason
+ * to drop. It is not inline, because judge() needs the stack.
  */
 static __noinline enum reason find_far(const struct packet *p, bool forward, struct admission *a)
 {
@@ -398,7 +398,8 @@ static __noinline enum reason find_far(const struct packet *p, bool forward, str
 		}
 	} else if (a->sender && a->sender != ID_WORLD) {
 		peer = a->sender;
-		ifindex = 0; /* packets to it go through the host's network stack */
+		ifindex = endpoint_find(a->other.ifindex) ? a->other.ifindex : 0;
+		a->other.by_host = !!ifindex; /* the host must translate the replies */
 		a->judged.flags |= CT_HIDDEN;
 	}
 	/*
@@ -478,7 +479,7 @@ static __always_inline enum reason judge_rows(const struct packet *p,
 		return 0;
 	}
 	far_peer = egress ? t->dst_peer : t->src_peer;
-	other->by_host = own->flags & ENDPOINT_ADOPTED;
+	other->by_host |= own->flags & ENDPOINT_ADOPTED;
 	if (other->ifindex) {
 		*far = endpoint_find(other->ifindex);
 		if (!*far)
@@ -513,7 +514,8 @@ static __always_inline enum reason judge_rows(const struct packet *p,
 		reason = decide_egress(&(*far)->egress, own_peer, p, port, t);
 		if (reason)
 			return reason;
-		if (t->flags & TRACE_DNS)
+		/* A proxy finds a client's egress rules by its address. */
+		if (t->flags & (a->judged.flags & CT_HIDDEN ? TRACE_DNS | TRACE_L7 : TRACE_DNS))
 			t->flags |= TRACE_AROUND;
 	}
 	if (a->judged.flags & (CT_UNSURE | CT_RELAYED))
@@ -554,6 +556,9 @@ __noinline enum reason judge(const struct packet *p, const struct endpoint_value
 	if (generation_sum_acquire(p) != a->judged.generation || !endpoint_is(own, p->ifindex) ||
 	    (far && !endpoint_is(far, a->other.ifindex)))
 		return REASON_STALE;
+	/* The sum lacks the address of a hidden client here, so each of its packets is judged. */
+	if (far && (a->judged.flags & CT_HIDDEN))
+		a->judged.generation--;
 	if (a->t.flags & (TRACE_DNS | TRACE_L7))
 		a->other = (struct ct_side){};
 	return reason;

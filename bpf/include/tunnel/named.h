@@ -24,24 +24,6 @@
 
 #define VNI_NAMED ID_UNMANAGED /* older nodes take it for a packet of the node */
 
-#define INDEX_ROUNDS 32 /* of 65,536 interface numbers each */
-
-/*
- * Returns the adopted container that has sent skb through a bridge. The packet has only the low
- * 16 bits of its interface's number (deliver.h).
- */
-static __noinline const struct endpoint_value *adopted_behind(const struct __sk_buff *skb)
-{
-	const struct endpoint_value *e;
-
-	for (__u32 high = 0; high < INDEX_ROUNDS; high++) {
-		e = endpoint_find(high << 16 | skb->tc_index);
-		if (e && (e->flags & ENDPOINT_ADOPTED))
-			return e;
-	}
-	return 0;
-}
-
 /* Returns the interface of the container for which the stack sends skb, or another number. */
 static __always_inline __u32 interface_behind(struct __sk_buff *skb, const struct packet *p)
 {
@@ -90,7 +72,7 @@ static __noinline const struct endpoint_value *container_behind(struct __sk_buff
 	const struct endpoint_value *e = ifindex > LOOPBACK ? endpoint_find(ifindex) : 0;
 
 	if (!e && (from_adopted(skb) || (skb->mark & MARK_MASK) == MARK_NAMED))
-		return adopted_behind(skb);
+		return endpoint_find(adopted_behind(skb));
 	return e;
 }
 

@@ -87,7 +87,7 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 			return result;
 	}
 	to_pod = !t->flags;
-	if (parsed == PARSED_FLOW)
+	if (parsed == PARSED_FLOW && !(from_proxy(skb) && (skb->mark & MARK_CROSSING)))
 		remember_translated(&p, cfg, from_proxy(skb));
 	if (!has_entered(skb) && guard_any(skb, &p, DIR_EGRESS) != TC_ACT_UNSPEC)
 		return DROP_REPORTED;

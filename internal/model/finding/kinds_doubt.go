@@ -12,6 +12,7 @@ var (
 	At            = define("at", fragment, always, "{time}")
 	UnseenDNS     = define("unseen-dns", Caveat, doubt,
 		"A DNS response may have opened the address. The recorder sees only those that Hubble reports.")
+	OtherSource  = define("other-source", Caveat, doubt, "{subject} may give the client the address {detail}. Then it is {reason}.")
 	DifferInSNAT = define("differ-in-snat", Caveat, doubt,
 		"CNIs differ here: a client outside the cluster may reach the backend with the address of a node.")
 	DifferInProtocols = define("differ-in-protocols", Caveat, doubt,
@@ -49,3 +50,6 @@ var (
 
 // Unread is a part of some manifests whose effect is not known. name is the file, object or rule, and detail says why.
 var Unread = define("unread", Caveat, doubt, "varve cannot judge {name|a part of the input}[: {detail}].")
+
+// NotTested is a check of `varve connectivity test` that could not run.
+var NotTested = define("not-tested", Caveat, doubt, "The check {name} could not run[: {detail}].")

@@ -16,9 +16,6 @@ import (
 	"github.com/varve-net/varve/internal/model/finding"
 )
 
-// notTested is the kind of the doubt about a check that could not run.
-const notTested = "not-tested"
-
 // report prints each check as it ends, or one document at the end.
 type report struct {
 	Namespace string                `json:"namespace"`
@@ -59,13 +56,8 @@ func (r *report) add(result connectivity.Result) {
 		r.answer.Final = true
 	case connectivity.Skipped:
 		colour = r.out.Colors.Warn
-		r.answer.Doubts = append(r.answer.Doubts, &finding.Finding{
-			Kind:   notTested,
-			Part:   string(finding.Caveat),
-			Name:   result.Name,
-			Detail: result.Message,
-			Text:   fmt.Sprintf("The check %s could not run: %s.", result.Name, result.Message),
-		})
+		doubt := &finding.Finding{Kind: finding.NotTested, Name: result.Name, Detail: result.Message}
+		r.answer.Doubts = append(r.answer.Doubts, finding.Doubts(doubt)...)
 	case connectivity.NotApplicable:
 	}
 	r.printf("%s %-36s %s\n", colour.Sprintf("%-7s", word), result.Name, human.Printable(result.Message))
