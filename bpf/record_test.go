@@ -244,7 +244,7 @@ func runner(program *ebpf.Program, at pod, f frame) func() error {
 }
 
 func TestBothEndsCloseAtOnce(t *testing.T) {
-	const connections = 5000
+	const connections, timeWait = 5000, 120
 	v := family{outside: outside4, host: host4, remote: remote4, cidr: cidr4}
 	n := newEntryNode(t, v, map[string]uint32{"ct4": 1 << 15, "ct6": 16, "nat": 1 << 16})
 	var all []*forwarded
@@ -267,7 +267,7 @@ func TestBothEndsCloseAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range all {
-		if r := n.recordOf(c.inner); !r.Ended() || int64(r.ExpiresSeconds) > now.Sec+int64(abi.DefaultConfig(gateway).TCPClosingSeconds) {
+		if r := n.recordOf(c.inner); !r.Ended() || int64(r.ExpiresSeconds) > now.Sec+timeWait {
 			t.Fatalf("at %d, a closed connection has the record %+v", now.Sec, r.Head)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,7 +26,7 @@ func TestReleasedPins(t *testing.T) {
 	for name, was := range released {
 		now, kept := today[name]
 		switch {
-		case kept && now != was:
+		case kept && !isCompatible(was, now):
 			t.Errorf("%s has changed\nwas: %s\nnow: %s", name, was, now)
 		case !kept && !mayStartEmpty(name, was):
 			t.Errorf("%s is gone, but the last release needs it", name)
@@ -40,6 +41,11 @@ func TestReleasedPins(t *testing.T) {
 		t.Log("The last release must be able to take over again. Give a changed map a new name. Continue to write released tables. " +
 			`Keep abi.Layout and the names of links. See "Changing a BPF map" in CONTRIBUTING.md.`)
 	}
+}
+
+// isCompatible reports whether a map is as it was. Padding may have got a name.
+func isCompatible(was, now string) bool {
+	return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(was), " pad@", ` \w+@`) + "$").MatchString(now)
 }
 
 // mayStartEmpty reports whether packets fill a map, so that a release can create it again.

@@ -21,9 +21,9 @@ struct {
 } sockets SEC(".maps");
 
 /*
- * What each connected UDP socket was connected to, by its cookie. The agent cannot read
- * `sockets`, but sock_diag gives it the cookie. A row that is not `used` stands for a direct
- * connection. A row is removed with its socket.
+ * What each connected UDP socket was connected to, by its cookie. sock_diag gives the agent the
+ * rows of `sockets` only for TCP. A row that is not `used` stands for a direct connection. A row is
+ * removed with its socket.
  */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
@@ -32,6 +32,15 @@ struct {
 	__type(key, __u64);
 	__type(value, struct translation);
 } udp_peers SEC(".maps");
+
+/* The cookies of the network namespaces whose packets pass from_container. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__uint(max_entries, 1 << 14);
+	__type(key, __u64);
+	__type(value, __u8);
+} hooked SEC(".maps");
 
 #define ECONNREFUSED 111
 #define EHOSTUNREACH 113
@@ -152,6 +161,7 @@ static __noinline void remember(struct bpf_sock *sk, const struct peer *service,
 	t->service_port = service->port;
 	__builtin_memcpy(t->backend, backend->addr, 16);
 	t->backend_port = backend->port;
+	v->foreign = is_stranger(backend->addr);
 	t->used = ++v->serial;
 }
 
@@ -229,6 +239,18 @@ static __always_inline bool can_leave_to_packets(const struct service_config *cf
 }
 
 /*
+ * Reports whether client.h serves a socket better. A connected UDP socket must follow its service
+ * to another backend. And a socket with a port of its own may use one backend at several addresses.
+ */
+static __always_inline bool needs_packets(const struct service_config *cfg,
+					  const struct bpf_sock *sk, const struct peer *p,
+					  __u64 netns)
+{
+	return (p->protocol == PROTO_UDP || sk->src_port) && (cfg->flags & SERVICES_PACKETS) &&
+	       bpf_map_lookup_elem(&hooked, &netns);
+}
+
+/*
  * Replaces a service in p with a backend. *changed says whether p was a service. It returns
  * the return value for the program.
  */
@@ -259,7 +281,8 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 				  (is_loopback(&p->addr) || is_other_node(&p->addr)));
 	v = bpf_sk_storage_get(&sockets, sk, 0, 0);
 	/* Only the node's own loopback has host ports. */
-	if (!f || (netns != cfg->netns && is_loopback(&p->addr))) {
+	if (!f ||
+	    (netns != cfg->netns && (is_loopback(&p->addr) || needs_packets(cfg, sk, p, netns)))) {
 		if (connects)
 			note_peer(ctx, p, false);
 		forget(v, p);

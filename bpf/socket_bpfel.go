@@ -533,7 +533,7 @@ type socketSocketValue struct {
 	_           structs.HostLayout
 	Translation [8]socketTranslation
 	Serial      uint32
-	Pad         uint32
+	Foreign     uint32
 }
 
 type socketSourceRangeKey struct {
@@ -589,6 +589,7 @@ const (
 	socketMapFrontends            = "frontends"
 	socketMapGenerations          = "generations"
 	socketMapHeld                 = "held"
+	socketMapHooked               = "hooked"
 	socketMapHops                 = "hops"
 	socketMapIpcache              = "ipcache"
 	socketMapIpcacheLpm           = "ipcache_lpm"
@@ -710,6 +711,7 @@ type socketMapSpecs struct {
 	Frontends     *ebpf.MapSpec `ebpf:"frontends"`
 	Generations   *ebpf.MapSpec `ebpf:"generations"`
 	Held          *ebpf.MapSpec `ebpf:"held"`
+	Hooked        *ebpf.MapSpec `ebpf:"hooked"`
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
 	Ipcache       *ebpf.MapSpec `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.MapSpec `ebpf:"ipcache_lpm"`
@@ -791,6 +793,7 @@ type socketMaps struct {
 	Frontends     *ebpf.Map `ebpf:"frontends"`
 	Generations   *ebpf.Map `ebpf:"generations"`
 	Held          *ebpf.Map `ebpf:"held"`
+	Hooked        *ebpf.Map `ebpf:"hooked"`
 	Hops          *ebpf.Map `ebpf:"hops"`
 	Ipcache       *ebpf.Map `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.Map `ebpf:"ipcache_lpm"`
@@ -846,6 +849,7 @@ func (m *socketMaps) Close() error {
 		m.Frontends,
 		m.Generations,
 		m.Held,
+		m.Hooked,
 		m.Hops,
 		m.Ipcache,
 		m.IpcacheLpm,

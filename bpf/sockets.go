@@ -85,6 +85,9 @@ func (o *Objects) OpenUDPPeers() (*ebpf.Map, error) {
 	return ebpf.LoadPinnedMap(o.mapPin("udp_peers"), nil)
 }
 
+// Maps returns the programs' maps by name. They are valid until Close.
+func (s *Sockets) Maps() map[string]*ebpf.Map { return s.collection.Maps }
+
 // Close releases the resources of this process. Attached programs stay.
 func (s *Sockets) Close() { s.collection.Close() }
 

@@ -101,6 +101,7 @@ type Dataplane struct {
 	tunnel     *overlay.Tunnel
 	flows      *conntrack.Table
 	sockmap    *sockmap.Accelerator
+	detours    detourState
 	services   serviceState // node.Pins guards it
 
 	maps     Maps

@@ -81,22 +81,26 @@ func (s *Syncer) goneBackends() (gone []abi.BackendKey, err error) {
 	return slices.DeleteFunc(gone, func(b abi.BackendKey) bool { return used[b] && b.Protocol != unix.IPPROTO_UDP }), err
 }
 
-// Disconnect closes the connections to removed backends in the node's network namespace and
-// in those at paths. So clients get an error and do not wait for an answer. It leaves
-// sockets that are not connected. It closes a UDP socket only if that was connected through
-// a service which no longer uses its backend; see [socketServices.hasLost].
+// Disconnect ends the connections that the programs at the socket have led to removed backends, in the node's network
+// namespace and in those at paths. So clients get an error and do not wait for an answer. The node's UDP sockets go
+// to another backend instead. A TCP connection to a backend outside the cluster goes on, since that may still run.
 func (d *Dataplane) Disconnect(gone []abi.BackendKey, paths []string) error {
 	if len(gone) == 0 {
 		return nil
 	}
 	services, err := d.openSocketServices()
-	if err != nil {
+	if services == nil {
 		return err
 	}
 	defer services.close()
-	errs := []error{d.node.Do(func() error { return disconnect(gone, services) })}
+	errs := []error{d.node.Do(func() error { return services.disconnect(gone, unix.IPPROTO_TCP) })}
+	if slices.ContainsFunc(gone, func(b abi.BackendKey) bool { return b.Protocol == unix.IPPROTO_UDP }) {
+		errs = append(errs, d.setDetours(services))
+	}
 	for _, path := range paths {
-		err := netspace.Visit(path, func() error { return disconnect(gone, services) })
+		err := netspace.Visit(path, func() error {
+			return errors.Join(services.disconnect(gone, unix.IPPROTO_TCP), services.disconnect(gone, unix.IPPROTO_UDP))
+		})
 		if !errors.Is(err, ErrNoNamespace) { // else the container has ended, and its sockets with it
 			errs = append(errs, err)
 		}
@@ -105,26 +109,25 @@ func (d *Dataplane) Disconnect(gone []abi.BackendKey, paths []string) error {
 }
 
 // disconnect does the work of Disconnect in the calling thread's network namespace.
-func disconnect(gone []abi.BackendKey, services *socketServices) error {
-	var errs []error
-	for protocol, states := range map[uint8]uint32{unix.IPPROTO_TCP: sockdiag.Connected, unix.IPPROTO_UDP: sockdiag.Established} {
-		if !slices.ContainsFunc(gone, func(b abi.BackendKey) bool { return b.Protocol == protocol }) {
+func (s *socketServices) disconnect(gone []abi.BackendKey, protocol uint8) error {
+	if !slices.ContainsFunc(gone, func(b abi.BackendKey) bool { return b.Protocol == protocol }) {
+		return nil
+	}
+	sockets, err := s.clients(protocol)
+	errs := []error{err}
+	for _, socket := range sockets {
+		if !socket.Service.IsValid() || !slices.Contains(gone, peerOf(socket.Socket)) {
 			continue
 		}
-		sockets, err := sockdiag.List(protocol, states)
-		errs = append(errs, err)
-		for _, s := range sockets {
-			lost := slices.Contains(gone, peerOf(s))
-			if lost && protocol == unix.IPPROTO_UDP {
-				lost, err = services.hasLost(s)
-				errs = append(errs, err)
-			}
-			if lost {
-				errs = append(errs, s.Destroy())
-			}
+		goesOn := socket.Foreign
+		if protocol == unix.IPPROTO_UDP {
+			goesOn = s.serves(socket.Service, socket.Remote)
+		}
+		if !goesOn && s.err == nil {
+			errs = append(errs, socket.Destroy())
 		}
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, s.err)...)
 }
 
 // peerOf returns the address and port to which a socket is connected, as a backend without a set.

@@ -55,8 +55,8 @@ func TestCollectNATRemovesExpiredFlowsWithTheirLinks(t *testing.T) {
 	}
 	use, err := w.CollectNAT(t.Context())
 	countsLinks := err == nil && use.Assured.Used == 2 && use.Unassured.Used == 2
-	if !countsLinks || use.Forwarded.Used != 3 || use.Forwarded.Destination.String() != "10.0.2.5:80" {
-		t.Errorf("%+v, %v; want 2 links of an established flow, 2 of an opening one, and 3 ports", use, err)
+	if !countsLinks || use.Forwarded.Used != 2 || use.Forwarded.Destination.String() != "10.0.2.5:80" {
+		t.Errorf("%+v, %v; want 2 links of an established flow, 2 of an opening one, and 2 ports", use, err)
 	}
 	left, err := bpfmap.Rows[abi.NATKey, record.Link](t.Context(), "nat", links)
 	if counted := w.objs.OverflowUse().Links.Load(); err != nil || len(left) != 6 || counted != 6 {

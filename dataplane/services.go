@@ -56,6 +56,7 @@ type serviceState struct {
 	inside   bool // this process is in cgroup
 	beside   bool // serveContainers has detached what other clients need
 	unserved unservedState
+	hooked   map[int]uint64 // the rows of the map hooked, by interface number; nil: they are not known
 }
 
 func (x *serviceState) close() {

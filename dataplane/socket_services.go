@@ -3,119 +3,140 @@ package dataplane
 import (
 	"errors"
 	"fmt"
-	"io/fs"
+	"maps"
+	"net/netip"
 
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
+	"github.com/varve-net/varve/dataplane/internal/sockmap"
+	"github.com/varve-net/varve/internal/model/record"
 )
 
-// socketServices finds the service through which a UDP socket was connected. The programs in bpf/socket.c record that.
-type socketServices struct {
-	peers                                    *ebpf.Map // nil: the programs were never loaded
-	frontends, backends, sets, nodeAddresses *ebpf.Map
-	syncer                                   *Syncer
-	gone                                     map[abi.BackendKey]bool // the results of [Syncer.isGone]
+// SetContainers names the network namespaces of the containers that have the programs, by interface number. Their UDP
+// sockets are left to the translation of packets. Call it after [Dataplane.ServeServices].
+func (d *Dataplane) SetContainers(namespaces map[int]string) error {
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	x := &d.services
+	same := x.hooked != nil && maps.EqualFunc(x.hooked, namespaces, func(uint64, string) bool { return true })
+	if x.sockets == nil || same {
+		return nil
+	}
+	var errs []error
+	cookies, rows := map[int]uint64{}, map[uint64]uint8{}
+	for ifindex, path := range namespaces {
+		cookie, known := x.hooked[ifindex]
+		if !known {
+			var err error
+			cookie, err = sockmap.NetnsCookie(path)
+			if err != nil && !errors.Is(err, ErrNoNamespace) { // else the container has ended
+				errs = append(errs, err)
+				continue
+			}
+		}
+		cookies[ifindex], rows[cookie] = cookie, 1
+	}
+	if _, err := bpfmap.Sync("hooked", x.sockets.Maps()["hooked"], rows); err != nil {
+		return err
+	}
+	x.hooked = cookies
+	return errors.Join(errs...)
 }
 
+// socketServices finds the services that sockets were connected to, and their backends for UDP.
+type socketServices struct {
+	tcp, udp *ebpf.Map // `sockets` and `udp_peers` of bpf/socket.c
+	maps     map[string]*ebpf.Map
+	err      error // why a row could not be read
+}
+
+// openSocketServices returns nil if the programs at the socket are not loaded.
 func (d *Dataplane) openSocketServices() (*socketServices, error) {
-	peers, err := d.objs.OpenUDPPeers()
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("map udp_peers: %w", err)
+	d.node.Pins.Lock()
+	defer d.node.Pins.Unlock()
+	if d.services.sockets == nil {
+		return nil, nil
 	}
-	maps := d.objs.Maps()
-	return &socketServices{
-		peers, maps["frontends"], maps["backends"], maps["sets"], maps["node_addresses"], d.syncer, map[abi.BackendKey]bool{},
-	}, nil
+	own := d.services.sockets.Maps()
+	tcp, errTCP := own["sockets"].Clone()
+	udp, errUDP := own["udp_peers"].Clone()
+	s := &socketServices{tcp: tcp, udp: udp, maps: d.objs.Maps()}
+	if err := errors.Join(errTCP, errUDP); err != nil {
+		s.close()
+		return nil, fmt.Errorf("maps of sockets: %w", err)
+	}
+	return s, nil
 }
 
 func (s *socketServices) close() {
-	if s.peers != nil {
-		_ = s.peers.Close() // only read from
-	}
+	_ = errors.Join(s.tcp.Close(), s.udp.Close()) // only read from
 }
 
-// translation returns what a socket was connected to. The error is ebpf.ErrKeyNotExist if the programs do not know it.
-func (s *socketServices) translation(socket sockdiag.Socket) (through abi.Translation, err error) {
-	if s.peers == nil {
-		return through, ebpf.ErrKeyNotExist
+// clients returns the connected sockets of the calling thread's network namespace.
+func (s *socketServices) clients(protocol uint8) ([]sockdiag.Client, error) {
+	if protocol == unix.IPPROTO_UDP {
+		return sockdiag.UDPClients(s.udp)
 	}
-	err = s.peers.Lookup(socket.Cookie(), &through)
-	return through, err
+	return sockdiag.TCPClients(s.tcp)
 }
 
-// frontend returns the frontend for clients on this node. With nodePort, any address counts as that of a node.
-func (s *socketServices) frontend(a abi.Addr, port [2]byte, nodePort bool) (f abi.FrontendValue, err error) {
-	key := abi.FrontendKey{Addr: a, PortBE: port, Protocol: unix.IPPROTO_UDP, Scope: abi.ScopeInside}
-	if err = s.frontends.Lookup(&key, &f); nodePort && errors.Is(err, ebpf.ErrKeyNotExist) {
+func (s *socketServices) find(name string, key, value any) bool {
+	err := s.maps[name].Lookup(key, value)
+	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
+		s.err = fmt.Errorf("map %s: %w", name, err)
+	}
+	return err == nil
+}
+
+// set returns the set of a frontend for clients on this node, or 0. With nodePort, any address counts as that of a node.
+func (s *socketServices) set(at netip.AddrPort, nodePort bool) uint64 {
+	var f abi.FrontendValue
+	key := abi.FrontendKey{Addr: abi.AddrFrom(at.Addr()), PortBE: portBE(at), Protocol: unix.IPPROTO_UDP, Scope: abi.ScopeInside}
+	if !s.find("frontends", &key, &f) && nodePort {
 		key.Addr = abi.EveryNodeAddress6
-		if a.Addr().Is4() {
+		if at.Addr().Is4() {
 			key.Addr = abi.EveryNodeAddress4
 		}
-		err = s.frontends.Lookup(&key, &f)
+		s.find("frontends", &key, &f)
 	}
-	return f, err
+	return f.Set
 }
 
-// hasMissed reports whether a socket is connected to the address of a service that has backends, and not to one of them.
-func (s *socketServices) hasMissed(socket sockdiag.Socket) (bool, error) {
-	peer := peerOf(socket)
-	if through, err := s.translation(socket); err == nil && through.Used != 0 { // else it has no translation
-		return false, nil
-	}
-	own := peer.Addr.Addr().IsLoopback() || s.nodeAddresses.Lookup(&peer.Addr, new(abi.NodeAddress)) == nil
-	f, err := s.frontend(peer.Addr, peer.PortBE, own)
-	if err == nil {
-		err = s.sets.Lookup(&f.Set, new(abi.SetValue))
-	}
-	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-		return false, fmt.Errorf("service %s of a socket: %w", peer.Addr.Addr(), err)
-	}
-	return err == nil, nil
+// isFrontend reports whether the programs would translate an address.
+func (s *socketServices) isFrontend(at netip.AddrPort) bool {
+	addr := abi.AddrFrom(at.Addr())
+	var node abi.Tunnel
+	isOwn := at.Addr().IsLoopback() || s.find("node_addresses", &addr, new(abi.NodeAddress))
+	isNode := s.find("tunnels", &abi.IPCacheLPMKey{PrefixLen: fullLength, Addr: addr}, &node) && node.Flags&abi.TunnelNode != 0
+	return s.set(at, isOwn || isNode) != 0
 }
 
-// hasLost reports whether a socket was connected to its peer through a service that no longer uses this backend. If
-// the programs know nothing of the socket, it reports whether the peer is gone.
-func (s *socketServices) hasLost(socket sockdiag.Socket) (bool, error) {
-	peer := peerOf(socket)
-	through, err := s.translation(socket)
-	switch {
-	case errors.Is(err, ebpf.ErrKeyNotExist):
-		if _, known := s.gone[peer]; !known {
-			s.gone[peer] = s.syncer.isGone(peer)
-		}
-		return s.gone[peer], nil
-	case err != nil:
-		return false, fmt.Errorf("map udp_peers: %w", err)
-	case through.Used == 0:
-		return false, nil
-	}
-	var backend abi.BackendValue
-	frontend, err := s.frontend(through.Service, through.ServicePortBE, true)
-	if err == nil {
-		peer.Set = frontend.Set
-		err = s.backends.Lookup(&peer, &backend)
-	}
-	if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
-		return false, fmt.Errorf("service %s of a socket: %w", through.Service.Addr(), err)
-	}
+// serves reports whether a service's datagrams may stay with a backend.
+func (s *socketServices) serves(service, backend netip.AddrPort) bool {
+	var row abi.BackendValue
 	var set abi.SetValue
-	return err != nil || (s.sets.Lookup(&frontend.Set, &set) == nil && passesOver(backend.Tier, set.Tier)), nil
-}
-
-// isGone reports whether no service has a backend, and no endpoint or node has its address.
-func (s *Syncer) isGone(b abi.BackendKey) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.have == nil || s.hasAddr(b.Addr) {
+	key := abi.BackendKey{Set: s.set(service, true), Addr: abi.AddrFrom(backend.Addr()), PortBE: portBE(backend), Protocol: unix.IPPROTO_UDP}
+	if !backend.IsValid() || !s.find("backends", &key, &row) {
 		return false
 	}
-	for k := range s.have.plain[backendsIndex] {
-		if backendOf(k) == b {
-			return false
-		}
+	return !s.find("sets", &key.Set, &set) || !passesOver(row.Tier, set.Tier)
+}
+
+// choose returns the backend of a service for a socket. It is not valid if there is none.
+func (s *socketServices) choose(service netip.AddrPort, cookie uint64) netip.AddrPort {
+	var set abi.SetValue
+	var slot abi.SlotValue
+	key := abi.SlotKey{Set: s.set(service, true)}
+	if !s.find("sets", &key.Set, &set) || set.Count == 0 {
+		return netip.AddrPort{}
 	}
-	return true
+	key.Index = uint32(cookie % uint64(set.Count))
+	if !s.find("slots", &key, &slot) {
+		return netip.AddrPort{}
+	}
+	return record.End(slot.Addr, slot.PortBE)
 }

@@ -3,7 +3,6 @@ package dataplane
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -14,7 +13,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/dataplane/internal/tracked"
 )
 
@@ -110,53 +108,4 @@ func (d *Dataplane) hostFlows() (map[abi.NATKey]bool, error) {
 		})
 	})
 	return flows, err
-}
-
-// DisconnectEarlySockets closes the node's own UDP sockets that were connected to the address of a service before the
-// service existed, once it has a backend. Nothing translates their packets, so their clients must connect again.
-func (d *Dataplane) DisconnectEarlySockets() error {
-	d.node.Pins.Lock()
-	attached := d.services.cgroup != ""
-	d.node.Pins.Unlock()
-	if !attached {
-		return nil
-	}
-	services, err := d.openSocketServices()
-	if err != nil {
-		return err
-	}
-	defer services.close()
-	var early []sockdiag.Socket
-	err = d.node.Do(func() error {
-		sockets, err := sockdiag.List(unix.IPPROTO_UDP, sockdiag.Established)
-		for _, s := range sockets {
-			missed, failed := services.hasMissed(s)
-			err = errors.Join(err, failed)
-			if missed {
-				early = append(early, s)
-			}
-		}
-		return err
-	})
-	if len(early) == 0 {
-		return err
-	}
-	flows, failed := d.hostFlows()
-	if failed != nil {
-		return errors.Join(err, failed)
-	}
-	served := map[abi.NATKey]bool{} // by kube-proxy
-	for k := range flows {
-		k.Src = abi.Addr{}
-		served[k] = true
-	}
-	return errors.Join(err, d.node.Do(func() (err error) {
-		for _, s := range early {
-			peer := peerOf(s)
-			if !served[abi.NATKey{Dst: peer.Addr, SrcPortBE: portBE(s.Local), DstPortBE: peer.PortBE, Protocol: s.Protocol}] {
-				err = errors.Join(err, s.Destroy())
-			}
-		}
-		return err
-	}))
 }

@@ -51,6 +51,7 @@ type Config struct {
 	Sources    []Source
 	Encrypted  Encrypted
 	Guard      Guard
+	Detours    []Detour
 	// ByPrograms: BPF programs masquerade instead of the rules, and can track this many
 	// connections. 0: the rules masquerade.
 	ByPrograms int
@@ -294,8 +295,10 @@ func (r *Rules) inNetns(fn func(*nftables.Conn) error) error {
 			done <- fn(nil)
 			return
 		}
-		// A table is written in one message, which can list all nodes.
-		conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetWriteBuffer(8 << 20) }))
+		// A table is written in one message, which can list all nodes. The kernel answers each of its rules at once.
+		conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error {
+			return errors.Join(c.SetWriteBuffer(8<<20), c.SetReadBuffer(16<<20))
+		}))
 		if err != nil {
 			done <- fmt.Errorf("nftables: %w", err)
 			return

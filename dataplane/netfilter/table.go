@@ -113,6 +113,10 @@ func writeTable(conn *nftables.Conn, c Config) error {
 			}
 		}
 	}
+	if len(c.Detours) > 0 {
+		addDetours(chain("detours", nftables.ChainTypeNAT, nftables.ChainHookOutput, beforeDNAT),
+			chain("former_backends", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, beforeDNAT), c.Detours)
+	}
 	if err := addGuard(conn, table, c); err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func answeredBy(conn net.Conn, want string) error {
 	return err
 }
 
-// A connected UDP socket loses a backend that has left its service. Sockets of other services stay, and so do those that
+// A connected UDP socket leaves a backend that has left its service. Sockets of other services stay, and so do those that
 // were connected to the backend itself.
 func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // it moves its process into a cgroup
 	c := newCast(t)
@@ -66,9 +66,13 @@ func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // 
 	disconnected := func(conns []net.Conn) {
 		t.Helper()
 		for _, conn := range conns {
-			c.Eventually(fmt.Sprint("an error at ", conn.RemoteAddr()), func(context.Context) error {
-				if _, err := conn.Write([]byte("who")); err == nil {
-					return fmt.Errorf("%s is still connected", conn.RemoteAddr())
+			c.Eventually(fmt.Sprint("no answer at ", conn.RemoteAddr()), func(context.Context) error {
+				if _, err := conn.Write([]byte("who")); err != nil {
+					return nil
+				}
+				c.Must(conn.SetReadDeadline(time.Now().Add(time.Second)))
+				if _, err := conn.Read(make([]byte, 16)); err == nil {
+					return fmt.Errorf("%s still answers", conn.RemoteAddr())
 				}
 				return nil
 			})
@@ -76,9 +80,8 @@ func TestConnectedUDPFollowsTheService(t *testing.T) { //nolint:paralleltest // 
 	}
 	allAnswered(moved, "b1")
 	selecting("moves", 80, "b2")
-	disconnected(moved)
-	if err := answeredBy(c.connectUDP("10.96.0.80:80"), "b2"); err != nil {
-		t.Error(err)
+	for _, conn := range moved {
+		c.Eventually("the next backend", func(context.Context) error { return answeredBy(conn, "b2") })
 	}
 	allAnswered(shared, "b1")
 	c.Varve(c.machine, "service", "delete", "shares")

@@ -96,15 +96,6 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 			return nil
 		})
 	}
-	disconnected := func(what string, conn net.Conn) {
-		t.Helper()
-		c.Eventually(what+" gets an error", func(context.Context) error {
-			if _, err := conn.Write([]byte("who")); !errors.Is(err, unix.ECONNABORTED) && !errors.Is(err, unix.EDESTADDRREQ) {
-				return fmt.Errorf("it is still connected: %w", err)
-			}
-			return nil
-		})
-	}
 	var unconnected, ofNode net.Conn
 	c.Must(c.cgroup.Do(func() error {
 		return errors.Join(
@@ -121,17 +112,20 @@ func TestUDPFindsAServingBackend(t *testing.T) { //nolint:paralleltest // it mov
 	waiting := c.connectUDP(at)
 	publish("{addresses: [10.244.0.11]}")
 	connected := c.connectUDP(at)
+	var lateOfNode net.Conn
+	c.Must(c.cgroup.Do(func() error {
+		return c.host.Do(func() (err error) { lateOfNode, err = new(net.Dialer).DialContext(t.Context(), "udp4", at); return err })
+	}))
+	defer lateOfNode.Close()
 	following := map[string]net.Conn{
 		"a socket older than the service": early, "one older than its backend": waiting, "an unconnected one": unconnected,
+		"an old socket of the node": ofNode, "a connected socket": connected, "a connected socket of the node": lateOfNode,
 	}
 	for what, conn := range following {
 		reaches(what, conn, "b1")
 	}
-	disconnected("an old socket of the node", ofNode)
-	reaches("a connected socket", connected, "b1")
 	publish("{addresses: [10.244.0.11], conditions: {ready: false, serving: false}}", "{addresses: [10.244.0.12]}")
 	for what, conn := range following {
 		reaches(what, conn, "b2")
 	}
-	disconnected("a connected socket", connected)
 }

@@ -37,6 +37,7 @@ func (s *Services) followAddresses() {
 	err := errors.Join(s.Kernel.SetEntry(entry(v, s.Node)), s.Kernel.SetServiceAddresses(addresses(v)), s.Kernel.DisconnectEarlySockets())
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	err = errors.Join(err, s.Kernel.SetContainers(s.containers))
 	if err != nil && s.refuseErr == nil {
 		s.Logger.Error("clients that cannot be served may get no error", "error", err)
 	}

@@ -65,6 +65,7 @@ type Kernel interface {
 	GuardNewInterfaces() error
 	SetServiceAddresses(map[netip.Addr]bool) error
 	SetEntry(datapath.Entry) error
+	SetContainers(namespaces map[int]string) error
 	DisconnectEarlySockets() error
 	GoneBackends() ([]abi.BackendKey, error)
 	Disconnect(gone []abi.BackendKey, containers []string) error
@@ -85,6 +86,7 @@ type Services struct {
 
 	changed chan struct{}         // interfaces or addresses may have changed
 	moved   chan struct{}         // the frontends, the nodes or the announcements have changed
+	swapped chan struct{}         // the backends have changed
 	gone    chan []abi.BackendKey // has at most one element, with all removed backends that were not handled yet
 
 	mu       sync.Mutex
@@ -96,12 +98,14 @@ type Services struct {
 	guardErr error // the reason if these policies are not enforced at all interfaces
 	err      error // the reason if some clients cannot reach services
 
-	followed  bool // Follow has run
-	inForce   fsm.View
-	host      abi.EndpointValue // the node's own row in force; zero: no policy selects it
-	frontends log.Hash          // their digest
-	rows      int               // frontends and ranges of other nodes
-	refuseErr error             // from followAddresses
+	followed   bool // Follow has run
+	inForce    fsm.View
+	containers map[int]string    // their network namespaces, by interface number
+	host       abi.EndpointValue // the node's own row in force; zero: no policy selects it
+	frontends  log.Hash          // their digest
+	backends   log.Hash          // the same
+	rows       int               // frontends and ranges of other nodes
+	refuseErr  error             // from followAddresses
 }
 
 // New returns a part that has attached nothing yet.
@@ -111,6 +115,7 @@ func New(c Config) *Services {
 		local:   endpoint.NewLocal(c.Node),
 		changed: make(chan struct{}, 1),
 		moved:   make(chan struct{}, 1),
+		swapped: make(chan struct{}, 1),
 		gone:    make(chan []abi.BackendKey, 1),
 	}
 	s.probe.Tables, s.probe.Translated, s.probe.Logger = c.Tables, c.Kernel.ServesOwnSockets, c.Logger
@@ -215,12 +220,27 @@ func (s *Services) Follow(_ context.Context, now part.InForce) {
 	if (!s.serving && needed) || (s.serving && wider) {
 		s.attach()
 	}
+	s.containers = map[int]string{}
+	for _, e := range s.local.Of(now.View) {
+		ifindex, connected := now.Interfaces[e.ID]
+		if connected && e.Netns != "" {
+			s.containers[ifindex] = e.Netns
+		}
+	}
+	if err := s.Kernel.SetContainers(s.containers); err != nil {
+		timing.Wake(s.moved) // followAddresses tries again, and reports it
+	}
 	before, first := s.inForce, !s.followed
 	s.inForce, s.followed = now.View, true
 	s.rows = projections.FrontendMap.In(t).Len() + projections.TunnelMap.In(t).Len()
 	if digest := projections.FrontendMap.In(t).Digest(); digest != s.frontends || (s.serving && entryMayDiffer(before, now.View)) {
 		s.frontends = digest
 		timing.Wake(s.moved)
+	}
+	digest := projections.BackendMap.In(t).Digest()
+	if digest != s.backends {
+		s.backends = digest
+		timing.Wake(s.swapped)
 	}
 	var host abi.EndpointValue
 	row, selected := t.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
@@ -351,6 +371,10 @@ func (s *Services) run(ctx context.Context) {
 			s.followAddresses()
 		case <-s.moved:
 			s.followAddresses()
+		case <-s.swapped:
+			if err := s.Kernel.DisconnectEarlySockets(); err != nil {
+				timing.Wake(s.moved) // followAddresses tries again, and reports it
+			}
 		}
 	}
 }

@@ -232,6 +232,7 @@ struct bpf_sk_lookup {
 
 /* The key of a socket look-up. The given size says which of the two members is used. */
 enum { /* values of bpf_sock.state */
+	SOCKET_TIME_WAIT = 6,
 	SOCKET_LISTEN = 10,
 };
 

@@ -85,6 +85,9 @@ struct ct_side {
 	(1U << 27)	       /* to the proxy for requests; src_identity is that of `origins`     \
 				*/
 #define CT_TOO_LONG (1U << 28) /* a fragment from the tunnel has not fitted its container */
+#define CT_STREAM (1U << 29)   /* without a handshake: it has had packets in more than one second */
+#define CT_FOREIGN                                                                                 \
+	(1U << 30) /* the backend is no container and no node, so nothing shows its end */
 
 /* The flags that a verdict replaces. */
 #define CT_VERDICT                                                                                 \

@@ -118,7 +118,7 @@ struct translation {
 struct socket_value {
 	struct translation translation[SOCKET_TRANSLATIONS];
 	__u32 serial;
-	__u32 pad;
+	__u32 foreign; /* the newest backend is one as for CT_FOREIGN */
 };
 
 /* An address of the node at which node ports can be reached. */

@@ -90,6 +90,17 @@ static __noinline bool is_lost(const struct packet *p)
 	       bpf_map_lookup_elem(&service_ips, &to) && !is_host_flow(p);
 }
 
+/* Ends the flow that p's addresses had before the service existed. It would take p's successors. */
+static __noinline void end_untranslated(const struct packet *p)
+{
+	struct ct_value *ct = ct_of(p);
+
+	if (!ct || (ct->flags & CT_SERVICE))
+		return;
+	set_bits(&ct->flags, CT_UNJUDGED);
+	ct->expires = now_seconds();
+}
+
 /*
  * If p, which leaves a container, goes to a service, it replaces the destination with a
  * backend. It returns RESULT_TO_BACKEND, a verdict, or RESULT_CONTINUE if p is unchanged.
@@ -118,6 +129,8 @@ __noinline enum result to_service(struct __sk_buff *skb, struct packet *p, bool 
 					       RESULT_CONTINUE;
 		} else if (!client_open(skb, p, f)) {
 			return client_refused(skb, p, REASON_NO_BACKEND);
+		} else if (tracked) {
+			end_untranslated(p);
 		}
 		ct = nat_entering(p, NAT_FROM_CLIENT);
 	}

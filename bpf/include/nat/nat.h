@@ -119,27 +119,48 @@ static __always_inline bool nat_may_open(const struct packet *p)
 }
 
 /*
- * Reports whether a flow keeps its backend. A connection keeps it as long as the backend's
- * address belongs to someone, even if the backend has left the service. A new connection
- * gets a backend that is in use, because the client may have used the port before. A SYN does not
- * replace an established connection: if its sender has lost that, it resets the receiver's answer.
- * But with direct server return, this node does not see a backend's RST.
+ * Returns the set to which the frontend of the request p leads now. flags are those of its record.
+ * Global, so verified only once.
+ */
+__noinline __u64 present_set(const struct packet *p, __u32 flags)
+{
+	const struct service_config *cfg = service_config_get();
+	struct frontend_key key = { .scope = flags & CT_SERVICE ? SCOPE_INSIDE : SCOPE_OUTSIDE };
+	const struct frontend_value *f;
+
+	if (!p || !cfg)
+		return NAT_NOBODY;
+	__builtin_memcpy(key.addr, p->dst.b, 16);
+	key.port = p->dst_port;
+	key.protocol = p->protocol;
+	f = frontend_find(&key, cfg, true);
+	return f ? f->set : NAT_NOBODY;
+}
+
+/*
+ * Reports whether a flow keeps its backend. A connection keeps it as long as the backend may still
+ * run, even if it has left the service. UDP follows its frontend to another service. A new
+ * connection gets a backend that is in use, because the client may have used the port before. A SYN
+ * does not replace an established connection: if its sender has lost that, it resets the receiver's
+ * answer. But with direct server return, this node does not see a backend's RST.
  */
 static __noinline bool nat_goes_on(const struct packet *p, const struct ct_value *ct)
 {
 	bool opens = nat_may_open(p) && (!tcp_established(ct, p) || (ct->flags & CT_DIRECT));
-	union addr backend = *(const union addr *)ct->backend; /* a key must be on the stack */
+	bool answers_from_outside = !(~ct->flags & (CT_FOREIGN | CT_SEEN_REPLY));
 	__u64 set = nat_set(p, ct);
 	const struct backend_value *b;
 	const struct set_value *s;
 
 	if (!set)
 		return true;
-	if (!opens && set != NAT_NOBODY && bpf_map_lookup_elem(&ipcache, &backend))
+	if (!opens && set != NAT_NOBODY && (answers_from_outside || is_member(ct->backend)))
 		return true;
 	if (ct_reopens(ct, p))
 		return false;
-	b = backend_find(set, backend.b, ct->backend_port, p->protocol);
+	if (p->protocol == PROTO_UDP && set != NAT_NOBODY && !(p->flags & PKT_RELATED))
+		set = present_set(p, ct->flags);
+	b = backend_find(set, ct->backend, ct->backend_port, p->protocol);
 	if (!b || !opens || (p->protocol == PROTO_UDP && b->tier < TIER_SILENT))
 		return b;
 	s = bpf_map_lookup_elem(&sets, &set);

@@ -40,6 +40,8 @@ static __always_inline struct ct_value *nat_blank(struct scratch *s, const struc
 	ct->service_port = plan->first.dst;
 	ct->first_port = plan->first.src;
 	ct->set = plan->set;
+	if (is_stranger(ct->backend))
+		ct->flags |= CT_FOREIGN;
 	if (plan->flags & CT_SERVICE)
 		ct->side[src & 1].ifindex = p->ifindex; /* its holder */
 	return ct;
@@ -132,7 +134,7 @@ __noinline bool nat_open(struct __sk_buff *skb, struct packet *p, struct nat_pla
 		}
 		if (p->protocol == PROTO_SCTP) /* its ports cannot be changed */
 			break;
-		p->src_port = any_user_port();
+		p->src_port = port_like(plan->first.src);
 	}
 	done = ct && nat_hide_client(skb, p, ct, plan) && link_request(p, ct);
 	if (ct && !done)
@@ -145,14 +147,19 @@ __noinline bool nat_open(struct __sk_buff *skb, struct packet *p, struct nat_pla
 
 /*
  * Reports whether the replies to p, which is not for a service, would get a service's address: the
- * client uses the same backend and port through one. A record of a connection that has ended
- * expires.
+ * client uses the same backend and port through one. For a client outside, they would also get the
+ * node's address if p's receiver has opened a masqueraded flow with these ports. A record of a
+ * connection that has ended expires.
  */
 static __always_inline bool answers_taken(const struct packet *p, __u32 kind)
 {
 	struct ct_value *ct = ct_of(p);
+	bool masqueraded;
 
-	if (!ct || !(ct->flags & kind) || ct_src_side(p) != nat_client(ct))
+	if (!ct)
+		return false;
+	masqueraded = kind == CT_SERVED && (ct->flags & (CT_SNAT | CT_REQUESTED)) == CT_SNAT;
+	if (ct_src_side(p) == nat_client(ct) ? !(ct->flags & kind) : !masqueraded)
 		return false;
 	if (ct_goes_on(ct, p))
 		return true;

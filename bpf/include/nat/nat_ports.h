@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
  * Gives a flow that leaves the node a port of the node's address. It gets one from a range that the
- * host's sockets do not use, or any other port if that range is crowded.
+ * host's sockets do not use, or any other port if that range is crowded. As with Linux, a
+ * privileged port stays privileged, and a masqueraded flow may keep its own.
  */
 #pragma once
 
@@ -11,8 +12,9 @@
 #define NAT_NEAR_TRIES 8 /* how many ports of the range are tried before a flow gets any port */
 #define NAT_TRIES 128	 /* with 90 % of all ports taken, about one flow in 300,000 finds none */
 /* In the second half of its tries, a flow takes the port of a short one that is idle so long. */
-#define NAT_IDLE_SECONDS 30  /* as in Linux's conntrack */
-#define FIRST_USER_PORT 1024 /* servers may trust lower ones */
+#define NAT_IDLE_SECONDS 30	   /* as in Linux's conntrack */
+#define FIRST_USER_PORT 1024	   /* servers may trust lower ones */
+#define FIRST_EPHEMERAL_PORT 32768 /* Linux's default */
 
 static __always_inline __be16 nat_any_port(const struct service_config *cfg)
 {
@@ -53,15 +55,17 @@ static __always_inline const __u8 *nat_node(const struct service_config *cfg,
 }
 
 /*
- * Reports whether a flow without a handshake has not gone on after its reply, and is idle. Whoever
- * sets a longer lifetime than the default expects late replies.
+ * Reports whether a connection only waits out TIME_WAIT, or whether a flow without a handshake has
+ * not gone on after its reply, and is idle. Whoever sets a longer lifetime than the default expects
+ * late replies.
  */
 static __always_inline bool may_lose_port(const struct ct_value *ct, __u8 protocol)
 {
 	const struct config *cfg = config_get();
 
-	return cfg && !has_connections(protocol) && !(ct->flags & CT_ASSURED) &&
-	       cfg->other_seconds <= 2 * NAT_IDLE_SECONDS &&
+	if (has_connections(protocol))
+		return ct_only_waits(ct);
+	return cfg && !(ct->flags & CT_ASSURED) && cfg->other_seconds <= DATAGRAM_SECONDS &&
 	       ct->expires - now_seconds() + NAT_IDLE_SECONDS <= cfg->other_seconds;
 }
 
@@ -99,16 +103,29 @@ taken:
 	return false;
 }
 
-static __always_inline __be16 any_user_port(void)
+static __always_inline __be16 port_among(__u32 first, __u32 end)
 {
-	return bpf_htons(FIRST_USER_PORT +
-			 ((__u64)bpf_get_prandom_u32() * (65536 - FIRST_USER_PORT) >> 32));
+	return bpf_htons(first + ((__u64)bpf_get_prandom_u32() * (end - first) >> 32));
+}
+
+static __always_inline bool is_privileged(__be16 port)
+{
+	return bpf_ntohs(port) < FIRST_USER_PORT;
+}
+
+/* Returns any port from the range that Linux would replace a port from (nf_nat_core.c). */
+static __always_inline __be16 port_like(__be16 port)
+{
+	if (!is_privileged(port))
+		return port_among(FIRST_USER_PORT, 65536);
+	return bpf_ntohs(port) < 512 ? port_among(1, 512) : port_among(600, FIRST_USER_PORT);
 }
 
 enum host_socket {
 	HOST_NO_SOCKET,
 	HOST_LISTENS,
-	HOST_CONNECTED
+	HOST_CONNECTED,
+	HOST_TIME_WAIT
 };
 
 /*
@@ -122,7 +139,7 @@ __noinline enum host_socket host_socket(struct __sk_buff *skb, const struct pack
 	struct bpf_sock_tuple tuple = {};
 	__u32 size = sizeof(tuple.ipv6);
 	struct bpf_sock *sk;
-	bool listens;
+	__u32 state;
 
 	if (!p || !remote || !local || (p->protocol != PROTO_TCP && p->protocol != PROTO_UDP))
 		return HOST_NO_SOCKET;
@@ -148,9 +165,11 @@ __noinline enum host_socket host_socket(struct __sk_buff *skb, const struct pack
 	sk = bpf_skc_lookup_tcp(skb, &tuple, size, BPF_F_CURRENT_NETNS, 0);
 	if (!sk)
 		return HOST_NO_SOCKET;
-	listens = sk->state == SOCKET_LISTEN;
+	state = sk->state;
 	bpf_sk_release(sk);
-	return listens ? HOST_LISTENS : HOST_CONNECTED;
+	if (state == SOCKET_TIME_WAIT)
+		return HOST_TIME_WAIT;
+	return state == SOCKET_LISTEN ? HOST_LISTENS : HOST_CONNECTED;
 }
 
 /* How nat_source() chooses a port. */
@@ -158,6 +177,18 @@ __noinline enum host_socket host_socket(struct __sk_buff *skb, const struct pack
 #define PORT_WIDE 2U   /* outside the range too */
 #define PORT_OWN 4U    /* the flow is the host's, so a socket has its port */
 #define PORT_KEPT 8U   /* only the port that the flow has */
+#define PORT_SAME 16U  /* that port first */
+
+/*
+ * Returns PORT_SAME if p's program may depend on its port. Other programs masquerade too, and the
+ * ports that they have kept are not known here. So a connection from an ephemeral port avoids them.
+ */
+static __always_inline __u32 port_wish(const struct packet *p)
+{
+	bool chosen = p->protocol == PROTO_TCP && bpf_ntohs(p->src_port) < FIRST_EPHEMERAL_PORT;
+
+	return chosen || p->protocol == PROTO_UDP ? PORT_SAME : 0;
+}
 
 /* Returns the port for a try of nat_source(). Global, so verified once and not for every try. */
 __noinline int nat_try_port(const struct packet *p, int try, __u32 how)
@@ -167,13 +198,19 @@ __noinline int nat_try_port(const struct packet *p, int try, __u32 how)
 
 	if (!p || !cfg)
 		return 0;
+	if (!try && (how & PORT_SAME) && p->src_port)
+		return p->src_port;
+	if ((how & PORT_WIDE) && try < 2 * NAT_NEAR_TRIES && !is_icmp(p) &&
+	    is_privileged(p->src_port))
+		return port_like(p->src_port);
 	if (!try && (nat_is_port(cfg, p->src_port) || (how & PORT_KEPT)))
 		port = p->src_port;
 	else if (cfg->nat_port_max < cfg->nat_port_min || (how & PORT_KEPT))
 		return 0;
 	else
-		port = try < NAT_NEAR_TRIES || !(how & PORT_WIDE) ? nat_any_port(cfg) :
-								    any_user_port();
+		port = try < NAT_NEAR_TRIES || !(how & PORT_WIDE) ?
+			       nat_any_port(cfg) :
+			       port_among(FIRST_USER_PORT, 65536);
 	return (how & PORT_SHARED) && nat_is_port(cfg, port) ? nat_share(cfg, &p->src, port) : port;
 }
 
@@ -217,7 +254,10 @@ __noinline bool nat_masquerade(struct __sk_buff *skb, const struct packet *p,
 	return p && nat_source(skb, p, ct_claim(p, ct_of(p), 0), node, how);
 }
 
-/* Reports whether the replies to p would go to another client, which has got p's port. */
+/*
+ * Reports whether the replies to p would go elsewhere: to another client, which has got p's port,
+ * or to the backend that p's receiver uses at that port.
+ */
 static __noinline bool port_is_lent(const struct packet *p)
 {
 	struct nat_key key
@@ -231,6 +271,9 @@ static __noinline bool port_is_lent(const struct packet *p)
 	key.dst_port = p->src_port;
 	link = bpf_map_lookup_elem(&nat, &key);
 	ct = link ? link_target(&key, link) : 0;
+	if (ct && ct->set &&
+	    nat_asks(ct, key.src, key.dst, (struct ports){ key.src_port, key.dst_port }))
+		return ct->backend_port != p->src_port || !is_addr(&p->src, ct->backend);
 	return ct && ct->node_port == p->src_port && is_addr(&p->src, ct->node) &&
 	       !(ct->client_port == p->src_port && is_addr(&p->src, ct->client));
 }

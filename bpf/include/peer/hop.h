@@ -214,6 +214,37 @@ static __always_inline bool hop_back(struct __sk_buff *skb, const union addr *to
 	return is_arrival(skb, hop, by_mac);
 }
 
+#define FIB_LOOKUP_OUTPUT 2 /* only routes through the given interface */
+
+/*
+ * Reports whether the default route leads to an IPv4 address, and skb has come from the router of
+ * another default route. A sender whose own link has failed uses that one. Global, so verified only
+ * once.
+ */
+__noinline bool from_backup(struct __sk_buff *skb, __be32 sender)
+{
+	struct bpf_fib_lookup way = { .family = AF_INET, .ifindex = skb->ifindex, .tot_len = 1 };
+	union addr to = { .w = { 0, 0, V4_MAPPED, sender } };
+	const struct hop *hop = hop_to(skb, &to);
+	const struct ethernet *eth;
+	__u8 router[6] __attribute__((aligned(4)));
+	__be32 via;
+
+	if (!hop || !has_route(hop->err))
+		return false;
+	via = hop->via;
+	to = far_away(&to);
+	hop = hop_to(skb, &to);
+	if (!hop || !has_route(hop->err) || hop->via != via)
+		return false;
+	way.ipv6_dst[0] = to.w[3];
+	if (bpf_fib_lookup(skb, &way, sizeof(way), FIB_LOOKUP_OUTPUT))
+		return false;
+	__builtin_memcpy(router, way.dmac, sizeof(router));
+	eth = packet_start(skb);
+	return (void *)(eth + 1) <= packet_end(skb) && mac_equal(eth->src, router);
+}
+
 /*
  * Sends a packet to a hop. Once a second the kernel writes the MAC addresses, so that it
  * notices if the neighbour has changed.

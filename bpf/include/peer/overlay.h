@@ -97,6 +97,12 @@ static __noinline const struct tunnel *tunnel_find(const union addr *a)
 	return bpf_map_lookup_elem(&tunnels, &key);
 }
 
+/* Reports whether an address is outside the cluster, and in no node's range. */
+static __noinline bool is_stranger(const __u8 *addr)
+{
+	return !is_member(addr) && !tunnel_find((const union addr *)addr);
+}
+
 /* Returns an address of the node of a routed container, or NULL. */
 static __noinline const union addr *routed_node(const union addr *a)
 {

@@ -274,14 +274,45 @@ static __always_inline bool ct_goes_on(const struct ct_value *ct, const struct p
 	return !ct_expired(ct, now_seconds()) && !ct_reopens(ct, p);
 }
 
+/* Lifetimes of Linux's conntrack, and the default of other_seconds. */
+#define TIME_WAIT_SECONDS 120
+#define STREAM_SECONDS 120
+#define DATAGRAM_SECONDS 60
+
+/* Returns the lifetime of a flow without a handshake. A setting below the default holds for all. */
+static __always_inline __u32 datagram_seconds(const struct config *cfg, __u32 flags)
+{
+	__u32 seconds = cfg->other_seconds;
+
+	if (~flags & (CT_STREAM | CT_SEEN_REPLY))
+		return seconds;
+	return seconds >= DATAGRAM_SECONDS && seconds < STREAM_SECONDS ? STREAM_SECONDS : seconds;
+}
+
+/* Reports whether a closed connection keeps its translated port for the server's TIME_WAIT. */
+static __always_inline bool ct_waits(const struct config *cfg, const struct ct_value *ct)
+{
+	return (ct->flags & CT_SNAT) && cfg->tcp_closing_seconds < TIME_WAIT_SECONDS &&
+	       !((ct->side[0].tcp | ct->side[1].tcp) & CT_TCP_RST);
+}
+
+/* Reports whether such a record would be gone by now without its port. */
+static __always_inline bool ct_only_waits(const struct ct_value *ct)
+{
+	const struct config *cfg = config_get();
+
+	return cfg && tcp_ended(ct->side[0].tcp, ct->side[1].tcp) && ct_waits(cfg, ct) &&
+	       ct->expires - now_seconds() + cfg->tcp_closing_seconds <= TIME_WAIT_SECONDS;
+}
+
 /* Returns the seconds that a record lasts without packets. */
 static __always_inline __u32 ct_lifetime(const struct config *cfg, const struct ct_value *ct,
 					 __u8 protocol)
 {
 	if (!has_connections(protocol))
-		return cfg->other_seconds;
+		return datagram_seconds(cfg, ct->flags);
 	if (tcp_ended(ct->side[0].tcp, ct->side[1].tcp))
-		return cfg->tcp_closing_seconds;
+		return ct_waits(cfg, ct) ? TIME_WAIT_SECONDS : cfg->tcp_closing_seconds;
 	/* A translation takes a port, so it needs the whole handshake. */
 	if (ct->flags & (CT_REQUESTED | CT_SNAT | CT_ONE_WAY))
 		return ct_established(ct) ? cfg->tcp_established_seconds : cfg->tcp_syn_seconds;
@@ -345,6 +376,8 @@ __noinline int ct_note(struct ct_value *ct, __u8 protocol, __u32 side, __u8 seen
 	if (!ct || !cfg)
 		return 0;
 	news = ct_news(ct->flags, protocol, side, seen);
+	if (protocol == PROTO_UDP && ct->expires != now + cfg->other_seconds)
+		news |= ~ct->flags & CT_STREAM;
 	if (news)
 		set_bits(&ct->flags, news);
 	ct_add_tcp(ct, side, seen);
@@ -404,6 +437,6 @@ static __always_inline void ct_touch(struct ct_value *ct, const struct packet *p
 				     const struct config *cfg, __u32 side, __u32 flags, __u32 now)
 {
 	if (p->protocol != PROTO_UDP || (p->flags & PKT_RELATED) ||
-	    ct_news(flags, PROTO_UDP, side, 0) || ct->expires != now + cfg->other_seconds)
+	    ct_news(flags, PROTO_UDP, side, 0) || ct->expires != now + datagram_seconds(cfg, flags))
 		ct_follow(ct, p, side, now);
 }

@@ -57,7 +57,7 @@ __noinline int fqdn_flow_state(const struct packet *p, __u64 slot)
 	    (ct->flags & (CT_UNJUDGED | CT_DENIED | CT_ORIGIN)) != side)
 		return FLOW_GONE;
 	if (ct_ended(ct))
-		return FLOW_CLOSED;
+		return ct_only_waits(ct) ? FLOW_GONE : FLOW_CLOSED;
 	return ct->flags & CT_SEEN_REPLY ? FLOW_CONNECTED : FLOW_UNANSWERED;
 }
 

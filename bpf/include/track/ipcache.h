@@ -51,6 +51,17 @@ static __always_inline bool is_remote_node(__u64 peer)
 	return is_reserved(peer, ID_REMOTE_NODE) || is_reserved(peer, ID_KUBE_APISERVER);
 }
 
+/* Reports whether a container or a node has an address. */
+static __noinline bool is_member(const __u8 *addr)
+{
+	union addr key; /* in Linux 6.1, a key must be on the function's own stack */
+	const struct ipcache_value *v;
+
+	__builtin_memcpy(key.b, addr, sizeof(key.b));
+	v = bpf_map_lookup_elem(&ipcache, &key);
+	return v && !(v->peer & PEER_CIDR);
+}
+
 /*
  * Returns the peer that owns addr: from the exact row, or else from the longest prefix, or
  * else the world of its family. *ifindex is set to the host side of a local endpoint, else

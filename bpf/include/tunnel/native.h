@@ -15,7 +15,22 @@ static __always_inline bool came_from_node(struct __sk_buff *skb, const struct t
 
 	if (!t->ipv4)
 		__builtin_memcpy(machine.b, t->ipv6, 16);
-	return hop_back(skb, &machine, TRIES_MANY, true);
+	return hop_back(skb, &machine, TRIES_MANY, true) || (t->ipv4 && from_backup(skb, t->ipv4));
+}
+
+/*
+ * Reports whether the replies to p, whose flow is ct, pass the host's network stack. The stack must
+ * then see p too. If it masquerades a datagram that was too late for its flow, it gives p another
+ * port.
+ */
+static __always_inline bool replies_by_host(const struct packet *p, const struct ct_value *ct)
+{
+	__u32 src = ct_src_side(p);
+
+	if (!ct->side[(src ^ 1) & 1].ifindex)
+		return true;
+	return p->protocol == PROTO_UDP && src != (ct->flags & CT_ORIGIN) &&
+	       !side_is_tunnelled(&ct->side[src & 1]) && !ct_expired(ct, now_seconds());
 }
 
 /*
@@ -44,7 +59,7 @@ __noinline enum result enter_first(struct __sk_buff *skb, struct packet *p, enum
 		return drop_at_tunnel(skb, p, REASON_TUNNEL_SOURCE);
 	ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	if (slaves || !ifindex || parsed == PARSED_RARE || !fits_link(skb, p, ifindex) ||
-	    (ct && !ct->side[(ct_src_side(p) ^ 1) & 1].ifindex)) {
+	    (ct && replies_by_host(p, ct))) {
 		set_mark(skb, MARK_BY_HOST);
 		return TC_ACT_UNSPEC;
 	}

@@ -173,7 +173,8 @@ __noinline int open_outside(struct __sk_buff *skb, const struct packet *p)
 		return nat_masquerade(skb, p, node, PORT_OWN | PORT_WIDE) ? 1 : -1;
 	/* With IPVLAN, only the port tells another node that a container is the client (named.h).
 	 */
-	how = is_other_node(&p->dst) && slaves ? PORT_SHARED : PORT_SHARED | PORT_WIDE;
+	how = is_other_node(&p->dst) && slaves ? PORT_SHARED :
+						 PORT_SHARED | PORT_WIDE | port_wish(p);
 	return may_open_outside(p) && nat_masquerade(skb, p, node, how) ? 1 : -1;
 }
 

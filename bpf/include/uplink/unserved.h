@@ -81,7 +81,7 @@ static __noinline const struct frontend_value *direct_frontend(struct __sk_buff 
 	if (!use || is_host_flow(p) || ((f->flags & FRONTEND_RANGES) && !in_ranges(f->set, p)))
 		return 0;
 	return *use == ADDRESS_OWN && host_socket(skb, p, &p->src, &p->dst,
-						  (__u32)p->src_port << 16 | p->dst_port) ==
+						  (__u32)p->src_port << 16 | p->dst_port) >=
 					      HOST_CONNECTED ?
 		       0 :
 		       f;

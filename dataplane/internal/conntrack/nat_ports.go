@@ -30,9 +30,9 @@ type portCounter struct {
 	taken      map[portSpace]takenPorts
 }
 
-// add counts a live record.
+// add counts a live record. A closed connection gives its port to another one if none is free.
 func (c *portCounter) add(protocol uint8, r *record.Record) {
-	if !r.Has(record.SNAT) || r.ReturnKey(protocol).Hook != abi.NATIn {
+	if !r.Has(record.SNAT) || r.Ended() || r.ReturnKey(protocol).Hook != abi.NATIn {
 		return
 	}
 	space := portSpace{node: r.Node, destination: r.Backend, portBE: r.BackendPortBE, protocol: protocol}

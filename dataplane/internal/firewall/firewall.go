@@ -40,6 +40,7 @@ type Firewall struct {
 	bpfEnabled bool
 	guard      netfilter.Guard
 	sources    []netfilter.Source
+	detours    []netfilter.Detour
 }
 
 // New returns the firewall of a node. It adds no rule while the HostPrefix of its spec is empty.
@@ -90,6 +91,14 @@ func (f *Firewall) SetGuard(guard netfilter.Guard) error {
 		return nil
 	}
 	f.guard = guard
+	return f.update()
+}
+
+// SetDetours sets where the datagrams of some sockets go.
+func (f *Firewall) SetDetours(detours []netfilter.Detour) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.detours = detours
 	return f.update()
 }
 
@@ -172,7 +181,7 @@ func (f *Firewall) rulesOf(s hostnet.Spec) netfilter.Config {
 		ClusterPort: s.ClusterPort,
 		Encrypted:   s.Encrypted,
 	}
-	c.LeaveOthers, c.Guard, c.Sources = s.LeaveHostFirewall, f.guard, f.sources
+	c.LeaveOthers, c.Guard, c.Sources, c.Detours = s.LeaveHostFirewall, f.guard, f.sources, f.detours
 	for _, m := range s.Masquerade {
 		m.Except = slices.Clone(m.Except)
 		for _, by := range slices.Sorted(maps.Keys(f.untranslated)) {

@@ -41,6 +41,15 @@ func LeftRoutes(
 				return table.Remove(context.WithoutCancel(ctx), r)
 			}})
 		}
+		detours, err := detourRules(ctx, node, family)
+		if err != nil {
+			return nil, err
+		}
+		for to, r := range detours {
+			found = append(found, kernel.Leftover{Kind: "rule", Name: to.String(), What: "remove", Remove: func() error {
+				return node.Handle.RuleDel(r)
+			}})
+		}
 		routes, err := netdump.Whole(ctx, func() ([]netlink.Route, error) {
 			return node.Handle.RouteListFiltered(family, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
 		})

@@ -195,6 +195,11 @@ func nodeSysctls(ctx context.Context, node *netspace.Namespace, s Spec) (setting
 	if err != nil {
 		return nil, err
 	}
+	halfClosed, err := halfClosedLifetime(node)
+	if err != nil {
+		return nil, err
+	}
+	settings = append(settings, halfClosed...)
 	if s.DNSProxy {
 		settings = append(settings, proxySysctls...)
 	}

@@ -84,7 +84,7 @@ func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err err
 	if err != nil {
 		return u, err
 	}
-	u.links = slices.Concat(routed.links, own.links)
+	u.links = slices.Concat(routed.links, own.links, t.backupLinks(o, &u))
 	slices.Sort(u.links)
 	u.links = slices.Compact(u.links)
 	if routed.mtu == 0 {
@@ -101,6 +101,21 @@ func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err err
 	all, err := t.measure(others)
 	u.mtu = all.mtu
 	return u, err
+}
+
+// backupLinks returns the interfaces with an IPv4 default route, if nodes behind routers send without the tunnel. Their
+// packets may arrive at any of these: see from_backup() in bpf/include/peer/hop.h.
+func (t *Tunnel) backupLinks(o *Spec, u *underlay) (links []int) {
+	if !o.Native || !slices.ContainsFunc(o.Peers, func(a netip.Addr) bool { return a.Is4() && u.linkTo(a) == 0 }) {
+		return nil
+	}
+	for _, link := range u.addressed {
+		routes, err := t.node.Handle.RouteGetWithOptions([]byte{0, 0, 0, 2}, &netlink.RouteGetOptions{OifIndex: link, FIBMatch: true})
+		if err == nil && len(routes) > 0 && routes[0].Gw != nil {
+			links = append(links, link)
+		}
+	}
+	return links
 }
 
 // measured describes some ways together.

@@ -68,11 +68,16 @@ func (r request) end(portAt, addrAt int) netip.AddrPort {
 }
 
 // List returns the sockets in some states. If one family fails, it also returns those of the other.
-func List(protocol uint8, states uint32) (all []Socket, err error) {
+func List(protocol uint8, states uint32) ([]Socket, error) { return list(protocol, states) }
+
+func list(protocol uint8, states uint32, attributes ...nl.NetlinkRequestData) (all []Socket, err error) {
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		r := request{family: family, protocol: protocol, states: states}
 		list := nl.NewNetlinkRequest(sockDiagByFamily, unix.NLM_F_DUMP)
 		list.AddData(r)
+		for _, a := range attributes {
+			list.AddData(a)
+		}
 		messages, failed := list.Execute(unix.NETLINK_INET_DIAG, 0)
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("list sockets of protocol %d: %w", protocol, failed))
@@ -95,9 +100,17 @@ func Proxied(addrs map[netip.Addr]bool) ([]Socket, error) {
 		if !addrs[s.Local.Addr()] && !addrs[s.Remote.Addr()] {
 			return true
 		}
-		mark := s.attribute(markAttribute)
-		return len(mark) < 4 || binary.NativeEndian.Uint32(mark)&abi.MarkMask != abi.MarkFromProxy
+		return s.Mark()&abi.MarkMask != abi.MarkFromProxy
 	}), err
+}
+
+// Mark returns the socket's mark.
+func (s Socket) Mark() uint32 {
+	mark := s.attribute(markAttribute)
+	if len(mark) < 4 {
+		return 0
+	}
+	return binary.NativeEndian.Uint32(mark)
 }
 
 func (s Socket) attribute(kind uint16) []byte {

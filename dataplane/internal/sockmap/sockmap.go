@@ -147,7 +147,7 @@ func (x *Accelerator) rows(containers []Container) (map[uint64]abi.Accelerated, 
 		cookie := x.cookies[c.Ifindex]
 		if cookie == 0 {
 			var err error
-			cookie, err = netnsCookie(c.Netns)
+			cookie, err = NetnsCookie(c.Netns)
 			if errors.Is(err, datapath.ErrNoNamespace) {
 				continue // the container has ended
 			} else if err != nil {
@@ -166,7 +166,8 @@ func (x *Accelerator) rows(containers []Container) (map[uint64]abi.Accelerated, 
 	return rows, errors.Join(errs...)
 }
 
-func netnsCookie(path string) (cookie uint64, err error) {
+// NetnsCookie returns the number by which the programs know the network namespace at a path.
+func NetnsCookie(path string) (cookie uint64, err error) {
 	err = netspace.Visit(path, func() (err error) {
 		cookie, err = bpf.NetnsCookie()
 		return err

@@ -4,8 +4,11 @@ package tracked
 import (
 	"errors"
 	"fmt"
+	"iter"
+	"maps"
 	"net"
 	"net/netip"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -14,6 +17,32 @@ import (
 // Delete deletes the connections that have one of addrs, before or after a translation, in the calling thread's
 // network namespace. A kernel without connection tracking has none.
 func Delete(addrs map[netip.Addr]bool) error {
+	return deleteMatches(maps.Keys(addrs), filter(addrs))
+}
+
+// DeleteDatagrams does the same for the UDP flows from some source ports to some destinations.
+func DeleteDatagrams(flows map[Datagrams]bool) error {
+	var addrs []netip.Addr
+	for f := range flows {
+		addrs = append(addrs, f.To.Addr())
+	}
+	return deleteMatches(slices.Values(addrs), datagramFilter(flows))
+}
+
+// Datagrams is a UDP flow before its translation.
+type Datagrams struct {
+	FromPort uint16
+	To       netip.AddrPort
+}
+
+type datagramFilter map[Datagrams]bool
+
+// MatchConntrackFlow implements netlink.CustomConntrackFilter.
+func (f datagramFilter) MatchConntrackFlow(c *netlink.ConntrackFlow) bool {
+	return c.Forward.Protocol == unix.IPPROTO_UDP && f[Datagrams{c.Forward.SrcPort, addrPort(c.Forward.DstIP, c.Forward.DstPort)}]
+}
+
+func deleteMatches(addrs iter.Seq[netip.Addr], match netlink.CustomConntrackFilter) error {
 	families := map[netlink.InetFamily]bool{}
 	for a := range addrs {
 		if a.Is4() {
@@ -23,7 +52,7 @@ func Delete(addrs map[netip.Addr]bool) error {
 		}
 	}
 	for family := range families {
-		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, filter(addrs))
+		_, err := netlink.ConntrackDeleteFilters(netlink.ConntrackTable, family, match)
 		// Without the modules, there is no such protocol of netlink, or no such subsystem in it.
 		if err != nil && !errors.Is(err, unix.EPROTONOSUPPORT) && !errors.Is(err, unix.EINVAL) {
 			return fmt.Errorf("connection tracking: %w", err)

@@ -1,0 +1,104 @@
+package dataplane
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/tracked"
+	"github.com/varve-net/varve/dataplane/netfilter"
+)
+
+// The node's own packets pass no program that could translate them. So netfilter leads a connected UDP socket to a
+// backend if it has lost its own, or if it is older than its service (ADR 148).
+
+// detourState is what this run has written.
+type detourState struct {
+	sync.Mutex
+	backends map[tracked.Datagrams]netip.AddrPort // nil: nothing yet
+}
+
+// DisconnectEarlySockets leads the node's own connected UDP sockets to a backend of their service, if they have none.
+// It closes those that were connected to the loopback before the service existed: their source cannot leave the node.
+// It also closes those beyond [netfilter.MaxDetours].
+func (d *Dataplane) DisconnectEarlySockets() error {
+	services, err := d.openSocketServices()
+	if services == nil {
+		return err
+	}
+	defer services.close()
+	return d.setDetours(services)
+}
+
+func (d *Dataplane) setDetours(services *socketServices) error {
+	d.detours.Lock()
+	defer d.detours.Unlock()
+	had := d.detours.backends
+	var want map[tracked.Datagrams]netip.AddrPort
+	err := d.node.Do(func() (err error) {
+		want, err = services.detours(had)
+		return err
+	})
+	unchanged := had != nil && maps.Equal(had, want)
+	if err != nil || unchanged {
+		return err
+	}
+	var list []netfilter.Detour
+	changed := map[tracked.Datagrams]bool{}
+	for flow, backend := range want {
+		list = append(list, netfilter.Detour{Port: flow.FromPort, Peer: flow.To, Backend: backend})
+		before, existed := had[flow]
+		changed[flow] = !existed || before != backend
+	}
+	for flow := range had {
+		_, stays := want[flow]
+		changed[flow] = changed[flow] || !stays
+	}
+	slices.SortFunc(list, func(a, b netfilter.Detour) int { return cmp.Or(cmp.Compare(a.Port, b.Port), a.Peer.Compare(b.Peer)) })
+	if err := d.firewall.SetDetours(list); err != nil {
+		return err
+	}
+	if err := d.host.RouteDetours(context.Background(), d.firewall.Spec(), list); err != nil {
+		return err
+	}
+	if err := d.node.Do(func() error { return tracked.DeleteDatagrams(changed) }); err != nil {
+		return err
+	}
+	d.detours.backends = want
+	return nil
+}
+
+// detours returns the backend for each socket of the calling thread's network namespace that needs another one than its peer.
+func (s *socketServices) detours(had map[tracked.Datagrams]netip.AddrPort) (map[tracked.Datagrams]netip.AddrPort, error) {
+	sockets, err := s.clients(unix.IPPROTO_UDP)
+	want := map[tracked.Datagrams]netip.AddrPort{}
+	for _, socket := range sockets {
+		service, flow := cmp.Or(socket.Service, socket.Remote), tracked.Datagrams{FromPort: socket.Local.Port(), To: socket.Remote}
+		isEarly := !socket.Service.IsValid()
+		mark := socket.Mark() & abi.MarkMask
+		if mark == abi.MarkProbe || mark == abi.MarkFromProxy { // these live only for seconds
+			continue
+		}
+		if (isEarly && !s.isFrontend(service)) || s.serves(service, socket.Remote) {
+			continue
+		}
+		backend := had[flow]
+		if !s.serves(service, backend) {
+			backend = s.choose(service, socket.Cookie())
+		}
+		switch {
+		case len(want) < netfilter.MaxDetours && (!isEarly || !service.Addr().IsLoopback()):
+			want[flow] = backend
+		case backend.IsValid():
+			err = errors.Join(err, socket.Destroy())
+		}
+	}
+	return want, errors.Join(err, s.err)
+}
