@@ -168,7 +168,7 @@ test-race: deps-test deps-race test-programs ## Run the tests of the packages wi
 test-programs: deps-go
 	$(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve ./cmd/varve
 	@packages=$$($(GO) list $(PKG)); \
-	if grep -qE '/integrations/kubernetes|/test/(cluster|matrix)' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
+	if grep -qE '/integrations/kubernetes|/test/(cluster|linux)' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
 	if grep -qE '/test/cluster|/internal/feature/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(dir $(TRAEFIK))gateway-api,true)); fi; \

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // habit says when a long flow sends. Each flow sends before the event and after it.
@@ -144,7 +146,8 @@ func (f *longFlow) run(over <-chan struct{}) {
 			return
 		}
 		f.err = f.ask()
-		mayLose := during && f.has(udp) && f.hasGap()
+		awaitsDetour := errors.Is(f.err, unix.EPERM) // the agent changes netfilter just after the maps
+		mayLose := (during || awaitsDetour) && f.has(udp) && f.hasGap()
 		switch {
 		case errors.Is(f.err, net.ErrClosed):
 			f.fate = hangs

@@ -70,7 +70,7 @@ func (s *scene) happen() {
 		s.setBackends(next)
 		s.addServer(old.node, stranger, old.addrs)
 	case serviceAnew:
-		s.proxy.remove(s)
+		s.removeService()
 		s.setBackends(s.backends...)
 	case entryChanges:
 		s.routeTo(s.w.here)
@@ -88,27 +88,14 @@ func (c combination) hasGap() bool { return c.has(backendReplaced, addressReused
 // losesBackend reports whether the service has another backend after the event.
 func (c combination) losesBackend() bool { return c.has(backendLeaves, backendReplaced, addressReused) }
 
-// isAborted reports whether varve ends f so that its client connects again. Such a UDP socket was connected
-// to the backend itself, and the service has lost that backend (docs/load-balancing/services.md).
-func (f *longFlow) isAborted() bool {
-	connectedToBackend := f.has(udp) && f.habit != unconnected && f.bySocket()
-	return connectedToBackend && (f.losesBackend() || f.has(serviceAnew))
-}
-
-// bySocket reports whether varve chooses the backend when the client connects, and translates no packet.
-func (c combination) bySocket() bool {
-	toOtherNode := (c.has(containerHere) && c.has(nodePortThere)) || (c.has(containerThere) && c.has(nodePortHere))
-	return !c.has(outside, packetIP) && !toOtherNode
-}
-
 // allowed returns what may become of f with varve. It follows the manual.
 func (f *longFlow) allowed() []fate {
 	rerouted := f.has(entryChanges) && f.has(outside) && f.has(loadBalancer) && !f.isDirect()
 	forgotten := f.has(timePasses) && (f.habit == idle || f.habit == unconnected)
 	switch {
-	case f.has(tcp) && f.has(backendReplaced, addressReused), f.isAborted() && f.losesBackend():
+	case f.has(tcp) && f.has(backendReplaced, addressReused):
 		return []fate{ends}
-	case f.has(tcp) && ((rerouted && f.has(ipvlan)) || forgotten), f.isAborted():
+	case f.has(tcp) && ((rerouted && f.has(ipvlan)) || forgotten):
 		return []fate{continues, ends}
 	case f.has(udp) && f.losesBackend():
 		return []fate{moves}
@@ -138,7 +125,7 @@ func TestMeanwhile(t *testing.T) {
 	for name, ofWorld := range byWorld(chosen) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			playAll(t, newTopologyFor(t, ofWorld[0]), varveProxy{}, ofWorld, func(s *scene) {
+			playAll(t, newTopologyFor(t, ofWorld[0]), ofWorld, func(s *scene) {
 				for _, f := range s.flows {
 					if !slices.Contains(f.allowed(), f.fate) {
 						s.Errorf("%s: %s; want %q", f, f.result(), f.allowed())
@@ -167,20 +154,20 @@ func byWorld(all []combination) map[string][]combination {
 	return groups
 }
 
-// newTopologyFor makes a topology of one cluster, whose agents have the settings for c and these flags.
-func newTopologyFor(t *testing.T, c combination, flags ...string) *topology {
-	return newTopology(t, c[0], profile{Flags: append(c.agentFlags(), flags...), Without: []value{otherCluster}})
+// newTopologyFor makes a topology of one cluster, whose agents have the settings for c.
+func newTopologyFor(t *testing.T, c combination) *topology {
+	return newTopology(t, c[0], profile{Flags: c.agentFlags(), Without: []value{otherCluster}})
 }
 
 // playAll plays a scene for each event of the combinations, and gives it to check.
-func playAll(t *testing.T, w *topology, p proxy, all []combination, check func(*scene)) {
+func playAll(t *testing.T, w *topology, all []combination, check func(*scene)) {
 	for number, event := range longFlows()[eventDimension] {
 		ofEvent := slices.DeleteFunc(slices.Clone(all), func(c combination) bool { return !c.has(event) })
 		if len(ofEvent) == 0 {
 			continue
 		}
 		t.Run(string(event), func(t *testing.T) {
-			s := &scene{trial: newTrial(t, w, ofEvent[0], number), proxy: p}
+			s := &scene{trial: newTrial(t, w, ofEvent[0], number)}
 			s.play(ofEvent, number)
 			counts := map[fate]int{}
 			for _, f := range s.flows {

@@ -22,18 +22,9 @@ import (
 // and UDP at two ports: the first for the long flows, the second for a flood.
 type scene struct {
 	*trial
-	proxy    proxy
 	backends []*container
 	flows    []*longFlow
 	flooded  atomic.Int64 // how many short flows have reached a backend
-}
-
-// proxy is the program that serves the service of a scene. Its methods return when the change is in force.
-type proxy interface {
-	apply(s *scene)
-	remove(s *scene)
-	// patience is how long a flow may be silent after the event.
-	patience() time.Duration
 }
 
 // stranger is the name of the server in a container that is never a backend.
@@ -49,7 +40,7 @@ func (s *scene) play(all []combination, number int) {
 		backends = append(backends, s.addServer(s.w.there, "other", dual{}),
 			s.startServer(&container{ns: s.w.here.NS, node: s.w.here, addrs: s.w.here.addrs}, "node"))
 	}
-	s.Cleanup(func() { s.proxy.remove(s) })
+	s.Cleanup(func() { s.removeService() })
 	s.setBackends(backends...)
 	for _, c := range all {
 		x := newTrial(s.TB, s.w, c, number)
@@ -69,7 +60,7 @@ func (s *scene) play(all []combination, number int) {
 	}
 	s.happen()
 	close(over)
-	defer time.AfterFunc(s.proxy.patience(), func() {
+	defer time.AfterFunc(*patience, func() {
 		for _, f := range s.flows {
 			_ = f.conn.Close()
 		}
@@ -88,7 +79,7 @@ func (s *scene) establish() {
 
 func (s *scene) setBackends(backends ...*container) {
 	s.backends = backends
-	s.proxy.apply(s)
+	s.applyService()
 }
 
 // addServer adds a container that answers at the ports of the scene, until the scene ends.
@@ -196,12 +187,8 @@ func (s *scene) ports(fields func(port uint16) string) string {
 	return strings.Join(list, ", ")
 }
 
-// varveProxy lets the agents serve the service.
-type varveProxy struct{}
-
-func (varveProxy) patience() time.Duration { return *patience }
-
-func (varveProxy) apply(s *scene) {
+// applyService and removeService return when the change of the service is in force.
+func (s *scene) applyService() {
 	_, v4 := s.slice(0)
 	_, v6 := s.slice(1)
 	ctx, manifest := s.limit(startLimit), strings.Join([]string{s.service(), v4, v6}, "\n---\n")
@@ -210,7 +197,7 @@ func (varveProxy) apply(s *scene) {
 	s.Must(s.w.settle(ctx, s.w.here))
 }
 
-func (varveProxy) remove(s *scene) {
+func (s *scene) removeService() {
 	ref := &eventpb.ServiceRef{Namespace: "default", Name: s.name()}
 	_, err := s.w.here.Client.Services.Delete(s.w.Context(), connect.NewRequest(&varvev1.DeleteServiceRequest{Ref: ref}))
 	s.Must(err)
