@@ -98,7 +98,7 @@ static __noinline const struct tunnel *tunnel_find(const union addr *a)
 }
 
 /* Reports whether an address is outside the cluster, and in no node's range. */
-static __noinline bool is_stranger(const __u8 *addr)
+static __always_inline bool is_stranger(const __u8 *addr)
 {
 	return !is_member(addr) && !tunnel_find((const union addr *)addr);
 }
