@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/dataplane/internal/tracked"
 	"github.com/varve-net/varve/dataplane/netfilter"
 )
@@ -19,15 +20,18 @@ import (
 // The node's own packets pass no program that could translate them. So netfilter leads a connected UDP socket to a
 // backend if it has lost its own, or if it is older than its service (ADR 148).
 
+// detours has the backend for the datagrams of some sockets. It is not valid if there is none.
+type detours map[tracked.Datagrams]netip.AddrPort
+
 // detourState is what this run has written.
 type detourState struct {
 	sync.Mutex
-	backends map[tracked.Datagrams]netip.AddrPort // nil: nothing yet
+	backends detours // nil: nothing yet
 }
 
 // DisconnectEarlySockets leads the node's own connected UDP sockets to a backend of their service, if they have none.
 // It closes those that were connected to the loopback before the service existed: their source cannot leave the node.
-// It also closes those beyond [netfilter.MaxDetours].
+// It also closes those beyond [netfilter.MaxDetours], and all if nftables fails.
 func (d *Dataplane) DisconnectEarlySockets() error {
 	services, err := d.openSocketServices()
 	if services == nil {
@@ -41,9 +45,9 @@ func (d *Dataplane) setDetours(services *socketServices) error {
 	d.detours.Lock()
 	defer d.detours.Unlock()
 	had := d.detours.backends
-	var want map[tracked.Datagrams]netip.AddrPort
+	var want detours
 	err := d.node.Do(func() (err error) {
-		want, err = services.detours(had)
+		want, err = services.detours(had, netfilter.MaxDetours)
 		return err
 	})
 	unchanged := had != nil && maps.Equal(had, want)
@@ -63,9 +67,14 @@ func (d *Dataplane) setDetours(services *socketServices) error {
 	}
 	slices.SortFunc(list, func(a, b netfilter.Detour) int { return cmp.Or(cmp.Compare(a.Port, b.Port), a.Peer.Compare(b.Peer)) })
 	if err := d.firewall.SetDetours(list); err != nil {
-		return err
+		d.detours.backends = nil
+		closed := d.node.Do(func() error {
+			_, err := services.detours(nil, 0)
+			return err
+		})
+		return errors.Join(err, closed, d.firewall.SetDetours(nil))
 	}
-	if err := d.host.RouteDetours(context.Background(), d.firewall.Spec(), list); err != nil {
+	if err := hostnet.RouteDetours(context.Background(), d.node.Namespace, d.firewall.Spec(), list); err != nil {
 		return err
 	}
 	if err := d.node.Do(func() error { return tracked.DeleteDatagrams(changed) }); err != nil {
@@ -76,9 +85,10 @@ func (d *Dataplane) setDetours(services *socketServices) error {
 }
 
 // detours returns the backend for each socket of the calling thread's network namespace that needs another one than its peer.
-func (s *socketServices) detours(had map[tracked.Datagrams]netip.AddrPort) (map[tracked.Datagrams]netip.AddrPort, error) {
+// It closes the sockets for which there is no room.
+func (s *socketServices) detours(had detours, room int) (detours, error) {
 	sockets, err := s.clients(unix.IPPROTO_UDP)
-	want := map[tracked.Datagrams]netip.AddrPort{}
+	want := detours{}
 	for _, socket := range sockets {
 		service, flow := cmp.Or(socket.Service, socket.Remote), tracked.Datagrams{FromPort: socket.Local.Port(), To: socket.Remote}
 		isEarly := !socket.Service.IsValid()
@@ -94,7 +104,7 @@ func (s *socketServices) detours(had map[tracked.Datagrams]netip.AddrPort) (map[
 			backend = s.choose(service, socket.Cookie())
 		}
 		switch {
-		case len(want) < netfilter.MaxDetours && (!isEarly || !service.Addr().IsLoopback()):
+		case len(want) < room && (!isEarly || !service.Addr().IsLoopback()):
 			want[flow] = backend
 		case backend.IsValid():
 			err = errors.Join(err, socket.Destroy())

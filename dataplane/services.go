@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math"
@@ -131,6 +132,7 @@ func (d *Dataplane) serveContainers(s ServiceSpec, c abi.ServiceConfig) error {
 	}
 	d.services.close()
 	err = errors.Join(d.forgetStaleAddresses(), d.objs.DetachSockets(), d.uplinks.StopServices(d.config.Master != ""))
+	err = errors.Join(err, hostnet.RouteDetours(context.Background(), d.node.Namespace, d.firewall.Spec(), nil))
 	d.services.beside = err == nil
 	return err
 }

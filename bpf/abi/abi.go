@@ -418,7 +418,7 @@ func DefaultConfig(gatewayMAC [6]byte) Config {
 		GatewayMAC:            gatewayMAC,
 		EnableIPv4:            true,
 		EnableIPv6:            true,
-		TCPEstablishedSeconds: 86400,
+		TCPEstablishedSeconds: 8000,
 		TCPSynSeconds:         60,
 		TCPClosingSeconds:     10,
 		OtherSeconds:          60,

@@ -115,6 +115,9 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 	if conn == nil && c.ByPrograms == 0 && len(c.Masquerade) > 0 {
 		return nil, ErrNoMasquerade
 	}
+	if conn == nil && len(c.Detours) > 0 {
+		return nil, errors.New("the kernel has no nftables, so the node's UDP sockets cannot follow their services")
+	}
 	var failed error // iptables-legacy needs its rules anyway
 	if conn != nil {
 		now, err := generation()

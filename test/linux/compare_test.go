@@ -6,7 +6,9 @@ import (
 	"errors"
 	"os"
 	"regexp"
+	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -92,6 +94,9 @@ var known = map[string]func(t trial, difference string) bool{
 		atNode := second.from.role == node || t.servers[0].role == node || t.servers[1].role == node
 		return sharesPort && atNode && (difference == otherPeer || errors.Is(t.varve.err, unix.EADDRNOTAVAIL))
 	},
+	"idle-connection": func(t trial, difference string) bool {
+		return difference == fails && slices.ContainsFunc(t.steps, func(s step) bool { return s.pause > 8000*time.Second })
+	},
 	"high-port": func(t trial, difference string) bool {
 		return difference == otherPort && t.own().source == highPort && t.mode.bpfMasquerade && !t.udp
 	},
@@ -107,7 +112,7 @@ func readTable(t *testing.T) (rows []string) {
 	}
 	for _, row := range regexp.MustCompile("(?m)^\\| `([a-z-]+)` \\|").FindAllStringSubmatch(string(text), -1) {
 		if known[row[1]] == nil {
-			t.Fatalf("%s has the row %s, which no conversation shows", manual, row[1])
+			t.Fatalf("%s has the row %s, which this test does not know", manual, row[1])
 		}
 		rows = append(rows, row[1])
 	}

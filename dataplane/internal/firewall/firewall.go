@@ -180,8 +180,9 @@ func (f *Firewall) rulesOf(s hostnet.Spec) netfilter.Config {
 		Ranges:      s.Ranges,
 		ClusterPort: s.ClusterPort,
 		Encrypted:   s.Encrypted,
+		Detours:     f.detours,
 	}
-	c.LeaveOthers, c.Guard, c.Sources, c.Detours = s.LeaveHostFirewall, f.guard, f.sources, f.detours
+	c.LeaveOthers, c.Guard, c.Sources = s.LeaveHostFirewall, f.guard, f.sources
 	for _, m := range s.Masquerade {
 		m.Except = slices.Clone(m.Except)
 		for _, by := range slices.Sorted(maps.Keys(f.untranslated)) {

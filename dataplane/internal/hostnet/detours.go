@@ -21,14 +21,14 @@ const detourPriority = 32700
 
 // RouteDetours gives the sockets a route whose peer was a container of this node. That address is unreachable now, and
 // Linux needs a route before netfilter can change the destination.
-func (host *Host) RouteDetours(ctx context.Context, s Spec, detours []netfilter.Detour) error {
-	lo, err := host.node.Link("lo")
+func RouteDetours(ctx context.Context, node *netspace.Namespace, s Spec, detours []netfilter.Detour) error {
+	lo, err := node.Link("lo")
 	if err != nil || lo == nil {
 		return err
 	}
 	var errs []error
 	for _, family := range proxyFamilies(s) {
-		unused, err := detourRules(ctx, host.node.Namespace, family)
+		unused, err := detourRules(ctx, node, family)
 		if err != nil {
 			return err
 		}
@@ -41,13 +41,13 @@ func (host *Host) RouteDetours(ctx context.Context, s Spec, detours []netfilter.
 			}
 			key := netip.AddrPortFrom(peer, d.Port)
 			if unused[key] == nil {
-				_, err := (&netspace.RouteWriter{Node: host.node.Namespace}).Put(ctx, ProxyRoute(lo, family))
-				errs = append(errs, err, host.addDetourRule(family, key))
+				_, err := (&netspace.RouteWriter{Node: node}).Put(ctx, ProxyRoute(lo, family))
+				errs = append(errs, err, addDetourRule(node, family, key))
 			}
 			delete(unused, key)
 		}
 		for _, r := range unused {
-			errs = append(errs, host.node.Handle.RuleDel(r))
+			errs = append(errs, node.Handle.RuleDel(r))
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -57,12 +57,17 @@ func (host *Host) RouteDetours(ctx context.Context, s Spec, detours []netfilter.
 }
 
 // addDetourRule adds the rule for a key of detourRules.
-func (host *Host) addDetourRule(family int, key netip.AddrPort) error {
+func addDetourRule(node *netspace.Namespace, family int, key netip.AddrPort) error {
 	r := netlink.NewRule()
-	r.Family, r.Priority, r.Table, r.IifName = family, detourPriority, abi.ProxyTable, "lo"
-	r.Dst, r.IPProto, r.Sport = netspace.HostNet(key.Addr()), unix.IPPROTO_UDP, netlink.NewRulePortRange(key.Port(), key.Port())
+	r.Family = family
+	r.Priority = detourPriority
+	r.Table = abi.ProxyTable
+	r.IifName = "lo"
+	r.Dst = netspace.HostNet(key.Addr())
+	r.IPProto = unix.IPPROTO_UDP
+	r.Sport = netlink.NewRulePortRange(key.Port(), key.Port())
 	r.Protocol = unix.RTPROT_KERNEL // systemd-networkd deletes all other rules that it has not made
-	if err := host.node.Handle.RuleAdd(r); !errors.Is(err, unix.EEXIST) {
+	if err := node.Handle.RuleAdd(r); !errors.Is(err, unix.EEXIST) {
 		return err
 	}
 	return nil

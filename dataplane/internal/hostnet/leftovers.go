@@ -150,6 +150,7 @@ func Teardown(node *netspace.Namespace, s Spec) error {
 	for _, g := range Gateways(s) {
 		removed("gateway "+g.String(), node.Handle.AddrDel(lo, &netlink.Addr{IPNet: netspace.HostNet(g)}), unix.EADDRNOTAVAIL)
 	}
+	removed("UDP sockets", RouteDetours(context.Background(), node, s, nil), unix.ENOENT)
 	if s.DNSProxy {
 		for _, family := range proxyFamilies(s) {
 			removed("rule for the DNS proxy", node.Rules(family).Remove(context.Background(), ProxyRules(family)...), unix.ENOENT)
