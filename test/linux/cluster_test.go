@@ -105,7 +105,8 @@ func (c *cluster) findNeighbours(added []place) {
 func (c *cluster) hostPortsOf(at place) (ports []published) {
 	for _, x := range c.conversations {
 		for i, server := range x.servers {
-			if x.hasHostPort() && server == at && (i == 0 || at.role == heir) {
+			hasPorts := i == 0 || at.role == heir
+			if x.hasHostPort() && server == at && hasPorts {
 				ports = append(ports, published{x.protocol(), x.port(hostPorts), x.server(i).Port()})
 			}
 		}
@@ -192,7 +193,8 @@ func (s service) manifest() string {
 func (s service) slice() string {
 	at := s.server(s.backend)
 	nodeName := map[int]string{1: "node1", 2: "node2"}[s.servers[s.backend].node]
-	return fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: %s, labels: {kubernetes.io/service-name: %[1]s}},
+	return fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
+ metadata: {name: %s, labels: {kubernetes.io/service-name: %[1]s}},
  addressType: %s, endpoints: [{addresses: [%q], nodeName: %s}], ports: [{name: "", protocol: %s, port: %d}]}`,
 		s.name(), s.addressType(), at.Addr(), cmp.Or(nodeName, "null"), s.protocol(), at.Port())
 }

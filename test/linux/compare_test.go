@@ -83,22 +83,26 @@ var known = map[string]func(t trial, difference string) bool{
 		betweenPods := t.own().from.isPod() && t.servers[t.linux.server].isPod()
 		forwarded := t.own().from.node == 0 && t.own().way != direct
 		tunnelled := forwarded || (!t.mode.native && !betweenPods)
-		return difference == fails && t.udp && t.bytes > 1400 && tunnelled
+		isLong := t.udp && t.bytes > 1400
+		return difference == fails && isLong && tunnelled
 	},
 	"loopback-source": func(t trial, difference string) bool {
 		return difference == fails && t.own().source == onLoopback && errors.Is(t.varve.err, unix.EINVAL)
 	},
 	"shared-port": func(t trial, difference string) bool {
 		second := t.lines[len(t.lines)-1]
-		sharesPort := len(t.lines) > 1 && second.from == t.lines[0].from && (second.shared || second.source != anyPort)
+		oneClient := len(t.lines) > 1 && second.from == t.lines[0].from
+		sharesPort := oneClient && (second.shared || second.source != anyPort)
 		atNode := second.from.role == node || t.servers[0].role == node || t.servers[1].role == node
-		return sharesPort && atNode && (difference == otherPeer || errors.Is(t.varve.err, unix.EADDRNOTAVAIL))
+		collides := difference == otherPeer || errors.Is(t.varve.err, unix.EADDRNOTAVAIL)
+		return sharesPort && atNode && collides
 	},
 	"idle-connection": func(t trial, difference string) bool {
 		return difference == fails && slices.ContainsFunc(t.steps, func(s step) bool { return s.pause > 8000*time.Second })
 	},
 	"high-port": func(t trial, difference string) bool {
-		return difference == otherPort && t.own().source == highPort && t.mode.bpfMasquerade && !t.udp
+		isHighTCP := !t.udp && t.own().source == highPort
+		return difference == otherPort && isHighTCP && t.mode.bpfMasquerade
 	},
 }
 

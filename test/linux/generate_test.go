@@ -71,8 +71,9 @@ func (g *generator) anyLine(from place) line {
 		ways = append(ways, localPort, localPort)
 	}
 	l.way = pick(g, ways...)
-	lacksPort := (l.source == highPort && !from.isPod()) || (l.source == privileged && g.id >= privilegedBlock)
-	if lacksPort {
+	lacksHighPort := l.source == highPort && !from.isPod()
+	lacksLowPort := l.source == privileged && g.id >= privilegedBlock
+	if lacksHighPort || lacksLowPort {
 		l.source = fixedPort
 	}
 	if l.way == localPort && g.oneIn(2) {
@@ -99,8 +100,8 @@ func (g *generator) do(line int, acts ...act) {
 
 // mayPause adds a pause that ends well before or after each lifetime of Linux: 10, 30, 60 and 120 s.
 func (g *generator) mayPause() {
-	fitting := slices.DeleteFunc([]time.Duration{0, 3, 13, 45, 75, 100, 135, 180}, func(s time.Duration) bool { return s*time.Second > g.longest })
-	pause := pick(g, fitting...) * time.Second
+	fitting := slices.DeleteFunc([]int{0, 3, 13, 45, 75, 100, 135, 180}, func(s int) bool { return float64(s) > g.longest.Seconds() })
+	pause := time.Duration(pick(g, fitting...)) * time.Second
 	g.longest -= pause
 	g.steps = append(g.steps, step{act: pauses, pause: pause})
 }

@@ -98,10 +98,20 @@ func compare(t *testing.T, seed uint64, conversations int, longest time.Duration
 	}
 	t.Log("the change is in force")
 	close(m.changed)
+	defer time.AfterFunc(*patience+10*time.Second, func() { killAgents(clusters[len(clusters)/2+1:]) }).Stop()
 	playing.Wait()
 	t.Logf("%d steps of %d conversations work with Linux; known differences: %v", m.compared, len(all), m.excused)
 	if m.compared < 5*len(all) && *only < 0 {
 		t.Error("too few steps work with Linux")
+	}
+}
+
+// killAgents takes the log away, once all flows have followed the change.
+func killAgents(clusters []*cluster) {
+	for _, c := range clusters {
+		for _, n := range c.nodes {
+			n.Agent.Kill()
+		}
 	}
 }
 
@@ -145,7 +155,9 @@ func (m *match) play(ctx context.Context, linux, varve *player) {
 // try takes a step with Linux, and then with varve.
 func (m *match) try(ctx context.Context, s step, linux, varve *player) trial {
 	t := trial{conversation: linux.conversation, step: s, linux: linux.play(s, brief)}
-	linux.hasLost = linux.hasLost || (linux.udp && s.act == tells && t.linux.hangs())
+	if linux.udp && s.act == tells && t.linux.hangs() {
+		linux.hasLost = true
+	}
 	t.afterLoss = linux.hasLost
 	if t.linux.err == nil {
 		m.mu.Lock()

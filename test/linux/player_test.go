@@ -198,6 +198,9 @@ func (p *player) open(l line, e *ends) seen {
 		e.client = p.ends[0].client
 		return seen{}
 	}
+	for len(p.arrivals) > 0 { // of a step that has given up
+		<-p.arrivals
+	}
 	var err error
 	s, to := p.take(l.from), p.dialled(l.way)
 	if p.bound(l).IsValid() {

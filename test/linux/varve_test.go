@@ -39,7 +39,8 @@ func (v varveNetwork) addPod(at place, ports []published) {
 		Name: at.String(), Netns: v.spaces[at].Path(), Addresses: []string{at.addr(0).String(), at.addr(1).String()},
 	}
 	for _, p := range ports {
-		request.HostPorts = append(request.HostPorts, &varvev1.HostPort{Protocol: p.protocol, Port: uint32(p.port), ContainerPort: uint32(p.podPort)})
+		port := &varvev1.HostPort{Protocol: p.protocol, Port: uint32(p.port), ContainerPort: uint32(p.podPort)}
+		request.HostPorts = append(request.HostPorts, port)
 	}
 	_, err := v.nodes[at.node-1].Client.Endpoints.Add(v.Context(), connect.NewRequest(request))
 	v.Must(err)
