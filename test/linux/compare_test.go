@@ -44,12 +44,13 @@ func (t trial) difference() string {
 		if translated && t.change == backendDies && varve.hangs() {
 			return hangs
 		}
+	case linux.stranger.IsValid(): // Linux has forgotten the flow, and an unconnected socket takes anything
 	case errors.Is(varve.err, errNotOpen): // an earlier step has failed
 	case varve.err != nil:
 		return fails
 	case linux.server != varve.server:
 		return otherServer
-	case varve.stranger.IsValid() && !linux.stranger.IsValid():
+	case varve.stranger.IsValid():
 		return otherPeer
 	case varve.reused > linux.reused:
 		return portReused
@@ -68,7 +69,8 @@ func (t trial) sourceDifference() string {
 	if lostAddress || leakedAddress {
 		return otherSource
 	}
-	lostPort := linux.Port() == port && varve.Port() != port
+	isRandom := !ownOnLinux && t.own().way != direct && t.own().way != clusterIP // kube-proxy's choice may be the same port
+	lostPort := linux.Port() == port && varve.Port() != port && !isRandom
 	lostPrivilege := linux.Port() < 1024 && varve.Port() >= 1024
 	hasRival := len(t.lines) > 1 || t.afterLoss // a late datagram is a flow, too. Of two flows, either may keep the port
 	if lostPrivilege || (lostPort && !hasRival) {
