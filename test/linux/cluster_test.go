@@ -54,7 +54,10 @@ func newCluster(t *testing.T, conversations []*conversation) *cluster {
 		c.IPBatch(m.NS, commands...)
 		if at.role == node {
 			c.nodes = append(c.nodes, m)
+			continue
 		}
+		// A node forwards a packet for a port without a Service. Its ICMP redirect would mislead other conversations.
+		c.Sh(m.NS, "for f in /proc/sys/net/ipv[46]/conf/*/accept_redirects; do echo 0 >$f; done")
 	}
 	c.Exec(c.spaces[place{deaf, 0}], "nft", `table inet deaf { chain input { type filter hook input priority 0;
 		icmp type destination-unreachable drop; icmpv6 type { destination-unreachable, packet-too-big } drop; }; }`)
