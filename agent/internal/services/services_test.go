@@ -25,6 +25,7 @@ func (k *kernel) Serves() (bool, error)                   { return k.served, nil
 func (k *kernel) CheckCgroup(string, []string) error      { return nil }
 func (k *kernel) ServesOwnSockets() bool                  { return false }
 func (k *kernel) GuardNewInterfaces() error               { k.guarded++; return nil }
+func (k *kernel) SetContainers(map[int]string) error      { return nil }
 func (k *kernel) GoneBackends() ([]abi.BackendKey, error) { return make([]abi.BackendKey, 1), nil }
 func (k *kernel) ServeServices(s dataplane.ServiceSpec) error {
 	k.attached = append(k.attached, s)
