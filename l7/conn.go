@@ -16,12 +16,13 @@ import (
 
 // conn is a client's connection, with the connection to its server.
 type conn struct {
-	proxy  *Proxy
-	from   netip.AddrPort
-	to     netip.AddrPort
-	origin origin
-	client *stream
-	server *stream // nil until the first request is passed on
+	proxy    *Proxy
+	from     netip.AddrPort
+	to       netip.AddrPort
+	origin   origin
+	dialMark uint32 // of the socket to the server
+	client   *stream
+	server   *stream // nil until the first request is passed on
 	// dialled is the connection of server, for other goroutines.
 	dialled atomic.Pointer[net.TCPConn]
 
@@ -160,11 +161,7 @@ func (c *conn) resetClient() {
 
 // dial connects to the server, with the client's address.
 func (c *conn) dial(ctx context.Context) error {
-	mark, err := c.dialMark()
-	if err != nil {
-		return err
-	}
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: control(mark), Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: control(int(c.dialMark)), Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
 	d.SetMultipathTCP(false)
 	network := "tcp4"
 	if c.to.Addr().Is6() {

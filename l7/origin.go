@@ -74,13 +74,17 @@ func (o origin) peer(maps *bpf.Lookup, source abi.Addr) uint64 {
 	return uint64(o.identity)
 }
 
-// dialMark returns the mark of the connection to the server.
-func (c *conn) dialMark() (int, error) {
-	mark, err := c.proxy.maps.ProxyMark(c.from.Addr(), c.to.Addr())
-	if c.origin.identity != 0 {
-		mark |= abi.MarkJudged
+// trace finds out who the client of a new connection is, and which mark the connection to the server needs.
+func (c *conn) trace() (err error) {
+	c.origin, err = c.proxy.judge.origin(c.from, c.to)
+	if err != nil {
+		return err
 	}
-	return int(mark), err
+	c.dialMark, err = c.proxy.maps.ProxyMark(c.from.Addr(), c.to.Addr())
+	if c.origin.identity != 0 {
+		c.dialMark |= abi.MarkJudged
+	}
+	return err
 }
 
 // ruling returns the rules that apply to the connection now.

@@ -289,7 +289,7 @@ func (p *Proxy) accept(ctx context.Context, l *net.TCPListener) {
 		}
 		c := &conn{proxy: p, from: from, to: to}
 		c.client = newStream(raw, &c.memoryBytes)
-		if c.origin, err = p.judge.origin(from, to); err != nil {
+		if err = c.trace(); err != nil {
 			p.cfg.Logger.Error("a connection is reset, because its client is unknown", "client", from, "error", err)
 		}
 		if err != nil || !p.admit(c) {
