@@ -346,6 +346,9 @@ static __always_inline enum result flow(struct __sk_buff *skb, struct packet *p,
 	if (p->direction == DIR_INGRESS && (skb->mark & MARK_MASK) == MARK_NAMED)
 		check_named(skb, p, ct);
 	judged = ct_judged(ct);
+	if (p->direction == DIR_INGRESS && p->protocol == PROTO_UDP &&
+	    !(judged.flags & CT_SEEN_REPLY))
+		answer_straight(skb, p, ct);
 	now = now_seconds();
 	own_side = &ct->side[(p->direction == DIR_EGRESS ? src : src ^ 1) & 1];
 	if (judged.generation != generation_sum(p) || (judged.flags & (CT_DENIED | CT_UNJUDGED)) ||

@@ -96,11 +96,15 @@ func (s *socketServices) detours(had detours, room int) (detours, error) {
 		if mark == abi.MarkProbe || mark == abi.MarkFromProxy { // these live only for seconds
 			continue
 		}
-		if (isEarly && !s.isFrontend(service)) || s.serves(service, socket.Remote) {
+		// Another node translates what is sent to its own address. It would take a detour's datagrams for that flow.
+		isElsewhere := s.isOtherNode(service.Addr())
+		needsNone := isEarly && (isElsewhere || !s.isFrontend(service))
+		if needsNone || s.serves(service, socket.Remote) {
 			continue
 		}
 		backend := had[flow]
-		if !s.serves(service, backend) {
+		stays := isElsewhere && backend == service
+		if !stays && !s.serves(service, backend) {
 			backend = s.choose(service, socket.Cookie())
 		}
 		switch {

@@ -108,11 +108,17 @@ func (s *socketServices) set(at netip.AddrPort, nodePort bool) uint64 {
 
 // isFrontend reports whether the programs would translate an address.
 func (s *socketServices) isFrontend(at netip.AddrPort) bool {
-	addr := abi.AddrFrom(at.Addr())
+	return s.set(at, s.isOwn(at.Addr())) != 0
+}
+
+func (s *socketServices) isOwn(a netip.Addr) bool {
+	return a.IsLoopback() || s.find("node_addresses", new(abi.AddrFrom(a)), new(abi.NodeAddress))
+}
+
+func (s *socketServices) isOtherNode(a netip.Addr) bool {
 	var node abi.Tunnel
-	isOwn := at.Addr().IsLoopback() || s.find("node_addresses", &addr, new(abi.NodeAddress))
-	isNode := s.find("tunnels", &abi.IPCacheLPMKey{PrefixLen: fullLength, Addr: addr}, &node) && node.Flags&abi.TunnelNode != 0
-	return s.set(at, isOwn || isNode) != 0
+	known := s.find("tunnels", &abi.IPCacheLPMKey{PrefixLen: fullLength, Addr: abi.AddrFrom(a)}, &node)
+	return known && node.Flags&abi.TunnelNode != 0 && !s.isOwn(a)
 }
 
 // serves reports whether a service's datagrams may stay with a backend.
@@ -126,11 +132,16 @@ func (s *socketServices) serves(service, backend netip.AddrPort) bool {
 	return !s.find("sets", &key.Set, &set) || !passesOver(row.Tier, set.Tier)
 }
 
-// choose returns the backend of a service for a socket. It is not valid if there is none.
+// choose returns the backend of a service for a socket. It is not valid if there is none. If the frontend is gone,
+// another machine may serve its address now.
 func (s *socketServices) choose(service netip.AddrPort, cookie uint64) netip.AddrPort {
 	var set abi.SetValue
 	var slot abi.SlotValue
-	key := abi.SlotKey{Set: s.set(service, true)}
+	key, addr := abi.SlotKey{Set: s.set(service, true)}, abi.AddrFrom(service.Addr())
+	isPlain := key.Set == 0 && !service.Addr().IsLoopback()
+	if isPlain && !s.find("service_ips", &addr, new(uint8)) {
+		return service
+	}
 	if !s.find("sets", &key.Set, &set) || set.Count == 0 {
 		return netip.AddrPort{}
 	}

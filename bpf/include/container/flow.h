@@ -38,6 +38,33 @@ static __noinline enum way way_of(struct __sk_buff *skb, const struct packet *p)
 	return t && t->flags == TUNNEL_NODE ? WAY_TUNNELLED : WAY_ROUTED;
 }
 
+/*
+ * Lets a container's datagrams to another node go the way by which that node's first one, p, has
+ * come. A reply that was too late for its flow has opened ct, and the host would masquerade all
+ * later ones too. The tunnel passes no host port, so it counts only for addresses whose ports this
+ * node translates. Global, so verified only once.
+ */
+__noinline int answer_straight(struct __sk_buff *skb, const struct packet *p, struct ct_value *ct)
+{
+	const struct overlay *o = overlay_get();
+	const struct tunnel *t;
+	struct ct_side *far;
+	__u32 src;
+
+	if (!p || !ct || !o || (p->flags & PKT_RELATED) || !is_other_node(&p->src))
+		return 0;
+	src = ct_src_side(p);
+	far = &ct->side[src & 1];
+	if (src == (ct->flags & CT_ORIGIN) || (ct->flags & (CT_UNJUDGED | CT_PROXY)) ||
+	    far->ifindex || far->mac[4] || far->by_host || !is_off_tunnel(skb, o))
+		return 0;
+	t = tunnel_find(&p->src);
+	if (t && t->flags == TUNNEL_NODE &&
+	    ((o->native & NATIVE_SENDS) || is_tunnel_end(t, &p->src)))
+		side_set_tunnel(far, t, o);
+	return 0;
+}
+
 /* Sets who has sent p. It is not inline, because open_flow() needs the stack. */
 static __noinline void note_sender(struct __sk_buff *skb, const struct packet *p,
 				   struct admission *a)

@@ -120,9 +120,9 @@ static __always_inline bool nat_may_open(const struct packet *p)
 
 /*
  * Returns the set to which the frontend of the request p leads now. flags are those of its record.
- * Global, so verified only once.
+ * had_one says that p's address is known to be one with services. Global, so verified only once.
  */
-__noinline __u64 present_set(const struct packet *p, __u32 flags)
+__noinline __u64 present_set(const struct packet *p, __u32 flags, bool had_one)
 {
 	const struct service_config *cfg = service_config_get();
 	struct frontend_key key = { .scope = flags & CT_SERVICE ? SCOPE_INSIDE : SCOPE_OUTSIDE };
@@ -133,7 +133,7 @@ __noinline __u64 present_set(const struct packet *p, __u32 flags)
 	__builtin_memcpy(key.addr, p->dst.b, 16);
 	key.port = p->dst_port;
 	key.protocol = p->protocol;
-	f = frontend_find(&key, cfg, true);
+	f = frontend_find(&key, cfg, had_one);
 	return f ? f->set : NAT_NOBODY;
 }
 
@@ -152,14 +152,15 @@ static __noinline bool nat_goes_on(const struct packet *p, const struct ct_value
 	const struct backend_value *b;
 	const struct set_value *s;
 
-	if (!set)
-		return true;
+	if (!set) /* a flow of nat_keep_apart(), or a reply */
+		return p->protocol != PROTO_UDP || (p->flags & PKT_RELATED) || !is_request(p, ct) ||
+		       present_set(p, ct->flags, false) == NAT_NOBODY;
 	if (!opens && set != NAT_NOBODY && (answers_from_outside || is_member(ct->backend)))
 		return true;
 	if (ct_reopens(ct, p))
 		return false;
 	if (p->protocol == PROTO_UDP && set != NAT_NOBODY && !(p->flags & PKT_RELATED))
-		set = present_set(p, ct->flags);
+		set = present_set(p, ct->flags, true);
 	b = backend_find(set, ct->backend, ct->backend_port, p->protocol);
 	if (!b || !opens || (p->protocol == PROTO_UDP && b->tier < TIER_SILENT))
 		return b;

@@ -133,14 +133,14 @@ static __noinline bool is_adjacent(struct __sk_buff *skb, const struct packet *p
  * Sends p, which leaves the node with its address, through the tunnel if somebody else opens a flow
  * with it: a container to another node, or anybody whom kube-proxy forwards to a container there.
  * An address that is not for the tunnel can move before the log knows it. So it counts only while
- * the frame goes to that node anyway.
+ * the frame goes to that node anyway. A reply may have such a source, which that node would refuse.
  */
 static __noinline enum result send_named(struct __sk_buff *skb, const struct packet *p)
 {
 	const struct overlay *o = overlay_get();
 	const struct endpoint_value *from;
 	const struct tunnel *t, *here;
-	__u32 ifindex;
+	__u32 mark = skb->mark & MARK_MASK, ifindex;
 
 	if (!o || (p->flags & PKT_RELATED) || (from_host(skb) && !from_proxy(skb)))
 		return TC_ACT_UNSPEC;
@@ -154,7 +154,8 @@ static __noinline enum result send_named(struct __sk_buff *skb, const struct pac
 			return TC_ACT_UNSPEC;
 		return bpf_redirect(o->ifindex, 0);
 	}
-	if (t->flags != TUNNEL_NODE || !(here->flags & TUNNEL_NODE) || !is_other_node(&p->dst))
+	if (mark == MARK_SERVED || mark == MARK_REPLY || t->flags != TUNNEL_NODE ||
+	    !(here->flags & TUNNEL_NODE) || !is_other_node(&p->dst))
 		return TC_ACT_UNSPEC;
 	from = container_behind(skb, p);
 	if (!from || (!is_tunnel_end(t, &p->dst) && !is_adjacent(skb, p, t, false)))

@@ -20,8 +20,8 @@ static __always_inline bool came_from_node(struct __sk_buff *skb, const struct t
 
 /*
  * Reports whether the replies to p, whose flow is ct, pass the host's network stack. The stack must
- * then see p too. If it masquerades a datagram that was too late for its flow, it gives p another
- * port.
+ * then see p too, or it masquerades them. If it has done that to a datagram that was too late for
+ * its flow, it gives p another port.
  */
 static __always_inline bool replies_by_host(const struct packet *p, const struct ct_value *ct)
 {
@@ -29,7 +29,7 @@ static __always_inline bool replies_by_host(const struct packet *p, const struct
 
 	if (!ct->side[(src ^ 1) & 1].ifindex)
 		return true;
-	return p->protocol == PROTO_UDP && src != (ct->flags & CT_ORIGIN) &&
+	return p->protocol == PROTO_UDP && !(ct->flags & CT_SNAT) &&
 	       !side_is_tunnelled(&ct->side[src & 1]) && !ct_expired(ct, now_seconds());
 }
 

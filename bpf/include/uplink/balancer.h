@@ -190,6 +190,8 @@ static __noinline enum result enter(struct __sk_buff *skb, struct packet *p)
 	key.scope = SCOPE_OUTSIDE;
 	__builtin_memcpy(key.addr, p->dst.b, 16);
 	f = frontend_find(&key, cfg, false);
+	if (!f && ct) /* the port is the host's again, also for its replies */
+		ct->expires = now_seconds();
 	if (!f)
 		return enter_directly(skb, p);
 	result = open_service(skb, p, f);
