@@ -167,11 +167,22 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 
 // shipFacts returns the part that appends the events that wait for the log, and updates the kernel.
 func (n node) shipFacts(e *enforcer) part.Part {
+	resync := func(ctx context.Context) {
+		if err := e.loop.Resync(ctx); err != nil && ctx.Err() == nil {
+			n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)
+		}
+	}
 	return part.Task(func(ctx context.Context) {
-		e.facts.Ship(ctx, e.endpoints.UndoRefused, func(ctx context.Context) {
-			if err := e.loop.Resync(ctx); err != nil && ctx.Err() == nil {
-				n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)
+		var shipping sync.WaitGroup
+		defer shipping.Wait()
+		shipping.Go(func() { e.facts.Ship(ctx, e.endpoints.UndoRefused, resync) })
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-e.announcer.Queued():
+				resync(ctx)
 			}
-		})
+		}
 	}, part.Check{Name: "facts", Run: func(context.Context) (string, error) { return status.WaitingFacts(e.facts) }})
 }

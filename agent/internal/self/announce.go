@@ -58,6 +58,8 @@ type Announcer struct {
 	announcing sync.Mutex   // held from describing this node until the event is appended, so that none overtakes a newer one
 	unlisted   atomic.Int64 // how many addresses of the host the last description had no room for
 
+	queued chan struct{}
+
 	gateways        gatewayMemory
 	allReadGateways atomic.Bool // all nodes know the field, though the log does not say so yet
 }
@@ -67,7 +69,7 @@ var _ part.Checker = (*Announcer)(nil)
 // Announce appends the description of a node if anything in it is new, and returns the part that keeps it true.
 func Announce(ctx context.Context, c Config) (*Announcer, error) {
 	c.logOpen = true
-	n := &Announcer{Config: c}
+	n := &Announcer{Config: c, queued: make(chan struct{}, 1)}
 	return n, n.announceAtStart(ctx)
 }
 
@@ -85,6 +87,9 @@ func (n *Announcer) Run(ctx context.Context) error {
 	}
 	return g.Wait()
 }
+
+// Queued gets a value when a description waits for the log. Nothing else tells the node to act on it.
+func (n *Announcer) Queued() <-chan struct{} { return n.queued }
 
 // PeerAddress returns this node's address for other nodes; empty: they cannot reach it.
 func (n *Announcer) PeerAddress() string { return n.peerAddressAt(n.advertised(n.Facts.State())) }
@@ -132,8 +137,15 @@ func (n *Announcer) announceWith(ctx context.Context, nextKey bool) error {
 	if n.BeforeAppend != nil {
 		n.BeforeAppend(ctx)
 	}
-	if _, err := n.Facts.Append(ctx, "agent:"+n.Node, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}}); err != nil {
+	revision, err := n.Facts.Append(ctx, "agent:"+n.Node, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
+	if err != nil {
 		return err
+	}
+	if revision == 0 {
+		select {
+		case n.queued <- struct{}{}:
+		default:
+		}
 	}
 	return n.Keys.PromoteNextKey(n.Log.View())
 }
