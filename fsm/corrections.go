@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
 )
 
 // Correction is a corrected rule by which the state or the tables follow from the events. It
@@ -33,6 +34,7 @@ const (
 	CorrectionPoolsAroundNodes
 	CorrectionOtherProtocols
 	CorrectionManyLabels
+	CorrectionFloatingHostPorts
 
 	correctionsEnd
 )
@@ -51,8 +53,9 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionDirectServerReturn: "the mode of a node and the annotation of a service can ask for direct server return",
 	CorrectionPoolsAroundNodes: "a pool may contain the addresses of nodes and their gateways, and leaves them out; " +
 		"a service keeps an address that it had first",
-	CorrectionOtherProtocols: "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
-	CorrectionManyLabels:     "nodes, namespaces, endpoints and services may have thousands of labels",
+	CorrectionOtherProtocols:    "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
+	CorrectionManyLabels:        "nodes, namespaces, endpoints and services may have thousands of labels",
+	CorrectionFloatingHostPorts: "a node translates the host ports of another one only at addresses that cannot move",
 }
 
 // repair corrects what the old rule has left in the state.
@@ -142,13 +145,35 @@ func (s *State) correctionsEnabled(c *change, p *eventpb.CorrectionsEnabled) err
 		return errors.New("corrections: none is set; name at least one")
 	}
 	for _, w := range isolation.Waits {
-		if p.UnlessWider && slices.ContainsFunc(slices.Collect(all(s.policies)), func(x *Policy) bool { return w.Affects(x.Policy) }) {
+		if p.UnlessWider && len(s.affectedBy(w)) > 0 {
 			waits := CorrectionsIn(w.Message())
 			named = slices.DeleteFunc(named, func(x Correction) bool { return slices.Contains(waits, x) })
 		}
 	}
 	s.enable(c, named)
 	return nil
+}
+
+// WaitsFor returns the policies because of which a correction is left to an admin.
+func (v View) WaitsFor(x Correction) []policy.Ref {
+	for _, w := range isolation.Waits {
+		if w.Message().ProtoReflect().Has(x.field()) {
+			return v.tables().affectedBy(w)
+		}
+	}
+	return nil
+}
+
+func (t *tables) affectedBy(w isolation.Waiting) (refs []policy.Ref) {
+	if w.AtHostPorts && tree(t.hostPorts).Len() == 0 {
+		return nil
+	}
+	for p := range all(t.policies) {
+		if w.Affects(p.Policy) {
+			refs = append(refs, p.Policy.Ref)
+		}
+	}
+	return refs
 }
 
 func (s *State) enable(c *change, named []Correction) {

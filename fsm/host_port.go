@@ -132,6 +132,14 @@ func (v View) HostFrontends(node string, port uint16, protocol uint8) []HostFron
 	return out
 }
 
+// SharesHostPorts reports whether other nodes translate the host ports of n at an address, for their own clients. They
+// must not if it can move to another machine before the log knows that.
+func (v View) SharesHostPorts(n *Node, a netip.Addr) bool {
+	isGateway := slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a) })
+	stays := isGateway || slices.Contains(n.TunnelAddresses, a)
+	return slices.Contains(n.Addresses, a) && (stays || !v.Corrected(CorrectionFloatingHostPorts))
+}
+
 // hostPortAddresses returns the addresses of a node that the claims may get, sorted. No claim gets the address of
 // another machine.
 func hostPortAddresses(n *Node, claims []HostPortClaim) []netip.Addr {
@@ -234,7 +242,12 @@ func (s *State) noteHostPortsAt(f Frontend) {
 
 // noteHostPortsOfNode marks the host ports of a node as changed, if its addresses differ from before.
 func (s *State) noteHostPortsOfNode(before, now *Node) {
-	if before == nil || (slices.Equal(before.Addresses, now.Addresses) && slices.Equal(before.LocalAddresses, now.LocalAddresses)) {
+	if before == nil {
+		return
+	}
+	sameAddresses := slices.Equal(before.Addresses, now.Addresses) && slices.Equal(before.LocalAddresses, now.LocalAddresses)
+	sameRoles := slices.Equal(before.TunnelAddresses, now.TunnelAddresses) && slices.Equal(before.EndpointCIDRs, now.EndpointCIDRs)
+	if sameAddresses && sameRoles {
 		return
 	}
 	for c := range s.hostPortRows {

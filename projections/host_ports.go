@@ -8,8 +8,8 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// A host port is a frontend at each address of its node (ADR 142). Other nodes have it for their own clients too, as
-// they have node ports. So these clients keep their address and identity.
+// A host port is a frontend at each address of its node (ADR 142). Other nodes have it for their own clients too, at the
+// addresses that cannot move. So these clients keep their address and identity.
 
 // hostFrontends returns the frontends of a changed host port that a node translates. own says that they are at the
 // node itself.
@@ -23,8 +23,8 @@ func hostFrontends(v fsm.View, node string, c fsm.Change) (frontends []fsm.HostF
 	own = at == node
 	return slices.DeleteFunc(v.HostFrontends(at, port, protocol), func(f fsm.HostFrontend) bool {
 		a := f.At.Addr()
-		// Only Addresses belong to one node. If the LocalAddresses of this node change, its tables are built from scratch.
-		known := slices.Contains(other.Addresses, a) && !slices.Contains(self.LocalAddresses, a)
+		// If the LocalAddresses of this node change, its tables are built from scratch.
+		known := v.SharesHostPorts(other, a) && !slices.Contains(self.LocalAddresses, a)
 		return !f.Served() || (!own && !known)
 	}), own
 }

@@ -89,4 +89,16 @@ func TestHostPorts(t *testing.T) {
 
 	join("two", []byte{10, 0, 0, 2}, []byte{10, 0, 0, 3})
 	want("the node has that address too", "two", map[string]string{})
+
+	tunnelAt := func(address []byte) {
+		joined := &eventpb.NodeJoined{Name: "one", Addresses: [][]byte{{10, 0, 0, 4}, {10, 0, 0, 5}}, TunnelAddresses: [][]byte{address}}
+		h.fact("one", &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
+	}
+	tunnelAt([]byte{10, 0, 0, 4})
+	want("a floating address, by the old rule", "two", map[string]string{"10.0.0.4 inside": older, "10.0.0.5 inside": older})
+	enabled := &eventpb.CorrectionsEnabled{Corrections: &eventpb.Corrections{FloatingHostPorts: true}}
+	h.admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}})
+	want("a floating address", "two", map[string]string{"10.0.0.4 inside": older})
+	tunnelAt([]byte{10, 0, 0, 5})
+	want("the tunnel has moved", "two", map[string]string{"10.0.0.5 inside": older})
 }

@@ -2,7 +2,6 @@ package verdict
 
 import (
 	"net/netip"
-	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
@@ -39,7 +38,7 @@ func (r resolver) hostPort(q Question, c client, node *fsm.Node, f fsm.HostFront
 		Subject:    claim.Endpoint.Ref.String(),
 	})
 	// As in the frontends of package projections.
-	translated := c.node != nil && (c.node.Name == node.Name || slices.Contains(node.Addresses, f.At.Addr()))
+	translated := c.node != nil && (c.node.Name == node.Name || r.view.SharesHostPorts(node, f.At.Addr()))
 	fromNodeItself := q.From.Endpoint == nil && c.node != nil && c.node.Name == node.Name
 	switch {
 	case q.KubeProxyNode == node.Name:

@@ -7854,9 +7854,11 @@ type Corrections struct {
 	// Protocols without ports, such as GRE, pass for endpoints that no policy selects.
 	OtherProtocols bool `protobuf:"varint,11,opt,name=other_protocols,json=otherProtocols,proto3" json:"other_protocols,omitempty"`
 	// Nodes, namespaces, endpoints and services may have thousands of labels.
-	ManyLabels    bool `protobuf:"varint,12,opt,name=many_labels,json=manyLabels,proto3" json:"many_labels,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ManyLabels bool `protobuf:"varint,12,opt,name=many_labels,json=manyLabels,proto3" json:"many_labels,omitempty"`
+	// A node translates the host ports of another one only at addresses that cannot move.
+	FloatingHostPorts bool `protobuf:"varint,13,opt,name=floating_host_ports,json=floatingHostPorts,proto3" json:"floating_host_ports,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7969,6 +7971,13 @@ func (x *Corrections) GetOtherProtocols() bool {
 func (x *Corrections) GetManyLabels() bool {
 	if x != nil {
 		return x.ManyLabels
+	}
+	return false
+}
+
+func (x *Corrections) GetFloatingHostPorts() bool {
+	if x != nil {
+		return x.FloatingHostPorts
 	}
 	return false
 }
@@ -14804,7 +14813,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x97\x04\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xc7\x04\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14820,7 +14829,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	" \x01(\bR\x10poolsAroundNodes\x12'\n" +
 	"\x0fother_protocols\x18\v \x01(\bR\x0eotherProtocols\x12\x1f\n" +
 	"\vmany_labels\x18\f \x01(\bR\n" +
-	"manyLabels\"7\n" +
+	"manyLabels\x12.\n" +
+	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +

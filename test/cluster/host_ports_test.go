@@ -7,11 +7,13 @@ import (
 	"net"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/timing"
 )
 
 // The containers of these tests listen on namePort, and publish it as publishedPort.
@@ -167,8 +169,9 @@ func (e *edge) policyJudgesRealClient() {
 	denied("a container elsewhere", e.other.NS, n1Addrs)
 	e.leadsTo("one", e.far, n1Addrs, farAddrs)
 
-	// n2 does not translate a local address of n1, and masquerades its container. That must not make it a node.
-	local := parseAddrs("198.18.0.1")
+	// n2 does not translate further addresses of n1, and masquerades its container. That must not make it a node.
+	local := parseAddrs("198.18.0.1", "192.0.2.77")
+	e.IP(e.n1.NS, "address add 192.0.2.77/24 dev eth0")
 	e.IP(e.n1.NS, "address add 198.18.0.1/32 dev lo")
 	e.IP(e.n2.NS, "route add 198.18.0.1 via 192.0.2.1")
 	allow(`"fromEntities": ["cluster"]`)
@@ -237,4 +240,56 @@ func TestConnectedSocketFollowsAHostPort(t *testing.T) {
 	e.Varve(e.n1, "endpoint", "delete", "one")
 	e.published(e.n1, "next", "40070:70/udp")
 	e.Eventually("the socket reaches the successor", func(context.Context) error { return wantReply(conn, "next ") })
+}
+
+// Some datagrams arrive while the port changes between a process of the node and a pod.
+func TestBusyFlowsFollowAHostPort(t *testing.T) {
+	t.Parallel()
+	e := newEdge(t, byPackets)
+	own := e.listenUDP(e.n1.NS, publishedPort)
+	var silent atomic.Bool
+	go func() {
+		for _, from, err := own.ReadFrom(make([]byte, 1)); err == nil; _, from, err = own.ReadFrom(make([]byte, 1)) {
+			if !silent.Load() {
+				_, _ = own.WriteTo([]byte("node "), from)
+			}
+		}
+	}()
+	var last [4]atomic.Pointer[string]
+	for i := range last {
+		conn, err := e.far.DialUDP(t.Context(), netip.AddrPortFrom(n1Addrs[0], publishedPort))
+		e.Must(err)
+		t.Cleanup(func() { _ = conn.Close() })
+		last[i].Store(new(""))
+		go func() {
+			for range timing.Every(t.Context(), 2*time.Millisecond) {
+				_, _ = conn.Write([]byte("x")) // a change may refuse some
+			}
+		}()
+		go func() {
+			for reply := make([]byte, 100); t.Context().Err() == nil; {
+				if n, err := conn.Read(reply); err == nil {
+					last[i].Store(new(string(reply[:n])))
+				}
+			}
+		}()
+	}
+	reach := func(name string) {
+		for i := range last {
+			e.Eventually("a reply of "+name, func(context.Context) error {
+				if got := *last[i].Load(); !strings.HasPrefix(got, name+" ") {
+					return fmt.Errorf("flow %d has last got %q", i, got)
+				}
+				return nil
+			})
+		}
+	}
+	for _, name := range []string{"one", "two", "three"} {
+		reach("node")
+		silent.Store(true) // as with Linux, a late reply would make the flow the node's own
+		e.published(e.n1, name, "40070:70/udp")
+		reach(name)
+		silent.Store(false)
+		e.Varve(e.n1, "endpoint", "delete", name)
+	}
 }

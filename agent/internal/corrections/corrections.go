@@ -71,7 +71,7 @@ func (s *Switch) append(ctx context.Context) error {
 	enabled := e.GetCorrectionsEnabled()
 	for _, w := range isolation.Waits {
 		named := w.In(enabled.Corrections)
-		*named = *named && len(affected(view, w)) == 0
+		*named = *named && len(view.WaitsFor(fsm.CorrectionsIn(w.Message())[0])) == 0
 		enabled.UnlessWider = enabled.UnlessWider || *named // a policy may enter the log before this event
 	}
 	if len(fsm.CorrectionsIn(enabled.Corrections)) == 0 {
@@ -91,16 +91,6 @@ func (s *Switch) append(ctx context.Context) error {
 	return err
 }
 
-// affected returns the policies for which a correction waits.
-func affected(view fsm.View, w isolation.Waiting) (names []string) {
-	for p := range view.Policies() {
-		if w.Affects(p.Policy) {
-			names = append(names, p.Policy.Ref.String())
-		}
-	}
-	return names
-}
-
 // namedPolicies is how many policies `varve status` names.
 const namedPolicies = 3
 
@@ -114,7 +104,10 @@ func Status(view func() fsm.View) part.Part {
 			if v.Corrected(x) {
 				continue
 			}
-			names := affected(v, w)
+			var names []string
+			for _, ref := range v.WaitsFor(x) {
+				names = append(names, ref.String())
+			}
 			if more := len(names) - namedPolicies; more > 0 {
 				names = append(names[:namedPolicies], fmt.Sprintf("%d more", more))
 			}

@@ -33,6 +33,29 @@ func TestOnlyTheLeaderSwitches(t *testing.T) {
 	}
 }
 
+func TestHostPortsWaitOnlyBesidePolicies(t *testing.T) {
+	state := fsm.New(testlog.Cluster)
+	w := testevent.Writer{T: t, Cluster: testlog.Cluster, State: state}
+	waits := func(want int) {
+		t.Helper()
+		if got := state.View().WaitsFor(fsm.CorrectionFloatingHostPorts); len(got) != want {
+			t.Errorf("it waits for %v, want %d policies", got, want)
+		}
+	}
+	w.Node("n1", testevent.Node("n1"))
+	w.Admin(testevent.Policies(t, `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {}}}`)...)
+	waits(0)
+	w.Node("n1", testevent.Endpoint("n1", "web", 1, func(e *eventpb.EndpointCreated) {
+		e.HostPorts = []*eventpb.HostPort{{Protocol: 6, Port: 8080, ContainerPort: 80}}
+	}))
+	waits(1)
+	enabled := &eventpb.CorrectionsEnabled{Corrections: state.View().MissingCorrections(), UnlessWider: true}
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}})
+	if missing := fsm.CorrectionsIn(state.View().MissingCorrections()); len(missing) != 1 || missing[0] != fsm.CorrectionFloatingHostPorts {
+		t.Errorf("missing are %v", missing)
+	}
+}
+
 func TestWiderCorrectionWaitsForAnAdmin(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		l, _ := testlog.Open(t)

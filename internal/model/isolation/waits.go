@@ -12,17 +12,27 @@ type Waiting struct {
 	Affects func(*policy.Policy) bool
 	// Effect says what such policies would do.
 	Effect string
+	// AtHostPorts says that it affects nothing while no endpoint has a host port.
+	AtHostPorts bool
 }
 
 // Waits has these corrections.
 var Waits = []Waiting{
 	{
-		func(c *eventpb.Corrections) *bool { return &c.ExactPeers }, NeedsOldPeers,
-		"match other peers: no containers with remote-node, and only endpoints with a selector",
+		In:      func(c *eventpb.Corrections) *bool { return &c.ExactPeers },
+		Affects: NeedsOldPeers,
+		Effect:  "match other peers: no containers with remote-node, and only endpoints with a selector",
 	},
 	{
-		func(c *eventpb.Corrections) *bool { return &c.L7WithoutIsolation }, Widens,
-		"refuse no request or DNS name on endpoints that are not isolated",
+		In:      func(c *eventpb.Corrections) *bool { return &c.L7WithoutIsolation },
+		Affects: Widens,
+		Effect:  "refuse no request or DNS name on endpoints that are not isolated",
+	},
+	{
+		In:          func(c *eventpb.Corrections) *bool { return &c.FloatingHostPorts },
+		Affects:     func(*policy.Policy) bool { return true },
+		Effect:      "see a node instead of the pod, at a host port on a further address of another node",
+		AtHostPorts: true,
 	},
 }
 

@@ -69,7 +69,10 @@ false refuse nothing on an endpoint that no other policy isolates.
 
 With exact-peers, a selector of endpoints matches only endpoints, also in a rule that
 denies. In a policy for nodes, remote-node no longer matches containers: allow the
-entity cluster first, if they need the node.`,
+entity cluster first, if they need the node.
+
+With floating-host-ports, a container is masqueraded if it dials a host port at another
+address of a node than that of the tunnel. Its egress rules must then allow that node.`,
 		Example:   "  varve cluster corrections enable l7-without-isolation",
 		ValidArgs: names,
 		RunE: func(cmd *cobra.Command, args []string) error {
