@@ -67,9 +67,9 @@ func upgradeWithConnections(t *testing.T, older string) {
 					h.allWork("after the upgrade of " + m.Name)
 					h.hasOnlyNewMaps(m)
 				}
-				h.conns = nil // a rollback may reset them
 				h.restartWith(older, n1)
 				h.restartWith(older, n2)
+				h.noneHangs()
 			}
 		})
 	}
@@ -169,6 +169,20 @@ func (h *held) allWork(when string) {
 			h.Fatalf("%s, from %s to %s: %v", when, conn.LocalAddr(), conn.RemoteAddr(), err)
 		}
 	}
+}
+
+// noneHangs lets each connection work or get a reset, and forgets them all.
+func (h *held) noneHangs() {
+	var speaking sync.WaitGroup
+	for _, conn := range h.conns {
+		speaking.Go(func() {
+			if err := speakOn(conn, 30*time.Second); errors.Is(err, os.ErrDeadlineExceeded) {
+				h.Errorf("after the rollback, %s from %s to %s hangs", conn.LocalAddr().Network(), conn.LocalAddr(), conn.RemoteAddr())
+			}
+		})
+	}
+	speaking.Wait()
+	h.conns = nil
 }
 
 // speakOn exchanges a message with the echo server or the HTTP server of a backend.

@@ -3,8 +3,9 @@
 package linux
 
 import (
-	"cmp"
+	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -18,9 +19,16 @@ type network interface {
 	addPod(at place, ports []published)
 	deletePod(at place)
 	setServices(apply, remove []service)
+	startNode(n int)
+	endNode(n int)
+	linkIsUp(n int)
+	// awaitAddress waits until a node serves its ports at an address, or no longer does.
+	awaitAddress(n int, a netip.Addr, has bool)
+	// loseControl cuts the nodes off from news of each other.
+	loseControl()
 }
 
-// cluster has two nodes, two machines outside, and the players of some conversations.
+// cluster has four nodes, two machines outside, and the players of some conversations.
 type cluster struct {
 	*testcluster.Kit
 	network
@@ -31,6 +39,9 @@ type cluster struct {
 	cgroups map[int]*testns.Cgroup // by node; only for varve
 	players map[int]*player        // by conversation
 }
+
+// signPort is a host port that shows at which addresses a node has host ports.
+const signPort = firstServerPorts - 1
 
 // published is a host port.
 type published struct {
@@ -43,15 +54,7 @@ func newCluster(t *testing.T, conversations []*conversation) *cluster {
 	for _, at := range machines {
 		m := c.AddMachine(at.String())
 		c.spaces[at] = m.NS
-		commands := []string{fmt.Sprintf("address add %s/64 dev eth0 nodad", at.addr(1))}
-		for f := range family(2) {
-			if at.role == node { // the gateway forwards nothing
-				commands = append(commands, fmt.Sprint("route add default via ", place{outside, 0}.addr(f)))
-				continue
-			}
-			commands = append(commands, fmt.Sprintf("route add %s via %s", externalIP(f), place{node, 1}.addr(f)), routeTo(1, f), routeTo(2, f))
-		}
-		c.IPBatch(m.NS, commands...)
+		c.IPBatch(m.NS, uplinkOf(at)...)
 		if at.role == node {
 			c.nodes = append(c.nodes, m)
 			continue
@@ -61,29 +64,50 @@ func newCluster(t *testing.T, conversations []*conversation) *cluster {
 	}
 	c.Exec(c.spaces[place{deaf, 0}], "nft", `table inet deaf { chain input { type filter hook input priority 0;
 		icmp type destination-unreachable drop; icmpv6 type { destination-unreachable, packet-too-big } drop; }; }`)
-	for _, at := range podsOf(pods...) {
+	for _, at := range slices.Concat(firstPods, laterPods) {
 		c.spaces[at] = c.NewHost("t-linux-" + at.String())
 		c.Sh(c.spaces[at], "cd /proc/sys/net; echo 45000 60999 >ipv4/ip_local_port_range; echo 0 >ipv6/conf/default/accept_dad")
 	}
 	return c
 }
 
-func routeTo(n int, f family) string {
-	return fmt.Sprintf("route add %s via %s", podRange(n, f), place{node, n}.addr(f))
-}
-
-func podsOf(roles ...role) (all []place) {
-	for _, r := range roles {
-		all = append(all, place{r, 1}, place{r, 2})
+// uplinkOf returns the commands of ip for what a machine's link loses when it goes down.
+func uplinkOf(at place) []string {
+	commands := []string{fmt.Sprintf("address add %s/64 dev eth0 nodad", at.addr(1))}
+	if at.role != node {
+		commands = append(commands, routesToPods(at)...)
 	}
-	return all
+	for f := range family(2) {
+		if at.role == node { // the gateway forwards nothing
+			commands = append(commands, fmt.Sprint("route add default via ", place{outside, 0}.addr(f)))
+		} else {
+			commands = append(commands, fmt.Sprintf("route add %s via %s", externalIP(f), place{node, 1}.addr(f)))
+		}
+	}
+	return commands
 }
 
-// begin adds the pods and the Services that exist before the change.
+func routesToPods(from place) (commands []string) {
+	for _, to := range machines {
+		for f := range family(2) {
+			if to.role == node && to != from {
+				commands = append(commands, fmt.Sprintf("route replace %s via %s", podRange(to.node, f), to.addr(f)))
+			}
+		}
+	}
+	return commands
+}
+
+// begin makes all that exists before the change.
 func (c *cluster) begin() {
-	for _, at := range podsOf(client, rival, web, mortal) {
+	for n := 1; n < joiningNode; n++ {
+		c.startNode(n)
+	}
+	for _, at := range firstPods {
 		c.addPod(at, c.hostPortsOf(at))
 	}
+	c.float(1, "add", 1)
+	c.float(dyingNode, "add", dyingNode)
 	var first []service
 	for _, x := range c.conversations {
 		if x.change != serviceComes {
@@ -91,55 +115,45 @@ func (c *cluster) begin() {
 		}
 	}
 	c.setServices(first, nil)
-	c.findNeighbours(podsOf(client, rival, web, mortal))
+	c.findNeighbours(joiningNode)
 }
 
-// findNeighbours lets ARP and neighbour discovery run. Only few packets can wait for them.
-func (c *cluster) findNeighbours(added []place) {
-	for _, from := range slices.Concat(machines, added) {
-		for _, to := range machines {
-			for f := range family(2) {
-				c.Must(c.spaces[from].Ping(to.addr(f), *patience))
+// findNeighbours lets ARP and neighbour discovery run, since only few packets can wait for them. One node is off.
+func (c *cluster) findNeighbours(off int) {
+	isOff := func(at place) bool { return at.node == off }
+	running := slices.DeleteFunc(slices.Clone(machines), isOff)
+	all := slices.Concat(running, firstPods)
+	if off == dyingNode {
+		all = slices.Concat(running, podsOf(client, rival, web), laterPods)
+	}
+	for _, from := range all {
+		for f := range family(2) {
+			targets := []netip.Addr{floatingIP(1, f), floatingIP(dyingNode, f)}
+			for _, to := range all {
+				if !to.isPod() || from.role == client {
+					targets = append(targets, to.addr(f))
+				}
+			}
+			for _, to := range targets {
+				c.Eventually(fmt.Sprint("a ping from ", from, " to ", to), func(context.Context) error { return c.spaces[from].Ping(to, brief) })
 			}
 		}
 	}
 }
 
 func (c *cluster) hostPortsOf(at place) (ports []published) {
+	if at.role == web || at.node >= dyingNode {
+		ports = append(ports, published{"TCP", signPort, signPort})
+	}
 	for _, x := range c.conversations {
 		for i, server := range x.servers {
-			hasPorts := i == 0 || at.role == heir
+			hasPorts := i == 0 || x.passesHostPort()
 			if x.hasHostPort() && server == at && hasPorts {
 				ports = append(ports, published{x.protocol(), x.port(hostPorts), x.server(i).Port()})
 			}
 		}
 	}
 	return ports
-}
-
-// change makes the changes of all conversations.
-func (c *cluster) change() {
-	for n := 1; n <= len(c.nodes); n++ {
-		c.deletePod(place{mortal, n})
-		c.addPod(place{heir, n}, c.hostPortsOf(place{heir, n}))
-	}
-	var changed, added, removed []service
-	for _, x := range c.conversations {
-		switch x.change {
-		case backendLeaves, backendDies:
-			changed = append(changed, service{x, 0, 1, nodePorts})
-		case portMoves:
-			changed, added = append(changed, service{x, 0, 0, spareNodePorts}), append(added, service{x, 1, 1, nodePorts})
-		case serviceGoes:
-			removed = append(removed, service{x, 0, 0, nodePorts})
-		case serviceComes:
-			added = append(added, service{x, 0, 0, nodePorts})
-		case nothing:
-		}
-	}
-	c.setServices(changed, removed)
-	c.setServices(added, nil)
-	c.findNeighbours(podsOf(heir))
 }
 
 // seat makes all sockets, and starts the servers. A socket is in the cgroup in which the whole process was when it was
@@ -195,9 +209,12 @@ func (s service) manifest() string {
 
 func (s service) slice() string {
 	at := s.server(s.backend)
-	nodeName := map[int]string{1: "node1", 2: "node2"}[s.servers[s.backend].node]
+	nodeName := "null"
+	if n := s.servers[s.backend].node; n != 0 {
+		nodeName = place{node, n}.String()
+	}
 	return fmt.Sprintf(`{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice,
  metadata: {name: %s, labels: {kubernetes.io/service-name: %[1]s}},
  addressType: %s, endpoints: [{addresses: [%q], nodeName: %s}], ports: [{name: "", protocol: %s, port: %d}]}`,
-		s.name(), s.addressType(), at.Addr(), cmp.Or(nodeName, "null"), s.protocol(), at.Port())
+		s.name(), s.addressType(), at.Addr(), nodeName, s.protocol(), at.Port())
 }

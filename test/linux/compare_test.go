@@ -19,6 +19,7 @@ type trial struct {
 	step
 	linux, varve seen
 	afterLoss    bool // Linux has lost a datagram of the conversation
+	afterPause   bool // the line has been silent for a minute
 }
 
 // Ways in which varve can be worse.
@@ -45,6 +46,7 @@ func (t trial) difference() string {
 			return hangs
 		}
 	case linux.stranger.IsValid(): // Linux has forgotten the flow, and an unconnected socket takes anything
+	case t.hasLostItsAddress(): // with IPv6, Linux goes on if kube-proxy happens to masquerade it
 	case errors.Is(varve.err, errNotOpen): // an earlier step has failed
 	case varve.err != nil:
 		return fails
@@ -58,6 +60,13 @@ func (t trial) difference() string {
 		return t.sourceDifference()
 	}
 	return ""
+}
+
+// hasLostItsAddress reports whether a socket was connected to its own node's floating address, and so has that source.
+func (t trial) hasLostItsAddress() bool {
+	l := t.own()
+	wasLocal := l.from == place{node, 1} && l.way == floatingNodePort && t.change == serviceComes
+	return t.udp && !l.unconnected && wasLocal
 }
 
 func (t trial) sourceDifference() string {
@@ -97,11 +106,15 @@ var known = map[string]func(t trial, difference string) bool{
 		sharesPort := oneClient && (second.shared || second.source != anyPort)
 		atNode := second.from.role == node || t.servers[0].role == node || t.servers[1].role == node
 		collides := difference == otherPeer || errors.Is(t.varve.err, unix.EADDRNOTAVAIL)
-		return sharesPort && atNode && collides
+		isLate := t.udp && t.act == tells && t.line == 1 && t.afterPause
+		return sharesPort && ((atNode && collides) || (isLate && difference == fails))
 	},
 	"idle-connection": func(t trial, difference string) bool {
 		return difference == fails && slices.ContainsFunc(t.steps, func(s step) bool { return s.pause > 8000*time.Second })
 	},
+	// No conversation has a second router, or replaces a pod while the log is away.
+	"unknown-router": func(trial, string) bool { return false },
+	"stale-backend":  func(trial, string) bool { return false },
 	"high-port": func(t trial, difference string) bool {
 		isHighTCP := !t.udp && t.own().source == highPort
 		return difference == otherPort && isHighTCP && t.mode.bpfMasquerade

@@ -41,6 +41,8 @@ const (
 	portMoves     change = "the node port moves to another Service"
 	serviceGoes   change = "the Service goes"
 	serviceComes  change = "the Service comes"
+	addressMoves  change = "the floating address moves to the other server's node"
+	nodeDies      change = "the server's node dies, and a new one takes over"
 )
 
 // line is a client's connection, or its UDP socket with one destination.
@@ -63,6 +65,9 @@ const (
 	external  way = "the external IP"
 	hostPort  way = "the host port"
 	localPort way = "the host port on the loopback"
+
+	floatingNodePort way = "the node port at the floating address"
+	floatingHostPort way = "the host port at the floating address"
 )
 
 // source is what a client binds.
@@ -74,6 +79,7 @@ const (
 	highPort   source = "a fixed high port"
 	privileged source = "a privileged port"
 	onLoopback source = "the loopback"
+	ownAddress source = "its own address"
 )
 
 type step struct {
@@ -175,6 +181,10 @@ func (c *conversation) dialled(w way) netip.AddrPort {
 		return at(2, nodePorts)
 	case hostPort:
 		return at(c.servers[0].node, hostPorts)
+	case floatingNodePort:
+		return netip.AddrPortFrom(floatingIP(1, c.family), c.port(nodePorts))
+	case floatingHostPort:
+		return netip.AddrPortFrom(floatingIP(c.servers[0].node, c.family), c.port(hostPorts))
 	case localPort:
 		return netip.AddrPortFrom(loopback(c.family), c.port(hostPorts))
 	}
@@ -186,6 +196,9 @@ func (c *conversation) bound(l line) netip.AddrPort {
 	if l.source == onLoopback {
 		return netip.AddrPortFrom(loopback(c.family), 0)
 	}
+	if l.source == ownAddress {
+		return netip.AddrPortFrom(l.from.addr(c.family), 0)
+	}
 	block, fixed := map[source]int{fixedPort: fixedPorts, highPort: highPorts, privileged: privilegedPorts}[l.source]
 	if !fixed {
 		return netip.AddrPort{}
@@ -193,9 +206,14 @@ func (c *conversation) bound(l line) netip.AddrPort {
 	return netip.AddrPortFrom(c.family.of("0.0.0.0", "::"), c.port(block))
 }
 
+// passesHostPort reports whether the second server gets the host port of the first.
+func (c *conversation) passesHostPort() bool {
+	return c.change == backendDies || c.change == addressMoves || c.change == nodeDies
+}
+
 func (c *conversation) hasHostPort() bool {
 	for _, l := range c.lines {
-		if l.way == hostPort || l.way == localPort {
+		if l.way == hostPort || l.way == localPort || l.way == floatingHostPort {
 			return true
 		}
 	}

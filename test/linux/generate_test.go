@@ -19,10 +19,16 @@ func generate(seed uint64, id int, modes []mode, longest time.Duration) *convers
 	g := &generator{&conversation{id: id, mode: modes[id%len(modes)]}, rand.New(rand.NewPCG(seed, uint64(id))), longest}
 	g.udp, g.family = g.oneIn(2), pick[family](g, 0, 1)
 	g.servers = [2]place{g.anyServer(), g.anyServer()}
-	g.change = pick(g, nothing, nothing, nothing, backendLeaves, backendLeaves, backendDies, portMoves, serviceGoes, serviceComes)
-	if g.change == backendDies {
-		g.servers[0] = place{mortal, g.anyNode()}
-		g.servers[1] = place{heir, g.servers[0].node}
+	g.change = pick(g, nothing, nothing, nothing, backendLeaves, backendLeaves, backendDies,
+		portMoves, serviceGoes, serviceComes, addressMoves, nodeDies)
+	n := g.anyNode()
+	special := map[change][2]place{
+		backendDies:  {{mortal, n}, {heir, n}},
+		addressMoves: {{web, 1}, {web, 2}},
+		nodeDies:     {{mortal, dyingNode}, {heir, joiningNode}},
+	}
+	if g.passesHostPort() {
+		g.servers = special[g.change]
 	}
 	if g.udp && g.change == serviceGoes { // kube-proxy goes on translating such a flow
 		g.change = portMoves
@@ -58,8 +64,12 @@ func (g *generator) anyClient() place {
 }
 
 func (g *generator) anyLine(from place) line {
-	l := line{from: from, unconnected: g.udp && g.oneIn(2), source: pick(g, anyPort, anyPort, fixedPort, fixedPort, highPort, privileged)}
-	ways := []way{direct, nodePort1, nodePort2, external}
+	l := line{from: from, unconnected: g.udp && g.oneIn(2)}
+	l.source = pick(g, anyPort, anyPort, fixedPort, fixedPort, highPort, privileged, ownAddress)
+	ways := []way{direct, nodePort1, nodePort2, external, floatingNodePort}
+	if g.change == addressMoves || g.change == nodeDies {
+		ways = append(ways, floatingHostPort, floatingHostPort, floatingHostPort, floatingHostPort)
+	}
 	if from.node != 0 {
 		ways = append(ways, clusterIP, clusterIP)
 	}

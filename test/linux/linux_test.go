@@ -93,12 +93,17 @@ func compare(t *testing.T, seed uint64, conversations int, longest time.Duration
 	}
 	m.waiting.Wait()
 	t.Log("the change begins")
-	for _, c := range slices.Backward(clusters) {
-		c.change()
+	var cutOff []*cluster
+	for i, c := range slices.Backward(clusters) {
+		logAway := i > 0 && (uint64(i)+seed)%2 == 0
+		c.change(logAway)
+		if logAway {
+			cutOff = append(cutOff, c)
+		}
 	}
 	t.Log("the change is in force")
 	close(m.changed)
-	defer time.AfterFunc(*patience+10*time.Second, func() { killAgents(clusters[len(clusters)/2+1:]) }).Stop()
+	defer time.AfterFunc(*patience+10*time.Second, func() { killAgents(cutOff) }).Stop()
 	playing.Wait()
 	t.Logf("%d steps of %d conversations work with Linux; known differences: %v", m.compared, len(all), m.excused)
 	if m.compared < 5*len(all) && *only < 0 {
@@ -106,7 +111,7 @@ func compare(t *testing.T, seed uint64, conversations int, longest time.Duration
 	}
 }
 
-// killAgents takes the log away, once all flows have followed the change.
+// killAgents leaves the kernels to themselves, once all flows have followed the change.
 func killAgents(clusters []*cluster) {
 	for _, c := range clusters {
 		for _, n := range c.nodes {
@@ -155,10 +160,12 @@ func (m *match) play(ctx context.Context, linux, varve *player) {
 // try takes a step with Linux, and then with varve.
 func (m *match) try(ctx context.Context, s step, linux, varve *player) trial {
 	t := trial{conversation: linux.conversation, step: s, linux: linux.play(s, brief)}
-	if linux.udp && s.act == tells && t.linux.hangs() {
+	if linux.udp && s.act == tells && (t.linux.hangs() || t.linux.stranger.IsValid()) {
 		linux.hasLost = true
 	}
 	t.afterLoss = linux.hasLost
+	t.afterPause = time.Since(varve.used[s.line]) > 55*time.Second
+	defer func() { varve.used[s.line] = time.Now() }()
 	if t.linux.err == nil {
 		m.mu.Lock()
 		m.compared++

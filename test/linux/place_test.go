@@ -11,7 +11,7 @@ import (
 // place is where a program runs. All machines are on one switch.
 type place struct {
 	role role
-	node int // 1 or 2; 0: outside the cluster
+	node int // 0: outside the cluster
 }
 
 type role string
@@ -27,10 +27,26 @@ const (
 	deaf    role = "deaf" // a machine outside that drops ICMP errors
 )
 
+// The first two nodes stay. The others have only a server each.
+const (
+	dyingNode   = 3 // the change ends it
+	joiningNode = 4 // the change starts it
+)
+
 var (
 	pods     = []role{client, rival, web, mortal, heir}
-	machines = []place{{node, 1}, {node, 2}, {outside, 0}, {deaf, 0}}
+	machines = []place{{node, 1}, {node, 2}, {outside, 0}, {deaf, 0}, {node, dyingNode}, {node, joiningNode}}
+
+	firstPods = append(podsOf(client, rival, web, mortal), place{mortal, dyingNode})
+	laterPods = append(podsOf(heir), place{heir, joiningNode})
 )
+
+func podsOf(roles ...role) (all []place) {
+	for _, r := range roles {
+		all = append(all, place{r, 1}, place{r, 2})
+	}
+	return all
+}
 
 func (p place) String() string {
 	if p.node == 0 {
@@ -66,5 +82,8 @@ func podRange(node int, f family) netip.Prefix {
 
 // externalIP is an address of all Services. The machines outside route it to the first node.
 func externalIP(f family) netip.Addr { return f.of("198.51.100.7", "2001:db8:7::7") }
+
+// floatingIP is a further address of the first or the third node. The change moves it to the next one.
+func floatingIP(node int, f family) netip.Addr { return f.of("192.0.2.7%d", "2001:db8::7%d", node) }
 
 func loopback(f family) netip.Addr { return f.of("127.0.0.1", "::1") }

@@ -26,8 +26,9 @@ type player struct {
 	ends      []ends                    // of each line
 	closed    map[netip.AddrPort]uint16 // the sources that a burst has had, with the client's own port
 	serial    uint64
-	hasLost   bool      // a datagram of a server
-	deadline  time.Time // of the step
+	hasLost   bool         // a datagram of a server
+	deadline  time.Time    // of the step
+	used      [2]time.Time // when each line had its last step
 }
 
 // ends are the sockets of a line.

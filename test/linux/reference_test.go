@@ -27,10 +27,11 @@ var proxyMode = flag.String("proxy-mode", "nftables", "the mode of kube-proxy: n
 // linuxNetwork has nothing of varve. Its API server runs on the machine outside.
 type linuxNetwork struct {
 	*cluster
-	api      testkube.ControlPlane
-	client   *http.Client
-	portmaps map[place]string // the configuration of each pod with host ports
-	rounds   int              // of awaitRules
+	api        testkube.ControlPlane
+	client     *http.Client
+	portmaps   map[place]string // the configuration of each pod with host ports
+	kubeconfig string
+	rounds     int // of awaitRules
 }
 
 const (
@@ -43,24 +44,36 @@ func newLinux(t *testing.T, conversations []*conversation) *cluster {
 	l := &linuxNetwork{cluster: c, portmaps: map[place]string{}}
 	c.network = l
 	l.startAPIServer(place{outside, 0})
-	config := c.File("kubeconfig", fmt.Sprintf(`{clusters: [{name: c, cluster: {server: %q, certificate-authority: %q}}],
+	l.kubeconfig = c.File("kubeconfig", fmt.Sprintf(`{clusters: [{name: c, cluster: {server: %q, certificate-authority: %q}}],
 		users: [{name: u, user: {token: %q}}], contexts: [{name: c, context: {cluster: c, user: u}}], current-context: c}`,
 		l.api.URL(), l.api.Certificate(), testkube.Token))
-	for i, m := range c.nodes {
-		at := place{node, i + 1}
-		c.Must(m.Forward())
-		c.Sh(m.NS, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad")
-		c.IPBatch(m.NS, routeTo(3-at.node, 0), routeTo(3-at.node, 1))
-		c.Exec(m.NS, "nft", `table inet pods { chain leaving { type nat hook postrouting priority srcnat + 1;
-			oifname "eth0" ip saddr 10.8.0.0/16 ip daddr != 10.8.0.0/16 masquerade;
-			oifname "eth0" ip6 saddr fd00:8::/48 ip6 daddr != fd00:8::/48 masquerade; }; }`)
-		c.Must(l.send(c.Context(), http.MethodPost, "/api/v1/nodes", fmt.Sprintf(`{apiVersion: v1, kind: Node, metadata: {name: %s},
-			status: {addresses: [{type: InternalIP, address: %q}, {type: InternalIP, address: %q}]}}`, at, at.addr(0), at.addr(1))))
-		l.start(m.NS, "kube-proxy", "--kubeconfig="+config, "--proxy-mode="+*proxyMode, "--hostname-override="+at.String(),
-			"--cluster-cidr=10.8.0.0/16,fd00:8::/48", "--conntrack-max-per-core=0", "--oom-score-adj=0")
-	}
 	return c
 }
+
+func (l *linuxNetwork) startNode(n int) {
+	m, at := l.nodes[n-1], place{node, n}
+	l.Must(m.Forward())
+	l.Sh(m.NS, "echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad")
+	l.linkIsUp(n)
+	l.Exec(m.NS, "nft", `table inet pods { chain leaving { type nat hook postrouting priority srcnat + 1;
+		oifname "eth0" ip saddr 10.8.0.0/16 ip daddr != 10.8.0.0/16 masquerade;
+		oifname "eth0" ip6 saddr fd00:8::/48 ip6 daddr != fd00:8::/48 masquerade; }; }`)
+	if n >= dyingNode { // nobody uses a Service there
+		return
+	}
+	l.Must(l.send(l.Context(), http.MethodPost, "/api/v1/nodes", fmt.Sprintf(`{apiVersion: v1, kind: Node, metadata: {name: %s},
+		status: {addresses: [{type: InternalIP, address: %q}, {type: InternalIP, address: %q}]}}`, at, at.addr(0), at.addr(1))))
+	l.start(m.NS, "kube-proxy", "--kubeconfig="+l.kubeconfig, "--proxy-mode="+*proxyMode, "--hostname-override="+at.String(),
+		"--cluster-cidr=10.8.0.0/16,fd00:8::/48", "--nodeport-addresses=0.0.0.0/0,::/0", "--conntrack-max-per-core=0", "--oom-score-adj=0")
+}
+
+func (l *linuxNetwork) linkIsUp(n int) { l.IPBatch(l.nodes[n-1].NS, routesToPods(place{node, n})...) }
+
+// The rules of kube-proxy and portmap match whatever address a node has, and need no other node.
+
+func (*linuxNetwork) endNode(int)                        {}
+func (*linuxNetwork) awaitAddress(int, netip.Addr, bool) {}
+func (*linuxNetwork) loseControl()                       {}
 
 func (l *linuxNetwork) startAPIServer(at place) {
 	ns := l.spaces[at]
@@ -179,7 +192,7 @@ func (l *linuxNetwork) awaitRules() {
 		l.Must(l.send(l.Context(), http.MethodPatch, slicesPath+s.name(), s.slice()))
 		newest = append(newest, s)
 	}
-	for _, m := range l.nodes {
+	for _, m := range l.nodes[:dyingNode-1] {
 		for _, s := range newest {
 			l.Eventually("the rules of kube-proxy on "+m.Name, func(ctx context.Context) error {
 				rules, err := m.NS.Output(ctx, "sh", "-c", commands[s.family])

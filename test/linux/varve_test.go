@@ -5,6 +5,7 @@ package linux
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -17,21 +18,51 @@ import (
 )
 
 // varveNetwork has an agent on each node.
-type varveNetwork struct{ *cluster }
+type varveNetwork struct {
+	*cluster
+	mode mode
+}
 
 func newVarve(t *testing.T, m mode, conversations []*conversation) *cluster {
-	test := testcluster.Test{TB: t}
-	cgroups := map[int]*testns.Cgroup{1: test.NewCgroup(), 2: test.NewCgroup()}
-	c := newCluster(t, conversations)
-	c.network, c.cgroups, c.Settings = varveNetwork{c}, cgroups, testcluster.BusyMachine
-	flags := []string{"--cluster-pool-ipv4-cidr=10.8.0.0/16", "--cluster-pool-ipv6-cidr=fd00:8::/48"}
-	for i, machine := range c.nodes {
-		n := i + 1
-		own := []string{"--cgroup-root", cgroups[n].Path(), "--ipv4-range", podRange(n, 0).String(), "--ipv6-range", podRange(n, 1).String()}
-		c.Start(machine, slices.Concat(flags, own, m.flags())...)
-		flags = c.Invitation(c.nodes[0])
+	test, cgroups := testcluster.Test{TB: t}, map[int]*testns.Cgroup{}
+	for n := 1; n <= joiningNode; n++ {
+		cgroups[n] = test.NewCgroup()
 	}
+	c := newCluster(t, conversations)
+	c.network, c.cgroups, c.Settings = varveNetwork{c, m}, cgroups, testcluster.BusyMachine
 	return c
+}
+
+func (v varveNetwork) startNode(n int) {
+	flags := []string{"--cluster-pool-ipv4-cidr=10.8.0.0/16", "--cluster-pool-ipv6-cidr=fd00:8::/48"}
+	if n > 1 {
+		flags = v.Invitation(v.nodes[0], fmt.Sprint("--worker=", n >= dyingNode))
+	}
+	own := []string{"--cgroup-root", v.cgroups[n].Path(), "--ipv4-range", podRange(n, 0).String(), "--ipv6-range", podRange(n, 1).String()}
+	v.Start(v.nodes[n-1], slices.Concat(flags, own, v.mode.flags())...)
+}
+
+// endNode leaves the node in the log.
+func (v varveNetwork) endNode(n int) { v.nodes[n-1].Agent.Kill() }
+
+// The agent makes its routes again.
+func (varveNetwork) linkIsUp(int) {}
+
+func (v varveNetwork) awaitAddress(n int, a netip.Addr, has bool) {
+	v.Eventually(fmt.Sprint("the host ports of node ", n, " at ", a), func(ctx context.Context) error {
+		list, err := v.nodes[n-1].Varve(ctx, "bpf", "lb", "list")
+		if err == nil && strings.Contains(list, netip.AddrPortFrom(a, signPort).String()) != has {
+			err = fmt.Errorf("that it has them should be %t", has)
+		}
+		return err
+	})
+}
+
+// loseControl closes the port of the log on all nodes.
+func (v varveNetwork) loseControl() {
+	for _, m := range v.nodes {
+		v.Exec(m.NS, "nft", "table inet cut { chain input { type filter hook input priority -10; tcp dport 4747 drop; }; }")
+	}
 }
 
 func (v varveNetwork) addPod(at place, ports []published) {
@@ -66,11 +97,17 @@ func (v varveNetwork) setServices(apply, remove []service) {
 		v.Varve(v.nodes[0], command...)
 	}
 	newest := v.Ready(v.nodes[0]).GetRevision()
-	v.Eventually("the second node has the Services", func(ctx context.Context) error {
-		status, err := v.nodes[1].Status(ctx)
-		if err == nil && status.GetAppliedRevision() < newest {
-			err = fmt.Errorf("it has revision %d of %d", status.GetAppliedRevision(), newest)
-		}
-		return err
-	})
+	last := v.nodes[joiningNode-1]
+	if last.Agent == nil {
+		last = v.nodes[dyingNode-1]
+	}
+	for _, m := range []*testcluster.Machine{v.nodes[1], last} {
+		v.Eventually(m.Name+" has the Services", func(ctx context.Context) error {
+			status, err := m.Status(ctx)
+			if err == nil && status.GetAppliedRevision() < newest {
+				err = fmt.Errorf("it has revision %d of %d", status.GetAppliedRevision(), newest)
+			}
+			return err
+		})
+	}
 }
