@@ -63,7 +63,7 @@ func Lines(ranked []*Finding, clock Clock) (out []Line) {
 
 // fitting replaces a remedy that is too long by a pointer to it. A part of a command is of no use.
 func fitting(f *Finding) *Finding {
-	lines := strings.Split(f.Block+"\nUndo:  "+f.Command, "\n")
+	lines := strings.Split(f.Block+"\nUndo:  "+f.Command+"...", "\n") // its side effects may be cut
 	fits := len(lines) <= MaxLines+1 && !slices.ContainsFunc(lines, isTooLong)
 	switch {
 	case fits:
