@@ -50,6 +50,7 @@ func (t trial) difference() string {
 	case errors.Is(varve.err, errNotOpen): // an earlier step has failed
 	case varve.err != nil:
 		return fails
+	case t.udp && t.own().way == floatingHostPort && linux.server < varve.server: // conntrack keeps the former owner's pod
 	case linux.server != varve.server:
 		return otherServer
 	case varve.stranger.IsValid():
