@@ -107,8 +107,10 @@ var known = map[string]func(t trial, difference string) bool{
 		sharesPort := oneClient && (second.shared || second.source != anyPort)
 		atNode := second.from.role == node || t.servers[0].role == node || t.servers[1].role == node
 		collides := difference == otherPeer || errors.Is(t.varve.err, unix.EADDRNOTAVAIL)
-		isLate := t.udp && t.act == tells && t.line == 1 && t.afterPause
-		return sharesPort && ((atNode && collides) || (isLate && difference == fails))
+		clashes := atNode && collides
+		isReply := t.udp && t.act == tells && difference == fails
+		isLate := isReply && t.line == 1 && t.afterPause
+		return sharesPort && (isLate || clashes)
 	},
 	"idle-connection": func(t trial, difference string) bool {
 		return difference == fails && slices.ContainsFunc(t.steps, func(s step) bool { return s.pause > 8000*time.Second })

@@ -160,7 +160,8 @@ func (m *match) play(ctx context.Context, linux, varve *player) {
 // try takes a step with Linux, and then with varve.
 func (m *match) try(ctx context.Context, s step, linux, varve *player) trial {
 	t := trial{conversation: linux.conversation, step: s, linux: linux.play(s, brief)}
-	if linux.udp && s.act == tells && (t.linux.hangs() || t.linux.stranger.IsValid()) {
+	hasForgotten := t.linux.hangs() || t.linux.stranger.IsValid()
+	if linux.udp && s.act == tells && hasForgotten {
 		linux.hasLost = true
 	}
 	t.afterLoss = linux.hasLost
