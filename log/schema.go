@@ -84,9 +84,6 @@ func buildSchema(md protoreflect.MessageDescriptor, out map[protoreflect.FullNam
 	s := &schema{name: string(md.FullName())}
 	out[md.FullName()] = s
 	fds := md.Fields()
-	if fds.Len() > 64 {
-		panic(fmt.Sprintf("log: message %s has over 64 fields", s.name))
-	}
 	for i := range fds.Len() {
 		fd := fds.Get(i)
 		if !canRead(fd) {
@@ -120,6 +117,9 @@ func buildSchema(md protoreflect.MessageDescriptor, out map[protoreflect.FullNam
 			f.once = 1 << i
 			if o := fd.ContainingOneof(); o != nil {
 				f.once = 1 << o.Fields().Get(0).Index()
+			}
+			if f.once == 0 {
+				panic(fmt.Sprintf("log: field %s: only the fields of an earlier oneof may follow the first 64", fd.FullName()))
 			}
 		}
 		for len(s.fields) <= int(fd.Number()) {

@@ -678,6 +678,8 @@ type Event struct {
 	// Only for a change that a recorder has found after a time in which it did not follow its cluster. The change
 	// has happened between this time and time_unix_ns. It is 1 for what the recorder has found at its first start.
 	EarliestUnixNs *int64 `protobuf:"varint,11,opt,name=earliest_unix_ns,json=earliestUnixNs,proto3,oneof" json:"earliest_unix_ns,omitempty"`
+	// Set if the event comes from a list of the cluster's objects. The order of such events is no history.
+	Listed *Listed `protobuf:"bytes,12,opt,name=listed,proto3" json:"listed,omitempty"`
 	// The field number says what the event is about: 16-31 policies and namespaces, 32-39
 	// endpoints, 40-47 nodes, 48-55 services, 56-63 DNS, 64-71 other clusters, 72-75
 	// encryption, 76-79 groups, 80-87 the edge, 96-103 configuration, 104-111 snapshots,
@@ -856,6 +858,13 @@ func (x *Event) GetEarliestUnixNs() int64 {
 		return *x.EarliestUnixNs
 	}
 	return 0
+}
+
+func (x *Event) GetListed() *Listed {
+	if x != nil {
+		return x.Listed
+	}
+	return nil
 }
 
 func (x *Event) GetPayload() isEvent_Payload {
@@ -7982,6 +7991,59 @@ func (x *Corrections) GetFloatingHostPorts() bool {
 	return false
 }
 
+// Listed has what the metadata of an object in a list says about its last write.
+type Listed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	WrittenUnixNs int64                  `protobuf:"varint,1,opt,name=written_unix_ns,json=writtenUnixNs,proto3" json:"written_unix_ns,omitempty"` // 0: not known
+	Manager       string                 `protobuf:"bytes,2,opt,name=manager,proto3" json:"manager,omitempty"`                                     // the field manager; empty: not known
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Listed) Reset() {
+	*x = Listed{}
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Listed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Listed) ProtoMessage() {}
+
+func (x *Listed) ProtoReflect() protoreflect.Message {
+	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Listed.ProtoReflect.Descriptor instead.
+func (*Listed) Descriptor() ([]byte, []int) {
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *Listed) GetWrittenUnixNs() int64 {
+	if x != nil {
+		return x.WrittenUnixNs
+	}
+	return 0
+}
+
+func (x *Listed) GetManager() string {
+	if x != nil {
+		return x.Manager
+	}
+	return ""
+}
+
 // Pool contains the addresses of endpoints. Each node gets a part of it.
 type Pool struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -7993,7 +8055,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8005,7 +8067,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[83]
+	mi := &file_log_eventpb_event_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8018,7 +8080,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{83}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Pool) GetCidr() string {
@@ -8048,7 +8110,7 @@ type NodeRangeAdded struct {
 
 func (x *NodeRangeAdded) Reset() {
 	*x = NodeRangeAdded{}
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8060,7 +8122,7 @@ func (x *NodeRangeAdded) String() string {
 func (*NodeRangeAdded) ProtoMessage() {}
 
 func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[84]
+	mi := &file_log_eventpb_event_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8073,7 +8135,7 @@ func (x *NodeRangeAdded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRangeAdded.ProtoReflect.Descriptor instead.
 func (*NodeRangeAdded) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{84}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *NodeRangeAdded) GetName() string {
@@ -8118,7 +8180,7 @@ type SnapshotStaged struct {
 
 func (x *SnapshotStaged) Reset() {
 	*x = SnapshotStaged{}
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8130,7 +8192,7 @@ func (x *SnapshotStaged) String() string {
 func (*SnapshotStaged) ProtoMessage() {}
 
 func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[85]
+	mi := &file_log_eventpb_event_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8143,7 +8205,7 @@ func (x *SnapshotStaged) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotStaged.ProtoReflect.Descriptor instead.
 func (*SnapshotStaged) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{85}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *SnapshotStaged) GetRestore() string {
@@ -8216,7 +8278,7 @@ type ObjectsRestored struct {
 
 func (x *ObjectsRestored) Reset() {
 	*x = ObjectsRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8228,7 +8290,7 @@ func (x *ObjectsRestored) String() string {
 func (*ObjectsRestored) ProtoMessage() {}
 
 func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[86]
+	mi := &file_log_eventpb_event_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8241,7 +8303,7 @@ func (x *ObjectsRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectsRestored.ProtoReflect.Descriptor instead.
 func (*ObjectsRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{86}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ObjectsRestored) GetRestore() string {
@@ -8312,7 +8374,7 @@ type Applied struct {
 
 func (x *Applied) Reset() {
 	*x = Applied{}
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8324,7 +8386,7 @@ func (x *Applied) String() string {
 func (*Applied) ProtoMessage() {}
 
 func (x *Applied) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[87]
+	mi := &file_log_eventpb_event_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8337,7 +8399,7 @@ func (x *Applied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Applied.ProtoReflect.Descriptor instead.
 func (*Applied) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{87}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Applied) GetSet() string {
@@ -8396,7 +8458,7 @@ type Object struct {
 
 func (x *Object) Reset() {
 	*x = Object{}
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8408,7 +8470,7 @@ func (x *Object) String() string {
 func (*Object) ProtoMessage() {}
 
 func (x *Object) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[88]
+	mi := &file_log_eventpb_event_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8421,7 +8483,7 @@ func (x *Object) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Object.ProtoReflect.Descriptor instead.
 func (*Object) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{88}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Object) GetKind() string {
@@ -8623,7 +8685,7 @@ type ServiceObject struct {
 
 func (x *ServiceObject) Reset() {
 	*x = ServiceObject{}
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8635,7 +8697,7 @@ func (x *ServiceObject) String() string {
 func (*ServiceObject) ProtoMessage() {}
 
 func (x *ServiceObject) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[89]
+	mi := &file_log_eventpb_event_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8648,7 +8710,7 @@ func (x *ServiceObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceObject.ProtoReflect.Descriptor instead.
 func (*ServiceObject) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{89}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ServiceObject) GetSet() *ServiceSet {
@@ -8682,7 +8744,7 @@ type SnapshotRestored struct {
 
 func (x *SnapshotRestored) Reset() {
 	*x = SnapshotRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8694,7 +8756,7 @@ func (x *SnapshotRestored) String() string {
 func (*SnapshotRestored) ProtoMessage() {}
 
 func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[90]
+	mi := &file_log_eventpb_event_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8707,7 +8769,7 @@ func (x *SnapshotRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRestored.ProtoReflect.Descriptor instead.
 func (*SnapshotRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{90}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *SnapshotRestored) GetRestore() string {
@@ -8751,7 +8813,7 @@ type SnapshotSource struct {
 
 func (x *SnapshotSource) Reset() {
 	*x = SnapshotSource{}
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8763,7 +8825,7 @@ func (x *SnapshotSource) String() string {
 func (*SnapshotSource) ProtoMessage() {}
 
 func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[91]
+	mi := &file_log_eventpb_event_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8776,7 +8838,7 @@ func (x *SnapshotSource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSource.ProtoReflect.Descriptor instead.
 func (*SnapshotSource) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{91}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *SnapshotSource) GetRevision() uint64 {
@@ -8818,7 +8880,7 @@ type SnapshotAbandoned struct {
 
 func (x *SnapshotAbandoned) Reset() {
 	*x = SnapshotAbandoned{}
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8830,7 +8892,7 @@ func (x *SnapshotAbandoned) String() string {
 func (*SnapshotAbandoned) ProtoMessage() {}
 
 func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[92]
+	mi := &file_log_eventpb_event_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8843,7 +8905,7 @@ func (x *SnapshotAbandoned) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAbandoned.ProtoReflect.Descriptor instead.
 func (*SnapshotAbandoned) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{92}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *SnapshotAbandoned) GetRestore() string {
@@ -8877,7 +8939,7 @@ type BackupRestored struct {
 
 func (x *BackupRestored) Reset() {
 	*x = BackupRestored{}
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8889,7 +8951,7 @@ func (x *BackupRestored) String() string {
 func (*BackupRestored) ProtoMessage() {}
 
 func (x *BackupRestored) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[93]
+	mi := &file_log_eventpb_event_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8902,7 +8964,7 @@ func (x *BackupRestored) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRestored.ProtoReflect.Descriptor instead.
 func (*BackupRestored) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{93}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *BackupRestored) GetNode() string {
@@ -8957,7 +9019,7 @@ type ClusterRecovered struct {
 
 func (x *ClusterRecovered) Reset() {
 	*x = ClusterRecovered{}
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8969,7 +9031,7 @@ func (x *ClusterRecovered) String() string {
 func (*ClusterRecovered) ProtoMessage() {}
 
 func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[94]
+	mi := &file_log_eventpb_event_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8982,7 +9044,7 @@ func (x *ClusterRecovered) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterRecovered.ProtoReflect.Descriptor instead.
 func (*ClusterRecovered) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{94}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ClusterRecovered) GetEpoch() uint64 {
@@ -9053,7 +9115,7 @@ type Head struct {
 
 func (x *Head) Reset() {
 	*x = Head{}
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9065,7 +9127,7 @@ func (x *Head) String() string {
 func (*Head) ProtoMessage() {}
 
 func (x *Head) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[95]
+	mi := &file_log_eventpb_event_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9078,7 +9140,7 @@ func (x *Head) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Head.ProtoReflect.Descriptor instead.
 func (*Head) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{95}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *Head) GetCluster() string {
@@ -9162,7 +9224,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9174,7 +9236,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[96]
+	mi := &file_log_eventpb_event_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9187,7 +9249,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{96}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SignedHead) GetHead() []byte {
@@ -9217,7 +9279,7 @@ type SessionOpened struct {
 
 func (x *SessionOpened) Reset() {
 	*x = SessionOpened{}
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9229,7 +9291,7 @@ func (x *SessionOpened) String() string {
 func (*SessionOpened) ProtoMessage() {}
 
 func (x *SessionOpened) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[97]
+	mi := &file_log_eventpb_event_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9242,7 +9304,7 @@ func (x *SessionOpened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionOpened.ProtoReflect.Descriptor instead.
 func (*SessionOpened) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{97}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SessionOpened) GetClient() string {
@@ -9275,7 +9337,7 @@ type CredentialIssued struct {
 
 func (x *CredentialIssued) Reset() {
 	*x = CredentialIssued{}
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9287,7 +9349,7 @@ func (x *CredentialIssued) String() string {
 func (*CredentialIssued) ProtoMessage() {}
 
 func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[98]
+	mi := &file_log_eventpb_event_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9300,7 +9362,7 @@ func (x *CredentialIssued) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialIssued.ProtoReflect.Descriptor instead.
 func (*CredentialIssued) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{98}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *CredentialIssued) GetId() string {
@@ -9376,7 +9438,7 @@ type CredentialRevoked struct {
 
 func (x *CredentialRevoked) Reset() {
 	*x = CredentialRevoked{}
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9388,7 +9450,7 @@ func (x *CredentialRevoked) String() string {
 func (*CredentialRevoked) ProtoMessage() {}
 
 func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[99]
+	mi := &file_log_eventpb_event_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9401,7 +9463,7 @@ func (x *CredentialRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CredentialRevoked.ProtoReflect.Descriptor instead.
 func (*CredentialRevoked) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{99}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CredentialRevoked) GetId() string {
@@ -9423,7 +9485,7 @@ type CaRotated struct {
 
 func (x *CaRotated) Reset() {
 	*x = CaRotated{}
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9435,7 +9497,7 @@ func (x *CaRotated) String() string {
 func (*CaRotated) ProtoMessage() {}
 
 func (x *CaRotated) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[100]
+	mi := &file_log_eventpb_event_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9448,7 +9510,7 @@ func (x *CaRotated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRotated.ProtoReflect.Descriptor instead.
 func (*CaRotated) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{100}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *CaRotated) GetOldCertificate() []byte {
@@ -9476,7 +9538,7 @@ type CaRetired struct {
 
 func (x *CaRetired) Reset() {
 	*x = CaRetired{}
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9488,7 +9550,7 @@ func (x *CaRetired) String() string {
 func (*CaRetired) ProtoMessage() {}
 
 func (x *CaRetired) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[101]
+	mi := &file_log_eventpb_event_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9501,7 +9563,7 @@ func (x *CaRetired) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CaRetired.ProtoReflect.Descriptor instead.
 func (*CaRetired) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{101}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *CaRetired) GetRotation() uint64 {
@@ -9530,7 +9592,7 @@ type TimeSetBack struct {
 
 func (x *TimeSetBack) Reset() {
 	*x = TimeSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9542,7 +9604,7 @@ func (x *TimeSetBack) String() string {
 func (*TimeSetBack) ProtoMessage() {}
 
 func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[102]
+	mi := &file_log_eventpb_event_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9555,7 +9617,7 @@ func (x *TimeSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TimeSetBack.ProtoReflect.Descriptor instead.
 func (*TimeSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{102}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *TimeSetBack) GetFirst() uint64 {
@@ -9586,7 +9648,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9598,7 +9660,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[103]
+	mi := &file_log_eventpb_event_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9611,7 +9673,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{103}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *Note) GetStream() string {
@@ -9652,7 +9714,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9664,7 +9726,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[104]
+	mi := &file_log_eventpb_event_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9677,7 +9739,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{104}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -9788,7 +9850,7 @@ type SnapshotUpgrade struct {
 
 func (x *SnapshotUpgrade) Reset() {
 	*x = SnapshotUpgrade{}
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9800,7 +9862,7 @@ func (x *SnapshotUpgrade) String() string {
 func (*SnapshotUpgrade) ProtoMessage() {}
 
 func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[105]
+	mi := &file_log_eventpb_event_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9813,7 +9875,7 @@ func (x *SnapshotUpgrade) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotUpgrade.ProtoReflect.Descriptor instead.
 func (*SnapshotUpgrade) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{105}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *SnapshotUpgrade) GetFinished() *UpgradeFinished {
@@ -9841,7 +9903,7 @@ type SnapshotForgotten struct {
 
 func (x *SnapshotForgotten) Reset() {
 	*x = SnapshotForgotten{}
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9853,7 +9915,7 @@ func (x *SnapshotForgotten) String() string {
 func (*SnapshotForgotten) ProtoMessage() {}
 
 func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[106]
+	mi := &file_log_eventpb_event_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9866,7 +9928,7 @@ func (x *SnapshotForgotten) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotForgotten.ProtoReflect.Descriptor instead.
 func (*SnapshotForgotten) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{106}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *SnapshotForgotten) GetRevision() uint64 {
@@ -9895,7 +9957,7 @@ type SnapshotRotation struct {
 
 func (x *SnapshotRotation) Reset() {
 	*x = SnapshotRotation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9907,7 +9969,7 @@ func (x *SnapshotRotation) String() string {
 func (*SnapshotRotation) ProtoMessage() {}
 
 func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[107]
+	mi := &file_log_eventpb_event_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9920,7 +9982,7 @@ func (x *SnapshotRotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRotation.ProtoReflect.Descriptor instead.
 func (*SnapshotRotation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{107}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *SnapshotRotation) GetRotated() *CaRotated {
@@ -9955,7 +10017,7 @@ type SnapshotRecovery struct {
 
 func (x *SnapshotRecovery) Reset() {
 	*x = SnapshotRecovery{}
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9967,7 +10029,7 @@ func (x *SnapshotRecovery) String() string {
 func (*SnapshotRecovery) ProtoMessage() {}
 
 func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[108]
+	mi := &file_log_eventpb_event_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9980,7 +10042,7 @@ func (x *SnapshotRecovery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecovery.ProtoReflect.Descriptor instead.
 func (*SnapshotRecovery) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{108}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *SnapshotRecovery) GetEpoch() uint64 {
@@ -10011,7 +10073,7 @@ type SnapshotSetBack struct {
 
 func (x *SnapshotSetBack) Reset() {
 	*x = SnapshotSetBack{}
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10023,7 +10085,7 @@ func (x *SnapshotSetBack) String() string {
 func (*SnapshotSetBack) ProtoMessage() {}
 
 func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[109]
+	mi := &file_log_eventpb_event_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10036,7 +10098,7 @@ func (x *SnapshotSetBack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSetBack.ProtoReflect.Descriptor instead.
 func (*SnapshotSetBack) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{109}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SnapshotSetBack) GetRevision() uint64 {
@@ -10077,7 +10139,7 @@ type SnapshotCorrection struct {
 
 func (x *SnapshotCorrection) Reset() {
 	*x = SnapshotCorrection{}
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10089,7 +10151,7 @@ func (x *SnapshotCorrection) String() string {
 func (*SnapshotCorrection) ProtoMessage() {}
 
 func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[110]
+	mi := &file_log_eventpb_event_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10102,7 +10164,7 @@ func (x *SnapshotCorrection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCorrection.ProtoReflect.Descriptor instead.
 func (*SnapshotCorrection) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{110}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SnapshotCorrection) GetNumber() uint32 {
@@ -10156,7 +10218,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10168,7 +10230,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[111]
+	mi := &file_log_eventpb_event_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10181,7 +10243,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{111}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -10595,7 +10657,7 @@ type SnapshotPolicySettings struct {
 
 func (x *SnapshotPolicySettings) Reset() {
 	*x = SnapshotPolicySettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10607,7 +10669,7 @@ func (x *SnapshotPolicySettings) String() string {
 func (*SnapshotPolicySettings) ProtoMessage() {}
 
 func (x *SnapshotPolicySettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[112]
+	mi := &file_log_eventpb_event_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10620,7 +10682,7 @@ func (x *SnapshotPolicySettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicySettings.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicySettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{112}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *SnapshotPolicySettings) GetConfigured() *PolicyConfigured {
@@ -10648,7 +10710,7 @@ type SnapshotMember struct {
 
 func (x *SnapshotMember) Reset() {
 	*x = SnapshotMember{}
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10660,7 +10722,7 @@ func (x *SnapshotMember) String() string {
 func (*SnapshotMember) ProtoMessage() {}
 
 func (x *SnapshotMember) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[113]
+	mi := &file_log_eventpb_event_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10673,7 +10735,7 @@ func (x *SnapshotMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotMember.ProtoReflect.Descriptor instead.
 func (*SnapshotMember) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{113}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *SnapshotMember) GetStream() string {
@@ -10700,7 +10762,7 @@ type SnapshotNamespace struct {
 
 func (x *SnapshotNamespace) Reset() {
 	*x = SnapshotNamespace{}
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10712,7 +10774,7 @@ func (x *SnapshotNamespace) String() string {
 func (*SnapshotNamespace) ProtoMessage() {}
 
 func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[114]
+	mi := &file_log_eventpb_event_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10725,7 +10787,7 @@ func (x *SnapshotNamespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNamespace.ProtoReflect.Descriptor instead.
 func (*SnapshotNamespace) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{114}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SnapshotNamespace) GetSet() *NamespaceSet {
@@ -10760,7 +10822,7 @@ type SnapshotNode struct {
 
 func (x *SnapshotNode) Reset() {
 	*x = SnapshotNode{}
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10772,7 +10834,7 @@ func (x *SnapshotNode) String() string {
 func (*SnapshotNode) ProtoMessage() {}
 
 func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[115]
+	mi := &file_log_eventpb_event_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10785,7 +10847,7 @@ func (x *SnapshotNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNode.ProtoReflect.Descriptor instead.
 func (*SnapshotNode) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{115}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SnapshotNode) GetJoined() *NodeJoined {
@@ -10868,7 +10930,7 @@ type SnapshotNodeKey struct {
 
 func (x *SnapshotNodeKey) Reset() {
 	*x = SnapshotNodeKey{}
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10880,7 +10942,7 @@ func (x *SnapshotNodeKey) String() string {
 func (*SnapshotNodeKey) ProtoMessage() {}
 
 func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[116]
+	mi := &file_log_eventpb_event_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10893,7 +10955,7 @@ func (x *SnapshotNodeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNodeKey.ProtoReflect.Descriptor instead.
 func (*SnapshotNodeKey) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{116}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *SnapshotNodeKey) GetKey() []byte {
@@ -10923,7 +10985,7 @@ type SnapshotIdentity struct {
 
 func (x *SnapshotIdentity) Reset() {
 	*x = SnapshotIdentity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10935,7 +10997,7 @@ func (x *SnapshotIdentity) String() string {
 func (*SnapshotIdentity) ProtoMessage() {}
 
 func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[117]
+	mi := &file_log_eventpb_event_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10948,7 +11010,7 @@ func (x *SnapshotIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotIdentity.ProtoReflect.Descriptor instead.
 func (*SnapshotIdentity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{117}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *SnapshotIdentity) GetId() uint32 {
@@ -11001,7 +11063,7 @@ type SnapshotEndpoint struct {
 
 func (x *SnapshotEndpoint) Reset() {
 	*x = SnapshotEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11013,7 +11075,7 @@ func (x *SnapshotEndpoint) String() string {
 func (*SnapshotEndpoint) ProtoMessage() {}
 
 func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[118]
+	mi := &file_log_eventpb_event_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11026,7 +11088,7 @@ func (x *SnapshotEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{118}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
 }
 
 func (x *SnapshotEndpoint) GetCreated() *EndpointCreated {
@@ -11092,7 +11154,7 @@ type SnapshotName struct {
 
 func (x *SnapshotName) Reset() {
 	*x = SnapshotName{}
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11104,7 +11166,7 @@ func (x *SnapshotName) String() string {
 func (*SnapshotName) ProtoMessage() {}
 
 func (x *SnapshotName) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[119]
+	mi := &file_log_eventpb_event_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11117,7 +11179,7 @@ func (x *SnapshotName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotName.ProtoReflect.Descriptor instead.
 func (*SnapshotName) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{119}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
 }
 
 func (x *SnapshotName) GetRef() *EndpointRef {
@@ -11166,7 +11228,7 @@ type SnapshotNameAddress struct {
 
 func (x *SnapshotNameAddress) Reset() {
 	*x = SnapshotNameAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11178,7 +11240,7 @@ func (x *SnapshotNameAddress) String() string {
 func (*SnapshotNameAddress) ProtoMessage() {}
 
 func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[120]
+	mi := &file_log_eventpb_event_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11191,7 +11253,7 @@ func (x *SnapshotNameAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNameAddress.ProtoReflect.Descriptor instead.
 func (*SnapshotNameAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{120}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
 }
 
 func (x *SnapshotNameAddress) GetAddress() []byte {
@@ -11226,7 +11288,7 @@ type SnapshotPolicy struct {
 
 func (x *SnapshotPolicy) Reset() {
 	*x = SnapshotPolicy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11238,7 +11300,7 @@ func (x *SnapshotPolicy) String() string {
 func (*SnapshotPolicy) ProtoMessage() {}
 
 func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[121]
+	mi := &file_log_eventpb_event_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11251,7 +11313,7 @@ func (x *SnapshotPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPolicy.ProtoReflect.Descriptor instead.
 func (*SnapshotPolicy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{121}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
 }
 
 func (x *SnapshotPolicy) GetSet() *PolicySet {
@@ -11288,7 +11350,7 @@ type SnapshotRequest struct {
 
 func (x *SnapshotRequest) Reset() {
 	*x = SnapshotRequest{}
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11300,7 +11362,7 @@ func (x *SnapshotRequest) String() string {
 func (*SnapshotRequest) ProtoMessage() {}
 
 func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[122]
+	mi := &file_log_eventpb_event_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11313,7 +11375,7 @@ func (x *SnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{122}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
 }
 
 func (x *SnapshotRequest) GetId() string {
@@ -11364,7 +11426,7 @@ type SnapshotSession struct {
 
 func (x *SnapshotSession) Reset() {
 	*x = SnapshotSession{}
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11376,7 +11438,7 @@ func (x *SnapshotSession) String() string {
 func (*SnapshotSession) ProtoMessage() {}
 
 func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[123]
+	mi := &file_log_eventpb_event_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11389,7 +11451,7 @@ func (x *SnapshotSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSession.ProtoReflect.Descriptor instead.
 func (*SnapshotSession) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{123}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
 }
 
 func (x *SnapshotSession) GetId() uint64 {
@@ -11431,7 +11493,7 @@ type SnapshotAnswer struct {
 
 func (x *SnapshotAnswer) Reset() {
 	*x = SnapshotAnswer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11443,7 +11505,7 @@ func (x *SnapshotAnswer) String() string {
 func (*SnapshotAnswer) ProtoMessage() {}
 
 func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[124]
+	mi := &file_log_eventpb_event_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11456,7 +11518,7 @@ func (x *SnapshotAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnswer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnswer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{124}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
 }
 
 func (x *SnapshotAnswer) GetSeq() uint64 {
@@ -11492,7 +11554,7 @@ type SnapshotNote struct {
 
 func (x *SnapshotNote) Reset() {
 	*x = SnapshotNote{}
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11504,7 +11566,7 @@ func (x *SnapshotNote) String() string {
 func (*SnapshotNote) ProtoMessage() {}
 
 func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[125]
+	mi := &file_log_eventpb_event_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11517,7 +11579,7 @@ func (x *SnapshotNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotNote.ProtoReflect.Descriptor instead.
 func (*SnapshotNote) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{125}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
 }
 
 func (x *SnapshotNote) GetStream() string {
@@ -11554,7 +11616,7 @@ type SnapshotPart struct {
 
 func (x *SnapshotPart) Reset() {
 	*x = SnapshotPart{}
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11566,7 +11628,7 @@ func (x *SnapshotPart) String() string {
 func (*SnapshotPart) ProtoMessage() {}
 
 func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[126]
+	mi := &file_log_eventpb_event_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11579,7 +11641,7 @@ func (x *SnapshotPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotPart.ProtoReflect.Descriptor instead.
 func (*SnapshotPart) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{126}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
 }
 
 func (x *SnapshotPart) GetStaged() *SnapshotStaged {
@@ -11623,7 +11685,7 @@ type SnapshotRewind struct {
 
 func (x *SnapshotRewind) Reset() {
 	*x = SnapshotRewind{}
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11635,7 +11697,7 @@ func (x *SnapshotRewind) String() string {
 func (*SnapshotRewind) ProtoMessage() {}
 
 func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[127]
+	mi := &file_log_eventpb_event_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11648,7 +11710,7 @@ func (x *SnapshotRewind) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRewind.ProtoReflect.Descriptor instead.
 func (*SnapshotRewind) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{127}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
 }
 
 func (x *SnapshotRewind) GetRevision() uint64 {
@@ -11689,7 +11751,7 @@ type SnapshotCredential struct {
 
 func (x *SnapshotCredential) Reset() {
 	*x = SnapshotCredential{}
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11701,7 +11763,7 @@ func (x *SnapshotCredential) String() string {
 func (*SnapshotCredential) ProtoMessage() {}
 
 func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[128]
+	mi := &file_log_eventpb_event_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11714,7 +11776,7 @@ func (x *SnapshotCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCredential.ProtoReflect.Descriptor instead.
 func (*SnapshotCredential) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{128}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
 }
 
 func (x *SnapshotCredential) GetIssued() *CredentialIssued {
@@ -11741,7 +11803,7 @@ type SnapshotWorkload struct {
 
 func (x *SnapshotWorkload) Reset() {
 	*x = SnapshotWorkload{}
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11753,7 +11815,7 @@ func (x *SnapshotWorkload) String() string {
 func (*SnapshotWorkload) ProtoMessage() {}
 
 func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[129]
+	mi := &file_log_eventpb_event_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11766,7 +11828,7 @@ func (x *SnapshotWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotWorkload.ProtoReflect.Descriptor instead.
 func (*SnapshotWorkload) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{129}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
 }
 
 func (x *SnapshotWorkload) GetSet() *WorkloadSet {
@@ -11793,7 +11855,7 @@ type SnapshotSettings struct {
 
 func (x *SnapshotSettings) Reset() {
 	*x = SnapshotSettings{}
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11805,7 +11867,7 @@ func (x *SnapshotSettings) String() string {
 func (*SnapshotSettings) ProtoMessage() {}
 
 func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[130]
+	mi := &file_log_eventpb_event_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11818,7 +11880,7 @@ func (x *SnapshotSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotSettings.ProtoReflect.Descriptor instead.
 func (*SnapshotSettings) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{130}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
 }
 
 func (x *SnapshotSettings) GetConfigured() *ClusterConfigured {
@@ -11847,7 +11909,7 @@ type SnapshotService struct {
 
 func (x *SnapshotService) Reset() {
 	*x = SnapshotService{}
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11859,7 +11921,7 @@ func (x *SnapshotService) String() string {
 func (*SnapshotService) ProtoMessage() {}
 
 func (x *SnapshotService) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[131]
+	mi := &file_log_eventpb_event_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11872,7 +11934,7 @@ func (x *SnapshotService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotService.ProtoReflect.Descriptor instead.
 func (*SnapshotService) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{131}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
 }
 
 func (x *SnapshotService) GetSet() *ServiceSet {
@@ -11916,7 +11978,7 @@ type SnapshotBackends struct {
 
 func (x *SnapshotBackends) Reset() {
 	*x = SnapshotBackends{}
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11928,7 +11990,7 @@ func (x *SnapshotBackends) String() string {
 func (*SnapshotBackends) ProtoMessage() {}
 
 func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[132]
+	mi := &file_log_eventpb_event_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11941,7 +12003,7 @@ func (x *SnapshotBackends) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackends.ProtoReflect.Descriptor instead.
 func (*SnapshotBackends) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{132}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
 }
 
 func (x *SnapshotBackends) GetRef() *BackendsRef {
@@ -11989,7 +12051,7 @@ type SnapshotBackend struct {
 
 func (x *SnapshotBackend) Reset() {
 	*x = SnapshotBackend{}
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12001,7 +12063,7 @@ func (x *SnapshotBackend) String() string {
 func (*SnapshotBackend) ProtoMessage() {}
 
 func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[133]
+	mi := &file_log_eventpb_event_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12014,7 +12076,7 @@ func (x *SnapshotBackend) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotBackend.ProtoReflect.Descriptor instead.
 func (*SnapshotBackend) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{133}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
 }
 
 func (x *SnapshotBackend) GetRef() *BackendsRef {
@@ -12088,7 +12150,7 @@ type SnapshotRemoteEndpoint struct {
 
 func (x *SnapshotRemoteEndpoint) Reset() {
 	*x = SnapshotRemoteEndpoint{}
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12100,7 +12162,7 @@ func (x *SnapshotRemoteEndpoint) String() string {
 func (*SnapshotRemoteEndpoint) ProtoMessage() {}
 
 func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[134]
+	mi := &file_log_eventpb_event_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12113,7 +12175,7 @@ func (x *SnapshotRemoteEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRemoteEndpoint.ProtoReflect.Descriptor instead.
 func (*SnapshotRemoteEndpoint) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{134}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
 }
 
 func (x *SnapshotRemoteEndpoint) GetEndpoint() *RemoteEndpoint {
@@ -12165,7 +12227,7 @@ type SnapshotCluster struct {
 
 func (x *SnapshotCluster) Reset() {
 	*x = SnapshotCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12177,7 +12239,7 @@ func (x *SnapshotCluster) String() string {
 func (*SnapshotCluster) ProtoMessage() {}
 
 func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[135]
+	mi := &file_log_eventpb_event_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12190,7 +12252,7 @@ func (x *SnapshotCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCluster.ProtoReflect.Descriptor instead.
 func (*SnapshotCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{135}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
 }
 
 func (x *SnapshotCluster) GetConnected() *ClusterConnected {
@@ -12246,7 +12308,7 @@ type SnapshotExport struct {
 
 func (x *SnapshotExport) Reset() {
 	*x = SnapshotExport{}
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12258,7 +12320,7 @@ func (x *SnapshotExport) String() string {
 func (*SnapshotExport) ProtoMessage() {}
 
 func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[136]
+	mi := &file_log_eventpb_event_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12271,7 +12333,7 @@ func (x *SnapshotExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotExport.ProtoReflect.Descriptor instead.
 func (*SnapshotExport) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{136}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
 }
 
 func (x *SnapshotExport) GetExport() *ServiceExport {
@@ -12314,7 +12376,7 @@ type ArchiveHeader struct {
 
 func (x *ArchiveHeader) Reset() {
 	*x = ArchiveHeader{}
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12326,7 +12388,7 @@ func (x *ArchiveHeader) String() string {
 func (*ArchiveHeader) ProtoMessage() {}
 
 func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[137]
+	mi := &file_log_eventpb_event_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12339,7 +12401,7 @@ func (x *ArchiveHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ArchiveHeader.ProtoReflect.Descriptor instead.
 func (*ArchiveHeader) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{137}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
 }
 
 func (x *ArchiveHeader) GetCluster() string {
@@ -12408,7 +12470,7 @@ type SnapshotGroup struct {
 
 func (x *SnapshotGroup) Reset() {
 	*x = SnapshotGroup{}
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12420,7 +12482,7 @@ func (x *SnapshotGroup) String() string {
 func (*SnapshotGroup) ProtoMessage() {}
 
 func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[138]
+	mi := &file_log_eventpb_event_proto_msgTypes[139]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12433,7 +12495,7 @@ func (x *SnapshotGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotGroup.ProtoReflect.Descriptor instead.
 func (*SnapshotGroup) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{138}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
 }
 
 func (x *SnapshotGroup) GetGroup() *GroupChanged {
@@ -12460,7 +12522,7 @@ type EdgeRef struct {
 
 func (x *EdgeRef) Reset() {
 	*x = EdgeRef{}
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12472,7 +12534,7 @@ func (x *EdgeRef) String() string {
 func (*EdgeRef) ProtoMessage() {}
 
 func (x *EdgeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[139]
+	mi := &file_log_eventpb_event_proto_msgTypes[140]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12485,7 +12547,7 @@ func (x *EdgeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRef.ProtoReflect.Descriptor instead.
 func (*EdgeRef) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{139}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
 }
 
 func (x *EdgeRef) GetKind() EdgeKind {
@@ -12523,7 +12585,7 @@ type EdgeSet struct {
 
 func (x *EdgeSet) Reset() {
 	*x = EdgeSet{}
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12535,7 +12597,7 @@ func (x *EdgeSet) String() string {
 func (*EdgeSet) ProtoMessage() {}
 
 func (x *EdgeSet) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[140]
+	mi := &file_log_eventpb_event_proto_msgTypes[141]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12548,7 +12610,7 @@ func (x *EdgeSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeSet.ProtoReflect.Descriptor instead.
 func (*EdgeSet) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{140}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
 }
 
 func (x *EdgeSet) GetRef() *EdgeRef {
@@ -12624,7 +12686,7 @@ type EdgeDeleted struct {
 
 func (x *EdgeDeleted) Reset() {
 	*x = EdgeDeleted{}
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12636,7 +12698,7 @@ func (x *EdgeDeleted) String() string {
 func (*EdgeDeleted) ProtoMessage() {}
 
 func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[141]
+	mi := &file_log_eventpb_event_proto_msgTypes[142]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12649,7 +12711,7 @@ func (x *EdgeDeleted) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeDeleted.ProtoReflect.Descriptor instead.
 func (*EdgeDeleted) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{141}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
 }
 
 func (x *EdgeDeleted) GetRef() *EdgeRef {
@@ -12671,7 +12733,7 @@ type AddressPool struct {
 
 func (x *AddressPool) Reset() {
 	*x = AddressPool{}
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12683,7 +12745,7 @@ func (x *AddressPool) String() string {
 func (*AddressPool) ProtoMessage() {}
 
 func (x *AddressPool) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[142]
+	mi := &file_log_eventpb_event_proto_msgTypes[143]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12696,7 +12758,7 @@ func (x *AddressPool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressPool.ProtoReflect.Descriptor instead.
 func (*AddressPool) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{142}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
 }
 
 func (x *AddressPool) GetBlocks() []*AddressBlock {
@@ -12739,7 +12801,7 @@ type AddressBlock struct {
 
 func (x *AddressBlock) Reset() {
 	*x = AddressBlock{}
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12751,7 +12813,7 @@ func (x *AddressBlock) String() string {
 func (*AddressBlock) ProtoMessage() {}
 
 func (x *AddressBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[143]
+	mi := &file_log_eventpb_event_proto_msgTypes[144]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12764,7 +12826,7 @@ func (x *AddressBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressBlock.ProtoReflect.Descriptor instead.
 func (*AddressBlock) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{143}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
 }
 
 func (x *AddressBlock) GetCidr() string {
@@ -12801,7 +12863,7 @@ type L2Policy struct {
 
 func (x *L2Policy) Reset() {
 	*x = L2Policy{}
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12813,7 +12875,7 @@ func (x *L2Policy) String() string {
 func (*L2Policy) ProtoMessage() {}
 
 func (x *L2Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[144]
+	mi := &file_log_eventpb_event_proto_msgTypes[145]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12826,7 +12888,7 @@ func (x *L2Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use L2Policy.ProtoReflect.Descriptor instead.
 func (*L2Policy) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{144}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
 }
 
 func (x *L2Policy) GetServiceSelector() *Selector {
@@ -12874,7 +12936,7 @@ type BgpCluster struct {
 
 func (x *BgpCluster) Reset() {
 	*x = BgpCluster{}
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12886,7 +12948,7 @@ func (x *BgpCluster) String() string {
 func (*BgpCluster) ProtoMessage() {}
 
 func (x *BgpCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[145]
+	mi := &file_log_eventpb_event_proto_msgTypes[146]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12899,7 +12961,7 @@ func (x *BgpCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCluster.ProtoReflect.Descriptor instead.
 func (*BgpCluster) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{145}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
 }
 
 func (x *BgpCluster) GetNodeSelector() *Selector {
@@ -12928,7 +12990,7 @@ type BgpInstance struct {
 
 func (x *BgpInstance) Reset() {
 	*x = BgpInstance{}
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -12940,7 +13002,7 @@ func (x *BgpInstance) String() string {
 func (*BgpInstance) ProtoMessage() {}
 
 func (x *BgpInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[146]
+	mi := &file_log_eventpb_event_proto_msgTypes[147]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -12953,7 +13015,7 @@ func (x *BgpInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstance.ProtoReflect.Descriptor instead.
 func (*BgpInstance) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{146}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
 }
 
 func (x *BgpInstance) GetName() string {
@@ -12998,7 +13060,7 @@ type BgpPeer struct {
 
 func (x *BgpPeer) Reset() {
 	*x = BgpPeer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13010,7 +13072,7 @@ func (x *BgpPeer) String() string {
 func (*BgpPeer) ProtoMessage() {}
 
 func (x *BgpPeer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[147]
+	mi := &file_log_eventpb_event_proto_msgTypes[148]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13023,7 +13085,7 @@ func (x *BgpPeer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeer.ProtoReflect.Descriptor instead.
 func (*BgpPeer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{147}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
 }
 
 func (x *BgpPeer) GetName() string {
@@ -13080,7 +13142,7 @@ type BgpPeerConfig struct {
 
 func (x *BgpPeerConfig) Reset() {
 	*x = BgpPeerConfig{}
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13092,7 +13154,7 @@ func (x *BgpPeerConfig) String() string {
 func (*BgpPeerConfig) ProtoMessage() {}
 
 func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[148]
+	mi := &file_log_eventpb_event_proto_msgTypes[149]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13105,7 +13167,7 @@ func (x *BgpPeerConfig) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerConfig.ProtoReflect.Descriptor instead.
 func (*BgpPeerConfig) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{148}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
 }
 
 func (x *BgpPeerConfig) GetHoldSeconds() uint32 {
@@ -13188,7 +13250,7 @@ type BgpFamily struct {
 
 func (x *BgpFamily) Reset() {
 	*x = BgpFamily{}
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13200,7 +13262,7 @@ func (x *BgpFamily) String() string {
 func (*BgpFamily) ProtoMessage() {}
 
 func (x *BgpFamily) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[149]
+	mi := &file_log_eventpb_event_proto_msgTypes[150]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13213,7 +13275,7 @@ func (x *BgpFamily) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpFamily.ProtoReflect.Descriptor instead.
 func (*BgpFamily) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{149}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
 }
 
 func (x *BgpFamily) GetIpv6() bool {
@@ -13241,7 +13303,7 @@ type Bfd struct {
 
 func (x *Bfd) Reset() {
 	*x = Bfd{}
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13253,7 +13315,7 @@ func (x *Bfd) String() string {
 func (*Bfd) ProtoMessage() {}
 
 func (x *Bfd) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[150]
+	mi := &file_log_eventpb_event_proto_msgTypes[151]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13266,7 +13328,7 @@ func (x *Bfd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bfd.ProtoReflect.Descriptor instead.
 func (*Bfd) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{150}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
 }
 
 func (x *Bfd) GetTransmitMs() uint32 {
@@ -13299,7 +13361,7 @@ type BgpAdvertisements struct {
 
 func (x *BgpAdvertisements) Reset() {
 	*x = BgpAdvertisements{}
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13311,7 +13373,7 @@ func (x *BgpAdvertisements) String() string {
 func (*BgpAdvertisements) ProtoMessage() {}
 
 func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[151]
+	mi := &file_log_eventpb_event_proto_msgTypes[152]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13324,7 +13386,7 @@ func (x *BgpAdvertisements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisements.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisements) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{151}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
 }
 
 func (x *BgpAdvertisements) GetItems() []*BgpAdvertisement {
@@ -13354,7 +13416,7 @@ type BgpAdvertisement struct {
 
 func (x *BgpAdvertisement) Reset() {
 	*x = BgpAdvertisement{}
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13366,7 +13428,7 @@ func (x *BgpAdvertisement) String() string {
 func (*BgpAdvertisement) ProtoMessage() {}
 
 func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[152]
+	mi := &file_log_eventpb_event_proto_msgTypes[153]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13379,7 +13441,7 @@ func (x *BgpAdvertisement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpAdvertisement.ProtoReflect.Descriptor instead.
 func (*BgpAdvertisement) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{152}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
 }
 
 func (x *BgpAdvertisement) GetPodCidr() bool {
@@ -13461,7 +13523,7 @@ type BgpCommunity struct {
 
 func (x *BgpCommunity) Reset() {
 	*x = BgpCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13473,7 +13535,7 @@ func (x *BgpCommunity) String() string {
 func (*BgpCommunity) ProtoMessage() {}
 
 func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[153]
+	mi := &file_log_eventpb_event_proto_msgTypes[154]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13486,7 +13548,7 @@ func (x *BgpCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpCommunity.ProtoReflect.Descriptor instead.
 func (*BgpCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{153}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
 }
 
 func (x *BgpCommunity) GetValue() uint32 {
@@ -13507,7 +13569,7 @@ type BgpLargeCommunity struct {
 
 func (x *BgpLargeCommunity) Reset() {
 	*x = BgpLargeCommunity{}
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13519,7 +13581,7 @@ func (x *BgpLargeCommunity) String() string {
 func (*BgpLargeCommunity) ProtoMessage() {}
 
 func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[154]
+	mi := &file_log_eventpb_event_proto_msgTypes[155]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13532,7 +13594,7 @@ func (x *BgpLargeCommunity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpLargeCommunity.ProtoReflect.Descriptor instead.
 func (*BgpLargeCommunity) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{154}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
 }
 
 func (x *BgpLargeCommunity) GetAsn() uint32 {
@@ -13565,7 +13627,7 @@ type BgpOverride struct {
 
 func (x *BgpOverride) Reset() {
 	*x = BgpOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13577,7 +13639,7 @@ func (x *BgpOverride) String() string {
 func (*BgpOverride) ProtoMessage() {}
 
 func (x *BgpOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[155]
+	mi := &file_log_eventpb_event_proto_msgTypes[156]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13590,7 +13652,7 @@ func (x *BgpOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpOverride.ProtoReflect.Descriptor instead.
 func (*BgpOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{155}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
 }
 
 func (x *BgpOverride) GetInstances() []*BgpInstanceOverride {
@@ -13614,7 +13676,7 @@ type BgpInstanceOverride struct {
 
 func (x *BgpInstanceOverride) Reset() {
 	*x = BgpInstanceOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13626,7 +13688,7 @@ func (x *BgpInstanceOverride) String() string {
 func (*BgpInstanceOverride) ProtoMessage() {}
 
 func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[156]
+	mi := &file_log_eventpb_event_proto_msgTypes[157]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13639,7 +13701,7 @@ func (x *BgpInstanceOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpInstanceOverride.ProtoReflect.Descriptor instead.
 func (*BgpInstanceOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{156}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
 }
 
 func (x *BgpInstanceOverride) GetName() string {
@@ -13688,7 +13750,7 @@ type BgpPeerOverride struct {
 
 func (x *BgpPeerOverride) Reset() {
 	*x = BgpPeerOverride{}
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13700,7 +13762,7 @@ func (x *BgpPeerOverride) String() string {
 func (*BgpPeerOverride) ProtoMessage() {}
 
 func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[157]
+	mi := &file_log_eventpb_event_proto_msgTypes[158]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13713,7 +13775,7 @@ func (x *BgpPeerOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BgpPeerOverride.ProtoReflect.Descriptor instead.
 func (*BgpPeerOverride) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{157}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
 }
 
 func (x *BgpPeerOverride) GetName() string {
@@ -13748,7 +13810,7 @@ type AddressesMoved struct {
 
 func (x *AddressesMoved) Reset() {
 	*x = AddressesMoved{}
-	mi := &file_log_eventpb_event_proto_msgTypes[158]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13760,7 +13822,7 @@ func (x *AddressesMoved) String() string {
 func (*AddressesMoved) ProtoMessage() {}
 
 func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[158]
+	mi := &file_log_eventpb_event_proto_msgTypes[159]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13773,7 +13835,7 @@ func (x *AddressesMoved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressesMoved.ProtoReflect.Descriptor instead.
 func (*AddressesMoved) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{158}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
 }
 
 func (x *AddressesMoved) GetMoves() []*AddressMove {
@@ -13794,7 +13856,7 @@ type AddressMove struct {
 
 func (x *AddressMove) Reset() {
 	*x = AddressMove{}
-	mi := &file_log_eventpb_event_proto_msgTypes[159]
+	mi := &file_log_eventpb_event_proto_msgTypes[160]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13806,7 +13868,7 @@ func (x *AddressMove) String() string {
 func (*AddressMove) ProtoMessage() {}
 
 func (x *AddressMove) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[159]
+	mi := &file_log_eventpb_event_proto_msgTypes[160]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13819,7 +13881,7 @@ func (x *AddressMove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddressMove.ProtoReflect.Descriptor instead.
 func (*AddressMove) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{159}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{160}
 }
 
 func (x *AddressMove) GetAddresses() [][]byte {
@@ -13857,7 +13919,7 @@ type Allocation struct {
 
 func (x *Allocation) Reset() {
 	*x = Allocation{}
-	mi := &file_log_eventpb_event_proto_msgTypes[160]
+	mi := &file_log_eventpb_event_proto_msgTypes[161]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13869,7 +13931,7 @@ func (x *Allocation) String() string {
 func (*Allocation) ProtoMessage() {}
 
 func (x *Allocation) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[160]
+	mi := &file_log_eventpb_event_proto_msgTypes[161]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13882,7 +13944,7 @@ func (x *Allocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Allocation.ProtoReflect.Descriptor instead.
 func (*Allocation) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{160}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{161}
 }
 
 func (x *Allocation) GetReported() [][]byte {
@@ -13932,7 +13994,7 @@ type AllocatedAddress struct {
 
 func (x *AllocatedAddress) Reset() {
 	*x = AllocatedAddress{}
-	mi := &file_log_eventpb_event_proto_msgTypes[161]
+	mi := &file_log_eventpb_event_proto_msgTypes[162]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -13944,7 +14006,7 @@ func (x *AllocatedAddress) String() string {
 func (*AllocatedAddress) ProtoMessage() {}
 
 func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[161]
+	mi := &file_log_eventpb_event_proto_msgTypes[162]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -13957,7 +14019,7 @@ func (x *AllocatedAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllocatedAddress.ProtoReflect.Descriptor instead.
 func (*AllocatedAddress) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{161}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{162}
 }
 
 func (x *AllocatedAddress) GetAddress() []byte {
@@ -13999,7 +14061,7 @@ type SnapshotEdge struct {
 
 func (x *SnapshotEdge) Reset() {
 	*x = SnapshotEdge{}
-	mi := &file_log_eventpb_event_proto_msgTypes[162]
+	mi := &file_log_eventpb_event_proto_msgTypes[163]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14011,7 +14073,7 @@ func (x *SnapshotEdge) String() string {
 func (*SnapshotEdge) ProtoMessage() {}
 
 func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[162]
+	mi := &file_log_eventpb_event_proto_msgTypes[163]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14024,7 +14086,7 @@ func (x *SnapshotEdge) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEdge.ProtoReflect.Descriptor instead.
 func (*SnapshotEdge) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{162}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{163}
 }
 
 func (x *SnapshotEdge) GetSet() *EdgeSet {
@@ -14058,7 +14120,7 @@ type SnapshotCondition struct {
 
 func (x *SnapshotCondition) Reset() {
 	*x = SnapshotCondition{}
-	mi := &file_log_eventpb_event_proto_msgTypes[163]
+	mi := &file_log_eventpb_event_proto_msgTypes[164]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14070,7 +14132,7 @@ func (x *SnapshotCondition) String() string {
 func (*SnapshotCondition) ProtoMessage() {}
 
 func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[163]
+	mi := &file_log_eventpb_event_proto_msgTypes[164]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14083,7 +14145,7 @@ func (x *SnapshotCondition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotCondition.ProtoReflect.Descriptor instead.
 func (*SnapshotCondition) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{163}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{164}
 }
 
 func (x *SnapshotCondition) GetAssessed() *NodeAssessed {
@@ -14114,7 +14176,7 @@ type SnapshotAnnouncer struct {
 
 func (x *SnapshotAnnouncer) Reset() {
 	*x = SnapshotAnnouncer{}
-	mi := &file_log_eventpb_event_proto_msgTypes[164]
+	mi := &file_log_eventpb_event_proto_msgTypes[165]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -14126,7 +14188,7 @@ func (x *SnapshotAnnouncer) String() string {
 func (*SnapshotAnnouncer) ProtoMessage() {}
 
 func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
-	mi := &file_log_eventpb_event_proto_msgTypes[164]
+	mi := &file_log_eventpb_event_proto_msgTypes[165]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -14139,7 +14201,7 @@ func (x *SnapshotAnnouncer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotAnnouncer.ProtoReflect.Descriptor instead.
 func (*SnapshotAnnouncer) Descriptor() ([]byte, []int) {
-	return file_log_eventpb_event_proto_rawDescGZIP(), []int{164}
+	return file_log_eventpb_event_proto_rawDescGZIP(), []int{165}
 }
 
 func (x *SnapshotAnnouncer) GetAddress() []byte {
@@ -14188,7 +14250,7 @@ var File_log_eventpb_event_proto protoreflect.FileDescriptor
 
 const file_log_eventpb_event_proto_rawDesc = "" +
 	"\n" +
-	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\xdc!\n" +
+	"\x17log/eventpb/event.proto\x12\x0evarve.event.v1\"\x8c\"\n" +
 	"\x05Event\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12+\n" +
@@ -14205,7 +14267,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"sessionSeq\x12\x14\n" +
 	"\x05epoch\x18\n" +
 	" \x01(\x04R\x05epoch\x12-\n" +
-	"\x10earliest_unix_ns\x18\v \x01(\x03H\x02R\x0eearliestUnixNs\x88\x01\x01\x12:\n" +
+	"\x10earliest_unix_ns\x18\v \x01(\x03H\x02R\x0eearliestUnixNs\x88\x01\x01\x12.\n" +
+	"\x06listed\x18\f \x01(\v2\x16.varve.event.v1.ListedR\x06listed\x12:\n" +
 	"\n" +
 	"policy_set\x18\x10 \x01(\v2\x19.varve.event.v1.PolicySetH\x00R\tpolicySet\x12F\n" +
 	"\x0epolicy_deleted\x18\x11 \x01(\v2\x1d.varve.event.v1.PolicyDeletedH\x00R\rpolicyDeleted\x12C\n" +
@@ -14830,7 +14893,10 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0fother_protocols\x18\v \x01(\bR\x0eotherProtocols\x12\x1f\n" +
 	"\vmany_labels\x18\f \x01(\bR\n" +
 	"manyLabels\x12.\n" +
-	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\"7\n" +
+	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\"J\n" +
+	"\x06Listed\x12&\n" +
+	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
+	"\amanager\x18\x02 \x01(\tR\amanager\"7\n" +
 	"\x04Pool\x12\x12\n" +
 	"\x04cidr\x18\x01 \x01(\tR\x04cidr\x12\x1b\n" +
 	"\tmask_size\x18\x02 \x01(\rR\bmaskSize\"]\n" +
@@ -15394,7 +15460,7 @@ func file_log_eventpb_event_proto_rawDescGZIP() []byte {
 }
 
 var file_log_eventpb_event_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
-var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 176)
+var file_log_eventpb_event_proto_msgTypes = make([]protoimpl.MessageInfo, 177)
 var file_log_eventpb_event_proto_goTypes = []any{
 	(Role)(0),                      // 0: varve.event.v1.Role
 	(PolicyKind)(0),                // 1: varve.event.v1.PolicyKind
@@ -15490,375 +15556,377 @@ var file_log_eventpb_event_proto_goTypes = []any{
 	(*UpgradeFinished)(nil),        // 91: varve.event.v1.UpgradeFinished
 	(*CorrectionsEnabled)(nil),     // 92: varve.event.v1.CorrectionsEnabled
 	(*Corrections)(nil),            // 93: varve.event.v1.Corrections
-	(*Pool)(nil),                   // 94: varve.event.v1.Pool
-	(*NodeRangeAdded)(nil),         // 95: varve.event.v1.NodeRangeAdded
-	(*SnapshotStaged)(nil),         // 96: varve.event.v1.SnapshotStaged
-	(*ObjectsRestored)(nil),        // 97: varve.event.v1.ObjectsRestored
-	(*Applied)(nil),                // 98: varve.event.v1.Applied
-	(*Object)(nil),                 // 99: varve.event.v1.Object
-	(*ServiceObject)(nil),          // 100: varve.event.v1.ServiceObject
-	(*SnapshotRestored)(nil),       // 101: varve.event.v1.SnapshotRestored
-	(*SnapshotSource)(nil),         // 102: varve.event.v1.SnapshotSource
-	(*SnapshotAbandoned)(nil),      // 103: varve.event.v1.SnapshotAbandoned
-	(*BackupRestored)(nil),         // 104: varve.event.v1.BackupRestored
-	(*ClusterRecovered)(nil),       // 105: varve.event.v1.ClusterRecovered
-	(*Head)(nil),                   // 106: varve.event.v1.Head
-	(*SignedHead)(nil),             // 107: varve.event.v1.SignedHead
-	(*SessionOpened)(nil),          // 108: varve.event.v1.SessionOpened
-	(*CredentialIssued)(nil),       // 109: varve.event.v1.CredentialIssued
-	(*CredentialRevoked)(nil),      // 110: varve.event.v1.CredentialRevoked
-	(*CaRotated)(nil),              // 111: varve.event.v1.CaRotated
-	(*CaRetired)(nil),              // 112: varve.event.v1.CaRetired
-	(*TimeSetBack)(nil),            // 113: varve.event.v1.TimeSetBack
-	(*Note)(nil),                   // 114: varve.event.v1.Note
-	(*SnapshotHeader)(nil),         // 115: varve.event.v1.SnapshotHeader
-	(*SnapshotUpgrade)(nil),        // 116: varve.event.v1.SnapshotUpgrade
-	(*SnapshotForgotten)(nil),      // 117: varve.event.v1.SnapshotForgotten
-	(*SnapshotRotation)(nil),       // 118: varve.event.v1.SnapshotRotation
-	(*SnapshotRecovery)(nil),       // 119: varve.event.v1.SnapshotRecovery
-	(*SnapshotSetBack)(nil),        // 120: varve.event.v1.SnapshotSetBack
-	(*SnapshotCorrection)(nil),     // 121: varve.event.v1.SnapshotCorrection
-	(*SnapshotRecord)(nil),         // 122: varve.event.v1.SnapshotRecord
-	(*SnapshotPolicySettings)(nil), // 123: varve.event.v1.SnapshotPolicySettings
-	(*SnapshotMember)(nil),         // 124: varve.event.v1.SnapshotMember
-	(*SnapshotNamespace)(nil),      // 125: varve.event.v1.SnapshotNamespace
-	(*SnapshotNode)(nil),           // 126: varve.event.v1.SnapshotNode
-	(*SnapshotNodeKey)(nil),        // 127: varve.event.v1.SnapshotNodeKey
-	(*SnapshotIdentity)(nil),       // 128: varve.event.v1.SnapshotIdentity
-	(*SnapshotEndpoint)(nil),       // 129: varve.event.v1.SnapshotEndpoint
-	(*SnapshotName)(nil),           // 130: varve.event.v1.SnapshotName
-	(*SnapshotNameAddress)(nil),    // 131: varve.event.v1.SnapshotNameAddress
-	(*SnapshotPolicy)(nil),         // 132: varve.event.v1.SnapshotPolicy
-	(*SnapshotRequest)(nil),        // 133: varve.event.v1.SnapshotRequest
-	(*SnapshotSession)(nil),        // 134: varve.event.v1.SnapshotSession
-	(*SnapshotAnswer)(nil),         // 135: varve.event.v1.SnapshotAnswer
-	(*SnapshotNote)(nil),           // 136: varve.event.v1.SnapshotNote
-	(*SnapshotPart)(nil),           // 137: varve.event.v1.SnapshotPart
-	(*SnapshotRewind)(nil),         // 138: varve.event.v1.SnapshotRewind
-	(*SnapshotCredential)(nil),     // 139: varve.event.v1.SnapshotCredential
-	(*SnapshotWorkload)(nil),       // 140: varve.event.v1.SnapshotWorkload
-	(*SnapshotSettings)(nil),       // 141: varve.event.v1.SnapshotSettings
-	(*SnapshotService)(nil),        // 142: varve.event.v1.SnapshotService
-	(*SnapshotBackends)(nil),       // 143: varve.event.v1.SnapshotBackends
-	(*SnapshotBackend)(nil),        // 144: varve.event.v1.SnapshotBackend
-	(*SnapshotRemoteEndpoint)(nil), // 145: varve.event.v1.SnapshotRemoteEndpoint
-	(*SnapshotCluster)(nil),        // 146: varve.event.v1.SnapshotCluster
-	(*SnapshotExport)(nil),         // 147: varve.event.v1.SnapshotExport
-	(*ArchiveHeader)(nil),          // 148: varve.event.v1.ArchiveHeader
-	(*SnapshotGroup)(nil),          // 149: varve.event.v1.SnapshotGroup
-	(*EdgeRef)(nil),                // 150: varve.event.v1.EdgeRef
-	(*EdgeSet)(nil),                // 151: varve.event.v1.EdgeSet
-	(*EdgeDeleted)(nil),            // 152: varve.event.v1.EdgeDeleted
-	(*AddressPool)(nil),            // 153: varve.event.v1.AddressPool
-	(*AddressBlock)(nil),           // 154: varve.event.v1.AddressBlock
-	(*L2Policy)(nil),               // 155: varve.event.v1.L2Policy
-	(*BgpCluster)(nil),             // 156: varve.event.v1.BgpCluster
-	(*BgpInstance)(nil),            // 157: varve.event.v1.BgpInstance
-	(*BgpPeer)(nil),                // 158: varve.event.v1.BgpPeer
-	(*BgpPeerConfig)(nil),          // 159: varve.event.v1.BgpPeerConfig
-	(*BgpFamily)(nil),              // 160: varve.event.v1.BgpFamily
-	(*Bfd)(nil),                    // 161: varve.event.v1.Bfd
-	(*BgpAdvertisements)(nil),      // 162: varve.event.v1.BgpAdvertisements
-	(*BgpAdvertisement)(nil),       // 163: varve.event.v1.BgpAdvertisement
-	(*BgpCommunity)(nil),           // 164: varve.event.v1.BgpCommunity
-	(*BgpLargeCommunity)(nil),      // 165: varve.event.v1.BgpLargeCommunity
-	(*BgpOverride)(nil),            // 166: varve.event.v1.BgpOverride
-	(*BgpInstanceOverride)(nil),    // 167: varve.event.v1.BgpInstanceOverride
-	(*BgpPeerOverride)(nil),        // 168: varve.event.v1.BgpPeerOverride
-	(*AddressesMoved)(nil),         // 169: varve.event.v1.AddressesMoved
-	(*AddressMove)(nil),            // 170: varve.event.v1.AddressMove
-	(*Allocation)(nil),             // 171: varve.event.v1.Allocation
-	(*AllocatedAddress)(nil),       // 172: varve.event.v1.AllocatedAddress
-	(*SnapshotEdge)(nil),           // 173: varve.event.v1.SnapshotEdge
-	(*SnapshotCondition)(nil),      // 174: varve.event.v1.SnapshotCondition
-	(*SnapshotAnnouncer)(nil),      // 175: varve.event.v1.SnapshotAnnouncer
-	nil,                            // 176: varve.event.v1.NamespaceSet.LabelsEntry
-	nil,                            // 177: varve.event.v1.EndpointCreated.LabelsEntry
-	nil,                            // 178: varve.event.v1.EndpointUpdated.LabelsEntry
-	nil,                            // 179: varve.event.v1.WorkloadSet.LabelsEntry
-	nil,                            // 180: varve.event.v1.NodeJoined.LabelsEntry
-	nil,                            // 181: varve.event.v1.NodeLabelled.LabelsEntry
-	nil,                            // 182: varve.event.v1.ServiceSet.LabelsEntry
-	nil,                            // 183: varve.event.v1.ServiceSet.AnnotationsEntry
-	nil,                            // 184: varve.event.v1.ServiceSet.SelectorEntry
-	nil,                            // 185: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	nil,                            // 186: varve.event.v1.EdgeSet.LabelsEntry
+	(*Listed)(nil),                 // 94: varve.event.v1.Listed
+	(*Pool)(nil),                   // 95: varve.event.v1.Pool
+	(*NodeRangeAdded)(nil),         // 96: varve.event.v1.NodeRangeAdded
+	(*SnapshotStaged)(nil),         // 97: varve.event.v1.SnapshotStaged
+	(*ObjectsRestored)(nil),        // 98: varve.event.v1.ObjectsRestored
+	(*Applied)(nil),                // 99: varve.event.v1.Applied
+	(*Object)(nil),                 // 100: varve.event.v1.Object
+	(*ServiceObject)(nil),          // 101: varve.event.v1.ServiceObject
+	(*SnapshotRestored)(nil),       // 102: varve.event.v1.SnapshotRestored
+	(*SnapshotSource)(nil),         // 103: varve.event.v1.SnapshotSource
+	(*SnapshotAbandoned)(nil),      // 104: varve.event.v1.SnapshotAbandoned
+	(*BackupRestored)(nil),         // 105: varve.event.v1.BackupRestored
+	(*ClusterRecovered)(nil),       // 106: varve.event.v1.ClusterRecovered
+	(*Head)(nil),                   // 107: varve.event.v1.Head
+	(*SignedHead)(nil),             // 108: varve.event.v1.SignedHead
+	(*SessionOpened)(nil),          // 109: varve.event.v1.SessionOpened
+	(*CredentialIssued)(nil),       // 110: varve.event.v1.CredentialIssued
+	(*CredentialRevoked)(nil),      // 111: varve.event.v1.CredentialRevoked
+	(*CaRotated)(nil),              // 112: varve.event.v1.CaRotated
+	(*CaRetired)(nil),              // 113: varve.event.v1.CaRetired
+	(*TimeSetBack)(nil),            // 114: varve.event.v1.TimeSetBack
+	(*Note)(nil),                   // 115: varve.event.v1.Note
+	(*SnapshotHeader)(nil),         // 116: varve.event.v1.SnapshotHeader
+	(*SnapshotUpgrade)(nil),        // 117: varve.event.v1.SnapshotUpgrade
+	(*SnapshotForgotten)(nil),      // 118: varve.event.v1.SnapshotForgotten
+	(*SnapshotRotation)(nil),       // 119: varve.event.v1.SnapshotRotation
+	(*SnapshotRecovery)(nil),       // 120: varve.event.v1.SnapshotRecovery
+	(*SnapshotSetBack)(nil),        // 121: varve.event.v1.SnapshotSetBack
+	(*SnapshotCorrection)(nil),     // 122: varve.event.v1.SnapshotCorrection
+	(*SnapshotRecord)(nil),         // 123: varve.event.v1.SnapshotRecord
+	(*SnapshotPolicySettings)(nil), // 124: varve.event.v1.SnapshotPolicySettings
+	(*SnapshotMember)(nil),         // 125: varve.event.v1.SnapshotMember
+	(*SnapshotNamespace)(nil),      // 126: varve.event.v1.SnapshotNamespace
+	(*SnapshotNode)(nil),           // 127: varve.event.v1.SnapshotNode
+	(*SnapshotNodeKey)(nil),        // 128: varve.event.v1.SnapshotNodeKey
+	(*SnapshotIdentity)(nil),       // 129: varve.event.v1.SnapshotIdentity
+	(*SnapshotEndpoint)(nil),       // 130: varve.event.v1.SnapshotEndpoint
+	(*SnapshotName)(nil),           // 131: varve.event.v1.SnapshotName
+	(*SnapshotNameAddress)(nil),    // 132: varve.event.v1.SnapshotNameAddress
+	(*SnapshotPolicy)(nil),         // 133: varve.event.v1.SnapshotPolicy
+	(*SnapshotRequest)(nil),        // 134: varve.event.v1.SnapshotRequest
+	(*SnapshotSession)(nil),        // 135: varve.event.v1.SnapshotSession
+	(*SnapshotAnswer)(nil),         // 136: varve.event.v1.SnapshotAnswer
+	(*SnapshotNote)(nil),           // 137: varve.event.v1.SnapshotNote
+	(*SnapshotPart)(nil),           // 138: varve.event.v1.SnapshotPart
+	(*SnapshotRewind)(nil),         // 139: varve.event.v1.SnapshotRewind
+	(*SnapshotCredential)(nil),     // 140: varve.event.v1.SnapshotCredential
+	(*SnapshotWorkload)(nil),       // 141: varve.event.v1.SnapshotWorkload
+	(*SnapshotSettings)(nil),       // 142: varve.event.v1.SnapshotSettings
+	(*SnapshotService)(nil),        // 143: varve.event.v1.SnapshotService
+	(*SnapshotBackends)(nil),       // 144: varve.event.v1.SnapshotBackends
+	(*SnapshotBackend)(nil),        // 145: varve.event.v1.SnapshotBackend
+	(*SnapshotRemoteEndpoint)(nil), // 146: varve.event.v1.SnapshotRemoteEndpoint
+	(*SnapshotCluster)(nil),        // 147: varve.event.v1.SnapshotCluster
+	(*SnapshotExport)(nil),         // 148: varve.event.v1.SnapshotExport
+	(*ArchiveHeader)(nil),          // 149: varve.event.v1.ArchiveHeader
+	(*SnapshotGroup)(nil),          // 150: varve.event.v1.SnapshotGroup
+	(*EdgeRef)(nil),                // 151: varve.event.v1.EdgeRef
+	(*EdgeSet)(nil),                // 152: varve.event.v1.EdgeSet
+	(*EdgeDeleted)(nil),            // 153: varve.event.v1.EdgeDeleted
+	(*AddressPool)(nil),            // 154: varve.event.v1.AddressPool
+	(*AddressBlock)(nil),           // 155: varve.event.v1.AddressBlock
+	(*L2Policy)(nil),               // 156: varve.event.v1.L2Policy
+	(*BgpCluster)(nil),             // 157: varve.event.v1.BgpCluster
+	(*BgpInstance)(nil),            // 158: varve.event.v1.BgpInstance
+	(*BgpPeer)(nil),                // 159: varve.event.v1.BgpPeer
+	(*BgpPeerConfig)(nil),          // 160: varve.event.v1.BgpPeerConfig
+	(*BgpFamily)(nil),              // 161: varve.event.v1.BgpFamily
+	(*Bfd)(nil),                    // 162: varve.event.v1.Bfd
+	(*BgpAdvertisements)(nil),      // 163: varve.event.v1.BgpAdvertisements
+	(*BgpAdvertisement)(nil),       // 164: varve.event.v1.BgpAdvertisement
+	(*BgpCommunity)(nil),           // 165: varve.event.v1.BgpCommunity
+	(*BgpLargeCommunity)(nil),      // 166: varve.event.v1.BgpLargeCommunity
+	(*BgpOverride)(nil),            // 167: varve.event.v1.BgpOverride
+	(*BgpInstanceOverride)(nil),    // 168: varve.event.v1.BgpInstanceOverride
+	(*BgpPeerOverride)(nil),        // 169: varve.event.v1.BgpPeerOverride
+	(*AddressesMoved)(nil),         // 170: varve.event.v1.AddressesMoved
+	(*AddressMove)(nil),            // 171: varve.event.v1.AddressMove
+	(*Allocation)(nil),             // 172: varve.event.v1.Allocation
+	(*AllocatedAddress)(nil),       // 173: varve.event.v1.AllocatedAddress
+	(*SnapshotEdge)(nil),           // 174: varve.event.v1.SnapshotEdge
+	(*SnapshotCondition)(nil),      // 175: varve.event.v1.SnapshotCondition
+	(*SnapshotAnnouncer)(nil),      // 176: varve.event.v1.SnapshotAnnouncer
+	nil,                            // 177: varve.event.v1.NamespaceSet.LabelsEntry
+	nil,                            // 178: varve.event.v1.EndpointCreated.LabelsEntry
+	nil,                            // 179: varve.event.v1.EndpointUpdated.LabelsEntry
+	nil,                            // 180: varve.event.v1.WorkloadSet.LabelsEntry
+	nil,                            // 181: varve.event.v1.NodeJoined.LabelsEntry
+	nil,                            // 182: varve.event.v1.NodeLabelled.LabelsEntry
+	nil,                            // 183: varve.event.v1.ServiceSet.LabelsEntry
+	nil,                            // 184: varve.event.v1.ServiceSet.AnnotationsEntry
+	nil,                            // 185: varve.event.v1.ServiceSet.SelectorEntry
+	nil,                            // 186: varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	nil,                            // 187: varve.event.v1.EdgeSet.LabelsEntry
 }
 var file_log_eventpb_event_proto_depIdxs = []int32{
 	12,  // 0: varve.event.v1.Event.actor:type_name -> varve.event.v1.Actor
 	14,  // 1: varve.event.v1.Event.origin:type_name -> varve.event.v1.Origin
-	16,  // 2: varve.event.v1.Event.policy_set:type_name -> varve.event.v1.PolicySet
-	18,  // 3: varve.event.v1.Event.policy_deleted:type_name -> varve.event.v1.PolicyDeleted
-	36,  // 4: varve.event.v1.Event.namespace_set:type_name -> varve.event.v1.NamespaceSet
-	37,  // 5: varve.event.v1.Event.namespace_deleted:type_name -> varve.event.v1.NamespaceDeleted
-	39,  // 6: varve.event.v1.Event.endpoint_created:type_name -> varve.event.v1.EndpointCreated
-	41,  // 7: varve.event.v1.Event.endpoint_updated:type_name -> varve.event.v1.EndpointUpdated
-	42,  // 8: varve.event.v1.Event.endpoint_deleted:type_name -> varve.event.v1.EndpointDeleted
-	43,  // 9: varve.event.v1.Event.workload_set:type_name -> varve.event.v1.WorkloadSet
-	44,  // 10: varve.event.v1.Event.workload_deleted:type_name -> varve.event.v1.WorkloadDeleted
-	46,  // 11: varve.event.v1.Event.node_joined:type_name -> varve.event.v1.NodeJoined
-	47,  // 12: varve.event.v1.Event.node_updated:type_name -> varve.event.v1.NodeUpdated
-	48,  // 13: varve.event.v1.Event.node_left:type_name -> varve.event.v1.NodeLeft
-	49,  // 14: varve.event.v1.Event.node_labelled:type_name -> varve.event.v1.NodeLabelled
-	50,  // 15: varve.event.v1.Event.node_assessed:type_name -> varve.event.v1.NodeAssessed
-	52,  // 16: varve.event.v1.Event.service_set:type_name -> varve.event.v1.ServiceSet
-	56,  // 17: varve.event.v1.Event.service_deleted:type_name -> varve.event.v1.ServiceDeleted
-	57,  // 18: varve.event.v1.Event.backends_changed:type_name -> varve.event.v1.BackendsChanged
-	61,  // 19: varve.event.v1.Event.backends_deleted:type_name -> varve.event.v1.BackendsDeleted
-	62,  // 20: varve.event.v1.Event.backends_checked:type_name -> varve.event.v1.BackendsChecked
-	66,  // 21: varve.event.v1.Event.dns_observed:type_name -> varve.event.v1.DnsObserved
-	68,  // 22: varve.event.v1.Event.dns_collected:type_name -> varve.event.v1.DnsCollected
-	63,  // 23: varve.event.v1.Event.dns_changed:type_name -> varve.event.v1.DnsChanged
-	69,  // 24: varve.event.v1.Event.cluster_connected:type_name -> varve.event.v1.ClusterConnected
-	70,  // 25: varve.event.v1.Event.cluster_disconnected:type_name -> varve.event.v1.ClusterDisconnected
-	71,  // 26: varve.event.v1.Event.cluster_changed:type_name -> varve.event.v1.ClusterChanged
-	75,  // 27: varve.event.v1.Event.cluster_checked:type_name -> varve.event.v1.ClusterChecked
-	72,  // 28: varve.event.v1.Event.service_exported:type_name -> varve.event.v1.ServiceExported
-	73,  // 29: varve.event.v1.Event.service_unexported:type_name -> varve.event.v1.ServiceUnexported
-	82,  // 30: varve.event.v1.Event.node_encrypted:type_name -> varve.event.v1.NodeEncrypted
-	87,  // 31: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
-	79,  // 32: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
-	81,  // 33: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
-	151, // 34: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
-	152, // 35: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
-	169, // 36: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
-	89,  // 37: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
-	95,  // 38: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
-	92,  // 39: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
-	91,  // 40: varve.event.v1.Event.upgrade_finished:type_name -> varve.event.v1.UpgradeFinished
-	90,  // 41: varve.event.v1.Event.policy_configured:type_name -> varve.event.v1.PolicyConfigured
-	96,  // 42: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
-	101, // 43: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
-	103, // 44: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
-	104, // 45: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
-	105, // 46: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
-	97,  // 47: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
-	108, // 48: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
-	114, // 49: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
-	109, // 50: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
-	110, // 51: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
-	113, // 52: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
-	111, // 53: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
-	112, // 54: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
-	0,   // 55: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
-	13,  // 56: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
-	1,   // 57: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
-	15,  // 58: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
-	19,  // 59: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
-	17,  // 60: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
-	27,  // 61: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
-	15,  // 62: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
-	34,  // 63: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
-	20,  // 64: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
-	20,  // 65: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
-	20,  // 66: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
-	20,  // 67: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
-	2,   // 68: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
-	21,  // 69: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
-	29,  // 70: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
-	8,   // 71: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
-	34,  // 72: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
-	28,  // 73: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
-	24,  // 74: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
-	25,  // 75: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
-	23,  // 76: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
-	26,  // 77: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
-	22,  // 78: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
-	34,  // 79: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
-	34,  // 80: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
-	34,  // 81: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
-	27,  // 82: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
-	30,  // 83: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
-	31,  // 84: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
-	24,  // 85: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
-	32,  // 86: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
-	33,  // 87: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
-	9,   // 88: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
-	35,  // 89: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
-	10,  // 90: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
-	176, // 91: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
-	38,  // 92: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
-	177, // 93: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
-	45,  // 94: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 95: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
-	40,  // 96: varve.event.v1.EndpointCreated.host_ports:type_name -> varve.event.v1.HostPort
-	38,  // 97: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
-	178, // 98: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
-	45,  // 99: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
-	3,   // 100: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
-	38,  // 101: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	38,  // 102: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
-	179, // 103: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
-	45,  // 104: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
-	38,  // 105: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
-	180, // 106: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
-	93,  // 107: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
-	181, // 108: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
-	51,  // 109: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
-	4,   // 110: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
-	182, // 111: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
-	183, // 112: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
-	53,  // 113: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
-	5,   // 114: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
-	184, // 115: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
-	54,  // 116: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
-	51,  // 117: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
-	55,  // 118: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
-	58,  // 119: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
-	60,  // 120: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
-	59,  // 121: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
-	55,  // 122: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
-	51,  // 123: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
-	64,  // 124: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
-	38,  // 125: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
-	65,  // 126: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
-	38,  // 127: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
-	67,  // 128: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
-	38,  // 129: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
-	76,  // 130: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
-	77,  // 131: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
-	78,  // 132: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
-	38,  // 133: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
-	57,  // 134: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
-	55,  // 135: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
-	74,  // 136: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
-	51,  // 137: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
-	51,  // 138: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
-	51,  // 139: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
-	52,  // 140: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
-	88,  // 141: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
-	38,  // 142: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
-	45,  // 143: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
-	21,  // 144: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
-	80,  // 145: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
-	85,  // 146: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
-	86,  // 147: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
-	83,  // 148: varve.event.v1.NodeEncrypted.scope:type_name -> varve.event.v1.EncryptionScope
-	84,  // 149: varve.event.v1.EncryptionScope.exempt:type_name -> varve.event.v1.ExemptPort
-	85,  // 150: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
-	86,  // 151: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
-	83,  // 152: varve.event.v1.Encryption.scope:type_name -> varve.event.v1.EncryptionScope
-	94,  // 153: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
-	94,  // 154: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
-	34,  // 155: varve.event.v1.PolicyConfigured.ingress:type_name -> varve.event.v1.Selector
-	93,  // 156: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
-	36,  // 157: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
-	16,  // 158: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
-	99,  // 159: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
-	99,  // 160: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
-	102, // 161: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
-	98,  // 162: varve.event.v1.ObjectsRestored.applied:type_name -> varve.event.v1.Applied
-	36,  // 163: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
-	16,  // 164: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
-	100, // 165: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
-	57,  // 166: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
-	72,  // 167: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
-	151, // 168: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
-	89,  // 169: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
-	49,  // 170: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
-	69,  // 171: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
-	52,  // 172: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
-	171, // 173: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
-	102, // 174: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
-	6,   // 175: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
-	0,   // 176: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
-	13,  // 177: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
-	121, // 178: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
-	119, // 179: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
-	120, // 180: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
-	118, // 181: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
-	117, // 182: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
-	116, // 183: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
-	91,  // 184: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
-	111, // 185: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
-	125, // 186: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
-	126, // 187: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
-	128, // 188: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
-	129, // 189: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
-	132, // 190: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
-	133, // 191: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
-	130, // 192: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
-	137, // 193: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
-	134, // 194: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
-	136, // 195: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
-	138, // 196: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
-	139, // 197: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
-	141, // 198: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
-	142, // 199: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
-	143, // 200: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
-	144, // 201: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
-	140, // 202: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
-	145, // 203: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
-	146, // 204: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
-	147, // 205: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
-	149, // 206: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
-	173, // 207: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
-	175, // 208: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
-	174, // 209: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
-	124, // 210: varve.event.v1.SnapshotRecord.member:type_name -> varve.event.v1.SnapshotMember
-	123, // 211: varve.event.v1.SnapshotRecord.policy_settings:type_name -> varve.event.v1.SnapshotPolicySettings
-	90,  // 212: varve.event.v1.SnapshotPolicySettings.configured:type_name -> varve.event.v1.PolicyConfigured
-	36,  // 213: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
-	46,  // 214: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
-	127, // 215: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
-	185, // 216: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
-	88,  // 217: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
-	39,  // 218: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
-	38,  // 219: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
-	131, // 220: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
-	16,  // 221: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
-	135, // 222: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
-	96,  // 223: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
-	109, // 224: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
-	43,  // 225: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
-	89,  // 226: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
-	52,  // 227: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
-	171, // 228: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
-	55,  // 229: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
-	58,  // 230: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
-	55,  // 231: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
-	60,  // 232: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
-	58,  // 233: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
-	78,  // 234: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
-	69,  // 235: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
-	74,  // 236: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
-	79,  // 237: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
-	7,   // 238: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
-	150, // 239: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
-	186, // 240: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
-	153, // 241: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
-	155, // 242: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
-	156, // 243: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
-	159, // 244: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
-	162, // 245: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
-	166, // 246: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
-	150, // 247: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
-	154, // 248: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
-	34,  // 249: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 250: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
-	34,  // 251: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
-	34,  // 252: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
-	157, // 253: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
-	158, // 254: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
-	160, // 255: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
-	161, // 256: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
-	34,  // 257: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
-	163, // 258: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
-	34,  // 259: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
-	164, // 260: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
-	165, // 261: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
-	167, // 262: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
-	168, // 263: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
-	170, // 264: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
-	172, // 265: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
-	172, // 266: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
-	151, // 267: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
-	50,  // 268: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
-	269, // [269:269] is the sub-list for method output_type
-	269, // [269:269] is the sub-list for method input_type
-	269, // [269:269] is the sub-list for extension type_name
-	269, // [269:269] is the sub-list for extension extendee
-	0,   // [0:269] is the sub-list for field type_name
+	94,  // 2: varve.event.v1.Event.listed:type_name -> varve.event.v1.Listed
+	16,  // 3: varve.event.v1.Event.policy_set:type_name -> varve.event.v1.PolicySet
+	18,  // 4: varve.event.v1.Event.policy_deleted:type_name -> varve.event.v1.PolicyDeleted
+	36,  // 5: varve.event.v1.Event.namespace_set:type_name -> varve.event.v1.NamespaceSet
+	37,  // 6: varve.event.v1.Event.namespace_deleted:type_name -> varve.event.v1.NamespaceDeleted
+	39,  // 7: varve.event.v1.Event.endpoint_created:type_name -> varve.event.v1.EndpointCreated
+	41,  // 8: varve.event.v1.Event.endpoint_updated:type_name -> varve.event.v1.EndpointUpdated
+	42,  // 9: varve.event.v1.Event.endpoint_deleted:type_name -> varve.event.v1.EndpointDeleted
+	43,  // 10: varve.event.v1.Event.workload_set:type_name -> varve.event.v1.WorkloadSet
+	44,  // 11: varve.event.v1.Event.workload_deleted:type_name -> varve.event.v1.WorkloadDeleted
+	46,  // 12: varve.event.v1.Event.node_joined:type_name -> varve.event.v1.NodeJoined
+	47,  // 13: varve.event.v1.Event.node_updated:type_name -> varve.event.v1.NodeUpdated
+	48,  // 14: varve.event.v1.Event.node_left:type_name -> varve.event.v1.NodeLeft
+	49,  // 15: varve.event.v1.Event.node_labelled:type_name -> varve.event.v1.NodeLabelled
+	50,  // 16: varve.event.v1.Event.node_assessed:type_name -> varve.event.v1.NodeAssessed
+	52,  // 17: varve.event.v1.Event.service_set:type_name -> varve.event.v1.ServiceSet
+	56,  // 18: varve.event.v1.Event.service_deleted:type_name -> varve.event.v1.ServiceDeleted
+	57,  // 19: varve.event.v1.Event.backends_changed:type_name -> varve.event.v1.BackendsChanged
+	61,  // 20: varve.event.v1.Event.backends_deleted:type_name -> varve.event.v1.BackendsDeleted
+	62,  // 21: varve.event.v1.Event.backends_checked:type_name -> varve.event.v1.BackendsChecked
+	66,  // 22: varve.event.v1.Event.dns_observed:type_name -> varve.event.v1.DnsObserved
+	68,  // 23: varve.event.v1.Event.dns_collected:type_name -> varve.event.v1.DnsCollected
+	63,  // 24: varve.event.v1.Event.dns_changed:type_name -> varve.event.v1.DnsChanged
+	69,  // 25: varve.event.v1.Event.cluster_connected:type_name -> varve.event.v1.ClusterConnected
+	70,  // 26: varve.event.v1.Event.cluster_disconnected:type_name -> varve.event.v1.ClusterDisconnected
+	71,  // 27: varve.event.v1.Event.cluster_changed:type_name -> varve.event.v1.ClusterChanged
+	75,  // 28: varve.event.v1.Event.cluster_checked:type_name -> varve.event.v1.ClusterChecked
+	72,  // 29: varve.event.v1.Event.service_exported:type_name -> varve.event.v1.ServiceExported
+	73,  // 30: varve.event.v1.Event.service_unexported:type_name -> varve.event.v1.ServiceUnexported
+	82,  // 31: varve.event.v1.Event.node_encrypted:type_name -> varve.event.v1.NodeEncrypted
+	87,  // 32: varve.event.v1.Event.keys_rotated:type_name -> varve.event.v1.KeysRotated
+	79,  // 33: varve.event.v1.Event.group_changed:type_name -> varve.event.v1.GroupChanged
+	81,  // 34: varve.event.v1.Event.group_forgotten:type_name -> varve.event.v1.GroupForgotten
+	152, // 35: varve.event.v1.Event.edge_set:type_name -> varve.event.v1.EdgeSet
+	153, // 36: varve.event.v1.Event.edge_deleted:type_name -> varve.event.v1.EdgeDeleted
+	170, // 37: varve.event.v1.Event.addresses_moved:type_name -> varve.event.v1.AddressesMoved
+	89,  // 38: varve.event.v1.Event.cluster_configured:type_name -> varve.event.v1.ClusterConfigured
+	96,  // 39: varve.event.v1.Event.node_range_added:type_name -> varve.event.v1.NodeRangeAdded
+	92,  // 40: varve.event.v1.Event.corrections_enabled:type_name -> varve.event.v1.CorrectionsEnabled
+	91,  // 41: varve.event.v1.Event.upgrade_finished:type_name -> varve.event.v1.UpgradeFinished
+	90,  // 42: varve.event.v1.Event.policy_configured:type_name -> varve.event.v1.PolicyConfigured
+	97,  // 43: varve.event.v1.Event.snapshot_staged:type_name -> varve.event.v1.SnapshotStaged
+	102, // 44: varve.event.v1.Event.snapshot_restored:type_name -> varve.event.v1.SnapshotRestored
+	104, // 45: varve.event.v1.Event.snapshot_abandoned:type_name -> varve.event.v1.SnapshotAbandoned
+	105, // 46: varve.event.v1.Event.backup_restored:type_name -> varve.event.v1.BackupRestored
+	106, // 47: varve.event.v1.Event.cluster_recovered:type_name -> varve.event.v1.ClusterRecovered
+	98,  // 48: varve.event.v1.Event.objects_restored:type_name -> varve.event.v1.ObjectsRestored
+	109, // 49: varve.event.v1.Event.session_opened:type_name -> varve.event.v1.SessionOpened
+	115, // 50: varve.event.v1.Event.note:type_name -> varve.event.v1.Note
+	110, // 51: varve.event.v1.Event.credential_issued:type_name -> varve.event.v1.CredentialIssued
+	111, // 52: varve.event.v1.Event.credential_revoked:type_name -> varve.event.v1.CredentialRevoked
+	114, // 53: varve.event.v1.Event.time_set_back:type_name -> varve.event.v1.TimeSetBack
+	112, // 54: varve.event.v1.Event.ca_rotated:type_name -> varve.event.v1.CaRotated
+	113, // 55: varve.event.v1.Event.ca_retired:type_name -> varve.event.v1.CaRetired
+	0,   // 56: varve.event.v1.Actor.role:type_name -> varve.event.v1.Role
+	13,  // 57: varve.event.v1.Actor.scope:type_name -> varve.event.v1.Scope
+	1,   // 58: varve.event.v1.PolicyRef.kind:type_name -> varve.event.v1.PolicyKind
+	15,  // 59: varve.event.v1.PolicySet.ref:type_name -> varve.event.v1.PolicyRef
+	19,  // 60: varve.event.v1.PolicySet.specs:type_name -> varve.event.v1.PolicySpec
+	17,  // 61: varve.event.v1.PolicySet.cidr_group:type_name -> varve.event.v1.CidrGroup
+	27,  // 62: varve.event.v1.CidrGroup.labels:type_name -> varve.event.v1.GroupLabel
+	15,  // 63: varve.event.v1.PolicyDeleted.ref:type_name -> varve.event.v1.PolicyRef
+	34,  // 64: varve.event.v1.PolicySpec.subject:type_name -> varve.event.v1.Selector
+	20,  // 65: varve.event.v1.PolicySpec.ingress:type_name -> varve.event.v1.Rule
+	20,  // 66: varve.event.v1.PolicySpec.egress:type_name -> varve.event.v1.Rule
+	20,  // 67: varve.event.v1.PolicySpec.ingress_deny:type_name -> varve.event.v1.Rule
+	20,  // 68: varve.event.v1.PolicySpec.egress_deny:type_name -> varve.event.v1.Rule
+	2,   // 69: varve.event.v1.PolicySpec.tier:type_name -> varve.event.v1.Tier
+	21,  // 70: varve.event.v1.Rule.peers:type_name -> varve.event.v1.Peer
+	29,  // 71: varve.event.v1.Rule.ports:type_name -> varve.event.v1.Port
+	8,   // 72: varve.event.v1.Rule.action:type_name -> varve.event.v1.Rule.Action
+	34,  // 73: varve.event.v1.Peer.endpoints:type_name -> varve.event.v1.Selector
+	28,  // 74: varve.event.v1.Peer.cidr:type_name -> varve.event.v1.Cidr
+	24,  // 75: varve.event.v1.Peer.fqdn:type_name -> varve.event.v1.FqdnSelector
+	25,  // 76: varve.event.v1.Peer.aws_group:type_name -> varve.event.v1.AwsGroup
+	23,  // 77: varve.event.v1.Peer.service:type_name -> varve.event.v1.ServicePeer
+	26,  // 78: varve.event.v1.Peer.file_group:type_name -> varve.event.v1.FileGroup
+	22,  // 79: varve.event.v1.Peer.cidr_group:type_name -> varve.event.v1.CidrGroupPeer
+	34,  // 80: varve.event.v1.Peer.nodes:type_name -> varve.event.v1.Selector
+	34,  // 81: varve.event.v1.CidrGroupPeer.labels:type_name -> varve.event.v1.Selector
+	34,  // 82: varve.event.v1.ServicePeer.labels:type_name -> varve.event.v1.Selector
+	27,  // 83: varve.event.v1.AwsGroup.labels:type_name -> varve.event.v1.GroupLabel
+	30,  // 84: varve.event.v1.Port.dns:type_name -> varve.event.v1.DnsRules
+	31,  // 85: varve.event.v1.Port.http:type_name -> varve.event.v1.HttpRules
+	24,  // 86: varve.event.v1.DnsRules.names:type_name -> varve.event.v1.FqdnSelector
+	32,  // 87: varve.event.v1.HttpRules.rules:type_name -> varve.event.v1.HttpRule
+	33,  // 88: varve.event.v1.HttpRule.headers:type_name -> varve.event.v1.HttpHeader
+	9,   // 89: varve.event.v1.HttpHeader.mismatch:type_name -> varve.event.v1.HttpHeader.Mismatch
+	35,  // 90: varve.event.v1.Selector.requirements:type_name -> varve.event.v1.Requirement
+	10,  // 91: varve.event.v1.Requirement.operator:type_name -> varve.event.v1.Requirement.Operator
+	177, // 92: varve.event.v1.NamespaceSet.labels:type_name -> varve.event.v1.NamespaceSet.LabelsEntry
+	38,  // 93: varve.event.v1.EndpointCreated.ref:type_name -> varve.event.v1.EndpointRef
+	178, // 94: varve.event.v1.EndpointCreated.labels:type_name -> varve.event.v1.EndpointCreated.LabelsEntry
+	45,  // 95: varve.event.v1.EndpointCreated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 96: varve.event.v1.EndpointCreated.sock_ops:type_name -> varve.event.v1.SockOps
+	40,  // 97: varve.event.v1.EndpointCreated.host_ports:type_name -> varve.event.v1.HostPort
+	38,  // 98: varve.event.v1.EndpointUpdated.ref:type_name -> varve.event.v1.EndpointRef
+	179, // 99: varve.event.v1.EndpointUpdated.labels:type_name -> varve.event.v1.EndpointUpdated.LabelsEntry
+	45,  // 100: varve.event.v1.EndpointUpdated.named_ports:type_name -> varve.event.v1.NamedPort
+	3,   // 101: varve.event.v1.EndpointUpdated.sock_ops:type_name -> varve.event.v1.SockOps
+	38,  // 102: varve.event.v1.EndpointDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	38,  // 103: varve.event.v1.WorkloadSet.ref:type_name -> varve.event.v1.EndpointRef
+	180, // 104: varve.event.v1.WorkloadSet.labels:type_name -> varve.event.v1.WorkloadSet.LabelsEntry
+	45,  // 105: varve.event.v1.WorkloadSet.named_ports:type_name -> varve.event.v1.NamedPort
+	38,  // 106: varve.event.v1.WorkloadDeleted.ref:type_name -> varve.event.v1.EndpointRef
+	181, // 107: varve.event.v1.NodeJoined.labels:type_name -> varve.event.v1.NodeJoined.LabelsEntry
+	93,  // 108: varve.event.v1.NodeJoined.corrections:type_name -> varve.event.v1.Corrections
+	182, // 109: varve.event.v1.NodeLabelled.labels:type_name -> varve.event.v1.NodeLabelled.LabelsEntry
+	51,  // 110: varve.event.v1.ServiceSet.ref:type_name -> varve.event.v1.ServiceRef
+	4,   // 111: varve.event.v1.ServiceSet.type:type_name -> varve.event.v1.ServiceType
+	183, // 112: varve.event.v1.ServiceSet.labels:type_name -> varve.event.v1.ServiceSet.LabelsEntry
+	184, // 113: varve.event.v1.ServiceSet.annotations:type_name -> varve.event.v1.ServiceSet.AnnotationsEntry
+	53,  // 114: varve.event.v1.ServiceSet.ports:type_name -> varve.event.v1.ServicePort
+	5,   // 115: varve.event.v1.ServiceSet.traffic_distribution:type_name -> varve.event.v1.TrafficDistribution
+	185, // 116: varve.event.v1.ServiceSet.selector:type_name -> varve.event.v1.ServiceSet.SelectorEntry
+	54,  // 117: varve.event.v1.ServiceSet.health_check:type_name -> varve.event.v1.HealthCheck
+	51,  // 118: varve.event.v1.ServiceDeleted.ref:type_name -> varve.event.v1.ServiceRef
+	55,  // 119: varve.event.v1.BackendsChanged.ref:type_name -> varve.event.v1.BackendsRef
+	58,  // 120: varve.event.v1.BackendsChanged.ports:type_name -> varve.event.v1.BackendPorts
+	60,  // 121: varve.event.v1.BackendsChanged.changed:type_name -> varve.event.v1.Backend
+	59,  // 122: varve.event.v1.BackendPorts.ports:type_name -> varve.event.v1.BackendPort
+	55,  // 123: varve.event.v1.BackendsDeleted.ref:type_name -> varve.event.v1.BackendsRef
+	51,  // 124: varve.event.v1.BackendsChecked.service:type_name -> varve.event.v1.ServiceRef
+	64,  // 125: varve.event.v1.DnsChanged.endpoints:type_name -> varve.event.v1.DnsNames
+	38,  // 126: varve.event.v1.DnsNames.ref:type_name -> varve.event.v1.EndpointRef
+	65,  // 127: varve.event.v1.DnsNames.names:type_name -> varve.event.v1.DnsName
+	38,  // 128: varve.event.v1.DnsObserved.ref:type_name -> varve.event.v1.EndpointRef
+	67,  // 129: varve.event.v1.DnsObserved.addresses:type_name -> varve.event.v1.DnsAddress
+	38,  // 130: varve.event.v1.DnsCollected.ref:type_name -> varve.event.v1.EndpointRef
+	76,  // 131: varve.event.v1.ClusterChanged.nodes:type_name -> varve.event.v1.RemoteNode
+	77,  // 132: varve.event.v1.ClusterChanged.identities:type_name -> varve.event.v1.LabelSet
+	78,  // 133: varve.event.v1.ClusterChanged.endpoints:type_name -> varve.event.v1.RemoteEndpoint
+	38,  // 134: varve.event.v1.ClusterChanged.endpoints_removed:type_name -> varve.event.v1.EndpointRef
+	57,  // 135: varve.event.v1.ClusterChanged.backends:type_name -> varve.event.v1.BackendsChanged
+	55,  // 136: varve.event.v1.ClusterChanged.backends_removed:type_name -> varve.event.v1.BackendsRef
+	74,  // 137: varve.event.v1.ClusterChanged.exports:type_name -> varve.event.v1.ServiceExport
+	51,  // 138: varve.event.v1.ClusterChanged.exports_removed:type_name -> varve.event.v1.ServiceRef
+	51,  // 139: varve.event.v1.ServiceExported.ref:type_name -> varve.event.v1.ServiceRef
+	51,  // 140: varve.event.v1.ServiceUnexported.ref:type_name -> varve.event.v1.ServiceRef
+	52,  // 141: varve.event.v1.ServiceExport.service:type_name -> varve.event.v1.ServiceSet
+	88,  // 142: varve.event.v1.RemoteNode.encryption:type_name -> varve.event.v1.Encryption
+	38,  // 143: varve.event.v1.RemoteEndpoint.ref:type_name -> varve.event.v1.EndpointRef
+	45,  // 144: varve.event.v1.RemoteEndpoint.named_ports:type_name -> varve.event.v1.NamedPort
+	21,  // 145: varve.event.v1.GroupChanged.group:type_name -> varve.event.v1.Peer
+	80,  // 146: varve.event.v1.GroupChanged.members:type_name -> varve.event.v1.GroupMember
+	85,  // 147: varve.event.v1.NodeEncrypted.keys:type_name -> varve.event.v1.EncryptionKey
+	86,  // 148: varve.event.v1.NodeEncrypted.clusters:type_name -> varve.event.v1.ClusterReady
+	83,  // 149: varve.event.v1.NodeEncrypted.scope:type_name -> varve.event.v1.EncryptionScope
+	84,  // 150: varve.event.v1.EncryptionScope.exempt:type_name -> varve.event.v1.ExemptPort
+	85,  // 151: varve.event.v1.Encryption.keys:type_name -> varve.event.v1.EncryptionKey
+	86,  // 152: varve.event.v1.Encryption.clusters:type_name -> varve.event.v1.ClusterReady
+	83,  // 153: varve.event.v1.Encryption.scope:type_name -> varve.event.v1.EncryptionScope
+	95,  // 154: varve.event.v1.ClusterConfigured.ipv4_pool:type_name -> varve.event.v1.Pool
+	95,  // 155: varve.event.v1.ClusterConfigured.ipv6_pool:type_name -> varve.event.v1.Pool
+	34,  // 156: varve.event.v1.PolicyConfigured.ingress:type_name -> varve.event.v1.Selector
+	93,  // 157: varve.event.v1.CorrectionsEnabled.corrections:type_name -> varve.event.v1.Corrections
+	36,  // 158: varve.event.v1.SnapshotStaged.namespaces:type_name -> varve.event.v1.NamespaceSet
+	16,  // 159: varve.event.v1.SnapshotStaged.policies:type_name -> varve.event.v1.PolicySet
+	100, // 160: varve.event.v1.SnapshotStaged.objects:type_name -> varve.event.v1.Object
+	100, // 161: varve.event.v1.ObjectsRestored.objects:type_name -> varve.event.v1.Object
+	103, // 162: varve.event.v1.ObjectsRestored.source:type_name -> varve.event.v1.SnapshotSource
+	99,  // 163: varve.event.v1.ObjectsRestored.applied:type_name -> varve.event.v1.Applied
+	36,  // 164: varve.event.v1.Object.namespace:type_name -> varve.event.v1.NamespaceSet
+	16,  // 165: varve.event.v1.Object.policy:type_name -> varve.event.v1.PolicySet
+	101, // 166: varve.event.v1.Object.service:type_name -> varve.event.v1.ServiceObject
+	57,  // 167: varve.event.v1.Object.backends:type_name -> varve.event.v1.BackendsChanged
+	72,  // 168: varve.event.v1.Object.export:type_name -> varve.event.v1.ServiceExported
+	152, // 169: varve.event.v1.Object.edge:type_name -> varve.event.v1.EdgeSet
+	89,  // 170: varve.event.v1.Object.settings:type_name -> varve.event.v1.ClusterConfigured
+	49,  // 171: varve.event.v1.Object.node_labels:type_name -> varve.event.v1.NodeLabelled
+	69,  // 172: varve.event.v1.Object.cluster:type_name -> varve.event.v1.ClusterConnected
+	52,  // 173: varve.event.v1.ServiceObject.set:type_name -> varve.event.v1.ServiceSet
+	172, // 174: varve.event.v1.ServiceObject.allocation:type_name -> varve.event.v1.Allocation
+	103, // 175: varve.event.v1.SnapshotRestored.source:type_name -> varve.event.v1.SnapshotSource
+	6,   // 176: varve.event.v1.CredentialIssued.kind:type_name -> varve.event.v1.CredentialKind
+	0,   // 177: varve.event.v1.CredentialIssued.role:type_name -> varve.event.v1.Role
+	13,  // 178: varve.event.v1.CredentialIssued.scope:type_name -> varve.event.v1.Scope
+	122, // 179: varve.event.v1.SnapshotHeader.corrections:type_name -> varve.event.v1.SnapshotCorrection
+	120, // 180: varve.event.v1.SnapshotHeader.recovery:type_name -> varve.event.v1.SnapshotRecovery
+	121, // 181: varve.event.v1.SnapshotHeader.set_backs:type_name -> varve.event.v1.SnapshotSetBack
+	119, // 182: varve.event.v1.SnapshotHeader.rotation:type_name -> varve.event.v1.SnapshotRotation
+	118, // 183: varve.event.v1.SnapshotHeader.forgotten:type_name -> varve.event.v1.SnapshotForgotten
+	117, // 184: varve.event.v1.SnapshotHeader.upgrade:type_name -> varve.event.v1.SnapshotUpgrade
+	91,  // 185: varve.event.v1.SnapshotUpgrade.finished:type_name -> varve.event.v1.UpgradeFinished
+	112, // 186: varve.event.v1.SnapshotRotation.rotated:type_name -> varve.event.v1.CaRotated
+	126, // 187: varve.event.v1.SnapshotRecord.namespace:type_name -> varve.event.v1.SnapshotNamespace
+	127, // 188: varve.event.v1.SnapshotRecord.node:type_name -> varve.event.v1.SnapshotNode
+	129, // 189: varve.event.v1.SnapshotRecord.identity:type_name -> varve.event.v1.SnapshotIdentity
+	130, // 190: varve.event.v1.SnapshotRecord.endpoint:type_name -> varve.event.v1.SnapshotEndpoint
+	133, // 191: varve.event.v1.SnapshotRecord.policy:type_name -> varve.event.v1.SnapshotPolicy
+	134, // 192: varve.event.v1.SnapshotRecord.request:type_name -> varve.event.v1.SnapshotRequest
+	131, // 193: varve.event.v1.SnapshotRecord.name:type_name -> varve.event.v1.SnapshotName
+	138, // 194: varve.event.v1.SnapshotRecord.part:type_name -> varve.event.v1.SnapshotPart
+	135, // 195: varve.event.v1.SnapshotRecord.session:type_name -> varve.event.v1.SnapshotSession
+	137, // 196: varve.event.v1.SnapshotRecord.note:type_name -> varve.event.v1.SnapshotNote
+	139, // 197: varve.event.v1.SnapshotRecord.rewind:type_name -> varve.event.v1.SnapshotRewind
+	140, // 198: varve.event.v1.SnapshotRecord.credential:type_name -> varve.event.v1.SnapshotCredential
+	142, // 199: varve.event.v1.SnapshotRecord.settings:type_name -> varve.event.v1.SnapshotSettings
+	143, // 200: varve.event.v1.SnapshotRecord.service:type_name -> varve.event.v1.SnapshotService
+	144, // 201: varve.event.v1.SnapshotRecord.backends:type_name -> varve.event.v1.SnapshotBackends
+	145, // 202: varve.event.v1.SnapshotRecord.backend:type_name -> varve.event.v1.SnapshotBackend
+	141, // 203: varve.event.v1.SnapshotRecord.workload:type_name -> varve.event.v1.SnapshotWorkload
+	146, // 204: varve.event.v1.SnapshotRecord.remote_endpoint:type_name -> varve.event.v1.SnapshotRemoteEndpoint
+	147, // 205: varve.event.v1.SnapshotRecord.cluster:type_name -> varve.event.v1.SnapshotCluster
+	148, // 206: varve.event.v1.SnapshotRecord.export:type_name -> varve.event.v1.SnapshotExport
+	150, // 207: varve.event.v1.SnapshotRecord.group:type_name -> varve.event.v1.SnapshotGroup
+	174, // 208: varve.event.v1.SnapshotRecord.edge:type_name -> varve.event.v1.SnapshotEdge
+	176, // 209: varve.event.v1.SnapshotRecord.announcer:type_name -> varve.event.v1.SnapshotAnnouncer
+	175, // 210: varve.event.v1.SnapshotRecord.condition:type_name -> varve.event.v1.SnapshotCondition
+	125, // 211: varve.event.v1.SnapshotRecord.member:type_name -> varve.event.v1.SnapshotMember
+	124, // 212: varve.event.v1.SnapshotRecord.policy_settings:type_name -> varve.event.v1.SnapshotPolicySettings
+	90,  // 213: varve.event.v1.SnapshotPolicySettings.configured:type_name -> varve.event.v1.PolicyConfigured
+	36,  // 214: varve.event.v1.SnapshotNamespace.set:type_name -> varve.event.v1.NamespaceSet
+	46,  // 215: varve.event.v1.SnapshotNode.joined:type_name -> varve.event.v1.NodeJoined
+	128, // 216: varve.event.v1.SnapshotNode.keys:type_name -> varve.event.v1.SnapshotNodeKey
+	186, // 217: varve.event.v1.SnapshotNode.orchestrator_labels:type_name -> varve.event.v1.SnapshotNode.OrchestratorLabelsEntry
+	88,  // 218: varve.event.v1.SnapshotNode.encryption:type_name -> varve.event.v1.Encryption
+	39,  // 219: varve.event.v1.SnapshotEndpoint.created:type_name -> varve.event.v1.EndpointCreated
+	38,  // 220: varve.event.v1.SnapshotName.ref:type_name -> varve.event.v1.EndpointRef
+	132, // 221: varve.event.v1.SnapshotName.addresses:type_name -> varve.event.v1.SnapshotNameAddress
+	16,  // 222: varve.event.v1.SnapshotPolicy.set:type_name -> varve.event.v1.PolicySet
+	136, // 223: varve.event.v1.SnapshotSession.answers:type_name -> varve.event.v1.SnapshotAnswer
+	97,  // 224: varve.event.v1.SnapshotPart.staged:type_name -> varve.event.v1.SnapshotStaged
+	110, // 225: varve.event.v1.SnapshotCredential.issued:type_name -> varve.event.v1.CredentialIssued
+	43,  // 226: varve.event.v1.SnapshotWorkload.set:type_name -> varve.event.v1.WorkloadSet
+	89,  // 227: varve.event.v1.SnapshotSettings.configured:type_name -> varve.event.v1.ClusterConfigured
+	52,  // 228: varve.event.v1.SnapshotService.set:type_name -> varve.event.v1.ServiceSet
+	172, // 229: varve.event.v1.SnapshotService.allocation:type_name -> varve.event.v1.Allocation
+	55,  // 230: varve.event.v1.SnapshotBackends.ref:type_name -> varve.event.v1.BackendsRef
+	58,  // 231: varve.event.v1.SnapshotBackends.ports:type_name -> varve.event.v1.BackendPorts
+	55,  // 232: varve.event.v1.SnapshotBackend.ref:type_name -> varve.event.v1.BackendsRef
+	60,  // 233: varve.event.v1.SnapshotBackend.backend:type_name -> varve.event.v1.Backend
+	58,  // 234: varve.event.v1.SnapshotBackend.ports:type_name -> varve.event.v1.BackendPorts
+	78,  // 235: varve.event.v1.SnapshotRemoteEndpoint.endpoint:type_name -> varve.event.v1.RemoteEndpoint
+	69,  // 236: varve.event.v1.SnapshotCluster.connected:type_name -> varve.event.v1.ClusterConnected
+	74,  // 237: varve.event.v1.SnapshotExport.export:type_name -> varve.event.v1.ServiceExport
+	79,  // 238: varve.event.v1.SnapshotGroup.group:type_name -> varve.event.v1.GroupChanged
+	7,   // 239: varve.event.v1.EdgeRef.kind:type_name -> varve.event.v1.EdgeKind
+	151, // 240: varve.event.v1.EdgeSet.ref:type_name -> varve.event.v1.EdgeRef
+	187, // 241: varve.event.v1.EdgeSet.labels:type_name -> varve.event.v1.EdgeSet.LabelsEntry
+	154, // 242: varve.event.v1.EdgeSet.pool:type_name -> varve.event.v1.AddressPool
+	156, // 243: varve.event.v1.EdgeSet.l2_policy:type_name -> varve.event.v1.L2Policy
+	157, // 244: varve.event.v1.EdgeSet.bgp_cluster:type_name -> varve.event.v1.BgpCluster
+	160, // 245: varve.event.v1.EdgeSet.bgp_peer_config:type_name -> varve.event.v1.BgpPeerConfig
+	163, // 246: varve.event.v1.EdgeSet.bgp_advertisements:type_name -> varve.event.v1.BgpAdvertisements
+	167, // 247: varve.event.v1.EdgeSet.bgp_override:type_name -> varve.event.v1.BgpOverride
+	151, // 248: varve.event.v1.EdgeDeleted.ref:type_name -> varve.event.v1.EdgeRef
+	155, // 249: varve.event.v1.AddressPool.blocks:type_name -> varve.event.v1.AddressBlock
+	34,  // 250: varve.event.v1.AddressPool.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 251: varve.event.v1.L2Policy.service_selector:type_name -> varve.event.v1.Selector
+	34,  // 252: varve.event.v1.L2Policy.node_selector:type_name -> varve.event.v1.Selector
+	34,  // 253: varve.event.v1.BgpCluster.node_selector:type_name -> varve.event.v1.Selector
+	158, // 254: varve.event.v1.BgpCluster.instances:type_name -> varve.event.v1.BgpInstance
+	159, // 255: varve.event.v1.BgpInstance.peers:type_name -> varve.event.v1.BgpPeer
+	161, // 256: varve.event.v1.BgpPeerConfig.families:type_name -> varve.event.v1.BgpFamily
+	162, // 257: varve.event.v1.BgpPeerConfig.bfd:type_name -> varve.event.v1.Bfd
+	34,  // 258: varve.event.v1.BgpFamily.advertisements:type_name -> varve.event.v1.Selector
+	164, // 259: varve.event.v1.BgpAdvertisements.items:type_name -> varve.event.v1.BgpAdvertisement
+	34,  // 260: varve.event.v1.BgpAdvertisement.selector:type_name -> varve.event.v1.Selector
+	165, // 261: varve.event.v1.BgpAdvertisement.communities:type_name -> varve.event.v1.BgpCommunity
+	166, // 262: varve.event.v1.BgpAdvertisement.large_communities:type_name -> varve.event.v1.BgpLargeCommunity
+	168, // 263: varve.event.v1.BgpOverride.instances:type_name -> varve.event.v1.BgpInstanceOverride
+	169, // 264: varve.event.v1.BgpInstanceOverride.peers:type_name -> varve.event.v1.BgpPeerOverride
+	171, // 265: varve.event.v1.AddressesMoved.moves:type_name -> varve.event.v1.AddressMove
+	173, // 266: varve.event.v1.Allocation.pooled:type_name -> varve.event.v1.AllocatedAddress
+	173, // 267: varve.event.v1.Allocation.released:type_name -> varve.event.v1.AllocatedAddress
+	152, // 268: varve.event.v1.SnapshotEdge.set:type_name -> varve.event.v1.EdgeSet
+	50,  // 269: varve.event.v1.SnapshotCondition.assessed:type_name -> varve.event.v1.NodeAssessed
+	270, // [270:270] is the sub-list for method output_type
+	270, // [270:270] is the sub-list for method input_type
+	270, // [270:270] is the sub-list for extension type_name
+	270, // [270:270] is the sub-list for extension extendee
+	0,   // [0:270] is the sub-list for field type_name
 }
 
 func init() { file_log_eventpb_event_proto_init() }
@@ -15933,7 +16001,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Peer_Nodes)(nil),
 		(*Peer_Network)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[88].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[89].OneofWrappers = []any{
 		(*Object_Namespace)(nil),
 		(*Object_Policy)(nil),
 		(*Object_Service)(nil),
@@ -15944,7 +16012,7 @@ func file_log_eventpb_event_proto_init() {
 		(*Object_NodeLabels)(nil),
 		(*Object_Cluster)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[111].OneofWrappers = []any{
+	file_log_eventpb_event_proto_msgTypes[112].OneofWrappers = []any{
 		(*SnapshotRecord_Namespace)(nil),
 		(*SnapshotRecord_Node)(nil),
 		(*SnapshotRecord_Identity)(nil),
@@ -15972,14 +16040,14 @@ func file_log_eventpb_event_proto_init() {
 		(*SnapshotRecord_Member)(nil),
 		(*SnapshotRecord_PolicySettings)(nil),
 	}
-	file_log_eventpb_event_proto_msgTypes[152].OneofWrappers = []any{}
+	file_log_eventpb_event_proto_msgTypes[153].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_log_eventpb_event_proto_rawDesc), len(file_log_eventpb_event_proto_rawDesc)),
 			NumEnums:      11,
-			NumMessages:   176,
+			NumMessages:   177,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -106,3 +106,14 @@ func Members(view fsm.View) iter.Seq[*fsm.Node] {
 func HasUnjudged(view fsm.View) bool {
 	return view.StreamRevision("note/"+NoteUnjudged) > view.StreamRevision("note/"+NoteAllJudged)
 }
+
+// HostLabel has the node of a pod in the host's network. Such a pod is a workload without an endpoint.
+const HostLabel = "in.varve.net/host"
+
+// HostOf returns the node whose network a pod uses, or "".
+func HostOf(view fsm.View, pod fsm.EndpointRef) string {
+	if w, ok := view.Workload(pod); ok {
+		return w.Labels[HostLabel]
+	}
+	return ""
+}

@@ -82,6 +82,9 @@ func (wr *Writer) EventOf(actor access.Actor, e *eventpb.Event) (*eventpb.Event,
 	if ofApply && actor.Role == eventpb.Role_ROLE_DELEGATE && !wr.checked {
 		return nil, access.Denied("payload: only `varve apply` appends this event for a team")
 	}
+	if e.Listed != nil {
+		return nil, apierr.Invalid("listed: only a follower of Kubernetes sets it; leave it out")
+	}
 	if e.EarliestUnixNs != nil {
 		return nil, apierr.Invalid("earliest_unix_ns: only a recorder sets it; leave it out")
 	}

@@ -1,0 +1,117 @@
+package recorded
+
+import (
+	"regexp"
+	"strings"
+)
+
+// NoteDialect is the stream of the notes that have a [Dialect].
+const NoteDialect = "kubernetes/dialect"
+
+// Fact is what a CNI does in a case that Kubernetes leaves to it.
+type Fact string
+
+// Facts.
+const (
+	Unknown Fact = ""
+	Yes     Fact = "yes"
+	No      Fact = "no"
+)
+
+// Cilium is the name of the only dialect with settings.
+const Cilium = "Cilium"
+
+// Dialect says how a cluster's CNI reads policies (ADR 149). The zero value is that of an unknown one.
+type Dialect struct {
+	Name string `json:"name,omitempty"`
+	// Source is the object that shows the CNI, and Settings are those of its settings that change a fact.
+	Source   string   `json:"source,omitempty"`
+	Settings []string `json:"settings,omitempty"`
+	// Unread says why its settings are not known.
+	Unread string `json:"unread,omitempty"`
+
+	Enforces             Fact `json:"enforces,omitempty"`
+	BlocksMatchPods      Fact `json:"blocksMatchPods,omitempty"`
+	BlocksMatchNodes     Fact `json:"blocksMatchNodes,omitempty"`
+	SelectsHostPods      Fact `json:"selectsHostPods,omitempty"`
+	DeniesOtherProtocols Fact `json:"deniesOtherProtocols,omitempty"`
+	// HidesNodes says that a node reaches the pods of other nodes with the address of its tunnel.
+	HidesNodes Fact `json:"hidesNodes,omitempty"`
+	// HidesLocalClients says that a client outside gets the node's address even if its backend is on that node.
+	HidesLocalClients Fact `json:"hidesLocalClients,omitempty"`
+
+	// IgnoredKinds are kinds of policies that it does not enforce.
+	IgnoredKinds []string `json:"ignoredKinds,omitempty"`
+
+	// These are for Cilium. Labels are its further patterns for the labels of an identity.
+	Cluster        string   `json:"cluster,omitempty"`
+	AlwaysIsolates bool     `json:"alwaysIsolates,omitempty"`
+	OnlyAudits     bool     `json:"onlyAudits,omitempty"`
+	NoHostFirewall bool     `json:"noHostFirewall,omitempty"`
+	JudgesOwnNode  bool     `json:"judgesOwnNode,omitempty"`
+	Labels         []string `json:"labels,omitempty"`
+}
+
+// String returns the line of `varve status`.
+func (d *Dialect) String() string {
+	if d.Name == "" {
+		return "the CNI is not known, so only what Kubernetes specifies is certain"
+	}
+	text := d.Name + " (" + d.Source + ")"
+	if d.Enforces == No {
+		text += " enforces no policy"
+	}
+	return strings.Join(append([]string{text}, d.Settings...), "; ")
+}
+
+// ciliumLabels are the default patterns of Cilium's pkg/labelsfilter. A "!" leaves a label out.
+var ciliumLabels = strings.Fields(`io\.kubernetes\.pod\.namespace io\.cilium\.k8s\.namespace\.labels app\.kubernetes\.io
+	io\.cilium\.k8s\.policy\.(cluster|serviceaccount) !io\.kubernetes !kubernetes\.io !.*beta\.kubernetes\.io !k8s\.io
+	!statefulset\.kubernetes\.io/pod-name !apps\.kubernetes\.io/pod-index !batch\.kubernetes\.io/(job-completion-index|controller-uid)
+	!pod-template-(generation|hash) !controller-(revision-hash|uid) !annotation.* !etcd_node !topology\.kubernetes\.io`)
+
+// LabelFilter tells which labels of a pod Cilium makes a part of its identity.
+type LabelFilter struct {
+	including, excluding []*regexp.Regexp
+	onlyIncluded         bool
+}
+
+// LabelFilter returns Cilium's filter. The error is about a pattern of Labels.
+func (d *Dialect) LabelFilter() (LabelFilter, error) {
+	var f LabelFilter
+	for i, pattern := range append(ciliumLabels[:len(ciliumLabels):len(ciliumLabels)], d.Labels...) {
+		source, rest, hasSource := strings.Cut(pattern, ":")
+		if hasSource {
+			pattern = rest
+		}
+		pattern, excludes := strings.CutPrefix(pattern, "!")
+		expression, err := regexp.Compile("^(?:" + pattern + ")")
+		if err != nil {
+			return f, err
+		}
+		f.onlyIncluded = f.onlyIncluded || (!excludes && i >= len(ciliumLabels))
+		switch {
+		case hasSource && source != "" && source != "k8s":
+		case excludes:
+			f.excluding = append(f.excluding, expression)
+		default:
+			f.including = append(f.including, expression)
+		}
+	}
+	return f, nil
+}
+
+// Keeps reports whether a label counts. Its longest inclusion must be longer than its shortest exclusion.
+func (f LabelFilter) Keeps(key string) bool {
+	included, excluded := 0, 0
+	for _, pattern := range f.including {
+		included = max(included, len(pattern.FindString(key)))
+	}
+	for _, pattern := range f.excluding {
+		length := len(pattern.FindString(key))
+		if length > 0 && (excluded == 0 || length < excluded) {
+			excluded = length
+		}
+	}
+	return included > excluded || (excluded == 0 && !f.onlyIncluded)
+}
