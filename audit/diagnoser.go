@@ -252,6 +252,11 @@ func (d *diagnoser) read(after, until log.Revision) {
 			c.Pod.Inherited = c.Pod.Inherited || (!lives && !trial.Numbered(c.Pod.Ref))
 		}
 	}
+	// Without the DNS service, no query is denied. But that repairs nothing.
+	h.Changes = slices.DeleteFunc(h.Changes, func(c *trial.Change) bool {
+		addsDNS := func(x undo.Change) bool { return x.To == nil && x.Object().Stream == "service/"+kubeDNS.String() }
+		return slices.ContainsFunc(c.Objects, addsDNS)
+	})
 	slices.Reverse(h.Changes)
 	d.changes = append(d.changes, h.Changes...)
 	maps.Copy(d.seen, h.Seen)

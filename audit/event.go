@@ -42,6 +42,9 @@ type Event struct {
 	Roles []string
 	// Diff has the lines that the event has changed, as a unified diff. Only the causes and the FlipEvent of a [Why] have it.
 	Diff string
+
+	listing recorded.Listing
+	listed  *eventpb.Listed
 }
 
 // Event fetches a record.
@@ -87,7 +90,7 @@ func eventOf(r *log.Record) (Event, *eventpb.Event, error) {
 	return Event{
 		Revision: r.Revision, Kept: true, TimeNS: r.TimeNS, Kind: kind, Stream: e.Stream,
 		Actor: e.GetActor().GetName(), Node: e.GetOrigin().GetNode(), Rejected: r.Reason, Text: describe(e, kind) + spanText(e),
-		EarliestNS: e.GetEarliestUnixNs(), Act: finding.Text(actOf(e, kind)),
+		EarliestNS: e.GetEarliestUnixNs(), Act: finding.Text(actOf(e, kind)), listing: recorded.ListingOf(r.Event), listed: e.Listed,
 	}, e, nil
 }
 
@@ -298,6 +301,12 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	case *eventpb.Event_SessionOpened:
 		return fmt.Sprintf("client %s opens a session", name)
 	case *eventpb.Event_Note:
+		if ref, ok := recorded.ParseForeign(name, recorded.ForeignSet); ok {
+			return "sets " + ref.String()
+		}
+		if ref, ok := recorded.ParseForeign(name, recorded.ForeignDeleted); ok {
+			return "deletes " + ref.String()
+		}
 		return fmt.Sprintf("notes %s: %s", name, p.Note.Json)
 	}
 	return kind.String() + " " + name

@@ -39,8 +39,12 @@ func (a *Auditor) endOfGroup(ctx context.Context, revision, limit log.Revision) 
 	return revision, nil
 }
 
-// betweenGroups returns the newest revision up to a given one after which no group goes on.
+// betweenGroups returns the newest revision up to a given one after which no group or listing goes on.
 func (a *Auditor) betweenGroups(ctx context.Context, at log.Revision) (log.Revision, error) {
+	at, err := a.beforeListing(ctx, at)
+	if err != nil {
+		return 0, err
+	}
 	first, err := a.endOfGroup(ctx, at+1, a.Past.Oldest()+1)
 	return first - 1, err
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 )
 
@@ -24,7 +25,9 @@ const (
 func (a *Auditor) Notes(ctx context.Context, view fsm.View, sinceNS int64) ([]Event, error) {
 	var found []log.Revision
 	for n := range view.Notes() {
-		if n.TimeNS >= sinceNS && !strings.HasPrefix(n.Stream, fallbacknote.Streams) { // one for each node would hide the users' notes
+		// One for each node, or for each policy, would hide the users' notes.
+		isOneOfMany := strings.HasPrefix(n.Stream, fallbacknote.Streams) || strings.HasPrefix(n.Stream, recorded.ForeignSet)
+		if n.TimeNS >= sinceNS && !isOneOfMany {
 			found = append(found, n.Revision)
 		}
 	}

@@ -465,8 +465,9 @@ func (w *replayState) party(end flowEnd) (verdict.Party, bool) {
 // client's, the recorded identity says who the client was for policy. It is false if that was an unknown container.
 func (w *replayState) sender(end flowEnd) (verdict.Party, bool) {
 	node := w.verdicts.NodeAt(end.addr)
+	isReserved := slices.Contains([]uint32{abi.IdentityHost, abi.IdentityRemoteNode, abi.IdentityIngress}, end.identity)
 	switch {
-	case node == "" && (end.identity == abi.IdentityHost || end.identity == abi.IdentityRemoteNode) && recorded.Log(w.view):
+	case node == "" && isReserved && recorded.Log(w.view):
 		return verdict.Party{Identity: end.identity}, true // another CNI gives a node more addresses than its Node has
 	case node == "":
 	case policy.EntityWorld.MatchesIdentity(end.identity):

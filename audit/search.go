@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -14,7 +15,7 @@ import (
 
 // search calls fn for each flip in a span, until fn fails. Flips come from records, and from
 // learned addresses that expire before the last record or before endNS, whichever is later.
-// An atomic group makes at most one flip, at its last record that changes the result.
+// An atomic group or a listing makes at most one flip, at its last record that changes the result.
 func (a searcher) search(ctx context.Context, after, until log.Revision, endNS int64, fn func(Flip) error) error {
 	if after >= until && endNS == 0 {
 		return nil
@@ -62,6 +63,7 @@ type flipSearch struct {
 	// pending is the flip of a group that may go on.
 	pending *Flip
 	group   undo.Group
+	listing recorded.Listing // of that group
 }
 
 func (t *flipSearch) follow() {
@@ -71,7 +73,8 @@ func (t *flipSearch) follow() {
 
 // record applies the next record.
 func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
-	if t.pending != nil && !t.group.Same(undo.GroupOf(r)) {
+	inListing := t.listing != recorded.NotListed && continuesListing(r, t.listing)
+	if t.pending != nil && !inListing && !t.group.Same(undo.GroupOf(r)) {
 		if err := t.flush(); err != nil {
 			return err
 		}
@@ -92,16 +95,19 @@ func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
 	}
 	err := t.judge(ctx, Flip{Revision: r.Revision, TimeNS: r.TimeNS}, t.keep.mayAddAddress(r.Event))
 	if t.pending != nil {
-		t.group = undo.GroupOf(r)
+		t.group, t.listing = undo.GroupOf(r), recorded.ListingOf(r.Event)
 	}
 	return err
 }
 
-// flush calls fn, unless the group has left the result as it was.
+// flush calls fn, unless the group has left the result as it was. Nothing is known of the time before the first listing.
 func (t *flipSearch) flush() error {
-	f := t.pending
-	t.pending = nil
-	if f == nil || (f.Before == f.After && gradeOf(f.ReasonBefore) == gradeOf(f.Reason)) {
+	f, isFirst := t.pending, t.listing == recorded.FirstListing
+	t.pending, t.listing = nil, recorded.NotListed
+	if f == nil || isFirst {
+		return nil
+	}
+	if f.Before == f.After && gradeOf(f.ReasonBefore) == gradeOf(f.Reason) {
 		return nil
 	}
 	return t.fn(*f)

@@ -177,6 +177,9 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if out.Events, err = a.events(ctx, chain.causes); err != nil {
 		return nil, err
 	}
+	if err := a.addListings(ctx, out); err != nil {
+		return nil, err
+	}
 	if flip != nil {
 		out.Notes, err = a.notesBefore(ctx, view, cmp.Or(flip.Blamed, flip.Revision))
 		return out, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -55,6 +56,12 @@ func (h *History) Add(r *log.Record) error {
 	h.view = h.state.View()
 	c := &Change{Revision: r.Revision, TimeNS: r.TimeNS, Was: was, Is: h.view}
 	stream := string(log.PeekStream(r.Event))
+	if recorded.ListingOf(r.Event) != recorded.NotListed { // nobody can undo it
+		if e, ok := h.view.Endpoint(fsm.ParseEndpointRef(strings.TrimPrefix(stream, "endpoint/"))); ok {
+			h.meet(e)
+		}
+		return nil
+	}
 	switch kind, name, _ := strings.Cut(stream, "/"); {
 	case kind == "endpoint":
 		c.Pod = h.podChange(was, fsm.ParseEndpointRef(name))

@@ -116,6 +116,17 @@ var (
 	Expired     = define("expired", Cause, always, "Cause: the address that the client learned at {revisions} has expired.")
 	NotKept     = define("not-kept", Cause, always, "Cause: {revisions}, which the log no longer has.")
 	FoundLate   = define("found-late", Cause, kept, "The recorder found that late: it happened after {time}.")
-	FoundFirst  = define("found-first", Cause, kept, "The recorder found that when it began, so it may be older.")
+	FoundFirst  = define("found-first", Cause, kept, "It was already so when recording began.")
 	FromBirth   = define("from-birth", Cause, always, "It has been so since {author|somebody} {detail} ({revisions}).")
+)
+
+// What a listing has brought, and the policies of other CNIs. The author of a listed object is its field manager.
+var (
+	AlreadySo   = define("already-so", Cause, kept, "Policy {policy} was already so when recording began.[ {because}]")
+	AfterGap    = define("after-gap", Cause, kept, "The recorder found that late, in a listing: it happened after {time}.")
+	ListedLater = define("listed-later", Cause, kept, "Policy {policy} is from a listing after a gap.[ {because}]")
+	Written     = define("written", fragment, always, "Its metadata says: last written[ by {author}] at {time}.")
+
+	ForeignChange = define("foreign-change", Cause, always, "Not judged: {author|somebody} {reason} {detail} at {time} ({revisions}).")
+	ForeignListed = define("foreign-listed", Cause, always, "Not judged: {detail}, last written[ by {author}] at {time}.")
 )

@@ -19,6 +19,20 @@ var (
 		"CNIs differ here: a NetworkPolicy says nothing about other protocols than TCP, UDP and SCTP.")
 	DifferInBlocks = define("differ-in-blocks", Caveat, doubt,
 		"CNIs differ here: an ipBlock of {denying} has the address of {subject}. With varve and Cilium, an ipBlock selects no pods and no nodes.")
+	DifferInHostPods = define("differ-in-host-pods", Caveat, doubt,
+		"CNIs differ here: a selector of {denying} may match the pods in the network of {subject}.")
+	DifferInTunnels = define("differ-in-tunnels", Caveat, doubt,
+		"Through the CNI's tunnel, {subject} may have another address than the ipBlocks of {denying} expect.")
+	DifferInLabels = define("differ-in-labels", Caveat, doubt, "CNIs differ here: {denying} selects by {wanted}, a label that Cilium ignores.")
+	UnreadSettings = define("unread-settings", Caveat, doubt, "{name} may decide otherwise[: {detail}].")
+)
+
+// How a recorder has judged. name is the CNI, and detail what shows it.
+var (
+	Dialect         = define("dialect", Caveat, wide, "It is judged as {name} does[: {detail}].")
+	EnforcesNothing = define("enforces-nothing", Caveat, kept, "No policy is enforced: the cluster runs {name}[ ({detail})].")
+	IgnoredLabel    = define("ignored-label", Caveat, kept, "{denying} selects by {wanted}, but Cilium leaves that label out of identities.")
+	OwnPolicies     = define("own-policies", Caveat, kept, "By Kubernetes' own policies, it is {reason}.")
 )
 
 // Nodes that may enforce something else than the log of the node that answers.

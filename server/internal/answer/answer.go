@@ -18,7 +18,11 @@ import (
 func Complete(w *varvev1.WhyResponse) {
 	first := headline(w)
 	all := finding.Without(w.Findings, finding.Headline, finding.Cause, finding.Remedy)
-	w.Findings = finding.Rank(slices.Concat(finding.Of(first), all, causes(w, first.TimeUnixNs), foundLate(w), remedies(w.Diagnosis)))
+	changes := slices.DeleteFunc(slices.Clone(w.Findings), func(f *finding.Finding) bool { return !slices.Contains(given, f.Kind) })
+	if finding.First(changes, finding.AfterGap) == nil || len(w.Diagnosis.GetCauses()) > 0 {
+		changes = slices.Concat(causes(w, first.TimeUnixNs), foundLate(w), changes)
+	}
+	w.Findings = finding.Rank(slices.Concat(finding.Of(first), all, changes, remedies(w.Diagnosis)))
 	text := func(parts ...finding.Part) string { return finding.Text(finding.In(w.Findings, parts...)...) }
 	w.Explanation = text(finding.Verdict)
 	w.Caveat = finding.Text(finding.In(all, finding.Caveat, finding.Lookup)...)
@@ -28,6 +32,11 @@ func Complete(w *varvev1.WhyResponse) {
 	if w.Evidence != nil {
 		w.Evidence.Text = text(finding.Failure, finding.Evidence)
 	}
+}
+
+// given are the kinds about changes that no other field of a response has.
+var given = []string{
+	finding.AlreadySo, finding.FoundFirst, finding.AfterGap, finding.ListedLater, finding.ForeignChange, finding.ForeignListed,
 }
 
 // Undecided is the outcome where the log may not show what was in force.

@@ -47,14 +47,10 @@ func foundLate(w *varvev1.WhyResponse) []*finding.Finding {
 	if tried := w.Diagnosis.GetCauses(); len(tried) > 0 {
 		e = tried[0]
 	}
-	switch earliest := e.GetEarliestUnixNs(); earliest {
-	case 0:
+	if e.GetEarliestUnixNs() <= recorded.BeforeTheLog {
 		return nil
-	case recorded.BeforeTheLog:
-		return finding.Of(&finding.Finding{Kind: finding.FoundFirst})
-	default:
-		return finding.Of(&finding.Finding{Kind: finding.FoundLate, TimeUnixNs: earliest})
 	}
+	return finding.Of(&finding.Finding{Kind: finding.FoundLate, TimeUnixNs: e.GetEarliestUnixNs()})
 }
 
 // byAuthor has one finding for the changes of each author. It names the first, and counts the others.
