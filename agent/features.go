@@ -131,7 +131,7 @@ func (n node) logParts(c *membership) []part.Part {
 }
 
 // policySettings returns the part that gives the log this node's settings for all policies, while it leads.
-func (n node) policySettings() part.Part {
+func (n node) policySettings() *policysettings.Keeper {
 	own, _ := fsm.NewPolicySettings(n.Cluster, n.PolicySettings) // Normalize has checked them
 	return &policysettings.Keeper{Own: own, Author: n.author(n.log), Leads: func() bool { return n.votes && n.leads() }, Logger: n.Logger}
 }

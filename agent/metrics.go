@@ -69,22 +69,29 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 	}
 	s.BGP, s.AboutOthers = e.bgp.Sessions, append(s.AboutOthers, bgp.CheckName)
 	s.NAT, s.AboutOthers = e.nat.Use, append(s.AboutOthers, nat.CheckName) // any client can cause pressure
-	if o.archive != nil {
-		s.ArchiveBehind = o.archive.Behind
-	}
+	o.addSources(&s)
 	if n.Archive != "" {
 		s.AboutOthers = append(s.AboutOthers, checkArchive, checkParquet)
 	}
 	if o.feed != nil {
-		s.JetStreamBehind, s.AboutOthers = o.feed.Behind, append(s.AboutOthers, jetstream.CheckName)
+		s.AboutOthers = append(s.AboutOthers, jetstream.CheckName)
 	}
 	if f, ok := n.Orchestrator.(FindingReporter); ok {
 		s.Findings = f.FindingCounts
 	}
+	return s
+}
+
+func (o *observers) addSources(s *metrics.Sources) {
+	if o.archive != nil {
+		s.ArchiveBehind = o.archive.Behind
+	}
+	if o.feed != nil {
+		s.JetStreamBehind = o.feed.Behind
+	}
 	if o.flows != nil {
 		s.Flows = o.flows.Stats
 	}
-	return s
 }
 
 // measurePolicyDelay measures how long policy changes take until they are in force. An error does not end the agent.

@@ -25,7 +25,10 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/metrics"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/server"
 )
 
 // Recording has the settings that only a recorder has.
@@ -36,8 +39,11 @@ type Recording struct {
 	HubbleFiles []string
 }
 
-// firstList is how long a new recorder's API waits for the cluster's objects.
-const firstList = time.Minute
+// How long the API waits for the cluster's objects: at the first start, and at later ones.
+const (
+	firstList = time.Minute
+	laterList = 5 * time.Second
+)
 
 // Record runs a recorder until ctx ends: the log, its audits and the API of a cluster whose network is not varve
 // (ADR 137). It needs no rights on its machine. Of cfg, it uses what concerns the log, the flow record and the API.
@@ -70,6 +76,14 @@ func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error
 		return err
 	}
 	follower.Log, follower.Cluster = n.log, n.Cluster
+	settings := n.policySettings()
+	if !follower.Host(n.log, settings.Configure) {
+		n.parts.Add(settings)
+	} else if n.PolicySettings != nil {
+		n.parts.Add(part.Status("policy-settings", func(context.Context) (string, error) {
+			return n.log.View().PolicySettings().String(), nil
+		}))
+	}
 	if err := follower.Resume(ctx, n.log); err != nil {
 		return err
 	}
@@ -136,7 +150,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	if err != nil {
 		return err
 	}
-	n.parts.Add(n.followUpgrade(c), corrections.Status(n.log.View), n.policySettings())
+	n.parts.Add(n.followUpgrade(c), corrections.Status(n.log.View))
 	n.parts.Add(&corrections.Switch{
 		Author:           n.author(n.log),
 		Leads:            n.leads,
@@ -156,11 +170,15 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 		return err
 	}
 	n.parts.Add(part.Func(func(ctx context.Context) error {
+		patience := laterList
 		if seen, _ := follower.Current(); seen.IsZero() { // an answer would only say that a pod does not exist
-			wait, cancel := context.WithTimeout(ctx, firstList)
-			defer cancel()
-			follower.AwaitCurrent(wait)
+			patience = firstList
 		}
+		wait, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		follower.AwaitCurrent(wait, false)
+		n.met.Ready(n.recordersSources(o, api))
+		defer n.met.NotReady("the recorder is stopping")
 		api.RunChecks(ctx)
 		n.Logger.Info("recording", "revision", n.log.View().Revision(), "took", time.Since(n.began), "socket", n.Socket)
 		return api.Serve(ctx)
@@ -169,6 +187,15 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 		return err
 	}
 	return n.serve(ctx, c)
+}
+
+// recordersSources returns what a scrape reads. A recorder is ready while it can answer, also about the past.
+func (n node) recordersSources(o *observers, api *server.Server) metrics.Sources {
+	s := metrics.Sources{Node: n.Node, Voter: true, Log: n.log, Health: api.Health, HistoryMaxBytes: n.historyLimit}
+	s.InForce = func() log.Revision { return n.log.View().Revision() }
+	s.Unready = func() map[fsm.EndpointRef]string { return nil }
+	o.addSources(&s)
+	return s
 }
 
 func (n node) announceRecorder(ctx context.Context) (own recorder.Node, err error) {
@@ -193,6 +220,10 @@ func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<-
 		return nil, nil
 	}
 	relay := &intake.Relay{Address: r.Hubble, Log: n.log, Cluster: n.Cluster, Logger: n.Logger}
+	relay.MeshName = func() string {
+		d, _ := follower.Dialect() // the check reports it
+		return d.Cluster
+	}
 	config := n.flowsConfig()
 	config.Lost, config.Blind = relay.Lost, relay.Blind
 	store, err := flows.Open(config)
@@ -205,8 +236,9 @@ func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<-
 	n.parts.Add(part.Func(func(ctx context.Context) error {
 		defer close(written)
 		if len(r.HubbleFiles) > 0 {
-			follower.AwaitCurrent(ctx)
+			follower.AwaitCurrent(ctx, true)
 			reader := &intake.Files{Log: n.log, Cluster: n.Cluster, Past: n.past, Store: store, Marks: filepath.Join(n.StateDir, "flow-files")}
+			reader.MeshName = relay.MeshName
 			reports, err := reader.Read(ctx, r.HubbleFiles)
 			if err != nil && ctx.Err() == nil {
 				return err

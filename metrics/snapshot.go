@@ -267,8 +267,11 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 			gauge(descPressure, float64(rows[name])/float64(capacity), name)
 		}
 	}
-	for _, use := range src.Datapath.MapUses() {
-		gauge(descPressure, float64(use.Used)/float64(use.Room), use.Map)
+	if src.Datapath != nil { // a recorder has none
+		for _, use := range src.Datapath.MapUses() {
+			gauge(descPressure, float64(use.Used)/float64(use.Room), use.Map)
+		}
+		collectCounters(src.Datapath, ch)
 	}
 	if src.NAT != nil {
 		use := src.NAT()
@@ -277,7 +280,6 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descNATPorts, use.Forwarded.Pressure(), "forwarded")
 		gauge(descNATPorts, use.Masqueraded.Pressure(), "masqueraded")
 	}
-	collectCounters(src.Datapath, ch)
 	if src.Overuses != nil {
 		for _, o := range src.Overuses() {
 			used := 1.0

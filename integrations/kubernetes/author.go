@@ -55,12 +55,14 @@ func (s *source) settle(name string, w *desired) {
 
 // appended must be called when the log has a change.
 func (c change) appended() {
-	if c.actor == "" {
-		return // the event is not from the object's authors
-	}
 	c.source.mu.Lock()
 	defer c.source.mu.Unlock()
-	c.source.settle(c.name, c.want)
+	if !c.listedAfter.IsZero() && !c.source.inSteps {
+		delete(c.source.found, c.name)
+	}
+	if c.actor != "" { // else the event is not from the object's authors
+		c.source.settle(c.name, c.want)
+	}
 }
 
 // differs reports whether two versions of an object may give different events.

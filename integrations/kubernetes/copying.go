@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -24,8 +25,15 @@ func (c *copying) wake() { timing.Wake(c.awake) }
 func (f *Follower) watchKinds(ctx context.Context, running *sync.WaitGroup, kinds []kind) *copying {
 	c := &copying{listing: listing{Follower: f, epoch: f.Log.View().Epoch() + 1}, awake: make(chan struct{}, 1)}
 	f.stamps = f.watchStamps(ctx, running)
+	isNew := c.epoch == 1 || !epoch.PoliciesListed(f.Log.View())
 	for _, k := range kinds {
 		s := newSource(ctx, k, f.Log.View, c.wake)
+		if f.sight != nil {
+			s.unread = map[string]chan struct{}{}
+			s.listedAfter = func(isFirst bool) time.Time { return f.sight.listedAfter(k.name, isFirst) }
+		} else if isNew {
+			s.listedAfter = firstListing
+		}
 		if !k.resource.Empty() || k.name == servicesResource.Resource {
 			s.stamps = f.stamps
 		}

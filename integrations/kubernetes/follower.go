@@ -8,6 +8,7 @@ import (
 	"iter"
 	"log/slog"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -25,6 +26,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/catchup"
 	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/internal/model/stored"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -85,6 +87,10 @@ type Follower struct {
 
 	stamps *stamps // nil without RecordUsers
 	sight  *sight  // nil unless it is a recorder
+	// These are for a recorder. inner has the addresses that Cilium has given each node.
+	dialect            recorded.Dialect
+	inner              map[string][]netip.Addr
+	recordedNodeSource *source
 
 	endpointFindings atomic.Pointer[[]finding] // about CiliumEndpoints; may be nil
 
@@ -246,8 +252,8 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 			e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: cmp.Or(c.actor, author.Nobody)}
 			e.Origin = &eventpb.Origin{Cluster: f.Cluster, Node: f.Node}
 		}
-		if e.GetNote() == nil {
-			e.EarliestUnixNs = unixNS(f.sight.lostAt(c.source.name))
+		if e.GetNote() == nil || c.source.isForeign {
+			f.markLate(c)
 		}
 		e.Epoch = epoch
 		var err error

@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -9,6 +10,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -81,6 +84,28 @@ func (s *source) waits() bool {
 func (l *listing) note(ctx context.Context, stream string) error {
 	e := &eventpb.Event{Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: stream, Json: "{}"}}}
 	return l.append(ctx, []change{{Event: e, source: l.sources[0], name: stream}}, l.epoch)
+}
+
+// firstListing is [source.listedAfter] for agents. Their later lists are history: nodes enforce each event as it comes.
+func firstListing(isFirst bool) time.Time {
+	if isFirst {
+		return time.Unix(0, recorded.BeforeTheLog)
+	}
+	return time.Time{}
+}
+
+// markLate says in the event of a change whether it is from a list, and for a recorder since when it may be true.
+func (f *Follower) markLate(c change) {
+	if f.sight != nil {
+		c.EarliestUnixNs = unixNS(cmp.Or(c.listedAfter, f.sight.lostAt(c.source.name)))
+	}
+	if c.listedAfter.IsZero() || upgrade.Admit(f.Log.View(), &eventpb.Event{Listed: new(eventpb.Listed)}) != nil {
+		return
+	}
+	c.Listed = new(eventpb.Listed)
+	if c.want != nil {
+		c.Listed = cmp.Or(c.want.written, c.Listed)
+	}
 }
 
 // hasLeft reports whether a node is not in the cluster.

@@ -5,9 +5,12 @@ import (
 	"hash/maphash"
 	"maps"
 	"slices"
+	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 // The API server keeps an entry in managedFields for each field manager. A write that adds or changes a field gives it
@@ -161,6 +164,19 @@ func isAsCreated(o metav1.Object) bool {
 	return o.GetGeneration() == 1 && !slices.ContainsFunc(o.GetManagedFields(), func(m metav1.ManagedFieldsEntry) bool {
 		return m.Subresource == "" && secondOf(m) > o.GetCreationTimestamp().Unix()
 	})
+}
+
+// lastWrite returns the time of an object's last write, and its manager. The status does not count.
+func lastWrite(o metav1.Object) *eventpb.Listed {
+	entries := slices.DeleteFunc(slices.Clone(o.GetManagedFields()), func(m metav1.ManagedFieldsEntry) bool {
+		return m.Subresource != "" || isPlaceholder(m)
+	})
+	newest := max(0, o.GetCreationTimestamp().Unix())
+	for _, m := range entries {
+		newest = max(newest, secondOf(m))
+	}
+	manager := onlyManager(entries, func(m metav1.ManagedFieldsEntry) bool { return secondOf(m) == newest })
+	return &eventpb.Listed{WrittenUnixNs: newest * int64(time.Second), Manager: manager}
 }
 
 // isPlaceholder reports whether the API server has made an entry for fields whose owners it does not know.

@@ -1,25 +1,31 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
+	"net/url"
+	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/klog/v2"
 
 	"github.com/varve-net/varve/internal/feature/orchestrator"
-	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/recorded"
-	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/log"
 )
 
 // recorder is a [Follower] that only reads, and also states what agents would state.
@@ -29,9 +35,16 @@ type recorder struct {
 	writable *rest.Config // without onlyReads
 	writer   *Client      // only for PodWarner
 
+	name string
+	host orchestrator.Host
+
 	mu      sync.Mutex
-	summary string
-	failing bool // see [survey.isUnserved]
+	dialect recorded.Dialect
+	// forbidden is what the recorder may not read to find the dialect, and unanswered why its last attempt has failed.
+	forbidden  []string
+	unanswered error
+	summary    string
+	failing    bool // see [survey.isUnserved]
 }
 
 var _ orchestrator.ObjectChecker = (*recorder)(nil)
@@ -48,7 +61,28 @@ func NewRecorder(kubeconfig, kubeContext string, recordUsers bool, logger *slog.
 		return nil, err
 	}
 	klog.SetSlogLogger(logger)
-	return newRecorder(config, recordUsers, logger)
+	chosen := cmp.Or(kubeContext, currentContext(kubeconfig))
+	if chosen != "" {
+		renewTokens(config, func() (*rest.Config, error) { return loadKubeconfig(kubeconfig, chosen) })
+	}
+	r, err := newRecorder(config, recordUsers, logger)
+	if err != nil {
+		return nil, err
+	}
+	if chosen != "" {
+		r.name = fmt.Sprintf("%s (context %s)", r.name, chosen)
+	}
+	return r, nil
+}
+
+// currentContext returns "" if no kubeconfig has one.
+func currentContext(kubeconfig string) string {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath, rules.MigrationRules = kubeconfig, nil
+	if raw, err := rules.Load(); err == nil {
+		return raw.CurrentContext
+	}
+	return ""
 }
 
 func newRecorder(config *rest.Config, recordUsers bool, logger *slog.Logger) (*recorder, error) {
@@ -62,7 +96,8 @@ func newRecorder(config *rest.Config, recordUsers bool, logger *slog.Logger) (*r
 	if err != nil {
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
-	r := &recorder{summary: "not looked at yet", writable: writable, writer: writer}
+	r := &recorder{summary: "not looked at yet", writable: writable, writer: writer, name: config.Host}
+	r.host.Note, r.host.Configure = func(context.Context, log.Revision) string { return "" }, func(context.Context, bool) {}
 	r.follower = &Follower{Client: client, Node: recorded.Node, RecordUsers: recordUsers, Logger: logger, sight: &r.sight}
 	return r, nil
 }
@@ -81,8 +116,12 @@ func (t onlyReads) RoundTrip(r *http.Request) (*http.Response, error) {
 func (r *recorder) ClusterID(ctx context.Context) (string, error) {
 	c := r.follower.Client
 	var n corev1.Namespace
-	if err := c.core.Get().Resource("namespaces").Name(metav1.NamespaceSystem).Timeout(requestsWithin).Do(ctx).Into(&n); err != nil {
-		return "", fmt.Errorf("cluster %s: %w", c.config.Host, err)
+	err := c.core.Get().Resource("namespaces").Name(metav1.NamespaceSystem).Timeout(requestsWithin).Do(ctx).Into(&n)
+	if apierrors.IsForbidden(err) {
+		return "", fmt.Errorf("cluster %s: %s: %w", r.name, lacksRights("get namespaces"), err)
+	}
+	if err != nil {
+		return "", fmt.Errorf("cluster %s: %w", r.name, err)
 	}
 	return string(n.UID), nil
 }
@@ -91,7 +130,35 @@ func (r *recorder) ClusterID(ctx context.Context) (string, error) {
 func (r *recorder) PodWarner() orchestrator.PodWarner { return r.writer.PodWarner() }
 
 // Seen implements [orchestrator.Recorder].
-func (r *recorder) Seen() (time.Time, error) { return r.sight.seen() }
+func (r *recorder) Seen() (time.Time, error) {
+	seen, err := r.sight.seen()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil && seen.IsZero() {
+		err = cmp.Or(r.unanswered, err)
+	}
+	return seen, err
+}
+
+// Use implements [orchestrator.Guest].
+func (r *recorder) Use(host orchestrator.Host) { r.host = host }
+
+// Name implements [orchestrator.Guest].
+func (r *recorder) Name() string { return r.name }
+
+// Dialect implements [orchestrator.Guest].
+func (r *recorder) Dialect() (recorded.Dialect, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	d := r.dialect
+	switch {
+	case d.Unread != "":
+		return d, fmt.Errorf("%s: %s", &d, d.Unread)
+	case d.Name == "" && len(r.forbidden) > 0:
+		return d, fmt.Errorf("the CNI is not known: %s", lacksRights("list "+strings.Join(r.forbidden, ", ")))
+	}
+	return d, nil
+}
 
 // FindingSummary implements [orchestrator.Recorder].
 func (r *recorder) FindingSummary(context.Context) string {
@@ -107,39 +174,108 @@ func (r *recorder) CheckObjects(context.Context) (string, error) {
 	return asCheck(r.summary, r.failing)
 }
 
-// Record implements [orchestrator.Recorder].
+// dialectEvery is how often the recorder looks which CNI runs.
+const dialectEvery = 10 * time.Second
+
+// Record implements [orchestrator.Recorder]. If the dialect changes, it lists the cluster again.
 func (r *recorder) Record(ctx context.Context, c orchestrator.RecordConfig) {
+	r.follower.Log, r.follower.Cluster = c.Log, c.Cluster
+	for range timing.Every(ctx, retryAfter) {
+		d, err := r.findDialect(ctx)
+		if err != nil {
+			continue
+		}
+		same, stop := context.WithCancel(ctx)
+		var copying sync.WaitGroup
+		config := c
+		copying.Go(func() { r.recordAs(same, config, d) })
+		confirmed := r.awaitOtherDialect(ctx, d)
+		stop()
+		copying.Wait()
+		seen, _ := r.sight.seen() // the error only says why that is earlier
+		c.Seen = slices.MinFunc([]time.Time{seen, confirmed}, time.Time.Compare)
+		r.sight.loseAll(c.Seen)
+	}
+}
+
+func (r *recorder) findDialect(ctx context.Context) (recorded.Dialect, error) {
+	s, err := r.follower.Client.signs(ctx)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.unanswered = err
+	if err == nil {
+		r.dialect, r.forbidden = s.dialect(), s.forbidden
+	}
+	return r.dialect, err
+}
+
+// awaitOtherDialect returns when a dialect was last found to hold.
+func (r *recorder) awaitOtherDialect(ctx context.Context, d recorded.Dialect) time.Time {
+	confirmed := wallClock()
+	for timing.Sleep(ctx, dialectEvery) {
+		began := wallClock()
+		now, err := r.findDialect(ctx)
+		if !reflect.DeepEqual(now, d) {
+			return confirmed
+		}
+		if err == nil {
+			confirmed = began
+		}
+	}
+	return wallClock()
+}
+
+// recordAs copies the cluster as a dialect reads it, until ctx ends.
+func (r *recorder) recordAs(ctx context.Context, c orchestrator.RecordConfig, d recorded.Dialect) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	f := r.follower
-	f.Log, f.Cluster = c.Log, c.Cluster
-	reports := new(reporter)
-	kinds := []kind{f.recordedNodes(), f.namespaces()}
-	for _, p := range policyKinds {
-		k := f.policies(p, reports)
-		k.mayBeAbsent = k.mayBeAbsent || p.resource.Group == ciliumGroup
-		kinds = append(kinds, k)
-	}
-	kinds = append(kinds, f.services(reports), f.slices(reports), f.recordedPods())
+	f.dialect, f.BlocksMatchPods = d, d.BlocksMatchPods == recorded.Yes
+	r.host.Configure(ctx, d.BlocksMatchNodes == recorded.Yes)
+	noteAt := func(at log.Revision) string { return r.host.Note(ctx, at) }
+	kinds := f.recordedKinds(noteAt)
 	r.sight.follow(kinds, c.Seen)
 	copying := f.watchKinds(ctx, &running, kinds)
+	f.recordedNodeSource = sourceNamed(copying.sources, nodesName)
 	running.Go(func() { r.sight.noticePauses(ctx) })
+	running.Go(func() { r.probe(ctx) })
 	running.Go(func() { r.survey(ctx, copying) })
-	var lost time.Time // since when changes may have been missed, until a note says so
+	dialect, _ := json.Marshal(d) // it has only texts and flags
+	var lost time.Time            // since when changes may have been missed, until a note says so
+	var compared time.Time        // when the log last had the dialect
 	copying.run(ctx, func(began time.Time, err error) {
 		if seen, behind := r.sight.seen(); behind != nil && (lost.IsZero() || seen.Before(lost)) {
 			lost = seen
 		}
+		if err == nil && time.Since(compared) >= dialectEvery {
+			if noteAt(f.Log.View().StreamRevision("note/"+recorded.NoteDialect)) != string(dialect) {
+				err = copying.noteLate(ctx, recorded.NoteDialect, string(dialect), r.sight.lostAt(podsName))
+			}
+			if err == nil {
+				compared = began
+			}
+		}
 		if err != nil {
 			return
 		}
+		r.sight.beat(ofFollower)
 		r.sight.settle(copying.sources, f.caughtUp, began)
 		if _, behind := r.sight.seen(); behind == nil && !lost.IsZero() && copying.noteLate(ctx, recorded.NoteResumed, "{}", lost) == nil {
 			lost = time.Time{}
 		}
 	})
+}
+
+// probe finds out when the connection to the API server stalls. A watch would only be silent.
+func (r *recorder) probe(ctx context.Context) {
+	for range timing.Every(ctx, time.Second) {
+		err := r.follower.Client.core.Get().AbsPath("/version").Timeout(requestsWithin).Do(ctx).Error()
+		if _, unanswered := errors.AsType[*url.Error](err); !unanswered {
+			r.sight.beat(ofServer)
+		}
+	}
 }
 
 // survey notes in the log which objects varve cannot judge, until ctx ends.
@@ -151,20 +287,19 @@ func (r *recorder) survey(ctx context.Context, c *copying) {
 	for range timing.Every(ctx, time.Second) {
 		now := time.Now()
 		if now.Sub(s.listed) >= foreignEvery {
-			s.listed, s.foreign = now, f.Client.foreignObjects(ctx, input.ForeignPolicies())
-			absent = f.Client.absentPolicyKinds(ctx)
+			s.listed, absent = now, f.Client.absentPolicyKinds(ctx)
+			compareForeign(c.sources)
 		}
-		found := slices.Concat(s.foreign, s.watched(now), f.stamps.findings())
+		found := slices.Concat(s.watched(now), f.stamps.findings())
 		found = slices.DeleteFunc(found, func(x finding) bool { return slices.Contains(absent, x.about.Kind) })
 		r.mu.Lock()
-		r.summary = describe(found)[keySummary]
+		r.summary = describe(slices.Concat(found, foreignFindings(f.Log.View())))[keySummary]
+		if slices.ContainsFunc(c.sources, func(s *source) bool { return s.forbidden.Load() != nil && !slices.Contains(absent, s.name) }) {
+			r.summary += "; " + lacksRights("list and watch these kinds")
+		}
 		r.failing = slices.ContainsFunc(found, s.isUnserved)
 		r.mu.Unlock()
-		if slices.ContainsFunc(s.foreign, isUnanswered) {
-			s.listed = time.Time{}
-			continue
-		}
-		found = slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() })
+		found = slices.DeleteFunc(found, func(x finding) bool { return x.message == f.notListedYet() || x.about.Kind == ciliumNodes.Resource })
 		view, u := f.Log.View(), unjudged{}
 		u.addPolicies(found)
 		u.addLabelled(view, c.sources, found)
@@ -172,7 +307,7 @@ func (r *recorder) survey(ctx context.Context, c *copying) {
 		if err := c.noteUnjudged(ctx, u, since); err != nil {
 			continue // the follower's loop reports it
 		}
-		since = s.listed
+		since = now
 	}
 }
 
@@ -193,11 +328,9 @@ func (c *Client) absentPolicyKinds(ctx context.Context) (resources []string) {
 	return resources
 }
 
-// isUnanswered reports whether a finding only says that the API server did not answer.
-func isUnanswered(f finding) bool { return f.about.Kind == allGroups }
-
 // noteLate appends a note about something that has happened after some time.
 func (c *copying) noteLate(ctx context.Context, stream, text string, since time.Time) error {
-	e := &eventpb.Event{EarliestUnixNs: unixNS(since), Payload: &eventpb.Event_Note{Note: &eventpb.Note{Stream: stream, Json: text}}}
+	e := noteOf(stream, text)
+	e.EarliestUnixNs = unixNS(since)
 	return c.append(ctx, []change{{Event: e, source: c.sources[0], name: stream}}, c.epoch)
 }

@@ -1,14 +1,21 @@
 package kubernetes
 
 import (
+	"cmp"
+	"iter"
+	"maps"
 	"net/netip"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -19,6 +26,97 @@ func (f *Follower) asFactOf(node string, e *eventpb.Event) *eventpb.Event {
 	e.Actor = &eventpb.Actor{Role: eventpb.Role_ROLE_NODE, Name: author.Nobody}
 	e.Origin = &eventpb.Origin{Cluster: f.Cluster, Node: node}
 	return e
+}
+
+// recordedKinds returns all kinds of a recorder, in their order.
+func (f *Follower) recordedKinds(noteAt func(log.Revision) string) []kind {
+	reports, foreign := new(reporter), &servedKinds{client: f.Client}
+	var kinds []kind
+	f.inner = map[string][]netip.Addr{}
+	if f.dialect.Name == recorded.Cilium {
+		kinds = append(kinds, f.ciliumNodes())
+	}
+	kinds = append(kinds, f.recordedNodes(), f.namespaces())
+	for _, p := range policyKinds {
+		kinds = append(kinds, f.recordedPolicies(p, reports))
+	}
+	kinds = append(kinds, f.services(reports), f.slices(reports), f.recordedPods())
+	for _, row := range input.ForeignPolicies() {
+		for _, name := range row.Kinds {
+			k := schema.GroupKind{Group: row.Group, Kind: name}
+			kinds = append(kinds, foreignKind(k, foreign.lister(k), noteAt))
+		}
+	}
+	return kinds
+}
+
+// recordedPolicies leaves out what the CNI does not enforce.
+func (f *Follower) recordedPolicies(p policyKind, reports *reporter) kind {
+	k := f.policies(p, reports)
+	read := k.read
+	k.mayBeAbsent = k.mayBeAbsent || p.resource.Group == ciliumGroup
+	k.read = func(object any) *desired {
+		w := read(object)
+		if w == nil || slices.Contains(f.dialect.IgnoredKinds, p.kind.String()) {
+			return nil
+		}
+		set := w.event.GetPolicySet()
+		if !f.dialect.NoHostFirewall || !slices.ContainsFunc(set.GetSpecs(), (*eventpb.PolicySpec).GetSelectsNodes) {
+			return w
+		}
+		set.Specs = slices.DeleteFunc(set.Specs, (*eventpb.PolicySpec).GetSelectsNodes)
+		if len(set.Specs) == 0 {
+			return nil
+		}
+		return w
+	}
+	return k
+}
+
+var ciliumNodes = schema.GroupVersionResource{Group: ciliumGroup, Version: "v2", Resource: "ciliumnodes"}
+
+// ciliumNodes has no events. It gives each node the addresses with which it reaches pods.
+func (f *Follower) ciliumNodes() kind {
+	return kind{
+		name: ciliumNodes.Resource, lister: f.Client.lister(ciliumNodes), mayBeAbsent: true,
+		read: func(object any) *desired {
+			o, ok := object.(*unstructured.Unstructured)
+			if !ok {
+				return nil
+			}
+			w := new(desired)
+			all, _, _ := unstructured.NestedSlice(o.Object, "spec", "addresses") // missing fields are fine
+			for _, item := range all {
+				address, _ := item.(map[string]any)
+				if text, _ := address["ip"].(string); address["type"] == "CiliumInternalIP" {
+					w.addresses = appendIP(w.addresses, text)
+				}
+			}
+			return w
+		},
+		namesInLog: func(fsm.View) iter.Seq[string] { return func(func(string) bool) {} },
+		change: func(_ fsm.View, name string, w *desired) *eventpb.Event {
+			if now := cmp.Or(w, new(desired)).addresses; !slices.Equal(now, f.inner[name]) {
+				f.inner[name] = now
+				f.recordedNodeSource.markDirty([]string{name})
+			}
+			if w == nil {
+				delete(f.inner, name)
+			}
+			return nil
+		},
+	}
+}
+
+// enforcement returns the mode of all nodes.
+func (f *Follower) enforcement() fsm.Enforcement {
+	switch {
+	case f.dialect.Enforces == recorded.No:
+		return fsm.EnforceNever
+	case f.dialect.AlwaysIsolates:
+		return fsm.EnforceAlways
+	}
+	return fsm.EnforceDefault
 }
 
 // recordedNodes is the kind Node for a recorder. Its nodes have no ranges, since other CNIs give addresses outside of podCIDRs.
@@ -49,19 +147,23 @@ func (f *Follower) recordedNodes() kind {
 		given := w.event.GetNodeLabelled().Labels
 		_, control := given[controlPlaneLabel]
 		joined := &eventpb.NodeJoined{
-			Name:          name,
-			Worker:        true,
-			Zone:          given[corev1.LabelTopologyZone],
-			KubeApiserver: control,
-			Settings:      []string{recorded.NoAgent},
+			Name:            name,
+			Worker:          true,
+			Zone:            given[corev1.LabelTopologyZone],
+			KubeApiserver:   control,
+			Settings:        []string{recorded.NoAgent},
+			EnablePolicy:    string(f.enforcement()),
+			PolicyAuditMode: f.dialect.OnlyAudits,
 		}
-		free := freeAddresses(view, name, w.internal)
+		wanted := slices.Compact(sorted(slices.Concat(w.internal, f.inner[name])))
+		free := freeAddresses(view, name, wanted)
 		joined.Addresses = asBytes(free)
 		sameAddresses := ok && slices.Equal(old.Addresses, free)
-		if !sameAddresses || old.Zone != joined.Zone || old.KubeAPIServer != control {
+		samePlace := sameAddresses && old.Zone == joined.Zone && old.KubeAPIServer == control
+		if !samePlace || old.Enforcement != f.enforcement() || old.AuditMode != joined.PolicyAuditMode {
 			return f.asFactOf(name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: joined}})
 		}
-		if e := labels(view, name, w); e != nil || len(free) >= len(slices.Compact(sorted(w.internal))) {
+		if e := labels(view, name, w); e != nil || len(free) >= len(wanted) {
 			return e
 		}
 		return deferred // a node that has gone may still have one of its addresses
@@ -99,10 +201,25 @@ func (f *Follower) recordedPods() kind {
 	k := f.pods()
 	read, workload := k.read, k.change
 	k.inSteps = true
+	identity, _ := f.dialect.LabelFilter() // a dialect has only valid patterns
 	k.read = func(object any) *desired {
-		w := read(object)
-		if p, ok := object.(*corev1.Pod); ok && w != nil {
-			w.created = p.CreationTimestamp.Time
+		p, ok := object.(*corev1.Pod)
+		if !ok {
+			return nil
+		}
+		own := *p
+		own.Spec.HostNetwork = false
+		w := read(&own)
+		if w == nil {
+			return nil
+		}
+		w.created = p.CreationTimestamp.Time
+		labels := w.event.GetWorkloadSet().Labels
+		if f.dialect.Name == recorded.Cilium {
+			maps.DeleteFunc(labels, func(key, _ string) bool { return !identity.Keeps(key) })
+		}
+		if p.Spec.HostNetwork {
+			labels[recorded.HostLabel], w.addresses = p.Spec.NodeName, nil
 		}
 		return w
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/recorded"
 )
@@ -29,6 +31,8 @@ const (
 	renewWithin = 500 * time.Millisecond
 	// minPause is the shortest pause of the process that counts, as when a laptop sleeps.
 	minPause = 10 * time.Second
+	// minStall is the shortest time without progress after which the next events have a time span.
+	minStall = 2 * time.Second
 )
 
 // sight knows since when the changes of each kind may have been missed. It is safe for concurrent use.
@@ -36,6 +40,10 @@ type sight struct {
 	mu    sync.Mutex
 	kinds map[string]*kindSight
 	awake time.Time // when the process last ran
+	// beats has when the follower has last ended a round, and when the API server has last answered a probe.
+	beats [2]time.Time
+	// The events up to stalledUntil may have happened at any time since stalledSince.
+	stalledSince, stalledUntil time.Time
 }
 
 type kindSight struct {
@@ -47,6 +55,8 @@ type kindSight struct {
 	// ended is when its watch has ended; zero while it has one.
 	ended time.Time
 	err   error
+	// absent is when the API server has last lacked the kind.
+	absent time.Time
 }
 
 // follow changes kinds so that their requests are noted. seen is when they were last current.
@@ -54,6 +64,7 @@ func (s *sight) follow(kinds []kind, seen time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.kinds, s.awake = map[string]*kindSight{}, wallClock()
+	s.beats = [2]time.Time{}
 	for i := range kinds {
 		k := kinds[i]
 		s.kinds[k.name] = &kindSight{since: seen}
@@ -110,6 +121,9 @@ func (s *sight) note(k *kind, began time.Time, err error) {
 	x := s.kinds[k.name]
 	x.ended = time.Time{}
 	isAbsent := k.mayBeAbsent && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err))
+	if isAbsent && apierrors.IsNotFound(err) {
+		x.absent = began
+	}
 	if err == nil || isAbsent {
 		x.err = nil
 		if x.back.IsZero() {
@@ -127,6 +141,15 @@ func (x *kindSight) lose(since time.Time) {
 	}
 }
 
+// loseAll notes that no kind is followed after some time.
+func (s *sight) loseAll(since time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, x := range s.kinds {
+		x.lose(since)
+	}
+}
+
 // noticePauses finds out when the process did not run, until ctx ends.
 func (s *sight) noticePauses(ctx context.Context) {
 	for range timing.Every(ctx, time.Second) {
@@ -134,6 +157,20 @@ func (s *sight) noticePauses(ctx context.Context) {
 		s.wakeUp()
 		s.mu.Unlock()
 	}
+}
+
+// The indices of sight.beats.
+const (
+	ofFollower = iota
+	ofServer
+)
+
+// beat notes that the follower or the API server makes progress.
+func (s *sight) beat(who int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wakeUp()
+	s.beats[who] = s.awake
 }
 
 // wakeUp notes that the process runs. The caller must hold the lock.
@@ -147,6 +184,15 @@ func (s *sight) wakeUp() {
 		if !x.ended.IsZero() && now.Sub(x.ended) >= renewWithin {
 			x.lose(x.ended.Add(-deadWatch))
 		}
+	}
+	for _, beat := range s.beats {
+		if beat.IsZero() || now.Sub(beat) < minStall {
+			continue
+		}
+		if now.After(s.stalledUntil) || beat.Before(s.stalledSince) {
+			s.stalledSince = beat
+		}
+		s.stalledUntil = now.Add(backlogWithin)
 	}
 	s.awake = now
 }
@@ -179,7 +225,26 @@ func (s *sight) lostAt(kind string) time.Time {
 	if x := s.kinds[kind]; !x.current {
 		return cmp.Or(x.since, time.Unix(0, recorded.BeforeTheLog))
 	}
+	if s.awake.Before(s.stalledUntil) {
+		return s.stalledSince
+	}
 	return time.Time{}
+}
+
+// listedAfter is [source.listedAfter].
+func (s *sight) listedAfter(kind string, isFirst bool) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.wakeUp()
+	switch x := s.kinds[kind]; {
+	case !x.current:
+		return cmp.Or(x.since, time.Unix(0, recorded.BeforeTheLog))
+	case s.awake.Sub(x.absent) < deadWatch:
+		return x.absent
+	case isFirst: // it has only now got the right
+		return time.Unix(0, recorded.BeforeTheLog)
+	}
+	return s.awake.Add(-deadWatch)
 }
 
 // seen implements Seen of [orchestrator.Recorder].
@@ -191,7 +256,11 @@ func (s *sight) seen() (until time.Time, why error) {
 	}
 	s.wakeUp()
 	until = s.awake
+	if s.awake.Before(s.stalledUntil) && s.awake.Sub(s.stalledSince) >= minPause {
+		until, why = s.stalledSince, errors.New("the log or the API server has stalled")
+	}
 	var failed error
+	var forbidden []string
 	for _, name := range slices.Sorted(maps.Keys(s.kinds)) {
 		x := s.kinds[name]
 		if x.current {
@@ -204,6 +273,12 @@ func (s *sight) seen() (until time.Time, why error) {
 		if x.err != nil {
 			failed = fmt.Errorf("cannot follow %s: %w", name, x.err)
 		}
+		if apierrors.IsForbidden(x.err) {
+			forbidden = append(forbidden, name)
+		}
+	}
+	if len(forbidden) > 0 {
+		return until, fmt.Errorf("%w: %s", orchestrator.ErrForbidden, lacksRights("list and watch "+strings.Join(forbidden, ", ")))
 	}
 	if failed != nil {
 		return until, failed

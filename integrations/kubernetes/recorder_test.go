@@ -142,3 +142,24 @@ func TestARecorderOnlyReads(t *testing.T) {
 		t.Error("the client deletes")
 	}
 }
+
+func TestARecorderReadsARenewedToken(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Authorization") != "Bearer new" {
+			w.WriteHeader(http.StatusUnauthorized)
+		}
+	}))
+	defer server.Close()
+	config, inFile := &rest.Config{Host: server.URL, BearerToken: "old"}, &rest.Config{Host: "https://other.invalid", BearerToken: "new"}
+	renewTokens(config, func() (*rest.Config, error) { return inFile, nil })
+	client, err := NewClient(config, "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, works := range []bool{false, true} {
+		if err := client.core.Get().AbsPath("/version").Do(t.Context()).Error(); (err == nil) != works {
+			t.Errorf("with the token of %s: %v", inFile.Host, err)
+		}
+		inFile.Host = server.URL
+	}
+}

@@ -50,6 +50,10 @@ type kind struct {
 	inSteps bool
 	// onlyEdits means that the objects enter and leave the log by what Kubernetes does with them. Only edits have authors.
 	onlyEdits bool
+	// isForeign means that the objects are policies of another CNI, and enter the log as notes.
+	isForeign bool
+	// key returns an object's name in the log; nil: it is the same.
+	key func(name string) string
 	// read converts an object to what the log should have; nil if the log should not have it.
 	read func(object any) *desired
 	// namesInLog returns the names of this kind's objects in the log that came from Kubernetes.
@@ -93,6 +97,7 @@ type desired struct {
 	trace       trace
 	stamp       string
 	annotations int
+	written     *eventpb.Listed // what the metadata says about the last write
 }
 
 // source has all objects of one kind, and remembers which of them may differ from the log. The reflector
@@ -121,6 +126,13 @@ type source struct {
 	replaced map[string][]string
 	// authors has the objects with changes that the log still lacks.
 	authors map[string]authors
+	// found has those of them that a list has brought, with the time after which they have changed.
+	found map[string]time.Time
+	// listedAfter returns that time for a list; zero if its events are not marked. It may be nil.
+	listedAfter func(isFirst bool) time.Time
+	// unread has the objects that a watch has brought, until the log lacks nothing that it can take. It is nil unless their next
+	// version waits for that.
+	unread map[string]chan struct{}
 }
 
 // withoutCache makes the reflector get full lists from the API server's database. By default it asks the server's
@@ -140,6 +152,7 @@ func newSource(ctx context.Context, k kind, view func() fsm.View, wake func()) *
 	return &source{
 		kind: k, view: view, wake: wake, relistDelay: relistDelay, ctx: ctx,
 		wants: map[string]*desired{}, headless: map[string]*desired{}, dirty: map[string]bool{}, authors: map[string]authors{},
+		found: map[string]time.Time{},
 	}
 }
 
@@ -147,6 +160,15 @@ var _ cache.ReflectorStore = (*source)(nil)
 
 // nameOf returns "NAMESPACE/NAME", or only the name if the object has no namespace.
 func nameOf(object any) (string, error) { return cache.MetaNamespaceKeyFunc(object) }
+
+// keyOf returns the name of an object in the log.
+func (s *source) keyOf(object any) (string, error) {
+	name, err := nameOf(object)
+	if s.key != nil {
+		name = s.key(name)
+	}
+	return name, err
+}
 
 // Add implements cache.Store.
 func (s *source) Add(object any) error { return s.set(object, watch.Added) }
@@ -162,10 +184,11 @@ func (s *source) Delete(object any) error { return s.set(object, watch.Deleted) 
 func (s *source) Resync() error { return nil }
 
 func (s *source) set(object any, how watch.EventType) error {
-	name, err := nameOf(object)
+	name, err := s.keyOf(object)
 	if err != nil {
 		return err
 	}
+	s.awaitRead(name)
 	var w *desired
 	if how != watch.Deleted {
 		w = s.convert(object)
@@ -175,9 +198,28 @@ func (s *source) set(object any, how watch.EventType) error {
 	s.seen++
 	o, _ := object.(metav1.Object) // it has a name
 	s.credit(name, s.watchedActor(s.wants[name], w, o, how == watch.Added))
+	if !s.dirty[name] {
+		delete(s.found, name) // the log may have refused that version
+	}
 	s.put(name, w)
+	if s.unread != nil {
+		s.unread[name] = make(chan struct{})
+	}
 	s.wake()
 	return nil
+}
+
+// awaitRead keeps a version of an object from replacing one that the log still lacks, however long that takes.
+func (s *source) awaitRead(name string) {
+	s.mu.Lock()
+	read := s.unread[name]
+	s.mu.Unlock()
+	if read != nil {
+		select {
+		case <-read:
+		case <-s.ctx.Done():
+		}
+	}
 }
 
 // convert returns what the log should have for an object, or nil.
@@ -187,6 +229,7 @@ func (s *source) convert(object any) *desired {
 		w.uid, w.version, w.arrived = o.GetUID(), o.GetResourceVersion(), time.Now()
 		annotations := o.GetAnnotations()
 		w.trace, w.stamp, w.annotations = traceOf(o), annotations[stampAnnotation], len(annotations)
+		w.written = lastWrite(o)
 	}
 	return w
 }
@@ -220,8 +263,9 @@ func (s *source) put(name string, w *desired) {
 func (s *source) Replace(objects []any, _ string) error {
 	wants := make(map[string]*desired, len(objects))
 	creators := make(map[string]string, len(objects))
+	unwanted := map[string]bool{}
 	for _, object := range objects {
-		name, err := nameOf(object)
+		name, err := s.keyOf(object)
 		if err != nil {
 			return err
 		}
@@ -232,6 +276,8 @@ func (s *source) Replace(objects []any, _ string) error {
 		if c.want != nil {
 			c.want.arrived = time.Now()
 			wants[name], creators[name] = c.want, c.creator
+		} else {
+			unwanted[name] = true
 		}
 	}
 	view := s.view()
@@ -250,10 +296,25 @@ func (s *source) Replace(objects []any, _ string) error {
 			delete(s.authors, name)
 		}
 	}
+	var after time.Time
+	if s.listedAfter != nil {
+		after = s.listedAfter(!s.listed)
+	}
+	find := func(name string) {
+		if _, earlier := s.found[name]; !earlier && !after.IsZero() {
+			s.found[name] = after
+		}
+	}
 	for _, name := range gone {
 		s.credit(name, s.anonymous())
+		find(name)
+		if unwanted[name] {
+			s.dirty[name] = true
+		}
 	}
+	gone = slices.DeleteFunc(gone, func(name string) bool { return unwanted[name] })
 	for name, w := range wants {
+		find(name)
 		s.credit(name, s.listedActor(s.wants[name], w, creators[name], inLog[name]))
 	}
 	s.wants, s.listed, s.seen = wants, true, s.seen+1
@@ -326,7 +387,7 @@ func (s *source) confirmMissing(gone []string) {
 		}
 		there := map[string]bool{}
 		err = meta.EachListItem(list, func(object runtime.Object) error {
-			name, err := nameOf(object)
+			name, err := s.keyOf(object)
 			there[name] = true
 			return err
 		})
@@ -370,6 +431,8 @@ type change struct {
 	name   string
 	want   *desired
 	actor  string // "" if no write of the object has caused the event
+	// listedAfter is zero unless a list has brought the change.
+	listedAfter time.Time
 }
 
 // deferred means that a change must wait. It is never appended.
@@ -392,8 +455,9 @@ func (s *source) take(most int) (changes []change) {
 		case e == deferred:
 			waiting = append(waiting, name)
 		case e != nil:
-			changes = append(changes, change{e, s, name, w, actor})
+			changes = append(changes, change{e, s, name, w, actor, s.found[name]})
 		default:
+			delete(s.found, name)
 			s.settle(name, w)
 			if w != nil && w.object != nil {
 				w.object.report()
@@ -405,6 +469,12 @@ func (s *source) take(most int) (changes []change) {
 	}
 	for _, name := range waiting {
 		s.dirty[name] = true
+	}
+	if len(changes) == 0 {
+		for _, read := range s.unread {
+			close(read)
+		}
+		clear(s.unread)
 	}
 	return changes
 }

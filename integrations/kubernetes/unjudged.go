@@ -32,8 +32,6 @@ func (u unjudged) addPolicies(found []finding) {
 		f := &found[i]
 		isPolicy := slices.ContainsFunc(policyKinds, func(p policyKind) bool { return p.kind.String() == f.about.Kind })
 		switch {
-		case f.problem == problemIgnored:
-			u.add(f.about.Namespace, fmt.Sprintf("%s of %s", f.object(), f.about.GroupVersionKind().Group))
 		case f.problem == problemUnchecked:
 			u.add(f.about.Namespace, fmt.Sprintf("the kind %s (the recorder may not list it)", f.about.Kind))
 		case isPolicy && f.problem.lacksInLog():

@@ -71,9 +71,12 @@ func Ignored() (all []IgnoredKinds) {
 	return all
 }
 
-// ForeignPolicies returns those of [Ignored] that allow or deny traffic.
+// ForeignPolicies returns the kinds that allow, deny or redirect traffic in a cluster with another CNI.
 func ForeignPolicies() []IgnoredKinds {
-	return slices.DeleteFunc(Ignored(), func(k IgnoredKinds) bool { return k.Remedy != remedyPolicy })
+	return append(slices.DeleteFunc(Ignored(), func(k IgnoredKinds) bool { return k.Remedy != remedyPolicy }),
+		IgnoredKinds{Group: "k8s.ovn.org", Kinds: []string{"UserDefinedNetwork", "ClusterUserDefinedNetwork"}},
+		IgnoredKinds{Group: "network.openshift.io", Kinds: []string{"EgressNetworkPolicy"}},
+		IgnoredKinds{Group: "cilium.io", Kinds: []string{"CiliumLocalRedirectPolicy"}})
 }
 
 // ownerOf returns the other network to which a whole API group belongs, or "".

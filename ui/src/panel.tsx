@@ -100,6 +100,12 @@ function Overview() {
             {silent.length > 0 ? "On the nodes that answer: " : incomplete && "In the flows that are left: "}
             {nothingSeen ? "So varve cannot tell whether something is broken." : refused.length ? "The connections under “Refused” are not known to have worked before." : over.length ? "Some connections were refused earlier." : "Nothing is refused."}
           </p>
+          {nothingSeen && covered.nodes.some((n) => n.node === "recorder.varve.net") && (
+            <p class="note" role="status">
+              Without flows, a recorder sees pods, policies and their changes, but not who talks to whom, or what is dropped. With Cilium, start it
+              with <code>--hubble ADDRESS</code> or <code>--hubble-file FILE</code>. <code>varve audit why</code> needs no flows.
+            </p>
+          )}
           <Covered by={covered} />
           {last && (
             <div class="acts">

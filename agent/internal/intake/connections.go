@@ -32,8 +32,8 @@ func (t tuple) reversed() tuple { return tuple{t.dst, t.src, t.dstPort, t.srcPor
 type end struct {
 	addr netip.Addr
 	pod  string // as Hubble names it; may be empty
-	// node is the identity host or remote-node if Hubble says so, else 0. Cilium gives a node more addresses than its Node has.
-	node uint32
+	// reserved is the identity if Hubble names a node, Cilium's proxy for Ingress, or a pod of another cluster; else 0.
+	reserved uint32
 }
 
 // connection is what several of Hubble's flows say about one connection, or one request.

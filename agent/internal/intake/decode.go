@@ -26,8 +26,33 @@ var dropReasons = map[flow.DropReason]abi.Reason{
 	flow.DropReason_DENIED_BY_LB_SRC_RANGE_CHECK: abi.OutsideRange,
 }
 
-// errOther says that a flow is valid, but says nothing about a connection: a socket's trace, or a drop for another reason.
-var errOther = errors.New("no connection")
+// packetReasons has those that concern one packet. They count only if that opens a connection.
+var packetReasons = map[flow.DropReason]abi.Reason{
+	flow.DropReason_INVALID_SOURCE_IP:       abi.SpoofedAddress,
+	flow.DropReason_INVALID_PACKET_DROPPED:  abi.Malformed,
+	flow.DropReason_CT_MAP_INSERTION_FAILED: abi.CTFull,
+}
+
+var (
+	// errOther says that a flow is valid, but says nothing about a connection, as the trace of a socket does.
+	errOther = errors.New("no connection")
+	// errOtherDrop is such a flow: the record has no reason for its drop.
+	errOtherDrop = fmt.Errorf("%w: dropped", errOther)
+)
+
+func reasonOf(f *flow.Flow) flow.DropReason {
+	return cmp.Or(f.GetDropReasonDesc(), flow.DropReason(min(f.GetDropReason(), math.MaxInt32))) //nolint:gosec // it fits
+}
+
+// clusterOf returns the name of an end's cluster in a mesh, or "".
+func clusterOf(e *flow.Endpoint) string {
+	for _, label := range e.GetLabels() {
+		if name, ok := strings.CutPrefix(label, "k8s:"+policy.KeyCluster+"="); ok {
+			return name
+		}
+	}
+	return e.GetClusterName()
+}
 
 // decode fills p from a flow of Hubble.
 func decode(f *flow.Flow, p *packet) error {
@@ -79,9 +104,11 @@ func endOf(text string, e *flow.Endpoint) (end, error) {
 	switch {
 	case out.pod != "":
 	case slices.Contains(e.GetLabels(), "reserved:host"):
-		out.node = abi.IdentityHost
+		out.reserved = abi.IdentityHost
 	case slices.Contains(e.GetLabels(), "reserved:remote-node"):
-		out.node = abi.IdentityRemoteNode
+		out.reserved = abi.IdentityRemoteNode
+	case slices.Contains(e.GetLabels(), "reserved:ingress"):
+		out.reserved = abi.IdentityIngress
 	}
 	return out, nil
 }
@@ -122,12 +149,15 @@ func (p *packet) setVerdict(f *flow.Flow) error {
 	case flow.Verdict_AUDIT:
 		p.audited = true
 	case flow.Verdict_DROPPED:
-		p.reason = dropReasons[cmp.Or(f.GetDropReasonDesc(), flow.DropReason(min(f.GetDropReason(), math.MaxInt32)))] //nolint:gosec // it fits
+		p.reason = dropReasons[reasonOf(f)]
+		if p.reason == 0 && p.flags.GetSYN() && !p.flags.GetACK() {
+			p.reason = packetReasons[reasonOf(f)]
+		}
 		if f.GetL7() != nil {
 			p.reason = abi.PolicyDefaultDeny
 		}
 		if p.reason == 0 {
-			return errOther
+			return errOtherDrop
 		}
 	default:
 		return errOther

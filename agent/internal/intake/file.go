@@ -26,6 +26,8 @@ type Files struct {
 	Store   *flows.Store
 	// Marks is a folder that remembers which files were read.
 	Marks string
+	// MeshName is as in [Relay].
+	MeshName func() string
 
 	in      *intake
 	first   fsm.View // the first one with the whole cluster; it judges older flows
@@ -40,6 +42,7 @@ type Files struct {
 func (x *Files) Read(ctx context.Context, paths []string) (reports []string, err error) {
 	names := newNames(x.Log, x.Cluster)
 	x.in, x.first, x.endNS = newIntake(x.Store.Observe, x.viewsAt, names), x.Log.View(), x.Store.Stats().ToNS
+	x.in.meshName = x.MeshName
 	if listed, err := x.Past.View(ctx, max(x.first.StreamRevision("note/"+epoch.NoteListed), x.Past.Oldest())); err == nil {
 		x.first = listed
 	}
@@ -65,6 +68,9 @@ func (x *Files) Read(ctx context.Context, paths []string) (reports []string, err
 		if err == nil && (f.flows > 0 || f.covered == 0) {
 			err = f.mark()
 		}
+	}
+	if drops := x.in.describeDrops(); drops != "" && len(reports) > 0 {
+		reports[len(reports)-1] += drops
 	}
 	return reports, err
 }

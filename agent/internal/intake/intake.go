@@ -2,12 +2,16 @@
 package intake
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
@@ -28,6 +32,11 @@ type intake struct {
 	// viewsAt returns the state at a time, and perhaps later ones.
 	viewsAt func(ctx context.Context, ns int64) []fsm.View
 	names   *names
+	// meshName returns the cluster's name in Cilium, or "". It may be nil.
+	meshName func() string
+	// guessedName is the name of the first cluster whose flow has come from one of our nodes.
+	guessedName string
+	otherDrops  map[flow.DropReason]uint64 // counts the drops that the record lacks
 
 	tracker     *flowcontext.Tracker
 	connections connections
@@ -36,16 +45,65 @@ type intake struct {
 }
 
 func newIntake(observe func(flows.Flow, int), viewsAt func(context.Context, int64) []fsm.View, names *names) *intake {
-	return &intake{observe: observe, viewsAt: viewsAt, names: names, tracker: flowcontext.New(recorded.Node), refused: map[tuple]bool{}}
+	in := &intake{observe: observe, viewsAt: viewsAt, names: names, tracker: flowcontext.New(recorded.Node)}
+	in.refused, in.otherDrops = map[tuple]bool{}, map[flow.DropReason]uint64{}
+	return in
+}
+
+// splitNode takes Hubble's CLUSTER/NODE, or NODE.
+func splitNode(name string) (cluster, node string) {
+	if cluster, node, ok := strings.Cut(name, "/"); ok {
+		return cluster, node
+	}
+	return "", name
+}
+
+// ownName returns the name of the recorder's cluster in Hubble, or "". The argument is the node that has seen a flow.
+func (in *intake) ownName(observer string) string {
+	cluster, node := splitNode(observer)
+	if in.guessedName == "" && cluster != "" {
+		if _, isOwn := in.names.log.View().Node(node); isOwn {
+			in.guessedName = cluster
+		}
+	}
+	if in.meshName == nil {
+		return in.guessedName
+	}
+	return cmp.Or(in.meshName(), in.guessedName)
+}
+
+// describeDrops returns the end of a sentence about the drops that the record lacks; "" if there are none.
+func (in *intake) describeDrops() string {
+	var counts []string
+	for _, reason := range slices.Sorted(maps.Keys(in.otherDrops)) {
+		counts = append(counts, fmt.Sprintf("%d of reason %s", in.otherDrops[reason], reason))
+	}
+	if len(counts) == 0 {
+		return ""
+	}
+	return "; the record lacks Cilium's other drops: " + strings.Join(counts, ", ")
 }
 
 // add takes a flow that has arrived at some time. The error says what is wrong with it.
 func (in *intake) add(f *flow.Flow, nowNS int64) error {
 	var p packet
 	err := decode(f, &p)
+	own := in.ownName(f.GetNodeName())
+	isForeign := func(cluster string) bool { return own != "" && cluster != "" && cluster != own }
+	if isForeign(clusterOf(f.GetSource())) {
+		p.from = end{addr: p.from.addr, reserved: abi.IdentityOtherCluster}
+	}
+	if isForeign(clusterOf(f.GetDestination())) {
+		p.to = end{addr: p.to.addr, reserved: abi.IdentityOtherCluster}
+	}
+	observer, _ := splitNode(f.GetNodeName())
 	switch {
+	case isForeign(observer): // a relay also has the nodes of a mesh, and their policies are not ours
+	case errors.Is(err, errOtherDrop):
+		if len(in.otherDrops) < math.MaxUint8 {
+			in.otherDrops[reasonOf(f)]++
+		}
 	case errors.Is(err, errOther):
-		return nil
 	case err != nil:
 		return err
 	case f.GetL7() != nil:
@@ -162,7 +220,10 @@ func knows(view fsm.View, e end) bool {
 // endpointOf returns nil if the endpoint at an address is not the pod that Hubble names. Addresses are used again at once.
 func endpointOf(view fsm.View, e end) *fsm.Endpoint {
 	found, ok := view.EndpointAt(e.addr)
-	if !ok || (e.pod != "" && found.Ref != fsm.ParseEndpointRef(e.pod)) {
+	if !ok || e.reserved == abi.IdentityOtherCluster {
+		return nil
+	}
+	if e.pod != "" && found.Ref != fsm.ParseEndpointRef(e.pod) {
 		return nil
 	}
 	return found
@@ -175,8 +236,8 @@ func party(view fsm.View, e end, found *fsm.Endpoint) (name string, identity uin
 		return found.Ref.String(), found.Identity
 	case isNode(view, e.addr):
 		return "", abi.IdentityRemoteNode
-	case e.node != 0:
-		return "", e.node
+	case e.reserved != 0:
+		return "", e.reserved
 	case e.pod != "":
 		return e.pod, abi.IdentityUnknown
 	}

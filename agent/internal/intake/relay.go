@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
@@ -33,8 +34,11 @@ const (
 	retryPause = 2 * time.Second
 	// recordEvery is how often the connections that are due are recorded.
 	recordEvery = 250 * time.Millisecond
-	// pingAfter is how long the relay may be silent until it gets a ping, and how long the answer may take.
-	pingAfter = 10 * time.Second
+	// probeEvery is how often the relay is asked for its status, and how long the answer may take. A server of gRPC ends
+	// a connection that pings more often than every five minutes.
+	probeEvery = 10 * time.Second
+	// maxDelay is how old a flow can be when it arrives. An older one is from a node with a wrong clock.
+	maxDelay = time.Minute
 	// keptViews is how many recent states name the ends of flows.
 	keptViews = 128
 )
@@ -46,9 +50,12 @@ type Relay struct {
 	Cluster string
 	Store   *flows.Store
 	Logger  *slog.Logger
+	// MeshName returns the cluster's name in Cilium, or "". It may be nil.
+	MeshName func() string
 
 	connected atomic.Bool
 	lost      atomic.Uint64
+	messages  atomic.Uint64
 
 	mu       sync.Mutex
 	in       *intake
@@ -56,6 +63,7 @@ type Relay struct {
 	err      error      // why it is not connected
 	missing  map[string]bool
 	received uint64
+	retimed  uint64 // how many of them had a wrong time
 	bad      badFlows
 }
 
@@ -70,6 +78,7 @@ func (r *Relay) Run(ctx context.Context) {
 	names := newNames(r.Log, r.Cluster)
 	r.mu.Lock()
 	r.in, r.views = newIntake(r.Store.Observe, r.viewsAt, names), []fsm.View{r.Log.View()}
+	r.in.meshName = r.MeshName
 	r.mu.Unlock()
 	var running sync.WaitGroup
 	running.Go(func() { r.keepViews(ctx) })
@@ -97,6 +106,15 @@ func (r *Relay) record(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.in.record(ctx, time.Now().UnixNano())
+	// A relay reports a removed node as an error, and never as gone.
+	view := r.Log.View()
+	maps.DeleteFunc(r.missing, func(name string, _ bool) bool {
+		cluster, node := splitNode(name)
+		n, known := view.Node(node)
+		own := r.in.ownName(name)
+		isForeign := cluster != "" && own != "" && cluster != own
+		return isForeign || (known && n.Left)
+	})
 	if len(r.missing) > 0 {
 		r.lost.Add(1)
 	}
@@ -122,13 +140,30 @@ func (r *Relay) follow(ctx context.Context) error {
 		return err
 	}
 	defer transport.CloseIdleConnections()
-	client := observerconnect.NewObserverClient(&http.Client{Transport: transport}, url, connect.WithGRPC())
-	asking, cancel := context.WithTimeout(ctx, pingAfter)
-	defer cancel()
-	// a quiet stream has no headers
-	if _, err := client.ServerStatus(asking, connect.NewRequest(new(observer.ServerStatusRequest))); err != nil {
+	client := observerconnect.NewObserverClient(&http.Client{Transport: transport}, url, connect.WithGRPC(), connect.WithReadMaxBytes(maxLine))
+	probe := func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, probeEvery)
+		defer cancel()
+		_, err := client.ServerStatus(ctx, connect.NewRequest(new(observer.ServerStatusRequest)))
 		return err
 	}
+	if err := probe(ctx); err != nil { // a quiet stream has no headers
+		return err
+	}
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	probing.Go(func() {
+		var before uint64
+		for timing.Sleep(ctx, probeEvery) {
+			quiet := r.messages.Load() == before
+			before = r.messages.Load()
+			if quiet && connect.CodeOf(probe(ctx)) == connect.CodeDeadlineExceeded {
+				end(errors.New("the relay does not answer"))
+			}
+		}
+	})
 	r.Store.Interrupt()
 	r.connected.Store(true)
 	r.mu.Lock()
@@ -136,13 +171,14 @@ func (r *Relay) follow(ctx context.Context) error {
 	r.mu.Unlock()
 	stream, err := client.GetFlows(ctx, connect.NewRequest(&observer.GetFlowsRequest{Follow: true}))
 	if err != nil {
-		return err
+		return cmp.Or(context.Cause(ctx), err)
 	}
 	defer stream.Close()
 	for stream.Receive() {
+		r.messages.Add(1)
 		r.take(stream.Msg())
 	}
-	return cmp.Or(stream.Err(), errors.New("the server has ended the stream"))
+	return cmp.Or(context.Cause(ctx), stream.Err(), errors.New("the server has ended the stream"))
 }
 
 func (r *Relay) take(m *observer.GetFlowsResponse) {
@@ -160,6 +196,11 @@ func (r *Relay) take(m *observer.GetFlowsResponse) {
 	if f := m.GetFlow(); f != nil {
 		r.received++
 		delete(r.missing, m.GetNodeName())
+		age := time.Since(f.GetTime().AsTime())
+		if f.Time != nil && (age < -time.Second || age > maxDelay) {
+			f.Time = timestamppb.Now()
+			r.retimed++
+		}
 		if err := r.in.add(f, time.Now().UnixNano()); err != nil {
 			r.bad.add(fmt.Sprintf("from node %.80q", m.GetNodeName()), err)
 			r.lost.Add(1)
@@ -215,12 +256,16 @@ func (r *Relay) Check(context.Context) (string, error) {
 		missing := slices.Sorted(maps.Keys(r.missing))
 		return "", fmt.Errorf("the relay lacks the flows of %d nodes, such as %.80q", len(missing), missing[0])
 	}
-	return fmt.Sprintf("%d flows from %s%s", r.received, r.Address.Server, r.bad.String()), nil
+	text := fmt.Sprintf("%d flows from %s%s%s", r.received, r.Address.Server, r.bad.String(), r.in.describeDrops())
+	if r.retimed > 0 {
+		text += fmt.Sprintf("; %d have the time of their arrival, since a clock is wrong", r.retimed)
+	}
+	return text, nil
 }
 
 // transportTo returns a transport for gRPC, and the server's URL. It reads the files anew, since certificates are renewed.
 func transportTo(a Address) (*http.Transport, string, error) {
-	t := &http.Transport{Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{SendPingTimeout: pingAfter, PingTimeout: pingAfter}}
+	t := &http.Transport{Protocols: new(http.Protocols)}
 	if path, ok := strings.CutPrefix(a.Server, "unix://"); ok {
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", path)

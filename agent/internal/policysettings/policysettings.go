@@ -44,6 +44,19 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
+// Configure takes the place of Run for a recorder, which must know first whether its CNI's CIDRs match nodes.
+func (k *Keeper) Configure(ctx context.Context, cidrsMatchNodes bool) {
+	with := *k
+	with.Own.CIDRsMatchNodes = k.Own.CIDRsMatchNodes || cidrsMatchNodes
+	for range timing.Every(ctx, time.Second) {
+		with.try(ctx)
+		view := k.Author.Log.View()
+		if with.inForce(view) || upgrade.Admit(view, with.event()) != nil {
+			return
+		}
+	}
+}
+
 func (k *Keeper) try(ctx context.Context) {
 	if !k.Leads() || k.inForce(k.Author.Log.View()) {
 		return

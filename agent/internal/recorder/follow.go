@@ -48,6 +48,8 @@ type Follower struct {
 	Logger   *slog.Logger
 	orchestrator.RecordConfig
 
+	name string // follows the word cluster
+
 	mu      sync.Mutex
 	state   state
 	contact error // why the cluster has not answered since the start
@@ -106,6 +108,36 @@ func (f *Follower) Resume(ctx context.Context, l log.Reader) error {
 	})
 }
 
+// Host lets a guest use a log, and reports whether the source is one.
+func (f *Follower) Host(l log.Reader, configure func(context.Context, bool)) bool {
+	note := func(ctx context.Context, at log.Revision) (text string) {
+		if at == 0 || at < l.First() {
+			return ""
+		}
+		_ = l.Read(ctx, at, at, func(r log.Record) error { // the caller writes a lost note again
+			e, err := log.Unmarshal(r.Event)
+			text = e.GetNote().GetJson()
+			return err
+		})
+		return text
+	}
+	guest, ok := f.Source.(orchestrator.Guest)
+	if ok {
+		guest.Use(orchestrator.Host{Note: note, Configure: configure})
+		f.name = " at " + guest.Name()
+		f.Logger.Info("following a cluster", "cluster", guest.Name())
+	}
+	return ok
+}
+
+// Dialect is that of the source, if it has one.
+func (f *Follower) Dialect() (recorded.Dialect, error) {
+	if guest, ok := f.Source.(orchestrator.Guest); ok {
+		return guest.Dialect()
+	}
+	return recorded.Dialect{}, nil
+}
+
 func (f *Follower) identify(ctx context.Context) error {
 	for range timing.Every(ctx, retryPause) {
 		id, err := f.Source.ClusterID(ctx)
@@ -152,10 +184,10 @@ func (f *Follower) save() {
 	f.saved = err
 }
 
-// AwaitCurrent returns when the log has caught up with the cluster, or ctx has ended.
-func (f *Follower) AwaitCurrent(ctx context.Context) {
+// AwaitCurrent returns when the log has caught up with the cluster, or ctx has ended. Only with patient does it wait for rights.
+func (f *Follower) AwaitCurrent(ctx context.Context, patient bool) {
 	for range timing.Every(ctx, 20*time.Millisecond) {
-		if _, err := f.Current(); err == nil {
+		if _, err := f.Current(); err == nil || (!patient && errors.Is(err, orchestrator.ErrForbidden)) {
 			return
 		}
 	}
@@ -175,12 +207,16 @@ func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
 
 // Checks implements [part.Checker].
 func (f *Follower) Checks() []part.Check {
-	return []part.Check{{Name: "kubernetes", Run: func(context.Context) (string, error) {
+	cni := func(context.Context) (string, error) {
+		d, err := f.Dialect()
+		return d.String(), err
+	}
+	return []part.Check{{Name: "cni", Run: cni}, {Name: "kubernetes", Run: func(context.Context) (string, error) {
 		if _, err := f.Current(); err != nil {
-			return "", err
+			return "", fmt.Errorf("the cluster%s: %w", f.name, err)
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		return "this is a recorder; its log has all changes of the cluster", f.saved
+		return "this is a recorder; its log has all changes of the cluster" + f.name, f.saved
 	}}}
 }

@@ -38,6 +38,7 @@ extraArgs: []
 # Secrets whose keys become environment variables, such as the credentials for S3.
 envFromSecrets: []
 
+# Without a limit, a request of 128Mi stands for 384Mi: questions about 5,000 pods need that.
 resources:
   requests: {cpu: 50m, memory: 128Mi}
 nodeSelector: {}

@@ -2,9 +2,11 @@ package orchestrator
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 )
 
@@ -21,6 +23,27 @@ type Recorder interface {
 	// PodWarner returns the only way to write to the cluster, for a user who has asked for that.
 	PodWarner() PodWarner
 }
+
+// Guest is a [Recorder] that judges as its cluster's CNI does (ADR 149).
+type Guest interface {
+	// Name returns the cluster's server and context, for people.
+	Name() string
+	// Dialect returns how the CNI reads policies. The error says what cannot be read of it.
+	Dialect() (recorded.Dialect, error)
+	// Use must be called before Record.
+	Use(Host)
+}
+
+// Host has what a [Guest] needs of the program around it.
+type Host struct {
+	// Note returns the text of the note at a revision; "" if the log has lost it.
+	Note func(context.Context, log.Revision) string
+	// Configure appends the settings for all policies, if they differ. The argument says that the CNI's CIDRs match nodes.
+	Configure func(ctx context.Context, cidrsMatchNodes bool)
+}
+
+// ErrForbidden is wrapped by an error of [Recorder.Seen] that waiting does not end.
+var ErrForbidden = errors.New("rights are missing")
 
 // ObjectChecker is an orchestrator or a [Recorder] that tells a failure from a remark about its objects.
 type ObjectChecker interface {

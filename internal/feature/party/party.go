@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/workload"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -123,6 +124,7 @@ func (n Name) Pods(view fsm.View) []*fsm.Endpoint {
 }
 
 // AsKubectl returns what the Name means if it has kubectl's form [NAMESPACE/]KIND/NAME, and else the Name itself.
+// A pod in the host's network means its node.
 func (n Name) AsKubectl(view fsm.View) Name {
 	if n.Kind != Pod {
 		return n
@@ -132,6 +134,8 @@ func (n Name) AsKubectl(view fsm.View) Name {
 		return OfWorkload(ref)
 	case kind == workload.OfService:
 		return OfService(fsm.ServiceRef(ref))
+	case recorded.HostOf(view, ref) != "":
+		return Name{Kind: Node, Node: recorded.HostOf(view, ref), words: nodePrefix + recorded.HostOf(view, ref)}
 	case ref != n.Ref:
 		return OfPod(ref)
 	}

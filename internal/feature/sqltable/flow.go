@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -91,7 +92,10 @@ func flowRow(node string, f *flows.Flow) Flow {
 		LastRevision:  int64(f.LastRevision),
 		Count:         int64(f.Count),
 	}
-	if f.Direction == abi.Ingress {
+	// A recorder has one row for both ends, like a node for a connection within itself.
+	isConnection := f.Verdict == flows.Forwarded && f.Request.Protocol == ""
+	entersPod := node == recorded.Node && isConnection && dst.kind == kindPod
+	if f.Direction == abi.Ingress || entersPod {
 		row.Direction = "ingress"
 	}
 	if f.Verdict != flows.Forwarded {
@@ -105,7 +109,7 @@ func flowRow(node string, f *flows.Flow) Flow {
 	row.setProtocol(f)
 	if f.Request.Protocol != "" {
 		row.setRequest(f)
-	} else if f.Verdict != flows.Dropped && countsHere(f.Direction, src.kind, dst.kind) {
+	} else if f.Verdict != flows.Dropped && (node == recorded.Node || countsHere(f.Direction, src.kind, dst.kind)) {
 		row.Connections = row.Count
 	}
 	return row

@@ -7,7 +7,6 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -16,26 +15,80 @@ import (
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
-// About returns why an answer from a recorder's log is undecided, or nil.
-func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) *finding.Finding {
+// About returns how a recorder has judged an answer. At most one finding is a doubt. The list may have nil.
+func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) (all []*finding.Finding) {
 	view, err := p.View(ctx, a.Revision)
 	if err != nil {
-		return &finding.Finding{Kind: finding.UnknownKinds, Detail: err.Error()}
+		return finding.Of(&finding.Finding{Kind: finding.UnknownKinds, Detail: err.Error()})
 	}
-	why := cmp.Or(Missed(ctx, p, a.Revision, askedNS), Touching(ctx, p, view, a))
-	for _, b := range append([]*verdict.Answer{a}, evidence.Backends(a)...) {
-		why = cmp.Or(why, byDesign(view, b))
+	if why := cmp.Or(Missed(ctx, p, a.Revision, askedNS), Touching(ctx, p, view, a)); why != nil {
+		return finding.Of(why)
 	}
-	fromOutside := a.From.Endpoint == nil && a.From.Node == nil
-	if a.Service != nil && fromOutside && isNetworkPolicy(&a.Ingress) {
-		why = cmp.Or(why, &finding.Finding{Kind: finding.DifferInSNAT})
+	d := new(recorded.Dialect)
+	noteAt(ctx, p, view.StreamRevision("note/"+recorded.NoteDialect), d)
+	all = finding.Of(&finding.Finding{Kind: finding.Dialect, Name: d.Name, Detail: d.String()})
+	if d.Enforces == recorded.No {
+		all[0].Kind, all[0].Detail = finding.EnforcesNothing, strings.Join(append([]string{d.Source}, d.Settings...), ", ")
 	}
-	return why
+	answers := withRelated(view, a)
+	if others := foreign(ctx, p, view, answers); others != nil {
+		own := &finding.Finding{Kind: finding.OwnPolicies, Reason: map[bool]string{true: "allowed", false: "denied"}[a.Allowed()]}
+		return slices.Concat(all, others, finding.Of(own))
+	}
+	if d.Unread != "" {
+		return append(all, &finding.Finding{Kind: finding.UnreadSettings, Name: d.Name, Detail: d.Unread})
+	}
+	why := hiddenClient(view, d, a)
+	var label *finding.Finding
+	for _, b := range answers {
+		for _, r := range readingsOf(view, d, b) {
+			why, label = cmp.Or(why, r.doubt()), cmp.Or(label, r.ignoredLabel())
+		}
+	}
+	return append(all, cmp.Or(why, label))
+}
+
+// clusterDNS is the Service at which pods look up names.
+var clusterDNS = fsm.ServiceRef{Namespace: "kube-system", Name: "kube-dns"}
+
+// withRelated returns an answer, that for the DNS query which it needs, and those for their backends.
+func withRelated(view fsm.View, a *verdict.Answer) []*verdict.Answer {
+	all := []*verdict.Answer{a}
+	if a.Name != nil && a.From.Endpoint != nil {
+		const dnsPort = 53
+		q := verdict.Question{From: a.From, To: verdict.Party{Service: clusterDNS}, Protocol: policy.ProtoUDP, Port: dnsPort}
+		if query, err := verdict.Reach(view, verdict.Projected(view), q); err == nil { // the cluster may lack that Service
+			all = append(all, query)
+		}
+	}
+	for _, b := range slices.Clone(all) {
+		if b.Service != nil {
+			all = append(all, b.Service.Backends...)
+		}
+	}
+	return all
+}
+
+// noteAt decodes the note of a revision, and returns its event and time. The event is nil if the log lacks it.
+func noteAt(ctx context.Context, p *past.Past, at log.Revision, content any) (*eventpb.Event, int64) {
+	if at <= p.Oldest() {
+		return nil, 0
+	}
+	r, err := p.Record(ctx, at)
+	if err != nil {
+		return nil, 0
+	}
+	e, err := log.Unmarshal(r.Event)
+	if err != nil || json.Unmarshal([]byte(e.GetNote().GetJson()), content) != nil {
+		return nil, 0
+	}
+	return e, r.TimeNS
 }
 
 // lookAhead is how many later records may lie before the first change that was found late.
@@ -69,14 +122,8 @@ func unjudged(ctx context.Context, p *past.Past, view fsm.View) (byKey map[strin
 	if !recorded.HasUnjudged(view) {
 		return nil
 	}
-	lost := map[string]string{"": "an object whose note the log has deleted"}
-	r, err := p.Record(ctx, view.StreamRevision("note/"+recorded.NoteUnjudged))
-	if err != nil {
-		return lost
-	}
-	e, err := log.Unmarshal(r.Event)
-	if err != nil || json.Unmarshal([]byte(e.GetNote().GetJson()), &byKey) != nil {
-		return lost
+	if e, _ := noteAt(ctx, p, view.StreamRevision("note/"+recorded.NoteUnjudged), &byKey); e == nil {
+		return map[string]string{"": "an object whose note the log has deleted"}
 	}
 	return byKey
 }
@@ -137,73 +184,13 @@ func Near(ctx context.Context, p *past.Past, view fsm.View, matters func(namespa
 			all = append(all, &finding.Finding{Kind: finding.Unjudged, Detail: objects[key], Found: []string{namespace}})
 		}
 	}
+	named := map[string]bool{}
+	for n := range recorded.ForeignPolicies(view) {
+		isNew := !n.Deleted && !named[n.Namespace]
+		if isNew && n.Kind != localRedirect && matters(n.Namespace) {
+			named[n.Namespace] = true
+			all = append(all, &finding.Finding{Kind: finding.Unjudged, Detail: n.String(), Found: []string{n.Namespace}})
+		}
+	}
 	return all
-}
-
-// byDesign returns a finding if a NetworkPolicy leaves the verdict to the CNI, or only the CNI knows the DNS responses.
-func byDesign(view fsm.View, a *verdict.Answer) *finding.Finding {
-	if a.Egress.ByName && !a.Egress.Allowed {
-		return &finding.Finding{Kind: finding.UnseenDNS}
-	}
-	hasPorts := slices.Contains([]uint8{policy.ProtoTCP, policy.ProtoUDP, policy.ProtoSCTP}, a.Protocol)
-	peers := [...]verdict.Party{policy.Egress: a.To, policy.Ingress: a.From}
-	for d, side := range [...]*verdict.Side{policy.Egress: &a.Egress, policy.Ingress: &a.Ingress} {
-		if side.Allowed || !isNetworkPolicy(side) {
-			continue
-		}
-		if !hasPorts {
-			return &finding.Finding{Kind: finding.DifferInProtocols}
-		}
-		for _, isolation := range side.Isolated {
-			p, ok := view.Policy(isolation.Policy)
-			if ok && p.Policy.Ref.Kind == policy.KindNetworkPolicy &&
-				hasBlockFor(p.Policy, policy.Direction(d), insideAddresses(view, peers[d]), a) {
-				return &finding.Finding{Kind: finding.DifferInBlocks, Denying: finding.Strings(isolation.Policy), Subject: peers[d].String()}
-			}
-		}
-	}
-	return nil
-}
-
-// isNetworkPolicy reports whether a NetworkPolicy has decided a side.
-func isNetworkPolicy(s *verdict.Side) bool {
-	return slices.ContainsFunc(s.Isolated, func(i verdict.Isolation) bool { return i.Policy.Kind == policy.KindNetworkPolicy }) ||
-		slices.ContainsFunc(s.Rules, func(r verdict.Rule) bool { return r.Revision != 0 && r.Policy.Kind == policy.KindNetworkPolicy })
-}
-
-// insideAddresses returns the addresses of a pod or a node; nil for a party outside the cluster.
-func insideAddresses(view fsm.View, p verdict.Party) []netip.Addr {
-	switch {
-	case p.Endpoint != nil:
-		return []netip.Addr{p.Endpoint.IPv4, p.Endpoint.IPv6}
-	case p.Node != nil:
-		return p.Node.Addresses
-	}
-	for n := range view.Nodes() {
-		if !n.Left && slices.Contains(n.Addresses, p.Addr) {
-			return []netip.Addr{p.Addr}
-		}
-	}
-	return nil
-}
-
-// hasBlockFor reports whether a rule for the port of an answer has an ipBlock with one of some addresses.
-func hasBlockFor(p *policy.Policy, d policy.Direction, addrs []netip.Addr, a *verdict.Answer) bool {
-	hasPort := func(port policy.Port) bool {
-		inRange := port.First <= a.Port && a.Port <= port.Last
-		return port.Protocol == a.Protocol && (port.Name != "" || inRange)
-	}
-	hasAddress := func(peer policy.Peer) bool {
-		return slices.ContainsFunc(addrs, func(addr netip.Addr) bool {
-			return peer.CIDR.Contains(addr) && !slices.ContainsFunc(peer.Except, func(except netip.Prefix) bool { return except.Contains(addr) })
-		})
-	}
-	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool {
-		return slices.ContainsFunc(s.Rules, func(r policy.Rule) bool {
-			if r.Section.Direction() != d {
-				return false
-			}
-			return (r.AllPorts || slices.ContainsFunc(r.Ports, hasPort)) && slices.ContainsFunc(r.Peers, hasAddress)
-		})
-	})
 }

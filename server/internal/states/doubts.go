@@ -29,7 +29,7 @@ func (r *Reader) Qualify(ctx context.Context, view fsm.View, a *verdict.Answer, 
 	all := finding.Of(r.notInForce(a, askedNS))
 	switch {
 	case r.isRecorder() && all[0] == nil:
-		all = finding.Of(doubt.About(ctx, r.Past, a, askedNS), &finding.Finding{Kind: finding.Recorder})
+		all = append(doubt.About(ctx, r.Past, a, askedNS), &finding.Finding{Kind: finding.Recorder})
 	case r.isRecorder():
 		all = append(all, &finding.Finding{Kind: finding.Recorder})
 	default:

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/model/portless"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -208,7 +209,9 @@ func (j *Judge) peers(node string, subject, other end) (peers []projections.Tria
 		seen = abi.WorldPeer(other.addr.Is6())
 	}
 	// An address can mislead: a client of a service may come with the address of the node that passed it on.
-	if node == j.node && seen != 0 && seen != abi.BaseClass(number) {
+	// And a recorder's log lacks addresses that its CNI has given to itself.
+	recordKnows := node == j.node || (j.node == recorded.Node && abi.IsWorld(abi.BaseClass(number)))
+	if recordKnows && seen != 0 && seen != abi.BaseClass(number) {
 		number = seen
 	}
 	return []projections.TrialPeer{{Number: number, Names: j.history.learned[learnedKey{subject.name, other.addr}]}}, err

@@ -21,7 +21,7 @@ import (
 var sharedWithRecorder = strings.Fields(`cluster-name cluster-address log-level log-format
 	history-max-age history-max-bytes witness-file archive archive-interval archive-flows-max-age archive-parquet
 	jetstream jetstream-credentials jetstream-subject flow-store-max-bytes flow-store-max-age
-	ui-serve-addr ui-tls-cert-file ui-tls-key-file login-address
+	ui-serve-addr ui-tls-cert-file ui-tls-key-file login-address prometheus-serve-addr
 	policy-cidr-match-mode ingress-entity-namespace ingress-entity-pod-selector`)
 
 // Recorder are the settings of `varve recorder`.
@@ -46,7 +46,8 @@ func (f *Recorder) AddAll(cmd *cobra.Command) {
 	l.heading("The cluster and its flows", "")
 	add(l, &f.kubeconfig, "kubeconfig", "",
 		"follow the cluster of this file (default $KUBECONFIG, ~/.kube/config, or the pod's own cluster)").file()
-	add(l, &f.kubeContext, "kube-context", "", "follow the cluster of this context of Kubernetes (default the current one)")
+	add(l, &f.kubeContext, "kube-context", "",
+		"follow the cluster of this context of Kubernetes, as --context does (default the current one)")
 	add(l, &f.recordUsers, "k8s-record-users", false,
 		"make users the authors of changes; it needs the chart's admission policy (history.recordUsers)")
 	add(l, &hubble.Server, "hubble", "", "record the flows of Hubble Relay at HOST:PORT, tls://HOST:PORT or unix:///PATH")
@@ -70,6 +71,18 @@ func (f *Recorder) AddAll(cmd *cobra.Command) {
 	}
 	closePort(cmd.Flags().Lookup("cluster-address"))
 	cfg.ClusterAddress = agent.ClusterAddressOff
+}
+
+// UseContext makes the global flag --context mean what it does for kubectl. Call it before the settings are loaded.
+func UseContext(flags *pflag.FlagSet) error {
+	global, own := flags.Lookup("context"), flags.Lookup("kube-context")
+	switch {
+	case global == nil || !global.Changed:
+		return nil
+	case own.Changed && own.Value.String() != global.Value.String():
+		return errors.New("context, kube-context: both name the cluster to follow; give one")
+	}
+	return flags.Set(own.Name, global.Value.String())
 }
 
 func closePort(flag *pflag.Flag) {

@@ -81,11 +81,12 @@ func (c *Connection) AddFlags(root *cobra.Command) {
 }
 
 // recordersSocket returns the default socket of this user's recorder, if only that one exists; else "".
-func recordersSocket() string {
+func recordersSocket(ctx context.Context) string {
 	own := socket.OfRecorder()
 	if _, err := os.Stat(api.DefaultSocket); os.Getenv(api.SocketEnv) != "" || !errors.Is(err, fs.ErrNotExist) {
 		return ""
 	}
+	awaitRecorder(ctx, own)
 	if _, err := os.Stat(own); err != nil {
 		return ""
 	}
@@ -157,7 +158,7 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 			}
 			options = append(options, api.WithTransport(transport))
 		} else if address == "" && credentials == nil {
-			address = recordersSocket()
+			address = recordersSocket(ctx)
 		}
 		client, err := api.New(address, options...)
 		if err != nil {

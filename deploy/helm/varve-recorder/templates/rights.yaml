@@ -16,14 +16,19 @@ rules:
 - {verbs: [list, watch], apiGroups: [networking.k8s.io], resources: [networkpolicies]}
 - {verbs: [list, watch], apiGroups: [cilium.io], resources: [ciliumnetworkpolicies, ciliumclusterwidenetworkpolicies, ciliumcidrgroups]}
 - {verbs: [list, watch], apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies, adminnetworkpolicies, baselineadminnetworkpolicies]}
+# These show which CNI runs, and with which settings.
+- {verbs: [list], apiGroups: [apps], resources: [daemonsets]}
+- {verbs: [list], apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config]}
+- {verbs: [list, watch], apiGroups: [cilium.io], resources: [ciliumnodes, ciliumlocalredirectpolicies]}
 # Verdicts are undecided where a policy of another CNI may apply.
-- {verbs: [list], apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [networkpolicies, globalnetworkpolicies, hostendpoints]}
-- {verbs: [list], apiGroups: [crd.antrea.io], resources: [networkpolicies, clusternetworkpolicies]}
-- {verbs: [list], apiGroups: [k8s.ovn.org], resources: [egressfirewalls]}
-- {verbs: [list], apiGroups: [kubeovn.io], resources: [security-groups]}
-- {verbs: [list], apiGroups: [networking.gke.io], resources: [fqdnnetworkpolicies]}
-- {verbs: [list], apiGroups: [networking.k8s.aws], resources: [applicationnetworkpolicies, clusternetworkpolicies]}
-- {verbs: [list], apiGroups: [vpcresources.k8s.aws], resources: [securitygrouppolicies]}
+- {verbs: [list, watch], apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [networkpolicies, globalnetworkpolicies, hostendpoints]}
+- {verbs: [list, watch], apiGroups: [crd.antrea.io], resources: [networkpolicies, clusternetworkpolicies]}
+- {verbs: [list, watch], apiGroups: [k8s.ovn.org], resources: [egressfirewalls, userdefinednetworks, clusteruserdefinednetworks]}
+- {verbs: [list, watch], apiGroups: [network.openshift.io], resources: [egressnetworkpolicies]}
+- {verbs: [list, watch], apiGroups: [kubeovn.io], resources: [security-groups]}
+- {verbs: [list, watch], apiGroups: [networking.gke.io], resources: [fqdnnetworkpolicies]}
+- {verbs: [list, watch], apiGroups: [networking.k8s.aws], resources: [applicationnetworkpolicies, clusternetworkpolicies]}
+- {verbs: [list, watch], apiGroups: [vpcresources.k8s.aws], resources: [securitygrouppolicies]}
 {{- if (.Values.hubble.dropEvents).enabled }}
 - {verbs: [create, patch], apiGroups: [""], resources: [events]}
 {{- end }}

@@ -32,6 +32,7 @@ spec:
         imagePullPolicy: {{ .Values.image.pullPolicy }}
         command: [/varve, recorder, --state-dir=/var/lib/varve/recorder, --socket=/run/varve/varve.sock]
         args:
+        - --prometheus-serve-addr=:9962
         - --k8s-record-users={{ .Values.history.recordUsers }}
         {{- if .Values.access.enabled }}
         - --login-address=127.0.0.1:12000
@@ -61,7 +62,21 @@ spec:
         {{- range .Values.envFromSecrets }}
         - secretRef: {name: {{ quote . }}}
         {{- end }}
-        resources: {{ toJson .Values.resources }}
+        ports:
+        - {name: metrics, containerPort: 9962}
+        livenessProbe:
+          httpGet: {port: metrics, path: /livez}
+          timeoutSeconds: 5
+          failureThreshold: 6
+        readinessProbe:
+          httpGet: {port: metrics, path: /readyz}
+          periodSeconds: 5
+          timeoutSeconds: 5
+        {{- $resources := deepCopy (.Values.resources | default dict) }}
+        {{- if and (eq (toString ($resources.requests).memory) "128Mi") (not ($resources.limits).memory) }}
+        {{- $_ := set $resources.requests "memory" "384Mi" }}
+        {{- end }}
+        resources: {{ toJson $resources }}
         securityContext:
           allowPrivilegeEscalation: false
           readOnlyRootFilesystem: true

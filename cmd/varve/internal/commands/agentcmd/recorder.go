@@ -31,12 +31,15 @@ from Hubble, "varve migrate check --recorder" compares the two.
 Each setting is taken from the flag, the environment, or the file given by --config.`,
 		Example: `
   varve recorder
-  varve recorder --kube-context prod --state-dir ./prod --hubble localhost:4245
+  varve recorder --context prod --state-dir ./prod --hubble localhost:4245
   varve recorder --hubble-file flows.json`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.Flags().SetOutput(out.Stderr) // for warnings about the file
-			err := settings.Load(cmd.Flags())
+			err := agentflags.UseContext(cmd.Flags())
+			if err == nil {
+				err = settings.Load(cmd.Flags())
+			}
 			if err == nil {
 				err = f.Fill(out.Stderr)
 			}

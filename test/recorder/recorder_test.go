@@ -1,0 +1,104 @@
+//go:build apiserver
+
+package recorder
+
+import (
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/varve-net/varve/internal/timing"
+)
+
+const fromAPI = "{podSelector: {matchLabels: {app: api}}}"
+
+func newShop(t *testing.T) *cluster {
+	c := newCluster(t)
+	c.pod("shop/web", "10.1.0.1", "statefulset.kubernetes.io/pod-name: web-0", "")
+	c.pod("shop/db", "10.1.0.2", "", "")
+	return c
+}
+
+func TestAListingIsAState(t *testing.T) {
+	t.Parallel()
+	c := newShop(t)
+	c.apply(ingress("db", fromAPI))
+	c.record()
+	c.why("shop/web", "shop/db", "denied at revision", "shop/db was already so when recording began", "last written by argo", "app=api",
+		"!Cause", "!log revert")
+	c.Exec(c.ns, "sh", "-c", "printf 'GET /readyz HTTP/1.0\r\n\r\n' | nc 127.0.0.1 9962 | grep -q '200 OK'")
+
+	c.recorder.Stop()
+	// The log gets the policies before the label. In between, the connection would be allowed.
+	c.apply(ingress("db", "{podSelector: {matchExpressions: [{key: tier, operator: DoesNotExist}]}}"), ingress("web", fromAPI))
+	c.kubectl("-n", "shop", "label", "pod", "web", "tier=front")
+	c.record()
+	c.why("shop/web", "shop/db", "denied at revision", "from a listing after a gap", "!Cause", "!log revert")
+	c.why("shop/db", "shop/web", "denied since", "found that late, in a listing", "!Cause", "!log revert")
+
+	c.kubectl("-n", "shop", "delete", "networkpolicy", "web")
+	c.why("shop/db", "shop/web", "allowed since")
+	c.Must(c.recorder.Cmd.Process.Signal(syscall.SIGSTOP))
+	c.apply(ingress("web", fromAPI))
+	during := time.Now().UTC().Format(time.RFC3339Nano)
+	timing.Sleep(t.Context(), 3*time.Second)
+	c.kubectl("-n", "shop", "delete", "networkpolicy", "web")
+	c.Must(c.recorder.Cmd.Process.Signal(syscall.SIGCONT))
+	c.says("audit why --from shop/db --to shop/web --port 80 --at "+during, "undecided", "may have missed changes")
+	c.apply(ingress("web", fromAPI))
+	c.why("shop/db", "shop/web", "denied since", "Cause: ", "log revert")
+}
+
+func TestEachCNIJudgesInItsWay(t *testing.T) {
+	t.Parallel()
+	c := newShop(t)
+	c.pod("shop/router", "192.0.2.2", "", "hostNetwork: true")
+	c.apply(ingress("db", "{ipBlock: {cidr: 0.0.0.0/0}}"), ingress("web", "{podSelector: {matchLabels: {app: router}}}"))
+	c.record()
+	c.says("status", "the CNI is not known")
+	c.why("shop/web", "shop/db", "undecided", "CNIs differ")
+	c.why("shop/router", "shop/db", "allowed", "node:n2")
+
+	c.apply(daemonSet("calico-node"))
+	c.says("status", "Calico (DaemonSet kube-system/calico-node)")
+	c.why("shop/web", "shop/db", "allowed ", "!undecided")
+	c.why("node:n1", "shop/db", "allowed ", "!undecided")
+
+	c.apply(definition("crd.projectcalico.org", "v1", "NetworkPolicy", "networkpolicies"))
+	calico := func(selector string) string {
+		return `{apiVersion: crd.projectcalico.org/v1, kind: NetworkPolicy, metadata: {name: own, namespace: shop}, spec: {selector: "` +
+			selector + `"}}`
+	}
+	c.apply(calico("app == 'cache' || has(gpu)"))
+	c.says("status", "NetworkPolicy shop/own")
+	c.why("shop/web", "shop/db", "allowed ", "!undecided")
+	c.apply(calico("app == 'db'"))
+	c.why("shop/web", "shop/db", "undecided", "argo", "changed NetworkPolicy shop/own", "+ selector: app == 'db'",
+		"own policies, it is allowed")
+	c.kubectl("-n", "shop", "delete", "networkpolicies.crd.projectcalico.org", "own")
+	c.why("shop/web", "shop/db", "allowed ", "!undecided")
+
+	c.kubectl("-n", "kube-system", "delete", "daemonset", "calico-node")
+	c.apply(daemonSet("kube-flannel-ds"))
+	c.why("shop/db", "shop/web", "allowed ", "No policy is enforced: the cluster runs flannel")
+}
+
+func TestCiliumsSettingsCount(t *testing.T) {
+	t.Parallel()
+	c := newShop(t)
+	c.apply(daemonSet("cilium"), definition("cilium.io", "v2", "CiliumNode", "ciliumnodes"),
+		`{apiVersion: v1, kind: ConfigMap, metadata: {name: cilium-config, namespace: kube-system}, data: {policy-cidr-match-mode: nodes}}`,
+		ingress("db", "{podSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: web-0}}}, {ipBlock: {cidr: 0.0.0.0/0}}"))
+	c.apply(`{apiVersion: cilium.io/v2, kind: CiliumNode, metadata: {name: n2}, spec: {addresses: [{type: CiliumInternalIP, ip: 10.1.0.99}]}}`)
+	c.apply(ingress("web", fromAPI))
+	c.record()
+	c.why("shop/web", "shop/db", "denied ", "Cilium leaves that label out", "!undecided")
+	c.why("node:n1", "shop/db", "allowed ", "!undecided")
+	c.why("10.1.0.99", "shop/web", "allowed ", "!undecided")
+	c.why("10.1.0.98", "shop/web", "denied ", "!undecided")
+	c.why("shop/web", "203.0.113.1", "allowed ")
+
+	c.kubectl("-n", "kube-system", "patch", "configmap", "cilium-config", "-p", `{"data": {"enable-policy": "always"}}`)
+	c.says("status", "enable-policy=always")
+	c.why("shop/web", "203.0.113.1", "denied ", "!undecided")
+}
