@@ -142,7 +142,7 @@ func (c *cluster) says(command string, texts ...string) {
 	})
 }
 
-// why is says for a connection to port 80.
+// why asks about a connection to port 80, and waits for the texts.
 func (c *cluster) why(from, to string, texts ...string) {
 	c.Helper()
 	c.says(fmt.Sprintf("audit why --from %s --to %s --port 80", from, to), texts...)

@@ -40,8 +40,15 @@ func foreign(ctx context.Context, p *past.Past, view fsm.View, answers []*verdic
 		if !n.Deleted && doubt == nil {
 			doubt = &finding.Finding{Kind: finding.Unjudged, Detail: n.String()}
 		}
-		change := &finding.Finding{Kind: finding.ForeignChange, Detail: n.String(), Revisions: []uint64{uint64(n.Revision)}}
-		change.Reason, change.Author, change.TimeUnixNs, change.Block = "changed", author.Text(e.GetActor().GetName()), timeNS, note.Diff
+		change := &finding.Finding{
+			Kind:       finding.ForeignChange,
+			Reason:     "changed",
+			Detail:     n.String(),
+			Revisions:  []uint64{uint64(n.Revision)},
+			Author:     author.Text(e.GetActor().GetName()),
+			TimeUnixNs: timeNS,
+			Block:      note.Diff,
+		}
 		if n.Deleted {
 			change.Reason = "deleted"
 		}

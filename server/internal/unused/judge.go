@@ -209,7 +209,7 @@ func (j *Judge) peers(node string, subject, other end) (peers []projections.Tria
 		seen = abi.WorldPeer(other.addr.Is6())
 	}
 	// An address can mislead: a client of a service may come with the address of the node that passed it on.
-	// And a recorder's log lacks addresses that its CNI has given to itself.
+	// A recorder's log lacks some addresses of the CNI, such as that of its proxy for Ingress.
 	recordKnows := node == j.node || (j.node == recorded.Node && abi.IsWorld(abi.BaseClass(number)))
 	if recordKnows && seen != 0 && seen != abi.BaseClass(number) {
 		number = seen
