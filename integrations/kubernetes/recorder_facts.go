@@ -219,7 +219,7 @@ func (f *Follower) recordedPods() kind {
 			maps.DeleteFunc(labels, func(key, _ string) bool { return !identity.Keeps(key) })
 		}
 		if p.Spec.HostNetwork {
-			labels[recorded.HostLabel], w.addresses = p.Spec.NodeName, nil
+			labels[recorded.HostLabel], w.addresses = recorded.HostValue(p.Spec.NodeName), nil
 		}
 		return w
 	}

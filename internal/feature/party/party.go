@@ -129,13 +129,14 @@ func (n Name) AsKubectl(view fsm.View) Name {
 	if n.Kind != Pod {
 		return n
 	}
-	switch ref, kind := workload.CutKind(view, n.Ref); {
+	ref, kind := workload.CutKind(view, n.Ref)
+	switch host := recorded.HostOf(view, ref); {
 	case kind == workload.OfPods:
 		return OfWorkload(ref)
 	case kind == workload.OfService:
 		return OfService(fsm.ServiceRef(ref))
-	case recorded.HostOf(view, ref) != "":
-		return Name{Kind: Node, Node: recorded.HostOf(view, ref), words: nodePrefix + recorded.HostOf(view, ref)}
+	case host != "":
+		return Name{Kind: Node, Node: host, words: nodePrefix + host}
 	case ref != n.Ref:
 		return OfPod(ref)
 	}

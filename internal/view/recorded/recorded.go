@@ -3,6 +3,8 @@ package recorded
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 	"iter"
 	"net/netip"
 	"slices"
@@ -107,13 +109,22 @@ func HasUnjudged(view fsm.View) bool {
 	return view.StreamRevision("note/"+NoteUnjudged) > view.StreamRevision("note/"+NoteAllJudged)
 }
 
-// HostLabel has the node of a pod in the host's network. Such a pod is a workload without an endpoint.
+// HostLabel has the [HostValue] of a pod in the host's network. Such a pod is a workload without an endpoint.
 const HostLabel = "in.varve.net/host"
+
+// HostValue stands for a node, whose name may be too long for a label.
+func HostValue(node string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(node))) }
 
 // HostOf returns the node whose network a pod uses, or "".
 func HostOf(view fsm.View, pod fsm.EndpointRef) string {
-	if w, ok := view.Workload(pod); ok {
-		return w.Labels[HostLabel]
+	w, ok := view.Workload(pod)
+	if !ok || w.Labels[HostLabel] == "" {
+		return ""
+	}
+	for n := range view.Nodes() {
+		if HostValue(n.Name) == w.Labels[HostLabel] {
+			return n.Name
+		}
 	}
 	return ""
 }

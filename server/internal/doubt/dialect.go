@@ -128,8 +128,9 @@ func (r reading) selectsHost(s *policy.Selector, node *fsm.Node) bool {
 		ns, ok := r.view.Namespace(namespace)
 		return ok && s != nil && s.Matches(policy.EndpointLabels(r.view.Cluster(), namespace, ns.Labels, labels, account))
 	}
+	host := recorded.HostValue(node.Name)
 	for w := range r.view.Workloads() {
-		if w.Labels[recorded.HostLabel] == node.Name && matches(w.Ref.Namespace, w.Labels, w.ServiceAccount) {
+		if w.Labels[recorded.HostLabel] == host && matches(w.Ref.Namespace, w.Labels, w.ServiceAccount) {
 			return true
 		}
 	}
