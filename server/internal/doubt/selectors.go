@@ -56,7 +56,8 @@ func (s *foreignSpec) mayApply(view fsm.View, ref recorded.ForeignRef, a *verdic
 	mayHaveNode := ref.Namespace == "" && !betweenPods && !s.selectsOnlyPods(ref)
 	ends := []*fsm.Endpoint{a.From.Endpoint, a.To.Endpoint}
 	return s.ApplyOnForward || mayHaveNode || slices.ContainsFunc(ends, func(e *fsm.Endpoint) bool {
-		return e != nil && (ref.Namespace == "" || ref.Namespace == e.Ref.Namespace) && s.maySelect(view, e)
+		inScope := e != nil && (ref.Namespace == "" || ref.Namespace == e.Ref.Namespace)
+		return inScope && s.maySelect(view, e)
 	})
 }
 
