@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/effect"
 	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -90,6 +91,9 @@ func (a *Auditor) diagnose(ctx context.Context, q Question, view fsm.View, flip 
 // diagnose finds the causes and the commands. The result is of no use if d.err is set.
 func (d *diagnoser) diagnose() *Diagnosis {
 	flip := d.flip
+	if flip != nil && len(d.keep.redirected) > 0 && recorded.IsRedirectStream(d.eventAt(flip.Revision).Stream) {
+		return newDiagnosis(FindingFact) // no older policy is to blame
+	}
 	undone, out := d.walk()
 	if d.err != nil || out != nil {
 		return cmp.Or(out, new(Diagnosis))

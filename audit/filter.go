@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -29,6 +30,8 @@ type recordFilter struct {
 	// services are those that the client may dial. Any endpoint in their namespaces may become a backend.
 	services          map[fsm.ServiceRef]bool
 	serviceNamespaces map[string]bool
+	// redirected are those of these namespaces that have local redirects.
+	redirected map[string]bool
 	// addrs are the addresses that may be a party, but for those of selected backends. names are the DNS names that may be.
 	addrs map[netip.Addr]bool
 	names []string
@@ -47,6 +50,7 @@ func newRecordFilter(endpoints []fsm.EndpointRef) *recordFilter {
 		namespaces:        map[string]bool{},
 		services:          map[fsm.ServiceRef]bool{},
 		serviceNamespaces: map[string]bool{},
+		redirected:        map[string]bool{},
 		addrs:             map[netip.Addr]bool{},
 	}
 	for _, ref := range endpoints {
@@ -130,7 +134,9 @@ func (f *recordFilter) matchesStream(stream []byte) bool {
 		return !f.noRules && (!namespaced || f.namespaces[string(namespace)])
 	case "backends", "checks":
 		return !f.noRules
-	case "note", "session", "credential":
+	case "note":
+		return len(f.redirected) > 0 && recorded.IsRedirectStream(string(stream))
+	case "session", "credential":
 		return false
 	}
 	return true
@@ -153,7 +159,7 @@ func (f *recordFilter) excerpt(view fsm.View) *fsm.State {
 	sibling := func(ref fsm.EndpointRef) bool {
 		return f.workloads != nil && f.namespaces[ref.Namespace] && f.workloads[flows.Workload(ref.String())]
 	}
-	if len(f.services)+len(f.workloads) > 0 {
+	if len(f.serviceNamespaces)+len(f.workloads) > 0 {
 		for e := range view.AllEndpoints() {
 			// Backends in other clusters are in the namespace of the same name.
 			if f.serviceNamespaces[strings.TrimPrefix(e.Ref.Namespace, e.Cluster()+"/")] || sibling(e.Ref) {
@@ -188,7 +194,7 @@ func (f *recordFilter) foreign(c fsm.Change, view fsm.View) bool {
 		return true
 	case fsm.ChangeEndpoint, fsm.ChangeName:
 		e, ok := view.Endpoint(c.Endpoint())
-		return !ok || !f.hasEndpoint(e.Ref) && !f.isBackend(view, e.IPv4) && !f.isBackend(view, e.IPv6)
+		return !ok || !f.hasEndpoint(e.Ref) && !f.redirected[e.Ref.Namespace] && !f.isBackend(view, e.IPv4) && !f.isBackend(view, e.IPv6)
 	case fsm.ChangePolicy:
 		return !f.selects(view, c.Policy())
 	case fsm.ChangeService:

@@ -29,8 +29,8 @@ func (a *Auditor) beforeListing(ctx context.Context, at log.Revision) (log.Revis
 
 // continuesListing reports whether a record may stand between the events of a listing.
 func continuesListing(r *log.Record, listing recorded.Listing) bool {
-	if log.PeekKind(r.Event) == log.KindNote {
-		return string(log.PeekStream(r.Event)) != "note/"+recorded.NoteResumed
+	if stream := string(log.PeekStream(r.Event)); log.PeekKind(r.Event) == log.KindNote && !recorded.IsRedirectStream(stream) {
+		return stream != "note/"+recorded.NoteResumed
 	}
 	return recorded.ListingOf(r.Event) == listing
 }

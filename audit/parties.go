@@ -53,6 +53,9 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 	if err := p.findBackends(ctx); err != nil {
 		return nil, err
 	}
+	if err := p.findRedirects(ctx); err != nil {
+		return nil, err
+	}
 	if len(p.addrs) <= maxSearched {
 		p.dnsTerms = append(p.namesAsBytes(), p.addrsAsBytes()...)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"strings"
 
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -22,6 +23,15 @@ type Note struct {
 
 // Notes yields the newest note of each remembered stream, sorted by stream.
 func (v View) Notes() iter.Seq[*Note] { return all(v.tables().notes) }
+
+// NotesBelow returns those of [View.Notes] whose streams have a prefix.
+func (v View) NotesBelow(prefix string) iter.Seq[*Note] {
+	return func(yield func(*Note) bool) {
+		tree(v.tables().notes).Ascend(prefix, func(key string, c *cell[string, Note]) bool {
+			return strings.HasPrefix(key, prefix) && yield(&c.row)
+		})
+	}
+}
 
 // noteWritten stores the position of a stream's newest note. log.CheckStream has checked the
 // note.

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/portless"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -177,6 +178,11 @@ func (r resolver) address(q Question) (*Answer, error) {
 	node := nodeAt(r.view, to, c.node)
 	if x, f, ok := r.frontendAt(to, q, node); ok {
 		return r.service(q, x, c, []fsm.Frontend{f})
+	}
+	if redirect, chosen := r.redirected(q, recorded.Dialled{Addr: to}); redirect != nil {
+		q.To, q.Port = r.backendParty(chosen[0].Backend, c), chosen[0].At.Port()
+		a, err := r.policy(q)
+		return byRedirect(redirect, a, err)
 	}
 	if f, ok := r.hostFrontendAt(to, q, node); ok {
 		return r.hostPort(q, c, node, f)

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/targetport"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -107,6 +108,12 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 		a := r.unanswered(q, x.Ref)
 		a.cite(x.Revision, "service %s gets its addresses", x.Ref)
 		return a.conclude(ResultNotAnnounced, ofService(finding.OnlyInside, x.Ref)), nil
+	}
+	if f := frontends[0]; f.Kind == fsm.FrontendCluster {
+		if redirect, chosen := r.redirected(q, recorded.Dialled{Service: x.Ref, Addr: f.Addr, PortName: f.For.GetName()}); redirect != nil {
+			a, err := r.backends(q, x, c, chosen)
+			return byRedirect(redirect, a, err)
+		}
 	}
 	limits := edge.LimitsIf(r.view.Corrected(fsm.CorrectionServiceLimits), x.Set)
 	excluded := func(n *fsm.Node) bool { return !limits.ServedOn(n.PeerLabels()) }

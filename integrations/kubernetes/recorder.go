@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
 )
 
 // recorder is a [Follower] that only reads, and also states what agents would state.
@@ -321,7 +322,7 @@ func (c *Client) absentPolicyKinds(ctx context.Context) (resources []string) {
 		return nil
 	}
 	for _, p := range policyKinds {
-		if served, err := d.find(ctx, p.resource.Group, p.kind.String()); served.Empty() && err == nil {
+		if served, err := d.find(ctx, p.resource.Group, policy.KindName(p.kind)); served.Empty() && err == nil {
 			resources = append(resources, p.resource.Resource)
 		}
 	}

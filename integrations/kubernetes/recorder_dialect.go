@@ -5,7 +5,10 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"math"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -22,6 +25,10 @@ type signs struct {
 	daemons []daemon
 	nodes   []corev1.Node // a few of them
 	configs []corev1.ConfigMap
+	// proxyConfigs are the ConfigMaps of kube-proxy.
+	proxyConfigs []corev1.ConfigMap
+	// overrides are CiliumNodeConfigs.
+	overrides []nodeConfig
 	// forbidden names what the recorder may not read.
 	forbidden []string
 }
@@ -34,8 +41,26 @@ type daemon struct {
 	} `json:"spec"`
 }
 
+// program returns the images and the arguments of all containers.
+func (d *daemon) program() (images, args []string) {
+	containers := d.Spec.Template.Spec.Containers
+	for k := range containers {
+		images, args = append(images, containers[k].Image), slices.Concat(args, containers[k].Command, containers[k].Args)
+	}
+	return images, args
+}
+
+// nodeConfig gives some nodes other settings than [ciliumConfig].
+type nodeConfig struct {
+	Metadata metav1.ObjectMeta `json:"metadata"`
+	Spec     struct {
+		Defaults map[string]string `json:"defaults"`
+	} `json:"spec"`
+}
+
 const (
-	ciliumConfig = "cilium-config"
+	ciliumConfig      = "cilium-config"
+	ciliumNodeConfigs = "ciliumnodeconfigs"
 	// sampledNodes is how many Nodes are searched for a CNI's annotations.
 	sampledNodes = "10"
 )
@@ -46,8 +71,11 @@ func (c *Client) signs(ctx context.Context) (s signs, err error) {
 	var daemons struct {
 		Items []daemon `json:"items"`
 	}
+	var overrides struct {
+		Items []nodeConfig `json:"items"`
+	}
 	var nodes corev1.NodeList
-	var configs corev1.ConfigMapList
+	var configs, proxyConfigs corev1.ConfigMapList
 	for _, x := range []struct {
 		what, path, key, value string
 		into                   any
@@ -55,15 +83,21 @@ func (c *Client) signs(ctx context.Context) (s signs, err error) {
 		{"daemonsets", "/apis/apps/v1/daemonsets", "resourceVersion", "0", &daemons},
 		{nodesName, "/api/v1/nodes", "limit", sampledNodes, &nodes},
 		{ciliumConfig, "/api/v1/configmaps", "fieldSelector", fields.OneTermEqualSelector("metadata.name", ciliumConfig).String(), &configs},
+		{kubeProxy, "/api/v1/configmaps", "fieldSelector", fields.OneTermEqualSelector("metadata.name", kubeProxy).String(), &proxyConfigs},
+		{ciliumNodeConfigs, "/apis/cilium.io/v2/" + ciliumNodeConfigs, "resourceVersion", "0", &overrides},
 	} {
 		err := decode(ctx, c.core.Get().AbsPath(x.path).Param(x.key, x.value).SetHeader("Accept", "application/json"), x.into)
-		if apierrors.IsForbidden(err) {
+		isOptional := x.what == ciliumNodeConfigs || x.what == kubeProxy // earlier roles lack these rights
+		switch {
+		case isOptional && (apierrors.IsNotFound(err) || apierrors.IsForbidden(err)):
+		case apierrors.IsForbidden(err):
 			s.forbidden = append(s.forbidden, x.what)
-		} else if err != nil {
+		case err != nil:
 			return s, fmt.Errorf("cannot list %s: %w", x.what, err)
 		}
 	}
-	s.daemons, s.nodes, s.configs = daemons.Items, nodes.Items, configs.Items
+	s.daemons, s.nodes, s.configs, s.overrides = daemons.Items, nodes.Items, configs.Items, overrides.Items
+	s.proxyConfigs = proxyConfigs.Items
 	return s, nil
 }
 
@@ -94,7 +128,7 @@ var programs = []struct{ name, daemons, image string }{
 // running is a program that the signs show.
 type running struct {
 	name, source string
-	args         []string
+	args, images []string
 }
 
 // enforces is false for a program that only connects pods.
@@ -109,14 +143,10 @@ func (r running) enforces() bool {
 func (s signs) running() (found []running) {
 	for i := range s.daemons {
 		d := &s.daemons[i]
-		var images, args []string
-		containers := d.Spec.Template.Spec.Containers
-		for k := range containers {
-			images, args = append(images, containers[k].Image), slices.Concat(args, containers[k].Command, containers[k].Args)
-		}
+		images, args := d.program()
 		for _, p := range programs {
 			if slices.Contains(strings.Fields(p.daemons), d.Metadata.Name) || strings.Contains(strings.Join(images, " "), p.image) {
-				found = append(found, running{p.name, "DaemonSet " + d.Metadata.Namespace + "/" + d.Metadata.Name, args})
+				found = append(found, running{p.name, "DaemonSet " + d.Metadata.Namespace + "/" + d.Metadata.Name, args, images})
 			}
 		}
 	}
@@ -161,21 +191,61 @@ func (s signs) dialect() recorded.Dialect {
 	switch d.Name {
 	case recorded.Cilium:
 		s.readCilium(&d, first.args)
+		d.Minor = minorOf(ciliumVersion, first.images)
 	case calico:
 		d.BlocksMatchPods, d.BlocksMatchNodes, d.DeniesOtherProtocols = recorded.Yes, recorded.Yes, recorded.Yes
 		d.SelectsHostPods, d.HidesNodes = recorded.No, s.calicoHasTunnel()
+		d.IgnoredKinds = tiersThatCalicoLacks(first.images)
 	}
+	s.readNeighbours(&d)
 	readsCiliums := func(r running) bool { return r.name == recorded.Cilium || r.name == "varve" }
 	if !slices.ContainsFunc(enforcing, readsCiliums) {
-		d.IgnoredKinds = []string{policy.KindCiliumNetworkPolicy.String(), policy.KindCiliumClusterwideNetworkPolicy.String()}
+		d.IgnoredKinds = append(d.IgnoredKinds, "CiliumNetworkPolicy", "CiliumClusterwideNetworkPolicy")
 	}
 	return d
 }
 
+var (
+	calicoVersion = regexp.MustCompile(`calico[^ :]*:v3\.(\d+)`)
+	ciliumVersion = regexp.MustCompile(`cilium:v1\.(\d+)`)
+)
+
+// minorOf returns 0 if no image names a version.
+func minorOf(version *regexp.Regexp, images []string) (minor int) {
+	if m := version.FindStringSubmatch(strings.Join(images, " ")); m != nil {
+		minor, _ = strconv.Atoi(m[1]) // it has only digits
+	}
+	return minor
+}
+
+// tiersThatCalicoLacks returns the kinds that its felixsyncer does not read; none if no image names a version.
+func tiersThatCalicoLacks(images []string) (kinds []string) {
+	minor := minorOf(calicoVersion, images)
+	if minor == 0 {
+		return nil
+	}
+	for _, x := range []struct {
+		kind        policy.Kind
+		first, last int
+	}{
+		{policy.KindAdminNetworkPolicy, 29, 31},
+		{policy.KindBaselineAdminNetworkPolicy, 30, 31},
+		{policy.KindClusterNetworkPolicy, 32, math.MaxInt},
+	} {
+		if minor < x.first || minor > x.last {
+			kinds = append(kinds, policy.KindName(x.kind))
+		}
+	}
+	return kinds
+}
+
+// tunnelAnnotation matches what a Node has if it reaches other nodes' pods through a tunnel of Calico, or with Canal of flannel.
+var tunnelAnnotation = regexp.MustCompile(`^projectcalico\.org/.*(Tunnel|WireguardInterface)Addr=|/backend-type=(vxlan|wireguard|ipip|udp)`)
+
 func (s signs) calicoHasTunnel() recorded.Fact {
 	for i := range s.nodes {
-		for key := range s.nodes[i].Annotations {
-			if strings.HasPrefix(key, "projectcalico.org/") && strings.HasSuffix(key, "TunnelAddr") {
+		for key, value := range s.nodes[i].Annotations {
+			if tunnelAnnotation.MatchString(key + "=" + value) {
 				return recorded.Yes
 			}
 		}
@@ -187,7 +257,7 @@ func (s signs) calicoHasTunnel() recorded.Fact {
 func (s signs) readCilium(d *recorded.Dialect, args []string) {
 	d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods = recorded.No, recorded.No, recorded.No
 	d.DeniesOtherProtocols, d.HidesNodes, d.NoHostFirewall = recorded.Yes, recorded.No, true
-	d.IgnoredKinds = []string{policy.KindAdminNetworkPolicy.String(), policy.KindBaselineAdminNetworkPolicy.String()}
+	d.IgnoredKinds = []string{policy.KindName(policy.KindAdminNetworkPolicy), policy.KindName(policy.KindBaselineAdminNetworkPolicy)}
 	settings := map[string]string{}
 	switch {
 	case slices.Contains(s.forbidden, ciliumConfig):
@@ -203,6 +273,12 @@ func (s signs) readCilium(d *recorded.Dialect, args []string) {
 	}
 	has := func(key string, values ...string) bool {
 		value := strings.TrimSpace(settings[key])
+		for i := range s.overrides {
+			o := &s.overrides[i]
+			if other, ok := o.Spec.Defaults[key]; ok && other != value {
+				d.Unread = fmt.Sprintf("CiliumNodeConfig %s/%s gives some nodes another %s", o.Metadata.Namespace, o.Metadata.Name, key)
+			}
+		}
 		counts := value != "" && (len(values) == 0 || slices.Contains(values, strings.ToLower(value)))
 		if counts {
 			d.Settings = append(d.Settings, key+"="+value)
@@ -233,8 +309,14 @@ func (s signs) readCilium(d *recorded.Dialect, args []string) {
 		{"enable-cilium-clusterwide-network-policy", policy.KindCiliumClusterwideNetworkPolicy},
 	} {
 		if has(x.key, "false") {
-			d.IgnoredKinds = append(d.IgnoredKinds, x.kind.String())
+			d.IgnoredKinds = append(d.IgnoredKinds, policy.KindName(x.kind))
 		}
+	}
+	if !has("enable-k8s-cluster-network-policy", "true") {
+		d.IgnoredKinds = append(d.IgnoredKinds, policy.KindName(policy.KindClusterNetworkPolicy))
+	}
+	if !has("enable-local-redirect-policy", "true") && len(s.configs) == 1 {
+		d.IgnoredKinds = append(d.IgnoredKinds, recorded.LocalRedirect)
 	}
 	if has("labels") {
 		d.Labels = strings.Fields(strings.ReplaceAll(settings["labels"], ",", " "))

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
 )
 
 // A recorder states what agents would: a node for each Node, and an endpoint for each pod with an address.
@@ -44,7 +45,11 @@ func (f *Follower) recordedKinds(noteAt func(log.Revision) string) []kind {
 	for _, row := range input.ForeignPolicies() {
 		for _, name := range row.Kinds {
 			k := schema.GroupKind{Group: row.Group, Kind: name}
-			kinds = append(kinds, foreignKind(k, foreign.lister(k), noteAt))
+			notes := foreignKind(k, foreign.lister(k), noteAt)
+			if name == recorded.LocalRedirect && slices.Contains(f.dialect.IgnoredKinds, name) {
+				notes.read = func(any) *desired { return nil }
+			}
+			kinds = append(kinds, notes)
 		}
 	}
 	return kinds
@@ -57,7 +62,7 @@ func (f *Follower) recordedPolicies(p policyKind, reports *reporter) kind {
 	k.mayBeAbsent = k.mayBeAbsent || p.resource.Group == ciliumGroup
 	k.read = func(object any) *desired {
 		w := read(object)
-		if w == nil || slices.Contains(f.dialect.IgnoredKinds, p.kind.String()) {
+		if w == nil || slices.Contains(f.dialect.IgnoredKinds, policy.KindName(p.kind)) {
 			return nil
 		}
 		set := w.event.GetPolicySet()

@@ -176,7 +176,7 @@ func compareForeign(sources []*source) {
 // foreignFindings names the policies for `varve status`.
 func foreignFindings(view fsm.View) (found []finding) {
 	for n := range recorded.ForeignPolicies(view) {
-		if !n.Deleted {
+		if !n.Deleted && n.Kind != recorded.LocalRedirect {
 			about := corev1.ObjectReference{Kind: n.Kind, Namespace: n.Namespace, Name: n.Name}
 			found = append(found, finding{problem: problemIgnored, about: about})
 		}

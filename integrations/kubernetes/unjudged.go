@@ -30,7 +30,7 @@ func (u unjudged) add(key, what string) {
 func (u unjudged) addPolicies(found []finding) {
 	for i := range found {
 		f := &found[i]
-		isPolicy := slices.ContainsFunc(policyKinds, func(p policyKind) bool { return p.kind.String() == f.about.Kind })
+		isPolicy := slices.ContainsFunc(policyKinds, func(p policyKind) bool { return policy.KindName(p.kind) == f.about.Kind })
 		switch {
 		case f.problem == problemUnchecked:
 			u.add(f.about.Namespace, fmt.Sprintf("the kind %s (the recorder may not list it)", f.about.Kind))

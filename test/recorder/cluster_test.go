@@ -93,10 +93,12 @@ func (c *cluster) apply(objects ...string) {
 }
 
 // pod adds NAMESPACE/NAME on the second node.
-func (c *cluster) pod(name, address, labels, spec string) {
+func (c *cluster) pod(name, address, labels, spec string) { c.podOn("n2", name, address, labels, spec) }
+
+func (c *cluster) podOn(node, name, address, labels, spec string) {
 	namespace, name, _ := strings.Cut(name, "/")
 	c.apply(fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, namespace: %s, labels: {app: %[1]s, %[3]s}},
- spec: {nodeName: n2, containers: [{name: c, image: x}], %s}}`, name, namespace, labels, spec))
+ spec: {nodeName: %s, containers: [{name: c, image: x}], %s}}`, name, namespace, labels, node, spec))
 	status := fmt.Sprintf(`{"status": {"podIP": %q, "podIPs": [{"ip": %[1]q}]}}`, address)
 	c.kubectl("-n", namespace, "patch", "pod", name, "--subresource=status", "--type=merge", "-p", status)
 }
@@ -108,9 +110,17 @@ func definition(group, version, kind, plural string) string {
 		group, version, kind, plural, map[bool]string{true: "Cluster", false: "Namespaced"}[kind == "CiliumNode"])
 }
 
-func daemonSet(name string) string {
+var redirectDefinition = definition("cilium.io", "v2", "CiliumLocalRedirectPolicy", "ciliumlocalredirectpolicies")
+
+func ciliumConfig(settings string) string {
+	return "{apiVersion: v1, kind: ConfigMap, metadata: {name: cilium-config, namespace: kube-system}, data: {" + settings + "}}"
+}
+
+func daemonSet(name string) string { return daemonSetOf(name, "image: x") }
+
+func daemonSetOf(name, container string) string {
 	return fmt.Sprintf(`{apiVersion: apps/v1, kind: DaemonSet, metadata: {name: %s, namespace: kube-system},
- spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: x}]}}}}`, name)
+ spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, %s}]}}}}`, name, container)
 }
 
 // ingress returns a NetworkPolicy that admits a peer to a pod of shop.
@@ -125,13 +135,18 @@ func (c *cluster) record() {
 	c.says("status", "log has all changes", "(context prod)")
 }
 
+func (c *cluster) output(ctx context.Context, command string) string {
+	args := append(strings.Fields(command), "--socket", c.path("socket"))
+	out, _ := c.ns.Command(ctx, varveBinary, args...).CombinedOutput() // a denial has an exit code
+	return string(out)
+}
+
 // says waits until a command prints all texts, and none of those after a "!".
 func (c *cluster) says(command string, texts ...string) {
 	c.Helper()
 	c.Eventually(command, func(ctx context.Context) error {
-		args := append(strings.Fields(command), "--socket", c.path("socket"))
-		out, _ := c.ns.Command(ctx, varveBinary, args...).CombinedOutput() // a denial has an exit code
-		output := strings.Join(strings.Fields(string(out)), " ")
+		out := c.output(ctx, command)
+		output := strings.Join(strings.Fields(out), " ")
 		for _, text := range texts {
 			text, unwanted := strings.CutPrefix(text, "!")
 			if strings.Contains(output, text) == unwanted {

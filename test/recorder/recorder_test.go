@@ -3,6 +3,7 @@
 package recorder
 
 import (
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -87,7 +88,7 @@ func TestCiliumsSettingsCount(t *testing.T) {
 	t.Parallel()
 	c := newShop(t)
 	c.apply(daemonSet("cilium"), definition("cilium.io", "v2", "CiliumNode", "ciliumnodes"),
-		`{apiVersion: v1, kind: ConfigMap, metadata: {name: cilium-config, namespace: kube-system}, data: {policy-cidr-match-mode: nodes}}`,
+		ciliumConfig("policy-cidr-match-mode: nodes"),
 		ingress("db", "{podSelector: {matchLabels: {statefulset.kubernetes.io/pod-name: web-0}}}, {ipBlock: {cidr: 0.0.0.0/0}}"))
 	c.apply(`{apiVersion: cilium.io/v2, kind: CiliumNode, metadata: {name: n2}, spec: {addresses: [{type: CiliumInternalIP, ip: 10.1.0.99}]}}`)
 	c.apply(ingress("web", fromAPI))
@@ -101,4 +102,47 @@ func TestCiliumsSettingsCount(t *testing.T) {
 	c.kubectl("-n", "kube-system", "patch", "configmap", "cilium-config", "-p", `{"data": {"enable-policy": "always"}}`)
 	c.says("status", "enable-policy=always")
 	c.why("shop/web", "203.0.113.1", "denied ", "!undecided")
+}
+
+func TestALocalRedirectIsFollowed(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(daemonSet("cilium"), ciliumConfig(`enable-local-redirect-policy: "true"`), redirectDefinition)
+	c.build(0, server, "pod $NS/cache n1 $NET.3", leaves("{to: [{podSelector: {matchLabels: {app: server}}}]}"))
+	c.record()
+	c.why("r0/client", "service:r0/server", "allowed ", "!undecided")
+	c.apply(placed(0, redirect("serviceMatcher: {serviceName: server, namespace: $NS}")))
+	c.why("r0/client", "service:r0/server", "denied since", "sends it to r0/cache", "argo", "CiliumLocalRedirectPolicy/r0", "!Undo",
+		"!already so")
+	c.why("r0/server", "service:r0/server", "undecided") // its node has no such pod
+	c.kubectl("-n", "r0", "delete", "ciliumlocalredirectpolicies", "--all")
+	c.why("r0/client", "service:r0/server", "allowed since")
+
+	c.apply(placed(0, redirect(`addressMatcher: {ip: 169.254.169.1, toPorts: [{port: "80", protocol: TCP}]}`)))
+	c.apply(placed(0, leaves("{to: [{podSelector: {matchLabels: {app: cache}}}], ports: [{port: 8080}]}")))
+	c.why("r0/client", "169.254.169.1", "allowed since", "sends it to r0/cache")
+	c.kubectl("-n", "kube-system", "patch", "configmap", "cilium-config", "-p", `{"data": {"enable-local-redirect-policy": "false"}}`)
+	c.why("r0/client", "169.254.169.1", "denied ", "!undecided")
+}
+
+func TestADNSCacheMayDecide(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	cache := daemonSetOf("node-local-dns", "image: x, args: [-localip, 169.254.20.10]")
+	cache = strings.Replace(cache, "containers", "hostNetwork: true, containers", 1)
+	c.apply(daemonSet("calico-node"), cache, service("kube-system/kube-dns", "10.96.0.10", "53, protocol: UDP", "53", "10.1.0.2"))
+	c.build(0, server)
+	c.record()
+	c.why("r0/client", "server.r0.svc.cluster.local", "allowed ", "!undecided")
+	c.apply(placed(0, leaves("{to: [{podSelector: {}}]}")))
+	c.why("r0/client", "server.r0.svc.cluster.local", "undecided", "169.254.20.10")
+}
+
+func TestAnUnreadPolicyIsADoubt(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	c.apply(daemonSet("cilium"), definition("cilium.io", "v2", "CiliumNetworkPolicy", "ciliumnetworkpolicies"))
+	c.build(0, cnp("endpointSelector: {}, ingress: [{fromTheFuture: [{}]}]"))
+	c.record()
+	c.why("r0/client", "r0/server", "undecided", "CiliumNetworkPolicy r0/")
 }

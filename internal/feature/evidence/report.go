@@ -333,6 +333,9 @@ func (s *Seen) addIncomplete(r *Report) {
 			f.Kind, f.Detail = finding.FlowsMissing, record.Problem
 		case slices.ContainsFunc(record.Gaps, isGap):
 			f.Kind = finding.FlowGaps
+			if node == recorded.Node && len(record.Groups) == 0 {
+				f.Kind = finding.NoHubble
+			}
 		case record.Truncated && r.Worked.Count == 0:
 			f.Kind = finding.FlowsTruncated
 		default:

@@ -99,6 +99,7 @@ var (
 	LastWorked        = define("last-worked", Evidence, wide, "One last worked at {time}, at {revisions}.")
 	NoRecord          = define("no-record", Evidence, always, "There is no evidence: no flow record was read.")
 	NoFlows           = define("no-flows", Evidence, always, "There is no evidence: no such connection is recorded.")
+	NoHubble          = define("no-hubble", Evidence, always, "There is no evidence: the recorder lacks Hubble's flows of that time.")
 	NoFlowsForName    = define("no-flows-for-name", Evidence, always,
 		"There is no evidence: without a DNS rule, varve does not see the addresses of the name. Ask about an address.")
 	FlowsMissing   = define("flows-missing", Evidence, kept, "The flows of node {nodes} are missing[: {detail}].")

@@ -59,15 +59,19 @@ func prefersAllow(all []*Finding) bool {
 func isSaidBetter(f *Finding, all []*Finding) bool {
 	switch f.Kind {
 	case Allowed:
-		return First(all, AllowedBy) != nil || len(In(all, Lookup, Failure)) > 0
+		return First(all, AllowedBy, EnforcesNothing, OwnPolicies) != nil || len(In(all, Lookup, Failure)) > 0
 	case AllowedBy:
 		return len(In(all, Failure)) > 0
 	case Denied, AlsoDenied:
 		return slices.ContainsFunc(all, func(miss *Finding) bool { return IsMiss(miss) && miss.Direction == f.Direction })
 	case FlowsMissing:
 		return First(all, NoRecord) != nil
+	case NoFlows:
+		return First(all, NoHubble) != nil
 	case NoFlowsForName:
-		return len(In(all, Failure)) > 0
+		return len(In(all, Failure)) > 0 || First(all, NoHubble) != nil
+	case OnlyInside, NotAnnounced:
+		return First(all, UnseenRoutes) != nil
 	case LookupNeeded:
 		return First(all, LookupFails) != nil
 	case Undeclared:

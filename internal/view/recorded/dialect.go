@@ -1,6 +1,7 @@
 package recorded
 
 import (
+	"net/netip"
 	"regexp"
 	"strings"
 )
@@ -40,6 +41,12 @@ type Dialect struct {
 	// HidesLocalClients says that a client outside gets the node's address even if its backend is on that node.
 	HidesLocalClients Fact `json:"hidesLocalClients,omitempty"`
 
+	// kube-proxy gives a node's address to all clients of Services, or to those outside some ranges.
+	MasqueradesAll     bool           `json:"masqueradesAll,omitempty"`
+	MasqueradesOutside []netip.Prefix `json:"masqueradesOutside,omitempty"`
+	// DNSCache is the address of NodeLocal DNSCache. Only the kubelet knows whether pods ask there.
+	DNSCache netip.Addr `json:"dnsCache,omitzero"`
+
 	// IgnoredKinds are kinds of policies that it does not enforce.
 	IgnoredKinds []string `json:"ignoredKinds,omitempty"`
 
@@ -50,6 +57,8 @@ type Dialect struct {
 	NoHostFirewall bool     `json:"noHostFirewall,omitempty"`
 	JudgesOwnNode  bool     `json:"judgesOwnNode,omitempty"`
 	Labels         []string `json:"labels,omitempty"`
+	// Minor is that of its version; 0 if its image names none.
+	Minor int `json:"minor,omitempty"`
 }
 
 // String returns the line of `varve status`.

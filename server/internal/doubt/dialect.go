@@ -65,11 +65,58 @@ func (r reading) doubt() *finding.Finding {
 		return &finding.Finding{Kind: finding.UnreadSettings, Name: r.Name, Detail: "with allow-localhost=policy, it judges a pod's own node"}
 	}
 	for _, p := range r.policies() {
+		if r.Minor > 0 && r.Minor < selectsNamespacesSince && r.selectsNamespaces(p.Policy) {
+			return &finding.Finding{Kind: finding.UnreadSettings, Name: r.Name, Detail: "before 1.16, it may not select by a namespace's labels"}
+		}
 		if kind := r.differenceIn(p.Policy, fromNode); kind != "" {
 			return &finding.Finding{Kind: kind, Denying: finding.Strings(p.Policy.Ref), Subject: r.peer.String()}
 		}
 	}
 	return nil
+}
+
+// The versions of Cilium since which it reads a CiliumNetworkPolicy as varve does, and leaves out the labels of StatefulSets.
+const (
+	selectsNamespacesSince = 16
+	leavesOutPodNameSince  = 15
+)
+
+// selectsNamespaces reports whether a CiliumNetworkPolicy selects a peer by the labels of its namespace.
+func (r reading) selectsNamespaces(p *policy.Policy) bool {
+	return p.Ref.Kind == policy.KindCiliumNetworkPolicy && r.hasPeer(p, func(peer policy.Peer) bool {
+		return peer.Selector != nil && slices.ContainsFunc(peer.Selector.PB().GetRequirements(), func(x *eventpb.Requirement) bool {
+			return strings.Contains(x.Key, "io.cilium.k8s.namespace.labels.")
+		})
+	})
+}
+
+// hostPod returns a finding if a rule seems to select a pod in the host's network, and the CNI does not; else nil.
+func (r reading) hostPod() *finding.Finding {
+	node := r.node()
+	if node == nil || r.side.Allowed || r.SelectsHostPods != recorded.No {
+		return nil
+	}
+	for _, p := range r.policies() {
+		if r.hasPeer(p.Policy, func(peer policy.Peer) bool { return r.selectsHost(peer.Selector, node) }) {
+			return &finding.Finding{Kind: finding.HostPod, Denying: finding.Strings(p.Policy.Ref), Name: r.Name}
+		}
+	}
+	return nil
+}
+
+// meant returns the policies that decide the side. After a denial, the others of the subject's namespace follow.
+func (r reading) meant() []*fsm.Policy {
+	all := r.policies()
+	subject := map[policy.Direction]*fsm.Endpoint{policy.Egress: r.answer.From.Endpoint, policy.Ingress: r.answer.To.Endpoint}[r.direction]
+	if subject == nil || r.side.Allowed || r.Name != recorded.Cilium {
+		return all
+	}
+	for p := range r.view.Policies() {
+		if p.Policy.Ref.Namespace == subject.Ref.Namespace {
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
 // differenceIn returns the kind of the doubt about a NetworkPolicy, or "".
@@ -141,9 +188,10 @@ func (r reading) selectsHost(s *policy.Selector, node *fsm.Node) bool {
 // That is a doubt unless Cilium is known to run.
 func (r reading) ignoredLabel() *finding.Finding {
 	filter, err := r.LabelFilter()
-	for _, p := range r.policies() {
+	isOld := r.Minor > 0 && r.Minor < leavesOutPodNameSince
+	for _, p := range r.meant() {
 		kind := finding.IgnoredLabel
-		if r.Name != recorded.Cilium {
+		if r.Name != recorded.Cilium || isOld {
 			kind = finding.DifferInLabels
 		}
 		ofCilium := p.Policy.Ref.Kind == policy.KindCiliumNetworkPolicy || p.Policy.Ref.Kind == policy.KindCiliumClusterwideNetworkPolicy
@@ -183,42 +231,4 @@ func (r reading) selectedKeys(p *fsm.Policy) (keys []string) {
 		return false
 	})
 	return keys
-}
-
-// hiddenClient returns a finding if a client outside gets another verdict when a node gives it its own address; else nil.
-func hiddenClient(view fsm.View, d *recorded.Dialect, a *verdict.Answer) *finding.Finding {
-	_, fromNode := view.NodeWithAddress(a.From.Addr)
-	fromInside := a.From.Endpoint != nil || a.From.Node != nil || fromNode
-	if a.Service == nil || fromInside {
-		return nil
-	}
-	if x, ok := view.Service(a.Service.Ref); ok && x.Set.ExternalLocal {
-		return nil
-	}
-	tables := verdict.Projected(view)
-	for _, b := range a.Service.Backends {
-		if b.To.Endpoint == nil {
-			continue
-		}
-		for _, n := range entryNodes(view, d, b.To.Endpoint.Node) {
-			hidden, err := verdict.Reach(view, tables, verdict.Question{From: verdict.Party{Node: n}, To: b.To, Protocol: b.Protocol, Port: b.Port})
-			if err != nil || hidden.Ingress.Allowed != b.Ingress.Allowed {
-				return &finding.Finding{Kind: finding.DifferInSNAT}
-			}
-		}
-	}
-	return nil
-}
-
-// entryNodes returns one node of each kind that may hide a client of a backend on some node.
-func entryNodes(view fsm.View, d *recorded.Dialect, backends string) (entries []*fsm.Node) {
-	if own, ok := view.Node(backends); ok && d.HidesLocalClients != recorded.No {
-		entries = append(entries, own)
-	}
-	for n := range view.Nodes() {
-		if n.Name != backends && !n.Left && len(n.Addresses) > 0 {
-			return append(entries, n)
-		}
-	}
-	return entries
 }

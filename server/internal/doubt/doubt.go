@@ -44,15 +44,17 @@ func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) 
 	if d.Unread != "" {
 		return append(all, &finding.Finding{Kind: finding.UnreadSettings, Name: d.Name, Detail: d.Unread})
 	}
-	why := hiddenClient(view, d, a)
+	why := otherPath(view, d, a)
 	var label *finding.Finding
 	for _, b := range answers {
 		for _, r := range readingsOf(view, d, b) {
-			why, label = cmp.Or(why, r.doubt()), cmp.Or(label, r.ignoredLabel())
+			why, label = cmp.Or(why, r.doubt()), cmp.Or(label, r.hostPod(), r.ignoredLabel())
 		}
 	}
 	return append(all, cmp.Or(why, label))
 }
+
+const dnsPort = 53
 
 // clusterDNS is the Service at which pods look up names.
 var clusterDNS = fsm.ServiceRef{Namespace: "kube-system", Name: "kube-dns"}
@@ -61,8 +63,7 @@ var clusterDNS = fsm.ServiceRef{Namespace: "kube-system", Name: "kube-dns"}
 func withRelated(view fsm.View, a *verdict.Answer) []*verdict.Answer {
 	all := []*verdict.Answer{a}
 	if a.Name != nil && a.From.Endpoint != nil {
-		const dnsPort = 53
-		q := verdict.Question{From: a.From, To: verdict.Party{Service: clusterDNS}, Protocol: policy.ProtoUDP, Port: dnsPort}
+		q := verdict.Question{From: a.From, To: verdict.Party{Service: clusterDNS}, Protocol: policy.ProtoUDP, Port: dnsPort, Lookups: a.Lookups}
 		if query, err := verdict.Reach(view, verdict.Projected(view), q); err == nil { // the cluster may lack that Service
 			all = append(all, query)
 		}
@@ -187,7 +188,7 @@ func Near(ctx context.Context, p *past.Past, view fsm.View, matters func(namespa
 	named := map[string]bool{}
 	for n := range recorded.ForeignPolicies(view) {
 		isNew := !n.Deleted && !named[n.Namespace]
-		if isNew && n.Kind != localRedirect && matters(n.Namespace) {
+		if isNew && n.Kind != recorded.LocalRedirect && matters(n.Namespace) {
 			named[n.Namespace] = true
 			all = append(all, &finding.Finding{Kind: finding.Unjudged, Detail: n.String(), Found: []string{n.Namespace}})
 		}

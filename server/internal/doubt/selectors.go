@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/verdict"
 )
@@ -17,6 +18,8 @@ type foreignSpec struct {
 	Selector          any `json:"selector"`
 	NamespaceSelector any `json:"namespaceSelector"`
 	PodSelector       any `json:"podSelector"`
+	// Types are the directions in which a policy of Calico applies.
+	Types []string `json:"types"`
 	// These make a policy of Calico apply to what a node forwards.
 	ApplyOnForward bool `json:"applyOnForward"`
 	// AppliedTo is Antrea's. Without it, the rules have it.
@@ -33,19 +36,20 @@ type foreignSpec struct {
 	} `json:"redirectFrontend"`
 }
 
-const localRedirect = "CiliumLocalRedirectPolicy"
-
 // isInReach is false for a policy of a namespace that neither end is in.
 func isInReach(ref recorded.ForeignRef, a *verdict.Answer) bool {
 	isIn := func(p verdict.Party) bool { return p.Endpoint != nil && p.Endpoint.Ref.Namespace == ref.Namespace }
-	reachesAll := ref.Namespace == "" || ref.Kind == localRedirect
+	reachesAll := ref.Namespace == "" || ref.Kind == recorded.LocalRedirect
 	return reachesAll || isIn(a.From) || isIn(a.To)
 }
 
 func (s *foreignSpec) mayApply(view fsm.View, ref recorded.ForeignRef, a *verdict.Answer) bool {
 	betweenPods := a.From.Endpoint != nil && (a.To.Endpoint != nil || a.Service != nil) // the backends are asked too
 	switch ref.Kind {
-	case localRedirect:
+	case recorded.LocalRedirect:
+		if finding.First(a.Assumptions, finding.Redirected) != nil { // the answer has followed it
+			return false
+		}
 		service := fsm.ServiceRef{Namespace: s.RedirectFrontend.Service.Namespace, Name: s.RedirectFrontend.Service.Name}
 		return (a.Service != nil && a.Service.Ref == service) || a.To.Addr.String() == s.RedirectFrontend.Address.IP
 	case "HostEndpoint":
@@ -54,7 +58,12 @@ func (s *foreignSpec) mayApply(view fsm.View, ref recorded.ForeignRef, a *verdic
 		return !betweenPods && a.From.Endpoint != nil && a.From.Endpoint.Ref.Namespace == ref.Namespace
 	}
 	mayHaveNode := ref.Namespace == "" && !betweenPods && !s.selectsOnlyPods(ref)
-	ends := []*fsm.Endpoint{a.From.Endpoint, a.To.Endpoint}
+	var ends []*fsm.Endpoint
+	for direction, e := range map[string]*fsm.Endpoint{"Egress": a.From.Endpoint, "Ingress": a.To.Endpoint} {
+		if len(s.Types) == 0 || slices.Contains(s.Types, direction) {
+			ends = append(ends, e)
+		}
+	}
 	return s.ApplyOnForward || mayHaveNode || slices.ContainsFunc(ends, func(e *fsm.Endpoint) bool {
 		inScope := e != nil && (ref.Namespace == "" || ref.Namespace == e.Ref.Namespace)
 		return inScope && s.maySelect(view, e)

@@ -18,7 +18,8 @@ rules:
 - {verbs: [list, watch], apiGroups: [policy.networking.k8s.io], resources: [clusternetworkpolicies, adminnetworkpolicies, baselineadminnetworkpolicies]}
 # These show which CNI runs, and with which settings.
 - {verbs: [list], apiGroups: [apps], resources: [daemonsets]}
-- {verbs: [list], apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config]}
+- {verbs: [list], apiGroups: [""], resources: [configmaps], resourceNames: [cilium-config, kube-proxy]}
+- {verbs: [list], apiGroups: [cilium.io], resources: [ciliumnodeconfigs]}
 - {verbs: [list, watch], apiGroups: [cilium.io], resources: [ciliumnodes, ciliumlocalredirectpolicies]}
 # Verdicts are undecided where a policy of another CNI may apply.
 - {verbs: [list, watch], apiGroups: [crd.projectcalico.org, projectcalico.org], resources: [networkpolicies, globalnetworkpolicies, hostendpoints]}
