@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/portal"
 	"github.com/varve-net/varve/agent/internal/status"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/server"
 )
 
@@ -81,6 +82,7 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 		Checks:       status.InOrder(n.parts.Checks()),
 		Logger:       n.Logger,
 		Members:      c.Membership,
+		Admit:        upgrade.Admit,
 		Authority:    c.Admitter.Authority,
 		Voters:       n.peers.Addresses,
 		Worker:       n.Worker,

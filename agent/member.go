@@ -156,6 +156,9 @@ func (n node) openMembership(o *observers, peerAddress string, rows map[string]i
 	}
 	c := new(membership)
 	c.reporter = &member.Reporter{Peers: n.peers, Admitter: gate, Coordinator: coordinator, Clock: &n.clock, Heads: heads, StateDir: n.StateDir, Timers: n.Timers, Logger: n.Logger}
+	if !n.Worker {
+		c.reporter.Names = n.CertificateNames
+	}
 	if n.source != nil {
 		c.reporter.OnLeaderRevision = n.source.Expect
 	} else {

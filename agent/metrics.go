@@ -69,6 +69,7 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 	}
 	s.BGP, s.AboutOthers = e.bgp.Sessions, append(s.AboutOthers, bgp.CheckName)
 	s.NAT, s.AboutOthers = e.nat.Use, append(s.AboutOthers, nat.CheckName) // any client can cause pressure
+	s.Upgrade = func() (bool, int64, int) { return n.upgradeMetrics(c) }
 	o.addSources(&s)
 	if n.Archive != "" {
 		s.AboutOthers = append(s.AboutOthers, checkArchive, checkParquet)

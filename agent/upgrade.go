@@ -2,8 +2,10 @@ package agent
 
 import (
 	"context"
+	"strings"
 	"time"
 
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/upgrades"
 	"github.com/varve-net/varve/cluster/member"
@@ -36,15 +38,37 @@ func (n node) followUpgrade(c *membership) part.Part {
 		view := n.log.View()
 		status := upgrade.Of(view, n.Version)
 		text := upgrades.Describe(status, c.UpgradeEndsNS(), time.Now(), n.UpgradeFinish)
-		if view.FinishedUpgrade().Revision == 0 && n.HasUpgradeFlags() {
-			text += "; but " + status.Previous + " refuses the flags and keys upgrade-finish*: give them as environment variables"
+		if !status.Unfinished {
+			return text, nil
+		}
+		if keys := n.refusedKeys(); len(keys) > 0 {
+			text += "; but " + status.Previous + " refuses the flags and keys " + strings.Join(keys, ", ") + ": give them as environment variables"
+		}
+		if names := c.OldFollowers.Names(); len(names) > 0 {
+			text += "; the finish ends a `varve log follow` of " + strings.Join(names, ", ") + ": upgrade it first"
 		}
 		return text, nil
+	}
+	if keys := n.refusedKeys(); len(keys) > 0 && upgrade.Of(n.log.View(), n.Version).Unfinished {
+		n.Logger.Warn("the previous release would not start with these settings; give them as environment variables", "keys", keys)
 	}
 	if !n.votes {
 		return part.Status("upgrade", check)
 	}
 	return part.Task(finisher.Run, part.Check{Name: "upgrade", Run: check})
+}
+
+// refusedKeys returns the settings that would stay after a rollback, and stop the agent. Helm puts the previous flags back.
+func (n node) refusedKeys() []string {
+	if n.Orchestrator != nil {
+		return nil
+	}
+	return upgrades.RefusedKeys(n.log.View(), config.Keys(&n.Config))
+}
+
+// upgradeMetrics returns what a scrape says about the upgrade.
+func (n node) upgradeMetrics(c *membership) (unfinished bool, endsNS int64, oldFollowers int) {
+	return upgrade.Of(n.log.View(), n.Version).Unfinished, c.UpgradeEndsNS(), len(c.OldFollowers.Names())
 }
 
 func (n node) upgradeWait() time.Duration {

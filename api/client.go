@@ -140,7 +140,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		return nil, err
 	}
 	h, url, c := &http.Client{Transport: at.transport}, at.url, append(at.options, o.connect...)
-	log := varvev1connect.NewLogServiceClient(h, url, c...)
+	log := varvev1connect.NewLogServiceClient(h, url, connect.WithClientOptions(c...), connect.WithInterceptors(withVocabulary{}))
 	shared := &sharedLog{LogServiceClient: log, session: newSession(log), unary: o.unary}
 	shared.session.disabled = o.noSession
 	if at.servers != nil {

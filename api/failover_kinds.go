@@ -57,9 +57,7 @@ var callKinds = map[string]callKind{
 	varvev1connect.EndpointServiceSetLabelsProcedure:      changesOnce,
 	varvev1connect.LogServiceAppendStreamProcedure:        changesOnce, // an Appender sends its groups again by itself
 	varvev1connect.ServiceServiceExportProcedure:          changesOnce,
-	varvev1connect.SnapshotServiceRestoreAtProcedure:      changesOnce,
-	varvev1connect.SnapshotServiceRestoreProcedure:        changesOnce,
-	varvev1connect.SnapshotServiceRevertProcedure:         changesOnce,
+	varvev1connect.SnapshotServiceRestoreProcedure:        changesOnce, // the client keeps no copy of the file
 
 	varvev1connect.ClusterServiceHandOverProcedure:  changesNode,
 	varvev1connect.EndpointServiceAddProcedure:      changesNode,

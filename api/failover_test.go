@@ -33,8 +33,8 @@ func (f *farm) write() error {
 	return err
 }
 
-func (f *farm) revert() error {
-	_, err := f.client.Snapshots.Revert(f.Context(), connect.NewRequest(&varvev1.RevertRequest{Revision: 7}))
+func (f *farm) removeNode() error {
+	_, err := f.client.Cluster.RemoveNode(f.Context(), connect.NewRequest(&varvev1.RemoveNodeRequest{}))
 	return err
 }
 
@@ -112,6 +112,9 @@ func TestALostAnswerNeverDoublesAWrite(t *testing.T) {
 				if connect.CodeOf(err) != connect.CodeInvalidArgument {
 					t.Errorf("got %v, want a refusal", err)
 				}
+			case m.IsStreamingClient():
+				f.wantCalls(1, 0, 0)
+				f.wantFailure(err, true, f.nodes[0])
 			case m.Input().Fields().ByName("request_id") != nil || m.procedure() == varvev1connect.LogServiceAppendProcedure:
 				must(t, err)
 				f.wantCalls(1, 1, 0)
@@ -173,7 +176,7 @@ func TestABrokenServerIsSkipped(t *testing.T) {
 			t.Parallel()
 			f := newFarm(t, 2, api.WithShortTimes(300*time.Millisecond))
 			breakIt(f.nodes[0])
-			must(t, f.revert())
+			must(t, f.removeNode())
 			f.nodes[0].leaderless.Store(false)
 			must(t, f.read())
 			f.wantCalls(0, 2, 0)
@@ -199,7 +202,7 @@ func TestAWriteWithoutAnIDChecksItsConnection(t *testing.T) {
 	must(t, f.read())
 	used := slices.IndexFunc(f.nodes, func(n *farmNode) bool { return len(n.calls()) > 0 })
 	f.nodes[used].frozen.Store(true)
-	must(t, f.revert())
+	must(t, f.removeNode())
 	f.wantCalls(1, 1, 0)
 }
 
@@ -209,7 +212,7 @@ func TestOnlyAnUnchangedClusterGetsAWriteWithoutAnIDAgain(t *testing.T) {
 	unchanged.Meta().Set(socket.UnchangedHeader, "true")
 	f.nodes[0].failWith(unchanged)
 	f.nodes[1].failWith(connect.NewError(connect.CodeUnavailable, errors.New("the leader has changed")))
-	f.wantFailure(f.revert(), true, f.nodes[0], f.nodes[1])
+	f.wantFailure(f.removeNode(), true, f.nodes[0], f.nodes[1])
 	f.wantCalls(1, 1, 0)
 }
 

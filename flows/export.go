@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
+	"path/filepath"
 )
 
 // FileName returns the name of the file whose first block begins at a time.
@@ -60,6 +62,28 @@ func (s *Store) Export(ctx context.Context, fromNS, toNS int64, to io.Writer) er
 	}
 	if all.pending != nil && toNS >= all.pending.fromNS {
 		return write(all.pending)
+	}
+	return nil
+}
+
+// SummaryFiles calls fn with the name and the content of each file of summaries.
+func (s *Store) SummaryFiles(fn func(name string, content *io.SectionReader) error) error {
+	all := s.snapshot().summaries
+	for i := range all {
+		f, err := os.Open(all[i].path)
+		if errors.Is(err, fs.ErrNotExist) { // retention has deleted it
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		info, err := f.Stat()
+		if err == nil { // a merge may have made it shorter
+			err = fn(filepath.Base(all[i].path), io.NewSectionReader(f, 0, min(info.Size(), all[i].end)))
+		}
+		if err := errors.Join(err, f.Close()); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -167,7 +167,7 @@ func newWindow(fromNS, toNS int64, flow func(*Flow) error, gap func(Gap) error) 
 	if gap == nil {
 		gap = func(Gap) error { return nil }
 	}
-	return &window{fromNS: fromNS, toNS: toNS, seenTo: fromNS, flow: flow, gap: gap}
+	return &window{fromNS: fromNS, toNS: toNS, seenTo: fromNS, flow: flow, gap: gap, periods: map[[2]int64]bool{}}
 }
 
 // window reads blocks in their order and reports the flows and gaps of a period.
@@ -181,6 +181,7 @@ type window struct {
 	gap          func(Gap) error
 	withLate     bool
 	client       func(pod string) bool // nil: all
+	periods      map[[2]int64]bool     // of the reported blocks
 }
 
 func (w *window) block(b *block) error {
@@ -190,6 +191,12 @@ func (w *window) block(b *block) error {
 		}
 		return nil
 	}
+	// A file that was put back may repeat blocks that retention has moved. A clock that went back gives other bounds.
+	period := [2]int64{b.fromNS, b.toNS}
+	if w.periods[period] {
+		return nil
+	}
+	w.periods[period] = b.fromNS < b.toNS
 	w.endsStopped = nil
 	stopped := w.restartsWith(b)
 	w.previous = &block{toNS: b.toNS, ending: b.ending}

@@ -67,7 +67,16 @@ func (w *window) readAll(ctx context.Context, snap snapshot, fast bool) error {
 		}
 		return err
 	}
+	var reported piece
 	err := eachBlock(ctx, snap.summaries, piece{}, sinceNS, w.toNS, &damage, func(b *block, _ piece) error {
+		if len(b.pieces) > 0 {
+			first := b.pieces[0]
+			repeats := first.segment < reported.segment || (first.segment == reported.segment && first.from < reported.to)
+			if repeats && b.fromNS < w.seenTo { // a file was put back, after its details had been summed up again
+				return fill(b.toNS)
+			}
+			reported = b.pieces[len(b.pieces)-1]
+		}
 		if err := fill(b.fromNS); err != nil {
 			return err
 		}

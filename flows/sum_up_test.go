@@ -312,3 +312,62 @@ func TestInvalidTextCostsNoBlock(t *testing.T) {
 		t.Errorf("%v, %v", got, gaps)
 	}
 }
+
+// Somebody puts back the files that a copy of the folder has, and the folder no longer does.
+func TestAFileThatIsPutBackCountsOnce(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []string{"*.none", "*.summary"} {
+		dir, copied, c := t.TempDir(), t.TempDir(), &clock{hour}
+		s := openStore(t, dir, c, summing(128<<10))
+		want := map[string]uint64{}
+		for step := range 400 {
+			for pod := range 30 {
+				f := s.call("web", pod)
+				f.SrcName, f.Port = []string{f.SrcName, "shop/noisy"}[min(1, pod%4)], uint16(pod)
+				want[Workload(f.SrcName)]++
+				s.Observe(f, 0)
+			}
+			s.pass(20 * time.Second)
+			s.write(step%100 == 99)
+			if step%100 == 99 {
+				putMissing(s, dir, copied)
+			}
+			if step == 299 {
+				names, _ := filepath.Glob(filepath.Join(dir, lost))
+				for _, name := range names {
+					s.must(os.Remove(name))
+				}
+				s = openStore(t, dir, c, summing(128<<10))
+			}
+		}
+		putMissing(s, copied, dir)
+		s = openStore(t, dir, c, summing(0))
+		for _, fast := range []bool{false, true} {
+			if got, _ := s.totals(hour, fast); got["shop/web"] > want["shop/web"] || got["shop/web"] < want["shop/web"]/2 {
+				t.Errorf("without %s, fast %t: %v, want %v", lost, fast, got, want)
+			}
+		}
+		var details uint64
+		s.must(s.Read(t.Context(), hour, c.ns, func(f *Flow) error {
+			if f.SrcName == "shop/web-0" && f.LastNS > c.ns-hour {
+				details += f.Count
+			}
+			return nil
+		}, nil))
+		if details > 180 {
+			t.Errorf("without %s: the details of 180 steps have %d connections of one pod", lost, details)
+		}
+	}
+}
+
+func putMissing(s *testStore, from, to string) {
+	entries, err := os.ReadDir(from)
+	s.must(err)
+	for _, e := range entries {
+		content, err := os.ReadFile(filepath.Join(from, e.Name()))
+		s.must(err)
+		if _, err := os.Stat(filepath.Join(to, e.Name())); err != nil {
+			s.must(os.WriteFile(filepath.Join(to, e.Name()), content, 0o600))
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"hash"
@@ -67,6 +68,33 @@ func (t *tables) setsOf(stream string) []string {
 		return x.sets
 	}
 	return nil
+}
+
+// SetDigest returns the digest of the objects in a set, for [eventpb.Applied].
+func (v View) SetDigest(set string) []byte { return v.tables().setDigest(set) }
+
+func (t *tables) setDigest(set string) []byte {
+	sum := sha256.New()
+	for x := range all(t.members) {
+		if !slices.Contains(x.sets, set) {
+			continue
+		}
+		sum.Write(appendString(nil, x.stream))
+		for _, table := range tableList {
+			if table.HasObjects() {
+				sum.Write(ObjectDigest(writtenPart(table.objects.find(t, x.stream))))
+			}
+		}
+	}
+	return sum.Sum(nil)
+}
+
+// writtenPart leaves out the addresses that a Service gets by itself. o may be nil.
+func writtenPart(o *eventpb.Object) *eventpb.Object {
+	if o.GetService() == nil {
+		return o
+	}
+	return &eventpb.Object{Value: &eventpb.Object_Service{Service: &eventpb.ServiceObject{Set: o.GetService().Set}}}
 }
 
 func (s *State) setMembership(stream string, sets []string) {

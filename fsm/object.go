@@ -133,6 +133,9 @@ func (s *State) objectsRestored(c *change, r *eventpb.ObjectsRestored) error {
 		if err := cmp.Or(setname.Check(r.Applied.Set), setname.CheckCommit(r.Applied.Commit)); err != nil {
 			return fmt.Errorf("applied: %w", err)
 		}
+		if len(r.Applied.Replaces) > 0 && !c.folded && !bytes.Equal(r.Applied.Replaces, s.setDigest(r.Applied.Set)) {
+			return fmt.Errorf("the set %s has changed in the meantime, as by another apply; run the command again", r.Applied.Set)
+		}
 	}
 	var list []*eventpb.Object
 	for _, p := range parts {
@@ -206,6 +209,20 @@ func (s *State) restoreSteps(c *change, list []*eventpb.Object) ([]restoreStep, 
 	}
 	slices.SortStableFunc(steps, func(a, b restoreStep) int { return cmp.Compare(a.rank(), b.rank()) })
 	return steps, nil
+}
+
+// KeepsValue reports whether an object of a restore would leave its row as it is.
+func (v View) KeepsValue(o *eventpb.Object) bool {
+	now := v.Object(o.Kind, o.Stream)
+	return changesOnlySets(now, o) || (now == nil && o.Value == nil)
+}
+
+// StagedObjects returns those of the restore that is under way. Never write to them.
+func (v View) StagedObjects() (objects []*eventpb.Object) {
+	for p := range all(v.tables().parts) {
+		objects = append(objects, p.set.Objects...)
+	}
+	return objects
 }
 
 func changesOnlySets(now, next *eventpb.Object) bool {

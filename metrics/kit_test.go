@@ -98,6 +98,7 @@ func (k *kit) attach() {
 		Health:          func() map[string]error { return map[string]error{"projection": k.health, "log": nil} },
 		ArchiveBehind:   func() time.Duration { return 0 },
 		JetStreamBehind: func() time.Duration { return 0 },
+		Upgrade:         func() (bool, int64, int) { return true, 1, 0 },
 		Overuses: func() []dataplane.Overuse {
 			return []dataplane.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
 		},

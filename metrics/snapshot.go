@@ -79,6 +79,8 @@ type Sources struct {
 	ArchiveBehind func() time.Duration
 	// JetStreamBehind returns the age of the oldest event that JetStream lacks; nil if the node watches no stream.
 	JetStreamBehind func() time.Duration
+	// Upgrade describes the cluster's upgrade. endsNS is positive if the leader has said when it finishes it.
+	Upgrade func() (unfinished bool, endsNS int64, oldFollowers int)
 }
 
 // Ready marks the agent as started. From now on, scrapes read their gauges from s, and /healthz
@@ -160,6 +162,9 @@ var (
 	descClockBehind     = desc("log_clock_behind_seconds", "Seconds by which the node's clock is behind the time of the log's last event. New events have the time of the last one, until the clock has caught up or the leader has set the log's time back.")
 	descOveruse         = desc("endpoint_share_used", "How much of its share of a common resource an endpoint uses; 1 is all. Only for endpoints that have used up their share.", "endpoint", "of")
 	descArchiveBehind   = desc("archive_behind_seconds", "Age of the oldest event that this voter has not seen in the archive; 0 if there is none.")
+	descUnfinished      = desc("upgrade_unfinished", "1 while the previous release can take over again, and new features wait; else 0.")
+	descUpgradeEnds     = desc("upgrade_finish_timestamp_seconds", "When the leader finishes the upgrade. Absent if it has not said so.")
+	descOldFollowers    = desc("upgrade_old_followers", "Programs of another release that follow the whole log at this node, during an upgrade.")
 	descJetStreamBehind = desc("jetstream_behind_seconds", "Age of the oldest event that this voter has not seen in JetStream; 0 if there is none.")
 	descFindings        = desc("kubernetes_findings", "Objects of Kubernetes that do not do what they say. Only the node that follows Kubernetes counts them; the others have 0.", "problem")
 	descHistoryFirst    = desc("log_history_first_revision", "Oldest revision in the history.")
@@ -175,6 +180,7 @@ func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 		descOwned, descOwnerless, descNATPorts,
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
 		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind, descJetStreamBehind, descFindings,
+		descUnfinished, descUpgradeEnds, descOldFollowers,
 		descBGPSession, descBGPBFD, descBGPAdvertised, descBGPReceived,
 		descPoolAvailable, descPoolUsed, descUnsatisfied, descCertificateExpiry,
 	} {
@@ -217,6 +223,16 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 			holds = 0
 		}
 		gauge(descHealth, holds, check)
+	}
+	if src.Upgrade != nil {
+		unfinished, endsNS, followers := src.Upgrade()
+		gauge(descUnfinished, map[bool]float64{true: 1}[unfinished])
+		if unfinished {
+			gauge(descOldFollowers, float64(followers))
+		}
+		if unfinished && endsNS > 0 {
+			gauge(descUpgradeEnds, float64(endsNS/int64(time.Second)))
+		}
 	}
 	if src.JetStreamBehind != nil {
 		gauge(descJetStreamBehind, src.JetStreamBehind().Seconds())

@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -172,5 +173,50 @@ func TestApplyLeavesKubernetesItsObjects(t *testing.T) {
 	listed, err := k.Objects.List(t.Context(), connect.NewRequest(new(varvev1.ListObjectsRequest)))
 	if err != nil || len(listed.Msg.Objects) != 1 || listed.Msg.OfKubernetes != 1 {
 		t.Error(listed, err)
+	}
+}
+
+func TestAnUnfinishedApplyBlocksNoRevert(t *testing.T) {
+	t.Parallel()
+	k := newKit(t)
+	revision := applyWith(t, k.Client, folderOf(guardIn("shop"))).Revision
+	part := fsm.ObjectEvents(&eventpb.ObjectsRestored{Restore: "dead", Objects: slices.Collect(k.log.View().Objects())}, 1)[0]
+	part.Stream, part.Actor = "restore/dead", &eventpb.Actor{Role: eventpb.Role_ROLE_RESTORER, Name: "n2"}
+	part.Origin = &eventpb.Origin{Cluster: testCluster, Node: "n2"}
+	if _, err := log.AppendOne(t.Context(), k.log, part); err != nil {
+		t.Fatal(err)
+	}
+	req := &varvev1.RevertRequest{Revision: revision, RequestId: "job-8"}
+	for range 2 {
+		restoredIs(t, restoredText(k.Snapshots.Revert(t.Context(), connect.NewRequest(req))), "deleted policy/cnp/shop/guard")
+		if k.newest() != revision+3 {
+			t.Errorf("the log is at %d, want the part, its end and one revert after %d", k.newest(), revision)
+		}
+	}
+	req.Alone = true
+	_, err := k.Snapshots.Revert(t.Context(), connect.NewRequest(req))
+	codeIs(t, err, connect.CodeAborted)
+}
+
+func TestARepeatOfARestoreWithoutChangesKeepsLaterOnes(t *testing.T) {
+	t.Parallel()
+	k := newKit(t)
+	req := &varvev1.RestoreAtRequest{At: fmt.Sprint(applyWith(t, k.Client, folderOf(guardIn("shop"))).Revision), RequestId: "job-9"}
+	for _, namespace := range []string{"bank", "later"} {
+		restoredIs(t, restoredText(k.Snapshots.RestoreAt(t.Context(), connect.NewRequest(req))), "")
+		applyWith(t, k.Client, folderOf(guardIn("shop"), guardIn(namespace)))
+	}
+}
+
+func TestARepeatedRestoreKeepsLaterChanges(t *testing.T) {
+	t.Parallel()
+	k := newKit(t)
+	req := &varvev1.RestoreAtRequest{At: fmt.Sprint(applyWith(t, k.Client, folderOf(guardIn("shop"))).Revision), RequestId: "job-9"}
+	for _, namespace := range []string{"bank", "later"} {
+		applyWith(t, k.Client, folderOf(guardIn("shop"), guardIn(namespace)))
+		restoredIs(t, restoredText(k.Snapshots.RestoreAt(t.Context(), connect.NewRequest(req))), "deleted policy/cnp/bank/guard")
+	}
+	if undo.ObjectOf(k.log.View(), "policy/cnp/later/guard") == nil {
+		t.Error("the repeat has restored again")
 	}
 }

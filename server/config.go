@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"
@@ -68,6 +69,8 @@ type Config struct {
 	Workloads endpoint.Workloads
 	// NodeRanges asks the orchestrator for the ranges of a node; nil: it gives none.
 	NodeRanges func(ctx context.Context, node string) ([]netip.Prefix, error)
+	// Admit returns an error if Log would refuse an event for an unfinished upgrade, so that a dry run fails too. It may be nil.
+	Admit func(fsm.View, *eventpb.Event) error
 	// Archive says that the server answers from an archive: the log does not change, there is no kernel, and "now"
 	// means the newest revision.
 	Archive bool

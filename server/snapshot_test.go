@@ -132,9 +132,7 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// If the state would refuse a restore, or another restore is running, it must be refused before anything is
-// recorded.
-func TestRestoreRehearses(t *testing.T) {
+func TestAnUnfinishedRestoreBlocksNoOther(t *testing.T) {
 	k := newKit(t)
 	k.applyPolicy(t, "p", "web")
 	file := k.save(t, "")
@@ -146,10 +144,9 @@ func TestRestoreRehearses(t *testing.T) {
 	if r, err := k.log.Append(t.Context(), parts[0]); err != nil || r[0].Outcome != log.OutcomeApplied {
 		t.Fatalf("%v, %v", r, err)
 	}
-	before, _ := k.log.Head()
-	_, err := k.restore(t, file, false)
-	if now, _ := k.log.Head(); err == nil || !strings.Contains(err.Error(), "restore elsewhere of node n2") || !strings.Contains(err.Error(), "nothing was changed") || now != before {
-		t.Errorf("%v, head %d, was %d", err, now, before)
+	done, err := k.restore(t, file, false)
+	if _, busy := k.log.View().Staging(); err != nil || len(done.Streams) != 1 || busy {
+		t.Errorf("%v, %v; the other is still staged: %v", done, err, busy)
 	}
 }
 

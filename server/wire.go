@@ -225,7 +225,7 @@ func (s *services) wireLog(c Config, p *shared) {
 		Guard:     p.guard,
 		Preflight: p.preflight,
 		Files:     p.files,
-		Staged:    &staged.Appender{Writer: p.writer, Logger: c.Logger},
+		Staged:    &staged.Appender{Writer: p.writer, Admit: c.Admit, Logger: c.Logger},
 	}
 }
 
@@ -253,7 +253,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		OtherNodes: c.OtherNodes,
 		States:     p.states,
 		Writer:     p.writer,
-		Staged:     &staged.Appender{Writer: p.writer, Logger: c.Logger},
+		Staged:     &staged.Appender{Writer: p.writer, Admit: c.Admit, Logger: c.Logger},
 		Preflight:  p.preflight,
 	}
 	s.rule = &ruleapi.Service{
@@ -398,6 +398,7 @@ func (s *services) wireCluster(c Config, p *shared) {
 	}
 	s.export = &meshapi.Exporter{Log: c.Log, Past: c.Past, Members: p.members, Logger: c.Logger}
 	s.cluster = &clusterapi.Service{
+		OtherNodes: c.OtherNodes,
 		Version:    c.Info.Version,
 		Cluster:    c.Cluster,
 		Node:       c.Node,

@@ -240,6 +240,18 @@ func (g *Admitter) claimName(ctx context.Context, name, id string, token *fsm.Cr
 
 // IssueCertificate issues a node's certificate. The error is ErrAskAgain if this voter lacks the key of a new CA.
 func (g *Admitter) IssueCertificate(id string, publicKey []byte, address string) ([]byte, error) {
+	return g.issue(id, publicKey, address, nil)
+}
+
+// Renew is like IssueCertificate, and adds some names. A node that may vote can get the CA's key anyway, so it is believed.
+func (g *Admitter) Renew(n *fsm.Node, publicKey []byte, names []string) ([]byte, error) {
+	if n.Worker {
+		names = nil
+	}
+	return g.issue(n.ServerID, publicKey, n.PeerAddress, names)
+}
+
+func (g *Admitter) issue(id string, publicKey []byte, address string, names []string) ([]byte, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, fmt.Errorf("address of server %s: %w", id, err)
@@ -247,7 +259,7 @@ func (g *Admitter) IssueCertificate(id string, publicKey []byte, address string)
 	if err := g.CanIssue(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrAskAgain, err)
 	}
-	return g.Authority.Issue(publicKey, id, []string{host}, certificateLife)
+	return g.Authority.Issue(publicKey, id, append([]string{host}, names...), certificateLife)
 }
 
 // NewCluster writes the credentials of a new cluster's first node to a file. If there is no certificate

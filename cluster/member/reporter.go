@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -60,6 +61,10 @@ func setVotes(stateDir string, votes bool) error {
 // Reporter does the tasks of each node in a cluster: it reports to the leader, learns the voters' addresses,
 // renews its certificate, and changes its role if the leader tells it to.
 type Reporter struct {
+	// Names are further DNS names and addresses for this node's certificate.
+	Names         []string
+	askedForNames time.Time
+
 	Peers       *Peers
 	Admitter    *Admitter
 	Coordinator *Coordinator // nil: this node does not vote
@@ -147,7 +152,7 @@ func (d *Reporter) report(ctx context.Context, current func() Report) error {
 		return err
 	}
 	if key != nil {
-		m.PublicKey = key.Public()
+		m.PublicKey, m.CertificateNames = key.Public(), d.Names
 	}
 	asked := time.Now()
 	var answer *varvev1.ReportResponse
@@ -221,7 +226,7 @@ func (d *Reporter) renewAsLeader() error {
 	if !ok {
 		return nil
 	}
-	certificate, err := d.Admitter.IssueCertificate(d.Coordinator.Self, key.Public(), n.PeerAddress)
+	certificate, err := d.Admitter.Renew(n, key.Public(), d.Names)
 	if errors.Is(err, ErrAskAgain) {
 		return nil // the Rotator reports it
 	}
@@ -252,13 +257,23 @@ func (d *Reporter) applyRole(answer *varvev1.ReportResponse, votes bool) error {
 	return ErrNewRole
 }
 
+// namesPause is the time between two requests for names. An older leader gives none.
+const namesPause = 15 * time.Second
+
 // renewalKey returns a new key if the certificate must be renewed, else nil.
 func (d *Reporter) renewalKey() (*trust.Key, error) {
 	c, err := trust.Open(filepath.Join(d.StateDir, CredentialsFile))
 	if err != nil {
 		return nil, err
 	}
-	if !needsRenewal(c.Certificate(), d.Clock.Cluster()) && !lacksNewCA(d.Admitter.Log.View(), c.Authorities()) {
+	lacks := func(name string) bool {
+		return !slices.Contains(c.Certificate().DNSNames, name) && c.Certificate().VerifyHostname(name) != nil
+	}
+	lacksName := slices.ContainsFunc(d.Names, lacks) && time.Since(d.askedForNames) > namesPause
+	if lacksName {
+		d.askedForNames = time.Now()
+	}
+	if !lacksName && !needsRenewal(c.Certificate(), d.Clock.Cluster()) && !lacksNewCA(d.Admitter.Log.View(), c.Authorities()) {
 		return nil, nil
 	}
 	return trust.NewKey()

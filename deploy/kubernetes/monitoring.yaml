@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "28ba9a61a24f9e02"
+        varve.net/configuration: "5a0990f5ea27aa9e"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -377,6 +377,22 @@ data:
                 summary: "JetStream lacks events of {{ $labels.instance }} that are {{ $value | humanizeDuration }} old"
                 description: "Its consumers do not see the newest changes. The cluster works as before."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvejetstreambehind
+            - alert: VarveUpgradeEndsSoon
+              expr: min by (job) (varve_upgrade_finish_timestamp_seconds) - time() < 86400
+              for: 10m
+              labels: {severity: warning}
+              annotations:
+                summary: "The leader finishes the upgrade within a day"
+                description: "After that you cannot go back. Run: varve cluster upgrade"
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveupgradeendssoon
+            - alert: VarveUpgradeUnfinished
+              expr: max by (job) (varve_upgrade_unfinished) == 1 unless on (job) varve_upgrade_finish_timestamp_seconds
+              for: 1d
+              labels: {severity: warning}
+              annotations:
+                summary: "An upgrade is not finished, and will not finish by itself"
+                description: "New features and corrections wait. Run: varve cluster upgrade"
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveupgradeunfinished
             - alert: VarveAddressWithoutOwner
               expr: max by (job) (varve_l2_addresses_without_owner) > 0
               for: 5m

@@ -24,8 +24,9 @@ const (
 	journal = `(\.damaged)?/(` + number + `\.journal(\.next)?|lock)?`
 	proxy   = `dns/(rules|failure|seed|starting\.lock|journal` + journal + `|(log|requests)/(dns(\.1|\.next)?\.jsonl)?)?`
 	copies  = `flow-copies/([^/]+/(\.?` + number + `(-\w+){4}\.flows(\.\d+)?)?)?`
-	backup  = `identity\.json|made-by-varve-log-backup|keys/((authority|node)\.pem|signing\.key)?|log(\.new)?/` + log
-	state   = backup + `|` + proxy + `|` + copies + `|facts` + journal + `|flows/(` +
+	backup  = `identity\.json|made-by-varve-log-backup|keys/((authority|node)\.pem|signing\.key)?|flows/(` + number +
+		`\.summary)?|log(\.new)?/` + log
+	state = backup + `|` + proxy + `|` + copies + `|facts` + journal + `|flows/(` +
 		number + `\.(flows|summary))?|tables-[01]\.digests|heads(-of-others)?|` +
 		`(apiservers|epoch|fallback|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|` +
 		`node)\.pem|signing\.key(\.next)?|archive-in-use|create|follows|joined|join\.seed|port-opened|defaults-of-0b9c3835`

@@ -39,6 +39,9 @@ const Stopping = "the agent stops; connect again"
 // EpochHeader has the node's epoch, in the response to a subscription with marks. Nodes that know no marks do not set it.
 const EpochHeader = "Varve-Epoch"
 
+// VocabularyHeader is in the Go client's requests for records. It has the id of the events that the client can read.
+const VocabularyHeader = "Varve-Vocabulary"
+
 // TailHeader is in the response to Read if its tail counts the records that match. Older nodes count all revisions.
 const TailHeader = "Varve-Tail"
 

@@ -8364,10 +8364,12 @@ func (x *ObjectsRestored) GetApplied() *Applied {
 
 // Applied says which manifests `varve apply` has applied.
 type Applied struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Set           string                 `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
-	Commit        string                 `protobuf:"bytes,2,opt,name=commit,proto3" json:"commit,omitempty"`            // of git, as the client names it: 7 to 64 hexadecimal digits, or empty
-	Uncommitted   bool                   `protobuf:"varint,3,opt,name=uncommitted,proto3" json:"uncommitted,omitempty"` // the files differ from that commit
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Set         string                 `protobuf:"bytes,1,opt,name=set,proto3" json:"set,omitempty"`
+	Commit      string                 `protobuf:"bytes,2,opt,name=commit,proto3" json:"commit,omitempty"`            // of git, as the client names it: 7 to 64 hexadecimal digits, or empty
+	Uncommitted bool                   `protobuf:"varint,3,opt,name=uncommitted,proto3" json:"uncommitted,omitempty"` // the files differ from that commit
+	// The digest of the set's objects with which the files were compared. If set, the event is rejected if they have changed.
+	Replaces      []byte `protobuf:"bytes,4,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8421,6 +8423,13 @@ func (x *Applied) GetUncommitted() bool {
 		return x.Uncommitted
 	}
 	return false
+}
+
+func (x *Applied) GetReplaces() []byte {
+	if x != nil {
+		return x.Replaces
+	}
+	return nil
 }
 
 // Object is what people have applied of one row of the state.
@@ -14922,11 +14931,12 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06source\x18\x05 \x01(\v2\x1e.varve.event.v1.SnapshotSourceR\x06source\x12\x18\n" +
 	"\areverts\x18\x06 \x01(\x04R\areverts\x12\x1b\n" +
 	"\tother_log\x18\a \x01(\bR\botherLog\x121\n" +
-	"\aapplied\x18\b \x01(\v2\x17.varve.event.v1.AppliedR\aapplied\"U\n" +
+	"\aapplied\x18\b \x01(\v2\x17.varve.event.v1.AppliedR\aapplied\"q\n" +
 	"\aApplied\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\tR\x03set\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\tR\x06commit\x12 \n" +
-	"\vuncommitted\x18\x03 \x01(\bR\vuncommitted\"\xd0\x05\n" +
+	"\vuncommitted\x18\x03 \x01(\bR\vuncommitted\x12\x1a\n" +
+	"\breplaces\x18\x04 \x01(\fR\breplaces\"\xd0\x05\n" +
 	"\x06Object\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06stream\x18\x02 \x01(\tR\x06stream\x12<\n" +

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"regexp"
 	"slices"
 	"time"
 
@@ -29,6 +30,9 @@ const minFlowStoreBytes = 1 << 20
 
 // check refuses settings that cannot work. Its error names each flag.
 func (c *Config) check() error {
+	if err := c.checkCertificateNames(); err != nil {
+		return err
+	}
 	var errs []error
 	refuse := func(wrong bool, format string, args ...any) {
 		if wrong {
@@ -137,6 +141,17 @@ func (c *Config) check() error {
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+	}
+	return nil
+}
+
+var dnsName = regexp.MustCompile(`^(?i)(\*\.)?([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)*[a-z]([-a-z0-9]{0,61}[a-z0-9])?$`)
+
+func (c *Config) checkCertificateNames() error {
+	for _, name := range c.CertificateNames {
+		if addr, err := netip.ParseAddr(name); (err != nil || addr.Zone() != "") && !dnsName.MatchString(name) {
+			return fmt.Errorf("certificate-names: %.80q is no DNS name and no IP address; give one without a port, a scheme, spaces or a last dot", name)
+		}
 	}
 	return nil
 }

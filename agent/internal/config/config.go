@@ -78,7 +78,9 @@ type Config struct {
 	// there are enough: 3 or 5, preferably in different zones.
 	Worker bool
 	Voters int
-	Zone   string
+	// CertificateNames are further DNS names and IP addresses in the certificate of a node that may vote.
+	CertificateNames []string
+	Zone             string
 	// Timers say how soon the cluster notices changes of its nodes.
 	Timers member.Timers
 	// ClustersetDNS is the address of a DNS server for the names of exported services; empty: none.
@@ -218,6 +220,8 @@ type Config struct {
 	// upgrade. 0: seven days; negative: never. An upgrade to the version UpgradeFinish does not wait for that time.
 	UpgradeFinishAfter time.Duration
 	UpgradeFinish      string
+	// GivenKeys are the settings that are flags or in the configuration file. The previous release may refuse some.
+	GivenKeys []string
 
 	// AdoptBehind is as in endpoint.Config.
 	AdoptBehind string

@@ -191,10 +191,16 @@ func (c *Config) MasqueradesEverywhere() bool {
 // ArchivesFlows reports whether the archive keeps summaries of flows.
 func (c *Config) ArchivesFlows() bool { return c.Archive != "" && c.ArchiveFlowsMaxAge > 0 }
 
-// HasUpgradeFlags reports whether a setting for upgrades is a flag or in the configuration file, where it would stay
-// after a rollback. Helm puts the previous flags back.
-func (c *Config) HasUpgradeFlags() bool {
-	after := c.UpgradeFinishAfter != 0 && os.Getenv("VARVE_UPGRADE_FINISH_AFTER") == ""
-	version := c.UpgradeFinish != "" && os.Getenv("VARVE_UPGRADE_FINISH") == ""
-	return (after || version) && c.Orchestrator == nil
+// Keys returns GivenKeys. If a program has left them out, it returns the settings for upgrades that no variable has set.
+func Keys(c *Config) (keys []string) {
+	if c.GivenKeys != nil {
+		return c.GivenKeys
+	}
+	if c.UpgradeFinish != "" && os.Getenv("VARVE_UPGRADE_FINISH") == "" {
+		keys = append(keys, "upgrade-finish")
+	}
+	if c.UpgradeFinishAfter != 0 && os.Getenv("VARVE_UPGRADE_FINISH_AFTER") == "" {
+		keys = append(keys, "upgrade-finish-after")
+	}
+	return keys
 }

@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/varve-net/varve/internal/feature/subscription"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/pbjson"
 	"github.com/varve-net/varve/log"
 )
@@ -75,24 +76,34 @@ func CheckSubject(subject string) error {
 
 // eventMessage returns the message of a record. If its JSON has more than room bytes, the message has the record
 // without event and reason, which is still enough to verify the chain.
-func eventMessage(subject string, r log.Record, epoch uint64, room int) (*nats.Msg, error) {
-	record, err := subscription.Proto(r)
-	if err != nil {
-		return nil, err
-	}
-	m := &nats.Msg{Subject: subject + "." + record.Kind, Header: nats.Header{
+func eventMessage(subject string, record *varvev1.Record, epoch uint64, room int) (m *nats.Msg, err error) {
+	m = &nats.Msg{Subject: subject + "." + record.Kind, Header: nats.Header{
 		headerRevision: {strconv.FormatUint(record.Revision, 10)},
-		headerChain:    {r.Chain.String()},
+		headerChain:    {log.Hash(record.Chain).String()},
 		headerEpoch:    {strconv.FormatUint(epoch, 10)},
 	}}
 	m.Data, err = pbjson.Marshal(record)
 	if err != nil || len(m.Data) <= room {
 		return m, err
 	}
+	if len(record.Changes) > 0 {
+		shorten(record)
+		return eventMessage(subject, record, epoch, room)
+	}
 	m.Header.Set(headerOmitted, strconv.Itoa(len(m.Data)))
 	record.Event, record.Reason = nil, ""
 	m.Data, err = pbjson.Marshal(record)
 	return m, err
+}
+
+// shorten takes out the values of a record's changes, or else the changes.
+func shorten(record *varvev1.Record) {
+	if !slices.ContainsFunc(record.Changes, func(c *varvev1.ObjectChange) bool { return c.Object != nil }) {
+		record.Changes, record.ChangesUnknown = nil, "too many for one message"
+	}
+	for _, c := range record.Changes {
+		c.Object = nil
+	}
 }
 
 // position is an event's message in the stream.

@@ -11,6 +11,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -34,7 +35,11 @@ func (f *Feed) encode(ctx context.Context, s *stream, first log.Revision, view f
 	}
 	size, room := 0, s.room()
 	err = f.Log.ReadRecent(ctx, first, min(last, view.Revision()), func(r log.Record) error {
-		m, err := eventMessage(f.Subject, r, view.Recovery().Epoch, room)
+		record, err := subscription.Filter{States: f.Past}.Keep(ctx, r)
+		if err != nil {
+			return err
+		}
+		m, err := eventMessage(f.Subject, record, view.Recovery().Epoch, room)
 		if err != nil {
 			return fmt.Errorf("revision %d: %w", r.Revision, err)
 		}

@@ -73,8 +73,10 @@ type UpgradeResponse struct {
 	Manual             bool     `protobuf:"varint,7,opt,name=manual,proto3" json:"manual,omitempty"`                                                  // the leader does not finish it by itself
 	WaitingFeatures    []string `protobuf:"bytes,8,rep,name=waiting_features,json=waitingFeatures,proto3" json:"waiting_features,omitempty"`          // fields of events that are refused, such as "PolicySpec.tier"
 	WaitingCorrections []string `protobuf:"bytes,9,rep,name=waiting_corrections,json=waitingCorrections,proto3" json:"waiting_corrections,omitempty"` // their names
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Programs of another release that follow the whole log, as "ACTOR at NODE". The finish ends a `varve log follow` among them.
+	OldFollowers  []string `protobuf:"bytes,10,rep,name=old_followers,json=oldFollowers,proto3" json:"old_followers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UpgradeResponse) Reset() {
@@ -166,6 +168,13 @@ func (x *UpgradeResponse) GetWaitingFeatures() []string {
 func (x *UpgradeResponse) GetWaitingCorrections() []string {
 	if x != nil {
 		return x.WaitingCorrections
+	}
+	return nil
+}
+
+func (x *UpgradeResponse) GetOldFollowers() []string {
+	if x != nil {
+		return x.OldFollowers
 	}
 	return nil
 }
@@ -2788,9 +2797,10 @@ type ReportRequest struct {
 	VocabularyId string `protobuf:"bytes,10,opt,name=vocabulary_id,json=vocabularyId,proto3" json:"vocabulary_id,omitempty"`
 	Vocabulary   string `protobuf:"bytes,11,opt,name=vocabulary,proto3" json:"vocabulary,omitempty"`
 	// How long its settings keep an upgrade unfinished, from the last node's upgrade. The largest value is "for ever".
-	UpgradeWaitNs int64 `protobuf:"varint,12,opt,name=upgrade_wait_ns,json=upgradeWaitNs,proto3" json:"upgrade_wait_ns,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UpgradeWaitNs    int64    `protobuf:"varint,12,opt,name=upgrade_wait_ns,json=upgradeWaitNs,proto3" json:"upgrade_wait_ns,omitempty"`
+	CertificateNames []string `protobuf:"bytes,13,rep,name=certificate_names,json=certificateNames,proto3" json:"certificate_names,omitempty"` // with public_key: further names and addresses. A node that never votes gets none
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *ReportRequest) Reset() {
@@ -2905,6 +2915,13 @@ func (x *ReportRequest) GetUpgradeWaitNs() int64 {
 		return x.UpgradeWaitNs
 	}
 	return 0
+}
+
+func (x *ReportRequest) GetCertificateNames() []string {
+	if x != nil {
+		return x.CertificateNames
+	}
+	return nil
 }
 
 type ReportResponse struct {
@@ -3290,7 +3307,7 @@ var File_api_varve_v1_cluster_proto protoreflect.FileDescriptor
 const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x1aapi/varve/v1/cluster.proto\x12\bvarve.v1\x1a\x1fapi/varve/v1/flow_archive.proto\x1a\x16api/varve/v1/log.proto\x1a\x19api/varve/v1/moment.proto\"\x10\n" +
-	"\x0eUpgradeRequest\"\xc1\x03\n" +
+	"\x0eUpgradeRequest\"\xe6\x03\n" +
 	"\x0fUpgradeResponse\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x01 \x01(\bR\n" +
@@ -3303,7 +3320,9 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"endsUnixNs\x12\x16\n" +
 	"\x06manual\x18\a \x01(\bR\x06manual\x12)\n" +
 	"\x10waiting_features\x18\b \x03(\tR\x0fwaitingFeatures\x12/\n" +
-	"\x13waiting_corrections\x18\t \x03(\tR\x12waitingCorrections\x1a@\n" +
+	"\x13waiting_corrections\x18\t \x03(\tR\x12waitingCorrections\x12#\n" +
+	"\rold_followers\x18\n" +
+	" \x03(\tR\foldFollowers\x1a@\n" +
 	"\x12OtherVersionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x16\n" +
@@ -3496,7 +3515,7 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x04each\x18\x02 \x01(\bR\x04each\"V\n" +
 	"\x0eCommitResponse\x120\n" +
 	"\aresults\x18\x01 \x03(\v2\x16.varve.v1.AppendResultR\aresults\x12\x12\n" +
-	"\x04head\x18\x02 \x01(\x04R\x04head\"\xff\x02\n" +
+	"\x04head\x18\x02 \x01(\x04R\x04head\"\xac\x03\n" +
 	"\rReportRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12%\n" +
 	"\x0efirst_revision\x18\x02 \x01(\x04R\rfirstRevision\x12\x1a\n" +
@@ -3514,7 +3533,8 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"vocabulary\x18\v \x01(\tR\n" +
 	"vocabulary\x12&\n" +
-	"\x0fupgrade_wait_ns\x18\f \x01(\x03R\rupgradeWaitNs\"\x84\x03\n" +
+	"\x0fupgrade_wait_ns\x18\f \x01(\x03R\rupgradeWaitNs\x12+\n" +
+	"\x11certificate_names\x18\r \x03(\tR\x10certificateNames\"\x84\x03\n" +
 	"\x0eReportResponse\x12 \n" +
 	"\ftime_unix_ns\x18\x01 \x01(\x03R\n" +
 	"timeUnixNs\x12$\n" +

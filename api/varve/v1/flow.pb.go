@@ -189,9 +189,12 @@ func (*ReadAllQuestionsResponse_Question) isReadAllQuestionsResponse_Response() 
 func (*ReadAllQuestionsResponse_Coverage) isReadAllQuestionsResponse_Response() {}
 
 type ExportFlowsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Since         string                 `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // as in ObserveRequest
-	Until         string                 `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Since string                 `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"` // as in ObserveRequest
+	Until string                 `protobuf:"bytes,2,opt,name=until,proto3" json:"until,omitempty"`
+	// Send all files of summaries instead, except those whose name and size are in have_bytes.
+	Summaries     bool             `protobuf:"varint,3,opt,name=summaries,proto3" json:"summaries,omitempty"`
+	HaveBytes     map[string]int64 `protobuf:"bytes,4,rep,name=have_bytes,json=haveBytes,proto3" json:"have_bytes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,6 +241,20 @@ func (x *ExportFlowsRequest) GetUntil() string {
 		return x.Until
 	}
 	return ""
+}
+
+func (x *ExportFlowsRequest) GetSummaries() bool {
+	if x != nil {
+		return x.Summaries
+	}
+	return false
+}
+
+func (x *ExportFlowsRequest) GetHaveBytes() map[string]int64 {
+	if x != nil {
+		return x.HaveBytes
+	}
+	return nil
 }
 
 type ObserveRequest struct {
@@ -810,11 +827,12 @@ type Flow struct {
 	LastPort uint32   `protobuf:"varint,21,opt,name=last_port,json=lastPort,proto3" json:"last_port,omitempty"` // if the port varies: the highest one, and port is the lowest
 	// What the server did with the connections or requests of an allowed flow. The result of the others is not known, or
 	// came after the flow was written. AuditService.Why counts those too.
-	Answered      uint64 `protobuf:"varint,22,opt,name=answered,proto3" json:"answered,omitempty"`
-	Refused       uint64 `protobuf:"varint,23,opt,name=refused,proto3" json:"refused,omitempty"`
-	Unanswered    uint64 `protobuf:"varint,24,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Answered         uint64   `protobuf:"varint,22,opt,name=answered,proto3" json:"answered,omitempty"`
+	Refused          uint64   `protobuf:"varint,23,opt,name=refused,proto3" json:"refused,omitempty"`
+	Unanswered       uint64   `protobuf:"varint,24,opt,name=unanswered,proto3" json:"unanswered,omitempty"`
+	DestinationNames []string `protobuf:"bytes,25,rep,name=destination_names,json=destinationNames,proto3" json:"destination_names,omitempty"` // by which the client knew an outside address; empty if they vary
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Flow) Reset() {
@@ -1013,6 +1031,13 @@ func (x *Flow) GetUnanswered() uint64 {
 		return x.Unanswered
 	}
 	return 0
+}
+
+func (x *Flow) GetDestinationNames() []string {
+	if x != nil {
+		return x.DestinationNames
+	}
+	return nil
 }
 
 // FlowQuestion is a DNS question with its result. Show it as "dns A api.example.com: NXDOMAIN".
@@ -1551,10 +1576,16 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\bquestion\x18\x01 \x01(\v2\x12.varve.v1.QuestionH\x00R\bquestion\x120\n" +
 	"\bcoverage\x18\x02 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
 	"\n" +
-	"\bresponse\"@\n" +
+	"\bresponse\"\xe8\x01\n" +
 	"\x12ExportFlowsRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
-	"\x05until\x18\x02 \x01(\tR\x05until\"\xf1\x01\n" +
+	"\x05until\x18\x02 \x01(\tR\x05until\x12\x1c\n" +
+	"\tsummaries\x18\x03 \x01(\bR\tsummaries\x12J\n" +
+	"\n" +
+	"have_bytes\x18\x04 \x03(\v2+.varve.v1.ExportFlowsRequest.HaveBytesEntryR\thaveBytes\x1a<\n" +
+	"\x0eHaveBytesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf1\x01\n" +
 	"\x0eObserveRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x02 \x01(\tR\x05until\x12\x12\n" +
@@ -1613,7 +1644,7 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\x03gap\x18\x02 \x01(\v2\x11.varve.v1.FlowGapH\x00R\x03gap\x120\n" +
 	"\bcoverage\x18\x03 \x01(\v2\x12.varve.v1.CoverageH\x00R\bcoverageB\n" +
 	"\n" +
-	"\bresponse\"\xf7\x05\n" +
+	"\bresponse\"\xa4\x06\n" +
 	"\x04Flow\x12\"\n" +
 	"\rfirst_unix_ns\x18\x01 \x01(\x03R\vfirstUnixNs\x12 \n" +
 	"\flast_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1643,7 +1674,8 @@ const file_api_varve_v1_flow_proto_rawDesc = "" +
 	"\arefused\x18\x17 \x01(\x04R\arefused\x12\x1e\n" +
 	"\n" +
 	"unanswered\x18\x18 \x01(\x04R\n" +
-	"unanswered\"\x99\x01\n" +
+	"unanswered\x12+\n" +
+	"\x11destination_names\x18\x19 \x03(\tR\x10destinationNames\"\x99\x01\n" +
 	"\fFlowQuestion\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04type\x18\x02 \x01(\tR\x04type\x12\x14\n" +
@@ -1717,7 +1749,7 @@ func file_api_varve_v1_flow_proto_rawDescGZIP() []byte {
 	return file_api_varve_v1_flow_proto_rawDescData
 }
 
-var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_api_varve_v1_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*ReadAllRequestsResponse)(nil),  // 0: varve.v1.ReadAllRequestsResponse
 	(*ReadAllQuestionsResponse)(nil), // 1: varve.v1.ReadAllQuestionsResponse
@@ -1734,46 +1766,48 @@ var file_api_varve_v1_flow_proto_goTypes = []any{
 	(*Coverage)(nil),                 // 12: varve.v1.Coverage
 	(*NodeCoverage)(nil),             // 13: varve.v1.NodeCoverage
 	(*FlowProgress)(nil),             // 14: varve.v1.FlowProgress
-	nil,                              // 15: varve.v1.ReaderLimit.SinceUnixNsEntry
-	(*HTTPRequest)(nil),              // 16: varve.v1.HTTPRequest
-	(*Question)(nil),                 // 17: varve.v1.Question
-	(*findingpb.Finding)(nil),        // 18: varve.finding.v1.Finding
-	(*ReadRequestsRequest)(nil),      // 19: varve.v1.ReadRequestsRequest
-	(*ReadQuestionsRequest)(nil),     // 20: varve.v1.ReadQuestionsRequest
-	(*ExportChunk)(nil),              // 21: varve.v1.ExportChunk
+	nil,                              // 15: varve.v1.ExportFlowsRequest.HaveBytesEntry
+	nil,                              // 16: varve.v1.ReaderLimit.SinceUnixNsEntry
+	(*HTTPRequest)(nil),              // 17: varve.v1.HTTPRequest
+	(*Question)(nil),                 // 18: varve.v1.Question
+	(*findingpb.Finding)(nil),        // 19: varve.finding.v1.Finding
+	(*ReadRequestsRequest)(nil),      // 20: varve.v1.ReadRequestsRequest
+	(*ReadQuestionsRequest)(nil),     // 21: varve.v1.ReadQuestionsRequest
+	(*ExportChunk)(nil),              // 22: varve.v1.ExportChunk
 }
 var file_api_varve_v1_flow_proto_depIdxs = []int32{
-	16, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
+	17, // 0: varve.v1.ReadAllRequestsResponse.request:type_name -> varve.v1.HTTPRequest
 	12, // 1: varve.v1.ReadAllRequestsResponse.coverage:type_name -> varve.v1.Coverage
-	17, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
+	18, // 2: varve.v1.ReadAllQuestionsResponse.question:type_name -> varve.v1.Question
 	12, // 3: varve.v1.ReadAllQuestionsResponse.coverage:type_name -> varve.v1.Coverage
-	4,  // 4: varve.v1.ObserveRequest.filter:type_name -> varve.v1.FlowFilter
-	6,  // 5: varve.v1.FlowFilter.map:type_name -> varve.v1.MapFilter
-	5,  // 6: varve.v1.FlowFilter.seen_by:type_name -> varve.v1.ReaderLimit
-	15, // 7: varve.v1.ReaderLimit.since_unix_ns:type_name -> varve.v1.ReaderLimit.SinceUnixNsEntry
-	8,  // 8: varve.v1.ObserveResponse.flow:type_name -> varve.v1.Flow
-	11, // 9: varve.v1.ObserveResponse.gap:type_name -> varve.v1.FlowGap
-	12, // 10: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
-	10, // 11: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
-	10, // 12: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
-	16, // 13: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
-	9,  // 14: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
-	13, // 15: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
-	18, // 16: varve.v1.Coverage.doubts:type_name -> varve.finding.v1.Finding
-	11, // 17: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
-	3,  // 18: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
-	2,  // 19: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
-	19, // 20: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
-	20, // 21: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
-	7,  // 22: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
-	21, // 23: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
-	0,  // 24: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
-	1,  // 25: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
-	22, // [22:26] is the sub-list for method output_type
-	18, // [18:22] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	15, // 4: varve.v1.ExportFlowsRequest.have_bytes:type_name -> varve.v1.ExportFlowsRequest.HaveBytesEntry
+	4,  // 5: varve.v1.ObserveRequest.filter:type_name -> varve.v1.FlowFilter
+	6,  // 6: varve.v1.FlowFilter.map:type_name -> varve.v1.MapFilter
+	5,  // 7: varve.v1.FlowFilter.seen_by:type_name -> varve.v1.ReaderLimit
+	16, // 8: varve.v1.ReaderLimit.since_unix_ns:type_name -> varve.v1.ReaderLimit.SinceUnixNsEntry
+	8,  // 9: varve.v1.ObserveResponse.flow:type_name -> varve.v1.Flow
+	11, // 10: varve.v1.ObserveResponse.gap:type_name -> varve.v1.FlowGap
+	12, // 11: varve.v1.ObserveResponse.coverage:type_name -> varve.v1.Coverage
+	10, // 12: varve.v1.Flow.source:type_name -> varve.v1.FlowParty
+	10, // 13: varve.v1.Flow.destination:type_name -> varve.v1.FlowParty
+	17, // 14: varve.v1.Flow.request:type_name -> varve.v1.HTTPRequest
+	9,  // 15: varve.v1.Flow.dns:type_name -> varve.v1.FlowQuestion
+	13, // 16: varve.v1.Coverage.nodes:type_name -> varve.v1.NodeCoverage
+	19, // 17: varve.v1.Coverage.doubts:type_name -> varve.finding.v1.Finding
+	11, // 18: varve.v1.NodeCoverage.gaps:type_name -> varve.v1.FlowGap
+	3,  // 19: varve.v1.FlowService.Observe:input_type -> varve.v1.ObserveRequest
+	2,  // 20: varve.v1.FlowService.Export:input_type -> varve.v1.ExportFlowsRequest
+	20, // 21: varve.v1.FlowService.ReadAllRequests:input_type -> varve.v1.ReadRequestsRequest
+	21, // 22: varve.v1.FlowService.ReadAllQuestions:input_type -> varve.v1.ReadQuestionsRequest
+	7,  // 23: varve.v1.FlowService.Observe:output_type -> varve.v1.ObserveResponse
+	22, // 24: varve.v1.FlowService.Export:output_type -> varve.v1.ExportChunk
+	0,  // 25: varve.v1.FlowService.ReadAllRequests:output_type -> varve.v1.ReadAllRequestsResponse
+	1,  // 26: varve.v1.FlowService.ReadAllQuestions:output_type -> varve.v1.ReadAllQuestionsResponse
+	23, // [23:27] is the sub-list for method output_type
+	19, // [19:23] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_flow_proto_init() }
@@ -1804,7 +1838,7 @@ func file_api_varve_v1_flow_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_flow_proto_rawDesc), len(file_api_varve_v1_flow_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -137,7 +137,7 @@ func (x Testimony_Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Testimony_Verdict.Descriptor instead.
 func (Testimony_Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{18, 0}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{19, 0}
 }
 
 type AppendRequest struct {
@@ -544,7 +544,7 @@ func (x *AppendError) GetPolicyErrors() []*PolicyError {
 type Filter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only these streams, and the streams below them. "policy" matches all policies, and "namespace/team-1" one
-	// namespace. Empty: all.
+	// namespace. An apply, a restore or a revert matches the streams of its changes too. Empty: all.
 	StreamPrefixes []string `protobuf:"bytes,1,rep,name=stream_prefixes,json=streamPrefixes,proto3" json:"stream_prefixes,omitempty"`
 	// Only these kinds, e.g. "policy-set"; empty: all.
 	Kinds []string `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
@@ -706,6 +706,7 @@ func (x *ReadRequest) GetTail() uint64 {
 type ExportChunk struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	File          string                 `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"` // only for summaries of flows. Without data, the caller has that file already
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -745,6 +746,13 @@ func (x *ExportChunk) GetData() []byte {
 		return x.Data
 	}
 	return nil
+}
+
+func (x *ExportChunk) GetFile() string {
+	if x != nil {
+		return x.File
+	}
+	return ""
 }
 
 type SubscribeRequest struct {
@@ -839,9 +847,12 @@ type Record struct {
 	Kind       string                 `protobuf:"bytes,8,opt,name=kind,proto3" json:"kind,omitempty"`   // e.g. "policy-set"
 	// If set, this message is a mark and no record. It has only revision and chain: the subscriber has got all
 	// records up to there that its filter keeps, and can resume there.
-	Mark          *Mark `protobuf:"bytes,9,opt,name=mark,proto3" json:"mark,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Mark *Mark `protobuf:"bytes,9,opt,name=mark,proto3" json:"mark,omitempty"`
+	// For an apply, a restore or a revert: the objects whose value it has changed, of the streams that the filter names.
+	Changes        []*ObjectChange `protobuf:"bytes,10,rep,name=changes,proto3" json:"changes,omitempty"`
+	ChangesUnknown string          `protobuf:"bytes,11,opt,name=changes_unknown,json=changesUnknown,proto3" json:"changes_unknown,omitempty"` // why changes may lack some; read the objects at this revision
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Record) Reset() {
@@ -937,6 +948,90 @@ func (x *Record) GetMark() *Mark {
 	return nil
 }
 
+func (x *Record) GetChanges() []*ObjectChange {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
+}
+
+func (x *Record) GetChangesUnknown() string {
+	if x != nil {
+		return x.ChangesUnknown
+	}
+	return ""
+}
+
+// ObjectChange is a part of a record that belongs to an object's stream.
+type ObjectChange struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Stream  string                 `protobuf:"bytes,1,opt,name=stream,proto3" json:"stream,omitempty"`
+	Kind    string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"` // of the event that makes such a change by itself, e.g. "policy-set"
+	Deleted bool                   `protobuf:"varint,3,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// Only its value is set. It is missing after a deletion, and after the first 512 KiB of a record's values.
+	Object        *eventpb.Object `protobuf:"bytes,4,opt,name=object,proto3" json:"object,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ObjectChange) Reset() {
+	*x = ObjectChange{}
+	mi := &file_api_varve_v1_log_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ObjectChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ObjectChange) ProtoMessage() {}
+
+func (x *ObjectChange) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_log_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ObjectChange.ProtoReflect.Descriptor instead.
+func (*ObjectChange) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ObjectChange) GetStream() string {
+	if x != nil {
+		return x.Stream
+	}
+	return ""
+}
+
+func (x *ObjectChange) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ObjectChange) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
+}
+
+func (x *ObjectChange) GetObject() *eventpb.Object {
+	if x != nil {
+		return x.Object
+	}
+	return nil
+}
+
 // Mark describes the node that sends a subscription.
 type Mark struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -948,7 +1043,7 @@ type Mark struct {
 
 func (x *Mark) Reset() {
 	*x = Mark{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[12]
+	mi := &file_api_varve_v1_log_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -960,7 +1055,7 @@ func (x *Mark) String() string {
 func (*Mark) ProtoMessage() {}
 
 func (x *Mark) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[12]
+	mi := &file_api_varve_v1_log_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -973,7 +1068,7 @@ func (x *Mark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mark.ProtoReflect.Descriptor instead.
 func (*Mark) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{12}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Mark) GetEpoch() uint64 {
@@ -1000,7 +1095,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[13]
+	mi := &file_api_varve_v1_log_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1012,7 +1107,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[13]
+	mi := &file_api_varve_v1_log_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1025,7 +1120,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{13}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *VerifyRequest) GetWitnesses() []string {
@@ -1060,7 +1155,7 @@ type VerifyResponse struct {
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[14]
+	mi := &file_api_varve_v1_log_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1167,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[14]
+	mi := &file_api_varve_v1_log_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1180,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{14}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *VerifyResponse) GetFirst() uint64 {
@@ -1190,7 +1285,7 @@ type FileSignature struct {
 
 func (x *FileSignature) Reset() {
 	*x = FileSignature{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[15]
+	mi := &file_api_varve_v1_log_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1297,7 @@ func (x *FileSignature) String() string {
 func (*FileSignature) ProtoMessage() {}
 
 func (x *FileSignature) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[15]
+	mi := &file_api_varve_v1_log_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1310,7 @@ func (x *FileSignature) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileSignature.ProtoReflect.Descriptor instead.
 func (*FileSignature) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{15}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *FileSignature) GetHead() *SignedHead {
@@ -1233,7 +1328,7 @@ type HeadRequest struct {
 
 func (x *HeadRequest) Reset() {
 	*x = HeadRequest{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[16]
+	mi := &file_api_varve_v1_log_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1245,7 +1340,7 @@ func (x *HeadRequest) String() string {
 func (*HeadRequest) ProtoMessage() {}
 
 func (x *HeadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[16]
+	mi := &file_api_varve_v1_log_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1258,7 +1353,7 @@ func (x *HeadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeadRequest.ProtoReflect.Descriptor instead.
 func (*HeadRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{16}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{17}
 }
 
 // SignedHead has digests of the log at one revision, signed by a node.
@@ -1280,7 +1375,7 @@ type SignedHead struct {
 
 func (x *SignedHead) Reset() {
 	*x = SignedHead{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[17]
+	mi := &file_api_varve_v1_log_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1292,7 +1387,7 @@ func (x *SignedHead) String() string {
 func (*SignedHead) ProtoMessage() {}
 
 func (x *SignedHead) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[17]
+	mi := &file_api_varve_v1_log_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1305,7 +1400,7 @@ func (x *SignedHead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedHead.ProtoReflect.Descriptor instead.
 func (*SignedHead) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{17}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *SignedHead) GetLine() string {
@@ -1385,7 +1480,7 @@ type Testimony struct {
 
 func (x *Testimony) Reset() {
 	*x = Testimony{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[18]
+	mi := &file_api_varve_v1_log_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1397,7 +1492,7 @@ func (x *Testimony) String() string {
 func (*Testimony) ProtoMessage() {}
 
 func (x *Testimony) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[18]
+	mi := &file_api_varve_v1_log_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1410,7 +1505,7 @@ func (x *Testimony) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Testimony.ProtoReflect.Descriptor instead.
 func (*Testimony) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{18}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Testimony) GetHead() *SignedHead {
@@ -1449,7 +1544,7 @@ type BackupKeysRequest struct {
 
 func (x *BackupKeysRequest) Reset() {
 	*x = BackupKeysRequest{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[19]
+	mi := &file_api_varve_v1_log_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1461,7 +1556,7 @@ func (x *BackupKeysRequest) String() string {
 func (*BackupKeysRequest) ProtoMessage() {}
 
 func (x *BackupKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[19]
+	mi := &file_api_varve_v1_log_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1474,7 +1569,7 @@ func (x *BackupKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupKeysRequest.ProtoReflect.Descriptor instead.
 func (*BackupKeysRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{19}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{20}
 }
 
 type BackupKeysResponse struct {
@@ -1487,7 +1582,7 @@ type BackupKeysResponse struct {
 
 func (x *BackupKeysResponse) Reset() {
 	*x = BackupKeysResponse{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[20]
+	mi := &file_api_varve_v1_log_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1594,7 @@ func (x *BackupKeysResponse) String() string {
 func (*BackupKeysResponse) ProtoMessage() {}
 
 func (x *BackupKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[20]
+	mi := &file_api_varve_v1_log_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1607,7 @@ func (x *BackupKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupKeysResponse.ProtoReflect.Descriptor instead.
 func (*BackupKeysResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupKeysResponse) GetServerId() string {
@@ -1540,7 +1635,7 @@ type KeyFile struct {
 
 func (x *KeyFile) Reset() {
 	*x = KeyFile{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[21]
+	mi := &file_api_varve_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1647,7 @@ func (x *KeyFile) String() string {
 func (*KeyFile) ProtoMessage() {}
 
 func (x *KeyFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[21]
+	mi := &file_api_varve_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1660,7 @@ func (x *KeyFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyFile.ProtoReflect.Descriptor instead.
 func (*KeyFile) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeyFile) GetName() string {
@@ -1591,7 +1686,7 @@ type ConfirmBackupRequest struct {
 
 func (x *ConfirmBackupRequest) Reset() {
 	*x = ConfirmBackupRequest{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[22]
+	mi := &file_api_varve_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1603,7 +1698,7 @@ func (x *ConfirmBackupRequest) String() string {
 func (*ConfirmBackupRequest) ProtoMessage() {}
 
 func (x *ConfirmBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[22]
+	mi := &file_api_varve_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1616,7 +1711,7 @@ func (x *ConfirmBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmBackupRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmBackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ConfirmBackupRequest) GetRevision() uint64 {
@@ -1635,7 +1730,7 @@ type ConfirmBackupResponse struct {
 
 func (x *ConfirmBackupResponse) Reset() {
 	*x = ConfirmBackupResponse{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[23]
+	mi := &file_api_varve_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1742,7 @@ func (x *ConfirmBackupResponse) String() string {
 func (*ConfirmBackupResponse) ProtoMessage() {}
 
 func (x *ConfirmBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[23]
+	mi := &file_api_varve_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1755,7 @@ func (x *ConfirmBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmBackupResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmBackupResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ConfirmBackupResponse) GetKnown() uint64 {
@@ -1711,9 +1806,10 @@ const file_api_varve_v1_log_proto_rawDesc = "" +
 	"\x06filter\x18\x03 \x01(\v2\x10.varve.v1.FilterR\x06filter\x12\x14\n" +
 	"\x05since\x18\x04 \x01(\tR\x05since\x12\x14\n" +
 	"\x05until\x18\x05 \x01(\tR\x05until\x12\x12\n" +
-	"\x04tail\x18\x06 \x01(\x04R\x04tail\"!\n" +
+	"\x04tail\x18\x06 \x01(\x04R\x04tail\"5\n" +
 	"\vExportChunk\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xab\x01\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
+	"\x04file\x18\x02 \x01(\tR\x04file\"\xab\x01\n" +
 	"\x10SubscribeRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\x12(\n" +
 	"\x06filter\x18\x02 \x01(\v2\x10.varve.v1.FilterR\x06filter\x12\x17\n" +
@@ -1721,7 +1817,7 @@ const file_api_varve_v1_log_proto_rawDesc = "" +
 	"\vafter_chain\x18\x04 \x01(\fR\n" +
 	"afterChain\x12\x14\n" +
 	"\x05marks\x18\x05 \x01(\bR\x05marksB\a\n" +
-	"\x05_tail\"\x9a\x02\n" +
+	"\x05_tail\"\xf5\x02\n" +
 	"\x06Record\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12 \n" +
 	"\ftime_unix_ns\x18\x02 \x01(\x03R\n" +
@@ -1732,7 +1828,15 @@ const file_api_varve_v1_log_proto_rawDesc = "" +
 	"\x05chain\x18\x06 \x01(\fR\x05chain\x12\x12\n" +
 	"\x04leaf\x18\a \x01(\fR\x04leaf\x12\x12\n" +
 	"\x04kind\x18\b \x01(\tR\x04kind\x12\"\n" +
-	"\x04mark\x18\t \x01(\v2\x0e.varve.v1.MarkR\x04mark\"0\n" +
+	"\x04mark\x18\t \x01(\v2\x0e.varve.v1.MarkR\x04mark\x120\n" +
+	"\achanges\x18\n" +
+	" \x03(\v2\x16.varve.v1.ObjectChangeR\achanges\x12'\n" +
+	"\x0fchanges_unknown\x18\v \x01(\tR\x0echangesUnknown\"\x84\x01\n" +
+	"\fObjectChange\x12\x16\n" +
+	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
+	"\adeleted\x18\x03 \x01(\bR\adeleted\x12.\n" +
+	"\x06object\x18\x04 \x01(\v2\x16.varve.event.v1.ObjectR\x06object\"0\n" +
 	"\x04Mark\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04head\x18\x02 \x01(\x04R\x04head\"-\n" +
@@ -1822,7 +1926,7 @@ func file_api_varve_v1_log_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_varve_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_api_varve_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_api_varve_v1_log_proto_goTypes = []any{
 	(Outcome)(0),                  // 0: varve.v1.Outcome
 	(Testimony_Verdict)(0),        // 1: varve.v1.Testimony.Verdict
@@ -1838,64 +1942,68 @@ var file_api_varve_v1_log_proto_goTypes = []any{
 	(*ExportChunk)(nil),           // 11: varve.v1.ExportChunk
 	(*SubscribeRequest)(nil),      // 12: varve.v1.SubscribeRequest
 	(*Record)(nil),                // 13: varve.v1.Record
-	(*Mark)(nil),                  // 14: varve.v1.Mark
-	(*VerifyRequest)(nil),         // 15: varve.v1.VerifyRequest
-	(*VerifyResponse)(nil),        // 16: varve.v1.VerifyResponse
-	(*FileSignature)(nil),         // 17: varve.v1.FileSignature
-	(*HeadRequest)(nil),           // 18: varve.v1.HeadRequest
-	(*SignedHead)(nil),            // 19: varve.v1.SignedHead
-	(*Testimony)(nil),             // 20: varve.v1.Testimony
-	(*BackupKeysRequest)(nil),     // 21: varve.v1.BackupKeysRequest
-	(*BackupKeysResponse)(nil),    // 22: varve.v1.BackupKeysResponse
-	(*KeyFile)(nil),               // 23: varve.v1.KeyFile
-	(*ConfirmBackupRequest)(nil),  // 24: varve.v1.ConfirmBackupRequest
-	(*ConfirmBackupResponse)(nil), // 25: varve.v1.ConfirmBackupResponse
-	(*eventpb.Event)(nil),         // 26: varve.event.v1.Event
-	(*PolicyError)(nil),           // 27: varve.v1.PolicyError
+	(*ObjectChange)(nil),          // 14: varve.v1.ObjectChange
+	(*Mark)(nil),                  // 15: varve.v1.Mark
+	(*VerifyRequest)(nil),         // 16: varve.v1.VerifyRequest
+	(*VerifyResponse)(nil),        // 17: varve.v1.VerifyResponse
+	(*FileSignature)(nil),         // 18: varve.v1.FileSignature
+	(*HeadRequest)(nil),           // 19: varve.v1.HeadRequest
+	(*SignedHead)(nil),            // 20: varve.v1.SignedHead
+	(*Testimony)(nil),             // 21: varve.v1.Testimony
+	(*BackupKeysRequest)(nil),     // 22: varve.v1.BackupKeysRequest
+	(*BackupKeysResponse)(nil),    // 23: varve.v1.BackupKeysResponse
+	(*KeyFile)(nil),               // 24: varve.v1.KeyFile
+	(*ConfirmBackupRequest)(nil),  // 25: varve.v1.ConfirmBackupRequest
+	(*ConfirmBackupResponse)(nil), // 26: varve.v1.ConfirmBackupResponse
+	(*eventpb.Event)(nil),         // 27: varve.event.v1.Event
+	(*PolicyError)(nil),           // 28: varve.v1.PolicyError
+	(*eventpb.Object)(nil),        // 29: varve.event.v1.Object
 }
 var file_api_varve_v1_log_proto_depIdxs = []int32{
-	26, // 0: varve.v1.AppendRequest.events:type_name -> varve.event.v1.Event
+	27, // 0: varve.v1.AppendRequest.events:type_name -> varve.event.v1.Event
 	0,  // 1: varve.v1.AppendResult.outcome:type_name -> varve.v1.Outcome
 	3,  // 2: varve.v1.AppendResponse.results:type_name -> varve.v1.AppendResult
 	2,  // 3: varve.v1.AppendStreamRequest.groups:type_name -> varve.v1.AppendRequest
 	7,  // 4: varve.v1.AppendStreamResponse.answers:type_name -> varve.v1.AppendAnswer
 	3,  // 5: varve.v1.AppendAnswer.results:type_name -> varve.v1.AppendResult
 	8,  // 6: varve.v1.AppendAnswer.error:type_name -> varve.v1.AppendError
-	27, // 7: varve.v1.AppendError.policy_errors:type_name -> varve.v1.PolicyError
+	28, // 7: varve.v1.AppendError.policy_errors:type_name -> varve.v1.PolicyError
 	9,  // 8: varve.v1.ReadRequest.filter:type_name -> varve.v1.Filter
 	9,  // 9: varve.v1.SubscribeRequest.filter:type_name -> varve.v1.Filter
 	0,  // 10: varve.v1.Record.outcome:type_name -> varve.v1.Outcome
-	26, // 11: varve.v1.Record.event:type_name -> varve.event.v1.Event
-	14, // 12: varve.v1.Record.mark:type_name -> varve.v1.Mark
-	20, // 13: varve.v1.VerifyResponse.testimonies:type_name -> varve.v1.Testimony
-	17, // 14: varve.v1.VerifyResponse.file:type_name -> varve.v1.FileSignature
-	19, // 15: varve.v1.FileSignature.head:type_name -> varve.v1.SignedHead
-	19, // 16: varve.v1.Testimony.head:type_name -> varve.v1.SignedHead
-	1,  // 17: varve.v1.Testimony.verdict:type_name -> varve.v1.Testimony.Verdict
-	23, // 18: varve.v1.BackupKeysResponse.files:type_name -> varve.v1.KeyFile
-	2,  // 19: varve.v1.LogService.Append:input_type -> varve.v1.AppendRequest
-	5,  // 20: varve.v1.LogService.AppendStream:input_type -> varve.v1.AppendStreamRequest
-	10, // 21: varve.v1.LogService.Read:input_type -> varve.v1.ReadRequest
-	10, // 22: varve.v1.LogService.Export:input_type -> varve.v1.ReadRequest
-	12, // 23: varve.v1.LogService.Subscribe:input_type -> varve.v1.SubscribeRequest
-	15, // 24: varve.v1.LogService.Verify:input_type -> varve.v1.VerifyRequest
-	18, // 25: varve.v1.LogService.Head:input_type -> varve.v1.HeadRequest
-	24, // 26: varve.v1.LogService.ConfirmBackup:input_type -> varve.v1.ConfirmBackupRequest
-	21, // 27: varve.v1.LogService.BackupKeys:input_type -> varve.v1.BackupKeysRequest
-	4,  // 28: varve.v1.LogService.Append:output_type -> varve.v1.AppendResponse
-	6,  // 29: varve.v1.LogService.AppendStream:output_type -> varve.v1.AppendStreamResponse
-	13, // 30: varve.v1.LogService.Read:output_type -> varve.v1.Record
-	11, // 31: varve.v1.LogService.Export:output_type -> varve.v1.ExportChunk
-	13, // 32: varve.v1.LogService.Subscribe:output_type -> varve.v1.Record
-	16, // 33: varve.v1.LogService.Verify:output_type -> varve.v1.VerifyResponse
-	19, // 34: varve.v1.LogService.Head:output_type -> varve.v1.SignedHead
-	25, // 35: varve.v1.LogService.ConfirmBackup:output_type -> varve.v1.ConfirmBackupResponse
-	22, // 36: varve.v1.LogService.BackupKeys:output_type -> varve.v1.BackupKeysResponse
-	28, // [28:37] is the sub-list for method output_type
-	19, // [19:28] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	27, // 11: varve.v1.Record.event:type_name -> varve.event.v1.Event
+	15, // 12: varve.v1.Record.mark:type_name -> varve.v1.Mark
+	14, // 13: varve.v1.Record.changes:type_name -> varve.v1.ObjectChange
+	29, // 14: varve.v1.ObjectChange.object:type_name -> varve.event.v1.Object
+	21, // 15: varve.v1.VerifyResponse.testimonies:type_name -> varve.v1.Testimony
+	18, // 16: varve.v1.VerifyResponse.file:type_name -> varve.v1.FileSignature
+	20, // 17: varve.v1.FileSignature.head:type_name -> varve.v1.SignedHead
+	20, // 18: varve.v1.Testimony.head:type_name -> varve.v1.SignedHead
+	1,  // 19: varve.v1.Testimony.verdict:type_name -> varve.v1.Testimony.Verdict
+	24, // 20: varve.v1.BackupKeysResponse.files:type_name -> varve.v1.KeyFile
+	2,  // 21: varve.v1.LogService.Append:input_type -> varve.v1.AppendRequest
+	5,  // 22: varve.v1.LogService.AppendStream:input_type -> varve.v1.AppendStreamRequest
+	10, // 23: varve.v1.LogService.Read:input_type -> varve.v1.ReadRequest
+	10, // 24: varve.v1.LogService.Export:input_type -> varve.v1.ReadRequest
+	12, // 25: varve.v1.LogService.Subscribe:input_type -> varve.v1.SubscribeRequest
+	16, // 26: varve.v1.LogService.Verify:input_type -> varve.v1.VerifyRequest
+	19, // 27: varve.v1.LogService.Head:input_type -> varve.v1.HeadRequest
+	25, // 28: varve.v1.LogService.ConfirmBackup:input_type -> varve.v1.ConfirmBackupRequest
+	22, // 29: varve.v1.LogService.BackupKeys:input_type -> varve.v1.BackupKeysRequest
+	4,  // 30: varve.v1.LogService.Append:output_type -> varve.v1.AppendResponse
+	6,  // 31: varve.v1.LogService.AppendStream:output_type -> varve.v1.AppendStreamResponse
+	13, // 32: varve.v1.LogService.Read:output_type -> varve.v1.Record
+	11, // 33: varve.v1.LogService.Export:output_type -> varve.v1.ExportChunk
+	13, // 34: varve.v1.LogService.Subscribe:output_type -> varve.v1.Record
+	17, // 35: varve.v1.LogService.Verify:output_type -> varve.v1.VerifyResponse
+	20, // 36: varve.v1.LogService.Head:output_type -> varve.v1.SignedHead
+	26, // 37: varve.v1.LogService.ConfirmBackup:output_type -> varve.v1.ConfirmBackupResponse
+	23, // 38: varve.v1.LogService.BackupKeys:output_type -> varve.v1.BackupKeysResponse
+	30, // [30:39] is the sub-list for method output_type
+	21, // [21:30] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_api_varve_v1_log_proto_init() }
@@ -1911,7 +2019,7 @@ func file_api_varve_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_log_proto_rawDesc), len(file_api_varve_v1_log_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

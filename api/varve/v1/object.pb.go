@@ -199,7 +199,9 @@ type ApplyObjectsResponse struct {
 	Behind    []*NodeBehind `protobuf:"bytes,7,rep,name=behind,proto3" json:"behind,omitempty"`
 	StaysOpen []string      `protobuf:"bytes,8,rep,name=stays_open,json=staysOpen,proto3" json:"stays_open,omitempty"`
 	// For Plan: whether this node has the whole log. With wait: whether the change is in force everywhere.
-	Doubts        []*findingpb.Finding `protobuf:"bytes,9,rep,name=doubts,proto3" json:"doubts,omitempty"`
+	Doubts []*findingpb.Finding `protobuf:"bytes,9,rep,name=doubts,proto3" json:"doubts,omitempty"`
+	// Only for Plan: the streams of the objects that are in no set, not in the files, and not Kubernetes'.
+	Unmanaged     []string `protobuf:"bytes,10,rep,name=unmanaged,proto3" json:"unmanaged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -293,6 +295,13 @@ func (x *ApplyObjectsResponse) GetStaysOpen() []string {
 func (x *ApplyObjectsResponse) GetDoubts() []*findingpb.Finding {
 	if x != nil {
 		return x.Doubts
+	}
+	return nil
+}
+
+func (x *ApplyObjectsResponse) GetUnmanaged() []string {
+	if x != nil {
+		return x.Unmanaged
 	}
 	return nil
 }
@@ -614,7 +623,7 @@ const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\vuncommitted\x18\a \x01(\bR\vuncommitted\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\b \x01(\tR\trequestId\x12\x12\n" +
-	"\x04wait\x18\t \x01(\bR\x04wait\"\xe7\x02\n" +
+	"\x04wait\x18\t \x01(\bR\x04wait\"\x85\x03\n" +
 	"\x14ApplyObjectsResponse\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\tR\x03set\x121\n" +
 	"\aobjects\x18\x02 \x03(\v2\x17.varve.v1.AppliedObjectR\aobjects\x12#\n" +
@@ -625,7 +634,9 @@ const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\x06behind\x18\a \x03(\v2\x14.varve.v1.NodeBehindR\x06behind\x12\x1d\n" +
 	"\n" +
 	"stays_open\x18\b \x03(\tR\tstaysOpen\x121\n" +
-	"\x06doubts\x18\t \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\"\xf5\x01\n" +
+	"\x06doubts\x18\t \x03(\v2\x19.varve.finding.v1.FindingR\x06doubts\x12\x1c\n" +
+	"\tunmanaged\x18\n" +
+	" \x03(\tR\tunmanaged\"\xf5\x01\n" +
 	"\rAppliedObject\x12\x16\n" +
 	"\x06stream\x18\x01 \x01(\tR\x06stream\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\tR\x06action\x12\x16\n" +

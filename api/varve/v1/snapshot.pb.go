@@ -76,7 +76,8 @@ type RestoreSnapshotRequest struct {
 	Unverified bool          `protobuf:"varint,3,opt,name=unverified,proto3" json:"unverified,omitempty"`
 	Scope      *RestoreScope `protobuf:"bytes,4,opt,name=scope,proto3" json:"scope,omitempty"` // Set it in the first message.
 	// Accept a file of another log. Set it in the first message.
-	OtherLog      bool `protobuf:"varint,5,opt,name=other_log,json=otherLog,proto3" json:"other_log,omitempty"`
+	OtherLog      bool   `protobuf:"varint,5,opt,name=other_log,json=otherLog,proto3" json:"other_log,omitempty"`
+	RequestId     string `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // as in RevertRequest. Set it in the first message.
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -146,6 +147,13 @@ func (x *RestoreSnapshotRequest) GetOtherLog() bool {
 	return false
 }
 
+func (x *RestoreSnapshotRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 // RestoreScope chooses the objects of a restore. Without all and only, these are policies and namespaces.
 type RestoreScope struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -213,7 +221,8 @@ type RestoreAtRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	At            string                 `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"` // a moment of the past: a revision or a time
 	Scope         *RestoreScope          `protobuf:"bytes,2,opt,name=scope,proto3" json:"scope,omitempty"`
-	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // only return what would change
+	DryRun        bool                   `protobuf:"varint,3,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`         // only return what would change
+	RequestId     string                 `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // as in RevertRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +278,13 @@ func (x *RestoreAtRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *RestoreAtRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
 type RevertRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Revision uint64                 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
@@ -279,7 +295,8 @@ type RevertRequest struct {
 	Only      []string `protobuf:"bytes,5,rep,name=only,proto3" json:"only,omitempty"` // streams of the objects to revert; empty: all
 	// Take back only the fields that the revisions have changed, and keep later changes of the same objects. An older
 	// agent ignores this field, and refuses if there are later changes.
-	KeepLater     bool `protobuf:"varint,6,opt,name=keep_later,json=keepLater,proto3" json:"keep_later,omitempty"`
+	KeepLater     bool   `protobuf:"varint,6,opt,name=keep_later,json=keepLater,proto3" json:"keep_later,omitempty"`
+	RequestId     string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // a repeat gets the changes and the revision of the first call, and changes nothing
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -354,6 +371,13 @@ func (x *RevertRequest) GetKeepLater() bool {
 		return x.KeepLater
 	}
 	return false
+}
+
+func (x *RevertRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
 }
 
 type RestoreSnapshotResponse struct {
@@ -601,7 +625,7 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"\n" +
 	"\x1bapi/varve/v1/snapshot.proto\x12\bvarve.v1\x1a\x16api/varve/v1/log.proto\"%\n" +
 	"\x13SaveSnapshotRequest\x12\x0e\n" +
-	"\x02at\x18\x01 \x01(\tR\x02at\"\xb0\x01\n" +
+	"\x02at\x18\x01 \x01(\tR\x02at\"\xcf\x01\n" +
 	"\x16RestoreSnapshotRequest\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1e\n" +
@@ -609,15 +633,19 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"unverified\x18\x03 \x01(\bR\n" +
 	"unverified\x12,\n" +
 	"\x05scope\x18\x04 \x01(\v2\x16.varve.v1.RestoreScopeR\x05scope\x12\x1b\n" +
-	"\tother_log\x18\x05 \x01(\bR\botherLog\"L\n" +
+	"\tother_log\x18\x05 \x01(\bR\botherLog\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x06 \x01(\tR\trequestId\"L\n" +
 	"\fRestoreScope\x12\x10\n" +
 	"\x03all\x18\x01 \x01(\bR\x03all\x12\x12\n" +
 	"\x04only\x18\x02 \x03(\tR\x04only\x12\x16\n" +
-	"\x06except\x18\x03 \x03(\tR\x06except\"i\n" +
+	"\x06except\x18\x03 \x03(\tR\x06except\"\x88\x01\n" +
 	"\x10RestoreAtRequest\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\tR\x02at\x12,\n" +
 	"\x05scope\x18\x02 \x01(\v2\x16.varve.v1.RestoreScopeR\x05scope\x12\x17\n" +
-	"\adry_run\x18\x03 \x01(\bR\x06dryRun\"\xab\x01\n" +
+	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x04 \x01(\tR\trequestId\"\xca\x01\n" +
 	"\rRevertRequest\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x14\n" +
@@ -625,7 +653,9 @@ const file_api_varve_v1_snapshot_proto_rawDesc = "" +
 	"\trevisions\x18\x04 \x03(\x04R\trevisions\x12\x12\n" +
 	"\x04only\x18\x05 \x03(\tR\x04only\x12\x1d\n" +
 	"\n" +
-	"keep_later\x18\x06 \x01(\bR\tkeepLater\"\x98\x03\n" +
+	"keep_later\x18\x06 \x01(\bR\tkeepLater\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\a \x01(\tR\trequestId\"\x98\x03\n" +
 	"\x17RestoreSnapshotResponse\x12+\n" +
 	"\x11snapshot_revision\x18\x01 \x01(\x04R\x10snapshotRevision\x122\n" +
 	"\astreams\x18\x02 \x03(\v2\x18.varve.v1.RestoredStreamR\astreams\x12\x1a\n" +

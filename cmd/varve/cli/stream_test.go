@@ -140,7 +140,7 @@ func TestTailOfAnEmptyLog(t *testing.T) {
 
 func TestReadSaysThatNoStreamMatches(t *testing.T) {
 	got := varve(t, nil, "", "log", "read", "--stream", "namespace/*", "--log", grownLog(t).path)
-	if got.code != exit.Yes || got.stdout != "" || !strings.Contains(got.stderr, "without wildcards") {
+	if got.code != exit.Usage || got.stdout != "" || !strings.Contains(got.stderr, "without wildcards") {
 		t.Errorf("got %+v", got)
 	}
 }

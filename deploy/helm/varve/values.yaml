@@ -16,6 +16,7 @@ debug:
 
 # Cluster and Raft
 
+certificateNames: [] # further DNS names and IP addresses in the certificate of a node that may vote, such as those of a load balancer
 upgrade: # `helm rollback` works until an upgrade is finished; see docs/operations/upgrade.md
   finishAfter: 7d # finish this long after the last node's upgrade; 0: never by itself
   finish: "" # finish as soon as all nodes run exactly this version, as `varve version` prints it

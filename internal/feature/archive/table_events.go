@@ -1,13 +1,16 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sort"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/sqltable"
 	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/past"
 )
 
 // maxPartBytes is the size of records at which a part ends, before compression.
@@ -107,9 +110,9 @@ func (c *catalogue) readBranch(ctx context.Context, branch string, s span, fn fu
 }
 
 // writeEvents adds the events of a part, and reports whether the archive has all of them.
-func (b *batch) writeEvents(ctx context.Context, c *catalogue, s span, to *sqltable.Writer) (all bool, err error) {
+func (b *batch) writeEvents(ctx context.Context, c *catalogue, s span, p *past.Past, to *sqltable.Writer) (all bool, err error) {
 	err = c.readBranch(ctx, b.Branch, s, func(r log.Record) error {
-		m, err := subscription.Proto(r)
+		m, err := subscription.Complete(ctx, statesBefore{p, r}, r)
 		if err != nil {
 			return err
 		}
@@ -119,4 +122,18 @@ func (b *batch) writeEvents(ctx context.Context, c *catalogue, s span, to *sqlta
 		return false, err
 	}
 	return to.EventRows() == int(s.last-s.first+1), to.CoverEvents(uint64(s.first), uint64(s.last), false, b.PlannedNS)
+}
+
+// statesBefore has the node's own states, if its log has a record of the archive.
+type statesBefore struct {
+	past   *past.Past
+	record log.Record
+}
+
+func (s statesBefore) View(ctx context.Context, at log.Revision) (fsm.View, error) {
+	chain, err := s.past.ChainAt(ctx, s.record.Revision)
+	if err != nil || chain != s.record.Chain {
+		return fsm.View{}, cmp.Or(err, errors.New("the node's log has another record"))
+	}
+	return s.past.View(ctx, at)
 }

@@ -216,7 +216,7 @@ func (w *TableWriter) convert(ctx context.Context, b *batch, p batchPart, listLo
 		return err
 	}
 	revisions := span{p.First, p.Last}
-	all, err := b.writeEvents(ctx, c, revisions, to)
+	all, err := b.writeEvents(ctx, c, revisions, w.log.Past, to)
 	if err == nil && !all && w.now().Sub(time.Unix(0, b.PlannedNS)).Abs() < w.period() {
 		return fmt.Errorf("the archive lacks some of the %s; the tables wait %s for their repair", revisions, w.period())
 	}

@@ -28,6 +28,9 @@ type Flow struct {
 	LastRevision  int64    `parquet:"last_revision"`
 	Count         int64    `parquet:"count"`
 	Connections   int64    `parquet:"connections"`
+	Answered      int64    `parquet:"answered"`
+	Refused       int64    `parquet:"refused"`
+	Unanswered    int64    `parquet:"unanswered"`
 }
 
 // FlowGroup has columns that must be equal for two rows to become one.
@@ -111,6 +114,10 @@ func flowRow(node string, f *flows.Flow) Flow {
 		row.setRequest(f)
 	} else if f.Verdict != flows.Dropped && (node == recorded.Node || countsHere(f.Direction, src.kind, dst.kind)) {
 		row.Connections = row.Count
+	}
+	if !f.Replies.AtServer { // else the client's node counts them
+		row.Answered, row.Refused = int64(f.Replies.Answered.Count), int64(f.Replies.Refused.Count)
+		row.Unanswered = int64(f.Replies.Unanswered.Count)
 	}
 	return row
 }

@@ -74,6 +74,9 @@ func (row *Flow) merge(other *Flow) {
 	row.LastRevision = max(row.LastRevision, other.LastRevision)
 	row.Count += other.Count
 	row.Connections += other.Connections
+	row.Answered += other.Answered
+	row.Refused += other.Refused
+	row.Unanswered += other.Unanswered
 }
 
 func ifEqual(a, b string) string {

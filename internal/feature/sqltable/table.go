@@ -21,7 +21,9 @@ const (
 
 // newWriter writes pages of version 1, which all engines read.
 func newWriter[T any](to io.Writer) *parquet.GenericWriter[T] {
-	return parquet.NewGenericWriter[T](to, parquet.Compression(&parquet.Zstd), parquet.DataPageVersion(1), parquet.PageBufferSize(pageBytes))
+	return parquet.NewGenericWriter[T](to, parquet.Compression(&parquet.Zstd), parquet.DataPageVersion(1), parquet.PageBufferSize(pageBytes),
+		// Statistics would repeat two payloads of each page, without compression.
+		parquet.SkipPageBounds("payload"), parquet.SkipPageStatistics("payload"))
 }
 
 // table has the open files of one table.

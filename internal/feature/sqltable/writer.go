@@ -50,6 +50,8 @@ type Writer struct {
 	coverage table[Coverage]
 
 	oldestEvent, newestEvent int64 // microseconds
+	records                  int
+	parts                    parts
 }
 
 // NewWriter returns a Writer that gets its files from create. It closes a file only when that is complete.
@@ -61,7 +63,7 @@ func NewWriter(create func(File) (io.WriteCloser, error)) *Writer {
 	}
 }
 
-// AddEvent adds a record of the log.
+// AddEvent adds a row for a record of the log, and one for each of its changes.
 func (w *Writer) AddEvent(r *varvev1.Record) error {
 	row, err := eventRow(r)
 	if err != nil {
@@ -69,7 +71,16 @@ func (w *Writer) AddEvent(r *varvev1.Record) error {
 	}
 	w.oldestEvent = min(cmp.Or(w.oldestEvent, row.Time), row.Time)
 	w.newestEvent = max(w.newestEvent, row.Time)
-	return w.events.add(row.Time, rowBytes+len(row.Payload), row)
+	w.records++
+	err = w.events.add(row.Time, rowBytes+len(row.Payload), row)
+	for _, c := range w.parts.changesOf(r) {
+		change, failed := changeRow(&row, c)
+		if err := cmp.Or(err, failed); err != nil {
+			return err
+		}
+		err = w.events.add(row.Time, rowBytes+len(change.Payload), change)
+	}
+	return err
 }
 
 // AddFlows adds rows of [Hours].
@@ -88,7 +99,7 @@ func (w *Writer) AddFlows(rows []Flow) error {
 }
 
 // EventRows returns the number of events so far.
-func (w *Writer) EventRows() int { return w.events.rows }
+func (w *Writer) EventRows() int { return w.records }
 
 // FlowRows returns the number of rows with flows so far.
 func (w *Writer) FlowRows() int { return w.flows.rows }

@@ -1,6 +1,7 @@
 package subscription
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,11 +15,20 @@ type Filter struct {
 	prefixes, actors []string
 	kinds            []log.Kind
 	related          bool // also keep events that may have changed the same objects
+	// States gives the changes of restores. Without it, some are not known.
+	States States
+	// OwnStreams is for a released client, which cannot read changes. A restore then matches only its own stream.
+	OwnStreams bool
 }
 
 // NewFilter checks a reader's filter, which may be nil. The error names the field.
 func NewFilter(from *varvev1.Filter) (Filter, error) {
 	f := Filter{prefixes: from.GetStreamPrefixes(), actors: from.GetActors(), related: from.GetRelated()}
+	for i, prefix := range f.prefixes {
+		if err := CheckPrefix(prefix); err != nil {
+			return Filter{}, fmt.Errorf("filter.stream_prefixes[%d]: %w", i, err)
+		}
+	}
 	for i, name := range from.GetKinds() {
 		k, err := log.ParseKind(name)
 		if err != nil {
@@ -31,25 +41,45 @@ func NewFilter(from *varvev1.Filter) (Filter, error) {
 
 // Keep returns a record as the reader gets it, or nil if the filter leaves it out. On request it also keeps an applied
 // event that may have changed an object of the filter's streams and kinds. It decodes few of the records that it leaves out.
-func (f Filter) Keep(r log.Record) (*varvev1.Record, error) {
+func (f Filter) Keep(ctx context.Context, r log.Record) (*varvev1.Record, error) {
 	stream, kind := string(log.PeekStream(r.Event)), log.PeekKind(r.Event)
-	changes := f.related && r.Outcome == log.OutcomeApplied
+	related := f.related && r.Outcome == log.OutcomeApplied
 	matches := f.matchStream(stream) && f.matchKind(kind)
-	keep := matches || (changes && f.followsChangeOf(kind, stream))
-	if restores := changes && kind == log.KindObjectsRestored; !keep && !restores {
+	keep := matches || (related && f.followsChangeOf(kind, stream))
+	restores := restoresObjects(r) && (related || (f.matchKind(kind) && f.hasObjects()))
+	if !keep && !restores {
 		return nil, nil
 	}
 	m, err := Proto(r)
 	if err != nil {
 		return nil, fmt.Errorf("revision %d: %w", r.Revision, err)
 	}
-	if !keep && !f.followsRestored(m.Event.GetObjectsRestored()) {
-		return nil, nil
-	}
 	if len(f.actors) > 0 && !slices.ContainsFunc(f.actors, func(a string) bool { return containsWord(m.Event.GetActor().GetName(), a) }) {
 		return nil, nil
 	}
-	return m, nil
+	if !restoresObjects(r) {
+		return m, nil
+	}
+	if !f.OwnStreams {
+		addChanges(ctx, f.States, m, func(object string) bool { return matches || f.matchStream(object) })
+		Fit(m)
+	}
+	hasChanges := f.matchKind(kind) && (len(m.Changes) > 0 || m.ChangesUnknown != "")
+	isRelated := related && f.followsRestored(m.Event.GetObjectsRestored())
+	if !keep && !hasChanges && !isRelated {
+		return nil, ctx.Err()
+	}
+	return m, ctx.Err()
+}
+
+// hasObjects reports whether a restore can change one of the filter's streams.
+func (f Filter) hasObjects() bool {
+	for _, k := range objectKinds {
+		if (Filter{prefixes: f.prefixes}).follows(k.folder) {
+			return true
+		}
+	}
+	return false
 }
 
 // Streams returns the streams, or folders of streams, that have all records which the filter keeps; nil if it may
@@ -61,6 +91,9 @@ func (f Filter) Streams() []string {
 			return nil
 		}
 		out = append(out, strings.TrimSuffix(p, "/"))
+	}
+	if out != nil && f.hasObjects() {
+		out = append(out, restoreFolder)
 	}
 	if out == nil || !f.related {
 		return out

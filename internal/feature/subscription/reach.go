@@ -86,12 +86,6 @@ const (
 	restoreFolder = "restore"
 )
 
-// objectFolders has the folder of each table whose objects a restore can have.
-var objectFolders = map[string]string{
-	"namespace": "namespace", "node": "node", "policy": "policy", "settings": "cluster/settings", "service": "service",
-	"backend-list": "backends", "cluster": "clustermesh", "export": "export", "edge": "edge",
-}
-
 // changesOf has the changes in causes by the kind of event.
 var changesOf = func() map[log.Kind][]change {
 	all := map[log.Kind][]change{}
@@ -148,7 +142,7 @@ func (f Filter) followsRestored(r *eventpb.ObjectsRestored) bool {
 	}
 	if r.GetParts() > 0 {
 		for table := range restoredAs {
-			if follows(table, objectFolders[table]) {
+			if follows(table, objectKinds[table].folder) {
 				return true
 			}
 		}

@@ -2,6 +2,7 @@ package subscription
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -85,7 +86,7 @@ func TestAFilterMissesNoChange(t *testing.T) {
 	}
 }
 
-// Programs rely on the kind and the stream of each record that their filter returns.
+// Programs rely on the kind of each record that their filter returns, and released clients on its stream.
 func TestRelatedEventsComeOnlyOnRequest(t *testing.T) {
 	h, err := genhistory.EveryKind(1, 100)
 	if err != nil {
@@ -93,10 +94,11 @@ func TestRelatedEventsComeOnlyOnRequest(t *testing.T) {
 	}
 	byKind, _ := NewFilter(&varvev1.Filter{Kinds: []string{"credential-revoked"}})
 	byStream, _ := NewFilter(&varvev1.Filter{StreamPrefixes: []string{"policy"}})
+	byStream.OwnStreams = true
 	for _, r := range h.Records {
 		kind, stream := log.PeekKind(r.Event), string(log.PeekStream(r.Event))
 		for f, want := range map[*Filter]bool{&byKind: kind == log.KindCredentialRevoked, &byStream: inStream(stream, "policy")} {
-			if m, err := f.Keep(r); err != nil || (m != nil) != want {
+			if m, err := f.Keep(context.Background(), r); err != nil || (m != nil) != want {
 				t.Fatalf("%s in %s, with %s: kept %t, %v", kind, stream, f, m != nil, err)
 			}
 		}
@@ -110,7 +112,7 @@ func delivers(filter *varvev1.Filter, r log.Record) error {
 	if err != nil {
 		return err
 	}
-	if m, err := f.Keep(r); m == nil {
+	if m, err := f.Keep(context.Background(), r); m == nil {
 		return cmp.Or(err, fmt.Errorf("revision %d is left out", r.Revision))
 	}
 	own := string(log.PeekStream(r.Event))
@@ -173,7 +175,7 @@ func TestEachRestoredTableHasItsFolder(t *testing.T) {
 	}
 	for _, view := range h.Views {
 		for d := range fsm.Diff(fsm.View{}, view, slices.DeleteFunc(fsm.Tables(), func(t *fsm.Table) bool { return !t.HasObjects() })) {
-			row, folder := d.Row(), objectFolders[d.Table.Kind]
+			row, folder := d.Row(), objectKinds[d.Table.Kind].folder
 			misplaced := row.Stream != "" && !row.Remote && !inStream(row.Stream, folder)
 			if folder == "" || misplaced {
 				t.Fatalf("stream %s of table %s is not in %q; correct objectFolders", row.Stream, d.Table.Kind, folder)

@@ -69,7 +69,7 @@ func (s Subscription) Run(ctx context.Context, to Sender) error {
 		}
 		ticked <- err
 	}()
-	err := s.Log.Subscribe(ctx, s.After, r.record)
+	err := s.Log.Subscribe(ctx, s.After, func(stored log.Record) error { return r.record(ctx, stored) })
 	cancel()
 	if cause := <-ticked; cause != nil && errors.Is(err, context.Canceled) {
 		return cause
@@ -92,8 +92,8 @@ type running struct {
 }
 
 // record passes on one record. Records that exist already share one Flush.
-func (r *running) record(stored log.Record) error {
-	m, err := r.Filter.Keep(stored)
+func (r *running) record(ctx context.Context, stored log.Record) error {
+	m, err := r.Filter.Keep(ctx, stored)
 	if err != nil {
 		return err
 	}

@@ -217,6 +217,20 @@ func (p *Plan) Policies() (policies []*policy.Policy) {
 	return policies
 }
 
+// Unmanaged returns the streams of the objects that no apply would change or delete. A delegate gets those of its scope.
+func (p *Plan) Unmanaged() (streams []string) {
+	for o := range p.have.Objects() {
+		isManaged := len(o.Sets) > 0 || p.folder.Objects[o.Stream] != nil || p.isOfKubernetes(o)
+		// No manifest gives these, and each namespace has its name as a label anyway.
+		isGiven := o.GetSettings() != nil || o.GetCluster() != nil || len(o.GetNamespace().GetLabels()) == 1
+		if !isManaged && !isGiven && p.permit(undo.Change{From: o}) == nil {
+			streams = append(streams, o.Stream)
+		}
+	}
+	slices.Sort(streams)
+	return streams
+}
+
 // Set returns the set that the objects join.
 func (p *Plan) Set() string { return p.options.Set }
 

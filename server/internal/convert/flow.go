@@ -2,6 +2,7 @@ package convert
 
 import (
 	"net/netip"
+	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
@@ -36,6 +37,11 @@ func Flow(node string, f *flows.Flow) *varvev1.Flow {
 	out.Answered = f.Replies.Answered.Count
 	out.Refused = f.Replies.Refused.Count
 	out.Unanswered = f.Replies.Unanswered.Count
+	if f.Spread.Varies&flows.VariesNames == 0 {
+		for _, name := range f.DstNames {
+			out.DestinationNames = append(out.DestinationNames, strings.ToValidUTF8(strings.TrimSuffix(name, "."), "\uFFFD"))
+		}
+	}
 	addSpread(out, f)
 	request := f.RequestPattern()
 	if latencyNS := f.LatencyNS / int64(max(1, f.Count)); f.Request.IsDNS() {

@@ -50,7 +50,8 @@ func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, per
 // record has deleted, and those of an earlier machine.
 type ownFlows struct {
 	*Records
-	finest bool // read details wherever they exist
+	finest   bool // read details wherever they exist
+	withLate bool // as in flows.Store.ReadReplies
 }
 
 // Begins returns when the node's record begins, and when it does together with the archive's part. An empty record begins now.
@@ -78,8 +79,19 @@ func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows
 		}
 		fromNS = endNS + 1
 	}
+	if s.withLate {
+		return s.Flows.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS, Fast: !s.finest}, flow, gap)
+	}
 	if s.finest {
 		return s.Flows.ReadFinest(ctx, fromNS, toNS, flow, gap)
 	}
 	return s.Flows.ReadFast(ctx, fromNS, toNS, flow, gap)
+}
+
+// WithLateReplies makes Read also return the rows that have only replies, if the record is this node's.
+func (r *Record) WithLateReplies() {
+	if own, ok := r.source.(ownFlows); ok {
+		own.withLate = true
+		r.source = own
+	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/catchup/raftnode"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
 )
@@ -49,6 +50,7 @@ type Node struct {
 	Owners  AddressOwners // nil: this node announces no addresses
 	// UpgradeEndsNS returns when the leader finishes an upgrade, as in ReportResponse. It may be nil.
 	UpgradeEndsNS func() int64
+	OldFollowers  subscription.Followers
 }
 
 // Leader returns the id of the leader, if it is known, and whether it is this node.

@@ -63,6 +63,9 @@ func flow(l *tenant.Limit, f *varvev1.Flow) *varvev1.Flow {
 		Rules:         s.rules(f.Rules, f.Verdict != flows.Forwarded.String()),
 		Services:      slices.DeleteFunc(slices.Clone(f.Services), func(name string) bool { return !s.owns(name) }),
 	}
+	if s.owns(cmp.Or(f.Source.GetPod(), f.Source.GetWorkload())) {
+		out.DestinationNames = f.DestinationNames
+	}
 	ownRules := len(f.Rules) > 0 && !s.hasForeignRule(f.Rules)
 	if r := f.Request; r != nil {
 		out.Request = &varvev1.HTTPRequest{

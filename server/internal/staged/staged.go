@@ -45,6 +45,7 @@ func (r *Refusal) Error() string {
 // Appender rehearses and appends such changes.
 type Appender struct {
 	Writer *changes.Writer
+	Admit  func(fsm.View, *eventpb.Event) error // may be nil
 	Logger *slog.Logger
 }
 
@@ -61,6 +62,11 @@ func (a *Appender) Rehearse(actor access.Actor, have fsm.View, events []*eventpb
 	for _, e := range events {
 		if err := a.Writer.CompleteChecked(actor, e); err != nil {
 			return have, err
+		}
+		if a.Admit != nil {
+			if err := a.Admit(have, e); err != nil {
+				return have, apierr.FromLog(fmt.Errorf("%s: %w", describePart(e), err))
+			}
 		}
 		b, err := log.Marshal(e)
 		if err != nil {

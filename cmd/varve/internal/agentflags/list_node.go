@@ -39,6 +39,9 @@ func (f *Agent) addNode(l *list, cfg *agent.Config, file string) {
 		noValue(fromKubernetes)
 	add(l, &f.voter, "voter", true, "this node may be a Raft voter; false: it never votes, and may append only facts about itself").
 		noValue(fromKubernetes)
+	add(l, &cfg.CertificateNames, "certificate-names", nil,
+		"further DNS names and IP addresses in the certificate of a node that may vote, such as those of a load balancer").
+		helm("certificateNames").schema("items: {type: string}")
 	add(l, &cfg.Voters, "voters", agent.DefaultVoters, "number of Raft voters, if there are enough nodes: 3 or 5").
 		helm("cluster.voters").example(5).schema("enum: [3, 5]")
 	add(l, &cfg.Zone, "zone", "", "zone of this machine; voters are spread over zones").noValue(fromKubernetes)

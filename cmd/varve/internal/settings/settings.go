@@ -60,6 +60,21 @@ func Load(flags *pflag.FlagSet, others ...string) error {
 	return nil
 }
 
+// Given returns the settings that are flags or in the file, after [Load]. An older release ignores unknown variables.
+func Given(flags *pflag.FlagSet) (names []string) {
+	inEnvironment := map[string]bool{}
+	for _, variable := range os.Environ() {
+		name, value, _ := strings.Cut(variable, "=")
+		inEnvironment[name] = value != ""
+	}
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Changed && !inEnvironment[EnvName(f.Name)] {
+			names = append(names, f.Name)
+		}
+	})
+	return names
+}
+
 func loadEnvironment(flags *pflag.FlagSet) error {
 	settings := map[string]*pflag.Flag{} // by the names of their environment variables
 	flags.VisitAll(func(f *pflag.Flag) { settings[EnvName(f.Name)] = f })

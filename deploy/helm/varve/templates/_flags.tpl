@@ -16,6 +16,11 @@
 {{- if hasKey .changed "logOptions.format" }}
 --log-format={{ .Values.logOptions.format }}
 {{- end }}
+{{- if hasKey .changed "certificateNames" }}
+{{- range .Values.certificateNames }}
+--certificate-names={{ include "varve.text" . }}
+{{- end }}
+{{- end }}
 {{- if hasKey .changed "upgrade.finishAfter" }}
 --upgrade-finish-after={{ .Values.upgrade.finishAfter }}
 {{- end }}

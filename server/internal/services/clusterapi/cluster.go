@@ -43,11 +43,12 @@ type Service struct {
 	MeshStatus func(
 		context.Context, *connect.Request[varvev1.ClusterMeshStatusRequest],
 	) (*connect.Response[varvev1.ClusterMeshStatusResponse], error)
-	Access access.Authenticator
-	States *states.Reader
-	Writer *changes.Writer
-	Guard  *linearize.Guard
-	Issuer *credential.Issuer
+	OtherNodes fanout.Nodes
+	Access     access.Authenticator
+	States     *states.Reader
+	Writer     *changes.Writer
+	Guard      *linearize.Guard
+	Issuer     *credential.Issuer
 
 	rotating  sync.Mutex // locked while a rotation of the CA begins
 	joinTimes sync.Map   // when nodes joined, in ns since 1970; key: log.Revision

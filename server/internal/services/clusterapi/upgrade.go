@@ -2,14 +2,17 @@ package clusterapi
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/server/internal/apierr"
+	"github.com/varve-net/varve/server/internal/fanout"
 )
 
 // endWait is how long Upgrade waits for the end of an upgrade to be known. The leader says it in the answer to a report.
@@ -19,15 +22,38 @@ const endWait = 4 * time.Second
 func (s *Service) Upgrade(
 	ctx context.Context, _ *connect.Request[varvev1.UpgradeRequest],
 ) (*connect.Response[varvev1.UpgradeResponse], error) {
+	followers := s.oldFollowers(ctx)
 	ctx, cancel := context.WithTimeout(ctx, endWait)
 	defer cancel()
 	for {
 		out := s.upgradeStatus()
+		out.OldFollowers = followers
 		endsByItself := out.Unfinished && len(out.OtherVersions) == 0 && !out.Manual
 		if !endsByItself || out.EndsUnixNs != 0 || !timing.Sleep(ctx, endWait/40) {
 			return connect.NewResponse(out), nil
 		}
 	}
+}
+
+// oldFollowers asks all nodes. Those of a silent node are missing.
+func (s *Service) oldFollowers(ctx context.Context) (all []string) {
+	if s.Members == nil || !upgrade.Of(s.Log.View(), s.Version).Unfinished {
+		return nil
+	}
+	for _, name := range s.Members.OldFollowers.Names() {
+		all = append(all, name+" at "+s.Node)
+	}
+	ctx, cancel := context.WithTimeout(ctx, fanout.Timeout)
+	defer cancel()
+	fanout.Ask(ctx, s.OtherNodes, func(ctx context.Context, o fanout.Node) (*connect.Response[varvev1.UpgradeResponse], error) {
+		return varvev1connect.NewClusterServiceClient(o.HTTP, o.URL).Upgrade(ctx, connect.NewRequest(new(varvev1.UpgradeRequest)))
+	}, func(_ string, answer *connect.Response[varvev1.UpgradeResponse], err error) {
+		if err == nil {
+			all = append(all, answer.Msg.OldFollowers...)
+		}
+	})
+	slices.Sort(all)
+	return all
 }
 
 func (s *Service) upgradeStatus() *varvev1.UpgradeResponse {

@@ -3,6 +3,8 @@ package flowapi
 
 import (
 	"context"
+	"errors"
+	"io"
 	"math"
 	"time"
 
@@ -103,7 +105,18 @@ func (s *Service) Export(
 	if err != nil {
 		return err
 	}
-	out := &exportfile.Chunks{Send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}
+	var file string
+	out := &exportfile.Chunks{Send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b, File: file}) }}
+	if req.Msg.Summaries {
+		return apierr.FromStream(s.Flows.SummaryFiles(func(name string, content *io.SectionReader) error {
+			file = name
+			if size, has := req.Msg.HaveBytes[name]; has && size == content.Size() {
+				return out.Send(nil)
+			}
+			_, err := io.Copy(out, content)
+			return errors.Join(err, out.Flush())
+		}))
+	}
 	if err := s.Flows.Export(ctx, from, to, out); err != nil {
 		return apierr.FromStream(err)
 	}

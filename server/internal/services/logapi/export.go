@@ -22,7 +22,7 @@ import (
 func (s *Service) Export(
 	ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.ExportChunk],
 ) error {
-	keep, err := newFilter(req.Msg.Filter)
+	keep, err := s.newFilter(req.Msg.Filter, req.Header())
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (s *Service) export(ctx context.Context, w io.Writer, before fsm.View, last
 		if keep.All() {
 			return e.Add(r, true)
 		}
-		m, err := keep.Keep(r)
+		m, err := keep.Keep(ctx, r)
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net/http"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -14,6 +16,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/subscription"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -130,12 +133,18 @@ func fieldError(i int, err error) error {
 	return out
 }
 
-func newFilter(f *varvev1.Filter) (subscription.Filter, error) {
+func (s *Service) newFilter(f *varvev1.Filter, header http.Header) (subscription.Filter, error) {
 	keep, err := subscription.NewFilter(f)
 	if err != nil {
 		return keep, apierr.Invalid("%w", err)
 	}
+	keep.States, keep.OwnStreams = s.Past, isGo(header) && header.Get(socket.VocabularyHeader) == ""
 	return keep, nil
+}
+
+// isGo reports whether a request may come from package api.
+func isGo(header http.Header) bool {
+	return strings.HasPrefix(header.Get("User-Agent"), "connect-go/") || strings.HasPrefix(header.Get("User-Agent"), "grpc-go-connect/")
 }
 
 // Verify checks the log on disk, and compares the result with the current state.

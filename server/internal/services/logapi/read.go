@@ -18,7 +18,7 @@ import (
 // Read implements LogService.
 func (s *Service) Read(ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.Record]) error {
 	stream.ResponseHeader().Set(socket.TailHeader, "matches")
-	keep, err := newFilter(req.Msg.Filter)
+	keep, err := s.newFilter(req.Msg.Filter, req.Header())
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (s *Service) readMatches(
 	ctx context.Context, first, last log.Revision, keep subscription.Filter, fn func(*varvev1.Record) error,
 ) (err error) {
 	match := func(r log.Record) error {
-		m, err := keep.Keep(r)
+		m, err := keep.Keep(ctx, r)
 		if m == nil {
 			return err
 		}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
 
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
@@ -24,7 +26,7 @@ func (s *Service) Subscribe(
 	epoch := func() uint64 { return s.Log.View().Recovery().Epoch }
 	var sub subscription.Subscription
 	err := s.whenFetched(ctx, func() (err error) {
-		sub, err = s.subscription(ctx, req.Msg)
+		sub, err = s.subscription(ctx, req.Msg, req.Header())
 		return err
 	})
 	if req.Msg.Marks {
@@ -35,12 +37,22 @@ func (s *Service) Subscribe(
 	if err != nil {
 		return err
 	}
+	if s.Members != nil && isOldFollower(req, sub.Filter) {
+		defer s.Members.OldFollowers.Add(access.ActorFrom(ctx).Name)()
+	}
 	// Sending the header tells the client that the subscription is active.
 	out := newRecordStream(ctx, stream)
 	if err := errors.Join(out.Send(nil), out.Flush()); err != nil {
 		return err
 	}
 	return s.subscriptionError(sub.After, sub.Run(ctx, out))
+}
+
+// isOldFollower reports whether a request comes from api.Follow of another release, and asks for all records.
+func isOldFollower(req *connect.Request[varvev1.SubscribeRequest], keep subscription.Filter) bool {
+	follows := keep.All() && (req.Msg.Marks || len(req.Msg.AfterChain) > 0)
+	isOther := req.Header().Get(socket.VocabularyHeader) != log.CurrentVocabulary().ID()
+	return isGo(req.Header()) && follows && isOther
 }
 
 // subscriptionError converts the error of a subscription that began after a revision.
@@ -56,9 +68,11 @@ func (s *Service) subscriptionError(after log.Revision, err error) error {
 }
 
 // subscription checks a request, and finds where it begins.
-func (s *Service) subscription(ctx context.Context, req *varvev1.SubscribeRequest) (sub subscription.Subscription, err error) {
+func (s *Service) subscription(
+	ctx context.Context, req *varvev1.SubscribeRequest, header http.Header,
+) (sub subscription.Subscription, err error) {
 	sub = subscription.Subscription{Log: s.Log, After: log.Revision(req.After), Lost: s.Members.CheckLeader, Lacks: s.lacks}
-	sub.Filter, err = newFilter(req.Filter)
+	sub.Filter, err = s.newFilter(req.Filter, header)
 	if err != nil {
 		return sub, err
 	}

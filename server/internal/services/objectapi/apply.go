@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/internal/model/setname"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
+	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -63,6 +64,7 @@ type outcome struct {
 	response *varvev1.ApplyObjectsResponse
 	events   []*eventpb.Event // none if nothing changes
 	after    fsm.View
+	plan     *applyplan.Plan
 }
 
 // Plan implements ObjectService.
@@ -88,6 +90,7 @@ func (s *Service) Plan(
 			result.Diff = manifest.DiffObject(result.Stream, result.Before, result.After)
 		}
 	}
+	o.response.Unmanaged = o.plan.Unmanaged()
 	o.response.Doubts = finding.Doubts(s.States.Stale())
 	return connect.NewResponse(o.response), nil
 }
@@ -198,11 +201,16 @@ func (s *Service) rehearse(c *call, have fsm.View) (*outcome, error) {
 	}
 	o := &outcome{
 		after:    have,
+		plan:     plan,
 		response: &varvev1.ApplyObjectsResponse{Set: c.set, Objects: plan.Objects, BaseRevision: uint64(have.Revision())},
 	}
 	if len(plan.Changes) > 0 {
 		last := plan.Event(c.name, have)
-		last.Applied = applied
+		last.Applied, applied.Replaces = applied, have.SetDigest(c.set)
+		probe := &eventpb.Event_ObjectsRestored{ObjectsRestored: &eventpb.ObjectsRestored{Applied: applied}}
+		if upgrade.Admit(have, &eventpb.Event{Payload: probe}) != nil {
+			applied.Replaces = nil
+		}
 		o.events = fsm.ObjectEvents(last, staged.PartBytes)
 		o.after, err = s.try(c, have, plan, o.events)
 		if err != nil {

@@ -1,27 +1,22 @@
 package objectapi
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/staged"
 )
-
-// deadAfter is the pause between two parts after which the node that stages them counts as dead. If it is not, its
-// change fails as a whole.
-const deadAfter = 15 * time.Second
 
 // nameOf returns the name of a request's events. A repeat of the request gets the same one, and no other request does.
 func nameOf(req *varvev1.ApplyObjectsRequest) string {
@@ -47,7 +42,7 @@ func (s *Service) record(ctx context.Context, c *call) (*varvev1.ApplyObjectsRes
 	}
 	s.applying.Lock()
 	defer s.applying.Unlock()
-	have, err := s.awaitTurn(ctx, c)
+	have, err := s.Staged.AwaitTurn(ctx, staged.Turn{Actor: c.actor, Name: c.name, View: s.Log.View})
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +56,8 @@ func (s *Service) record(ctx context.Context, c *call) (*varvev1.ApplyObjectsRes
 	if len(o.events) == 0 {
 		return o.response, nil
 	}
-	o.events[len(o.events)-1].RequestId = c.RequestId
+	last := o.events[len(o.events)-1]
+	last.RequestId = c.RequestId
 	revision, err := s.Staged.Append(ctx, c.actor, o.events)
 	if first := s.Log.View().RequestRevision(c.RequestId); err != nil && first != 0 { // the earlier attempt was still on its way
 		return s.repeat(ctx, c, first)
@@ -69,33 +65,22 @@ func (s *Service) record(ctx context.Context, c *call) (*varvev1.ApplyObjectsRes
 	if errors.As(err, new(*staged.Refusal)) {
 		return nil, refused(err)
 	}
+	unguarded := len(last.GetObjectsRestored().Applied.Replaces) == 0
+	if err == nil && unguarded && revision > have.Revision()+log.Revision(len(o.events)) {
+		err = s.checkAlone(ctx, c, have, revision)
+	}
 	o.response.Revision = uint64(revision)
 	return o.response, err
 }
 
-// awaitTurn returns a state in which no other change is being staged. It ends one whose node has died.
-func (s *Service) awaitTurn(ctx context.Context, c *call) (fsm.View, error) {
-	pause := timing.Backoff{First: 10 * time.Millisecond, Max: 200 * time.Millisecond}
-	var seen fsm.Staging
-	var since time.Time
-	for {
-		have := s.Log.View()
-		other, busy := have.Staging()
-		if !busy {
-			return have, nil
-		}
-		if other != seen {
-			seen = other
-			since = time.Now()
-		}
-		if other.Restore == c.name || time.Since(since) > deadAfter {
-			s.Staged.Abandon(ctx, c.actor, other.Restore, "its next part did not come, and another apply waits")
-			return s.Log.View(), nil
-		}
-		if !pause.Sleep(ctx) {
-			return have, ctx.Err()
-		}
+// checkAlone finds another apply of the set after the fact, while an unfinished upgrade keeps the log from refusing that.
+func (s *Service) checkAlone(ctx context.Context, c *call, have fsm.View, revision log.Revision) error {
+	before, err := s.Writer.Past.View(ctx, revision-1)
+	if err != nil || bytes.Equal(before.SetDigest(c.set), have.SetDigest(c.set)) {
+		return err
 	}
+	return connect.NewError(connect.CodeAborted, fmt.Errorf("conflict: revision %d has the change, but the set %s has changed in the "+
+		"meantime, as by another apply; run the command again, with a new request id", revision, c.set))
 }
 
 // repeat returns the answer of the attempt whose event has a revision.

@@ -176,7 +176,7 @@ func (s *Service) Report(
 		out.Heads = m.Heads.Others(from.Name)
 	}
 	if len(req.Msg.PublicKey) > 0 {
-		out.Certificate, err = m.Admitter.IssueCertificate(id, req.Msg.PublicKey, from.PeerAddress)
+		out.Certificate, err = m.Admitter.Renew(from, req.Msg.PublicKey, req.Msg.CertificateNames)
 		if err != nil && !errors.Is(err, member.ErrAskAgain) { // then the node asks again in its next report
 			return nil, connect.NewError(connect.CodeInvalidArgument, err)
 		}

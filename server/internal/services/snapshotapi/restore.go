@@ -3,8 +3,6 @@ package snapshotapi
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -29,8 +27,6 @@ import (
 // maxSnapshotBytes is the largest file that a client may upload.
 const maxSnapshotBytes = 1 << 30
 
-var errRestoring = errors.New("another snapshot is being restored; try again when that is done")
-
 // Restore implements SnapshotService.
 func (s *Service) Restore(
 	ctx context.Context, stream *connect.ClientStream[varvev1.RestoreSnapshotRequest],
@@ -42,7 +38,12 @@ func (s *Service) Restore(
 	if err != nil {
 		return nil, err
 	}
-	r := restoration{dryRun: options.dryRun}
+	digest := source.State.View().Digest()
+	asked := &varvev1.RestoreSnapshotRequest{Scope: options.scope, OtherLog: options.otherLog}
+	r := restoration{dryRun: options.dryRun, attempt: attemptOf(options.requestID, asked, digest[:])}
+	if first, err := s.repeated(ctx, r.attempt); first != nil || err != nil {
+		return first, err
+	}
 	r.want, r.vouched, err = s.verifySource(ctx, source, options.unverified)
 	r.otherLog = options.otherLog && errors.Is(err, errOtherLog) && r.want.Cluster() == s.Cluster
 	if r.otherLog {
@@ -66,16 +67,21 @@ func (s *Service) RestoreAt(
 	if err := access.MayRestore(ctx, req.Msg.DryRun); err != nil {
 		return nil, err
 	}
+	attempt := attemptOf(req.Msg.RequestId, &varvev1.RestoreAtRequest{At: req.Msg.At, Scope: req.Msg.Scope}, nil)
+	if first, err := s.repeated(ctx, attempt); first != nil || err != nil {
+		return first, err
+	}
 	c, err := s.stateToRestore(ctx, req.Msg.At)
 	if err != nil {
 		return nil, err
 	}
-	return s.restoreScope(ctx, restoration{want: c.View, vouched: "the log", dryRun: req.Msg.DryRun}, req.Msg.Scope)
+	return s.restoreScope(ctx, restoration{want: c.View, vouched: "the log", dryRun: req.Msg.DryRun, attempt: attempt}, req.Msg.Scope)
 }
 
 // restoration is a restore or a revert on its way to the log.
 type restoration struct {
 	have, want fsm.View
+	attempt    attempt
 	plan       *undo.Plan
 	vouched    string
 	// reverts is the last revision that a revert undoes; 0 for a restore.
@@ -112,11 +118,6 @@ func (s *Service) restoreScope(
 
 // carryOut appends the events of a plan, and waits until they are in force.
 func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
-	// Only one restore at a time.
-	if !s.restoring.TryLock() {
-		return nil, connect.NewError(connect.CodeAborted, errRestoring)
-	}
-	defer s.restoring.Unlock()
 	resp := &varvev1.RestoreSnapshotResponse{
 		SnapshotRevision: uint64(r.want.Revision()), Revision: uint64(r.have.Revision()), Vouched: r.vouched, Reverts: uint64(r.reverts),
 	}
@@ -128,7 +129,10 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 	}
 	resp.KubernetesManifests, resp.KubernetesCommands = r.plan.Kubernetes(r.want, yamlof.OfObject)
 	if len(resp.Streams) == 0 {
-		return connect.NewResponse(resp), nil
+		if r.dryRun || !r.attempt.mayRepeat() || recorded.Log(r.have) {
+			return connect.NewResponse(resp), nil
+		}
+		r.whole, r.reverts = false, 0 // an event without objects keeps the id, or a retry would undo later changes
 	}
 	events, after, err := s.rehearse(access.ActorFrom(ctx), r)
 	if err != nil {
@@ -138,11 +142,19 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 	if r.dryRun {
 		return connect.NewResponse(resp), nil
 	}
-	revision, err := s.Staged.Append(ctx, access.ActorFrom(ctx), events)
+	turn := staged.Turn{Actor: access.ActorFrom(ctx), Name: strings.TrimPrefix(events[0].Stream, "restore/"), Urgent: true, View: s.Log.View}
+	if _, err := s.Staged.AwaitTurn(ctx, turn); err != nil {
+		return nil, err
+	}
+	events[len(events)-1].RequestId = r.attempt.id
+	revision, err := s.Staged.Append(ctx, turn.Actor, events)
 	if err != nil {
+		if first, _ := s.repeated(ctx, r.attempt); first != nil { // an earlier attempt was still on its way; else err says more
+			return first, nil
+		}
 		return nil, r.explain(err)
 	}
-	resp.Restore = events[0].Stream[len("restore/"):]
+	resp.Restore = turn.Name
 	resp.Revision = uint64(revision)
 	for _, changed := range resp.Streams {
 		changed.Revision = resp.Revision
@@ -154,13 +166,11 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 }
 
 func (r restoration) events() []*eventpb.Event {
-	id := make([]byte, 16)
-	rand.Read(id) // never fails
 	inSets := func(c undo.Change) bool { return len(c.From.GetSets())+len(c.To.GetSets()) > 0 }
 	if r.whole && !slices.ContainsFunc(r.plan.Changes, inSets) { // snapshot-restored has no sets
-		return r.want.RestoreEvents(hex.EncodeToString(id), staged.PartBytes)
+		return r.want.RestoreEvents(r.attempt.name, staged.PartBytes)
 	}
-	last := r.plan.Event(hex.EncodeToString(id), r.want)
+	last := r.plan.Event(r.attempt.name, r.want)
 	last.Reverts = uint64(r.reverts)
 	if r.partial {
 		last.Restore = undo.PartialPrefix + last.Restore
@@ -172,7 +182,10 @@ func (r restoration) events() []*eventpb.Event {
 // them, or this node's maps are too small, it returns an error before anything is recorded.
 func (s *Service) rehearse(actor access.Actor, r restoration) (events []*eventpb.Event, after fsm.View, err error) {
 	events = r.events()
-	after, err = s.Staged.Rehearse(actor, r.have, events)
+	after, err = s.Staged.WithoutParts(r.have)
+	if err == nil {
+		after, err = s.Staged.Rehearse(actor, after, events)
+	}
 	if err != nil {
 		return nil, after, r.explain(err)
 	}
@@ -210,6 +223,7 @@ func (r restoration) refused(err error) error {
 type restoreOptions struct {
 	dryRun, unverified, otherLog bool
 	scope                        *varvev1.RestoreScope
+	requestID                    string
 }
 
 // receive reads the uploaded file and checks it.
@@ -228,6 +242,7 @@ func (s *Service) receive(
 		m := stream.Msg()
 		o.dryRun, o.unverified = o.dryRun || m.DryRun, o.unverified || m.Unverified
 		o.otherLog, o.scope = o.otherLog || m.OtherLog, cmp.Or(o.scope, m.Scope)
+		o.requestID = cmp.Or(o.requestID, m.RequestId)
 		if err := access.MayRestore(ctx, o.dryRun); err != nil {
 			return nil, o, err
 		}

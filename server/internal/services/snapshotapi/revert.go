@@ -36,6 +36,11 @@ func (s *Service) Revert(
 		}
 		revisions = append(revisions, log.Revision(r))
 	}
+	attempt := attemptOf(req.Msg.RequestId,
+		&varvev1.RevertRequest{Revisions: asked, Alone: req.Msg.Alone, Only: req.Msg.Only, KeepLater: req.Msg.KeepLater}, nil)
+	if first, err := s.repeated(ctx, attempt); first != nil || err != nil {
+		return first, err
+	}
 	what := undo.Request{Revisions: revisions, Alone: req.Msg.Alone, Only: req.Msg.Only, KeepLater: req.Msg.KeepLater}
 	revert, err := undo.NewRevert(ctx, s.Past, have, what)
 	if errors.Is(err, undo.ErrRefused) {
@@ -50,6 +55,7 @@ func (s *Service) Revert(
 		}
 	}
 	resp, err := s.carryOut(ctx, restoration{
+		attempt: attempt,
 		have:    have,
 		want:    revert.Before,
 		plan:    undo.NewPlan(have, revert.Changes, undo.Options{Kubernetes: s.Workloads != nil || recorded.Log(have)}),

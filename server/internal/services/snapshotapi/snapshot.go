@@ -4,7 +4,6 @@ package snapshotapi
 import (
 	"context"
 	"fmt"
-	"sync"
 
 	"connectrpc.com/connect"
 
@@ -42,8 +41,6 @@ type Service struct {
 	Preflight *preflight.Checker
 	Files     *exportfile.Writer
 	Staged    *staged.Appender
-
-	restoring sync.Mutex // locked while a snapshot is restored
 }
 
 // Save implements SnapshotService.

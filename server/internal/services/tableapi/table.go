@@ -99,6 +99,7 @@ func sendRows(ctx context.Context, record *flowrecord.Record, send func(file []b
 		}
 		return send(file)
 	}}
+	record.WithLateReplies()
 	if err := record.Read(ctx, record.FromNS, record.ToNS, hours.Add, nil); err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@
     ipMasqAgent.config: [{nonMasqueradeCIDRs: [192.0.2.0/24]}, 192.0.2.0/24]
     cni.confPath: [/other/net.d, "path: /other/net.d"]
     cni.binPath: [/other/bin, "path: /other/bin"]
+    certificateNames: [[varve.example.com, 192.0.2.7], --certificate-names=192.0.2.7]
     devices: [["!eth0", eth+], --devices=eth+]
     clustermesh.secretName: [others, "secretName: others"]
     groups.machines: [{databases: {db-1: [192.0.2.10]}}, 192.0.2.10]

@@ -49,6 +49,7 @@ keys are named as the flags are, and the default.`,
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			cfg.DNSProxyArgs, cfg.Defaulted = df.Args(cmd.Flags()), f.Defaulted(cmd)
+			cfg.GivenKeys = settings.Given(cmd.Flags())
 			notifySystemd(cmd.Context(), &cfg)
 			err := run(cmd.Context(), cfg)
 			if errors.Is(err, agent.ErrConfig) {

@@ -54,6 +54,9 @@ func printUpgrade(out *output.Printer, r *varvev1.UpgradeResponse) {
 	g.Add("Until:", upgradeEnd(r))
 	g.Add("Waiting features:", cmp.Or(strings.Join(r.WaitingFeatures, ", "), "none"))
 	g.Add("Waiting corrections:", cmp.Or(strings.Join(r.WaitingCorrections, ", "), "none"))
+	if len(r.OldFollowers) > 0 {
+		g.Add("Old followers:", strings.Join(r.OldFollowers, ", ")+"; the finish ends each `varve log follow` among them")
+	}
 	out.PrintGrid(g, "")
 }
 

@@ -22,7 +22,9 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/cmd/varve/internal/witnessflag"
+	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/model/author"
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 )
@@ -51,7 +53,7 @@ func withFilter(cmd *cobra.Command, f *varvev1.Filter) {
 	cmd.Flags().StringSliceVar(&f.StreamPrefixes, "stream", nil, "only these streams, and streams below them, e.g. policy or endpoint/shop")
 	cmd.Flags().StringSliceVar(&f.Actors, "actor", nil, "only events of actors whose name has this as a whole part, e.g. uid=1000")
 	cmd.Flags().BoolVar(&f.Related, "related", false,
-		"also events of other kinds and streams that may have changed the same objects, e.g. a restore")
+		"also events of other kinds and streams that may have changed the same objects, e.g. a removed node")
 	_ = cmd.RegisterFlagCompletionFunc("actor", cobra.NoFileCompletions)
 	_ = cmd.RegisterFlagCompletionFunc("kind", cobra.FixedCompletions(render.KindNames(), cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("stream", cobra.FixedCompletions([]string{"policy/", "namespace/", "endpoint/", "node/", "note/"},
@@ -62,6 +64,11 @@ func checkFilter(f *varvev1.Filter) error {
 	for _, k := range f.Kinds {
 		if _, err := log.ParseKind(k); err != nil {
 			return exit.Usagef("--kind: %q is not one of %s", k, strings.Join(render.KindNames(), ", "))
+		}
+	}
+	for _, prefix := range f.StreamPrefixes {
+		if err := subscription.CheckPrefix(prefix); err != nil {
+			return exit.Usagef("--stream: %w", err)
 		}
 	}
 	return nil
@@ -81,7 +88,7 @@ func logRead(conn *connection.Connection, out *output.Printer) *cobra.Command {
 			if err := checkFilter(req.Filter); err != nil {
 				return err
 			}
-			printer, found := recordPrinter{out: out}, false
+			printer, found := recordPrinter{out: out, withChanges: len(req.Filter.StreamPrefixes) > 0}, false
 			err := readLog(cmd.Context(), c, req, func(r *varvev1.Record) error { found = true; return printer.print(r) })
 			if err == nil && !found && len(req.Filter.StreamPrefixes) > 0 {
 				fmt.Fprintln(out.Stderr, "no record matches; --stream takes whole names without wildcards, such as policy or note/deploy")
@@ -144,7 +151,7 @@ func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {
 
 // tailLog prints the last records. With follow, it then prints new ones.
 func tailLog(ctx context.Context, out *output.Printer, c *api.Client, filter *varvev1.Filter, lines uint64, follow bool) error {
-	printer := recordPrinter{out: out}
+	printer := recordPrinter{out: out, withChanges: len(filter.StreamPrefixes) > 0}
 	at, err := lastRecords(ctx, c, filter, lines, printer.print)
 	if err != nil || !follow {
 		return err
@@ -228,6 +235,8 @@ func lastRecords(
 type recordPrinter struct {
 	out    *output.Printer
 	header bool
+	// withChanges shows why an apply or a restore is in a stream.
+	withChanges bool
 }
 
 func (p *recordPrinter) print(r *varvev1.Record) error {
@@ -251,8 +260,30 @@ func (p *recordPrinter) print(r *varvev1.Record) error {
 	if r.Outcome == varvev1.Outcome_OUTCOME_REJECTED {
 		line += reason + p.out.Colors.Bad.Sprint("rejected: ") + r.Reason
 	}
+	if p.withChanges {
+		line += changeText(r)
+	}
 	_, err := fmt.Fprintln(p.out.Stdout, line)
 	return err
+}
+
+// listedChanges is how many changes of a record the table shows.
+const listedChanges = 3
+
+// changeText returns the end of a record's line. Scripts expect one line for each record.
+func changeText(r *varvev1.Record) string {
+	var all []string
+	for _, c := range r.Changes {
+		all = append(all, c.Kind+" "+c.Stream)
+	}
+	text := phrase.List(all, listedChanges)
+	if r.ChangesUnknown != "" {
+		text += " (perhaps more, since " + r.ChangesUnknown + ")"
+	}
+	if text == "" {
+		return ""
+	}
+	return "  changes: " + strings.TrimSpace(text)
 }
 
 func logVerify(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -279,6 +310,7 @@ instead, and says who differs, since which revision, and in which table.`),
 			"  varve log verify --log /var/lib/varve\n  varve log verify --log yesterday.varve",
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			signed := lastSigned(conn.Archive) // first, since an agent may be using the directory
 			c, err := conn.Dial(cmd.Context())
 			if err != nil {
 				return unopened(out, err)
@@ -300,7 +332,7 @@ instead, and says who differs, since which revision, and in which table.`),
 			v := resp.Msg
 			conn.AddArchiveFindings(v)
 			if conn.Archive != "" && v.Problem == "" {
-				problem, err := testStart(cmd.Context(), out, conn.Archive, v)
+				problem, err := testStart(cmd.Context(), out, conn.Archive, signed, v)
 				if err != nil {
 					return err
 				}

@@ -2,14 +2,12 @@ package logcmd
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -48,8 +46,8 @@ records. Records that the agent has deleted since then stay in the backup, up to
 --max-bytes. A node without a leader makes a backup too, and warns that it may be old.
 
 To restore, start an agent with a copy of DIR as its --state-dir. Commands that read the
-state or the events answer from DIR with --log. DIR has no flows. It always holds a
-complete backup, even if this command is interrupted.
+state or the events answer from DIR with --log. DIR also has this node's summaries of
+flows. It always holds a complete backup, even if this command is interrupted.
 
 With --with-keys, DIR also gets the private keys of the node and of the cluster's CA.
 Workers, clients and connected clusters then continue by themselves after a restore.
@@ -154,6 +152,9 @@ func (b *backup) run(ctx context.Context) (err error) {
 		return fmt.Errorf("--max-bytes: %w", err)
 	}
 	if err := b.checkSpace(0); err != nil {
+		return err
+	}
+	if err := b.addSummaries(ctx); err != nil {
 		return err
 	}
 	if err := errors.Join(copied.Save(b.work), os.WriteFile(filepath.Join(b.work, backupMark), nil, 0o640)); err != nil {
@@ -327,43 +328,6 @@ func appendWithState(to, from *history.History) error {
 		_, err := io.Copy(w, state)
 		return err
 	})
-}
-
-// testStart checks whether an agent could start with a copy of a state directory. It returns the problem, or
-// "" if there is none or if the path is no state directory. v is the result of replaying the records.
-// If the start would lose records, it notes that in v.
-func testStart(ctx context.Context, out *output.Printer, path string, v *varvev1.VerifyResponse) (problem string, err error) {
-	info, err := os.Stat(filepath.Join(path, "log"))
-	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
-		return err.Error(), nil
-	}
-	if err != nil || !info.IsDir() {
-		return "", nil // an exported file, only a history, or a copy that `varve log follow` has made
-	}
-	identity, err := cluster.LoadIdentity(path)
-	if err != nil {
-		return err.Error(), nil
-	}
-	state, lost, err := raftlog.DryRunWithLosses(ctx, raftlog.Config{
-		Dir: filepath.Join(path, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
-	})
-	switch {
-	case errors.Is(err, raftlog.ErrInUse):
-		fmt.Fprintf(out.Stderr, "an agent is using %s, so no test start was made\n", path)
-	case err != nil:
-		return err.Error(), nil
-	case uint64(state.Revision()) > v.Last && lost > 0:
-		v.BadRevision = v.Last + 1
-		v.Problem = fmt.Sprintf("the history ends too early: an agent would start at revision %d, and %s would be lost",
-			state.Revision(), human.Plural(int(lost), "record"))
-	case uint64(state.Revision()) != v.Last:
-		fmt.Fprintf(out.Stderr, "an agent would start at revision %d, so its state was not compared with that at revision %d\n",
-			state.Revision(), v.Last)
-	case state.Digest().String() != hex.EncodeToString(v.StateDigest):
-		return fmt.Sprintf("its state would be %s, but its events lead to another one: somebody changed a snapshot in %s",
-			state.Digest(), filepath.Join(path, "log", "snapshots")), nil
-	}
-	return "", ctx.Err()
 }
 
 func exists(path string) bool {

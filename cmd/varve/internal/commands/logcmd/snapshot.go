@@ -137,7 +137,7 @@ func fileError(path string, err error) error {
 }
 
 func snapshotRestore(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	var dir, node string
+	var dir, node, requestID string
 	var at string
 	var dryRun, unverified, otherLog bool
 	var scope varvev1.RestoreScope
@@ -194,7 +194,7 @@ give --unverified.`,
 			if cmd.Flags().Changed("only") && len(scope.Only) == 0 {
 				return exit.Usagef("--only: is empty; give a kind, a stream or namespace/NAME")
 			}
-			options := &varvev1.RestoreSnapshotRequest{DryRun: dryRun, Unverified: unverified, OtherLog: otherLog}
+			options := &varvev1.RestoreSnapshotRequest{DryRun: dryRun, Unverified: unverified, OtherLog: otherLog, RequestId: requestID}
 			if scope.All || otherLog || len(scope.Only)+len(scope.Except) > 0 {
 				options.Scope = &scope
 			}
@@ -218,7 +218,7 @@ give --unverified.`,
 				return exit.Usagef("--witness: needs --state-dir; a running agent checks the file with its own log")
 			}
 			if at != "" {
-				return restoreAt(conn, out, cmd, &varvev1.RestoreAtRequest{At: at, Scope: options.Scope, DryRun: dryRun})
+				return restoreAt(conn, out, cmd, &varvev1.RestoreAtRequest{At: at, Scope: options.Scope, DryRun: dryRun, RequestId: requestID})
 			}
 			return restoreRunning(conn, out, cmd, args[0], options)
 		},
@@ -226,6 +226,7 @@ give --unverified.`,
 	cmd.Flags().StringVar(&dir, "state-dir", "", "without an agent: make a new state directory here")
 	cmd.Flags().StringVar(&node, "node-name", "", "with --state-dir: name of the new node (default the one that saved the file)")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would change, and change nothing")
+	cmd.Flags().StringVar(&requestID, "request-id", "", "idempotency key: a retry with the same key changes nothing again")
 	cmd.Flags().BoolVar(&unverified, "unverified", false, "accept a file even if neither the log nor a signature confirms it")
 	cmd.Flags().BoolVar(&scope.All, "all", false, "restore all that people have applied, not only policies and namespaces")
 	cmd.Flags().StringSliceVar(&scope.Only, "only", nil,
@@ -240,6 +241,7 @@ give --unverified.`,
 		Flags().Lookup("at").Usage = "without a file: restore the objects of a revision or time: " + cmdline.MomentHelp
 	witnesses = witnessflag.Add(conn, cmd)
 	_ = cmd.MarkFlagDirname("state-dir")
+	cmd.MarkFlagsMutuallyExclusive("state-dir", "request-id")
 	return out.WithFlag(cmd)
 }
 

@@ -74,6 +74,7 @@ the rest.`,
 		ValidArgsFunction: cobra.NoFileCompletions,
 	}
 	cmd.Flags().BoolVar(&req.DryRun, "dry-run", false, "show what would change, and change nothing")
+	cmd.Flags().StringVar(&req.RequestId, "request-id", "", "idempotency key: a retry with the same key changes nothing again")
 	cmd.Flags().BoolVar(&req.Alone, "alone", false, "undo only these events, not the others of their groups")
 	cmd.Flags().BoolVar(&req.KeepLater, "keep-later", false, "keep later changes of the same objects, and undo only the changed fields")
 	cmd.Flags().StringSliceVar(&req.Only, "only", nil, "undo only the changes of these objects, such as policy/cnp/shop/db (default all)")

@@ -29,6 +29,9 @@ import (
 // maxObjectsComment is the room in a comment for the objects. The connections get the rest.
 const maxObjectsComment = 15_000
 
+// maxUnmanaged is how many objects without a set are named. The JSON has all.
+const maxUnmanaged = 20
+
 // folderDiff is the answer of `varve diff`.
 type folderDiff struct {
 	plan        *varvev1.ApplyObjectsResponse
@@ -46,6 +49,7 @@ func Diff(conn *connection.Connection, out *output.Printer) *cobra.Command {
 Show what 'varve apply' with the same flags would do: the objects that change, and the
 connections that open and close. It changes nothing, and a reader's certificate is enough.
 Where a selector matches no endpoint, a stand-in such as shop/{app=web} takes its place.
+It also names the objects that are in no set, such as a policy that was added by hand.
 
 Exit codes, as for kubectl diff: 0 no object changes, 1 some do, 2 the apply would be
 refused, 3 the cluster cannot be asked, 4 none changes, but the node may lack changes.`,
@@ -153,6 +157,9 @@ func (d *folderDiff) print(out *output.Printer) error {
 			fmt.Fprintln(out.Stdout, line)
 		}
 		fmt.Fprintf(out.Stdout, "Set %s: %s.\n", d.plan.Set, folder.Counts(d.plan.Objects))
+		if len(d.plan.Unmanaged) > 0 {
+			fmt.Fprintf(out.Stdout, "In no set, so no apply changes them: %s.\n", phrase.List(d.plan.Unmanaged, maxUnmanaged))
+		}
 	case formatMarkdown:
 		fmt.Fprint(out.Stdout, d.objectsMarkdown())
 	default:
@@ -187,6 +194,9 @@ func (d *folderDiff) objectLines() (lines []string) {
 func (d *folderDiff) objectsMarkdown() string {
 	var b markdown
 	fmt.Fprintf(&b, "### Objects of the set %s\n\n%s.\n\n", b.codeSpan(d.plan.Set), folder.Counts(d.plan.Objects))
+	if len(d.plan.Unmanaged) > 0 {
+		fmt.Fprintf(&b, "In no set, so no apply changes them: %s.\n\n", b.codeSpan(phrase.List(d.plan.Unmanaged, maxUnmanaged)))
+	}
 	omitted := 0
 	for _, action := range []string{"deleted", "configured", "created", "kept"} {
 		for _, o := range d.plan.Objects {
@@ -221,9 +231,10 @@ func (d *folderDiff) printJSON(out *output.Printer) (err error) {
 		Differs     bool              `json:"differs"`
 		Set         string            `json:"set"`
 		Objects     []object          `json:"objects"`
+		Unmanaged   []string          `json:"unmanaged,omitempty"`
 		Connections json.RawMessage   `json:"connections"`
 		Doubts      []json.RawMessage `json:"doubts"`
-	}{Differs: d.connections != nil, Set: d.plan.Set}
+	}{Differs: d.connections != nil, Set: d.plan.Set, Unmanaged: d.plan.Unmanaged}
 	doc.Doubts, err = d.answer().JSON()
 	if err != nil {
 		return err
