@@ -70,6 +70,7 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 	s.BGP, s.AboutOthers = e.bgp.Sessions, append(s.AboutOthers, bgp.CheckName)
 	s.NAT, s.AboutOthers = e.nat.Use, append(s.AboutOthers, nat.CheckName) // any client can cause pressure
 	s.Upgrade = func() (bool, int64, int) { return n.upgradeMetrics(c) }
+	s.Outages = n.outagesOfLeader(api)
 	o.addSources(&s)
 	if n.Archive != "" {
 		s.AboutOthers = append(s.AboutOthers, checkArchive, checkParquet)
@@ -81,6 +82,16 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 		s.Findings = f.FindingCounts
 	}
 	return s
+}
+
+// outagesOfLeader returns [metrics.Sources.Outages].
+func (n node) outagesOfLeader(api *server.Server) func(context.Context) (map[[2]string]int, bool, error) {
+	return func(ctx context.Context) (map[[2]string]int, bool, error) {
+		if api.Flows == nil || !n.leads() {
+			return nil, false, nil
+		}
+		return api.OpenOutages(ctx)
+	}
 }
 
 func (o *observers) addSources(s *metrics.Sources) {

@@ -194,6 +194,7 @@ func (n node) recordersSources(o *observers, api *server.Server) metrics.Sources
 	s := metrics.Sources{Node: n.Node, Voter: true, Log: n.log, Health: api.Health, HistoryMaxBytes: n.historyLimit}
 	s.InForce = func() log.Revision { return n.log.View().Revision() }
 	s.Unready = func() map[fsm.EndpointRef]string { return nil }
+	s.Outages = n.outagesOfLeader(api)
 	o.addSources(&s)
 	return s
 }

@@ -45,6 +45,7 @@ type Client struct {
 	WhatIf     varvev1connect.WhatIfServiceClient
 	BGP        varvev1connect.BGPServiceClient
 	Tables     varvev1connect.TableServiceClient
+	Outages    varvev1connect.OutageServiceClient
 	Objects    varvev1connect.ObjectServiceClient // applies manifests of all kinds as one change
 	// Certificates makes and revokes certificates for calls over TCP.
 	Certificates varvev1connect.CertificateServiceClient
@@ -174,6 +175,7 @@ func New(address string, opts ...Option) (*Client, error) {
 		HTTP:         varvev1connect.NewHTTPServiceClient(h, url, c...),
 		Traffic:      varvev1connect.NewTrafficServiceClient(h, url, c...),
 		WhatIf:       varvev1connect.NewWhatIfServiceClient(h, url, c...),
+		Outages:      varvev1connect.NewOutageServiceClient(h, url, c...),
 		Tables:       varvev1connect.NewTableServiceClient(h, url, c...),
 		BGP:          varvev1connect.NewBGPServiceClient(h, url, c...),
 		Certificates: varvev1connect.NewCertificateServiceClient(h, url, c...),

@@ -238,6 +238,12 @@ static __always_inline bool can_leave_to_packets(const struct service_config *cf
 	return p->protocol == PROTO_UDP && netns != cfg->netns && (cfg->flags & SERVICES_PACKETS);
 }
 
+/* Reports whether client.h sees the packets of a network namespace. */
+static __always_inline bool is_hooked(const struct service_config *cfg, __u64 netns)
+{
+	return (cfg->flags & SERVICES_PACKETS) && bpf_map_lookup_elem(&hooked, &netns);
+}
+
 /*
  * Reports whether client.h serves a socket better. A connected UDP socket must follow its service
  * to another backend. And a socket with a port of its own may use one backend at several addresses.
@@ -246,8 +252,7 @@ static __always_inline bool needs_packets(const struct service_config *cfg,
 					  const struct bpf_sock *sk, const struct peer *p,
 					  __u64 netns)
 {
-	return (p->protocol == PROTO_UDP || sk->src_port) && (cfg->flags & SERVICES_PACKETS) &&
-	       bpf_map_lookup_elem(&hooked, &netns);
+	return (p->protocol == PROTO_UDP || sk->src_port) && is_hooked(cfg, netns);
 }
 
 /*
@@ -302,10 +307,11 @@ static __noinline int translate(struct bpf_sock_addr *ctx, struct peer *p, bool 
 			return refuse(f);
 		answer_itself(sk, &backend);
 	} else if (!choose(f, p->protocol, &client, &backend)) {
-		if (!connects || !can_leave_to_packets(cfg, p, netns) ||
-		    (f->flags & FRONTEND_ELSEWHERE))
+		if (!connects || (f->flags & FRONTEND_ELSEWHERE))
 			return refuse(f);
-		/* client.h refuses its datagrams, and translates them once there is a backend. */
+		if (!can_leave_to_packets(cfg, p, netns) && !is_hooked(cfg, netns))
+			return refuse(f);
+		/* client.h refuses and records it. Datagrams go on once there is a backend. */
 		note_peer(ctx, p, false);
 		return PROCEED;
 	}

@@ -34,7 +34,14 @@ func isHashOrTime(s string) bool {
 	return len(s) >= 8 && looksGenerated(s) || len(s) >= 6 && strings.Trim(s, "456789bcdf") == "" || len(s) == 8 && digits(s)
 }
 
-func digits(s string) bool { return s != "" && strings.Trim(s, "0123456789") == "" }
+func digits(s string) bool {
+	for i := range len(s) {
+		if s[i] < '0' || s[i] > '9' {
+			return false
+		}
+	}
+	return s != ""
+}
 
 // looksGenerated reports whether Kubernetes may have generated a string. It uses only these
 // characters, which cannot form words (k8s.io/apimachinery/pkg/util/rand).

@@ -98,7 +98,10 @@ func (k *kit) attach() {
 		Health:          func() map[string]error { return map[string]error{"projection": k.health, "log": nil} },
 		ArchiveBehind:   func() time.Duration { return 0 },
 		JetStreamBehind: func() time.Duration { return 0 },
-		Upgrade:         func() (bool, int64, int) { return true, 1, 0 },
+		Outages: func(context.Context) (map[[2]string]int, bool, error) {
+			return map[[2]string]int{{"shop", "policy"}: 1}, true, nil
+		},
+		Upgrade: func() (bool, int64, int) { return true, 1, 0 },
 		Overuses: func() []dataplane.Overuse {
 			return []dataplane.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
 		},

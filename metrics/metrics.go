@@ -77,6 +77,7 @@ var outcomes = map[log.Outcome]string{
 type Metrics struct {
 	registry *prometheus.Registry
 	logger   *slog.Logger
+	outages  outageCounts
 
 	policyDelay       prometheus.Histogram
 	regenerationTime  *prometheus.HistogramVec // scope, status

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -81,6 +82,8 @@ type Sources struct {
 	JetStreamBehind func() time.Duration
 	// Upgrade describes the cluster's upgrade. endsNS is positive if the leader has said when it finishes it.
 	Upgrade func() (unfinished bool, endsNS int64, oldFollowers int)
+	// Outages counts the open outages by namespace and kind. counts is nil on a node that leaves that to another.
+	Outages func(context.Context) (counts map[[2]string]int, complete bool, err error)
 }
 
 // Ready marks the agent as started. From now on, scrapes read their gauges from s, and /healthz
@@ -180,7 +183,7 @@ func (scrapeCollector) Describe(ch chan<- *prometheus.Desc) {
 		descOwned, descOwnerless, descNATPorts,
 		descForwardCount, descForwardBytes, descEventsLost, descRevision, descChain, descLag, descHistoryBytes, descHistoryMax, descHealth, descHistoryFirst, descHistoryLost, descClockBehind,
 		descFlowBytes, descFlowEvents, descFlowMissing, descFlowOldest, descOveruse, descArchiveBehind, descJetStreamBehind, descFindings,
-		descUnfinished, descUpgradeEnds, descOldFollowers,
+		descUnfinished, descUpgradeEnds, descOldFollowers, descOutages, descOutagesComplete,
 		descBGPSession, descBGPBFD, descBGPAdvertised, descBGPReceived,
 		descPoolAvailable, descPoolUsed, descUnsatisfied, descCertificateExpiry,
 	} {
@@ -224,6 +227,7 @@ func (s scrapeCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 		gauge(descHealth, holds, check)
 	}
+	s.m.outages.collect(src, gauge)
 	if src.Upgrade != nil {
 		unfinished, endsNS, followers := src.Upgrade()
 		gauge(descUnfinished, map[bool]float64{true: 1}[unfinished])

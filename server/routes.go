@@ -29,7 +29,7 @@ var serviceNames = []string{
 	varvev1connect.ClusterServiceName, varvev1connect.PeerServiceName, varvev1connect.ClusterMeshServiceName,
 	varvev1connect.CertificateServiceName, varvev1connect.TrafficServiceName, varvev1connect.ServiceServiceName,
 	varvev1connect.WhatIfServiceName, varvev1connect.BGPServiceName, varvev1connect.TableServiceName, varvev1connect.WorkloadServiceName,
-	varvev1connect.ObjectServiceName, observerconnect.ObserverName, peerconnect.PeerName,
+	varvev1connect.ObjectServiceName, varvev1connect.OutageServiceName, observerconnect.ObserverName, peerconnect.PeerName,
 }
 
 // routes returns the handler of all calls of authenticated clients. Their streams end with the context.
@@ -66,6 +66,7 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	mux.Handle(varvev1connect.NewTrafficServiceHandler(w.services.traffic, opts))
 	mux.Handle(varvev1connect.NewWorkloadServiceHandler(w.services.workload, opts))
 	mux.Handle(varvev1connect.NewTableServiceHandler(w.services.table, opts))
+	mux.Handle(varvev1connect.NewOutageServiceHandler(w.services.outage, opts))
 
 	if c.Members != nil || c.Archive {
 		mux.Handle(varvev1connect.NewClusterServiceHandler(w.services.cluster, opts))

@@ -61,6 +61,11 @@ func New(cfg Config) *Server {
 	return s
 }
 
+// OpenOutages counts the present outages by namespace and kind. complete is false if flows are missing.
+func (s *Server) OpenOutages(ctx context.Context) (counts map[[2]string]int, complete bool, err error) {
+	return s.wired().services.outage.Open(ctx)
+}
+
 // ServeJoins answers machines that want to join, clusters that want to connect, and BGP speakers, until ctx ends. l must accept the
 // TLS connections that have negotiated the protocol port.Join.
 func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {

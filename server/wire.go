@@ -38,6 +38,7 @@ import (
 	"github.com/varve-net/varve/server/internal/services/logapi"
 	"github.com/varve-net/varve/server/internal/services/meshapi"
 	"github.com/varve-net/varve/server/internal/services/objectapi"
+	"github.com/varve-net/varve/server/internal/services/outageapi"
 	"github.com/varve-net/varve/server/internal/services/peerapi"
 	"github.com/varve-net/varve/server/internal/services/policyapi"
 	"github.com/varve-net/varve/server/internal/services/ruleapi"
@@ -175,6 +176,7 @@ type services struct {
 	traffic     *trafficapi.Service
 	workload    *workloadapi.Service
 	table       *tableapi.Service
+	outage      *outageapi.Service
 	mesh        *meshapi.Service
 	export      *meshapi.Exporter
 	cluster     *clusterapi.Service
@@ -301,6 +303,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		States:    p.states,
 		Witnesses: p.witnesses,
 	}
+	s.outage = &outageapi.Service{States: p.states, Records: p.records, AllNodes: p.allNodes, Why: s.audit.WhyAt, WhyByLog: s.audit.WhyByLog}
 }
 
 func (s *services) wireWorkloads(c Config, p *shared) {

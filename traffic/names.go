@@ -5,6 +5,7 @@ package traffic
 import (
 	"cmp"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/flows"
@@ -36,7 +37,7 @@ type Names struct {
 	// LookedUp, if set, returns the DNS name by which a pod of a workload knew an address at a time, or "". With it a
 	// destination keeps a name that the Views do not have any more. pod is "" if it is not known. See [Names.At].
 	LookedUp func(workload, pod string, addr netip.Addr, ns int64) string
-	// Deleted, if set, returns the deleted service that had an address last.
+	// Deleted, if set, returns the service that had an address last.
 	Deleted func(addr netip.Addr) (fsm.ServiceRef, bool)
 
 	atNS  int64  // the time for LookedUp; 0: none
@@ -139,6 +140,11 @@ func (n *Names) destination(l flows.Link, pod string) Party {
 	for _, view := range n.views {
 		if x, _, ok := view.ServiceAt(l.Peer, l.Port, l.Protocol); ok {
 			return Party{"service " + x.Ref.String(), service}
+		}
+		for _, x := range view.ServicesWithAddress(l.Peer) { // it lacks the port
+			if !slices.Contains(x.ExternalIPs, l.Peer) {
+				return Party{"service " + x.Ref.String(), service}
+			}
 		}
 	}
 	if n.Deleted != nil {

@@ -30,7 +30,7 @@ var built embed.FS
 var (
 	readMethods = []string{
 		"AgentService/Status", "TrafficService/Timeline", "TrafficService/Map", "TrafficService/Explain", "AuditService/Replay",
-		"AuditService/Why", "FlowService/Observe", "WorkloadService/Get",
+		"AuditService/Why", "FlowService/Observe", "WorkloadService/Get", "OutageService/List",
 	}
 	writeMethods = []string{"PolicyService/Apply"}
 )

@@ -32,7 +32,7 @@ const (
 	ProxyMissing  Reason = 20 // for the DNS proxy, which does not listen
 	ProxyBypassed Reason = 21 // it would bypass the DNS proxy, to or from a server
 
-	NoBackend    Reason = 22 // the service has no backend on this node, but on others
+	NoBackend    Reason = 22 // the service has no backend, or has them only on other nodes
 	OutsideRange Reason = 23 // the service is only for clients in other ranges
 	NATFull      Reason = 24 // no port is free for that destination
 

@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: varve-monitoring}
       annotations:
-        varve.net/configuration: "5a0990f5ea27aa9e"
+        varve.net/configuration: "f6ce71e48cea60f5"
     spec:
       serviceAccountName: prometheus
       nodeSelector: {kubernetes.io/os: linux}
@@ -377,6 +377,14 @@ data:
                 summary: "JetStream lacks events of {{ $labels.instance }} that are {{ $value | humanizeDuration }} old"
                 description: "Its consumers do not see the newest changes. The cluster works as before."
                 runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varvejetstreambehind
+            - alert: VarveOutage
+              expr: max by (job, in_namespace, kind) (varve_outages_open) > 0
+              for: 1m
+              labels: {severity: critical}
+              annotations:
+                summary: "Connections that worked before fail in namespace {{ $labels.in_namespace }} ({{ $labels.kind }})"
+                description: "For the cause, its author and the undo, run: varve audit outages{{ with $labels.in_namespace }} -n {{ . }}{{ end }}"
+                runbook_url: https://github.com/varve-net/varve/blob/main/docs/alerts.md#varveoutage
             - alert: VarveUpgradeEndsSoon
               expr: min by (job) (varve_upgrade_finish_timestamp_seconds) - time() < 86400
               for: 10m

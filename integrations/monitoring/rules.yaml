@@ -160,6 +160,13 @@ groups:
         annotations:
           summary: "JetStream lacks events of {{ $labels.instance }} that are {{ $value | humanizeDuration }} old"
           description: "Its consumers do not see the newest changes. The cluster works as before."
+      - alert: VarveOutage
+        expr: max by (job, in_namespace, kind) (varve_outages_open) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Connections that worked before fail in namespace {{ $labels.in_namespace }} ({{ $labels.kind }})"
+          description: "For the cause, its author and the undo, run: varve audit outages{{ with $labels.in_namespace }} -n {{ . }}{{ end }}"
       - alert: VarveUpgradeEndsSoon
         expr: min by (job) (varve_upgrade_finish_timestamp_seconds) - time() < 86400
         for: 10m

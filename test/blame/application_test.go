@@ -102,8 +102,8 @@ const (
   policyTypes: [Egress], egress: [{to: [{ipBlock: {cidr: 192.0.2.3/32}}], ports: [{port: 53, protocol: UDP}]}]}}`
 )
 
-// newApplication creates pods and objects in a random order.
-func newApplication(w *sharedCluster, r *rand.Rand, number int) *application {
+// newApplication creates pods and objects in a random order. dnsTaken says that another application has the cluster's DNS.
+func newApplication(w *sharedCluster, r *rand.Rand, number int, dnsTaken bool) *application {
 	a := &application{
 		sharedCluster: w,
 		r:             r,
@@ -124,7 +124,7 @@ func newApplication(w *sharedCluster, r *rand.Rand, number int) *application {
 	pods("cron", "back", pick(r, w.n1, w.n2))
 	vip := netip.AddrFrom4([4]byte{10, 96, byte(1 + number/200), byte(1 + number%200)})
 	fill := strings.NewReplacer("NS", a.namespace, "VIP", vip.String(), "TARGET", pick(r, "8080", "http"))
-	for _, manifest := range a.choosePath(vip, pods) {
+	for _, manifest := range a.choosePath(vip, dnsTaken, pods) {
 		o := &object{group: policies}
 		w.Must(yaml.Unmarshal([]byte(fill.Replace(manifest)), &o.content))
 		if kind := o.content["kind"]; kind == "Service" || kind == "EndpointSlice" {
@@ -141,7 +141,7 @@ func newApplication(w *sharedCluster, r *rand.Rand, number int) *application {
 }
 
 // choosePath decides what the client dials. It returns the manifests.
-func (a *application) choosePath(vip netip.Addr, pods func(string, string, ...*testcluster.Machine)) (manifests []string) {
+func (a *application) choosePath(vip netip.Addr, dnsTaken bool, pods func(string, string, ...*testcluster.Machine)) (manifests []string) {
 	maybe := func(more ...string) {
 		if a.r.IntN(3) > 0 {
 			manifests = append(manifests, more...)
@@ -169,6 +169,9 @@ func (a *application) choosePath(vip netip.Addr, pods func(string, string, ...*t
 		maybe(dnsEgress)
 		return append(manifests, dnsService)
 	case 2: // the client looks up its Service
+		if dnsTaken {
+			break
+		}
 		a.clusterDNS = true
 		pods("dns", "back", pick(a.r, a.n1, a.n2))
 		pods("web", "front", a.n1, a.n2)

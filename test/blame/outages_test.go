@@ -35,7 +35,7 @@ func TestRandomOutages(t *testing.T) {
 				newRoutedApplication(w.with(t), number).masqueradeAndAsk(&s)
 				return
 			}
-			a := newApplication(w.with(t), rand.New(rand.NewPCG(seed, uint64(number))), number)
+			a := newApplication(w.with(t), rand.New(rand.NewPCG(seed, uint64(number))), number, false)
 			defer a.close()
 			a.breakAndAsk(&s)
 		})

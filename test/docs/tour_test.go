@@ -62,7 +62,7 @@ func TestTheQuickTour(t *testing.T) {
 	front := read(t, readme)
 	answer := answerRE.FindStringSubmatchIndex(front)
 	if answer == nil {
-		t.Fatal("README.md does not show the answer of `audit why`")
+		t.Fatal("README.md does not show the answer of `audit outages`")
 	}
 	hold(t, readme, front[:answer[2]]+why+front[answer[3]:])
 	hold(t, tour, string(text[:at[4]])+once(string(got))+string(text[at[5]:]))
@@ -72,7 +72,7 @@ func TestTheQuickTour(t *testing.T) {
 }
 
 // answerRE finds the tour's answer on the first screen of the README.
-var answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit why[^\n]*\n(.*?)```")
+var answerRE = regexp.MustCompile("(?s)```console\n\\$ varve audit outages[^\n]*\n(.*?)```")
 
 // once leaves out lines that repeat. TCP sends a dropped packet again, and each second has its own flow.
 func once(text string) string {

@@ -13,7 +13,7 @@ const holdAnswers = `(() => {
 	window.asked = new Set();
 	const open = new Promise((go) => (window.answer = go));
 	window.fetch = async (url, request) => {
-		if (/Explain|Why/.test(url)) {
+		if (/Explain|Why|Outage/.test(url)) {
 			asked.add(request.body);
 			await open;
 			if (window.fails) return new Response('{"code": "unavailable", "message": "The log is busy."}', {status: 503});
@@ -42,7 +42,7 @@ func TestBusyCluster(t *testing.T) {
 	b.sees("world (clients) can’t reach service team-00/shop")
 	b.sees("when erin changed service team-00/shop")
 	b.waits(`!document.body.innerText.includes("asking the log")`, "to have all answers")
-	b.holds(`asked.size <= 32 + 16 + 2 && Number(document.querySelector("#unasked small").textContent) > 100`,
+	b.holds(`asked.size <= 32 + 16 + 4 && /The same for \d{3} more/.test(document.querySelector(".card").innerText)`,
 		"asks few questions about many broken lines")
 	b.holds(`!/bob (added|changed)/.test(document.body.innerText)`, "does not blame the author of harmless policies")
 	b.holds(`[...document.querySelectorAll(".mark.hot title")].map((e) => `+

@@ -29,7 +29,7 @@ func serve(t *testing.T, s shape) string {
 }
 
 // clientOf returns a client that answers from a state directory.
-func clientOf(t *testing.T, dir string) *api.Client {
+func clientOf(t testing.TB, dir string) *api.Client {
 	t.Helper()
 	archive, err := offline.Serve(t.Context(), offline.Config{Path: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {

@@ -205,9 +205,9 @@ func TestFailingLine(t *testing.T) {
 	b.sees("No flows are recorded")
 
 	open("ok refuse refuse")
-	b.sees("Some allowed connections fail")
+	b.sees("team-00/web can’t reach team-00/db")
 	b.waits(`document.querySelectorAll(".line.failing").length === 1`, "to draw the failing line")
-	b.clicks("#failing + .rows button", "team-00/db")
+	b.clicks(".card", "nothing listens")
 	b.sees("✕ Allowed, but fails")
 	b.waits(`/nothing listens.*4 refused/is.test(document.querySelector("#evidence")?.innerText)`, "to show the evidence")
 	b.photographs("failing")

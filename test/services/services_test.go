@@ -118,6 +118,7 @@ func TestWhoReachesAService(t *testing.T) {
 	if err := n.ask(client, "10.96.0.80:80"); !errors.Is(err, unix.ECONNREFUSED) {
 		t.Errorf("a service without backends: %v, want refused", err)
 	}
+	n.Prints(n.machine, "observe --verdict DROPPED", "default/client", "10.96.0.80:80", "no backend")
 	backend := n.server("web", "web", "10.244.0.10")
 	for name, c := range map[string]struct {
 		from *testns.NS

@@ -24,6 +24,7 @@ export interface Way {
   refusedBy: "egress" | "ingress";
   since: number; // time of the first drop
   worked: number; // last time that it worked before the drops; 0: never
+  stalled?: number; // the beginning of an outage on another line, which has the failures
   over?: boolean; // the log says that its last outage has ended
   refusal?: Refusal; // set if a proxy has refused something on the open connection
 }

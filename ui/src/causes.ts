@@ -45,7 +45,7 @@ function inTurns<T>(items: T[], groupOf: (item: T) => string, enough: number): T
 }
 
 /** refuser returns the end of a connection at which it is refused. */
-export const refuser = (w: Way) => `${w.refusedBy} ${w.refusedBy === "egress" ? w.from : w.to}`;
+const refuser = (w: Way) => `${w.refusedBy} ${w.refusedBy === "egress" ? w.from : w.to}`;
 
 /** The record has a connection to a service under the name of its backend. So only the log knows whether one that got no backend worked before. */
 const mayBeBroken = (w: Way) => w.refused > 0 && (w.worked > 0 || w.allowed > 0 || w.to.startsWith("service ") || w.to === outsideServers || (!w.refusal && !w.reason.startsWith("policy")));

@@ -2,6 +2,7 @@
 import { computed, effect, signal, untracked } from "@preact/signals";
 import { CallError, isRefusal } from "./api-call";
 import { getCoverage, type Coverage, type Period } from "./api-flows";
+import { getOutages, type Outage } from "./api-outages";
 import { getMap, getPlan, getTimeline, type Party, type Plan, type Timeline, type Traffic, type Way } from "./api-traffic";
 import { sketch } from "./geometry";
 import { choose, type Graph } from "./graph";
@@ -18,6 +19,7 @@ const loadedTimeline = signal<Timeline | null>(null);
 export const traffic = computed(() => (allTraffic.value && namespace.value ? trafficOf(allTraffic.value, namespace.value) : allTraffic.value));
 export const timeline = computed(() => (loadedTimeline.value && namespace.value ? timelineOf(loadedTimeline.value, namespace.value) : loadedTimeline.value));
 export const coverage = signal<Coverage | null>(null); // of the last map in which nothing was broken
+export const outages = signal<Outage[]>([]);
 export const arranged = signal<{ graph: Graph; plan: Plan } | null>(null);
 export const problem = signal("");
 export const loading = signal(false); // true if loading takes longer than a moment
@@ -67,10 +69,18 @@ export const namespaces = computed<string[] | null>(() => {
 
 /** corrections has what the log knows better than the flow record. */
 export const corrections = signal(new Map<Way, Partial<Way>>());
+const stalls = computed(() => new Map(outages.value.flatMap((o) => o.links).flatMap((l) => l.stalled.map((s) => [`${l.from} ${s.to} ${s.port}`, l]))));
+
+/** withStall keeps a line from being green whose client now fails on the way there. */
+function withStall(w: Way): Way {
+  const link = w.refused + w.failed === 0 && stalls.value.size > 0 && [w.port, ""].map((port) => stalls.value.get(`${w.from} ${w.to} ${port}`)).find(Boolean);
+  return link ? { ...w, stalled: link.since, failed: link.attempts, failedAt: link.last } : w;
+}
+
 export const picture = computed<Scene | null>(() => {
   const [t, better] = [traffic.value, corrections.value];
   if (!t) return null;
-  const ways = t.ways.map((w) => (better.has(w) ? { ...w, ...better.get(w) } : w));
+  const ways = t.ways.map((w) => withStall(better.has(w) ? { ...w, ...better.get(w) } : w));
   return scene({ ...t, ways }, namespace.value ? partiesOf(namespace.value, ways) : parties.value);
 });
 
@@ -113,6 +123,19 @@ const loadMap = latest(async ({ at, span }: { at: number; span: number }) => {
   }
   allTraffic.value = t;
 });
+
+let outagesRestUntil = 0;
+const loadOutages = latest(async ({ p, ns }: { p: Period; ns: string }) => {
+  const began = performance.now();
+  outagesRestUntil = Infinity;
+  const rest = () => (outagesRestUntil = began + 5 * (performance.now() - began));
+  outages.value = await getOutages(p, ns).finally(rest).catch((e: unknown) => {
+    if (e instanceof CallError && e.code === "unimplemented") return []; // an agent of an earlier release
+    outages.value = []; // they were those of another moment
+    throw e;
+  });
+});
+const askForOutages = () => loadOutages({ p: untracked(period), ns: span.peek().ns });
 
 const loadCoverage = latest(async (p: Period) => {
   coverage.value = await getCoverage(p);
@@ -173,6 +196,10 @@ export function start(): void {
   });
   effect(() => loadMap(place.value));
   effect(() => loadTimeline(span.value));
+  effect(() => {
+    void [place.value, span.value];
+    askForOutages();
+  });
   effect(rearrange);
   effect(checkCoverage);
   const again = () => {
@@ -180,6 +207,7 @@ export function start(): void {
     if (limit.value || loginEnded.value || !server.value) void checkLogin(); // only a limited reader's status is cheap
     if (loginEnded.value) return;
     if (!place.value.at) loadMap(place.value);
+    if (!place.value.at && performance.now() > outagesRestUntil) askForOutages();
     if (!span.value.end && performance.now() > timelineRestsUntil) loadTimeline(span.value);
   };
   setInterval(again, 5000);

@@ -4,7 +4,7 @@ import type { Request } from "./api-flows";
 import type { Way } from "./api-traffic";
 import { explain, type Explanation } from "./api-why";
 import { Close, Command, Copy, Name, ShowFlows } from "./buttons";
-import { cases, causeIn, causeOf, causesIn, explained, explanationOf, refuser, undecided } from "./causes";
+import { cases, causeIn, causeOf, causesIn, explained, explanationOf, undecided } from "./causes";
 import { Changes } from "./changes";
 import { Code, difference, type CodeLine } from "./code";
 import { Covered, Doubts, SilentNodes } from "./coverage";
@@ -13,6 +13,7 @@ import { beginning, deed, ending, originOf, textOf } from "./events";
 import { mismatch, Packets, useEvidence } from "./evidence";
 import { standingOf, type Cause, type Line } from "./model";
 import { touches } from "./namespace";
+import { hasListedCause, headline, isListed, openOutages, Outages } from "./outages";
 import { isUnknown, UnknownNamespace } from "./picker";
 import { askedAs } from "./reader";
 import { ServiceCards, ServiceRows } from "./services";
@@ -74,24 +75,25 @@ function Overview() {
   const s = picture.value;
   const t = timeline.value;
   if (!s) return <p class="faint">Reading the flow record …</p>;
-  const broken = cases.value;
+  const anyBroken = cases.value.length > 0 || openOutages().length > 0;
+  const broken = cases.value.filter((c) => !hasListedCause(causeOf(c[0]!.ways[0]!))).map((c) => c.filter((l) => !isListed(l))).filter((c) => c.length > 0);
   const isAsked = (c: Line[]) => causeOf(c[0]!.ways[0]!).is !== "unasked";
   const [asked, unasked] = [broken.filter(isAsked), broken.filter((c) => !isAsked(c)).flat()];
-  const refused = s.lines.filter((l) => l.standing === "refused").sort((a, b) => b.count - a.count);
-  const failing = s.lines.filter((l) => l.standing === "failing").sort((a, b) => b.count - a.count);
+  const refused = s.lines.filter((l) => l.standing === "refused" && !isListed(l)).sort((a, b) => b.count - a.count);
+  const failing = s.lines.filter((l) => l.standing === "failing" && !isListed(l)).sort((a, b) => b.count - a.count);
   const over = s.lines.flatMap((l) => l.ways.filter((w) => w.over).map((way) => ({ l, way }))).sort((a, b) => b.way.since - a.way.since);
   const nothingSeen = s.lines.length === 0;
   const whole = traffic.value!.emptyServices.length ? "No recorded connection is broken" : "Nothing is broken";
   const calm = failing.length ? "Some allowed connections fail" : nothingSeen ? "No flows are recorded" : whole;
   const at = view.value.at || now();
   const last = t?.breaks.filter((b) => b.since <= at).at(-1);
-  const covered = broken.length || undecided.value ? null : coverage.value;
+  const covered = anyBroken || undecided.value ? null : coverage.value;
   const silent = [...new Map([...(covered?.silent ?? []), ...traffic.value!.silent].map((n) => [n.node, n])).values()];
   const doubts = covered?.doubts ?? [];
   const incomplete = silent.length > 0 || (doubts.length > 0 && !failing.length);
   return (
     <>
-      {broken.length === 0 && <h1>{incomplete ? "Incomplete: something may be broken" : covered ? calm + (namespace.value && ` in ${namespace.value}`) : "Asking all nodes …"}</h1>}
+      {!anyBroken && <h1>{incomplete ? "Incomplete: something may be broken" : covered ? calm + (namespace.value && ` in ${namespace.value}`) : "Asking all nodes …"}</h1>}
       <SilentNodes nodes={silent} />
       <Doubts all={doubts} />
       {covered && (
@@ -116,7 +118,7 @@ function Overview() {
           )}
         </>
       )}
-      {asked.slice(0, 4).map((c) => <Broken key={c[0]!.id} lines={c} />)}
+      <Outages />
       <ServiceCards />
       {failing.length > 0 && (
         <>
@@ -124,10 +126,10 @@ function Overview() {
           <ul class="rows">{failing.slice(0, 12).map((l) => <Row key={l.id} line={l} note={`${l.ways[0]!.port}: last at ${when(l.ways[0]!.failedAt)}`} />)}</ul>
         </>
       )}
-      {asked.length > 4 && (
+      {asked.length > 0 && (
         <>
-          <h2>Also broken <small>{asked.length - 4}</small></h2>
-          <ul class="rows">{asked.slice(4).map(([l, ...others]) => <Row key={l!.id} line={l!} note={brief(l!, others.length)} />)}</ul>
+          <h2 id="drops">Drops on lines that have worked <small>{asked.length}</small></h2>
+          <ul class="rows">{asked.map(([l, ...others]) => <Row key={l!.id} line={l!} note={brief(l!, others.length)} />)}</ul>
         </>
       )}
       {unasked.length > 0 && (
@@ -165,45 +167,10 @@ function pastOutage(way: Way, cause: Cause, e?: Explanation): string {
   return `${e?.refusal ? `${e.refusal.text}: ` : ""}${beginning(word, cause, way.since)} ${e?.ended ? ending(e.ended) : ""}`;
 }
 
-/** headline says what does not work, or what did not. */
-function headline({ from, to, refusal }: Way, denied: boolean): string {
-  const cannot = denied ? "can’t" : "couldn’t";
-  switch (refusal?.kind) {
-    case "request":
-      return `${from} ${cannot} send ${refusal.text} to ${to}`;
-    case "server_name":
-      return `${from} ${cannot} reach ${refusal.text} by TLS`;
-    case "dns_name":
-      return `${from} ${cannot} look up ${refusal.text}`;
-    default:
-      return `${from} ${cannot} reach ${to}`;
-  }
-}
-
-function Broken({ lines }: { lines: Line[] }) {
-  const line = lines[0]!;
-  const way = explained(line.ways[0]!);
-  const out = line.refusedBy === "egress";
-  const { refusal } = way;
-  const denied = isDenied(explanationOf(way));
-  const more = lines.length > 2 ? `${lines.length - 1} others` : lines[1] && (out ? lines[1].to : lines[1].from);
-  return (
-    <button class="card" onClick={() => show({ ...nothing, from: line.from, to: line.to }, true)}>
-      <Chip standing={denied ? "broken" : "drops"} />
-      <strong>{headline(way, denied)}</strong>
-      <small>
-        {beginning("Since", causeOf(way), way.since)}{" "}
-        {more && (lines.some((l) => refuser(l.ways[0]!) !== refuser(way)) ? `The same for ${lines.length - 1} more. ` : refusal ? `The same for ${more}. ` : out ? `Nor can it reach ${more}. ` : `Nor can ${more}. `)}
-        {refusals(lines.reduce((sum, l) => sum + l.count, 0), refusal)} in the last {counted()}.
-      </small>
-    </button>
-  );
-}
-
-/** brief is the short form of a card. */
+/** brief says since when a line has drops. */
 function brief(line: Line, others: number): string {
-  const { refusal } = explained(line.ways[0]!);
-  return `${refusal ? `${refusal.text}: ` : ""}${beginning("Since", causeOf(line.ways[0]!), line.since)}${others ? ` The same for ${others} more.` : ""}`;
+  const way = line.ways[0]!;
+  return `${headline(explained(way), isDenied(explanationOf(way)))}. ${beginning("Since", causeOf(line.ways[0]!), line.since)}${others ? ` The same for ${others} more.` : ""}`;
 }
 
 // ---- One line ------------------------------------------------------------------
@@ -234,6 +201,7 @@ function LinePanel({ line }: { line: Line }) {
         {standing === "broken" && <>{beginning("Refused since", cause, way.since)} {refusals(way.refused, way.refusal)} in {counted()}.</>}
         {standing === "over" && <>{pastOutage(way, cause, e)} {refusals(way.refused, way.refusal)} in {counted()}.</>}
         {standing === "refused" && <>{refusals(way.refused, way.refusal)} in {counted()}. It is not known to have worked before.{cause.is === "event" && ` It has been denied since ${deed(cause.event)} at ${when(cause.event.time)}.`}</>}
+        {way.stalled && <>Nothing has worked on it since {when(way.stalled)}, when its client’s outage began. </>}
         {standing === "failing" && <>{count(way.failed)} connections failed in {counted()}, the last one at {when(way.failedAt)}.</>}
         {standing === "ok" && <>{count(way.allowed)} connections in {counted()}{way.audited > 0 && `, ${count(way.audited)} of them only because of audit mode`}.</>}
       </p>

@@ -1,10 +1,10 @@
-// Services without a backend. The client's own network stack refuses connections to them, so no flow shows such a failure.
+// Services without a backend. A client in the host's network, or at a node of an earlier release, leaves no flow there.
 // A deleted service counts too, while clients still dial it.
 import { computed, effect, signal } from "@preact/signals";
 import type { LogEvent } from "./api-common";
 import type { EmptyService } from "./api-traffic";
 import { whyNoBackend, type Answer } from "./api-why";
-import { timeline, traffic } from "./data";
+import { outages, timeline, traffic } from "./data";
 import { deed } from "./events";
 import { isForeign, limit } from "./reader";
 import { full, when } from "./text";
@@ -57,12 +57,13 @@ function since(s: EmptyService): string {
 
 const revertOf = (s: EmptyService) => answers.value.get(keyOf(s))?.flip?.revert ?? "";
 
+const isDialled = (s: EmptyService) => outages.value.some((o) => o.open && o.links.some((l) => l.to === `service ${s.name}`));
 const isRecent = (s: EmptyService) => (lossOf(s)?.time ?? 0) > (timeline.value?.from ?? Infinity);
 
-/** ServiceCards shows the services that were deleted or lost their last backend in the time of the slider. */
+/** ServiceCards shows the services that were deleted or lost their last backend in the time of the slider, unless an outage has them. */
 export const ServiceCards = () => (
   <>
-    {listed().filter(isRecent).map((s) => (
+    {listed().filter((s) => isRecent(s) && !isDialled(s)).map((s) => (
       <div key={s.name} class="card">
         <span class="chip broken">✕ {isDeleted(s) ? "Deleted" : "No backend"}</span>
         <strong>Nobody can reach service {s.name}</strong>
@@ -81,7 +82,7 @@ export function ServiceRows() {
   return (
     <>
       <h2>Services without a ready backend <small>{full(all.length)}</small></h2>
-      <p>No client can reach them. The flow record shows only the clients of deleted services.</p>
+      <p>No client can reach them.</p>
       <ul class="rows">
         {rows.map((s) => <li key={s.name}><div><span class="n">{s.name}</span><small>{since(s)}</small></div></li>)}
         {all.length > mostAsked && <li><small>And {full(all.length - mostAsked)} more{!limit.value && <>: see <code>varve service list</code></>}.</small></li>}

@@ -434,7 +434,7 @@ enum reason {
 	REASON_FRAGMENT_HELD = 19,   /* it came before the first one, and is sent again after it */
 	REASON_PROXY_MISSING = 20,   /* for a proxy that does not listen */
 	REASON_PROXY_BYPASSED = 21,  /* it would bypass a proxy, to or from a server */
-	REASON_NO_BACKEND = 22,	     /* the service has no backend on this node, but on others */
+	REASON_NO_BACKEND = 22,	     /* the service has no backend that this node may choose */
 	REASON_SOURCE_RANGE = 23,    /* the service is only for clients in other ranges */
 	REASON_NAT_FULL = 24,	     /* no port is free for that destination */
 	REASON_TUNNEL_STRANGER = 25, /* through the tunnel, from a machine that is not a node */

@@ -27,6 +27,14 @@ static __noinline const struct frontend_value *client_frontend(const struct pack
 	return frontend_find(&at, cfg, is_node_port(cfg, p->dst_port) && is_other_node(&p->dst));
 }
 
+/* Tells the flow record that a client gets a refusal. The packet goes on, so it is not counted. */
+static __noinline void report_refusal(struct __sk_buff *skb, const struct packet *p)
+{
+	struct trace t = { .direction = DIR_EGRESS };
+
+	emit(skb, p, &t, EVENT_DROP, REASON_NO_BACKEND);
+}
+
 /*
  * Adds the record of a flow to a service. f is NULL for a connection whose backend no longer
  * exists. To refuse a client, it sends the client's packets back to the client, to port 0.
@@ -41,6 +49,8 @@ static __noinline bool client_open(struct __sk_buff *skb, struct packet *p,
 	if (!f || !choose(f, p->protocol, &p->src, &plan.backend)) {
 		if (elsewhere || p->protocol == PROTO_SCTP) /* its ports cannot be changed */
 			return false;
+		if (f && nat_may_open(p))
+			report_refusal(skb, p);
 		plan.set = NAT_NOBODY;
 		__builtin_memcpy(plan.backend.addr, p->src.b, 16);
 	}

@@ -61,7 +61,7 @@ var inabilities = []inability{
 	},
 	{
 		noAt:     "this command covers a period; give --since and --until",
-		commands: "audit replay, audit verify, log export, log read, observe, policy suggest",
+		commands: "audit outages, audit replay, audit verify, log export, log read, observe, policy suggest",
 	},
 	{
 		noAt:     "this command shows entries up to now; give --since, or use `varve observe --since TIME --until TIME`",
@@ -152,7 +152,9 @@ var commandsThatVerify = []string{"log verify", "audit verify"}
 var commandsOfTheLog = []string{"audit why", "audit bisect", "audit diff", "audit at", "log verify"}
 
 // commandsWithFlows are those for which the flows in a cluster's archive are downloaded.
-var commandsWithFlows = []string{"observe", "ui", "audit replay", "policy suggest", "policy unused", "policy diff", "diff", "migrate check"}
+var commandsWithFlows = []string{
+	"observe", "ui", "audit outages", "audit replay", "policy suggest", "policy unused", "policy diff", "diff", "migrate check",
+}
 
 // commandsOfOneNode are those whose answer depends on the node that gives it. With several servers, they say which one
 // that is, and stay there. A group stands for all its commands.

@@ -122,17 +122,17 @@ func (t *story) breakOne(ctx context.Context) error {
 
 func (t *story) audit(ctx context.Context) error {
 	t.out.section("AUDIT: the log knows what broke the connection, who did it, and how to undo it")
-	const why = "varve audit why --from shop/backend --to service:shop/db --port 5432"
-	t.prompt(why)
-	out, err := t.output(ctx, why)
+	const outages = "varve audit outages"
+	t.prompt(outages)
+	out, err := t.output(ctx, outages)
 	if !answeredNo(err) {
-		return fmt.Errorf("audit why: want exit code 1 for a denied connection%s", errSuffix(err))
+		return fmt.Errorf("audit outages: want exit code 1 for an outage%s", errSuffix(err))
 	}
 	t.quote(out)
-	for _, fact := range []string{"denied since", "revert " + t.badRevision, "deploy-bot", "bakend"} {
-		t.record(strings.Contains(out, fact), fmt.Sprintf("audit why must say %q", fact))
+	for _, fact := range []string{"broken since", "shop/backend", "revert " + t.badRevision, "deploy-bot", "bakend", "1 outage"} {
+		t.record(strings.Contains(out, fact), fmt.Sprintf("audit outages must say %q", fact))
 	}
-	undo, err := t.undoCommand(ctx, why)
+	undo, err := t.undoCommand(ctx, "varve audit why --from shop/backend --to service:shop/db --port 5432")
 	if err != nil {
 		return err
 	}

@@ -201,8 +201,8 @@ func (c *Collector) clip(f *flows.Flow, t flows.Tally) flows.Tally {
 	return flows.Tally{}
 }
 
-// isStray reports whether a drop is that of a late packet, which says nothing about new connections.
-func isStray(f *flows.Flow) bool {
+// IsStray reports whether a drop is that of a late packet, which says nothing about new connections.
+func IsStray(f *flows.Flow) bool {
 	return f.Untracked || f.Reason == abi.NotMasqueraded || f.Reason == abi.ICMPUnsolicited
 }
 
@@ -210,7 +210,7 @@ func isStray(f *flows.Flow) bool {
 func (c *Collector) groupOf(f *flows.Flow) *Group {
 	several := f.Spread.Varies&flows.VariesDst != 0
 	serverUnknown := f.Spread.Varies&flows.VariesPort != 0 || (several && f.DstName == "")
-	if !c.isOfClient(f) || isStray(f) || serverUnknown {
+	if !c.isOfClient(f) || IsStray(f) || serverUnknown {
 		return nil
 	}
 	key := Key{

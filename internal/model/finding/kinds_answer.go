@@ -9,6 +9,14 @@ var (
 	Failing = define("failing", Headline, always, "{reason}, but failing[ since {time}]: "+ends)
 )
 
+// An entry of `varve audit outages`.
+var (
+	Outage     = define("outage", Headline, always, "broken since {time}: "+ends+" ({count:attempt})")
+	OutageOver = define("outage-over", Headline, always, "was broken from {time} to {because}: "+ends+" ({count:attempt})")
+	AlsoBroken = define("also-broken", Headline, always, "Also {because:;}[; and {count} more].")
+	Link       = define("link", fragment, always, ends)
+)
+
 // The rule that decides. For the nearest miss, each Wants has what the rule asks for, and the next finding what is there.
 var (
 	AllowedBy  = define("allowed-by", Rule, always, "The {direction} rule {allowing} allows it.")

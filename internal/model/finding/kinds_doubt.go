@@ -65,8 +65,9 @@ var (
 	NotRecorded    = define("not-recorded", Caveat, doubt, "The record[ of {subject}] lacks the {reason}[, on which {detail} depends].")
 	FlowsUnjudged  = define("flows-unjudged", Caveat, doubt,
 		"The log or a summary lacks the endpoints or names of {count:event}; they count only for the rules that the record names.")
-	ShortLog = define("short-log", Caveat, doubt, "The log is shorter than the period, so workloads that ended before it are unknown.")
-	CutText  = define("cut-text", Caveat, doubt, "The record has only the beginning of the request's {reason}.")
+	Unexamined = define("unexamined", Caveat, doubt, "The failures of {count:connection} could not be examined[: {detail}].")
+	ShortLog   = define("short-log", Caveat, doubt, "The log is shorter than the period, so workloads that ended before it are unknown.")
+	CutText    = define("cut-text", Caveat, doubt, "The record has only the beginning of the request's {reason}.")
 )
 
 // Unread is a part of some manifests whose effect is not known. name is the file, object or rule, and detail says why.

@@ -13,8 +13,8 @@ import (
 	"github.com/varve-net/varve/server/internal/lookups"
 )
 
-// logKnows reports whether the reason for a drop follows from the log.
-func logKnows(r abi.Reason) bool {
+// LogKnows reports whether the reason for a drop follows from the log.
+func LogKnows(r abi.Reason) bool {
 	switch r {
 	case abi.NoBackend, abi.OutsideRange, abi.NoService, abi.PortlessNode:
 		return true
@@ -28,7 +28,7 @@ func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, pro
 	if request && dropped && !f.Reason.ByPolicy() {
 		return nil, &finding.Finding{Kind: finding.Unreadable, Detail: cmp.Or(f.Request.Problem, f.Reason.String())}
 	}
-	if dropped && !logKnows(f.Reason) {
+	if dropped && !LogKnows(f.Reason) {
 		return nil, &finding.Finding{Kind: finding.NotPolicy, Reason: f.Reason.String()}
 	}
 	q := QuestionOf(f)

@@ -208,7 +208,7 @@ func (fi *Finder) StillRefused(ctx context.Context, way traffic.Edge, f *flows.F
 	var other flows.Flow
 	err := fi.Flows.Read(ctx, span.FromNS, span.ToNS, func(g *flows.Flow) error {
 		samePort := g.Protocol == way.Protocol && g.Port == way.Port
-		if g.Verdict != flows.Dropped || !samePort || !logKnows(g.Reason) {
+		if g.Verdict != flows.Dropped || !samePort || !LogKnows(g.Reason) {
 			return nil
 		}
 		from, to := span.Names.At(g.LastNS).Ends(&g.Key)

@@ -33,6 +33,7 @@ var filters = map[string]filter{
 	varvev1connect.AgentServiceOpenPageProcedure:   typed(unchanged, pageReply),
 	varvev1connect.AuditServiceWhyProcedure:        typed(checkWhy, whyReply),
 	varvev1connect.AuditServiceReplayProcedure:     typed(checkReplay, replayReply),
+	varvev1connect.OutageServiceListProcedure:      typed(unchanged, outagesReply),
 	varvev1connect.WhatIfServiceReplayProcedure:    typed(checkReplay, replayUpdate),
 	varvev1connect.FlowServiceObserveProcedure:     typed(narrowObserve, observeReply),
 	varvev1connect.TrafficServiceTimelineProcedure: typed(narrowTimeline, timelineReply),
@@ -66,7 +67,7 @@ func RefuseOthers(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		err := access.Denied("you see only %s, so you may not call %s; you may use `audit why`, `observe`, `audit replay` and `ui`",
+		err := access.Denied("you see only %s, so you may not call %s; you may use `audit outages`, `audit why`, `observe`, `audit replay` and `ui`",
 			l, path.Base(r.URL.Path))
 		_ = writer.Write(w, r, err) // the client is gone
 	})

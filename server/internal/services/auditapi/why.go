@@ -13,6 +13,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/internal/feature/evidence"
 	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/workload"
@@ -24,6 +25,7 @@ import (
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/hints"
+	"github.com/varve-net/varve/server/internal/states"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -31,11 +33,33 @@ func isPresent(at string) bool { return at == "" || at == "now" }
 
 // Why implements AuditService.
 func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
-	q, err := parseQuestion(req.Msg)
+	resp, err := s.WhyAt(ctx, req.Msg, 0)
 	if err != nil {
 		return nil, err
 	}
-	moment, err := s.States.Moment(ctx, "at", cmp.Or(req.Msg.At, "now"))
+	return connect.NewResponse(resp), nil
+}
+
+// WhyAt is Why for a time, unless that is 0. In files, the time may be after the last event.
+func (s *Service) WhyAt(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
+	return s.why(ctx, req, atNS, s.Evidence.Source())
+}
+
+// WhyByLog is [Service.WhyAt] without evidence, which takes most of the time.
+func (s *Service) WhyByLog(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
+	return s.why(ctx, req, atNS, func(context.Context, evidence.Query) []*evidence.Record { return nil })
+}
+
+func (s *Service) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, flows evidence.Source) (*varvev1.WhyResponse, error) {
+	q, err := parseQuestion(req)
+	if err != nil {
+		return nil, err
+	}
+	at := req.At
+	if atNS != 0 {
+		at = states.Stamp(min(atNS, s.Past.Now().UnixNano()))
+	}
+	moment, err := s.States.Moment(ctx, "at", cmp.Or(at, "now"))
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +72,9 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
 	}
 	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
-	why, err := auditor.Investigate(ctx, q.Question, moment.Revision, s.sources(ctx, req.Msg.At, moment))
+	sources := s.sources(ctx, at, moment)
+	sources.Flows, sources.UntilNS = flows, max(sources.UntilNS, atNS)
+	why, err := auditor.Investigate(ctx, q.Question, moment.Revision, sources)
 	if absent, ok := errors.AsType[*audit.AbsentError](err); ok && absent.LastSeen == 0 {
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
 		err = fmt.Errorf("%w%s", err, hints.Party(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
@@ -60,7 +86,7 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		return nil, apierr.FromPast(ctx, err)
 	}
 	resp := convert.Investigation(view, why)
-	answer.Qualify(resp, s.States.Qualify(ctx, view, why.Answer, moment.AskedNS, isPresent(req.Msg.At)))
+	answer.Qualify(resp, s.States.Qualify(ctx, view, why.Answer, moment.AskedNS, isPresent(at)))
 	if locked := s.States.Lockdown(view, why.Answer, moment.AskedNS); locked != nil && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
 		resp.Outcome, resp.Reason = audit.Denied.String(), string(verdict.ResultLockdown)
@@ -69,12 +95,12 @@ func (s *Service) Why(ctx context.Context, req *connect.Request[varvev1.WhyReque
 		resp.Findings = append(finding.Without(resp.Findings, finding.Verdict, finding.Rule, finding.Failure), locked)
 	}
 	answer.Complete(resp)
-	return connect.NewResponse(resp), nil
+	return resp, nil
 }
 
 // sources says which flows count for a moment. For a revision, they are those until the next one.
 func (s *Service) sources(ctx context.Context, at string, moment past.Moment) audit.Sources {
-	from := audit.Sources{Flows: s.Evidence.Source(), Whole: s.Auditor, UntilNS: moment.AskedNS}
+	from := audit.Sources{Whole: s.Auditor, UntilNS: moment.AskedNS}
 	_, err := strconv.ParseUint(strings.TrimSpace(at), 10, 64)
 	isRevision := err == nil
 	isNewest := isRevision && moment.Revision == s.Past.Newest()

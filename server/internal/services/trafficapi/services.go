@@ -52,8 +52,7 @@ func deletedServiceAt(lookups verdict.Lookups, view fsm.View) func(netip.Addr) (
 		if len(released) == 0 || released[0].Kind == fsm.FrontendExternal || len(view.ServicesWithAddress(addr)) > 0 {
 			return fsm.ServiceRef{}, false
 		}
-		_, exists := view.Service(released[0].Service)
-		return released[0].Service, !exists
+		return released[0].Service, true
 	}
 }
 

@@ -22,6 +22,7 @@ The answers are computed from the log. A name or an address means what it meant 
 the moment that you ask about: a pod that is gone is found, and an address belongs to
 who had it then. Moments are revisions, times or how long ago:
 `+cmdline.MomentHelp, `
+  varve audit outages --since 03:00
   varve audit at -2h
   varve audit at 4711 --tables node-1 --log march.varve
   varve audit why --from web --to db --port 5432
@@ -30,7 +31,7 @@ who had it then. Moments are revisions, times or how long ago:
   varve audit diff -1h now --kind policy-set
   varve audit provenance ipcache 10.244.0.5
   varve audit replay lockdown.yaml --since 24h`)
-	cmd.AddCommand(auditAt(conn, out), auditVerify(conn, out), auditWhy(conn, out),
+	cmd.AddCommand(auditAt(conn, out), auditVerify(conn, out), auditOutages(conn, out), auditWhy(conn, out),
 		auditBisect(conn, out), auditDiff(conn, out), auditProvenance(conn, out), auditReplay(conn, out))
 	return cmd
 }
