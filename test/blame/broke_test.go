@@ -24,6 +24,8 @@ const (
   spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {matchLabels: {app: APP}}}]}]}}`
 	dbService = `{apiVersion: v1, kind: Service, metadata: {name: db, namespace: data},
   spec: {clusterIP: 10.96.0.70, selector: {app: APP}, ports: [{port: 80, targetPort: 8080}]}}`
+	noEgress = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: closed, namespace: bank},
+  spec: {podSelector: {}, policyTypes: [Egress]}}`
 )
 
 // A gate, a team, the metric and a state directory have the same outages. A scanner is only counted.
@@ -98,17 +100,28 @@ func TestWhatBroke(t *testing.T) {
 	dial(true, clients...)
 	empty := apply(services, dbService, "bd")
 	dial(false, clients[0])
-	want := []string{"2 outages", "shop/web -> service data/db:80", "varve log revert " + empty, "was broken from", "!revert " + bad}
-	has(list(1, admin), want...)
+	has(list(1, admin), "2 outages", "shop/web -> service data/db:80", "varve log revert "+empty, "was broken from", "!revert "+bad)
 	var all varvev1.ListOutagesResponse
 	w.ask(&all, "", "--socket", n1.Socket(), "audit", "outages")
 	if stalled := all.Outages[0].Links[0].Stalled; len(stalled) != 1 || stalled[0].To != "data/db" || stalled[0].Port != "8080/tcp" {
 		t.Errorf("stalled: %v", stalled)
 	}
 	has(list(1, admin, "--until", empty), "1 outage", "!service data/db")
+	k.Varve(n1, "log", "revert", empty)
+	dial(true, clients...)
+
+	// One apply breaks two links, and its undo must repair both. The one at a port that never worked stays in the list.
+	k.Varve(n1, "apply", k.File("two.yaml", strings.NewReplacer("APP", "db", "8080", "8081").Replace(dbService)+"\n---\n"+noEgress))
+	dial(false, clients...)
+	w.ask(&all, "", "--socket", n1.Socket(), "audit", "outages")
+	for _, command := range all.Outages[0].Why.GetDiagnosis().GetCommands() {
+		k.VarveLine(n1, strings.TrimPrefix(command, "varve "))
+	}
+	dial(true, clients...)
+	has(list(1, admin, "-n", "shop"), "3 outages", "!broken since")
 	n1.Agent.Stop()
 	<-n1.Agent.Ended
-	has(list(1, nil, "--log", n1.State()), want...)
+	has(list(1, nil, "--log", n1.State()), "3 outages", "revision "+bad, "revision "+empty)
 }
 
 func (w *sharedCluster) scrape(at netip.AddrPort) string {

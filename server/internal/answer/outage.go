@@ -26,7 +26,8 @@ func Outage(o *varvev1.Outage) {
 		first.Kind, first.Because = finding.OutageOver, finding.Of(&finding.Finding{Kind: finding.At, TimeUnixNs: o.LastUnixNs})
 	}
 	all := finding.Of(first)
-	if others := o.Links[1:]; len(others) > 0 {
+	others := slices.DeleteFunc(slices.Clone(o.Links[1:]), func(l *varvev1.BrokenLink) bool { return l.Open != o.Open })
+	if len(others) > 0 {
 		also := &finding.Finding{Kind: finding.AlsoBroken, Count: uint64(max(0, len(others)-maxAlso))}
 		for _, l := range others[:min(len(others), maxAlso)] {
 			also.Because = append(also.Because, ofLink(finding.Link, l))

@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/party"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/verdict"
 )
@@ -18,11 +22,13 @@ func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varve
 	}
 	if r == l.Runs[len(l.Runs)-1] {
 		b, err := x.ask(ctx, l, r, x.untilNS)
-		if b != nil {
-			b.Open = true
+		if err != nil {
+			return nil, err
 		}
-		if b != nil || err != nil {
-			return b, err
+		// A port that never worked may have been that of a service until a repair.
+		if b != nil && (b.workedBefore(l, l.Runs[0]) || b.why.Revision == r.Revision) {
+			b.Open = true
+			return b, nil
 		}
 	}
 	if r.ByLog { // the log may have had the repair a moment before the last drop
@@ -55,7 +61,15 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 	if b.SinceUnixNs > r.LastUnixNs+clockSlack {
 		return nil, nil
 	}
-	x.lookBack(ctx, b, req)
+	switch {
+	case b.cause == nil:
+	case l.Request == neverWorked:
+		b.uninspected = x.wasUninspected(ctx, b, req)
+	case why.Reason == string(verdict.ResultNoEndpoint):
+		b.replaced = x.missesSuccessor(ctx, b, req)
+	default:
+		x.lookBack(ctx, b, req)
+	}
 	return b, ctx.Err()
 }
 
@@ -81,13 +95,27 @@ func (x *examiner) follow(ctx context.Context, l *varvev1.LinkHistory, r *varvev
 	return b
 }
 
+// wasUninspected reports whether the connection of a request worked before the break, and no rule looked at its requests.
+func (x *examiner) wasUninspected(ctx context.Context, b *broken, req *varvev1.WhyRequest) bool {
+	before, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: req.To, Port: req.Port}, b.SinceUnixNs-1)
+	inspects := func(side *varvev1.AuditSide) bool { return side.Requests != "" }
+	return err == nil && before.Evidence.GetWorkedUnixNs() != 0 && !slices.ContainsFunc(before.Sides, inspects)
+}
+
+// missesSuccessor reports whether the workload that has lost an address has other pods, and the client reaches none of them.
+func (x *examiner) missesSuccessor(ctx context.Context, b *broken, req *varvev1.WhyRequest) bool {
+	workload := party.OfWorkload(fsm.ParseEndpointRef(flows.Workload(strings.TrimPrefix(b.cause.Stream, "endpoint/"))))
+	now, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: workload.String(), Port: req.Port}, b.askedNS)
+	return err == nil && now.Evidence.GetWorkedUnixNs() < b.LastUnixNs-minLength
+}
+
 // lookBack finds the earlier use of a service, where the answer lacks it: the service has lost the address, or the client is
 // one of many outside.
 func (x *examiner) lookBack(ctx context.Context, b *broken, req *varvev1.WhyRequest) {
 	isOutside := b.why.From.GetEndpoint()+b.why.From.GetNode() == ""
 	lostAddress := b.why.Reason == string(verdict.ResultNoService) && b.why.Service == nil
 	isNewClient := isOutside && b.why.Service != nil && b.used.GetWorkedUnixNs() == 0
-	if b.cause == nil || (!lostAddress && !isNewClient) {
+	if !lostAddress && !isNewClient {
 		return
 	}
 	earlier := &varvev1.WhyRequest{From: req.From, To: req.To, Port: req.Port}

@@ -17,11 +17,13 @@ import (
 // broken is a link that fails, with the answer that says why.
 type broken struct {
 	*varvev1.BrokenLink
-	why     *varvev1.WhyResponse
-	askedNS int64
-	follows bool                   // why lacks evidence; another link with the same cause has it
-	used    *varvev1.AuditEvidence // says whether the client has used the link
-	cause   *varvev1.AuditEvent    // nil: no change is known to be behind it
+	why         *varvev1.WhyResponse
+	askedNS     int64
+	cause       *varvev1.AuditEvent    // nil: no change is known to be behind it
+	used        *varvev1.AuditEvidence // says whether the client has used the link
+	follows     bool                   // why lacks evidence; another link with the same cause has it
+	uninspected bool                   // see [examiner.wasUninspected]
+	replaced    bool                   // see [examiner.missesSuccessor]
 }
 
 func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRequest, why *varvev1.WhyResponse, atNS int64) *broken {
@@ -70,6 +72,9 @@ func (b *broken) since() int64 {
 func (b *broken) workedBefore(l *varvev1.LinkHistory, first *varvev1.FailureRun) bool {
 	answered := l.FirstAnsweredUnixNs != 0 && l.FirstAnsweredUnixNs < b.LastUnixNs
 	onlyLogKnows := b.used.GetWorkedUnixNs() == 0 || b.Refusal != nil // evidence is about all requests
+	if l.Request == neverWorked {
+		return b.uninspected
+	}
 	if !isDenied(b.why) {
 		return !onlyLogKnows || answered || b.cause != nil
 	}
@@ -90,7 +95,8 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 	length := b.LastUnixNs - b.SinceUnixNs
 	switch {
 	case b.kind() == "address": // a monitor needs some time to learn that a pod is gone
-		return length >= 2*minLength && b.Attempts > minAttempts
+		isStuck := b.replaced || !isDenied(b.why)
+		return b.Attempts > minAttempts && (length >= monitorLag || (isStuck && length >= 2*minLength))
 	case !isFact, topic == "endpoint" && b.kind() == "policy":
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:

@@ -18,6 +18,7 @@ const (
 	// Pods that come and go make a few connections fail. Such failures are an outage only if they last minLength.
 	minLength   = int64(10 * time.Second)
 	minAttempts = 2
+	monitorLag  = int64(2 * time.Minute)
 	// clockSlack is how far the time of a flow may be from that of the event behind it.
 	clockSlack = int64(time.Second)
 	// maxExamined limits the links of one answer, and maxGuessed those of one client that have only failed in the period.
@@ -51,7 +52,7 @@ func (x *examiner) examineAll(ctx context.Context, failing []*varvev1.LinkHistor
 		}
 		tooMany := !hasWorked(l) && guessed[l.From] > maxGuessed
 		switch {
-		case tooMany, l.Request == neverWorked:
+		case tooMany:
 			x.note(nil, false, nil)
 		case !slices.ContainsFunc(l.Runs, func(r *varvev1.FailureRun) bool { return x.mayBeOutage(l, r) }):
 			x.note(nil, hasWorked(l), nil)
@@ -101,7 +102,7 @@ func (x *examiner) examine(ctx context.Context, l *varvev1.LinkHistory) (found [
 		}
 		first := slices.IndexFunc(runs, func(r *varvev1.FailureRun) bool { return r.LastUnixNs >= b.SinceUnixNs-clockSlack })
 		b.Attempts = attemptsOf(runs[first:])
-		worked = worked || b.used.GetWorkedUnixNs() != 0
+		worked = worked || (b.used.GetWorkedUnixNs() != 0 && l.Request == "")
 		if b.workedBefore(l, runs[first]) && b.lasts(l, x.untilNS) && b.SinceUnixNs >= x.newSinceNS {
 			found, worked = append(found, b), true
 		}

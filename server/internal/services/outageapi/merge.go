@@ -37,6 +37,9 @@ func (x *examiner) outages() []*varvev1.Outage {
 			b.Stalled = x.stalled(b)
 		}
 		add(byCause[key], b.BrokenLink)
+		if b.Open && x.present {
+			addCommands(byCause[key].Why, b.why.Diagnosis.GetCommands())
+		}
 	}
 	for _, o := range byCause {
 		answer.Outage(o)
@@ -60,6 +63,16 @@ func (x *examiner) newOutage(b *broken) *varvev1.Outage {
 	}
 	o.Command = answer.WhyCommand(b.BrokenLink, atNS)
 	return o
+}
+
+// addCommands completes the undo. That of one link takes back only the objects that it needs.
+func addCommands(w *varvev1.WhyResponse, commands []string) {
+	for _, command := range commands {
+		if d := w.Diagnosis; d != nil && !slices.Contains(d.Commands, command) {
+			d.Commands, d.Effect = append(d.Commands, command), nil
+			answer.Complete(w)
+		}
+	}
 }
 
 // add adds a link. Several addresses of one name, or several backends of one service, become one.
