@@ -3,10 +3,12 @@ package agent
 import (
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/backup"
+	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/corrections"
 	"github.com/varve-net/varve/agent/internal/dnsclient"
 	"github.com/varve-net/varve/agent/internal/gc"
@@ -14,6 +16,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/overlay"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/agent/internal/signer"
 	"github.com/varve-net/varve/bpf"
@@ -39,6 +42,24 @@ func (m machine) loadKernel() func() (*dataplane.Dataplane, error) {
 	return loaded
 }
 
+// withRoom loads the datapath again if the state needs larger maps. A first round that fails would cost a whole start for each map.
+func (n node) withRoom(loaded func() (*dataplane.Dataplane, error)) (*dataplane.Dataplane, error) {
+	kernel, err := loaded()
+	if err != nil || n.Services == nil {
+		return kernel, err
+	}
+	larger := reconcile.GrowthForState(n.log.View(), kernel.Capacities(), config.MapSizes(&n.Config))
+	if len(larger) == 0 {
+		return kernel, nil
+	}
+	n.Logger.Info("the state needs larger maps", "entries", map[string]uint32(larger))
+	maps.Copy(n.mapSizes, larger)
+	if err := kernel.Close(); err != nil {
+		return nil, err
+	}
+	return n.loadKernel()()
+}
+
 // host is a machine's kernel, set up for containers.
 type host struct {
 	kernel *dataplane.Dataplane
@@ -49,7 +70,7 @@ type host struct {
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
 func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplane, error)) (h host, err error) {
 	n.met.NotReady("the datapath is being loaded")
-	h.kernel, err = loaded()
+	h.kernel, err = n.withRoom(loaded)
 	if err != nil {
 		return h, err
 	}

@@ -117,8 +117,9 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 // It reads the log backwards in spans that grow, since most causes are recent.
 func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 	var state *trial.State
-	idle := map[*trial.Change]bool{} // undoing them changes nothing
-	at := d.now.Revision()           // the changes after it are read
+	idle := map[*trial.Change]bool{}  // undoing them changes nothing
+	aside := map[*trial.Change]bool{} // or only policies that select no party
+	at := d.now.Revision()            // the changes after it are read
 	oldest := d.oldest
 	var done int     // how many changes are undone
 	var tried int    // how many states were evaluated
@@ -154,14 +155,15 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 				continue
 			}
 			idle[c] = was.Revision() == state.View().Revision()
-			untried = untried || (!idle[c] && d.mayMatter(c, was, state.View()))
+			aside[c] = idle[c] || !d.mayMatter(c, was, state.View())
+			untried = untried || !aside[c]
 			insideGroup := done+1 < len(d.changes) && d.changes[done+1].TimeNS == c.TimeNS // that is no state of the network
 			if !untried || insideGroup {
 				continue
 			}
 			untried = false
 			if d.works(state, d.q, d.keep) {
-				return slices.DeleteFunc(slices.Clone(d.changes[:done+1]), func(c *trial.Change) bool { return idle[c] }), nil
+				return d.suspects(d.changes[:done+1], idle, aside), nil
 			}
 			tried++
 			if tried == maxTried {
@@ -173,6 +175,16 @@ func (d *diagnoser) walk() ([]*trial.Change, *Diagnosis) {
 		return d.tryAlone(FindingUnknown, &finding.Finding{Kind: finding.Compacted, Revisions: numbers(oldest + 1)})
 	}
 	return d.tryAlone(FindingNoUndoing, &finding.Finding{Kind: finding.NoUndoing})
+}
+
+// suspects leaves out the changes of other workloads' policies in one trial, unless an older change of labels makes them matter.
+func (d *diagnoser) suspects(undone []*trial.Change, idle, aside map[*trial.Change]bool) []*trial.Change {
+	all := slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return idle[c] })
+	few := slices.DeleteFunc(slices.Clone(undone), func(c *trial.Change) bool { return aside[c] })
+	if len(few) > 0 && len(few) < len(all) && d.helps(trial.WithLater(few, d.changes)) {
+		return few
+	}
+	return all
 }
 
 func (d *diagnoser) nothingToUndo() *Diagnosis {

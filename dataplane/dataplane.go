@@ -413,8 +413,11 @@ func (d *Dataplane) Ifindex(endpointID uint32) int {
 // Capacities returns the maximum number of rows of each map that Sync writes, by the name
 // of the map. For maps that packets fill, see MapUses.
 func (d *Dataplane) Capacities() map[string]int {
-	out := map[string]int{}
-	for _, m := range d.maps.all() {
+	out, written := map[string]int{}, d.maps
+	if d.syncer == nil { // before TakeOver
+		written = MapsOf(d.objs)
+	}
+	for _, m := range written.all() {
 		out[m.Name()] = m.MaxEntries()
 	}
 	return out

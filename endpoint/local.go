@@ -11,7 +11,7 @@ import (
 // Local keeps the endpoints of this node. It searches them once among those of the whole
 // cluster, and then follows the changes. It is safe for concurrent use.
 type Local struct {
-	node string
+	keeps func(*fsm.Endpoint) bool
 
 	mu    sync.Mutex
 	view  fsm.View // the last View it has processed
@@ -20,7 +20,12 @@ type Local struct {
 }
 
 // NewLocal returns a Local for the endpoints of a node.
-func NewLocal(node string) *Local { return &Local{node: node} }
+func NewLocal(node string) *Local {
+	return NewSelection(func(e *fsm.Endpoint) bool { return e.Node == node })
+}
+
+// NewSelection returns a Local for any endpoints of this cluster. keeps must look only at its argument.
+func NewSelection(keeps func(*fsm.Endpoint) bool) *Local { return &Local{keeps: keeps} }
 
 // Of returns the node's endpoints in a View, sorted by id. Do not change them.
 func (l *Local) Of(view fsm.View) []*fsm.Endpoint {
@@ -56,7 +61,7 @@ func (l *Local) follow(view fsm.View, changes []fsm.Change) bool {
 // set records the new value of an endpoint; nil: it is deleted. It reports whether the
 // endpoint belongs or belonged to this node.
 func (l *Local) set(ref fsm.EndpointRef, e *fsm.Endpoint) bool {
-	if e != nil && e.Node == l.node {
+	if e != nil && l.keeps != nil && l.keeps(e) {
 		l.byRef[ref] = e
 		return true
 	}

@@ -55,6 +55,7 @@ type Table struct {
 	hash        func(*tables, hash.Hash)
 	records     func(*tables, func(*eventpb.SnapshotRecord))
 	count       func(*tables) (own, remote int)
+	size        func(*tables) int // nil: count is as fast
 	diff        func(was, is *tables, yield func(was, is *Row) bool)
 }
 
@@ -63,6 +64,15 @@ func Tables() []*Table { return slices.Clone(tableList) }
 
 // Count returns how many rows the table has about this cluster, and how many about others.
 func (t *Table) Count(v View) (own, remote int) { return t.count(v.tables()) }
+
+// Len returns the sum of [Table.Count], without reading a large table.
+func (t *Table) Len(v View) int {
+	if t.size != nil {
+		return t.size(v.tables())
+	}
+	own, remote := t.Count(v)
+	return own + remote
+}
 
 // HasObjects reports whether [View.Objects] has objects of the table.
 func (t *Table) HasObjects() bool { return t.objects.all != nil }
@@ -149,6 +159,7 @@ func withRows[K cmp.Ordered, T any](t Table, d manyRows[K, T]) *Table {
 	}
 	if t.diff == nil {
 		t.count, t.diff = d.count, d.diff
+		t.size = func(x *tables) int { return tree(*d.in(x)).Len() }
 	}
 	return t.withDefaults()
 }

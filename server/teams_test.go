@@ -133,7 +133,7 @@ func TestNoCallShowsAnotherTeam(t *testing.T) {
 	}
 	want := map[string]bool{
 		"AuditService.Why": true, "AuditService.Replay": true, "WhatIfService.Replay": true,
-		"FlowService.Observe": true, "WorkloadService.Get": true,
+		"FlowService.Observe": true, "WorkloadService.Get": true, "OutageService.List": true,
 		"TrafficService.Timeline": true, "TrafficService.Map": true,
 		"TrafficService.Explain": true, "AgentService.Status": true, "AgentService.OpenPage": true,
 	}

@@ -22,10 +22,15 @@ func (rs *Vocabularies) NextCorrections(view fsm.View) *eventpb.Event {
 
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
+	trimmed := map[string]bool{ownID: true}
 	for n := range recorded.Members(view) {
 		isOtherMember := !n.Left && n.ServerID != rs.self && n.ServerID != ""
-		if id := rs.reported[n.ServerID]; isOtherMember && id != ownID {
+		if id := rs.reported[n.ServerID]; isOtherMember && !trimmed[id] {
 			rs.byID[id].Trim(e) // an unknown vocabulary is nil, and leaves nothing
+			trimmed[id] = true
+		}
+		if e.GetCorrectionsEnabled() == nil {
+			return nil
 		}
 	}
 	if len(fsm.CorrectionsIn(e.GetCorrectionsEnabled().GetCorrections())) == 0 {

@@ -84,6 +84,7 @@ type olderNode struct {
 	node    string
 	version string
 	reads   log.Vocabulary
+	repeats bool // another node reads the same; such nodes come last
 }
 
 // Admit returns an error if some node of the cluster cannot read an event, or the previous release during an unfinished
@@ -108,6 +109,9 @@ func (rs *Vocabularies) Admit(e *eventpb.Event) error {
 		joined.EnablePolicy = ""
 	}
 	for _, r := range *older {
+		if r.repeats && e.GetClusterRecovered() == nil {
+			break
+		}
 		if slices.Contains(e.GetClusterRecovered().GetLost(), r.node) {
 			continue // it will never read this event
 		}
@@ -136,12 +140,22 @@ var ownVocabularyID = sync.OnceValue(func() string { return log.CurrentVocabular
 // findOlder returns the nodes that cannot read all events that this one can. A node that has not reported yet
 // is judged by its version.
 func (rs *Vocabularies) findOlder() *[]olderNode {
-	older, own := []olderNode{}, ownVocabularyID()
 	view, open := rs.state.View()
 	if !open {
-		return &older
+		return new([]olderNode)
 	}
+	return rs.findOlderIn(view)
+}
+
+func (rs *Vocabularies) findOlderIn(view fsm.View) *[]olderNode {
+	older, own := []olderNode{}, ownVocabularyID()
 	least := sync.OnceValue(func() log.Vocabulary { return leastVocabulary(view) })
+	type origin struct {
+		id, version string
+		reported    bool
+	}
+	var repeating []olderNode
+	seen := map[origin]bool{}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	for n := range recorded.Members(view) {
@@ -159,8 +173,13 @@ func (rs *Vocabularies) findOlder() *[]olderNode {
 		if reads == nil {
 			reads = least()
 		}
-		older = append(older, olderNode{n.Name, n.Version, reads})
+		if from := (origin{id, n.Version, reported}); seen[from] {
+			repeating = append(repeating, olderNode{n.Name, n.Version, reads, true})
+		} else {
+			older, seen[from] = append(older, olderNode{n.Name, n.Version, reads, false}), true
+		}
 	}
+	older = append(older, repeating...)
 	rs.older.Store(&older)
 	return &older
 }

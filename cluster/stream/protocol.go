@@ -29,7 +29,7 @@ type Head struct {
 	Revision log.Revision `json:"revision"`
 	Chain    log.Hash     `json:"chain"`
 	// Digest is the digest of the whole state (fsm.View.Digest). Tables has the hash of each table by name
-	// (fsm.View.TableHashes).
+	// (fsm.View.TableHashes). It only says where states differ, and is empty for a large one.
 	Digest log.Hash            `json:"digest"`
 	Tables map[string]log.Hash `json:"tables"`
 }
@@ -48,9 +48,10 @@ func (n *newestHead) encode(view fsm.View) []byte {
 		return n.encoded
 	}
 	h := Head{Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), Tables: map[string]log.Hash{}}
-	names := fsm.TableNames()
-	for i, hash := range view.TableHashes() {
-		h.Tables[names[i]] = hash
+	if names := fsm.TableNames(); rowsOf(view) <= mostHashedRows {
+		for i, hash := range view.TableHashes() {
+			h.Tables[names[i]] = hash
+		}
 	}
 	b, err := json.Marshal(h)
 	if err != nil {
@@ -58,6 +59,18 @@ func (n *newestHead) encode(view fsm.View) []byte {
 	}
 	n.revision, n.encoded = h.Revision, b
 	return b
+}
+
+// mostHashedRows limits what a head reads each second.
+const mostHashedRows = 20_000
+
+func rowsOf(view fsm.View) (sum int) {
+	for _, table := range fsm.Tables() {
+		if table.Owner != fsm.OwnerBookkeeping {
+			sum += table.Len(view)
+		}
+	}
+	return sum
 }
 
 // readRequest asks for records. The answer has as many as fit into a message. It has none if the first one

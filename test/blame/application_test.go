@@ -32,6 +32,8 @@ type application struct {
 	dial     func(context.Context, *pod) error
 	// clusterDNS says that the pods and the Service of DNS are those of Kubernetes.
 	clusterDNS bool
+	// hasNeighbours says that no change may reach other namespaces.
+	hasNeighbours bool
 
 	workloads map[string]*workload
 	objects   []*object

@@ -105,6 +105,7 @@ func (w *sharedCluster) breakSeveral(r *rand.Rand, round int, s *tally) {
 	}()
 	for i := range 2 + r.IntN(most-1) {
 		b := &busy{application: newApplication(w, r, (round*most+i)*spacing, slices.ContainsFunc(apps, (*busy).hasClusterDNS))}
+		b.hasNeighbours = true
 		apps = append(apps, b)
 		b.expectSuccess("the start")
 		b.refresh()

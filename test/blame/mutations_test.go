@@ -101,6 +101,9 @@ func (a *application) mutateObject() mutation {
 	edited := &object{group: o.group}
 	a.Must(err, yaml.Unmarshal(text, &edited.content))
 	f := pick(a.r, slices.DeleteFunc(fieldsOf("", edited.content, nil), func(f field) bool { return slices.Contains(identifying, f.path) })...)
+	if a.hasNeighbours && strings.HasPrefix(f.path, ".spec.subject") {
+		return mutation{}
+	}
 	value := a.otherValue(f.value)
 	if value == nil || a.r.IntN(6) == 0 {
 		value = "nothing"

@@ -150,7 +150,7 @@ var dnsName = regexp.MustCompile(`^(?i)(\*\.)?([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])
 func (c *Config) checkCertificateNames() error {
 	for _, name := range c.CertificateNames {
 		if addr, err := netip.ParseAddr(name); (err != nil || addr.Zone() != "") && !dnsName.MatchString(name) {
-			return fmt.Errorf("certificate-names: %.80q is no DNS name and no IP address; give one without a port, a scheme, spaces or a last dot", name)
+			return fmt.Errorf("certificate-names: %.80q is no DNS name or IP address; leave out a port, a scheme, spaces and a last dot", name)
 		}
 	}
 	return nil

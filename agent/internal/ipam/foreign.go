@@ -34,7 +34,8 @@ type Foreign struct {
 	Logger     *slog.Logger
 
 	starting startingPods
-	mu       sync.Mutex // for remote
+	mu       sync.Mutex      // for remote and routed
+	routed   *endpoint.Local // adopted endpoints of other nodes
 	remote   remotePods
 	conflict atomic.Pointer[error]
 }
@@ -58,11 +59,15 @@ func (f *Foreign) holders(ctx context.Context, ref fsm.EndpointRef) (map[netip.A
 		}
 	}
 	holders := f.remote.holders(f.Node)
-	for e := range view.Endpoints() {
-		if e.Adopted && e.Routed && e.Node != f.Node {
-			holders[e.IPv4] = "endpoint " + e.Ref.String()
-			holders[e.IPv6] = "endpoint " + e.Ref.String()
-		}
+	if f.routed == nil {
+		f.routed = endpoint.NewSelection(func(e *fsm.Endpoint) bool {
+			isElsewhere := e.Node != f.Node && e.Cluster() == ""
+			return e.Adopted && e.Routed && isElsewhere
+		})
+	}
+	for _, e := range f.routed.Of(view) {
+		holders[e.IPv4] = "endpoint " + e.Ref.String()
+		holders[e.IPv6] = "endpoint " + e.Ref.String()
 	}
 	delete(holders, netip.Addr{})
 	peers, err := hostnet.PeerAddresses(ctx, endpoint.HostPrefix)

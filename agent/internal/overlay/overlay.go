@@ -61,6 +61,7 @@ type Overlay struct {
 	cfg    Config
 	routed *routedmap.Table
 	native chan struct{}
+	local  *endpoint.Local
 
 	mu       sync.Mutex
 	seen     fsm.View // the View from which want was computed
@@ -77,7 +78,7 @@ func Open(c Config, view fsm.View) (*Overlay, error) {
 	if err := c.Kernel.Untranslated("nodes", overlayOf(c, view).Endpoints); err != nil {
 		return nil, err
 	}
-	return &Overlay{cfg: c, routed: routedmap.New(c.Kernel.Routed()), native: make(chan struct{})}, nil
+	return &Overlay{cfg: c, routed: routedmap.New(c.Kernel.Routed()), native: make(chan struct{}), local: endpoint.NewLocal(c.Node)}, nil
 }
 
 // Run attaches the programs to each interface that gets an address. Other nodes may know that address already.
@@ -182,8 +183,8 @@ func (o *Overlay) checkMTU(context.Context) (string, error) {
 		message += fmt.Sprintf("; lowered from --mtu %d, which does not fit this node's network", o.cfg.WantMTU)
 	}
 	var lowered []*fsm.Endpoint
-	for ep := range o.seen.Endpoints() {
-		if ep.Node == o.cfg.Node && int(ep.MTU) > o.maxMTU {
+	for _, ep := range o.local.Of(o.seen) {
+		if int(ep.MTU) > o.maxMTU {
 			lowered = append(lowered, ep)
 		}
 	}

@@ -51,6 +51,7 @@ func (r *Prober) follow(view fsm.View) {
 		}
 	}
 	found, tried, guarded := map[string]probeStats{}, map[string]int{}, map[uint32]bool{}
+	guards := ingressGuards(view)
 	for e := range view.Endpoints() {
 		x := r.nodes[e.Node]
 		if x == nil || (found[e.Node].endpoint == x.endpoint.endpoint && x.endpoint.endpoint != "") {
@@ -69,7 +70,7 @@ func (r *Prober) follow(view fsm.View) {
 		tried[e.Node]++
 		is, known := guarded[e.Identity]
 		if !known {
-			is = isGuarded(view, e.Identity)
+			is = isGuarded(view, guards, e)
 			guarded[e.Identity] = is
 		}
 		if mode := view.Enforcement(e.Node); mode == fsm.EnforceNever || (!is && mode != fsm.EnforceAlways) {
@@ -93,21 +94,23 @@ func (r *Prober) gatewayOf(n *fsm.Node) (to netip.Addr) {
 	return to
 }
 
-// isGuarded returns whether an ingress policy selects an identity.
-func isGuarded(view fsm.View, identity uint32) bool {
-	id, ok := view.Identity(identity)
-	if !ok {
-		return true
-	}
+// ingressGuards returns the parts of policies that may deny ingress, by their namespace; "" for those of the cluster.
+func ingressGuards(view fsm.View) map[string][]*policy.Spec {
+	guards := map[string][]*policy.Spec{}
+	deniesIngress := func(r policy.Rule) bool { return r.Section.Denies() && r.Section.Direction() == policy.Ingress }
 	for p := range view.Policies() {
 		for i := range p.Policy.Specs {
-			s := &p.Policy.Specs[i]
-			ingress := s.DefaultDeny[policy.Ingress] ||
-				slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return r.Section.Denies() && r.Section.Direction() == policy.Ingress })
-			if ingress && s.Selects(id.Labels) {
-				return true
+			if s := &p.Policy.Specs[i]; s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, deniesIngress) {
+				guards[p.Policy.Ref.Namespace] = append(guards[p.Policy.Ref.Namespace], s)
 			}
 		}
 	}
-	return false
+	return guards
+}
+
+// isGuarded returns whether an ingress policy selects an endpoint.
+func isGuarded(view fsm.View, guards map[string][]*policy.Spec, e *fsm.Endpoint) bool {
+	id, ok := view.Identity(e.Identity)
+	selects := func(s *policy.Spec) bool { return s.Selects(id.Labels) }
+	return !ok || slices.ContainsFunc(guards[""], selects) || slices.ContainsFunc(guards[e.Ref.Namespace], selects)
 }

@@ -52,6 +52,22 @@ func growthFor(need projections.Need, capacity map[string]int, configured map[st
 	return g
 }
 
+// GrowthForState returns the maps that a state would overflow at once, by an estimate that needs no tables.
+func GrowthForState(view fsm.View, capacity map[string]int, configured map[string]uint32) Growth {
+	need := projections.Need{}
+	for _, table := range fsm.Tables() {
+		for _, name := range mapsOfTables[table.Name] {
+			if rows := table.Len(view); rows > capacity[name] {
+				need[name] = rows
+			}
+		}
+	}
+	return growthFor(need, capacity, configured, maxMapRows())
+}
+
+// mapsOfTables has the maps that have about one row for each row of a table of the state.
+var mapsOfTables = map[string][]string{"backends": {"backends", "slots"}}
+
 // maxMapRows returns the size beyond which no map grows on this machine.
 func maxMapRows() int {
 	var machine unix.Sysinfo_t

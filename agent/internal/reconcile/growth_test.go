@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testevent"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -62,5 +64,29 @@ func TestCheckRoomLooksAtTheNodeOfTheSubjects(t *testing.T) {
 	}
 	if err := check(10); !errors.Is(err, dataplane.ErrMapFull) || !strings.HasPrefix(err.Error(), "node n1,") {
 		t.Errorf("with a small map: %v", err)
+	}
+}
+
+func TestGrowthForState(t *testing.T) {
+	state := fsm.New("default")
+	w := testevent.Writer{T: t, Cluster: "default", State: state}
+	w.Node("n1", testevent.Node("n1"))
+	for i := range byte(5) {
+		w.Node("n1", testevent.Endpoint("n1", fmt.Sprint("web", i), 1+i, func(e *eventpb.EndpointCreated) { e.Labels["app"] = "web" }))
+	}
+	w.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: &eventpb.ServiceSet{
+		Ref:             &eventpb.ServiceRef{Namespace: "default", Name: "web"},
+		Type:            eventpb.ServiceType_CLUSTER_IP,
+		ClusterIps:      [][]byte{{10, 96, 0, 1}},
+		Ports:           []*eventpb.ServicePort{{Protocol: uint32(policy.ProtoTCP), Port: 80}},
+		Selector:        map[string]string{"app": "web"},
+		SelectEndpoints: true,
+	}}})
+	got := GrowthForState(state.View(), map[string]int{"backends": 4, "slots": 4, "policy": 4}, nil)
+	if want := (Growth{"backends": 8, "slots": 8}); !maps.Equal(got, want) {
+		t.Errorf("%v; want: %v", got, want)
+	}
+	if got := GrowthForState(state.View(), map[string]int{"backends": 5, "slots": 4}, map[string]uint32{"slots": 4}); len(got) > 0 {
+		t.Errorf("%v for maps that fit or are configured", got)
 	}
 }

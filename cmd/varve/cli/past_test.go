@@ -40,6 +40,7 @@ var logCases = map[string]logCase{
 	"audit bisect":           {args: "--from default/early --to 10.0.0.11 --port 80", shows: "guard"},
 	"audit diff":             {args: "1 now", shows: "guard"},
 	"audit provenance":       {args: "ipcache 10.0.0.10", shows: "web"},
+	"audit outages":          {refuses: needsFlows},
 	"audit replay":           {args: "POLICY", refuses: needsFlows},
 	"audit verify":           {refuses: "an archive has no record of the tables that were in force"},
 	"audit why":              {args: webToDB, shows: "guard"},

@@ -104,7 +104,9 @@ func changedObjects(ctx context.Context, states States, m *varvev1.Record, wante
 }
 
 // wholeChanges returns the objects that a snapshot-restored has changed.
-func wholeChanges(ctx context.Context, states States, before fsm.View, unwanted func(*eventpb.Object) bool) (all []*eventpb.Object, _ error) {
+func wholeChanges(
+	ctx context.Context, states States, before fsm.View, unwanted func(*eventpb.Object) bool,
+) (all []*eventpb.Object, _ error) {
 	after, err := states.View(ctx, before.Revision()+1)
 	if err != nil {
 		return nil, err

@@ -28,11 +28,11 @@ func CheckPrefix(prefix string) error {
 	parts := strings.Split(strings.TrimSuffix(prefix, "/"), "/")
 	f, exists := folders[parts[0]]
 	seconds := strings.Fields(f.seconds)
-	if parts[0] == "policy" && len(parts) > 1 && parts[1] != "cnp" && parts[1] != "np" {
+	if parts[0] == "policy" && len(parts) > 1 && !slices.Contains([]string{"cnp", "np"}, parts[1]) {
 		f.parts-- // it has no namespace
 	}
 	isPattern := func(part string) bool {
-		return part == "*" || part == ">" || (f.parts > 0 && strings.Contains(part, "*"))
+		return slices.Contains([]string{"*", ">"}, part) || (f.parts > 0 && strings.Contains(part, "*"))
 	}
 	isBlank := func(part string) bool { return f.parts > 0 && (part == "" || part != strings.TrimSpace(part)) }
 	switch {

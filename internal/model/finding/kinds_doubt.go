@@ -23,12 +23,15 @@ var (
 		"CNIs differ here: a selector of {denying} may match the pods in the network of {subject}.")
 	DifferInTunnels = define("differ-in-tunnels", Caveat, doubt,
 		"Through the CNI's tunnel, {subject} may have another address than the ipBlocks of {denying} expect.")
-	DifferInLabels   = define("differ-in-labels", Caveat, doubt, "CNIs differ here: {denying} selects by {wanted}, a label that Cilium ignores.")
+	DifferInLabels = define("differ-in-labels", Caveat, doubt,
+		"CNIs differ here: {denying} selects by {wanted}, a label that Cilium ignores.")
 	DifferInDNSCache = define("differ-in-dns-cache", Caveat, doubt,
 		"The DNS query gets another verdict if the pod asks the node's cache at {server}. Ask about that address.")
-	HiddenByProxy  = define("hidden-by-proxy", Caveat, doubt, "kube-proxy may give {client} its node's address, and the rules treat that otherwise.")
-	UnseenRoutes   = define("unseen-routes", Caveat, doubt, "The recorder does not see routes, such as those that the CNI announces by BGP.")
-	ThroughEnvoy   = define("through-envoy", Caveat, doubt, "Cilium's Envoy serves {service}. Ask about its backend, with --from reserved:ingress.")
+	HiddenByProxy = define("hidden-by-proxy", Caveat, doubt,
+		"kube-proxy may give {client} its node's address, and the rules treat that otherwise.")
+	UnseenRoutes = define("unseen-routes", Caveat, doubt, "The recorder does not see routes, such as those that the CNI announces by BGP.")
+	ThroughEnvoy = define("through-envoy", Caveat, doubt,
+		"Cilium's Envoy serves {service}. Ask about its backend, with --from reserved:ingress.")
 	UnreadSettings = define("unread-settings", Caveat, doubt, "{name} may decide otherwise[: {detail}].")
 )
 
@@ -36,10 +39,11 @@ var (
 var (
 	Dialect         = define("dialect", Caveat, wide, "It is judged as {name} does[: {detail}].")
 	EnforcesNothing = define("enforces-nothing", Caveat, kept, "No policy is enforced: the cluster runs {name}[ ({detail})].")
-	HostPod         = define("host-pod", Caveat, kept, "With {name}, a pod in the host's network counts as its node: no selector of {denying} matches.")
-	Redirected      = define("redirected", Caveat, kept, "The local redirect {name} sends it to {server}.")
-	IgnoredLabel    = define("ignored-label", Caveat, kept, "{denying} selects by {wanted}, but Cilium leaves that label out of identities.")
-	OwnPolicies     = define("own-policies", Caveat, kept, "By Kubernetes' own policies, it is {reason}.")
+	HostPod         = define("host-pod", Caveat, kept,
+		"With {name}, a pod in the host's network counts as its node: no selector of {denying} matches.")
+	Redirected   = define("redirected", Caveat, kept, "The local redirect {name} sends it to {server}.")
+	IgnoredLabel = define("ignored-label", Caveat, kept, "{denying} selects by {wanted}, but Cilium leaves that label out of identities.")
+	OwnPolicies  = define("own-policies", Caveat, kept, "By Kubernetes' own policies, it is {reason}.")
 )
 
 // Nodes that may enforce something else than the log of the node that answers.

@@ -67,7 +67,8 @@ func RefuseOthers(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
-		err := access.Denied("you see only %s, so you may not call %s; you may use `audit outages`, `audit why`, `observe`, `audit replay` and `ui`",
+		err := access.Denied("you see only %s, so you may not call %s; "+
+			"you may use `audit outages`, `audit why`, `observe`, `audit replay` and `ui`",
 			l, path.Base(r.URL.Path))
 		_ = writer.Write(w, r, err) // the client is gone
 	})

@@ -95,8 +95,11 @@ func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
 	length := b.LastUnixNs - b.SinceUnixNs
 	switch {
 	case b.kind() == "address": // a monitor needs some time to learn that a pod is gone
-		isStuck := b.replaced || !isDenied(b.why)
-		return b.Attempts > minAttempts && (length >= monitorLag || (isStuck && length >= 2*minLength))
+		least := monitorLag
+		if b.replaced || !isDenied(b.why) {
+			least = 2 * minLength
+		}
+		return b.Attempts > minAttempts && length >= least
 	case !isFact, topic == "endpoint" && b.kind() == "policy":
 		return true
 	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:

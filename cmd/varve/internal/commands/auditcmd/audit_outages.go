@@ -32,7 +32,7 @@ func auditOutages(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "outages",
-		Short: "List what worked before and fails now, with each cause and its author",
+		Short: "List what worked before and fails now, and whose change it was",
 		Long: `
 List the connections that worked before and have failed in a period: who cannot reach what,
 since when, and why. One cause is one entry. Those that last come first, the largest on top.
@@ -74,7 +74,9 @@ something breaks. What was broken before --since does not count then.`,
 }
 
 // awaitOutage asks until there is an outage, or some time has passed.
-func awaitOutage(ctx context.Context, c *api.Client, req *varvev1.ListOutagesRequest, wait time.Duration) (*varvev1.ListOutagesResponse, error) {
+func awaitOutage(
+	ctx context.Context, c *api.Client, req *varvev1.ListOutagesRequest, wait time.Duration,
+) (*varvev1.ListOutagesResponse, error) {
 	end := time.Now().Add(wait)
 	req.OnlyNew = wait > 0
 	if req.OnlyNew && req.Since == "" {

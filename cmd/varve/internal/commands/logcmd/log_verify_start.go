@@ -26,7 +26,7 @@ import (
 // testStart checks whether an agent could start with a copy of a state directory. It returns the problem, or
 // "" if there is none or if the path is no state directory. v is the result of replaying the records.
 // If the start would lose records, it notes that in v.
-func testStart(ctx context.Context, out *output.Printer, path string, signed uint64, v *varvev1.VerifyResponse) (problem string, err error) {
+func testStart(ctx context.Context, out *output.Printer, path string, signed uint64, v *varvev1.VerifyResponse) (problem string, _ error) {
 	info, err := os.Stat(filepath.Join(path, "log"))
 	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.ENOTDIR) {
 		return err.Error(), nil
