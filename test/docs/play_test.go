@@ -190,7 +190,8 @@ var vary = []struct {
 	to string
 }{
 	{regexp.MustCompile(`\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)`), "TIME"},
-	{regexp.MustCompile(`since \d\d:\d\d:\d\d(\.\d+)?`), "since TIME"},
+	{regexp.MustCompile(`(since|from|to) \d\d:\d\d:\d\d(\.\d+)?`), "$1 TIME"},
+	{regexp.MustCompile(`\(\d+ attempts?\)`), "(N attempts)"}, // TCP sends a dropped packet again
 	{regexp.MustCompile(`\b1\d{18}\b`), "NANOSECONDS"},
 	{regexp.MustCompile(`pid=\d+`), "pid=N"},
 	{regexp.MustCompile(`(id=|credential/|certificate )[a-z2-7]{8}\b`), "${1}ID"},

@@ -59,10 +59,10 @@ func (all links) failing(wanted func(*varvev1.LinkHistory) bool) []*varvev1.Link
 	return found
 }
 
-// hasWorked is a guess from the flows alone.
+// hasWorked is a guess from the flows alone. A connection that has passed proves something only against a later drop.
 func hasWorked(l *varvev1.LinkHistory) bool {
 	passedFirst := l.AllowedUnixNs != 0 && l.AllowedUnixNs < l.Runs[0].FromUnixNs-clockSlack
-	return l.FirstAnsweredUnixNs != 0 || passedFirst
+	return l.FirstAnsweredUnixNs != 0 || (passedFirst && l.Runs[0].Dropped > 0)
 }
 
 func attemptsOf(runs []*varvev1.FailureRun) (sum uint64) {
