@@ -129,9 +129,12 @@ func ingress(pod, peer string) string {
  spec: {podSelector: {matchLabels: {app: %[1]s}}, ingress: [{from: [%s]}]}}`, pod, peer)
 }
 
-func (c *cluster) record() {
-	c.recorder = c.start(varveBinary, "recorder", "--kubeconfig", c.path("kubeconfig"), "--context=prod", "--state-dir", c.path("state"),
-		"--socket", c.path("socket"), "--prometheus-serve-addr=127.0.0.1:9962")
+func (c *cluster) record(flags ...string) {
+	args := []string{
+		"recorder", "--kubeconfig", c.path("kubeconfig"), "--context=prod", "--state-dir", c.path("state"),
+		"--socket", c.path("socket"), "--prometheus-serve-addr=127.0.0.1:9962",
+	}
+	c.recorder = c.start(varveBinary, append(args, flags...)...)
 	c.says("status", "log has all changes", "(context prod)")
 }
 

@@ -3,6 +3,8 @@
 package recorder
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -145,4 +147,31 @@ func TestAnUnreadPolicyIsADoubt(t *testing.T) {
 	c.build(0, cnp("endpointSelector: {}, ingress: [{fromTheFuture: [{}]}]"))
 	c.record()
 	c.why("r0/client", "r0/server", "undecided", "CiliumNetworkPolicy r0/")
+}
+
+func TestARecorderListsOutages(t *testing.T) {
+	t.Parallel()
+	c := newShop(t)
+	c.Patience = 20 * time.Second
+	c.apply(daemonSet("cilium"), ciliumConfig(""))
+	file, err := os.Create(c.path("flows"))
+	c.Must(err)
+	defer file.Close()
+	c.record()
+	c.says("audit outages", "No outage is known", "INCOMPLETE")
+	connect := func(port int, verdict string) {
+		_, err := fmt.Fprintf(file, `{"flow": {"time": %q, "node_name": "n2", "Type": "L3_L4", "traffic_direction": "INGRESS", `+
+			`"IP": {"source": "10.1.0.1", "destination": "10.1.0.2", "ipVersion": "IPv4"}, "is_reply": false, `+
+			`"source": {"namespace": "shop", "pod_name": "web"}, "destination": {"namespace": "shop", "pod_name": "db"}, `+
+			`"l4": {"TCP": {"source_port": %d, "destination_port": 80, "flags": {"SYN": true}}}, %s}}`+"\n",
+			time.Now().UTC().Format(time.RFC3339Nano), port, verdict)
+		c.Must(err)
+	}
+	connect(40001, `"verdict": "FORWARDED"`)
+	c.apply(ingress("db", fromAPI))
+	c.why("shop/web", "shop/db", "denied since")
+	connect(40002, `"verdict": "DROPPED", "drop_reason_desc": "POLICY_DENIED"`)
+	c.recorder.Stop()
+	c.record("--hubble-file", file.Name())
+	c.says("audit outages", "broken since", "shop/web -> shop/db:80", "argo", "policy shop/db", "1 outage")
 }

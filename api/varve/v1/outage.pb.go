@@ -454,6 +454,7 @@ type LinksResponse struct {
 	Links         []*LinkHistory `protobuf:"bytes,1,rep,name=links,proto3" json:"links,omitempty"`
 	Omitted       uint64         `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"` // links that have only failed, and did not fit
 	Coverage      *NodeCoverage  `protobuf:"bytes,3,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	HasFlows      bool           `protobuf:"varint,4,opt,name=has_flows,json=hasFlows,proto3" json:"has_flows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -507,6 +508,13 @@ func (x *LinksResponse) GetCoverage() *NodeCoverage {
 		return x.Coverage
 	}
 	return nil
+}
+
+func (x *LinksResponse) GetHasFlows() bool {
+	if x != nil {
+		return x.HasFlows
+	}
+	return false
 }
 
 // LinkHistory has the connections from one workload to one port of another.
@@ -787,11 +795,12 @@ const file_api_varve_v1_outage_proto_rawDesc = "" +
 	" \x03(\v2\x15.varve.v1.StalledLinkR\astalled\"1\n" +
 	"\vStalledLink\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\tR\x02to\x12\x12\n" +
-	"\x04port\x18\x02 \x01(\tR\x04port\"\x8a\x01\n" +
+	"\x04port\x18\x02 \x01(\tR\x04port\"\xa7\x01\n" +
 	"\rLinksResponse\x12+\n" +
 	"\x05links\x18\x01 \x03(\v2\x15.varve.v1.LinkHistoryR\x05links\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x04R\aomitted\x122\n" +
-	"\bcoverage\x18\x03 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\"\xb5\x02\n" +
+	"\bcoverage\x18\x03 \x01(\v2\x16.varve.v1.NodeCoverageR\bcoverage\x12\x1b\n" +
+	"\thas_flows\x18\x04 \x01(\bR\bhasFlows\"\xb5\x02\n" +
 	"\vLinkHistory\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\tR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\tR\x02to\x12\x1a\n" +

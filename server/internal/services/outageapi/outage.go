@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -47,7 +49,7 @@ func (s *Service) List(
 		return nil, err
 	}
 	out := new(varvev1.ListOutagesResponse)
-	all := links{}
+	all, hasFlows := links{}, false
 	out.Coverage, err = gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.LinksResponse]{
 		Period: period,
 		Local:  s.read,
@@ -60,6 +62,7 @@ func (s *Service) List(
 		},
 		Take: func(_ string, answer *varvev1.LinksResponse) {
 			all.merge(answer.Links)
+			hasFlows = hasFlows || answer.HasFlows
 			if req.Msg.Namespace == "" && access.LimitFrom(ctx) == nil {
 				out.NeverWorked += answer.Omitted
 			}
@@ -79,8 +82,26 @@ func (s *Service) List(
 	}
 	out.Outages = x.outages()
 	out.NeverWorked += x.neverWorked
-	out.Doubts = finding.Doubts(append(unseen.OfCoverage(out.Coverage), x.unexamined, s.States.Stale())...)
+	out.Doubts = finding.Doubts(append(unseen.OfCoverage(out.Coverage), x.unexamined, s.States.Stale(), blindRecorder(out, hasFlows))...)
 	return connect.NewResponse(out), nil
+}
+
+// blindRecorder returns a doubt if a recorder has got no flows, or none of late. Unlike an agent, it may never get them.
+func blindRecorder(out *varvev1.ListOutagesResponse, hasFlows bool) *finding.Finding {
+	const longestDelay = int64(30 * time.Second)
+	isLate := func(g *varvev1.FlowGap) bool {
+		return g.ToUnixNs >= out.Coverage.ToUnixNs && g.ToUnixNs-g.FromUnixNs > longestDelay
+	}
+	for _, n := range out.Coverage.Nodes {
+		switch {
+		case n.Node != recorded.Node:
+		case !hasFlows:
+			return &finding.Finding{Kind: finding.NothingRecorded, Reason: "start the recorder with --hubble or --hubble-file"}
+		case !out.Coverage.FlowsGone && slices.ContainsFunc(n.Gaps, isLate):
+			return &finding.Finding{Kind: finding.FlowsGone}
+		}
+	}
+	return nil
 }
 
 // Links implements OutageService.

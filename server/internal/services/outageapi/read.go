@@ -136,7 +136,7 @@ func (r *reader) link(f *flows.Flow, request string) *varvev1.LinkHistory {
 }
 
 func (r *reader) answer() *varvev1.LinksResponse {
-	out := &varvev1.LinksResponse{Coverage: r.record.Coverage}
+	out := &varvev1.LinksResponse{Coverage: r.record.Coverage, HasFlows: len(r.links) > 0}
 	dnsFails := map[string]bool{}
 	for _, l := range r.links {
 		if l.Port == dnsPort && len(l.Runs) > 0 {
