@@ -23,31 +23,33 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 		return nil
 	}
 	cannot := &finding.Finding{Kind: finding.UpstreamFails, Client: client.Ref.String(), Name: strings.TrimSuffix(name, ".")}
-	server := in.podOfDNS(servers[0])
-	if server != nil && out.Answer.Service == nil {
-		upstream, err := in.failingDNS(ctx, asWorkload(server.Ref.String()), evidence.LookupsOf(ctx, in.Flows, in.question, server, name).Servers)
-		if err != nil {
-			return err
-		}
-		if upstream != nil {
-			cannot.Because = finding.Of(upstream.about(finding.Upstream))
-			if out.Answer.Refused() {
-				out.Diagnosis.addObstacle(cannot, cmp.Or(upstream.Diagnosis, upstream.Behind, new(Diagnosis)))
-			} else {
-				out.adopt(upstream, evidence.DNS, cannot)
-			}
-			return nil
+	var upstream, own *Investigation
+	var err error
+	if server := in.podOfDNS(servers[0]); server != nil && out.Answer.Service == nil {
+		upstream, err = in.failingDNS(ctx, asWorkload(server.Ref.String()), evidence.LookupsOf(ctx, in.Flows, in.question, server, name).Servers)
+	}
+	if err == nil && !out.Answer.Refused() {
+		own, err = in.failingDNS(ctx, out.client(), servers)
+	}
+	blocked := func(d *Diagnosis) {
+		if upstream != nil && d != nil {
+			d.addObstacle(cannot, cmp.Or(upstream.Diagnosis, upstream.Behind, new(Diagnosis)))
 		}
 	}
-	if out.Answer.Refused() {
-		return nil
+	if upstream != nil {
+		cannot.Because = finding.Of(upstream.about(finding.Upstream))
 	}
-	own, err := in.failingDNS(ctx, out.client(), servers)
 	switch {
-	case own != nil:
+	case err != nil:
+	case out.Answer.Refused():
+		blocked(out.Diagnosis)
+	case own != nil && (upstream == nil || own.Answer.Refused()): // a denied query never gets to the upstream
 		asked := own.about(finding.LookupFails)
 		asked.Name = cannot.Name
 		out.adopt(own, evidence.DNS, asked)
+		blocked(out.Behind)
+	case upstream != nil:
+		out.adopt(upstream, evidence.DNS, cannot)
 	case lookups.Error != "":
 		cannot.Kind, cannot.Reason = finding.LookupError, lookups.Error
 		out.Evidence.Fail(evidence.DNS, 0, cannot)
