@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -56,14 +57,20 @@ func newAPIServer(t *testing.T, flags ...string) *apiServer {
 	return s
 }
 
+var portsTried atomic.Int32
+
+// freePort returns a port below those that the kernel gives to clients, which could take it before the server does.
 func freePort(t *testing.T) int {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // it is closed at once
-	if err != nil {
-		t.Fatal(err)
+	const first, count = 20_000, 10_000
+	for range count {
+		port := first + (100*os.Getpid()+int(portsTried.Add(1)))%count
+		if l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", fmt.Sprint("127.0.0.1:", port)); err == nil && l.Close() == nil {
+			return port
+		}
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port //nolint:forcetypeassert // of a TCP listener
+	t.Fatal("no port is free")
+	return 0
 }
 
 // run starts a program. It ends at the end of the test, or when the returned function is called.

@@ -189,6 +189,7 @@ func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 		}
 		asked++
 		got, said := w.ask(today, "Asia/Kathmandu", want.question)
+		want = withHealthyWorker(want)
 		output := corrected(want)
 		if r.TypedWhy {
 			output = withoutWhyWording(want.Command, output)
@@ -204,6 +205,20 @@ func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 	if asked == 0 {
 		w.Error("the recording has no such question")
 	}
+}
+
+// withHealthyWorker corrects the answer of `log verify` that took a worker's directory for a voter's without its Raft log.
+func withHealthyWorker(a answer) answer {
+	if len(a.Output) != 1 || !strings.HasPrefix(a.Command, "log verify") {
+		return a
+	}
+	verdict, _ := a.Output[0].(map[string]any)
+	if problem, _ := verdict["problem"].(string); strings.Contains(problem, "n4/state/log/raft.db is missing") {
+		verdict = maps.Clone(verdict)
+		verdict["problem"] = ""
+		a.Output, a.ExitCode = []any{verdict}, 0
+	}
+	return a
 }
 
 // corrected returns what an answer must be today (CHANGELOG.md). For one question, releases report a flip in the
