@@ -101,11 +101,60 @@ func (s *Service) restoreScope(
 	if err != nil {
 		return nil, apierr.Invalid("scope.%v", err)
 	}
-	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), undo.Options{
+	options := undo.Options{
 		Scope:      scope,
 		Kubernetes: (s.Workloads != nil && !r.whole) || recorded.Log(r.have),
 		OtherLog:   r.otherLog,
-	})
+	}
+	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), options)
+	resp, err := s.checkAndCarryOut(ctx, r)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.undoOvertaking(ctx, r, options, resp.Msg); err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// overtakingTries is how often undoOvertaking tries; each conflict leaves less to do.
+const overtakingTries = 3
+
+// undoOvertaking restores the objects that others changed after a restore was planned, but before its event. That event
+// names only the objects of the plan. Later changes stay, so constant writes cannot keep it from ending.
+func (s *Service) undoOvertaking(
+	ctx context.Context, r restoration, options undo.Options, done *varvev1.RestoreSnapshotResponse,
+) (err error) {
+	planned, committed := r.have.Revision(), log.Revision(done.Revision)
+	if committed <= planned+1 {
+		return nil
+	}
+	for range overtakingTries {
+		r.have, r.whole, r.attempt = s.Log.View(), false, attemptOf("", done, nil)
+		missed := slices.DeleteFunc(undo.Changes(r.have, r.want), func(c undo.Change) bool {
+			changed := r.have.StreamRevision(c.Object().Stream) // 0 if it was deleted
+			return changed != 0 && (changed <= planned || changed >= committed)
+		})
+		r.plan = undo.NewPlan(r.have, missed, options)
+		if len(r.plan.Changes) == 0 {
+			return nil
+		}
+		var more *connect.Response[varvev1.RestoreSnapshotResponse]
+		more, err = s.checkAndCarryOut(ctx, r)
+		if err == nil {
+			done.Streams = append(done.Streams, more.Msg.Streams...)
+			done.Warnings = append(done.Warnings, fmt.Sprintf(
+				"others changed objects during the restore; a second event, revision %d, has restored these too", more.Msg.Revision))
+			return nil
+		}
+	}
+	return connect.NewError(connect.CodeAborted, fmt.Errorf(
+		"revision %d has restored all but %s, which was changed meanwhile; run the command again with a new request id: %w",
+		committed, r.plan.Changes[0].Object().Stream, err))
+}
+
+// checkAndCarryOut is carryOut for a plan whose objects may come from another log.
+func (s *Service) checkAndCarryOut(ctx context.Context, r restoration) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {
 	for _, c := range r.plan.Changes {
 		if set := c.To.GetPolicy(); set != nil && r.otherLog {
 			if err := s.checkManifest(c.To.Stream, set); err != nil {
