@@ -3,6 +3,7 @@ package dataplane
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -399,6 +400,31 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	if found, _, err := w.EnsureOverlay(ctx, o); err != nil || len(found) != 1 {
 		t.Errorf("a new range: %v, %v", found, err)
 	}
+
+	// Neither a node that comes or goes nor a container makes it read the routes. Late messages of the kernel about the
+	// steps above do, so some rounds may be needed.
+	w.Dataplane.node.Changes.ContainerPrefix.Store(new("vvtest"))
+	compared, round := time.Time{}, 1
+	until("three rounds leave out the routes", func([]Drift, bool) bool {
+		compared = w.tunnel.RoutesComparedAt()
+		for range 3 {
+			round++
+			o.Ranges = []netip.Prefix{o.Ranges[1], netip.MustParsePrefix(fmt.Sprintf("10.78.%d.0/24", round%256))}
+			if found, _, err := w.EnsureOverlay(ctx, o); err != nil || len(found) != 2 {
+				t.Fatalf("one range for another: %v, %v", found, err)
+			}
+			w.ip(strings.Fields(fmt.Sprintf("link add vvtest%d up type veth peer name vvtestp%[1]d", round))...)
+			w.ip(strings.Fields(fmt.Sprintf("route add 10.80.0.%d/32 dev vvtest%d", round%256, round))...)
+		}
+		return w.tunnel.RoutesComparedAt() == compared
+	})
+	w.ip("route", "add", "10.81.0.0/24", "dev", "uplink")
+	until("the routes are read, and right", func(found []Drift, _ bool) bool {
+		if len(found) > 0 {
+			t.Errorf("the changes have left %v", found)
+		}
+		return w.tunnel.RoutesComparedAt() != compared
+	})
 }
 
 // Each message of the kernel makes the agent, and other programs, read the host's network again.

@@ -20,6 +20,7 @@ func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
 		return err
 	}
 	if s.HostPrefix != "" {
+		d.node.Changes.ContainerPrefix.Store(&s.HostPrefix)
 		if err := d.GuardNewInterfaces(); err != nil { // so that the new rules keep the guard of an earlier run
 			d.node.Log.Error("new interfaces may be open although a policy selects this node", "error", err)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
@@ -17,10 +18,50 @@ import (
 // watchBuffer limits how many messages of the kernel can wait for Watch.
 const watchBuffer = 256
 
-// Changes counts the kernel's messages after which routes or neighbours may differ.
+// Changes counts the kernel's messages after which routes or neighbours between nodes may differ.
 type Changes struct {
 	Watching atomic.Bool // Watch gets all messages
 	Count    atomic.Uint64
+	// ContainerPrefix begins the names of containers' interfaces, whose messages do not count; nil: not known.
+	ContainerPrefix atomic.Pointer[string]
+	// Expected reports whether a message about a route says only what its owner wants; nil: none does.
+	Expected atomic.Pointer[func(*netlink.RouteUpdate) bool]
+}
+
+func (c *Changes) isContainer(l netlink.Link) bool {
+	prefix := c.ContainerPrefix.Load()
+	return prefix != nil && l.Type() == "veth" && strings.HasPrefix(l.Attrs().Name, *prefix)
+}
+
+func (c *Changes) expects(r *netlink.RouteUpdate) bool {
+	expected := c.Expected.Load()
+	return expected != nil && (*expected)(r)
+}
+
+// containerLinks remembers the interfaces of containers. Each kind of message has its own socket, so one about a route
+// may come before or after those about its interface.
+type containerLinks struct {
+	node  *Namespace
+	known map[int]bool // by number, which the kernel does not use again soon
+}
+
+// mostKnownLinks limits the memory for interfaces that are gone.
+const mostKnownLinks = 8192
+
+func (c *containerLinks) note(l netlink.Link) bool {
+	if c.known == nil || len(c.known) == mostKnownLinks {
+		c.known = map[int]bool{}
+	}
+	c.known[l.Attrs().Index] = c.node.Changes.isContainer(l)
+	return c.known[l.Attrs().Index]
+}
+
+func (c *containerLinks) has(index int) bool {
+	if is, known := c.known[index]; known || index == 0 {
+		return is
+	}
+	l, err := c.node.Handle.LinkByIndex(index)
+	return err == nil && c.note(l)
 }
 
 // Watch counts the kernel's messages in n.Changes, and calls changed after each one that may need a repair.
@@ -67,22 +108,26 @@ func (n *Namespace) Watch(ctx context.Context, changed func()) error {
 	n.Changes.Count.Add(1) // for all that has happened while nobody watched
 	n.Changes.Watching.Store(true)
 	defer n.Changes.Watching.Store(false)
+	containers := containerLinks{node: n}
 	for {
-		var news, open bool
+		var news, counts, open bool
 		select {
 		case <-ctx.Done():
 			return nil
-		case _, open = <-links:
-			news = true
+		case l, ok := <-links:
+			news, open = true, ok
+			counts = ok && !containers.note(l.Link)
 		case _, open = <-settings:
 			news = true
 		case a, ok := <-addrs:
 			news, open = !a.NewAddr, ok
+			counts = news && !containers.has(a.LinkIndex)
 		case r, ok := <-routes:
 			news, open = r.Type == unix.RTM_DELROUTE, ok
-			n.Changes.Count.Add(1) // a new route may have replaced one of ours
+			counts = !n.Changes.expects(&r) && !containers.has(r.LinkIndex) // a new route may have replaced one of ours
 		case e, ok := <-neighbours:
 			news, open = e.Type == unix.RTM_DELNEIGH, ok
+			counts = news && !containers.has(e.LinkIndex)
 		}
 		if !open {
 			if ctx.Err() != nil {
@@ -90,8 +135,10 @@ func (n *Namespace) Watch(ctx context.Context, changed func()) error {
 			}
 			return fmt.Errorf("network namespace %s: the kernel's messages were lost", n.Path)
 		}
-		if news {
+		if counts {
 			n.Changes.Count.Add(1)
+		}
+		if news {
 			changed()
 		}
 	}

@@ -33,16 +33,7 @@ func (t *Tunnel) routeOverlay(ctx context.Context, l netlink.Link, o Spec) (chan
 	if err != nil {
 		return nil, fmt.Errorf("routes between nodes: %w", err)
 	}
-	missing := make(map[netip.Prefix]netip.Addr)
-	for _, r := range o.Ranges {
-		source := o.Gateway4
-		if r.Addr().Is6() {
-			source = o.Gateway6
-		}
-		if source.IsValid() {
-			missing[r.Masked()] = source
-		}
-	}
+	missing := maps.Clone(t.expectRoutes(index, o))
 	note := func(r netip.Prefix, what string) {
 		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: what})
 	}
@@ -57,19 +48,81 @@ func (t *Tunnel) routeOverlay(ctx context.Context, l netlink.Link, o Spec) (chan
 			if err := t.node.Handle.RouteDel(&r); err != nil && !errors.Is(err, unix.ESRCH) {
 				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
 			}
-			note(to, "had a route, but belongs to no other node")
+			note(to, needlessRoute)
 		}
 	}
 	var routes []*netlink.Route
 	for to, source := range missing {
-		routes = append(routes, &netlink.Route{
-			LinkIndex: index, Dst: netspace.IPNet(to),
-			Gw: overlayHop[to.Addr().Is4()], Flags: int(netlink.FLAG_ONLINK), Src: source.AsSlice(), Protocol: unix.RTPROT_STATIC,
-		})
+		routes = append(routes, tunnelRoute(index, to, source))
 	}
 	added, err := t.addRoutes(ctx, routes)
 	return append(changed, added...), err
 }
+
+func tunnelRoute(device int, to netip.Prefix, source netip.Addr) *netlink.Route {
+	return &netlink.Route{
+		LinkIndex: device, Dst: netspace.IPNet(to),
+		Gw: overlayHop[to.Addr().Is4()], Flags: int(netlink.FLAG_ONLINK), Src: source.AsSlice(), Protocol: unix.RTPROT_STATIC,
+	}
+}
+
+// sourceFor returns the source address of the route to a range; zero if the range gets no route.
+func (o *Spec) sourceFor(r netip.Prefix) netip.Addr {
+	if r.Addr().Is6() {
+		return o.Gateway6
+	}
+	return o.Gateway4
+}
+
+// expectRoutes returns the source address of each wanted route through the device. Do not change the result. From now
+// on, the kernel's messages about adding these routes and removing others cause no comparison.
+func (t *Tunnel) expectRoutes(device int, o Spec) map[netip.Prefix]netip.Addr {
+	want := make(map[netip.Prefix]netip.Addr, len(o.Ranges))
+	for _, r := range o.Ranges {
+		if source := o.sourceFor(r); source.IsValid() {
+			want[r.Masked()] = source
+		}
+	}
+	expected := func(r *netlink.RouteUpdate) bool {
+		isOurs := r.LinkIndex == device && r.Protocol == unix.RTPROT_STATIC && r.Table == unix.RT_TABLE_MAIN
+		if !isOurs || r.Dst == nil {
+			return false
+		}
+		to := netspace.PrefixOf(r.Dst)
+		source, wanted := want[to]
+		if r.Type == unix.RTM_DELROUTE {
+			return !wanted
+		}
+		return wanted && netspace.AddrOf(r.Src) == source && r.Gw.Equal(overlayHop[to.Addr().Is4()])
+	}
+	t.node.Changes.Expected.Store(&expected)
+	return want
+}
+
+// changeRoutes is routeOverlay if the kernel has exactly the routes to the ranges had. It reads no routes.
+func (t *Tunnel) changeRoutes(ctx context.Context, l netlink.Link, had []netip.Prefix, o Spec) (changed []datapath.Drift, err error) {
+	index := l.Attrs().Index
+	missing := maps.Clone(t.expectRoutes(index, o))
+	for _, r := range had {
+		to, source := r.Masked(), o.sourceFor(r)
+		if _, stays := missing[to]; stays || !source.IsValid() {
+			delete(missing, to)
+			continue
+		}
+		if err := t.node.Handle.RouteDel(tunnelRoute(index, to, source)); err != nil && !errors.Is(err, unix.ESRCH) {
+			return changed, fmt.Errorf("range %s: remove route: %w", to, err)
+		}
+		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + to.String(), What: needlessRoute})
+	}
+	var routes []*netlink.Route
+	for to, source := range missing {
+		routes = append(routes, tunnelRoute(index, to, source))
+	}
+	added, err := t.addRoutes(ctx, routes)
+	return append(changed, added...), err
+}
+
+const needlessRoute = "had a route, but belongs to no other node"
 
 // addRoutes adds routes to the ranges of other nodes. If another program has the route to a range, that range's drift
 // has an error, and the other ranges still get their routes.

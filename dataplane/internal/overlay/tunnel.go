@@ -92,7 +92,9 @@ type routeCheck struct {
 // stillValid reports whether the last comparison c is still valid now, so that no new one is needed.
 func (c *routeCheck) stillValid(now *routeCheck) bool {
 	isFresh := c.changeCount == now.changeCount && now.at.Sub(c.at) < RouteCheckInterval
-	return isFresh && reflect.DeepEqual(c.overlay, now.overlay) && reflect.DeepEqual(c.underlay, now.underlay)
+	was, is := c.overlay, now.overlay
+	was.Ranges, was.Peers, is.Ranges, is.Peers = nil, nil, nil, nil // see changeRoutes
+	return isFresh && reflect.DeepEqual(was, is) && reflect.DeepEqual(c.underlay, now.underlay)
 }
 
 // Ensure makes the device, its programs and the routes to other nodes match o. It returns what it has changed, and the
@@ -117,7 +119,9 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 		changed = append(changed, datapath.Drift{Kind: kind, Object: object, What: what})
 	}
 	now := routeCheck{overlay: o, underlay: between, changeCount: t.node.Changes.Count.Load(), at: time.Now()}
+	otherRanges := !slices.Equal(t.lastRouteCheck.overlay.Ranges, o.Ranges)
 	compare := device == nil || !t.node.Changes.Watching.Load() || !t.lastRouteCheck.stillValid(&now)
+	compare = compare || (otherRanges && len(o.Direct) > 0)
 	if compare {
 		t.lastRouteCheck = routeCheck{}
 	}
@@ -193,7 +197,14 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 			t.lastRouteCheck = routeCheck{}
 			return changed, mtu, err
 		}
+	} else if otherRanges {
+		changed, err = t.changeRoutes(ctx, device, t.lastRouteCheck.overlay.Ranges, o)
+		if err != nil {
+			t.lastRouteCheck = routeCheck{}
+			return changed, mtu, err
+		}
 	}
+	t.lastRouteCheck.overlay.Ranges = now.overlay.Ranges
 	if slices.ContainsFunc(changed, func(d datapath.Drift) bool { return d.Err != nil }) {
 		t.lastRouteCheck = routeCheck{} // each check must report the route of another program again
 	} else if compare {

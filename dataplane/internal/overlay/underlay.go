@@ -155,6 +155,7 @@ type knownWays struct {
 	changeCount uint64 // netspace.Changes.Count before the calls
 	at          time.Time
 	ways        []way
+	byPeer      map[netip.Addr][]way
 }
 
 // findWays returns the different ways from this node's addresses to those of other nodes. It leaves out nodes to
@@ -162,15 +163,22 @@ type knownWays struct {
 func (t *Tunnel) findWays(from, to []netip.Addr) []way {
 	now, last := knownWays{from: from, to: to, changeCount: t.node.Changes.Count.Load(), at: time.Now()}, &t.knownWays
 	isFresh := t.node.Changes.Watching.Load() && last.changeCount == now.changeCount && now.at.Sub(last.at) < RouteCheckInterval
-	if isFresh && slices.Equal(last.from, from) && slices.Equal(last.to, to) {
-		return last.ways
+	now.byPeer = map[netip.Addr][]way{}
+	if isFresh && slices.Equal(last.from, from) {
+		if slices.Equal(last.to, to) {
+			return last.ways
+		}
+		now.at, now.byPeer = last.at, last.byPeer // only new nodes need a call
 	}
 	for _, peer := range to {
 		i := slices.IndexFunc(from, func(a netip.Addr) bool { return a.Is4() == peer.Is4() })
 		if i < 0 {
 			continue
 		}
-		for _, w := range t.waysTo(peer, from[i]) {
+		if _, known := now.byPeer[peer]; !known {
+			now.byPeer[peer] = t.waysTo(peer, from[i])
+		}
+		for _, w := range now.byPeer[peer] {
 			if !slices.Contains(now.ways, w) {
 				now.ways = append(now.ways, w)
 			}
