@@ -159,16 +159,26 @@ func (f *recordFilter) excerpt(view fsm.View) *fsm.State {
 	sibling := func(ref fsm.EndpointRef) bool {
 		return f.workloads != nil && f.namespaces[ref.Namespace] && f.workloads[flows.Workload(ref.String())]
 	}
-	if len(f.serviceNamespaces)+len(f.workloads) > 0 {
-		for e := range view.AllEndpoints() {
-			// Backends in other clusters are in the namespace of the same name.
-			if f.serviceNamespaces[strings.TrimPrefix(e.Ref.Namespace, e.Cluster()+"/")] || sibling(e.Ref) {
+	for namespace := range f.namespaces {
+		hasBackends := f.serviceNamespaces[namespace]
+		if !hasBackends && len(f.workloads) == 0 {
+			continue
+		}
+		for e := range view.EndpointsIn(namespace) {
+			if hasBackends || sibling(e.Ref) {
 				refs = append(refs, e.Ref)
 			}
 		}
-		for w := range view.Workloads() {
-			if f.serviceNamespaces[w.Ref.Namespace] || sibling(w.Ref) {
+		for w := range view.WorkloadsIn(namespace) {
+			if hasBackends || sibling(w.Ref) {
 				refs = append(refs, w.Ref)
+			}
+		}
+	}
+	for cluster := range view.RemoteClusters() {
+		for namespace := range f.serviceNamespaces { // backends in other clusters are in the namespace of the same name
+			for e := range view.EndpointsIn(cluster.Name + "/" + namespace) {
+				refs = append(refs, e.Ref)
 			}
 		}
 	}

@@ -79,8 +79,11 @@ func (f *WitnessFile) Keep(h *witness.Head) error {
 	}
 	kept := f.heads[:0]
 	for i, h := range f.heads {
-		if i >= maxHeads/2 || i%2 == 0 {
+		switch {
+		case i >= maxHeads/2 || i%2 == 0:
 			kept = append(kept, h)
+		case len(kept[len(kept)-1].Tables) == 0 && len(h.Tables) > 0: // of a pair, prefer the head that covers the state
+			kept[len(kept)-1] = h
 		}
 	}
 	f.heads = kept

@@ -91,7 +91,7 @@ func bindRows(t *projections.Tables, bind map[uint32]int) (r *rows, unbound []ui
 		r.policy[row.Key] = row.Value
 	}
 	for _, p := range projections.PlainMaps() {
-		plain := make(map[string]string)
+		plain := make(map[string]string, p.In(t).Len())
 		for row := range p.In(t).All() {
 			plain[row.Key] = row.Value
 		}

@@ -96,7 +96,7 @@ func listed(ranges []netip.Prefix) string { return strings.Trim(fmt.Sprint(range
 
 // takeFrom continues where the last search stopped. So a released address stays unused as
 // long as possible. avoid may be nil.
-func (a *addresses) takeFrom(r netip.Prefix, used map[netip.Addr]bool, avoid func(netip.Addr, netip.Prefix) bool) (netip.Addr, bool) {
+func (a *addresses) takeFrom(r netip.Prefix, used func(netip.Addr) bool, avoid func(netip.Addr, netip.Prefix) bool) (netip.Addr, bool) {
 	addr, ok := a.last[r]
 	if !ok {
 		addr = a.newestIn(r)
@@ -107,7 +107,7 @@ func (a *addresses) takeFrom(r netip.Prefix, used map[netip.Addr]bool, avoid fun
 		if !r.Contains(addr) || (addr.Is4() && addr == broadcast) {
 			addr = Gateway(r).Next()
 		}
-		if used[addr] || a.held[addr] || addr == Gateway(r) || avoid != nil && avoid(addr, r) {
+		if used(addr) || a.held[addr] || addr == Gateway(r) || avoid != nil && avoid(addr, r) {
 			continue
 		}
 		a.held[addr], a.last[r] = true, addr
@@ -149,7 +149,7 @@ func (a *addresses) claim(addr netip.Addr) error {
 	if holder, ok := a.foreign[addr]; ok {
 		return withKind(ErrExists, fmt.Errorf("address %s: another network has given it to %s; choose another one, or leave it out to get a free one", addr, holder))
 	}
-	if a.held[addr] || a.used()[addr] {
+	if a.held[addr] || a.used()(addr) {
 		return withKind(ErrExists, fmt.Errorf("address %s: is in use; choose another one, or leave it out to get a free one", addr))
 	}
 	a.held[addr] = true
@@ -165,23 +165,19 @@ func (a *addresses) release(addrs ...netip.Addr) {
 	}
 }
 
-func (a *addresses) used() map[netip.Addr]bool {
+func (a *addresses) used() func(netip.Addr) bool {
 	used := map[netip.Addr]bool{}
-	view, ranges := a.view(), a.ranges()
+	view := a.view()
 	for _, ep := range a.local.Of(view) {
 		used[ep.IPv4], used[ep.IPv6] = true, true
 	}
 	for addr := range a.foreign {
 		used[addr] = true
 	}
-	for n := range view.Nodes() {
-		for _, addr := range n.Addresses {
-			if slices.ContainsFunc(ranges, func(r netip.Prefix) bool { return r.Contains(addr) }) {
-				used[addr] = true
-			}
-		}
+	return func(addr netip.Addr) bool {
+		_, ofNode := view.NodeWithAddress(addr)
+		return ofNode || used[addr]
 	}
-	return used
 }
 
 // sizeOf returns the number of addresses in r, or maxProbes if there are more.

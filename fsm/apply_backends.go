@@ -279,6 +279,10 @@ func (s *State) removeBackend(b *Backend) {
 // noteBackend marks a backend as changed, and also the backends in other lists with the
 // same address. Only one of them is used, and which one depends on all.
 func (s *State) noteBackend(b *Backend) {
+	if s.journal.now == 0 && !s.drafting { // a snapshot is being loaded
+		s.note(Change{Kind: ChangeBackend})
+		return
+	}
 	l, _ := lookup(s.lists, b.List.key())
 	for _, twin := range s.backendsAt(listsByAddrKey(b.Addr, l.ServiceRef()), b.Addr) {
 		s.note(Change{Kind: ChangeBackend, namespace: twin.List.Namespace, name: twin.List.Name, within: string(b.Addr.AsSlice())})

@@ -182,6 +182,9 @@ func (s *State) enable(c *change, named []Correction) {
 			s.correctedAt[x] = c.rev
 			s.repair(c, x)
 			s.after = c.rev // any row may mean something else now, so the journal cannot name the changes
+			for kind := range s.notedOf {
+				s.notedOf[kind]++
+			}
 		}
 	}
 }

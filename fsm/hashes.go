@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"hash"
 
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/log"
 )
 
@@ -48,6 +49,7 @@ func hashRows[K cmp.Ordered, T any](t table[K, T]) hash.Hash {
 }
 
 func writeHashes[K cmp.Ordered, T any](h hash.Hash, t table[K, T]) {
+	rowvisits.Add(tree(t).Len())
 	tree(t).Scan(func(_ K, c *cell[K, T]) bool {
 		h.Write(c.hash[:])
 		return true

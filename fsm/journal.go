@@ -28,6 +28,7 @@ const (
 	ChangeAnnouncer
 	ChangeCondition
 	ChangeHostPort // the result of [View.HostFrontends] for one port of a node
+	changeKinds
 )
 
 // Change names a row that an event added, changed or removed. Look it up in the Views
@@ -151,6 +152,8 @@ type journal struct {
 	// previous older is forgotten.
 	older, changes []Change
 	noted          uint64 // number of all changes, including forgotten ones
+	// notedOf counts by kind, also what was loaded.
+	notedOf [changeKinds]uint64
 	// olderSeen and seen say whether a View shares older and changes.
 	olderSeen, seen bool
 
@@ -177,6 +180,7 @@ func (j *journal) note(c Change) {
 		j.drafted = append(j.drafted, c)
 		return
 	}
+	j.notedOf[c.Kind]++
 	if j.now == 0 {
 		return
 	}
@@ -209,9 +213,12 @@ func (j *journal) viewTaken() { j.olderSeen, j.seen = true, true }
 // It returns false if the journal cannot tell: old belongs to another State (from before a
 // restart, or from another node's snapshot), is newer than v, is too old, or lacks a
 // Correction that v has. Then compare the Views as a whole.
-func (v View) ChangesSince(old View) ([]Change, bool) {
-	to, from := v.tables(), old.tables()
-	changes, ok := to.changesSince(from)
+func (v View) ChangesSince(old View) ([]Change, bool) { return v.ChangesAfter(old.Position()) }
+
+// ChangesAfter is ChangesSince for the View that had a Position.
+func (v View) ChangesAfter(from Position) ([]Change, bool) {
+	to := v.tables()
+	changes, ok := to.changesSince(&from)
 	if !ok || len(from.drafted)+len(to.drafted) == 0 {
 		return changes, ok
 	}
@@ -225,7 +232,7 @@ func (v View) MayDiffer(old View, kinds ...ChangeKind) bool {
 }
 
 // changesSince is ChangesSince without the changes of Drafts.
-func (to *tables) changesSince(from *tables) ([]Change, bool) {
+func (to *tables) changesSince(from *Position) ([]Change, bool) {
 	if to.lineage == nil || to.lineage != from.lineage || from.revision > to.revision {
 		return nil, false
 	}

@@ -59,7 +59,7 @@ func (p *Partial) Load(r io.Reader) (View, error) {
 	sr.others = &otherRows{namespaces: p.namespaces}
 	s, err := sr.state()
 	if err != nil {
-		return View{}, fmt.Errorf("snapshot: %w", err)
+		return View{}, err
 	}
 	p.views[0] = s.View()
 	return p.views[0], s.checkPartial()

@@ -26,7 +26,9 @@ type loader struct {
 	key     string
 	ids     map[nodeEndpoint]bool
 
-	scratch []byte
+	// compiled is the policy of the present record, if it is one that compiles.
+	compiled *policy.Policy
+	scratch  []byte
 }
 
 type nodeEndpoint struct {
@@ -74,7 +76,10 @@ func (l *loader) add(r *eventpb.SnapshotRecord) error {
 		return recordError("identity", fmt.Sprint(p.Identity.GetId()), l.identity(p.Identity))
 	case *eventpb.SnapshotRecord_Endpoint:
 		ref := p.Endpoint.GetCreated().GetRef()
-		return recordError("endpoint", ref.GetNamespace()+"/"+ref.GetName(), l.endpoint(p.Endpoint))
+		if err := l.endpoint(p.Endpoint); err != nil {
+			return recordError("endpoint", ref.GetNamespace()+"/"+ref.GetName(), err)
+		}
+		return nil
 	case *eventpb.SnapshotRecord_RemoteEndpoint:
 		ref := p.RemoteEndpoint.GetEndpoint().GetRef()
 		return recordError("endpoint", ref.GetNamespace()+"/"+ref.GetName(), l.remoteEndpoint(p.RemoteEndpoint))
@@ -103,7 +108,10 @@ func (l *loader) add(r *eventpb.SnapshotRecord) error {
 	case *eventpb.SnapshotRecord_Backends:
 		return recordError("list of backends", p.Backends.GetRef().GetName(), l.backendList(p.Backends))
 	case *eventpb.SnapshotRecord_Backend:
-		return recordError("backend", fmt.Sprintf("%s %x", p.Backend.GetRef().GetName(), p.Backend.GetBackend().GetAddress()), l.backend(p.Backend))
+		if err := l.backend(p.Backend); err != nil {
+			return recordError("backend", fmt.Sprintf("%s %x", p.Backend.GetRef().GetName(), p.Backend.GetBackend().GetAddress()), err)
+		}
+		return nil
 	case *eventpb.SnapshotRecord_Group:
 		return recordError("group", p.Group.GetGroup().GetId(), l.group(p.Group))
 	case *eventpb.SnapshotRecord_Edge:
@@ -333,9 +341,12 @@ func (l *loader) endpoint(pb *eventpb.SnapshotEndpoint) error {
 }
 
 func (l *loader) policy(pb *eventpb.SnapshotPolicy) error {
-	compiled, err := policy.Compile(pb.Set)
-	if err != nil {
-		return err
+	compiled := l.compiled
+	if compiled == nil {
+		var err error
+		if compiled, err = policy.Compile(pb.Set); err != nil {
+			return err
+		}
 	}
 	if err := l.next(sectionPolicies, policyKey(compiled.Ref)); err != nil {
 		return err
@@ -511,7 +522,7 @@ func (l *loader) setOwners() error {
 			a, _ := netip.AddrFromSlice([]byte(c.address))
 			return corruptf("address %s already belongs to %s, but %s has it too", a, c.by, claims[i-1].by)
 		}
-		tree(t.owners).Set(c.address, c.by)
+		tree(t.owners).Load(c.address, c.by)
 	}
 	return nil
 }

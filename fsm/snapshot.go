@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
-	"hash"
 	"io"
 
 	"github.com/varve-net/varve/log"
@@ -36,13 +35,12 @@ const (
 // may change in the meantime.
 func (v View) WriteSnapshot(w io.Writer) error {
 	t := v.log()
-	buffered := bufio.NewWriterSize(w, 1<<16)
-	sw := snapshotWriter{sum: sha256.New()}
-	sw.w = io.MultiWriter(buffered, sw.sum)
+	sum := sha256.New()
+	sw := snapshotWriter{w: bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<16)}
 
 	sw.write([]byte(snapshotMagic))
 	digest := t.sum()
-	sw.frame(&eventpb.SnapshotHeader{
+	sw.frame(log.MarshalMessage(&eventpb.SnapshotHeader{
 		Format:       snapshotFormat,
 		Revision:     uint64(t.revision),
 		Chain:        t.chain[:],
@@ -57,7 +55,7 @@ func (v View) WriteSnapshot(w io.Writer) error {
 		Rotation:     t.rotation.pb(),
 		Forgotten:    t.forgotten.pb(),
 		Upgrade:      t.upgrade.pb(),
-	})
+	}))
 	for _, table := range tableList {
 		if table.records != nil {
 			table.records(t, sw.record)
@@ -65,9 +63,11 @@ func (v View) WriteSnapshot(w io.Writer) error {
 	}
 	sw.write([]byte{0})
 	sw.write(binary.LittleEndian.AppendUint64(nil, sw.count))
-	sw.write(sw.sum.Sum(nil))
 	if sw.err == nil {
-		sw.err = buffered.Flush()
+		sw.err = sw.w.Flush()
+	}
+	if sw.err == nil {
+		_, sw.err = w.Write(sum.Sum(nil))
 	}
 	if sw.err != nil {
 		return fmt.Errorf("snapshot of revision %d: %w", t.revision, sw.err)
@@ -77,8 +77,8 @@ func (v View) WriteSnapshot(w io.Writer) error {
 
 // snapshotWriter remembers the first error, and writes nothing after it.
 type snapshotWriter struct {
-	w     io.Writer
-	sum   hash.Hash
+	w     *bufio.Writer
+	row   []byte
 	count uint64
 	buf   []byte
 	err   error
@@ -92,14 +92,15 @@ func (w *snapshotWriter) write(b []byte) {
 
 func (w *snapshotWriter) record(r *eventpb.SnapshotRecord) {
 	w.count++
-	w.frame(r)
+	var err error
+	w.row, err = log.AppendSnapshotRecord(w.row[:0], r)
+	w.frame(w.row, err)
 }
 
-func (w *snapshotWriter) frame(m log.Message) {
+func (w *snapshotWriter) frame(b []byte, err error) {
 	if w.err != nil {
 		return
 	}
-	b, err := log.MarshalMessage(m)
 	if len(b) > maxFrame { // nobody could read the snapshot
 		err = fmt.Errorf("a row has %d bytes, but a snapshot has room for only %d", len(b), maxFrame)
 	}
@@ -109,8 +110,8 @@ func (w *snapshotWriter) frame(m log.Message) {
 	}
 	w.buf = binary.AppendUvarint(w.buf[:0], uint64(len(b)))
 	w.buf = binary.LittleEndian.AppendUint32(w.buf, log.Checksum(b))
-	w.buf = append(w.buf, b...)
 	w.write(w.buf)
+	w.write(b)
 }
 
 func namespacePB(n *Namespace) *eventpb.SnapshotNamespace {

@@ -10,8 +10,6 @@ import (
 	"hash"
 	"io"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -21,11 +19,7 @@ import (
 // incomplete or not a snapshot, ErrUpgradeNeeded if a later version wrote it, or an error of r. The caller must check
 // that the snapshot is of the right cluster and chain.
 func ReadSnapshot(r io.Reader) (*State, error) {
-	s, err := newSnapshotReader(r, 1<<16).state()
-	if err != nil {
-		return nil, fmt.Errorf("snapshot: %w", err)
-	}
-	return s, nil
+	return newSnapshotReader(r, 1<<16).state()
 }
 
 type snapshotReader struct {
@@ -34,15 +28,11 @@ type snapshotReader struct {
 	count  uint64
 	buf    bytes.Buffer
 	others *otherRows // nil: all rows are kept
-
-	decoder log.Decoder
-	request eventpb.SnapshotRecord_Request
-	reused  eventpb.SnapshotRecord
 }
 
 func newSnapshotReader(r io.Reader, buffer int) *snapshotReader {
 	file := &summingReader{r: r, sum: sha256.New()}
-	return &snapshotReader{r: bufio.NewReaderSize(file, buffer), file: file, request: eventpb.SnapshotRecord_Request{Request: new(eventpb.SnapshotRequest)}}
+	return &snapshotReader{r: bufio.NewReaderSize(file, buffer), file: file}
 }
 
 // summingReader hashes all that it has read, except the last bytes, which may be the sum itself.
@@ -98,48 +88,17 @@ func (sr *snapshotReader) header() (*eventpb.SnapshotHeader, error) {
 }
 
 func (sr *snapshotReader) state() (*State, error) {
-	header, err := sr.header()
+	l, err := sr.begin()
 	if err != nil {
 		return nil, err
 	}
-	l, err := newLoader(header)
-	if err != nil {
-		return nil, fmt.Errorf("header: %w", err)
-	}
-	for {
-		b, err := sr.frame("frame")
-		if err == nil && b == nil {
-			break
-		}
-		sr.count++
-		if err == nil && sr.others != nil && sr.others.skip(l.s, b) {
-			continue
-		}
-		var record *eventpb.SnapshotRecord
-		if err == nil {
-			record, err = sr.decode(b)
-		}
-		if err == nil {
-			err = l.add(record)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("record %d: %w", sr.count, err)
+	for b := new(SnapshotBatch); !b.Last(); {
+		l.Decode(b)
+		if err := l.Add(b); err != nil {
+			return nil, err
 		}
 	}
-	if err := sr.trailer(); err != nil {
-		return nil, err
-	}
-	return l.finish()
-}
-
-// decode decodes a record. The result is valid until the next call.
-func (sr *snapshotReader) decode(b []byte) (*eventpb.SnapshotRecord, error) {
-	if num, _, _ := protowire.ConsumeTag(b); num != recordRequest {
-		return sr.decoder.SnapshotRecord(b)
-	}
-	*sr.request.Request = eventpb.SnapshotRequest{Fingerprint: sr.request.Request.Fingerprint[:0]}
-	sr.reused.Record = &sr.request
-	return &sr.reused, log.UnmarshalMessage(b, &sr.reused)
+	return l.Finish()
 }
 
 func (sr *snapshotReader) trailer() error {

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
@@ -160,20 +161,19 @@ func parse(t testing.TB, file []byte) parsed {
 func (p parsed) write(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
-	w := snapshotWriter{sum: sha256.New()}
-	w.w = io.MultiWriter(&b, w.sum)
+	w := snapshotWriter{w: bufio.NewWriter(&b)}
 	w.write([]byte(snapshotMagic))
-	w.frame(p.header)
+	w.frame(log.MarshalMessage(p.header))
 	for _, r := range p.records {
 		w.record(r)
 	}
 	w.write([]byte{0})
 	w.write(binary.LittleEndian.AppendUint64(nil, w.count))
-	w.write(w.sum.Sum(nil))
-	if w.err != nil {
-		t.Fatal(w.err)
+	if err := errors.Join(w.err, w.w.Flush()); err != nil {
+		t.Fatal(err)
 	}
-	return b.Bytes()
+	sum := sha256.Sum256(b.Bytes())
+	return append(b.Bytes(), sum[:]...)
 }
 
 func (p parsed) namespace() *eventpb.SnapshotNamespace { return p.find("namespace").GetNamespace() }

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -176,6 +177,7 @@ func (d *manyRows[K, T]) count(t *tables) (own, remote int) {
 }
 
 func (d *manyRows[K, T]) diff(was, is *tables, yield func(was, is *Row) bool) {
+	rowvisits.Add(tree(*d.in(is)).Len())
 	a, b := tree(*d.in(was)).Iter(), tree(*d.in(is)).Iter()
 	for moreA, moreB, goOn := a.First(), b.First(), true; goOn && (moreA || moreB); {
 		moreOfBoth := moreA && moreB

@@ -6,7 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -197,6 +199,42 @@ func (v View) AllEndpoints() iter.Seq[*Endpoint] { return all(v.tables().endpoin
 func (v View) EndpointsIn(namespace string) iter.Seq[*Endpoint] {
 	return func(yield func(*Endpoint) bool) {
 		v.tables().inNamespace(namespace, func(c *cell[string, Endpoint]) bool { return yield(&c.row) })
+	}
+}
+
+// EndpointsFrom yields the endpoints of all clusters from a name on, sorted by namespace and name.
+func (v View) EndpointsFrom(first EndpointRef) iter.Seq[*Endpoint] {
+	return ascending(v.tables().endpoints, first.key(), "")
+}
+
+// WorkloadsIn yields every workload of a namespace, sorted by name.
+func (v View) WorkloadsIn(namespace string) iter.Seq[*Workload] {
+	return ascending(v.tables().workloads, namespace+keySep, namespace+keySep)
+}
+
+// PoliciesIn yields the policies of a namespace, sorted by kind and name; with "", those of the whole cluster.
+func (v View) PoliciesIn(namespace string) iter.Seq[*Policy] {
+	return func(yield func(*Policy) bool) {
+		for kind := range policy.Kind(len(eventpb.PolicyKind_name)) {
+			prefix := policyKey(policy.Ref{Kind: kind, Namespace: namespace})
+			for p := range ascending(v.tables().policies, prefix, prefix) {
+				if !yield(p) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// ascending yields the rows from a key on, as long as their keys have a prefix.
+func ascending[T any](t table[string, T], first, prefix string) iter.Seq[*T] {
+	return func(yield func(*T) bool) {
+		rows := 0
+		tree(t).Ascend(first, func(key string, c *cell[string, T]) bool {
+			rows++
+			return strings.HasPrefix(key, prefix) && yield(&c.row)
+		})
+		rowvisits.Add(rows)
 	}
 }
 
@@ -418,6 +456,11 @@ func lookup[K cmp.Ordered, T any](t table[K, T], key K) (*T, bool) {
 
 func all[K cmp.Ordered, T any](t table[K, T]) iter.Seq[*T] {
 	return func(yield func(*T) bool) {
-		tree(t).Scan(func(_ K, c *cell[K, T]) bool { return yield(&c.row) })
+		rows := 0
+		tree(t).Scan(func(_ K, c *cell[K, T]) bool {
+			rows++
+			return yield(&c.row)
+		})
+		rowvisits.Add(rows)
 	}
 }

@@ -85,6 +85,19 @@ func MarshalMessage(m Message) ([]byte, error) {
 	return b, nil
 }
 
+// AppendSnapshotRecord appends to b what MarshalMessage returns.
+func AppendSnapshotRecord(b []byte, r *eventpb.SnapshotRecord) ([]byte, error) {
+	start, size := len(b), r.SizeVT()
+	out := slices.Grow(b, size)[:start+size]
+	if _, err := r.MarshalToSizedBufferVT(out[start:]); err != nil {
+		return b, fmt.Errorf("%w: %s: %w", ErrInvalid, snapshotSchema.name, err)
+	}
+	if err := snapshotSchema.finish(out[start:]); err != nil {
+		return b, err
+	}
+	return out, nil
+}
+
 // finish checks a message that was just encoded, and sorts its maps.
 func (s *schema) finish(b []byte) error {
 	if err := s.check(b); err != nil {

@@ -143,7 +143,10 @@ func (s *schema) check(b []byte) error {
 func (s *schema) scan(b []byte, unknown *error) error {
 	var seen uint64
 	for len(b) > 0 {
-		num, wire, n := protowire.ConsumeTag(b)
+		num, wire, n := protowire.Number(b[0]>>3), protowire.Type(b[0]&7), 1
+		if b[0] >= 0x80 || num == 0 { // most tags have one byte
+			num, wire, n = protowire.ConsumeTag(b)
+		}
 		if n < 0 {
 			return corruptf("%s: tag: %v", s.name, protowire.ParseError(n))
 		}
@@ -180,7 +183,12 @@ func (s *schema) scan(b []byte, unknown *error) error {
 			b = b[n:]
 			continue
 		}
-		v, n := protowire.ConsumeBytes(b)
+		var v []byte
+		if len(b) > 0 && int(b[0]) < min(0x80, len(b)) { // most lengths have one byte
+			v, n = b[1:1+b[0]], 1+int(b[0])
+		} else {
+			v, n = protowire.ConsumeBytes(b)
+		}
 		if n < 0 {
 			return corruptf("%s: %s: %v", s.name, f.name, protowire.ParseError(n))
 		}
@@ -222,16 +230,11 @@ func (s *schema) mapsSorted(b []byte) bool {
 	var field protowire.Number // of the previous entry; 0 if the previous field is not a map
 	var key []byte
 	for len(b) > 0 {
-		num, wire, n := protowire.ConsumeTag(b)
+		num, body, n := nextField(b)
 		if n < 0 || int(num) >= len(s.fields) {
 			return false
 		}
-		b = b[n:]
-		if n = protowire.ConsumeFieldValue(num, wire, b); n < 0 {
-			return false
-		}
-		f := &s.fields[num]
-		switch body, _ := protowire.ConsumeBytes(b); {
+		switch f := &s.fields[num]; {
 		case f.isMap:
 			last := key
 			key = entryKey(body)
@@ -291,23 +294,23 @@ func (m *mapSorter) release() {
 // sortMaps sorts the entries of every map in b by key. b must have passed check. Only whole
 // entries change places, so every length in b stays right.
 func (s *schema) sortMaps(b []byte) {
-	if s.mapsSorted(b) {
+	if !s.hasMaps {
 		return
 	}
 	m := mapSorters.Get().(*mapSorter)
 	defer m.release()
+	m.sortAll(s, b)
+}
+
+func (m *mapSorter) sortAll(s *schema, b []byte) {
 	var field protowire.Number // the map that the run belongs to
 	start, pos := 0, 0         // the run is b[start:pos]
 	for pos < len(b) {
-		num, _, n := protowire.ConsumeTag(b[pos:])
+		num, body, n := nextField(b[pos:])
 		if n < 0 || int(num) >= len(s.fields) {
 			return
 		}
 		f := &s.fields[num]
-		size := protowire.ConsumeFieldValue(num, f.wire, b[pos+n:])
-		if size < 0 {
-			return
-		}
 		if len(m.run) > 0 && num != field {
 			m.sort(b[start:pos])
 		}
@@ -315,15 +318,41 @@ func (s *schema) sortMaps(b []byte) {
 			if len(m.run) == 0 {
 				start, field = pos, num
 			}
-			body, _ := protowire.ConsumeBytes(b[pos+n:])
-			m.run = append(m.run, mapEntry{entryKey(body), b[pos : pos+n+size]})
+			m.run = append(m.run, mapEntry{entryKey(body), b[pos : pos+n]})
 		} else if f.msg != nil && f.msg.hasMaps {
-			body, _ := protowire.ConsumeBytes(b[pos+n:])
-			f.msg.sortMaps(body)
+			m.sortAll(f.msg, body) // the run is empty
 		}
-		pos += n + size
+		pos += n
 	}
-	m.sort(b[start:pos])
+	if len(m.run) > 0 {
+		m.sort(b[start:pos])
+	}
+}
+
+// nextField returns the number of the first field, its value if that has a length, and its whole size; a negative size if b has none.
+func nextField(b []byte) (num protowire.Number, body []byte, size int) {
+	if len(b) >= 2 && b[0]|b[1] < 0x80 { // the usual case: tag and length have one byte each
+		num, end := protowire.Number(b[0]>>3), 2+int(b[1])
+		switch wire := protowire.Type(b[0] & 7); {
+		case wire == protowire.VarintType:
+			return num, nil, 2
+		case wire == protowire.BytesType && end <= len(b):
+			return num, b[2:end], end
+		}
+	}
+	num, wire, n := protowire.ConsumeTag(b)
+	if n < 0 {
+		return 0, nil, n
+	}
+	if wire == protowire.BytesType {
+		body, size = protowire.ConsumeBytes(b[n:])
+	} else {
+		size = protowire.ConsumeFieldValue(num, wire, b[n:])
+	}
+	if size < 0 {
+		return 0, nil, size
+	}
+	return num, body, n + size
 }
 
 func compareEntries(a, b mapEntry) int { return bytes.Compare(a.key, b.key) }
@@ -331,19 +360,14 @@ func compareEntries(a, b mapEntry) int { return bytes.Compare(a.key, b.key) }
 // entryKey returns the key (field 1) of a map entry. The key must be a string.
 func entryKey(entry []byte) []byte {
 	for len(entry) > 0 {
-		num, wire, n := protowire.ConsumeTag(entry)
+		num, body, n := nextField(entry)
 		if n < 0 {
 			return nil
 		}
-		if num == 1 && wire == protowire.BytesType {
-			key, _ := protowire.ConsumeBytes(entry[n:])
-			return key
+		if num == 1 && body != nil {
+			return body
 		}
-		size := protowire.ConsumeFieldValue(num, wire, entry[n:])
-		if size < 0 {
-			return nil
-		}
-		entry = entry[n+size:]
+		entry = entry[n:]
 	}
 	return nil
 }

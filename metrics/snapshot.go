@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -387,33 +388,32 @@ func collectCounters(d Datapath, ch chan<- prometheus.Metric) {
 	}
 }
 
-// sizeCache keeps the sizes of the last View, so that they are counted once for each revision.
+// sizeCache follows the sizes from one View to the next.
 type sizeCache struct {
-	mu    sync.Mutex
-	known bool
-	sizes
+	once   sync.Once
+	local  *index.Index[fsm.Endpoint]
+	global *index.Index[fsm.Service]
+	nodes  *index.Index[fsm.Node]
 }
 
 type sizes struct {
-	revision                               log.Revision
 	policies, identities, nodes, endpoints int // endpoints: only those of this node
 	heard, silent, global                  int // heard and silent: other clusters; global: services that also have their backends
 }
 
 func (c *sizeCache) get(view fsm.View, node string) sizes {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.known && c.revision == view.Revision() {
-		return c.sizes
-	}
-	s := sizes{revision: view.Revision()}
-	for range view.Policies() {
-		s.policies++
-	}
-	for i := range view.Identities() {
-		if !i.Remote() {
-			s.identities++
-		}
+	c.once.Do(func() {
+		c.local = index.Endpoints(func(e *fsm.Endpoint) bool { return e.Node == node })
+		c.global = index.Services((*fsm.Service).Global)
+		c.nodes = index.Nodes(func(*fsm.Node) bool { return true })
+	})
+	rows := view.Sizes()
+	s := sizes{
+		policies:   rows.Policies,
+		identities: rows.Identities - rows.RemoteIdentities,
+		nodes:      c.nodes.Len(view),
+		endpoints:  c.local.Len(view),
+		global:     c.global.Len(view),
 	}
 	for x := range view.RemoteClusters() {
 		if x.Silent {
@@ -422,22 +422,6 @@ func (c *sizeCache) get(view fsm.View, node string) sizes {
 			s.heard++
 		}
 	}
-	for x := range view.Services() {
-		if x.Global() {
-			s.global++
-		}
-	}
-	for n := range view.Nodes() {
-		if !n.Left {
-			s.nodes++
-		}
-	}
-	for ep := range view.Endpoints() {
-		if ep.Node == node {
-			s.endpoints++
-		}
-	}
-	c.sizes, c.known = s, true
 	return s
 }
 

@@ -46,5 +46,5 @@ func (p *Past) Near(at log.Revision) log.Revision {
 
 // Read calls fn for each record from first to last.
 func (p *Past) Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error {
-	return p.Log.Read(ctx, first, last, fn)
+	return p.records.Read(ctx, first, last, fn)
 }

@@ -104,7 +104,7 @@ func (n *Narrow) partial(ctx context.Context, at log.Revision) (fsm.View, error)
 	work.Go(func() {
 		var err error
 		if s.Last() < until {
-			err = n.Log.Read(ctx, s.Last()+1, until, s.Add)
+			err = n.Read(ctx, s.Last()+1, until, s.Add)
 		}
 		if read <- err; err == nil {
 			_, _ = later() // Renumber gets the result

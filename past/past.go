@@ -76,6 +76,7 @@ type Past struct {
 	views      *lru[log.Revision, fsm.View]
 	longest    atomic.Uint64 // see LongestReplay
 	tables     tablesCache
+	records    recordCache
 }
 
 // New returns a Past.
@@ -86,7 +87,9 @@ func New(config Config) *Past {
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
-	return &Past{Config: config, replayLock: make(chan struct{}, 1), views: newLRU[log.Revision, fsm.View](keptViews), tables: newTablesCache()}
+	p := &Past{Config: config, replayLock: make(chan struct{}, 1), views: newLRU[log.Revision, fsm.View](keptViews), tables: newTablesCache()}
+	p.records.log = config.Log
+	return p
 }
 
 // keptViews is how many Views are kept as starting points. Each needs memory only for what differs from its
@@ -172,7 +175,7 @@ func (p *Past) replayTo(ctx context.Context, revision, minSaved log.Revision) (f
 	}
 	p.longest.Store(max(p.longest.Load(), uint64(revision-state.View().Revision())))
 	for _, stop := range revisionsToKeep(state.View().Revision(), revision) {
-		if err := replay.Run(ctx, p.Log, stop, state); err != nil {
+		if err := replay.Run(ctx, &p.records, stop, state); err != nil {
 			return fsm.View{}, err
 		}
 		v := state.View()
@@ -329,7 +332,7 @@ func (p *Past) checkpoint(ctx context.Context, at log.Revision) (*fsm.State, err
 		return nil, err
 	}
 	defer r.Close()
-	state, err := fsm.ReadSnapshot(r)
+	state, err := replay.ReadSnapshot(r)
 	if err != nil {
 		return nil, fmt.Errorf("checkpoint of revision %d: %w", at, err)
 	}

@@ -25,7 +25,7 @@ func (p *Past) Walk(ctx context.Context, revisions []log.Revision, fn func(fsm.V
 		return fmt.Errorf("state at revision %d: %w", revisions[0], err)
 	}
 	for _, at := range revisions {
-		if err := replay.Run(ctx, p.Log, at, state); err != nil {
+		if err := replay.Run(ctx, &p.records, at, state); err != nil {
 			return fmt.Errorf("state at revision %d: %w", at, err)
 		}
 		if err := fn(state.View()); err != nil {

@@ -3,6 +3,7 @@ package projections
 import (
 	"encoding/binary"
 	"fmt"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -188,18 +189,39 @@ func (m *PlainMap) ValueText(v fsm.View, value string) string {
 func (m *PlainMap) Keys() []Column[string]   { return m.keys }
 func (m *PlainMap) Values() []Column[string] { return m.values }
 
-// rows returns all rows for a View.
-func (m *PlainMap) rows(v fsm.View, node string) []Row[string, string] {
-	if m.all != nil {
-		return m.all(v, node)
-	}
-	var out []Row[string, string]
-	for _, kind := range m.follows {
-		for c := range v.Rows(kind) {
-			out = append(out, m.each(v, node, c)...)
+// batchRows limits the rows that a start has in memory beside its tables.
+const batchRows = 16384
+
+// batches yields all rows for a View. A batch is valid until the next one.
+func (m *PlainMap) batches(v fsm.View, node string) iter.Seq[[]Row[string, string]] {
+	return func(yield func([]Row[string, string]) bool) {
+		if m.all != nil {
+			yield(m.all(v, node))
+			return
 		}
+		var rows []Row[string, string]
+		for _, kind := range m.follows {
+			for c := range v.Rows(kind) {
+				rows = append(rows, m.each(v, node, c)...)
+				if len(rows) < batchRows {
+					continue
+				}
+				if !yield(rows) {
+					return
+				}
+				rows = rows[:0]
+			}
+		}
+		yield(rows)
 	}
-	return out
+}
+
+// rows returns all rows for a View.
+func (m *PlainMap) rows(v fsm.View, node string) (all []Row[string, string]) {
+	for rows := range m.batches(v, node) {
+		all = append(all, rows...)
+	}
+	return all
 }
 
 // buildPlain builds every plain table from scratch.
@@ -226,8 +248,10 @@ func newPlainEditors(v fsm.View, node string) ([]*plainEditor, error) {
 	out := make([]*plainEditor, len(plainMaps))
 	for i, m := range plainMaps {
 		out[i] = newEditor(&m.codec)
-		if err := addPlain(m, out[i], m.rows(v, node)); err != nil {
-			return nil, err
+		for rows := range m.batches(v, node) {
+			if err := addPlain(m, out[i], rows); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return out, nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/log"
 )
 
@@ -117,7 +118,12 @@ func (t *Table[K, V]) Len() int {
 func (t *Table[K, V]) All() iter.Seq[*Row[K, V]] {
 	return func(yield func(*Row[K, V]) bool) {
 		if t.tree != nil {
-			t.tree.Scan(func(e entry[K, V]) bool { return yield(e.row) })
+			rows := 0
+			t.tree.Scan(func(e entry[K, V]) bool {
+				rows++
+				return yield(e.row)
+			})
+			rowvisits.Add(rows)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/view/encoded"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/connections"
@@ -104,7 +105,7 @@ func newShared(c Config) *shared {
 	p.issuer = &credential.Issuer{Log: c.Log, Authority: c.Authority, Members: p.members, Access: p.access, Writer: p.writer}
 	p.preflight = &preflight.Checker{Node: c.Node, Projector: c.Projector, Kernel: c.Kernel}
 	p.witnesses = &witnesses.Checker{Log: c.Log, Past: c.Past}
-	p.files = &exportfile.Writer{Node: c.Node, Version: c.Info.Version, Signer: c.Signer, Logger: c.Logger}
+	p.files = &exportfile.Writer{Node: c.Node, Version: c.Info.Version, Signer: c.Signer, Logger: c.Logger, States: encoded.CacheOf(c.Log)}
 	p.records = &flowrecord.Records{
 		Node:             c.Node,
 		Archive:          c.Archive,

@@ -60,6 +60,7 @@ type Coordinator struct {
 	chosen      map[string]bool           // the nodes that should vote, by server id
 	leaderSince time.Time                 // since when this node is the leader; zero: it is not
 	awaited     map[string]time.Time      // since when the leader has been waiting for a node's first report, by server id
+	awaitedAt   fsm.Position              // of the nodes in awaited
 	cutOff      map[string]time.Time      // when a node last said that it cannot connect to this leader, by server id
 	reconnected map[string]time.Time      // when a voter was last told to connect again, by server id
 }
@@ -153,6 +154,7 @@ func (c *Coordinator) setLeaderSince(now time.Time) {
 	defer c.mu.Unlock()
 	if c.leaderSince.IsZero() != now.IsZero() {
 		c.leaderSince, c.reports, c.chosen, c.awaited = now, nil, nil, map[string]time.Time{}
+		c.awaitedAt = fsm.Position{}
 		c.Vocabularies.forget()
 	}
 }
@@ -232,11 +234,16 @@ func (c *Coordinator) choose(view fsm.View, members map[string]raftlog.Member) m
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var all []candidate
-	for n := range recorded.Members(view) {
-		if _, known := c.awaited[n.ServerID]; !known {
-			c.awaited[n.ServerID] = time.Now()
+	if !view.SameRows(c.awaitedAt, fsm.ChangeNode) {
+		c.awaitedAt = view.Position()
+		for n := range recorded.Members(view) {
+			if _, known := c.awaited[n.ServerID]; !known {
+				c.awaited[n.ServerID] = time.Now()
+			}
 		}
-		if n.Left || n.Worker || n.ServerID == "" {
+	}
+	for _, n := range mayVote.In(view) {
+		if n.ServerID == "" || recorded.LacksAgent(n) {
 			continue
 		}
 		last, votes := c.leaderSince, members[n.ServerID].Voter

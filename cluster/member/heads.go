@@ -4,9 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"maps"
-	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
@@ -82,10 +79,14 @@ func (h *Heads) Others(node string) (lines []string) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	names := slices.DeleteFunc(slices.Collect(maps.Keys(h.newest)), func(n string) bool { return n == node })
-	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-	for _, n := range names[:min(len(names), maxHeadsSent)] {
-		lines = append(lines, h.newest[n].String())
+	sent := 0
+	for name, head := range h.newest { // each loop over a map begins at a random place
+		if sent == maxHeadsSent {
+			break
+		}
+		if name != node {
+			lines, sent = append(lines, head.String()), sent+1
+		}
 	}
 	return lines
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -177,14 +178,19 @@ func (p *Peers) LogDialers() (all []func(context.Context) (net.Conn, error)) {
 	return all
 }
 
+var (
+	mayVote   = index.Nodes(func(n *fsm.Node) bool { return !n.Worker })
+	addressed = index.Nodes(func(n *fsm.Node) bool { return n.PeerAddress != "" })
+)
+
 // Others returns all other nodes that have an address, also those that never vote.
 func (p *Peers) Others() (all []Peer) {
 	view, open := p.state.View()
 	if !open {
 		return nil
 	}
-	for n := range view.Nodes() {
-		if !n.Left && n.PeerAddress != "" && n.ServerID != p.self {
+	for _, n := range addressed.In(view) {
+		if n.ServerID != p.self {
 			all = append(all, Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress})
 		}
 	}
@@ -270,8 +276,8 @@ func (p *Peers) all() (all []Peer) {
 	if !open {
 		return all
 	}
-	for n := range view.Nodes() {
-		if n.Left || n.Worker || n.PeerAddress == "" {
+	for _, n := range mayVote.In(view) {
+		if n.PeerAddress == "" {
 			continue
 		}
 		node := Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress}

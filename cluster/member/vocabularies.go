@@ -35,6 +35,7 @@ type Vocabularies struct {
 	reported map[string]string           // ids of vocabularies, by server id
 	byID     map[string]log.Vocabulary   // by their ids
 	older    atomic.Pointer[[]olderNode] // nodes that cannot read all events; nil: not known yet
+	olderAt  fsm.Position                // of the view from which older follows; zero after a report that may change it
 }
 
 // vocabulariesFile has the vocabularies of the versions that have run in a state directory, by version.
@@ -68,7 +69,9 @@ func OpenVocabularies(stateDir, self, version string, state *raftlog.Latest) (*V
 func (rs *Vocabularies) setReported(server, vocabulary string) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	rs.reported[server] = vocabulary
+	if old, known := rs.reported[server]; !known || old != vocabulary {
+		rs.reported[server], rs.olderAt = vocabulary, fsm.Position{}
+	}
 }
 
 // forget drops all reports. Nodes report only to the leader, so they may be out of date in the next term.
@@ -77,6 +80,7 @@ func (rs *Vocabularies) forget() {
 	defer rs.mu.Unlock()
 	clear(rs.reported)
 	rs.older.Store(nil)
+	rs.olderAt = fsm.Position{}
 }
 
 // olderNode is a node that cannot read all events that this one can.
@@ -158,6 +162,10 @@ func (rs *Vocabularies) findOlderIn(view fsm.View) *[]olderNode {
 	seen := map[origin]bool{}
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
+	if view.SameRows(rs.olderAt, fsm.ChangeNode, fsm.ChangeEdge) {
+		return rs.older.Load()
+	}
+	rs.olderAt = view.Position()
 	for n := range recorded.Members(view) {
 		if n.Left || n.ServerID == rs.self || n.ServerID == "" {
 			continue
@@ -228,7 +236,7 @@ func (rs *Vocabularies) Learn(id, text string) (want bool) {
 	if text == "" || err != nil || v.ID() != id {
 		return true
 	}
-	rs.byID[id] = v
+	rs.byID[id], rs.olderAt = v, fsm.Position{}
 	return false
 }
 

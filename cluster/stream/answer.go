@@ -65,7 +65,7 @@ func (p *Publisher) answer(ctx context.Context, name, what string, question []by
 	case askRead:
 		var q readRequest
 		if err = json.Unmarshal(question, &q); err == nil {
-			a, whole, err = p.read(ctx, q)
+			a, whole, err = p.readShared(ctx, q)
 		}
 	case askState:
 		var q stateRequest
@@ -79,6 +79,19 @@ func (p *Publisher) answer(ctx context.Context, name, what string, question []by
 		p.limiter.leave(name)
 	}
 	return a, err
+}
+
+// readShared is read, but reads the same records only once for all followers.
+func (p *Publisher) readShared(ctx context.Context, q readRequest) (a *nats.Msg, whole bool, err error) {
+	if known, ok := p.answers.get(q); ok && q.First >= p.log.First() {
+		return &nats.Msg{Data: known.data}, known.whole, nil
+	}
+	head := p.log.View().Revision()
+	a, whole, err = p.read(ctx, q)
+	if isFinal := !whole || q.Last <= head; isFinal && err == nil {
+		p.answers.add(q, sharedAnswer{a.Data, whole})
+	}
+	return a, whole, err
 }
 
 // errBatchFull stops reading when an answer is full.
@@ -135,12 +148,12 @@ func (s *stateCache) piece(q stateRequest) (a *nats.Msg, whole bool, err error) 
 	if err != nil {
 		return nil, false, err
 	}
-	end := min(q.Offset+answerBytes, len(state.data))
+	end := min(q.Offset+answerBytes, len(state.Compressed))
 	a = nats.NewMsg("")
-	a.Header.Set(headerRevision, strconv.FormatUint(uint64(state.revision), 10))
-	a.Header.Set(headerSize, strconv.Itoa(len(state.data)))
-	a.Data = state.data[q.Offset:end]
-	return a, end == len(state.data), nil
+	a.Header.Set(headerRevision, strconv.FormatUint(uint64(state.Revision), 10))
+	a.Header.Set(headerSize, strconv.Itoa(len(state.Compressed)))
+	a.Data = state.Compressed[q.Offset:end]
+	return a, end == len(state.Compressed), nil
 }
 
 // transferLimiter limits how many followers are served at a time.

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/internal/view/encoded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -250,11 +251,13 @@ func BenchmarkNewcomers(b *testing.B) {
 			newcomers.Go(func() {
 				source := NewSource(Config{Dial: s.dial})
 				defer source.Close()
-				n, err := io.Copy(io.Discard, &transfer{ctx: b.Context(), source: source, size: 1})
+				r, err := source.Snapshot(b.Context())
 				if err != nil {
 					b.Error(err)
+					return
 				}
-				bytes.Add(n)
+				defer r.Close()
+				bytes.Add(int64(len(r.(encoded.Reader).State.Compressed)))
 			})
 		}
 		newcomers.Wait()

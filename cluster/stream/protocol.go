@@ -48,7 +48,7 @@ func (n *newestHead) encode(view fsm.View) []byte {
 		return n.encoded
 	}
 	h := Head{Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), Tables: map[string]log.Hash{}}
-	if names := fsm.TableNames(); rowsOf(view) <= mostHashedRows {
+	if names := fsm.TableNames(); view.Len() <= mostHashedRows {
 		for i, hash := range view.TableHashes() {
 			h.Tables[names[i]] = hash
 		}
@@ -63,15 +63,6 @@ func (n *newestHead) encode(view fsm.View) []byte {
 
 // mostHashedRows limits what a head reads each second.
 const mostHashedRows = 20_000
-
-func rowsOf(view fsm.View) (sum int) {
-	for _, table := range fsm.Tables() {
-		if table.Owner != fsm.OwnerBookkeeping {
-			sum += table.Len(view)
-		}
-	}
-	return sum
-}
 
 // readRequest asks for records. The answer has as many as fit into a message. It has none if the first one
 // does not exist yet.

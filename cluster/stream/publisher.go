@@ -55,6 +55,7 @@ type Publisher struct {
 	connections atomic.Int64 // of followers, also before they are in a group
 	head        newestHead
 	states      stateCache
+	answers     sharedAnswers
 	limiter     transferLimiter
 
 	// Memory that send reuses, because each garbage collection delays appends.
@@ -106,6 +107,7 @@ func (p *Publisher) start() (err error) {
 func (p *Publisher) Close() error {
 	p.stop()
 	p.working.Wait()
+	p.states.running.Wait()
 	p.groups.close()
 	if p.server != nil {
 		p.server.Shutdown()

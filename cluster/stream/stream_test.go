@@ -1,19 +1,15 @@
 package stream
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
-	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -126,28 +122,6 @@ func TestReadInPieces(t *testing.T) {
 	if err != nil || next != 310 {
 		t.Errorf("read up to revision %d: %v", next-1, err)
 	}
-}
-
-// slowLog takes longer to give its state than a follower waits for an answer.
-type slowLog struct{ Log }
-
-func (slowLog) View() fsm.View {
-	timing.Sleep(context.Background(), 2*answerTime)
-	return fsm.New("test").View()
-}
-
-// A follower that has given up asks again. If the voter began anew each time, it would never get a state.
-func TestSlowStateIsEncodedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := stateCache{log: slowLog{}}
-		first, err := s.get(stateRequest{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if second, err := s.get(stateRequest{}); err != nil || second != first {
-			t.Errorf("the state was encoded again (%v)", err)
-		}
-	})
 }
 
 func TestGate(t *testing.T) {

@@ -2,13 +2,21 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"strconv"
+	"time"
 
-	"github.com/klauspost/compress/zstd"
-
+	"github.com/varve-net/varve/internal/view/encoded"
 	"github.com/varve-net/varve/log"
+)
+
+const (
+	// mostGone is how many voters may lack a state before its transfer begins again. No cluster has more voters.
+	mostGone = 7
+	// reportEvery is the time between two log messages about a slow transfer.
+	reportEvery = 3 * time.Second
 )
 
 // Snapshot implements raftlog.Source.
@@ -17,56 +25,66 @@ func (s *Source) Snapshot(ctx context.Context) (io.ReadCloser, error) { return s
 // Oldest implements raftlog.Source.
 func (s *Source) Oldest(ctx context.Context) (io.ReadCloser, error) { return s.state(ctx, true) }
 
+// state fetches all pieces before the caller decodes the first, so that a slow node occupies the voter only briefly.
+// After a broken connection it continues with the next piece.
 func (s *Source) state(ctx context.Context, oldest bool) (io.ReadCloser, error) {
-	t := &transfer{ctx: ctx, source: s, question: stateRequest{Oldest: oldest}}
-	if err := t.next(); err != nil {
-		return nil, err
+	t := &transfer{source: s, oldest: oldest}
+	gone, advanced, reported := 0, time.Now(), time.Now()
+	for t.size == 0 || len(t.Compressed) < t.size {
+		err := t.next(ctx)
+		if err == nil {
+			gone, advanced = 0, time.Now()
+		} else {
+			if errors.Is(err, errGone) {
+				gone++
+				s.disconnect() // the voter that began the transfer may still have the state
+			}
+			hopeless := t.size == 0 || gone == mostGone || time.Since(advanced) > stateKept
+			if hopeless || errors.Is(err, errOtherBytes) || !pause(ctx, maxBusyPause) {
+				return nil, fmt.Errorf("get a state: %w", err)
+			}
+		}
+		if time.Since(reported) > reportEvery && s.Logger != nil {
+			reported = time.Now()
+			s.Logger.Info("fetching the state from a voter", "bytes", len(t.Compressed), "of", t.size)
+		}
 	}
-	z, err := zstd.NewReader(t, zstd.WithDecoderConcurrency(1))
-	if err != nil {
-		return nil, err
-	}
-	return z.IOReadCloser(), nil
+	return t.Open()
 }
 
-// transfer reads a state piece by piece, when the caller needs the next one.
+// disconnect makes the next request dial again.
+func (s *Source) disconnect() {
+	s.connecting.Lock()
+	defer s.connecting.Unlock()
+	if s.conn != nil {
+		s.conn.Close()
+	}
+}
+
+// transfer has the pieces of a state that have arrived.
 type transfer struct {
-	ctx      context.Context
-	source   *Source
-	question stateRequest // request for the next piece
-	size     int          // size of the whole state
-	piece    []byte       // unread rest of the last piece
+	encoded.State
+	source *Source
+	oldest bool
+	size   int // of the whole state; 0 before the first piece
 }
 
-func (t *transfer) next() error {
-	answer, err := t.source.ask(t.ctx, askState, t.question)
+var errOtherBytes = errors.New("the voter encodes this state differently from the one that sent its beginning")
+
+func (t *transfer) next(ctx context.Context) error {
+	answer, err := t.source.ask(ctx, askState, stateRequest{Oldest: t.oldest, Revision: t.Revision, Offset: len(t.Compressed)})
 	if err != nil {
-		return fmt.Errorf("get a state: %w", err)
+		return err
 	}
 	revision, err := strconv.ParseUint(answer.Header.Get(headerRevision), 10, 64)
-	if err == nil {
-		t.size, err = strconv.Atoi(answer.Header.Get(headerSize))
+	size, sizeErr := strconv.Atoi(answer.Header.Get(headerSize))
+	hasBytes := len(answer.Data) > 0 && size > 0
+	if err != nil || sizeErr != nil || !hasBytes {
+		return fmt.Errorf("a voter answered with %d bytes of state %q", len(answer.Data), answer.Header.Get(headerRevision))
 	}
-	if err != nil || len(answer.Data) == 0 {
-		return fmt.Errorf("get a state: a voter answered with %d bytes of state %q (%v)", len(answer.Data), answer.Header.Get(headerRevision), err)
+	if t.size != 0 && size != t.size {
+		return errOtherBytes
 	}
-	t.question.Revision = log.Revision(revision)
-	t.question.Offset += len(answer.Data)
-	t.piece = answer.Data
+	t.Revision, t.size, t.Compressed = log.Revision(revision), size, append(t.Compressed, answer.Data...)
 	return nil
-}
-
-// Read implements io.Reader.
-func (t *transfer) Read(b []byte) (int, error) {
-	if len(t.piece) == 0 {
-		if t.question.Offset >= t.size {
-			return 0, io.EOF
-		}
-		if err := t.next(); err != nil {
-			return 0, err
-		}
-	}
-	n := copy(b, t.piece)
-	t.piece = t.piece[n:]
-	return n, nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -63,9 +64,21 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
+var withGroups = index.Policies(func(p *fsm.Policy) bool {
+	return p.RefersTo(func(peer *policy.Peer) bool { return peer.Group != nil })
+})
+
 func (f *Follower) refreshDue(ctx context.Context, due map[string]time.Time) {
 	view := f.Log.View()
-	wanted := view.WantedGroups()
+	wanted := map[string]*policy.Group{}
+	for _, p := range withGroups.In(view) {
+		p.RefersTo(func(peer *policy.Peer) bool {
+			if peer.Group != nil {
+				wanted[peer.Group.ID()] = peer.Group
+			}
+			return false
+		})
+	}
 	for id, g := range wanted {
 		if time.Now().Before(due[id]) || ctx.Err() != nil {
 			continue

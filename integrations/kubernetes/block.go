@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/nodeblocks"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -64,15 +65,19 @@ func selectPods(set *eventpb.PolicySet, cluster string) {
 	})
 }
 
+var withBlocks = index.Policies(func(p *fsm.Policy) (found bool) {
+	if p.Policy.Ref.Kind == policy.KindNetworkPolicy && p.Set.Uid != "" {
+		eachBlock(p.Set, func(*eventpb.Rule, *eventpb.Cidr) { found = true })
+	}
+	return found
+})
+
 // findBlocks updates f.blocks to the ipBlocks in the log's policies. Pods in a new or removed block are then
 // compared with the log again.
 func (f *Follower) findBlocks(pods *source) {
 	now := map[string]block{}
 	if f.BlocksMatchPods {
-		for p := range f.Log.View().Policies() {
-			if p.Policy.Ref.Kind != policy.KindNetworkPolicy || p.Set.Uid == "" {
-				continue
-			}
+		for _, p := range withBlocks.In(f.Log.View()) {
 			eachBlock(p.Set, func(_ *eventpb.Rule, c *eventpb.Cidr) {
 				b := block{Prefix: netip.MustParsePrefix(c.Prefix)}
 				for _, e := range c.Except {

@@ -20,7 +20,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/serviceindex"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service"
@@ -91,7 +91,7 @@ type writer struct {
 	// written has the JSON of each object after its last write; nil if that is unknown.
 	written map[object][]byte
 	// synced finds the services that get EndpointSlices with the backends of other clusters.
-	synced *serviceindex.Index
+	synced *index.Index[fsm.Service]
 }
 
 // object names an object of Kubernetes, or its status.
@@ -148,7 +148,7 @@ func recheckHeadlessSlices(slices *source, view fsm.View) {
 }
 
 func (f *Follower) newWriter(ctx context.Context, services *source, before *writer) (*writer, error) {
-	w := &writer{f, services, map[object][]byte{}, serviceindex.New(syncsSlices)}
+	w := &writer{f, services, map[object][]byte{}, index.Services(syncsSlices)}
 	if before != nil {
 		for o, text := range before.written {
 			if o.subresource != "" {

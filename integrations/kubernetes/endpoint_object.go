@@ -74,7 +74,8 @@ func (known isolatedIdentities) of(view fsm.View, identity uint32) [2]bool {
 	if !ok {
 		return isolated
 	}
-	for p := range view.Policies() {
+	namespace, _ := id.Labels.Get(policy.SourceK8s, policy.KeyNamespace)
+	for _, p := range slices.AppendSeq(slices.Collect(view.PoliciesIn("")), view.PoliciesIn(namespace)) {
 		for i := range p.Policy.Specs {
 			if spec := &p.Policy.Specs[i]; spec.Selects(id.Labels) {
 				for d := range isolated {

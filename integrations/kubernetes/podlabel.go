@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -135,12 +136,19 @@ func (l selectedLabels) filter(pod *eventpb.WorkloadSet) *eventpb.WorkloadSet {
 // selectedIn returns the labels that the policies of a View need.
 func selectedIn(view fsm.View) selectedLabels {
 	l := selectedLabels{}
-	for p := range view.Policies() {
+	for _, p := range needingLabels.In(view) {
 		l.addPolicy(p.Set)
 		l.addServices(p.Policy)
 	}
 	return l
 }
+
+var needingLabels = index.Policies(func(p *fsm.Policy) bool {
+	l := selectedLabels{}
+	l.addPolicy(p.Set)
+	l.addServices(p.Policy)
+	return len(l) > 0
+})
 
 // selectedFor is how long f.selected is used if the follower changes no policy. Services change it too, and so
 // do policies that were applied with varve itself.

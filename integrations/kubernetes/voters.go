@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 // The chart's admission policies give a voter's rights only to the nodes of a list (ADR 128).
@@ -121,12 +122,13 @@ func keepNamed(listed []string) []string {
 	return slices.DeleteFunc(listed, func(name string) bool { return name == allNodes })
 }
 
+var mayVote = index.Nodes(func(n *fsm.Node) bool { return !n.Worker })
+
 // keepMembers returns the listed nodes that the log lets vote. Such a node may be the only voter, also without a label.
 func keepMembers(view fsm.View, listed []string) (names []string) {
 	all := slices.Contains(listed, allNodes)
-	for n := range view.Nodes() {
-		mayVote := !n.Left && !n.Worker
-		if mayVote && (all || slices.Contains(listed, n.Name)) {
+	for _, n := range mayVote.In(view) {
+		if all || slices.Contains(listed, n.Name) {
 			names = append(names, n.Name)
 		}
 	}

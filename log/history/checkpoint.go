@@ -44,20 +44,24 @@ func (h *History) Checkpoints() []log.Revision {
 // WriteCheckpoint stores the state at a revision. write must write its bytes. Appends may
 // run at the same time. After an error, there is no such checkpoint.
 func (h *History) WriteCheckpoint(at log.Revision, write func(io.Writer) error) error {
-	if h.readOnly {
-		return fmt.Errorf("history %s: %w", h.dir, errReadOnly)
-	}
-	h.checkpointing.Lock()
-	defer h.checkpointing.Unlock()
-	path := filepath.Join(h.dir, checkpointName(at))
-	err := durable.Replace(path, fileMode, func(w io.Writer) error {
+	return h.WriteCompressedCheckpoint(at, func(w io.Writer) error {
 		z, err := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
 		if err != nil {
 			return err
 		}
 		return errors.Join(write(z), z.Close())
 	})
-	if err != nil {
+}
+
+// WriteCompressedCheckpoint is WriteCheckpoint for bytes that are compressed with zstd already.
+func (h *History) WriteCompressedCheckpoint(at log.Revision, write func(io.Writer) error) error {
+	if h.readOnly {
+		return fmt.Errorf("history %s: %w", h.dir, errReadOnly)
+	}
+	h.checkpointing.Lock()
+	defer h.checkpointing.Unlock()
+	path := filepath.Join(h.dir, checkpointName(at))
+	if err := durable.Replace(path, fileMode, write); err != nil {
 		return fmt.Errorf("checkpoint of revision %d: %w", at, err)
 	}
 	h.mu.Lock()

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/progress"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -386,6 +387,10 @@ func (h *History) read(ctx context.Context, first, last log.Revision, whole bool
 			return c.seg.chainBreakError(chain)
 		}
 		seg, chain = c.seg, r.Chain
+		if revision%reportEvery == 0 {
+			head, _ := h.Last()
+			progress.Report("events read", int(revision-first), int(min(last, head)-first))
+		}
 		if leftOut && whole {
 			continue
 		}
@@ -419,3 +424,6 @@ func (h *History) Record(ctx context.Context, revision log.Revision) (log.Record
 	}
 	return found, err
 }
+
+// reportEvery is the number of records between two reports of progress.
+const reportEvery = 4096

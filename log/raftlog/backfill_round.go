@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/log"
 )
 
@@ -117,7 +118,7 @@ func (r *round) fetchBase(ctx context.Context, source Source) error {
 		return err
 	}
 	defer from.Close()
-	state, err := fsm.ReadSnapshot(from)
+	state, err := replay.ReadSnapshot(from)
 	if err != nil {
 		return fmt.Errorf("read the voter's oldest state: %s", err.Error()) // it says nothing about the records
 	}

@@ -33,12 +33,12 @@ func Follow(ctx context.Context, config Config, source Source) (*Log, error) {
 		config.Sources = slices.Values([]Source{source})
 	}
 	return openWith(config, func(l *Log) error {
-		w := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1)}
+		w, began := &worker{log: l, source: source, checkpointDue: make(chan fsm.View, 1)}, time.Now()
 		if err := w.open(ctx); err != nil {
 			return err
 		}
 		l.config.Latest.log.Store(l)
-		w.start()
+		w.start(min(mapsFactor*time.Since(began), mostBackfillDelay))
 		return nil
 	})
 }
@@ -121,7 +121,7 @@ var errOtherCluster = errors.New("the voters belong to another cluster")
 // fetchState installs the newest state of the source. It is needed if there is no state
 // here, or if the source no longer has the next records.
 func (w *worker) fetchState(ctx context.Context) error {
-	state, err := readState(w.source.Snapshot(ctx))
+	state, err := w.log.fetchedState(w.source.Snapshot(ctx))
 	if err != nil {
 		return err
 	}
@@ -164,12 +164,22 @@ func (w *worker) installFirstState(state *fsm.State) error {
 	return nil
 }
 
+// Old records can wait until policy is in force. Building the maps takes about mapsFactor times as long as reading the state.
+const (
+	mapsFactor        = 2
+	mostBackfillDelay = 10 * time.Second
+)
+
 // start follows the source until the log is closed or fails.
-func (w *worker) start() {
+func (w *worker) start(backfillDelay time.Duration) {
 	l := w.log
 	ctx := l.untilStopped()
 	l.background.Go(func() { w.followAndFlush(ctx) })
-	l.background.Go(l.backfillLoop)
+	l.background.Go(func() {
+		if l.sleep(backfillDelay) {
+			l.backfillLoop()
+		}
+	})
 	l.background.Go(func() { w.writeCheckpoints(ctx) })
 	if l.config.Forward != nil {
 		l.background.Go(l.forwardAll)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
@@ -193,5 +192,5 @@ func (l *Log) checkpoint(view fsm.View) error {
 	if err != nil || view.Revision() == 0 {
 		return err
 	}
-	return l.history.WriteCheckpoint(view.Revision(), func(w io.Writer) error { return view.WriteSnapshot(l.Sparing(w)) })
+	return l.writeCheckpoint(view, l.Sparing)
 }

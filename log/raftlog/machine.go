@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )
@@ -257,7 +258,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 }
 
 func (m *machine) restore(r io.Reader) error {
-	state, err := fsm.ReadSnapshot(r)
+	state, err := replay.ReadSnapshot(r)
 	if err != nil {
 		return err
 	}
@@ -332,7 +333,7 @@ func (l *Log) checkpointAfterGap(view fsm.View) error {
 		l.config.Logger.Warn("cannot write a checkpoint after the lost records of the history", "error", err)
 		return nil
 	}
-	return l.history.WriteCheckpoint(view.Revision(), view.WriteSnapshot)
+	return l.writeCheckpoint(view, unlimited)
 }
 
 // Snapshot returns the current state.

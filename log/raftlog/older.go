@@ -36,7 +36,7 @@ func (l *Log) resumeHistoryAt(view fsm.View) error {
 	l.older.mu.Lock()
 	defer l.older.mu.Unlock()
 	l.older.resumes, l.older.reached = l.older.resumes+1, 0
-	if err := errors.Join(l.history.WriteCheckpoint(view.Revision(), view.WriteSnapshot), l.markOlderMissing()); err != nil {
+	if err := errors.Join(l.writeCheckpoint(view, unlimited), l.markOlderMissing()); err != nil {
 		return err
 	}
 	l.history.AwaitOlder(l.config.Sources != nil)

@@ -32,6 +32,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/offload"
+	"github.com/varve-net/varve/internal/view/encoded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )
@@ -48,6 +49,7 @@ type Log struct {
 	// seedBytes is nil, or the encoded state whose chain value is seedChain.
 	seedBytes []byte
 	seedChain log.Hash
+	states    encoded.Cache
 	// Open sets these: the revision of the newest snapshot, and the last one that was
 	// applied after it.
 	restored, opened log.Revision

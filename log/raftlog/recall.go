@@ -59,7 +59,7 @@ func readState(r io.ReadCloser, err error) (*fsm.State, error) {
 		return nil, err
 	}
 	defer r.Close()
-	return fsm.ReadSnapshot(r)
+	return replay.ReadSnapshot(r)
 }
 
 // publish publishes a view and the records that led to it, unless readers already have a later

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -82,15 +81,4 @@ func seed(ctx context.Context, config Config, state *fsm.State, encoded []byte) 
 	go func() { written <- l.history.WriteCheckpoint(view.Revision(), l.encoder(view)) }()
 	err = errors.Join(l.Snapshot(ctx), <-written)
 	return errors.Join(err, l.Close(ctx))
-}
-
-// encoder returns what writes a state in the format of a snapshot.
-func (l *Log) encoder(view fsm.View) func(io.Writer) error {
-	if l.seedBytes == nil || view.Chain() != l.seedChain {
-		return view.WriteSnapshot
-	}
-	return func(w io.Writer) error {
-		_, err := w.Write(l.seedBytes)
-		return err
-	}
 }

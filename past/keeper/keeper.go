@@ -253,7 +253,7 @@ func (k *Keeper) bridgeLoss(context.Context) (bool, error) {
 }
 
 // checkpoint writes a checkpoint of the newest state if the last one is old enough.
-func (k *Keeper) checkpoint(context.Context) (bool, error) {
+func (k *Keeper) checkpoint(ctx context.Context) (bool, error) {
 	view := k.Log.View()
 	last := k.lastCheckpoint(view.Revision())
 	if view.Revision() <= last {
@@ -268,7 +268,7 @@ func (k *Keeper) checkpoint(context.Context) (bool, error) {
 			return false, err
 		}
 	}
-	err := k.write(view)
+	err := k.writeShared(ctx, last, view)
 	if err == nil {
 		k.cost = view.Cost()
 	}
@@ -300,21 +300,6 @@ func (k *Keeper) bytesSince(revision log.Revision) (int64, error) {
 		}
 	}
 	return sum, nil
-}
-
-func (k *Keeper) write(view fsm.View) error {
-	if err := k.Log.CheckSpace(); err != nil {
-		return fmt.Errorf("checkpoint of revision %d: %w", view.Revision(), err)
-	}
-	if last, _ := k.Log.History().Last(); last < view.Revision() {
-		return fmt.Errorf("checkpoint of revision %d: the history has only %d so far", view.Revision(), last)
-	}
-	began := time.Now()
-	err := k.Log.History().WriteCheckpoint(view.Revision(), func(w io.Writer) error { return view.WriteSnapshot(k.Log.Sparing(w)) })
-	if err == nil {
-		k.Logger.Debug("wrote a checkpoint", "revision", view.Revision(), "took", time.Since(began))
-	}
-	return err
 }
 
 // pack packs the oldest sealed segment that is not packed yet.
@@ -385,13 +370,4 @@ func (k *Keeper) fill(ctx context.Context) (bool, error) {
 }
 
 // isLarge reports whether the state has more than MostRows.
-func (k *Keeper) isLarge() bool {
-	view, rows := k.Log.View(), 0
-	for _, t := range fsm.Tables() {
-		if t.Owner != fsm.OwnerBookkeeping {
-			own, remote := t.Count(view)
-			rows += own + remote
-		}
-	}
-	return k.MostRows > 0 && rows > k.MostRows
-}
+func (k *Keeper) isLarge() bool { return k.MostRows > 0 && k.Log.View().Len() > k.MostRows }

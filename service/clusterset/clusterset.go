@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -228,6 +229,8 @@ func (i *Import) selectOwn(v fsm.View) {
 	}
 }
 
+var derivedServices = index.Services(IsDerived)
+
 // Changes returns the events that update the derived services to match the exports. It is
 // for clusters where Kubernetes does not assign their addresses.
 func Changes(v fsm.View) (events []*eventpb.Event) {
@@ -238,8 +241,8 @@ func Changes(v fsm.View) (events []*eventpb.Event) {
 			events = append(events, &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: i.Service}})
 		}
 	}
-	for x := range v.Services() {
-		if IsDerived(x) && !wanted[x.Ref] {
+	for _, x := range derivedServices.In(v) {
+		if !wanted[x.Ref] {
 			events = append(events, &eventpb.Event{Payload: &eventpb.Event_ServiceDeleted{ServiceDeleted: &eventpb.ServiceDeleted{Ref: x.Set.Ref}}})
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/serviceindex"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -53,7 +53,7 @@ type Checker struct {
 	// lists has the lists of backends that each target comes from.
 	lists map[Target][]fsm.BackendsRef
 	// checked finds the services that have a health check.
-	checked *serviceindex.Index
+	checked *index.Index[fsm.Service]
 }
 
 // Target is a backend to check.
@@ -79,7 +79,7 @@ type result struct {
 // Run checks backends until ctx ends.
 func (c *Checker) Run(ctx context.Context) {
 	c.running, c.healthy, c.results = map[Target]context.CancelFunc{}, map[Target]bool{}, make(chan result)
-	c.checked = serviceindex.New(func(x *fsm.Service) bool { return x.Set.HealthCheck != nil })
+	c.checked = index.Services(func(x *fsm.Service) bool { return x.Set.HealthCheck != nil })
 	defer c.probes.Wait()
 	var seen fsm.View
 	var missing missing

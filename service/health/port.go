@@ -13,7 +13,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/view/fitness"
-	"github.com/varve-net/varve/internal/view/serviceindex"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -30,7 +30,7 @@ type Ports struct {
 
 	open map[uint16]*port
 	// asked finds the services that have such a port.
-	asked *serviceindex.Index
+	asked *index.Index[fsm.Service]
 }
 
 // port is the server of one service.
@@ -45,7 +45,7 @@ const listenRetry = 10 * time.Second
 // Run serves until ctx ends.
 func (p *Ports) Run(ctx context.Context) {
 	p.open = map[uint16]*port{}
-	p.asked = serviceindex.New(func(x *fsm.Service) bool {
+	p.asked = index.Services(func(x *fsm.Service) bool {
 		return x.Set.HealthCheckNodePort != 0 && x.Set.ExternalLocal && x.Set.Type == eventpb.ServiceType_LOAD_BALANCER && x.Balanced()
 	})
 	defer func() {

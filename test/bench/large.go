@@ -17,7 +17,7 @@ var largeRows = []struct{ unit, what string }{
 	{"MiB/maps", "its BPF maps, MiB"},
 	{"%cpu-idle", "idle, % of a core"},
 	{"us/pod", "a pod comes or goes elsewhere, µs of processor time"},
-	{"pods/s", "of 325 such events a second, it puts in force"},
+	{"pods/s", "such events a second that it puts in force, of 10,000 offered"},
 }
 
 // runLarge measures a worker in clusters of several sizes, and in the largest also with the last release.

@@ -8,8 +8,11 @@ import (
 	"iter"
 	"math"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/log"
@@ -26,8 +29,11 @@ const (
 	largeNamespaces = 500
 )
 
-// writeLarge makes the state directory of the first node of a large cluster.
-func writeLarge(ctx context.Context, dir string) (err error) {
+// large is a simulated cluster with this many nodes.
+type large int
+
+// write makes the state directory of its first node.
+func (size large) write(ctx context.Context, dir string) (err error) {
 	id, err := cluster.LoadOrCreateIdentity(dir, "default", "n1")
 	if err != nil {
 		return err
@@ -41,7 +47,7 @@ func writeLarge(ctx context.Context, dir string) (err error) {
 	}
 	defer func() { err = errors.Join(err, l.Close(ctx)) }()
 	var events []*eventpb.Event
-	for node, e := range largeEvents() {
+	for node, e := range size.events() {
 		role := eventpb.Role_ROLE_NODE
 		if node == "" {
 			role, node = eventpb.Role_ROLE_ADMIN, "n1"
@@ -65,8 +71,8 @@ func writeLarge(ctx context.Context, dir string) (err error) {
 	return nil
 }
 
-// largeEvents returns the events that make the cluster, each after the node that reports it. That is "" for an admin.
-func largeEvents() iter.Seq2[string, *eventpb.Event] {
+// events returns the events that make the cluster, each after the node that reports it. That is "" for an admin.
+func (size large) events() iter.Seq2[string, *eventpb.Event] {
 	return func(yield func(string, *eventpb.Event) bool) {
 		more := true
 		add := func(node string, e *eventpb.Event) { more = more && yield(node, e) }
@@ -76,20 +82,20 @@ func largeEvents() iter.Seq2[string, *eventpb.Event] {
 		for i := range largeNamespaces {
 			add("", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: largeNamespace(i)}}})
 		}
-		for i := range *largeNodes {
+		for i := range int(size) {
 			node := largeNode(i)
 			add(node.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: node}})
 		}
-		for i := range podsOfApp * *largeNodes {
-			pod := largePod(i, i/podsOfApp)
+		for i := range podsOfApp * int(size) {
+			pod := size.pod(i, i/podsOfApp)
 			add(pod.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}})
 			for _, answer := range largeAnswers(i, pod) {
 				add(pod.Node, &eventpb.Event{Payload: &eventpb.Event_DnsObserved{DnsObserved: answer}})
 			}
 		}
-		for app := range *largeNodes {
+		for app := range int(size) {
 			add("", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: largeService(app)}})
-			add("", &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: largeBackends(app)}})
+			add("", &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: size.backends(app)}})
 			add("", &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: largePolicy(app)}})
 		}
 	}
@@ -99,17 +105,27 @@ func largeNamespace(app int) string { return fmt.Sprintf("team-%d", app%largeNam
 
 func largeApp(app int) string { return fmt.Sprintf("app-%d", app) }
 
+// binaryVersion is the version of the simulated nodes. The leader assumes that they read what it does.
+var binaryVersion = sync.OnceValue(func() string {
+	out, err := exec.CommandContext(context.Background(), binary, "--version").Output()
+	if err != nil {
+		panic(err)
+	}
+	return strings.Fields(string(out))[1]
+})
+
 func largeNode(i int) *eventpb.NodeJoined {
 	name, addr := fmt.Sprintf("node-%d", i), []byte{100, 64, byte(i >> 8), byte(i)}
 	return &eventpb.NodeJoined{
-		Name: name, ServerId: "server-" + name, Addresses: [][]byte{addr}, TunnelAddresses: [][]byte{addr}, Worker: true, Version: "devel",
+		Name: name, ServerId: "server-" + name, Addresses: [][]byte{addr}, TunnelAddresses: [][]byte{addr}, Worker: true,
+		Version:       binaryVersion(),
 		EndpointCidrs: []string{fmt.Sprintf("10.%d.%d.0/24", 1+i>>8, i&255), fmt.Sprintf("fd00:10:244:%x::/64", 256+i)},
 	}
 }
 
-// largePod returns the pod with a number, as the CNI plugin reports it. Pods are given to the nodes in turn.
-func largePod(i, app int) *eventpb.EndpointCreated {
-	node, number := i%*largeNodes, i / *largeNodes + 2
+// pod returns the pod with a number, as the CNI plugin reports it. Pods are given to the nodes in turn.
+func (size large) pod(i, app int) *eventpb.EndpointCreated {
+	node, number := i%int(size), i/int(size)+2
 	ipv6 := []byte{0xfd, 0, 0, 0x10, 2, 0x44, byte(1 + node>>8), byte(node), 15: byte(number)}
 	return &eventpb.EndpointCreated{
 		Ref:         &eventpb.EndpointRef{Namespace: largeNamespace(app), Name: fmt.Sprintf("app-%d-7d9c6b5f4-%d", app, i)},
@@ -146,14 +162,14 @@ func largeService(app int) *eventpb.ServiceSet {
 	}
 }
 
-// largeBackends returns the EndpointSlice of an app.
-func largeBackends(app int) *eventpb.BackendsChanged {
+// backends returns the EndpointSlice of an app.
+func (size large) backends(app int) *eventpb.BackendsChanged {
 	list := &eventpb.BackendsChanged{
 		Ref: &eventpb.BackendsRef{Namespace: largeNamespace(app), Name: largeApp(app) + "-x7k2p"}, Service: largeApp(app), Replace: true,
 		Ports: &eventpb.BackendPorts{Ports: []*eventpb.BackendPort{{Protocol: 6, Port: 8080}}},
 	}
 	for i := range podsOfApp {
-		pod := largePod(app*podsOfApp+i, app)
+		pod := size.pod(app*podsOfApp+i, app)
 		list.Changed = append(list.Changed, &eventpb.Backend{
 			Address: pod.Addresses[0], Ready: true, Serving: true, Node: pod.Node, Zone: "zone-a", Name: pod.Ref.Name,
 		})

@@ -33,8 +33,11 @@ import (
 
 var largeIdle = flag.Duration("large.idle", time.Minute, "how long BenchmarkLargeCluster measures the idle agent; some checks run once a minute")
 
-// churned is how many pods churn adds or removes; a multiple of 200.
-const churned = 3200
+// churned is how many pods are added or removed at a steady rate. flood is the highest rate that is tried. Both are multiples of 200.
+const (
+	churned = 3200
+	flood   = 10_000
+)
 
 // BenchmarkLargeCluster measures the agent of a worker in a cluster of the largest size for Kubernetes: its
 // memory, the time from its start until policy is in force, and the costs when a pod is added or removed on
@@ -44,7 +47,7 @@ func BenchmarkLargeCluster(b *testing.B) {
 	w.Patience = 10 * time.Minute
 	founder := w.machine("n1")
 	began := time.Now()
-	w.Must(writeLarge(b.Context(), founder.State()))
+	w.Must(large(*largeNodes).write(b.Context(), founder.State()))
 	b.Logf("the log was written in %s", time.Since(began).Round(time.Millisecond))
 	w.Start(founder, "--bpf-lb-sock=false") // both agents share a cgroup, so it would translate the worker's probes
 	began = time.Now()
@@ -91,10 +94,14 @@ func BenchmarkLargeCluster(b *testing.B) {
 		b.ReportMetric(100*idle.Seconds()/largeIdle.Seconds(), "%cpu-idle")
 		began = time.Now()
 		busy := cost(func() { // includes all that an idle agent does in this time
-			w.churn(founder)
+			w.churn(founder, 325, churned)
 			w.equal()
 		})
-		b.ReportMetric(churned/time.Since(began).Seconds(), "pods/s")
+		b.ReportMetric(churned/time.Since(began).Seconds(), "pods/s-of-325")
+		began = time.Now()
+		w.churn(founder, flood, 2*flood)
+		w.equal()
+		b.ReportMetric(2*flood/time.Since(began).Seconds(), "pods/s")
 		b.ReportMetric(float64(busy.Microseconds())/churned, "us/pod-at-325/s")
 		b.ReportMetric(float64(memoryOf(b, pid, "VmRSS"))/1024, "MiB/rss")
 		b.ReportMetric(float64(max(joining, memoryOf(b, pid, "VmHWM")))/1024, "MiB/highest")
@@ -105,20 +112,12 @@ func BenchmarkLargeCluster(b *testing.B) {
 
 // awaitCheckpoints waits until an agent has written the checkpoints that follow a start. It pauses for a second
 // between two of them. Its stacks show that work, however busy the machine is.
-func awaitCheckpoints(b *testing.B, m *testcluster.Machine) {
+func awaitCheckpoints(b testing.TB, m *testcluster.Machine) {
 	b.Helper()
-	client := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", m.Socket())
-	}}}
-	defer client.CloseIdleConnections()
 	for busy := time.Now(); time.Since(busy) < 3*time.Second; time.Sleep(200 * time.Millisecond) {
-		r, err := client.Get("http://varve/debug/pprof/goroutine?debug=1")
-		if err != nil {
-			b.Fatal(err)
-		}
-		stacks, err := io.ReadAll(r.Body)
-		if err = errors.Join(err, r.Body.Close()); err != nil || !bytes.Contains(stacks, []byte("(*Keeper).Run")) {
-			b.Fatalf("the agent's stacks lack the keeper of the history: %v", err)
+		stacks := getFrom(b, m, "/debug/pprof/goroutine?debug=1")
+		if !bytes.Contains(stacks, []byte("(*Keeper).Run")) {
+			b.Fatal("the agent's stacks lack the keeper of the history")
 		}
 		if bytes.Contains(stacks, []byte("(*Keeper).round")) {
 			busy = time.Now()
@@ -126,21 +125,38 @@ func awaitCheckpoints(b *testing.B, m *testcluster.Machine) {
 	}
 }
 
-// churn adds and removes pods on the simulated nodes, 325 a second. It appends the events every 100 ms, as
+// getFrom returns a page that an agent serves on its socket.
+func getFrom(t testing.TB, m *testcluster.Machine, path string) []byte {
+	t.Helper()
+	client := http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", m.Socket())
+	}}}
+	defer client.CloseIdleConnections()
+	r, err := client.Get("http://varve" + path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := io.ReadAll(r.Body)
+	if err = errors.Join(err, r.Body.Close()); err != nil || r.StatusCode == http.StatusNotFound {
+		t.Fatalf("%s: %s, %v", path, r.Status, err)
+	}
+	return page
+}
+
+// churn adds and removes pods on the simulated nodes. It appends the events every 100 ms, as
 // a voter with 400 followers sends them.
-func (w *testCluster) churn(leader *testcluster.Machine) {
-	const perSecond, every = 325, 100 * time.Millisecond
+func (w *testCluster) churn(leader *testcluster.Machine, perSecond, churned int) {
+	const every = 100 * time.Millisecond
 	peer := w.asVoter(leader)
 	began := time.Now()
 	for events, at := 0, every; events < churned; at += every {
 		request := &varvev1.CommitRequest{Each: true}
-		for ; events < min(churned, int(perSecond*at/time.Second)); events++ {
+		for ; events < min(churned, int(time.Duration(perSecond)*at/time.Second)); events++ {
 			// A hundred pods come, then the same hundred go.
 			i := events/200*100 + events%100
 			place := i % (200 * *largeNodes) // few nodes use their addresses again
-			pod := largePod(podsOfApp**largeNodes+place, i%*largeNodes)
+			pod := large(*largeNodes).pod(podsOfApp**largeNodes+place, i%*largeNodes)
 			pod.Incarnation = uint64(began.UnixNano()) + uint64(i)
-			pod.ContainerId, pod.CniNetwork = "", "" // the other nodes never report that they can read these fields
 			e := &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}
 			if events%200 >= 100 {
 				e.Payload = &eventpb.Event_EndpointDeleted{EndpointDeleted: &eventpb.EndpointDeleted{Ref: pod.Ref, Incarnation: pod.Incarnation}}

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -69,9 +70,9 @@ func (s *Switch) append(ctx context.Context) error {
 		return nil
 	}
 	enabled := e.GetCorrectionsEnabled()
-	for _, w := range isolation.Waits {
+	for i, w := range isolation.Waits {
 		named := w.In(enabled.Corrections)
-		*named = *named && len(view.WaitsFor(fsm.CorrectionsIn(w.Message())[0])) == 0
+		*named = *named && len(affectedBy[i].of(view)) == 0
 		enabled.UnlessWider = enabled.UnlessWider || *named // a policy may enter the log before this event
 	}
 	if len(fsm.CorrectionsIn(enabled.Corrections)) == 0 {
@@ -91,6 +92,27 @@ func (s *Switch) append(ctx context.Context) error {
 	return err
 }
 
+// affected follows [fsm.View.WaitsFor] for one correction.
+type affected struct {
+	isolation.Waiting
+	policies *index.Index[fsm.Policy]
+}
+
+// affectedBy is in the order of [isolation.Waits].
+var affectedBy = func() (all []affected) {
+	for _, w := range isolation.Waits {
+		all = append(all, affected{w, index.Policies(func(p *fsm.Policy) bool { return w.Affects(p.Policy) })})
+	}
+	return all
+}()
+
+func (a affected) of(view fsm.View) []*fsm.Policy {
+	if a.AtHostPorts && view.Sizes().HostPorts == 0 {
+		return nil
+	}
+	return a.policies.In(view)
+}
+
 // namedPolicies is how many policies `varve status` names.
 const namedPolicies = 3
 
@@ -99,14 +121,14 @@ const namedPolicies = 3
 func Status(view func() fsm.View) part.Part {
 	return part.If(view().MissingCorrections() != nil, part.Status("corrections", func(context.Context) (string, error) {
 		v, lines := view(), []string(nil)
-		for _, w := range isolation.Waits {
+		for i, w := range isolation.Waits {
 			x := fsm.CorrectionsIn(w.Message())[0]
 			if v.Corrected(x) {
 				continue
 			}
 			var names []string
-			for _, ref := range v.WaitsFor(x) {
-				names = append(names, ref.String())
+			for _, p := range affectedBy[i].of(v) {
+				names = append(names, p.Ref.String())
 			}
 			if more := len(names) - namedPolicies; more > 0 {
 				names = append(names[:namedPolicies], fmt.Sprintf("%d more", more))

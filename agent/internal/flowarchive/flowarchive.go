@@ -79,14 +79,7 @@ func PolicyChanged(l traffic.Records) flows.PolicyChanged {
 	}
 }
 
-func (p *Part) members() (count int) {
-	for n := range recorded.Members(p.cfg.View()) {
-		if !n.Left {
-			count++
-		}
-	}
-	return count
-}
+func (p *Part) members() int { return recorded.Present.Len(p.cfg.View()) }
 
 // Run sends this node's flows. The leader also deletes and merges those of nodes that send nothing.
 func (p *Part) Run(ctx context.Context) error {

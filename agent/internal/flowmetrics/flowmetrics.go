@@ -139,10 +139,18 @@ func (m *Metrics) Run(ctx context.Context) error {
 }
 
 func (m *Metrics) sweep() {
-	exists := map[string]bool{"": true}
-	for e := range m.cfg.View().AllEndpoints() {
-		pod := e.Ref.String()
-		exists[namespaceScope.of(pod)], exists[workloadScope.of(pod)], exists[pod] = true, true, true
+	view, known, read := m.cfg.View(), map[string]bool{"": true}, map[string]bool{}
+	exists := func(owner string) bool {
+		// Only the namespaces that have idle series are read.
+		if namespace := fsm.ParseEndpointRef(owner).Namespace; !read[namespace] {
+			read[namespace] = true
+			for e := range view.EndpointsIn(namespace) {
+				pod := e.Ref.String()
+				known[namespaceScope.of(pod)], known[workloadScope.of(pod)], known[pod] = true, true, true
+			}
+		}
+		_, isCluster := view.RemoteCluster(strings.TrimSuffix(owner, "/"))
+		return known[owner] || isCluster
 	}
 	for _, metric := range m.all {
 		metric.sweep(exists)

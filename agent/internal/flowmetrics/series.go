@@ -56,13 +56,13 @@ func (m *metric) add(l labelValues, v float64, events uint64) {
 
 // sweep deletes the series of what does not exist any more. They stay for one whole period after their last change, so
 // that a scrape sees it. If the metric is full, sweep also deletes stale series.
-func (m *metric) sweep(exists map[string]bool) {
+func (m *metric) sweep(exists func(owner string) bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	full := len(m.series) >= m.limit
 	for key, s := range m.series {
 		s.idle++
-		orphaned := s.idle > 1 && (!exists[s.owners[0]] || !exists[s.owners[1]])
+		orphaned := s.idle > 1 && (!exists(s.owners[0]) || !exists(s.owners[1]))
 		if orphaned || (full && s.idle > staleSweeps) {
 			m.vec.DeleteLabelValues(s.values...)
 			delete(m.series, key)

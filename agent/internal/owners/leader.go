@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/serviceindex"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -87,7 +87,7 @@ type term struct {
 	unrecorded       atomic.Pointer[error] // why the last finding was not appended; nil: it was
 
 	// Only [term.step] uses these.
-	exposed  *serviceindex.Index
+	exposed  *index.Index[fsm.Service]
 	seen     fsm.View
 	relevant map[fsm.ServiceRef]*fsm.Service // the services that exposed had at the last survey
 	lists    map[fsm.BackendsRef]bool        // their backend lists, if the policy is Local
@@ -105,7 +105,7 @@ type term struct {
 
 // lead runs a term, until ctx ends or the leader changes.
 func (o *Owners) lead(ctx context.Context, leaderChanged <-chan struct{}) {
-	t := &term{Owners: o, wake: make(chan struct{}, 1), wakeAssess: make(chan struct{}, 1), exposed: serviceindex.New(placement.Exposed)}
+	t := &term{Owners: o, wake: make(chan struct{}, 1), wakeAssess: make(chan struct{}, 1), exposed: index.Services(placement.Exposed)}
 	t.watches, t.onlyVoter = map[string]*watch{}, o.onlyVoter()
 	defer o.refusal.Store(nil)
 	defer t.running.Wait()

@@ -111,9 +111,9 @@ func (k *Keeper) describe(view fsm.View) string {
 
 func countIngress(view fsm.View) (n int) {
 	ingress := view.PolicySettings().Ingress
-	for e := range view.Endpoints() {
-		if id, ok := view.Identity(e.Identity); ok && ingress.Matches(id.Labels) {
-			n++
+	for id := range view.Identities() {
+		if !id.Remote() && ingress.Matches(id.Labels) {
+			n += id.Refs
 		}
 	}
 	return n

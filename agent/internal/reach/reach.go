@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +20,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/echo"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/log"
 )
 
 const (
@@ -32,8 +30,6 @@ const (
 	// probesAtOnce is how many nodes are probed in a second. So in a cluster with more than a thousand nodes,
 	// each node is probed less often.
 	probesAtOnce = 100
-	// probeTries is how many endpoints of a node are examined to find one without ingress policies.
-	probeTries = 16
 	// probedOfCluster is how many nodes of each other cluster are probed: enough to notice that the network
 	// between the clusters carries no tunnel.
 	probedOfCluster = 2
@@ -70,7 +66,8 @@ type Prober struct {
 	pingTunnel func(ctx context.Context, to netip.Addr) (time.Duration, error)
 	blocked    probe.BlockedNodes
 
-	stale atomic.Bool // a probed endpoint no longer exists
+	stale atomic.Bool // a node has lost its probed endpoint
+	sweep sweep
 
 	mu    sync.Mutex
 	nodes map[string]*probedNode
@@ -134,13 +131,8 @@ func (r *Prober) Run(ctx context.Context) error {
 	defer func() { probing.Wait(); socket.Close() }()
 	t := timing.NewTicker(time.Second)
 	defer t.Stop()
-	var seen log.Revision
-	for last := (time.Time{}); ; {
-		if view := r.cfg.View(); view.Revision() != seen && time.Since(last) >= r.followPause() {
-			seen, last = view.Revision(), time.Now()
-			r.stale.Store(false)
-			r.follow(view)
-		}
+	for {
+		r.follow(r.cfg.View(), time.Now())
 		if err := r.blocked.Update(ctx, r.tunnels()); err != nil && ctx.Err() == nil {
 			r.cfg.Logger.Warn("containers may not reach nodes to which the tunnel is blocked", "error", err)
 		}
@@ -230,15 +222,16 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	}
 	host, container, large, machine := ping(at.host.to, 0), ping(at.endpoint.to, 0), ping(largeTo, r.cfg.MTU()), ping(machineTo, 0)
 	pinging.Wait()
-	if container.err != nil && at.endpoint.to.IsValid() && !r.isThere(at.endpoint) {
-		r.stale.Store(true)
-		at.endpoint.to = netip.Addr{}
-	}
+	gone := at.endpoint.to.IsValid() && !r.isProbable(at.endpoint)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	x := r.nodes[name]
 	if ctx.Err() != nil || x == nil || x.host.to != at.host.to {
 		return
+	}
+	if gone && x.endpoint.to == at.endpoint.to {
+		r.stale.Store(true)
+		x.endpoint = probeStats{}
 	}
 	tunnelLost := tunnelErr != nil && host.err == nil
 	lost := large.err != nil || tunnelLost
@@ -265,10 +258,3 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 }
 
 var errNotSent = errors.New("not sent")
-
-// isThere returns whether a probed endpoint still has its address.
-func (r *Prober) isThere(w probeStats) bool {
-	namespace, name, _ := strings.Cut(w.endpoint, "/")
-	e, ok := r.cfg.View().Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
-	return ok && (e.IPv4 == w.to || e.IPv6 == w.to)
-}

@@ -8,23 +8,41 @@ import (
 	"github.com/varve-net/varve/agent/internal/probe"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
 
-// followPause returns the least time between two calls of follow, which searches all endpoints of the cluster.
-// That is as long as it takes to probe all nodes, and a fifth of it if a probed endpoint no longer exists.
-func (r *Prober) followPause() time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	round := time.Duration(len(r.nodes)/probesAtOnce) * time.Second
-	if r.stale.Load() {
-		return round / 5
-	}
-	return max(probeEvery, round)
+// sweptAtOnce is how many endpoints are read in a second, to find one for each node.
+const sweptAtOnce = 200
+
+// sweep is a pass over the endpoints of the cluster. A large cluster needs many seconds for it.
+type sweep struct {
+	running  bool
+	next     fsm.EndpointRef
+	began    time.Time
+	revision log.Revision // at its beginning
+	nodes    fsm.Position // of r.nodes
 }
 
-// follow chooses the addresses to probe.
-func (r *Prober) follow(view fsm.View) {
+// follow chooses the addresses to probe. The caller calls it each second.
+func (r *Prober) follow(view fsm.View, now time.Time) {
+	s := &r.sweep
+	mayBegin := now.Sub(s.began) >= probeEvery || r.stale.Load()
+	if !view.SameRows(s.nodes, fsm.ChangeNode) && (mayBegin || s.running) {
+		s.nodes = view.Position()
+		r.followNodes(view)
+	}
+	hasNews := view.Revision() != s.revision || r.stale.Load()
+	if !s.running && mayBegin && hasNews {
+		r.stale.Store(false)
+		*s = sweep{running: true, began: now, revision: view.Revision(), nodes: s.nodes}
+	}
+	if s.running {
+		s.next, s.running = r.findEndpoints(view, s.next)
+	}
+}
+
+func (r *Prober) followNodes(view fsm.View) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	have := r.nodes
@@ -50,38 +68,48 @@ func (r *Prober) follow(view fsm.View) {
 			r.nodes[n.Name] = x
 		}
 	}
-	found, tried, guarded := map[string]probeStats{}, map[string]int{}, map[uint32]bool{}
-	guards := ingressGuards(view)
-	for e := range view.Endpoints() {
-		x := r.nodes[e.Node]
-		if x == nil || (found[e.Node].endpoint == x.endpoint.endpoint && x.endpoint.endpoint != "") {
-			continue
+}
+
+// findEndpoints reads some endpoints from first on, and gives them to nodes that have none to probe. It returns where to continue.
+func (r *Prober) findEndpoints(view fsm.View, first fsm.EndpointRef) (next fsm.EndpointRef, more bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	read, open := 0, map[uint32]bool{} // by identity
+	for e := range view.EndpointsFrom(first) {
+		if read == sweptAtOnce {
+			return e.Ref, true
 		}
-		to := e.IPv4
+		read++
+		x, to := r.nodes[e.Node], e.IPv4
 		if !r.cfg.EnableIPv4 || !to.IsValid() {
 			to = e.IPv6
 		}
-		now := probeStats{to: to, endpoint: e.Ref.String()}
-		asked := now.to == x.endpoint.to && now.endpoint == x.endpoint.endpoint
-		searchEnded := found[e.Node].endpoint != "" || tried[e.Node] == probeTries
-		if (!asked && searchEnded) || !to.IsValid() {
+		lacksOne := x != nil && x.cluster == "" && !x.endpoint.to.IsValid()
+		if !lacksOne || !to.IsValid() {
 			continue
 		}
-		tried[e.Node]++
-		is, known := guarded[e.Identity]
-		if !known {
-			is = isGuarded(view, guards, e)
-			guarded[e.Identity] = is
+		if _, known := open[e.Identity]; !known {
+			open[e.Identity] = !isGuarded(view, e)
 		}
-		if mode := view.Enforcement(e.Node); mode == fsm.EnforceNever || (!is && mode != fsm.EnforceAlways) {
-			found[e.Node] = now
+		if mayAnswer(view.Enforcement(e.Node), open[e.Identity]) {
+			x.endpoint, x.due = probeStats{to: to, endpoint: e.Ref.String()}, time.Time{}
 		}
 	}
-	for name, x := range r.nodes {
-		if now := found[name]; now.to != x.endpoint.to || now.endpoint != x.endpoint.endpoint {
-			x.endpoint, x.due = now, time.Time{}
-		}
+	return next, false
+}
+
+func mayAnswer(mode fsm.Enforcement, open bool) bool {
+	return mode == fsm.EnforceNever || (open && mode != fsm.EnforceAlways)
+}
+
+// isProbable returns whether a probed endpoint still has its address, and no policy keeps it from answering.
+func (r *Prober) isProbable(w probeStats) bool {
+	view := r.cfg.View()
+	e, ok := view.Endpoint(fsm.ParseEndpointRef(w.endpoint))
+	if !ok || (e.IPv4 != w.to && e.IPv6 != w.to) {
+		return false
 	}
+	return mayAnswer(view.Enforcement(e.Node), !isGuarded(view, e))
 }
 
 // gatewayOf returns the node's own address in its first range, IPv4 if possible. Added ranges have no gateway.
@@ -94,23 +122,23 @@ func (r *Prober) gatewayOf(n *fsm.Node) (to netip.Addr) {
 	return to
 }
 
-// ingressGuards returns the parts of policies that may deny ingress, by their namespace; "" for those of the cluster.
-func ingressGuards(view fsm.View) map[string][]*policy.Spec {
-	guards := map[string][]*policy.Spec{}
+// isGuarded returns whether a policy that may deny ingress selects an endpoint.
+func isGuarded(view fsm.View, e *fsm.Endpoint) bool {
+	id, ok := view.Identity(e.Identity)
+	if !ok {
+		return true
+	}
 	deniesIngress := func(r policy.Rule) bool { return r.Section.Denies() && r.Section.Direction() == policy.Ingress }
-	for p := range view.Policies() {
-		for i := range p.Policy.Specs {
-			if s := &p.Policy.Specs[i]; s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, deniesIngress) {
-				guards[p.Policy.Ref.Namespace] = append(guards[p.Policy.Ref.Namespace], s)
+	guards := func(s policy.Spec) bool {
+		mayDeny := s.DefaultDeny[policy.Ingress] || slices.ContainsFunc(s.Rules, deniesIngress)
+		return mayDeny && s.Selects(id.Labels)
+	}
+	for _, namespace := range []string{"", e.Ref.Namespace} {
+		for p := range view.PoliciesIn(namespace) {
+			if slices.ContainsFunc(p.Specs, guards) {
+				return true
 			}
 		}
 	}
-	return guards
-}
-
-// isGuarded returns whether an ingress policy selects an endpoint.
-func isGuarded(view fsm.View, guards map[string][]*policy.Spec, e *fsm.Endpoint) bool {
-	id, ok := view.Identity(e.Identity)
-	selects := func(s *policy.Spec) bool { return s.Selects(id.Labels) }
-	return !ok || slices.ContainsFunc(guards[""], selects) || slices.ContainsFunc(guards[e.Ref.Namespace], selects)
+	return false
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 type rows = map[abi.IPCacheLPMKey]abi.Addr
@@ -21,12 +22,15 @@ type rows = map[abi.IPCacheLPMKey]abi.Addr
 // Table keeps the map `routed` up to date. It is not safe for concurrent use.
 type Table struct {
 	kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]
+	routed *index.Index[fsm.Endpoint]
 	seen   fsm.View
 	err    error
 }
 
 // New returns a Table that writes to a map.
-func New(kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]) *Table { return &Table{kernel: kernel} }
+func New(kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]) *Table {
+	return &Table{kernel: kernel, routed: index.Endpoints(func(e *fsm.Endpoint) bool { return e.Routed })}
+}
 
 // Err returns the result of the last call of [Table.Follow].
 func (t *Table) Err() error { return t.err }
@@ -39,14 +43,14 @@ func (t *Table) Follow(view fsm.View) error {
 }
 
 func (t *Table) update(view fsm.View) (err error) {
-	have, want := rows{}, rows{}
+	have, want, routed := rows{}, rows{}, t.routed.In(view)
 	changes, ok := view.ChangesSince(t.seen)
 	if !ok || t.err != nil || slices.ContainsFunc(changes, func(c fsm.Change) bool { return t.movesTunnel(view, c) }) {
 		have, err = t.kernel.Rows(context.Background())
 		if err != nil {
 			return err
 		}
-		for e := range view.AllEndpoints() {
+		for _, e := range routed {
 			t.add(want, view, e)
 		}
 		return t.write(have, want)

@@ -108,10 +108,13 @@ func (n Finder) advertisedOn(host hostnet.Host, view fsm.View) string {
 			note(v.ID, v.Address)
 		}
 	}
-	for other := range view.AllNodes() {
-		if !other.Left && other.Name != n.Node {
+	for _, other := range firstNodes.Of(view, fsm.ChangeNode, findFirstNodes) {
+		if other.Name != n.Node {
 			note(other.ServerID, other.PeerAddress)
 		}
+	}
+	if renamed, ok := view.NodeByServer(n.ServerID); ok && renamed.Name != n.Node {
+		note(renamed.ServerID, renamed.PeerAddress)
 	}
 	if self, ok := In(view, n.Identity); ok {
 		// A node that has only just joined has no tunnel yet, and the address of its request is a guess.
@@ -182,12 +185,9 @@ func (n Finder) findAddresses(view fsm.View) (own ownAddresses, err error) {
 // addresses of other clusters do not count, because another cluster must not take an address away from this
 // one.
 func ownedByOtherNode(view fsm.View, name string, a netip.Addr) bool {
-	for n := range view.AllNodes() {
-		if n.Name == name || n.Left {
-			continue
-		}
-		inRange := func(r netip.Prefix) bool { return r.Contains(a) }
-		if (n.Cluster() == "" && slices.Contains(n.Addresses, a)) || slices.ContainsFunc(n.EndpointCIDRs, inRange) {
+	owners := nodesByPrefix.Of(view, fsm.ChangeNode, findNodesByPrefix)
+	for bits := range a.BitLen() + 1 {
+		if slices.ContainsFunc(owners[netip.PrefixFrom(a, bits).Masked()], func(owner string) bool { return owner != name }) {
 			return true
 		}
 	}

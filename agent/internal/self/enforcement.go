@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 // CheckEnforcement is the name of the check. It does not decide whether this node is ready: it fails during an
@@ -32,6 +33,8 @@ func (n *Announcer) Checks() []part.Check {
 	return []part.Check{{Name: CheckEnforcement, Run: n.checkEnforcement}}
 }
 
+var notEnforcing = index.Nodes(func(n *fsm.Node) bool { return n.Enforcement == fsm.EnforceNever })
+
 // checkEnforcement says which mode is in force, and how many nodes enforce no policy.
 func (n *Announcer) checkEnforcement(context.Context) (string, error) {
 	view := n.Facts.State()
@@ -47,8 +50,8 @@ func (n *Announcer) checkEnforcement(context.Context) (string, error) {
 	case fsm.EnforceDefault:
 		text += "policies say which endpoints are isolated"
 	}
-	if open := view.NodesWith(fsm.EnforceNever); len(open) > 0 {
-		text += fmt.Sprintf("; NO POLICY IS ENFORCED on %d of the other nodes, such as %s", len(open), open[0])
+	if open := notEnforcing.In(view); len(open) > 0 {
+		text += fmt.Sprintf("; NO POLICY IS ENFORCED on %d of the other nodes, such as %s", len(open), open[0].Name)
 	}
 	return text, nil
 }

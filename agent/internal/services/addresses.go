@@ -13,12 +13,44 @@ func addresses(v fsm.View) map[netip.Addr]bool {
 	all := map[netip.Addr]bool{}
 	for x := range v.Services() {
 		for _, f := range v.Frontends(x) {
-			if f.Kind != fsm.FrontendNode && !all[f.Addr] {
-				all[f.Addr] = f.Kind == fsm.FrontendCluster || (f.Kind == fsm.FrontendLoadBalancer && isPooled(v, f.Addr))
-			}
+			addFrontend(all, v, f)
 		}
 	}
 	return all
+}
+
+func addFrontend(all map[netip.Addr]bool, v fsm.View, f fsm.Frontend) {
+	if f.Kind != fsm.FrontendNode && !all[f.Addr] {
+		all[f.Addr] = f.Kind == fsm.FrontendCluster || (f.Kind == fsm.FrontendLoadBalancer && isPooled(v, f.Addr))
+	}
+}
+
+// changedAddresses is addresses for only those that changed services have or had. gone are those that no service has now.
+func changedAddresses(was, is fsm.View, changes []fsm.Change) (some map[netip.Addr]bool, gone []netip.Addr) {
+	touched := map[netip.Addr]bool{}
+	for _, c := range changes {
+		for _, v := range []fsm.View{was, is} {
+			if x, ok := v.Service(c.Service()); ok && c.Kind == fsm.ChangeService {
+				for _, f := range v.Frontends(x) {
+					addFrontend(touched, v, f)
+				}
+			}
+		}
+	}
+	some = map[netip.Addr]bool{}
+	for a := range touched {
+		for _, x := range is.ServicesWithAddress(a) {
+			for _, f := range is.Frontends(x) {
+				if f.Addr == a {
+					addFrontend(some, is, f)
+				}
+			}
+		}
+		if _, has := some[a]; !has {
+			gone = append(gone, a)
+		}
+	}
+	return some, gone
 }
 
 func isPooled(v fsm.View, a netip.Addr) bool {
@@ -27,14 +59,28 @@ func isPooled(v fsm.View, a netip.Addr) bool {
 }
 
 // followAddresses handles the packets and sockets that go to the address of a service, but reach none.
-func (s *Services) followAddresses() {
+// Unless all is set, it may write only what has changed since its last call.
+func (s *Services) followAddresses(all bool) {
 	s.mu.Lock()
 	serving, v := s.serving, s.inForce
+	all = all || s.refuseErr != nil
 	s.mu.Unlock()
 	if !serving || s.Spec == nil {
 		return
 	}
-	err := errors.Join(s.Kernel.SetEntry(entry(v, s.Node)), s.Kernel.SetServiceAddresses(addresses(v)), s.Kernel.DisconnectEarlySockets())
+	changes, known := v.ChangesSince(s.written)
+	onlyServices := known && v.SameRows(s.written.Position(), fsm.ChangeNode, fsm.ChangeEdge)
+	var err error
+	if all || !onlyServices {
+		err = s.setAllAddresses(v)
+	} else {
+		err = s.Kernel.ChangeServiceAddresses(changedAddresses(s.written, v, changes))
+		if hasAnnouncements(v) {
+			err = errors.Join(err, s.Kernel.SetEntry(entry(v, s.Node)))
+		}
+	}
+	s.written = v
+	err = errors.Join(err, s.Kernel.DisconnectEarlySockets())
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err = errors.Join(err, s.Kernel.SetContainers(s.containers))
@@ -42,4 +88,8 @@ func (s *Services) followAddresses() {
 		s.Logger.Error("clients that cannot be served may get no error", "error", err)
 	}
 	s.refuseErr = err
+}
+
+func (s *Services) setAllAddresses(v fsm.View) error {
+	return errors.Join(s.Kernel.SetEntry(entry(v, s.Node)), s.Kernel.SetServiceAddresses(addresses(v)))
 }

@@ -25,7 +25,10 @@ func entryNodes(v fsm.View, node string) (m datapath.Members) {
 		return m
 	}
 	for n := range v.Nodes() {
-		if n.Name != node && relays(n) && m.Count < uint64(len(m.Addrs)) {
+		if m.Count == uint64(len(m.Addrs)) {
+			break
+		}
+		if n.Name != node && relays(n) {
 			m.Addrs[m.Count] = abi.AddrFrom(n.TunnelAddresses[0])
 			m.Count++
 		}

@@ -15,6 +15,9 @@ import (
 // ping, the programs check the owner, the source ranges and the local backends.
 func pingAddresses(v fsm.View) map[abi.Addr]datapath.PingAddress {
 	all, announced := map[abi.Addr]datapath.PingAddress{}, map[abi.Addr]datapath.PingAddress{}
+	if !hasAnnouncements(v) {
+		return announced
+	}
 	for x := range v.Services() {
 		var seen []netip.Addr
 		for _, f := range v.Frontends(x) {
@@ -44,6 +47,15 @@ func pingAddresses(v fsm.View) map[abi.Addr]datapath.PingAddress {
 		}
 	}
 	return announced
+}
+
+func hasAnnouncements(v fsm.View) bool {
+	for _, kind := range []eventpb.EdgeKind{eventpb.EdgeKind_L2_POLICY, eventpb.EdgeKind_BGP_ADVERTISEMENT} {
+		for range v.EdgeObjects(kind) {
+			return true
+		}
+	}
+	return false
 }
 
 // isAdvertised reports whether a BGP advertisement covers the address of a frontend, on whichever node.

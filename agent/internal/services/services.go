@@ -64,6 +64,7 @@ type Kernel interface {
 	AttachHostPolicy(dataplane.ServiceSpec) error
 	GuardNewInterfaces() error
 	SetServiceAddresses(map[netip.Addr]bool) error
+	ChangeServiceAddresses(some map[netip.Addr]bool, gone []netip.Addr) error
 	SetEntry(datapath.Entry) error
 	SetContainers(namespaces map[int]string) error
 	DisconnectEarlySockets() error
@@ -88,6 +89,8 @@ type Services struct {
 	moved   chan struct{}         // the frontends, the nodes or the announcements have changed
 	swapped chan struct{}         // the backends have changed
 	gone    chan []abi.BackendKey // has at most one element, with all removed backends that were not handled yet
+
+	written fsm.View // by followAddresses, which alone uses it
 
 	mu       sync.Mutex
 	self     *fsm.Node // the row of this node at the last attempt
@@ -364,13 +367,13 @@ func (s *Services) run(ctx context.Context) {
 			if s.isDue(ticks) {
 				ticks = 0
 				s.update()
-				s.followAddresses()
+				s.followAddresses(true)
 			}
 		case <-s.changed:
 			s.update()
-			s.followAddresses()
+			s.followAddresses(true)
 		case <-s.moved:
-			s.followAddresses()
+			s.followAddresses(false)
 		case <-s.swapped:
 			if err := s.Kernel.DisconnectEarlySockets(); err != nil {
 				timing.Wake(s.moved) // followAddresses tries again, and reports it

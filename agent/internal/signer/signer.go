@@ -19,6 +19,9 @@ import (
 const (
 	// signInterval is how often a new head is signed and stored, if the log has new events.
 	signInterval = 10 * time.Second
+	// Up to smallState rows, each head has the hash of the state. Above that, each event pays for rowsPerEvent rows.
+	smallState   = 20_000
+	rowsPerEvent = 64
 	// keyLife is how long a key is used.
 	keyLife = 90 * 24 * time.Hour
 	// lastHeadTimeout is how long signing and storing the last head may take when the agent stops.
@@ -55,24 +58,30 @@ type Signer struct {
 	Announce func(context.Context) error
 
 	newest atomic.Pointer[witness.Head]
+	hashed atomic.Uint64 // see isStateDue
 }
 
 // Newest returns the last head that Run has signed, or nil.
 func (s *Signer) Newest() *witness.Head { return s.newest.Load() }
 
 // Head implements server.Signer. It signs the newest state that is in force.
-func (s *Signer) Head(ctx context.Context) (*witness.Head, error) { return s.headFrom(ctx, 0) }
+func (s *Signer) Head(ctx context.Context) (*witness.Head, error) { return s.headFrom(ctx, 0, true) }
 
 var errNoNews = errors.New("no new revision is in force")
 
-// headFrom is Head, but returns errNoNews for a revision before first. A head costs as much as the state has rows.
-func (s *Signer) headFrom(ctx context.Context, first log.Revision) (*witness.Head, error) {
+// headFrom is Head, but returns errNoNews for a revision before first. Unless whole is set, it may leave out the state.
+func (s *Signer) headFrom(ctx context.Context, first log.Revision, whole bool) (*witness.Head, error) {
 	var h witness.Head
 	err := s.Hold(ctx, func(view fsm.View, tables *projections.Tables) error {
 		if view.Revision() < first {
 			return errNoNews
 		}
-		h = past.HeadOf(view)
+		if whole || isStateDue(view, log.Revision(s.hashed.Load())) {
+			h = past.HeadOf(view)
+		} else {
+			h = witness.Head{Cluster: view.Cluster(), Revision: view.Revision(), Chain: view.Chain()}
+			h.SetState(nil) // all releases read this as a head that says nothing about the state
+		}
 		if tables != nil && tables.Revision == view.Revision() && !view.IsDraft() {
 			h.InForce = tables.Digest()
 		}
@@ -82,6 +91,13 @@ func (s *Signer) headFrom(ctx context.Context, first log.Revision) (*witness.Hea
 		return nil, err
 	}
 	return s.Sign(h) // outside of hold, because it waits while a new key is written to disk
+}
+
+// isStateDue reports whether a head should have the hash of the state, which reads all rows. hashed is the revision of the
+// last stored head that has it.
+func isStateDue(view fsm.View, hashed log.Revision) bool {
+	rows := view.Len()
+	return rows <= smallState || hashed == 0 || int(view.Revision()-hashed)*rowsPerEvent >= rows
 }
 
 // Run stores a new head at regular intervals, and a last one when ctx ends. It also replaces an old key.
@@ -94,18 +110,18 @@ func (s *Signer) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			end, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastHeadTimeout)
 			defer cancel()
-			s.keep(end, last)
+			s.keep(end, log.Revision(s.hashed.Load()), true)
 			return nil
 		case <-t.C:
-			last = s.keep(ctx, last)
+			last = s.keep(ctx, last, false)
 			s.renew(ctx)
 		}
 	}
 }
 
 // keep stores the current head if it is newer than after, and returns the newest stored revision.
-func (s *Signer) keep(ctx context.Context, after log.Revision) log.Revision {
-	h, err := s.headFrom(ctx, after+1)
+func (s *Signer) keep(ctx context.Context, after log.Revision, whole bool) log.Revision {
+	h, err := s.headFrom(ctx, after+1, whole)
 	if errors.Is(err, errNoNews) {
 		return after
 	}
@@ -124,6 +140,9 @@ func (s *Signer) keep(ctx context.Context, after log.Revision) log.Revision {
 			s.logger.Warn("a head of the log could not be stored with all witnesses; the next one is tried soon", "error", err)
 		}
 		return after
+	}
+	if len(h.Tables) > 0 {
+		s.hashed.Store(uint64(h.Revision))
 	}
 	return h.Revision
 }

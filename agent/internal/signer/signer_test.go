@@ -4,13 +4,17 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"path/filepath"
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/testkit/testlog"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -49,6 +53,23 @@ func TestHeadsAreSignedWithTheKeyInTheLog(t *testing.T) {
 	for name, w := range witnesses {
 		if heads := w.Heads(); len(heads) != 1 || heads[0].Revision != revision || !bytes.Equal(heads[0].Key[:], joined.GetNodeJoined().Key) {
 			t.Errorf("%s has %v", name, heads)
+		}
+	}
+}
+
+func TestEventsPayForTheHashOfALargeState(t *testing.T) {
+	state := fsm.New("test")
+	events := testevent.Writer{T: t, Cluster: "test", State: state}
+	for i := range smallState + 1 {
+		if i == 2 && !isStateDue(state.View(), 1) {
+			t.Error("a head of a small state lacks its hash")
+		}
+		events.Admin(&eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: fmt.Sprint("n", i)}}})
+	}
+	v := state.View()
+	for hashed, want := range map[log.Revision]bool{0: true, v.Revision() - 400: true, v.Revision() - 10: false} {
+		if got := isStateDue(v, hashed); got != want {
+			t.Errorf("%d events after the last hash: %t", v.Revision()-hashed, got)
 		}
 	}
 }

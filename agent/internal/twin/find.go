@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 const (
@@ -181,14 +182,23 @@ func (s search) askOthers(ctx context.Context) opinion {
 
 // others returns the nodes to ask: the other voters, or any nodes if there are none.
 func (s search) others() (nodes []*fsm.Node) {
-	for n := range s.view.Nodes() {
-		canAsk := !n.Left && n.ServerID != s.id && n.PeerAddress != ""
-		if !canAsk || len(nodes) == maxAsked {
-			continue
-		}
-		if len(s.voters) == 0 || slices.ContainsFunc(s.voters, func(v member.Peer) bool { return v.ID == n.ServerID }) {
+	add := func(n *fsm.Node) {
+		if n.ServerID != s.id && n.PeerAddress != "" && len(nodes) < maxAsked {
 			nodes = append(nodes, n)
+		}
+	}
+	for _, v := range s.voters {
+		if n, ok := s.view.NodeByServer(v.ID); ok {
+			add(n)
+		}
+	}
+	if len(s.voters) == 0 {
+		all := addressed.In(s.view)
+		for _, n := range all[:min(len(all), maxAsked+1)] {
+			add(n)
 		}
 	}
 	return nodes
 }
+
+var addressed = index.Nodes(func(n *fsm.Node) bool { return n.PeerAddress != "" })

@@ -16,7 +16,9 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/log"
 )
 
 // Finisher belongs on voters. Each one follows the upgrade, because each may be the leader at its end.
@@ -35,6 +37,7 @@ type Finisher struct {
 	mark        mark
 	markChecked bool // its chain value was compared with the log
 	endsNS      atomic.Int64
+	nodeChanged index.Memo[log.Revision]
 }
 
 // EndsNS returns the end of the upgrade, if this node is the leader.

@@ -63,10 +63,7 @@ func (f *Finisher) advanceMark(ctx context.Context, view fsm.View) error {
 	if !f.markFits(ctx, view) {
 		f.mark = mark{Version: f.Version}
 	}
-	changed := view.Recovery().Revision
-	for n := range view.Nodes() {
-		changed = max(changed, n.Revision)
-	}
+	changed := max(view.Recovery().Revision, f.nodeChanged.Of(view, fsm.ChangeNode, lastNodeChange))
 	if changed <= f.mark.Read {
 		return nil
 	}
@@ -138,4 +135,11 @@ func (f *Finisher) readUpgrades(ctx context.Context, finished, last log.Revision
 		}
 		return nil
 	})
+}
+
+func lastNodeChange(view fsm.View) (last log.Revision) {
+	for n := range view.Nodes() {
+		last = max(last, n.Revision)
+	}
+	return last
 }

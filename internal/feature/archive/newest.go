@@ -80,7 +80,7 @@ func (c *catalogue) fetchState(ctx context.Context, o object) (*fsm.State, error
 	if err != nil {
 		return nil, err
 	}
-	state, err := fsm.ReadSnapshot(bytes.NewReader(raw))
+	state, err := replay.ReadSnapshot(bytes.NewReader(raw))
 	switch {
 	case errors.Is(err, log.ErrUpgradeNeeded):
 		return nil, c.explain("read", o.key(), err)

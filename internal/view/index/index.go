@@ -1,50 +1,153 @@
-// Package serviceindex finds the few services that have some property. From one View to the next it looks only at those
-// that have changed.
-package serviceindex
+// Package index keeps what follows from the rows of a table, so that timers and events need not read the table (ADR 152).
+package index
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/varve-net/varve/fsm"
 )
 
-// Index remembers which services match. It is not safe for concurrent use.
-type Index struct {
-	match   func(*fsm.Service) bool
-	seen    fsm.View
-	matches map[fsm.ServiceRef]*fsm.Service
+// Index has the rows of one table that match. From one View to the next it looks only at those that have changed. It is safe
+// for concurrent use. It reads the whole table for a View that does not follow the last one, such as one of the past.
+type Index[T any] struct {
+	table *table[T]
+	match func(*T) bool
+
+	mu      sync.Mutex
+	seen    fsm.Position
+	matches map[key]*T
+	sorted  []*T // nil: not sorted since the last change
 }
 
-// New returns an Index. The result of match may depend only on the service.
-func New(match func(*fsm.Service) bool) *Index {
-	return &Index{match: match, matches: map[fsm.ServiceRef]*fsm.Service{}}
+// key sorts as the rows of a View do.
+type key struct {
+	kind            int32
+	namespace, name string
 }
 
-// In returns the matching services of a view, sorted by namespace and name.
-func (x *Index) In(view fsm.View) []*fsm.Service {
-	changes, known := view.ChangesSince(x.seen)
+func (a key) compare(b key) int {
+	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.namespace, b.namespace), cmp.Compare(a.name, b.name))
+}
+
+type table[T any] struct {
+	kind fsm.ChangeKind
+	all  func(fsm.View) iter.Seq[*T]
+	key  func(*T) key
+	// changed returns the key of a change, and the row, or nil if it is gone.
+	changed func(fsm.View, fsm.Change) (key, *T)
+}
+
+var services = table[fsm.Service]{
+	kind: fsm.ChangeService,
+	all:  fsm.View.Services,
+	key:  func(x *fsm.Service) key { return key{0, x.Ref.Namespace, x.Ref.Name} },
+	changed: func(v fsm.View, c fsm.Change) (key, *fsm.Service) {
+		x, _ := v.Service(c.Service())
+		return key{0, c.Service().Namespace, c.Service().Name}, x
+	},
+}
+
+var policies = table[fsm.Policy]{
+	kind: fsm.ChangePolicy,
+	all:  fsm.View.Policies,
+	key:  func(p *fsm.Policy) key { return key{int32(p.Ref.Kind), p.Ref.Namespace, p.Ref.Name} },
+	changed: func(v fsm.View, c fsm.Change) (key, *fsm.Policy) {
+		ref := c.Policy()
+		p, _ := v.Policy(ref)
+		return key{int32(ref.Kind), ref.Namespace, ref.Name}, p
+	},
+}
+
+var endpoints = table[fsm.Endpoint]{
+	kind: fsm.ChangeEndpoint,
+	all:  fsm.View.AllEndpoints,
+	key:  func(e *fsm.Endpoint) key { return key{0, e.Ref.Namespace, e.Ref.Name} },
+	changed: func(v fsm.View, c fsm.Change) (key, *fsm.Endpoint) {
+		e, _ := v.Endpoint(c.Endpoint())
+		return key{0, c.Endpoint().Namespace, c.Endpoint().Name}, e
+	},
+}
+
+var nodes = table[fsm.Node]{
+	kind: fsm.ChangeNode,
+	all:  fsm.View.AllNodes,
+	key:  func(n *fsm.Node) key { return key{name: n.Name} },
+	changed: func(v fsm.View, c fsm.Change) (key, *fsm.Node) {
+		n, _ := v.Node(c.Name())
+		return key{name: c.Name()}, n
+	},
+}
+
+// Services returns an Index of services. The result of match may depend only on its argument.
+func Services(match func(*fsm.Service) bool) *Index[fsm.Service] {
+	return &Index[fsm.Service]{table: &services, match: match}
+}
+
+// Policies is [Services] for policies.
+func Policies(match func(*fsm.Policy) bool) *Index[fsm.Policy] {
+	return &Index[fsm.Policy]{table: &policies, match: match}
+}
+
+// Endpoints is [Services] for the endpoints of all clusters.
+func Endpoints(match func(*fsm.Endpoint) bool) *Index[fsm.Endpoint] {
+	return &Index[fsm.Endpoint]{table: &endpoints, match: match}
+}
+
+// Nodes is [Services] for the nodes of this cluster that have not left. The counters in its rows may be old.
+func Nodes(match func(*fsm.Node) bool) *Index[fsm.Node] {
+	return &Index[fsm.Node]{table: &nodes, match: func(n *fsm.Node) bool { return !n.Left && n.Cluster() == "" && match(n) }}
+}
+
+// In returns the matching rows of a view, in its order. Do not change the slice.
+func (x *Index[T]) In(view fsm.View) []*T {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.follow(view)
+	if x.sorted == nil {
+		for _, k := range slices.SortedFunc(maps.Keys(x.matches), key.compare) {
+			x.sorted = append(x.sorted, x.matches[k])
+		}
+	}
+	return slices.Clip(x.sorted)
+}
+
+// Len returns the number of matching rows.
+func (x *Index[T]) Len(view fsm.View) int {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.follow(view)
+	return len(x.matches)
+}
+
+func (x *Index[T]) follow(view fsm.View) {
+	seen := x.seen
+	x.seen = view.Position()
+	if view.SameRows(seen, x.table.kind) {
+		return
+	}
+	changes, known := view.ChangesAfter(seen)
 	if !known {
-		clear(x.matches)
-		for s := range view.Services() {
-			if x.match(s) {
-				x.matches[s.Ref] = s
-			}
+		x.matches, x.sorted = map[key]*T{}, nil
+		for row := range x.table.all(view) {
+			x.set(x.table.key(row), row)
 		}
 	}
 	for _, c := range changes {
-		if c.Kind != fsm.ChangeService {
-			continue
-		}
-		if s, ok := view.Service(c.Service()); ok && x.match(s) {
-			x.matches[s.Ref] = s
-		} else {
-			delete(x.matches, c.Service())
+		if c.Kind == x.table.kind {
+			x.set(x.table.changed(view, c))
 		}
 	}
-	x.seen = view
-	return slices.SortedFunc(maps.Values(x.matches), func(a, b *fsm.Service) int {
-		return cmp.Or(cmp.Compare(a.Ref.Namespace, b.Ref.Namespace), cmp.Compare(a.Ref.Name, b.Ref.Name))
-	})
+}
+
+func (x *Index[T]) set(k key, row *T) {
+	if row != nil && x.match(row) {
+		x.matches[k], x.sorted = row, nil
+	} else if x.matches[k] != nil {
+		delete(x.matches, k)
+		x.sorted = nil
+	}
 }

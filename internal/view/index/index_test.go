@@ -1,4 +1,4 @@
-package serviceindex
+package index
 
 import (
 	"fmt"
@@ -41,7 +41,7 @@ func TestIndexLooksOnlyAtChangedServices(t *testing.T) {
 	t.Parallel()
 	secure := func(s *fsm.Service) bool { return s.Set.Ports[0].Port%1000 == 443 }
 	looks := 0
-	index := New(func(s *fsm.Service) bool { looks++; return secure(s) })
+	index := Services(func(s *fsm.Service) bool { looks++; return secure(s) })
 	check := func(view fsm.View, mostLooks int) {
 		t.Helper()
 		looks = 0
@@ -64,4 +64,31 @@ func TestIndexLooksOnlyAtChangedServices(t *testing.T) {
 		check(state.View(), 2)
 	}
 	check(first, 100) // no journal leads back to an older view
+}
+
+// A timer may come so late that the journal has forgotten its last view.
+func TestChangesOfOtherTablesCostNothing(t *testing.T) {
+	t.Parallel()
+	looks, computed := 0, 0
+	index := Services(func(*fsm.Service) bool { looks++; return true })
+	var memo Memo[int]
+	state := fsm.New("test")
+	ask := func(want int) {
+		t.Helper()
+		count := func(v fsm.View) int { computed++; return len(slices.Collect(v.Services())) }
+		if a, b := index.Len(state.View()), memo.Of(state.View(), fsm.ChangeService, count); a != want || b != want {
+			t.Fatalf("%d and %d services, want %d", a, b, want)
+		}
+	}
+	apply(t, state, set(1, 80))
+	ask(1)
+	for i := range 20_000 {
+		apply(t, state, &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: fmt.Sprint("n", i)}}})
+	}
+	ask(1)
+	apply(t, state, set(2, 80))
+	ask(2)
+	if looks != 2 || computed != 2 {
+		t.Errorf("%d looks and %d computations, want 2 of each", looks, computed)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 // Node is the name of the recorder's own node. Its flow record has the flows of the whole cluster.
@@ -92,6 +93,9 @@ func Log(view fsm.View) bool {
 
 // LacksAgent reports whether a recorder has copied a node from Kubernetes.
 func LacksAgent(n *fsm.Node) bool { return slices.Contains(n.Settings, NoAgent) }
+
+// Present has the nodes on which varve runs now.
+var Present = index.Nodes(func(n *fsm.Node) bool { return !LacksAgent(n) })
 
 // Members yields the nodes on which varve runs, or has run.
 func Members(view fsm.View) iter.Seq[*fsm.Node] {

@@ -7,11 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -61,14 +63,20 @@ func previous(view fsm.View) string { return cmp.Or(view.FinishedUpgrade().Versi
 
 // OtherVersions returns the versions of the nodes that do not have a version, by name.
 func OtherVersions(view fsm.View, version string) map[string]string {
+	nodes, known := unlike.Load(version)
+	if !known {
+		differs := func(n *fsm.Node) bool { return !recorded.LacksAgent(n) && n.ServerID != "" && n.Version != version }
+		nodes, _ = unlike.LoadOrStore(version, index.Nodes(differs))
+	}
 	others := map[string]string{}
-	for n := range recorded.Members(view) {
-		if !n.Left && n.ServerID != "" && n.Version != version {
-			others[n.Name] = n.Version
-		}
+	for _, n := range nodes.(*index.Index[fsm.Node]).In(view) {
+		others[n.Name] = n.Version
 	}
 	return others
 }
+
+// unlike has, by version, an index of the nodes that have another one. Callers ask only for the version of their binary.
+var unlike sync.Map
 
 // namedNodes is how many nodes [ListNodes] names.
 const namedNodes = 5

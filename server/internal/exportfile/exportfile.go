@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/encoded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -24,6 +25,7 @@ type Writer struct {
 	Version string
 	Signer  Signer // nil: the server signs nothing
 	Logger  *slog.Logger
+	States  *encoded.Cache // may be nil
 }
 
 // chunkBytes is the size of a file's part in one message.
@@ -55,7 +57,7 @@ func (wr *Writer) WriteState(w io.Writer, view fsm.View) error {
 	}, chain)
 	if err == nil {
 		e.Sign = wr.Sign(view.Revision(), chain)
-		err = e.State(view.WriteSnapshot)
+		err = e.State(wr.States.Writer(view))
 	}
 	if err == nil {
 		err = e.Close()

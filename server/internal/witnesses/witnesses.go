@@ -37,6 +37,9 @@ func (c *Checker) Check(ctx context.Context, lines []string) ([]*varvev1.Testimo
 		switch {
 		case err == nil:
 			t.Verdict = varvev1.Testimony_SAME
+			if len(h.Tables) == 0 {
+				t.Message = "this head covers the events, but no checkpoint"
+			}
 		case ctx.Err() != nil:
 			return nil, apierr.FromLog(ctx.Err())
 		case contradicts:

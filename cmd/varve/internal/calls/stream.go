@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"connectrpc.com/connect"
+	"github.com/varve-net/varve/internal/progress"
 )
 
 // WriteStream writes the pieces of a file as they arrive, and closes the stream.
@@ -14,10 +15,13 @@ func WriteStream[T any, M interface {
 	GetData() []byte
 }](w io.Writer, stream *connect.ServerStreamForClient[T]) error {
 	defer func() { _ = stream.Close() }()
-	for stream.Receive() {
-		if _, err := w.Write(M(stream.Msg()).GetData()); err != nil {
+	for written := 0; stream.Receive(); {
+		n, err := w.Write(M(stream.Msg()).GetData())
+		if err != nil {
 			return err
 		}
+		written += n
+		progress.Report("KiB received", written>>10, 0)
 	}
 	return stream.Err()
 }

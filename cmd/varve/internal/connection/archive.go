@@ -36,7 +36,9 @@ func (c *Connection) openClusterArchive(ctx context.Context) (node string, err e
 		c.warnOfArchive(c.archiveReader.Warnings()...)
 		return c.archiveReader.Node, nil
 	}
+	done := c.out.Busy("downloading the archive")
 	c.downloaded, err = from.Download(ctx)
+	done()
 	if err != nil {
 		return "", fmt.Errorf("--log: %w", err)
 	}
@@ -125,10 +127,12 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	// A replay keeps most of its memory until the end. With fewer garbage collections it takes a fifth less
 	// time.
 	debug.SetGCPercent(200)
+	done := c.out.Busy("opening the log")
 	server, err := offline.Serve(context.Background(), offline.Config{
 		Path: path, Node: node, Flows: recorded, WithoutFlows: c.OnlyLog,
 		ArchivedLog: c.archiveReader, ArchivedFlows: archivedFlows, Logger: slog.New(slog.DiscardHandler),
 	})
+	done()
 	if err != nil {
 		return nil, fmt.Errorf("--log: %w", err)
 	}
@@ -143,7 +147,7 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 		c.warnOfArchive(text + "; the later flows of this file are missing")
 	}
 	c.suggestLogNode(ctx, server.Archive.Past)
-	c.client, err = server.Client()
+	c.client, err = server.ClientWith(c.showBusy("reading the log"))
 	if err != nil {
 		return nil, err
 	}

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 
+	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
@@ -141,7 +142,7 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		options := []api.Option{api.WithoutSession()}
+		options := []api.Option{api.WithoutSession(), c.showBusy("waiting for the answer")}
 		if credentials != nil {
 			options = append(options, api.WithCredentials(credentials), api.WithServerReport(c.reportServer))
 		}
@@ -167,6 +168,19 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 		c.client = client
 	}
 	return c.client, nil
+}
+
+// Busy is [output.Printer.Busy] of the printer that has the connection's warnings.
+func (c *Connection) Busy(what string) (done func()) { return c.out.Busy(what) }
+
+// showBusy makes a slow call show a sign of life. A stream does not, since its caller prints meanwhile.
+func (c *Connection) showBusy(what string) api.Option {
+	return api.WithConnect(connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
+		return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
+			defer c.out.Busy(what)()
+			return next(ctx, request)
+		}
+	})))
 }
 
 // target returns the agent to which the command connects. credentials are nil for an agent on this machine.

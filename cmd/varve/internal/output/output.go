@@ -7,8 +7,10 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -37,6 +39,7 @@ type Printer struct {
 	Colors Palette
 
 	printedRows bool
+	busy        atomic.Bool
 }
 
 // New returns a printer of tables without colours, with the local time.
@@ -152,6 +155,7 @@ func (p *Printer) WriteFile(path string, write func(io.Writer) error) error {
 		}
 		return w.Flush()
 	}
+	defer p.Busy("writing " + filepath.Base(path))()
 	if err := durable.ReplaceShared(path, write); err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}

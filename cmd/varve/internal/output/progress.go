@@ -3,8 +3,12 @@ package output
 import (
 	"fmt"
 	"io"
+	"os"
 	"strings"
+	"sync"
 	"time"
+
+	"github.com/varve-net/varve/internal/progress"
 )
 
 const (
@@ -36,13 +40,60 @@ func (b *Bar) Set(done, total int) {
 		return
 	}
 	b.last = b.now()
-	full := barCells * done / total
-	fmt.Fprintf(b.w, "\r%s%s %d/%d %s", strings.Repeat("█", full), strings.Repeat("░", barCells-full), done, total, b.What)
+	fmt.Fprint(b.w, "\r", barText(done, total, b.What))
+}
+
+func barText(done, total int, what string) string {
+	full := barCells * min(done, total) / total
+	return fmt.Sprintf("%s%s %d/%d %s", strings.Repeat("█", full), strings.Repeat("░", barCells-full), done, total, what)
 }
 
 // Clear removes the bar, so that the next output begins on an empty line.
 func (b *Bar) Clear() {
 	if b.w != nil && !b.last.IsZero() {
 		fmt.Fprint(b.w, "\r\x1b[K")
+	}
+}
+
+// quietTime is how long work may take without a sign of it.
+const quietTime = 2 * time.Second
+
+// Busy shows on a terminal that some work is going on, for how long, and how far it is, until the caller calls done.
+// The caller must print nothing meanwhile. Unlike the other methods, it is safe for concurrent use.
+func (p *Printer) Busy(what string) (done func()) {
+	if !IsTerminal(p.Stderr) || os.Getenv("TERM") == "dumb" || !p.busy.CompareAndSwap(false, true) {
+		return func() {}
+	}
+	stop := make(chan struct{})
+	var drawing sync.WaitGroup
+	drawing.Go(func() { drawBusy(p.Stderr, what, stop) })
+	return sync.OnceFunc(func() {
+		close(stop)
+		drawing.Wait()
+		p.busy.Store(false)
+	})
+}
+
+func drawBusy(w io.Writer, what string, stop <-chan struct{}) {
+	began := time.Now()
+	progress.Take() // it is of earlier work
+	for wait := quietTime; ; wait = 5 * barPause {
+		select {
+		case <-time.After(wait):
+		case <-stop:
+			if wait != quietTime {
+				fmt.Fprint(w, "\r\x1b[K")
+			}
+			return
+		}
+		text := what
+		switch step := progress.Take(); {
+		case step == nil:
+		case step.Total > 0:
+			text = barText(step.Done, step.Total, step.What)
+		default:
+			text = fmt.Sprintf("%d %s", step.Done, step.What)
+		}
+		fmt.Fprintf(w, "\r\x1b[K%s, %.0f s\r", text, time.Since(began).Seconds())
 	}
 }

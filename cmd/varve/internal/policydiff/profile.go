@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/progress"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -28,6 +29,7 @@ type comparison struct {
 	profiles  []*profile
 	profileOf []*profile // by party
 	err       error      // the first one of classified
+	compared  int        // profiles that are classified
 
 	l7NeedsIsolation bool
 
@@ -161,6 +163,8 @@ func (c *comparison) classified(party int) *profile {
 	p := c.profileOf[party]
 	if !p.classified {
 		p.classified = true
+		c.compared++
+		progress.Report("workloads compared", c.compared, len(c.profiles))
 		if err := c.classify(p); err != nil && c.err == nil {
 			c.err = fmt.Errorf("%s: %w", c.parties[p.members[0]].Name, err)
 		}

@@ -107,6 +107,10 @@ func ShowResults(out *output.Printer, all []*varvev1.Testimony) {
 	for _, t := range all {
 		says := out.Colors.Good.Sprint("is the same")
 		switch t.Verdict {
+		case varvev1.Testimony_SAME:
+			if t.Message != "" {
+				says += "; " + t.Message
+			}
 		case varvev1.Testimony_DIFFERS:
 			says = out.Colors.Bad.Sprint("IS ANOTHER") + ": " + t.Message
 		case varvev1.Testimony_NOT_KEPT:

@@ -146,19 +146,13 @@ func (s *Service) status(view fsm.View, tables *projections.Tables) *varvev1.Sta
 		BootstrapNanoseconds: uint64(info.BootstrapNS),
 		BootstrapRowsWritten: info.BootstrapWritten,
 	}
-	for range view.Identities() {
-		resp.Identities++
-	}
-	for range view.Policies() {
-		resp.Policies++
-	}
+	sizes := view.Sizes()
+	resp.Identities, resp.Policies = uint32(sizes.Identities), uint32(sizes.Policies)
 	for range s.Local.Of(view) {
 		resp.Endpoints++
 	}
 	if recorded.Log(view) {
-		for range view.Endpoints() {
-			resp.Endpoints++
-		}
+		resp.Endpoints += uint32(sizes.Endpoints)
 	} else if tables != nil {
 		resp.AppliedRevision = uint64(tables.Revision)
 		d := tables.Digest()

@@ -94,7 +94,9 @@ is damaged, cut off or of a later format.`,
 		Example: "  varve snapshot inspect today.varve",
 		Args:    cmdline.OneArg("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			done := out.Busy("checking the file")
 			s, err := past.ReadSource(cmd.Context(), args[0])
+			done()
 			if err != nil {
 				return fileError(args[0], err)
 			}
@@ -248,6 +250,8 @@ give --unverified.`,
 // restoreNew makes a new state directory from a file.
 func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string, heads []*witness.Head, unverified bool) error {
 	debug.SetGCPercent(400) // most memory is in use until the end
+	done := out.Busy("restoring")
+	defer done()
 	s, err := past.ReadSource(cmd.Context(), file)
 	if err != nil {
 		return fileError(file, err)
@@ -277,6 +281,7 @@ func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string,
 	err = raftlog.SeedEncoded(cmd.Context(), raftlog.Config{
 		Dir: filepath.Join(dir, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
 	}, s.State, s.Encoded())
+	done()
 	if err != nil {
 		return err
 	}

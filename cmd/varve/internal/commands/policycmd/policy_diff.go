@@ -146,6 +146,8 @@ func diff(ctx context.Context, conn *connection.Connection, names [2]string, o d
 		return nil, exit.Usagef("--enable-policy: %q is not one of default, always, never", o.enforcement)
 	}
 	debug.SetGCPercent(200) // most memory is in use until the end
+	done := conn.Busy("reading and comparing the manifests")
+	defer done()
 	var sources [2]*manifests.Source
 	var errs [2]error
 	var wg sync.WaitGroup
@@ -173,6 +175,7 @@ func diff(ctx context.Context, conn *connection.Connection, names [2]string, o d
 		}
 		return r, err
 	})
+	done()
 	if err != nil {
 		return nil, err
 	}

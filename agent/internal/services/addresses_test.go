@@ -1,0 +1,40 @@
+package services
+
+import (
+	"maps"
+	"testing"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/genhistory"
+)
+
+func TestChangedAddressesGiveAllAddresses(t *testing.T) {
+	t.Parallel()
+	changed := 0
+	for seed := range uint64(8) {
+		h, err := genhistory.EveryKind(seed, 600)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, is := range h.Views[1:] {
+			was := h.Views[i]
+			changes, known := is.ChangesSince(was)
+			if !known || !is.SameRows(was.Position(), fsm.ChangeNode, fsm.ChangeEdge) {
+				continue
+			}
+			got := addresses(was)
+			some, gone := changedAddresses(was, is, changes)
+			maps.Copy(got, some)
+			for _, a := range gone {
+				delete(got, a)
+			}
+			if want := addresses(is); !maps.Equal(got, want) {
+				t.Fatalf("seed %d, revision %d: %v, want %v", seed, is.Revision(), got, want)
+			}
+			changed += len(gone)
+		}
+	}
+	if changed < 10 {
+		t.Errorf("only %d addresses went, so the test proves little", changed)
+	}
+}
