@@ -17,7 +17,7 @@ func HostOf(v fsm.View, n *fsm.Node) (*fsm.Endpoint, *fsm.Identity, bool) {
 	}
 	e := env{hostServesAPI: withAPIServer(n, v.APIServerAddresses()).KubeAPIServer}
 	host, id := e.hostOf(n)
-	for p := range v.Policies() {
+	for p := range v.PoliciesIn("") { // only cluster-wide policies select nodes
 		if selectsAny(p.Policy, id.Labels) {
 			return host, id, true
 		}

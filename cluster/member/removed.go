@@ -3,10 +3,9 @@ package member
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -28,34 +27,20 @@ func (p *Peers) wasRemoved(seen log.Revision) bool {
 	return seen >= now.Revision()
 }
 
-// dropPause is the pause between two searches for removed nodes while nodes change.
-const dropPause = 50 * time.Millisecond
-
 // DropRemoved calls drop for each node that is removed from the cluster, to close its connections, until ctx
 // ends. The node cannot open new ones.
 func DropRemoved(ctx context.Context, l *raftlog.Log, drop func(id string)) {
-	before := map[string]bool{}
-	var seen fsm.View
+	var nodes index.NodeFeed
 	for {
 		changed, view := l.Changed(), l.View()
-		if view.MayDiffer(seen, fsm.ChangeNode) {
-			now := map[string]bool{}
-			for n := range view.Nodes() {
-				if !n.Left {
-					now[n.ServerID] = true
-				}
-			}
-			for id := range before {
-				if !now[id] {
-					drop(id)
-				}
-			}
-			before = now
-			if !timing.Sleep(ctx, dropPause) {
+		nodes.Follow(view, func(was, _ *fsm.Node) {
+			if was == nil || was.Cluster() != "" {
 				return
 			}
-		}
-		seen = view
+			if _, stays := view.NodeByServer(was.ServerID); !stays {
+				drop(was.ServerID)
+			}
+		})
 		select {
 		case <-changed:
 		case <-ctx.Done():

@@ -12,6 +12,7 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
+	"time"
 
 	"connectrpc.com/connect"
 
@@ -76,10 +77,13 @@ func oldestTrusted(now fsm.Rotation) []byte {
 	return now.New
 }
 
+// rotationPause is the pause between two looks at the log.
+const rotationPause = 50 * time.Millisecond
+
 // Run calls Sync after each step of a rotation, and then afterSync, until ctx ends.
 func (r *Rotator) Run(ctx context.Context, changed func() <-chan struct{}, afterSync func()) {
 	var done fsm.Rotation
-	for timing.Sleep(ctx, dropPause) {
+	for timing.Sleep(ctx, rotationPause) {
 		next := changed()
 		if now := r.Admitter.Log.View().Rotation(); now.Began != done.Began || now.Retired != done.Retired {
 			if r.Sync(nil) != nil { // Check reports it

@@ -44,6 +44,9 @@ func allowance(caller string) int {
 		"member.(*Coordinator).States":  750 * seconds,
 		"gather.Ask":                    4 * 750,
 		"config.(*Config).RunningNeeds": 4 * 750,
+		// Twice a node comes and goes. The routes follow that, and the choice of voters also follows its labels.
+		"overlay.overlayOf":                     4 * 760,
+		"member.(*Coordinator).reconcileVoters": 7 * 760,
 	} {
 		if strings.Contains(caller, name) {
 			return rows
@@ -107,13 +110,17 @@ type reported struct {
 	event *eventpb.Event
 }
 
-// changes returns the everyday events of a cluster: an app and its pod come, and the pod goes.
+// changes returns the everyday events of a cluster: a node, an app and its pod come; the pod and the node go.
 func (size large) changes(round int) []reported {
 	app := int(size) + round
 	pod := size.pod(podsOfApp*int(size)+3*round, app)
 	backends := size.backends(round)
 	backends.Changed = backends.Changed[1:]
+	node := largeNode(int(size) + round)
+	labels := &eventpb.NodeLabelled{Name: node.Name, Labels: map[string]string{"pool": "spot"}}
 	return []reported{
+		{node.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: node}}},
+		{"", &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: labels}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: fmt.Sprint("new-", round)}}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: largePolicy(app)}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: largeService(app)}}},
@@ -123,6 +130,7 @@ func (size large) changes(round int) []reported {
 		{pod.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointDeleted{
 			EndpointDeleted: &eventpb.EndpointDeleted{Ref: pod.Ref, Incarnation: pod.Incarnation},
 		}}},
+		{"", &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: node.Name}}}},
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/mtu"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 // DefaultMTU is assumed while the MTU of the network between the nodes is not known.
@@ -65,6 +66,7 @@ type Overlay struct {
 
 	mu       sync.Mutex
 	seen     fsm.View // the View from which want was computed
+	nodes    index.NodeFeed
 	settings fsm.Settings
 	want     dataplane.Overlay
 	ensured  bool // the kernel has been set up once
@@ -116,7 +118,8 @@ func (o *Overlay) Follow(ctx context.Context, now part.InForce) {
 		o.cfg.Logger.Error("clients that this node forwards to adopted containers may count as this node; it is tried again", "error", err)
 	}
 	settings := view.Settings()
-	differs := settings != o.settings || view.MayDiffer(o.seen, fsm.ChangeNode)
+	differs := settings != o.settings
+	o.nodes.Follow(view, func(was, is *fsm.Node) { differs = differs || !sameRoutes(was, is) })
 	o.seen, o.settings = view, settings
 	ready := o.err == nil && o.ensured
 	if ready && !differs {
@@ -252,6 +255,14 @@ func routed(cfg Config, n *fsm.Node, r netip.Prefix) bool {
 	return slices.ContainsFunc([]netip.Prefix{cfg.IPv4NativeRouting, cfg.IPv6NativeRouting}, func(known netip.Prefix) bool {
 		return known.Bits() <= r.Bits() && known.Contains(r.Addr())
 	})
+}
+
+// sameRoutes reports whether overlayOf gives the same for two versions of a node. One may be nil.
+func sameRoutes(a, b *fsm.Node) bool {
+	if a == nil || b == nil || a.Native != b.Native {
+		return false
+	}
+	return slices.Equal(a.TunnelAddresses, b.TunnelAddresses) && slices.Equal(a.EndpointCIDRs, b.EndpointCIDRs)
 }
 
 // overlayOf returns how the tunnel of this node has to be set up.

@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/echo"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 const (
@@ -73,6 +74,8 @@ type Prober struct {
 	nodes map[string]*probedNode
 	// queue has nodes that were due when takeDue last looked at all, sorted by how long they have waited.
 	queue []string
+	// changes are those that nodes lacks yet.
+	changes index.NodeFeed
 	// mayBeBlocked is false only if the tunnel to no node is blocked.
 	mayBeBlocked bool
 }

@@ -1,6 +1,7 @@
 package reach
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -21,21 +22,19 @@ type sweep struct {
 	next     fsm.EndpointRef
 	began    time.Time
 	revision log.Revision // at its beginning
-	nodes    fsm.Position // of r.nodes
 }
 
 // follow chooses the addresses to probe. The caller calls it each second.
 func (r *Prober) follow(view fsm.View, now time.Time) {
 	s := &r.sweep
 	mayBegin := now.Sub(s.began) >= probeEvery || r.stale.Load()
-	if !view.SameRows(s.nodes, fsm.ChangeNode) && (mayBegin || s.running) {
-		s.nodes = view.Position()
+	if mayBegin || s.running {
 		r.followNodes(view)
 	}
 	hasNews := view.Revision() != s.revision || r.stale.Load()
 	if !s.running && mayBegin && hasNews {
 		r.stale.Store(false)
-		*s = sweep{running: true, began: now, revision: view.Revision(), nodes: s.nodes}
+		*s = sweep{running: true, began: now, revision: view.Revision()}
 	}
 	if s.running {
 		s.next, s.running = r.findEndpoints(view, s.next)
@@ -45,29 +44,61 @@ func (r *Prober) follow(view fsm.View, now time.Time) {
 func (r *Prober) followNodes(view fsm.View) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	have := r.nodes
-	r.nodes, r.queue = map[string]*probedNode{}, nil
-	of := map[string]int{}
-	for n := range view.AllNodes() {
-		cluster := n.Cluster()
-		isPeer := !n.Left && n.Name != r.cfg.Node && len(n.TunnelAddresses) > 0
-		enoughOfCluster := cluster != "" && of[cluster] == probedOfCluster
-		if !isPeer || enoughOfCluster {
-			continue
+	if r.nodes == nil {
+		r.nodes = map[string]*probedNode{}
+	}
+	otherClusters := false
+	r.changes.Follow(view, func(was, is *fsm.Node) {
+		if n := cmp.Or(is, was); n.Cluster() == "" {
+			r.setNode(n.Name, is)
+		} else {
+			otherClusters = true
 		}
-		of[cluster]++
-		x := have[n.Name]
-		if x == nil {
-			x = &probedNode{cluster: cluster}
-		}
-		if to := r.gatewayOf(n); to != x.host.to {
-			x.host, x.way = probeStats{to: to}, probe.Peer{}
-		}
-		x.machines = n.TunnelAddresses
-		if x.host.to.IsValid() {
-			r.nodes[n.Name] = x
+	})
+	if otherClusters {
+		r.chooseOfOtherClusters(view)
+	}
+}
+
+func (r *Prober) chooseOfOtherClusters(view fsm.View) {
+	chosen, of := map[string]*fsm.Node{}, map[string]int{}
+	for name, x := range r.nodes {
+		if x.cluster != "" {
+			chosen[name] = nil
 		}
 	}
+	for n := range view.AllNodes() {
+		cluster := n.Cluster()
+		if cluster != "" && r.isPeer(n) && of[cluster] < probedOfCluster {
+			of[cluster]++
+			chosen[n.Name] = n
+		}
+	}
+	for name, n := range chosen {
+		r.setNode(name, n)
+	}
+}
+
+func (r *Prober) isPeer(n *fsm.Node) bool {
+	return !n.Left && n.Name != r.cfg.Node && len(n.TunnelAddresses) > 0
+}
+
+// setNode begins or continues to probe a node, or ends that. n may be nil.
+func (r *Prober) setNode(name string, n *fsm.Node) {
+	x := r.nodes[name]
+	if n == nil || !r.isPeer(n) || !r.gatewayOf(n).IsValid() {
+		delete(r.nodes, name)
+		r.queue = slices.DeleteFunc(r.queue, func(queued string) bool { return queued == name })
+		return
+	}
+	if x == nil {
+		x, r.queue = &probedNode{cluster: n.Cluster()}, nil // a new node is due first
+		r.nodes[name] = x
+	}
+	if to := r.gatewayOf(n); to != x.host.to {
+		x.host, x.way = probeStats{to: to}, probe.Peer{}
+	}
+	x.machines = n.TunnelAddresses
 }
 
 // findEndpoints reads some endpoints from first on, and gives them to nodes that have none to probe. It returns where to continue.

@@ -185,13 +185,7 @@ func (n Finder) findAddresses(view fsm.View) (own ownAddresses, err error) {
 // addresses of other clusters do not count, because another cluster must not take an address away from this
 // one.
 func ownedByOtherNode(view fsm.View, name string, a netip.Addr) bool {
-	owners := nodesByPrefix.Of(view, fsm.ChangeNode, findNodesByPrefix)
-	for bits := range a.BitLen() + 1 {
-		if slices.ContainsFunc(owners[netip.PrefixFrom(a, bits).Masked()], func(owner string) bool { return owner != name }) {
-			return true
-		}
-	}
-	return false
+	return nodesByPrefix.hasOther(view, name, a)
 }
 
 // inEndpointRange returns whether an address is in a range for the endpoints of any node.

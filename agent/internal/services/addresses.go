@@ -3,6 +3,7 @@ package services
 import (
 	"errors"
 	"net/netip"
+	"slices"
 
 	"github.com/varve-net/varve/fsm"
 )
@@ -25,7 +26,8 @@ func addFrontend(all map[netip.Addr]bool, v fsm.View, f fsm.Frontend) {
 	}
 }
 
-// changedAddresses is addresses for only those that changed services have or had. gone are those that no service has now.
+// changedAddresses is addresses for only those that changed services or nodes have or had. gone are those that no service
+// has now.
 func changedAddresses(was, is fsm.View, changes []fsm.Change) (some map[netip.Addr]bool, gone []netip.Addr) {
 	touched := map[netip.Addr]bool{}
 	for _, c := range changes {
@@ -34,6 +36,9 @@ func changedAddresses(was, is fsm.View, changes []fsm.Change) (some map[netip.Ad
 				for _, f := range v.Frontends(x) {
 					addFrontend(touched, v, f)
 				}
+			}
+			for _, a := range sharedWithServices(v, c) {
+				touched[a] = true
 			}
 		}
 	}
@@ -53,6 +58,19 @@ func changedAddresses(was, is fsm.View, changes []fsm.Change) (some map[netip.Ad
 	return some, gone
 }
 
+// sharedWithServices returns the addresses of a changed node and its gateways that a service has too. Pools leave them out.
+func sharedWithServices(v fsm.View, c fsm.Change) []netip.Addr {
+	if c.Kind != fsm.ChangeNode {
+		return nil
+	}
+	n, ok := v.Node(c.Name())
+	if !ok {
+		return nil
+	}
+	all := slices.Concat(n.Addresses, n.LocalAddresses, n.Gateways)
+	return slices.DeleteFunc(all, func(a netip.Addr) bool { return len(v.ServicesWithAddress(a)) == 0 })
+}
+
 func isPooled(v fsm.View, a netip.Addr) bool {
 	_, pooled := v.PoolOf(a)
 	return pooled
@@ -69,13 +87,13 @@ func (s *Services) followAddresses(all bool) {
 		return
 	}
 	changes, known := v.ChangesSince(s.written)
-	onlyServices := known && v.SameRows(s.written.Position(), fsm.ChangeNode, fsm.ChangeEdge)
+	onlySome := known && v.SameRows(s.written.Position(), fsm.ChangeEdge)
 	var err error
-	if all || !onlyServices {
+	if all || !onlySome {
 		err = s.setAllAddresses(v)
 	} else {
 		err = s.Kernel.ChangeServiceAddresses(changedAddresses(s.written, v, changes))
-		if hasAnnouncements(v) {
+		if hasAnnouncements(v) || !v.SameRows(s.written.Position(), fsm.ChangeNode) {
 			err = errors.Join(err, s.Kernel.SetEntry(entry(v, s.Node)))
 		}
 	}

@@ -19,7 +19,7 @@ func TestChangedAddressesGiveAllAddresses(t *testing.T) {
 		for i, is := range h.Views[1:] {
 			was := h.Views[i]
 			changes, known := is.ChangesSince(was)
-			if !known || !is.SameRows(was.Position(), fsm.ChangeNode, fsm.ChangeEdge) {
+			if !known || !is.SameRows(was.Position(), fsm.ChangeEdge) {
 				continue
 			}
 			got := addresses(was)

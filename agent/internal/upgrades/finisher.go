@@ -15,8 +15,8 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 )
@@ -37,7 +37,8 @@ type Finisher struct {
 	mark        mark
 	markChecked bool // its chain value was compared with the log
 	endsNS      atomic.Int64
-	nodeChanged index.Memo[log.Revision]
+	nodeChanged log.Revision // the last change of a node, as of nodesSeen
+	nodesSeen   fsm.Position
 }
 
 // EndsNS returns the end of the upgrade, if this node is the leader.

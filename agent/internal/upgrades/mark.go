@@ -63,7 +63,7 @@ func (f *Finisher) advanceMark(ctx context.Context, view fsm.View) error {
 	if !f.markFits(ctx, view) {
 		f.mark = mark{Version: f.Version}
 	}
-	changed := max(view.Recovery().Revision, f.nodeChanged.Of(view, fsm.ChangeNode, lastNodeChange))
+	changed := max(view.Recovery().Revision, f.lastNodeChange(view))
 	if changed <= f.mark.Read {
 		return nil
 	}
@@ -137,9 +137,23 @@ func (f *Finisher) readUpgrades(ctx context.Context, finished, last log.Revision
 	})
 }
 
-func lastNodeChange(view fsm.View) (last log.Revision) {
-	for n := range view.Nodes() {
-		last = max(last, n.Revision)
+func (f *Finisher) lastNodeChange(view fsm.View) log.Revision {
+	seen := f.nodesSeen
+	f.nodesSeen = view.Position()
+	if view.SameRows(seen, fsm.ChangeNode) {
+		return f.nodeChanged
 	}
-	return last
+	changes, known := view.ChangesAfter(seen)
+	if !known {
+		f.nodeChanged = 0
+		for n := range view.Nodes() {
+			f.nodeChanged = max(f.nodeChanged, n.Revision)
+		}
+	}
+	for _, c := range changes {
+		if n, ok := view.Node(c.Name()); ok && c.Kind == fsm.ChangeNode && n.Cluster() == "" {
+			f.nodeChanged = max(f.nodeChanged, n.Revision)
+		}
+	}
+	return f.nodeChanged
 }
