@@ -21,13 +21,9 @@ const streamDepth = 16
 // runAppend measures durable appends of clients in a separate process: events of 256 bytes to varve, values of 256
 // bytes to etcd. Both use the same disk and a unix socket, in alternating order.
 func runAppend(ctx context.Context, p *plan, out sink) error {
-	old, err := p.ofRelease(releaseRow)
-	if err != nil {
-		return err
-	}
 	for round, out := range p.eachRound(out) {
 		for _, clients := range appendClients {
-			if err := p.appendRound(ctx, old, out, round, clients); err != nil {
+			if err := p.appendRound(ctx, out, round, clients); err != nil {
 				return err
 			}
 		}
@@ -35,7 +31,7 @@ func runAppend(ctx context.Context, p *plan, out sink) error {
 	return nil
 }
 
-func (p *plan) appendRound(ctx context.Context, old *plan, out sink, round, clients int) error {
+func (p *plan) appendRound(ctx context.Context, out sink, round, clients int) error {
 	dir := filepath.Join(p.dir, fmt.Sprintf("append-%d-%d", round, clients))
 	defer os.RemoveAll(dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -43,10 +39,7 @@ func (p *plan) appendRound(ctx context.Context, old *plan, out sink, round, clie
 	}
 	column := counted(clients, "client")
 	steps := []func() error{
-		func() error { return p.appendVarve(ctx, out, filepath.Join(dir, "v"), column, clients, appendWays) },
-		func() error {
-			return old.appendVarve(ctx, out, filepath.Join(dir, "r"), column, clients, []appendWay{{releaseRow, "varve", "1"}})
-		},
+		func() error { return p.appendVarve(ctx, out, filepath.Join(dir, "v"), column, clients) },
 		func() error { return p.appendEtcd(ctx, out, dir, column, clients) },
 		func() error {
 			return p.load(ctx, out, "varve, in process", column, "-target", "varve-inproc", "-addr", subdir(dir, "vi"), "-clients", strconv.Itoa(clients))
@@ -79,14 +72,14 @@ var appendWays = []appendWay{
 	{fmt.Sprintf("varve, stream, %d in flight", streamDepth), "varve-stream", strconv.Itoa(streamDepth)},
 }
 
-func (p *plan) appendVarve(ctx context.Context, out sink, dir, column string, clients int, ways []appendWay) error {
+func (p *plan) appendVarve(ctx context.Context, out sink, dir, column string, clients int) error {
 	a, err := p.startAgent(ctx, dir, "")
 	if err != nil {
 		return err
 	}
 	defer a.stop()
 	conns := strconv.Itoa((clients + clientsPerConnection - 1) / clientsPerConnection)
-	for _, step := range ways {
+	for _, step := range appendWays {
 		err := p.load(ctx, out, step.subject, column, "-target", step.target, "-addr", a.socket,
 			"-clients", strconv.Itoa(clients), "-conns", conns, "-depth", step.depth)
 		if err != nil {

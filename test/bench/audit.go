@@ -27,8 +27,8 @@ import (
 
 var auditSection = section{
 	name: "audit", run: runAudit,
-	comparisons: []comparison{{"`audit why` at a random revision, cold, ms", cell{whyMetric, "", ownRow}, releaseRow, less}},
 	figures: []figure{
+		{"`audit why` as a command, ms", cell{whyMetric, "", ownRow}},
 		{"the state at a revision, ms", cell{"ms", "", askCold}},
 		{"then 100 revisions later, ms", cell{"ms", "", askNext}},
 		{"`audit why`, without the start of a process, ms", cell{"ms", "", askWhy}},
@@ -59,7 +59,7 @@ const (
 // flowsAsked is how many recorded flows a replay looks through.
 const flowsAsked = 20_000
 
-// runAudit makes a history, and compares `audit why` with the release. Then it starts a process that makes a flow record,
+// runAudit makes a history, and measures `audit why` as a command. Then it starts a process that makes a flow record,
 // and asks every kind of audit question.
 // For each question it opens the archive again, except for those with "100 revisions later".
 func runAudit(ctx context.Context, p *plan, out sink) error {
@@ -70,7 +70,7 @@ func runAudit(ctx context.Context, p *plan, out sink) error {
 	if err != nil {
 		return err
 	}
-	if err := compareWhy(ctx, p, out, h); err != nil {
+	if err := measureWhy(ctx, p, out, h); err != nil {
 		return err
 	}
 	var all Audit

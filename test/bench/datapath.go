@@ -26,13 +26,8 @@ import (
 
 // runDatapath sends packets from one namespace to another over each path. Both ends run on one CPU, because waking up
 // another CPU would take longer than everything else that is measured.
-func runDatapath(ctx context.Context, p *plan, out sink) (err error) {
-	old, err := p.ofRelease(releaseRow)
-	if err != nil {
-		return err
-	}
-	paths := append(p.paths(), &path{name: "release", label: releaseRow, setup: old.varvePath()})
-	if err := p.measurePaths(ctx, "datapath", paths, out); err != nil {
+func runDatapath(ctx context.Context, p *plan, out sink) error {
+	if err := p.measurePaths(ctx, "datapath", p.paths(), out); err != nil {
 		return err
 	}
 	// One packet by BPF_PROG_RUN, with 100,000 endpoints and 100,000 flows in the maps.
@@ -56,7 +51,7 @@ func (p *plan) measurePaths(ctx context.Context, section string, paths []*path, 
 			}
 		}
 		for _, pt := range paths {
-			if pt.agent == 0 || pt.only != "" || pt.label == releaseRow || round != min(1, p.rounds-1) {
+			if pt.agent == 0 || pt.only != "" || round != min(1, p.rounds-1) {
 				continue
 			}
 			if err := p.measureLive(ctx, pt, out); err != nil {

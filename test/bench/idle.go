@@ -15,11 +15,11 @@ import (
 )
 
 var idleSection = section{
-	name: "idle", run: runIdle, reference: lastReleaseRow,
-	comparisons: []comparison{
-		{"An idle node with two pods: memory with BPF maps, MiB", cell{idleMemory, "", "varve"}, lastReleaseRow, less},
-		{"its processes alone, MiB", cell{idleProcesses, "", "varve"}, lastReleaseRow, less},
-		{"processor time, % of a core", cell{idleCPU, "", "varve"}, lastReleaseRow, less},
+	name: "idle", run: runIdle,
+	figures: []figure{
+		{"memory with BPF maps, MiB", cell{idleMemory, "", ownRow}},
+		{"its processes alone, MiB", cell{idleProcesses, "", ownRow}},
+		{"processor time, % of a core", cell{idleCPU, "", ownRow}},
 	},
 }
 
@@ -41,35 +41,24 @@ type idleNode struct {
 	dir   string
 }
 
-// runIdle compares a node that has nothing to do with one of the release. Both run at the same time.
+// runIdle measures a node that has nothing to do.
 func runIdle(ctx context.Context, p *plan, out sink) (err error) {
-	old, err := p.ofRelease(lastReleaseRow)
-	if err != nil {
+	n := &idleNode{path: &path{name: "idle", label: ownRow}}
+	defer func() { err = errors.Join(err, n.close()) }()
+	if err := n.open(ctx, p); err != nil {
 		return err
-	}
-	nodes := []*idleNode{{path: &path{name: "idle", label: "varve"}}, {path: &path{name: "idlerel", label: lastReleaseRow}}}
-	for i, of := range []*plan{p, old} {
-		defer func() { err = errors.Join(err, nodes[i].close()) }()
-		if err := nodes[i].open(ctx, of); err != nil {
-			return fmt.Errorf("%s: %w", nodes[i].label, err)
-		}
 	}
 	for _, out := range p.eachRound(out) {
 		began := time.Now()
-		var before [2]time.Duration
-		for i, n := range nodes {
-			before[i], err = cgroupTime(n.work.Path())
-			if err != nil {
-				return err
-			}
+		before, err := cgroupTime(n.work.Path())
+		if err == nil {
+			err = sleep(ctx, idleLengths*p.length)
 		}
-		if err := sleep(ctx, idleLengths*p.length); err != nil {
+		if err == nil {
+			err = n.report(out, began, before)
+		}
+		if err != nil {
 			return err
-		}
-		for i, n := range nodes {
-			if err := n.report(out, began, before[i]); err != nil {
-				return fmt.Errorf("%s: %w", n.label, err)
-			}
 		}
 	}
 	return nil

@@ -20,21 +20,13 @@ var largeRows = []struct{ unit, what string }{
 	{"pods/s", "such events a second that it puts in force, of 10,000 offered"},
 }
 
-// runLarge measures a worker in clusters of several sizes, and in the largest also with the last release.
+// runLarge measures a worker in clusters of several sizes.
 func runLarge(ctx context.Context, p *plan, out sink) error {
-	old, err := p.ofRelease(lastReleaseRow)
-	if err != nil {
-		return err
-	}
 	most := p.size(5000, 100)
-	for _, c := range []struct {
-		of     *plan
-		nodes  int
-		suffix string
-	}{{p, most / 50, ""}, {p, most / 5, ""}, {p, most, ""}, {old, most, ", " + lastReleaseRow}} {
+	for _, nodes := range []int{most / 50, most / 5, most} {
 		own := sink{results: new(Results)}
-		flags := []string{fmt.Sprint("-large.nodes=", c.nodes), fmt.Sprintf("-large.idle=%ds", p.size(60, 1))}
-		if err := (goBenchmark{"./test/cluster", "LargeCluster$", 1, flags}).measure(ctx, c.of, 1, own); err != nil {
+		flags := []string{fmt.Sprint("-large.nodes=", nodes), fmt.Sprintf("-large.idle=%ds", p.size(60, 1))}
+		if err := (goBenchmark{"./test/cluster", "LargeCluster$", 1, flags}).measure(ctx, p, 1, own); err != nil {
 			return err
 		}
 		for _, row := range largeRows {
@@ -42,7 +34,7 @@ func runLarge(ctx context.Context, p *plan, out sink) error {
 			if series == nil {
 				return fmt.Errorf("the benchmark has no figure %s", row.unit)
 			}
-			out.add(largeMetric, counted(c.nodes, "node")+c.suffix, row.what, series.Values[0])
+			out.add(largeMetric, counted(nodes, "node"), row.what, series.Values[0])
 		}
 	}
 	return nil

@@ -20,11 +20,8 @@ import (
 const oneMoreCPU, oneMoreTime = "processor time, ms", "until it is in force, ms"
 
 var oneMoreSection = section{
-	name: "one-more", run: runOneMore, reference: releaseRow,
-	comparisons: []comparison{
-		{"One more policy among 10,000 for a pod, ms", cell{oneMoreTime, "", "varve"}, releaseRow, less},
-		{"its processor time, ms", cell{oneMoreCPU, "", "varve"}, releaseRow, less},
-	},
+	name: "one-more", run: runOneMore,
+	figures: []figure{{oneMoreTime, cell{oneMoreTime, "", ownRow}}, {oneMoreCPU, cell{oneMoreCPU, "", ownRow}}},
 }
 
 // crowded is an agent with two pods, which all its policies select.
@@ -37,27 +34,15 @@ type crowded struct {
 
 // runOneMore adds policies one at a time to a pod that has thousands, through the API of a running agent.
 func runOneMore(ctx context.Context, p *plan, out sink) (err error) {
-	old, err := p.ofRelease(releaseRow)
-	if err != nil {
+	n, many := &crowded{path: &path{name: "more", label: ownRow}}, p.size(10_000, 100)
+	dir := filepath.Join(p.dir, n.path.name)
+	defer func() { err = errors.Join(err, n.close(dir)) }()
+	if err := n.start(ctx, p, dir, many); err != nil {
 		return err
 	}
-	many := p.size(10_000, 100)
-	var nodes []*crowded
-	for i, with := range []*plan{p, old} {
-		n := &crowded{path: &path{name: fmt.Sprint("more", i), label: []string{"varve", releaseRow}[i]}}
-		dir := filepath.Join(p.dir, n.path.name)
-		defer func() { err = errors.Join(err, n.close(dir)) }()
-		if err := n.start(ctx, with, dir, many); err != nil {
-			return fmt.Errorf("%s: %w", n.path.label, err)
-		}
-		nodes = append(nodes, n)
-	}
-	for round, out := range p.eachRound(out) {
-		for i := range nodes {
-			n := nodes[(i+round)%len(nodes)]
-			if err := n.measure(ctx, fmt.Sprint(many, " policies"), out); err != nil {
-				return fmt.Errorf("%s: %w", n.path.label, err)
-			}
+	for _, out := range p.eachRound(out) {
+		if err := n.measure(ctx, fmt.Sprint(many, " policies"), out); err != nil {
+			return err
 		}
 	}
 	return nil

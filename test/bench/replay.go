@@ -25,8 +25,8 @@ var replaySection = section{
 	name: "replay", run: runReplay, reference: "verify",
 	comparisons: []comparison{
 		{"Replay to a state, events/s", cell{"events/s", "", "replay to state"}, "verify", more},
-		{"`log verify`, events/s", cell{verifyMetric, "", ownRow}, releaseRow, more},
 	},
+	figures: []figure{{"`log verify`, events/s", cell{verifyMetric, "", ownRow}}},
 }
 
 const verifyMetric = "`log verify` as a command, events/s"
@@ -39,15 +39,11 @@ type Replay struct {
 }
 
 // runReplay writes a history of generated events, as an agent does. One process verifies its records (CRC, revisions,
-// hash chain), and replays them: it reads and decodes the files, and computes the state and its digest. Then both
-// binaries run `log verify` on the same files.
+// hash chain), and replays them: it reads and decodes the files, and computes the state and its digest. Then
+// `log verify` runs on the same files.
 func runReplay(ctx context.Context, p *plan, out sink) error {
 	dir, events := filepath.Join(p.dir, "replay"), p.replay/2
 	defer os.RemoveAll(dir)
-	binaries, err := p.bothBinaries()
-	if err != nil {
-		return err
-	}
 	newest, err := makeStateDir(ctx, dir, genhistory.Whole(events), nil)
 	if err != nil {
 		return err
@@ -64,17 +60,15 @@ func runReplay(ctx context.Context, p *plan, out sink) error {
 		}
 		out.add("events/s", column, "verify", float64(events)/r.VerifySeconds)
 		out.add("events/s", column, "replay to state", float64(events)/r.ReplaySeconds)
-		for _, b := range binaries {
-			v := new(varvev1.VerifyResponse)
-			took, err := b.answer(ctx, historyOf(dir), v, "log", "verify")
-			if err != nil {
-				return err
-			}
-			if v.Problem != "" || !bytes.Equal(v.ReplayDigest, digest[:]) || v.ReplayedFrom != 0 || v.Checkpoints != uint64(len(checkpoints)) {
-				return fmt.Errorf("%s: log verify gives %v, want the digest %s and %d checkpoints", b.row, v, digest, len(checkpoints))
-			}
-			out.add(verifyMetric, column, b.row, float64(events)/took.wall.Seconds())
+		v := new(varvev1.VerifyResponse)
+		took, err := p.answer(ctx, historyOf(dir), v, "log", "verify")
+		if err != nil {
+			return err
 		}
+		if v.Problem != "" || !bytes.Equal(v.ReplayDigest, digest[:]) || v.ReplayedFrom != 0 || v.Checkpoints != uint64(len(checkpoints)) {
+			return fmt.Errorf("log verify gives %v, want the digest %s and %d checkpoints", v, digest, len(checkpoints))
+		}
+		out.add(verifyMetric, column, ownRow, float64(events)/took.wall.Seconds())
 	}
 	return nil
 }

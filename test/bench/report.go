@@ -50,7 +50,8 @@ func writeReport(docs string, r *Results) error {
 	if len(ran) == len(sections) {
 		parts["machine"] = machineText(r)
 	} else {
-		ownRun = fmt.Sprintf("Measured in a run of its own, which began %s, with varve %s and %s.\n\n", r.Started, r.Machine.Versions["varve"], counted(r.Rounds, "round"))
+		ownRun = fmt.Sprintf("Measured in a run of its own, which began %s, with varve %s and %s, on %s.\n\n",
+			r.Started, r.Machine.Versions["varve"], counted(r.Rounds, "round"), r.Machine.CPU)
 	}
 	for _, s := range sections {
 		rows := ratiosOnPage(text, s)

@@ -66,8 +66,8 @@ func TestAPartOfARunReplacesOnlyItsFigures(t *testing.T) {
 	if err != nil || strings.Count(page, "which began a Monday") != 1 {
 		t.Errorf("the page does not name the run once: %v", err)
 	}
-	if got := strings.Count(page, "| 2.00 to 2.00 |"); got != 4 || strings.Count(page, "\n") > strings.Count(string(before), "\n")+2 {
-		t.Errorf("%d ratios are new, want the 4 of that section in their places:\n%s", got, page)
+	if got := strings.Count(page, "| 2.00 to 2.00 |"); got != 2 || strings.Count(page, "\n") > strings.Count(string(before), "\n")+2 {
+		t.Errorf("%d ratios are new, want the 2 of that section in their places:\n%s", got, page)
 	}
 }
 

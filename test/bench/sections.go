@@ -17,9 +17,6 @@ var sections = []section{
 			{"stream, Gbit/s", cell{streamRate, "", "varve"}, "redirect_peer alone", more},
 			{"TCP_RR/s", cell{rrRate, "", "varve"}, likeIptables, more},
 			{"TCP_CRR/s", cell{crrRate, "", "varve"}, likeIptables, more},
-			{"TCP_RR/s", cell{rrRate, "", "varve"}, releaseRow, more},
-			{"TCP_CRR/s", cell{crrRate, "", "varve"}, releaseRow, more},
-			{"stream, Gbit/s", cell{streamRate, "", "varve"}, releaseRow, more},
 		},
 		figures: []figure{
 			{"stream with BIG TCP, Gbit/s", cell{streamRate, "", "varve, BIG TCP"}},
@@ -109,8 +106,6 @@ var sections = []section{
 		comparisons: []comparison{
 			{"Durable appends/s: 1 client", cell{"events/s", "1 client", "varve"}, "etcd", more},
 			{"256 clients", cell{"events/s", "", "varve"}, "etcd", more},
-			{"1 client", cell{"events/s", "1 client", "varve"}, releaseRow, more},
-			{"256 clients", cell{"events/s", "", "varve"}, releaseRow, more},
 		},
 		plots: []table{{"events/s", "Durable appends per second", "bench-append.svg"}},
 	},

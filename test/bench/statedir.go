@@ -38,15 +38,6 @@ func makeStateDir(ctx context.Context, dir string, m genhistory.Mix, visits map[
 	return newest, err
 }
 
-// varveBinary is a varve that answers from a state directory.
-type varveBinary struct{ row, path string }
-
-// bothBinaries returns this varve, and then the release.
-func (p *plan) bothBinaries() ([2]varveBinary, error) {
-	old, err := p.ofRelease(releaseRow)
-	return [2]varveBinary{{ownRow, p.varve}, {releaseRow, old.varve}}, err
-}
-
 const ownRow = "varve"
 
 // cost is what a process has taken, from its start to its end.
@@ -78,8 +69,8 @@ func runWatched(cmd *exec.Cmd) (peakBytes int64, err error) {
 
 // answer runs a command in a new process, and decodes what it prints. The exit code 1 may come with an answer, such as
 // "denied".
-func (b varveBinary) answer(ctx context.Context, dir string, into proto.Message, args ...string) (cost, error) {
-	cmd := exec.CommandContext(ctx, b.path, append(args, "--log", dir, "-o", "json")...)
+func (p *plan) answer(ctx context.Context, dir string, into proto.Message, args ...string) (cost, error) {
+	cmd := exec.CommandContext(ctx, p.varve, append(args, "--log", dir, "-o", "json")...)
 	var stdout, stderr bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	began := time.Now()
@@ -89,15 +80,7 @@ func (b varveBinary) answer(ctx context.Context, dir string, into proto.Message,
 		err = protojson.Unmarshal(stdout.Bytes(), into)
 	}
 	if err != nil {
-		return cost{}, fmt.Errorf("%s %v: %w: %s", b.row, args, err, stderr.String())
+		return cost{}, fmt.Errorf("%v: %w: %s", args, err, stderr.String())
 	}
 	return cost{took, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), peakBytes}, nil
-}
-
-// sameAnswers returns an error unless both binaries have given the same answer.
-func sameAnswers(answers [2]proto.Message) error {
-	if !proto.Equal(answers[0], answers[1]) {
-		return fmt.Errorf("the answers differ:\n%s: %.3000v\n%s: %.3000v", ownRow, fmt.Sprint(answers[0]), releaseRow, fmt.Sprint(answers[1]))
-	}
-	return nil
 }

@@ -11,29 +11,21 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )
 
 var weekSection = section{
 	name: "week", run: runWeek,
-	comparisons: []comparison{{"`audit replay` of two busy hours, processor time, s", cell{hoursMetric, "", ownRow}, weekReleaseRow, less}},
-	tables:      []table{{metric: weekMetric}},
+	tables: []table{{metric: weekMetric}},
 }
 
 const (
-	hoursMetric = "two hours, processor time, s"
-	weekMetric  = "a week of flows"
-	// weekRelease is the last release without summaries.
-	weekRelease    = "560ccace"
-	weekReleaseRow = "varve " + weekRelease
+	weekMetric = "a week of flows"
 	// weekPolicy selects every pod. It cuts the nightly job, and the calls of one workload.
 	weekPolicy = `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: lockdown}, spec: {endpointSelector: {},
 ingressDeny: [{fromEndpoints: [{matchLabels: {app: app10}}]}, {fromEntities: [all], toPorts: [{ports: [{port: "5432"}]}]}]}}`
@@ -47,15 +39,11 @@ type week struct {
 	summaryBytes       int64
 }
 
-// runWeek replays the week of a busy node, and of one with ten times the connections. The release replays the last two hours.
+// runWeek replays the week of a busy node, and of one with ten times the connections.
 func runWeek(ctx context.Context, p *plan, out sink) error {
 	dir := filepath.Join(p.dir, "week")
 	defer func() { _ = os.RemoveAll(dir) }()
-	release, err := testbin.BuildRelease(weekRelease)
-	if err != nil {
-		return err
-	}
-	own, rates := varveBinary{ownRow, p.varve}, []int{2000, 20_000}
+	rates := []int{2000, 20_000}
 	var weeks []*week
 	for _, rate := range rates {
 		w := &week{dir: filepath.Join(dir, fmt.Sprint(rate)), recent: time.Now().Truncate(time.Hour).Add(-2 * time.Hour)}
@@ -67,20 +55,8 @@ func runWeek(ctx context.Context, p *plan, out sink) error {
 		weeks = append(weeks, w)
 	}
 	for _, out := range p.eachRound(out) {
-		var answers [2]proto.Message
-		for i, b := range []varveBinary{own, {weekReleaseRow, release}} {
-			r, took, err := weeks[0].replay(ctx, b, weeks[0].recent)
-			if err != nil {
-				return err
-			}
-			answers[i] = connectionsOf(r)
-			out.add(hoursMetric, "2000 a second", b.row, took.processor.Seconds())
-		}
-		if err := sameAnswers(answers); err != nil {
-			return err
-		}
 		for i, w := range weeks {
-			if err := w.measure(ctx, own, fmt.Sprint(rates[i], " a second"), out); err != nil {
+			if err := w.measure(ctx, p, fmt.Sprint(rates[i], " a second"), out); err != nil {
 				return err
 			}
 		}
@@ -88,12 +64,12 @@ func runWeek(ctx context.Context, p *plan, out sink) error {
 	return nil
 }
 
-func (w *week) measure(ctx context.Context, own varveBinary, column string, out sink) error {
-	_, idle, err := w.replay(ctx, own, w.end.Add(-weekStep))
+func (w *week) measure(ctx context.Context, p *plan, column string, out sink) error {
+	_, idle, err := w.replay(ctx, p, w.end.Add(-weekStep))
 	if err != nil {
 		return err
 	}
-	r, took, err := w.replay(ctx, own, w.began)
+	r, took, err := w.replay(ctx, p, w.began)
 	if err != nil {
 		return err
 	}
@@ -116,19 +92,11 @@ func (w *week) measure(ctx context.Context, own varveBinary, column string, out 
 	return store.Close()
 }
 
-func (w *week) replay(ctx context.Context, b varveBinary, since time.Time) (*varvev1.AuditReplayResponse, cost, error) {
+func (w *week) replay(ctx context.Context, p *plan, since time.Time) (*varvev1.AuditReplayResponse, cost, error) {
 	r := new(varvev1.AuditReplayResponse)
-	took, err := b.answer(ctx, w.dir, r, "audit", "replay", filepath.Join(w.dir, "lockdown.yaml"), "--this-node",
+	took, err := p.answer(ctx, w.dir, r, "audit", "replay", filepath.Join(w.dir, "lockdown.yaml"), "--this-node",
 		"--since", since.Format(time.RFC3339), "--until", w.end.Format(time.RFC3339))
 	return r, took, err
-}
-
-// connectionsOf keeps of an answer what summaries and details have in common.
-func connectionsOf(r *varvev1.AuditReplayResponse) *varvev1.AuditReplayResponse {
-	for _, g := range r.Groups {
-		g.Flows, g.Samples = 0, nil
-	}
-	return &varvev1.AuditReplayResponse{Events: r.Events, Groups: groupsOfThePast(r.Groups), UndecidedGroups: r.UndecidedGroups}
 }
 
 // open opens the record with room for all details that the model writes.

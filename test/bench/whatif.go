@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,11 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"time"
-
-	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
@@ -29,7 +24,7 @@ import (
 
 var whatIfSection = section{
 	name: "whatif", run: runWhatIf,
-	comparisons: []comparison{{"`audit replay` of a node's flows, processor time, s", cell{whatIfMetric, "", ownRow}, releaseRow, less}},
+	figures: []figure{{"`audit replay`, processor time, s", cell{whatIfMetric, "", ownRow}}},
 }
 
 const (
@@ -44,17 +39,12 @@ spec: {endpointSelector: {}, enableDefaultDeny: {ingress: false},
  ingressDeny: [{fromEntities: [world]}, {fromEndpoints: [{matchLabels: {app: app-1}}]}]}}`
 )
 
-// runWhatIf replays a node's flow record with both binaries, which must find the same. The release takes most of a
-// minute for a million flows, so only the plan "long" has that many.
+// runWhatIf replays a node's flow record. Only the plan "long" has a million flows.
 func runWhatIf(ctx context.Context, p *plan, out sink) error {
 	dir, count := filepath.Join(p.dir, "whatif"), p.replay
 	defer func() { _ = os.RemoveAll(dir) }()
 	if p.rounds <= headlineRounds {
 		count = max(count/4, 10_000) // among fewer flows, none may differ
-	}
-	binaries, err := p.bothBinaries()
-	if err != nil {
-		return err
 	}
 	m, manifest := genhistory.Whole(whatIfSetUp+count/flowsPerEvent), filepath.Join(dir, "lockdown.yaml")
 	if _, err := makeStateDir(ctx, dir, m, nil); err != nil {
@@ -64,36 +54,17 @@ func runWhatIf(ctx context.Context, p *plan, out sink) error {
 		return err
 	}
 	for _, out := range p.eachRound(out) {
-		var answers [2]proto.Message
-		for i, b := range binaries {
-			r := new(varvev1.AuditReplayResponse)
-			took, err := b.answer(ctx, dir, r, "audit", "replay", manifest, "--this-node")
-			if err != nil {
-				return err
-			}
-			if r.Events != uint64(count) || r.Unexplained+r.TooOld > 0 || r.DifferingFlows == 0 {
-				return fmt.Errorf("%s: of %d flows %d were read, %d not compared, and %d differ",
-					b.row, count, r.Events, r.Unexplained+r.TooOld, r.DifferingFlows)
-			}
-			answers[i] = &varvev1.AuditReplayResponse{Flows: r.Flows, Groups: groupsOfThePast(r.Groups)}
-			out.add(whatIfMetric, counted(count, "flow"), b.row, took.processor.Seconds())
-		}
-		if err := sameAnswers(answers); err != nil {
+		r := new(varvev1.AuditReplayResponse)
+		took, err := p.answer(ctx, dir, r, "audit", "replay", manifest, "--this-node")
+		if err != nil {
 			return err
 		}
+		if r.Events != uint64(count) || r.Unexplained+r.TooOld > 0 || r.DifferingFlows == 0 {
+			return fmt.Errorf("of %d flows %d were read, %d not compared, and %d differ", count, r.Events, r.Unexplained+r.TooOld, r.DifferingFlows)
+		}
+		out.add(whatIfMetric, counted(count, "flow"), ownRow, took.processor.Seconds())
 	}
 	return nil
-}
-
-// groupsOfThePast leaves out what the flows would meet in the newest state, which the release does not look at. It
-// sorts the rest.
-func groupsOfThePast(all []*varvev1.AuditReplayGroup) []*varvev1.AuditReplayGroup {
-	all = slices.DeleteFunc(all, func(g *varvev1.AuditReplayGroup) bool { return strings.HasPrefix(g.Because, "if applied now") })
-	slices.SortFunc(all, func(a, b *varvev1.AuditReplayGroup) int {
-		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To),
-			cmp.Compare(a.Port, b.Port), cmp.Compare(a.Because, b.Because), cmp.Compare(a.Was, b.Was))
-	})
-	return all
 }
 
 // recordTraffic writes the flow record of the first node, while the cluster changes. Its endpoints are clients and

@@ -7,9 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
-
-	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
@@ -55,58 +52,27 @@ func makeWhyHistory(ctx context.Context, p *plan, dir string, events int) (*whyH
 	return h, err
 }
 
-// round asks the questions of a round. The binaries take turns, and must give the same answers. It returns the median
-// time of each, in milliseconds.
-func (h *whyHistory) round(ctx context.Context, p *plan, round int, binaries [2]varveBinary) (medians [2]float64, err error) {
-	var ms [2][]float64
+// round asks the questions of a round. It returns their median time, in milliseconds.
+func (h *whyHistory) round(ctx context.Context, p *plan, round int) (float64, error) {
+	var ms []float64
 	count := p.size(whyQuestions, 1)
 	for _, q := range h.questions[round*count:][:count] {
-		var answers [2]proto.Message
-		for i, b := range binaries {
-			r := new(varvev1.WhyResponse)
-			took, err := b.answer(ctx, h.dir, r, "audit", "why", "--from", q.from, "--to", q.to, "--port", "80", "--at", fmt.Sprint(q.at))
-			if err != nil {
-				return medians, err
-			}
-			hasIdentities := r.GetFrom().GetIdentity() != 0 && r.GetTo().GetIdentity() != 0
-			if !hasIdentities || len(r.Events) == 0 || r.Flip == nil {
-				return medians, fmt.Errorf("%s has no whole answer to %v: %v", b.row, q, r)
-			}
-			ms[i], answers[i] = append(ms[i], took.wall.Seconds()*1e3), sharedWithRelease(r)
+		r := new(varvev1.WhyResponse)
+		took, err := p.answer(ctx, h.dir, r, "audit", "why", "--from", q.from, "--to", q.to, "--port", "80", "--at", fmt.Sprint(q.at))
+		if err != nil {
+			return 0, err
 		}
-		if err := sameAnswers(answers); err != nil {
-			return medians, fmt.Errorf("%v: %w", q, err)
+		hasIdentities := r.GetFrom().GetIdentity() != 0 && r.GetTo().GetIdentity() != 0
+		if !hasIdentities || len(r.Events) == 0 || r.Flip == nil {
+			return 0, fmt.Errorf("no whole answer to %v: %v", q, r)
 		}
+		ms = append(ms, took.wall.Seconds()*1e3)
 	}
-	return [2]float64{median(ms[0]), median(ms[1])}, nil
+	return median(ms), nil
 }
 
-// sharedWithRelease returns the part of an answer that the release has too. It does not try what has caused a denial, and
-// has other words for events.
-func sharedWithRelease(r *varvev1.WhyResponse) *varvev1.WhyResponse {
-	out := &varvev1.WhyResponse{
-		Revision:   r.Revision,
-		TimeUnixNs: r.TimeUnixNs,
-		Outcome:    r.Outcome,
-		From:       r.From,
-		To:         r.To,
-		Sides:      r.Sides,
-		HeldFrom:   r.HeldFrom,
-	}
-	for _, e := range r.Events {
-		if slices.ContainsFunc(e.Roles, func(role string) bool { return !strings.HasPrefix(role, "would deny it without") }) {
-			out.Events = append(out.Events, &varvev1.AuditEvent{Revision: e.Revision})
-		}
-	}
-	return out
-}
-
-// compareWhy measures `audit why` with both binaries. The plan "long" also asks a history that is ten times as long.
-func compareWhy(ctx context.Context, p *plan, out sink, h *whyHistory) error {
-	binaries, err := p.bothBinaries()
-	if err != nil {
-		return err
-	}
+// measureWhy measures `audit why`. The plan "long" also asks a history that is ten times as long.
+func measureWhy(ctx context.Context, p *plan, out sink, h *whyHistory) error {
 	histories, metrics, events := []*whyHistory{h}, []string{whyMetric, whyMetric + ", ten times the history"}, []int{p.replay, 10 * p.replay}
 	if p.rounds > headlineRounds {
 		dir := filepath.Join(p.dir, "audit-long")
@@ -119,13 +85,11 @@ func compareWhy(ctx context.Context, p *plan, out sink, h *whyHistory) error {
 	}
 	for round, out := range p.eachRound(out) {
 		for n, h := range histories {
-			medians, err := h.round(ctx, p, round, binaries)
+			ms, err := h.round(ctx, p, round)
 			if err != nil {
 				return err
 			}
-			for i, b := range binaries {
-				out.add(metrics[n], counted(events[n], "event"), b.row, medians[i])
-			}
+			out.add(metrics[n], counted(events[n], "event"), ownRow, ms)
 		}
 	}
 	return nil
