@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// What a record may lack, for [ReplayGroup.Missing]. docs/reference/audit.md explains each.
+// What a record may lack, for [ReplayGroup.Missing]. docs/reference/replay.md explains each.
 const (
 	missingRequests       = "HTTP requests"
 	missingServerName     = "TLS server name"

@@ -18,7 +18,7 @@ const (
 	releasesDir = "hack/apicheck/releases"
 	// exceptionsFile lists what exceptedRelease offered and later releases do not. No other release has exceptions:
 	// each later change must pass this check.
-	exceptionsFile  = "docs/operations/upgrade.md"
+	exceptionsFile  = "docs/reference/compatibility.md"
 	exceptedRelease = "0b9c3835"
 )
 

@@ -1,5 +1,5 @@
 // Package forge changes the files of a node's log, like an attacker with root, and then corrects checksums,
-// hash chain and digests. With it, tests check the claims in docs/reference/audit.md about forged logs.
+// hash chain and digests. With it, tests check the claims in docs/reference/verification.md about forged logs.
 package forge
 
 import (

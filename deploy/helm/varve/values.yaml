@@ -87,7 +87,7 @@ cgroup:
 externalIPs:
   enabled: true # always, with kubeProxyReplacement
 
-# LB-IPAM, L2 announcements and BGP; see docs/operations/kubernetes.md. To switch a kind off is the same as to delete its objects
+# LB-IPAM, L2 announcements and BGP; see docs/load-balancing/kubernetes.md. To switch a kind off is the same as to delete its objects
 
 enableLBIPAM: true # LB-IPAM gives Services of type LoadBalancer their VIPs from CiliumLoadBalancerIPPools, if there are any
 defaultLBServiceIPAM: lbipam # who serves load balancers without a loadBalancerClass: lbipam (the pools), or none (another controller)
@@ -128,7 +128,7 @@ clustermesh: # connections to other clusters; see docs/networking/clustermesh.md
 history: # of the log, on each node
   maxAge: 0s # delete events that are older than this from the history (0: keep them)
   maxBytes: -1 # delete the oldest events when the history is larger than this size, in bytes or such as 10GiB (0: no limit; -1: 10 GiB or a tenth of the disk, whichever is less; a history that an older version began has no limit)
-  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/operations/kubernetes.md
+  recordUsers: false # name the user, not the field manager, who changes a policy, Service or namespace; see docs/log/authors.md
 archive: # a copy of the log that outlives all nodes; see docs/log/archive.md
   url: "" # s3://BUCKET/PREFIX[?addressing=auto|virtual|path], or the path of a folder that all nodes have mounted
   claimName: "" # for a folder: a ReadWriteMany claim to mount at url, instead of the nodes' folder; agents cannot start without it
@@ -151,7 +151,7 @@ hubble: # each agent answers Hubble's clients for the whole cluster, so there is
   metrics:
     enabled: [] # Hubble flow metrics at prometheus.port, such as "drop:labelsContext=source_namespace"; see docs/reference/metrics.md
   dropEvents:
-    enabled: false # give pods whose connections are dropped a Warning event with the cause; see docs/operations/kubernetes.md
+    enabled: false # give pods whose connections are dropped a Warning event with the cause; see docs/operations/kubernetes-status.md
   ui:
     enabled: false # each node serves the web UI on its own IP, to those who have a URL from `varve ui link`
     port: 12000
@@ -207,7 +207,7 @@ manageExistingContainers: false # apply policy to pods that another CNI has conn
 k8sServiceHost: "" # an address or a DNS name of the API server that works without Services. It is needed if no kube-proxy runs
 k8sServicePort: 443
 access:
-  enabled: false # RBAC decides who sees a namespace with `kubectl varve`; see docs/operations/kubernetes.md
+  enabled: false # RBAC decides who sees a namespace with `kubectl varve`; see docs/operations/kubectl.md
   groups: [] # the groups that may log in, such as system:authenticated
   aggregateToView: true # who has the role view, edit or admin in a namespace sees its connections
 k8s:
@@ -216,9 +216,9 @@ k8sClientRateLimit: # for each API group. Announcements make no requests, so the
   qps: 0 # most requests a second to each API group (0: 50, and no limit for writing the addresses of Services)
   burst: 0 # requests that may come at once, before k8sClientRateLimit.qps applies (0: 100)
 agentNotReadyTaintKey: node.cilium.io/agent-not-ready # key of the taint that the agent removes from its Node when the network works
-disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes.md
+disableEndpointCRD: true # false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes-status.md
 rbac:
-  aggregateToUserRoles: false # let Kubernetes' role view read CiliumNetworkPolicies, and its role admin write them; see docs/operations/kubernetes.md
+  aggregateToUserRoles: false # let Kubernetes' role view read CiliumNetworkPolicies, and its role admin write them; see docs/operations/kubernetes-rbac.md
 operator:
   unmanagedPodWatcher:
     restart: true # lets varve restart pods of the cluster's DNS that another CNI has connected

@@ -114,13 +114,13 @@ func TestManifestsCanBeApplied(t *testing.T) {
 }
 
 func TestTheManualHasEveryKind(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/reference/audit.md")
+	page, err := os.ReadFile("../../../docs/reference/past.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, kind := range Kinds() {
 		if !strings.Contains(string(page), "`"+kind+"`") {
-			t.Errorf("docs/reference/audit.md lacks the kind %s", kind)
+			t.Errorf("docs/reference/past.md lacks the kind %s", kind)
 		}
 	}
 }

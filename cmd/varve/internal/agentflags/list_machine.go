@@ -47,11 +47,11 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 	add(l, &f.recordUsers, "k8s-record-users", false, "with --kubernetes: record the users who change policies, Services and namespaces; "+
 		"needs the admission policy of the Helm value history.recordUsers").
 		helm("history.recordUsers").
-		comment("name the user, not the field manager, who changes a policy, Service or namespace; see docs/operations/kubernetes.md").
+		comment("name the user, not the field manager, who changes a policy, Service or namespace; see docs/log/authors.md").
 		example(true)
 	add(l, &cfg.LoginAddress, "login-address", "", "unix socket, or 127.0.0.1:PORT, "+
 		"at which users of Kubernetes log in with kubectl varve; the Helm value access.enabled sets it (empty: nowhere)")
-	l.value("access.enabled", "false", "RBAC decides who sees a namespace with `kubectl varve`; see docs/operations/kubernetes.md")
+	l.value("access.enabled", "false", "RBAC decides who sees a namespace with `kubectl varve`; see docs/operations/kubectl.md")
 	l.value("access.groups", "[]", "the groups that may log in, such as system:authenticated").
 		schema("items: {type: string, minLength: 1}").needs("access.enabled=true")
 	l.value("access.aggregateToView", "true", "who has the role view, edit or admin in a namespace sees its connections").
@@ -88,10 +88,11 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 		example("nats-user").needs("jetstream.url=...")
 	add(l, &f.noEndpointCRD, "disable-endpoint-crd", true,
 		"with --kubernetes: false keeps a CiliumEndpoint for each pod; needs the RBAC rules of the Helm value disableEndpointCRD=false").
-		helm("disableEndpointCRD").comment("false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes.md").
+		helm("disableEndpointCRD").
+		comment("false: keep a CiliumEndpoint for each pod, for `kubectl get cep`; see docs/operations/kubernetes-status.md").
 		example(false)
 	l.value("rbac.aggregateToUserRoles", "false",
-		"let Kubernetes' role view read CiliumNetworkPolicies, and its role admin write them; see docs/operations/kubernetes.md")
+		"let Kubernetes' role view read CiliumNetworkPolicies, and its role admin write them; see docs/operations/kubernetes-rbac.md")
 	l.value("operator.unmanagedPodWatcher.restart", "true", "lets varve restart pods of the cluster's DNS that another CNI has connected")
 
 	l.heading("Datapath tuning", "")

@@ -167,7 +167,7 @@ func (f *Agent) addNetwork(l *list, cfg *agent.Config) {
 	l.value("externalIPs.enabled", "true", "always, with kubeProxyReplacement").schema(isTrue)
 
 	l.heading("LB-IPAM, L2 announcements and BGP",
-		"see docs/operations/kubernetes.md. To switch a kind off is the same as to delete its objects")
+		"see docs/load-balancing/kubernetes.md. To switch a kind off is the same as to delete its objects")
 	add(l, &f.edge.Pools, "enable-lb-ipam", true,
 		"with --kubernetes: LB-IPAM gives Services of type LoadBalancer their VIPs from CiliumLoadBalancerIPPools, if there are any").
 		helm("enableLBIPAM").example(false)

@@ -78,7 +78,7 @@ func (f *Agent) addRecords(l *list, cfg *agent.Config, df *Proxy, proxy *dns.Con
 	add(l, &f.dropEvents, "hubble-drop-events", false, "with --kubernetes: give pods whose connections are "+
 		"dropped a Warning event with the cause; needs the RBAC rules of the Helm value hubble.dropEvents.enabled").
 		helm("hubble.dropEvents.enabled").
-		comment("give pods whose connections are dropped a Warning event with the cause; see docs/operations/kubernetes.md").
+		comment("give pods whose connections are dropped a Warning event with the cause; see docs/operations/kubernetes-status.md").
 		example(true).needs("hubble.enabled=true")
 	l.value("hubble.ui.enabled", "false", "each node serves the web UI on its own IP, to those who have a URL from `varve ui link`")
 	l.value("hubble.ui.port", "12000", "").schema(isPort).needs("hubble.ui.enabled=true")

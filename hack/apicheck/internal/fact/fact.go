@@ -10,7 +10,7 @@ import (
 
 // Finding is one thing that a release offered, and that is gone or changed.
 type Finding struct {
-	// Name names the thing. An exception in docs/operations/upgrade.md uses the same name.
+	// Name names the thing. An exception in docs/reference/compatibility.md uses the same name.
 	Name string
 	// Problem says what the thing was, and what happened to it.
 	Problem string

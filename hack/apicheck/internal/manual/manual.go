@@ -1,4 +1,4 @@
-// Package manual reads lists of names from the tables of docs/operations/upgrade.md.
+// Package manual reads lists of names from the tables of docs/reference/compatibility.md.
 package manual
 
 import (
