@@ -52,7 +52,7 @@ func (c *membership) leads() bool {
 // isolated reports whether no leader accepts this node, or whether it leads and no node reports to it.
 func (c *membership) isolated() bool {
 	if c.leads() {
-		return len(c.Coordinator.Missing()) >= len(c.Peers.Others())
+		return len(c.Coordinator.Missing()) >= c.Peers.CountOthers()
 	}
 	return c.reporter.Err() != nil
 }

@@ -17,6 +17,16 @@ func (d *Dataplane) SetEntry(e datapath.Entry) error {
 	d.node.Pins.Lock()
 	defer d.node.Pins.Unlock()
 	_, err := bpfmap.Sync("entry_nodes", d.objs.Maps()["entry_nodes"], nodes)
-	_, failed := bpfmap.Sync("ping_addresses", d.objs.Maps()["ping_addresses"], e.Pings)
-	return errors.Join(err, failed)
+	pings := d.objs.Maps()["ping_addresses"]
+	if !e.Partial {
+		_, failed := bpfmap.Sync("ping_addresses", pings, e.Pings)
+		return errors.Join(err, failed)
+	}
+	err = errors.Join(err, bpfmap.Delete("ping_addresses", pings, e.NoPings))
+	for a, row := range e.Pings {
+		if failed := pings.Put(a, row); failed != nil {
+			return errors.Join(err, bpfmap.PutError("ping_addresses", failed))
+		}
+	}
+	return err
 }

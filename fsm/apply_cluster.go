@@ -271,16 +271,7 @@ func (s *State) setRemoteNode(c *change, n Node) {
 }
 
 func (s *State) removeRemoteNode(c *change, n *Node) {
-	var keys []string
-	for e := range all(s.endpoints) {
-		if e.Node == n.Name {
-			keys = append(keys, e.Ref.key())
-		}
-	}
-	for _, key := range keys {
-		e, _ := lookup(s.endpoints, key)
-		s.removeEndpoint(c, key, e)
-	}
+	s.removeEndpointsOf(c, n.Name)
 	s.removeOwner(n.Addresses)
 	s.noteBackendsAt(n.Addresses)
 	if s.ranges != nil {

@@ -74,17 +74,7 @@ func (s *State) nodeLeft(c *change, l *eventpb.NodeLeft) error {
 	if err := s.checkMember(l.Name); err != nil {
 		return err
 	}
-	var keys []string
-	tree(s.endpoints).Scan(func(key string, e *cell[string, Endpoint]) bool {
-		if e.row.Node == l.Name {
-			keys = append(keys, key)
-		}
-		return true
-	})
-	for _, key := range keys {
-		e, _ := lookup(s.endpoints, key)
-		s.removeEndpoint(c, key, e)
-	}
+	s.removeEndpointsOf(c, l.Name)
 	n, _ := lookup(s.nodes, l.Name)
 	before, row := *n, *n
 	s.removeOwner(row.Addresses)
@@ -98,6 +88,20 @@ func (s *State) nodeLeft(c *change, l *eventpb.NodeLeft) error {
 	s.setCondition(c, Condition{Node: l.Name})
 	s.followMachines(c, &before, &row)
 	return nil
+}
+
+// removeEndpointsOf reads all endpoints. An index by node would slow down each event of an endpoint instead (ADR 152).
+func (s *State) removeEndpointsOf(c *change, node string) {
+	var keys []string
+	for e := range all(s.endpoints) {
+		if e.Node == node {
+			keys = append(keys, e.Ref.key())
+		}
+	}
+	for _, key := range keys {
+		e, _ := lookup(s.endpoints, key)
+		s.removeEndpoint(c, key, e)
+	}
 }
 
 func (s *State) nodeLabelled(l *eventpb.NodeLabelled) error {

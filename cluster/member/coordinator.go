@@ -59,10 +59,9 @@ type Coordinator struct {
 	reports     map[string]receivedReport // by server id
 	chosen      map[string]bool           // the nodes that should vote, by server id
 	leaderSince time.Time                 // since when this node is the leader; zero: it is not
-	awaited     map[string]time.Time      // since when the leader has been waiting for a node's first report, by server id
-	awaitedAt   fsm.Position              // of the nodes in awaited
-	cutOff      map[string]time.Time      // when a node last said that it cannot connect to this leader, by server id
-	reconnected map[string]time.Time      // when a voter was last told to connect again, by server id
+	roll        roll
+	cutOff      map[string]time.Time // when a node last said that it cannot connect to this leader, by server id
+	reconnected map[string]time.Time // when a voter was last told to connect again, by server id
 }
 
 // Leads returns whether this node is the leader, and otherwise the id of the leader.
@@ -105,6 +104,7 @@ func (c *Coordinator) record(id string, r Report, member bool, hasOtherEvents fu
 	forgot := member && !r.Voter
 	r.Voter = r.Voter && vote // after this answer it becomes a worker, and must not be promoted meanwhile
 	c.reports[id] = receivedReport{Report: r, at: time.Now(), diverged: apart, forgot: forgot}
+	c.roll.hear(id, time.Now())
 	c.Vocabularies.setReported(id, r.Vocabulary)
 	return vote
 }
@@ -153,8 +153,7 @@ func (c *Coordinator) setLeaderSince(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.leaderSince.IsZero() != now.IsZero() {
-		c.leaderSince, c.reports, c.chosen, c.awaited = now, nil, nil, map[string]time.Time{}
-		c.awaitedAt = fsm.Position{}
+		c.leaderSince, c.reports, c.chosen, c.roll = now, nil, nil, roll{}
 		c.Vocabularies.forget()
 	}
 }
@@ -233,16 +232,24 @@ func (c *Coordinator) removeVoter(ctx context.Context, id string) error {
 func (c *Coordinator) choose(view fsm.View, members map[string]raftlog.Member) map[string]bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var all []candidate
-	if !view.SameRows(c.awaitedAt, fsm.ChangeNode) {
-		c.awaitedAt = view.Position()
-		for n := range recorded.Members(view) {
-			if _, known := c.awaited[n.ServerID]; !known {
-				c.awaited[n.ServerID] = time.Now()
-			}
+	c.roll.follow(view, c.Self, time.Now())
+	var present []*fsm.Node
+	for id := range members {
+		if n, ok := view.NodeByServer(id); ok && !n.Worker {
+			present = append(present, n)
 		}
 	}
-	for _, n := range mayVote.In(view) {
+	all := c.candidates(present, members)
+	if !isSettled(c.Voters, all, c.roll.zones) {
+		all = c.candidates(mayVote.In(view), members)
+	}
+	c.chosen = chooseVoters(c.Voters, all)
+	return c.chosen
+}
+
+// candidates describes those of some nodes that can get a vote. The caller holds c.mu.
+func (c *Coordinator) candidates(nodes []*fsm.Node, members map[string]raftlog.Member) (all []candidate) {
+	for _, n := range nodes {
 		if n.ServerID == "" || recorded.LacksAgent(n) {
 			continue
 		}
@@ -264,8 +271,7 @@ func (c *Coordinator) choose(view fsm.View, members map[string]raftlog.Member) m
 			leaves: drained(n), gone: drained(n) || n.ServerID != c.Self && time.Since(last) > patience,
 		})
 	}
-	c.chosen = chooseVoters(c.Voters, all)
-	return c.chosen
+	return all
 }
 
 // drained returns whether Kubernetes has marked a node as unschedulable, for example to drain it.
@@ -320,7 +326,7 @@ type State struct {
 	Role  string    // "leader", "voter", "learner" or "worker"
 	Heard time.Time // zero: it has not reported to this leader
 
-	awaited time.Time // since when this leader has been waiting for the first report
+	awaited time.Time // since when this leader has been waiting for the next report
 	timers  Timers
 	cutOff  bool // it runs, but cannot connect to the leader
 }
@@ -330,18 +336,19 @@ func (s *State) Silent() bool {
 	return s.Role != RoleLeader && !s.cutOff && time.Since(s.Heard) > s.timers.silentAfter() && time.Since(s.awaited) > s.timers.silentAfter()
 }
 
-// Missing returns the names of nodes that have not reported for standInAfter, if this node is the leader.
+// Missing returns the sorted names of nodes that have not reported for standInAfter, if this node is the leader. Do not
+// change the slice.
 func (c *Coordinator) Missing() (names []string) {
 	if _, leads := c.Leads(); !leads {
 		return nil
 	}
-	for n := range recorded.Members(c.Log.View()) {
-		r, _ := c.report(n.ServerID)
-		if !n.Left && n.ServerID != c.Self && time.Since(r.at) > c.Timers.standInAfter() && time.Since(c.awaitedSince(n.ServerID)) > c.Timers.standInAfter() {
-			names = append(names, n.Name)
-		}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.leaderSince.IsZero() {
+		return nil
 	}
-	return names
+	c.roll.follow(c.Log.View(), c.Self, time.Now())
+	return c.roll.silentSince(time.Now().Add(-c.Timers.standInAfter()))
 }
 
 // Roles of State.
@@ -364,7 +371,7 @@ func (c *Coordinator) States(own Report) ([]State, error) {
 		if n.Left {
 			continue
 		}
-		s := State{Node: n, Role: RoleWorker, awaited: c.awaitedSince(n.ServerID), timers: c.Timers}
+		s := State{Node: n, Role: RoleWorker, awaited: c.awaitedSince(n.Name), timers: c.Timers}
 		if m, ok := members[n.ServerID]; ok && m.Voter {
 			s.Role = RoleVoter
 		} else if ok {
@@ -409,14 +416,11 @@ func (r *Report) failure(check string) (cause string, fails bool) {
 	return "", false
 }
 
-// awaitedSince returns since when this leader has been waiting for a node's first report.
-func (c *Coordinator) awaitedSince(id string) time.Time {
+// awaitedSince returns since when this leader has been waiting for a node's next report.
+func (c *Coordinator) awaitedSince(name string) time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if at, known := c.awaited[id]; known {
-		return at
-	}
-	return time.Now() // the node has just joined
+	return c.roll.since(name, time.Now())
 }
 
 // MayFail returns the number of voters, and how many of them may still fail without stopping the cluster.

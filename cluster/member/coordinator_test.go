@@ -66,7 +66,7 @@ func TestASilentNodeIsPassedOver(t *testing.T) {
 	for _, name := range []string{"leader", "voter", "dead", "young"} {
 		log.Node(name, testevent.Node(name, func(n *eventpb.NodeJoined) { n.ServerId = name }))
 	}
-	c := &Coordinator{Self: "leader", Voters: 3, leaderSince: time.Now().Add(-time.Hour), awaited: map[string]time.Time{}, reports: map[string]receivedReport{
+	c := &Coordinator{Self: "leader", Voters: 3, leaderSince: time.Now().Add(-time.Hour), reports: map[string]receivedReport{
 		"voter": {at: time.Now().Add(-time.Minute)}, "dead": {at: time.Now().Add(-time.Minute)}, "young": {at: time.Now()},
 	}}
 	chosen := c.choose(state.View(), map[string]raftlog.Member{"leader": {Voter: true}, "voter": {Voter: true}})

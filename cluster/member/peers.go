@@ -197,6 +197,18 @@ func (p *Peers) Others() (all []Peer) {
 	return all
 }
 
+// CountOthers returns the length of [Peers.Others], without reading the nodes.
+func (p *Peers) CountOthers() int {
+	view, open := p.state.View()
+	if !open {
+		return 0
+	}
+	if self, ok := view.NodeByServer(p.self); ok && self.PeerAddress != "" {
+		return addressed.Len(view) - 1
+	}
+	return addressed.Len(view)
+}
+
 // HTTP returns a client for calls to other nodes. URLs have the node's id as the host: "https://ID/...".
 func (p *Peers) HTTP() *http.Client { return &p.calls }
 

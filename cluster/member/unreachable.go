@@ -56,17 +56,20 @@ func (c *Coordinator) StepDownIfUnreachable(ctx context.Context, peers *Peers) {
 // askMissing asks nodes that do not report for the cluster's status, the voters first. A node that answers without
 // the leader's part runs, but cannot connect to the leader.
 func (c *Coordinator) askMissing(ctx context.Context, peers *Peers) {
-	view, members := c.Log.View(), c.members()
-	var voters, others []*fsm.Node
-	for _, name := range c.Missing() {
-		if n, ok := view.Node(name); ok && members[n.ServerID].Voter {
-			voters = append(voters, n)
-		} else if ok {
-			others = append(others, n)
+	view, members, names := c.Log.View(), c.members(), c.Missing()
+	var missing []*fsm.Node
+	for id, m := range members {
+		if n, ok := view.NodeByServer(id); ok && m.Voter {
+			if _, is := slices.BinarySearch(names, n.Name); is {
+				missing = append(missing, n)
+			}
 		}
 	}
-	missing := slices.Concat(voters, others)
-	missing = missing[:min(len(missing), askedAtOnce)]
+	for i := 0; i < len(names) && len(missing) < askedAtOnce; i++ {
+		if n, ok := view.Node(names[i]); ok && !members[n.ServerID].Voter {
+			missing = append(missing, n)
+		}
+	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	asked, partial := time.Now(), make([]bool, len(missing))

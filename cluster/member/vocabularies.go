@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
@@ -36,6 +37,9 @@ type Vocabularies struct {
 	byID     map[string]log.Vocabulary   // by their ids
 	older    atomic.Pointer[[]olderNode] // nodes that cannot read all events; nil: not known yet
 	olderAt  fsm.Position                // of the view from which older follows; zero after a report that may change it
+	nodes    index.NodeFeed
+	others   map[string]*fsm.Node // the nodes that have another vocabulary than this one, by name
+	renewed  []string             // the servers whose reports others does not follow yet
 }
 
 // vocabulariesFile has the vocabularies of the versions that have run in a state directory, by version.
@@ -71,6 +75,7 @@ func (rs *Vocabularies) setReported(server, vocabulary string) {
 	defer rs.mu.Unlock()
 	if old, known := rs.reported[server]; !known || old != vocabulary {
 		rs.reported[server], rs.olderAt = vocabulary, fsm.Position{}
+		rs.renewed = append(rs.renewed, server)
 	}
 }
 
@@ -79,6 +84,7 @@ func (rs *Vocabularies) forget() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	clear(rs.reported)
+	rs.nodes, rs.others, rs.renewed = index.NodeFeed{}, nil, nil
 	rs.older.Store(nil)
 	rs.olderAt = fsm.Position{}
 }
@@ -152,7 +158,7 @@ func (rs *Vocabularies) findOlder() *[]olderNode {
 }
 
 func (rs *Vocabularies) findOlderIn(view fsm.View) *[]olderNode {
-	older, own := []olderNode{}, ownVocabularyID()
+	older := []olderNode{}
 	least := sync.OnceValue(func() log.Vocabulary { return leastVocabulary(view) })
 	type origin struct {
 		id, version string
@@ -166,14 +172,10 @@ func (rs *Vocabularies) findOlderIn(view fsm.View) *[]olderNode {
 		return rs.older.Load()
 	}
 	rs.olderAt = view.Position()
-	for n := range recorded.Members(view) {
-		if n.Left || n.ServerID == rs.self || n.ServerID == "" {
-			continue
-		}
+	rs.followOthers(view)
+	for _, name := range slices.Sorted(maps.Keys(rs.others)) {
+		n := rs.others[name]
 		id, reported := rs.reported[n.ServerID]
-		if reported && id == own || !reported && n.Version == rs.version {
-			continue
-		}
 		reads := rs.byID[id]
 		if earlier := rs.earlier[n.Version]; reads == nil && (!reported || id == earlier.ID()) {
 			reads = earlier
@@ -190,6 +192,33 @@ func (rs *Vocabularies) findOlderIn(view fsm.View) *[]olderNode {
 	older = append(older, repeating...)
 	rs.older.Store(&older)
 	return &older
+}
+
+// followOthers updates rs.others. The caller holds rs.mu.
+func (rs *Vocabularies) followOthers(view fsm.View) {
+	if rs.others == nil {
+		rs.others = map[string]*fsm.Node{}
+	}
+	take := func(was, is *fsm.Node) {
+		delete(rs.others, cmp.Or(is, was).Name)
+		if !isMember(is) || is.ServerID == rs.self || is.ServerID == "" {
+			return
+		}
+		isSame := is.Version == rs.version
+		if id, reported := rs.reported[is.ServerID]; reported {
+			isSame = id == ownVocabularyID()
+		}
+		if !isSame {
+			rs.others[is.Name] = is
+		}
+	}
+	rs.nodes.Follow(view, take)
+	for _, server := range rs.renewed {
+		if n, ok := view.NodeByServer(server); ok && !n.Left {
+			take(n, n)
+		}
+	}
+	rs.renewed = nil
 }
 
 // leastVocabulary returns the vocabulary to assume for a node of which nothing is known. It is the first vocabulary,

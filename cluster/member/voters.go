@@ -70,6 +70,25 @@ func chooseVoters(wanted int, all []candidate) map[string]bool {
 	return chosen
 }
 
+// isSettled reports whether chooseVoters keeps some voters, whichever other candidates there are in some zones.
+func isSettled(wanted int, voters []candidate, zones map[string]int) bool {
+	inZone := map[string]int{}
+	for _, v := range voters {
+		if !v.votes || v.gone {
+			return false
+		}
+		inZone[v.zone]++
+	}
+	for _, v := range voters {
+		for zone := range zones {
+			if v.zone != "" && inZone[v.zone]-inZone[zone] >= 2 {
+				return false
+			}
+		}
+	}
+	return len(voters) == max(wanted, 3)
+}
+
 func silentVoter(c candidate) int {
 	if c.votes && !c.heard {
 		return 1

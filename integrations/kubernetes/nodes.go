@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -90,7 +91,7 @@ const goneFor = time.Minute
 // the API server may not have its Node object until the kubelet creates it again.
 func (f *Follower) removeGone(ctx context.Context, nodes *source, epoch uint64) {
 	since := map[string]time.Time{}
-	for timing.Sleep(ctx, goneFor/4) {
+	for timing.Sleep(ctx, timing.Paced(goneFor/4, recorded.Present.Len(f.Log.View()))) {
 		gone := goneNodes(nodes, f.Log.View())
 		maps.DeleteFunc(since, func(name string, _ time.Time) bool { return !slices.Contains(gone, name) })
 		var silent []string

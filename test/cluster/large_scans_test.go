@@ -39,14 +39,14 @@ func allowance(caller string) int {
 		// These read a fixed number of rows in a second, and need longer for a larger table.
 		"reach.(*Prober).findEndpoints":        200 * seconds,
 		"services.(*Services).setAllAddresses": 100 * seconds,
-		// Their subject is each node: its last report, its flows, its pod CIDR. They read only the table of nodes.
-		"member.(*Coordinator).Missing": 10 * 750 * seconds,
-		"member.(*Coordinator).States":  750 * seconds,
-		"gather.Ask":                    4 * 750,
-		"config.(*Config).RunningNeeds": 4 * 750,
-		// Twice a node comes and goes. The routes follow that, and the choice of voters also follows its labels.
-		"overlay.overlayOf":                     4 * 760,
-		"member.(*Coordinator).reconcileVoters": 7 * 760,
+		// So do these, but at this size they come once or twice. One more for each event about a node would be too many.
+		"config.(*Config).RunningNeeds":  3 * 760,
+		"overlay.(*Tunnel).followNodes":  2 * 760,
+		"overlay.(*Tunnel).routeOverlay": 2 * 2 * 760,
+		// Each of the two scrapes asks all nodes for their outages.
+		"outageapi.(*Service).List": 2 * 760,
+		// Twice a node leaves. Each scrape may replay that.
+		"fsm.(*State).removeEndpointsOf": 5 * 751 * podsOfApp,
 	} {
 		if strings.Contains(caller, name) {
 			return rows

@@ -8,8 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
-	"reflect"
-	"slices"
 	"strings"
 	"sync"
 
@@ -23,7 +21,6 @@ import (
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/mtu"
-	"github.com/varve-net/varve/internal/view/index"
 )
 
 // DefaultMTU is assumed while the MTU of the network between the nodes is not known.
@@ -64,23 +61,25 @@ type Overlay struct {
 	native chan struct{}
 	local  *endpoint.Local
 
-	mu       sync.Mutex
-	seen     fsm.View // the View from which want was computed
-	nodes    index.NodeFeed
-	settings fsm.Settings
-	want     dataplane.Overlay
-	ensured  bool // the kernel has been set up once
-	maxMTU   int  // of containers; 0: no interface leads to another machine
-	err      error
+	mu      sync.Mutex
+	seen    fsm.View // the View from which want was computed
+	want    *wanted
+	ensured bool // the kernel has been set up once
+	maxMTU  int  // of containers; 0: no interface leads to another machine
+	err     error
 }
 
 // Open keeps the host from translating packets to the other nodes of a view. That must be done before the host's rules
 // change. Otherwise each restart would end the connections to endpoints of other nodes.
 func Open(c Config, view fsm.View) (*Overlay, error) {
-	if err := c.Kernel.Untranslated("nodes", overlayOf(c, view).Endpoints); err != nil {
+	want := newWanted(c)
+	want.follow(view)
+	if err := c.Kernel.Untranslated("nodes", want.Endpoints); err != nil {
 		return nil, err
 	}
-	return &Overlay{cfg: c, routed: routedmap.New(c.Kernel.Routed()), native: make(chan struct{}), local: endpoint.NewLocal(c.Node)}, nil
+	return &Overlay{
+		cfg: c, want: want, routed: routedmap.New(c.Kernel.Routed()), native: make(chan struct{}), local: endpoint.NewLocal(c.Node),
+	}, nil
 }
 
 // Run attaches the programs to each interface that gets an address. Other nodes may know that address already.
@@ -117,19 +116,11 @@ func (o *Overlay) Follow(ctx context.Context, now part.InForce) {
 	if err := o.routed.Follow(view); err != nil {
 		o.cfg.Logger.Error("clients that this node forwards to adopted containers may count as this node; it is tried again", "error", err)
 	}
-	settings := view.Settings()
-	differs := settings != o.settings
-	o.nodes.Follow(view, func(was, is *fsm.Node) { differs = differs || !sameRoutes(was, is) })
-	o.seen, o.settings = view, settings
-	ready := o.err == nil && o.ensured
-	if ready && !differs {
+	o.seen = view
+	differs := o.want.follow(view)
+	if !differs && o.err == nil && o.ensured {
 		return
 	}
-	want := overlayOf(o.cfg, view)
-	if ready && reflect.DeepEqual(want, o.want) {
-		return
-	}
-	o.want = want
 	if _, err := o.ensure(ctx); err != nil && ctx.Err() == nil {
 		o.cfg.Logger.Error("containers of other nodes cannot be reached; it is tried again", "error", err)
 	}
@@ -152,7 +143,7 @@ func (o *Overlay) ensure(ctx context.Context) (found []dataplane.Drift, err erro
 	if err := o.cfg.Kernel.Untranslated("nodes", o.want.Endpoints); err != nil {
 		o.cfg.Logger.Error("the host may translate addresses of packets between nodes", "error", err)
 	}
-	found, maxMTU, err := o.cfg.Kernel.EnsureOverlay(ctx, o.want)
+	found, maxMTU, err := o.cfg.Kernel.EnsureOverlay(ctx, o.want.Overlay)
 	if err == nil || maxMTU != 0 {
 		o.maxMTU = maxMTU
 	}
@@ -207,7 +198,8 @@ func (o *Overlay) check(context.Context) (string, error) {
 	if o.err != nil {
 		return "", fmt.Errorf("containers of other nodes cannot be reached: %w", o.err)
 	}
-	if len(o.want.Addresses) == 0 && len(o.want.Ranges)+len(o.want.Direct) > 0 {
+	ranges, direct := o.want.Nodes.Count()
+	if len(o.want.Addresses) == 0 && ranges+direct > 0 {
 		return "",
 			errors.New("containers of other nodes cannot be reached: this node's address in `varve cluster status` is on none of its interfaces, " +
 				"or another node has it; give --node-ip, or remove that node")
@@ -215,16 +207,16 @@ func (o *Overlay) check(context.Context) (string, error) {
 	if err := o.routed.Err(); err != nil {
 		return "", fmt.Errorf("clients that this node forwards to adopted containers may count as this node: %w", err)
 	}
-	if n := len(o.want.Ranges); n > 0 && o.cfg.IPVLAN {
+	if ranges > 0 && o.cfg.IPVLAN {
 		return "", fmt.Errorf("%d ranges of other nodes can be reached only through the tunnel, "+
-			"which containers with IPVLAN cannot use: start those nodes with --routing-mode native", n)
+			"which containers with IPVLAN cannot use: start those nodes with --routing-mode native", ranges)
 	}
 	var ways []string
-	if n := len(o.want.Direct); n > 0 {
-		ways = append(ways, fmt.Sprintf("routes to %d other nodes, or VXLAN to those on other network segments", n))
+	if direct > 0 {
+		ways = append(ways, fmt.Sprintf("routes to %d other nodes, or VXLAN to those on other network segments", direct))
 	}
-	if n := len(o.want.Ranges); n > 0 {
-		ways = append(ways, fmt.Sprintf("VXLAN to %d ranges of other nodes", n))
+	if ranges > 0 {
+		ways = append(ways, fmt.Sprintf("VXLAN to %d ranges of other nodes", ranges))
 	}
 	if o.want.Native && !o.cfg.DirectRoutes {
 		ways = append(ways, "the network routes packets to native nodes")
@@ -243,61 +235,4 @@ func (o *Overlay) takesNative() bool {
 	default:
 		return false
 	}
-}
-
-// routed returns whether packets to a range of another node may be sent without the tunnel. Nodes of this
-// cluster announce it in the log. For other clusters it is a setting, since the network between the clusters
-// may not know the routes.
-func routed(cfg Config, n *fsm.Node, r netip.Prefix) bool {
-	if n.Cluster() == "" {
-		return n.Native
-	}
-	return slices.ContainsFunc([]netip.Prefix{cfg.IPv4NativeRouting, cfg.IPv6NativeRouting}, func(known netip.Prefix) bool {
-		return known.Bits() <= r.Bits() && known.Contains(r.Addr())
-	})
-}
-
-// sameRoutes reports whether overlayOf gives the same for two versions of a node. One may be nil.
-func sameRoutes(a, b *fsm.Node) bool {
-	if a == nil || b == nil || a.Native != b.Native {
-		return false
-	}
-	return slices.Equal(a.TunnelAddresses, b.TunnelAddresses) && slices.Equal(a.EndpointCIDRs, b.EndpointCIDRs)
-}
-
-// overlayOf returns how the tunnel of this node has to be set up.
-func overlayOf(cfg Config, view fsm.View) dataplane.Overlay {
-	o := dataplane.Overlay{
-		Port: uint16(cfg.TunnelPort), Gateway4: endpoint.Gateway(cfg.IPv4Range), Gateway6: endpoint.Gateway(cfg.IPv6Range),
-		Native: cfg.Native, Encrypted: cfg.Encrypted,
-	}
-	if cfg.Native {
-		o.Endpoints = []netip.Prefix{view.Settings().IPv4Pool.CIDR, view.Settings().IPv6Pool.CIDR}
-	}
-	for n := range view.AllNodes() {
-		switch {
-		case n.Left:
-		case n.Name == cfg.Node:
-			o.Addresses = n.TunnelAddresses
-		case len(n.TunnelAddresses) > 0:
-			o.AcceptNative = o.AcceptNative || n.Native
-			o.Peers = append(o.Peers, n.TunnelAddresses...)
-			direct := dataplane.DirectNode{Addresses: n.TunnelAddresses}
-			for _, r := range n.EndpointCIDRs {
-				switch {
-				case !cfg.Native || !routed(cfg, n, r):
-					o.Ranges = append(o.Ranges, r)
-				case cfg.DirectRoutes:
-					direct.Ranges = append(direct.Ranges, r)
-				}
-				if cfg.Native && !slices.ContainsFunc(o.Endpoints, r.Overlaps) {
-					o.Endpoints = append(o.Endpoints, r) // from the configuration
-				}
-			}
-			if len(direct.Ranges) > 0 {
-				o.Direct = append(o.Direct, direct)
-			}
-		}
-	}
-	return o
 }

@@ -76,6 +76,8 @@ type Prober struct {
 	queue []string
 	// changes are those that nodes lacks yet.
 	changes index.NodeFeed
+	// chosenOf is the number of probed nodes in each other cluster.
+	chosenOf map[string]int
 	// mayBeBlocked is false only if the tunnel to no node is blocked.
 	mayBeBlocked bool
 }
@@ -187,7 +189,7 @@ func (r *Prober) takeDue(now time.Time) map[string]probedNode {
 	}
 	out := map[string]probedNode{}
 	for ; len(r.queue) > 0 && len(out) < probesAtOnce; r.queue = r.queue[1:] {
-		if x := r.nodes[r.queue[0]]; !now.Before(x.due) {
+		if x := r.nodes[r.queue[0]]; x != nil && !now.Before(x.due) {
 			x.due = now.Add(probeEvery)
 			out[r.queue[0]] = *x
 		}

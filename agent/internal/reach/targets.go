@@ -51,7 +51,7 @@ func (r *Prober) followNodes(view fsm.View) {
 	r.changes.Follow(view, func(was, is *fsm.Node) {
 		if n := cmp.Or(is, was); n.Cluster() == "" {
 			r.setNode(n.Name, is)
-		} else {
+		} else if r.nodes[n.Name] != nil || r.chosenOf[n.Cluster()] < probedOfCluster {
 			otherClusters = true
 		}
 	})
@@ -74,6 +74,7 @@ func (r *Prober) chooseOfOtherClusters(view fsm.View) {
 			chosen[n.Name] = n
 		}
 	}
+	r.chosenOf = of
 	for name, n := range chosen {
 		r.setNode(name, n)
 	}
@@ -88,11 +89,13 @@ func (r *Prober) setNode(name string, n *fsm.Node) {
 	x := r.nodes[name]
 	if n == nil || !r.isPeer(n) || !r.gatewayOf(n).IsValid() {
 		delete(r.nodes, name)
-		r.queue = slices.DeleteFunc(r.queue, func(queued string) bool { return queued == name })
 		return
 	}
 	if x == nil {
-		x, r.queue = &probedNode{cluster: n.Cluster()}, nil // a new node is due first
+		x = &probedNode{cluster: n.Cluster()}
+		if len(r.queue) > 0 {
+			r.queue = slices.Insert(r.queue, 0, name) // a new node is due first
+		}
 		r.nodes[name] = x
 	}
 	if to := r.gatewayOf(n); to != x.host.to {

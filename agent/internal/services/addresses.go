@@ -92,9 +92,10 @@ func (s *Services) followAddresses(all bool) {
 	if all || !onlySome {
 		err = s.setAllAddresses(v)
 	} else {
-		err = s.Kernel.ChangeServiceAddresses(changedAddresses(s.written, v, changes))
+		some, gone := changedAddresses(s.written, v, changes)
+		err = s.Kernel.ChangeServiceAddresses(some, gone)
 		if hasAnnouncements(v) || !v.SameRows(s.written.Position(), fsm.ChangeNode) {
-			err = errors.Join(err, s.Kernel.SetEntry(entry(v, s.Node)))
+			err = errors.Join(err, s.Kernel.SetEntry(changedEntry(v, s.Node, some, gone)))
 		}
 	}
 	s.written = v
@@ -109,5 +110,6 @@ func (s *Services) followAddresses(all bool) {
 }
 
 func (s *Services) setAllAddresses(v fsm.View) error {
-	return errors.Join(s.Kernel.SetEntry(entry(v, s.Node)), s.Kernel.SetServiceAddresses(addresses(v)))
+	all := addresses(v)
+	return errors.Join(s.Kernel.SetEntry(entry(v, s.Node, all)), s.Kernel.SetServiceAddresses(all))
 }

@@ -10,7 +10,7 @@ import (
 
 func TestChangedAddressesGiveAllAddresses(t *testing.T) {
 	t.Parallel()
-	changed := 0
+	changed, pinged := 0, 0
 	for seed := range uint64(8) {
 		h, err := genhistory.EveryKind(seed, 600)
 		if err != nil {
@@ -31,10 +31,18 @@ func TestChangedAddressesGiveAllAddresses(t *testing.T) {
 			if want := addresses(is); !maps.Equal(got, want) {
 				t.Fatalf("seed %d, revision %d: %v, want %v", seed, is.Revision(), got, want)
 			}
-			changed += len(gone)
+			pings, change := pingAddresses(was, addresses(was)), changedEntry(is, "", some, gone)
+			maps.Copy(pings, change.Pings)
+			for _, a := range change.NoPings {
+				delete(pings, a)
+			}
+			if want := pingAddresses(is, got); !maps.Equal(pings, want) {
+				t.Fatalf("seed %d, revision %d: pings %v, want %v", seed, is.Revision(), pings, want)
+			}
+			changed, pinged = changed+len(gone), pinged+len(change.Pings)
 		}
 	}
-	if changed < 10 {
-		t.Errorf("only %d addresses went, so the test proves little", changed)
+	if changed < 10 || pinged == 0 {
+		t.Errorf("only %d addresses went, and %d were announced, so the test proves little", changed, pinged)
 	}
 }

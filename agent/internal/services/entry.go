@@ -1,15 +1,33 @@
 package services
 
 import (
+	"maps"
+	"net/netip"
+	"slices"
+
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
-// entry returns what a node needs for packets from outside that belong to none of its connections.
-func entry(v fsm.View, node string) datapath.Entry {
-	return datapath.Entry{Nodes: entryNodes(v, node), Pings: pingAddresses(v)}
+// entry returns what a node needs for packets from outside that belong to none of its connections. among are the
+// addresses of services.
+func entry(v fsm.View, node string, among map[netip.Addr]bool) datapath.Entry {
+	return datapath.Entry{Nodes: entryNodes(v, node), Pings: pingAddresses(v, among)}
+}
+
+// changedEntry is entry for the result of changedAddresses.
+func changedEntry(v fsm.View, node string, some map[netip.Addr]bool, gone []netip.Addr) datapath.Entry {
+	e := entry(v, node, some)
+	e.Partial = true
+	for _, a := range slices.AppendSeq(slices.Clone(gone), maps.Keys(some)) {
+		if _, stays := e.Pings[abi.AddrFrom(a)]; !stays {
+			e.NoPings = append(e.NoPings, abi.AddrFrom(a))
+		}
+	}
+	return e
 }
 
 // entryMayDiffer reports whether entry may have another result, although the frontends are the same.
@@ -24,17 +42,19 @@ func entryNodes(v fsm.View, node string) (m datapath.Members) {
 	if self, ok := v.Node(node); !ok || !relays(self) || !v.Corrected(fsm.CorrectionDirectServerReturn) {
 		return m
 	}
-	for n := range v.Nodes() {
+	for _, n := range relaying.First(v, len(m.Addrs)+1) {
 		if m.Count == uint64(len(m.Addrs)) {
 			break
 		}
-		if n.Name != node && relays(n) {
+		if n.Name != node {
 			m.Addrs[m.Count] = abi.AddrFrom(n.TunnelAddresses[0])
 			m.Count++
 		}
 	}
 	return m
 }
+
+var relaying = index.Nodes(relays)
 
 func relays(n *fsm.Node) bool {
 	return !n.Left && n.LBMode != edge.ModeNone && len(n.TunnelAddresses) > 0

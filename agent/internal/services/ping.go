@@ -11,42 +11,39 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// pingAddresses returns the addresses that an L2 policy or a BGP advertisement covers, except those of nodes. For each
-// ping, the programs check the owner, the source ranges and the local backends.
-func pingAddresses(v fsm.View) map[abi.Addr]datapath.PingAddress {
-	all, announced := map[abi.Addr]datapath.PingAddress{}, map[abi.Addr]datapath.PingAddress{}
+// pingAddresses returns those of some addresses that an L2 policy or a BGP advertisement covers, except those of nodes. For
+// each ping, the programs check the owner, the source ranges and the local backends.
+func pingAddresses(v fsm.View, among map[netip.Addr]bool) map[abi.Addr]datapath.PingAddress {
+	rows := map[abi.Addr]datapath.PingAddress{}
 	if !hasAnnouncements(v) {
-		return announced
+		return rows
 	}
-	for x := range v.Services() {
-		var seen []netip.Addr
-		for _, f := range v.Frontends(x) {
-			if f.Kind == fsm.FrontendNode || slices.Contains(seen, f.Addr) {
-				continue
-			}
-			seen = append(seen, f.Addr)
-			key := abi.AddrFrom(f.Addr)
-			row := all[key]
-			if i := slices.Index(row.Ports[:], datapath.PingPort{}); i >= 0 {
-				row.Ports[i] = datapath.PingPort{PortBE: [2]byte{byte(f.Port >> 8), byte(f.Port)}, Protocol: f.Protocol}
-			}
-			if isAdvertised(v, x, f) {
-				row.Routed = 1
-			}
-			all[key] = row
-			if _, is := announced[key]; is || row.Routed != 0 || len(v.L2Policies(x, f.Addr)) > 0 {
-				announced[key] = row
-			}
+	for a := range among {
+		_, ofNode := v.NodeWithAddress(a)
+		if row, announced := pingAddress(v, a); announced && !ofNode {
+			rows[abi.AddrFrom(a)] = row
 		}
 	}
-	for n := range v.Nodes() {
-		for _, a := range n.Addresses {
-			if !n.Left {
-				delete(announced, abi.AddrFrom(a))
-			}
+	return rows
+}
+
+func pingAddress(v fsm.View, a netip.Addr) (row datapath.PingAddress, announced bool) {
+	for _, x := range v.ServicesWithAddress(a) {
+		frontends := v.Frontends(x)
+		first := slices.IndexFunc(frontends, func(f fsm.Frontend) bool { return f.Kind != fsm.FrontendNode && f.Addr == a })
+		if first < 0 {
+			continue
 		}
+		f := frontends[first]
+		if i := slices.Index(row.Ports[:], datapath.PingPort{}); i >= 0 {
+			row.Ports[i] = datapath.PingPort{PortBE: [2]byte{byte(f.Port >> 8), byte(f.Port)}, Protocol: f.Protocol}
+		}
+		if isAdvertised(v, x, f) {
+			row.Routed = 1
+		}
+		announced = announced || row.Routed != 0 || len(v.L2Policies(x, a)) > 0
 	}
-	return announced
+	return row, announced
 }
 
 func hasAnnouncements(v fsm.View) bool {

@@ -39,6 +39,7 @@ type Finisher struct {
 	endsNS      atomic.Int64
 	nodeChanged log.Revision // the last change of a node, as of nodesSeen
 	nodesSeen   fsm.Position
+	skipped     int // how many rounds go without the reports, since there are many
 }
 
 // EndsNS returns the end of the upgrade, if this node is the leader.
@@ -65,7 +66,12 @@ func (f *Finisher) round(ctx context.Context) error {
 		return f.dropMark(view)
 	}
 	markErr := f.advanceMark(ctx, view)
+	if f.skipped > 0 {
+		f.skipped--
+		return markErr
+	}
 	nodes := f.Nodes()
+	f.skipped = int(timing.Paced(0, len(nodes)) / time.Second)
 	ends := endOf(nodes, view.LatestNS(f.mark.Upgraded, f.mark.UpgradedNS))
 	f.endsNS.Store(ends)
 	// A node that does not report may be going back just now.

@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/model/rowvisits"
 )
 
 // overlayHop is the next hop of every route into the tunnel. So the host needs only one
@@ -27,13 +28,18 @@ import (
 var overlayHop = map[bool]net.IP{true: net.IPv4(169, 254, 86, 86).To4(), false: net.ParseIP("fe80::7661:7276")}
 
 // routeOverlay adds and removes routes through the device, so that they match the ranges.
-func (t *Tunnel) routeOverlay(ctx context.Context, l netlink.Link, o Spec) (changed []datapath.Drift, err error) {
-	index := l.Attrs().Index
+func (t *Tunnel) routeOverlay(ctx context.Context, index int, o Spec) (changed []datapath.Drift, err error) {
 	have, err := t.node.Routes(ctx, netlink.FAMILY_ALL, &netlink.Route{LinkIndex: index}, netlink.RT_FILTER_OIF)
 	if err != nil {
 		return nil, fmt.Errorf("routes between nodes: %w", err)
 	}
-	missing := maps.Clone(t.expectRoutes(index, o))
+	rowvisits.Add(len(have))
+	missing := map[netip.Prefix]netip.Addr{}
+	for to, h := range t.plan.want {
+		if source := o.sourceFor(to); source.IsValid() && h == (hop{}) {
+			missing[to] = source
+		}
+	}
 	note := func(r netip.Prefix, what string) {
 		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: what})
 	}
@@ -74,49 +80,62 @@ func (o *Spec) sourceFor(r netip.Prefix) netip.Addr {
 	return o.Gateway4
 }
 
-// expectRoutes returns the source address of each wanted route through the device. Do not change the result. From now
-// on, the kernel's messages about adding these routes and removing others cause no comparison.
-func (t *Tunnel) expectRoutes(device int, o Spec) map[netip.Prefix]netip.Addr {
-	want := make(map[netip.Prefix]netip.Addr, len(o.Ranges))
-	for _, r := range o.Ranges {
-		if source := o.sourceFor(r); source.IsValid() {
-			want[r.Masked()] = source
-		}
+func directRoute(to netip.Prefix, h hop) *netlink.Route {
+	return &netlink.Route{LinkIndex: h.link, Dst: netspace.IPNet(to), Gw: h.via.AsSlice(), Protocol: datapath.NativeRouteProtocol}
+}
+
+// route returns nil if a range gets no route.
+func (o *Spec) route(device int, to netip.Prefix, w wanted) *netlink.Route {
+	switch {
+	case w.hop != (hop{}):
+		return directRoute(to, w.hop)
+	case w.exists && o.sourceFor(to).IsValid():
+		return tunnelRoute(device, to, o.sourceFor(to))
 	}
+	return nil
+}
+
+// expectRoutes makes sure that the kernel's messages about adding wanted routes, and removing others, cause no comparison.
+func (t *Tunnel) expectRoutes(device int, o Spec) {
 	expected := func(r *netlink.RouteUpdate) bool {
-		isOurs := r.LinkIndex == device && r.Protocol == unix.RTPROT_STATIC && r.Table == unix.RT_TABLE_MAIN
-		if !isOurs || r.Dst == nil {
+		isOurs := (r.LinkIndex == device && r.Protocol == unix.RTPROT_STATIC) || r.Protocol == datapath.NativeRouteProtocol
+		if !isOurs || r.Table != unix.RT_TABLE_MAIN || r.Dst == nil {
 			return false
 		}
 		to := netspace.PrefixOf(r.Dst)
-		source, wanted := want[to]
-		if r.Type == unix.RTM_DELROUTE {
-			return !wanted
+		want := o.route(device, to, t.plan.routeTo(to))
+		if r.Type == unix.RTM_DELROUTE || want == nil {
+			return r.Type == unix.RTM_DELROUTE && want == nil
 		}
-		return wanted && netspace.AddrOf(r.Src) == source && r.Gw.Equal(overlayHop[to.Addr().Is4()])
+		return r.LinkIndex == want.LinkIndex && r.Gw.Equal(want.Gw) && netspace.AddrOf(r.Src) == netspace.AddrOf(want.Src)
 	}
 	t.node.Changes.Expected.Store(&expected)
-	return want
 }
 
-// changeRoutes is routeOverlay if the kernel has exactly the routes to the ranges had. It reads no routes.
-func (t *Tunnel) changeRoutes(ctx context.Context, l netlink.Link, had []netip.Prefix, o Spec) (changed []datapath.Drift, err error) {
-	index := l.Attrs().Index
-	missing := maps.Clone(t.expectRoutes(index, o))
-	for _, r := range had {
-		to, source := r.Masked(), o.sourceFor(r)
-		if _, stays := missing[to]; stays || !source.IsValid() {
-			delete(missing, to)
+// changeRoutes writes the changes of the plan. It reads no routes.
+func (t *Tunnel) changeRoutes(ctx context.Context, device int, o Spec) (changed []datapath.Drift, err error) {
+	defer clear(t.plan.unwritten) // an error causes a comparison
+	var routes []*netlink.Route
+	hops, remove := map[hop]bool{}, nativeRouteRemover(ctx, t.node.Namespace)
+	for to, was := range t.plan.unwritten {
+		is := t.plan.routeTo(to)
+		old, route := o.route(device, to, was), o.route(device, to, is)
+		if is.hop != (hop{}) {
+			hops[is.hop], t.noDirectRoutes = true, false
+		}
+		if route != nil && was != is {
+			routes = append(routes, route) // it replaces the old one
+		}
+		if route != nil || old == nil {
 			continue
 		}
-		if err := t.node.Handle.RouteDel(tunnelRoute(index, to, source)); err != nil && !errors.Is(err, unix.ESRCH) {
+		if err := remove(old); err != nil {
 			return changed, fmt.Errorf("range %s: remove route: %w", to, err)
 		}
 		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + to.String(), What: needlessRoute})
 	}
-	var routes []*netlink.Route
-	for to, source := range missing {
-		routes = append(routes, tunnelRoute(index, to, source))
+	if err := t.keepNeighbours(ctx, hops); err != nil {
+		return changed, err
 	}
 	added, err := t.addRoutes(ctx, routes)
 	return append(changed, added...), err
@@ -159,32 +178,16 @@ type hop struct {
 
 // routeDirectly corrects the routes to the nodes of this segment. It also makes the kernel
 // keep their MAC addresses up to date, because the programs use them to recognise the
-// sender. Ranges of other nodes go through the tunnel: it adds them to o.Ranges. If compare
-// is false, it only adds these ranges, and does not look at the kernel's routes.
-func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare bool) (changed []datapath.Drift, err error) {
-	if len(o.Direct) == 0 && t.noDirectRoutes {
-		return nil, nil
-	}
-	want := map[netip.Prefix]hop{}
-	o.Ranges = slices.Clone(o.Ranges)
-	for _, n := range o.Direct {
-		for _, r := range n.Ranges {
-			i := slices.IndexFunc(n.Addresses, func(a netip.Addr) bool { return a.Is4() == r.Addr().Is4() && u.linkTo(a) != 0 })
-			if i < 0 {
-				o.Ranges = append(o.Ranges, r)
-				continue
-			}
-			if compare {
-				want[r.Masked()] = hop{u.linkTo(n.Addresses[i]), n.Addresses[i]}
-			}
+// sender. In all, the zero hop is the tunnel.
+func (t *Tunnel) routeDirectly(ctx context.Context, all map[netip.Prefix]hop) (changed []datapath.Drift, err error) {
+	want, hops := map[netip.Prefix]hop{}, map[hop]bool{}
+	for to, h := range all {
+		if h != (hop{}) {
+			want[to], hops[h] = h, true
 		}
 	}
-	if !compare {
+	if len(want) == 0 && t.noDirectRoutes {
 		return nil, nil
-	}
-	hops := map[hop]bool{}
-	for _, h := range want {
-		hops[h] = true
 	}
 	note := func(r netip.Prefix, what string) {
 		changed = append(changed, datapath.Drift{Kind: datapath.DriftRoute, Object: "range " + r.String(), What: what})
@@ -200,7 +203,7 @@ func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare
 		to := netspace.PrefixOf(r.Dst)
 		if h, ok := want[to]; ok && h.link == r.LinkIndex && h.via == netspace.AddrOf(r.Gw) {
 			delete(want, to)
-		} else if !ok && !slices.Contains(o.Ranges, to) { // otherwise the route of the tunnel replaces it
+		} else if _, stays := all[to]; !stays { // otherwise another route replaces it
 			if err := remove(r); err != nil {
 				return changed, fmt.Errorf("range %s: remove route: %w", to, err)
 			}
@@ -212,9 +215,7 @@ func (t *Tunnel) routeDirectly(ctx context.Context, o *Spec, u underlay, compare
 	}
 	var routes []*netlink.Route
 	for to, h := range want {
-		routes = append(routes, &netlink.Route{
-			LinkIndex: h.link, Dst: netspace.IPNet(to), Gw: h.via.AsSlice(), Protocol: datapath.NativeRouteProtocol,
-		})
+		routes = append(routes, directRoute(to, h))
 	}
 	added, err := t.addRoutes(ctx, routes)
 	return append(changed, added...), err
@@ -228,6 +229,9 @@ func nativeRouteRemover(ctx context.Context, node *netspace.Namespace) func(*net
 	return func(r *netlink.Route) error {
 		if err := node.Handle.RouteDel(r); err != nil && !errors.Is(err, unix.ESRCH) {
 			return err
+		}
+		if r.Protocol != datapath.NativeRouteProtocol {
+			return nil
 		}
 		all, err := neighbours()
 		isManaged := slices.ContainsFunc(all, func(n netlink.Neigh) bool {

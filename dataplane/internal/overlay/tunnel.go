@@ -30,7 +30,8 @@ type Tunnel struct {
 	// rule from routeMarked.
 	noDirectRoutes, noTunnelRule bool
 	lastRouteCheck               routeCheck
-	knownWays                    knownWays
+	plan                         plan
+	listed                       datapath.Peers // see peersOf
 }
 
 // New returns the tunnel of a node. It changes nothing yet.
@@ -47,6 +48,8 @@ type Spec struct {
 	// Addresses are those at which this node receives packets of the tunnel, at most one
 	// for each family.
 	Addresses []netip.Addr
+	// Nodes replaces Peers, Ranges and Direct, unless it is nil. Ensure then looks only at the nodes that have changed.
+	Nodes *datapath.Peers
 	// Peers are the addresses at which other nodes receive them. The routes to these decide the MTU.
 	Peers []netip.Addr
 	// Ranges are the ranges of other nodes' endpoints.
@@ -90,11 +93,15 @@ type routeCheck struct {
 }
 
 // stillValid reports whether the last comparison c is still valid now, so that no new one is needed.
-func (c *routeCheck) stillValid(now *routeCheck) bool {
-	isFresh := c.changeCount == now.changeCount && now.at.Sub(c.at) < RouteCheckInterval
-	was, is := c.overlay, now.overlay
-	was.Ranges, was.Peers, is.Ranges, is.Peers = nil, nil, nil, nil // see changeRoutes
-	return isFresh && reflect.DeepEqual(was, is) && reflect.DeepEqual(c.underlay, now.underlay)
+func (c *routeCheck) stillValid(now *routeCheck, interval time.Duration) bool {
+	isFresh := c.changeCount == now.changeCount && now.at.Sub(c.at) < interval
+	return isFresh && reflect.DeepEqual(c.overlay.own(), now.overlay.own()) && reflect.DeepEqual(c.underlay, now.underlay)
+}
+
+// own returns o without the other nodes, whose changes the plan follows.
+func (o Spec) own() Spec {
+	o.Nodes, o.Peers, o.Ranges, o.Direct, o.Endpoints = nil, nil, nil, nil, nil
+	return o
 }
 
 // Ensure makes the device, its programs and the routes to other nodes match o. It returns what it has changed, and the
@@ -108,10 +115,10 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	if err != nil {
 		return nil, 0, err
 	}
-	needed := len(o.Ranges)+len(o.Direct) > 0 || o.Native || o.Encrypted
+	needed := len(t.plan.want) > 0 || o.Native || o.Encrypted
 	if !needed || len(o.Addresses) == 0 {
 		if between.mtu != 0 {
-			mtu = between.paths(&Spec{}).Containers()
+			mtu = between.paths(&Spec{}, false).Containers()
 		}
 		return nil, mtu, t.removeOverlay(ctx, device, o)
 	}
@@ -119,18 +126,16 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 		changed = append(changed, datapath.Drift{Kind: kind, Object: object, What: what})
 	}
 	now := routeCheck{overlay: o, underlay: between, changeCount: t.node.Changes.Count.Load(), at: time.Now()}
-	otherRanges := !slices.Equal(t.lastRouteCheck.overlay.Ranges, o.Ranges)
-	compare := device == nil || !t.node.Changes.Watching.Load() || !t.lastRouteCheck.stillValid(&now)
-	compare = compare || (otherRanges && len(o.Direct) > 0)
+	compare := device == nil || !t.node.Changes.Watching.Load() || !t.lastRouteCheck.stillValid(&now, t.plan.checkInterval())
 	if compare {
 		t.lastRouteCheck = routeCheck{}
+		clear(t.plan.unwritten)
+		changed, err = t.routeDirectly(ctx, t.plan.want)
+		if err != nil {
+			return changed, 0, err
+		}
 	}
-	direct, err := t.routeDirectly(ctx, &o, between, compare)
-	changed = append(changed, direct...)
-	if err != nil {
-		return changed, 0, err
-	}
-	paths := between.paths(&o) // routeDirectly has added ranges
+	direct, paths := len(changed), between.paths(&o, t.plan.tunnelled > 0)
 	mtu = paths.Containers()
 	if err := t.node.Objs.SetTunnelMTU(paths.Tunnel()); err != nil {
 		return changed, mtu, err
@@ -148,7 +153,7 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 		device = nil
 	}
 	if device == nil {
-		if len(changed) == len(direct) {
+		if len(changed) == direct {
 			note(datapath.DriftInterface, object, "was missing")
 		}
 		device, err = t.makeOverlay(o, paths.Device())
@@ -181,8 +186,8 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	} else if what != "" {
 		note(datapath.DriftLink, object, what)
 	}
-	if device.Attrs().Flags&net.FlagUp == 0 {
-		compare = true // its routes went with it, and the kernel's message may not have arrived yet
+	wasDown := device.Attrs().Flags&net.FlagUp == 0 // its routes went with it, and the kernel's message may not have arrived yet
+	if wasDown {
 		if err := t.node.Handle.LinkSetUp(device); err != nil {
 			return changed, mtu, fmt.Errorf("%s: up: %w", object, t.explainPort(err, o))
 		}
@@ -190,21 +195,18 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 	if err := t.addressOverlay(device, o.Gateway4); err != nil {
 		return changed, mtu, err
 	}
-	if compare || len(changed) > 0 { // a repaired device may have lost its routes
-		routes, err := t.routeOverlay(ctx, device, o)
+	t.expectRoutes(device.Attrs().Index, o)
+	mayLackRoutes := compare || wasDown || len(changed) > 0 // a repaired device may have lost its routes
+	routes, err := t.changeRoutes(ctx, device.Attrs().Index, o)
+	changed = append(changed, routes...)
+	if mayLackRoutes && err == nil {
+		routes, err = t.routeOverlay(ctx, device.Attrs().Index, o)
 		changed = append(changed, routes...)
-		if err != nil {
-			t.lastRouteCheck = routeCheck{}
-			return changed, mtu, err
-		}
-	} else if otherRanges {
-		changed, err = t.changeRoutes(ctx, device, t.lastRouteCheck.overlay.Ranges, o)
-		if err != nil {
-			t.lastRouteCheck = routeCheck{}
-			return changed, mtu, err
-		}
 	}
-	t.lastRouteCheck.overlay.Ranges = now.overlay.Ranges
+	if err != nil {
+		t.lastRouteCheck = routeCheck{}
+		return changed, mtu, err
+	}
 	if slices.ContainsFunc(changed, func(d datapath.Drift) bool { return d.Err != nil }) {
 		t.lastRouteCheck = routeCheck{} // each check must report the route of another program again
 	} else if compare {
@@ -215,7 +217,7 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 		t.lastRouteCheck = routeCheck{}
 	}
 	if o.Native || o.AcceptNative {
-		err = errors.Join(err, t.askRouters(ctx, t.knownWays.ways))
+		err = errors.Join(err, t.askRouters(ctx, t.plan.allWays()))
 	}
 	// Without its address the node still has the tunnel, so that no packet takes the default route when the network comes up.
 	return append(changed, marked...), mtu, errors.Join(err, between.missing)
@@ -225,7 +227,8 @@ func (t *Tunnel) Ensure(ctx context.Context, o Spec) (changed []datapath.Drift, 
 // there any more.
 func (t *Tunnel) removeOverlay(ctx context.Context, device netlink.Link, o Spec) error {
 	t.lastRouteCheck = routeCheck{}
-	if _, err := t.routeDirectly(ctx, &Spec{}, underlay{}, true); err != nil {
+	clear(t.plan.unwritten)
+	if _, err := t.routeDirectly(ctx, nil); err != nil {
 		return err
 	}
 	if _, err := t.routeMarked(ctx, nil, Spec{Gateway4: o.Gateway4, Gateway6: o.Gateway6}); err != nil {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/vishvananda/netlink"
 
@@ -43,13 +42,13 @@ func (u *underlay) linkTo(a netip.Addr) int {
 	return 0
 }
 
-// paths returns what decides on the MTU of each path. The tunnel leads to o.Ranges.
-func (u *underlay) paths(o *Spec) mtu.Underlay {
+// paths returns what decides on the MTU of each path. tunnelled says that the tunnel leads to some range.
+func (u *underlay) paths(o *Spec, tunnelled bool) mtu.Underlay {
 	return mtu.Underlay{
 		MTU:       cmp.Or(u.mtu, mtu.Ethernet),
 		IPv6:      slices.ContainsFunc(o.Addresses, netip.Addr.Is6),
 		Encrypted: o.Encrypted,
-		Tunnelled: len(o.Ranges) > 0,
+		Tunnelled: tunnelled,
 	}
 }
 
@@ -76,7 +75,8 @@ func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err err
 	if len(o.Addresses) > 0 && !slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return netspace.AddrOf(a.IP) == o.Addresses[0] }) {
 		u.missing = fmt.Errorf("network between nodes: no interface has the address %s, which other nodes use to reach this one", o.Addresses[0])
 	}
-	routed, err := t.measure(t.findWays(o.Addresses, o.Peers))
+	t.followNodes(o, &u)
+	routed, err := t.measure(t.plan.allWays())
 	if err != nil {
 		return u, err
 	}
@@ -106,7 +106,7 @@ func (t *Tunnel) findUnderlay(ctx context.Context, o *Spec) (u underlay, err err
 // backupLinks returns the interfaces with an IPv4 default route, if nodes behind routers send without the tunnel. Their
 // packets may arrive at any of these: see from_backup() in bpf/include/peer/hop.h.
 func (t *Tunnel) backupLinks(o *Spec, u *underlay) (links []int) {
-	if !o.Native || !slices.ContainsFunc(o.Peers, func(a netip.Addr) bool { return a.Is4() && u.linkTo(a) == 0 }) {
+	if !o.Native || t.plan.distant == 0 {
 		return nil
 	}
 	for _, link := range u.addressed {
@@ -146,46 +146,6 @@ type way struct {
 	link   int
 	mtu    int        // of the route; 0: that of the interface
 	router netip.Addr // only if the route has several next hops
-}
-
-// knownWays is the last result of findWays. It takes one call to the kernel for each node, which is too much for each
-// check for drift.
-type knownWays struct {
-	from, to    []netip.Addr
-	changeCount uint64 // netspace.Changes.Count before the calls
-	at          time.Time
-	ways        []way
-	byPeer      map[netip.Addr][]way
-}
-
-// findWays returns the different ways from this node's addresses to those of other nodes. It leaves out nodes to
-// which there is no route.
-func (t *Tunnel) findWays(from, to []netip.Addr) []way {
-	now, last := knownWays{from: from, to: to, changeCount: t.node.Changes.Count.Load(), at: time.Now()}, &t.knownWays
-	isFresh := t.node.Changes.Watching.Load() && last.changeCount == now.changeCount && now.at.Sub(last.at) < RouteCheckInterval
-	now.byPeer = map[netip.Addr][]way{}
-	if isFresh && slices.Equal(last.from, from) {
-		if slices.Equal(last.to, to) {
-			return last.ways
-		}
-		now.at, now.byPeer = last.at, last.byPeer // only new nodes need a call
-	}
-	for _, peer := range to {
-		i := slices.IndexFunc(from, func(a netip.Addr) bool { return a.Is4() == peer.Is4() })
-		if i < 0 {
-			continue
-		}
-		if _, known := now.byPeer[peer]; !known {
-			now.byPeer[peer] = t.waysTo(peer, from[i])
-		}
-		for _, w := range now.byPeer[peer] {
-			if !slices.Contains(now.ways, w) {
-				now.ways = append(now.ways, w)
-			}
-		}
-	}
-	*last = now
-	return now.ways
 }
 
 // defaultWays returns the ways of the default routes, in the families that containers have. Only a default route

@@ -70,6 +70,9 @@ func (c Config) checkRanges() (found []Finding, err error) {
 	var reported []netlink.Link
 	for _, r := range routes {
 		name := r.link.Attrs().Name
+		if c.Native && r.gateway.IsValid() && r.to.Bits() > 0 {
+			continue // the way to another node; there may be one for each range
+		}
 		if i := slices.IndexFunc(c.Ranges, func(p netip.Prefix) bool { return p.Contains(r.gateway) }); i >= 0 && r.to.Bits() == 0 {
 			found = append(found, Finding{
 				Severity: Fault, Problem: fmt.Sprintf("the default gateway %s is in the containers' range %s", r.gateway, c.Ranges[i]),
@@ -80,7 +83,7 @@ func (c Config) checkRanges() (found []Finding, err error) {
 		switch {
 		case i < 0 || slices.Contains(reported, r.link):
 		case r.to.Bits() < 8: // default routes, also those of VPNs in two halves
-		case r.gateway.IsValid() && (c.Native || r.to.Bits() < c.Ranges[i].Bits()): // the way to other nodes, or to a whole site
+		case r.gateway.IsValid() && r.to.Bits() < c.Ranges[i].Bits(): // the way to a whole site
 		default:
 			reported = append(reported, r.link)
 			found = append(found, Finding{

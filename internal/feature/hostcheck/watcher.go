@@ -25,12 +25,13 @@ type Watcher struct {
 // Run looks at the machine until ctx ends.
 func (w *Watcher) Run(ctx context.Context) {
 	for {
-		report, pause := runChecks(w.Config().machineChecks(ctx)), watchInterval
+		config := w.Config()
+		report, pause := runChecks(config.machineChecks(ctx)), watchInterval
 		w.last.Store(&report)
 		if !report.OK {
 			pause = faultInterval
 		}
-		if !timing.Sleep(ctx, pause) {
+		if !timing.Sleep(ctx, timing.Paced(pause, len(config.Ranges))) {
 			return
 		}
 	}

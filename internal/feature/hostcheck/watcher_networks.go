@@ -30,7 +30,8 @@ func (w *NetworkWatcher) Run(ctx context.Context) {
 	var surveyor othernet.Surveyor
 	for {
 		looking, cancel := context.WithTimeout(ctx, watchInterval) // the orchestrator may not answer
-		found, beside, unseen := w.Config().otherNetworks(looking, &surveyor)
+		config := w.Config()
+		found, beside, unseen := config.otherNetworks(looking, &surveyor)
 		cancel()
 		pause := watchInterval
 		if len(found)+len(beside) > 0 {
@@ -43,7 +44,7 @@ func (w *NetworkWatcher) Run(ctx context.Context) {
 			beside = []string{"nothing of flannel, Calico or Cilium acts on packets"}
 		}
 		w.last.Store(&networkReport{strings.Join(beside, "; "), errorOf(found)})
-		if !timing.Sleep(ctx, pause) {
+		if !timing.Sleep(ctx, timing.Paced(pause, len(config.Ranges))) {
 			return
 		}
 	}

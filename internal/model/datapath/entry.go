@@ -8,6 +8,9 @@ type Entry struct {
 	Nodes Members
 	// Pings has the announced addresses.
 	Pings map[abi.Addr]PingAddress
+	// Partial says that the addresses outside of Pings stay as they are, except NoPings.
+	Partial bool
+	NoPings []abi.Addr
 }
 
 // PingAddress is struct ping_address in bpf/include/nat/service_ips.h.

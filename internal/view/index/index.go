@@ -4,11 +4,12 @@ package index
 import (
 	"cmp"
 	"iter"
-	"maps"
+	"math"
 	"slices"
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/rowvisits"
 )
 
 // Index has the rows of one table that match. From one View to the next it looks only at those that have changed. It is safe
@@ -19,8 +20,8 @@ type Index[T any] struct {
 
 	mu      sync.Mutex
 	seen    fsm.Position
-	matches map[key]*T
-	sorted  []*T // nil: not sorted since the last change
+	matches []*T // sorted
+	lent    bool // a caller may still read matches
 }
 
 // key sorts as the rows of a View do.
@@ -103,16 +104,16 @@ func Nodes(match func(*fsm.Node) bool) *Index[fsm.Node] {
 }
 
 // In returns the matching rows of a view, in its order. Do not change the slice.
-func (x *Index[T]) In(view fsm.View) []*T {
+func (x *Index[T]) In(view fsm.View) []*T { return x.First(view, math.MaxInt) }
+
+// First returns the first n rows of [Index.In], or all if there are fewer.
+func (x *Index[T]) First(view fsm.View, n int) []*T {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.follow(view)
-	if x.sorted == nil {
-		for _, k := range slices.SortedFunc(maps.Keys(x.matches), key.compare) {
-			x.sorted = append(x.sorted, x.matches[k])
-		}
-	}
-	return slices.Clip(x.sorted)
+	x.lent, n = true, min(n, len(x.matches))
+	rowvisits.Add(n)
+	return x.matches[:n:n]
 }
 
 // Len returns the number of matching rows.
@@ -131,7 +132,7 @@ func (x *Index[T]) follow(view fsm.View) {
 	}
 	changes, known := view.ChangesAfter(seen)
 	if !known {
-		x.matches, x.sorted = map[key]*T{}, nil
+		x.matches = nil
 		for row := range x.table.all(view) {
 			x.set(x.table.key(row), row)
 		}
@@ -144,10 +145,20 @@ func (x *Index[T]) follow(view fsm.View) {
 }
 
 func (x *Index[T]) set(k key, row *T) {
-	if row != nil && x.match(row) {
-		x.matches[k], x.sorted = row, nil
-	} else if x.matches[k] != nil {
-		delete(x.matches, k)
-		x.sorted = nil
+	i, had := slices.BinarySearchFunc(x.matches, k, func(other *T, k key) int { return x.table.key(other).compare(k) })
+	has := row != nil && x.match(row)
+	if !had && !has {
+		return
+	}
+	if x.lent {
+		x.matches, x.lent = slices.Clone(x.matches), false
+	}
+	switch {
+	case !has:
+		x.matches = slices.Delete(x.matches, i, i+1)
+	case had:
+		x.matches[i] = row
+	default:
+		x.matches = slices.Insert(x.matches, i, row)
 	}
 }
