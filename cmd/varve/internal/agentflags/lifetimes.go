@@ -25,7 +25,7 @@ func (f *Agent) addLifetimes(l *list) {
 	lifetime("regular-tcp", c.TCPEstablishedSeconds, "how long conntrack and NAT keep an idle TCP or SCTP connection").extraConfig(isLifetime)
 	lifetime("regular-tcp-syn", c.TCPSynSeconds, "how long conntrack and NAT keep a connection whose handshake is not complete").
 		extraConfig(isLifetime)
-	lifetime("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection; its SNAT port rests for at least two minutes").
+	lifetime("regular-tcp-fin", c.TCPClosingSeconds, "how long conntrack keeps a closed connection; its SNAT port rests for 2m or more").
 		extraConfig(isLifetime)
 	lifetime("regular-any", c.OtherSeconds, "how long conntrack and NAT keep an idle flow that is neither TCP nor SCTP, such as UDP").
 		extraConfig(isLifetime)
