@@ -34,7 +34,7 @@ func (d *Dataplane) EnsureInterface(ctx context.Context, s InterfaceSpec) (ifind
 
 // ActivateInterface sets the container side up and adds its routes. Call it after Sync has
 // written the endpoint's rows. An adopted interface gets its programs now. It can be
-// repeated.
+// repeated. When it returns, a veth pair passes packets in both directions.
 func (d *Dataplane) ActivateInterface(ctx context.Context, s InterfaceSpec) error {
 	return d.interfaces.Activate(ctx, s)
 }

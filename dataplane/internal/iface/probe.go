@@ -48,7 +48,7 @@ func (p *Probe) Connect(ctx context.Context, s datapath.InterfaceSpec) error {
 	if _, err := ensureInterface(ctx, p.node.Namespace, by, s, p.attach); err != nil {
 		return err
 	}
-	return activateInterface(ctx, by.GatewayMAC[:], s)
+	return activatePair(ctx, p.node.Namespace, by.GatewayMAC[:], s)
 }
 
 func (p *Probe) attach(ifindex int) error {

@@ -52,7 +52,7 @@ func (v vethPairs) ensure(ctx context.Context, s datapath.InterfaceSpec) (int, e
 }
 
 func (v vethPairs) activate(ctx context.Context, s datapath.InterfaceSpec) error {
-	return activateInterface(ctx, v.node.Owner.GatewayMAC[:], s)
+	return activatePair(ctx, v.node.Namespace, v.node.Owner.GatewayMAC[:], s)
 }
 
 func (v vethPairs) remove(_ context.Context, hostName string) error {
