@@ -29,7 +29,7 @@ func TestAListingIsAState(t *testing.T) {
 	c.record()
 	c.why("shop/web", "shop/db", "denied at revision", "shop/db was already so when recording began", "last written by argo", "app=api",
 		"!Cause", "!log revert")
-	c.Exec(c.ns, "sh", "-c", "printf 'GET /readyz HTTP/1.0\r\n\r\n' | nc 127.0.0.1 9962 | grep -q '200 OK'")
+	c.Exec(c.ns, "curl", "--fail", "--no-progress-meter", "--noproxy", "*", "http://127.0.0.1:9962/readyz")
 
 	c.recorder.Stop()
 	// The log gets the policies before the label. In between, the connection would be allowed.
