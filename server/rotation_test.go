@@ -314,3 +314,38 @@ func TestRetiringWaitsForNodesThatRun(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// A step of a rotation may come between the signing of a certificate and the answer.
+func TestACertificateComesWithItsOwnCAs(t *testing.T) {
+	var authority *trust.Authority
+	k := newRotationKit(t, func(c *Config) { authority = c.Authority })
+	node := k.node(t, k.bundle(t, "w1", "127.0.0.1"))
+	first, second := k.authority, newAuthority(t)
+	ctx, stop := context.WithCancel(t.Context())
+	var rotating sync.WaitGroup
+	defer rotating.Wait()
+	defer stop()
+	rotating.Go(func() {
+		for old, next := first, second; ctx.Err() == nil; old, next = next, old {
+			authority.Rotate(old.Certificate(), next)
+			authority.Rotate(next.Certificate(), nil)
+		}
+	})
+	key, err := trust.NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for renewals := 0; renewals < 50; {
+		r, err := node.Report(ctx, connect.NewRequest(&varvev1.ReportRequest{PublicKey: key.Public(), TimeUnixNs: time.Now().UnixNano()}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(r.Msg.Certificate) == 0 { // its CA is retired already
+			continue
+		}
+		if _, err := key.Bundle(r.Msg.Certificate, r.Msg.Issuers); err != nil {
+			t.Fatal(err)
+		}
+		renewals++
+	}
+}

@@ -233,7 +233,8 @@ func (d *Reporter) renewAsLeader() error {
 	if err != nil {
 		return err
 	}
-	return d.saveCertificate(key, certificate, d.Admitter.Authority.Certificates())
+	certificate, issuers := d.Admitter.Authority.WithIssuers(certificate)
+	return d.saveCertificate(key, certificate, issuers)
 }
 
 // applyRole changes the node's role if the leader's answer says so.

@@ -41,6 +41,20 @@ func (a *Authority) Certificates() (der []byte) {
 	return der
 }
 
+// WithIssuers returns a node's certificates from Issue together with their CAs, for [Key.Bundle]. A rotation may have gone on
+// since Issue, so it leaves out a certificate of a retired CA, and a CA that has signed none. Both results may be empty.
+func (a *Authority) WithIssuers(issued []byte) (certificates, issuers []byte) {
+	list, _ := parseList(issued) // no certificate has no CA
+	for _, s := range a.current() {
+		for _, c := range list {
+			if c.CheckSignatureFrom(s.certificate) == nil {
+				certificates, issuers = append(certificates, c.Raw...), append(issuers, s.certificate.Raw...)
+			}
+		}
+	}
+	return certificates, issuers
+}
+
 // Rotate drops the CAs that are older than the one with the certificate oldest. If next is not nil, it keeps only that
 // CA, and adds the newest one of next. It reports whether anything has changed.
 func (a *Authority) Rotate(oldest []byte, next *Authority) bool {

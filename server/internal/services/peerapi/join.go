@@ -93,7 +93,8 @@ func (s *Joiner) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequ
 	case err != nil:
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
-	out.Peers, out.Authority = peersProto(m.Coordinator.Peers()), m.Admitter.Authority.Certificates()
+	out.Peers = peersProto(m.Coordinator.Peers())
+	out.Certificate, out.Authority = m.Admitter.Authority.WithIssuers(out.Certificate)
 	return connect.NewResponse(out), nil
 }
 
@@ -121,7 +122,7 @@ func (s *Joiner) keep(
 	if err != nil {
 		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 	}
-	out.Authority = s.Members.Admitter.Authority.Certificates()
+	out.Certificate, out.Authority = s.Members.Admitter.Authority.WithIssuers(out.Certificate)
 	end := member.Report{Revision: log.Revision(r.Revision)}
 	copy(end.Chain[:], r.Chain)
 	out.Kept, out.Diverged, out.Peers = true, hasOtherEvents(ctx, s.Members, s.Past, &end), peersProto(s.Members.Coordinator.Peers())

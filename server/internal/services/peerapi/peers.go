@@ -180,7 +180,7 @@ func (s *Service) Report(
 		if err != nil && !errors.Is(err, member.ErrAskAgain) { // then the node asks again in its next report
 			return nil, connect.NewError(connect.CodeInvalidArgument, err)
 		}
-		out.Issuers = m.Admitter.Authority.Certificates()
+		out.Certificate, out.Issuers = m.Admitter.Authority.WithIssuers(out.Certificate)
 	}
 	response := connect.NewResponse(out)
 	if m.Coordinator.WantsNewConnection(id) || oldCA { // only a new connection shows a new certificate
