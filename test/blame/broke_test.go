@@ -100,6 +100,7 @@ func TestWhatBroke(t *testing.T) {
 	dial(true, clients...)
 	empty := apply(services, dbService, "bd")
 	dial(false, clients[0])
+	list(1, admin, "--since", empty, "--wait", "2m") // the refusal comes at once, and its flow a moment later
 	has(list(1, admin), "2 outages", "shop/web -> service data/db:80", "varve log revert "+empty, "was broken from", "!revert "+bad)
 	var all varvev1.ListOutagesResponse
 	w.ask(&all, "", "--socket", n1.Socket(), "audit", "outages")
