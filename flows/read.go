@@ -180,6 +180,7 @@ type window struct {
 	flow         func(*Flow) error
 	gap          func(Gap) error
 	withLate     bool
+	withAfter    bool                  // see ReplyQuery.After
 	client       func(pod string) bool // nil: all
 	periods      map[[2]int64]bool     // of the reported blocks
 }
@@ -189,7 +190,7 @@ func (w *window) block(b *block) error {
 		if w.endsStopped == nil {
 			w.endsStopped = new(w.restartsWith(b))
 		}
-		return nil
+		return w.repliesAfter(b)
 	}
 	// A file that was put back may repeat blocks that retention has moved. A clock that went back gives other bounds.
 	period := [2]int64{b.fromNS, b.toNS}
@@ -222,7 +223,13 @@ func (w *window) block(b *block) error {
 	w.seenTo = max(w.seenTo, b.toNS)
 	for i := range b.flows {
 		f := &b.flows[i]
-		if f.LastNS < w.fromNS || f.FirstNS > w.toNS || f.isLate() && !w.withLate || w.client != nil && !w.client(f.SrcName) {
+		if f.FirstNS > w.toNS {
+			if err := w.earlierReplies(f); err != nil {
+				return err
+			}
+			continue
+		}
+		if f.LastNS < w.fromNS || f.isLate() && !w.withLate || w.client != nil && !w.client(f.SrcName) {
 			continue
 		}
 		if err := w.flow(f); err != nil {

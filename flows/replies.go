@@ -78,12 +78,14 @@ type ReplyQuery struct {
 	Client func(pod string) bool
 	// Fast prefers summaries, as [Store.ReadFast] does.
 	Fast bool
+	// After adds the replies to the period's connections that were recorded after its end. The next period has them too.
+	After bool
 }
 
 // ReadReplies is like [Store.ReadFinest]. It also returns the rows with a Count of 0, which have replies that came late.
 func (s *Store) ReadReplies(ctx context.Context, q ReplyQuery, flow func(*Flow) error, gap func(Gap) error) error {
 	w := newWindow(q.FromNS, q.ToNS, flow, gap)
-	w.withLate = true
+	w.withLate, w.withAfter = true, q.After
 	w.client = q.Client
 	snap := s.snapshot()
 	return w.readAll(ctx, snap, q.Fast && snap.hasLargeDetails(q.FromNS, q.ToNS))

@@ -116,9 +116,10 @@ func (r *Reader) read(ctx context.Context, c *evidence.Collector, q evidence.Que
 		if err != nil {
 			return err
 		}
+		record.WithAllReplies()
 		return record.Read(ctx, q.FromNS, toNS, flow, gap)
 	}
-	read := flows.ReplyQuery{FromNS: q.FromNS, ToNS: toNS, Client: c.MayBeClient, Fast: toNS-q.FromNS > int64(detailedPeriod)}
+	read := flows.ReplyQuery{FromNS: q.FromNS, ToNS: toNS, Client: c.MayBeClient, Fast: toNS-q.FromNS > int64(detailedPeriod), After: true}
 	return r.Records.Flows.ReadReplies(ctx, read, flow, gap)
 }
 

@@ -52,6 +52,7 @@ type ownFlows struct {
 	*Records
 	finest   bool // read details wherever they exist
 	withLate bool // as in flows.Store.ReadReplies
+	after    bool // as in flows.ReplyQuery
 }
 
 // Begins returns when the node's record begins, and when it does together with the archive's part. An empty record begins now.
@@ -80,7 +81,7 @@ func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows
 		fromNS = endNS + 1
 	}
 	if s.withLate {
-		return s.Flows.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS, Fast: !s.finest}, flow, gap)
+		return s.Flows.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS, Fast: !s.finest, After: s.after}, flow, gap)
 	}
 	if s.finest {
 		return s.Flows.ReadFinest(ctx, fromNS, toNS, flow, gap)
@@ -92,6 +93,14 @@ func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows
 func (r *Record) WithLateReplies() {
 	if own, ok := r.source.(ownFlows); ok {
 		own.withLate = true
+		r.source = own
+	}
+}
+
+// WithAllReplies is like [Record.WithLateReplies], and adds the replies that were recorded after the period.
+func (r *Record) WithAllReplies() {
+	if own, ok := r.source.(ownFlows); ok {
+		own.withLate, own.after = true, true
 		r.source = own
 	}
 }

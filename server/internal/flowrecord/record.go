@@ -100,7 +100,7 @@ func (rs *Records) own(period *varvev1.FlowPeriod, finest bool) (*Record, error)
 		Node:     rs.Node,
 		FromNS:   cmp.Or(period.GetFromUnixNs(), begins),
 		ToNS:     cmp.Or(period.GetToUnixNs(), rs.Flows.Now().UnixNano()),
-		source:   ownFlows{rs, finest, false},
+		source:   ownFlows{Records: rs, finest: finest},
 		Coverage: &varvev1.NodeCoverage{Node: rs.Node, RecordedFromUnixNs: begins, ReportsStops: true},
 	}
 	stats := rs.Flows.Stats()

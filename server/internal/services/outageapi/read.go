@@ -38,7 +38,7 @@ func (s *Service) read(ctx context.Context, record *flowrecord.Record) (*varvev1
 	if record.Node == s.Records.Node {
 		r.store = s.Records.Flows
 	}
-	record.WithLateReplies()
+	record.WithAllReplies()
 	if err := record.Read(ctx, record.FromNS, record.ToNS, func(f *flows.Flow) error { r.add(f); return nil }, nil); err != nil {
 		return nil, err
 	}
