@@ -121,6 +121,11 @@ func (t *Tables) needOf(f input, fits func(Need) bool) (need Need, ranges int, e
 	}
 	need, ranges = t.needWith(other)
 	need[PolicyMap.name] += added
+	for row := range other.IPCache.All() { // a range of one address divides the peers even if an endpoint has its row
+		if had, ok := t.IPCache.Get(row.Key); ok && had.Value.Peer != row.Value.Peer {
+			ranges++
+		}
+	}
 	return need, ranges, nil
 }
 

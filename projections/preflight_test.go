@@ -44,10 +44,11 @@ func TestPreflightIsTheUnionOfBothTables(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if ranges == 0 && !maps.Equal(quick, want) {
+		bounded := len(bound) > 0
+		if !bounded && (ranges > 0 || !maps.Equal(quick, want)) {
 			t.Fatalf("need %+v, want %+v", quick, want)
 		}
-		if ranges > 0 && (bound["policy"] < want["policy"] || bound["classes"] < want["classes"] || bound["ipcache_lpm"] != want["ipcache_lpm"]) {
+		if bounded && (bound["policy"] < want["policy"] || bound["classes"] < want["classes"] || bound["ipcache_lpm"] != want["ipcache_lpm"]) {
 			t.Fatalf("bound %+v of %+v, with %d new ranges", bound, want, ranges)
 		}
 	})
