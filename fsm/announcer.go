@@ -33,6 +33,17 @@ func (v View) Announcer(a netip.Addr) (*Announcer, bool) {
 // Announcers yields all rows, sorted by the bytes of their addresses.
 func (v View) Announcers() iter.Seq[*Announcer] { return all(v.tables().announcers) }
 
+// AnnouncersOf yields the rows of the addresses that a node owns, in the same order; for "", of those without an owner.
+func (v View) AnnouncersOf(node string) iter.Seq[*Announcer] {
+	return func(yield func(*Announcer) bool) {
+		t := v.tables()
+		tree(t.announcersOf).Ascend(node+keySep, func(_, addr string) bool {
+			row, _ := lookup(t.announcers, addr)
+			return row.Node == node && yield(row)
+		})
+	}
+}
+
 // L2Policies returns the L2 policies that announce an address of a service, sorted by name. Which nodes they
 // select is a matter of [SelectsNode].
 func (v View) L2Policies(x *Service, a netip.Addr) []*EdgeObject { return v.tables().l2Policies(x, a) }
@@ -101,6 +112,8 @@ func (t *tables) isExposed(a netip.Addr) bool {
 
 func (s *State) putAnnouncer(row Announcer) {
 	s.note(Change{Kind: ChangeAnnouncer, within: addressKey(row.Addr)})
+	s.unindexAnnouncer(row.Addr)
+	tree(s.announcersOf).Set(row.Node+keySep+addressKey(row.Addr), addressKey(row.Addr))
 	put(s, s.announcers, &s.write.announcer, addressKey(row.Addr), row)
 }
 
@@ -115,7 +128,14 @@ func (s *State) forgetAnnouncers(addrs []netip.Addr) {
 
 func (s *State) removeAnnouncer(a netip.Addr) {
 	s.note(Change{Kind: ChangeAnnouncer, within: addressKey(a)})
+	s.unindexAnnouncer(a)
 	remove(s, s.announcers, &s.write.announcer, addressKey(a))
+}
+
+func (s *State) unindexAnnouncer(a netip.Addr) {
+	if old, ok := lookup(s.announcers, addressKey(a)); ok {
+		tree(s.announcersOf).Delete(old.Node + keySep + addressKey(a))
+	}
 }
 
 func canonAnnouncer(b []byte, x *Announcer) []byte {

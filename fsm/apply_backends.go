@@ -124,7 +124,9 @@ func (s *State) updateAfterBackends(ref ServiceRef, before Hinted) {
 		s.noteBackendsOf(ref)
 		s.noteService(ref) // with direct server return, hints decide which set of backends it has
 	}
-	s.resolveAgain(isService)
+	if x, ok := lookup(s.services, ref.key()); ok && len(x.Set.Selector) == 0 { // else policies name its selector, not its backends
+		s.resolveAgain(isPeerOf(ref, x.Set.Labels))
+	}
 	s.resolveAPIServer(ref)
 	if x, ok := lookup(s.services, ref.key()); ok && x.Local() {
 		s.noteService(ref) // a service's rows say whether other nodes have backends

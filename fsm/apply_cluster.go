@@ -278,6 +278,7 @@ func (s *State) removeRemoteNode(c *change, n *Node) {
 		s.ranges.count(n.EndpointCIDRs, -1)
 	}
 	s.note(Change{Kind: ChangeNode, name: n.Name})
+	s.indexMachine(n.Name, nil)
 	remove(s, s.nodes, &s.write.node, n.Name)
 }
 

@@ -42,6 +42,7 @@ func (s *State) serviceSet(c *change, set *eventpb.ServiceSet) error {
 	if set.HealthCheck == nil && old.Set.HealthCheck != nil {
 		s.forgetFailures(c, x.Ref, nil)
 	}
+	labels := old.Set.Labels
 	hadAddresses := len(old.LoadBalancerIPs)+len(old.ExternalIPs) > 0
 	s.allocateForEvent(c, &x, old)
 	s.putService(x)
@@ -50,7 +51,7 @@ func (s *State) serviceSet(c *change, set *eventpb.ServiceSet) error {
 	}
 	s.selectAll(c, &x)
 	s.forgetUnchecked(c, x.Ref)
-	s.resolveAgain(isService)
+	s.resolveAgain(isPeerOf(x.Ref, labels, set.Labels))
 	s.resolveAPIServer(x.Ref)
 	return nil
 }
@@ -62,8 +63,9 @@ func (s *State) checkPeerAddresses(x *Service) error {
 		if f.Kind != FrontendExternal && f.Kind != FrontendLoadBalancer || f.Protocol != policy.ProtoTCP {
 			continue
 		}
-		for n := range all(s.nodes) {
-			if !n.Left && slices.Contains(n.Addresses, f.Addr) && strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(f.Port))) && !s.keptFrom(n, f.Addr) {
+		for m := range s.machinesAt(f.Addr) {
+			n := m.node
+			if slices.Contains(n.Addresses, f.Addr) && strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(f.Port))) && !s.keptFrom(n, f.Addr) {
 				return fmt.Errorf("ports: node %s uses %s, port %d, for its connections with other nodes; choose another port for the service", n.Name, f.Addr, f.Port)
 			}
 		}
@@ -77,8 +79,10 @@ func (s *State) serviceDeleted(c *change, p *eventpb.ServiceDeleted) error {
 	if !ok {
 		return fmt.Errorf("service %.300s: does not exist", ref)
 	}
+	labels := x.Set.Labels
 	s.pools().count(x, -1)
 	tree(s.selectorServices).Delete(ref.key())
+	tree(s.nodeServices).Delete(ref.key())
 	s.setClaims(x, false)
 	s.noteService(ref)
 	s.noteBackendsOf(ref)
@@ -90,7 +94,7 @@ func (s *State) serviceDeleted(c *change, p *eventpb.ServiceDeleted) error {
 	}
 	s.removeList(selectedList(ref))
 	s.forgetUnchecked(c, ref)
-	s.resolveAgain(isService)
+	s.resolveAgain(isPeerOf(ref, labels))
 	s.resolveAPIServer(ref)
 	return nil
 }
@@ -111,6 +115,7 @@ func (s *State) putService(x Service) {
 		s.noteBackendsOf(x.Ref)
 	}
 	setMember(s.selectorServices, x.Ref.key(), x.selects())
+	setMember(s.nodeServices, x.Ref.key(), x.dependsOnNodes())
 	setMember(s.waiting, x.Ref.key(), x.Allocation != nil && x.Allocation.Reason != "")
 	put(s, s.services, &s.write.service, x.Ref.key(), x)
 	s.forgetAnnouncers(exposed)

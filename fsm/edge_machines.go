@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/varve-net/varve/internal/model/edge"
+
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -82,12 +84,17 @@ func (t *tables) machines() iter.Seq2[netip.Addr, machine] {
 	}
 }
 
-// leftOut returns the addresses that pools leave out, among those for which in returns true.
-func (t *tables) leftOut(in func(netip.Addr) bool) map[netip.Addr]machine {
+// leftOut returns the addresses in some ranges that pools leave out.
+func (t *tables) leftOut(ranges ...edge.Range) map[netip.Addr]machine {
 	out := map[netip.Addr]machine{}
-	for a, m := range t.machines() {
-		if _, known := out[a]; !known && in(a) && !t.keptFrom(m.node, a) {
-			out[a] = m
+	for _, r := range ranges {
+		for a := range t.machineAddresses(r) {
+			for m := range t.machinesAt(a) {
+				if !t.keptFrom(m.node, a) {
+					out[a] = m
+					break
+				}
+			}
 		}
 	}
 	return out
@@ -95,17 +102,18 @@ func (t *tables) leftOut(in func(netip.Addr) bool) map[netip.Addr]machine {
 
 // machineAt returns the machine for which pools leave an address out.
 func (t *tables) machineAt(a netip.Addr) (machine, bool) {
-	if t.isPooled(a) { // the usual case needs no look at all nodes
-		return machine{}, false
-	}
-	m, ok := t.leftOut(func(o netip.Addr) bool { return o == a })[a]
+	m, ok := t.leftOut(edge.Range{First: a, Last: a})[a]
 	return m, ok
 }
 
 // isLeftOut reports whether an address of a pool is a machine's. It looks at the nodes only once.
 func (al *allocator) isLeftOut(a netip.Addr) bool {
 	if al.leftOut == nil {
-		al.leftOut = al.s.leftOut(func(o netip.Addr) bool { return al.poolOf(o) != nil })
+		var ranges []edge.Range
+		for _, p := range al.pools {
+			ranges = append(ranges, p.ranges...)
+		}
+		al.leftOut = al.s.leftOut(ranges...)
 	}
 	_, ok := al.leftOut[a]
 	return ok

@@ -27,7 +27,7 @@ func (v View) PoolOf(a netip.Addr) (*EdgeObject, bool) {
 // PoolUsage returns how many addresses a pool has, and at how many of them there is a service. Those that it
 // leaves out count for neither.
 func (v View) PoolUsage(pool *EdgeObject) (total *big.Int, used int) {
-	leftOut := v.tables().leftOut(pool.has)
+	leftOut := v.tables().leftOut(pool.ranges...)
 	total = big.NewInt(-int64(len(leftOut)))
 	for _, r := range pool.ranges {
 		total.Add(total, r.Size())

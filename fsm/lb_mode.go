@@ -12,10 +12,11 @@ func (s *State) noteLBMode(before, now *Node) {
 	if was == now.LBMode {
 		return
 	}
-	for x := range all(s.services) {
-		if !edge.IsDirectMode(was) && !edge.IsDirectMode(now.LBMode) && x.Set.Annotations[edge.AnnotationForwardingMode] == "" {
-			continue
-		}
+	services := all(s.services)
+	if !edge.IsDirectMode(was) && !edge.IsDirectMode(now.LBMode) {
+		services = s.servicesOfNodes()
+	}
+	for x := range services {
 		s.noteService(x.Ref)
 		if s.hinted(x.Ref) != (Hinted{}) {
 			s.noteBackendsOf(x.Ref)

@@ -32,7 +32,7 @@ func (v View) SameRows(at Position, kinds ...ChangeKind) bool {
 }
 
 // Sizes has the numbers of rows in the large tables, also those of other clusters.
-type Sizes struct{ Endpoints, Identities, RemoteIdentities, Policies, HostPorts int }
+type Sizes struct{ Endpoints, Identities, RemoteIdentities, Policies, HostPorts, Announcers int }
 
 // Sizes reads no rows.
 func (v View) Sizes() Sizes {
@@ -43,6 +43,7 @@ func (v View) Sizes() Sizes {
 		RemoteIdentities: t.remoteIdentities,
 		Policies:         tree(t.policies).Len(),
 		HostPorts:        tree(t.hostPorts).Len(),
+		Announcers:       tree(t.announcers).Len(),
 	}
 }
 

@@ -116,6 +116,14 @@ func isService(p *policy.Peer) bool      { return p.Service != nil }
 func isMachineGroup(p *policy.Peer) bool { return p.Group != nil }
 func isCIDRGroup(p *policy.Peer) bool    { return p.CIDRGroups != nil }
 
+// isPeerOf matches the peers that select a service if it has one of some sets of labels.
+func isPeerOf(ref ServiceRef, labels ...map[string]string) func(*policy.Peer) bool {
+	return func(p *policy.Peer) bool {
+		selects := func(l map[string]string) bool { return p.Service.Selects(ref.Namespace, ref.Name, l) }
+		return p.Service != nil && slices.ContainsFunc(labels, selects)
+	}
+}
+
 // PoliciesAfter returns the policies that change if the given ones are set: these, and policies
 // that refer to a group of ranges among them. References to groups are replaced by the
 // ranges.

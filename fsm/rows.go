@@ -214,6 +214,7 @@ func (s *State) putNamespace(n Namespace) {
 
 func (s *State) putNode(n Node) {
 	s.note(Change{Kind: ChangeNode, name: n.Name})
+	s.indexMachine(n.Name, &n)
 	put(s, s.nodes, &s.write.node, n.Name, n)
 	s.indexServer(&n)
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"iter"
 	"maps"
 
 	"github.com/varve-net/varve/internal/model/edge"
@@ -25,9 +26,23 @@ func (s *State) noteServicesOfNodes(before, now *Node) {
 	if !s.corrected(CorrectionServiceLimits) || (before != nil && maps.Equal(before.PeerLabels(), now.PeerLabels())) {
 		return
 	}
-	for x := range all(s.services) {
+	for x := range s.servicesOfNodes() {
 		if edge.LimitsOf(x.Set).Nodes != "" {
 			s.noteService(x.Ref)
 		}
+	}
+}
+
+func (x *Service) dependsOnNodes() bool {
+	return edge.LimitsOf(x.Set).Nodes != "" || x.Set.Annotations[edge.AnnotationForwardingMode] != ""
+}
+
+// servicesOfNodes yields the services that [Service.dependsOnNodes].
+func (t *tables) servicesOfNodes() iter.Seq[*Service] {
+	return func(yield func(*Service) bool) {
+		tree(t.nodeServices).Scan(func(key string, _ struct{}) bool {
+			x, _ := lookup(t.services, key)
+			return yield(x)
+		})
 	}
 }

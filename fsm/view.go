@@ -80,6 +80,9 @@ type tables struct {
 	selectorServices sorted[string, struct{}] // services with a selector, by ServiceRef.key
 	policiesWithRefs sorted[string, struct{}] // policies that refer to services or groups, by policyKey
 	poolBlocks       sorted[string, string]   // last address of each block of a pool, by its first one and the pool
+	nodeServices     sorted[string, struct{}] // services whose rows depend on labels or modes of nodes, by ServiceRef.key
+	machineAddrs     sorted[string, string]   // names of the nodes that list an address; see machineKeys
+	announcersOf     sorted[string, string]   // addressKey of each announcer, by its node and that key
 	dnsAddrCount     sorted[string, int]      // number of addresses under all names of an endpoint
 
 	journal

@@ -71,10 +71,7 @@ func l2Rows(v fsm.View, node string) (rows []Row[abi.IPCacheKey, abi.L2Address])
 	if !ok {
 		return nil
 	}
-	for a := range v.Announcers() {
-		if a.Node != node {
-			continue
-		}
+	for a := range v.AnnouncersOf(node) {
 		// An external address may be that of a node, whose kernel answers for it.
 		_, ofNode := v.NodeWithAddress(a.Addr)
 		if in := L2InterfacesOf(v, self, a.Addr); in.ID != 0 && !ofNode {
