@@ -77,14 +77,39 @@ func (k L2) Config() (c abi.L2Config, err error) {
 
 // Set makes the maps equal to s, and returns what was different.
 func (k L2) Set(s L2Spec) (changed []Drift, err error) {
+	wrote, err := bpfmap.Sync("l2_secrets", k.d.objs.Maps()["l2_secrets"], s.Secrets)
+	if wrote {
+		changed = append(changed, otherRows("l2_secrets", err))
+	}
+	more, failed := k.Update(s, nil)
+	return append(changed, more...), errors.Join(err, failed)
+}
+
+func otherRows(name string, failed error) Drift {
+	return Drift{Kind: DriftRow, Object: name, What: "had other rows than the agent wrote", Err: failed}
+}
+
+// Update is [L2.Set] for a kernel in which only the secrets with some numbers differ. It does not return those.
+func (k L2) Update(s L2Spec, secrets []uint64) (changed []Drift, err error) {
 	note := func(name string, wrote bool, failed error) {
 		if err = errors.Join(err, failed); wrote {
-			changed = append(changed, Drift{Kind: DriftRow, Object: name, What: "had other rows than the agent wrote", Err: failed})
+			changed = append(changed, otherRows(name, failed))
 		}
 	}
-	wrote, failed := bpfmap.Sync("l2_secrets", k.d.objs.Maps()["l2_secrets"], s.Secrets)
-	note("l2_secrets", wrote, failed)
-	wrote, failed = bpfmap.Sync("l2_links", k.d.objs.Maps()["l2_links"], s.Links)
+	var gone, keys []uint64
+	var values []abi.L2Secret
+	for _, number := range secrets {
+		if secret, ok := s.Secrets[number]; ok {
+			keys, values = append(keys, number), append(values, secret)
+		} else {
+			gone = append(gone, number)
+		}
+	}
+	m := l2Map[uint64, abi.L2Secret](k, "l2_secrets")
+	err = m.Delete(gone)
+	_, failed := m.Put(keys, values)
+	note("l2_secrets", false, failed)
+	wrote, failed := bpfmap.Sync("l2_links", k.d.objs.Maps()["l2_links"], s.Links)
 	note("l2_links", wrote, failed)
 	had, failed := k.Config()
 	wrote = failed == nil && had != s.Config

@@ -145,12 +145,12 @@ func (p *Ports) withheld(view fsm.View, ref fsm.ServiceRef) string {
 	if !known || !joined {
 		return ""
 	}
-	a, all := fitness.Of(view, x), fitness.NewGroup(view, func(*fsm.Node) bool { return true })
+	a := fitness.Of(view, x)
 	v := a.Judge(self)
 	if p.Leaving != nil && p.Leaving() {
 		v = v.Leaves()
 	}
-	if a.Serves(v, all) {
+	if a.Serves(v, a.Hosts()) {
 		return ""
 	}
 	return v.Reason()

@@ -79,14 +79,14 @@ func tag(secret abi.L2Secret, message []byte) uint64 {
 func (a *Announcer) hello() {
 	a.helloAt = time.Now().Add(helloEvery)
 	ownsOrGuards := len(a.plan.owned) > 0 || a.plan.guards
-	if !ownsOrGuards || len(a.plan.peers)+len(a.keyring.former) == 0 || len(a.plan.moves) == 0 {
+	if !ownsOrGuards || len(a.plan.peers)+len(a.keyring.former) == 0 || a.moves.newest() == 0 {
 		return
 	}
 	m := abi.L2Message{
 		Kind:     abi.L2Hello,
 		Session:  a.session,
 		Revision: uint64(a.plan.revision),
-		About:    uint64(a.plan.moves[len(a.plan.moves)-1].Revision),
+		About:    uint64(a.moves.newest()),
 	}
 	a.tellAll(m)
 }
@@ -103,10 +103,8 @@ func (a *Announcer) receive(f frame) {
 	var m abi.L2Message
 	size, err := binary.Decode(f.payload, le, &m)
 	secret, known := a.plan.spec.Secrets[m.Node]
-	if !known && err == nil {
-		if former := a.keyring.formerSecret(a.Keys, m.Node); former != nil {
-			secret, known = *former, true
-		}
+	if former := a.keyring.former[m.Node]; !known && former != nil && former.secret() != nil {
+		secret, known = *former.secret(), true
 	}
 	fromCluster := err == nil && known && m.Cluster == a.plan.spec.Config.Cluster
 	fromMulticast := f.peer[0]&1 != 0
@@ -146,8 +144,8 @@ func (a *Announcer) claim(p *peer, from frame, hello abi.L2Message, secret abi.L
 		return
 	}
 	var moves []abi.L2Move
-	for _, m := range a.plan.moves {
-		if uint64(m.Revision) > hello.Revision && (m.Node == "" || m.Node != a.plan.peers[hello.Node]) {
+	for _, m := range a.moves.after(log.Revision(hello.Revision)) {
+		if m.Node == "" || m.Node != a.plan.peers[hello.Node] {
 			moves = append(moves, abi.L2Move{Addr: abi.AddrFrom(m.Addr), Revision: uint64(m.Revision)})
 		}
 	}
@@ -186,8 +184,8 @@ func (a *Announcer) nameOf(number uint64) string {
 // owner's announcements, so it asks for more: now, and when it hears an owner, which proves that the two are connected.
 func (a *Announcer) noteLosses(next plan) {
 	// An earlier agent may have had any address.
-	lost := a.plan.owned == nil && a.plan.revision != 0 &&
-		slices.ContainsFunc(next.moves, func(m fsm.Announcer) bool { return m.Node != a.Node && m.Revision > a.plan.revision })
+	isFirst := a.plan.owned == nil && a.plan.revision != 0
+	lost := isFirst && slices.ContainsFunc(a.moves.after(a.plan.revision), func(m *fsm.Announcer) bool { return m.Node != a.Node })
 	for addr := range a.plan.owned {
 		_, kept := next.owned[addr]
 		lost = lost || !kept

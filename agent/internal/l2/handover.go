@@ -42,12 +42,12 @@ func (a *Announcer) handOver(before plan) error {
 		}
 	}
 	var added []handover
-	for _, m := range a.plan.moves {
-		row, owned := a.plan.owned[m.Addr]
-		p := heard[m.Previous]
-		if _, had := before.owned[m.Addr]; had || !owned || p == nil {
+	for addr, row := range a.plan.owned {
+		m := a.moves.byAddr[addr] // nil if the view is newer than the tables
+		if _, had := before.owned[addr]; had || m == nil || heard[m.Previous] == nil {
 			continue
 		}
+		p := heard[m.Previous]
 		for _, l := range a.plan.up(row.Interfaces) {
 			if mac, ok := p.macs[l.Index]; ok {
 				h := handover{abi.AddrFrom(m.Addr), abi.L2Previous{Ifindex: l.Index, MAC: mac}}

@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/metrics"
@@ -41,6 +42,7 @@ type Kernel interface {
 	Links() (links []dataplane.L2Link, serving bool, err error)
 	Config() (abi.L2Config, error)
 	Set(dataplane.L2Spec) ([]dataplane.Drift, error)
+	Update(s dataplane.L2Spec, secrets []uint64) ([]dataplane.Drift, error)
 	Listen(context.Context, map[dataplane.L2Link][]netip.Addr) ([]dataplane.Drift, error)
 	Silenced() dataplane.Map[abi.Addr, uint64]
 	Previous() dataplane.Map[abi.Addr, abi.L2Previous]
@@ -73,6 +75,10 @@ type Announcer struct {
 	warnedAt time.Time // of a frame that could not be sent
 	session  uint64
 	keyring  keyring
+	moves    moves
+	elders   elders
+	// compareAt is when the kernel's secrets are next compared with all of the keyring.
+	compareAt time.Time
 	announcements
 	claims
 	silence
@@ -210,7 +216,26 @@ func (a *Announcer) Repair(ctx context.Context) ([]dataplane.Drift, error) {
 		a.Wake() // so that Run sets its timer
 		return nil, nil
 	}
+	if a.err == nil && !time.Now().Before(a.compareAt) {
+		more, err := a.write(true)
+		changed = append(changed, more...)
+		if a.fail(err); err != nil {
+			a.Wake()
+		}
+	}
 	return changed, nil // the check reports errors
+}
+
+// write gives the kernel the plan. Unless whole is set, it looks only at the secrets that have changed.
+func (a *Announcer) write(whole bool) ([]dataplane.Drift, error) {
+	secrets := a.keyring.unwritten
+	a.keyring.unwritten = nil
+	if !whole {
+		return a.Kernel.Update(a.plan.spec, secrets)
+	}
+	rowvisits.Add(len(a.plan.spec.Secrets))
+	a.compareAt = time.Now().Add(timing.Paced(0, len(a.plan.spec.Secrets)))
+	return a.Kernel.Set(a.plan.spec)
 }
 
 // refresh makes the kernel follow the log and the interfaces, and returns what it has changed there.
@@ -229,7 +254,7 @@ func (a *Announcer) refresh(ctx context.Context) (changed []dataplane.Drift) {
 	a.noteLosses(next)
 	a.plan = next
 	maps.DeleteFunc(a.peers, func(number uint64, _ *peer) bool { return next.peers[number] == "" && a.keyring.former[number] == nil })
-	changed, err = a.Kernel.Set(a.plan.spec)
+	changed, err = a.write(a.err != nil || !before.selected || !next.selected)
 	if !a.plan.selected {
 		a.closeWire()
 	} else if a.wire == nil {

@@ -65,8 +65,22 @@ func (h *host) Set(s dataplane.L2Spec) ([]dataplane.Drift, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.spec = s
+	h.spec.Secrets = maps.Clone(s.Secrets)
 	h.calls.Add(1)
 	return nil, nil
+}
+
+func (h *host) Update(s dataplane.L2Spec, secrets []uint64) ([]dataplane.Drift, error) {
+	kept := map[uint64]abi.L2Secret{}
+	maps.Copy(kept, h.current().Secrets)
+	for _, number := range secrets {
+		delete(kept, number)
+		if secret, ok := s.Secrets[number]; ok {
+			kept[number] = secret
+		}
+	}
+	s.Secrets = kept
+	return h.Set(s)
 }
 
 func (h *host) current() dataplane.L2Spec { h.mu.Lock(); defer h.mu.Unlock(); return h.spec }
@@ -94,6 +108,10 @@ func vip(i int) netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(i)
 
 func simulate(t *testing.T, test func(*node)) {
 	t.Parallel()
+	simulateAlone(t, test)
+}
+
+func simulateAlone(t *testing.T, test func(*node)) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &node{T: t, state: fsm.New("test"), keys: map[string]*signer.Keys{}, host: &host{
 			silenced: dataplane.NewMemoryMap[abi.Addr, uint64]("silenced", 99),

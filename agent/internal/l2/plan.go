@@ -1,7 +1,6 @@
 package l2
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -21,7 +21,8 @@ import (
 
 var le = binary.LittleEndian
 
-// plan is what the node must do, at one revision and with its current interfaces. It is immutable.
+// plan is what the node must do, at one revision and with its current interfaces. Only peers and the secrets change: they are
+// those of the keyring.
 type plan struct {
 	revision log.Revision
 	selected bool              // by some policy
@@ -31,7 +32,6 @@ type plan struct {
 	disabled []netip.Addr // owned by the log's word, but of a family that is switched off
 	// sets has the interfaces for each [abi.L2Address.Interfaces], and for 0 those of all policies.
 	sets  map[uint64][]dataplane.L2Link
-	moves []fsm.Announcer   // of the whole cluster, the oldest first
 	peers map[uint64]string // the names of the other nodes, by their numbers
 	spec  dataplane.L2Spec
 }
@@ -64,23 +64,12 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 		return p
 	}
 	a.addOwned(&p, now, self, links)
-	for m := range now.View.Announcers() {
-		p.moves = append(p.moves, *m)
-	}
-	for found := range now.View.Conditions() { // an address that is gone has no row, but a stale node may still answer for it
-		for _, prefix := range found.Stale {
-			if _, has := now.View.Announcer(prefix.Addr()); !has && prefix.IsSingleIP() {
-				p.moves = append(p.moves, fsm.Announcer{Addr: prefix.Addr(), Previous: found.Node, Revision: found.Revision})
-			}
-		}
-	}
-	slices.SortStableFunc(p.moves, func(x, y fsm.Announcer) int { return cmp.Compare(x.Revision, y.Revision) })
-
-	p.guards = len(p.owned) == 0 &&
-		slices.ContainsFunc(p.moves, func(m fsm.Announcer) bool { return m.Previous != "" }) && isOld(now.View, self)
+	a.moves.follow(now.View)
+	p.guards = len(p.owned) == 0 && a.moves.anyLoss() && a.elders.has(now.View, self)
 	cluster := sha256.Sum256([]byte(a.Cluster))
 	p.spec.Config = abi.L2Config{Session: a.session, Revision: uint64(p.revision), Cluster: le.Uint32(cluster[:])}
-	p.spec.Config.Node, p.peers, p.spec.Secrets = a.keyring.update(a.Config, now.View)
+	p.spec.Config.Node = a.keyring.follow(a.Config, now.View)
+	p.peers, p.spec.Secrets = a.keyring.names, a.keyring.shared
 	for addr := range p.owned {
 		p.spec.Config.AddEnding(abi.AddrFrom(addr))
 	}
@@ -93,26 +82,35 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 	return p
 }
 
-// isOld reports whether a node is one of the two living ones with the oldest keys that policies select. A node whose agent
-// has stopped believes only nodes that it knew by then, and may not know the new owners.
-func isOld(view fsm.View, self *fsm.Node) bool {
-	since := func(n *fsm.Node) log.Revision { return n.Keys[len(n.Keys)-1].Revision }
-	older := 0
-	for n := range view.Nodes() {
-		if len(self.Keys) == 0 || older == 2 {
-			return false
-		}
-		if len(n.Keys) == 0 || since(n) >= since(self) || view.Condition(n.Name).Dead {
-			continue
-		}
-		for o := range view.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
-			if fsm.SelectsNode(o.Set.L2Policy.NodeSelector, n) {
-				older++
-				break
-			}
+// elders are the two living nodes with the oldest keys that policies select. A node whose agent has stopped believes only
+// nodes that it knew by then, and may not know the new owners.
+type elders struct {
+	policies []*fsm.EdgeObject
+	since    log.Revision // of this node's key
+	older    *index.Index[fsm.Node]
+}
+
+func keySince(n *fsm.Node) log.Revision { return n.Keys[len(n.Keys)-1].Revision }
+
+func (e *elders) has(view fsm.View, self *fsm.Node) bool {
+	if len(self.Keys) == 0 {
+		return false
+	}
+	policies, since := slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY)), keySince(self)
+	isOlder := func(n *fsm.Node) bool {
+		selects := func(o *fsm.EdgeObject) bool { return fsm.SelectsNode(o.Set.L2Policy.NodeSelector, n) }
+		return len(n.Keys) > 0 && keySince(n) < since && slices.ContainsFunc(policies, selects)
+	}
+	if since != e.since || !slices.Equal(policies, e.policies) {
+		*e = elders{policies, since, index.Nodes(isOlder)}
+	}
+	living := e.older.Len(view)
+	for found := range view.Conditions() {
+		if n, ok := view.Node(found.Node); ok && found.Dead && isOlder(n) {
+			living--
 		}
 	}
-	return older < 2
+	return living < 2
 }
 
 // addOwned adds the rows that the kernel has, and their interfaces.

@@ -3,9 +3,9 @@ package owners
 import (
 	"context"
 	"errors"
+	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -45,15 +45,22 @@ const (
 func (t *term) assess(ctx context.Context) {
 	for ctx.Err() == nil {
 		began, pause := time.Now(), lookEvery
-		all, well := t.lookAround()
+		due, well := t.lookAround()
 		var failed error
-		for _, w := range all {
+		for _, w := range due {
 			view := t.cfg.Log.View()
 			want, unwell := t.assessNode(ctx, view, w, well)
-			failed = errors.Join(failed, t.record(ctx, view, w.name, want))
+			err := t.record(ctx, view, w.name, want)
+			failed = errors.Join(failed, err)
 			if unwell {
 				pause = 2 * probeRound
 			}
+			t.mu.Lock()
+			mayLoseSession := !w.noSessionSince.IsZero() && !want.NoSession
+			if unwell || err != nil || mayLoseSession {
+				t.unassessed[w.name] = true
+			}
+			t.mu.Unlock()
 		}
 		if failed == nil || errors.Is(failed, log.ErrNotLeader) || ctx.Err() != nil {
 			t.unrecorded.Store(nil)
@@ -71,30 +78,31 @@ func (t *term) assess(ctx context.Context) {
 	}
 }
 
-// lookAround has missing nodes watched. It returns all watches, and the names of the nodes that are well, both sorted.
-func (t *term) lookAround() (all []*watch, well []string) {
+// lookAround has missing nodes watched. It returns the watches that need a look, and the names of the nodes that are well, both sorted.
+func (t *term) lookAround() (due []*watch, well []string) {
 	missing, onlyVoter := t.cfg.Missing(), t.Owners.onlyVoter()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !slices.Equal(missing, t.missing) || onlyVoter != t.onlyVoter {
-		t.missing, t.onlyVoter, t.resurvey = missing, onlyVoter, true
+		for _, name := range slices.Concat(missing, t.missing) {
+			t.unreviewed[name] = true
+		}
+		t.resurvey = t.resurvey || onlyVoter != t.onlyVoter
+		t.missing, t.onlyVoter = missing, onlyVoter
 		timing.Wake(t.wake)
 	}
-	for name, w := range t.watches {
-		all = append(all, w)
-		if w.State == placement.Well {
-			well = append(well, name)
+	for _, name := range slices.Sorted(maps.Keys(drain(&t.unassessed))) {
+		if w := t.watches[name]; w != nil {
+			due = append(due, w)
 		}
 	}
-	slices.SortFunc(all, func(a, b *watch) int { return strings.Compare(a.name, b.name) })
-	slices.Sort(well)
-	return all, well
+	return due, t.well
 }
 
 // assessNode returns the condition that the log should have for a node, and whether its agent is away.
 func (t *term) assessNode(ctx context.Context, view fsm.View, w *watch, well []string) (want fsm.Condition, unwell bool) {
 	t.mu.Lock()
-	node, seen, speaks := w.Node, w.signs, w.speaks
+	node, inForce, seen, speaks := w.Node, w.InForce, w.signs, w.speaks
 	t.mu.Unlock()
 	want = view.Condition(w.name)
 	switch {
@@ -110,7 +118,7 @@ func (t *term) assessNode(ctx context.Context, view fsm.View, w *watch, well []s
 	want.Leaving, want.NoSession = want.Leaving && speaks, want.NoSession && speaks // only routes follow them
 	if node.State == placement.Away {
 		t.checkTables(ctx, view, w, well, &want)
-	} else if t.forgetTables(w); node.State != placement.Dead && node.InForce >= want.Revision {
+	} else if t.forgetTables(w); node.State != placement.Dead && inForce >= want.Revision {
 		want.Stale, want.StaleReason, want.Wrong = nil, "", ""
 	}
 	return want, node.State <= placement.Away || len(want.Stale) > 0 || want.Wrong != ""

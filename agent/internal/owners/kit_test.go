@@ -48,6 +48,10 @@ type sim struct {
 
 func simulate(t *testing.T, test func(*sim)) {
 	t.Parallel()
+	simulateAlone(t, test)
+}
+
+func simulateAlone(t *testing.T, test func(*sim)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &sim{
 			T: t, nodes: map[string]*Owners{}, state: fsm.New("test"), changed: make(chan struct{}), leaderChanged: make(chan struct{}),

@@ -1,6 +1,7 @@
 package owners
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,7 +16,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -37,7 +37,7 @@ func (o *Owners) Run(ctx context.Context) error {
 		switch view := o.cfg.Log.View(); {
 		case !o.cfg.Leads():
 			changed, missing = nil, false
-		case missing || inUse(view) || plan.InUse(view) || hasConditions(view):
+		case missing || placement.InUse(view) || plan.InUse(view) || hasConditions(view):
 			o.lead(ctx, leaderChanged)
 			continue
 		case o.hasOthers(view):
@@ -70,14 +70,6 @@ func hasConditions(view fsm.View) bool {
 	return false
 }
 
-// inUse reports whether a cluster announces addresses, or has done so.
-func inUse(view fsm.View) bool {
-	for range view.Announcers() {
-		return true
-	}
-	return placement.HasPolicies(view)
-}
-
 // term is one time of this node as the leader. What it has learnt about the nodes ends with it.
 type term struct {
 	*Owners
@@ -86,27 +78,31 @@ type term struct {
 	wake, wakeAssess chan struct{}
 	unrecorded       atomic.Pointer[error] // why the last finding was not appended; nil: it was
 
-	// Only [term.step] uses these.
-	exposed  *index.Index[fsm.Service]
-	seen     fsm.View
-	relevant map[fsm.ServiceRef]*fsm.Service // the services that exposed had at the last survey
-	lists    map[fsm.BackendsRef]bool        // their backend lists, if the policy is Local
+	// Only [term.lead] uses these.
+	found placement.Survey
+	seen  fsm.Position
+	nodes map[string]placement.Node // see [term.snapshot]
 
-	mu          sync.Mutex
-	watches     map[string]*watch
+	mu      sync.Mutex
+	watches map[string]*watch
+	well    []string // the sorted names of those that are well. It is replaced, not written to
+	// These have the names for which [term.survey], [term.snapshot] and [term.assess] may get another result than last time.
+	unreviewed, unsettled, unassessed map[string]bool
+
 	addresses   []placement.Address // only [term.survey] replaces them
 	missing     []string
 	onlyVoter   string
 	unpluggedAt time.Time
-	owners      int          // how many nodes own addresses
-	moved       log.Revision // of the last move, or of the term's start
-	resurvey    bool         // what the last survey has read here has changed
+	owners      map[string]bool // the nodes that own addresses
+	moved       log.Revision    // of the last move, or of the term's start
+	resurvey    bool            // onlyVoter has changed, or which nodes are unable
 }
 
 // lead runs a term, until ctx ends or the leader changes.
 func (o *Owners) lead(ctx context.Context, leaderChanged <-chan struct{}) {
-	t := &term{Owners: o, wake: make(chan struct{}, 1), wakeAssess: make(chan struct{}, 1), exposed: index.Services(placement.Exposed)}
-	t.watches, t.onlyVoter = map[string]*watch{}, o.onlyVoter()
+	t := &term{Owners: o, wake: make(chan struct{}, 1), wakeAssess: make(chan struct{}, 1), resurvey: true}
+	t.watches, t.nodes, t.onlyVoter = map[string]*watch{}, map[string]placement.Node{}, o.onlyVoter()
+	t.unreviewed, t.unsettled, t.unassessed = map[string]bool{}, map[string]bool{}, map[string]bool{}
 	defer o.refusal.Store(nil)
 	defer t.running.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -165,86 +161,6 @@ func (t *term) pauseAfter(ctx context.Context, err error) bool {
 	return timing.Sleep(ctx, part.Retry)
 }
 
-// concerns reports whether the events since the last View may have changed the addresses or their candidates.
-func (t *term) concerns(view fsm.View) bool {
-	changes, known := view.ChangesSince(t.seen)
-	return !known || slices.ContainsFunc(changes, func(c fsm.Change) bool {
-		switch c.Kind {
-		case fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode, fsm.ChangeCondition:
-			return true
-		case fsm.ChangeService:
-			x, ok := view.Service(c.Service())
-			return (ok && placement.Exposed(x)) || t.relevant[c.Service()] != nil
-		case fsm.ChangeBackend:
-			ref, _ := c.Backend()
-			l, ok := view.BackendList(ref)
-			externalLocal := ok && t.relevant[l.ServiceRef()] != nil && t.relevant[l.ServiceRef()].Set.ExternalLocal
-			return t.lists[ref] || externalLocal
-		}
-		return false
-	})
-}
-
-// survey updates the addresses and the watched nodes. It returns false if nothing has changed for them.
-func (t *term) survey(ctx context.Context, view fsm.View) bool {
-	needed := t.concerns(view)
-	t.seen = view
-	unable := placement.Unable{}
-	t.mu.Lock()
-	others, onlyVoter := t.missing, t.onlyVoter
-	needed, t.resurvey = needed || t.resurvey, false
-	if needed {
-		for name, w := range t.watches {
-			unable[name] = w.unable
-		}
-	}
-	t.mu.Unlock()
-	if !needed {
-		return false
-	}
-	var services []*fsm.Service
-	if inUse(view) {
-		services = t.exposed.In(view)
-	}
-	t.relevant, t.lists = map[fsm.ServiceRef]*fsm.Service{}, map[fsm.BackendsRef]bool{}
-	for _, x := range services {
-		t.relevant[x.Ref] = x
-		if x.Set.ExternalLocal {
-			for l := range view.BackendListsOf(x.Ref) {
-				t.lists[l.Ref] = true
-			}
-		}
-	}
-	addresses, offered := placement.Survey(view, services, unable, onlyVoter)
-	speakers := plan.Speakers(view)
-	names := slices.Concat(offered, speakers, others)
-	for found := range view.Conditions() {
-		names = append(names, found.Node)
-	}
-	names = slices.DeleteFunc(names, func(name string) bool { // nobody can ask a node that only an event has described
-		n, ok := view.Node(name)
-		if !ok || n.Left {
-			return true
-		}
-		onlyDescribed := n.ServerID == "" || n.PeerAddress == ""
-		return onlyDescribed && name != t.cfg.Node && !has(offered, name)
-	})
-	slices.Sort(names)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.addresses = addresses
-	t.watchNodes(ctx, view, slices.Compact(names))
-	for name, w := range t.watches {
-		w.offered, w.speaks = has(offered, name), has(speakers, name)
-	}
-	return true
-}
-
-func has(sorted []string, name string) bool {
-	_, found := slices.BinarySearch(sorted, name)
-	return found
-}
-
 // onlyVoter returns the name of this node if no other one votes.
 func (o *Owners) onlyVoter() string {
 	if slices.ContainsFunc(o.cfg.Peers.Voters(), func(v member.Peer) bool { return v.Name != o.cfg.Node }) {
@@ -253,118 +169,91 @@ func (o *Owners) onlyVoter() string {
 	return o.cfg.Node
 }
 
-// watchNodes makes sure that exactly the nodes with these sorted names are watched. The caller holds t.mu.
-func (t *term) watchNodes(ctx context.Context, view fsm.View, names []string) {
-	owners, before := map[string]bool{}, t.moved
-	for i := range t.addresses {
-		if a := &t.addresses[i]; a.Node != "" {
-			owners[a.Node], t.moved = true, max(t.moved, a.Revision)
-		}
-	}
-	t.owners = len(owners)
-	for name, w := range t.watches {
-		n, _ := view.Node(name)
-		if !has(names, name) || n.ServerID != w.id || n.PeerAddress != w.address {
-			w.stop()
-			delete(t.watches, name)
-		}
-	}
-	for _, name := range names {
-		w := t.watches[name]
-		if w == nil {
-			n, _ := view.Node(name)
-			watching, stop := context.WithCancel(ctx)
-			w = &watch{
-				name:    name,
-				id:      n.ServerID,
-				address: n.PeerAddress,
-				added:   time.Now(),
-				stop:    stop,
-				poke:    make(chan struct{}, 1),
-				wanted:  t.moved,
-			}
-			w.confirmed = view
-			t.watches[name] = w
-			t.running.Go(func() { t.follow(watching, w) })
-		}
-		w.owns, w.owned = owners[name], w.owned || owners[name]
-	}
-	for i := range t.addresses { // the question also makes a new owner act at once
-		if a := &t.addresses[i]; a.Revision > before && t.watches[a.Node] != nil {
-			timing.Wake(t.watches[a.Node].poke)
-			if a.Reason == placement.ReasonSpread {
-				t.cfg.Moved(string(placement.CauseBalance))
-			}
-		}
-	}
-}
-
-// snapshot returns the states of the nodes, and how long it is until one changes by itself; 0: never. ready is false
-// while the first answer of a node is awaited.
-func (t *term) snapshot() (nodes map[string]placement.Node, wait time.Duration, ready bool) {
+// snapshot updates t.nodes. It returns how long it is until a state changes by itself; 0: never. ready is false while the
+// first answer of a node is awaited.
+func (t *term) snapshot() (wait time.Duration, ready bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	nodes, ready = make(map[string]placement.Node, len(t.watches)), true
-	pending := func(left time.Duration) bool {
-		if left > 0 && (wait == 0 || left < wait) {
-			wait = left
+	ready = true
+	for name := range drain(&t.unsettled) {
+		w := t.watches[name]
+		if w == nil {
+			delete(t.nodes, name)
+			continue
 		}
-		return left > 0
-	}
-	for name, w := range t.watches {
+		pending := func(left time.Duration) bool {
+			if left > 0 {
+				wait, t.unsettled[name] = min(cmp.Or(wait, left), left), true
+			}
+			return left > 0
+		}
 		n := w.Node
 		switch {
-		case n.State == placement.Unknown && w.offered && pending(firstAnswerWait-time.Since(w.added)):
+		case pending(w.awaited()):
 			ready = false
+		case n.State == placement.Leaving:
+			t.unsettled[name] = true // for [term.releaseLeaving]
 		case n.State != placement.Well:
 		case w.late:
 			n.State = placement.Unknown
 		case !pending(t.cfg.SettleAfter - time.Since(w.wellSince)):
 			n.State = placement.Settled
 		}
-		nodes[name] = n
+		t.nodes[name] = n
 	}
-	return nodes, wait, ready
+	return wait, ready
+}
+
+// awaited returns how much longer all moves wait for the node's first answer.
+func (w *watch) awaited() time.Duration {
+	if w.State != placement.Unknown || !w.offered {
+		return 0
+	}
+	return firstAnswerWait - time.Since(w.added)
 }
 
 // step appends the moves that are due. It returns when it must be called again at the latest; 0: only after a change.
 func (t *term) step(ctx context.Context) (time.Duration, error) {
-	nodes, wait, ready := t.snapshot()
+	wait, ready := t.snapshot()
 	if !ready {
 		return wait, nil
 	}
-	moves := placement.Place(t.addresses, nodes)
+	moves := placement.Place(t.addresses, t.nodes)
 	if len(moves) == 0 {
-		t.releaseLeaving(nodes)
+		t.releaseLeaving()
 		return wait, nil
 	}
 	return wait, t.append(ctx, moves)
 }
 
 // releaseLeaving tells leaving nodes that they may go, once the new owners of their addresses have acted.
-func (t *term) releaseLeaving(nodes map[string]placement.Node) {
-	needed := map[string]bool{}
-	for i := range t.addresses {
-		a := &t.addresses[i]
-		owner := nodes[a.Node]
-		mayAct := owner.State != placement.Away || (owner.InForce != 0 && owner.Outdated[a.Addr] == "")
-		if owner.State == placement.Leaving { // it may still find a successor
-			needed[a.Node] = needed[a.Node] || slices.ContainsFunc(a.Candidates, func(c placement.Candidate) bool {
-				return nodes[c.Node].State == placement.Unknown
-			})
-		} else if a.Node != "" && owner.InForce < a.Revision && mayAct {
-			needed[a.Previous] = true
-		}
-	}
+func (t *term) releaseLeaving() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for name, w := range t.watches {
-		leaving := nodes[name].State == placement.Leaving && w.State == placement.Leaving
-		if leaving && !needed[name] && !w.released {
+	for name := range t.unsettled {
+		w := t.watches[name]
+		leaving := w != nil && t.nodes[name].State == placement.Leaving && w.State == placement.Leaving
+		if leaving && !w.released && !slices.ContainsFunc(t.addresses, func(a placement.Address) bool { return t.needs(&a, name) }) {
 			w.released = true
 			timing.Wake(w.poke)
 		}
 	}
+}
+
+// needs reports whether an address still needs a node that leaves. The caller holds t.mu.
+func (t *term) needs(a *placement.Address, leaving string) bool {
+	owner := t.nodes[a.Node]
+	if owner.State == placement.Leaving { // it may still find a successor
+		isDue := func(c placement.Candidate) bool { return t.nodes[c.Node].State == placement.Unknown }
+		return a.Node == leaving && slices.ContainsFunc(a.Candidates, isDue)
+	}
+	var inForce log.Revision
+	if w := t.watches[a.Node]; w != nil {
+		inForce = w.InForce
+	}
+	mayAct := owner.State != placement.Away || (inForce != 0 && owner.Outdated[a.Addr] == "")
+	awaited := a.Node != "" && inForce < a.Revision && mayAct
+	return awaited && a.Previous == leaving
 }
 
 // append appends as many moves as one event takes. The next step has the others.

@@ -99,17 +99,16 @@ func New(c Config) *Owners {
 // owner.
 func (o *Owners) Count() (all, own int, ownerless []*fsm.Announcer) {
 	view := o.cfg.Log.View()
-	for row := range view.Announcers() {
-		switch {
-		case row.Node == o.cfg.Node:
-			own++
-		case row.Node != "":
-		case len(placement.Policies(view, row.Addr)) == 0:
-			continue
-		default:
+	all = view.Sizes().Announcers
+	for range view.AnnouncersOf(o.cfg.Node) {
+		own++
+	}
+	for row := range view.AnnouncersOf("") {
+		if len(placement.Policies(view, row.Addr)) == 0 {
+			all--
+		} else {
 			ownerless = append(ownerless, row)
 		}
-		all++
 	}
 	return all, own, ownerless
 }

@@ -11,18 +11,19 @@ import (
 // PlanSpread returns the moves that would spread the addresses evenly. Only the leader knows which nodes are well.
 func (o *Owners) PlanSpread() (*varvev1.PlanSpreadResponse, error) {
 	t, out := o.term.Load(), &varvev1.PlanSpreadResponse{Reason: placement.ReasonSpread}
-	if !inUse(o.cfg.Log.View()) {
+	if !placement.InUse(o.cfg.Log.View()) {
 		return out, nil
 	}
 	notYet := errors.New("the leader does not know the state of the nodes yet; try again in a few seconds")
 	if t == nil {
 		return nil, notYet
 	}
-	nodes, _, ready := t.snapshot()
+	nodes, ready := map[string]placement.Node{}, true
 	t.mu.Lock()
 	addresses := t.addresses
 	for name, w := range t.watches {
 		nodes[name] = w.Node // also if its last answer is late
+		ready = ready && w.awaited() <= 0
 	}
 	t.mu.Unlock()
 	if !ready {

@@ -30,6 +30,11 @@ const (
 	maxStale = 16384
 )
 
+// forTables are the rows on which a node's addresses and routes depend.
+var forTables = []fsm.ChangeKind{
+	fsm.ChangeService, fsm.ChangeBackend, fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode, fsm.ChangeCondition,
+}
+
 // tables is what the leader has worked out about the tables of a node that is away.
 type tables struct {
 	reached  log.Revision // their revision; 0: not known
@@ -39,7 +44,7 @@ type tables struct {
 	askedAt time.Time // of its programs
 
 	// The results, and what they are for.
-	at            log.Revision
+	at            fsm.Position
 	well          []string
 	routes        bool
 	outdated      map[netip.Addr]string // of the addresses that it owns
@@ -61,8 +66,8 @@ func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []
 	if x.reached != reached {
 		*x = tables{reached: reached, askedAt: x.askedAt}
 	}
-	if x.at != view.Revision() || x.routes != asks || !slices.Equal(x.well, well) {
-		x.at, x.routes, x.well, x.outdated, x.wrong = view.Revision(), asks, well, nil, ""
+	if !view.SameRows(x.at, forTables...) || x.routes != asks || !slices.Equal(x.well, well) {
+		x.at, x.routes, x.well, x.outdated, x.wrong = view.Position(), asks, well, nil, ""
 		if seen.owned || asks {
 			then := t.stateOf(ctx, view, seen.confirmed, w)
 			x.outdated, x.gone = outdatedOf(then, view, w.name)
@@ -84,10 +89,8 @@ func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []
 	}
 	if !seen.muteSince.IsZero() && time.Since(seen.muteSince) > muteWait {
 		outdated = map[netip.Addr]string{}
-		for row := range view.Announcers() {
-			if row.Node == w.name {
-				outdated[row.Addr] = "has no programs that answer in the clients' network"
-			}
+		for row := range view.AnnouncersOf(w.name) {
+			outdated[row.Addr] = "has no programs that answer in the clients' network"
 		}
 	}
 	x.describe(want, outdated, gone)
@@ -135,7 +138,7 @@ func (t *term) forgetTables(w *watch) {
 // setOutdated tells the placement. The caller holds t.mu.
 func (t *term) setOutdated(w *watch, outdated map[netip.Addr]string) {
 	if !maps.Equal(w.Outdated, outdated) {
-		w.Outdated = outdated
+		w.Outdated, t.unsettled[w.name] = outdated, true
 		timing.Wake(t.wake)
 	}
 }
@@ -170,8 +173,7 @@ func (t *term) stateOf(ctx context.Context, now, confirmed fsm.View, w *watch) f
 	case x.reached >= now.Revision():
 		return now
 	case x.reached == 0 || x.reached == confirmed.Revision(),
-		x.reached > confirmed.Revision() && !now.MayDiffer(confirmed, fsm.ChangeService,
-			fsm.ChangeBackend, fsm.ChangeEdge, fsm.ChangeAnnouncer, fsm.ChangeNode, fsm.ChangeCondition):
+		x.reached > confirmed.Revision() && !now.MayDiffer(confirmed, forTables...):
 		return confirmed
 	case !x.replayed:
 		var err error
@@ -187,16 +189,13 @@ func (t *term) stateOf(ctx context.Context, now, confirmed fsm.View, w *watch) f
 
 // outdatedOf says what is wrong for those addresses that a node owns now, and which of its addresses are gone.
 func outdatedOf(then, now fsm.View, node string) (all map[netip.Addr]string, gone []netip.Prefix) {
-	for row := range then.Announcers() {
-		if _, stays := now.Announcer(row.Addr); row.Node == node && !stays {
+	for row := range then.AnnouncersOf(node) {
+		if _, stays := now.Announcer(row.Addr); !stays {
 			gone = append(gone, netip.PrefixFrom(row.Addr, row.Addr.BitLen()))
 		}
 	}
 	all = map[netip.Addr]string{}
-	for row := range now.Announcers() {
-		if row.Node != node {
-			continue
-		}
+	for row := range now.AnnouncersOf(node) {
 		if row.Revision > then.Revision() {
 			all[row.Addr] = "has not taken the address over"
 		} else if why := fitness.Outdated(then, now, node, row.Addr); why != "" {

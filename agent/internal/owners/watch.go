@@ -38,15 +38,17 @@ type watch struct {
 	stop              context.CancelFunc
 	poke              chan struct{} // makes it ask at once
 
-	placement.Node      // never Settled; see [term.snapshot]
-	late           bool // the answer to the last question is due
-	wellSince      time.Time
-	unable         map[string]string
-	owns           bool
-	released       bool         // it is leaving, and the leader has nothing more to do for it
-	wanted         log.Revision // the leader's revision at wantedAt
-	wantedAt       time.Time
-	stopped        []string // the nodes whose programs it should ask
+	placement.Node // never Settled; see [term.snapshot]
+	// InForce is the newest revision that the node has acted on; 0: not known.
+	InForce   log.Revision
+	late      bool // the answer to the last question is due
+	wellSince time.Time
+	unable    map[string]string
+	owns      bool
+	released  bool         // it is leaving, and the leader has nothing more to do for it
+	wanted    log.Revision // the leader's revision at wantedAt
+	wantedAt  time.Time
+	stopped   []string // the nodes whose programs it should ask
 	// offered says that an L2 policy selects it, and speaks that a configuration of BGP does.
 	offered, speaks bool
 	signs
@@ -133,7 +135,7 @@ func (t *term) pace(w *watch) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if w.owns {
-		return max(2*probeRound, time.Duration(t.owners)*time.Millisecond)
+		return max(2*probeRound, time.Duration(len(t.owners))*time.Millisecond)
 	}
 	return max(5*probeRound, time.Duration(len(t.watches))*10*time.Millisecond)
 }
@@ -165,10 +167,17 @@ func (t *term) update(w *watch, change func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	state, late, confirmed := w.State, w.late, w.InForce >= t.moved
-	answering, handingOver := w.answering, w.handingOver
+	answering, handingOver, wellSince, noSessionSince := w.answering, w.handingOver, w.wellSince, w.noSessionSince
 	change()
+	t.noteWell(w.name)
 	if state != w.State || answering != w.answering || handingOver != w.handingOver {
+		t.unassessed[w.name] = true
 		timing.Wake(t.wakeAssess)
+	} else if !noSessionSince.Equal(w.noSessionSince) {
+		t.unassessed[w.name] = true
+	}
+	if state != w.State || late != w.late || !wellSince.Equal(w.wellSince) {
+		t.unsettled[w.name] = true
 	}
 	lateChanged := late != w.late && w.State == placement.Well
 	changed := state != w.State || lateChanged || confirmed != (w.InForce >= t.moved)

@@ -3,6 +3,7 @@
 package fitness
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -70,6 +71,8 @@ type Address struct {
 	view  fsm.View
 	addr  netip.Addr // zero: all addresses of a service
 	needs []need
+	// Unplaced says that a backend names no node, so that any node that comes or goes may change the verdicts.
+	Unplaced bool
 }
 
 // need is about one service.
@@ -96,6 +99,9 @@ func At(view fsm.View, addr netip.Addr) Address {
 	return a
 }
 
+// Anywhere gives the verdicts that all addresses get which are [Address.Plain].
+func Anywhere(view fsm.View) Address { return Address{view: view} }
+
 // Of looks at the backends of one service, as a load balancer outside the cluster does that needs them on the node.
 func Of(view fsm.View, x *fsm.Service) Address {
 	a := Address{view: view}
@@ -114,6 +120,7 @@ func (a *Address) add(x *fsm.Service) {
 			if l.Cluster() != "" || otherFamily || !serves {
 				continue
 			}
+			a.Unplaced = a.Unplaced || b.Node == ""
 			for _, node := range hosts(a.view, b) {
 				if b.Usable() && !slices.Contains(counted[node], b.Addr) { // two lists may have it
 					counted[node] = append(counted[node], b.Addr)
@@ -227,20 +234,58 @@ func (a Address) judgeServices(n *fsm.Node, v Verdict) Verdict {
 	return v
 }
 
-// Serves reports whether a node with a verdict should get clients, where several nodes of a group get them at once. It
-// should unless it is unable, or the group has a better one.
-func (a Address) Serves(v Verdict, g *Group) bool {
+// Hosts returns the nodes of the cluster that have a backend of a service with the policy Local, sorted by name.
+func (a Address) Hosts() (all []*fsm.Node) {
+	var names []string
+	for _, x := range a.needs {
+		names = append(names, slices.Sorted(maps.Keys(x.backends))...)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if n, ok := a.view.Node(name); ok && fsm.SelectsNode(nil, n) {
+			all = append(all, n)
+		}
+	}
+	return all
+}
+
+// Among returns the nodes of a group, without those that are [Unable] for lack of a backend. Do not change the slice.
+func (a Address) Among(g *Group) []*fsm.Node {
+	if len(a.needs) == 0 || slices.ContainsFunc(a.needs, func(n need) bool { return n.backends == nil }) {
+		return g.Nodes
+	}
+	return slices.DeleteFunc(a.Hosts(), func(n *fsm.Node) bool { return g.Node(n.Name) == nil })
+}
+
+// Serves reports whether a node with a verdict should get clients, where several nodes get them at once. It should unless it
+// is unable, or one of the others is better.
+func (a Address) Serves(v Verdict, others []*fsm.Node) bool {
+	rival, _ := a.Rival(v, others)
+	return v.Flaws < Unable && rival == ""
+}
+
+// Rival returns the first of some nodes that has a session, and is better than the one with a verdict; "" if none is. matters is
+// false if the others cannot change whether that one serves.
+func (a Address) Rival(v Verdict, others []*fsm.Node) (name string, matters bool) {
 	own := v.Flaws &^ Reluctant
-	return own == 0 || (own < Unable && !slices.ContainsFunc(g.reachable, func(n *fsm.Node) bool {
-		return n.Name != v.node && a.Judge(n).Flaws&^Reluctant < own
-	}))
+	if own == 0 || own >= Unable {
+		return "", false
+	}
+	for _, n := range others {
+		if n.Name != v.node && !a.view.Condition(n.Name).NoSession && a.Judge(n).Flaws&^Reluctant < own {
+			return n.Name, true
+		}
+	}
+	return "", true
 }
 
 // Best returns a function that reports whether a node of a group [Address.Serves], and has a session.
 func (a Address) Best(g *Group) func(*fsm.Node) bool {
 	least := Unable - 1
-	for _, n := range g.reachable {
-		least = min(least, a.Judge(n).Flaws&^Reluctant)
+	for _, n := range a.Among(g) {
+		if !a.view.Condition(n.Name).NoSession {
+			least = min(least, a.Judge(n).Flaws&^Reluctant)
+		}
 		if least == 0 {
 			break
 		}

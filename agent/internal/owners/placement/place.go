@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/view/fitness"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -32,8 +31,6 @@ const (
 // Node is the input of [Place] about one node.
 type Node struct {
 	State State
-	// InForce is the newest revision that the node has acted on; 0: not known.
-	InForce log.Revision
 	// Outdated says, for a node that is Away, what is wrong with its tables for some of its addresses.
 	Outdated map[netip.Addr]string
 }
@@ -64,10 +61,16 @@ type Address struct {
 	Dropped, Lack string
 	// Relayed says that its connections survive a move. They do not before all nodes are upgraded.
 	Relayed bool
+
+	offer *offer // nil if no policy announces it
+}
+
+func searchCandidate(all []Candidate, node string) (int, bool) {
+	return slices.BinarySearchFunc(all, node, func(c Candidate, node string) int { return strings.Compare(c.Node, node) })
 }
 
 func findCandidate(all []Candidate, node string) (Candidate, bool) {
-	i, ok := slices.BinarySearchFunc(all, node, func(c Candidate, node string) int { return strings.Compare(c.Node, node) })
+	i, ok := searchCandidate(all, node)
 	if !ok {
 		return Candidate{}, false
 	}
@@ -127,7 +130,9 @@ func place(addresses []Address, nodes map[string]Node, balance bool) (moves []Mo
 		to, _ := p.best(s, s.least)
 		p.give(s, to.Node)
 	}
-	p.spread(func(s *slot) bool { return s.owner != s.Node }) // these move anyway
+	if len(homeless) > 1 { // one alone has gone to the best node
+		p.spread(func(s *slot) bool { return s.owner != s.Node }) // these move anyway
+	}
 	if balance {
 		for _, s := range homeless {
 			s.least = Well

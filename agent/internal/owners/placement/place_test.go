@@ -110,7 +110,8 @@ func TestProperties(t *testing.T) {
 			case state == Away && old.Outdated[a.Addr] != "" && well:
 				t.Fatalf("%+v is on a node with wrong tables", a)
 			case balance && state >= Well && can(func(c Candidate, s State) bool {
-				return s >= Well && c.rank() <= own.rank() && counts[c.Node]+2 <= counts[a.Node]
+				isBest := s >= Well && !can(func(o Candidate, s State) bool { return s >= Well && o.rank() < c.rank() })
+				return isBest && c.rank() <= own.rank() && counts[c.Node]+2 <= counts[a.Node]
 			}):
 				t.Fatalf("%+v could make %v more even", a, counts)
 			case a.Node != was.Node && couldKeep:

@@ -1,23 +1,19 @@
 package placement
 
 import (
-	"cmp"
-	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/fitness"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 const notAnnounced = "no L2 policy announces it"
 
 // Unable says why nodes cannot announce, by node and then by the name of an L2 policy.
 type Unable map[string]map[string]string
-
-// Exposed reports whether a service has addresses that an L2 policy could announce.
-func Exposed(x *fsm.Service) bool { return len(x.LoadBalancerIPs)+len(x.ExternalIPs) > 0 }
 
 // Policies returns the L2 policies that announce an address, for any of its services.
 func Policies(view fsm.View, a netip.Addr) (all []*fsm.EdgeObject) {
@@ -31,43 +27,183 @@ func Policies(view fsm.View, a netip.Addr) (all []*fsm.EdgeObject) {
 	return all
 }
 
-// Survey returns the addresses that are announced or have a row, sorted, and the sorted names of the nodes that their
-// policies offer. services must have all of the view's services that are [Exposed]. onlyVoter is empty if there are several.
-func Survey(view fsm.View, services []*fsm.Service, unable Unable, onlyVoter string) (addresses []Address, nodes []string) {
+// Survey has the addresses that are announced or have a row, with their candidates. The zero value has none.
+type Survey struct {
+	// Addresses are sorted. [Survey.Follow] replaces the slice, and does not write to it.
+	Addresses []Address
+
+	view      fsm.View
+	policies  []*fsm.EdgeObject
+	offers    map[string]*offer // by the names of the policies
+	unable    Unable
+	onlyVoter string
+	outdated  bool // unable or onlyVoter has changed
+}
+
+// Know takes what the log does not say, for the next [Survey.Follow]. onlyVoter is empty if there are several.
+func (s *Survey) Know(unable Unable, onlyVoter string) {
+	s.unable, s.onlyVoter, s.outdated = unable, onlyVoter, true
+}
+
+// Offers reports whether the policies of some address select a node.
+func (s *Survey) Offers(node string) bool {
+	for _, o := range s.offers {
+		if o.group.Node(node) != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// Follow moves the survey to a view. changed says that Addresses may have, and regrouped that [Survey.Offers] may have also
+// for nodes that have not changed.
+func (s *Survey) Follow(view fsm.View) (changed, regrouped bool) {
+	was, policies := s.view, slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY))
+	changes, known := view.ChangesSince(was)
+	s.view = view
 	var addrs []netip.Addr
-	for _, x := range services {
+	regrouped = !known || !slices.Equal(policies, s.policies)
+	if regrouped {
+		s.Addresses, s.policies, s.offers = nil, policies, map[string]*offer{}
+		addrs = everyAddress(view)
+	} else {
+		addrs = append(s.followNodes(changes), touched(was, view, changes)...)
+	}
+	s.outdated = false
+	if len(addrs) == 0 {
+		return regrouped, regrouped
+	}
+	before := slices.Sorted(maps.Keys(s.offers))
+	s.Addresses = slices.Clone(s.Addresses)
+	slices.SortFunc(addrs, netip.Addr.Compare)
+	for _, a := range slices.Compact(addrs) {
+		changed = s.update(a) || changed
+	}
+	maps.DeleteFunc(s.offers, func(_ string, o *offer) bool { return o.addresses == 0 })
+	return changed || regrouped, regrouped || !slices.Equal(before, slices.Sorted(maps.Keys(s.offers)))
+}
+
+func everyAddress(view fsm.View) (addrs []netip.Addr) {
+	if !InUse(view) {
+		return nil
+	}
+	for x := range view.Services() {
 		addrs = append(append(addrs, x.LoadBalancerIPs...), x.ExternalIPs...)
 	}
-	slices.SortFunc(addrs, netip.Addr.Compare)
-	offers := map[string]*offer{} // by the names of the policies
-	for _, a := range slices.Compact(addrs) {
-		out := Address{Announcer: fsm.Announcer{Addr: a}, Dropped: notAnnounced, Lack: notAnnounced}
-		row, hasRow := view.Announcer(a)
-		if hasRow {
-			out.Announcer = *row
+	return addrs
+}
+
+// followNodes updates the groups, and returns the addresses whose candidates may differ for that.
+func (s *Survey) followNodes(changes []fsm.Change) (addrs []netip.Addr) {
+	mayRelink := func(c fsm.Change) bool { return c.Kind == fsm.ChangeNode && len(s.unable[c.Name()]) > 0 } // another policy may select it
+	s.outdated = s.outdated || slices.ContainsFunc(changes, mayRelink)
+	stirred := s.outdated
+	//purity:ordered the offers are independent
+	for _, o := range s.offers {
+		var changed []string
+		o.group, changed = o.group.After(s.view, changes)
+		if s.outdated {
+			o.plain = nil
+		} else if o.plain != nil {
+			o.plain = o.rechoose(changed)
 		}
-		policies := Policies(view, a)
-		if node, ok := view.NodeWithAddress(a); ok { // the machine's kernel answers for it
-			policies, out.Lack = nil, "it is an address of node "+node.Name
-			out.Dropped = out.Lack
-		}
-		if len(policies) > 0 {
-			key := names(policies)
-			if offers[key] == nil {
-				offers[key] = newOffer(view, policies, unable, onlyVoter)
-				for _, n := range offers[key].group.Nodes {
-					nodes = append(nodes, n.Name)
-				}
-			}
-			offers[key].fill(view, &out)
-			out.Relayed = view.Corrected(fsm.CorrectionDirectServerReturn)
-		}
-		if hasRow || len(policies) > 0 {
-			addresses = append(addresses, out)
+		stirred = stirred || len(changed) > 0
+	}
+	if stirred {
+		for i := range s.Addresses {
+			addrs = append(addrs, s.Addresses[i].Addr)
 		}
 	}
-	slices.Sort(nodes)
-	return addresses, slices.Compact(nodes)
+	return addrs
+}
+
+// touched returns the addresses of the changed rows, before and after.
+func touched(was, is fsm.View, changes []fsm.Change) (addrs []netip.Addr) {
+	if !InUse(was) && !InUse(is) {
+		return nil
+	}
+	for _, c := range changes {
+		addrs = append(append(addrs, addressesOf(was, c)...), addressesOf(is, c)...)
+	}
+	return addrs
+}
+
+func addressesOf(view fsm.View, c fsm.Change) []netip.Addr {
+	var x *fsm.Service
+	switch c.Kind {
+	case fsm.ChangeAnnouncer:
+		return []netip.Addr{c.Address()}
+	case fsm.ChangeNode:
+		var addrs []netip.Addr
+		for row := range view.AnnouncersOf(c.Name()) {
+			addrs = append(addrs, row.Addr)
+		}
+		if n, ok := view.Node(c.Name()); ok {
+			addrs = append(addrs, n.Addresses...)
+		}
+		return addrs
+	case fsm.ChangeService:
+		x, _ = view.Service(c.Service())
+	case fsm.ChangeBackend:
+		ref, _ := c.Backend()
+		if l, ok := view.BackendList(ref); ok {
+			x, _ = view.Service(l.ServiceRef())
+		}
+	}
+	if x == nil || (c.Kind == fsm.ChangeBackend && !x.Local()) {
+		return nil
+	}
+	return slices.Concat(x.LoadBalancerIPs, x.ExternalIPs)
+}
+
+// update surveys one address. It returns false if that is none of Addresses, before or after.
+func (s *Survey) update(a netip.Addr) bool {
+	i, had := slices.BinarySearchFunc(s.Addresses, a, func(x Address, a netip.Addr) int { return x.Addr.Compare(a) })
+	if had && s.Addresses[i].offer != nil {
+		s.Addresses[i].offer.addresses--
+	}
+	out, has := s.survey(a)
+	switch {
+	case had && has:
+		s.Addresses[i] = out
+	case had:
+		s.Addresses = slices.Delete(s.Addresses, i, i+1)
+	case has:
+		s.Addresses = slices.Insert(s.Addresses, i, out)
+	}
+	return had || has
+}
+
+func (s *Survey) survey(a netip.Addr) (out Address, counts bool) {
+	out = Address{Announcer: fsm.Announcer{Addr: a}, Dropped: notAnnounced, Lack: notAnnounced}
+	row, hasRow := s.view.Announcer(a)
+	if hasRow {
+		out.Announcer = *row
+	}
+	policies := Policies(s.view, a)
+	if node, ok := s.view.NodeWithAddress(a); ok { // the machine's kernel answers for it
+		policies, out.Lack = nil, "it is an address of node "+node.Name
+		out.Dropped = out.Lack
+	}
+	if len(policies) == 0 {
+		return out, hasRow
+	}
+	key := names(policies)
+	if s.offers[key] == nil {
+		s.offers[key] = newOffer(s, policies)
+	}
+	out.offer, out.Relayed = s.offers[key], s.view.Corrected(fsm.CorrectionDirectServerReturn)
+	out.offer.addresses++
+	out.offer.fill(&out)
+	return out, true
+}
+
+// InUse reports whether a cluster announces addresses, or has done so.
+func InUse(view fsm.View) bool {
+	for range view.Announcers() {
+		return true
+	}
+	return HasPolicies(view)
 }
 
 func names(policies []*fsm.EdgeObject) string {
@@ -76,85 +212,4 @@ func names(policies []*fsm.EdgeObject) string {
 		all[i] = p.Set.Ref.Name
 	}
 	return strings.Join(all, ", ")
-}
-
-// offer has the nodes that some policies give to their addresses.
-type offer struct {
-	policies, onlyVoter string
-	group               *fitness.Group
-	unlinked            map[string]string // why a node has none of the policies' interfaces
-	plain               *choice           // for all plain addresses
-}
-
-// choice has the candidates for an address, or why there is none.
-type choice struct {
-	candidates []Candidate
-	lack       string
-}
-
-func newOffer(view fsm.View, policies []*fsm.EdgeObject, unable Unable, onlyVoter string) *offer {
-	o := &offer{policies: names(policies), onlyVoter: onlyVoter, unlinked: map[string]string{}}
-	o.group = fitness.NewGroup(view, func(n *fsm.Node) (selected bool) {
-		able, why := false, ""
-		for _, p := range policies {
-			if fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) {
-				problem := unable[n.Name][p.Set.Ref.Name]
-				selected, able, why = true, able || problem == "", cmp.Or(why, problem)
-			}
-		}
-		if selected && !able {
-			o.unlinked[n.Name] = why
-		}
-		return selected
-	})
-	return o
-}
-
-func (o *offer) judge(at fitness.Address, n *fsm.Node) fitness.Verdict {
-	v := at.Judge(n)
-	if why := o.unlinked[n.Name]; why != "" {
-		return v.Add(fitness.Unable, "cannot announce: %s", why)
-	}
-	return v
-}
-
-func (o *offer) choose(at fitness.Address) *choice {
-	var c choice
-	var example fitness.Verdict
-	for _, n := range o.group.Nodes {
-		if v := o.judge(at, n); v.Flaws < fitness.Unable {
-			c.candidates = append(c.candidates, Candidate{n.Name, v, n.Name == o.onlyVoter})
-		} else if example.Flaws == 0 || (example.NoBackend && !v.NoBackend) {
-			example = v
-		}
-	}
-	if len(o.group.Nodes) == 0 {
-		c.lack = fmt.Sprintf("the nodeSelector of L2 policy %.300s selects no node", o.policies)
-	} else if len(c.candidates) == 0 {
-		c.lack = "no selected node can serve it: " + example.Reason()
-	}
-	return &c
-}
-
-// fill sets the candidates of an address, and the reasons.
-func (o *offer) fill(view fsm.View, a *Address) {
-	at, c := fitness.At(view, a.Addr), o.plain
-	if !at.Plain(o.group) {
-		c = o.choose(at)
-	} else if c == nil {
-		c = o.choose(at)
-		o.plain = c
-	}
-	a.Candidates, a.Lack, a.Dropped = c.candidates, c.lack, ""
-	if _, offered := findCandidate(a.Candidates, a.Node); offered || a.Node == "" {
-		return
-	}
-	switch n, ok := view.Node(a.Node); {
-	case !ok:
-		a.Dropped = "node " + a.Node + " was removed"
-	case n.Left || slices.Contains(o.group.Nodes, n):
-		a.Dropped = o.judge(at, n).Reason()
-	default:
-		a.Dropped = "no L2 policy selects node " + a.Node + " for it"
-	}
 }

@@ -36,13 +36,26 @@ func (s *setup) rangeClaims() (out []claim) {
 	return out
 }
 
-// serviceClaims returns the claims for the addresses at which the node serves a service, which may be nil.
-func (s *setup) serviceClaims(v fsm.View, x *fsm.Service) (out []claim) {
-	if x == nil {
+// serviceClaims returns the claims for the addresses at which the node serves a service. It notes the rivals.
+func (p *Plan) serviceClaims(ref fsm.ServiceRef) (out []claim) {
+	p.rivals.forget(ref)
+	x, ok := p.view.Service(ref)
+	if !ok {
 		return nil
 	}
 	for _, addr := range addressesOf(x) {
-		if claims, a := s.offered(v, x, addr); len(claims) > 0 && a.Serves(a.Judge(s.self), s.group) {
+		claims, a := p.setup.offered(p.view, x, addr)
+		if len(claims) == 0 {
+			continue
+		}
+		verdict := a.Judge(p.setup.self)
+		rival, matters := a.Rival(verdict, a.Among(p.setup.group))
+		if a.Unplaced {
+			p.rivals.note(anyNode, ref)
+		} else if matters {
+			p.rivals.note(cmp.Or(rival, anyNode), ref)
+		}
+		if verdict.Flaws < fitness.Unable && rival == "" {
 			out = append(out, claims...)
 		}
 	}

@@ -18,23 +18,20 @@ type groups map[*eventpb.BgpCluster]*fitness.Group
 func (g groups) setup(v fsm.View, node string) setup {
 	s := newSetup(v, node)
 	if len(s.offers) > 0 && g[s.config] == nil {
-		g[s.config] = fitness.NewGroup(v, func(n *fsm.Node) bool { return (&setup{self: n}).chooseConfig(v) == s.config })
+		g[s.config] = s.newGroup(v)
 	}
 	s.group = g[s.config]
 	return s
 }
 
-// Speakers returns the names of the nodes that a configuration selects, sorted.
-func Speakers(v fsm.View) (names []string) {
-	if !InUse(v) {
-		return nil
-	}
-	for n := range v.Nodes() {
-		if (&setup{self: n}).chooseConfig(v) != nil {
-			names = append(names, n.Name)
-		}
-	}
-	return names
+func (s *setup) newGroup(v fsm.View) *fitness.Group {
+	configs, own := s.configs, s.config // the group outlives the View
+	return fitness.NewGroup(v, func(n *fsm.Node) bool { return (&setup{self: n, configs: configs}).chooseConfig() == own })
+}
+
+// Speaks reports whether a configuration selects a node.
+func Speaks(v fsm.View, n *fsm.Node) bool {
+	return (&setup{self: n, configs: configsOf(v)}).chooseConfig() != nil
 }
 
 // InUse reports whether a cluster has a configuration.
@@ -49,8 +46,11 @@ func InUse(v fsm.View) bool {
 // why others with an advertisement for it do not. It leaves out those that only lack a backend, if any node has one.
 func Advertisers(v fsm.View, x *fsm.Service, addr netip.Addr) (nodes []*fsm.Node, withheld map[string]string) {
 	g, withheld, idle := groups{}, map[string]string{}, map[string]string{}
-	for _, name := range Speakers(v) {
-		s := g.setup(v, name)
+	if !InUse(v) {
+		return nil, idle
+	}
+	for n := range v.Nodes() {
+		name, s := n.Name, g.setup(v, n.Name)
 		var claims []claim
 		var a fitness.Address
 		for _, sharer := range append([]*fsm.Service{x}, v.ServicesWithAddress(addr)...) { // the route serves all of them
@@ -61,10 +61,11 @@ func Advertisers(v fsm.View, x *fsm.Service, addr netip.Addr) (nodes []*fsm.Node
 		if len(claims) == 0 {
 			continue
 		}
-		switch verdict := a.Judge(s.self); {
-		case !a.Serves(verdict, s.group) && verdict.NoBackend:
+		verdict := a.Judge(s.self)
+		switch serves := a.Serves(verdict, a.Among(s.group)); {
+		case !serves && verdict.NoBackend:
 			idle[name] = verdict.Reason()
-		case !a.Serves(verdict, s.group):
+		case !serves:
 			withheld[name] = verdict.Reason()
 		case v.Condition(name).NoSession:
 			withheld[name] = "node " + name + " has no known BGP session"
@@ -84,11 +85,12 @@ func Advertisers(v fsm.View, x *fsm.Service, addr netip.Addr) (nodes []*fsm.Node
 func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.Prefix, reason, wrong string) {
 	g, had := groups{}, Of(then, node).servicePrefixes()
 	s, stale, keeps := g.setup(now, node), map[netip.Prefix]string{}, map[netip.Prefix]bool{}
-	var standIns []setup
-	for _, name := range others {
-		if !now.Condition(name).NoSession {
-			standIns = append(standIns, g.setup(now, name))
+	standIns := map[string]*setup{}
+	canServe := func(name string, x *fsm.Service, addr netip.Addr) bool {
+		if standIns[name] == nil {
+			standIns[name] = new(newSetup(now, name))
 		}
+		return !now.Condition(name).NoSession && standIns[name].canServe(now, x, addr)
 	}
 	for x := range now.Services() {
 		for _, addr := range addressesOf(x) {
@@ -98,7 +100,7 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 			}
 			verdict := a.Judge(s.self)
 			verdict.Flaws &^= fitness.Stale
-			if !a.Serves(verdict, s.group) {
+			if !a.Serves(verdict, a.Among(s.group)) {
 				continue
 			}
 			why := fitness.Outdated(then, now, node, addr)
@@ -111,7 +113,7 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 				if why == "" || stale[prefix] != "" {
 					continue
 				}
-				if slices.ContainsFunc(standIns, func(o setup) bool { return o.canServe(now, x, addr) }) {
+				if slices.ContainsFunc(others, func(name string) bool { return canServe(name, x, addr) }) {
 					stale[prefix] = why
 				} else {
 					wrong = cmp.Or(wrong, why)

@@ -34,10 +34,14 @@ type setup struct {
 	self     *fsm.Node
 	peers    []Peer
 	offers   []offer
-	ranges   []netip.Prefix // of containers
+	configs  []*fsm.EdgeObject // of the cluster, the oldest first
 	config   *eventpb.BgpCluster
 	group    *fitness.Group // see [groups]
 	problems []string
+
+	// Only a [Plan] has these.
+	ranges      []netip.Prefix // of containers
+	overlapping *fitness.Group // the nodes that have some of their addresses
 }
 
 func (s *setup) problem(format string, args ...any) {
@@ -55,7 +59,8 @@ func newSetup(v fsm.View, node string) (s setup) {
 	if !ok {
 		return s
 	}
-	config := s.chooseConfig(v)
+	s.configs = configsOf(v)
+	config := s.chooseConfig()
 	if config == nil {
 		return s
 	}
@@ -72,9 +77,6 @@ func newSetup(v fsm.View, node string) (s setup) {
 		}
 	}
 	s.config = config
-	if slices.ContainsFunc(s.offers, func(o offer) bool { return o.what.PodCidr }) {
-		s.addRanges(v)
-	}
 	return s
 }
 
@@ -86,10 +88,15 @@ func named[T interface{ GetName() string }](all []T, name string) (found T) {
 	return found
 }
 
+func configsOf(v fsm.View) []*fsm.EdgeObject {
+	byAge := func(a, b *fsm.EdgeObject) int { return cmp.Compare(a.Created, b.Created) }
+	return slices.SortedStableFunc(v.EdgeObjects(eventpb.EdgeKind_BGP_CLUSTER), byAge)
+}
+
 // chooseConfig returns the oldest configuration that selects the node, so that a new one closes no session.
-func (s *setup) chooseConfig(v fsm.View) *eventpb.BgpCluster {
+func (s *setup) chooseConfig() *eventpb.BgpCluster {
 	var all []*fsm.EdgeObject
-	for o := range v.EdgeObjects(eventpb.EdgeKind_BGP_CLUSTER) {
+	for _, o := range s.configs {
 		if fsm.SelectsNode(o.Set.BgpCluster.NodeSelector, s.self) {
 			all = append(all, o)
 		}
@@ -97,18 +104,26 @@ func (s *setup) chooseConfig(v fsm.View) *eventpb.BgpCluster {
 	if len(all) == 0 {
 		return nil
 	}
-	slices.SortStableFunc(all, func(a, b *fsm.EdgeObject) int { return cmp.Compare(a.Created, b.Created) })
 	for _, o := range all[1:] {
 		s.problem("%s is ignored, since the older %s also selects node %s; change one nodeSelector", o, all[0], s.self.Name)
 	}
 	return all[0].Set.BgpCluster
 }
 
-func (s *setup) addRanges(v fsm.View) {
-	s.ranges = slices.Clone(s.self.EndpointCIDRs)
-	for n := range v.Nodes() {
+// addRanges takes what it can from an old setup, which is zero unless the changes lead from its View to v.
+func (s *setup) addRanges(v fsm.View, old *setup, changes []fsm.Change) {
+	own := s.self.EndpointCIDRs
+	if old.overlapping != nil && slices.Equal(old.self.EndpointCIDRs, own) {
+		s.overlapping, _ = old.overlapping.After(v, changes)
+	} else {
+		s.overlapping = fitness.NewGroup(v, func(n *fsm.Node) bool {
+			return slices.ContainsFunc(own, func(r netip.Prefix) bool { return slices.ContainsFunc(n.EndpointCIDRs, r.Overlaps) })
+		})
+	}
+	s.ranges = slices.Clone(own)
+	for _, n := range s.overlapping.Nodes {
 		s.ranges = slices.DeleteFunc(s.ranges, func(r netip.Prefix) bool {
-			shared := n.Name != s.self.Name && !n.Left && slices.ContainsFunc(n.EndpointCIDRs, r.Overlaps)
+			shared := n.Name != s.self.Name && slices.ContainsFunc(n.EndpointCIDRs, r.Overlaps)
 			if shared {
 				s.problem("%s is not announced, since node %s has these addresses too; give each node its own range", r, n.Name)
 			}

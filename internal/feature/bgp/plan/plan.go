@@ -20,6 +20,7 @@ type Plan struct {
 	// routes counts the claims to each route, by advertisement. Many services may claim one aggregate.
 	routes map[link.Key][]count
 	lost   map[link.Key][]netip.Addr // see [Plan.Lost]
+	rivals rivals
 }
 
 type count struct {
@@ -29,7 +30,7 @@ type count struct {
 
 // New returns a plan without peers, which [Plan.Update] fills.
 func New(node string) *Plan {
-	return &Plan{node: node, claims: map[fsm.ServiceRef][]claim{}, routes: map[link.Key][]count{}}
+	return &Plan{node: node, claims: map[fsm.ServiceRef][]claim{}, routes: map[link.Key][]count{}, rivals: rivals{}}
 }
 
 // Of returns the plan of a node at a View.
@@ -97,14 +98,19 @@ func (p *Plan) Routes() []Explained {
 }
 
 // Update moves the plan to another View. It returns the keys of the routes that may have changed, in any order, and
-// some of them twice. Unless advertisements or nodes have changed, its cost depends only on the services that have.
+// some of them twice. Unless advertisements or this node have changed, its cost depends only on what has.
 func (p *Plan) Update(v fsm.View) (touched []link.Key) {
 	was, old := p.view, p.setup
 	changes, known := v.ChangesSince(was)
 	p.view, p.lost = v, nil
+	var refs []fsm.ServiceRef
+	all := false
 	// Without peers it is as cheap to look again, and the first View needs no case of its own.
-	if !known || len(old.peers) == 0 || v.MayDiffer(was, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeCondition) {
-		p.setup = groups{}.setup(v, p.node)
+	switch {
+	case !known:
+		p.setUp(&setup{}, nil)
+	case len(old.peers) == 0 || v.MayDiffer(was, fsm.ChangeEdge, fsm.ChangeNode, fsm.ChangeCondition):
+		refs, all = p.setUp(&old, changes)
 	}
 	if len(old.offers)+len(p.setup.offers) == 0 {
 		return nil
@@ -112,18 +118,14 @@ func (p *Plan) Update(v fsm.View) (touched []link.Key) {
 	if !known || !p.setup.sameRoutes(&old) {
 		return p.rebuild()
 	}
-	var refs []fsm.ServiceRef
 	for _, c := range changes {
 		if ref, ok := concerns(c, was, v); ok {
 			refs = append(refs, ref)
 		}
 	}
-	if g := p.setup.group; !g.Same(old.group) {
-		all := !g.Flawless(p.node) || !old.group.Flawless(p.node)
+	if all {
 		for x := range v.Services() {
-			if all || x.Local() || len(x.Set.Annotations) > 0 { // only these can be better served by another node
-				refs = append(refs, x.Ref)
-			}
+			refs = append(refs, x.Ref)
 		}
 	}
 	done := map[fsm.ServiceRef]bool{}
@@ -131,12 +133,31 @@ func (p *Plan) Update(v fsm.View) (touched []link.Key) {
 		for _, ref := range slices.Concat([]fsm.ServiceRef{ref}, sharers(was, ref), sharers(v, ref)) {
 			if !done[ref] {
 				done[ref] = true
-				x, _ := v.Service(ref)
-				touched = p.replace(ref, p.setup.serviceClaims(v, x), touched)
+				touched = p.replace(ref, p.serviceClaims(ref), touched)
 			}
 		}
 	}
 	return touched
+}
+
+// setUp makes the setup for p.view, to which the changes lead from an old one. It returns the services for which other
+// nodes may have become better or worse, or all.
+func (p *Plan) setUp(old *setup, changes []fsm.Change) (refs []fsm.ServiceRef, all bool) {
+	p.setup = newSetup(p.view, p.node)
+	s := &p.setup
+	if len(s.offers) == 0 {
+		return nil, false
+	}
+	if slices.ContainsFunc(s.offers, func(o offer) bool { return o.what.PodCidr }) {
+		s.addRanges(p.view, old, changes)
+	}
+	if old.group == nil || old.config != s.config || !slices.Equal(old.configs, s.configs) {
+		s.group = s.newGroup(p.view)
+		return nil, true
+	}
+	var changed []string
+	s.group, changed = old.group.After(p.view, changes)
+	return p.rivals.of(changed), slices.Contains(changed, p.node)
 }
 
 // sharers returns the services that have an address of a service.
@@ -169,13 +190,14 @@ func concerns(c fsm.Change, was, is fsm.View) (fsm.ServiceRef, bool) {
 }
 
 func (p *Plan) rebuild() (touched []link.Key) {
+	clear(p.rivals)
 	//purity:ordered the caller gets them in any order
 	for ref := range p.claims {
 		touched = p.replace(ref, nil, touched)
 	}
 	touched = p.replace(fsm.ServiceRef{}, p.setup.rangeClaims(), touched)
 	for x := range p.view.Services() {
-		touched = p.replace(x.Ref, p.setup.serviceClaims(p.view, x), touched)
+		touched = p.replace(x.Ref, p.serviceClaims(x.Ref), touched)
 	}
 	return touched
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/testkit/testcost"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log/eventpb"
@@ -215,7 +216,7 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 		var followed link.Table
 		node, number := rapid.SampledFrom([]string{"n1", "n2", "n3"}), rapid.IntRange(1, 3)
 		for range 30 {
-			switch n := number.Draw(t, "service"); rapid.IntRange(0, 8).Draw(t, "step") {
+			switch n := number.Draw(t, "service"); rapid.IntRange(0, 11).Draw(t, "step") {
 			case 0:
 				w.apply(advertise(rapid.SliceOfN(rapid.SampledFrom([]string{
 					aggregated, "advertisementType: PodCIDR", addresses("ClusterIP, ExternalIP"),
@@ -234,6 +235,14 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 			case 8:
 				bit := func() bool { return rapid.IntRange(0, 2).Draw(t, "flaw") == 0 }
 				w.assess(&eventpb.NodeAssessed{Name: node.Draw(t, "node"), Dead: bit(), Leaving: bit(), NoSession: bit()})
+			case 9:
+				w.Try(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n4"}}})
+			case 10:
+				w.Try(eventpb.Role_ROLE_NODE, "n4", testevent.Node("n4", func(j *eventpb.NodeJoined) {
+					j.EndpointCidrs = []string{fmt.Sprintf("10.244.%d.0/24", n*n*n)}
+				}))
+			case 11:
+				w.apply(config("all", rapid.SampledFrom([]string{"", "nodeSelector: {matchLabels: {role: any}}, "}).Draw(t, "nodes")+instance))
 			case 5:
 				ref := &eventpb.ServiceRef{Namespace: "default", Name: fmt.Sprint("s", n)}
 				w.Try(eventpb.Role_ROLE_ADMIN, "", &eventpb.Event{
@@ -268,7 +277,7 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 					t.Fatalf("%s is announced, but the frontends are %q", r.Prefix, served)
 				}
 			}
-			if followed.Digest() != fresh.Digest() {
+			if followed.Digest() != fresh.Digest() || !slices.Equal(p.Problems(), Of(view, "n1").Problems()) {
 				t.Fatalf("followed: %v\nfrom scratch: %v", followed.Routes(), fresh.Routes())
 			}
 		}
@@ -287,4 +296,27 @@ func TestAnUpdateTouchesOnlyWhatHasChanged(t *testing.T) {
 	if touched := p.Update(w.state.View()); len(touched) != 1 {
 		t.Errorf("touched: %v", touched)
 	}
+}
+
+func TestCostFollowsTheChange(t *testing.T) {
+	testcost.Flat(t, func(rows int, count func(func())) {
+		w := newCluster(t, peering, onlyIPv4, advertise(addresses("ClusterIP"), "advertisementType: PodCIDR"))
+		join := func(name string) { w.Node(name, testevent.Node(name, func(*eventpb.NodeJoined) {})) }
+		for i := range rows {
+			join(fmt.Sprint("w", i))
+			w.apply(fmt.Sprintf(
+				"{apiVersion: v1, kind: Service, metadata: {name: c%d}, spec: {clusterIP: 10.97.%d.%d, ports: [{port: 80}]}}", i, i/200, 1+i%200))
+		}
+		w.exclude("n1", true) // so that its routes depend on the others
+		p := Of(w.state.View(), "n1")
+		for _, change := range []func(){
+			func() { join("new") },
+			func() { w.exclude("w7", true) },
+			func() { w.assess(&eventpb.NodeAssessed{Name: "w8", NoSession: true}) },
+			func() { w.apply(balancer(1, local), backend(1, "w9", true)) },
+		} {
+			change()
+			count(func() { p.Update(w.state.View()) })
+		}
+	})
 }

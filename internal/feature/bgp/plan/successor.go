@@ -43,12 +43,13 @@ func (p *Plan) CanServe(k link.Key, addr netip.Addr) bool {
 
 // Successor compares the nodes that announce an address with those of earlier moments. The plan must have a [Moment].
 func (p *Plan) Successor(addr netip.Addr, earlier ...Moment) (best Successor) {
-	announces := fitness.At(p.view, addr).Best(p.setup.group)
+	at := fitness.At(p.view, addr)
+	announces := at.Best(p.setup.group)
 	announced := make([]func(*fsm.Node) bool, len(earlier))
 	for i, m := range earlier {
 		announced[i] = fitness.At(m.view, addr).Best(m.group)
 	}
-	for _, n := range p.setup.group.Nodes {
+	for _, n := range at.Among(p.setup.group) {
 		if !announces(n) {
 			continue
 		}
