@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,16 +26,15 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/coverage"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/ipsec"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// encryptionEvery is how often the key file is read and the kernel's IPsec checked.
+// encryptionEvery is how often the key file is read. In a small cluster, the kernel's IPsec is checked as often.
 const encryptionEvery = 2 * time.Second
 
 // Config has the settings of a node for encryption.
@@ -72,7 +70,10 @@ func New(c Config) part.Part {
 	if c.KeyFile == "" && !c.ByCertificate {
 		return part.Task(c.end)
 	}
-	return &encryption{Config: c, savedKeysPath: filepath.Join(c.RunDir, "ipsec-keys"), wake: make(chan struct{}, 1)}
+	return &encryption{
+		Config: c, savedKeysPath: filepath.Join(c.RunDir, "ipsec-keys"), wake: make(chan struct{}, 1), schedule: schedule{node: c.Node},
+		foreign: index.Endpoints(func(e *fsm.Endpoint) bool { return e.Routed && e.Node == c.Node }),
+	}
 }
 
 var _ interface {
@@ -99,9 +100,12 @@ type encryption struct {
 	keys  []ipsec.Key // keys of the last valid key file
 	saved []byte
 
+	foreign      *index.Index[fsm.Endpoint] // the containers that another network carries
+	schedule     schedule
 	stepped      fsm.View // the View of the last step
-	mu           sync.Mutex
 	peers        []ipsec.Peer
+	mu           sync.Mutex
+	summary      summary
 	drifts       []dataplane.Drift
 	fileErr, err error
 	distrusted   map[string]error
@@ -221,7 +225,9 @@ func (e *encryption) Run(ctx context.Context) error {
 	ticks := time.NewTicker(encryptionEvery)
 	defer ticks.Stop()
 	for {
+		began := time.Now()
 		err := e.step(ctx)
+		e.schedule.stepped(e.stepped, e.inputs(e.stepped), len(e.peers), began)
 		e.mu.Lock()
 		if err != nil && e.err == nil && ctx.Err() == nil {
 			e.Logger.Error("encryption to other nodes could not be set up; it is tried again", "error", err)
@@ -234,17 +240,19 @@ func (e *encryption) Run(ctx context.Context) error {
 				return nil
 			case <-ticks.C:
 				e.countErrors()
-				again = true
+				e.read()
+				e.keyring.refresh()
+				view := e.View()
+				again = e.schedule.due(view, e.inputs(view), time.Now()) || err != nil
 			case <-e.wake:
-				again = e.nodesChanged()
+				again = e.schedule.follow(e.View())
 			}
 		}
 	}
 }
 
-// nodesChanged returns whether nodes have changed since the last step.
-func (e *encryption) nodesChanged() bool {
-	return e.View().MayDiffer(e.stepped, fsm.ChangeNode)
+func (e *encryption) inputs(view fsm.View) inputs {
+	return inputs{e.keys, e.keyring.period(), e.scope(view), view.Position()}
 }
 
 // countErrors adds the packets that the kernel's IPsec has dropped since the last call to the metrics.
@@ -308,11 +316,12 @@ func (e *encryption) apply(ctx context.Context) (*eventpb.NodeEncrypted, *eventp
 	for _, what := range out.Changed {
 		e.drifts = append(e.drifts, dataplane.Drift{Kind: dataplane.DriftEncryption, Object: "encryption", What: what, Err: err})
 	}
-	if err == nil {
-		e.peers = out.Peers
-	}
 	e.mu.Unlock()
 	if err != nil {
+		return nil, nil, err
+	}
+	e.peers = out.Peers
+	if err := e.summarise(ctx); err != nil {
 		return nil, nil, err
 	}
 	e.keyring.keep(e.keeper.Own())
@@ -356,48 +365,4 @@ func (e *encryption) Repair(context.Context) ([]dataplane.Drift, error) {
 	out := e.drifts
 	e.drifts = nil
 	return out, nil
-}
-
-func (e *encryption) Checks() []part.Check { return []part.Check{{Name: "encryption", Run: e.check}} }
-
-func (e *encryption) check(ctx context.Context) (string, error) {
-	rows, unread := e.Seals.Rows(ctx)
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	var plain, waiting []string
-	encrypted := 0
-	for _, p := range e.peers {
-		switch p.State {
-		case ipsec.Encrypted:
-			encrypted++
-		case ipsec.Waiting:
-			waiting = append(waiting, p.Name)
-		default:
-			plain = append(plain, p.Name)
-		}
-	}
-	plain, waiting = slices.Compact(plain), slices.Compact(waiting)
-	err := errors.Join(e.fileErr, e.err, unread)
-	if names := slices.Sorted(maps.Keys(e.distrusted)); len(names) > 0 {
-		err = errors.Join(err,
-			fmt.Errorf("the key of %s is refused: %w; remove that node, and let it join again", phrase.List(names, 5), e.distrusted[names[0]]))
-	}
-	if foreign := coverage.Foreign(e.View())[e.Node]; len(foreign) > 0 {
-		err = errors.Join(err, errors.New(coverage.ForeignText(foreign)))
-	}
-	if len(waiting) > 0 {
-		err = errors.Join(err, fmt.Errorf("nothing is sent to %s until it can receive encrypted packets again", strings.Join(waiting, ", ")))
-	}
-	if len(plain) > 0 {
-		what := "in clear text"
-		if e.Settings.Strict {
-			what = "not at all"
-		}
-		err = errors.Join(err, fmt.Errorf("packets go %s to %s; see `varve encrypt status`", what, strings.Join(plain, ", ")))
-	}
-	text := fmt.Sprintf("IPsec to %d addresses of other nodes", encrypted)
-	if count, left := sealRows(rows).lingering(system.SinceBoot()); count > 0 {
-		text += fmt.Sprintf("; packets for %d addresses and ranges of removed nodes are dropped for %s more", count, left.Round(time.Second))
-	}
-	return text, err
 }

@@ -66,9 +66,12 @@ func newKeyring(node string, c *trust.Credentials, now func() time.Time) *keyrin
 	return &keyring{node: node, credentials: c, now: now, pairs: map[[16]byte]*keyPair{}}
 }
 
+// refresh reads which CAs the node trusts.
+func (r *keyring) refresh() { r.authorities = r.credentials.Authorities() }
+
 // begin starts a step of the Keeper.
 func (r *keyring) begin() {
-	r.authorities = r.credentials.Authorities()
+	r.refresh()
 	r.before, r.checked, r.distrusted = r.checked, map[proof]error{}, map[string]error{}
 }
 
