@@ -135,7 +135,7 @@ func (f *Follower) write(ctx context.Context, services, slices *source) {
 // service became global or stopped to be global.
 func recheckHeadlessSlices(slices *source, view fsm.View) {
 	var changed []string
-	slices.eachHeadless(func(name string, w *desired) {
+	slices.eachIn(headlessSlices, func(name string, w *desired) {
 		list := w.event.GetBackendsChanged()
 		x, ok := view.Service(fsm.ServiceRef{Namespace: list.Ref.Namespace, Name: list.Service})
 		if _, has := view.BackendList(fsm.BackendsRef{Namespace: list.Ref.Namespace, Name: list.Ref.Name}); has != (ok && x.Global()) {

@@ -211,7 +211,7 @@ func TestStatusIsWrittenOnlyForTheVersionInTheLog(t *testing.T) {
 	w := s.newStatusWriter(s.ordered)
 	writes := func() bool {
 		w.afterCatchUp(nil)
-		return w.updateFor(t.Context(), s.sources["services"].wanted("shop/web")) != nil
+		return w.updateFor(t.Context(), w.agreed.Load(), s.sources["services"].wanted("shop/web")) != nil
 	}
 	s.list("services", balancerObject(t, "web", 1, "", ""))
 	if s.list(poolsName); writes() {

@@ -26,6 +26,8 @@ type storedEndpoint struct {
 	ending  bool      // it is deleted, and waits for a finalizer
 }
 
+func (s *storedEndpoint) mayBeDeleted() bool { return s.own && s.ciliums == "" && !s.ending }
+
 func storedEndpointOf(o *unstructured.Unstructured) *storedEndpoint {
 	s := &storedEndpoint{
 		sum:     sumOfEndpoint(o),
@@ -45,7 +47,7 @@ func storedEndpointOf(o *unstructured.Unstructured) *storedEndpoint {
 type endpointStore struct {
 	mu      sync.Mutex
 	objects map[string]*storedEndpoint // nil while they are not known
-	seen    uint64                     // number of changes
+	changed map[string]bool            // since the writer has last looked; nil: all
 	err     error                      // why they cannot be watched
 }
 
@@ -58,7 +60,8 @@ func (s *endpointStore) Add(object any) error { return s.Update(object) }
 func (s *endpointStore) Update(object any) error {
 	if o, ok := object.(*unstructured.Unstructured); ok {
 		stored := storedEndpointOf(o)
-		s.change(func() { s.objects[cache.MetaObjectToName(o).String()] = stored })
+		name := cache.MetaObjectToName(o).String()
+		s.changeOne(name, func() { s.objects[name] = stored })
 	}
 	return nil
 }
@@ -66,7 +69,7 @@ func (s *endpointStore) Update(object any) error {
 // Delete implements cache.Store.
 func (s *endpointStore) Delete(object any) error {
 	name, err := nameOf(object)
-	s.change(func() { delete(s.objects, name) })
+	s.changeOne(name, func() { delete(s.objects, name) })
 	return err
 }
 
@@ -78,7 +81,7 @@ func (s *endpointStore) Replace(objects []any, _ string) error {
 			all[cache.MetaObjectToName(o).String()] = storedEndpointOf(o)
 		}
 	}
-	s.change(func() { s.objects = all })
+	s.change(func() { s.objects, s.changed = all, nil })
 	return nil
 }
 
@@ -88,8 +91,16 @@ func (s *endpointStore) Resync() error { return nil }
 func (s *endpointStore) change(fn func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.seen++
 	fn()
+}
+
+func (s *endpointStore) changeOne(name string, fn func()) {
+	s.change(func() {
+		fn()
+		if s.changed != nil {
+			s.changed[name] = true
+		}
+	})
 }
 
 // watch keeps the store up to date until ctx ends. It installs the CRD whenever that is missing, and changes none that exists.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -44,14 +46,13 @@ type endpointWriter struct {
 	pods  *source
 	store endpointStore
 
-	// These are what the last comparison saw. pending says that it left something to do.
-	view              fsm.View
-	podsSeen, objSeen uint64
-	pending           bool
+	view fsm.View        // of the last comparison
+	open map[string]bool // the objects that it has left to do, or that have a finding
 
 	isolated isolatedIdentities
 	wanted   map[string]wantedEndpoint
 	writes   map[string]*endpointWrite // the last one of each object, while it matters
+	forgetAt time.Time
 }
 
 type wantedEndpoint struct {
@@ -105,38 +106,40 @@ func (w *endpointWriter) round(ctx context.Context) time.Duration {
 	return pause
 }
 
-// compare returns the writes that are due, and publishes the findings. It returns at once if nothing has changed.
+// compare returns the writes that are due, and publishes the findings. It looks only at what has changed or is open.
 func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
-	view, podsSeen := w.Log.View(), w.pods.changes()
 	if !w.pods.ready() {
 		return nil
 	}
-	changed := w.wanted == nil || podsSeen != w.podsSeen ||
-		view.MayDiffer(w.view, fsm.ChangeEndpoint, fsm.ChangeIdentity, fsm.ChangePolicy, fsm.ChangeNode)
-	if changed {
-		w.findWanted(view)
-	}
-	w.view, w.podsSeen = view, podsSeen
+	w.findWanted(w.Log.View())
 
 	w.store.mu.Lock()
 	defer w.store.mu.Unlock()
-	if !changed && !w.pending && w.objSeen == w.store.seen {
-		return nil
-	}
-	w.objSeen = w.store.seen
 	var found []finding
 	defer w.endpointFindings.Store(&found)
 	if w.store.err != nil {
 		found = append(found, endpointFinding("", w.store.err))
 	}
+	names := w.open
+	w.open = map[string]bool{}
 	if w.store.objects == nil {
-		return nil
+		return nil // the next list brings all
 	}
+	maps.Copy(names, w.store.changed)
+	if w.store.changed == nil {
+		for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(w.wanted)), maps.Keys(w.store.objects)) {
+			names[name] = true
+		}
+	}
+	w.store.changed = map[string]bool{}
+	rowvisits.Add(len(names))
 	due, waiting := map[string]*endpointWrite{}, 0
 	differs := func(name string, want wantedEndpoint, have *storedEndpoint) {
 		x := endpointWrite{want: want, have: have}
+		w.open[name] = true
 		if last := w.writes[name]; last != nil && last.want.sum == want.sum {
 			if last.err == nil && have != nil && have.sum == last.result {
+				delete(w.open, name)
 				return
 			}
 			if last.err != nil {
@@ -147,69 +150,111 @@ func (w *endpointWriter) compare(now time.Time) map[string]*endpointWrite {
 			}
 			x.tries, x.successes = last.tries, last.successes
 			if now.Sub(last.at) < min(retryAfter<<min(x.tries-1, 10), maxRepeatAfter) {
-				w.pending = true
 				return
 			}
 		}
 		waiting++
 		if len(due) < endpointBatch {
-			due[name], w.pending = new(x), true
+			due[name] = new(x)
 		}
 	}
-	w.pending = false
-	for name, want := range w.wanted {
+	for name := range names {
+		want, isWanted := w.wanted[name]
 		switch have := w.store.objects[name]; {
+		case !isWanted:
+			if have != nil && have.mayBeDeleted() {
+				differs(name, want, have)
+			}
 		case have == nil && want.pod.ending: // the garbage collector may have deleted it before its pod
 		case have != nil && (have.sum == want.sum || have.ending):
 		case have != nil && have.ciliums == want.pod.uid && want.endpoint.Adopted:
+			w.open[name] = true
 			found = append(found,
 				endpointFinding(name, errors.New("it shows what Cilium does with the pod, not varve; if Cilium no longer runs, delete it")))
 		default:
 			differs(name, want, have)
 		}
 	}
-	for name, have := range w.store.objects {
-		mayDelete := have.own && have.ciliums == "" && !have.ending
-		if _, ok := w.wanted[name]; !ok && mayDelete {
-			differs(name, wantedEndpoint{}, have)
-		}
-	}
 	if waiting > endpointBacklog {
 		found = append(found,
 			endpointFinding("", fmt.Errorf("more than %d wait to be written; k8sClientRateLimit.qps sets the pace", endpointBacklog)))
+	}
+	w.forgetWrites(now)
+	return due
+}
+
+// forgetWrites removes the writes that no longer matter. The caller holds the lock of the store.
+func (w *endpointWriter) forgetWrites(now time.Time) {
+	if now.Before(w.forgetAt) {
+		return
 	}
 	maps.DeleteFunc(w.writes, func(name string, x *endpointWrite) bool {
 		have := w.store.objects[name]
 		rewrittenByServer := have != nil && have.sum != x.want.sum && have.sum == x.result
 		return now.Sub(x.at) > 2*maxRepeatAfter && !rewrittenByServer
 	})
-	return due
+	w.forgetAt = now.Add(timing.Paced(0, len(w.writes)))
 }
 
-// findWanted computes which objects should exist.
+// findWanted updates which objects should exist, and opens those that have changed.
 func (w *endpointWriter) findWanted(view fsm.View) {
-	if w.wanted != nil && view.MayDiffer(w.view, fsm.ChangePolicy) {
-		clear(w.isolated)
+	if w.wanted == nil {
+		w.wanted, w.open = map[string]wantedEndpoint{}, map[string]bool{}
 	}
-	maps.DeleteFunc(w.isolated, func(id uint32, _ [2]bool) bool { // a number can be given to other labels
-		now, ok := view.Identity(id)
-		return !ok || now.Revision > w.view.Revision()
-	})
-	pods := make(map[string]*desired, len(w.wanted))
-	w.pods.each(func(name string, pod *desired) { pods[name] = pod })
-	wanted := make(map[string]wantedEndpoint, len(pods))
-	for name, pod := range pods {
-		e := endpointOfPod(view, pod)
+	changed := w.pods.feed("endpoints")
+	changed.followLog(view, fsm.ChangeEndpoint)
+	w.followPolicies(view, changed)
+	w.view = view
+	for name := range changed.take() {
+		w.open[name] = true
+		var e *fsm.Endpoint
+		pod := w.pods.wanted(name)
+		if pod != nil {
+			e = endpointOfPod(view, pod)
+		}
 		if e == nil {
+			delete(w.wanted, name)
+		} else if now := (podEndpoint{pod, e, w.isolated.states(view, e)}); now != w.wanted[name].podEndpoint {
+			w.wanted[name] = wantedEndpoint{now, sumOfEndpoint(now.object(view))}
+		}
+	}
+}
+
+// followPolicies adds to a feed the pods that may be isolated otherwise than at the last comparison.
+func (w *endpointWriter) followPolicies(view fsm.View, changed *feed) {
+	changes, known := view.ChangesSince(w.view)
+	namespaces := map[string]bool{} // "": all
+	if !known {
+		namespaces[""] = true
+	}
+	for _, c := range changes {
+		switch c.Kind {
+		case fsm.ChangePolicy:
+			namespaces[c.Policy().Namespace] = true
+		case fsm.ChangeIdentity: // a number can be given to other labels
+			delete(w.isolated, c.Identity())
+		case fsm.ChangeNode:
+			was, had := w.view.Node(c.Name())
+			is, has := view.Node(c.Name())
+			if had && has && dropsOtherwise(was, is) {
+				namespaces[""] = true
+			}
+		}
+	}
+	for namespace := range namespaces {
+		clear(w.isolated)
+		if namespace == "" {
+			changed.addAll()
 			continue
 		}
-		want := w.wanted[name]
-		if now := (podEndpoint{pod, e, w.isolated.states(view, e)}); now != want.podEndpoint {
-			want = wantedEndpoint{now, sumOfEndpoint(now.object(view))}
+		for e := range view.EndpointsIn(namespace) {
+			changed.add(e.Ref.String())
 		}
-		wanted[name] = want
 	}
-	w.wanted = wanted
+}
+
+func dropsOtherwise(a, b *fsm.Node) bool {
+	return a.Enforcement != b.Enforcement || a.AuditMode != b.AuditMode
 }
 
 // write sends one request. It changes or deletes only the version that was compared.

@@ -55,7 +55,8 @@ type enforcement struct {
 // enforcedUpTo is the result of asking all nodes for the revision asked.
 type enforcedUpTo struct {
 	revision, asked log.Revision
-	behind          string // why revision is lower than asked
+	behind          string   // why revision is lower than asked
+	lagging         []string // the nodes that are
 	since           time.Time
 }
 
@@ -76,7 +77,11 @@ func (e *enforcement) run(ctx context.Context) {
 		if last.revision >= asked || !e.nodes.ready() {
 			continue
 		}
-		now := e.ask(ctx, asked)
+		names := last.lagging
+		if asked != last.asked {
+			names = e.allNodes()
+		}
+		now := e.ask(ctx, asked, names)
 		if now.behind != "" && last.behind != "" && time.Since(last.since) < behindFor {
 			now.behind, now.since = last.behind, last.since
 		}
@@ -88,8 +93,23 @@ func (e *enforcement) run(ctx context.Context) {
 	}
 }
 
-// ask asks the nodes that have not confirmed a revision yet.
-func (e *enforcement) ask(ctx context.Context, asked log.Revision) *enforcedUpTo {
+// allNodes returns the nodes of the log, and those that belong there. It forgets what others have confirmed.
+func (e *enforcement) allNodes() (names []string) {
+	view, before := e.Log.View(), e.confirmed
+	e.confirmed = map[string]log.Revision{}
+	for n := range view.Nodes() {
+		names, e.confirmed[n.ServerID] = append(names, n.Name), before[n.ServerID]
+	}
+	e.nodes.each(func(name string, w *desired) {
+		if _, ok := view.Node(name); !ok && w.ranVarve {
+			names = append(names, name)
+		}
+	})
+	return names
+}
+
+// ask asks those of some nodes that have not confirmed a revision yet.
+func (e *enforcement) ask(ctx context.Context, asked log.Revision, names []string) *enforcedUpTo {
 	view, found := e.Log.View(), &enforcedUpTo{revision: asked, asked: asked, since: time.Now()}
 	behind := map[string]string{}
 	lacks := func(node, why string, has log.Revision) {
@@ -97,23 +117,22 @@ func (e *enforcement) ask(ctx context.Context, asked log.Revision) *enforcedUpTo
 		defer e.mu.Unlock()
 		behind[node], found.revision = why, min(found.revision, has)
 	}
-	e.nodes.each(func(name string, w *desired) {
-		if _, ok := view.Node(name); !ok && w.ranVarve {
-			lacks(name, "runs varve, but is not in this log", 0)
-		}
-	})
-	before := e.confirmed
-	e.confirmed = map[string]log.Revision{}
 	var calls errgroup.Group
 	calls.SetLimit(confirmers)
-	for n := range view.Nodes() {
-		switch {
+	for _, name := range names {
+		switch n, ok := view.Node(name); {
+		case !ok:
+			if w := e.nodes.wanted(name); w != nil && w.ranVarve {
+				lacks(name, "runs varve, but is not in this log", 0)
+			}
 		case n.Left:
 		case n.AuditMode || n.Enforcement == fsm.EnforceNever:
 			lacks(n.Name, "is set to drop nothing (policyAuditMode, policyEnforcementMode)", 0)
 		default:
 			calls.Go(func() error {
-				has := before[n.ServerID]
+				e.mu.Lock()
+				has := e.confirmed[n.ServerID]
+				e.mu.Unlock()
 				if has < asked && e.confirms(ctx, n, asked) {
 					has = asked
 				}
@@ -128,7 +147,8 @@ func (e *enforcement) ask(ctx context.Context, asked log.Revision) *enforcedUpTo
 		}
 	}
 	_ = calls.Wait() // none fails
-	if names := slices.Sorted(maps.Keys(behind)); len(names) > 0 {
+	found.lagging = slices.Sorted(maps.Keys(behind))
+	if names := found.lagging; len(names) > 0 {
 		found.behind = fmt.Sprintf("node %s %s", names[0], behind[names[0]])
 		if len(names) > 1 {
 			found.behind += fmt.Sprintf("; %d nodes in all", len(names))

@@ -245,6 +245,11 @@ func (f *Follower) catchUp(ctx context.Context, sources []*source, epoch uint64,
 // append appends the changes as one group. If the log refuses one of them, it appends the others. A group
 // that is too large is split, and so is one with an object that older nodes cannot read.
 func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) error {
+	defer func() {
+		for _, c := range changes {
+			c.touch()
+		}
+	}()
 	events := make([]*eventpb.Event, len(changes))
 	for i, c := range changes {
 		e := c.Event

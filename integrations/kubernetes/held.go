@@ -87,6 +87,7 @@ func (f *Follower) hold(c change, reason string, why error) {
 	if c.target().reportHeld(reason, why.Error()) {
 		f.Logger.Warn("an object of Kubernetes cannot enter the log now", "kind", c.source.name, "name", c.name, "error", why)
 	}
+	c.touch()
 	pause := heldFor[reason]
 	if reason == reasonInvalid {
 		pause <<= min(c.want.holds, maxDoublings)
@@ -118,6 +119,7 @@ func (f *Follower) admitted(changes []change) []change {
 		held = held && mayBeHeld(c) && proto.Equal(&eventpb.Event{Payload: h.Payload}, &eventpb.Event{Payload: c.Payload})
 		if held {
 			c.target().reportHeld(h.reason, h.why)
+			c.touch()
 		}
 		return held
 	})

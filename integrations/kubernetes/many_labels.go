@@ -16,7 +16,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -32,9 +31,9 @@ type cutLabels struct {
 	objects map[string]bool // by "KIND/NAME"
 	named   map[string]bool // the keys that selectors name. It only grows
 	limit   int
-	// named has the keys of the log up to revision, which it had at the time read.
-	revision log.Revision
-	read     time.Time
+	// named has the keys of the log up to seen, where it was at the time read.
+	seen fsm.Position
+	read time.Time
 }
 
 // labelsOf returns the field with the labels of an event's object; nil if it has none.
@@ -109,13 +108,14 @@ func (c *cutLabels) byImportance(labels map[string]string) []string {
 
 // readLog adds the keys that the selectors in a View name.
 func (c *cutLabels) readLog(view fsm.View) {
-	for p := range view.Policies() {
-		if p.Revision > c.revision {
-			c.addKeys(p.Set)
-		}
+	changes, known := view.ChangesAfter(c.seen)
+	if !known {
+		changes = slices.AppendSeq(slices.Collect(view.Rows(fsm.ChangePolicy)), view.Rows(fsm.ChangeService))
 	}
-	for x := range view.Services() {
-		if x.Revision > c.revision {
+	for _, change := range changes {
+		if p, ok := view.Policy(change.Policy()); ok && change.Kind == fsm.ChangePolicy {
+			c.addKeys(p.Set)
+		} else if x, ok := view.Service(change.Service()); ok && change.Kind == fsm.ChangeService {
 			c.addKeys(x.Set)
 		}
 	}
@@ -124,7 +124,7 @@ func (c *cutLabels) readLog(view fsm.View) {
 			c.addKeys(o.Set)
 		}
 	}
-	c.revision, c.read = view.Revision(), time.Now()
+	c.seen, c.read = view.Position(), time.Now()
 }
 
 // addKeys adds the keys that the selectors anywhere in a message name.

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -65,32 +66,43 @@ func (f *Follower) findOuterNodes(sources []*source) {
 	if !nodes.ready() || time.Since(f.outerAt) < outerFor {
 		return
 	}
-	view, now := f.Log.View(), map[string]outerNode{}
-	nodes.each(func(name string, w *desired) {
-		addresses := w.addresses
-		if n, ok := view.Node(name); ok && !n.Left {
-			addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return slices.Contains(n.Addresses, a) })
+	same := f.outer != nil
+	if !same {
+		f.outer = map[string]outerNode{}
+		nodes.dropFeed("outer")
+	}
+	view, changed := f.Log.View(), nodes.feed("outer")
+	changed.followLog(view, fsm.ChangeNode)
+	for name := range changed.take() {
+		was, is := f.outer[name], outerNodeOf(view, name, nodes.wanted(name))
+		same = same && maps.Equal(was.labels, is.labels) && slices.Equal(was.addresses, is.addresses)
+		f.outer[name] = is
+		if len(is.addresses) == 0 {
+			delete(f.outer, name)
 		}
-		if len(addresses) > 0 {
-			now[name] = outerNode{w.event.GetNodeLabelled().Labels, addresses}
-		}
-	})
-	same := f.outer != nil && maps.EqualFunc(f.outer, now, func(a, b outerNode) bool {
-		return maps.Equal(a.labels, b.labels) && slices.Equal(a.addresses, b.addresses)
-	})
-	f.outer, f.outerAt = now, time.Now()
+	}
+	f.outerAt = time.Now()
 	if same {
 		return
 	}
 	for _, s := range sources {
-		if slices.ContainsFunc(policyKinds, func(p policyKind) bool { return p.resource.Resource == s.name }) {
-			s.each(func(name string, w *desired) {
-				if hasNodePeers(w.event.GetPolicySet()) {
-					s.dirty[name] = true
-				}
-			})
-		}
+		s.eachIn(policiesOfNodes, func(name string, _ *desired) { s.dirty[name] = true })
 	}
+}
+
+// outerNodeOf returns zero if the log has all addresses of a Node. w may be nil.
+func outerNodeOf(view fsm.View, name string, w *desired) outerNode {
+	if w == nil {
+		return outerNode{}
+	}
+	addresses := w.addresses
+	if n, ok := view.Node(name); ok && !n.Left {
+		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return slices.Contains(n.Addresses, a) })
+	}
+	if len(addresses) == 0 {
+		return outerNode{}
+	}
+	return outerNode{w.event.GetNodeLabelled().Labels, addresses}
 }
 
 // withOuterNodes returns a policy in which each rule also has the addresses of the outer nodes that it selects.

@@ -106,20 +106,11 @@ func doubtAbout(r *eventpb.Requirement, local bool) doubt {
 
 // impossibleSelectors returns a finding for each policy with a doubt that no pod ends.
 func impossibleSelectors(policies []*desired, pods *source) (found []finding) {
-	if len(policies) == 0 {
-		return nil
-	}
-	keys := map[string]bool{}
 	listed := pods.ready()
-	pods.each(func(_ string, w *desired) {
-		for key := range w.event.GetWorkloadSet().GetLabels() {
-			keys[key] = true
-		}
-	})
 	for _, w := range policies {
 		var messages []string
 		for _, d := range w.object.doubts {
-			if d.unless == "" || (listed && !keys[d.unless]) {
+			if d.unless == "" || (listed && !pods.hasPodKey(d.unless)) {
 				messages = append(messages, d.message)
 			}
 		}

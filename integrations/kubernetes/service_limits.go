@@ -121,11 +121,7 @@ func (f *Follower) findLocalNamespaces(sources []*source) {
 	}
 	before := f.local.names
 	f.local = localNamespaces{namespaces, seen, map[string]bool{}}
-	namespaces.each(func(name string, w *desired) {
-		if w.local {
-			f.local.names[name] = true
-		}
-	})
+	namespaces.eachIn(unsharedNamespaces, func(name string, _ *desired) { f.local.names[name] = true })
 	if maps.Equal(before, f.local.names) {
 		return
 	}

@@ -23,6 +23,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -120,8 +121,7 @@ type source struct {
 	listed bool
 	doubts int    // lists whose missing objects still wait for a second list
 	seen   uint64 // number of objects and lists received
-	// headless has those of wants that are headless.
-	headless map[string]*desired
+	indexes
 	// replaced has the earlier versions of objects while a fence needs them; else nil.
 	replaced map[string][]string
 	// authors has the objects with changes that the log still lacks.
@@ -151,8 +151,8 @@ func withoutCache(l *cache.ListWatch) *cache.ListWatch {
 func newSource(ctx context.Context, k kind, view func() fsm.View, wake func()) *source {
 	return &source{
 		kind: k, view: view, wake: wake, relistDelay: relistDelay, ctx: ctx,
-		wants: map[string]*desired{}, headless: map[string]*desired{}, dirty: map[string]bool{}, authors: map[string]authors{},
-		found: map[string]time.Time{},
+		wants: map[string]*desired{}, dirty: map[string]bool{}, authors: map[string]authors{},
+		found: map[string]time.Time{}, indexes: indexes{podKeys: map[string]int{}, feeds: map[string]*feed{}},
 	}
 }
 
@@ -245,15 +245,11 @@ func (s *source) put(name string, w *desired) {
 			w.object = old.object // its finding still holds
 		}
 	}
+	s.index(name, s.wants[name], w)
 	if w == nil {
 		delete(s.wants, name)
 	} else {
 		s.wants[name] = w
-	}
-	if w != nil && w.headless {
-		s.headless[name] = w
-	} else {
-		delete(s.headless, name)
 	}
 	s.dirty[name] = true
 }
@@ -317,9 +313,12 @@ func (s *source) Replace(objects []any, _ string) error {
 		find(name)
 		s.credit(name, s.listedActor(s.wants[name], w, creators[name], inLog[name]))
 	}
+	for name, old := range s.wants {
+		s.index(name, old, nil)
+	}
 	s.wants, s.listed, s.seen = wants, true, s.seen+1
-	clear(s.headless)
 	for name, w := range wants {
+		s.index(name, nil, w)
 		s.put(name, w)
 	}
 	if known := len(inLog); len(gone)*relistOneIn > known && (len(gone) > fewMissing || len(gone) == known) {
@@ -347,16 +346,8 @@ const (
 func (s *source) each(fn func(name string, w *desired)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	rowvisits.Add(len(s.wants))
 	for name, w := range s.wants {
-		fn(name, w)
-	}
-}
-
-// eachHeadless is like each, but only for the EndpointSlices of headless services.
-func (s *source) eachHeadless(fn func(name string, w *desired)) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for name, w := range s.headless {
 		fn(name, w)
 	}
 }
@@ -450,6 +441,7 @@ func (s *source) take(most int) (changes []change) {
 			break
 		}
 		delete(s.dirty, name)
+		s.touch(name)
 		w, actor := s.wants[name], s.takeActor(name)
 		switch e := s.change(view, name, w); {
 		case e == deferred:

@@ -25,7 +25,7 @@ func TestSourceKnowsWhichSlicesAreHeadless(t *testing.T) {
 	check := func(err error, want ...string) {
 		t.Helper()
 		var got []string
-		s.eachHeadless(func(name string, _ *desired) { got = append(got, name) })
+		s.eachIn(headlessSlices, func(name string, _ *desired) { got = append(got, name) })
 		if slices.Sort(got); err != nil || !slices.Equal(got, want) {
 			t.Fatalf("got %v, %v; want %v", got, err, want)
 		}

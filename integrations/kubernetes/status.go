@@ -54,6 +54,9 @@ type objectStatus struct {
 
 	// answered is the last update of this version that needs no second attempt. Only the statusWriter uses it.
 	answered string
+	// restsUntil is when the conditions that follow from all nodes are next compared, unless valid differs from restsWith.
+	restsUntil time.Time
+	restsWith  *metav1.Condition
 }
 
 func statusOf(resource schema.GroupVersionResource, o *unstructured.Unstructured) *objectStatus {
@@ -171,32 +174,34 @@ func (w *statusWriter) round(ctx context.Context) error {
 		if _, isEdge := edge.FindKind(s.name); !isEdge && s.name != servicesResource.Resource && s.resource.Empty() {
 			continue
 		}
-		var names []string
-		s.each(func(name string, d *desired) {
-			if d.status != nil {
-				names = append(names, name)
-			}
-		})
-		for _, name := range names { // a round can be long, so each object is looked up when it is its turn
-			u := w.updateFor(ctx, s.wanted(name))
+		view, due := w.agreed.Load(), s.feed("status")
+		if view == nil {
+			break
+		}
+		if s.name == servicesResource.Resource {
+			due.followLog(*view, fsm.ChangeService)
+		}
+		due.visit(func(_ string, d *desired) bool { // a round can be long, so each object is looked up when it is its turn
+			now := w.agreed.Load()
+			u := w.updateFor(ctx, now, d)
 			if u == nil {
-				continue
+				followsItsRow := s.name == servicesResource.Resource && now != nil
+				return d.status != nil && !followsItsRow
 			}
 			a := &attempt{u.content(), time.Now()}
-			if last := w.attempts[u.uid]; a.content == u.answered || (last != nil && last.content == a.content) {
-				continue
+			if last := w.attempts[u.uid]; a.content != u.answered && (last == nil || last.content != a.content) {
+				w.attempts[u.uid] = a
+				writes.Go(func() error { return w.write(ctx, u, a) })
 			}
-			w.attempts[u.uid] = a
-			writes.Go(func() error { return w.write(ctx, u, a) })
-		}
+			return true
+		})
 	}
 	return writes.Wait()
 }
 
 // updateFor returns nil if there is nothing to write now.
-func (w *statusWriter) updateFor(ctx context.Context, d *desired) *statusUpdate {
-	view := w.agreed.Load()
-	if view == nil || d == nil || d.status == nil {
+func (w *statusWriter) updateFor(ctx context.Context, view *fsm.View, d *desired) *statusUpdate {
+	if view == nil || d.status == nil {
 		return nil
 	}
 	u := d.status.update()

@@ -16,6 +16,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -49,6 +51,14 @@ func (w *statusWriter) ofEdgeObject(ctx context.Context, u *statusUpdate, view f
 	if valid == nil || (valid.Status == metav1.ConditionTrue && !view.SameEdge(wanted)) {
 		return // a later round has the View with this version
 	}
+	if valid == u.restsWith && time.Now().Before(u.restsUntil) {
+		return
+	}
+	defer func() {
+		if !u.changed {
+			u.restsWith, u.restsUntil = valid, time.Now().Add(timing.Paced(0, recorded.Present.Len(view))-retryAfter)
+		}
+	}()
 	u.set(conditionValid, valid.Status, valid.Reason, valid.Message)
 	kind, _ := edge.FindKind(u.resource.Resource)
 	o, inLog := view.EdgeObject(kind.Kind, u.name)

@@ -14,12 +14,17 @@ import (
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/aliases"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/nodeblocks"
+	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/log/eventpb"
 )
 
 const (
 	// surveyEvery is how often the follower collects its findings. That needs no request.
 	surveyEvery = 3 * time.Second
+	// surveyedAtOnce is how many unchanged objects of a kind it looks at each time.
+	surveyedAtOnce = 300
 	// foreignEvery is how often it lists the kinds that it does not watch, and checks the ConfigMap.
 	foreignEvery = 30 * time.Second
 	// requestsWithin is how long the API server may take for these lists, and for the ConfigMap.
@@ -33,6 +38,9 @@ type survey struct {
 	*Follower
 	sources []*source
 	reports *reporter
+
+	blocks    *nodeblocks.Finder
+	blocksDue time.Time // when blocks is made anew
 
 	foreign   []finding
 	listed    time.Time         // when foreign was listed
@@ -124,45 +132,64 @@ func (s *survey) publish(ctx context.Context, found []finding) {
 	s.Client.findings.setUnpublished(unpublished)
 }
 
-// watched returns the findings about the objects that the follower watches.
+// watched returns the findings about the objects that the follower watches. It looks at those that have changed or had a
+// finding, and at some others in turn: a new node or Service may give a policy one.
 func (s *survey) watched(now time.Time) (found []finding) {
 	var policies []*desired
 	view := s.Log.View()
-	blocks := nodeblocks.New(view)
-	externalNames := aliases.Of(view)
+	if s.blocks == nil || !now.Before(s.blocksDue) {
+		s.blocks, s.blocksDue = nodeblocks.New(view), now.Add(timing.Paced(0, recorded.Present.Len(view))-surveyEvery)
+	}
+	externalNames := aliases.From(externalNameServices.In(view))
 	for _, source := range s.sources {
 		if err := source.forbidden.Load(); err != nil {
 			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, (*err).Error()})
 		} else if !source.optional && !source.ready() {
 			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, s.notListedYet()})
 		}
-		source.each(func(name string, w *desired) {
-			if w.local && view.IsMeshed() {
-				found = append(found, localFinding(name))
+		due := source.feed("survey")
+		due.sweep(surveyedAtOnce)
+		due.visit(func(name string, w *desired) bool {
+			own := s.findingsOf(view, source.name, name, w)
+			mayGetOne := w.local || tooManyLabels(view, w)
+			if w.object != nil {
+				own = slices.Concat(own, s.findingsOfReported(view, w, externalNames, now))
+				mayGetOne = mayGetOne || len(w.object.doubts) > 0 || !w.object.withoutAddress.IsZero()
 			}
-			found = append(found, labelFindings(view, source.name, name, w)...)
-			if w.hostPorts > fsm.MaxHostPorts && s.Connects {
-				text := fmt.Sprintf("it cannot start with over %d host ports; use fewer, or the host's network", fsm.MaxHostPorts)
-				found = append(found, finding{problemRefused, referenceTo(source.name, name, w), text})
-			}
-			if w.object == nil {
-				return
-			}
-			found = append(found, limitFindings(view, w)...)
-			found = append(found, blockFindings(view, blocks, w)...)
-			found = append(found, aliasFindings(view, externalNames, w)...)
-			if f := w.object.finding.Load(); f != nil {
-				found = append(found, *f)
-			}
-			if why := s.lackOfAddress(w, now); why != "" {
-				found = append(found, finding{problemNoAddress, w.object.ref, why})
-			}
-			if len(w.object.doubts) > 0 {
+			if w.object != nil && len(w.object.doubts) > 0 {
 				policies = append(policies, w)
 			}
+			found = append(found, own...)
+			return mayGetOne || len(own) > 0
 		})
 	}
 	return append(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName))...)
+}
+
+var externalNameServices = index.Services(func(x *fsm.Service) bool { return x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME })
+
+func (s *survey) findingsOf(view fsm.View, kind, name string, w *desired) (found []finding) {
+	if w.local && view.IsMeshed() {
+		found = append(found, localFinding(name))
+	}
+	found = append(found, labelFindings(view, kind, name, w)...)
+	if w.hostPorts > fsm.MaxHostPorts && s.Connects {
+		text := fmt.Sprintf("it cannot start with over %d host ports; use fewer, or the host's network", fsm.MaxHostPorts)
+		found = append(found, finding{problemRefused, referenceTo(kind, name, w), text})
+	}
+	return found
+}
+
+// findingsOfReported returns the further findings of an object that has a [reportTarget].
+func (s *survey) findingsOfReported(view fsm.View, w *desired, externalNames []aliases.Service, now time.Time) []finding {
+	found := slices.Concat(limitFindings(view, w), blockFindings(view, s.blocks, w), aliasFindings(view, externalNames, w))
+	if f := w.object.finding.Load(); f != nil {
+		found = append(found, *f)
+	}
+	if why := s.lackOfAddress(w, now); why != "" {
+		found = append(found, finding{problemNoAddress, w.object.ref, why})
+	}
+	return found
 }
 
 func (f *Follower) notListedYet() string {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -60,17 +61,21 @@ func (u unjudged) addLabelled(view fsm.View, sources []*source, found []finding)
 			}
 		}
 	}
+	pods := sourceNamed(sources, podsName)
 	if len(own) == 0 {
+		pods.dropFeed("unconnected")
 		return
 	}
 	for key, what := range own {
 		u.add(key, what)
 	}
 	// A pod has no endpoint while the log refuses the pod, its Namespace or its Node.
-	sourceNamed(sources, podsName).each(func(name string, w *desired) {
+	unconnected := pods.feed("unconnected")
+	unconnected.followLog(view, fsm.ChangeEndpoint)
+	unconnected.visit(func(name string, w *desired) bool {
 		ref := fsm.ParseEndpointRef(name)
 		if _, ok := view.Endpoint(ref); ok {
-			return
+			return false
 		}
 		for _, key := range []string{recorded.PodKey(ref), ref.Namespace, recorded.NodeKey(w.event.GetWorkloadSet().Node)} {
 			if what, ok := own[key]; ok {
@@ -78,6 +83,7 @@ func (u unjudged) addLabelled(view fsm.View, sources []*source, found []finding)
 				u.addUnknown(view, w.addresses, what)
 			}
 		}
+		return true
 	})
 }
 
@@ -117,12 +123,14 @@ func (u unjudged) addServices(view fsm.View, sources []*source, found []finding)
 	if first == "" {
 		return
 	}
-	for p := range view.Policies() {
-		if p.Policy.RefersTo(func(peer *policy.Peer) bool { return peer.Service != nil }) {
-			u.add(p.Policy.Ref.Namespace, first)
-		}
+	for _, p := range toServices.In(view) {
+		u.add(p.Policy.Ref.Namespace, first)
 	}
 }
+
+var toServices = index.Policies(func(p *fsm.Policy) bool {
+	return p.Policy.RefersTo(func(peer *policy.Peer) bool { return peer.Service != nil })
+})
 
 // text returns the JSON of the note. If that is too long, it names all nodes, and else the whole cluster.
 func (u unjudged) text() string {

@@ -70,9 +70,9 @@ type unmanagedPod struct{ name, uid, node string }
 // unmanaged returns the pods of the cluster's DNS that run on nodes with varve, but have their addresses from
 // another network.
 func unmanaged(pods *source, view fsm.View) (found []unmanagedPod) {
-	pods.each(func(name string, w *desired) {
+	pods.eachIn(dnsPods, func(name string, w *desired) {
 		set := w.event.GetWorkloadSet()
-		if set.Labels[dnsLabel] != dnsApp || len(w.addresses) == 0 {
+		if len(w.addresses) == 0 {
 			return
 		}
 		if n, ok := view.Node(set.Node); !ok || n.Left {

@@ -4,6 +4,7 @@ package aliases
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
@@ -26,8 +27,11 @@ type Warning struct {
 func (w Warning) String() string { return w.Path + ": " + w.Problem + "; " + w.Remedy }
 
 // Of returns the Services of the type ExternalName in a state.
-func Of(view fsm.View) (all []Service) {
-	for x := range view.Services() {
+func Of(view fsm.View) []Service { return From(slices.Collect(view.Services())) }
+
+// From returns those among some Services.
+func From(services []*fsm.Service) (all []Service) {
+	for _, x := range services {
 		if x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME {
 			all = append(all, Service{x.Ref.Namespace, x.Ref.Name, x.Set.ExternalName, x.Set.Labels})
 		}
