@@ -181,8 +181,10 @@ func (w *sharedCluster) why(q *varvev1.WhyRequest, source ...string) *varvev1.Wh
 		args = append(args, "--path", q.Request.Path)
 	}
 	why := new(varvev1.WhyResponse)
-	if code := w.ask(why, "", args...); (code == 0) != (why.Outcome == "allowed") {
-		w.Errorf("%v is %s, but the exit code is %d", q, why.Outcome, code)
+	code := w.ask(why, "", args...)
+	surelyAllowed := why.Outcome == "allowed" && len(why.Doubts) == 0
+	if (code == 0) != surelyAllowed {
+		w.Errorf("%v is %s with the doubts %v, but the exit code is %d", q, why.Outcome, why.Doubts, code)
 	}
 	return why
 }
