@@ -354,7 +354,11 @@ func (f *follower) handle(ctx context.Context, m *varvev1.FollowClusterResponse)
 	if !ok {
 		return errors.New("the cluster was disconnected")
 	}
-	whole := m.Complete || time.Since(f.offered) > retryRefusedEvery
+	pause := retryRefusedEvery
+	if len(f.refused) == 0 {
+		pause = timing.Paced(pause, view.Sizes().Endpoints+f.mirror.count())
+	}
+	whole := m.Complete || time.Since(f.offered) > pause
 	if whole {
 		touched, f.offered = f.mirror.everything(view, f.to.Name), time.Now()
 	}

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -33,7 +34,7 @@ const (
 type large int
 
 // write makes the state directory of its first node.
-func (size large) write(ctx context.Context, dir string) (err error) {
+func (size large) write(ctx context.Context, dir string, edge ...*eventpb.EdgeSet) (err error) {
 	id, err := cluster.LoadOrCreateIdentity(dir, "default", "n1")
 	if err != nil {
 		return err
@@ -47,7 +48,7 @@ func (size large) write(ctx context.Context, dir string) (err error) {
 	}
 	defer func() { err = errors.Join(err, l.Close(ctx)) }()
 	var events []*eventpb.Event
-	for node, e := range size.events() {
+	for node, e := range size.events(edge) {
 		role := eventpb.Role_ROLE_NODE
 		if node == "" {
 			role, node = eventpb.Role_ROLE_ADMIN, "n1"
@@ -72,13 +73,18 @@ func (size large) write(ctx context.Context, dir string) (err error) {
 }
 
 // events returns the events that make the cluster, each after the node that reports it. That is "" for an admin.
-func (size large) events() iter.Seq2[string, *eventpb.Event] {
+func (size large) events(edge []*eventpb.EdgeSet) iter.Seq2[string, *eventpb.Event] {
 	return func(yield func(string, *eventpb.Event) bool) {
 		more := true
 		add := func(node string, e *eventpb.Event) { more = more && yield(node, e) }
 		add("", &eventpb.Event{
 			Payload: &eventpb.Event_ClusterConfigured{ClusterConfigured: &eventpb.ClusterConfigured{Ipv4Pool: &eventpb.Pool{Cidr: "10.0.0.0/8"}}},
 		})
+		corrections := &eventpb.CorrectionsEnabled{Corrections: fsm.New("default").View().MissingCorrections()} // as in each new cluster
+		add("", &eventpb.Event{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: corrections}})
+		for _, set := range edge {
+			add("", &eventpb.Event{Payload: &eventpb.Event_EdgeSet{EdgeSet: set}})
+		}
 		for i := range largeNamespaces {
 			add("", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: largeNamespace(i)}}})
 		}

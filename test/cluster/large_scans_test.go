@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	manifest "github.com/varve-net/varve/service"
 )
 
 // The same events, timers and scrapes visit as many rows in a cluster of three times the size.
@@ -39,8 +40,11 @@ func allowance(caller string) int {
 		// These read a fixed number of rows in a second, and need longer for a larger table.
 		"reach.(*Prober).findEndpoints":        200 * seconds,
 		"services.(*Services).setAllAddresses": 100 * seconds,
-		// So do these, but at this size they come once or twice. One more for each event about a node would be too many.
+		// This one reads at most 513 nodes for an event.
+		"services.entryNodes": 513 * 20,
+		// These pause for 10 ms a row; at this size they come once or twice. One more for each event about a node would be too many.
 		"config.(*Config).RunningNeeds":  3 * 760,
+		"fsm.View.CheckPools":            3 * 760,
 		"overlay.(*Tunnel).followNodes":  2 * 760,
 		"overlay.(*Tunnel).routeOverlay": 2 * 2 * 760,
 		// Each of the two scrapes asks all nodes for their outages.
@@ -55,11 +59,23 @@ func allowance(caller string) int {
 	return 0
 }
 
+// largeEdge gives out addresses, and announces them from the two real nodes. BGP selects all nodes, and has no peer.
+const largeEdge = `
+{apiVersion: cilium.io/v2, kind: CiliumLoadBalancerIPPool, metadata: {name: lan}, spec: {blocks: [{cidr: 203.0.113.0/24}]}}
+---
+{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {loadBalancerIPs: true,
+ nodeSelector: {matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n1, w1]}]}}}
+---
+{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: all}, spec: {bgpInstances: [{name: i, localASN: 64512}]}}
+`
+
 // visitedRows returns the rows that a voter and a worker visit after their start, by node and caller.
 func (size large) visitedRows(t *testing.T) map[string]int {
 	w := newTestCluster(t)
 	voter := w.machine("n1")
-	w.Must(size.write(t.Context(), voter.State()))
+	manifests, err := manifest.Parse("default", []byte(largeEdge))
+	w.Must(err)
+	w.Must(size.write(t.Context(), voter.State(), manifests.Edge...))
 	w.Start(voter, "--bpf-lb-sock=false", "--prometheus-serve-addr", metricsAt)
 	worker := w.join("w1", "--voter=false", "--prometheus-serve-addr", metricsAt)
 	peer := w.asVoter(voter)
@@ -116,14 +132,15 @@ func (size large) changes(round int) []reported {
 	pod := size.pod(podsOfApp*int(size)+3*round, app)
 	backends := size.backends(round)
 	backends.Changed = backends.Changed[1:]
-	node := largeNode(int(size) + round)
+	node, balancer := largeNode(int(size)+round), largeService(app)
+	balancer.Type, balancer.Ports[0].NodePort = eventpb.ServiceType_LOAD_BALANCER, uint32(30_000+round)
 	labels := &eventpb.NodeLabelled{Name: node.Name, Labels: map[string]string{"pool": "spot"}}
 	return []reported{
 		{node.Name, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: node}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_NodeLabelled{NodeLabelled: labels}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: &eventpb.NamespaceSet{Name: fmt.Sprint("new-", round)}}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: largePolicy(app)}}},
-		{"", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: largeService(app)}}},
+		{"", &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: balancer}}},
 		{pod.Node, &eventpb.Event{Payload: &eventpb.Event_EndpointCreated{EndpointCreated: pod}}},
 		{pod.Node, &eventpb.Event{Payload: &eventpb.Event_DnsObserved{DnsObserved: largeAnswers(0, pod)[0]}}},
 		{"", &eventpb.Event{Payload: &eventpb.Event_BackendsChanged{BackendsChanged: backends}}},
