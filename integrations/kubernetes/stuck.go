@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 const (
@@ -68,11 +69,7 @@ func (f *Follower) ReportStuck(ctx context.Context, stuck func() error) {
 
 // pause returns a time that grows with the cluster.
 func (f *Follower) pause() time.Duration {
-	pause := pausePerNode
-	for range f.Log.View().Nodes() {
-		pause += pausePerNode
-	}
-	return pause
+	return pausePerNode * time.Duration(1+recorded.Present.Len(f.Log.View()))
 }
 
 // warnOfWaiting gives each policy whose newest version is not in the log a Warning, until ctx ends.

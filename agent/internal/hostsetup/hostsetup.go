@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	reflect "reflect"
+	"slices"
 	"strings"
 	"sync"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/view/index"
 )
 
 // Config has the settings that decide how the host is set up.
@@ -50,6 +52,8 @@ type Host struct {
 	mu   sync.Mutex
 	seen fsm.View // from which spec was made
 	spec dataplane.NodeSpec
+	// others tells when spec.Encrypted.Nodes is outdated.
+	others index.NodeFeed
 }
 
 // Open sets up the host for a view.
@@ -81,11 +85,32 @@ func (m *Host) follow(ctx context.Context, view fsm.View) error {
 		return nil
 	}
 	spec := nodeSpec(m.Config, view)
+	if m.Encrypted {
+		spec.Encrypted = netfilter.Encrypted{Port: m.TunnelPort, Nodes: m.tunnelEnds(view)}
+	}
 	if reflect.DeepEqual(spec, m.spec) {
 		return nil
 	}
 	m.spec = spec
 	return m.Kernel.SetupNode(ctx, spec)
+}
+
+// tunnelEnds returns those of the other nodes. It reads the nodes only if one has changed its own.
+func (m *Host) tunnelEnds(view fsm.View) (ends []netip.Addr) {
+	same := true
+	m.others.Follow(view, func(was, is *fsm.Node) {
+		stays := was != nil && is != nil && slices.Equal(was.TunnelAddresses, is.TunnelAddresses)
+		same = same && stays
+	})
+	if same {
+		return m.spec.Encrypted.Nodes
+	}
+	for n := range view.AllNodes() {
+		if n.Name != m.Node && !n.Left {
+			ends = append(ends, n.TunnelAddresses...)
+		}
+	}
+	return ends
 }
 
 // Repair corrects what others have changed, and returns the changes.
@@ -121,14 +146,6 @@ func nodeSpec(cfg Config, view fsm.View) dataplane.NodeSpec {
 				m.Except = []netip.Prefix{f.native}
 			}
 			s.Masquerade = append(s.Masquerade, m)
-		}
-	}
-	if cfg.Encrypted {
-		s.Encrypted.Port = cfg.TunnelPort
-		for n := range view.AllNodes() {
-			if n.Name != cfg.Node && !n.Left {
-				s.Encrypted.Nodes = append(s.Encrypted.Nodes, n.TunnelAddresses...)
-			}
 		}
 	}
 	return s

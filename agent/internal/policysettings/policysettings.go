@@ -5,10 +5,13 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/fsm"
@@ -26,6 +29,7 @@ type Keeper struct {
 	Logger *slog.Logger
 
 	reported string // the last error
+	ingress  ingressCount
 }
 
 var _ part.Starter = (*Keeper)(nil)
@@ -97,7 +101,7 @@ func (k *Keeper) describe(view fsm.View) string {
 	logged := view.PolicySettings()
 	text := logged.String()
 	if logged.Ingress != nil {
-		text += fmt.Sprintf(" (endpoints: %d)", countIngress(view))
+		text += fmt.Sprintf(" (endpoints: %d)", k.ingress.of(view))
 	}
 	if k.inForce(view) {
 		return text
@@ -109,11 +113,35 @@ func (k *Keeper) describe(view fsm.View) string {
 	return fmt.Sprintf("%s; but this node has other settings (%s): %s", text, k.Own, why)
 }
 
-func countIngress(view fsm.View) (n int) {
-	ingress := view.PolicySettings().Ingress
-	for id := range view.Identities() {
-		if !id.Remote() && ingress.Matches(id.Labels) {
+// ingressCount knows the identities that count as the entity ingress. It is safe for concurrent use.
+type ingressCount struct {
+	mu       sync.Mutex
+	seen     fsm.Position
+	settings log.Revision
+	matches  map[uint32]bool
+}
+
+// of returns the number of their endpoints.
+func (c *ingressCount) of(view fsm.View) (n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	settings := view.PolicySettings()
+	changes, known := view.ChangesAfter(c.seen)
+	lost := !known && !view.SameRows(c.seen, fsm.ChangeIdentity)
+	if lost || c.matches == nil || c.settings != settings.Revision {
+		c.matches, changes = map[uint32]bool{}, slices.Collect(view.Rows(fsm.ChangeIdentity))
+	}
+	c.seen, c.settings = view.Position(), settings.Revision
+	for _, change := range changes {
+		if change.Kind == fsm.ChangeIdentity {
+			c.matches[change.Identity()] = true
+		}
+	}
+	for number := range c.matches {
+		if id, ok := view.Identity(number); ok && !id.Remote() && settings.Ingress.Matches(id.Labels) {
 			n += id.Refs
+		} else {
+			delete(c.matches, number)
 		}
 	}
 	return n

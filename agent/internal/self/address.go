@@ -185,15 +185,13 @@ func (n Finder) findAddresses(view fsm.View) (own ownAddresses, err error) {
 // addresses of other clusters do not count, because another cluster must not take an address away from this
 // one.
 func ownedByOtherNode(view fsm.View, name string, a netip.Addr) bool {
-	return nodesByPrefix.hasOther(view, name, a)
+	return nodesByPrefix.has(view, a, func(owner string) bool { return owner != name })
 }
 
 // inEndpointRange returns whether an address is in a range for the endpoints of any node.
 func inEndpointRange(view fsm.View, a netip.Addr) bool {
-	for n := range view.AllNodes() {
-		if !n.Left && slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a) }) {
-			return true
-		}
-	}
-	return false
+	return nodesByPrefix.has(view, a, func(owner string) bool {
+		n, _ := view.Node(owner)
+		return slices.ContainsFunc(n.EndpointCIDRs, func(r netip.Prefix) bool { return r.Contains(a) })
+	})
 }

@@ -44,13 +44,13 @@ type prefixOwners struct {
 	names map[netip.Prefix][]string
 }
 
-// hasOther reports whether an address belongs to another node than the one with this name.
-func (o *prefixOwners) hasOther(view fsm.View, name string, a netip.Addr) bool {
+// has reports whether an address belongs to a node for whose name match returns true.
+func (o *prefixOwners) has(view fsm.View, a netip.Addr, match func(owner string) bool) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.nodes.Follow(view, o.replace)
 	for bits := range a.BitLen() + 1 {
-		if slices.ContainsFunc(o.names[netip.PrefixFrom(a, bits).Masked()], func(owner string) bool { return owner != name }) {
+		if slices.ContainsFunc(o.names[netip.PrefixFrom(a, bits).Masked()], match) {
 			return true
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -105,11 +106,7 @@ func (n *Source) Workload(ctx context.Context, ref fsm.EndpointRef, uid string) 
 }
 
 func (n *Source) firstPause() time.Duration {
-	spread := perNode
-	for range n.Log.View().Nodes() {
-		spread += perNode
-	}
-	return askAfter + rand.N(spread)
+	return askAfter + rand.N(perNode*time.Duration(1+recorded.Present.Len(n.Log.View())))
 }
 
 // look returns the workload, or why it must wait.
