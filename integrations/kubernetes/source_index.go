@@ -189,11 +189,14 @@ func (f *feed) take() map[string]bool {
 	return names
 }
 
-// visit takes the objects that exist. Those for which fn returns true stay in the feed.
+// visit is [source.each] for the objects of the feed. Those for which fn returns true stay in it.
 func (f *feed) visit(fn func(name string, w *desired) (again bool)) {
-	for name := range f.take() {
-		if w := f.source.wanted(name); w != nil && fn(name, w) {
-			f.add(name)
+	names := f.take()
+	f.source.mu.Lock()
+	defer f.source.mu.Unlock()
+	for name := range names {
+		if w := f.source.wants[name]; w != nil && fn(name, w) {
+			f.names[name] = true
 		}
 	}
 }

@@ -181,27 +181,33 @@ func (w *statusWriter) round(ctx context.Context) error {
 		if s.name == servicesResource.Resource {
 			due.followLog(*view, fsm.ChangeService)
 		}
-		due.visit(func(_ string, d *desired) bool { // a round can be long, so each object is looked up when it is its turn
-			now := w.agreed.Load()
+		for name := range due.take() { // a round can be long, so each object is looked up when it is its turn
+			now, d := w.agreed.Load(), s.wanted(name)
+			if d == nil || d.status == nil {
+				continue
+			}
 			u := w.updateFor(ctx, now, d)
+			waitsForItsRow := u == nil && now != nil && s.name == servicesResource.Resource
+			if !waitsForItsRow {
+				due.add(name)
+			}
 			if u == nil {
-				followsItsRow := s.name == servicesResource.Resource && now != nil
-				return d.status != nil && !followsItsRow
+				continue
 			}
 			a := &attempt{u.content(), time.Now()}
-			if last := w.attempts[u.uid]; a.content != u.answered && (last == nil || last.content != a.content) {
-				w.attempts[u.uid] = a
-				writes.Go(func() error { return w.write(ctx, u, a) })
+			if last := w.attempts[u.uid]; a.content == u.answered || (last != nil && last.content == a.content) {
+				continue
 			}
-			return true
-		})
+			w.attempts[u.uid] = a
+			writes.Go(func() error { return w.write(ctx, u, a) })
+		}
 	}
 	return writes.Wait()
 }
 
 // updateFor returns nil if there is nothing to write now.
 func (w *statusWriter) updateFor(ctx context.Context, view *fsm.View, d *desired) *statusUpdate {
-	if view == nil || d.status == nil {
+	if view == nil {
 		return nil
 	}
 	u := d.status.update()

@@ -17,12 +17,18 @@ func (t *term) survey(ctx context.Context, view fsm.View) bool {
 	t.shareFindings()
 	changed, regrouped := t.found.Follow(view)
 	changes, known := view.ChangesAfter(t.seen)
-	if !known || regrouped || !view.SameRows(t.seen, fsm.ChangeEdge) {
+	all := !known || regrouped || !view.SameRows(t.seen, fsm.ChangeEdge)
+	if all {
 		changes = slices.Collect(view.Rows(fsm.ChangeNode))
 	}
 	t.seen = view.Position()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if all {
+		for name := range t.watches { // another state may lack their rows
+			t.unreviewed[name] = true
+		}
+	}
 	for _, c := range changes {
 		if c.Kind == fsm.ChangeNode || c.Kind == fsm.ChangeCondition {
 			t.unreviewed[c.Name()] = true
