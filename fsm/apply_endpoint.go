@@ -63,6 +63,7 @@ func (s *State) endpointCreated(c *change) error {
 	s.indexHostPorts(key, e, true)
 	if replaces {
 		s.forgetNames(key)
+		s.countEndpoint(key, e)
 		*s.editEndpoint(cell) = *e
 	} else {
 		s.putEndpoint(key, *e)
@@ -154,6 +155,7 @@ func (s *State) removeEndpoint(c *change, key string, e *Endpoint) {
 	s.indexPrivate(key, e, false)
 	s.indexHostPorts(key, e, false)
 	ref, had := e.Ref, [2]netip.Addr{e.IPv4, e.IPv6}
+	s.countEndpoint(key, nil)
 	remove(s, s.endpoints, &s.write.endpoint, key)
 	s.reselect(c, ref, had, nil, true)
 }

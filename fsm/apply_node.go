@@ -90,20 +90,6 @@ func (s *State) nodeLeft(c *change, l *eventpb.NodeLeft) error {
 	return nil
 }
 
-// removeEndpointsOf reads all endpoints. An index by node would slow down each event of an endpoint instead (ADR 152).
-func (s *State) removeEndpointsOf(c *change, node string) {
-	var keys []string
-	for e := range all(s.endpoints) {
-		if e.Node == node {
-			keys = append(keys, e.Ref.key())
-		}
-	}
-	for _, key := range keys {
-		e, _ := lookup(s.endpoints, key)
-		s.removeEndpoint(c, key, e)
-	}
-}
-
 func (s *State) nodeLabelled(l *eventpb.NodeLabelled) error {
 	if err := s.checkMember(l.Name); err != nil {
 		return err

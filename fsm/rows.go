@@ -247,6 +247,7 @@ func (s *State) putIdentity(i Identity) {
 
 func (s *State) putEndpoint(key string, e Endpoint) {
 	s.note(Change{Kind: ChangeEndpoint, namespace: e.Ref.Namespace, name: e.Ref.Name})
+	s.countEndpoint(key, &e)
 	put(s, s.endpoints, &s.write.endpoint, key, e)
 }
 

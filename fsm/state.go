@@ -24,6 +24,8 @@ type State struct {
 	staged         staging       // of all parts
 	ranges         *rangeIndex   // nil until needed
 	serviceUsage   *serviceIndex // nil until needed
+	// endpointsOn counts the endpoints of each node. It is nil until one has left.
+	endpointsOn map[string]int
 
 	// resolveLater is set while many objects change in one event. Policies are resolved once, at its end.
 	resolveLater bool

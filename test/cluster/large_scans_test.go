@@ -49,8 +49,8 @@ func allowance(caller string) int {
 		"overlay.(*Tunnel).routeOverlay": 2 * 2 * 760,
 		// Each of the two scrapes asks all nodes for their outages.
 		"outageapi.(*Service).List": 2 * 760,
-		// Twice a node leaves. Each scrape may replay that.
-		"fsm.(*State).removeEndpointsOf": 5 * 751 * podsOfApp,
+		// Each scrape may replay the first node that leaves.
+		"fsm.(*State).recountEndpoints": 3 * 751 * podsOfApp,
 	} {
 		if strings.Contains(caller, name) {
 			return rows
