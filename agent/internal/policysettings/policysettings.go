@@ -11,12 +11,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
