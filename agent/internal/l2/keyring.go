@@ -26,7 +26,8 @@ type keyring struct {
 	own  ed25519.PublicKey
 	seen fsm.Position
 	rows map[string]*fsm.Node
-	// names and shared are for the present keys, by their numbers. unwritten has the numbers that the kernel may have otherwise.
+	// names and shared are for the present keys, by their numbers.
+	// unwritten has the numbers whose secrets the kernel still lacks, or must lose.
 	names     map[uint64]string
 	shared    map[uint64]abi.L2Secret
 	unwritten []uint64

@@ -46,7 +46,7 @@ type tables struct {
 	// The results, and what they are for.
 	at            fsm.Position
 	well          []string
-	routes        bool
+	routes, owned bool
 	outdated      map[netip.Addr]string // of the addresses that it owns
 	since         time.Time             // when outdated stopped being empty
 	gone, stale   []netip.Prefix        // addresses that it has owned and that no service has; routes
@@ -66,8 +66,11 @@ func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []
 	if x.reached != reached {
 		*x = tables{reached: reached, askedAt: x.askedAt}
 	}
-	if !view.SameRows(x.at, forTables...) || x.routes != asks || !slices.Equal(x.well, well) {
-		x.at, x.routes, x.well, x.outdated, x.wrong = view.Position(), asks, well, nil, ""
+	sameNode := x.routes == asks && x.owned == seen.owned
+	if !sameNode || !view.SameRows(x.at, forTables...) || !slices.Equal(x.well, well) {
+		x.at, x.well = view.Position(), well
+		x.routes, x.owned = asks, seen.owned
+		x.outdated, x.wrong = nil, ""
 		if seen.owned || asks {
 			then := t.stateOf(ctx, view, seen.confirmed, w)
 			x.outdated, x.gone = outdatedOf(then, view, w.name)

@@ -29,7 +29,6 @@ type Keeper struct {
 	Logger *slog.Logger
 
 	reported string // the last error
-	ingress  ingressCount
 }
 
 var _ part.Starter = (*Keeper)(nil)
@@ -101,7 +100,7 @@ func (k *Keeper) describe(view fsm.View) string {
 	logged := view.PolicySettings()
 	text := logged.String()
 	if logged.Ingress != nil {
-		text += fmt.Sprintf(" (endpoints: %d)", k.ingress.of(view))
+		text += fmt.Sprintf(" (endpoints: %d)", ingressEndpoints.of(view))
 	}
 	if k.inForce(view) {
 		return text
@@ -112,6 +111,8 @@ func (k *Keeper) describe(view fsm.View) string {
 	}
 	return fmt.Sprintf("%s; but this node has other settings (%s): %s", text, k.Own, why)
 }
+
+var ingressEndpoints ingressCount
 
 // ingressCount knows the identities that count as the entity ingress. It is safe for concurrent use.
 type ingressCount struct {
