@@ -9,6 +9,7 @@ MODULE := github.com/varve-net/varve
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 GOLANGCI_LINT_VERSION := 2.12.2
 ACTIONLINT_VERSION := 1.7.12
+BUF_VERSION := 1.66.0
 GRPCURL_VERSION := 1.9.3
 RCLONE_VERSION := 1.73.3
 GORELEASER_VERSION := 2.11.2
@@ -21,6 +22,7 @@ TRINO_VERSION := 434
 GATEWAY_API_VERSION := 1.5.1
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
+LAST_RELEASE = $(lastword $(file <internal/testkit/testbin/releases.txt))
 CLANG := clang-19
 CLANG_FORMAT := clang-format-19
 
@@ -351,13 +353,15 @@ check-generated: generate ## Check that the committed generated files were made 
 	  printf 'the committed generated files are out of date; run "make generate" and commit:\n%s\n' "$$changed" >&2; exit 1; \
 	fi; echo "generated files are up to date"
 
-.PHONY: check-api
-check-api: deps-go ## Check that all that a release offered to programs and scripts is still there
-	$(GO) run ./hack/apicheck check
+BUF := $(BIN)/buf-$(BUF_VERSION)/bin/buf
 
-.PHONY: add-release
-add-release: deps-go ## Record what the git revision REV offers, so that check-api keeps it
-	$(GO) run ./hack/apicheck add $(or $(REV),$(error name the release: make add-release REV=v1.0.0))
+.PHONY: check-api
+check-api: deps-go $(BUF) ## Check that the protobuf files, and the names in the manual of the last release, are still there
+	git archive $(LAST_RELEASE) '*.proto' | $(BUF) breaking --against '-#format=tar' --against-config buf.yaml
+	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/promise
+
+$(BUF):
+	hack/program.sh $(@D) buf $(BUF_VERSION) github.com/bufbuild/buf/cmd/buf
 
 GOLANGCI_LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/bin/golangci-lint
 ACTIONLINT := $(BIN)/actionlint-$(ACTIONLINT_VERSION)/bin/actionlint

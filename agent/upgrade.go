@@ -63,7 +63,7 @@ func (n node) refusedKeys() []string {
 	if n.Orchestrator != nil {
 		return nil
 	}
-	return upgrades.RefusedKeys(n.log.View(), config.Keys(&n.Config))
+	return upgrades.RefusedKeys(config.Keys(&n.Config))
 }
 
 // upgradeMetrics returns what a scrape says about the upgrade.

@@ -15,7 +15,7 @@ func main() {
 	flag.Parse()
 	releases := testbin.Releases()
 	if *last {
-		releases = releases[len(releases)-1:]
+		releases = []string{testbin.LastRelease()}
 	}
 	for _, commit := range releases {
 		binary, err := testbin.BuildRelease(commit)

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testproto"
 	upgradeview "github.com/varve-net/varve/internal/view/upgrade"
 )
 
@@ -38,7 +39,7 @@ func rollbacks(t *testing.T) {
 				v.released = slices.Contains(testbin.Releases(), older)
 				if v.released {
 					v.older = testbin.Release(t, older)
-					v.readsAll = testbin.ReleaseReads(t, older, upgradeview.Vocabulary())
+					v.readsAll = testproto.ReleaseReads(t, older, upgradeview.Vocabulary())
 				} else {
 					v.older = testbin.BuildOlder(t, older, "varve.event.v1.Event.service_set")
 				}

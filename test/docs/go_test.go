@@ -11,17 +11,18 @@ import (
 	"github.com/varve-net/varve/internal/netns"
 )
 
+var goClientSteps = map[string]func(*stage){"agent": func(s *stage) {
+	_, err := s.node.Output(s.Context(), "ip", "address", "add", "192.0.2.1/32", "dev", "lo")
+	s.Must(err)
+	s.start()
+	s.add("web", "10.244.0.5", map[string]string{"app": "web"})
+	s.add("db", database.Addr().String(), map[string]string{"app": "db"})
+}}
+
 func TestGoPrograms(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
-	hold(t, "log/go-client.md", s.play(read(t, "log/go-client.md"), map[string]func(*stage){"agent": func(s *stage) {
-		if _, err := s.node.Output(t.Context(), "ip", "address", "add", "192.0.2.1/32", "dev", "lo"); err != nil {
-			t.Fatal(err)
-		}
-		s.start()
-		s.add("web", "10.244.0.5", map[string]string{"app": "web"})
-		s.add("db", database.Addr().String(), map[string]string{"app": "db"})
-	}}))
+	hold(t, "log/go-client.md", s.play(read(t, "log/go-client.md"), goClientSteps))
 
 	// The follower goes on after the agent was killed, and prints no record twice.
 	follower, err := netns.Start(s.node, s.compile("./examples/go/follow"), "192.0.2.1", filepath.Join(s.dir, "follower.pem"))

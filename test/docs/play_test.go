@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -12,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
+	gocmp "github.com/google/go-cmp/cmp"
 )
 
 var update = flag.Bool("update", false, "write what the commands print into the documents")
@@ -45,7 +46,7 @@ func hold(t *testing.T, name, got string) {
 		}
 		return
 	}
-	if diff := cmp.Diff(normal(read(t, name)), normal(got)); diff != "" {
+	if diff := gocmp.Diff(normal(read(t, name)), normal(got)); diff != "" {
 		t.Errorf("run with -update and look at what changed (-document +now):\n%s", diff)
 	}
 }
@@ -158,7 +159,7 @@ func (s *stage) compile(name string) string {
 	module := s.TempDir()
 	file := filepath.Join(s.dir, name)
 	if strings.HasPrefix(name, "./examples/") { // in a module of its own too, so that it cannot use internal packages
-		file, name = filepath.Join(repository, name, "main.go"), "main.go"
+		file, name = filepath.Join(cmp.Or(s.release, repository), name, "main.go"), "main.go"
 	}
 	source, err := os.ReadFile(file)
 	if err == nil {

@@ -37,7 +37,8 @@ type stage struct {
 	output bytes.Buffer
 	client *api.Client
 
-	divided bool // flows that should be in one block of the record are in two
+	release string // the files of the release whose manual is played; "" for today's manual
+	divided bool   // flows that should be in one block of the record are in two
 }
 
 func patient(t *testing.T) testcluster.Test { return testcluster.Test{TB: t, Patience: limit} }

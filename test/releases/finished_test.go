@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/testkit/testproto"
 	"github.com/varve-net/varve/internal/view/upgrade"
 )
 
@@ -19,7 +20,7 @@ import (
 func TestReleaseStopsAfterTheFinish(t *testing.T) {
 	t.Parallel()
 	lacking := slices.DeleteFunc(testbin.RollbackReleases(), func(release string) bool {
-		return testbin.ReleaseReads(t, release, upgrade.Vocabulary())
+		return testproto.ReleaseReads(t, release, upgrade.Vocabulary())
 	})
 	release := lacking[len(lacking)-1]
 	old := testbin.Release(t, release)

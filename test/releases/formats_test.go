@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testproto"
 )
 
 const rule = `Until an upgrade is finished, the last release must be able to take over again. So do one of these:
@@ -108,14 +109,14 @@ type traits map[string]bool
 // Today's agents run on the data of the last release. Their files may have only traits that the release knows.
 func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
 	t.Parallel()
-	known := readLines(t, formatsPath(lastRelease()))
-	protobuf := readLines(t, filepath.Join("../../hack/apicheck/releases", lastRelease(), "protobuf.txt"))
+	known := readLines(t, formatsPath(testbin.LastRelease()))
+	protobuf := testproto.ReleaseFields(t, testbin.LastRelease())
 	got := formatsOf(t, today, "../..")
 	var wrong []string
 	for trait := range got {
-		_, detail, _ := strings.Cut(trait, ": ")
+		_, field, _ := strings.Cut(trait, ": proto ")
 		declared := strings.Replace(trait, ": key ", ": declared key ", 1)
-		if !known[trait] && !known[declared] && !protobuf[detail] {
+		if !known[trait] && !known[declared] && !protobuf[field] {
 			wrong = append(wrong, trait)
 		}
 	}
@@ -127,13 +128,13 @@ func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
 	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" })
 	if len(wrong) > 0 {
 		slices.Sort(wrong)
-		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", lastRelease(), strings.Join(wrong, "\n  "), rule)
+		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", testbin.LastRelease(), strings.Join(wrong, "\n  "), rule)
 	}
 }
 
 func formatsPath(release string) string { return filepath.Join("testdata", release, "formats.txt") }
 
-// readLines returns the lines of a file, each up to its first tab.
+// readLines returns the lines of a file.
 func readLines(t *testing.T, path string) map[string]bool {
 	content, err := os.ReadFile(path)
 	if err != nil {
@@ -141,20 +142,19 @@ func readLines(t *testing.T, path string) map[string]bool {
 	}
 	all := map[string]bool{}
 	for line := range strings.Lines(string(content)) {
-		first, _, _ := strings.Cut(strings.TrimSpace(line), "\t")
-		all[first] = true
+		all[strings.TrimSpace(line)] = true
 	}
 	return all
 }
 
-// recordFormats writes the traits of the last release. Those of protobuf are in the baseline of `make check-api`.
+// recordFormats writes the traits of the last release. Those of protobuf follow from its source.
 func recordFormats(t *testing.T) {
 	source := t.TempDir()
-	if err := testbin.ExtractCommit("", lastRelease(), source); err != nil {
+	if err := testbin.ExtractCommit("", testbin.LastRelease(), source); err != nil {
 		t.Fatal(err)
 	}
 	var lines strings.Builder
-	for _, trait := range slices.Sorted(maps.Keys(formatsOf(t, testbin.Release(t, lastRelease()), source))) {
+	for _, trait := range slices.Sorted(maps.Keys(formatsOf(t, testbin.Release(t, testbin.LastRelease()), source))) {
 		if strings.HasPrefix(trait, "unknown file: ") || strings.Contains(trait, ": unreadable") {
 			t.Errorf(`%s; describe the format in "stores"`, trait)
 		}
@@ -165,14 +165,14 @@ func recordFormats(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	if err := os.WriteFile(formatsPath(lastRelease()), []byte(lines.String()), 0o644); err != nil {
+	if err := os.WriteFile(formatsPath(testbin.LastRelease()), []byte(lines.String()), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // formatsOf lets a binary write to every store. It returns the traits of the changed files, and of the binary's source.
 func formatsOf(t *testing.T, binary, source string) traits {
-	w := openOneVoter(t, lastRelease())
+	w := openOneVoter(t, testbin.LastRelease())
 	stored := []string{"*/state", archiveDir, backupDir, snapshotFile, exportFile}
 	before := w.files(stored...)
 	s := startWriters(w, binary)

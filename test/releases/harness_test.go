@@ -32,6 +32,8 @@ const (
 	fifthRelease = "560ccace"
 	// sixthRelease adds summaries of flows, published ports, sets of objects, and the vocabulary of an upgrade.
 	sixthRelease = "2a528011"
+	// seventhRelease adds thousands of labels, and applies that name the objects which they replace.
+	seventhRelease = "cbdaf750"
 )
 
 // today is the binary of this source.

@@ -35,6 +35,9 @@ func scenarios(release string) map[string]scenario {
 	if release == sixthRelease {
 		return map[string]scenario{"summaries": playSummaries}
 	}
+	if release == seventhRelease {
+		return map[string]scenario{"labels": playLabels}
+	}
 	all := map[string]scenario{"node": playNode, "cluster": playCluster}
 	if release != secondRelease {
 		all["archived"] = playArchived
@@ -86,7 +89,7 @@ func record(t *testing.T, release string) {
 			w.pack(archive, append(files, answersFile))
 		})
 	}
-	if release == lastRelease() {
+	if release == testbin.LastRelease() {
 		t.Run("record formats", recordFormats)
 	}
 }

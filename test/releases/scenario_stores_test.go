@@ -17,11 +17,6 @@ import (
 
 const backupDir = "./backup"
 
-func lastRelease() string {
-	all := testbin.Releases()
-	return all[len(all)-1]
-}
-
 // writers are a voter that runs on the stored data of a release, and a worker that has joined it.
 type writers struct {
 	*resolver

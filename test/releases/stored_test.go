@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -55,15 +56,19 @@ func TestStoredDataYearsLater(t *testing.T) {
 	}
 }
 
-// A release that has a baseline for `make check-api` must have stored data, too.
+// Each release of the changelog is in testbin.Releases, so TestStoredData opens its data.
 func TestEveryReleaseIsListed(t *testing.T) {
-	baselines, err := os.ReadDir("../../hack/apicheck/releases")
+	changelog, err := os.ReadFile("../../CHANGELOG.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, b := range baselines {
-		if !slices.Contains(testbin.Releases(), b.Name()) {
-			t.Errorf("release %s has no stored data; testdata/README.md says how to add it", b.Name())
+	headings := regexp.MustCompile(`(?m)^## (\S+) - \d{4}`).FindAllStringSubmatch(string(changelog), -1)
+	if len(headings) == 0 {
+		t.Fatal("CHANGELOG.md has no release")
+	}
+	for _, heading := range headings {
+		if !slices.Contains(testbin.Releases(), heading[1]) {
+			t.Errorf("release %s has no stored data; testdata/README.md says how to add it", heading[1])
 		}
 	}
 }

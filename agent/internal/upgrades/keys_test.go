@@ -4,41 +4,41 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/varve-net/varve/agent/internal/upgrades"
-	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
-func keysIn(t *testing.T, path, pattern string) (keys []string) {
+// keysIn returns the settings on the reference page of the agent's flags, sorted.
+func keysIn(t *testing.T, page string) (keys []string) {
 	t.Helper()
-	text, err := os.ReadFile("../../../" + path)
-	if err != nil {
-		t.Fatal(err)
+	for _, m := range regexp.MustCompile("(?m)^\\| `--([a-z0-9-]+)").FindAllStringSubmatch(page, -1) {
+		keys = append(keys, m[1])
 	}
-	for _, m := range regexp.MustCompile(pattern).FindAllSubmatch(text, -1) {
-		keys = append(keys, string(m[1]))
+	if len(keys) < 100 {
+		t.Fatalf("the reference has %d settings", len(keys))
 	}
+	slices.Sort(keys)
 	return keys
 }
 
 func TestNewKeysAreListed(t *testing.T) {
 	t.Parallel()
-	known := keysIn(t, "docs/reference/agent-flags.md", "(?m)^\\| `--([a-z0-9-]+)")
-	if len(known) < 100 {
-		t.Fatalf("the reference has %d settings", len(known))
+	const path = "docs/reference/agent-flags.md"
+	page, err := os.ReadFile("../../../" + path)
+	if err != nil {
+		t.Fatal(err)
 	}
-	for _, release := range []string{"2a528011", "560ccace"} {
-		older := keysIn(t, "hack/apicheck/releases/"+release+"/commands.txt", `(?m)^varve agent --(\S+)`)
-		added := slices.DeleteFunc(known, func(key string) bool { return slices.Contains(older, key) })
-		slices.Sort(added)
-		if !slices.Equal(added, strings.Fields(upgrades.NewKeys[release])) {
-			t.Errorf("%s lacks %q", release, added)
-		}
-		known = older
+	known := keysIn(t, string(page))
+	released := keysIn(t, testbin.ReleaseFile(t, testbin.LastRelease(), path))
+	added := slices.DeleteFunc(slices.Clone(known), func(key string) bool { return slices.Contains(released, key) })
+	refused := upgrades.RefusedKeys(known)
+	slices.Sort(refused)
+	if !slices.Equal(refused, added) {
+		t.Errorf("newKeys has %q, but the last release lacks %q", refused, added)
 	}
-	if got := upgrades.RefusedKeys(fsm.View{}, []string{"mtu", "want-ipv6"}); !slices.Equal(got, []string{"want-ipv6"}) {
-		t.Errorf("refused: %q", got)
+	if got := upgrades.RefusedKeys(released); len(got) > 0 {
+		t.Errorf("the last release knows %q", got)
 	}
 }

@@ -2,6 +2,7 @@ package testbin
 
 import (
 	"bytes"
+	_ "embed"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,35 +13,35 @@ import (
 	"testing"
 )
 
+// releases has a commit on each line. The Makefile reads it too.
+//
+//go:embed releases.txt
+var releases string
+
 // Releases returns the commits that were released, the oldest first.
-func Releases() []string {
-	return []string{"0b9c3835", "1d09b2af", "13108a6c", "8f5b229b", "560ccace", "2a528011"}
+func Releases() []string { return strings.Fields(releases) }
+
+// LastRelease returns the commit of the newest release.
+func LastRelease() string {
+	all := Releases()
+	return all[len(all)-1]
 }
 
-// RollbackReleases returns the releases that can take over again while an upgrade is unfinished, the oldest first.
+// RollbackReleases returns the releases that can read all stored data while an upgrade from them is unfinished, the
+// oldest first.
 func RollbackReleases() []string {
 	all := Releases()
 	return all[slices.Index(all, "560ccace"):]
 }
 
-// ReleaseReads reports whether a release knows all given fields of events, such as "NodeJoined.zone". It reads the
-// baseline of `make check-api`.
-func ReleaseReads(t testing.TB, commit string, fields []string) bool {
+// ReleaseFile returns the text of a file of a release. The path begins at the root of the repository.
+func ReleaseFile(t testing.TB, commit, path string) string {
 	t.Helper()
-	root, err := outputIn("", "go", "list", "-m", "-f", "{{.Dir}}", module)
+	text, err := outputIn("", "git", "show", commit+":"+path)
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("%v; tests need a clone with its history", err)
 	}
-	baseline, err := os.ReadFile(filepath.Join(root, "hack/apicheck/releases", commit, "protobuf.txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, field := range fields {
-		if !bytes.Contains(baseline, []byte("proto varve.event.v1."+field+"\t")) {
-			return false
-		}
-	}
-	return true
+	return text
 }
 
 // Release is like [BuildRelease], and ends the test after an error.

@@ -3,8 +3,6 @@ package upgrade_test
 import (
 	"bytes"
 	"encoding/binary"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -16,6 +14,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/testkit/testproto"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -26,19 +25,12 @@ type names map[string]bool
 
 const protoPackage = "varve.event.v1."
 
-// namesOf returns what `make add-release` has recorded of a release.
+// namesOf returns what a release knows of events and snapshots.
 func namesOf(t *testing.T, release string) names {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("../../../hack/apicheck/releases", release, "protobuf.txt"))
-	if err != nil {
-		t.Fatal(err)
-	}
 	known := names{}
-	for line := range strings.Lines(string(text)) {
-		rest, ok := strings.CutPrefix(line, "proto "+protoPackage)
-		if ok {
-			known[strings.Fields(rest)[0]] = true
-		}
+	for name := range testproto.ReleaseFields(t, release) {
+		known[strings.TrimPrefix(name, protoPackage)] = true
 	}
 	return known
 }

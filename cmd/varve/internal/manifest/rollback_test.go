@@ -5,7 +5,6 @@ package manifest
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -69,18 +68,14 @@ func product(lists ...[]string) (all []string) {
 
 func TestTheLastReleaseCanTakeOverTheObjects(t *testing.T) {
 	const path = "deploy/kubernetes/varve.yaml"
-	releases := testbin.Releases()
-	last := releases[len(releases)-1]
-	released, err := exec.CommandContext(t.Context(), "git", "show", last+":"+path).Output()
-	if err != nil {
-		t.Fatal(err)
-	}
+	last := testbin.LastRelease()
+	released := testbin.ReleaseFile(t, last, path)
 	current, err := os.ReadFile(repository + path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	have := lastingFacts(t, current)
-	for _, fact := range lastingFacts(t, released) {
+	for _, fact := range lastingFacts(t, []byte(released)) {
 		if !slices.Contains(have, fact) {
 			t.Errorf("a rollback to %s needs %s", last, fact)
 		}

@@ -1,0 +1,8 @@
+# `make check-api` compares the protobuf files with those of the last release.
+# To break something on purpose, name its rule and file under breaking.ignore_only, and write the upgrade step in CHANGELOG.md.
+version: v2
+modules:
+  - path: .
+    includes: [api, flows, integrations, log]
+breaking:
+  use: [PACKAGE]
