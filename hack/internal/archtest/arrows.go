@@ -62,7 +62,6 @@ var Forbidden = slices.Concat(
 	only("bpf/abi", "layouts must match the C code, and depend on nothing in Go", ""),
 	only("bpf", "programs are loaded without knowing what the tables mean", helpers+"bpf/abi internal/model"),
 	only("dataplane", "the dataplane only writes tables into the kernel; it decides nothing", kernel),
-	only("dataplane/dns", "these packages only forward to dns, so they may import what it imports", kernel+"dns dns/link log/journal"),
 	only("dns/link", "the messages between two processes must not depend on either of them", helpers+"log/eventpb bpf/abi"),
 	only("dns", "the DNS proxy works without an agent: it knows the rules, but not the state from which they come",
 		kernel+"dns/link log/journal"),
@@ -96,12 +95,6 @@ var Forbidden = slices.Concat(
 			To:     "integrations/kubernetes",
 			Reason: "the agent must work without Kubernetes: the varve command passes the follower as agent.Orchestrator",
 		},
-		{
-			From:   "",
-			To:     "dataplane/dns",
-			Except: []string{"dataplane/dns"},
-			Reason: "these packages are only for programs of older releases; import dns",
-		},
 		{From: "", To: "cmd", Except: []string{"cmd"}, Reason: "nothing may import the varve command"},
 		{
 			From:   "",
@@ -125,7 +118,7 @@ const served = verdicts + member + "audit cluster/member cluster/mesh endpoint f
 
 // folders are all folders that rules can name.
 var folders = slices.Compact(slices.Sorted(strings.FieldsSeq(served + kernel +
-	`agent bugtool cmd dataplane/dns deploy dns dns/link dns/linkrpc dns/process examples hack integrations/cni integrations/containers
+	`agent bugtool cmd deploy dns dns/link dns/linkrpc dns/process examples hack integrations/cni integrations/containers
 	integrations/groups integrations/kubernetes integrations/monitoring internal/testkit l7 metrics
 	policy/policytest server service/health test ui`)))
 

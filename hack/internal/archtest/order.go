@@ -53,7 +53,6 @@ var Order = []Level{
 	{Folder: "integrations"},
 	{Folder: "server"},
 	{Folder: "dns"},
-	{"dataplane/dns", "it only forwards to dns, for programs of older releases"},
 	{Folder: "l7"},
 	{"dns/process", "it is the process that runs the proxies of both dns and l7"},
 	{Folder: "bugtool"},
