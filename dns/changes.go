@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
@@ -37,7 +39,8 @@ type endpointChanges struct {
 	// whole: changes were dropped because there were too many, so all open addresses must be sent.
 	whole    bool
 	lastSent uint64 // number of the newest change that the agent has
-	logged   bucket
+	// logged limits the bytes that the endpoint adds to the log.
+	logged *rate.Limiter
 }
 
 // nameChange has changes of a name, in addition to its open addresses.
@@ -157,13 +160,13 @@ func (k *keeper) changesAfter(after uint64) *link.Changes {
 	out := &link.Changes{Whole: after == 0 || after != k.answered}
 	for _, e := range k.memory.endpoints {
 		c := &e.changes
-		if !out.Whole && (c.empty() || !c.logged.has(loggedBurst, loggedPerSecond, now)) {
+		if !out.Whole && (c.empty() || c.logged.TokensAt(limiterTime(now)) <= 0) {
 			continue
 		}
 		names := k.changedNames(e, out.Whole, now)
 		if !out.Whole {
 			for _, n := range names.Names {
-				c.logged.used += float64(n.SizeVT())
+				c.logged.ReserveN(limiterTime(now), min(n.SizeVT(), loggedBurst)) // a debt delays the next changes
 			}
 		}
 		out.Endpoints = append(out.Endpoints, names)

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/log/eventpb"
@@ -435,13 +437,13 @@ func TestChanges(t *testing.T) {
 func TestChangesHaveAShare(t *testing.T) {
 	n := newNode(t, nil)
 	_, last := n.told(0)
-	n.keeper.memory.endpoint(endpointKey{"default", "pod", 1}, n.keeper.rules.Load()).changes.logged.used = 2 * loggedBurst
+	n.keeper.memory.endpoint(endpointKey{"default", "pod", 1}, n.keeper.rules.Load()).changes.logged = rate.NewLimiter(0, 0)
 	n.learn(answer(podID, "a.domain.com.", 60, far))
 	n.learn(answer(otherID, "b.domain.com.", 60, far))
 	if got, _ := n.told(last); got != "other b.domain.com. +192.0.2.1" {
 		t.Errorf("told %q", got)
 	}
-	n.keeper.memory.endpoints[endpointKey{"default", "pod", 1}].changes.logged.used = 0
+	n.keeper.memory.endpoints[endpointKey{"default", "pod", 1}].changes.logged = rate.NewLimiter(loggedPerSecond, loggedBurst)
 	if got, _ := n.told(n.keeper.answered); got != "pod a.domain.com. +192.0.2.1" {
 		t.Errorf("with room again: %q", got)
 	}

@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"golang.org/x/time/rate"
+
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -35,7 +37,7 @@ type endpointMemory struct {
 	namesByAddr map[netip.Addr][]*knownName
 
 	size      int // used part of its share: addresses, and long names
-	growth    bucket
+	growth    *rate.Limiter
 	refused   uint64 // answers
 	refusedNS int64  // time of the last refused answer, on the monotonic clock; 0: none
 	refusedAt int    // its limit at that time
@@ -76,6 +78,8 @@ func (f *memory) endpoint(key endpointKey, r *rules) *endpointMemory {
 	e := f.endpoints[key]
 	if e == nil {
 		e = &endpointMemory{key: key, names: map[string]*knownName{}, namesByAddr: map[netip.Addr][]*knownName{}}
+		e.growth = rate.NewLimiter(growthPerSecond, growthBurst)
+		e.changes.logged = rate.NewLimiter(loggedPerSecond, loggedBurst)
 		f.endpoints[key] = e
 		e.rules = r.byKey[key]
 	}

@@ -44,29 +44,8 @@ func capacityOf(mapSize int) int { return max(1, mapSize*3/4) }
 // ceiling returns how many addresses an endpoint may have before its new answers are refused.
 func ceiling(limit int) int { return limit + limit/4 }
 
-// bucket is a token bucket that limits the rate at which something is used.
-type bucket struct {
-	used   float64
-	lastNS int64
-}
-
-// has returns whether anything is left in the bucket.
-func (b *bucket) has(burst, perSecond float64, nowNS int64) bool {
-	if b.lastNS != 0 {
-		b.used = max(0, b.used-perSecond*float64(nowNS-b.lastNS)/float64(time.Second))
-	}
-	b.lastNS = nowNS
-	return b.used < burst
-}
-
-// take takes n from the bucket, if it has enough.
-func (b *bucket) take(n, burst, perSecond float64, nowNS int64) bool {
-	if !b.has(burst, perSecond, nowNS) || b.used > 0 && b.used+n > burst {
-		return false
-	}
-	b.used += n
-	return true
-}
+// limiterTime returns a time on CLOCK_MONOTONIC in the form that a rate.Limiter needs.
+func limiterTime(monotonicNS int64) time.Time { return time.Unix(0, monotonicNS) }
 
 // nameWeight returns how many additional addresses a long name counts for.
 func nameWeight(name string, chain []string) int {
@@ -124,7 +103,7 @@ func (k *keeper) admit(e *endpointMemory, l *pendingAnswer, waiting, limit int) 
 		k.wakeCollector()
 	}
 	now := k.clock().monotonicNS
-	if e.size+waiting+more > ceiling(limit) || !e.growth.take(float64(bytes), growthBurst, growthPerSecond, now) {
+	if e.size+waiting+more > ceiling(limit) || !e.growth.AllowN(limiterTime(now), bytes) {
 		if e.refused++; e.refusedNS+int64(overuseWindow) < now || e.refusedNS == 0 {
 			k.logger.Warn("a container has used up its share of names and addresses; new answers to it are refused until it holds less",
 				"endpoint", e.key.namespace+"/"+e.key.name, "addresses", e.size, "limit", limit)

@@ -165,15 +165,3 @@ func TestDamagedFiles(t *testing.T) {
 		t.Errorf("with rules again: %v", err)
 	}
 }
-
-// A bucket gets new tokens over time.
-func TestBucket(t *testing.T) {
-	var b bucket
-	at := func(d time.Duration) int64 { return int64(time.Hour + d) }
-	if !b.take(90, 100, 10, at(0)) || b.take(20, 100, 10, at(0)) || !b.take(20, 100, 10, at(time.Second)) || b.take(1, 100, 10, at(time.Second)) {
-		t.Errorf("%+v", b)
-	}
-	if !b.take(500, 100, 10, at(time.Minute)) {
-		t.Error("an empty bucket takes what is larger than it")
-	}
-}
