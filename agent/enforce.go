@@ -92,13 +92,7 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err := h.kernel.RetireMaps(ctx); err != nil { // only now do IPVLAN slaves have the new programs
 		return nil, err
 	}
-	return e, n.parts.Start(ctx, dnsclient.OldProxy{
-		Client:  e.dns,
-		Version: n.Version,
-		View:    n.log.View,
-		Serve:   h.kernel.ServeOldProxy,
-		Logger:  n.Logger,
-	})
+	return e, nil
 }
 
 func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {

@@ -74,7 +74,8 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	if err != nil {
 		return h, err
 	}
-	if err := dnsclient.TakeOver(ctx, h.kernel, n.StateDir, n.DNSSocket); err != nil {
+	proxy := dnsclient.Config{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == DNSProxyChild, Logger: n.Logger}
+	if err := dnsclient.TakeOver(ctx, h.kernel, proxy); err != nil {
 		return h, err
 	}
 	n.parts.OnClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // runs before the scraped parts close

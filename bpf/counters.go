@@ -7,19 +7,16 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// Counter counts packets and bytes since the map was created, over all CPUs.
-type Counter = datapath.Counter
-
 // ReadCounters returns every counter that is not zero, sorted by reason, egress first, and
 // those of audit mode last. It also returns the number of events that did not fit into the
 // ring buffer.
-func (o *Objects) ReadCounters() (counters []Counter, lostEvents uint64, err error) {
-	sum := func(i uint32) (Counter, error) {
+func (o *Objects) ReadCounters() (counters []datapath.Counter, lostEvents uint64, err error) {
+	sum := func(i uint32) (datapath.Counter, error) {
 		var percpu []abi.CounterValue
 		if err := o.Counters.Lookup(i, &percpu); err != nil {
-			return Counter{}, fmt.Errorf("map counters: element %d: %w", i, err)
+			return datapath.Counter{}, fmt.Errorf("map counters: element %d: %w", i, err)
 		}
-		var c Counter
+		var c datapath.Counter
 		for _, v := range percpu {
 			c.Packets += v.Packets
 			c.Bytes += v.Bytes

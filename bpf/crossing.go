@@ -32,9 +32,6 @@ func (l *Lookup) proxyMark(client, server netip.Addr) uint32 {
 
 // place returns the node of a container, and whether another network routes the container. It returns nil for other addresses.
 func (l *Lookup) place(a netip.Addr) (node *abi.Tunnel, routed bool) {
-	if l.Objects.Routed == nil || l.Objects.Tunnels == nil { // an older agent
-		return nil, false
-	}
 	key := abi.IPCacheLPMKey{PrefixLen: 128, Addr: abi.AddrFrom(a)}
 	var at abi.Addr
 	routed = l.find(l.Objects.Routed, &key, &at)

@@ -1,7 +1,6 @@
 package bpf
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -27,7 +26,7 @@ const (
 // to it. src is the endpoint's address, and nowSeconds is on CLOCK_MONOTONIC.
 func (l *Lookup) Held(k abi.FQDNKey, src netip.Addr, nowSeconds uint32) bool {
 	var flows abi.FQDNFlows
-	if l.Objects.FQDNFlows == nil || !l.find(l.Objects.FQDNFlows, &k, &flows) {
+	if !l.find(l.Objects.FQDNFlows, &k, &flows) {
 		return false
 	}
 	return slices.ContainsFunc(flows.Slot[:], func(slot abi.FlowSlot) bool {
@@ -39,9 +38,6 @@ func (l *Lookup) Held(k abi.FQDNKey, src netip.Addr, nowSeconds uint32) bool {
 // NoteFlows gives the free slots of an address to connections that have none. all are the flows from src to the
 // address that conntrack had a moment ago.
 func (o *Objects) NoteFlows(k abi.FQDNKey, src netip.Addr, all []abi.FlowSlot, nowSeconds uint32) error {
-	if o.FQDNFlows == nil {
-		return nil
-	}
 	l := Lookup{Objects: o}
 	state := func(slot abi.FlowSlot) flowState { return l.flowState(src, k.Addr.Addr(), slot, nowSeconds) }
 	// One more than fit shows that there are more. The row is read last, so that it hardly misses a new flow.
@@ -77,9 +73,6 @@ func (o *Objects) NoteFlows(k abi.FQDNKey, src netip.Addr, all []abi.FlowSlot, n
 // DeleteName removes an address of an endpoint from the maps fqdn and fqdn_flows. A missing one is no error.
 func (o *Objects) DeleteName(k abi.FQDNKey) error {
 	for _, m := range []*ebpf.Map{o.FQDN, o.FQDNFlows} {
-		if m == nil {
-			continue
-		}
 		if err := m.Delete(&k); err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
 			return fmt.Errorf("map fqdn: %s: %w", k.Addr.Addr(), err)
 		}
@@ -93,7 +86,8 @@ func (l *Lookup) flowState(src, dst netip.Addr, slot abi.FlowSlot, nowSeconds ui
 	}
 	protocol, srcPort, dstPort := slot.Parts()
 	key, origin := record.KeyOf(netip.AddrPortFrom(src, srcPort), netip.AddrPortFrom(dst, dstPort), protocol)
-	v, found := l.flow(key)
+	var v record.Record
+	found := l.find([]*ebpf.Map{l.Objects.CT4, l.Objects.CT6}[key.Family()], key.Bytes(), &v)
 	switch {
 	case !found || v.ExpiresSeconds <= nowSeconds || v.Flags&(record.Unjudged|abi.CTDenied|abi.CTOrigin) != origin:
 		return flowGone
@@ -105,17 +99,4 @@ func (l *Lookup) flowState(src, dst netip.Addr, slot abi.FlowSlot, nowSeconds ui
 		return flowUnanswered
 	}
 	return flowConnected
-}
-
-// flow reads the head of a record, also from the maps of a release.
-func (l *Lookup) flow(key record.Key) (head record.Head, found bool) {
-	o := l.Objects
-	for _, m := range [][]*ebpf.Map{{o.CT4, o.CT4Overflow}, {o.CT6, o.CT6Overflow}}[key.Family()] {
-		var value []byte
-		if m != nil && l.find(m, key.Bytes(), &value) {
-			_, err := binary.Decode(value, binary.NativeEndian, &head)
-			return head, err == nil
-		}
-	}
-	return head, false
 }

@@ -21,16 +21,9 @@ type listeners struct {
 // addresses to these sockets. They must listen for TCP over IPv4 and IPv6. The programs for
 // packets select the connections. If several processes do this, the last one gets the
 // connections, until it ends or closes the returned Closer.
-func (o *Objects) AttachListeners(ipv4, ipv6 syscall.Conn) (io.Closer, error) {
-	return o.AttachListenersByWay(ipv4, ipv6, ipv4, ipv6, ipv4, ipv6)
-}
-
-// AttachListenersByWay does the same as [Objects.AttachListeners], with a socket for IPv4 and one for IPv6 for each
-// way, from abi.WayRouted on.
-func (o *Objects) AttachListenersByWay(sockets ...syscall.Conn) (_ io.Closer, err error) {
-	if o.Origins == nil { // an older agent: the program gets an empty map, which must not be pinned
-		o = &Objects{IPCache: o.IPCache}
-	}
+//
+// The caller gives a socket for IPv4 and one for IPv6 for each way, from abi.WayRouted on.
+func (o *Objects) AttachListeners(sockets ...syscall.Conn) (_ io.Closer, err error) {
 	spec, err := loadListener()
 	if err != nil {
 		return nil, fmt.Errorf("embedded object: %w", err)

@@ -56,9 +56,6 @@ type Objects struct {
 	Config      *ebpf.Map `ebpf:"config"`      // 0 -> abi.Config; see SetConfig
 	Counters    *ebpf.Map `ebpf:"counters"`    // abi.CounterIndex -> []abi.CounterValue, one for each CPU
 	Events      *ebpf.Map `ebpf:"events"`      // ring buffer of abi.Event
-	// CT4Overflow and CT6Overflow are empty: flows beyond their holder's share are in CT4 and CT6 too. Only
-	// OpenPinned can find rows there, under an agent of release 560ccace.
-	CT4Overflow, CT6Overflow *ebpf.Map
 
 	Shares  *ebpf.Map `ebpf:"shares"`  // 0 -> abi.Shares; see Recount
 	Overlay *ebpf.Map `ebpf:"overlay"` // 0 -> abi.Overlay; see SetOverlay
@@ -201,9 +198,6 @@ func loadSpec(spec *ebpf.CollectionSpec, dir string, opts Options) (_ *Objects, 
 	if objs.ring, err = mapMemory[record.OverflowUse](objs.others["overflow_use"]); err != nil {
 		return nil, errors.Join(fmt.Errorf("map overflow_use: %w", err), objs.Close())
 	}
-	if err := objs.makeEmptyOverflow(); err != nil {
-		return nil, errors.Join(err, objs.Close())
-	}
 	if objs.shares, err = mapMemory[abi.Shares](objs.Shares); err == nil {
 		err = objs.setRoom(objs.others["fragments"])
 	}
@@ -223,7 +217,7 @@ func (o *Objects) Close() error {
 		errs = append(errs, m.Close())
 	}
 	errs = append(errs, o.FromContainer.Close(), o.ToContainer.Close(), o.FromOverlay.Close(), o.ToOverlay.Close())
-	errs = append(errs, o.CT4Overflow.Close(), o.CT6Overflow.Close(), o.gen.close(), o.shares.close(), o.ring.close())
+	errs = append(errs, o.gen.close(), o.shares.close(), o.ring.close())
 	o.gen, o.shares, o.ring = nil, nil, nil
 	return errors.Join(errs...)
 }

@@ -4,10 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -37,37 +34,16 @@ func OpenPinned(pinDir string) (*Objects, error) {
 }
 
 func (o *Objects) openPins() (err error) {
-	released := o.underRelease()
-	open := func(name string, m **ebpf.Map) {
+	eachField(o, func(name string, m **ebpf.Map) {
 		if err != nil {
 			return
 		}
-		path := o.mapPin(name)
-		if released {
-			path = filepath.Join(o.dir, "maps", name)
-		}
-		*m, err = ebpf.LoadPinnedMap(path, nil)
-		if errors.Is(err, fs.ErrNotExist) && (strings.HasSuffix(name, "_overflow") || name == "shares" || name == "origins" || name == "fqdn_flows" || name == "routed" || name == "tunnels") {
-			err = nil // the agent has not been upgraded yet
-		}
+		*m, err = ebpf.LoadPinnedMap(o.mapPin(name), nil)
 		if err != nil {
 			err = errors.Join(fmt.Errorf("pinned map %s: %w", name, err), o.Close())
 		}
-	}
-	eachField(o, open)
-	if released {
-		open("ct4_overflow", &o.CT4Overflow)
-		open("ct6_overflow", &o.CT6Overflow)
-	}
+	})
 	return err
-}
-
-// underRelease reports whether the connections are in the maps of release 560ccace or an older one. A newer agent
-// removes the pin nat when it has replaced the last program of such a release.
-func (o *Objects) underRelease() bool {
-	_, errOld := os.Stat(filepath.Join(o.dir, "maps", "nat"))
-	_, errNew := os.Stat(o.mapPin("ct4"))
-	return errOld == nil || errNew != nil
 }
 
 // reopenState has the state with which Reopen notices that an agent has replaced maps.
@@ -87,9 +63,6 @@ func (o *Objects) pinNumbers() (inodes []uint64) {
 			inodes = append(inodes, pin.Ino)
 		}
 	})
-	if o.underRelease() {
-		inodes = append(inodes, 0)
-	}
 	return inodes
 }
 

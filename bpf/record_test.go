@@ -268,7 +268,7 @@ func TestBothEndsCloseAtOnce(t *testing.T) {
 	}
 	for _, c := range all {
 		if r := n.recordOf(c.inner); !r.Ended() || int64(r.ExpiresSeconds) > now.Sec+timeWait {
-			t.Fatalf("at %d, a closed connection has the record %+v", now.Sec, r.Head)
+			t.Fatalf("at %d, a closed connection has the record %+v", now.Sec, r)
 		}
 	}
 }

@@ -50,13 +50,12 @@ func isCompatible(was, now string) bool {
 
 // mayStartEmpty reports whether packets fill a map, so that a release can create it again.
 func mayStartEmpty(name, description string) bool {
-	others := []string{"maps/nat_assured", "maps/tcp_numbers", "maps/fqdn_flows", "maps/shares", "maps/held", "maps/counters", "maps/events"}
+	others := []string{"maps/fqdn_flows", "maps/shares", "maps/held", "maps/counters", "maps/events"}
 	return strings.HasPrefix(description, "LRU") || slices.Contains(others, name)
 }
 
 func releasedPins(t *testing.T, today map[string]string) (released map[string]string) {
-	releases := testbin.Releases()
-	path := "testdata/pins-" + releases[len(releases)-1] + ".json"
+	path := "testdata/pins-" + testbin.LastRelease() + ".json"
 	if *recordPins {
 		text, err := json.MarshalIndent(today, "", "  ")
 		if err != nil {

@@ -60,7 +60,7 @@ func startL7(t *testing.T, n *node) *relay {
 			r.closers = append(r.closers, l)
 			r.wg.Go(func() { r.serveTCP(l) })
 		}
-		found, err := n.o.AttachListeners(sockets[0], sockets[1])
+		found, err := n.o.AttachListeners(sockets[0], sockets[1], sockets[0], sockets[1], sockets[0], sockets[1])
 		if err != nil {
 			return err
 		}

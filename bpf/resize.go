@@ -93,7 +93,7 @@ func (o *Objects) ReplaceMaps(ctx context.Context) error {
 }
 
 // RetireMaps frees the maps that ReplaceMaps has replaced, also in an earlier process. It also removes
-// the maps and links of a later release. Call it when all programs are replaced.
+// the maps and links that only other releases have. Call it when all programs are replaced.
 func (o *Objects) RetireMaps(ctx context.Context) error {
 	entries, err := os.ReadDir(o.mapPin(""))
 	if err != nil {
@@ -106,12 +106,7 @@ func (o *Objects) RetireMaps(ctx context.Context) error {
 			}
 		}
 	}
-	released := o.underRelease()
-	err = o.removeUnknownPins()
-	if released {
-		o.BumpAllGenerations() // so the proxies call Reopen
-	}
-	return err
+	return o.removeUnknownPins()
 }
 
 func (o *Objects) retire(ctx context.Context, name, pin string) error {
@@ -138,8 +133,8 @@ func (o *Objects) retire(ctx context.Context, name, pin string) error {
 }
 
 // denyAll gives each container in an old map of endpoints a policy that allows nothing. Two kinds of readers may
-// still use that map. The program of an accelerated socket then leaves the verdict to the programs for packets. The
-// proxy of an older build then denies requests; without a row it would allow them.
+// still use that map. The program of an accelerated socket then leaves the verdict to the programs for packets. A
+// proxy that has not opened the new maps yet denies requests; without a row it would allow them.
 func denyAll(ctx context.Context, endpoints *ebpf.Map) error {
 	const node = 1 // the number of the loopback
 	return each(ctx, endpoints, func(key, _ []byte) error {
@@ -171,7 +166,7 @@ func (o *Objects) isInUse(name string) (func(value []byte) bool, error) {
 		}, nil
 	case isConnections(name):
 		return func(value []byte) bool {
-			return int64(binary.NativeEndian.Uint32(value[unsafe.Offsetof(record.Head{}.ExpiresSeconds):])) > now.Sec
+			return int64(binary.NativeEndian.Uint32(value[unsafe.Offsetof(record.Record{}.ExpiresSeconds):])) > now.Sec
 		}, err
 	}
 	return func([]byte) bool { return true }, nil

@@ -81,7 +81,7 @@ func TestRecount(t *testing.T) {
 	count := w.o.Recount(0)
 	w.flood(t, v, w.b, 3) // while the count is running
 	for range 6 {
-		count.Add(&abi.CTValue{Side: [2]abi.CTSide{{Ifindex: w.a.ifindex}, {}}})
+		count.Add(abi.HolderOf(w.a.ifindex, abi.Egress))
 	}
 	count.End()
 	s := w.o.shares.value

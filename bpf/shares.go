@@ -45,15 +45,12 @@ func (o *Objects) setRoom(fragments *ebpf.Map) error {
 	return nil
 }
 
-// MapUse says how full a map is that packets fill.
-type MapUse = datapath.MapUse
-
 // MapUses returns how full each map is that packets fill. It only reads shared memory, and
 // needs no system call.
-func (o *Objects) MapUses() []MapUse {
+func (o *Objects) MapUses() []datapath.MapUse {
 	s := o.shares.value
 	load := func(n *int32) int { return max(int(atomic.LoadInt32(n)), 0) }
-	return []MapUse{
+	return []datapath.MapUse{
 		{Map: "ct4", Used: int(atomic.LoadUint32(&s.Flows[0])), Room: int(atomic.LoadUint32(&s.Room[0]))},
 		{Map: "ct6", Used: int(atomic.LoadUint32(&s.Flows[1])), Room: int(atomic.LoadUint32(&s.Room[1]))},
 		{Map: "fragments", Used: load(&s.Recent.Firsts[0]) + load(&s.Recent.Firsts[1]), Room: int(atomic.LoadUint32(&s.Room[abi.RoomFragments]))},
@@ -116,7 +113,7 @@ func (o *Objects) Refusals() (all []Refusal) {
 
 // share returns how many entries of a map a holder has, and its limit. At the limit, the holder has as
 // many entries as are still free.
-func share(m MapUse, own uint32) (uses, limit int) {
+func share(m datapath.MapUse, own uint32) (uses, limit int) {
 	uses = max(int(int32(own)), 0)
 	return uses, max(m.Room-m.Used+uses, 0) / 2
 }
@@ -155,8 +152,8 @@ func (o *Objects) Recount(family int) *Recount {
 	return r
 }
 
-// Add counts a flow.
-func (r *Recount) Add(v *abi.CTValue) { r.found[holderSlot(r.shares, v.Holder())]++ }
+// Add counts a flow of a holder.
+func (r *Recount) Add(id abi.HolderID) { r.found[holderSlot(r.shares, id)]++ }
 
 // End corrects the counters. A flow that was created during the count may count twice until
 // the next one.
@@ -191,24 +188,6 @@ func (o *Objects) ForgetHolders() error {
 		atomic.StoreUint32((*uint32)(&s.ID), 0)
 	}
 	return nil
-}
-
-// TryReserveFlow reports whether a holder may have one more flow of a family within its share. If
-// so, it counts the flow.
-func (o *Objects) TryReserveFlow(id abi.HolderID, family int) bool {
-	s := o.shares.value
-	own := &s.Holder[holderSlot(s, id)].Flows[family]
-	if atomic.LoadUint32(own)+atomic.LoadUint32(&s.Flows[family]) >= atomic.LoadUint32(&s.Room[family]) {
-		return false
-	}
-	atomic.AddUint32(own, 1)
-	atomic.AddUint32(&s.Flows[family], 1)
-	return true
-}
-
-// Overflowed returns how many flows of a family were ever beyond their holder's share.
-func (o *Objects) Overflowed(family int) uint32 {
-	return atomic.LoadUint32(&o.shares.value.Overflowed[family])
 }
 
 // OverflowUse returns the memory with which the programs count the rows of the map nat. It is valid until Close.

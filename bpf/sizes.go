@@ -23,7 +23,7 @@ const (
 	ramPerFlow   = 32 << 10
 	limitPerFlow = 2 << 10 // of a cgroup, whose limit is only for varve
 	leastFlows   = 1 << 16
-	usualFlows   = 1 << 19 // unless a cgroup has too little; it holds all that the maps of 560ccace did
+	usualFlows   = 1 << 19 // unless a cgroup has too little
 	mostFlows    = 1 << 21
 
 	ramPerRow = 128 << 10 // of a table; the agent lets it grow when it fills up
@@ -62,7 +62,7 @@ func sizeForMachine(spec *ebpf.CollectionSpec, unused []string) error {
 	return nil
 }
 
-// mergedMaps has the maps of releases whose rows are in another map now. Their sizes add up.
+// mergedMaps has further names that --bpf-map-max accepts, and the maps to whose sizes they add.
 var mergedMaps = map[string]string{"ct4_overflow": "overflow", "ct6_overflow": "overflow", "nat_assured": "nat"}
 
 // sizesNow returns the requested sizes by the names that the maps have now.

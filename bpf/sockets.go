@@ -78,13 +78,6 @@ func (o *Objects) loadSharingMaps(spec *ebpf.CollectionSpec) (*ebpf.Collection, 
 	return c, err
 }
 
-// OpenUDPPeers opens the map that has an [abi.Translation] for the cookie of each connected UDP
-// socket. The error is fs.ErrNotExist if the programs were never loaded. The caller must close
-// the map.
-func (o *Objects) OpenUDPPeers() (*ebpf.Map, error) {
-	return ebpf.LoadPinnedMap(o.mapPin("udp_peers"), nil)
-}
-
 // Maps returns the programs' maps by name. They are valid until Close.
 func (s *Sockets) Maps() map[string]*ebpf.Map { return s.collection.Maps }
 

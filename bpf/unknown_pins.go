@@ -14,10 +14,9 @@ import (
 	"github.com/varve-net/varve/internal/model/pins"
 )
 
-// knownPins returns the pins of maps and of cgroups' links, such as maps/policy. It includes features that are off,
-// and two maps that the dataplane keeps as long as a proxy of a release may need them.
+// knownPins returns the pins of maps and of cgroups' links, such as maps/policy. It includes features that are off.
 func knownPins() map[string]bool {
-	known := map[string]bool{sockOpsPin(""): true, "maps/ct4": true, "maps/ct6": true}
+	known := map[string]bool{sockOpsPin(""): true}
 	for _, h := range socketHooks {
 		known["sockets/"+h.name] = true
 	}
@@ -32,7 +31,7 @@ func knownPins() map[string]bool {
 	return known
 }
 
-// removeUnknownPins removes the links and maps that a later release has left (ADR 124). The proxy's pins are outside these folders.
+// removeUnknownPins removes the links and maps that another release has left (ADR 124). The proxy's pins are outside these folders.
 func (o *Objects) removeUnknownPins() error {
 	known := knownPins()
 	for _, folder := range []string{"links", "sockets", "maps"} {
@@ -50,6 +49,7 @@ func (o *Objects) removeUnknownPins() error {
 			if err := detachAndUnpin(filepath.Join(o.dir, name)); err != nil {
 				return fmt.Errorf("unknown pin %s: %w", name, err)
 			}
+			o.BumpAllGenerations() // so a proxy that uses this map calls Reopen
 		}
 	}
 	return nil

@@ -56,8 +56,10 @@ func TestClientOfUnknownAddress(t *testing.T) {
 			f := frame{src: c.src, dst: v.of(w.a), proto: udp, srcPort: uint16(50000 + i), dstPort: 53}
 			if c.told {
 				key, side := record.KeyOf(netip.AddrPortFrom(f.src, f.srcPort), netip.AddrPortFrom(f.dst, f.dstPort), udp)
-				head := record.Head{Flags: side | record.Unjudged | record.Forwarded, ExpiresSeconds: math.MaxInt32}
-				w.put(w.recordsOf(key), key.Bytes(), &record.Record{Head: head, Service: abi.AddrFrom(v.outside)})
+				forwarded := record.Record{
+					Flags: side | record.Unjudged | record.Forwarded, ExpiresSeconds: math.MaxInt32, Service: abi.AddrFrom(v.outside),
+				}
+				w.put(w.recordsOf(key), key.Bytes(), &forwarded)
 			}
 			var verdict uint32
 			do(t, w.ns, func() (err error) {

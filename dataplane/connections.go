@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"net/netip"
 	"time"
 
@@ -58,13 +57,4 @@ func (d *Dataplane) CollectNAT(ctx context.Context) (use datapath.NATUse, err er
 // the call may be missing.
 func (d *Dataplane) NATRows(ctx context.Context) ([]datapath.NATRow, error) {
 	return d.flows.NATRows(ctx)
-}
-
-// ServeOldProxy keeps or removes the maps in which a DNS proxy of release 560ccace looks for connections. Call it
-// regularly after RetireMaps.
-func (d *Dataplane) ServeOldProxy(ctx context.Context, need datapath.OldProxy) error {
-	d.node.Pins.Lock()
-	defer d.node.Pins.Unlock()
-	err := d.flows.ServeOldProxy(ctx, need)
-	return errors.Join(err, d.node.NotePins())
 }

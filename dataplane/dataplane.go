@@ -117,8 +117,8 @@ type Dataplane struct {
 }
 
 // Load loads the programs into the kernel, and opens the pinned maps of an earlier run, if
-// there are any. It does not change traffic before TakeOver. The error is ErrPinsBusy if
-// another process uses the pins.
+// there are any. It does not change traffic before TakeOver. It logs a warning if TakeOver will
+// restart the datapath. The error is ErrPinsBusy if another process uses the pins.
 func Load(c Config) (*Dataplane, error) {
 	if c.GatewayMAC == [6]byte{} {
 		c.GatewayMAC = DefaultGatewayMAC
@@ -149,7 +149,7 @@ func (d *Dataplane) wire(ns *netspace.Namespace) {
 	d.host = hostnet.New(d.node, c.host())
 	d.firewall = firewall.New(d.node, NodeSpec{})
 	d.flows = conntrack.New(d.node, d.settings, d.report)
-	d.node.CopyConnections = d.flows.CopyReleased
+	d.node.CopyConnections = d.flows.CopyResized
 	d.sockmap = sockmap.New(d.node)
 	d.uplinks = uplink.New(d.node, uplink.Config{
 		MaglevPlaces: cmp.Or(c.MaglevPlaces, directPlaces),
@@ -204,7 +204,7 @@ func (d *Dataplane) load() error {
 	if err := d.node.RestorePins(); err != nil {
 		return err
 	}
-	if err := d.flows.OpenReleased(); err != nil {
+	if err := d.prepareRestart(); err != nil {
 		return err
 	}
 	c := d.config
@@ -311,7 +311,7 @@ func (d *Dataplane) Close() error {
 	d.uplinks.Close()
 	d.sockmap.Close()
 	d.node.Held.Close()
-	errs = append(errs, d.flows.CloseReleased())
+	errs = append(errs, d.flows.CloseResized())
 	if d.objs != nil {
 		errs = append(errs, d.objs.Close())
 	}
@@ -329,22 +329,7 @@ func (d *Dataplane) Close() error {
 
 func (d *Dataplane) isClosed() bool { return d.node == nil || d.node.Namespace == nil }
 
-// Sync makes the maps match desired; see Syncer.Sync.
-func (d *Dataplane) Sync(ctx context.Context, desired *projections.Tables, bind map[uint32]int) (Stats, error) {
-	return d.SyncDelta(ctx, desired, projections.Delta{}, bind)
-}
-
-// SyncDelta makes the maps match desired, and only processes what changed; see
-// Syncer.SyncDelta.
-func (d *Dataplane) SyncDelta(ctx context.Context, desired *projections.Tables, delta projections.Delta, bind map[uint32]int) (Stats, error) {
-	stats, err := d.Enforce(ctx, desired, delta, bind)
-	if err != nil {
-		return stats, err
-	}
-	return stats, d.Clean()
-}
-
-// Enforce is the first part of SyncDelta. When it returns, the new tables apply to every
+// Enforce makes the maps match desired. When it returns, the new tables apply to every
 // packet; see Syncer.Enforce.
 func (d *Dataplane) Enforce(ctx context.Context, desired *projections.Tables, delta projections.Delta, bind map[uint32]int) (Stats, error) {
 	stats, err := d.syncer.Enforce(ctx, desired, delta, bind)
@@ -372,9 +357,9 @@ func (d *Dataplane) RetireMaps(ctx context.Context) error {
 		return err
 	}
 	d.node.Held.Close() // otherwise the next repair would restore the removed pins
-	err := d.flows.CopyReleased(ctx)
+	err := d.flows.CopyResized(ctx)
 	if err == nil {
-		err = errors.Join(d.flows.CloseReleased(), d.objs.RetireMaps(ctx))
+		err = errors.Join(d.flows.CloseResized(), d.objs.RetireMaps(ctx))
 	}
 	return errors.Join(err, d.node.NotePins())
 }

@@ -137,7 +137,7 @@ func (w *driftingNode) pass(t *testing.T) []Drift {
 		out = append(out, Drift{Kind: DriftRow, Object: d.Map, What: d.String()})
 	}
 	if len(ds) > 0 {
-		_, err := w.Sync(ctx, w.want, w.bind)
+		_, err := w.sync(ctx, w.want, w.bind)
 		w.check(err)
 	}
 	return out

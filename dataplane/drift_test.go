@@ -152,7 +152,7 @@ func TestOursIsFirstAgainAfterOthersAreBeforeIt(t *testing.T) {
 	// The next agent finds nothing to repair.
 	w.check(w.Close())
 	w.open()
-	if _, err := w.Sync(t.Context(), w.want, w.bind); err != nil {
+	if _, err := w.sync(t.Context(), w.want, w.bind); err != nil {
 		t.Fatal(err)
 	}
 	if got := w.pass(t); len(got) != 0 {

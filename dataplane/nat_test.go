@@ -22,10 +22,8 @@ func forwarded(port uint16, expires uint32, tcp uint8) (record.Key, *record.Reco
 	node := abi.AddrFrom(netip.MustParseAddr("192.0.2.1"))
 	k, side := record.KeyOf(client, backend, unix.IPPROTO_TCP)
 	return k, &record.Record{
-		Head: record.Head{
-			Flags:          side | side*record.Client | record.Unjudged | record.Served | record.SNAT | abi.CTSeenReply,
-			ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: tcp}, {TCP: tcp}},
-		},
+		Flags:          side | side*record.Client | record.Unjudged | record.Served | record.SNAT | abi.CTSeenReply,
+		ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: tcp}, {TCP: tcp}},
 		Client: k.Addr[side], ClientPortBE: k.PortBE[side], FirstPortBE: k.PortBE[side], Backend: k.Addr[1-side], BackendPortBE: k.PortBE[1-side],
 		Service: node, ServicePortBE: record.PortBE(30080), Node: node, NodePortBE: record.PortBE(60000 + port),
 	}

@@ -179,9 +179,18 @@ func (w *testNode) start(rules []rule, names ...string) {
 	}
 }
 
+// sync makes the maps match desired, and removes the old rows.
+func (w *testNode) sync(ctx context.Context, desired *projections.Tables, bind map[uint32]int) (Stats, error) {
+	stats, err := w.Enforce(ctx, desired, projections.Delta{}, bind)
+	if err != nil {
+		return stats, err
+	}
+	return stats, w.Clean()
+}
+
 func (w *testNode) apply(rules ...rule) Stats {
 	w.t.Helper()
-	stats, err := w.Sync(context.Background(), w.tables(rules...), w.bind)
+	stats, err := w.sync(context.Background(), w.tables(rules...), w.bind)
 	w.check(err)
 	return stats
 }

@@ -66,7 +66,7 @@ func TestEveryPrefixOfTheWritesIsOldOrNew(t *testing.T) {
 		g := &generations{bumped: func() {}}
 		m.Generations = g
 		s := NewSyncer(m)
-		if _, err := s.Sync(context.Background(), old, oldBind); err != nil {
+		if _, err := s.Sync(context.Background(), old, projections.Delta{}, oldBind); err != nil {
 			t.Fatal(err)
 		}
 		before, after := verdictsOf(old), verdictsOf(next)
@@ -76,7 +76,7 @@ func TestEveryPrefixOfTheWritesIsOldOrNew(t *testing.T) {
 		})
 		g.bumped = func() { oldOrNew(t, after, after, verdictsOf(read(t, m))) }
 		generationsBefore := g.Slot
-		if _, err := s.Sync(context.Background(), next, bind); err != nil {
+		if _, err := s.Sync(context.Background(), next, projections.Delta{}, bind); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := read(t, m).Digest(), next.Digest(); got != want {
@@ -116,7 +116,7 @@ func TestACrashAnywhereIsRepaired(t *testing.T) {
 		last, lastBind := drawModel(t).build()
 		left := rapid.IntRange(0, 120).Draw(t, "writes before the crash")
 		m := NewMemoryMaps(1 << 16)
-		if _, err := NewSyncer(m).Sync(context.Background(), old, oldBind); err != nil {
+		if _, err := NewSyncer(m).Sync(context.Background(), old, projections.Delta{}, oldBind); err != nil {
 			t.Fatal(err)
 		}
 		watch(m, func() error {
@@ -125,7 +125,7 @@ func TestACrashAnywhereIsRepaired(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := NewSyncer(m).Sync(context.Background(), next, nextBind); err != nil && !errors.Is(err, crash) {
+		if _, err := NewSyncer(m).Sync(context.Background(), next, projections.Delta{}, nextBind); err != nil && !errors.Is(err, crash) {
 			t.Fatal(err)
 		}
 		before, after := verdictsOf(read(t, m)), verdictsOf(last)
@@ -133,7 +133,7 @@ func TestACrashAnywhereIsRepaired(t *testing.T) {
 			oldOrNew(t, before, after, verdictsOf(read(t, m)))
 			return nil
 		})
-		stats, err := NewSyncer(m).Sync(context.Background(), last, lastBind)
+		stats, err := NewSyncer(m).Sync(context.Background(), last, projections.Delta{}, lastBind)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -67,7 +67,7 @@ func TestEveryWriteIsOldOrNewWithTiers(t *testing.T) {
 			tables, delta, err := projection.Update(cluster.State.View())
 			c.before, c.after = c.after, tables
 			if err == nil {
-				_, err = s.SyncDelta(t.Context(), tables, delta, bind)
+				_, err = s.Sync(t.Context(), tables, delta, bind)
 			}
 			if err != nil {
 				t.Fatal(err)

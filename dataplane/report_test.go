@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
+	"github.com/varve-net/varve/projections"
 )
 
 func TestEventsFlowsAndCounters(t *testing.T) {
@@ -146,7 +147,7 @@ func TestAFullMapKeepsTheOldPolicy(t *testing.T) {
 	for port := range uint16(10) {
 		wide = append(wide, rule{pod: "b", direction: abi.Ingress, peer: "a", protocol: 17, port: 80 + port})
 	}
-	_, err := w.Sync(context.Background(), w.tables(wide...), w.bind)
+	_, err := w.sync(context.Background(), w.tables(wide...), w.bind)
 	full := new(FullError)
 	if !errors.As(err, &full) || !errors.Is(err, ErrMapFull) {
 		t.Fatalf("Sync: %v, want a FullError", err)
@@ -195,7 +196,7 @@ func TestVerifySaysWhatDiffers(t *testing.T) {
 		t.Errorf("%d differences, want 3:\n%s", len(d), got)
 	}
 	w.Forget()
-	if stats, err := w.Sync(context.Background(), desired, w.bind); err != nil || stats.Total() != 3 || !stats.AllFlows {
+	if stats, err := w.sync(context.Background(), desired, w.bind); err != nil || stats.Total() != 3 || !stats.AllFlows {
 		t.Errorf("repair: %+v, %v, want 3 rows and all flows", stats, err)
 	}
 	if d, err := w.Verify(context.Background(), desired); err != nil || len(d) > 0 {
@@ -210,7 +211,7 @@ func TestUnboundEndpointsHaveNoRow(t *testing.T) {
 		{id: 2, addr: netip.MustParseAddr("10.0.0.2"), label: 'b'},
 	}, enforced: map[string]bool{}}.build()
 	delete(bind, 2)
-	stats, err := NewSyncer(m).Sync(context.Background(), tables, bind)
+	stats, err := NewSyncer(m).Sync(context.Background(), tables, projections.Delta{}, bind)
 	if err != nil || len(stats.Unbound) != 1 || stats.Unbound[0] != 2 {
 		t.Fatalf("%+v, %v, want endpoint 2 unbound", stats, err)
 	}

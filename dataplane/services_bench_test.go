@@ -38,7 +38,7 @@ func BenchmarkServices(b *testing.B) {
 					b.Fatal(err)
 				}
 				w.Forget()
-				if _, err := w.Sync(ctx, tables, nil); err != nil {
+				if _, err := w.sync(ctx, tables, nil); err != nil {
 					b.Fatal(err)
 				}
 				b.ReportMetric(float64(time.Since(began).Milliseconds()), metric)

@@ -3,10 +3,11 @@ package dataplane
 import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/dataplane/netfilter"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // MapUse says how full a map is that packets fill.
-type MapUse = bpf.MapUse
+type MapUse = datapath.MapUse
 
 // Refusal says that a container, or the traffic to it from outside, tried to use more than
 // its share of a resource that all containers have in common. The others are not affected.

@@ -152,16 +152,12 @@ func (s *Stats) ByMap() map[string]Changes {
 // ctx can stop it only before the first write. A *FullError means that no verdict has
 // changed. After any other error, the maps may be in any state between the old and the new
 // tables. The next Sync then reads them again and completes the change.
-func (s *Syncer) Sync(ctx context.Context, desired *projections.Tables, bind map[uint32]int) (Stats, error) {
-	return s.SyncDelta(ctx, desired, projections.Delta{}, bind)
-}
-
-// SyncDelta does the same as Sync, but usually processes only what has changed: delta is
-// the difference between desired and earlier tables. If the last successful Sync wrote
-// these earlier tables, SyncDelta looks only at the delta and the interfaces. Otherwise it
-// compares all rows, like Sync. It also does that after Forget, if policy and peers change
-// at the same time, and if a map has little room. Order and guarantees are the same.
-func (s *Syncer) SyncDelta(ctx context.Context, desired *projections.Tables, delta projections.Delta, bind map[uint32]int) (Stats, error) {
+//
+// delta is the difference between desired and earlier tables. If the last successful Sync wrote
+// these earlier tables, Sync looks only at the delta and the interfaces. Otherwise it compares
+// all rows. It also does that for the zero delta, after Forget, if policy and peers change at the
+// same time, and if a map has little room. Order and guarantees are the same.
+func (s *Syncer) Sync(ctx context.Context, desired *projections.Tables, delta projections.Delta, bind map[uint32]int) (Stats, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	start := time.Now()
@@ -173,7 +169,7 @@ func (s *Syncer) SyncDelta(ctx context.Context, desired *projections.Tables, del
 	return stats, err
 }
 
-// Enforce is the first part of SyncDelta. When it returns, the new tables apply to every
+// Enforce is the first part of Sync. When it returns, the new tables apply to every
 // packet. Rows without a reference stay until Clean or the next change, which then has to
 // remove them first.
 func (s *Syncer) Enforce(ctx context.Context, desired *projections.Tables, delta projections.Delta, bind map[uint32]int) (Stats, error) {

@@ -70,7 +70,7 @@ func TestDeltasKeepTheOrderAndTheEnd(t *testing.T) {
 		s := NewSyncer(m)
 		mod := drawModel(t)
 		old, bind := mod.build()
-		if _, err := s.Sync(context.Background(), old, bind); err != nil {
+		if _, err := s.Sync(context.Background(), old, projections.Delta{}, bind); err != nil {
 			t.Fatal(err)
 		}
 		for range rapid.IntRange(1, 2).Draw(t, "changes") {
@@ -97,7 +97,7 @@ func TestDeltasKeepTheOrderAndTheEnd(t *testing.T) {
 			g.bumped = func() { oldOrNew(t, bound, bound, verdictsOf(read(t, m))) }
 			was := g.Slot
 			had := read(t, m)
-			stats, err := s.SyncDelta(context.Background(), next, delta, nextBind)
+			stats, err := s.Sync(context.Background(), next, delta, nextBind)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -155,14 +155,14 @@ func TestADeltaThatDoesNotFollowIsNotTrusted(t *testing.T) {
 		a, bindA := drawModel(t).build()
 		b, bindB := drawModel(t).build()
 		c, bindC := drawModel(t).build()
-		if _, err := s.Sync(context.Background(), a, bindA); err != nil {
+		if _, err := s.Sync(context.Background(), a, projections.Delta{}, bindA); err != nil {
 			t.Fatal(err)
 		}
 		delta := deltaOf(b, c)
 		switch rapid.IntRange(0, 2).Draw(t, "case") {
 		case 0: // b was never written
 		case 1: // b was written, then Forget was called, and somebody damaged a map
-			if _, err := s.SyncDelta(context.Background(), b, deltaOf(a, b), bindB); err != nil {
+			if _, err := s.Sync(context.Background(), b, deltaOf(a, b), bindB); err != nil {
 				t.Fatal(err)
 			}
 			for k := range m.Classes.(*MemoryMap[abi.ClassKey, abi.ClassValue]).rows {
@@ -173,13 +173,13 @@ func TestADeltaThatDoesNotFollowIsNotTrusted(t *testing.T) {
 			s.Forget()
 		case 2: // writing b failed
 			watch(m, func() error { return ErrMapFull })
-			_, err := s.SyncDelta(context.Background(), b, deltaOf(a, b), bindB)
+			_, err := s.Sync(context.Background(), b, deltaOf(a, b), bindB)
 			watch(m, nil)
 			if err != nil && s.synced.tables != nil {
 				t.Fatal("the Syncer holds tables that are not in force")
 			}
 		}
-		if _, err := s.SyncDelta(context.Background(), c, delta, bindC); err != nil {
+		if _, err := s.Sync(context.Background(), c, delta, bindC); err != nil {
 			t.Fatal(err)
 		}
 		if d, err := Verify(context.Background(), m, c, bindC); err != nil || len(d) > 0 {
@@ -198,14 +198,14 @@ func TestADeltaMakesRoomAsASyncDoes(t *testing.T) {
 		for range 4 {
 			next, bind := mod.build()
 			var errs [2]error
-			_, errs[0] = syncers[0].Sync(context.Background(), next, bind)
+			_, errs[0] = syncers[0].Sync(context.Background(), next, projections.Delta{}, bind)
 			delta := projections.Delta{}
 			if last != nil {
 				delta = deltaOf(last, next)
 			}
-			_, errs[1] = syncers[1].SyncDelta(context.Background(), next, delta, bind)
+			_, errs[1] = syncers[1].Sync(context.Background(), next, delta, bind)
 			if (errs[0] == nil) != (errs[1] == nil) {
-				t.Fatalf("Sync: %v, SyncDelta: %v", errs[0], errs[1])
+				t.Fatalf("Sync: %v, Sync: %v", errs[0], errs[1])
 			}
 			if got, want := read(t, maps[1]).Digest(), read(t, maps[0]).Digest(); got != want {
 				t.Fatal("different rows remain")

@@ -65,7 +65,7 @@ func (x *tenancy) give(flags uint32) (err error) {
 		delta.From = new(projections.Tables) // a change by events, for which all rows are compared
 	}
 	x.last = tables
-	_, err = x.SyncDelta(x.Context(), tables, delta, nil)
+	_, err = x.Sync(x.Context(), tables, delta, nil)
 	return err
 }
 
@@ -126,7 +126,7 @@ func TestEndFlowsLeavesOnlyOtherAddresses(t *testing.T) {
 		w.check(errors.Join(
 			all["ct4"].Put(abi.CT4Key{Addr: [2][4]byte{addr.As4(), far.As4()}}, abi.CTValue{}),
 			all["ct4"].Put(abi.CT4Key{Addr: [2][4]byte{far.As4(), addr.As4()}}, abi.CTValue{}),
-			all["ct4"].Put(abi.CT4Key{PortBE: [2][2]byte{port}}, &record.Record{Head: record.Head{Flags: record.Direct}, Backend: a}),
+			all["ct4"].Put(abi.CT4Key{PortBE: [2][2]byte{port}}, &record.Record{Flags: record.Direct, Backend: a}),
 			all["affinity"].Put(abi.AffinityKey{Client: a}, abi.AffinityValue{Addr: other}),
 			all["affinity"].Put(abi.AffinityKey{Set: uint64(i), Client: other}, abi.AffinityValue{Addr: a}),
 			all["origins"].Put(abi.OriginKey{Src: other, Dst: a}, abi.OriginValue{}),

@@ -116,8 +116,7 @@ func (p *Proxy) HandOverTo(ctx context.Context, next link.Proxy) error {
 	for k.batch(true) {
 	}
 	k.backlog.Pause()
-	began := time.Now()
-	diskIsFast := k.backlog.Flush() == nil && time.Since(began) < p.cfg.MaxDelay
+	_ = k.backlog.Flush() // a failure is logged, and the next proxy finds the records in the backlog
 	if err := ctx.Err(); err != nil {
 		k.backlog.Resume()
 		return err
@@ -135,9 +134,6 @@ func (p *Proxy) HandOverTo(ctx context.Context, next link.Proxy) error {
 	case <-p.keeperDone:
 	}
 	p.log.Share()
-	if diskIsFast {
-		_ = k.backlog.Flush() // for a proxy of a release that does not know the backlog; a failure is logged
-	}
 	return errors.Join(k.backlog.Close(), p.journal.Close())
 }
 

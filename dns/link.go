@@ -29,7 +29,7 @@ func (p *Proxy) Status(context.Context) (link.Status, error) {
 	return s, nil
 }
 
-// Load implements link.Proxy.
+// Load is LoadRules with the rules in the file.
 func (p *Proxy) Load(ctx context.Context) error {
 	p.loading.Lock()
 	defer p.loading.Unlock()
@@ -40,9 +40,7 @@ func (p *Proxy) Load(ctx context.Context) error {
 	return p.load(ctx, raw)
 }
 
-var _ link.RulesLoader = (*Proxy)(nil)
-
-// LoadRules implements link.RulesLoader.
+// LoadRules implements link.Proxy.
 func (p *Proxy) LoadRules(ctx context.Context, raw *link.Rules) error {
 	p.loading.Lock()
 	defer p.loading.Unlock()

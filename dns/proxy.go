@@ -207,7 +207,8 @@ func openMaps(ctx context.Context, cfg *Config) (*bpf.Objects, error) {
 			return maps, err
 		}
 		if !told {
-			cfg.Logger.Info("waiting for the agent to pin its maps", "dir", cfg.PinDir)
+			cfg.Logger.Info("waiting for the agent to pin its maps; if it is from before the last release, upgrade it",
+				"dir", cfg.PinDir, "error", err)
 			told = true
 		}
 		if !timing.Sleep(ctx, 200*time.Millisecond) {

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/dns/relay"

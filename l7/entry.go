@@ -48,7 +48,7 @@ type Entry struct {
 	// LatencyNS is the time until the response began. For HTTP/2 it is the time until the response ended, for
 	// TLS until the server was connected.
 	LatencyNS int64
-	// HasQuery or NoQuery says whether the request had a query. An older proxy sets neither.
+	// HasQuery or NoQuery says whether the request had a query. A stored entry may have neither.
 	HasQuery, NoQuery bool
 }
 

@@ -36,14 +36,11 @@ func (j *judge) origin(from, to netip.AddrPort) (origin, error) {
 	key := abi.OriginKey{Src: abi.AddrFrom(from.Addr()), Dst: abi.AddrFrom(to.Addr()), Protocol: policy.ProtoTCP}
 	binary.BigEndian.PutUint16(key.SrcPortBE[:], from.Port())
 	binary.BigEndian.PutUint16(key.DstPortBE[:], to.Port())
-	recorded := pinned.Origins != nil // an older agent records nothing
-	if recorded {
-		var v abi.OriginValue
-		if err := pinned.Origins.Lookup(&key, &v); err == nil {
-			return origin{v.Identity, v.Addr}, nil
-		} else if !errors.Is(err, ebpf.ErrKeyNotExist) {
-			return origin{}, fmt.Errorf("map origins: %w", err)
-		}
+	var v abi.OriginValue
+	if err := pinned.Origins.Lookup(&key, &v); err == nil {
+		return origin{v.Identity, v.Addr}, nil
+	} else if !errors.Is(err, ebpf.ErrKeyNotExist) {
+		return origin{}, fmt.Errorf("map origins: %w", err)
 	}
 	// Containers of this node have no row, and a flood can push out that of another client. Then the address of a node
 	// proves nothing.
@@ -53,12 +50,8 @@ func (j *judge) origin(from, to netip.AddrPort) (origin, error) {
 		peer = uint64(uint32(peer))
 	}
 	switch peer {
-	case uint64(abi.IdentityHost):
+	case uint64(abi.IdentityHost), uint64(abi.IdentityRemoteNode), uint64(abi.IdentityKubeAPIServer), uint64(abi.IdentityOtherCluster):
 		return origin{identity: abi.IdentityWorld}, maps.Err
-	case uint64(abi.IdentityRemoteNode), uint64(abi.IdentityKubeAPIServer), uint64(abi.IdentityOtherCluster):
-		if recorded {
-			return origin{identity: abi.IdentityWorld}, maps.Err
-		}
 	}
 	return origin{}, maps.Err
 }

@@ -162,7 +162,7 @@ func (p *Proxy) attach() error {
 			sockets = append(sockets, l) // the kernel has no IPv6, so nothing uses this place
 		}
 	}
-	found, err := pinned.AttachListenersByWay(sockets...)
+	found, err := pinned.AttachListeners(sockets...)
 	if err != nil {
 		return err
 	}

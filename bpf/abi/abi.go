@@ -13,7 +13,7 @@ import (
 
 // Layout is part of the path of the pins. A release refuses pins with another number, so a map
 // whose layout changes gets a new name instead (ADR 124).
-const Layout = 1 //apicheck:varies no release has promised its value
+const Layout = 1
 
 // Reserved identities have the same numbers as in Cilium.
 const (

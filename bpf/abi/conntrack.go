@@ -70,7 +70,7 @@ const (
 	ShareFragments Share = 1 // datagrams that arrive in fragments
 	ShareHeld      Share = 2 // fragments that came before the first one
 	ShareEvents    Share = 3 // events in the ring buffer
-	ShareCount     Share = 4 //apicheck:varies it grows with each new share
+	ShareCount     Share = 4
 )
 
 // Indexes of Shares.Room. For conntrack, 0 is IPv4 and 1 is IPv6.
@@ -117,7 +117,7 @@ type Shares struct {
 	Room       [4]uint32 // how much there is in total
 	Flows      [2]uint32 // sum over all holders
 	Overflowed [2]uint32 // flows that were beyond their holder's share
-	Drained    [2]uint32 // only for the programs of 560ccace
+	Drained    [2]uint32 // unused; it keeps the layout
 	Recent     Recent
 	Partial    uint32 // sum over all holders
 	Holder     [HolderSlots]Holder

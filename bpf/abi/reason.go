@@ -55,7 +55,7 @@ const (
 	NotMasqueraded Reason = 35 // it would leave the cluster with the address of a container
 
 	// ReasonCount is one more than the highest reason.
-	ReasonCount = 36 //apicheck:varies it grows with each new reason
+	ReasonCount = 36
 )
 
 var reasonNames = [ReasonCount]string{

@@ -162,16 +162,6 @@ type NATKey struct {
 	_         [2]uint8
 }
 
-// NATValue contains the new source or destination of the packet, in the map nat of release 560ccace.
-type NATValue struct {
-	Set            uint64 // the set of the backend Addr; 0: Addr is not a backend
-	Addr           Addr
-	PortBE         [2]byte
-	Source         uint8 // 1: replace the source, 0: the destination
-	TCP            uint8
-	ExpiresSeconds uint32 // on CLOCK_MONOTONIC
-}
-
 // Values of the map masquerade.
 const (
 	MasqueradeFrom uint32 = 1 // for addresses of containers here, which nobody outside knows

@@ -18,10 +18,10 @@ var ErrOtherNode = errors.New("the DNS proxy is of another node")
 type Proxy interface {
 	// Status returns the proxy's state. It can be called at any time, and returns at once.
 	Status(ctx context.Context) (Status, error)
-	// Load reads the rules file, and returns when the map `fqdn` agrees with it. Only then may the agent
-	// write rows to the kernel that refer to new rules. Load increases the generations of addresses that got
-	// rows.
-	Load(ctx context.Context) error
+	// LoadRules returns when the map `fqdn` agrees with the rules. Only then may the agent write rows to the
+	// kernel that refer to new rules. It increases the generations of addresses that got rows. It does not read
+	// the rules file, so it also works while the disk hangs or is full.
+	LoadRules(ctx context.Context, r *Rules) error
 	// Seed sends the open addresses in the log to a proxy whose Status says that it has lost its journal. An
 	// expiry of 0 is unknown.
 	Seed(ctx context.Context, known []*eventpb.DnsObserved) error
@@ -69,8 +69,8 @@ type Status struct {
 	Last uint64
 	// Lost says that the journal was lost or damaged, and that the proxy waits for Seed.
 	Lost bool
-	// FollowsMaps says that the proxy opens the new maps after the agent has changed their size. Older builds
-	// keep the old maps.
+	// FollowsMaps says that the proxy opens the new maps after the agent has changed their size. Without it, the
+	// agent changes no size.
 	FollowsMaps bool
 	// Err is why new answers are refused, for example a full disk; empty: they are not.
 	Err string

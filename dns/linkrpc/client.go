@@ -74,17 +74,7 @@ func (c *Client) Status(ctx context.Context) (link.Status, error) {
 	return s, nil
 }
 
-// Load implements link.Proxy.
-func (c *Client) Load(ctx context.Context) error {
-	if _, err := c.rpc.Load(ctx, connect.NewRequest(&varvev1.DNSProxyLoadRequest{})); err != nil {
-		return failure(err)
-	}
-	return nil
-}
-
-var _ link.RulesLoader = (*Client)(nil)
-
-// LoadRules implements link.RulesLoader. An older proxy reads the file instead.
+// LoadRules implements link.Proxy.
 func (c *Client) LoadRules(ctx context.Context, r *link.Rules) error {
 	text, err := json.Marshal(r)
 	if err == nil {

@@ -54,14 +54,11 @@ func (h *handler) Status(ctx context.Context, _ *connect.Request[varvev1.DNSProx
 }
 
 func (h *handler) Load(ctx context.Context, r *connect.Request[varvev1.DNSProxyLoadRequest]) (*connect.Response[varvev1.DNSProxyLoadResponse], error) {
-	if len(r.Msg.Rules) == 0 {
-		return answer(&varvev1.DNSProxyLoadResponse{}, h.proxy.Load(ctx))
-	}
 	rules, err := link.ParseRules(r.Msg.Rules)
 	if err != nil {
 		return nil, connect.NewError(connect.CodeInvalidArgument, err)
 	}
-	return answer(&varvev1.DNSProxyLoadResponse{}, link.Load(ctx, h.proxy, rules))
+	return answer(&varvev1.DNSProxyLoadResponse{}, h.proxy.LoadRules(ctx, rules))
 }
 
 func (h *handler) Seed(ctx context.Context, r *connect.Request[varvev1.DNSProxySeedRequest]) (*connect.Response[varvev1.DNSProxySeedResponse], error) {

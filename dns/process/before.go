@@ -25,7 +25,7 @@ type proxyServer struct {
 
 var _ link.Proxy = (*proxyServer)(nil)
 
-// LoadRules implements link.RulesLoader, for both proxies.
+// LoadRules implements link.Proxy, for both proxies.
 func (r *proxyServer) LoadRules(ctx context.Context, rules *link.Rules) error {
 	err := r.Proxy.LoadRules(ctx, rules)
 	if errors.Is(err, link.ErrOtherNode) {

@@ -161,7 +161,7 @@ func (k *kernel) load(ctx context.Context, t *projections.Tables) (*kernelJudge,
 	if with.IPCache, err = projections.IPCacheMap.Table(rows); err != nil {
 		return nil, err
 	}
-	_, err = k.syncer.Sync(ctx, &with, nil)
+	_, err = k.syncer.Sync(ctx, &with, projections.Delta{}, nil)
 	return j, err
 }
 

@@ -27,12 +27,12 @@ type versions struct {
 	readsAll     bool // the older one knows every field, so the finish does not stop it
 }
 
-// rollbacks are the subtests of TestUpgrade in which all nodes go back. Beside the releases there is a build that
+// rollbacks are the subtests of TestUpgrade in which all nodes go back. Beside the last release there is a build that
 // really lacks the new feature, and that records its vocabulary.
 func rollbacks(t *testing.T) {
 	t.Helper()
 	for name, nodes := range map[string]int{"one node": 1, "three and a worker": 4} {
-		for _, older := range append(testbin.RollbackReleases(), "v0.9.0") {
+		for _, older := range []string{testbin.LastRelease(), "v0.9.0"} {
 			t.Run("back to "+older+" with "+name, func(t *testing.T) {
 				t.Parallel()
 				v := versions{olderName: older, newer: testbin.BuildNewer(t, "v9.0.0", "Event.service_set")}
@@ -120,7 +120,7 @@ func rollback(t *testing.T, v versions, nodes int) {
 			continue
 		}
 		w.wantTooOld(v.older, m)
-		if v.olderName != "560ccace" && strings.Contains(m.Agent.Log(), "taking it from a voter") {
+		if strings.Contains(m.Agent.Log(), "taking it from a voter") {
 			t.Errorf("%s does not stop at its own history", m.Name)
 		}
 		load.goesOn()

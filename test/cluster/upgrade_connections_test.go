@@ -4,16 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"net"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/model/pins"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
@@ -34,19 +30,10 @@ type held struct {
 	edits int
 }
 
-// An upgrade keeps each kind of translated connection, also one that opens meanwhile, and also after a rollback.
+// An upgrade from the last release keeps each kind of translated connection, also one that opens meanwhile. So does a rollback.
 func TestUpgradeKeepsConnections(t *testing.T) {
 	t.Parallel()
-	for _, release := range testbin.RollbackReleases() {
-		t.Run(release, func(t *testing.T) {
-			t.Parallel()
-			upgradeWithConnections(t, release)
-		})
-	}
-}
-
-func upgradeWithConnections(t *testing.T, release string) {
-	older := testbin.Release(t, release)
+	older := testbin.Release(t, testbin.LastRelease())
 	for _, mode := range []string{"snat", "dsr"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()
@@ -66,13 +53,10 @@ func upgradeWithConnections(t *testing.T, release string) {
 					h.openDuring(pod.NS, func() { h.restartWith("", m) })
 					h.edit()
 					h.allWork("after the upgrade of " + m.Name)
-					h.hasOnlyNewMaps(m)
 				}
 				h.restartWith(older, n1)
 				h.restartWith(older, n2)
-				if release != "560ccace" { // it masquerades them again, perhaps with a port that the server still has
-					h.noneHangs()
-				}
+				h.allWork("after the rollback")
 				h.conns = nil
 			}
 		})
@@ -175,19 +159,6 @@ func (h *held) allWork(when string) {
 	}
 }
 
-// noneHangs lets each connection work or get a reset.
-func (h *held) noneHangs() {
-	var speaking sync.WaitGroup
-	for _, conn := range h.conns {
-		speaking.Go(func() {
-			if err := speakOn(conn, 30*time.Second); errors.Is(err, os.ErrDeadlineExceeded) {
-				h.Errorf("after the rollback, %s from %s to %s hangs", conn.LocalAddr().Network(), conn.LocalAddr(), conn.RemoteAddr())
-			}
-		})
-	}
-	speaking.Wait()
-}
-
 // speakOn exchanges a message with the echo server or the HTTP server of a backend.
 func speakOn(conn net.Conn, timeout time.Duration) error {
 	if netip.MustParseAddrPort(conn.RemoteAddr().String()).Port() != whoPort {
@@ -204,15 +175,4 @@ func speakOn(conn net.Conn, timeout time.Duration) error {
 		return errors.Join(err, fmt.Errorf("the answer is %q", answer[:n]))
 	}
 	return nil
-}
-
-func (h *held) hasOnlyNewMaps(m *testcluster.Machine) {
-	h.Eventually("the end of the old maps", func(context.Context) error {
-		for _, name := range []string{"ct4", "ct6", "ct4_overflow", "nat", "nat_assured", "tcp_numbers"} {
-			if _, err := os.Stat(pins.MapPath(filepath.Join(m.Dir, "bpf"), name)); !errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("%s is still pinned", name)
-			}
-		}
-		return nil
-	})
 }

@@ -23,24 +23,25 @@ spec: {clusterIP: 10.96.77.1, selector: {app: web}, ports: [{port: 80}]}
 
 var olderBinary = flag.String("older", "", "a varve of an older version, for TestUpgrade (default: each release with clusters)")
 
-// A cluster of a release is upgraded node by node, and one node goes back for a while. Meanwhile containers
-// on different nodes must lose no packet, denied packets must stay denied, and appends must go on at all nodes.
+// A cluster of a release is upgraded node by node. Denied packets must stay denied, and appends must go on at all
+// nodes. With the last release, containers must also lose no packet, and one node goes back for a while. With an
+// earlier one, containers must work again after each step.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	if *olderBinary != "" {
-		upgrade(t, *olderBinary)
+		upgrade(t, *olderBinary, true)
 		return
 	}
 	rollbacks(t)
 	for _, release := range testbin.Releases()[1:] { // the first has no clusters
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			upgrade(t, testbin.Release(t, release))
+			upgrade(t, testbin.Release(t, release), release == testbin.LastRelease())
 		})
 	}
 }
 
-func upgrade(t *testing.T, older string) {
+func upgrade(t *testing.T, older string, oneStep bool) {
 	w := olderCluster(t, older)
 	var ring []*container
 	for _, m := range w.nodes { // an upgraded node reports it in a field that older ones cannot read
@@ -57,24 +58,34 @@ func upgrade(t *testing.T, older string) {
 		t.Fatal(err)
 	}
 
+	ringSpeaks := func() {
+		for i, from := range ring {
+			to := ring[(i+1)%len(ring)]
+			w.speaks(from.name+" to "+to.name, from.NS, to.addrs...)
+		}
+	}
+	ringSpeaks()
 	load := w.startLoad()
 	for i, from := range ring {
-		to := ring[(i+1)%len(ring)]
-		w.speaks(from.name+" to "+to.name, from.NS, to.addrs...)
-		for _, a := range to.addrs {
-			load.allowed(from, a)
-			load.denied(strangers[i%2], a) // it is on another node than to
+		for _, a := range ring[(i+1)%len(ring)].addrs {
+			if oneStep {
+				load.allowed(from, a)
+			}
+			load.denied(strangers[i%2], a) // it is on another node than a
 		}
 	}
 	step := func(m *testcluster.Machine, binary string) {
 		w.restartWith(binary, m)
 		w.together()
 		load.goesOn()
+		ringSpeaks()
 	}
-	for _, m := range w.nodes[:3] {
-		step(m, "")
+	step(w.nodes[1], "")
+	step(w.nodes[2], "")
+	if oneStep {
+		step(w.nodes[0], "")
+		step(w.nodes[0], older)
 	}
-	step(w.nodes[0], older)
 
 	// A container of an upgraded node and one of an older node get to know each other in the mixed cluster.
 	upgraded, old := w.run(w.nodes[1], "upgraded", "--labels", "team=ring"), w.run(w.nodes[3], "old", "--labels", "team=ring")

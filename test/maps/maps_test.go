@@ -99,7 +99,7 @@ func TestOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := s.SyncDelta(t.Context(), tables, delta, nil); err != nil {
+		if _, err := s.Sync(t.Context(), tables, delta, nil); err != nil {
 			t.Fatal(err)
 		}
 		for _, want := range []*projections.PlainMap{rooms, doors} {
@@ -153,7 +153,7 @@ func TestNoRoom(t *testing.T) {
 	}
 	m := dataplane.NewMemoryMaps(100)
 	m.Plain[place(rooms)] = dataplane.NewMemoryMap[string, string]("rooms", 4)
-	_, err = dataplane.NewSyncer(m).Sync(t.Context(), tables, nil)
+	_, err = dataplane.NewSyncer(m).Sync(t.Context(), tables, projections.Delta{}, nil)
 	var full *dataplane.FullError
 	if !errors.As(err, &full) || full.Map != "rooms" || full.Need != 5 {
 		t.Errorf("error %v", err)

@@ -10,20 +10,21 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/internal/feature/hostcheck"
 	"github.com/varve-net/varve/internal/model/pins"
-	conntrack "github.com/varve-net/varve/internal/model/record"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // connectionMaps are the maps that the later release of this test has changed.
@@ -41,8 +42,8 @@ spec:
 // An agent takes over from a later release that has changed maps as ADR 124 says. That release's proxy still runs.
 func TestPinsOfALaterRelease(t *testing.T) {
 	t.Parallel()
-	t.Run(fifthRelease, func(t *testing.T) {
-		takeOverChangedPins(t, testbin.Release(t, fifthRelease))
+	t.Run(testbin.LastRelease(), func(t *testing.T) {
+		takeOverChangedPins(t, testbin.Release(t, testbin.LastRelease()))
 	})
 	t.Run("today", func(t *testing.T) {
 		r := takeOverChangedPins(t, today)
@@ -75,8 +76,8 @@ func takeOverChangedPins(t *testing.T, binary string) *resolver {
 	r.Must(err)
 	defer open.Close()
 	r.Must(testns.RoundTrip(open, "before", patience))
-	stopAllowed := r.sendDatagrams(friend, web, 5000)
-	stopDenied := r.sendDatagrams(stranger, web, 5001)
+	stopAllowed := r.sendDatagrams(friend, web)
+	stopDenied := r.sendDatagrams(stranger, web)
 
 	r.node.Agent.Stop()
 	r.renameMaps(connectionMaps)
@@ -130,7 +131,7 @@ func (r *resolver) renameMaps(names []string) {
 }
 
 // sendDatagrams sends over IPv4 and IPv6 each millisecond. It counts at the receiver, so a dropped reply hides nothing.
-func (w *mixedCluster) sendDatagrams(from, to *testcluster.Container, port uint16) (stop func() (sent, received int)) {
+func (w *mixedCluster) sendDatagrams(from, to *testcluster.Container) (stop func() (sent, received int)) {
 	w.Helper()
 	var sender, receiver *net.UDPConn
 	w.Must(from.Do(func() (err error) {
@@ -139,11 +140,12 @@ func (w *mixedCluster) sendDatagrams(from, to *testcluster.Container, port uint1
 	}))
 	w.Cleanup(func() { sender.Close() })
 	w.Must(to.Do(func() (err error) {
-		receiver, err = net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
+		receiver, err = net.ListenUDP("udp", nil)
 		return err
 	}))
 	w.Cleanup(func() { receiver.Close() })
 
+	port := uint16(receiver.LocalAddr().(*net.UDPAddr).Port)
 	var sent, received int
 	receive := func(wait time.Duration) {
 		for received < sent && receiver.SetReadDeadline(time.Now().Add(wait)) == nil {
@@ -173,38 +175,174 @@ func (w *mixedCluster) sendDatagrams(from, to *testcluster.Container, port uint1
 	}
 }
 
-// An external proxy of the last release finds its maps, with today's flows, until it cannot come back any more.
-func TestMapsForAnOldProxy(t *testing.T) {
-	t.Parallel()
-	older := testbin.Release(t, fifthRelease)
-	r, proxy := newResolver(t, older, "external")
-	r.start(r.node, today, "--dns-proxy=external")
-	proxy.Stop()
-	r.node.Agent.Stop()
-	r.Must(os.Remove(r.pin("maps/ct4"))) // as after a boot
-	r.start(r.node, today, "--dns-proxy=external")
-	open, err := r.client.DialTCP(t.Context(), port80(site))
-	r.Must(err)
-	defer open.Close()
-	flow, _ := conntrack.KeyOf(netip.MustParseAddrPort(open.LocalAddr().String()), port80(site), unix.IPPROTO_TCP)
-	r.Eventually("the flow in the old map", func(context.Context) error {
-		old, err := ebpf.LoadPinnedMap(r.pin("maps/ct4"), nil)
-		if err != nil {
-			return err
-		}
-		defer old.Close()
-		return old.Lookup(flow.Bytes(), new(conntrack.Head))
-	})
-	proxy = r.startProxy(older)
-	r.resolve("again.good.test")
+// restartWarning is in the log of an agent that restarts the datapath.
+const restartWarning = "so the datapath restarts: open connections may be reset"
 
-	proxy.Stop()
-	r.startProxy(today)
-	r.VarveLine(r.node, "cluster upgrade finish")
-	r.Eventually("the end of the old map", func(context.Context) error {
-		if _, err := os.Stat(r.pin("maps/ct4")); !errors.Is(err, fs.ErrNotExist) {
-			return errors.Join(err, errors.New("it is still pinned"))
-		}
-		return nil
+// shop is a node with a server, a client that policy allows, and one that it denies.
+type shop struct {
+	*mixedCluster
+	node                  *testcluster.Machine
+	web, friend, stranger *testcluster.Container
+}
+
+func newShop(t *testing.T, release string) *shop {
+	s := &shop{mixedCluster: newMixedCluster(t)}
+	s.node = s.AddMachine("n1")
+	s.start(s.node, testbin.Release(t, release))
+	s.web = s.run(s.node, "web")
+	s.friend = s.run(s.node, "friend")
+	s.stranger = s.run(s.node, "stranger")
+	s.apply(s.node, "policy", webPolicy)
+	s.reaches(s.friend, port80(s.web.IPv4))
+	s.blocked(s.stranger, port80(s.web.IPv4))
+	return s
+}
+
+// upgrade starts today's agent while the stranger sends. No denied datagram may arrive, and all must work afterwards.
+// Doctor and agent must announce a restart of the datapath if, and only if, one is wanted.
+func (s *shop) upgrade(wantRestart bool) {
+	s.Helper()
+	s.wantDoctorWarning(wantRestart)
+	stopDenied := s.sendDatagrams(s.stranger, s.web)
+	s.start(s.node, today)
+	said := s.node.Agent.Log()
+	beforeTakeOver, _, _ := strings.Cut(said, "datapath loaded")
+	if strings.Contains(beforeTakeOver, restartWarning) != wantRestart || beforeTakeOver == said {
+		s.Errorf("want a warning before the programs are replaced: %t; the agent says:\n%s", wantRestart, said)
+	}
+	s.reaches(s.friend, port80(s.web.IPv4))
+	s.reaches(s.friend, port80(s.web.IPv6))
+	s.Eventually("a good status", func(ctx context.Context) error {
+		_, err := s.node.Varve(ctx, "status", "--verify")
+		return err
 	})
+	sent, received := stopDenied()
+	if received > 0 || sent == 0 {
+		s.Errorf("%d of %d denied datagrams have arrived", received, sent)
+	}
+	s.wantDoctorWarning(false)
+	for _, name := range []string{"ct4", "ct6", "ct4_overflow", "nat", "nat_assured"} {
+		if _, err := os.Stat(pins.MapPath(s.pinDir(), name)); !errors.Is(err, fs.ErrNotExist) {
+			s.Errorf("the old map %s is still pinned: %v", name, err)
+		}
+	}
+}
+
+func (s *shop) pinDir() string { return filepath.Join(s.node.Dir, "bpf") }
+
+// wantDoctorWarning runs today's `varve doctor`, whichever agent runs.
+func (s *shop) wantDoctorWarning(want bool) {
+	s.Helper()
+	doctor := s.node.NS.Command(s.Context(), today, "doctor", "-o", "json",
+		"--socket", s.node.Socket(), "--state-dir", s.node.State(), "--bpf-root", s.pinDir())
+	out, exit := doctor.Output() // it fails if another check finds a fault on this machine
+	var report hostcheck.Report
+	if err := json.Unmarshal(out, &report); err != nil {
+		s.Fatalf("doctor: %v, %v: %s", exit, err, out)
+	}
+	warns := slices.ContainsFunc(report.Findings, func(f hostcheck.Finding) bool {
+		return f.Check == "upgrade" && strings.Contains(f.Remedy, testbin.LastRelease())
+	})
+	if warns != want {
+		s.Errorf("want a warning of the doctor: %t; it says %s", want, out)
+	}
+}
+
+// conntrackID returns the kernel's id of today's map ct4.
+func (s *shop) conntrackID() uint32 {
+	s.Helper()
+	id, err := pins.MapID(s.pinDir(), pins.OfMap("ct4"))
+	s.Must(err)
+	return id
+}
+
+// The agent knows the releases by a list of its own.
+func TestAgentKnowsTheReleases(t *testing.T) {
+	t.Parallel()
+	if version.LastRelease != testbin.LastRelease() {
+		t.Errorf("version.LastRelease is %s, want %s", version.LastRelease, testbin.LastRelease())
+	}
+	for _, release := range testbin.Releases() {
+		if version.IsBeforeLastRelease(release) == (release == testbin.LastRelease()) {
+			t.Errorf("internal/version/releases.go is wrong about %s", release)
+		}
+	}
+}
+
+// Today's agent and the last release take over from each other without a gap.
+func TestPinsOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, testbin.LastRelease())
+	conntrack := s.conntrackID()
+	stopAllowed := s.sendDatagrams(s.friend, s.web)
+	s.upgrade(false)
+	s.start(s.node, testbin.Release(t, testbin.LastRelease()))
+	s.upgrade(false)
+	sent, received := stopAllowed()
+	if received != sent || sent == 0 {
+		t.Errorf("%d of %d allowed datagrams have arrived", received, sent)
+	}
+	if s.conntrackID() != conntrack {
+		t.Error("conntrack was replaced")
+	}
+}
+
+// A larger step restarts the datapath, unless the release has today's maps.
+func TestPinsOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	for _, release := range earlierReleases() {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			newShop(t, release).upgrade(release != sixthRelease)
+		})
+	}
+}
+
+func earlierReleases() []string {
+	return slices.DeleteFunc(testbin.Releases(), func(release string) bool { return release == testbin.LastRelease() })
+}
+
+// The last release keeps the maps of an earlier one for its external proxy. No program uses them.
+func TestPinsThatTheLastReleaseHasKept(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, fifthRelease)
+	s.start(s.node, testbin.Release(t, testbin.LastRelease()), "--dns-proxy=external")
+	_, err := pins.MapID(s.pinDir(), "ct4")
+	s.Must(err)
+	conntrack := s.conntrackID()
+	s.upgrade(false)
+	if s.conntrackID() != conntrack {
+		t.Error("conntrack was replaced")
+	}
+}
+
+// After a rollback from the last release to an earlier one, today's maps are pinned, and have stale connections.
+func TestStalePinsOfTheLastRelease(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, fifthRelease)
+	s.start(s.node, testbin.Release(t, testbin.LastRelease()))
+	s.start(s.node, testbin.Release(t, fifthRelease))
+	stale := s.conntrackID()
+	s.upgrade(true)
+	if s.conntrackID() == stale {
+		t.Error("the programs use the stale conntrack")
+	}
+}
+
+// After an interrupted takeover, the programs use both maps of conntrack. The connections in today's map stay.
+func TestPinsOfAnInterruptedTakeOver(t *testing.T) {
+	t.Parallel()
+	s := newShop(t, testbin.LastRelease())
+	s.node.Agent.Stop()
+	id, err := pins.MapID(s.pinDir(), "origins") // it stands for the earlier conntrack
+	s.Must(err)
+	inUse, err := ebpf.NewMapFromID(ebpf.MapID(id))
+	s.Must(err)
+	defer inUse.Close()
+	s.Must(inUse.Pin(pins.MapPath(s.pinDir(), "ct4")))
+	conntrack := s.conntrackID()
+	s.upgrade(true)
+	if s.conntrackID() != conntrack {
+		t.Error("conntrack was replaced")
+	}
 }

@@ -90,11 +90,20 @@ func (r *resolver) healthy() {
 	})
 }
 
-// The proxy of the first release cannot send its names to today's agent. The status must say so. After the proxy's
-// restart, the names that it has learned must be open and in the log.
-func TestExternalProxyOfTheFirstRelease(t *testing.T) {
+// An external proxy of a release before the last one still answers, but the status must name it. After its restart,
+// the names that it has learned must be open and in the log.
+func TestExternalProxyOfAnEarlierRelease(t *testing.T) {
 	t.Parallel()
-	r, proxy := newResolver(t, testbin.Release(t, firstRelease), "external")
+	for _, release := range earlierReleases() {
+		t.Run(release, func(t *testing.T) {
+			t.Parallel()
+			externalProxyIsNamed(t, testbin.Release(t, release))
+		})
+	}
+}
+
+func externalProxyIsNamed(t *testing.T, older string) {
+	r, proxy := newResolver(t, older, "external")
 	r.start(r.node, today, "--dns-proxy=external")
 	r.resolve("meanwhile.good.test")
 	r.Eventually("a status that names the process", func(ctx context.Context) error {
@@ -118,19 +127,10 @@ func TestExternalProxyOfTheFirstRelease(t *testing.T) {
 	r.reaches(r.client, port80(site))
 }
 
-// The proxies of the later releases know all calls, so they may go on.
-func TestExternalProxyOfALaterRelease(t *testing.T) {
+// An external proxy of the last release may go on.
+func TestExternalProxyOfTheLastRelease(t *testing.T) {
 	t.Parallel()
-	for _, release := range testbin.Releases()[1:] {
-		t.Run(release, func(t *testing.T) {
-			t.Parallel()
-			externalProxyGoesOn(t, testbin.Release(t, release))
-		})
-	}
-}
-
-func externalProxyGoesOn(t *testing.T, older string) {
-	r, _ := newResolver(t, older, "external")
+	r, _ := newResolver(t, testbin.Release(t, testbin.LastRelease()), "external")
 	r.start(r.node, today, "--dns-proxy=external")
 	r.resolve("after.good.test")
 	r.logged("after.good.test")
@@ -151,7 +151,7 @@ func externalProxyGoesOn(t *testing.T, older string) {
 }
 
 // An agent replaces a proxy that the agent of a release has started. A name that was learned just before must reach
-// the log.
+// the log. The agent warns if the release is not the last one.
 func TestChildProxyOfARelease(t *testing.T) {
 	t.Parallel()
 	for _, release := range testbin.Releases() {
@@ -164,6 +164,45 @@ func TestChildProxyOfARelease(t *testing.T) {
 			r.resolve("after.good.test")
 			r.logged("after.good.test")
 			r.healthy()
+			said := r.node.Agent.Log()
+			warns := strings.Contains(said, "the DNS proxy is from a release before the last one")
+			tooOld := release != testbin.LastRelease() && release != firstRelease // that one ends with its agent
+			if warns != tooOld {
+				t.Errorf("warning: %t; the agent says:\n%s", warns, said)
+			}
 		})
 	}
+}
+
+// A proxy of an earlier release would keep the old maps. The agent stops its child first, and waits for an external one.
+func TestResizeBesideAProxyOfAnEarlierRelease(t *testing.T) {
+	t.Parallel()
+	const resize = "--bpf-map-max=ipcache=1000"
+	t.Run("child", func(t *testing.T) {
+		t.Parallel()
+		r, _ := newResolver(t, testbin.Release(t, fifthRelease), "child")
+		r.start(r.node, today, resize)
+		r.agentSays("the DNS proxy is too old to use maps of another size, so it is stopped")
+		r.resolve("after.good.test")
+		r.healthy()
+	})
+	t.Run("external", func(t *testing.T) {
+		t.Parallel()
+		r, proxy := newResolver(t, testbin.Release(t, fifthRelease), "external")
+		r.node.Agent.Stop()
+		r.node.Binary = today
+		r.Must(r.node.Start("--dns-proxy=external", resize))
+		r.agentSays(fmt.Sprintf("a map must get another size, but the DNS proxy (process %d) is too old", proxy.PID()))
+		r.resolve("meanwhile.good.test")
+	})
+}
+
+func (r *resolver) agentSays(text string) {
+	r.Helper()
+	r.Eventually(text, func(context.Context) error {
+		if said := r.node.Agent.Log(); !strings.Contains(said, text) {
+			return fmt.Errorf("the agent says:\n%s", said)
+		}
+		return nil
+	})
 }

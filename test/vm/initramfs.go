@@ -124,11 +124,13 @@ func writeInitramfs(file string, k kernel, dir string, with contents) (err error
 		c.copy("bin/varve", 0o755, filepath.Join(dir, "varve"))
 	}
 	if slices.ContainsFunc(with.jobs, func(j job) bool { return j.release && j.run != j.quick }) {
-		release, err := testbin.BuildRelease("8f5b229b")
-		if err != nil {
-			return err
+		for _, commit := range []string{"8f5b229b", testbin.LastRelease()} {
+			release, err := testbin.BuildRelease(commit)
+			if err != nil {
+				return err
+			}
+			c.copy("bin/varve-"+commit, 0o755, release)
 		}
-		c.copy("bin/varve-release", 0o755, release)
 	}
 	slices.Sort(commands)
 	for _, name := range slices.Compact(commands) {

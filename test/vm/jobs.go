@@ -20,7 +20,7 @@ type job struct {
 	left     []left   // tests that are left out
 	args     []string // arguments for the test binary, which make tests smaller
 	binary   bool     // whether the tests need the varve binary
-	release  bool     // whether some need /bin/varve-release, the last release that encrypts hosts without the tunnel
+	release  bool     // whether some need the binaries of releases, as /bin/varve-COMMIT
 	commands []string // further commands that the tests need, besides everyJob
 	files    []string // files of the repository that the tests read, besides their testdata
 	plugins  string   // a folder with libraries that the commands load while they run

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/system"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // proxyCalls are the calls that the agent makes to the DNS proxy, or forwards to it.
@@ -61,9 +62,9 @@ func unknownCalls(ctx context.Context, proxySocket string) (unknown []string, pi
 	return unknown, int(peer.Load()), nil
 }
 
-// proxyMismatch is a DNS proxy that does not know all calls of this agent.
+// proxyMismatch is a DNS proxy that does not know all calls of this agent, or is from a release before the last one.
 type proxyMismatch struct {
-	unknown []string // names of the calls
+	unknown []string // names of the calls; none: the version is too old
 	pid     int      // of the proxy; 0: it runs in another PID namespace
 	version string   // of the proxy; empty: it does not say
 	// restartAgent says that the agent is the process to restart: it runs an old binary, or it starts the proxy.
@@ -82,6 +83,9 @@ func (m *proxyMismatch) Error() string {
 	which := "the DNS proxy"
 	if m.version != "" {
 		which += " of version " + m.version
+	}
+	if len(m.unknown) == 0 {
+		return fmt.Sprintf("%s is from a release before %s, and may close addresses that are in use; %s", which, version.LastRelease, remedy)
 	}
 	return fmt.Sprintf("%s does not know these calls of the agent: %s; %s", which, strings.Join(m.unknown, ", "), remedy)
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/internal/child"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // dnsChild runs the node's DNS proxy as a child process of the agent. When the agent ends, the proxy keeps
@@ -69,8 +70,12 @@ func (d *dnsChild) runningPID(ctx context.Context) int {
 	if err != nil {
 		return 0
 	}
+	if version.IsBeforeLastRelease(s.Version) {
+		d.logger.Warn("the DNS proxy is from a release before the last one, and is replaced: its open queries and connections may be lost; "+
+			"an upgrade through the last release keeps them", "version", s.Version, "last_release", version.LastRelease)
+	}
 	isOurs := s.Cluster == d.cluster && s.Node == d.node && s.Version == d.version
-	if !isOurs || !s.FollowsMaps || s.PID <= 0 {
+	if !isOurs || s.PID <= 0 {
 		return 0
 	}
 	if unknown, _, _ := unknownCalls(wait, d.socket); len(unknown) > 0 { // builds from source can have the same version

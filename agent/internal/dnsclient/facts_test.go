@@ -52,7 +52,7 @@ func (p *fakeProxy) Repair(context.Context) (int, []link.Difference, error) { re
 func (p *fakeProxy) Verify(context.Context) (int, []link.Difference, error) { return 0, nil, nil }
 func (p *fakeProxy) HandOver(context.Context) error                         { return nil }
 func (p *fakeProxy) Learn(context.Context, link.Answer) error               { return nil }
-func (p *fakeProxy) Load(context.Context) error {
+func (p *fakeProxy) LoadRules(context.Context, *link.Rules) error {
 	r, err := link.ReadRules(p.rules)
 	p.loaded = append(p.loaded, r)
 	return err

@@ -18,7 +18,7 @@ type slowProxy struct {
 	loaded bool
 }
 
-func (p *slowProxy) Load(context.Context) error {
+func (p *slowProxy) LoadRules(context.Context, *link.Rules) error {
 	p.loaded = !time.Now().Before(p.up)
 	if !p.loaded {
 		return errors.New("connection refused")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/version"
 )
 
 const (
@@ -109,17 +110,18 @@ func (h *dnsHealth) ask(ctx context.Context) {
 	}
 }
 
-// compareCalls returns an error if the proxy does not know a call of the agent. A silent proxy is no error here.
-// known is true if it knows them all.
-func (h *dnsHealth) compareCalls(ctx context.Context, version string) (known bool, _ error) {
+// compareCalls returns an error if the proxy does not know a call of the agent, or is too old. A silent proxy is no
+// error here. known is true if the proxy fits.
+func (h *dnsHealth) compareCalls(ctx context.Context, proxyVersion string) (known bool, _ error) {
 	if h.socket == "" {
 		return false, nil
 	}
 	unknown, pid, err := unknownCalls(ctx, h.socket)
-	if err != nil || len(unknown) == 0 {
+	fits := len(unknown) == 0 && !version.IsBeforeLastRelease(proxyVersion)
+	if err != nil || fits {
 		return err == nil, nil
 	}
-	return false, &proxyMismatch{unknown: unknown, pid: pid, version: version, restartAgent: h.child || binaryReplaced()}
+	return false, &proxyMismatch{unknown: unknown, pid: pid, version: proxyVersion, restartAgent: h.child || binaryReplaced()}
 }
 
 // ended records that the proxy has ended.

@@ -46,7 +46,7 @@ func (d *dnsRules) saveLate(r *link.Rules, err error) {
 		d.logger.Error("the proxy's rules could not be saved; it is tried again with the next event", "error", err)
 		return
 	}
-	d.load(context.Background(), r) // a proxy that is older, or has just started, takes them only from the file
+	d.load(context.Background(), r) // a proxy that has just started has read the outdated file
 }
 
 // load gives rules to the proxy. If containers depend on them, it waits for a proxy that the agent has just started:
@@ -55,7 +55,7 @@ func (d *dnsRules) load(ctx context.Context, r *link.Rules) {
 	try := func() error {
 		wait, cancel := context.WithTimeout(ctx, loadTimeout)
 		defer cancel()
-		return link.Load(wait, d.proxy, r)
+		return d.proxy.LoadRules(wait, r)
 	}
 	err := try()
 	worthWaiting := func() bool { return len(r.Endpoints) > 0 && d.firstStart.underWay() }

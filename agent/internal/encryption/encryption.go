@@ -155,8 +155,8 @@ func (e *encryption) Start(ctx context.Context) error {
 	return nil
 }
 
-// replacesPolicies reports whether an older version may have encrypted the node's own packets with policies of IPsec.
-// These must stay until the first round has attached the programs that take over.
+// replacesPolicies reports whether policies of IPsec, and not yet the programs, may encrypt the node's own packets.
+// The policies must stay until the first round has attached the programs, or packets would leave in clear text.
 func (e *encryption) replacesPolicies(ctx context.Context) (bool, error) {
 	if !e.Nodes {
 		return false, nil

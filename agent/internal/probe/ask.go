@@ -31,15 +31,14 @@ var (
 // Namespace runs functions in the network namespace from which probes are sent.
 type Namespace interface{ Do(func() error) error }
 
-// askDNS probes the DNS proxy over TCP and UDP. An older proxy ignores the question. It closes the connection, which
-// shows that it runs, and then it is not asked over UDP.
+// askDNS probes the DNS proxy over TCP and UDP.
 func askDNS(ctx context.Context, from Namespace, server netip.Addr) error {
 	to := netip.AddrPortFrom(server, dnsPort)
-	answered, err := exchange(ctx, from, "tcp", to, append([]byte{0, byte(len(dnsprobe.Question))}, dnsprobe.Question...))
-	if err != nil || !answered {
+	err := exchange(ctx, from, "tcp", to, append([]byte{0, byte(len(dnsprobe.Question))}, dnsprobe.Question...))
+	if err != nil {
 		return err
 	}
-	if _, err := exchange(ctx, from, "udp", to, []byte(dnsprobe.Question)); err != nil {
+	if err := exchange(ctx, from, "udp", to, []byte(dnsprobe.Question)); err != nil {
 		return fmt.Errorf("%w over UDP", errNoWay) // the proxy has just answered
 	}
 	return nil
@@ -47,8 +46,7 @@ func askDNS(ctx context.Context, from Namespace, server netip.Addr) error {
 
 // askHTTP probes the proxy for requests. It accepts the connection and resets it, because the server has no route.
 func askHTTP(ctx context.Context, from Namespace, server netip.Addr) error {
-	_, err := exchange(ctx, from, "tcp", netip.AddrPortFrom(server, httpPort), nil)
-	return err
+	return exchange(ctx, from, "tcp", netip.AddrPortFrom(server, httpPort), nil)
 }
 
 // askLoopback sends a datagram the way by which packets of other nodes reach a proxy. It ends at a socket of the agent.
@@ -78,17 +76,17 @@ func askLoopback(ctx context.Context, from Namespace, server netip.Addr) error {
 }
 
 // exchange sends a message, and waits until an answer comes or the other side ends the connection.
-func exchange(ctx context.Context, from Namespace, network string, to netip.AddrPort, message []byte) (answered bool, err error) {
+func exchange(ctx context.Context, from Namespace, network string, to netip.AddrPort, message []byte) error {
 	var c net.Conn
-	err = from.Do(func() (err error) {
+	err := from.Do(func() (err error) {
 		c, err = new(net.Dialer).DialContext(ctx, network, to.String())
 		return err
 	})
 	if isEnded(err) {
-		return false, nil
+		return nil
 	}
 	if err != nil {
-		return false, errNoWay
+		return errNoWay
 	}
 	defer func() { _ = c.Close() }() // all is read
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
@@ -99,9 +97,9 @@ func exchange(ctx context.Context, from Namespace, network string, to netip.Addr
 		_, err = c.Read(make([]byte, 512))
 	}
 	if err != nil && !isEnded(err) {
-		return false, errNoAnswer
+		return errNoAnswer
 	}
-	return err == nil, nil
+	return nil
 }
 
 // isEnded reports whether the other side has ended a connection that was open. A firewall's reset refuses it instead.

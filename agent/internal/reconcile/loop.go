@@ -71,7 +71,7 @@ type Log interface {
 }
 
 // syncFunc makes the kernel's maps equal to the tables. The delta has the changes since the last tables; see
-// dataplane.Syncer.SyncDelta.
+// dataplane.Syncer.Sync.
 type syncFunc func(context.Context, *projections.Tables, projections.Delta) (dataplane.Stats, error)
 
 func newLoop(node string, views Log, sync syncFunc, clean func() error, observe func(metrics.Round, fsm.View), logger *slog.Logger) *Loop {

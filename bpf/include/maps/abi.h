@@ -307,7 +307,7 @@ struct shares {
 	__u32 room[4];	     /* how much there is in total; written by user space */
 	__u32 flows[2];	     /* sum over all holders */
 	__u32 overflowed[2]; /* flows that were beyond their holder's share */
-	__u32 drained[2];    /* only for the programs of 560ccace */
+	__u32 drained[2];    /* unused; it keeps the layout */
 	struct recent recent;
 	__u32 partial; /* sum over all holders */
 	struct holder holder[HOLDER_SLOTS];

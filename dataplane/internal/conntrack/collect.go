@@ -45,7 +45,7 @@ func (t *Table) collect(ctx context.Context, now uint32, keep func(record.Key, *
 			return err
 		}
 		if !r.Has(abi.CTOverflow) {
-			counts[k.Family()].Add(&abi.CTValue{Flags: r.Flags, Side: r.Side})
+			counts[k.Family()].Add(r.Holder())
 		}
 		for _, link := range r.Links(k.Protocol) {
 			c.linked[maphash.Comparable(c.seed, link)] = true

@@ -27,7 +27,7 @@ type Table struct {
 	report   func(datapath.Event)
 
 	collecting sync.Mutex // two counts at the same time would correct twice
-	released   released
+	resized    resized
 	forwarders forwarders
 }
 
@@ -47,7 +47,7 @@ func EachFlow(ctx context.Context, o *bpf.Objects, fn func(datapath.Flow) error)
 	if err != nil {
 		return err
 	}
-	return eachRecord(ctx, []*ebpf.Map{o.CT4, o.CT4Overflow, o.CT6, o.CT6Overflow}, func(k record.Key, r *record.Record) error {
+	return eachRecord(ctx, []*ebpf.Map{o.CT4, o.CT6}, func(k record.Key, r *record.Record) error {
 		if r.Has(record.Unjudged) {
 			return nil
 		}
@@ -55,13 +55,12 @@ func EachFlow(ctx context.Context, o *bpf.Objects, fn func(datapath.Flow) error)
 	})
 }
 
-// eachRecord calls fn for the rows of maps of conntrack, of either family. Maps of a release have only a record's head.
-// fn must not keep the record.
+// eachRecord calls fn for the rows of maps of conntrack, of either family. fn must not keep the record.
 func eachRecord(ctx context.Context, maps []*ebpf.Map, fn func(record.Key, *record.Record) error) error {
 	for _, m := range maps {
 		var err error
 		switch {
-		case m == nil || (bpfmap.CountedEmpty(m) && hasNoRows(m)):
+		case bpfmap.CountedEmpty(m) && hasNoRows(m):
 		case m.KeySize() == uint32(unsafe.Sizeof(abi.CT4Key{})):
 			err = eachOfFamily(ctx, m, record.Key4, fn)
 		default:
@@ -75,9 +74,6 @@ func eachRecord(ctx context.Context, maps []*ebpf.Map, fn func(record.Key, *reco
 }
 
 func eachOfFamily[K any](ctx context.Context, m *ebpf.Map, key func(*K) record.Key, fn func(record.Key, *record.Record) error) error {
-	if m.ValueSize() == uint32(unsafe.Sizeof(record.Head{})) {
-		return eachRow(ctx, m, func(k *K, h *record.Head) error { return fn(key(k), &record.Record{Head: *h}) })
-	}
 	return eachRow(ctx, m, func(k *K, r *record.Record) error { return fn(key(k), r) })
 }
 

@@ -31,7 +31,7 @@ func TestPortCounter(t *testing.T) {
 	} {
 		counter := portCounter{containers: []netip.Prefix{netip.MustParsePrefix("10.0.1.0/24")}, taken: map[portSpace]takenPorts{}}
 		for i, client := range tt.clients {
-			r := record.Record{Head: record.Head{Flags: tt.flags}, Client: addr(client), Node: addr(node), Backend: addr("198.51.100.7")}
+			r := record.Record{Flags: tt.flags, Client: addr(client), Node: addr(node), Backend: addr("198.51.100.7")}
 			if tt.spread {
 				r.BackendPortBE[1] = byte(i)
 			}

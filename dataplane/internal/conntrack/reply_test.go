@@ -26,7 +26,7 @@ func TestReplyOf(t *testing.T) {
 		"a proxy's answer":            {tcp, abi.TCPSyn, abi.CTSeenReply | abi.CTProxy, datapath.ReplyUnknown},
 		"replies take another path":   {tcp, 0, record.OneWay, datapath.ReplyUnknown},
 	} {
-		r := record.Record{Head: record.Head{Flags: c.flags}}
+		r := record.Record{Flags: c.flags}
 		r.Side[1].TCP = c.fromServer
 		if got := replyOf(&r, c.protocol); got != c.want {
 			t.Errorf("%s: %d, want %d", name, got, c.want)

@@ -65,13 +65,6 @@ func (f *Firewall) Ensure(ctx context.Context, s hostnet.Spec) (changed []string
 	return changed, errors.Join(err, unknown)
 }
 
-// Remove removes the rules of s.
-func (f *Firewall) Remove(s hostnet.Spec) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.Rules.Remove(f.rulesOf(s))
-}
-
 // Untranslated sets one caller's list of destinations that are not masqueraded.
 func (f *Firewall) Untranslated(by string, ranges []netip.Prefix) error {
 	f.mu.Lock()

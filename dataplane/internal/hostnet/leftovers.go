@@ -2,7 +2,6 @@ package hostnet
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"regexp"
@@ -133,32 +132,4 @@ func LeftSysctls(node *netspace.Namespace, rules netfilter.Config, record Record
 		return nil
 	})
 	return found, err
-}
-
-// Teardown removes the addresses, routes and routing rules that setupNode adds.
-func Teardown(node *netspace.Namespace, s Spec) error {
-	lo, err := node.Link("lo")
-	if err != nil || lo == nil {
-		return err
-	}
-	var errs []error
-	removed := func(what string, err, absent error) {
-		if err != nil && !errors.Is(err, absent) {
-			errs = append(errs, fmt.Errorf("node: %s: %w", what, err))
-		}
-	}
-	for _, g := range Gateways(s) {
-		removed("gateway "+g.String(), node.Handle.AddrDel(lo, &netlink.Addr{IPNet: netspace.HostNet(g)}), unix.EADDRNOTAVAIL)
-	}
-	removed("UDP sockets", RouteDetours(context.Background(), node, s, nil), unix.ENOENT)
-	if s.DNSProxy {
-		for _, family := range proxyFamilies(s) {
-			removed("rule for the DNS proxy", node.Rules(family).Remove(context.Background(), ProxyRules(family)...), unix.ENOENT)
-			removed("route to the DNS proxy", node.Handle.RouteDel(ProxyRoute(lo, family)), unix.ESRCH)
-		}
-	}
-	for _, r := range s.Ranges {
-		removed("range "+r.String(), node.Handle.RouteDel(unreachable(r)), unix.ESRCH)
-	}
-	return errors.Join(errs...)
 }

@@ -26,7 +26,7 @@ type Node struct {
 	Guard *bpf.Guard // nil until the programs have taken over
 	Owner Owner
 	Log   *slog.Logger
-	// CopyConnections gives the programs the connections that only older ones know.
+	// CopyConnections gives the programs the connections that are only in maps of another size.
 	CopyConnections func(context.Context) error
 
 	PinDir string

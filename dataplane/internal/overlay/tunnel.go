@@ -63,8 +63,6 @@ type Spec struct {
 	Direct []DirectNode
 	// Encrypted: packets in the tunnel need room for ESP.
 	Encrypted bool
-	// Deprecated: ReplaceOthers has no effect. varve removes no device of another network.
-	ReplaceOthers bool
 	// Endpoints are ranges, besides the node's own, within which source addresses are not
 	// translated.
 	Endpoints []netip.Prefix

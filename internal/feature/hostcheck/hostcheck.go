@@ -116,7 +116,8 @@ type check struct {
 
 // Run runs all checks. A check that cannot look gives a warning.
 func Run(ctx context.Context, c Config) Report {
-	return runChecks(append(c.machineChecks(ctx), check{CheckOtherNetworks, func() ([]Finding, error) { return c.checkOtherNetworks(ctx) }}))
+	otherNetworks := check{CheckOtherNetworks, func() ([]Finding, error) { return c.checkOtherNetworks(ctx) }}
+	return runChecks(append(c.machineChecks(ctx), otherNetworks, check{"upgrade", c.checkUpgrade}))
 }
 
 // machineChecks returns the checks of a [Watcher].

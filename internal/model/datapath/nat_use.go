@@ -45,11 +45,7 @@ type NATUse struct {
 type PortUse struct {
 	Protocol    uint8
 	Destination netip.AddrPort // for ICMP, the port is 0
-	// Container is never valid.
-	//
-	// Deprecated: A container has no quota of ports.
-	Container  netip.Addr
-	Used, Room int
+	Used, Room  int
 }
 
 // Pressure returns the part of the ports that is taken, from 0 to 1.
@@ -66,13 +62,3 @@ const lruSlack = 128
 func LRURoom(entries uint32, cpus int) uint32 {
 	return entries - min(max(uint32(cpus)*lruSlack, entries/8), entries/2)
 }
-
-// OldProxy says whether a DNS proxy of release 560ccace, or of an older one, needs the maps that it knows.
-type OldProxy int
-
-// Values of OldProxy.
-const (
-	NoOldProxy       OldProxy = iota
-	OldProxyMayRun            // it needs the maps that exist
-	OldProxyMayStart          // it needs them even if they have to be created
-)

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"github.com/cilium/ebpf"
@@ -17,6 +18,9 @@ import (
 // the name of the map.
 var renamed = map[string]string{"ct4": "ct4_2", "ct6": "ct6_2", "nat": "nat_2"}
 
+// pinNumber matches the number that a map's pin gets with each new layout.
+var pinNumber = regexp.MustCompile(`_\d+$`)
+
 // OldMark is between a map's name and a number in the pin of a map that one of another size has replaced.
 const OldMark = "-old-"
 
@@ -26,6 +30,30 @@ func OfMap(name string) string {
 		return pin
 	}
 	return name
+}
+
+// Superseded returns the sorted pins in which the running programs keep their connections, if this version keeps them
+// under other names. Then this version must restart the datapath (ADR 124). It changes nothing.
+func Superseded(pinDir string) ([]string, error) {
+	entries, err := os.ReadDir(MapPath(pinDir, ""))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("pins: %w", err)
+	}
+	var others []string
+	for _, e := range entries {
+		current, ok := renamed[pinNumber.ReplaceAllString(e.Name(), "")]
+		if ok && e.Name() != current {
+			others = append(others, e.Name())
+		}
+	}
+	if len(others) == 0 {
+		return nil, nil
+	}
+	used, err := MapsInUse(pinDir, others...)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(others, func(name string) bool { return !used[name] }), nil
 }
 
 // MapsInUse reports which of some pins have a map that a program at an interface uses.
@@ -92,11 +120,4 @@ func mapsOf(path string) ([]ebpf.MapID, error) {
 	}
 	ids, _ := info.MapIDs() // known since Linux 4.15
 	return ids, nil
-}
-
-// Forget closes a map, so that Restore does not pin it again.
-func (h *Holder) Forget(pin string) {
-	name := filepath.Join(folders[0], pin)
-	h.held[name].close()
-	delete(h.held, name)
 }

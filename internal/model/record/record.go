@@ -1,5 +1,5 @@
 // Package record describes what the programs know about a connection: struct ct_value in bpf/include/maps/abi_conntrack.h, which
-// explains the fields. Package abi has the part that releases have promised.
+// explains the fields.
 package record
 
 import (
@@ -32,19 +32,14 @@ const (
 	Requested = abi.CTService | Served | Direct | Moved
 )
 
-// Head is the beginning of a record. It is the whole entry in the maps of release 560ccace.
-type Head struct {
+// Record is a value of the maps ct4 and ct6.
+type Record struct {
 	Row            uint64
 	Generation     uint32
 	Flags          uint32
 	ExpiresSeconds uint32
 	SrcIdentity    uint32
 	Side           [2]abi.CTSide
-}
-
-// Record is a value of the maps ct4 and ct6.
-type Record struct {
-	Head
 
 	Pending [2]uint64
 	Last    [2]uint32
@@ -57,37 +52,37 @@ type Record struct {
 	Client, Backend, Service, Node abi.Addr
 }
 
-// Has reports whether h has one of some flags.
-func (h *Head) Has(flags uint32) bool { return h.Flags&flags != 0 }
+// Has reports whether r has one of some flags.
+func (r *Record) Has(flags uint32) bool { return r.Flags&flags != 0 }
 
 // Opener returns the index of the side that has opened the flow.
-func (h *Head) Opener() uint32 { return h.Flags & abi.CTOrigin }
+func (r *Record) Opener() uint32 { return r.Flags & abi.CTOrigin }
 
 // HasContainer reports whether the packets of the flow pass the hook of a container.
-func (h *Head) HasContainer() bool {
-	return !h.Has(Unjudged) && h.Side[0].Ifindex|h.Side[1].Ifindex != 0
+func (r *Record) HasContainer() bool {
+	return !r.Has(Unjudged) && r.Side[0].Ifindex|r.Side[1].Ifindex != 0
 }
 
 // Holder returns the holder to whose share the flow counts.
-func (h *Head) Holder() abi.HolderID {
-	return (&abi.CTValue{Flags: h.Flags, Side: h.Side}).Holder()
+func (r *Record) Holder() abi.HolderID {
+	return (&abi.CTValue{Flags: r.Flags, Side: r.Side}).Holder()
 }
 
 // Ended reports whether a connection was closed or reset.
-func (h *Head) Ended() bool {
-	a, b := h.Side[0].TCP, h.Side[1].TCP
-	if h.Has(OneWay) {
+func (r *Record) Ended() bool {
+	a, b := r.Side[0].TCP, r.Side[1].TCP
+	if r.Has(OneWay) {
 		return (a|b)&(abi.TCPFin|abi.TCPRst) != 0
 	}
 	return (a|b)&abi.TCPRst != 0 || a&b&abi.TCPFin != 0
 }
 
 // Established reports whether a flow is past its handshake, or goes on after a reply, and has not ended.
-func (h *Head) Established(protocol uint8) bool {
+func (r *Record) Established(protocol uint8) bool {
 	if !HasConnections(protocol) {
-		return h.Has(Assured)
+		return r.Has(Assured)
 	}
-	return h.Has(abi.CTSeenReply|OneWay) && h.Side[h.Opener()].TCP&abi.TCPData != 0 && !h.Ended()
+	return r.Has(abi.CTSeenReply|OneWay) && r.Side[r.Opener()].TCP&abi.TCPData != 0 && !r.Ended()
 }
 
 // HasConnections reports whether a protocol has a handshake.

@@ -14,9 +14,7 @@ func TestMergeOfAConnectionThatOpensWhileProgramsAreReplaced(t *testing.T) {
 	const syn, data, fin = abi.TCPSyn, abi.TCPSyn | abi.TCPData, abi.TCPSyn | abi.TCPData | abi.TCPFin
 	const reply, reversed = abi.CTSeenReply, abi.CTOrigin
 	of := func(flags uint32, client, server uint8, expires uint32) record.Record {
-		return record.Record{
-			Head: record.Head{Flags: flags, ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: client}, {Ifindex: 7, TCP: server}}},
-		}
+		return record.Record{Flags: flags, ExpiresSeconds: expires, Side: [2]abi.CTSide{{TCP: client}, {Ifindex: 7, TCP: server}}}
 	}
 	unjudged := of(record.Unjudged|record.Served, syn, 0, 60)
 	unjudged.Side[1].Ifindex = 0
@@ -28,7 +26,7 @@ func TestMergeOfAConnectionThatOpensWhileProgramsAreReplaced(t *testing.T) {
 		"the container uses the ports anew": {of(reply, fin, fin, 10), of(reversed, 0, syn, 60), of(reversed, 0, syn, 60)},
 	} {
 		if got := merge(c.old, c.has, unix.IPPROTO_TCP, false); got != c.want {
-			t.Errorf("%s: %+v, want %+v", name, got.Head, c.want.Head)
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}
 }

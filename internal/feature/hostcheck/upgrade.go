@@ -1,0 +1,22 @@
+package hostcheck
+
+import (
+	"strings"
+
+	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/internal/version"
+)
+
+// checkUpgrade warns if an agent of this binary would restart the datapath (ADR 124).
+func (c Config) checkUpgrade() ([]Finding, error) {
+	found, err := pins.Superseded(c.BPFRoot)
+	if err != nil || len(found) == 0 {
+		return nil, err
+	}
+	return []Finding{{
+		Severity: Warning,
+		Problem:  "the running BPF programs are from a release that is more than one step away (maps " + strings.Join(found, ", ") + ")",
+		Breaks:   "an agent of this version restarts the datapath, and open connections may be reset",
+		Remedy:   "to keep them, upgrade to " + version.LastRelease + " first",
+	}}, nil
+}
