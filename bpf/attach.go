@@ -40,9 +40,6 @@ var (
 // into the node.
 var allHooks = []hook{hookFrom, hookFromOverlay, hookTo, hookToOverlay, hookIn, hookOut}
 
-// ofContainer reports whether a hook belongs to a container's interface, and not to the tunnel or an uplink.
-func (h hook) ofContainer() bool { return h == hookFrom || h == hookTo }
-
 // attachment is the object that keeps a program on a hook. It is pinned.
 type attachment interface {
 	// live reports whether the holder is on that hook of that interface.

@@ -42,9 +42,6 @@ var (
 // FullError says which map is too small, and by how much.
 type FullError = datapath.FullError
 
-// SizeFlag returns the agent's setting for the size of a map.
-func SizeFlag(name string) string { return datapath.SizeFlag(name) }
-
 // NetnsID identifies the current namespace at path, as "device:inode". All paths of a
 // namespace give the same id. The error is ErrNoNamespace if there is none.
 func NetnsID(path string) (string, error) { return datapath.NetnsID(path) }
