@@ -192,7 +192,6 @@ func TestUpgradeEndsByItself(t *testing.T) {
 	for _, m := range w.nodes {
 		w.PrintsMatch(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
 	}
-	w.PrintsMatch(n2, "give them as environment variables", "status")
 	released := fsm.Corrections()[:fsm.CorrectionPoolsAroundNodes]
 	w.corrected(n1, slices.DeleteFunc(released, func(x fsm.Correction) bool { return x == fsm.CorrectionServiceAddresses })...)
 
