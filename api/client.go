@@ -15,6 +15,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/socket"
 )
 
@@ -68,6 +69,7 @@ type options struct {
 	transport http.RoundTripper
 	remote    *trust.Credentials // nil: over a unix socket
 	oneNode   bool
+	guarded   bool
 	report    func(server string, skipped []error)
 	times     serverTimes
 }
@@ -95,6 +97,11 @@ func WithOneNode() Option { return func(o *options) { o.oneNode = true } }
 func WithServerReport(report func(server string, skipped []error)) Option {
 	return func(o *options) { o.report = report }
 }
+
+// WithReleaseCheck makes the client refuse an agent that is older than the last release, because such an agent ignores
+// new fields of a request. The call then changes nothing, and errors.As finds an [*OldAgentError] in its error. A client with
+// several servers uses the next one. The check costs a round trip before a change or a stream, and none before another read.
+func WithReleaseCheck() Option { return func(o *options) { o.guarded = true } }
 
 // WithDialer makes the client connect with dial, and ignore its address.
 func WithDialer(dial func(context.Context) (net.Conn, error)) Option {
@@ -140,7 +147,9 @@ func New(address string, opts ...Option) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	h, url, c := &http.Client{Transport: at.transport}, at.url, append(at.options, o.connect...)
+	at.transport.guard = &apilevel.Guard{Send: at.transport.send, Reads: isRead}
+	at.transport.guardsAll = o.guarded
+	h, url, c := httpClient{at.transport}, at.url, append(at.options, o.connect...)
 	log := varvev1connect.NewLogServiceClient(h, url, connect.WithClientOptions(c...), connect.WithInterceptors(withVocabulary{}))
 	shared := &sharedLog{LogServiceClient: log, session: newSession(log), unary: o.unary}
 	shared.session.disabled = o.noSession

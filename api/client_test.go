@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/apilevel"
 )
 
 // The fakes answer a few calls, as an agent would.
@@ -81,7 +82,7 @@ func serveFake(log varvev1connect.LogServiceHandler) (socket string, stop func()
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	srv := &http.Server{Handler: mux, Protocols: protocols}
+	srv := &http.Server{Handler: apilevel.Announce(mux), Protocols: protocols}
 	done := make(chan error, 1)
 	go func() { done <- srv.Serve(l) }()
 	return socket, func() {

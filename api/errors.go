@@ -7,12 +7,19 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/socket"
 )
 
 // Stopping is the error message of calls that end because the agent stops, or restarts because its node gets
 // another role in the cluster.
 const Stopping = socket.Stopping
+
+// OldAgentError says that an agent is older than the last release. See [WithReleaseCheck].
+type OldAgentError = apilevel.OldAgentError
+
+// isOldAgent reports whether err has an OldAgentError.
+func isOldAgent(err error) bool { return errors.As(err, new(*OldAgentError)) }
 
 // isStopping returns whether err has the message Stopping.
 func isStopping(err error) bool {

@@ -93,6 +93,9 @@ func kindOf(procedure string, request any) callKind {
 	return kind
 }
 
+// isRead reports whether a call changes nothing, whatever its request is.
+func isRead(procedure string) bool { return !kindOf(procedure, nil).writes() }
+
 // describedKind returns the kind that follows from a call's description in its protobuf file.
 func describedKind(procedure string) callKind {
 	name := strings.ReplaceAll(strings.TrimPrefix(procedure, "/"), "/", ".")

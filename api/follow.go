@@ -65,12 +65,13 @@ const (
 // compares the position at each connection. For events that are newer than this package, it trusts Record.Leaf.
 //
 // It calls all functions from the caller's goroutine. It never returns nil. The error is that of ctx or of a function,
-// [ErrGap], [ErrNewEpoch], [ErrOtherLog], or a server's refusal of the credentials or the filter. It is
-// [errors.ErrUnsupported] if the filter asks for related events, and all servers are too old for that.
+// [ErrGap], [ErrNewEpoch], [ErrOtherLog], or a server's refusal of the credentials or the filter. Follow uses no
+// agent that is older than the last release. If all are, the error has an [*OldAgentError].
 func Follow(ctx context.Context, servers []*Client, o FollowOptions, fn func(*varvev1.Record) error) error {
 	if len(servers) == 0 {
 		return errors.New("follow: no servers; give at least one")
 	}
+	ctx = context.WithValue(ctx, guardKey{}, true)
 	f := &follower{FollowOptions: o, at: o.From, fn: fn}
 	for _, c := range servers {
 		if c.servers == nil {
@@ -184,16 +185,6 @@ func (f *follower) choose(ctx context.Context) (best followedNode, _ error) {
 	if len(nodes) == 0 {
 		return best, silent
 	}
-	if f.Filter.GetRelated() { // a node without marks would ignore that field
-		old := fmt.Errorf("filter.related: %w at node %s; upgrade it, or give a newer node", errors.ErrUnsupported, nodes[0].name)
-		nodes = slices.DeleteFunc(nodes, func(n followedNode) bool { return !n.marks })
-		if len(nodes) == 0 {
-			if silent == nil {
-				return best, finalError{old}
-			}
-			return best, errors.Join(old, silent)
-		}
-	}
 	slices.SortStableFunc(nodes, func(a, b followedNode) int { return cmp.Or(cmp.Compare(b.epoch, a.epoch), cmp.Compare(b.head, a.head)) })
 	newest := nodes[0]
 	if newest.epoch < f.at.Epoch {
@@ -211,27 +202,16 @@ func (f *follower) choose(ctx context.Context) (best followedNode, _ error) {
 	case i < 0:
 		return best, f.gap
 	}
-	best = nodes[i]
-	isBehind := best.epoch == f.at.Epoch && best.head < f.at.Revision
-	// A node without marks takes a position after its head for another log.
-	if !best.marks && silent != nil && isBehind {
-		return best, fmt.Errorf("node %s has only revision %d of %d, and others do not answer", best.name, best.head, f.at.Revision)
-	}
-	return best, nil
+	return nodes[i], nil
 }
 
 // read handles the messages of one subscription. It calls cancel if the marks stop.
 func (f *follower) read(ctx context.Context, from followedNode, cancel context.CancelCauseFunc) error {
 	silence := time.AfterFunc(followSilence, func() {
-		if from.marks {
-			cancel(fmt.Errorf("node %s has been silent for %v", from.name, followSilence))
-		}
+		cancel(fmt.Errorf("node %s has been silent for %v", from.name, followSilence))
 	})
 	defer silence.Stop()
-	req := connect.NewRequest(&varvev1.SubscribeRequest{After: f.at.Revision, AfterChain: f.at.Chain, Filter: f.Filter, Marks: from.marks})
-	if !from.marks && from.head < f.at.Revision { // it would take the position for another log, also if it is only behind
-		req.Header().Set(LinearizableHeader, "true")
-	}
+	req := connect.NewRequest(&varvev1.SubscribeRequest{After: f.at.Revision, AfterChain: f.at.Chain, Filter: f.Filter, Marks: true})
 	stream, err := from.client.Log.Subscribe(ctx, req)
 	if err != nil {
 		return err

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +12,6 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -27,32 +27,26 @@ type followedNode struct {
 	client      *Client
 	name        string
 	epoch, head uint64
-	marks       bool // false for the nodes of older releases
 }
 
-// askNode reads a server's first mark, which comes at once. If the server knows no marks, it asks for the status.
+// askNode reads a server's first mark, which comes at once.
 func askNode(ctx context.Context, c *Client) (followedNode, error) {
-	marked, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := c.Log.Subscribe(marked, connect.NewRequest(&varvev1.SubscribeRequest{Tail: new(uint64), Marks: true}))
+	stream, err := c.Log.Subscribe(ctx, connect.NewRequest(&varvev1.SubscribeRequest{Tail: new(uint64), Marks: true}))
 	if err != nil {
 		return followedNode{}, err
 	}
-	defer func() { _ = stream.Close() }()
-	if h := stream.ResponseHeader(); h.Get(socket.EpochHeader) != "" && stream.Receive() && stream.Msg().Mark != nil {
-		mark := stream.Msg().Mark
-		return followedNode{client: c, name: h.Get(NodeHeader), epoch: mark.Epoch, head: mark.Head, marks: true}, nil
+	defer func() { cancel(); _ = stream.Close() }()
+	if !stream.Receive() || stream.Msg().Mark == nil {
+		return followedNode{}, cmp.Or(stream.Err(), fmt.Errorf("%s has sent no mark", c.address))
 	}
-	cancel()
-	status, err := c.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
-	if err != nil {
-		return followedNode{}, err
-	}
-	return followedNode{client: c, name: status.Msg.Node, epoch: status.Msg.Epoch, head: status.Msg.Revision}, nil
+	mark := stream.Msg().Mark
+	return followedNode{client: c, name: stream.ResponseHeader().Get(NodeHeader), epoch: mark.Epoch, head: mark.Head}, nil
 }
 
 // askNodes asks all servers at once, and returns the answers in their order. After the first answer it waits at most
-// for late. silent has the errors of the other servers.
+// for late. silent has the errors of the other servers. It ends Follow if all servers are too old.
 func askNodes(ctx context.Context, servers []*Client, late time.Duration) (nodes []followedNode, silent error) {
 	ctx, cancel := context.WithTimeout(ctx, followSilence)
 	defer cancel()
@@ -74,6 +68,9 @@ func askNodes(ctx context.Context, servers []*Client, late time.Duration) (nodes
 	asking.Wait()
 	cancel()
 	waiting.Wait()
+	if !slices.ContainsFunc(errs, func(err error) bool { return !isOldAgent(err) }) {
+		return nil, finalError{errors.Join(errs...)}
+	}
 	return slices.DeleteFunc(nodes, func(n followedNode) bool { return n.client == nil }), errors.Join(errs...)
 }
 
@@ -82,7 +79,7 @@ func askNodes(ctx context.Context, servers []*Client, late time.Duration) (nodes
 func (n followedNode) staysInItsEpoch(ctx context.Context, at Position) bool {
 	ctx, cancel := context.WithTimeout(ctx, followSilence)
 	defer cancel()
-	if n.head >= at.Revision && len(at.Chain) > 0 && n.marks {
+	if n.head >= at.Revision && len(at.Chain) > 0 {
 		stream, err := n.client.Log.Subscribe(ctx,
 			connect.NewRequest(&varvev1.SubscribeRequest{After: at.Revision, AfterChain: at.Chain, Marks: true}))
 		if err == nil {
@@ -104,17 +101,14 @@ func (n followedNode) staysInItsEpoch(ctx context.Context, at Position) bool {
 }
 
 // awaitBetter returns why Follow should leave the node: another has a newer epoch, or records that this one has not
-// got after followCompare. A node that sends no marks must also keep answering.
+// got after followCompare.
 func (n followedNode) awaitBetter(ctx context.Context, servers []*Client) error {
-	if n.marks && len(servers) == 1 {
+	if len(servers) == 1 {
 		<-ctx.Done()
 	}
 	for due := uint64(0); timing.Sleep(ctx, followCompare); {
 		nodes, _ := askNodes(ctx, servers, followSilence) // a node that fails is not in the list
 		i := slices.IndexFunc(nodes, func(x followedNode) bool { return x.client == n.client })
-		if i < 0 && !n.marks {
-			return fmt.Errorf("node %s does not answer", n.name)
-		}
 		if (i >= 0 && nodes[i].head < due) || slices.ContainsFunc(nodes, func(x followedNode) bool { return x.epoch > n.epoch }) {
 			return errors.New("another node has newer records")
 		}

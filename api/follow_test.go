@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
@@ -52,7 +53,7 @@ type logNode struct {
 	records []*varvev1.Record
 	epoch   uint64
 	deleted uint64        // so many records are gone
-	old     bool          // it knows no marks
+	old     bool          // it is older than the last release
 	cutOff  bool          // it has no leader
 	starts  time.Duration // it is down until then
 	// After it has sent the revision failsAt, it refuses all calls with failure. Without one, it is silent.
@@ -75,7 +76,7 @@ func (n *logNode) Subscribe(
 	if n.failed.Load() {
 		return n.fail(ctx)
 	}
-	after, head, marks := req.Msg.After, uint64(len(n.records)), req.Msg.Marks && !n.old
+	after, head, marks := req.Msg.After, uint64(len(n.records)), req.Msg.Marks
 	if marks {
 		stream.ResponseHeader().Set(socket.EpochHeader, fmt.Sprint(n.epoch))
 	}
@@ -135,7 +136,10 @@ func (n *logNode) serve(t *testing.T) *api.Client {
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewLogServiceHandler(n))
 	mux.Handle(varvev1connect.AgentServiceStatusProcedure, connect.NewUnaryHandler(varvev1connect.AgentServiceStatusProcedure, n.status))
-	srv := &http.Server{Handler: mux, Protocols: new(http.Protocols)}
+	srv := &http.Server{Handler: apilevel.Announce(mux), Protocols: new(http.Protocols)}
+	if n.old {
+		srv.Handler = mux
+	}
 	srv.Protocols.SetHTTP1(true)
 	srv.Protocols.SetUnencryptedHTTP2(true)
 	listener, began := make(pipes, 100), time.Now()
@@ -174,38 +178,25 @@ func TestFollow(t *testing.T) {
 	newer[0].Event.ProtoReflect().SetUnknown([]byte{0xf8, 0x07, 1}) // field 127
 	const never = time.Hour
 	for name, tt := range map[string]struct {
-		nodes   []*logNode
-		from    api.Position
-		stream  string
-		related bool
-		got     string
-		saved   uint64
-		err     error // nil: it still runs after two minutes
+		nodes  []*logNode
+		from   api.Position
+		stream string
+		got    string
+		saved  uint64
+		err    error // nil: it still runs after two minutes
 	}{
 		"from the beginning":      {nodes: []*logNode{{records: whole}}, got: "abcde", saved: 5},
 		"from a position":         {nodes: []*logNode{{records: whole}}, from: after3, got: "de", saved: 5},
 		"marks move the position": {nodes: []*logNode{{records: whole}}, stream: "namespace/b", got: "b", saved: 5},
-		"a node without marks":    {nodes: []*logNode{{records: whole, old: true}}, stream: "namespace/b", got: "b", saved: 2},
-		"related, one node is old": {
-			nodes: []*logNode{{records: whole, old: true}, {records: whole}}, stream: "namespace/b", related: true, got: "b", saved: 5,
-		},
-		"related, all are old": {
-			nodes: []*logNode{{records: whole, old: true}}, stream: "namespace/b", related: true, err: errors.ErrUnsupported,
+		"one node is old":         {nodes: []*logNode{{records: other, old: true}, {records: whole}}, got: "abcde", saved: 5},
+		"the others start later": {
+			nodes: []*logNode{{records: other, old: true}, {records: whole, starts: time.Minute}}, got: "abcde", saved: 5,
 		},
 		"a node that starts later": {nodes: []*logNode{{records: whole, starts: time.Minute}}, got: "abcde", saved: 5},
 		"a node fails": {
 			nodes: []*logNode{{records: whole, failsAt: 2, failure: connect.CodeUnavailable}, {records: whole}}, got: "abcde", saved: 5,
 		},
 		"a node goes silent": {nodes: []*logNode{{records: whole, failsAt: 2}, {records: whole}}, got: "abcde", saved: 5},
-		"an old node goes silent": {
-			nodes: []*logNode{{records: whole, failsAt: 2, old: true}, {records: whole, old: true}}, got: "abcde", saved: 5,
-		},
-		"an old node is cut off": {
-			nodes: []*logNode{{records: whole[:2], old: true}, {records: whole, starts: 5 * time.Second}}, got: "abcde", saved: 5,
-		},
-		"an old node is behind": {
-			nodes: []*logNode{{records: whole[:2], old: true}, {records: whole, starts: time.Minute}}, from: after3, got: "de", saved: 5,
-		},
 		"one node has the records": {
 			nodes: []*logNode{{records: whole, deleted: 4}, {records: whole, starts: 30 * time.Second}}, from: after3, got: "de", saved: 5,
 		},
@@ -217,8 +208,6 @@ func TestFollow(t *testing.T) {
 		"a new epoch has all":     {nodes: []*logNode{{records: whole, epoch: 1}}, from: after3, got: "de", saved: 5},
 		"an older epoch":          {nodes: []*logNode{{records: whole}}, from: api.Position{Epoch: 1}, err: api.ErrOtherLog},
 		"the only node is behind": {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3},
-		"it is old and behind":    {nodes: []*logNode{{records: whole[:2], cutOff: true, old: true}}, from: after3},
-		"it is old and restored":  {nodes: []*logNode{{records: whole[:2], old: true}}, from: after3, err: api.ErrOtherLog},
 		"it is behind an epoch":   {nodes: []*logNode{{records: whole[:2], cutOff: true}}, from: after3InEpoch},
 		"it may be behind one":    {nodes: []*logNode{{records: whole, cutOff: true}}, from: after3InEpoch},
 		"it has the lost events":  {nodes: []*logNode{{records: other, cutOff: true}}, from: after3InEpoch, err: api.ErrOtherLog},
@@ -245,7 +234,7 @@ func TestFollow(t *testing.T) {
 				got, saved := "", uint64(0)
 				o := api.FollowOptions{From: tt.from, Save: func(at api.Position) error { saved = at.Revision; return nil }}
 				if tt.stream != "" {
-					o.Filter = &varvev1.Filter{StreamPrefixes: []string{tt.stream}, Related: tt.related}
+					o.Filter = &varvev1.Filter{StreamPrefixes: []string{tt.stream}}
 				}
 				err := api.Follow(ctx, servers, o, func(r *varvev1.Record) error {
 					got += r.Event.GetNamespaceSet().GetName()
@@ -260,6 +249,18 @@ func TestFollow(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFollowEndsIfAllNodesAreOld(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &logNode{records: chained("abc"), old: true}
+		err := api.Follow(t.Context(), []*api.Client{n.serve(t)}, api.FollowOptions{}, func(r *varvev1.Record) error {
+			return fmt.Errorf("got revision %d", r.Revision)
+		})
+		if !errors.As(err, new(*api.OldAgentError)) {
+			t.Error(err)
+		}
+	})
 }
 
 func TestFollowEndsIfTheCertificateIsRevoked(t *testing.T) {

@@ -2,6 +2,7 @@ package api
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httputil"
 	"net/url"
@@ -28,9 +29,13 @@ func (c *Client) Proxy() http.Handler {
 			r.Out.Header = http.Header{"Content-Type": r.In.Header["Content-Type"]}
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) {
+			message := "the agent does not answer: " + err.Error()
+			if old, ok := errors.AsType[*OldAgentError](err); ok {
+				message = old.Error()
+			}
 			w.Header().Set("Content-Type", "application/json")
 			w.WriteHeader(http.StatusServiceUnavailable)
-			_ = json.NewEncoder(w).Encode(map[string]string{"code": connect.CodeUnavailable.String(), "message": "the agent does not answer: " + err.Error()})
+			_ = json.NewEncoder(w).Encode(map[string]string{"code": connect.CodeUnavailable.String(), "message": message})
 		},
 	}
 }

@@ -33,7 +33,7 @@ func (o *options) remoteRoute(address string) (*route, error) {
 	}
 	r.transport = pingedTransports(o.remote, o.times)
 	r.servers = &servers{
-		probes:  varvev1connect.NewAuditServiceClient(&http.Client{Transport: r.transport}, r.url),
+		probes:  varvev1connect.NewAuditServiceClient(httpClient{r.transport}, r.url),
 		times:   o.times,
 		oneNode: o.oneNode,
 		report:  o.report,

@@ -189,7 +189,7 @@ func (s *servers) probeUntil(ctx context.Context, server string, until time.Time
 
 // probe returns nil if a server has caught up with the leader, or refuses the caller. The call itself then gets that refusal.
 func (s *servers) probe(ctx context.Context, server string) error {
-	req := connect.NewRequest(&varvev1.CorrectionsRequest{}) // a small answer, which each release gives to each reader
+	req := connect.NewRequest(&varvev1.CorrectionsRequest{}) // a small answer, which each reader gets
 	req.Header().Set(LinearizableHeader, socket.Probe)
 	_, err := s.probes.Corrections(atServer(ctx, server), req)
 	if isOutage(err) {
@@ -204,6 +204,8 @@ func isOutage(err error) bool {
 	switch {
 	case err == nil:
 		return false
+	case isOldAgent(err):
+		return true
 	case connect.IsWireError(err):
 		return code == connect.CodeUnavailable
 	}

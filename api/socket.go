@@ -11,7 +11,10 @@ import (
 	"sync"
 	"time"
 
+	"connectrpc.com/connect"
+
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/socket"
 )
 
@@ -48,6 +51,8 @@ type transports struct {
 	credentials *trust.Credentials // nil for a unix socket
 	newPool     func() pool
 	given       http.RoundTripper // if set, it replaces the pools
+	guard       *apilevel.Guard
+	guardsAll   bool // else only the calls with a guardKey pass the guard
 
 	mu    sync.Mutex
 	pools []pool            // new calls use the last one; streams may still run in the others
@@ -95,14 +100,25 @@ func (t *transports) current() pool {
 	return t.pools[len(t.pools)-1]
 }
 
+// guardKey is the context key that gives single calls the check of WithReleaseCheck.
+type guardKey struct{}
+
 // RoundTrip implements http.RoundTripper.
 func (t *transports) RoundTrip(r *http.Request) (*http.Response, error) {
-	if t.given != nil {
-		return t.given.RoundTrip(r)
-	}
 	if host, ok := r.Context().Value(hostKey{}).(string); ok {
 		r = r.Clone(r.Context())
 		r.URL.Host, r.Host = host, host
+	}
+	if t.guardsAll || r.Context().Value(guardKey{}) != nil {
+		return t.guard.Do(r)
+	}
+	return t.send(r)
+}
+
+// send sends a request to the host in its URL.
+func (t *transports) send(r *http.Request) (*http.Response, error) {
+	if t.given != nil {
+		return t.given.RoundTrip(r)
 	}
 	switch r.Header.Get("Content-Type") {
 	case "application/proto", "application/json":
@@ -110,6 +126,18 @@ func (t *transports) RoundTrip(r *http.Request) (*http.Response, error) {
 	default:
 		return t.current().streams.RoundTrip(r)
 	}
+}
+
+// httpClient is an http.Client that adds no URL to the errors of the guard.
+type httpClient struct{ transport *transports }
+
+// Do implements connect.HTTPClient.
+func (c httpClient) Do(r *http.Request) (*http.Response, error) {
+	resp, err := (&http.Client{Transport: c.transport}).Do(r)
+	if refusal, ok := errors.AsType[*connect.Error](err); ok {
+		return nil, refusal
+	}
+	return resp, err
 }
 
 func (t *transports) closeIdle() {

@@ -62,9 +62,6 @@ func TestAllQuestionsHaveTheSameDoubt(t *testing.T) {
 	all["replay"], all["suggest"] = finding.Text(replay.Msg.Doubts...), finding.Text(suggest.Msg.Doubts...)
 	all["unused"], all["diff"] = finding.Text(unused.Msg.Doubts...), finding.Text(plan.Msg.Doubts...)
 	wantDoubt(t, all, "The node "+testNode+" may lack changes of the cluster: no leader. Ask another node.")
-	if len(replay.Msg.UndecidedGroups) == 0 {
-		t.Error("a client of release 2a528011 sees no doubt in the replay")
-	}
 }
 
 func TestAnUnservedObjectTouchesOnlyItsConnections(t *testing.T) {

@@ -116,7 +116,6 @@ func TestRevertKeepsLaterChanges(t *testing.T) {
 	}
 	applied("web", 80)
 	guilty, later := applied("typo", 80), applied("typo", 81)
-	// An older agent ignores the field, and so gives this answer.
 	restoredIs(t, revert(false, guilty), "...keep the later changes with --keep-later")
 	restoredIs(t, revert(true, guilty), "set service/default/s")
 	restoredIs(t, revert(true, guilty), "")

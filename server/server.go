@@ -13,6 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
@@ -109,6 +110,7 @@ func (s *Server) HandlerFor(lookup func() (Actor, error)) http.Handler {
 // the log at each request.
 func (s *Server) handlerFor(p *access.Peer) http.Handler {
 	h := serving.LogPanics(s.wired().shared.access.Authenticate(s.wired().handler), s.Logger)
+	h = apilevel.Announce(h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(access.WithPeer(r.Context(), p)))
 	})

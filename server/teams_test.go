@@ -21,6 +21,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/fanin"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/tenant"
@@ -373,5 +374,16 @@ func TestALimitedCertificate(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "scope:") {
 			t.Errorf("%v with %v: %v", role, scope, err)
 		}
+	}
+}
+
+// A team sees the level of the API, and passes the probe by which clients know an agent of cbdaf750.
+func TestATeamPassesTheCheckOfTheRelease(t *testing.T) {
+	t.Parallel()
+	h := openKit(t).server.HandlerFor(func() (Actor, error) { return access.Reader("reader", new(tenant.Limit)), nil })
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodOptions, varvev1connect.OutageServiceListProcedure, nil))
+	if w.Code != http.StatusMethodNotAllowed || w.Header().Get(apilevel.Header) == "" {
+		t.Errorf("status %d, header %v", w.Code, w.Header())
 	}
 }

@@ -36,20 +36,20 @@ const maxPath = 107
 // Stopping is the error message for open calls when the agent stops or restarts.
 const Stopping = "the agent stops; connect again"
 
-// EpochHeader has the node's epoch, in the response to a subscription with marks. Nodes that know no marks do not set it.
+// EpochHeader has the node's epoch, in the response to a subscription with marks. The client of cbdaf750 needs it.
 const EpochHeader = "Varve-Epoch"
 
 // VocabularyHeader is in the Go client's requests for records. It has the id of the events that the client can read.
 const VocabularyHeader = "Varve-Vocabulary"
 
-// TailHeader is in the response to Read if its tail counts the records that match. Older nodes count all revisions.
+// TailHeader is in each response to Read. Without it, `varve log tail` of cbdaf750 reads the whole log.
 const TailHeader = "Varve-Tail"
 
 // UnchangedHeader is in an error of a call that has certainly changed nothing, so that another node may get it.
 const UnchangedHeader = "Varve-Unchanged"
 
-// Probe is the value of the header Varve-Linearizable with which a client chooses among its servers. Older nodes take it
-// for a linearizable read, which differs only in its error.
+// Probe is the value of the header Varve-Linearizable with which a client chooses among its servers.
+// It differs from a linearizable read only in its error.
 const Probe = "probe"
 
 // GeneratedID begins the request ids that a client with several servers makes by itself.

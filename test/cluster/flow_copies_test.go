@@ -129,7 +129,7 @@ func TestFlowCopiesOutliveAllVoters(t *testing.T) {
 	}
 }
 
-// A voter of the last release without copies refuses them. That harms nobody, and its clients see what is gone.
+// A voter of a release without copies refuses them, which harms nobody. Queries report it as a node that does not answer.
 func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
@@ -142,23 +142,16 @@ func TestFlowCopiesDuringAnUpgrade(t *testing.T) {
 	w.talks(n2, "b")
 	w.talks(n3, "c")
 	harmless := w.whatIf("nobody", closeNobody) + " --since 7d"
-	wantExit := func(want int, varve string, m *testcluster.Machine, command string) {
-		t.Helper()
-		cmd := exec.Command(varve, append(strings.Fields(command), "--socket", m.Socket())...)
-		if out, _ := cmd.CombinedOutput(); cmd.ProcessState.ExitCode() != want {
-			t.Errorf("%s exits with %d, want %d:\n%s", command, cmd.ProcessState.ExitCode(), want, out)
-		}
-	}
 	w.Prints(n2, "status", "voter n1 keeps no copies")
-	w.replays(n2, harmless, 0)
-	wantExit(0, binary, n1, "policy suggest") // that agent reports no progress
+	for _, command := range []string{"audit replay " + harmless, "policy suggest", "observe --all-nodes"} {
+		w.Prints(n2, command, "INCOMPLETE: node n1 does not answer: its agent is too old")
+	}
 
 	w.removes(n1, n3)
 	w.equal()
-	if c := w.replays(n2, harmless, 4); !c.FlowsGone || c.Incomplete {
+	if c := w.replays(n2, harmless, 4); !c.FlowsGone || !c.Incomplete {
 		t.Errorf("without a copy the coverage is %v", c)
 	}
-	wantExit(4, old, n2, "audit replay "+harmless)
 
 	n1.Agent.Stop()
 	n1.Binary = binary

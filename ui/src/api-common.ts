@@ -28,7 +28,7 @@ export interface LogEvent {
   stream: string;
   actor: string; // "" if the user may not see it; then stream may be empty too
   text: string;
-  act: string; // "changed policy shop/db"; "" from an agent of an earlier release
+  act: string; // "changed policy shop/db"
   roles: string[];
   kept: boolean;
   reported: boolean; // by a node, Kubernetes or the leader, not applied by a user; known only on the timeline

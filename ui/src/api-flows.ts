@@ -73,7 +73,6 @@ export function request(f: Json): Request {
 export const doubts = (r: Json): string[] => list(r.doubts).filter((f) => f.kind !== "node-silent").map((f) => String(f.text));
 
 export function coverage(c: Json): Coverage {
-  if (!c) throw new CallError("unimplemented", "The agent is too old to answer for the whole cluster. Upgrade it.");
   const gaps = (n: Json) => list(n.gaps).map((g) => ({ from: ms(g.fromUnixNs), to: ms(g.toUnixNs) }));
   return {
     from: ms(c.fromUnixNs),

@@ -56,7 +56,7 @@ export async function replay(manifest: string, since: string, until: string, sig
     groups: list(r.groups).map(group),
     doubts: doubts(r),
     // The doubts have the groups that stand for unknown flows.
-    undecided: list(r.undecidedGroups).filter((g) => !r.plan || num(g.flows) > 0).map(group),
+    undecided: list(r.undecidedGroups).filter((g) => num(g.flows) > 0).map(group),
   };
 }
 

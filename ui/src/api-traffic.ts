@@ -81,7 +81,6 @@ export interface Timeline {
   to: number;
   recorded: number;
   parts: Part[];
-  partsOfAll: boolean; // an older agent has ignored the namespace
   changes: LogEvent[];
   omitted: number; // older changes that are not listed
   leaderLost: string; // why newer changes may be missing; empty if the node has a leader
@@ -139,7 +138,6 @@ export async function getTimeline(since: string, until: string, parts: number, n
     to: ms(r.toUnixNs),
     recorded: ms(r.recordedFromUnixNs),
     parts: list(r.parts).map((p) => ({ allowed: num(p.allowed), refused: num(p.refused), broken: num(p.broken) })),
-    partsOfAll: ns !== "" && !r.ofNamespaces,
     changes: list(r.changes).map(logEvent),
     omitted: num(r.changesOmitted),
     leaderLost: r.leaderLost ?? "",

@@ -23,7 +23,7 @@ export interface Answer {
   reason: string; // "policy", "no-backend"
   explanation: string;
   caveat: string; // what the log cannot know
-  brief: Finding[]; // empty from an agent of an earlier release
+  brief: Finding[];
   revision: number;
   sides: Side[];
   events: LogEvent[];

@@ -130,7 +130,6 @@ const loadOutages = latest(async ({ p, ns }: { p: Period; ns: string }) => {
   outagesRestUntil = Infinity;
   const rest = () => (outagesRestUntil = began + 5 * (performance.now() - began));
   outages.value = await getOutages(p, ns).finally(rest).catch((e: unknown) => {
-    if (e instanceof CallError && e.code === "unimplemented") return []; // an agent of an earlier release
     outages.value = []; // they were those of another moment
     throw e;
   });

@@ -153,7 +153,6 @@ function Overview() {
         </>
       )}
       <Changes />
-      {t?.partsOfAll && <p class="covered">The bars of the timeline count all namespaces, since an agent is too old to tell them apart.</p>}
     </>
   );
 }

@@ -18,6 +18,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/apilevel"
 )
 
 // fakeAgent serves the API over a real unix socket. It answers each call with the message or error that the
@@ -25,6 +26,7 @@ import (
 type fakeAgent struct {
 	socket  string
 	handler http.Handler
+	routes  http.Handler // handler without the level of the API
 
 	mu      sync.Mutex
 	answers map[string]answer // by the name of the method
@@ -63,11 +65,12 @@ func startFakeAgent(t *testing.T) *fakeAgent {
 	mux.Handle(varvev1connect.NewFQDNServiceHandler(fakeFQDN{fakeAgent: f}))
 	mux.Handle(varvev1connect.NewHTTPServiceHandler(fakeHTTP{f}))
 	mux.Handle(varvev1connect.NewCertificateServiceHandler(fakeCertificates{f}))
-	f.handler = mux
+	f.routes = mux
+	f.handler = apilevel.Announce(mux)
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	srv := &http.Server{Handler: mux, Protocols: protocols}
+	srv := &http.Server{Handler: f.handler, Protocols: protocols}
 	done := make(chan error, 1)
 	go func() { done <- srv.Serve(l) }()
 	t.Cleanup(func() {
@@ -177,6 +180,9 @@ func (f fakeLog) Read(ctx context.Context, r *connect.Request[varvev1.ReadReques
 }
 
 func (f fakeLog) Subscribe(ctx context.Context, r *connect.Request[varvev1.SubscribeRequest], s *connect.ServerStream[varvev1.Record]) error {
+	if r.Msg.Marks && r.Msg.Tail != nil { // api.Follow asks how far this node is
+		return s.Send(&varvev1.Record{Revision: 42, Mark: &varvev1.Mark{Head: 42}})
+	}
 	return stream(ctx, f.fakeAgent, r, s)
 }
 

@@ -49,7 +49,7 @@ func brokenEndpoint() *varvev1.Endpoint {
 func webPolicy() *varvev1.Policy {
 	return &varvev1.Policy{
 		Ref: cnp("default", "web"), Manifest: webManifest, CreatedRevision: 15, Revision: 17,
-		Specs: []*eventpb.PolicySpec{{Ingress: []*eventpb.Rule{{AnyPeer: true}}}}, Endpoints: []string{"default/web"},
+		Specs: []*eventpb.PolicySpec{{Ingress: []*eventpb.Rule{{AnyPeer: true}}}}, Endpoints: []string{"default/web"}, ClusterEndpoints: 1,
 	}
 }
 

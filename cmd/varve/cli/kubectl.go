@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -34,16 +32,15 @@ func RunKubectl(ctx context.Context, args []string, stdin io.Reader, stdout, std
 // plugin is one run of `kubectl varve`.
 type plugin struct {
 	*app
-	stdin *replayableInput
+	stdin io.Reader
 	line  kubectl.Line
 	route kubectl.Route
 	// noCluster is the error of the kubeconfig. It matters only to commands that need the cluster.
 	noCluster error
-	oldPod    bool
 }
 
 func newPlugin(stdin io.Reader, stdout, stderr io.Writer) (*plugin, *cobra.Command) {
-	p := &plugin{stdin: &replayableInput{from: stdin}}
+	p := &plugin{stdin: stdin}
 	p.app = newApp(p.stdin, stdout, stderr)
 	p.rename = func(text string) string { return commandInText.ReplaceAllString(text, "${1}kubectl varve ") }
 	p.conn.Kubernetes = p.open
@@ -86,11 +83,7 @@ func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string
 	case p.line.RunsInPod():
 		return p.runInPod(ctx, p.line.PodArgs(namespace), p.out.Stdout)
 	}
-	p.stdin.keeps = p.line.Value("log") == ""
 	err := p.execute(ctx, root, p.line.Args(namespace))
-	if p.oldPod {
-		return p.runInPod(ctx, p.line.PodArgs(namespace), p.out.Stdout)
-	}
 	if err == nil && p.line.Command() == "ui link" {
 		p.keepLogin(ctx)
 	}
@@ -102,17 +95,14 @@ func (p *plugin) open(ctx context.Context) (http.RoundTripper, error) {
 	if p.noCluster != nil {
 		return nil, p.noCluster
 	}
-	transport, err := p.route.Open(ctx)
-	p.oldPod = errors.Is(err, kubectl.ErrOldPod)
-	p.stdin.keeps = false
-	return transport, err
+	return p.route.Open(ctx)
 }
 
 func (p *plugin) runInPod(ctx context.Context, args []string, stdout io.Writer) error {
 	if p.noCluster != nil {
 		return p.noCluster
 	}
-	code, err := p.route.Exec(ctx, args, io.MultiReader(&p.stdin.kept, p.stdin.from), stdout, p.out.Stderr)
+	code, err := p.route.Exec(ctx, args, p.stdin, stdout, p.out.Stderr)
 	if err != nil {
 		return fmt.Errorf("this command line runs in varve's pod: %w", err)
 	}
@@ -143,19 +133,4 @@ func (p *plugin) keepLogin(ctx context.Context) {
 	}
 	fmt.Fprintf(p.out.Stderr, "Run this in another terminal, and open the link:\n  %s\nYou stay logged in until you press Ctrl-C.\n", forward)
 	<-ctx.Done()
-}
-
-// replayableInput keeps what a command reads before it connects, in case it must run again in the pod.
-type replayableInput struct {
-	from  io.Reader
-	keeps bool
-	kept  bytes.Buffer
-}
-
-func (r *replayableInput) Read(p []byte) (int, error) {
-	n, err := r.from.Read(p)
-	if r.keeps {
-		r.kept.Write(p[:n])
-	}
-	return n, err
 }

@@ -10,8 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
 
@@ -259,15 +257,6 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 func TestMachineCommandsRefuseLog(t *testing.T) {
 	t.Parallel()
 	if got := varve(t, nil, "", "doctor", "--log", t.TempDir()); got.code != exit.Usage || !strings.Contains(got.stderr, "--log: "+actsHere) {
-		t.Errorf("%+v", got)
-	}
-}
-
-func TestAnOlderAgentCannotPassNowForThePast(t *testing.T) {
-	t.Parallel()
-	f := startFakeAgent(t)
-	f.on(varvev1connect.CertificateServiceListProcedure, &varvev1.ListCertificatesResponse{})
-	if got := varve(t, f, "", "certificate", "list", "--at", "1"); got.code != exit.Failure || !strings.Contains(got.stderr, "too old") {
 		t.Errorf("%+v", got)
 	}
 }

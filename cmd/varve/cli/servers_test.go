@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 )
@@ -70,4 +72,21 @@ func TestCommandsOfOneNodeExist(t *testing.T) {
 			t.Errorf("%q is no command", name)
 		}
 	}
+}
+
+func TestAnOldServerIsSkipped(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	authority, err := trust.NewAuthority()
+	must(t, err)
+	current, earlier := everything(t), everything(t)
+	earlier.handler = earlier.routes
+	earlier.on(varvev1connect.AgentServiceStatusProcedure, &varvev1.StatusResponse{Version: "v0.1.0"})
+	old, live := earlier.listen(t, authority), current.listen(t, authority)
+	says(t, exit.Yes, "added", string(bundle(t, authority, "anna")), "context", "add", "prod", "--server", old, "--credential", "-")
+
+	const refusal = `the agent (version "v0.1.0") is older than release`
+	for _, command := range []string{"policy list", "policy delete np/default/web", "ui"} {
+		says(t, exit.Failure, "varve: "+refusal, "", strings.Fields(command+" --context prod")...)
+	}
+	says(t, exit.Yes, "warning: server "+old+": "+refusal, "", "policy", "list", "--context", "prod", "--server", old+","+live)
 }

@@ -75,13 +75,13 @@ func TestTail(t *testing.T) {
 			read: &varvev1.ReadRequest{Last: 42, Tail: 100, Filter: &varvev1.Filter{}},
 		},
 		{
-			name: "filtered", args: []string{"-n", "1", "--kind", "policy-set"}, shown: []string{"17"},
-			read: &varvev1.ReadRequest{Last: 42, Filter: &varvev1.Filter{Kinds: []string{"policy-set"}}},
+			name: "filtered", args: []string{"-n", "2", "--kind", "policy-set"}, shown: []string{"16", "17"},
+			read: &varvev1.ReadRequest{Last: 42, Tail: 2, Filter: &varvev1.Filter{Kinds: []string{"policy-set"}}},
 		},
 		{
-			name: "follow", args: []string{"-f", "-n", "1", "--stream", "policy/"}, shown: []string{"17", "43"},
-			read:      &varvev1.ReadRequest{Last: 42, Filter: &varvev1.Filter{StreamPrefixes: []string{"policy/"}}},
-			subscribe: &varvev1.SubscribeRequest{After: 42, AfterChain: bytes.Repeat([]byte{1}, 32), Filter: &varvev1.Filter{StreamPrefixes: []string{"policy/"}}},
+			name: "follow", args: []string{"-f", "-n", "2", "--stream", "policy/"}, shown: []string{"16", "17", "43"},
+			read:      &varvev1.ReadRequest{Last: 42, Tail: 2, Filter: &varvev1.Filter{StreamPrefixes: []string{"policy/"}}},
+			subscribe: &varvev1.SubscribeRequest{After: 42, AfterChain: bytes.Repeat([]byte{1}, 32), Marks: true, Filter: &varvev1.Filter{StreamPrefixes: []string{"policy/"}}},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -28,12 +28,6 @@ func TestNamespacesNeverMakeAWiderCertificate(t *testing.T) {
 	} {
 		says(t, exit.Usage, "--namespaces makes a reader's certificate", "", slices.Concat(create, flags)...)
 	}
-	f.on(v1c.CertificateServiceCreateProcedure, &varvev1.CreateCertificateResponse{Certificate: &varvev1.Certificate{Id: "wide"}})
-	f.fail(v1c.CertificateServiceRevokeProcedure, connect.CodeNotFound, "it was asked to revoke")
-	got := varve(t, f, "", "certificate", "create", "team", "-o", "-", "--namespaces", "a")
-	if got.code == exit.Yes || got.stdout != "" || last[*varvev1.RevokeCertificateRequest](t, f).Id != "wide" {
-		t.Errorf("from an agent that ignores the limit: %+v", got)
-	}
 	f.fail(v1c.CertificateServiceCreateProcedure, connect.CodeFailedPrecondition, "no vote")
 	says(t, exit.No, "no vote", "", append(create, "--namespaces", "a,b")...)
 	req := last[*varvev1.CreateCertificateRequest](t, f)

@@ -87,7 +87,7 @@ func wantGrammar(t *testing.T, name string, value pflag.Value, g grammar) {
 	}
 }
 
-// Requests have only the forms that older agents know.
+// Requests have only the forms that the API describes.
 func TestTimesInRequests(t *testing.T) {
 	t.Parallel()
 	f := startFakeAgent(t)

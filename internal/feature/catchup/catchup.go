@@ -11,7 +11,7 @@ import (
 const Timeout = 10 * time.Second
 
 // BeforeChange is the value of api.LinearizableHeader in a read from which the client computes a change. Such a read
-// waits and fails like a change. Older releases take it for a linearizable read.
+// waits and fails like a change.
 const BeforeChange = "before-change"
 
 // Log is the optional ability of a log that is a copy, and so may be behind.

@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/timing"
 )
@@ -32,7 +33,7 @@ func NewHTTP(h http.Handler, auth access.Authenticator, logger *slog.Logger) *ht
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Server{
-		Handler:           countCalls(LogPanics(auth.Authenticate(h), logger)),
+		Handler:           countCalls(apilevel.Announce(LogPanics(auth.Authenticate(h), logger))),
 		ConnContext:       auth.Identify,
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: maxStreams},
 		Protocols:         protocols,

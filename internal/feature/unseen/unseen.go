@@ -1,5 +1,5 @@
 // Package unseen says what the nodes and flow records behind an answer lack, as doubts (ADR 146). Servers put them into their responses.
-// Commands use the same functions for the response of an agent that sends none.
+// Commands use OfCoverage for streams, whose coverage changes.
 package unseen
 
 import (
@@ -39,10 +39,7 @@ func OfCoverage(c *varvev1.Coverage) []*finding.Finding {
 }
 
 // ofGaps has the words of the undecided groups that repeat the coverage.
-var ofGaps = []string{GoneFlows, "events that were lost"}
-
-// GoneFlows is what an undecided group lacks if [finding.FlowsGone] holds.
-const GoneFlows = "flows that are gone"
+var ofGaps = []string{"events that were lost"}
 
 // OfReplay adds the undecided groups of a replay to [OfCoverage].
 func OfReplay(r *varvev1.AuditReplayResponse) []*finding.Finding {
@@ -71,12 +68,4 @@ func OfApply(r *varvev1.ApplyObjectsResponse) []*finding.Finding {
 		all = append(all, &finding.Finding{Kind: finding.NotEnforced, Nodes: []string{b.Node}, Detail: b.Reason})
 	}
 	return finding.Doubts(all...)
-}
-
-// Or returns the doubts of a response, or else those that a function finds in its other fields.
-func Or[T any](doubts []*finding.Finding, find func(T) []*finding.Finding, in T) []*finding.Finding {
-	if len(doubts) > 0 {
-		return doubts
-	}
-	return find(in)
 }

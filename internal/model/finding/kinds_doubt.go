@@ -59,7 +59,6 @@ var (
 // What the flow records lack.
 var (
 	NodeSilent = define("node-silent", Caveat, doubt, "Node {nodes} does not answer[: {detail}].")
-	NodeTooOld = define("node-too-old", Caveat, doubt, "The agent of node {nodes} is too old to test all of this; upgrade it.")
 	FlowsGone  = define("flows-gone", Caveat, doubt,
 		"Flows of this period are gone[ on {nodes}][; to leave them out, give --since {time}].")
 	NothingRecorded = define("nothing-recorded", Caveat, doubt, "No connection is recorded in this period[; {reason}].")

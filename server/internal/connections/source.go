@@ -88,7 +88,7 @@ func (s *source) askOnce(ctx context.Context, name string, others []fanout.Node,
 	case name == s.Node:
 		record, err = s.Own(ctx, q)
 	case i >= 0:
-		record, err = s.askNode(ctx, others[i], q)
+		record, err = s.askNode(ctx, others[i].ForQuery(), q)
 	default:
 		record, err = s.archived(ctx, name, q)
 	}

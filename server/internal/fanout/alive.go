@@ -20,7 +20,7 @@ const probePause = time.Second
 // ProbeTimeout is how long a node may take to answer a probe. Then it counts as hung.
 const ProbeTimeout = 15 * time.Second
 
-// ErrOldNode is the problem of a node that does not know a question.
+// ErrOldNode is the problem of a node that is older than the last release, or does not know a question.
 var ErrOldNode = errors.New("its agent is too old for this question; upgrade it")
 
 // Problem says, for people, why a node has given no answer.

@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -20,6 +21,13 @@ type Node struct {
 	Name string
 	HTTP connect.HTTPClient
 	URL  string // of its API
+}
+
+// ForQuery returns the node with a client that refuses an agent which is older than the last release. Such an agent
+// would ignore parts of the query. The calls that keep a cluster working during an upgrade must not use this client.
+func (n Node) ForQuery() Node {
+	n.HTTP = &apilevel.Guard{Send: n.HTTP.Do, Reads: func(string) bool { return true }}
+	return n
 }
 
 // Nodes returns the other nodes of the cluster, sorted by name. It is nil if there are none.

@@ -101,7 +101,7 @@ func (rs *Records) own(period *varvev1.FlowPeriod, finest bool) (*Record, error)
 		FromNS:   cmp.Or(period.GetFromUnixNs(), begins),
 		ToNS:     cmp.Or(period.GetToUnixNs(), rs.Flows.Now().UnixNano()),
 		source:   ownFlows{Records: rs, finest: finest},
-		Coverage: &varvev1.NodeCoverage{Node: rs.Node, RecordedFromUnixNs: begins, ReportsStops: true},
+		Coverage: &varvev1.NodeCoverage{Node: rs.Node, RecordedFromUnixNs: begins, ReportsStops: true}, // an agent of cbdaf750 needs it
 	}
 	stats := rs.Flows.Stats()
 	detailsNS := cmp.Or(stats.FromNS, stats.SummaryToNS)

@@ -94,7 +94,7 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 		}
 	}
 	for _, o := range others {
-		asks[o.Name] = func() (T, error) { return fanout.WhileAlive(ctx, o, fanout.ProbeTimeout, q.Remote) }
+		asks[o.Name] = func() (T, error) { return fanout.WhileAlive(ctx, o.ForQuery(), fanout.ProbeTimeout, q.Remote) }
 	}
 	for name, leftNS := range former {
 		asks[name] = func() (T, error) { return read(s.Records.Archived(ctx, name, leftNS, q.Period)) }
@@ -118,7 +118,7 @@ func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Cover
 		running.Go(func() error {
 			answer, err := asks[name]()
 			if err == nil && answer.GetCoverage() == nil {
-				err = fanout.ErrOldNode
+				err = errors.New("its answer does not say which flows it covers")
 			}
 			if _, left := former[name]; err != nil && !left && s.Records.ArchivedFlows != nil {
 				// If this fails too, the first error says enough.

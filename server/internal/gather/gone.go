@@ -88,8 +88,7 @@ func doubtAbout(n *varvev1.NodeCoverage, g *varvev1.FlowGap) doubt {
 		end:   moment{node: n.Node, ns: g.ToUnixNs - 1}, // the node may leave at the end
 	}
 	beforeRecord := g.ToUnixNs <= n.RecordedFromUnixNs
-	oldAgentRestarted := !n.ReportsStops && !beforeRecord // it does not say how it had stopped
-	if g.Stopped || oldAgentRestarted {
+	if g.Stopped {
 		d.start.ns += int64(flows.MaxPause)
 	}
 	d.hostEnd = d.end

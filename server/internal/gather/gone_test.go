@@ -35,20 +35,18 @@ func newTimedLog(t *testing.T) *memlog.Log {
 func TestWhichGapsHideFlows(t *testing.T) {
 	const now = 600
 	for name, c := range map[string]struct {
-		from, to                                     int
-		lost                                         uint64
-		second, first, stopped, old, left, fromFiles bool
-		gone                                         bool
+		from, to                                int
+		lost                                    uint64
+		second, first, stopped, left, fromFiles bool
+		gone                                    bool
 	}{
 		"before the join":                 {from: 0, to: 101, first: true},
 		"deleted":                         {from: 0, to: 250, first: true, gone: true},
-		"deleted on an old node":          {from: 249, to: 250, first: true, old: true, gone: true},
 		"an endpoint came and went":       {from: 150, to: 350, gone: true},
 		"crash":                           {from: 210, to: 211, gone: true},
 		"crash without endpoints":         {from: 310, to: 390},
 		"lost events":                     {from: 310, to: 311, lost: 1, gone: true},
 		"restart":                         {from: 210, to: 220, stopped: true},
-		"restart of an old node":          {from: 210, to: 220, old: true},
 		"long stop":                       {from: 210, to: 221, stopped: true, gone: true},
 		"long stop, soon without any":     {from: 295, to: 390, stopped: true},
 		"crash with a host policy":        {from: 410, to: 411, gone: true},
@@ -67,7 +65,7 @@ func TestWhichGapsHideFlows(t *testing.T) {
 			p := past.New(past.Config{Log: stored, Cluster: "default", Now: func() time.Time { return time.Unix(0, minute(now)) }})
 			s := &Nodes{Records: &flowrecord.Records{Past: p, Archive: c.fromFiles}}
 			gap := &varvev1.FlowGap{FromUnixNs: minute(c.from), ToUnixNs: minute(c.to), Lost: c.lost, Stopped: c.stopped}
-			node := &varvev1.NodeCoverage{Node: "n1", RecordedFromUnixNs: minute(100), ReportsStops: !c.old, Gaps: []*varvev1.FlowGap{gap}}
+			node := &varvev1.NodeCoverage{Node: "n1", RecordedFromUnixNs: minute(100), Gaps: []*varvev1.FlowGap{gap}}
 			if c.second {
 				node.Node = "n2"
 			}

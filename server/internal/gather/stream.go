@@ -87,7 +87,7 @@ func (c *Stream[T]) sources(ctx context.Context, s *Nodes) []fanin.Source[T] {
 		}}
 	}
 	for _, o := range s.OtherNodes.Targets(ctx) {
-		add(o.Name, &o)
+		add(o.Name, new(o.ForQuery()))
 	}
 	add(s.Node, nil)
 	return slices.SortedFunc(maps.Values(all), func(x, y fanin.Source[T]) int { return cmp.Compare(x.Name, y.Name) })

@@ -32,7 +32,7 @@ func observeReply(l *tenant.Limit, _ *varvev1.ObserveRequest, r *varvev1.Observe
 	return nil, nil //nolint:nilnil // the stream leaves it out
 }
 
-// flow returns nil for a flow that the reader does not see. An agent of an earlier release sends those too.
+// flow returns nil for a flow that the reader does not see.
 func flow(l *tenant.Limit, f *varvev1.Flow) *varvev1.Flow {
 	s := sight{l, f.FirstUnixNs}
 	client, server := podOf(f.Source), podOf(f.Destination)

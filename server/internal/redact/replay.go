@@ -171,9 +171,6 @@ func (s sight) because(g *varvev1.AuditReplayGroup) string {
 
 // missing hides a name from a rule that may be foreign.
 func missing(req *varvev1.AuditReplayRequest, what string) string {
-	if strings.HasPrefix(what, "meaning of ") {
-		return "meaning of a policy that varve cannot judge"
-	}
 	header, isHeader := strings.CutPrefix(what, "header ")
 	inManifest := func(m *varvev1.ManifestFile) bool {
 		return strings.Contains(strings.ToLower(m.Text), strings.ToLower(header))

@@ -22,7 +22,7 @@ const maxSamples = 5
 // Proto converts a node's part to the API's message.
 func Proto(r *audit.NodeReplay, names *traffic.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
 	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld}
-	out.FindsUndecided, out.TakesObjects = true, true
+	out.FindsUndecided, out.TakesObjects = true, true // without these, an agent of cbdaf750 doubts the part
 	for _, s := range r.Shares {
 		share := &varvev1.ReplayShare{ClientNode: s.ClientNode, ServerNode: s.ServerNode, AtServer: s.AtServer, Flows: s.Flows, Events: s.Events}
 		for _, g := range slices.Concat(s.Groups, s.Undecided) {

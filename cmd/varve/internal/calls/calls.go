@@ -3,7 +3,6 @@ package calls
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"connectrpc.com/connect"
@@ -11,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/api"
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/internal/feature/catchup"
 )
@@ -42,28 +40,6 @@ func AndPrint[Q, R any, M interface {
 		return err
 	}
 	return out.Print(M(resp.Msg), func() { human(resp.Msg) })
-}
-
-// AboutMoment wraps a call whose request has got its field at after 13108a6c. An older agent ignores that field, and
-// its answer about the present must not pass for one about the past.
-func AboutMoment[Q, R any, PQ interface {
-	*Q
-	GetAt() string
-}, PR interface {
-	*R
-	GetAt() *varvev1.Moment
-}](
-	call func(context.Context, *connect.Request[Q]) (*connect.Response[R], error),
-) func(context.Context, *connect.Request[Q]) (*connect.Response[R], error) {
-	return func(ctx context.Context, req *connect.Request[Q]) (*connect.Response[R], error) {
-		resp, err := call(ctx, req)
-		if err == nil && PQ(req.Msg).GetAt() != "" && PR(resp.Msg).GetAt() == nil {
-			return nil, errors.New(
-				"--at: the agent is too old to answer this about the past; upgrade it, or ask the file of `varve log export` with --log",
-			)
-		}
-		return resp, err
-	}
 }
 
 // LastAnswerTimeout is how long a command waits for an agent that may hang: `doctor`, and `status --wait` after its time

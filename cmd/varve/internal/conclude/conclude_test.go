@@ -39,24 +39,19 @@ func TestADoubtIsNeverExitCode0(t *testing.T) {
 	}
 }
 
-func TestReplayOfAnEarlierRelease(t *testing.T) {
-	silent := &varvev1.Coverage{Incomplete: true, Nodes: []*varvev1.NodeCoverage{{Node: "n2", Problem: "dead"}}}
-	gone := &varvev1.Coverage{FlowsGone: true}
-	unknown := []*varvev1.AuditReplayGroup{{Missing: []string{"effect of Service db"}}}
-	file := &varvev1.AuditReplayRequest{Manifest: "{}", Apply: new(varvev1.ApplyObjectsRequest)}
+func TestReplay(t *testing.T) {
+	silent := finding.Doubts(&finding.Finding{Kind: finding.NodeSilent, Nodes: []string{"n2"}, Detail: "dead"})
+	gone := finding.Doubts(&finding.Finding{Kind: finding.FlowsGone})
 	for name, c := range map[string]struct {
-		request  *varvev1.AuditReplayRequest
 		response *varvev1.AuditReplayResponse
 		want     int
 	}{
-		"nothing differs":       {file, &varvev1.AuditReplayResponse{}, exit.Yes},
-		"a node is silent":      {file, &varvev1.AuditReplayResponse{Coverage: silent, DifferingFlows: 1}, exit.Incomplete},
-		"flows are gone":        {file, &varvev1.AuditReplayResponse{Coverage: gone}, exit.Incomplete},
-		"but one differs":       {file, &varvev1.AuditReplayResponse{Coverage: gone, DifferingFlows: 1}, exit.No},
-		"it passes over a part": {file, &varvev1.AuditReplayResponse{UndecidedGroups: unknown}, exit.Incomplete},
-		"it ignores a folder":   {&varvev1.AuditReplayRequest{Apply: file.Apply}, &varvev1.AuditReplayResponse{Node: "n1"}, exit.Incomplete},
+		"nothing differs":  {&varvev1.AuditReplayResponse{}, exit.Yes},
+		"a node is silent": {&varvev1.AuditReplayResponse{Doubts: silent, DifferingFlows: 1}, exit.Incomplete},
+		"flows are gone":   {&varvev1.AuditReplayResponse{Doubts: gone}, exit.Incomplete},
+		"but one differs":  {&varvev1.AuditReplayResponse{Doubts: gone, DifferingFlows: 1}, exit.No},
 	} {
-		if got := codeOf(t, Replay(c.request, c.response)); got != c.want {
+		if got := codeOf(t, Replay(c.response)); got != c.want {
 			t.Errorf("%s: got %d, want %d", name, got, c.want)
 		}
 	}

@@ -142,7 +142,7 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		options := []api.Option{api.WithoutSession(), c.showBusy("waiting for the answer")}
+		options := []api.Option{api.WithoutSession(), api.WithReleaseCheck(), c.showBusy("waiting for the answer")}
 		if credentials != nil {
 			options = append(options, api.WithCredentials(credentials), api.WithServerReport(c.reportServer))
 		}

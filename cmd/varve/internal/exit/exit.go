@@ -68,6 +68,7 @@ func Explain(ctx context.Context, err error) (string, int) {
 	}
 	var exit *Error
 	var servers *api.ServersError
+	var old *api.OldAgentError
 	var dial *api.DialError
 	var ce *connect.Error
 	switch {
@@ -78,6 +79,8 @@ func Explain(ctx context.Context, err error) (string, int) {
 	case errors.As(err, &servers):
 		causes, _ := explainAll(ctx, servers.Causes)
 		return causes + "\n" + servers.Summary(), Failure
+	case errors.As(err, &old):
+		return old.Error(), Failure
 	case errors.As(err, &dial):
 		return explainDial(dial, runtime.GOOS), Failure
 	case errors.As(err, &ce):

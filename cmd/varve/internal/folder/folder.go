@@ -2,7 +2,6 @@
 package folder
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -19,7 +18,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/tree"
 	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/model/setname"
-	"github.com/varve-net/varve/policy"
 )
 
 // Flags are those that these commands have.
@@ -121,10 +119,6 @@ func (f *Folder) AskReplay(req *varvev1.AuditReplayRequest) {
 	info, err := os.Stat(f.paths[0]) // standard input has none
 	isFolder := err == nil && info.IsDir()
 	req.OnlyChange = isFolder || len(f.paths) > 1 || f.Request.Prune
-	isPlain := !f.Request.Prune && cmp.Or(f.Request.Namespace, policy.DefaultName) == policy.DefaultName
-	if files := f.Request.Files; len(files) == 1 && isPlain { // an agent of release 2a528011 reads only this
-		req.Source, req.Manifest = files[0].Name, files[0].Text
-	}
 }
 
 // take adds the files to the request, and returns the problems of the others.

@@ -21,9 +21,6 @@ import (
 // connectTimeout is how long the relay may take to start.
 const connectTimeout = 30 * time.Second
 
-// ErrOldPod is returned if the pod's release has no relay. The whole command must then run in the pod.
-var ErrOldPod = errors.New("the pod has an older release of varve")
-
 // Route is the way to varve's API through the API server. The caller must call Close.
 type Route struct {
 	Cluster *kubernetes.Kubectl
@@ -120,8 +117,8 @@ func (r *Route) dialRelay(ctx context.Context) (net.Conn, error) {
 		switch {
 		case err != nil, code == exit.Yes:
 			return err
-		case code == exit.Usage:
-			return ErrOldPod
+		case code == exit.Usage: // the pod's varve has no relay
+			return new(api.OldAgentError)
 		}
 		return fmt.Errorf("the relay in the pod has ended with code %d: %s", code, strings.TrimSpace(stderr.String()))
 	})
@@ -134,7 +131,7 @@ func (r *Route) dialRelay(ctx context.Context) (net.Conn, error) {
 	case !stop():
 		err = fmt.Errorf("exec into varve's pod: %w", ctx.Err())
 	case err == nil && string(greeting) != socket.RelayGreeting: // it prints its help
-		err = ErrOldPod
+		err = new(api.OldAgentError)
 	}
 	if err != nil {
 		conn.Close()

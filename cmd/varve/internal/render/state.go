@@ -14,11 +14,6 @@ import (
 
 // AddCounts adds a line with the number of rows for each table of the state.
 func AddCounts(g *output.Grid, r *varvev1.AuditAtResponse) {
-	if len(r.State) == 0 { // from an agent of an older release
-		for _, c := range r.Counts {
-			g.Add("  "+c.What, human.Number(c.Count))
-		}
-	}
 	for _, t := range r.State {
 		if t.RemoteCount > 0 {
 			g.Add("  "+t.Name, fmt.Sprintf("%d, and %d of other clusters", t.Count, t.RemoteCount))

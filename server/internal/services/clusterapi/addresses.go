@@ -83,9 +83,7 @@ func (s *Service) planSpread(ctx context.Context) (*varvev1.PlanSpreadResponse, 
 	ctx, cancel := context.WithTimeout(ctx, membership.LeaderTimeout)
 	defer cancel()
 	r, err := m.Peers.Node(leader).PlanSpread(ctx, connect.NewRequest(&varvev1.PlanSpreadRequest{}))
-	if connect.CodeOf(err) == connect.CodeUnimplemented {
-		return nil, apierr.FailedPrecondition("the leader has an older version, and spreads the addresses by itself")
-	} else if err != nil {
+	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, fmt.Errorf("the leader: %s", apierr.Message(err)))
 	}
 	return r.Msg, nil

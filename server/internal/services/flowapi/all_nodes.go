@@ -97,7 +97,7 @@ func (a *allFlows) readNode(ctx context.Context, other *fanout.Node, part fanin.
 	}
 	req := &varvev1.ObserveRequest{Filter: a.filter, Since: states.Stamp(part.AfterNS + 1), Follow: part.Follow}
 	if isPast {
-		// With all_nodes, a node that is asked by another one adds its own coverage. An older agent sends only gaps.
+		// With all_nodes, a node that is asked by another one adds its own coverage.
 		req = &varvev1.ObserveRequest{
 			Filter:   a.filter,
 			Since:    stampIfSet(a.Period.FromUnixNs),

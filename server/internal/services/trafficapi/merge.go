@@ -20,11 +20,13 @@ func askTraffic[T any](ctx context.Context, nodes fanout.Nodes, ask func(context
 	ctx, cancel := context.WithTimeout(ctx, fanout.Timeout)
 	defer cancel()
 	fanout.Ask(ctx, nodes, func(ctx context.Context, o fanout.Node) (*connect.Response[T], error) {
-		return ask(ctx, varvev1connect.NewTrafficServiceClient(o.HTTP, o.URL))
+		return ask(ctx, varvev1connect.NewTrafficServiceClient(o.ForQuery().HTTP, o.URL))
 	}, func(node string, answer *connect.Response[T], err error) {
 		switch {
 		case err == nil:
 			take(answer.Msg)
+		case connect.CodeOf(err) == connect.CodeUnimplemented:
+			silent = append(silent, &varvev1.SilentNode{Node: node, Reason: fanout.Problem(err)})
 		case connect.CodeOf(err) != connect.CodeNotFound:
 			silent = append(silent, &varvev1.SilentNode{Node: node, Reason: err.Error()})
 		}

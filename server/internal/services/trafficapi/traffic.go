@@ -116,11 +116,7 @@ func (s *Service) Timeline(
 		request.Namespaces, request.SeenBy = req.Msg.Namespaces, req.Msg.SeenBy
 		out.Silent = askTraffic(ctx, s.OtherNodes,
 			func(ctx context.Context, c varvev1connect.TrafficServiceClient) (*connect.Response[varvev1.TimelineResponse], error) {
-				more, err := c.Timeline(ctx, connect.NewRequest(request))
-				if err == nil && more.Msg.GetOfNamespaces() != out.GetOfNamespaces() {
-					return nil, errors.New("its agent is too old to select namespaces; upgrade it")
-				}
-				return more, err
+				return c.Timeline(ctx, connect.NewRequest(request))
 			}, func(more *varvev1.TimelineResponse) { addTimeline(out, more) })
 	}
 	slices.SortFunc(out.Breaks, func(a, b *varvev1.TrafficBreak) int {

@@ -97,18 +97,6 @@ func (s *Service) checkObjects(objects []*eventpb.Object, forTeam bool) error {
 	return connect.NewError(connect.CodeFailedPrecondition, err)
 }
 
-// forNode returns the request for another node. One of release 2a528011 reads only its policies.
-func (c *change) forNode(req *varvev1.AuditReplayRequest, period *varvev1.FlowPeriod) *varvev1.ReplayNodeRequest {
-	policies := &varvev1.AuditReplayRequest{OnlyChange: req.OnlyChange, AgainstRecord: req.AgainstRecord, SeenBy: req.SeenBy}
-	for _, p := range c.Set {
-		policies.Manifests = append(policies.Manifests, &varvev1.ReplayManifest{Source: p.Ref.String(), Text: p.Set.Manifest})
-	}
-	for _, ref := range c.Delete {
-		policies.Delete = append(policies.Delete, ref.PB())
-	}
-	return &varvev1.ReplayNodeRequest{Change: policies, Period: period, Objects: c.objects, Now: isAboutNow(req)}
-}
-
 // touches reports whether the change may alter what policies decide in a namespace; "" stands for any. Without
 // objects, the record is compared with all policies.
 func (c *change) touches(namespace string) bool {

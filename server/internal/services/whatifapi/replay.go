@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/applyplan"
@@ -64,12 +65,8 @@ func (s *Service) ReplayNode(
 	ctx context.Context, req *connect.Request[varvev1.ReplayNodeRequest], stream *connect.ServerStream[varvev1.ReplayNodeUpdate],
 ) error {
 	req.Msg.Change = cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest))
-	if len(req.Msg.Objects) == 0 { // a node of release 2a528011 asks
-		c, err := s.changeOf(ctx, req.Msg.Change)
-		if err != nil {
-			return err
-		}
-		req.Msg.Objects = c.objects
+	if len(req.Msg.Objects) == 0 && !req.Msg.Change.AgainstRecord {
+		return apierr.Invalid("objects: is empty; if an agent older than release %s asks, upgrade it, or ask another node", apilevel.OldestRelease)
 	}
 	what, err := overrideOf(req.Msg.Objects)
 	if err != nil {
@@ -114,7 +111,13 @@ func (s *Service) ReplayCluster(
 		covered := &varvev1.Coverage{FromUnixNs: period.FromUnixNs, ToUnixNs: cmp.Or(period.ToUnixNs, s.Records.Now().UnixNano())}
 		return &varvev1.AuditReplayResponse{Node: s.Node, Plan: c.plan, Coverage: covered, Doubts: finding.Doubts(s.States.Stale())}, nil
 	}
-	what, ask := c.PolicyOverride, c.forNode(req, period)
+	what := c.PolicyOverride
+	ask := &varvev1.ReplayNodeRequest{
+		Change:  &varvev1.AuditReplayRequest{OnlyChange: req.OnlyChange, AgainstRecord: req.AgainstRecord, SeenBy: req.SeenBy},
+		Period:  period,
+		Objects: c.objects,
+		Now:     isAboutNow(req),
+	}
 	begins := period.FromUnixNs
 	if begins == 0 && s.Flows != nil {
 		begins, _ = s.Records.Begins()
@@ -146,7 +149,7 @@ func (s *Service) ReplayCluster(
 	out := shares.Sum(inOrder)
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
 	out.Plan = c.plan
-	s.addDoubts(ctx, out, c, period, parts)
+	s.addDoubts(ctx, out, c, period)
 	for _, n := range covered.Nodes {
 		out.Gaps = append(out.Gaps, n.Gaps...)
 	}

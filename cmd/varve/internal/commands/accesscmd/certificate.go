@@ -26,7 +26,6 @@ import (
 	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // Certificate returns `varve certificate`.
@@ -122,10 +121,6 @@ func issue(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1
 	if err != nil {
 		return err
 	}
-	if !proto.Equal(resp.Msg.Certificate.GetScope(), req.Scope) { // an agent of an earlier release ignores the field
-		_, err := c.Certificates.Revoke(ctx, connect.NewRequest(&varvev1.RevokeCertificateRequest{Id: resp.Msg.Certificate.GetId()}))
-		return errors.Join(errors.New("the agent is too old to limit a certificate; upgrade it"), err)
-	}
 	bundle, err := key.Bundle(resp.Msg.Der, resp.Msg.Authority)
 	if err != nil {
 		return err
@@ -156,7 +151,7 @@ func certificateList(conn *connection.Connection, out *output.Printer) *cobra.Co
 		Short: "List the valid certificates of people and programs",
 		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return calls.AndPrint(out, cmd, calls.AboutMoment(c.Certificates.List), &req, func(r *varvev1.ListCertificatesResponse) {
+			return calls.AndPrint(out, cmd, c.Certificates.List, &req, func(r *varvev1.ListCertificatesResponse) {
 				out.PrintMoment(r.At)
 				g := output.NewGrid("ID", "NAME", "ROLE", "REVISION", "EXPIRES").Optional("REVISION")
 				for _, x := range r.Certificates {

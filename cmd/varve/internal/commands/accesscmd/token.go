@@ -63,7 +63,7 @@ func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command 
 		Short: "List the valid join tokens",
 		Args:  cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			return calls.AndPrint(out, cmd, calls.AboutMoment(c.Cluster.ListTokens), &req, func(r *varvev1.ListTokensResponse) {
+			return calls.AndPrint(out, cmd, c.Cluster.ListTokens, &req, func(r *varvev1.ListTokensResponse) {
 				out.PrintMoment(r.At)
 				g := output.NewGrid("ID", "EXPIRES", "FOR")
 				for _, t := range r.Tokens {

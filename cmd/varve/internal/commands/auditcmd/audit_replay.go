@@ -82,7 +82,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 				return err
 			}
 			defer folder.Warn(out, result.Plan)
-			return conclude.Replay(&req, result).Print(out, result, func() { showReplay(out, result) })
+			return conclude.Replay(result).Print(out, result, func() { showReplay(out, result) })
 		}),
 	}
 	files.AddTo(cmd)
@@ -124,7 +124,7 @@ func showReplay(out *output.Printer, r *varvev1.AuditReplayResponse) {
 	switch {
 	case len(r.Groups) == 0 && len(r.Doubts) > 0:
 		fmt.Fprintln(out.Stdout, out.Colors.Bad.Sprint("The answer is undecided.")+" No flow is known to change, but some may.")
-	case len(r.Coverage.GetNodes()) == 0 && r.Plan != nil:
+	case len(r.Coverage.GetNodes()) == 0:
 		fmt.Fprintln(out.Stdout, out.Colors.Good.Sprint("No object would change, and so no flow would."))
 		return
 	case len(r.Groups) == 0:
@@ -176,7 +176,7 @@ func showUndecided(out *output.Printer, r *varvev1.AuditReplayResponse) {
 			human.OrDash(x.Because), x.Samples[0])
 	}
 	out.PrintGrid(g, "")
-	if slices.ContainsFunc(groups, func(x *varvev1.AuditReplayGroup) bool { return len(x.Named.GetRules()) > 0 || x.Named == nil }) {
+	if slices.ContainsFunc(groups, func(x *varvev1.AuditReplayGroup) bool { return len(x.Named.GetRules()) > 0 }) {
 		fmt.Fprintln(out.Stdout, "\nTo record more, apply the new rules in audit mode for a while, and replay only that time.")
 	}
 }

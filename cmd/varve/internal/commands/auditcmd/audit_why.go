@@ -98,9 +98,6 @@ cluster has followed.`,
 
 func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
 	answer := conclude.Answer{No: w.Outcome != "allowed", Doubts: w.Doubts}
-	if w.Outcome == "undecided" && len(w.Doubts) == 0 { // from a recorder of release 2a528011
-		answer.Doubts = finding.Doubts(&finding.Finding{Kind: finding.NotInForce, Detail: w.Caveat})
-	}
 	for _, o := range w.Others {
 		other := conclusionOf(o.Why)
 		answer.Doubts = slices.Concat(answer.Doubts, other.Doubts)
@@ -177,10 +174,9 @@ func showOther(out *output.Printer, o *varvev1.ClusterWhy, isPast bool) {
 	showWhy(out, o.Why, r)
 }
 
-// showWhy prints the short answer. With -o wide it prints all, and then the tables on which that rests. So it does for an
-// agent that sends no findings.
+// showWhy prints the short answer. With -o wide it prints all, and then the tables on which that rests.
 func showWhy(out *output.Printer, w *varvev1.WhyResponse, r remedy) {
-	if !out.Wide && len(w.Findings) > 0 {
+	if !out.Wide {
 		showBrief(out, w, r)
 		return
 	}

@@ -14,7 +14,7 @@ const maxBackends = 20
 // isAlarming reports whether the evidence says something else than the verdict.
 func isAlarming(e *varvev1.AuditEvidence) bool { return e.GetFailing() || e.GetDisagrees() }
 
-// showEvidence prints what has happened to the packets. An agent of an earlier release sends no evidence.
+// showEvidence prints what has happened to the packets. e may be nil.
 func showEvidence(out *output.Printer, e *varvev1.AuditEvidence) {
 	if e == nil {
 		return

@@ -11,7 +11,6 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
@@ -43,7 +42,7 @@ led, and who was healthy.`,
 		Example: "  varve cluster status\n  varve cluster status -o json",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			resp, err := calls.AboutMoment(c.Cluster.Status)(cmd.Context(), connect.NewRequest(&req))
+			resp, err := c.Cluster.Status(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}

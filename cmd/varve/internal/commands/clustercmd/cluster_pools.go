@@ -2,7 +2,7 @@ package clustercmd
 
 import (
 	"cmp"
-	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -34,7 +34,7 @@ from the old one.`,
 			if req.At != "" && changesPools(cmd) {
 				return exit.Usagef("--at: the past cannot change; leave it out to change the pools")
 			}
-			resp, err := calls.AboutMoment(c.Cluster.Status)(cmd.Context(), calls.BeforeChangeIf(changesPools(cmd), &req))
+			resp, err := c.Cluster.Status(cmd.Context(), calls.BeforeChangeIf(changesPools(cmd), &req))
 			if err != nil {
 				return err
 			}
@@ -49,7 +49,7 @@ from the old one.`,
 				})
 			}
 			if len(resp.Msg.Pools) != 2 {
-				return errors.New("the node runs an old version that does not report its pools; upgrade it first")
+				return fmt.Errorf("the agent reports %d pools, and not one for each IP family", len(resp.Msg.Pools))
 			}
 			for i, p := range []*eventpb.Pool{want.Ipv4Pool, want.Ipv6Pool} { // keep what the flags do not change
 				now := resp.Msg.Pools[i]

@@ -13,7 +13,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/conclude"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
 	"github.com/varve-net/varve/internal/feature/unseen"
@@ -52,9 +51,6 @@ func receiveAll[T any, M withCoverage[T]](
 	var last *varvev1.Coverage
 	err := calls.Receive(ctx, stream, follows, func(m *T) error {
 		c := M(m).GetCoverage()
-		if stream.ResponseHeader().Get(api.NodeHeader) == "" {
-			return errOnlyOwnNode
-		}
 		if c == nil {
 			return fn(m)
 		}
@@ -72,15 +68,9 @@ func receiveAll[T any, M withCoverage[T]](
 		return err
 	}
 	if last == nil && ctx.Err() == nil {
-		return errOnlyOwnNode
+		return errors.New("the agent's answer has ended without saying which nodes it covers")
 	}
 	return conclude.Answer{Doubts: unseen.OfCoverage(last)}.Exit()
-}
-
-// errOnlyOwnNode is the error for an agent that ignores the request for all nodes.
-var errOnlyOwnNode = &exit.Error{
-	Code: exit.Incomplete,
-	Err:  errors.New("--all-nodes: this agent is too old for it; upgrade it, or ask another node"),
 }
 
 // coverageChanges says which nodes have failed, are back, have joined or have left.

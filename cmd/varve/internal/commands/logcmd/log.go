@@ -25,7 +25,6 @@ import (
 	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/internal/model/author"
 	"github.com/varve-net/varve/internal/phrase"
-	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 )
 
@@ -200,35 +199,11 @@ func lastRecords(
 	if head == 0 || n == 0 {
 		return end, nil
 	}
-	tail, cancel := context.WithCancel(ctx)
-	defer cancel()
-	stream, err := c.Log.Read(tail, connect.NewRequest(&varvev1.ReadRequest{Last: head, Filter: filter, Tail: n}))
+	stream, err := c.Log.Read(ctx, connect.NewRequest(&varvev1.ReadRequest{Last: head, Filter: filter, Tail: n}))
 	if err != nil {
 		return end, err
 	}
-	if len(filter.Kinds)+len(filter.StreamPrefixes)+len(filter.Actors) == 0 || stream.ResponseHeader().Get(socket.TailHeader) != "" {
-		return end, calls.Receive(ctx, stream, false, fn)
-	}
-	cancel()
-	_ = stream.Close() // an older agent counts all revisions, so the matches are counted here
-	req := &varvev1.ReadRequest{Last: head, Filter: filter}
-	var last []*varvev1.Record
-	err = readLog(ctx, c, req, func(r *varvev1.Record) error {
-		if uint64(len(last)) == n {
-			last = last[1:]
-		}
-		last = append(last, r)
-		return nil
-	})
-	if err != nil {
-		return end, err
-	}
-	for _, r := range last {
-		if err := fn(r); err != nil {
-			return end, err
-		}
-	}
-	return end, nil
+	return end, calls.Receive(ctx, stream, false, fn)
 }
 
 // recordPrinter prints records one by one, as lines of a table or as items of the chosen format.

@@ -25,8 +25,6 @@ func (b *backup) copyKeys(ctx context.Context, server string) error {
 	}
 	keys, err := b.agent.Log.BackupKeys(ctx, connect.NewRequest(&varvev1.BackupKeysRequest{}))
 	switch {
-	case connect.CodeOf(err) == connect.CodeUnimplemented:
-		return errors.New("--with-keys: the agent is too old for it; upgrade the agent")
 	case err != nil:
 		return fmt.Errorf("--with-keys: %w", err)
 	case keys.Msg.ServerId != server: // a worker has sent the client to a voter
@@ -53,9 +51,6 @@ func (b *backup) copyKeys(ctx context.Context, server string) error {
 // voters returns the voters of the agent's cluster, or nil if every node that may vote must count as one.
 func (b *backup) voters(ctx context.Context, view fsm.View) (voters []epoch.Voter, _ error) {
 	status, err := b.agent.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
-	if connect.CodeOf(err) == connect.CodeUnimplemented { // the first release has no clusters
-		return nil, nil
-	}
 	if err != nil || status.Msg.Partial {
 		return nil, err
 	}

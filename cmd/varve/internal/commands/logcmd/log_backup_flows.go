@@ -34,7 +34,7 @@ func (b *backup) addSummaries(ctx context.Context) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	if code := connect.CodeOf(err); code != connect.CodeFailedPrecondition && code != connect.CodeUnimplemented { // it records none
+	if connect.CodeOf(err) != connect.CodeFailedPrecondition { // it records none
 		b.out.Warn("the backup has no new summaries of flows: " + err.Error())
 	}
 	err = errors.Join(os.RemoveAll(next), os.Mkdir(next, 0o750))
@@ -47,16 +47,13 @@ func (b *backup) addSummaries(ctx context.Context) error {
 func (b *backup) copySummaries(ctx context.Context, have map[string]int64, old, next string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// An older agent sends the details since then, without a file's name.
-	stream, err := b.agent.Flows.Export(ctx, connect.NewRequest(&varvev1.ExportFlowsRequest{Since: "1s", Summaries: true, HaveBytes: have}))
+	stream, err := b.agent.Flows.Export(ctx, connect.NewRequest(&varvev1.ExportFlowsRequest{Summaries: true, HaveBytes: have}))
 	if err != nil {
 		return err
 	}
 	return calls.Receive(ctx, stream, false, func(c *varvev1.ExportChunk) error {
 		path := filepath.Join(next, c.File)
 		switch {
-		case c.File == "":
-			return errors.New("the agent is too old to send them")
 		case !owned.Backup.Has(flowsFolder + "/" + c.File):
 			return fmt.Errorf("the agent names the file %q", c.File)
 		case len(c.Data) == 0:

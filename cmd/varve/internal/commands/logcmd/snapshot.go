@@ -107,7 +107,7 @@ is damaged, cut off or of a later format.`,
 				Cluster: v.Cluster(), Chain: chain[:], StateDigest: digest[:], Node: s.Header.Node,
 			}
 			resp.State = stateapi.Summary(v)
-			resp.Counts = stateapi.Counts(resp.State, "namespace", "node", "identity", "endpoint", "policy") // as in older releases
+			resp.Counts = stateapi.Counts(resp.State, "namespace", "node", "identity", "endpoint", "policy")
 			return out.Print(resp, func() {
 				g := output.NewGrid()
 				g.Add("File", fmt.Sprintf("%s, %d bytes, intact", args[0], s.Bytes))
@@ -318,13 +318,6 @@ func restoreRunning(
 	c, err := conn.Dial(cmd.Context())
 	if err != nil {
 		return err
-	}
-	if options.Scope != nil {
-		// An older agent would ignore the scope, and restore all policies. A newer one finds this request invalid.
-		_, err := c.Snapshots.RestoreAt(cmd.Context(), connect.NewRequest(&varvev1.RestoreAtRequest{DryRun: true}))
-		if connect.CodeOf(err) != connect.CodeInvalidArgument {
-			return fmt.Errorf("asking whether the agent knows --all, --only, --except and --other-log: %w", err)
-		}
 	}
 	stream := c.Snapshots.Restore(cmd.Context())
 	buf := make([]byte, restoreChunk)

@@ -48,9 +48,6 @@ the rest.`,
 				}
 				req.Revisions = append(req.Revisions, revision)
 			}
-			if len(args) == 1 && len(req.Only) == 0 { // older agents know only this field, and refuse the other
-				req.Revision, req.Revisions = req.Revisions[0], nil
-			}
 			resp, err := c.Snapshots.Revert(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err

@@ -200,7 +200,7 @@ With --at or --log, STATE is what the log has: connected, or silent for a long t
 		Example: "  varve clustermesh status\n  varve clustermesh status -o json",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			resp, err := calls.AboutMoment(c.Mesh.Status)(cmd.Context(), connect.NewRequest(&req))
+			resp, err := c.Mesh.Status(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}

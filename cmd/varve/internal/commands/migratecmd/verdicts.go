@@ -12,7 +12,6 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/cmd/varve/internal/conclude"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/internal/feature/migrate"
@@ -30,11 +29,10 @@ func compareVerdicts(ctx context.Context, conn *connection.Connection, since str
 	if err != nil {
 		return nil, err
 	}
-	doubts := conclude.Replay(req, resp.Msg).Doubts
 	lines := verdictLines(resp.Msg)
 	r.Lines = append(r.Lines, lines...)
 	r.OK = r.OK && !slices.ContainsFunc(lines, func(l migrate.Line) bool { return l.Verdict != migrate.Carries })
-	return doubts, nil
+	return resp.Msg.Doubts, nil
 }
 
 func verdictLines(r *varvev1.AuditReplayResponse) (lines []migrate.Line) {

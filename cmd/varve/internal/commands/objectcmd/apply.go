@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/folder"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/model/setname"
 )
 
@@ -77,9 +76,6 @@ does not confirm it.`,
 				return err
 			}
 			answer := conclude.Answer{Doubts: resp.Msg.Doubts}
-			if o.wait {
-				answer.Doubts = unseen.OfApply(resp.Msg)
-			}
 			return answer.Print(out, resp.Msg, func() { printApplied(out, req, resp.Msg, o.dryRun) })
 		}),
 	}

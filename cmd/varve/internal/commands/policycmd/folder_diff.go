@@ -129,7 +129,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *folder.Fold
 	req := &varvev1.AuditReplayRequest{Since: o.since}
 	f.AskReplay(req)
 	req.OnlyChange = true
-	return d, d.connections.askReplay(ctx, conn, req, cluster)
+	return d, d.connections.askReplay(ctx, conn, req)
 }
 
 // beyondPolicy names the changes that can open or close connections whatever policies say, such as new source ranges.

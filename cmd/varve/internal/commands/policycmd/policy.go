@@ -65,19 +65,13 @@ func policyList(conn *connection.Connection, out *output.Printer) *cobra.Command
 					g := output.NewGrid("KIND", "NAMESPACE", "NAME", "REVISION", "RULES", "ENDPOINTS").Optional("REVISION", "RULES")
 					for _, p := range r.Policies {
 						g.Add(policy.KindName(p.Ref.GetKind()), human.OrDash(p.Ref.GetNamespace()), p.Ref.GetName(),
-							human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(selectedCount(p)))
+							human.Number(p.Revision), human.Number(render.RuleCount(p.Specs)), human.Number(p.ClusterEndpoints))
 					}
 					out.PrintGrid(g, "no policies")
 				})
 		}),
 	}
 	return namespaced.WithFlag(conn, out, cmdline.WithAt(out, out.WithFlag(cmd), &at), "")
-}
-
-// selectedCount returns how many endpoints of the cluster a policy selects. An agent of an earlier release tells
-// only its own.
-func selectedCount(p *varvev1.Policy) int {
-	return max(int(p.GetClusterEndpoints()), len(p.GetEndpoints()))
 }
 
 func policyGet(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -126,7 +120,7 @@ func showPolicy(out *output.Printer, p *varvev1.Policy) error {
 	if p.GetRef().GetKind() != policy.KindCiliumCIDRGroup {
 		g.Add("Rules", human.Number(render.RuleCount(p.GetSpecs())))
 		names := strings.Join(p.GetEndpoints(), ", ")
-		if others := selectedCount(p) - len(p.GetEndpoints()); others > 0 {
+		if others := int(p.GetClusterEndpoints()) - len(p.GetEndpoints()); others > 0 {
 			names = strings.TrimPrefix(fmt.Sprintf("%s, and %d on other nodes", names, others), ", and ")
 		}
 		g.Add("Endpoints", human.OrDash(names))

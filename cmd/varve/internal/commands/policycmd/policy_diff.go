@@ -274,11 +274,11 @@ func replayChange(ctx context.Context, conn *connection.Connection, r *diffRepor
 	if len(r.changedWorkloads()) > 0 {
 		warn("recorded flows are tested with the new policies, but with the labels and ports that the workloads had")
 	}
-	return r.askReplay(ctx, conn, req, cluster)
+	return r.askReplay(ctx, conn, req)
 }
 
 // askReplay adds the answer to a request for a replay to a report.
-func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection, req *varvev1.AuditReplayRequest, cluster fsm.View) error {
+func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection, req *varvev1.AuditReplayRequest) error {
 	resp, err := conn.Client().Audit.Replay(ctx, connect.NewRequest(req))
 	if conn.Past() != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition {
 		message, _ := exit.Explain(ctx, err)
@@ -288,19 +288,7 @@ func (r *diffReport) askReplay(ctx context.Context, conn *connection.Connection,
 		return fmt.Errorf("recorded flows (--no-flows leaves them out): %w", err)
 	}
 	r.replay = resp.Msg
-	if r.replay.Coverage == nil { // an agent of an earlier release asks no other node
-		coverage := &varvev1.Coverage{FromUnixNs: r.replay.FromUnixNs, ToUnixNs: r.replay.ToUnixNs}
-		for n := range cluster.Nodes() {
-			if n.Name == r.replay.Node {
-				coverage.Nodes = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Gaps: r.replay.Gaps})
-			} else if !n.Left {
-				coverage.Nodes = append(coverage.Nodes, &varvev1.NodeCoverage{Node: n.Name, Problem: "the agent is too old to ask it"})
-				coverage.Incomplete = true
-			}
-		}
-		r.replay.Coverage = coverage
-	}
-	r.flows = conclude.Replay(req, r.replay)
+	r.flows = conclude.Replay(r.replay)
 	if len(r.Changes)+len(r.undecided()) == 0 { // the rules have the same meaning for each flow that was not seen
 		r.flows.Doubts = slices.DeleteFunc(slices.Clone(r.flows.Doubts), func(f *finding.Finding) bool {
 			return f.Kind == finding.NothingRecorded || f.Kind == finding.OpenUnknown

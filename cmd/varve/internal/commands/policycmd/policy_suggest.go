@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
-	"github.com/varve-net/varve/internal/feature/unseen"
 )
 
 func policySuggest(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -43,7 +42,7 @@ gone, or none is recorded: then the policies may lack connections.`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			req.Namespace, _ = cmd.Flags().GetString("namespace")
-			r, err := askWithProgress(cmd.Context(), out, req, c.WhatIf.SuggestWithProgress, c.WhatIf.Suggest)
+			r, err := askWithProgress[varvev1.SuggestResponse](cmd.Context(), out, req, c.WhatIf.SuggestWithProgress)
 			if err != nil {
 				return err
 			}
@@ -54,7 +53,7 @@ gone, or none is recorded: then the policies may lack connections.`,
 				out.Warn(warning)
 			}
 			fmt.Fprintln(out.Stderr, strings.Join(render.CoverageLines(out, r.Msg.Coverage), "\n"))
-			answer := conclude.Answer{Doubts: unseen.Or(r.Msg.Doubts, unseen.OfCoverage, r.Msg.Coverage)}
+			answer := conclude.Answer{Doubts: r.Msg.Doubts}
 			answer.Write(out.Stderr)
 			return answer.Exit()
 		}),

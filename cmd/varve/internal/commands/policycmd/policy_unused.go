@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
-	"github.com/varve-net/varve/internal/feature/unseen"
 	"github.com/varve-net/varve/internal/model/finding"
 )
 
@@ -43,12 +42,11 @@ change the list, such as the flows of a node. With --log no agent is needed.`),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
 			namespace, _ := cmd.Flags().GetString("namespace")
 			req := &varvev1.UnusedRulesRequest{Since: since, Namespace: namespace}
-			resp, err := askWithProgress(cmd.Context(), out, req, c.Rules.UnusedWithProgress, c.Rules.Unused)
+			resp, err := askWithProgress[varvev1.UnusedRulesResponse](cmd.Context(), out, req, c.Rules.UnusedWithProgress)
 			if err != nil {
 				return err
 			}
 			r := resp.Msg
-			r.Doubts = unseen.Or(r.Doubts, unseen.OfCoverage, r.Coverage)
 			err = conclude.Answer{No: len(r.Rules) > 0, Doubts: r.Doubts}.Print(out, r, func() { showUnused(out, r) })
 			for _, w := range r.Warnings {
 				if !slices.ContainsFunc(r.Doubts, func(f *finding.Finding) bool { return f.Text == w }) {

@@ -19,11 +19,10 @@ type update[U, R any] interface {
 	GetResult() *R
 }
 
-// askWithProgress asks a question about flows, and draws a progress bar meanwhile. An older agent knows only the plain call.
-func askWithProgress[Q, R, U any, P update[U, R]](
+// askWithProgress asks a question about flows, and draws a progress bar meanwhile.
+func askWithProgress[R, Q, U any, P update[U, R]](
 	ctx context.Context, out *output.Printer, req *Q,
 	streaming func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[U], error),
-	plain func(context.Context, *connect.Request[Q]) (*connect.Response[R], error),
 ) (*connect.Response[R], error) {
 	stream, err := streaming(ctx, connect.NewRequest(req))
 	if err != nil {
@@ -40,11 +39,6 @@ func askWithProgress[Q, R, U any, P update[U, R]](
 		progress := u.GetProgress()
 		bar.What = "nodes, " + human.Plural(int(progress.GetFlowsRead()), "flow") + " read here"
 		bar.Set(int(progress.GetNodesDone()), int(progress.GetNodes()))
-	}
-	// An agent takes an unknown call for one that writes, which a reader may not make.
-	code := connect.CodeOf(stream.Err())
-	if code == connect.CodeUnimplemented || code == connect.CodePermissionDenied {
-		return plain(ctx, connect.NewRequest(req))
 	}
 	return nil, cmp.Or(stream.Err(), errors.New("the agent's answer has ended without a result"))
 }

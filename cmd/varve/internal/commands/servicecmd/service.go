@@ -364,7 +364,7 @@ the clusters define a service differently; the exit code is then 1.`,
 		Example: "  varve service exports",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			resp, err := calls.AboutMoment(c.Services.ListExported)(cmd.Context(), connect.NewRequest(&req))
+			resp, err := c.Services.ListExported(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {
 				return err
 			}

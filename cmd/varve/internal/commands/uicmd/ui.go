@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
+	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
@@ -85,6 +86,11 @@ func serve(cmd *cobra.Command, conn *connection.Connection, out *output.Printer,
 	}
 	client, err := conn.Dial(cmd.Context())
 	if err != nil {
+		return err
+	}
+	// The page reports other errors by itself, and recovers from them.
+	_, err = client.Audit.Corrections(cmd.Context(), connect.NewRequest(new(varvev1.CorrectionsRequest)))
+	if errors.As(err, new(*api.OldAgentError)) {
 		return err
 	}
 	l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", listen)
