@@ -9,7 +9,6 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/orchestrator"
-	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/log"
 )
 
@@ -50,8 +49,6 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 	}
 	return c.owners
 }
-
-var _ serving.Edge = (*owners.Owners)(nil)
 
 // restarts reports whether the agent, which was asked to end, is known to start again at once.
 func (n node) restarts(ctx context.Context) (bool, error) {

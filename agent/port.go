@@ -61,7 +61,9 @@ func (m machine) openPort(ctx context.Context, guard *twin.Guard) (*port.Port, e
 		}
 		return nil, nil
 	}
-	p, err := port.ListenGuarded(ctx, m.listen, m.ClusterAddress, guard.Credentials, guard, m.Logger)
+	p, err := port.Listen(ctx, port.Config{
+		Address: m.ClusterAddress, Credentials: guard.Credentials, Logger: m.Logger, Socket: m.listen, Guard: guard,
+	})
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE) && m.portOptional && alone:
 		m.Logger.Warn("no other machine can join: another process uses the port; choose one with --cluster-address", "port", trust.Port)

@@ -11,20 +11,16 @@ import (
 	"github.com/varve-net/varve/internal/socket"
 )
 
-// Stopping is the error message of calls that end because the agent stops, or restarts because its node gets
-// another role in the cluster.
-const Stopping = socket.Stopping
-
 // OldAgentError says that an agent is older than the last release. See [WithReleaseCheck].
 type OldAgentError = apilevel.OldAgentError
 
 // isOldAgent reports whether err has an OldAgentError.
 func isOldAgent(err error) bool { return errors.As(err, new(*OldAgentError)) }
 
-// isStopping returns whether err has the message Stopping.
+// isStopping returns whether err says that the agent stops or restarts.
 func isStopping(err error) bool {
 	var ce *connect.Error
-	return errors.As(err, &ce) && connect.IsWireError(err) && ce.Message() == Stopping
+	return errors.As(err, &ce) && connect.IsWireError(err) && ce.Message() == socket.Stopping
 }
 
 // PolicyErrors returns the errors in policies that Apply or Append refused, in the order of the manifest. It

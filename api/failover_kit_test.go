@@ -103,7 +103,7 @@ func newFarm(t *testing.T, known int, options ...api.Option) *farm {
 
 func startFarmNode(t *testing.T, credentials *trust.Credentials) *farmNode {
 	t.Helper()
-	p, err := port.Listen(t.Context(), "127.0.0.1:0", credentials, slog.New(slog.DiscardHandler))
+	p, err := port.Listen(t.Context(), port.Config{Address: "127.0.0.1:0", Credentials: credentials, Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
 	n := &farmNode{}
 	n.listener, err = new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")

@@ -352,7 +352,7 @@ func TestTheProxyRepeatsOnlyReads(t *testing.T) {
 		f.client.Proxy().ServeHTTP(w, r)
 		return w
 	}
-	f.nodes[0].failWith(connect.NewError(connect.CodeUnavailable, errors.New(api.Stopping)))
+	f.nodes[0].failWith(connect.NewError(connect.CodeUnavailable, errors.New(socket.Stopping)))
 	if w := post(varvev1connect.PolicyServiceListProcedure); w.Code != http.StatusOK || string(f.nodes[1].calls()[0]) != "\n\x01x" {
 		t.Errorf("a read: %d %s", w.Code, w.Body)
 	}

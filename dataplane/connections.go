@@ -42,8 +42,6 @@ func (d *Dataplane) CollectFlows(ctx context.Context) (int, error) {
 	return d.flows.CollectFlows(ctx)
 }
 
-var _ datapath.NATLister = (*Dataplane)(nil)
-
 // CollectNAT does the same if any flow is translated, and returns how much room such flows use.
 func (d *Dataplane) CollectNAT(ctx context.Context) (use datapath.NATUse, err error) {
 	var masqueraded []netip.Prefix

@@ -177,6 +177,10 @@ type Kernel interface {
 	Ifindex(endpointID uint32) int
 	// Names returns the rows of the map `fqdn`.
 	Names(ctx context.Context) ([]datapath.NameRow, error)
+	// NATRows returns the rows of NAT in no order.
+	NATRows(ctx context.Context) ([]datapath.NATRow, error)
+	// UnansweredForwards calls fn for each client that this node has forwarded to another machine, without a reply so far.
+	UnansweredForwards(ctx context.Context, fn func(o datapath.Opening, idle time.Duration)) error
 }
 
 // Names asks the node's DNS proxy, which knows an answer a moment before the log has it. Calls fail while the

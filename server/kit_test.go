@@ -18,6 +18,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -199,6 +200,12 @@ func (kernel) Counters() ([]dataplane.Counter, uint64, error) { return nil, 7, n
 func (kernel) Capacities() map[string]int { return map[string]int{"policy": 100} }
 
 func (kernel) MapUses() []dataplane.MapUse { return nil }
+
+func (kernel) NATRows(context.Context) ([]datapath.NATRow, error) { return nil, nil }
+
+func (kernel) UnansweredForwards(context.Context, func(datapath.Opening, time.Duration)) error {
+	return nil
+}
 
 func (kernel) Ifindex(uint32) int { return 42 }
 

@@ -67,7 +67,7 @@ func newRotationKit(t *testing.T, change ...func(*Config)) *remoteKit {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := port.Listen(t.Context(), "127.0.0.1:0", rotator.Credentials, logger)
+	p, err := port.Listen(t.Context(), port.Config{Address: "127.0.0.1:0", Credentials: rotator.Credentials, Logger: logger})
 	if err != nil {
 		t.Fatal(err)
 	}

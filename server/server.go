@@ -10,9 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/serving"
@@ -20,7 +18,6 @@ import (
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
-	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/middleware"
 	"github.com/varve-net/varve/server/internal/natsapi"
 	"github.com/varve-net/varve/server/internal/nokernel"
@@ -151,12 +148,3 @@ func (s *Server) Health() map[string]error { return s.wired().shared.checker.Res
 func AwaitBackup(ctx context.Context, c Config, why error, revision, known log.Revision) (Actor, error) {
 	return logapi.AwaitBackup(ctx, c.Listener, localAccess(c), c.Logger, why, revision, known)
 }
-
-// ActorFrom returns the authenticated caller of a handler.
-func ActorFrom(ctx context.Context) Actor { return access.ActorFrom(ctx) }
-
-// FlowProto converts a flow of a node's record to the API's message.
-func FlowProto(node string, f *flows.Flow) *varvev1.Flow { return convert.Flow(node, f) }
-
-// GapProto converts a gap of the record to the API's message.
-func GapProto(g flows.Gap) *varvev1.FlowGap { return convert.Gap(g) }

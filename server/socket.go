@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"net/http"
 
@@ -17,21 +16,10 @@ func Bind(path, group, readers string) (net.Listener, error) {
 	return serving.Bind(path, group, readers)
 }
 
-// Replace is like Bind, but does not check whether somebody answers on the socket.
-func Replace(path, group, readers string) (net.Listener, error) {
-	return serving.Replace(path, group, readers)
-}
-
 // Share makes another listener for a socket that Bind has opened. Closing it does not close the socket.
 func Share(l net.Listener) (net.Listener, error) { return serving.Share(l) }
 
-// NewHTTP makes a server for the listener of Bind. Root, the process's own user and members of a group can
-// use it. It supports HTTP/1 and HTTP/2 without TLS.
-func NewHTTP(h http.Handler, group string, logger *slog.Logger) *http.Server {
-	return serving.NewHTTP(h, localAccess(Config{Group: group}), logger)
-}
-
-// ServeHTTP runs a server of NewHTTP until ctx ends. Then it waits a moment for the calls to say why they end.
+// ServeHTTP runs a server until ctx ends. Then it waits a moment for the calls to say why they end.
 func ServeHTTP(ctx context.Context, h *http.Server, l net.Listener) error {
 	return serving.ServeHTTP(ctx, h, l)
 }

@@ -282,7 +282,6 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		Namer:    p.namer,
 	}
 	waiter, _ := c.Monitor.(connections.Waiter)
-	forwarder, _ := c.Kernel.(connections.Forwarder)
 	s.audit = &auditapi.Service{
 		Node:          c.Node,
 		TunnelPort:    c.TunnelPort,
@@ -296,7 +295,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 			Records:    p.records,
 			OtherNodes: c.OtherNodes,
 			Waiter:     waiter,
-			Forwarder:  forwarder,
+			Forwarder:  c.Kernel,
 			Reached:    c.Reach,
 			Probe:      c.Probe,
 		},

@@ -78,7 +78,7 @@ func (c *Coordinator) Leads() (leader string, ok bool) {
 // a node gets no vote: it would stop, and the others could lack a quorum. Hear asks only if that matters.
 func (c *Coordinator) HandleReport(id string, r Report, hasOtherEvents func() bool) (vote bool, err error) {
 	if leader, ok := c.Leads(); !ok {
-		return false, NotLeader(leader)
+		return false, NotLeader(leader, "")
 	}
 	_, member := c.members()[id]
 	return c.record(id, r, member, hasOtherEvents), nil
@@ -363,7 +363,7 @@ const (
 func (c *Coordinator) States(own Report) ([]State, error) {
 	leader, leads := c.Leads()
 	if !leads {
-		return nil, NotLeader(leader)
+		return nil, NotLeader(leader, "")
 	}
 	members := c.members()
 	var out []State

@@ -177,7 +177,7 @@ func (p *Peers) Newest(ctx context.Context) (head log.Revision, err error) {
 			head = log.Revision(r.Msg.Head)
 		}
 		if connect.CodeOf(err) == connect.CodeInvalidArgument { // a worker of an older release misses the events
-			return NotLeader("")
+			return NotLeader("", "")
 		}
 		return err
 	})

@@ -515,11 +515,9 @@ func (p *Peers) MovedLeader() string {
 	return p.leaderAddress
 }
 
-// NotLeader returns the error of a node that is not the leader. It names the leader, if it is known.
-func NotLeader(leader string) error { return NotLeaderAt(leader, "") }
-
-// NotLeaderAt is [NotLeader] with the leader's address, which the caller may not know yet.
-func NotLeaderAt(leader, address string) error {
+// NotLeader returns the error of a node that is not the leader. It has the leader's id, and its address, which the
+// caller may not know yet. Each is empty if it is not known.
+func NotLeader(leader, address string) error {
 	err := connect.NewError(connect.CodeUnavailable, errors.New("this node is not the leader"))
 	if d, derr := connect.NewErrorDetail(&varvev1.Peer{Id: leader, Address: address}); derr == nil {
 		err.AddDetail(d)

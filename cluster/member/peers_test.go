@@ -19,7 +19,7 @@ func TestAskTheLeaderThatIsNamed(t *testing.T) {
 		case "a":
 			return nil
 		case "b":
-			return NotLeader("a")
+			return NotLeader("a", "")
 		}
 		return errors.New("connection refused")
 	})

@@ -62,29 +62,28 @@ type Port struct {
 	accepting   sync.WaitGroup
 }
 
-// Listen opens the port at an address, "HOST:PORT" or ":PORT". Connections wait until their
-// Listener accepts them.
-func Listen(ctx context.Context, address string, credentials *trust.Credentials, logger *slog.Logger) (*Port, error) {
-	return ListenWith(ctx, net.ListenConfig{}, address, credentials, logger)
+// Config has the settings of a port.
+type Config struct {
+	Address     string // "HOST:PORT" or ":PORT"
+	Credentials *trust.Credentials
+	Logger      *slog.Logger
+	Socket      net.ListenConfig // options for the socket
+	Guard       guard            // refuses clones of other nodes; nil admits all peers
 }
 
-// ListenWith is [Listen] with the caller's options for the socket.
-func ListenWith(ctx context.Context, config net.ListenConfig, address string, credentials *trust.Credentials, logger *slog.Logger) (*Port, error) {
-	return ListenGuarded(ctx, config, address, credentials, noGuard{}, logger)
-}
-
-// ListenGuarded is [ListenWith] for the agent, whose guard refuses clones of other nodes.
-func ListenGuarded(
-	ctx context.Context, config net.ListenConfig, address string, credentials *trust.Credentials, g guard, logger *slog.Logger,
-) (*Port, error) {
-	config.KeepAliveConfig = keepAlive
-	l, err := config.Listen(ctx, "tcp", address)
+// Listen opens the port. Connections wait until their Listener accepts them.
+func Listen(ctx context.Context, c Config) (*Port, error) {
+	if c.Guard == nil {
+		c.Guard = noGuard{}
+	}
+	c.Socket.KeepAliveConfig = keepAlive
+	l, err := c.Socket.Listen(ctx, "tcp", c.Address)
 	if err != nil {
 		return nil, err
 	}
 	p := &Port{
-		listener: l, credentials: credentials, logger: logger,
-		protocols: map[string]*listener{}, guard: g,
+		listener: l, credentials: c.Credentials, logger: c.Logger,
+		protocols: map[string]*listener{}, guard: c.Guard,
 	}
 	p.open, p.end = context.WithCancel(context.Background())
 	for _, name := range []string{Raft, Log, API, Join, Mesh, NATS} {

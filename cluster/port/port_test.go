@@ -56,7 +56,8 @@ func (s *site) credentials(id string, hosts ...string) *trust.Credentials {
 
 func (s *site) node(id string) *port.Port {
 	s.Helper()
-	p, err := port.Listen(s.Context(), "127.0.0.1:0", s.credentials(id, "127.0.0.1"), slog.New(slog.DiscardHandler))
+	credentials := s.credentials(id, "127.0.0.1")
+	p, err := port.Listen(s.Context(), port.Config{Address: "127.0.0.1:0", Credentials: credentials, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		s.Fatal(err)
 	}

@@ -10,14 +10,14 @@ import (
 // milliseconds.
 const maxSkew = time.Minute
 
-// ClockError says that this machine's clock differs from the cluster's.
-type ClockError struct {
+// clockError says that this machine's clock differs from the cluster's.
+type clockError struct {
 	Off  time.Duration // positive: ahead of the others
 	Show time.Time     // the time on this machine
 	Hint string        // how the difference was noticed; may be empty
 }
 
-func (e *ClockError) Error() string {
+func (e *clockError) Error() string {
 	where := "ahead"
 	if e.Off < 0 {
 		where = "behind"
@@ -31,10 +31,10 @@ func (e *ClockError) Error() string {
 }
 
 // CheckClock compares the time of this machine with the time that a node of the cluster has just sent. If
-// they differ by more than a minute, it returns a *ClockError.
+// they differ by more than a minute, it returns an error.
 func CheckClock(here, cluster time.Time) error {
 	if off := here.Sub(cluster); off.Abs() > maxSkew {
-		return &ClockError{Off: off, Show: here}
+		return &clockError{Off: off, Show: here}
 	}
 	return nil
 }
@@ -45,9 +45,9 @@ func checkClock(c *x509.Certificate, now time.Time) error {
 	switch {
 	case now.Before(c.NotBefore):
 		issued := c.NotBefore.Add(backdated)
-		return &ClockError{now.Sub(issued), now, "and the other side's certificate was issued at " + issued.UTC().Format(time.RFC3339)}
+		return &clockError{now.Sub(issued), now, "and the other side's certificate was issued at " + issued.UTC().Format(time.RFC3339)}
 	case now.After(c.NotAfter):
-		return &ClockError{now.Sub(c.NotAfter), now, "and the other side's certificate was valid until " + c.NotAfter.UTC().Format(time.RFC3339)}
+		return &clockError{now.Sub(c.NotAfter), now, "and the other side's certificate was valid until " + c.NotAfter.UTC().Format(time.RFC3339)}
 	}
 	return nil
 }

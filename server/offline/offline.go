@@ -191,10 +191,7 @@ func nodeOf(ctx context.Context, c Config, a *past.Archive, newest func() fsm.Vi
 }
 
 // Client returns a client of the server.
-func (s *Server) Client() (*api.Client, error) { return s.ClientWith() }
-
-// ClientWith is Client with further options.
-func (s *Server) ClientWith(options ...api.Option) (*api.Client, error) {
+func (s *Server) Client(options ...api.Option) (*api.Client, error) {
 	return api.New("", append(options, api.WithDialer(s.pairs.dial))...)
 }
 

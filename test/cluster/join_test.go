@@ -137,7 +137,7 @@ func (w *testCluster) dial(to *testcluster.Machine, credentials, protocol string
 	return to.NS.Do(func() error {
 		ctx, cancel := context.WithTimeout(w.Context(), patience)
 		defer cancel()
-		p, err := port.Listen(ctx, "127.0.0.1:0", c, nil)
+		p, err := port.Listen(ctx, port.Config{Address: "127.0.0.1:0", Credentials: c})
 		if err != nil {
 			return err
 		}

@@ -135,7 +135,7 @@ func (w *meshClusters) peer(m *testcluster.Machine, number int, tells varvev1con
 	address := fmt.Sprintf("127.0.0.1:%d", 6000+number)
 	var p *port.Port
 	check(m.NS.Do(func() (err error) {
-		p, err = port.Listen(w.Context(), address, credentials, slog.New(slog.DiscardHandler))
+		p, err = port.Listen(w.Context(), port.Config{Address: address, Credentials: credentials, Logger: slog.New(slog.DiscardHandler)})
 		return err
 	}))
 	w.Cleanup(func() { _ = p.Close() })

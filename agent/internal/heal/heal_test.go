@@ -54,7 +54,7 @@ func listen(t *testing.T, ca *trust.Authority, id string, got func(body string))
 	t.Helper()
 	key := must(trust.NewKey())
 	credentials := must(trust.Parse(must(key.Bundle(must(ca.Issue(key.Public(), id, []string{"127.0.0.1"}, time.Hour)), ca.Certificate()))))
-	p := must(port.Listen(t.Context(), "127.0.0.1:0", credentials, slog.New(slog.DiscardHandler)))
+	p := must(port.Listen(t.Context(), port.Config{Address: "127.0.0.1:0", Credentials: credentials, Logger: slog.New(slog.DiscardHandler)}))
 	t.Cleanup(func() { _ = p.Close() })
 	joins := p.Listener(port.Join)
 	go func() {

@@ -73,12 +73,6 @@ func (o *Owners) Finish(ctx context.Context) {
 	}
 }
 
-// HandOver is [Owners.Relieve] without the number of routes.
-func (o *Owners) HandOver(ctx context.Context) (moved int, err error) {
-	moved, _, err = o.Relieve(ctx)
-	return moved, err
-}
-
 // Relieve moves this node's addresses, and withdraws the routes to services that other nodes can serve. It returns how
 // many of both those are. The node gets neither until its agent starts again.
 func (o *Owners) Relieve(ctx context.Context) (moved, withdrawn int, err error) {

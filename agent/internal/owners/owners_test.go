@@ -221,7 +221,7 @@ func TestHandOverWaitsForAnOwnerThatActs(t *testing.T) {
 	simulate(t, func(s *sim) {
 		s.announce(1)
 		s.set("stuck b", true)
-		if moved, err := s.nodes["a"].HandOver(s.Context()); moved != 1 || err != nil {
+		if moved, _, err := s.nodes["a"].Relieve(s.Context()); moved != 1 || err != nil {
 			s.Errorf("%d moved: %v", moved, err)
 		}
 		s.owns(0, 0, 1, 0)

@@ -62,7 +62,8 @@ func (s *site) boot(name, id string) machine {
 	must(0, trust.Save(path, must(key.Bundle(certificate, s.authority.Certificate()))))
 	c.Credentials = must(trust.Open(path))
 	g := NewGuard(c)
-	p := must(port.ListenGuarded(s.Context(), net.ListenConfig{}, "127.0.0.2:0", c.Credentials, g, slog.New(slog.DiscardHandler)))
+	config := port.Config{Address: "127.0.0.2:0", Credentials: c.Credentials, Guard: g, Logger: slog.New(slog.DiscardHandler)}
+	p := must(port.Listen(s.Context(), config))
 	m := machine{Guard: g, port: p, address: p.Addr().String(), stop: sync.OnceValue(p.Close)}
 	s.Cleanup(func() { m.stop() })
 	go func() {

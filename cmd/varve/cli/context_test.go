@@ -47,7 +47,7 @@ func (f *fakeAgent) listen(t *testing.T, a *trust.Authority) (address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p, err := port.Listen(t.Context(), "127.0.0.1:0", credentials, slog.New(slog.DiscardHandler))
+	p, err := port.Listen(t.Context(), port.Config{Address: "127.0.0.1:0", Credentials: credentials, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

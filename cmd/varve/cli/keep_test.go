@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/cmd/varve/internal/leftover"
-	"github.com/varve-net/varve/server"
+	"github.com/varve-net/varve/internal/feature/serving"
 )
 
 const precious = "precious\n"
@@ -196,7 +196,7 @@ func TestSocketReplacesNoFile(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	defer plant(t, dir, "varve.yaml")()
-	for _, bind := range []func(string, string, string) (net.Listener, error){server.Bind, server.Replace} {
+	for _, bind := range []func(string, string, string) (net.Listener, error){serving.Bind, serving.Replace} {
 		if _, err := bind(filepath.Join(dir, "varve.yaml"), "", ""); err == nil || !strings.Contains(err.Error(), "not a socket") {
 			t.Errorf("a socket in the place of a file: %v", err)
 		}

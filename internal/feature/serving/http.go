@@ -14,9 +14,9 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/feature/serving/access"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -90,7 +90,7 @@ func serveHTTP(ctx context.Context, h *http.Server, l net.Listener, wait time.Du
 
 // ErrStopping is the error for open calls when the server stops. An append that gets this error may or
 // may not have been recorded.
-var ErrStopping = connect.NewError(connect.CodeUnavailable, errors.New(api.Stopping))
+var ErrStopping = connect.NewError(connect.CodeUnavailable, errors.New(socket.Stopping))
 
 // runningCalls counts the calls of an HTTP server. http.Server.Shutdown cannot tell when they have ended: it also waits
 // a second for each idle connection with HTTP/2.

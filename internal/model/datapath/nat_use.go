@@ -2,7 +2,6 @@ package datapath
 
 import (
 	"cmp"
-	"context"
 	"net/netip"
 	"time"
 
@@ -24,12 +23,6 @@ type NATRow struct {
 // Compare sorts rows by protocol, source, destination and hook.
 func (r NATRow) Compare(o NATRow) int {
 	return cmp.Or(cmp.Compare(r.Protocol, o.Protocol), r.Src.Compare(o.Src), r.Dst.Compare(o.Dst), cmp.Compare(r.Hook, o.Hook))
-}
-
-// NATLister is a kernel that can list its NAT rows.
-type NATLister interface {
-	// NATRows returns the rows in no order.
-	NATRows(ctx context.Context) ([]NATRow, error)
 }
 
 // NATUse says how much of the room for NAT is in use.

@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/server/internal/states"
 )
 
-// Waiter is an optional ability of server.Monitor.
+// Waiter is an optional ability of server.Monitor. A recorder and an archive lack it, since they see no replies.
 type Waiter interface {
 	// WithWaiting calls fn with the connections that have had no reply so far. Meanwhile the record gets no results.
 	WithWaiting(ctx context.Context, fn func([]flows.Flow) error) error
@@ -30,8 +30,8 @@ type Reader struct {
 	Log        states.Source
 	Records    *flowrecord.Records
 	OtherNodes fanout.Nodes
-	Waiter     Waiter                        // may be nil
-	Forwarder  Forwarder                     // may be nil
+	Waiter     Waiter // may be nil
+	Forwarder  Forwarder
 	Reached    func() []*varvev1.ReachedNode // may be nil
 	// Probe is as in server.Config. It may be nil.
 	Probe func(ctx context.Context, nodes []string) []*varvev1.PathFault
@@ -64,7 +64,7 @@ func (r *Reader) Own(ctx context.Context, q evidence.Query) (*evidence.Record, e
 		probing.Go(func() { c.Record.Faults = faultsOf(r.Probe(ctx, q.Probe[:min(len(q.Probe), maxAsked)])) })
 	}
 	clientIsNoPod := q.Pod == "" && !q.AllClients
-	if clientIsNoPod && q.Patient && r.Forwarder != nil {
+	if clientIsNoPod && q.Patient {
 		if err := r.addForwarded(ctx, c); err != nil {
 			return nil, err
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/server/internal/states"
 )
 
-// Forwarder is an optional ability of server.Kernel.
+// Forwarder is the part of server.Kernel that a Reader needs.
 type Forwarder interface {
 	// UnansweredForwards calls fn for each client that this node has forwarded to another machine, without a reply so far.
 	UnansweredForwards(ctx context.Context, fn func(o datapath.Opening, idle time.Duration)) error

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/serving"
+	"github.com/varve-net/varve/internal/feature/bgp/link"
 
 	"connectrpc.com/connect"
 
@@ -78,17 +78,21 @@ type AddressOwners interface {
 	Announcing(context.Context, *varvev1.AnnouncingRequest) *varvev1.AnnouncingResponse
 	// Reaches reports whether the machine at "HOST:PORT" answers.
 	Reaches(ctx context.Context, address string) bool
-	// HandOver returns when other nodes announce this node's addresses, or when that has failed.
-	HandOver(context.Context) (moved int, err error)
+	// Relieve returns when other nodes announce this node's addresses, or when that has failed. withdrawn is how many
+	// prefixes the node no longer announces by BGP.
+	Relieve(context.Context) (moved, withdrawn int, err error)
+	// PlanSpread returns, on the leader, the moves that would spread the addresses evenly.
+	PlanSpread() (*varvev1.PlanSpreadResponse, error)
+	// AnswerSpeaker checks and answers the question of another node's BGP speaker.
+	AnswerSpeaker(link.Question) (link.Answer, error)
 }
 
 // PlanSpread returns the leader's plan. It fails on other nodes.
 func (m *Node) PlanSpread() (*varvev1.PlanSpreadResponse, error) {
-	edge, ok := m.Owners.(serving.Edge)
-	if leader, _ := m.Leader(); !ok || leader != m.Self {
+	if leader, _ := m.Leader(); m.Owners == nil || leader != m.Self {
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no leader answers; `varve cluster status` says why"))
 	}
-	plan, err := edge.PlanSpread()
+	plan, err := m.Owners.PlanSpread()
 	if err != nil {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
 	}

@@ -3,6 +3,7 @@ package nokernel
 
 import (
 	"context"
+	"time"
 
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/flows/explain"
@@ -76,6 +77,14 @@ func (Kernel) Ifindex(uint32) int { return 0 }
 
 // Names fails.
 func (k Kernel) Names(context.Context) ([]datapath.NameRow, error) { return nil, k.Err }
+
+// NATRows implements server.Kernel.
+func (k Kernel) NATRows(context.Context) ([]datapath.NATRow, error) { return nil, k.Err }
+
+// UnansweredForwards implements server.Kernel.
+func (k Kernel) UnansweredForwards(context.Context, func(datapath.Opening, time.Duration)) error {
+	return k.Err
+}
 
 // Subscribe fails.
 func (k Kernel) Subscribe(context.Context, func(*explain.Event, uint64) error) error { return k.Err }

@@ -147,7 +147,7 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 		c.warnOfArchive(text + "; the later flows of this file are missing")
 	}
 	c.suggestLogNode(ctx, server.Archive.Past)
-	c.client, err = server.ClientWith(c.showBusy("reading the log"))
+	c.client, err = server.Client(c.showBusy("reading the log"))
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,6 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -26,12 +25,7 @@ func (s *Service) HandOver(
 	if err != nil {
 		return nil, err
 	}
-	var moved, withdrawn int
-	if edge, ok := s.Members.Owners.(serving.Edge); ok {
-		moved, withdrawn, err = edge.Relieve(ctx)
-	} else {
-		moved, err = s.Members.Owners.HandOver(ctx)
-	}
+	moved, withdrawn, err := s.Members.Owners.Relieve(ctx)
 	if err != nil {
 		return nil, apierr.FailedPrecondition("%w", err)
 	}

@@ -30,6 +30,7 @@ type Kernel interface {
 	Counters() (counters []datapath.Counter, lostEvents uint64, err error)
 	Ifindex(endpointID uint32) int
 	Names(ctx context.Context) ([]datapath.NameRow, error)
+	NATRows(ctx context.Context) ([]datapath.NATRow, error)
 }
 
 // Monitor is the part of server.Monitor that this package calls.

@@ -2,10 +2,7 @@ package datapathapi
 
 import (
 	"context"
-	"errors"
 	"slices"
-
-	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
@@ -21,11 +18,7 @@ var hookNames = map[abi.NATHook]string{
 
 // natRows returns the sorted NAT rows. If only is not nil, it returns those that have an address of these endpoints.
 func (s *Service) natRows(ctx context.Context, only states.Only) (out []*varvev1.NATRow, err error) {
-	kernel, ok := s.Kernel.(datapath.NATLister)
-	if !ok {
-		return nil, connect.NewError(connect.CodeUnimplemented, errors.New("map: this server cannot list NAT rows; ask a running agent"))
-	}
-	rows, err := kernel.NATRows(ctx)
+	rows, err := s.Kernel.NATRows(ctx)
 	if err != nil {
 		return nil, apierr.Internal(err)
 	}

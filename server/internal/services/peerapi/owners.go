@@ -9,7 +9,6 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/server/internal/apierr"
 )
@@ -65,12 +64,11 @@ func (s *Service) AnswerSpeaker(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	edge, ok := s.Members.Owners.(serving.Edge)
-	if !ok {
+	if s.Members.Owners == nil {
 		http.NotFound(w, r)
 		return
 	}
-	answer, err := edge.AnswerSpeaker(q)
+	answer, err := s.Members.Owners.AnswerSpeaker(q)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusForbidden)
 		return

@@ -78,7 +78,7 @@ func (s *Service) Commit(
 		}
 		if err != nil {
 			leader, _ := s.Members.Leader()
-			return nil, member.NotLeader(leader)
+			return nil, member.NotLeader(leader, "")
 		}
 		return connect.NewResponse(&varvev1.CommitResponse{Head: uint64(s.Log.View().Revision())}), nil
 	}
@@ -99,7 +99,7 @@ func (s *Service) Commit(
 	results, err := commit(ctx, req.Msg.Each, req.Msg.Events)
 	if errors.Is(err, log.ErrNotLeader) {
 		leader, _ := s.Members.Leader()
-		return nil, member.NotLeader(leader)
+		return nil, member.NotLeader(leader, "")
 	}
 	if errors.Is(err, raftlog.ErrStalled) {
 		return nil, member.Stalled(err)
@@ -125,11 +125,11 @@ func (s *Service) Report(
 		return nil, errNoNode
 	}
 	if m.Coordinator == nil {
-		return nil, member.NotLeader(m.Peers.Leader())
+		return nil, member.NotLeader(m.Peers.Leader(), "")
 	}
 	if leader, leads := m.Coordinator.Leads(); !leads {
 		if n, ok := s.Log.View().NodeByServer(leader); ok {
-			return nil, member.NotLeaderAt(leader, n.PeerAddress)
+			return nil, member.NotLeader(leader, n.PeerAddress)
 		}
 	}
 	oldCA, err := s.observeCertificate(ctx, id)

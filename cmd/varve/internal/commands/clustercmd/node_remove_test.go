@@ -51,7 +51,7 @@ func (n *restartingNodes) List(
 }
 
 func TestRemovalThatRestartsTheAgent(t *testing.T) {
-	stopping := connect.NewWireError(connect.CodeUnavailable, errors.New(api.Stopping))
+	stopping := connect.NewWireError(connect.CodeUnavailable, errors.New(socket.Stopping))
 	refused := connect.NewWireError(connect.CodePermissionDenied, errors.New("only an admin may"))
 	unchanged := connect.NewWireError(connect.CodeUnavailable, errors.New("nothing was changed"))
 	unchanged.Meta().Set(socket.UnchangedHeader, "true")
