@@ -209,7 +209,8 @@ func Field(n *yaml.Node, key string) *yaml.Node {
 	return nil
 }
 
-// Fields yields the keys and values of a mapping, and nothing if n is nil or no mapping.
+// Fields yields the keys and values of a mapping, and nothing if n is nil or no mapping. kyaml can do that too, but pure
+// packages import this one, and kyaml would bring files and OpenAPI with it.
 func Fields(n *yaml.Node) iter.Seq2[*yaml.Node, *yaml.Node] {
 	return func(yield func(key, value *yaml.Node) bool) {
 		if n == nil || n.Kind != yaml.MappingNode {

@@ -1,5 +1,9 @@
 // Package selector parses label selectors in the syntax of kubectl, such as "app=web,tier in (a, b)".
 // Policies have their own selectors, which are structured; see package policy.
+//
+// The parser of k8s.io/apimachinery/pkg/labels cannot replace this one. A replay parses the node selectors of stored
+// services, so the texts that are valid must never change, and that parser refuses some of them, such as "zone=eu/west".
+// It also refuses the keys of Hubble's filters, such as "k8s:app".
 package selector
 
 import (

@@ -1,6 +1,10 @@
 package selector
 
-import "testing"
+import (
+	"testing"
+
+	"k8s.io/apimachinery/pkg/labels"
+)
 
 func TestSelector(t *testing.T) {
 	labels := map[string]string{"app": "web", "tier": "front", "old": ""}
@@ -19,6 +23,16 @@ func TestSelector(t *testing.T) {
 	for _, bad := range []string{",", "a,,b", "a=b,", "a in b", "a in (b", "!a=b", "a b", "=b", "a=b=c"} {
 		if _, err := Parse(bad); err == nil {
 			t.Errorf("%q: is taken for a selector", bad)
+		}
+	}
+}
+
+func TestSelectorsThatKubernetesRefuses(t *testing.T) {
+	for _, text := range []string{"zone=eu/west", "k8s:app=web", "reserved:world"} {
+		_, err := Parse(text)
+		_, theirErr := labels.Parse(text)
+		if err != nil || theirErr == nil {
+			t.Errorf("%q: the error is %v here, and %v in Kubernetes", text, err, theirErr)
 		}
 	}
 }

@@ -6,16 +6,18 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
-	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+	kyaml "sigs.k8s.io/kustomize/kyaml/yaml"
 )
 
 // FromJSON converts JSON to YAML. It keeps the order of keys and the digits of numbers. doc may also be YAML, since a
 // program can append a policy with any text as its manifest.
+//
+// The converters of sigs.k8s.io/yaml and of kyaml go through a Go map, and so lose the order of keys.
 func FromJSON(doc []byte) (_ []byte, err error) {
 	node := new(yaml.Node)
 	if json.Valid(doc) { // YAML's parser does not accept all characters of JSON
@@ -84,37 +86,22 @@ func styleOf(text string) yaml.Style {
 // Lines returns the first and the last line (counted from 1) of the value at a path such as "spec",
 // "ingress", "0". It returns 0 if there is no value.
 func Lines(text []byte, path ...string) (first, last int) {
-	var doc yaml.Node
-	if yaml.Unmarshal(text, &doc) != nil || len(doc.Content) == 0 {
+	doc, err := kyaml.Parse(string(text))
+	if err != nil {
 		return 0, 0
 	}
-	at := doc.Content[0]
-	first = at.Line
-	for _, step := range path {
-		key, value := child(at, step)
-		if value == nil {
-			return 0, 0
-		}
-		at, first = value, key.Line
+	value, err := doc.Pipe(kyaml.Lookup(path...))
+	if err != nil || value == nil {
+		return 0, 0
 	}
-	return first, lastLine(at)
-}
-
-// child returns the value for one step of a path. key is the node where it begins: its key, or in a list the
-// value itself.
-func child(n *yaml.Node, step string) (key, value *yaml.Node) {
-	if n.Kind == yaml.SequenceNode {
-		if i, err := strconv.Atoi(step); err == nil && 0 <= i && i < len(n.Content) {
-			return n.Content[i], n.Content[i]
-		}
-		return nil, nil
-	}
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		if n.Content[i].Value == step {
-			return n.Content[i], n.Content[i+1]
+	first = value.YNode().Line
+	if end := len(path) - 1; end >= 0 {
+		parent, _ := doc.Pipe(kyaml.Lookup(path[:end]...)) // it has the value
+		if field := parent.Field(path[end]); field != nil {
+			first = field.Key.YNode().Line
 		}
 	}
-	return nil, nil
+	return first, lastLine(value.YNode())
 }
 
 func lastLine(n *yaml.Node) int {

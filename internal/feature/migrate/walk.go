@@ -18,6 +18,7 @@ type field struct {
 }
 
 // fieldsOf yields all values below an object. A field's keys are valid only until the next one.
+// The visitors of kyaml see only one level, and its package walk merges trees by their schema.
 func fieldsOf(o input.Object) iter.Seq[field] {
 	return func(yield func(field) bool) { field{Node: o.Node}.below(yield) }
 }

@@ -22,7 +22,8 @@ func is(o input.Object, group string, kinds ...string) bool {
 	return strings.HasPrefix(o.APIVersion, group) && slices.Contains(kinds, o.Kind)
 }
 
-// At returns the node at a path of keys, or nil.
+// At returns the node at a path of keys, or nil. A key may be any text. The Lookup of kyaml would take a key such as "0",
+// "-" or "[a=b]" for an item of a list.
 func At(n *yaml.Node, keys ...string) *yaml.Node {
 	for _, key := range keys {
 		n = input.Field(n, key)
@@ -49,7 +50,7 @@ func Items(n *yaml.Node, keys ...string) []*yaml.Node {
 }
 
 // With returns a copy of a mapping with a value at a path of keys. nil removes the value. Trees are never changed in
-// place, since they share nodes.
+// place, since they share nodes. That rules out the setters of kyaml, which change a tree in place.
 func With(n, value *yaml.Node, keys ...string) *yaml.Node {
 	if len(keys) == 0 {
 		return value
