@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 )
 
@@ -225,5 +226,21 @@ func TestAVerdictDoubtsANodeThatIsBehind(t *testing.T) {
 				t.Errorf("%s about %s exits with %d, want %d:\n%s", command, server, code, want, out)
 			}
 		}
+	}
+}
+
+// Nodes of the last release and of this version test each other's changes, and each answer is certain.
+func TestReplayBesideTheLastRelease(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t)
+	n1 := w.machine("n1")
+	n1.Binary = testbin.Release(t, testbin.LastRelease())
+	w.Start(n1)
+	n2 := w.join("n2", "--voter=false")
+	w.talks(n1, "a")
+	w.talks(n2, "b")
+	for _, m := range []*testcluster.Machine{n1, n2} {
+		w.replays(m, w.whatIf("all", closeAll), 1, "a adb denied 1", "b bdb denied 1")
+		w.replays(m, w.whatIf("nobody", closeNobody), 0)
 	}
 }
