@@ -38,15 +38,15 @@ func OfCoverage(c *varvev1.Coverage) []*finding.Finding {
 	return finding.Doubts(append(all, gone)...)
 }
 
-// ofGaps has the words of the undecided groups that repeat the coverage.
-var ofGaps = []string{"events that were lost"}
+// lostEvents is what an undecided group lacks if it only repeats the coverage.
+const lostEvents = "events that were lost"
 
 // OfReplay adds the undecided groups of a replay to [OfCoverage].
 func OfReplay(r *varvev1.AuditReplayResponse) []*finding.Finding {
 	all := OfCoverage(r.GetCoverage())
 	for _, g := range r.GetUndecidedGroups() {
 		missing := strings.Join(g.Missing, ", ")
-		if g.Flows > 0 || (r.Coverage.GetFlowsGone() && slices.Contains(ofGaps, missing)) {
+		if g.Flows > 0 || (r.Coverage.GetFlowsGone() && missing == lostEvents) {
 			continue
 		}
 		f := &finding.Finding{Kind: finding.NotRecorded, Reason: missing, Detail: g.Because}

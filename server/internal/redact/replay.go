@@ -161,9 +161,8 @@ func group(l *tenant.Limit, req *varvev1.AuditReplayRequest, g *varvev1.AuditRep
 // because names the reader's own policies, and those that would deny.
 func (s sight) because(g *varvev1.AuditReplayGroup) string {
 	named := g.Named
-	aboutTheReplay := named == nil && g.Flows == 0
 	namesOnlyOwn := named != nil && !s.hasForeignRule(named.Rules) && !s.isForeign(named.Service)
-	if aboutTheReplay || namesOnlyOwn {
+	if namesOnlyOwn {
 		return g.Because
 	}
 	return cmp.Or(strings.Join(s.rules(named.GetRules(), g.Is == denied), ", "), "a policy outside your namespaces")
