@@ -66,7 +66,8 @@ func (s *Service) ReplayNode(
 ) error {
 	req.Msg.Change = cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest))
 	if len(req.Msg.Objects) == 0 && !req.Msg.Change.AgainstRecord {
-		return apierr.Invalid("objects: is empty; if an agent older than release %s asks, upgrade it, or ask another node", apilevel.OldestRelease)
+		return apierr.Invalid("objects: is empty; if an agent older than release %s asks, upgrade it, or ask another node",
+			apilevel.OldestRelease)
 	}
 	what, err := overrideOf(req.Msg.Objects)
 	if err != nil {
