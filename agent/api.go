@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/portal"
 	"github.com/varve-net/varve/agent/internal/status"
+	"github.com/varve-net/varve/internal/feature/login"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/server"
 )
@@ -129,11 +130,11 @@ func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*
 }
 
 // openPortal adds the part at which the orchestrator's users log in, if the settings ask for it.
-func (n node) openPortal(ctx context.Context, api *server.Server, orchestrator any) error {
+func (n node) openPortal(ctx context.Context, api *server.Server, provider login.Provider) error {
 	if n.LoginAddress == "" {
 		return nil
 	}
-	p, err := portal.Open(ctx, portal.Config{Address: n.LoginAddress, Orchestrator: orchestrator, API: api.HandlerFor, Logger: n.Logger})
+	p, err := portal.Open(ctx, portal.Config{Address: n.LoginAddress, Provider: provider, API: api.HandlerFor, Logger: n.Logger})
 	if err == nil {
 		n.parts.Add(p)
 	}

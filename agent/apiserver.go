@@ -6,13 +6,12 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/internal/feature/apiroute"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // apiServerProbes returns the part that checks the connection to the orchestrator, if there is one.
 func (n node) apiServerProbes() part.Part {
-	o, ok := n.Orchestrator.(orchestrator.Routed)
-	if !ok || o.Router() == nil {
+	o := n.Orchestrator
+	if o == nil || o.Router() == nil {
 		return nil
 	}
 	run := func(ctx context.Context) { o.Router().Run(ctx, n.apiServersInLog, n.Logger) }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/bgp"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // secretInterval is how often the agent asks the orchestrator for a password again.
@@ -19,10 +18,10 @@ func (n node) newBGP(serving func() error) *bgp.BGP {
 		Serving: serving, Logger: n.Logger,
 		Masquerades: n.MasqueradesEverywhere(),
 	}
-	if o, ok := n.Orchestrator.(orchestrator.PasswordSource); ok && n.BGPPasswordsDir == "" {
+	if o := n.Orchestrator; o != nil && n.BGPPasswordsDir == "" {
 		c.Passwords = bgp.Passwords{Read: o.BGPPassword, Every: secretInterval}
 	}
-	if o, ok := n.Orchestrator.(orchestrator.Replacer); ok {
+	if o := n.Orchestrator; o != nil {
 		c.Replaced = func(ctx context.Context) (bool, error) { return o.Replaced(ctx, n.Node) }
 	}
 	return bgp.New(c)

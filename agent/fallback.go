@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -27,7 +26,7 @@ func (l logWithOverlay) View() fsm.View {
 
 func (n node) openOverlay(j journal) logWithOverlay {
 	l := logWithOverlay{logWithFacts: logWithFacts{n.log, j.facts}}
-	if _, ok := n.Orchestrator.(orchestrator.BackendSource); ok {
+	if n.Orchestrator != nil {
 		l.overlay = fallback.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
 		n.parts.OnClose(l.overlay.Close)
 	}
@@ -36,12 +35,11 @@ func (n node) openOverlay(j journal) logWithOverlay {
 
 // backendFallback returns the part that follows the orchestrator's backends while the log does not.
 func (n node) backendFallback(e *enforcer, c *membership) part.Part {
-	source, ok := n.Orchestrator.(orchestrator.BackendSource)
-	if !ok {
+	if n.Orchestrator == nil {
 		return nil
 	}
 	config := fallback.Config{
-		Overlay: e.state.overlay, Source: source, Running: n.Orchestrator.Running, View: n.log.View,
+		Overlay: e.state.overlay, Source: n.Orchestrator, Running: n.Orchestrator.Running, View: n.log.View,
 		LogErr: func() error { return n.logErr(c) }, Unconfirmed: func() error { return nil },
 		Resync: e.loop.Resync, Append: n.author(n.log).AsNode, Logger: n.Logger,
 	}

@@ -33,7 +33,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/groups"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/service/health"
 )
@@ -187,7 +186,7 @@ func (n node) proxyHealth(healthy func() bool) part.Part {
 	if s.Address == "" && n.Orchestrator != nil {
 		s.Address = proxyhealth.DefaultAddress
 	}
-	if o, ok := n.Orchestrator.(orchestrator.Drainer); ok {
+	if o := n.Orchestrator; o != nil {
 		s.Leaving = func(ctx context.Context) (bool, error) { return o.Leaving(ctx, n.Node) }
 	}
 	return part.If(n.Services != nil && s.Address != "" && s.Address != ClusterAddressOff, part.Task(s.Run))

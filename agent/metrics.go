@@ -78,7 +78,7 @@ func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Serv
 	if o.feed != nil {
 		s.AboutOthers = append(s.AboutOthers, jetstream.CheckName)
 	}
-	if f, ok := n.Orchestrator.(FindingReporter); ok {
+	if f := n.Orchestrator; f != nil {
 		s.Findings = f.FindingCounts
 	}
 	return s

@@ -24,54 +24,21 @@ import (
 	"github.com/varve-net/varve/server"
 )
 
-// Orchestrator is the system that starts the containers of a cluster, such as Kubernetes. It knows the
-// machines and their workloads.
-type Orchestrator = config.Orchestrator
-
-// Machine is an orchestrator's description of a machine.
-type Machine = config.Machine
-
-// Invitation says how a machine joins the cluster of its orchestrator.
-type Invitation = config.Invitation
-
-// FollowConfig is what Orchestrator.Follow needs.
-type FollowConfig = orchestrator.FollowConfig
-
-// FindingReporter is an Orchestrator that knows which of its objects do not do what they say.
-type FindingReporter interface {
-	// FindingSummary names these objects in one line. It may ask the orchestrator.
-	FindingSummary(ctx context.Context) string
-	// FindingCounts counts them by their problem. It returns at once.
-	FindingCounts() map[string]int
-}
-
-// findingLines returns the line of `varve status` about these objects. It is no part of the node's health.
+// findingLines returns the line of `varve status` about the orchestrator's objects that do not do what they say. It is
+// no part of the node's health.
 func (n node) findingLines() []server.Check {
-	f, ok := n.Orchestrator.(FindingReporter)
-	if !ok {
+	if n.Orchestrator == nil {
 		return nil
 	}
-	return []server.Check{objectsCheck(f)}
-}
-
-// summarizer is a [FindingReporter] or the source of a recorder.
-type summarizer interface {
-	FindingSummary(ctx context.Context) string
-}
-
-func objectsCheck(s summarizer) server.Check {
-	if checker, ok := s.(orchestrator.ObjectChecker); ok {
-		return server.Check{Name: "objects", Run: checker.CheckObjects}
-	}
-	return server.Check{Name: "objects", Run: func(ctx context.Context) (string, error) { return s.FindingSummary(ctx), nil }}
+	return []server.Check{{Name: "objects", Run: n.Orchestrator.CheckObjects}}
 }
 
 // description has those answers of the orchestrator that are no settings.
 type description struct {
-	addresses   []netip.Addr // of this machine
-	podFamilies []netip.Addr // an address of each range that the orchestrator gives it, whether it uses them or not
-	undescribed bool         // the orchestrator has not answered, so the log's description counts
-	invitation  *Invitation  // nil if the machine does not have to join a cluster
+	addresses   []netip.Addr             // of this machine
+	podFamilies []netip.Addr             // an address of each range that the orchestrator gives it, whether it uses them or not
+	undescribed bool                     // the orchestrator has not answered, so the log's description counts
+	invitation  *orchestrator.Invitation // nil if the machine does not have to join a cluster
 }
 
 // askOrchestrator returns the settings with the orchestrator's answers. A new machine also asks how to join
@@ -138,11 +105,9 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 			}
 		})
 	})
-	if o, ok := n.Orchestrator.(orchestrator.StuckReporter); ok {
-		n.parts.Go(func(ctx context.Context) {
-			o.ReportStuck(ctx, FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, c.appendsErr)
-		})
-	}
+	n.parts.Go(func(ctx context.Context) {
+		n.Orchestrator.ReportStuck(ctx, orchestrator.FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, c.appendsErr)
+	})
 	if authority := c.Admitter.Authority; n.votes && authority != nil {
 		follow := func(ctx context.Context) {
 			token := authority.NewToken().Line()
@@ -152,7 +117,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 			followed := voterLog{n.log, raftnode.Node{
 				Self: c.Self, Voter: n.log, ProveLead: c.ProveLead, CheckQuorum: c.Coordinator.CheckQuorum, Newest: c.Peers.Newest, Await: c.Await,
 			}}
-			n.Orchestrator.Follow(ctx, FollowConfig{
+			n.Orchestrator.Follow(ctx, orchestrator.FollowConfig{
 				Log: followed, Cluster: n.Cluster, Node: n.Node, Authority: token, Fits: e.grower.Fits, PodRanges: n.PodRanges,
 				InForce: func(ctx context.Context, on *fsm.Node, revision log.Revision) error {
 					if on.Name == n.Node {
@@ -175,15 +140,12 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 
 // workloads returns what finds out whether a container of the orchestrator may start.
 func (n node) workloads(e *enforcer) *workloads.Source {
-	s := &workloads.Source{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Logger: n.Logger}
-	s.Policies, _ = n.Orchestrator.(orchestrator.PolicyLister)
-	if o, ok := n.Orchestrator.(orchestrator.LabelFilter); ok {
-		s.Filter = func(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet {
-			if e.fallback.Needed() { // a label such as pod-template-hash would need a new identity
-				return o.FilterLabels(view, w)
-			}
-			return w
+	s := &workloads.Source{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Policies: n.Orchestrator, Logger: n.Logger}
+	s.Filter = func(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet {
+		if e.fallback.Needed() { // a label such as pod-template-hash would need a new identity
+			return n.Orchestrator.FilterLabels(view, w)
 		}
+		return w
 	}
 	if n.watcher != nil {
 		s.Membership = n.watcher

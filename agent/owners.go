@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/log"
 )
 
@@ -53,7 +52,7 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 // restarts reports whether the agent, which was asked to end, is known to start again at once.
 func (n node) restarts(ctx context.Context) (bool, error) {
 	restarts, err := owners.SystemdRestarts(ctx)
-	if o, ok := n.Orchestrator.(orchestrator.Replacer); ok && !restarts {
+	if o := n.Orchestrator; o != nil && !restarts {
 		return o.Replaced(ctx, n.Node)
 	}
 	return restarts, err

@@ -10,7 +10,6 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/cniconf"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // usableRange returns the zero Prefix for a range of the orchestrator that the node cannot take yet. The node then
@@ -66,7 +65,7 @@ func (n node) reclaimAddresses(e *enforcer) part.Part {
 // their configurations.
 func (n node) foreignAddresses(e *enforcer) *ipam.Foreign {
 	f := &ipam.Foreign{Node: n.Node, View: e.facts.State, Local: func() []*fsm.Endpoint { return e.endpoints.Local() }, Logger: n.Logger}
-	f.Pods, _ = n.Orchestrator.(orchestrator.PodLocator)
+	f.Pods = n.Orchestrator
 	if n.Orchestrator != nil && n.CNI != nil {
 		others, _ := cniconf.Others(n.CNI.ConfDir) // the installer reports the error
 		if len(others) > 0 {

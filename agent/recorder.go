@@ -76,10 +76,8 @@ func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error
 		return err
 	}
 	follower.Log, follower.Cluster = n.log, n.Cluster
-	settings := n.policySettings()
-	if !follower.Host(n.log, settings.Configure) {
-		n.parts.Add(settings)
-	} else if n.PolicySettings != nil {
+	follower.Host(n.log, n.policySettings().Configure)
+	if n.PolicySettings != nil {
 		n.parts.Add(part.Status("policy-settings", func(context.Context) (string, error) {
 			return n.log.View().PolicySettings().String(), nil
 		}))
@@ -161,7 +159,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	n.parts.Add(n.logParts(c)...)
 	cfg := n.serverConfig(listener, o, c)
 	cfg.Log, cfg.NotInForce = n.log, follower.Stale
-	cfg.StatusOnly = append(cfg.StatusOnly, objectsCheck(r.Source))
+	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: r.Source.CheckObjects})
 	api, err := n.newServer(ctx, cfg, o)
 	if err != nil {
 		return err
@@ -222,7 +220,7 @@ func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<-
 	}
 	relay := &intake.Relay{Address: r.Hubble, Log: n.log, Cluster: n.Cluster, Logger: n.Logger}
 	relay.MeshName = func() string {
-		d, _ := follower.Dialect() // the check reports it
+		d, _ := follower.Source.Dialect() // the check reports it
 		return d.Cluster
 	}
 	config := n.flowsConfig()

@@ -317,7 +317,7 @@ func (d *diagnoser) works(state *trial.State, q Question, keep *recordFilter) bo
 }
 
 func (d *diagnoser) ask(view fsm.View) asker {
-	verdicts := verdict.NewCache(d.Options)
+	verdicts := verdict.NewCache()
 	verdicts.Follow(view)
 	return d.askerOf(d.ctx, view, verdicts, 0)
 }

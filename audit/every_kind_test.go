@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -76,6 +77,10 @@ func (w *wholeStates) Released(view fsm.View, addr netip.Addr) (out []verdict.Re
 	}
 	return out, nil
 }
+
+func (*wholeStates) Withheld(fsm.View, *fsm.Service, netip.Addr) map[string]string { return nil }
+
+func (*wholeStates) Redirects(fsm.View) []*recorded.Redirect { return nil }
 
 func (*wholeStates) Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) (out []*fsm.Node) {
 	for n := range view.Nodes() {

@@ -182,8 +182,6 @@ func (lookups) Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) []*fs
 	return nodes
 }
 
-var _ verdict.Withholder = lookups{}
-
 func (lookups) Withheld(view fsm.View, x *fsm.Service, addr netip.Addr) map[string]string {
 	_, withheld := plan.Advertisers(view, x, addr)
 	return withheld

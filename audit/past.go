@@ -60,10 +60,6 @@ func (a *Auditor) readConcerning(ctx context.Context, first, last log.Revision, 
 // questions: it remembers which addresses services had.
 type Auditor struct {
 	Past Past
-	// Options change how policies are read for verdicts.
-	//
-	// Deprecated: Leave it zero, which is what nodes enforce.
-	Options projections.Options
 	// KubeProxyNode is as in [verdict.Question].
 	KubeProxyNode string
 	// DNSNameError is as in [verdict.Question].

@@ -277,7 +277,7 @@ func (a *Auditor) trace(ctx context.Context, q Question, at log.Revision) (*caus
 	part := keep.excerpt(view).View()
 	chain := &causeTracer{causes: causes{}, view: part, tables: map[fsm.EndpointRef]*projections.Tables{}}
 	answer, err := a.reach(ctx, part, q, q.time(view), func(q verdict.Question) (*verdict.Answer, error) {
-		return verdict.Reach(part, chain.remember(a.projected(part)), q)
+		return verdict.Reach(part, chain.remember(verdict.Projected(part)), q)
 	})
 	return chain, answer, err
 }

@@ -222,11 +222,11 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 
 // startAt makes the states from a View. With ownState, the caller must change the supposed state, and call applyOverride.
 func (r *replayRun) startAt(view fsm.View, keep *recordFilter, ownState bool) {
-	r.real = &replayState{verdicts: verdict.NewCache(r.Options), state: keep.excerpt(view)}
+	r.real = &replayState{verdicts: verdict.NewCache(), state: keep.excerpt(view)}
 	if r.connection != nil {
 		return
 	}
-	r.supposed = &replayState{verdicts: verdict.NewCache(r.Options)}
+	r.supposed = &replayState{verdicts: verdict.NewCache()}
 	if ownState {
 		r.supposed.state = keep.excerpt(view)
 		return

@@ -14,7 +14,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -77,7 +76,7 @@ func TestCachedVerdictsEqualPlainOnes(t *testing.T) {
 	reasons := map[verdict.Reason]int{}
 	for seed := range uint64(4) {
 		r := rand.New(rand.NewPCG(seed, 41))
-		m, cache := newMemory(t), verdict.NewCache(projections.Options{}) //nolint:staticcheck // the zero value is what nodes enforce
+		m, cache := newMemory(t), verdict.NewCache()
 		m.join("one", 1)
 		for range 150 {
 			m.churnAll(r)

@@ -22,7 +22,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -40,7 +39,7 @@ type busyNode struct {
 
 func newBusyNode(t *testing.T, seed uint64) *busyNode {
 	n := &busyNode{memory: newMemory(t), random: rand.New(rand.NewPCG(seed, 98)), contexts: flowcontext.New("one")}
-	n.verdicts = verdict.NewCache(projections.Options{}) //nolint:staticcheck // the zero value is what nodes enforce
+	n.verdicts = verdict.NewCache()
 	for i, node := range []string{"one", "two", "three"} {
 		n.must(n.join(node, byte(1+i)))
 	}

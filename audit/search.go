@@ -28,7 +28,7 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 	if err != nil {
 		return err
 	}
-	t := &flipSearch{searcher: a, keep: keep, state: keep.excerpt(view), verdicts: verdict.NewCache(a.Options), at: after, fn: fn}
+	t := &flipSearch{searcher: a, keep: keep, state: keep.excerpt(view), verdicts: verdict.NewCache(), at: after, fn: fn}
 	t.follow()
 	now := max(view.TimeNS(), a.q.SinceNS)
 	t.before, err = t.standing(ctx, now)

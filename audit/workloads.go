@@ -23,7 +23,7 @@ func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (pa
 	if !q.pair().HasWorkload() {
 		return party.Choice{Pair: q.pair()}, nil
 	}
-	verdicts := verdict.NewCache(a.Options)
+	verdicts := verdict.NewCache()
 	verdicts.Follow(view)
 	choice, err := party.Worst(view, q.pair(), func(p party.Pair) (*verdict.Answer, error) {
 		return a.reach(ctx, view, q.between(p), q.time(view), verdicts.Reach)

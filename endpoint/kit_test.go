@@ -98,6 +98,8 @@ func (l *links) AdoptInterface(_ context.Context, host string) (int, error) {
 	return 0, dataplane.ErrNoInterface
 }
 
+func (*links) LeadsElsewhere(context.Context, dataplane.Bound) (bool, error) { return false, nil }
+
 func (l *links) ListInterfaces(context.Context) ([]string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

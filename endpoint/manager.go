@@ -38,6 +38,8 @@ type Interfaces interface {
 	ReleaseInterface(ctx context.Context, hostName string) error
 	// AdoptInterface finds an existing interface and attaches the programs again.
 	AdoptInterface(ctx context.Context, hostName string) (ifindex int, err error)
+	// LeadsElsewhere reports whether an interface was set up for another container.
+	LeadsElsewhere(ctx context.Context, b datapath.Bound) (bool, error)
 	ListInterfaces(ctx context.Context) ([]string, error)
 	RepairInterface(ctx context.Context, b datapath.Bound) ([]datapath.Drift, error)
 }

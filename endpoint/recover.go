@@ -49,19 +49,13 @@ func (m *Manager) Adopt(ctx context.Context) error {
 	return nil
 }
 
-// ownerChecker is an [Interfaces] that knows for which container it has set up an interface.
-type ownerChecker interface {
-	LeadsElsewhere(ctx context.Context, b datapath.Bound) (bool, error)
-}
-
 // checkOwner returns an error if the interface with an endpoint's name leads to another container. That happens after a
 // restore: the log has an earlier container of the same name.
 func (m *Manager) checkOwner(ctx context.Context, ep *fsm.Endpoint, ifindex int) error {
-	links, ok := m.Links.(ownerChecker)
-	if !ok || ep.Adopted || ContainerExists(ep) {
+	if ep.Adopted || ContainerExists(ep) {
 		return nil
 	}
-	other, err := links.LeadsElsewhere(ctx, datapath.Bound{InterfaceSpec: m.specOf(ep), Ifindex: ifindex})
+	other, err := m.Links.LeadsElsewhere(ctx, datapath.Bound{InterfaceSpec: m.specOf(ep), Ifindex: ifindex})
 	if err != nil { // traffic must continue
 		m.Logger.Warn("cannot check to which container an interface leads", "endpoint", ep.Ref, "error", err)
 	} else if other {

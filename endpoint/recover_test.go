@@ -10,8 +10,6 @@ import (
 	"github.com/varve-net/varve/dataplane"
 )
 
-var _ ownerChecker = (*dataplane.Dataplane)(nil)
-
 // reusedLinks has one interface that leads to another container.
 type reusedLinks struct {
 	*links

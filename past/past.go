@@ -348,8 +348,8 @@ func (p *Past) checkCheckpoint(ctx context.Context, v fsm.View, at log.Revision)
 	case v.Cluster() != p.Cluster:
 		problem = fmt.Sprintf("it belongs to cluster %q, the log to %q", v.Cluster(), p.Cluster)
 	case at+1 == p.Log.First():
-		if b, ok := p.Log.(withBeginning); ok && b.Before() != v.Chain() {
-			problem = fmt.Sprintf("its chain value is %s, the records begin after %s", v.Chain(), b.Before())
+		if b, ok := p.Log.(withBeginning); ok && b.ChainBeforeFirst() != v.Chain() {
+			problem = fmt.Sprintf("its chain value is %s, the records begin after %s", v.Chain(), b.ChainBeforeFirst())
 		}
 	case at >= p.Log.First():
 		record, err := p.Record(ctx, at)

@@ -38,7 +38,7 @@ func (e *DivergedError) Error() string {
 }
 
 // withBeginning is a Log that knows the chain value before its first record.
-type withBeginning interface{ Before() log.Hash }
+type withBeginning interface{ ChainBeforeFirst() log.Hash }
 
 // withCursor is a Log that has the chain values of records which a filtered export leaves out.
 type withCursor interface {
@@ -60,7 +60,7 @@ func (p *Past) ChainAt(ctx context.Context, revision log.Revision) (log.Hash, er
 		return chain, nil
 	case revision+1 == first:
 		if b, ok := p.Log.(withBeginning); ok {
-			return b.Before(), nil
+			return b.ChainBeforeFirst(), nil
 		}
 		if l, ok := p.Log.(withHistory); ok && l.History() != nil {
 			if before := l.History().ChainBeforeFirst(); p.Log.First() == first { // retention may have gone on

@@ -33,14 +33,11 @@ func Build(v fsm.View, node string) (*Tables, error) {
 // rules name. Except for the ipcache, these rows are the same as those of Build. The error
 // is ErrUnknownEndpoint if the View does not have the endpoint.
 func BuildEndpoint(v fsm.View, ref fsm.EndpointRef) (*Tables, error) {
-	return buildEndpoint(inputOf(v), ref)
-}
-
-func buildEndpoint(f input, ref fsm.EndpointRef) (*Tables, error) {
-	e, ok := f.view.Endpoint(ref)
+	e, ok := v.Endpoint(ref)
 	if !ok {
 		return nil, fmt.Errorf("endpoint %s: %w", ref, ErrUnknownEndpoint)
 	}
+	f := inputOf(v)
 	f.subject = func(other *fsm.Endpoint, _ *fsm.Identity) bool { return other == e }
 	return build(f, e.Node)
 }
@@ -83,8 +80,6 @@ type input struct {
 	meshed bool
 	// l7NeedsIsolation says that its correction holds, even if the View lacks it.
 	l7NeedsIsolation bool
-	// localhostByPolicy is Options.LocalhostByPolicy.
-	localhostByPolicy bool
 	// variants are further peers, which have no rows in the ipcache.
 	variants []variant
 	// countRow, if set, gets the key of each policy row. Then the tables have no such rows, and no causes.
@@ -97,7 +92,7 @@ func build(f input, node string) (*Tables, error) {
 		return nil, fmt.Errorf("node %s: %w", node, ErrUnknownNode)
 	}
 	b := &builder{
-		env:      env{policies: f.policies, cluster: f.cluster, hostServesAPI: f.nodes[i].KubeAPIServer, auditMode: f.nodes[i].AuditMode, meshed: f.meshed || f.view.IsMeshed(), localhostByPolicy: f.localhostByPolicy, localAddresses: f.exact.local(f.nodes[i]), enforcement: enforcementOf(f.nodes[i]), marker: markerOf(f.policies, f.exact)},
+		env:      env{policies: f.policies, cluster: f.cluster, hostServesAPI: f.nodes[i].KubeAPIServer, auditMode: f.nodes[i].AuditMode, meshed: f.meshed || f.view.IsMeshed(), localAddresses: f.exact.local(f.nodes[i]), enforcement: enforcementOf(f.nodes[i]), marker: markerOf(f.policies, f.exact)},
 		ids:      newIDs(f.cluster),
 		node:     node,
 		wanted:   f.subject,

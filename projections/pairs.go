@@ -22,8 +22,6 @@ import (
 //
 // The zero value is ready for [Pairs.Follow]. It is not safe for concurrent use.
 type Pairs struct {
-	Options Options
-
 	view     fsm.View
 	subjects map[string]map[subjectID]*selectedBy // by namespace; "" for nodes
 	policies map[string][]*fsm.Policy             // see policiesFor
@@ -427,7 +425,7 @@ func (p *Pairs) build(group *specGroup, subject *fsm.Endpoint, node *fsm.Node, p
 		return e.ID == standIn.ID && (e == &standIn || e.ID == HostID)
 	}
 	if subject.ID != HostID {
-		f.endpoints, f.localhostByPolicy = []*fsm.Endpoint{&standIn}, p.Options.LocalhostByPolicy
+		f.endpoints = []*fsm.Endpoint{&standIn}
 	}
 	if peer == nil {
 		f.nodes = nodesOf(p.view)

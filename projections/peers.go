@@ -41,16 +41,14 @@ type env struct {
 	cluster  string
 	// hostServesAPI says that this node runs a Kubernetes API server. Then its host also
 	// belongs to the entity kube-apiserver.
-	hostServesAPI bool
-	auditMode     bool // of this node
-	meshed        bool // this cluster is connected to others
-	// localhostByPolicy is Options.LocalhostByPolicy.
-	localhostByPolicy bool
-	localAddresses    []netip.Addr // of this node
-	enforcement       enforcement
-	marker            marker
-	l7NeedsIsolation  bool // fsm.CorrectionL7WithoutIsolation holds
-	otherProtocols    bool // fsm.CorrectionOtherProtocols holds
+	hostServesAPI    bool
+	auditMode        bool         // of this node
+	meshed           bool         // this cluster is connected to others
+	localAddresses   []netip.Addr // of this node
+	enforcement      enforcement
+	marker           marker
+	l7NeedsIsolation bool // fsm.CorrectionL7WithoutIsolation holds
+	otherProtocols   bool // fsm.CorrectionOtherProtocols holds
 }
 
 // entityBases returns the base classes that an entity covers. The entity must not be "all".

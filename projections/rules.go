@@ -116,7 +116,7 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 	}
 	slices.Sort(s.revisions)
 	s.revisions = slices.Compact(s.revisions)
-	if d == policy.Ingress && (s.enforced || s.audited) && !e.localhostByPolicy {
+	if d == policy.Ingress && (s.enforced || s.audited) {
 		s.rules = append(s.rules, &rule{
 			ref:   RuleRef{Implicit: allowLocalhost},
 			bases: e.entityBases(policy.EntityHost),

@@ -44,8 +44,8 @@ type hostKey struct {
 }
 
 // NewCache returns a Cache. The caller must call [Cache.Follow] before the first question.
-func NewCache(o projections.Options) *Cache { //nolint:staticcheck // a replay must still follow the options of programs that set them
-	return &Cache{pairs: projections.Pairs{Options: o}, sides: map[sideKey]*Side{}, requests: map[string]*requestRules{}}
+func NewCache() *Cache {
+	return &Cache{sides: map[sideKey]*Side{}, requests: map[string]*requestRules{}}
 }
 
 // Follow makes v the View of later questions.
@@ -187,10 +187,7 @@ func (c *Cache) ask(q Question) (*Answer, error) {
 
 // build computes the tables of one subject, and does not keep them.
 func (c *Cache) build(e *fsm.Endpoint) (*projections.Tables, error) {
-	if e.ID == projections.HostID {
-		return projections.BuildHost(c.view, e.Node)
-	}
-	return c.pairs.Options.BuildEndpoint(c.view, e.Ref)
+	return Projected(c.view)(e)
 }
 
 func (c *Cache) hostOf(p, other Party) *fsm.Endpoint {

@@ -129,8 +129,8 @@ func (r resolver) announcers(q Question, x *fsm.Service, f fsm.Frontend) (e entr
 		}
 	}
 	var withheld []string
-	if w, ok := q.Lookups.(Withholder); ok && len(e.nodes) == 0 {
-		reasons := w.Withheld(r.view, x, f.Addr)
+	if q.Lookups != nil && len(e.nodes) == 0 {
+		reasons := q.Lookups.Withheld(r.view, x, f.Addr)
 		for _, node := range slices.Sorted(maps.Keys(reasons)) {
 			withheld = append(withheld, reasons[node])
 			if found := r.view.Condition(node); found.Revision != 0 {

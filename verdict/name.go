@@ -60,7 +60,7 @@ func askName(view fsm.View, q Question, ask func(Question) (*Answer, error)) (*A
 	var answer *Answer
 	if e := q.From.Endpoint; e != nil {
 		otherName := func(f LearnedAddress) bool { return f.Name != q.To.Name }
-		name.Known = MergeLearned(LearnedAs(view, e, q.To.Name), slices.DeleteFunc(slices.Concat(q.ExtraLearned, q.More), otherName))
+		name.Known = MergeLearned(LearnedAs(view, e, q.To.Name), slices.DeleteFunc(slices.Clone(q.ExtraLearned), otherName))
 	}
 	name.Passes = make([]bool, len(name.Known))
 	for i, f := range name.Known {

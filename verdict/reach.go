@@ -25,12 +25,10 @@ type Lookups interface {
 	Released(view fsm.View, addr netip.Addr) ([]ReleasedFrontend, error)
 	// Advertisers returns the nodes that advertise an address of a service by BGP.
 	Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) []*fsm.Node
-}
-
-// Withholder is an optional ability of [Lookups].
-type Withholder interface {
 	// Withheld says, by node, why nodes with a BGP advertisement for an address of a service do not announce it.
 	Withheld(view fsm.View, x *fsm.Service, addr netip.Addr) map[string]string
+	// Redirects returns the local redirects of the cluster's CNI. Only a recorder's log has some.
+	Redirects(view fsm.View) []*recorded.Redirect
 }
 
 // ReleasedFrontend is a frontend that a service no longer has.

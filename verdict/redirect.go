@@ -9,19 +9,13 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// redirector is an optional ability of [Lookups]. Only a recorder's log has local redirects.
-type redirector interface {
-	Redirects(view fsm.View) []*recorded.Redirect
-}
-
 // redirected returns the local redirect for what a pod dials, and its backends on the pod's node; or nil.
 func (r resolver) redirected(q Question, d recorded.Dialled) (*recorded.Redirect, []projections.ChosenBackend) {
-	lookups, ok := q.Lookups.(redirector)
-	if !ok || q.From.Endpoint == nil {
+	if q.Lookups == nil || q.From.Endpoint == nil {
 		return nil, nil
 	}
 	d.Port, d.Protocol = q.Port, q.Protocol
-	for _, redirect := range lookups.Redirects(r.view) {
+	for _, redirect := range q.Lookups.Redirects(r.view) {
 		port := redirect.BackendPort(d)
 		if port == 0 {
 			continue

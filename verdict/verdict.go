@@ -63,10 +63,6 @@ type Question struct {
 	IPVersion uint8
 	// Lookups tell [Reach] what it cannot read in the View; nil: nothing.
 	Lookups Lookups
-	// More are further addresses like those in ExtraLearned.
-	//
-	// Deprecated: Use ExtraLearned.
-	More []Fact
 }
 
 // Reason says why one direction is allowed or denied.
@@ -181,10 +177,6 @@ type Side struct {
 	// DNSRules are the names that may be asked for, whatever the question is. It is nil unless the DNS proxy gets
 	// the connection.
 	DNSRules *projections.NameSet
-	// Facts has the same addresses as Learned.
-	//
-	// Deprecated: Use Learned.
-	Facts []KnownFact
 }
 
 // Rule is a rule of a policy in force.
@@ -398,7 +390,7 @@ func compileRequests(texts []projections.RequestRules) (out *requestRules, err e
 // byName asks the tables again, now with what the subject has learned about the address.
 func (s *Side) byName(view fsm.View, t *projections.Tables, asked projections.Question, table uint64, addr netip.Addr, q Question) (projections.Answer, error) {
 	otherAddress := func(f LearnedAddress) bool { return f.Addr != addr }
-	learned := MergeLearned(LearnedAt(view, q.From.Endpoint, addr), slices.DeleteFunc(slices.Concat(q.ExtraLearned, q.More), otherAddress))
+	learned := MergeLearned(LearnedAt(view, q.From.Endpoint, addr), slices.DeleteFunc(slices.Clone(q.ExtraLearned), otherAddress))
 	learned = slices.DeleteFunc(learned, func(f LearnedAddress) bool { return slices.Contains(q.NotLearned, f.Name) })
 	now := cmp.Or(q.TimeNS, view.TimeNS())
 	for _, f := range learned {
@@ -416,7 +408,6 @@ func (s *Side) byName(view fsm.View, t *projections.Tables, asked projections.Qu
 			known.Status = Expired
 		}
 		s.Learned = append(s.Learned, known)
-		s.Facts = append(s.Facts, KnownFact{f, known.Status})
 	}
 	asked.Learned = LearnedClasses(t, table, learned, now)
 	if err := sortByRule(view, t, asked); err != nil {

@@ -74,7 +74,7 @@ var serviceCIDRs = schema.GroupVersionResource{Group: "networking.k8s.io", Versi
 // apiServerService names the API server's Service, and the ServiceCIDR with the ranges of its flags.
 const apiServerService = "kubernetes"
 
-// ServiceFamilies implements [orchestrator.FamilySource]. Before Kubernetes 1.33 there is no ServiceCIDR. The API
+// ServiceFamilies implements [orchestrator.Orchestrator]. Before Kubernetes 1.33 there is no ServiceCIDR. The API
 // server's Service has only the first family, so the addresses of the Node count too.
 func (c *Client) ServiceFamilies(ctx context.Context, node string) (addrs []netip.Addr, err error) {
 	o, err := c.objects.Resource(serviceCIDRs).Get(ctx, apiServerService, metav1.GetOptions{})

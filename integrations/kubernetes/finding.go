@@ -187,14 +187,8 @@ func (c *Client) FindingCounts() map[string]int {
 	return counts
 }
 
-// FindingSummary says in one line which objects do not do what they say, or why that is not known. It works on
-// every node. It asks the API server, so call it only for a user.
-func (c *Client) FindingSummary(ctx context.Context) string {
-	summary, _ := c.readSummary(ctx)
-	return summary
-}
-
-// CheckObjects is like FindingSummary, but returns the line as an error if varve does not serve an object. It is for varve's agent.
+// CheckObjects says in one line which objects do not do what they say, or why that is not known. The line is an error if
+// varve does not serve an object. It works on every node. It asks the API server, so call it only for a user.
 func (c *Client) CheckObjects(ctx context.Context) (string, error) {
 	return asCheck(c.readSummary(ctx))
 }

@@ -26,11 +26,6 @@ const (
 	loginQPS = 200
 )
 
-var (
-	_ login.Provider = (*Client)(nil)
-	_ login.Provider = (*recorder)(nil)
-)
-
 // logins is the API server for the login server.
 type logins struct{ client *Client }
 

@@ -46,27 +46,17 @@ const (
 	pause = 2 * time.Second
 )
 
-// Node is what Kubernetes knows about a node.
-type Node struct {
-	Ranges []netip.Prefix // address ranges for its pods
-	Zone   string
-	// Votes tells whether the node may vote: it belongs to the control plane, or has the label of [Client.SelectVoters].
-	// Without that setting, all nodes may vote if a cloud hides the control plane.
-	Votes bool
-	// APIServer tells whether the API server runs on the node.
-	APIServer bool
-	// Addresses are those of the type InternalIP.
-	Addresses []netip.Addr
-}
-
-// Node asks Kubernetes about a node. If ranged is true, it waits until the node has address ranges for its
+// Node asks Kubernetes about a node. The node may vote if it belongs to the control plane, or has the label of
+// [Client.SelectVoters]. Without that setting, all nodes may vote if a cloud hides the control plane.
+// Its addresses are those of the type InternalIP.
+// If ranged is true, it waits until the node has address ranges for its
 // pods.
-func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slog.Logger) (Node, error) {
+func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slog.Logger) (orchestrator.Machine, error) {
 	var n corev1.Node
 	for logged := false; ; {
 		n = corev1.Node{}
 		if err := c.core.Get().Resource("nodes").Name(name).Do(ctx).Into(&n); err != nil {
-			return Node{}, fmt.Errorf("node %s: %w", name, err)
+			return orchestrator.Machine{}, fmt.Errorf("node %s: %w", name, err)
 		}
 		if !ranged || len(n.Spec.PodCIDRs) > 0 {
 			break
@@ -77,22 +67,22 @@ func (c *Client) Node(ctx context.Context, name string, ranged bool, logger *slo
 				"if it gives none, as without --allocate-node-cidrs of the controller manager, set ipam.mode to cluster-pool", "node", name)
 		}
 		if !timing.Sleep(ctx, pause) {
-			return Node{}, ctx.Err()
+			return orchestrator.Machine{}, ctx.Err()
 		}
 	}
 	_, control := n.Labels[controlPlaneLabel]
-	out := Node{Zone: n.Labels[corev1.LabelTopologyZone], Votes: c.voterLabel.Selects(n.Labels), APIServer: control, Addresses: internalAddresses(&n)}
+	out := orchestrator.Machine{Zone: n.Labels[corev1.LabelTopologyZone], Votes: c.voterLabel.Selects(n.Labels), APIServer: control, Addresses: internalAddresses(&n)}
 	for _, text := range n.Spec.PodCIDRs {
 		r, err := netip.ParsePrefix(text)
 		if err != nil {
-			return Node{}, fmt.Errorf("node %s: spec.podCIDRs: %w", name, err)
+			return orchestrator.Machine{}, fmt.Errorf("node %s: spec.podCIDRs: %w", name, err)
 		}
 		out.Ranges = append(out.Ranges, r)
 	}
 	if !control && c.voterLabel == "" {
 		var others corev1.NodeList
 		if err := c.core.Get().Resource("nodes").Param("labelSelector", controlPlaneLabel).Param("limit", "1").Do(ctx).Into(&others); err != nil {
-			return Node{}, fmt.Errorf("nodes: %w", err)
+			return orchestrator.Machine{}, fmt.Errorf("nodes: %w", err)
 		}
 		out.Votes = len(others.Items) == 0
 	}
@@ -108,16 +98,9 @@ func internalAddresses(n *corev1.Node) (all []netip.Addr) {
 	return all
 }
 
-// Invitation is how a machine joins the cluster.
-type Invitation struct {
-	Addresses []string // of nodes that accept new nodes
-	Authority string   // a token that identifies the cluster's authority
-	Token     string   // a Kubernetes token that is bound to this node
-}
-
 // Invitation returns how a node joins the cluster, or nil if it should start the cluster itself. While
 // another node starts the cluster, it waits. Only a node that may vote can start one.
-func (c *Client) Invitation(ctx context.Context, node string, votes bool, logger *slog.Logger) (*Invitation, error) {
+func (c *Client) Invitation(ctx context.Context, node string, votes bool, logger *slog.Logger) (*orchestrator.Invitation, error) {
 	for logged := false; ; {
 		s := &corev1.Secret{}
 		err := c.core.Get().Namespace(c.namespace).Resource("secrets").Name(secretName).Do(ctx).Into(s)
@@ -138,7 +121,11 @@ func (c *Client) Invitation(ctx context.Context, node string, votes bool, logger
 			return nil, fmt.Errorf("secret %s/%s: %w", c.namespace, secretName, err)
 		case len(s.Data[keyAuthority]) > 0:
 			token, err := os.ReadFile(NodeTokenPath)
-			return &Invitation{strings.Fields(string(s.Data[keyAddresses])), string(s.Data[keyAuthority]), string(token)}, err
+			return &orchestrator.Invitation{
+				Addresses: strings.Fields(string(s.Data[keyAddresses])),
+				Authority: string(s.Data[keyAuthority]),
+				Token:     string(token),
+			}, err
 		case string(s.Data[keyFounder]) == node:
 			return nil, nil //nolint:nilnil // nil means that this node starts the cluster
 		case !logged:

@@ -48,8 +48,6 @@ type recorder struct {
 	failing    bool // see [survey.isUnserved]
 }
 
-var _ orchestrator.ObjectChecker = (*recorder)(nil)
-
 // NewRecorder returns the recorder of a cluster. Empty arguments mean what they mean to kubectl, also in a pod.
 func NewRecorder(kubeconfig, kubeContext string, recordUsers bool, logger *slog.Logger) (orchestrator.Recorder, error) {
 	config, err := loadKubeconfig(kubeconfig, kubeContext)
@@ -141,13 +139,13 @@ func (r *recorder) Seen() (time.Time, error) {
 	return seen, err
 }
 
-// Use implements [orchestrator.Guest].
+// Use implements [orchestrator.Recorder].
 func (r *recorder) Use(host orchestrator.Host) { r.host = host }
 
-// Name implements [orchestrator.Guest].
+// Name implements [orchestrator.Recorder].
 func (r *recorder) Name() string { return r.name }
 
-// Dialect implements [orchestrator.Guest].
+// Dialect implements [orchestrator.Recorder].
 func (r *recorder) Dialect() (recorded.Dialect, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,14 +159,7 @@ func (r *recorder) Dialect() (recorded.Dialect, error) {
 	return d, nil
 }
 
-// FindingSummary implements [orchestrator.Recorder].
-func (r *recorder) FindingSummary(context.Context) string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.summary
-}
-
-// CheckObjects implements [orchestrator.ObjectChecker].
+// CheckObjects implements [orchestrator.Recorder].
 func (r *recorder) CheckObjects(context.Context) (string, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

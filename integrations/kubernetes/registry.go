@@ -33,8 +33,6 @@ type registry struct {
 	node string
 }
 
-var _ epoch.OwnerRegistry = registry{}
-
 // Registry returns the proof of which machines exist, as one node sees it. It is for varve's agent.
 func (c *Client) Registry(node string) epoch.Registry { return registry{c, node} }
 

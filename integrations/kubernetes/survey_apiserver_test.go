@@ -35,7 +35,7 @@ func TestFindingsReachAnAPIServer(t *testing.T) {
 	}
 	go func() { defer close(done); f.Run(ctx) }()
 	defer func() { cancel(); <-done }()
-	s.await("a summary without findings", func() bool { return strings.HasPrefix(c.FindingSummary(ctx), "varve serves all") })
+	s.await("a summary without findings", func() bool { return strings.HasPrefix(summaryOf(ctx, c), "varve serves all") })
 
 	s.apply(c, cilium, `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"namespace": "default", "name": "mail"},
 		"spec": {"endpointSelector": {},
@@ -51,7 +51,7 @@ func TestFindingsReachAnAPIServer(t *testing.T) {
 	s.apply(c, gateways, `{"apiVersion": "cilium.io/v2", "kind": "CiliumEgressGatewayPolicy", "metadata": {"name": "out"}, "spec": {}}`)
 
 	const want = "policies in force only in part: CiliumNetworkPolicy default/mail; ignored objects: CiliumEgressGatewayPolicy out; `kubectl"
-	s.await("both in the summary", func() bool { return strings.HasPrefix(c.FindingSummary(ctx), want) })
+	s.await("both in the summary", func() bool { return strings.HasPrefix(summaryOf(ctx, c), want) })
 	s.await("the condition", func() bool {
 		o, err := c.objects.Resource(cilium).Namespace(defaultNS).Get(ctx, "mail", metav1.GetOptions{})
 		return err == nil && strings.Contains(fmt.Sprint(o.Object["status"]), "reason:"+reasonReduced)

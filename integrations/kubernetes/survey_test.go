@@ -1,6 +1,7 @@
 package kubernetes
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -135,7 +136,13 @@ func (s *surveyed) round(after time.Duration, want ...string) {
 }
 
 // summary returns the line of `varve status` at another node.
-func (s *surveyed) summary() string { return s.newClient().FindingSummary(s.Context()) }
+func (s *surveyed) summary() string { return summaryOf(s.Context(), s.newClient()) }
+
+// summaryOf returns the line of CheckObjects, also if the check fails.
+func summaryOf(ctx context.Context, c *Client) string {
+	summary, _ := c.readSummary(ctx)
+	return summary
+}
 
 func TestPoliciesThatAreNotInForceSaySo(t *testing.T) {
 	t.Parallel()

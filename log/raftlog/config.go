@@ -63,10 +63,6 @@ type Config struct {
 	// and 32 MiB.
 	SnapshotThreshold uint64
 	SnapshotBytes     uint64
-	// SnapshotInterval is the least time before each snapshot that these limits cause. The default is none.
-	//
-	// Deprecated: Leave it zero. The log paces its snapshots itself.
-	SnapshotInterval time.Duration
 	// TrailingLogs is how many entries before a snapshot are kept at most, for servers that
 	// were away for a short time. The default is 1024, or 65536 with a Transport.
 	// NoTrailingLogs keeps none.

@@ -46,7 +46,7 @@ func (u *snapshotTrigger) reset() {
 
 // makeSnapshots writes a snapshot each time that it is due, until the log stops.
 func (l *Log) makeSnapshots() {
-	for l.sleep(l.config.SnapshotInterval) {
+	for {
 		select {
 		case <-l.machine.unsaved.due:
 		case <-l.stopped:

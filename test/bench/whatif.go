@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -70,8 +69,7 @@ func runWhatIf(ctx context.Context, p *plan, out sink) error {
 // recordTraffic writes the flow record of the first node, while the cluster changes. Its endpoints are clients and
 // servers of random endpoints of all other nodes, and servers of random addresses outside.
 func recordTraffic(dir string, m genhistory.Mix) error {
-	//nolint:staticcheck // the zero value is what nodes enforce
-	state, verdicts, random := fsm.New(m.Cluster), verdict.NewCache(projections.Options{}), rand.New(rand.NewPCG(1, 2))
+	state, verdicts, random := fsm.New(m.Cluster), verdict.NewCache(), rand.New(rand.NewPCG(1, 2))
 	var batch []flows.Flow
 	for event, err := range m.All() {
 		if err != nil {

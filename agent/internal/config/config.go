@@ -208,7 +208,7 @@ type Config struct {
 
 	// Orchestrator is the system that starts the cluster's containers, such as Kubernetes; nil: none. With
 	// PodRanges, it also gives each node its address ranges.
-	Orchestrator Orchestrator
+	Orchestrator orchestrator.Orchestrator
 	PodRanges    bool
 
 	// GroupsFile is a file with groups of machines for policies, see groups.File; empty: none. GroupsInterval

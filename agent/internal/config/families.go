@@ -8,14 +8,12 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/ipam"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 )
 
 // certainFamilies returns the IP families that the node has whatever its log says: those that a setting asks for, and
 // those of the orchestrator's ranges.
 func (c *Config) certainFamilies(podFamilies []netip.Addr) ipam.Families {
-	_, chooses := c.Orchestrator.(orchestrator.FamilySource)
-	if !chooses || !c.EnableIPv4 || !c.EnableIPv6 {
+	if c.Orchestrator == nil || !c.EnableIPv4 || !c.EnableIPv6 {
 		return ipam.Families{IPv4: c.EnableIPv4, IPv6: c.EnableIPv6}
 	}
 	usual := fsm.View{}.Settings()
@@ -37,14 +35,13 @@ func (c *Config) ChoosesFamilies(podFamilies []netip.Addr) bool {
 // podFamilies has an address of each range that the orchestrator gives the node.
 func (c *Config) Families(ctx context.Context, view fsm.View, podFamilies []netip.Addr) (ipam.Families, error) {
 	f := c.certainFamilies(podFamilies)
-	source, ok := c.Orchestrator.(orchestrator.FamilySource)
-	if !ok || !c.ChoosesFamilies(podFamilies) {
+	if c.Orchestrator == nil || !c.ChoosesFamilies(podFamilies) {
 		return f, nil
 	}
 	examples := slices.Concat(ipam.Gateways(view), podFamilies)
 	if len(examples) == 0 {
 		var err error
-		examples, err = source.ServiceFamilies(ctx, c.Node)
+		examples, err = c.Orchestrator.ServiceFamilies(ctx, c.Node)
 		if err != nil {
 			return f, fmt.Errorf("the IP families of the cluster: %w", err)
 		}

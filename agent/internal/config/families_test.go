@@ -9,12 +9,13 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/ipam"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 type familySource struct {
-	Orchestrator
+	orchestrator.Orchestrator
 
 	services []netip.Addr
 }

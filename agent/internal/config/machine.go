@@ -12,7 +12,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/cni"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/view/recorded"
 )
 
@@ -32,7 +31,7 @@ func (c *Config) MachineNeeds() hostcheck.Config {
 	needs.Node, needs.CgroupRoot = c.Node, c.CgroupRoot
 	needs.FirstStart, needs.Kubernetes, needs.PodRanges = !c.HasRun(), c.Orchestrator != nil, c.PodRanges
 	needs.OwnRange = !c.PodRanges && (c.IPv4Range.IsValid() || c.IPv6Range.IsValid())
-	needs.Cluster, _ = c.Orchestrator.(orchestrator.NetworkSource)
+	needs.Cluster = c.Orchestrator
 	needs.Containers = func(ctx context.Context) (map[netip.Addr]string, error) {
 		const noInterface = "/" // varve's own containers count too: their CNI configuration may have any name
 		return hostnet.PeerAddresses(ctx, noInterface)

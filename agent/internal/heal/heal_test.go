@@ -27,6 +27,7 @@ type registry struct {
 
 func (r registry) Read(context.Context) (epoch.Record, error) { return r.record, nil }
 func (registry) Swap(context.Context, epoch.Record) error     { return epoch.ErrConflict }
+func (registry) Owner(context.Context) (epoch.Owner, error)   { return epoch.Owner{}, nil }
 func (registry) Proof() (string, error)                       { return proof, nil }
 
 func (r registry) Machine(_ context.Context, name string) (*epoch.Machine, error) {

@@ -51,11 +51,7 @@ func (n Config) LeaveFormerCluster(ctx context.Context, own cluster.Identity) er
 
 // belongs reports whether the node's log belongs to the registry's cluster, and stores the first yes.
 func (n *Watcher) belongs(ctx context.Context) (bool, error) {
-	registry, ok := n.Registry.(epoch.OwnerRegistry)
-	if !ok {
-		return true, nil
-	}
-	now, belongs, err := n.owner.Check(ctx, registry, func(line string) bool {
+	now, belongs, err := n.owner.Check(ctx, n.Registry, func(line string) bool {
 		token, err := trust.ParseToken(line)
 		return err == nil && token.CheckAuthority(n.Authority()) == nil
 	})

@@ -32,8 +32,8 @@ var forwarded = "127.0.0.1:" + strconv.Itoa(login.Port)
 type Config struct {
 	// Address is the path of a unix socket, or a loopback address with a port.
 	Address string
-	// Orchestrator must be a [login.Provider].
-	Orchestrator any
+	// Provider checks who logs in. It is nil without Kubernetes.
+	Provider login.Provider
 	// API returns the API for a caller whose rights can change.
 	API    func(lookup func() (access.Actor, error)) http.Handler
 	Logger *slog.Logger
@@ -49,11 +49,10 @@ type Server struct {
 
 // Open opens the socket or the port.
 func Open(ctx context.Context, c Config) (*Server, error) {
-	provider, ok := c.Orchestrator.(login.Provider)
-	if !ok {
+	if c.Provider == nil {
 		return nil, fmt.Errorf("%w: login-address: needs --kubernetes", part.ErrConfig)
 	}
-	cluster, err := provider.Logins()
+	cluster, err := c.Provider.Logins()
 	if err != nil {
 		return nil, err
 	}

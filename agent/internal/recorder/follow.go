@@ -108,8 +108,8 @@ func (f *Follower) Resume(ctx context.Context, l log.Reader) error {
 	})
 }
 
-// Host lets a guest use a log, and reports whether the source is one.
-func (f *Follower) Host(l log.Reader, configure func(context.Context, bool)) bool {
+// Host lets the source use a log.
+func (f *Follower) Host(l log.Reader, configure func(context.Context, bool)) {
 	note := func(ctx context.Context, at log.Revision) (text string) {
 		if at == 0 || at < l.First() {
 			return ""
@@ -121,21 +121,9 @@ func (f *Follower) Host(l log.Reader, configure func(context.Context, bool)) boo
 		})
 		return text
 	}
-	guest, ok := f.Source.(orchestrator.Guest)
-	if ok {
-		guest.Use(orchestrator.Host{Note: note, Configure: configure})
-		f.name = " at " + guest.Name()
-		f.Logger.Info("following a cluster", "cluster", guest.Name())
-	}
-	return ok
-}
-
-// Dialect is that of the source, if it has one.
-func (f *Follower) Dialect() (recorded.Dialect, error) {
-	if guest, ok := f.Source.(orchestrator.Guest); ok {
-		return guest.Dialect()
-	}
-	return recorded.Dialect{}, nil
+	f.Source.Use(orchestrator.Host{Note: note, Configure: configure})
+	f.name = " at " + f.Source.Name()
+	f.Logger.Info("following a cluster", "cluster", f.Source.Name())
 }
 
 func (f *Follower) identify(ctx context.Context) error {
@@ -208,7 +196,7 @@ func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
 // Checks implements [part.Checker].
 func (f *Follower) Checks() []part.Check {
 	cni := func(context.Context) (string, error) {
-		d, err := f.Dialect()
+		d, err := f.Source.Dialect()
 		return d.String(), err
 	}
 	return []part.Check{{Name: "cni", Run: cni}, {Name: "kubernetes", Run: func(context.Context) (string, error) {

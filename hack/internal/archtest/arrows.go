@@ -93,7 +93,7 @@ var Forbidden = slices.Concat(
 		{
 			From:   "agent",
 			To:     "integrations/kubernetes",
-			Reason: "the agent must work without Kubernetes: the varve command passes the follower as agent.Orchestrator",
+			Reason: "the agent must work without Kubernetes: the varve command passes the follower as orchestrator.Orchestrator",
 		},
 		{From: "", To: "cmd", Except: []string{"cmd"}, Reason: "nothing may import the varve command"},
 		{

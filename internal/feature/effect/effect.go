@@ -78,8 +78,8 @@ func Compare(ctx context.Context, was, is fsm.View, asked ...*verdict.Answer) (*
 	c := &comparison{
 		was:        was,
 		is:         is,
-		wasCache:   verdict.NewCache(projections.Options{}), //nolint:staticcheck // the cache has no other constructor
-		isCache:    verdict.NewCache(projections.Options{}), //nolint:staticcheck // as above
+		wasCache:   verdict.NewCache(),
+		isCache:    verdict.NewCache(),
 		changed:    changedPolicies(was, is),
 		policiesOf: map[string][]*policy.Policy{},
 		named:      map[string]bool{},

@@ -17,13 +17,6 @@ type Owner struct {
 	Created time.Time `json:"created,omitzero"`
 }
 
-// OwnerRegistry is a [Registry] that can tell its cluster from others.
-type OwnerRegistry interface {
-	Registry
-	// Owner returns the orchestrator's cluster.
-	Owner(ctx context.Context) (Owner, error)
-}
-
 // LoadOwner reads the owner of a state directory. found is false if only a release has used the directory.
 func LoadOwner(stateDir string) (o Owner, found bool, err error) {
 	found, err = readJSON(filepath.Join(stateDir, ownerFile), &o, "delete the file, and the agent writes it again")
@@ -37,7 +30,7 @@ func (o Owner) Save(stateDir string) error {
 
 // Check returns the registry's cluster, and whether a log with this owner belongs to it. isOwn says whether a token
 // names the log's CA.
-func (o Owner) Check(ctx context.Context, registry OwnerRegistry, isOwn func(token string) bool) (now Owner, belongs bool, err error) {
+func (o Owner) Check(ctx context.Context, registry Registry, isOwn func(token string) bool) (now Owner, belongs bool, err error) {
 	now, err = registry.Owner(ctx)
 	switch {
 	case err != nil:

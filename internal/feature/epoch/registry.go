@@ -12,6 +12,8 @@ import (
 // Registry is an orchestrator that knows for certain which machines exist. All calls must be linearizable: no answer
 // may come from a cache.
 type Registry interface {
+	// Owner returns the orchestrator's cluster.
+	Owner(ctx context.Context) (Owner, error)
 	// Read returns the cluster's record, or the zero value if there is none.
 	Read(ctx context.Context) (Record, error)
 	// Swap stores a record, if the stored one still has its Version. Otherwise the error is [ErrConflict].

@@ -66,6 +66,7 @@ func (r registry) call() error {
 }
 
 func (r registry) Read(context.Context) (Record, error) { err := r.call(); return r.record, err }
+func (registry) Owner(context.Context) (Owner, error)   { return Owner{}, nil }
 func (registry) Proof() (string, error)                 { return "", nil }
 
 func (r registry) Swap(_ context.Context, next Record) error {

@@ -1,5 +1,4 @@
-// Package orchestrator names what an agent.Orchestrator can do beyond that interface. The agent asks for each ability by
-// itself, so an orchestrator may have any of them.
+// Package orchestrator has what an agent and a recorder need of the system that starts containers, such as Kubernetes.
 package orchestrator
 
 import (
@@ -9,62 +8,82 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/apiroute"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/feature/login"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
 
-// Complete has all abilities. An orchestrator that asserts it cannot lose one by a rename.
-type Complete interface {
-	PasswordSource
-	Replacer
-	Drainer
-	Routed
-	VoterSelector
-	StuckReporter
-	RegistrySource
+// Orchestrator is the system that starts the containers of a cluster, such as Kubernetes. It knows the
+// machines and their workloads.
+type Orchestrator interface {
 	PolicyLister
 	BackendSource
-	LabelFilter
 	PodLocator
-	FamilySource
 	NetworkSource
-}
+	login.Provider
 
-// PasswordSource is an orchestrator that stores secrets.
-type PasswordSource interface {
-	// BGPPassword returns the password of BGP sessions that a secret has.
-	BGPPassword(ctx context.Context, secret string) ([]byte, error)
-}
+	// Machine describes a machine. With ranged, it waits until the machine has address ranges for its
+	// endpoints.
+	Machine(ctx context.Context, node string, ranged bool) (Machine, error)
+	// Invitation returns how this machine joins the cluster, or nil if it should start the cluster itself. While
+	// another machine starts the cluster, Invitation waits.
+	Invitation(ctx context.Context, node string, votes bool) (*Invitation, error)
+	// Review returns the machine to which the token of an Invitation belongs.
+	Review(ctx context.Context, token string) (node string, err error)
+	// Workload asks for one workload of this machine. It returns nil if there is none with this uid.
+	Workload(ctx context.Context, ref fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error)
+	// Running returns the workloads of this machine that have their own network, by their addresses.
+	Running(ctx context.Context, node string) (map[netip.Addr]*eventpb.WorkloadSet, error)
+	// Ready reports to the orchestrator that this machine can run workloads.
+	Ready(ctx context.Context, node string) error
+	// Follow appends the orchestrator's changes to the log, and publishes how others can join, until ctx
+	// ends. All voters call it, but only one of them does the work at a time.
+	Follow(ctx context.Context, f FollowConfig)
+	// ReportStuck shows users that the log takes no changes, while stuck returns an error, until ctx ends. Of f it gets
+	// Log, Cluster and Node.
+	ReportStuck(ctx context.Context, f FollowConfig, stuck func() error)
 
-// Replacer is an orchestrator that starts the agents.
-type Replacer interface {
+	// VoterLabel returns the label of the machines that may vote.
+	VoterLabel() VoterLabel
+	// Registry returns the proof that a machine is gone, as one node sees it.
+	Registry(node string) epoch.Registry
+	// Router returns what chooses among the orchestrator's addresses, or nil.
+	Router() *apiroute.Router
 	// Replaced reports whether the agent of a node ends only because another one starts in its place at once.
 	Replaced(ctx context.Context, node string) (bool, error)
-}
-
-// Drainer is an orchestrator that removes nodes.
-type Drainer interface {
 	// Leaving reports whether a node is about to be removed, so that load balancers should stop using it.
 	Leaving(ctx context.Context, node string) (bool, error)
+	// ServiceFamilies returns an address of each IP family of a new cluster. It counts for a node to which the
+	// orchestrator gives no ranges.
+	ServiceFamilies(ctx context.Context, node string) ([]netip.Addr, error)
+	// BGPPassword returns the password of BGP sessions that a secret has.
+	BGPPassword(ctx context.Context, secret string) ([]byte, error)
+	// FilterLabels returns a workload with the labels that it would have in a View.
+	FilterLabels(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet
+
+	// CheckObjects says in one line which objects do not do what they say. The line is an error if varve does not
+	// serve an object. It may ask the orchestrator.
+	CheckObjects(ctx context.Context) (string, error)
+	// FindingCounts counts these objects by their problem. It returns at once.
+	FindingCounts() map[string]int
 }
 
-// Routed is an orchestrator with several addresses.
-type Routed interface {
-	// Router returns what chooses among them, or nil.
-	Router() *apiroute.Router
+// Machine is an orchestrator's description of a machine.
+type Machine struct {
+	Ranges    []netip.Prefix // for its endpoints
+	Zone      string
+	Votes     bool // it may vote
+	APIServer bool // the API server of Kubernetes runs on it
+	// Addresses are those at which other machines of the cluster reach it, the preferred one first.
+	Addresses []netip.Addr
 }
 
-// StuckReporter is an orchestrator that can show its users that the log takes no changes.
-type StuckReporter interface {
-	// ReportStuck shows it while stuck returns an error, until ctx ends. Of f it gets Log, Cluster and Node.
-	ReportStuck(ctx context.Context, f FollowConfig, stuck func() error)
-}
-
-// RegistrySource is an orchestrator that can prove that a machine is gone.
-type RegistrySource interface {
-	// Registry returns that proof, as one node sees it.
-	Registry(node string) epoch.Registry
+// Invitation says how a machine joins the cluster of its orchestrator.
+type Invitation struct {
+	Addresses []string // of nodes that accept new machines
+	Authority string   // a token that identifies the cluster's authority, but gives no rights
+	Token     string   // proves to the orchestrator which machine this is
 }
 
 // PolicyLister is an orchestrator that has policies of its own.
@@ -84,12 +103,6 @@ type BackendSource interface {
 	) (lacking func(fsm.View) ([]*eventpb.BackendsChanged, bool), stop func())
 }
 
-// LabelFilter is an orchestrator that leaves some labels out of identities.
-type LabelFilter interface {
-	// FilterLabels returns a workload with the labels that it would have in a View.
-	FilterLabels(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet
-}
-
 // PodLocator is an orchestrator that knows the addresses of its pods, whichever network has connected them.
 type PodLocator interface {
 	// LocatePods returns at least those pods of refs that have addresses. With all, it returns every such pod.
@@ -101,12 +114,6 @@ type Pod struct {
 	Ref       fsm.EndpointRef
 	UID, Node string
 	Addresses []netip.Addr
-}
-
-// FamilySource is an orchestrator that decides which IP families a new cluster has.
-type FamilySource interface {
-	// ServiceFamilies returns an address of each family. It counts for a node to which the orchestrator gives no ranges.
-	ServiceFamilies(ctx context.Context, node string) ([]netip.Addr, error)
 }
 
 // NetworkSource is an orchestrator that knows more of other container networks than a machine does.
@@ -124,8 +131,8 @@ type FollowConfig struct {
 		View() fsm.View
 	}
 	Cluster, Node string
-	Authority     string          // as in agent.Invitation; empty: the agent publishes it by itself
-	Addresses     func() []string // as in agent.Invitation
+	Authority     string          // as in Invitation; empty: the agent publishes it by itself
+	Addresses     func() []string // as in Invitation
 	// Silent returns the nodes from which the leader has not heard for a long time. Without a leader it
 	// returns none.
 	Silent func(context.Context) []string

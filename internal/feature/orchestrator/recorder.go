@@ -6,35 +6,34 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/login"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log"
 )
 
 // Recorder copies a cluster into a log, with its nodes and the addresses of its pods. It only reads there (ADR 137).
 type Recorder interface {
+	login.Provider
+
+	// Name returns the cluster's server and context, for people.
+	Name() string
+	// Dialect returns how the cluster's CNI reads policies (ADR 149). The error says what cannot be read of it.
+	Dialect() (recorded.Dialect, error)
+	// Use must be called before Record.
+	Use(Host)
 	// ClusterID returns a text that differs between clusters.
 	ClusterID(ctx context.Context) (string, error)
 	// Record appends changes until ctx ends.
 	Record(ctx context.Context, c RecordConfig)
 	// Seen returns a time up to which the log has all changes, or zero. The error says why that is not the present.
 	Seen() (time.Time, error)
-	// FindingSummary says in one line which objects varve would not serve as they are written.
-	FindingSummary(ctx context.Context) string
+	// CheckObjects is as in [Orchestrator].
+	CheckObjects(ctx context.Context) (string, error)
 	// PodWarner returns the only way to write to the cluster, for a user who has asked for that.
 	PodWarner() PodWarner
 }
 
-// Guest is a [Recorder] that judges as its cluster's CNI does (ADR 149).
-type Guest interface {
-	// Name returns the cluster's server and context, for people.
-	Name() string
-	// Dialect returns how the CNI reads policies. The error says what cannot be read of it.
-	Dialect() (recorded.Dialect, error)
-	// Use must be called before Record.
-	Use(Host)
-}
-
-// Host has what a [Guest] needs of the program around it.
+// Host has what a [Recorder] needs of the program around it.
 type Host struct {
 	// Note returns the text of the note at a revision; "" if the log has lost it.
 	Note func(context.Context, log.Revision) string
@@ -44,12 +43,6 @@ type Host struct {
 
 // ErrForbidden is wrapped by an error of [Recorder.Seen] that waiting does not end.
 var ErrForbidden = errors.New("rights are missing")
-
-// ObjectChecker is an orchestrator or a [Recorder] that tells a failure from a remark about its objects.
-type ObjectChecker interface {
-	// CheckObjects returns the line of FindingSummary, as an error if varve does not serve an object.
-	CheckObjects(ctx context.Context) (string, error)
-}
 
 // RecordConfig is what [Recorder.Record] needs.
 type RecordConfig struct {

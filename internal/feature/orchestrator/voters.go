@@ -17,9 +17,3 @@ func (l VoterLabel) Selects(labels map[string]string) bool {
 	matches := has && (!exact || value == want)
 	return control || matches
 }
-
-// VoterSelector is an orchestrator that selects by labels which nodes may vote.
-type VoterSelector interface {
-	// VoterLabel returns the setting.
-	VoterLabel() VoterLabel
-}

@@ -117,7 +117,7 @@ func TestTablesAgreeOnTiers(t *testing.T) {
 	t.Parallel()
 	seen := map[string]int{}
 	gentiers.Check(t, 3, func(t *rapid.T) {
-		c := checker{t, gentiers.Draw(t), verdict.NewCache(projections.Options{}), seen} //nolint:staticcheck // NewCache needs them
+		c := checker{t, gentiers.Draw(t), verdict.NewCache(), seen}
 		c.check()
 		for range rapid.IntRange(1, 4).Draw(t, "changes") {
 			c.cluster.Change()

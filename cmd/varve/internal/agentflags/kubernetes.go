@@ -5,7 +5,6 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cmd/varve/internal/votersecrets"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/kubernetes"
@@ -28,18 +27,11 @@ type kubernetesAgent struct {
 	secrets        *votersecrets.Secrets
 }
 
-var (
-	_ agent.Orchestrator         = kubernetesAgent{}
-	_ agent.FindingReporter      = kubernetesAgent{}
-	_ orchestrator.Complete      = kubernetesAgent{}
-	_ orchestrator.ObjectChecker = kubernetesAgent{}
-)
-
 // Machine returns what Kubernetes knows about a node.
-func (k kubernetesAgent) Machine(ctx context.Context, node string, ranged bool) (agent.Machine, error) {
+func (k kubernetesAgent) Machine(ctx context.Context, node string, ranged bool) (orchestrator.Machine, error) {
 	n, err := k.Node(ctx, node, ranged, k.logger)
 	n.APIServer = n.APIServer && !k.apiServerGiven
-	return agent.Machine(n), err
+	return n, err
 }
 
 // VoterLabel returns the label of the nodes that may vote besides the control plane.
@@ -48,9 +40,8 @@ func (k kubernetesAgent) VoterLabel() orchestrator.VoterLabel {
 }
 
 // Invitation returns how this node joins the cluster, or nil if it should start the cluster.
-func (k kubernetesAgent) Invitation(ctx context.Context, node string, votes bool) (*agent.Invitation, error) {
-	i, err := k.Client.Invitation(ctx, node, votes, k.logger)
-	return (*agent.Invitation)(i), err
+func (k kubernetesAgent) Invitation(ctx context.Context, node string, votes bool) (*orchestrator.Invitation, error) {
+	return k.Client.Invitation(ctx, node, votes, k.logger)
 }
 
 // Ready tells Kubernetes that the node's network works.
@@ -59,7 +50,7 @@ func (k kubernetesAgent) Ready(ctx context.Context, node string) error {
 }
 
 // Follow copies pods, namespaces, services and policies of Kubernetes into the log, until ctx ends.
-func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
+func (k kubernetesAgent) Follow(ctx context.Context, f orchestrator.FollowConfig) {
 	var fetching sync.WaitGroup
 	defer fetching.Wait()
 	fetching.Go(func() { k.secrets.Run(ctx, k.logger) }) // each voter calls Follow, and no other node
@@ -67,7 +58,7 @@ func (k kubernetesAgent) Follow(ctx context.Context, f agent.FollowConfig) {
 }
 
 // ReportStuck shows in Kubernetes while the log takes no changes, until ctx ends.
-func (k kubernetesAgent) ReportStuck(ctx context.Context, f agent.FollowConfig, stuck func() error) {
+func (k kubernetesAgent) ReportStuck(ctx context.Context, f orchestrator.FollowConfig, stuck func() error) {
 	k.follower(f).ReportStuck(ctx, stuck)
 }
 
@@ -75,7 +66,7 @@ func (k kubernetesAgent) ReportStuck(ctx context.Context, f agent.FollowConfig, 
 func (k kubernetesAgent) WatchBackends(
 	ctx context.Context, view func() fsm.View, changed func(),
 ) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
-	return k.follower(agent.FollowConfig{}).WatchBackends(ctx, view, changed)
+	return k.follower(orchestrator.FollowConfig{}).WatchBackends(ctx, view, changed)
 }
 
 // BGPPassword returns the password of BGP sessions in a Secret.
@@ -83,7 +74,7 @@ func (k kubernetesAgent) BGPPassword(ctx context.Context, secret string) ([]byte
 	return k.Client.BGPPassword(ctx, k.edge.SecretsNamespace, secret)
 }
 
-func (k kubernetesAgent) follower(f agent.FollowConfig) *kubernetes.Follower {
+func (k kubernetesAgent) follower(f orchestrator.FollowConfig) *kubernetes.Follower {
 	return &kubernetes.Follower{
 		Client:          k.Client,
 		Log:             f.Log,
