@@ -19,8 +19,6 @@ type (
 	Defaulted = config.Defaulted
 	// Encryption has the settings for encrypting packets to other nodes.
 	Encryption = config.Encryption
-	// Pool is a range of addresses for endpoints, and the prefix length of each node's part.
-	Pool = config.Pool
 	// UI is an address for browsers.
 	UI = config.UI
 )
@@ -50,7 +48,6 @@ const (
 	DefaultReaderGroup = "varve-reader"
 	DefaultBPFRoot     = "/sys/fs/bpf/varve"
 	DefaultCluster     = join.DefaultCluster
-	DefaultMTU         = config.DefaultMTU
 	DefaultVoters      = config.DefaultVoters
 	DefaultTunnelPort  = config.DefaultTunnelPort
 

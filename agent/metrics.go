@@ -42,7 +42,7 @@ func openMetrics(cfg config.Config, parts *part.Set) (*metrics.Metrics, error) {
 	if cfg.PrometheusServeAddr == "" {
 		return met, nil
 	}
-	srv, err := met.ServeWith(cfg.ListenOptions(), cfg.PrometheusServeAddr)
+	srv, err := met.Serve(cfg.ListenOptions(), cfg.PrometheusServeAddr)
 	if err != nil {
 		return nil, err
 	}

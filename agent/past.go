@@ -17,9 +17,6 @@ import (
 	"github.com/varve-net/varve/server"
 )
 
-// ErrState is returned by Run if the state differs from the one computed from the history.
-var ErrState = backup.ErrState
-
 // trustedReplica is a replica that agrees with what the kernel and the witnesses remember, or a confirmed backup.
 type trustedReplica struct {
 	*replica

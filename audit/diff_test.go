@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -13,14 +14,15 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
+func rowKey(c fsm.Difference) string { return c.Table.Kind + " " + c.Row().Name }
+
+func inUTC(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339Nano) }
+
 func TestDiffState(t *testing.T) {
 	m := incident(t)
 	var b strings.Builder
-	if err := DiffState(m.Views[4], m.Views[10], func(c StateChange) error {
-		fmt.Fprintf(&b, "%d %s %s: %s -> %s\n", c.Revision, c.Kind, c.Name, c.Was, c.Is)
-		return nil
-	}); err != nil {
-		t.Fatal(err)
+	for c := range fsm.Diff(m.Views[4], m.Views[10], fsm.ObjectTables()) {
+		fmt.Fprintf(&b, "%d %s: %s -> %s\n", c.Revision(), rowKey(c), c.Was.Text(inUTC), c.Is.Text(inUTC))
 	}
 	want := `
 10 policy cnp/shop/guard:  -> 2 ingress, set at revision 10
@@ -59,25 +61,23 @@ func TestDiffIsComplete(t *testing.T) {
 	rows := func(v fsm.View) map[string]string {
 		out := map[string]string{}
 		// The diff to an empty state lists the whole state.
-		if err := DiffState(fsm.View{}, v, func(c StateChange) error { out[c.Kind+" "+c.Name] = c.Is; return nil }); err != nil {
-			t.Fatal(err)
+		for c := range fsm.Diff(fsm.View{}, v, fsm.ObjectTables()) {
+			out[rowKey(c)] = c.Is.Text(inUTC)
 		}
 		return out
 	}
 	for range 60 {
 		from, to := r.IntN(len(m.Views)), r.IntN(len(m.Views))
 		have := rows(m.Views[from])
-		if err := DiffState(m.Views[from], m.Views[to], func(c StateChange) error {
-			key := c.Kind + " " + c.Name
-			if have[key] != c.Was {
-				t.Errorf("%s was %q, not %q", key, have[key], c.Was)
+		for c := range fsm.Diff(m.Views[from], m.Views[to], fsm.ObjectTables()) {
+			key, was, is := rowKey(c), c.Was.Text(inUTC), c.Is.Text(inUTC)
+			if have[key] != was {
+				t.Errorf("%s was %q, not %q", key, have[key], was)
 			}
-			if have[key] = c.Is; c.Is == "" {
+			have[key] = is
+			if is == "" {
 				delete(have, key)
 			}
-			return nil
-		}); err != nil {
-			t.Fatal(err)
 		}
 		if diff := cmp.Diff(rows(m.Views[to]), have); diff != "" {
 			t.Fatalf("from %d to %d (-want +got):\n%s", from, to, diff)

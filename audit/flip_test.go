@@ -191,7 +191,13 @@ func checkLast(t *testing.T, a *Auditor, m *memory, q Question, at log.Revision,
 		t.Fatal(err)
 	}
 	equalFlips(t, fmt.Sprintf("%+v, last at %d", q, at), m, want, flipList(got))
-	outcome, err := a.Outcome(t.Context(), q, at)
+	outcome := Absent
+	answer, err := a.Answer(t.Context(), q, at)
+	if err == nil {
+		outcome = outcomeOf(answer)
+	} else if errors.Is(err, ErrAbsent) {
+		err = nil
+	}
 	if want := simpleOutcome(t, m, q, at, q.TimeNS); err != nil || outcome != want {
 		t.Fatalf("%+v at %d: %s, %v; want %s", q, at, outcome, err, want)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/feature/evidence"
+	model "github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -108,9 +109,10 @@ func (r *withFlows) expect(question string, finding evidence.Finding, failing bo
 		r.t.Fatal(err)
 	}
 	e := found.Evidence
+	said := model.Text(e.Findings...)
 	if e.Finding != finding || e.Failing != failing ||
-		slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(e.Text(), text) }) {
-		r.t.Fatalf("%s: got %s, failing: %t, %q; want %s, %t, %q", question, e.Finding, e.Failing, e.Text(), finding, failing, texts)
+		slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(said, text) }) {
+		r.t.Fatalf("%s: got %s, failing: %t, %q; want %s, %t, %q", question, e.Finding, e.Failing, said, finding, failing, texts)
 	}
 	return found
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/projections"
 )
 
 // Errors of this package.
@@ -36,8 +35,6 @@ type Past interface {
 	Near(at log.Revision) log.Revision
 	// View returns the state at a revision from Oldest to Newest.
 	View(ctx context.Context, at log.Revision) (fsm.View, error)
-	// Tables returns what the maps of a node should have held at a revision.
-	Tables(ctx context.Context, at log.Revision, node string) (*projections.Tables, error)
 	// Read calls fn for each record from first to last, both inclusive, in order. First
 	// must be greater than Oldest(). The Event of a record is valid only during the call.
 	Read(ctx context.Context, first, last log.Revision, fn func(log.Record) error) error

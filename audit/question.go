@@ -242,18 +242,6 @@ func outcomeOf(answer *verdict.Answer) Outcome {
 	return Denied
 }
 
-// Outcome returns what happened to the connection at a revision.
-func (a *Auditor) Outcome(ctx context.Context, q Question, at log.Revision) (Outcome, error) {
-	answer, err := a.Answer(ctx, q, at)
-	if errors.Is(err, ErrAbsent) {
-		return Absent, nil
-	}
-	if err != nil {
-		return Absent, err
-	}
-	return outcomeOf(answer), nil
-}
-
 // Answer is [verdict.Reach] at a revision. The error is ErrAbsent if a party or its port did not exist then.
 func (a *Auditor) Answer(ctx context.Context, q Question, at log.Revision) (*verdict.Answer, error) {
 	_, answer, err := a.trace(ctx, q, at)

@@ -2,7 +2,6 @@ package audit
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -35,26 +34,6 @@ type Recording interface {
 	Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error
 }
 
-// ErrTooMany is not returned: a replay judges a large record in parts.
-var ErrTooMany = errors.New("more than five million distinct flows on one node; choose a shorter time")
-
-// Replay says which recorded flows would have had another verdict under a PolicyOverride.
-type Replay struct {
-	FromNS, ToNS int64 // the part of the flow record that was read
-	// Flows counts distinct flows, and Events how often they were seen.
-	Flows, Events uint64
-	// Skipped counts packets that were dropped for other reasons than policy.
-	Skipped uint64
-	// Unexplained counts events whose verdict does not follow from the policies in force at
-	// that time, for example packets that were on their way while a policy changed. They
-	// are not compared.
-	Unexplained uint64
-	// TooOld counts events from a time whose state is no longer kept.
-	TooOld uint64
-	Groups []ReplayGroup // the most events first
-	Gaps   []flows.Gap   // of the record, sorted by time
-}
-
 // ReplayGroup is a group of flows between two workloads whose verdicts would have changed
 // in the same way.
 type ReplayGroup struct {
@@ -82,22 +61,6 @@ type ReplayGroup struct {
 // maxSamples limits how many flows of a group are listed.
 const maxSamples = 5
 
-// ReplayFlows judges the recorded flows of a node as if a PolicyOverride had held all the
-// time. It judges each flow at the revision that was in force when the flow was first seen,
-// and only in the directions that the node enforces for its endpoints. [Auditor.ReplayNode] judges both.
-// The groups include the undecided ones.
-func (a *Auditor) ReplayFlows(ctx context.Context, record Recording, node string, fromNS, toNS int64, what PolicyOverride) (*Replay, error) {
-	r := &replayRun{Auditor: a, node: node, override: what, nodeOnly: true, alone: true}
-	if err := r.replay(ctx, record, fromNS, toNS); err != nil {
-		return nil, err
-	}
-	out := &Replay{FromNS: fromNS, ToNS: toNS, Skipped: r.out.Skipped, Unexplained: r.out.Unexplained, TooOld: r.out.TooOld, Gaps: r.out.Gaps}
-	for _, s := range r.out.Shares { // there is at most one
-		out.Flows, out.Events, out.Groups = s.Flows, s.Events, append(s.Groups, s.Undecided...)
-	}
-	return out, nil
-}
-
 type groupKey struct {
 	share    ShareKey
 	from, to string
@@ -116,7 +79,6 @@ type replayRun struct {
 	againstRecord bool // as in NodeQuestion
 	node          string
 	override      PolicyOverride
-	nodeOnly      bool // for ReplayFlows
 	open          []flows.Key
 	alone         bool // the records of other nodes are not read
 	// onlyChange is [NodeQuestion.OnlyChange].
@@ -169,7 +131,7 @@ func (r *replayRun) run(ctx context.Context, toNS int64) error {
 	all := r.flows
 	r.now = present{endpoints: make([]recordedEndpoint, len(r.parties.all)), names: map[[2]uint32][]string{}, changedFor: map[string]log.Revision{}}
 	r.now.services = map[destination]servedBy{}
-	alsoNow := r.connection == nil && !r.nodeOnly
+	alsoNow := r.connection == nil
 	if alsoNow {
 		if r.now.view, err = r.Past.View(ctx, r.Past.Newest()); err != nil {
 			return err

@@ -164,7 +164,7 @@ func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS i
 				port:     f.Port,
 				protocol: f.Protocol,
 				allowed:  f.Verdict == flows.Forwarded || (f.Verdict != flows.Dropped && !r.againstRecord),
-				atServer: f.Direction == abi.Ingress && !r.nodeOnly,
+				atServer: f.Direction == abi.Ingress,
 				revoked:  f.Reason == abi.PolicyRevoked || (f.Untracked && r.againstRecord),
 				steady:   f.Context != 0,
 				named:    len(f.DstNames) > 0,

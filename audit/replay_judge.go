@@ -169,7 +169,7 @@ func (r *replayRun) compareSides(f *flowCount, q *verdict.Question, was, is side
 	// The kernel had another revision than the record says. That matters only if the change is about this flow.
 	concerned := out.differs() || was.mention(r.changed) || is.mention(r.changed)
 	out.was = f.outcome()
-	if concerned && out.differs() && !f.revoked && !r.nodeOnly {
+	if concerned && out.differs() && !f.revoked {
 		out.undecided(missingState)
 	} else {
 		out.is = out.was
@@ -191,7 +191,7 @@ func (r *replayRun) doubtAudited(f *flowCount, x *flowResult, q *verdict.Questio
 
 // isAudited reports whether the verdict of a direction is audited, and its subject is still in audit mode.
 func (r *replayRun) isAudited(f *flowCount, q *verdict.Question, direction int, side *verdict.Side) bool {
-	if side == nil || !side.Audited || r.nodeOnly {
+	if side == nil || !side.Audited {
 		return false
 	}
 	subject := [2]verdict.Party{q.From, q.To}[direction]

@@ -23,9 +23,15 @@ import (
 // NodeReplay is one node's part of a replay of the whole cluster.
 type NodeReplay struct {
 	Shares []Share
-	// Skipped, Unexplained and TooOld count events as in [Replay].
-	Skipped, Unexplained, TooOld uint64
-	Gaps                         []flows.Gap
+	// Skipped counts packets that were dropped for other reasons than policy.
+	Skipped uint64
+	// Unexplained counts events whose verdict does not follow from the policies in force at
+	// that time, for example packets that were on their way while a policy changed. They
+	// are not compared.
+	Unexplained uint64
+	// TooOld counts events from a time whose state is no longer kept.
+	TooOld uint64
+	Gaps   []flows.Gap // of the record, sorted by time
 }
 
 // ShareKey names the connections from one node to another or to the same, as one end has recorded them. The other end
@@ -38,7 +44,7 @@ type ShareKey struct {
 // Share is the result for the flows of one [ShareKey].
 type Share struct {
 	ShareKey
-	Flows, Events uint64        // as in [Replay]
+	Flows, Events uint64        // the distinct flows, and how often they were seen
 	Groups        []ReplayGroup // the most events first
 	// Undecided are the flows for which the record lacks something that the other policies would look at.
 	Undecided []ReplayGroup
@@ -263,13 +269,6 @@ func (r *replayRun) explained(f *flowCount, q *verdict.Question, was *sides) boo
 	switch {
 	case r.real.present:
 		return (was.outcome() == Allowed) == f.allowed
-	case r.nodeOnly:
-		for d, p := range []verdict.Party{q.From, q.To} {
-			if p.Endpoint == nil || p.Endpoint.Node != r.node {
-				was[d] = nil
-			}
-		}
-		return (was.outcome() == Allowed) == f.allowed
 	case f.atServer:
 		// The packet has arrived. If the client's egress should have dropped it, then the client's node had another
 		// revision, or has only forwarded the packet. Only that node's record can tell.
@@ -381,7 +380,7 @@ func (r *replayRun) judgeLasting(at log.Revision) error {
 }
 
 func (r *replayRun) shareOf(f *flowCount, q *verdict.Question) ShareKey {
-	if r.nodeOnly || r.node == recorded.Node { // a recorder has each connection once
+	if r.node == recorded.Node { // a recorder has each connection once
 		return ShareKey{}
 	}
 	nodes := [2]string{r.real.nodeOf(q.From), r.real.nodeOf(q.To)}
@@ -407,9 +406,7 @@ func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *flowRes
 
 // withoutState counts a flow as undecided whose parties the log does not have.
 func (r *replayRun) withoutState(f *flowCount) {
-	if r.count(ShareKey{}, f); r.nodeOnly {
-		return
-	}
+	r.count(ShareKey{}, f)
 	src, dst := r.ends(f)
 	found := flowResult{was: f.outcome()}
 	found.undecided(missingState)
@@ -436,7 +433,7 @@ func (r *replayRun) addUnknownFlows(missing, reason string) *ReplayGroup {
 // checkGaps adds an undecided group for events that the record has counted, but not kept.
 func (r *replayRun) checkGaps() {
 	for _, gap := range r.out.Gaps {
-		if lost := gap.Lost + gap.Overflowed; !r.nodeOnly && (lost > 0 || gap.Damaged != "") {
+		if lost := gap.Lost + gap.Overflowed; lost > 0 || gap.Damaged != "" {
 			g := r.addUnknownFlows(missingEvents, "")
 			g.To, g.Events, g.FirstNS, g.LastNS = "any", g.Events+lost, cmp.Or(g.FirstNS, gap.FromNS), gap.ToNS
 		}
@@ -450,7 +447,7 @@ func (r *replayRun) checkNodeTraffic() {
 		return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes })
 	}
 	mayRelabel := len(r.override.Objects) > 0 // then an unchanged policy may select the node
-	if r.nodeOnly || (!mayRelabel && !slices.ContainsFunc(r.override.Set, forNodes)) {
+	if !mayRelabel && !slices.ContainsFunc(r.override.Set, forNodes) {
 		return
 	}
 	r.real.refresh()

@@ -84,9 +84,7 @@ func (p *present) noteChange(rec *log.Record) {
 // remember keeps what the newest state may not know of a flow. q and was are from [replayRun.askReal].
 func (r *replayRun) remember(f *flowCount, q *verdict.Question, was sides) {
 	f.proxied = was.proxies()
-	if !r.nodeOnly {
-		r.noteServices(r.real.view, f)
-	}
+	r.noteServices(r.real.view, f)
 	for i, e := range [2]*fsm.Endpoint{q.From.Endpoint, q.To.Endpoint} {
 		if known := &r.now.endpoints[[2]uint32{f.src, f.dst}[i]]; e != nil && known.Endpoint != e {
 			*known = recordedEndpoint{e, r.real.labelsOf(e), f.revision}

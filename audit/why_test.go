@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -256,15 +257,17 @@ spec:
 	record := new(recording)
 	for path, allowed := range map[string]bool{"/public": true, "/secret": false} {
 		f := m.flow(closed, "10.0.0.5", "10.0.0.6", 80, allowed)
-		f.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: path, Host: "api"}
+		f.Direction = abi.Ingress // the server has the rules
+		f.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: path, Host: "api", Query: flows.WithoutQuery}
 		record.flows = append(record.flows, f)
 	}
 	record.flows = append(record.flows, m.flow(closed, "10.0.0.5", "10.0.0.6", 80, true)) // their connection
-	got, err := a.ReplayFlows(t.Context(), record, "one", 0, 1<<62, PolicyOverride{Set: parse(t, rules("{path: /secret}"))})
-	if err != nil || got.Unexplained != 0 || len(got.Groups) != 2 {
+	override := PolicyOverride{Set: parse(t, rules("{path: /secret}"))}
+	got, err := a.ReplayNode(t.Context(), NodeQuestion{Record: record, Node: "one", ToNS: 1 << 62, Override: override})
+	if err != nil || got.Unexplained != 0 || len(changedGroups(got)) != 2 {
 		t.Fatalf("%+v, %v", got, err)
 	}
-	for _, g := range got.Groups {
+	for _, g := range changedGroups(got) {
 		if want := map[Outcome]string{Allowed: "GET api/secret", Denied: "GET api/public"}[g.Is]; g.Flows != 1 || !strings.HasSuffix(g.Samples[0], want) {
 			t.Errorf("%+v", g)
 		}

@@ -36,20 +36,6 @@ func (v View) Groups() iter.Seq[*Group] { return all(v.tables().groups) }
 // Group finds a group of machines by policy.Group.ID.
 func (v View) Group(id string) (*Group, bool) { return lookup(v.tables().groups, id) }
 
-// WantedGroups returns the groups that policies refer to, by id. It looks at every policy.
-func (v View) WantedGroups() map[string]*policy.Group {
-	out := map[string]*policy.Group{}
-	for p := range v.Policies() {
-		p.RefersTo(func(peer *policy.Peer) bool {
-			if peer.Group != nil {
-				out[peer.Group.ID()] = peer.Group
-			}
-			return false
-		})
-	}
-	return out
-}
-
 // Member finds the member of the group that has an address.
 func (g *Group) Member(a netip.Addr) (GroupMember, bool) {
 	i, ok := slices.BinarySearchFunc(g.Members, a, GroupMember.compare)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -214,7 +215,7 @@ func get(t *testing.T, s *Server, path string) (int, string) {
 
 func serve(t *testing.T, m *Metrics) *Server {
 	t.Helper()
-	s, err := m.Serve("127.0.0.1:0")
+	s, err := m.Serve(net.ListenConfig{}, "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -3,6 +3,7 @@ package metrics
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"runtime"
 	"strings"
@@ -296,7 +297,7 @@ func TestServer(t *testing.T) {
 func TestServeNamesTheFlag(t *testing.T) {
 	k := newKit(t)
 	s := serve(t, k.Metrics)
-	if _, err := k.Serve(s.Addr().String()); err == nil || !strings.HasPrefix(err.Error(), "prometheus-serve-addr "+s.Addr().String()+": ") {
+	if _, err := k.Serve(net.ListenConfig{}, s.Addr().String()); err == nil || !strings.HasPrefix(err.Error(), "prometheus-serve-addr "+s.Addr().String()+": ") {
 		t.Errorf("a port that is taken: %v", err)
 	}
 }

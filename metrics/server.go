@@ -29,12 +29,7 @@ type Server struct {
 }
 
 // Serve starts a server on an address such as 127.0.0.1:9962. The caller must call Close.
-func (m *Metrics) Serve(addr string) (*Server, error) {
-	return m.ServeWith(net.ListenConfig{}, addr)
-}
-
-// ServeWith is [Metrics.Serve] with the caller's options for the socket.
-func (m *Metrics) ServeWith(config net.ListenConfig, addr string) (*Server, error) {
+func (m *Metrics) Serve(config net.ListenConfig, addr string) (*Server, error) {
 	return listenAndServe(config, addr, handler(m.registry, m.Health, m.readiness, m.logger), m.logger)
 }
 

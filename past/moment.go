@@ -71,16 +71,6 @@ func (m Moment) askedAt(ns int64) Moment {
 	return m
 }
 
-// Check reports an error if a text cannot name a moment. It does not look into a log.
-func Check(text string) error {
-	text = strings.TrimSpace(text)
-	if _, err := strconv.ParseUint(text, 10, 64); err == nil {
-		return nil
-	}
-	_, err := Time(text, time.Now())
-	return err
-}
-
 // Time returns the time that a text names: a time of RFC 3339, a short form of it, now, or a
 // duration before now, with or without a minus. The error is ErrMoment for any other text.
 func Time(text string, now time.Time) (time.Time, error) {

@@ -72,7 +72,7 @@ func (n *Narrow) partial(ctx context.Context, at log.Revision) (fsm.View, error)
 	next := slices.IndexFunc(all, func(c log.Revision) bool { return c > at })
 	_, costly := n.Log.(costlyLog)
 	_, running := n.Log.(viewer) // most questions to an agent are about the newest revisions, and share their states
-	kept, warm := n.views.floor(at)
+	kept, warm := n.keptViewUpTo(at)
 	isRecent := running && next < 0
 	nearKeptView := warm && at-kept.Revision() <= warmDistance
 	wholeIsCheaper := costly || isRecent || nearKeptView

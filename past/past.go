@@ -20,6 +20,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
 	"github.com/varve-net/varve/log"
@@ -73,7 +75,7 @@ type Past struct {
 	Config
 	replayLock chan struct{} // a lock of capacity 1; the replay that runs holds it
 	last       *fsm.State    // the state after the last replay, or nil; guarded by turn
-	views      *lru[log.Revision, fsm.View]
+	views      *lru.Cache[log.Revision, fsm.View]
 	longest    atomic.Uint64 // see LongestReplay
 	tables     tablesCache
 	records    recordCache
@@ -148,7 +150,7 @@ func (p *Past) view(ctx context.Context, revision log.Revision) (fsm.View, error
 	if revision > head {
 		return fsm.View{}, fmt.Errorf("revision %d: %w; the newest is %d", revision, ErrFuture, head)
 	}
-	if v, ok := p.views.get(revision); ok {
+	if v, ok := p.views.Get(revision); ok {
 		return v, nil
 	}
 	v, err := p.replayTo(ctx, revision, checkpointCost)
@@ -171,7 +173,7 @@ func (p *Past) replayTo(ctx context.Context, revision, minSaved log.Revision) (f
 		return fsm.View{}, err
 	}
 	if start := state.View(); slices.Contains(p.checkpointsBefore(revision), start.Revision()) {
-		p.views.put(start.Revision(), start) // a search for an earlier change begins there
+		p.views.Add(start.Revision(), start) // a search for an earlier change begins there
 	}
 	p.longest.Store(max(p.longest.Load(), uint64(revision-state.View().Revision())))
 	for _, stop := range revisionsToKeep(state.View().Revision(), revision) {
@@ -182,7 +184,7 @@ func (p *Past) replayTo(ctx context.Context, revision, minSaved log.Revision) (f
 		if v.Revision() != stop {
 			return fsm.View{}, &log.CorruptError{Revision: v.Revision() + 1, What: "the record is missing"}
 		}
-		p.views.put(stop, v)
+		p.views.Add(stop, v)
 	}
 	p.last = state
 	return state.View(), nil
@@ -199,7 +201,7 @@ func (p *Past) nearest(ctx context.Context, revision, minSaved log.Revision) (*f
 	p.last = nil // after a failed replay, nobody must continue with the half-changed State
 	if last != nil {
 		at := last.View().Revision()
-		kept, _ := p.views.floor(revision)
+		kept, _ := p.keptViewUpTo(revision)
 		checkpoints := p.checkpointsBefore(revision)
 		if at <= revision && p.hasRecords(at, revision) && kept.Revision() <= at && (len(checkpoints) == 0 || checkpoints[0] <= at+minSaved) {
 			return last, nil
@@ -229,7 +231,7 @@ func revisionsToKeep(from, to log.Revision) []log.Revision {
 // start returns the State from which the replay to a revision is shortest. It reads a
 // checkpoint only if that saves more than minSaved events.
 func (p *Past) start(ctx context.Context, revision, minSaved log.Revision) (*fsm.State, error) {
-	kept, ok := p.views.floor(revision)
+	kept, ok := p.keptViewUpTo(revision)
 	from := log.Revision(0)
 	if ok = ok && p.hasRecords(kept.Revision(), revision); ok {
 		from = kept.Revision()

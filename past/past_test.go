@@ -247,9 +247,6 @@ func TestResolve(t *testing.T) {
 		if m, err := p.Resolve(t.Context(), text); !errors.Is(err, want) {
 			t.Errorf("%q: %+v, %v; want %v", text, m, err, want)
 		}
-		if want == ErrMoment && !errors.Is(Check(text), ErrMoment) {
-			t.Errorf("Check(%q): %v", text, Check(text))
-		}
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/varve-net/varve/log"
 )
 
@@ -24,7 +26,7 @@ type recordCache struct {
 	log Log
 
 	mu     sync.Mutex
-	blocks *lru[log.Revision, *recordBlock] // by revision/blockRecords; nil: empty
+	blocks *lru.Cache[log.Revision, *recordBlock] // by revision/blockRecords; nil: empty
 	expiry *time.Timer
 }
 
@@ -70,7 +72,7 @@ func (c *recordCache) get(known []log.Record, first, last log.Revision) (_ []log
 	defer c.mu.Unlock()
 	c.keepAlive()
 	for at := first; at <= last; {
-		b, _ := c.blocks.get(at / blockRecords)
+		b, _ := c.blocks.Get(at / blockRecords)
 		end := min(last, at|(blockRecords-1))
 		for ; b != nil && at <= end; at++ {
 			r := b.records[at%blockRecords]
@@ -126,10 +128,10 @@ func (c *recordCache) readAndKeep(ctx context.Context, first, last log.Revision,
 // block finds or makes a block. The caller must hold the lock.
 func (c *recordCache) block(number log.Revision) *recordBlock {
 	c.keepAlive()
-	b, ok := c.blocks.get(number)
+	b, ok := c.blocks.Get(number)
 	if !ok {
 		b = new(recordBlock)
-		c.blocks.put(number, b)
+		c.blocks.Add(number, b)
 	}
 	return b
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -22,10 +24,10 @@ const (
 )
 
 type tablesCache struct {
-	done *lru[string, *projections.Tables]
+	done *lru.Cache[string, *projections.Tables]
 
 	mu    sync.Mutex // held while tables are computed
-	nodes *lru[string, *projections.Projection]
+	nodes *lru.Cache[string, *projections.Projection]
 }
 
 func newTablesCache() tablesCache {
@@ -43,21 +45,21 @@ func (p *Past) Tables(ctx context.Context, revision log.Revision, node string) (
 	if err != nil {
 		return nil, err
 	}
-	if t, ok := p.tables.done.get(tablesKey(revision, node)); ok {
+	if t, ok := p.tables.done.Get(tablesKey(revision, node)); ok {
 		return t, nil
 	}
 	c := &p.tables
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	of, ok := c.nodes.get(node)
+	of, ok := c.nodes.Get(node)
 	if !ok {
 		of = projections.New(node)
-		c.nodes.put(node, of)
+		c.nodes.Add(node, of)
 	}
 	t, _, err := of.Update(view)
 	if err != nil {
 		return nil, fmt.Errorf("tables at revision %d: %w", revision, err)
 	}
-	c.done.put(tablesKey(revision, node), t)
+	c.done.Add(tablesKey(revision, node), t)
 	return t, nil
 }

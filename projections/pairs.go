@@ -62,13 +62,10 @@ type subjectID struct {
 }
 
 type selectedBy struct {
-	groups   [3]*specGroup // by direction, or bothDirections; nil: not known yet
+	groups   [2]*specGroup // by direction; nil: not known yet
 	policies []*fsm.Policy // at least those that select it, in order
 	identity *fsm.Identity // nil until it is a subject
 }
-
-// bothDirections is a further value of a direction.
-const bothDirections policy.Direction = 2
 
 // knownIdentity has what was found out about an identity of endpoints.
 type knownIdentity struct {
@@ -210,7 +207,7 @@ func (p *Pairs) forgetPolicy(ref policy.Ref) {
 	for _, s := range p.subjects[ref.Namespace] {
 		had := slices.ContainsFunc(s.policies, func(x *fsm.Policy) bool { return x.Policy.Ref == ref })
 		if had || (exists && selectsAny(is.Policy, s.identity.Labels)) {
-			s.groups, s.policies = [3]*specGroup{}, withPolicy(s.policies, ref, is)
+			s.groups, s.policies = [2]*specGroup{}, withPolicy(s.policies, ref, is)
 		}
 	}
 }
@@ -233,13 +230,8 @@ func withPolicy(all []*fsm.Policy, ref policy.Ref, is *fsm.Policy) []*fsm.Policy
 
 // Of returns the tables for a subject, which is an endpoint or the result of [HostOf], and the number that the peer has
 // in them. The peer has the address addr; it is nil if it is not known as an endpoint. The errors are those of [Build].
-func (p *Pairs) Of(subject, peer *fsm.Endpoint, addr netip.Addr) (*Pair, uint64, error) {
-	return p.OfDirection(bothDirections, subject, peer, addr)
-}
-
-// OfDirection is [Pairs.Of] for the verdicts of one direction. Its tables lack the policies that have no effect on it, so
-// more pairs share them.
-func (p *Pairs) OfDirection(d policy.Direction, subject, peer *fsm.Endpoint, addr netip.Addr) (*Pair, uint64, error) {
+// The tables lack the policies that have no effect on the direction, so more pairs share them.
+func (p *Pairs) Of(d policy.Direction, subject, peer *fsm.Endpoint, addr netip.Addr) (*Pair, uint64, error) {
 	if p.weight > maxWeight {
 		p.reset()
 	}
@@ -313,7 +305,7 @@ func (p *Pairs) groupOf(d policy.Direction, subject *fsm.Endpoint, node *fsm.Nod
 	var selected []selection
 	var name []byte
 	for _, x := range by.policies {
-		if d == bothDirections || isolation.Concerns(x.Policy, d) {
+		if isolation.Concerns(x.Policy, d) {
 			selected = selectionsOf(selected, x, by.identity.Labels)
 		}
 	}

@@ -138,7 +138,7 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 	case subject.Endpoint != nil && portless.Is(q.Protocol):
 		return new(portlessSide(c.view, d, e, other, other.Addr, q.Protocol)), nil
 	}
-	pair, peer, err := c.pairs.OfDirection(d, e, other.Endpoint, other.Addr)
+	pair, peer, err := c.pairs.Of(d, e, other.Endpoint, other.Addr)
 	if err != nil {
 		return nil, err
 	}

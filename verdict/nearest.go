@@ -21,21 +21,6 @@ type NearestRule struct {
 	Findings []*findingpb.Finding
 }
 
-// Nearest finds the rule that comes closest to allowing a connection, among the specs that isolate a subject; false
-// if they have no rule for the direction. [Answer.NearestMiss] knows more about the connection.
-func Nearest(view fsm.View, isolated []Isolation, d policy.Direction, other Party, protocol uint8, port uint16) (best NearestRule, ok bool) {
-	s := missSearch{view: view, direction: d, peer: other, protocol: protocol, port: port}
-	for _, i := range isolated {
-		if p, found := view.Policy(i.Policy); found {
-			s.trySpec(p, i.Spec, nil)
-		}
-	}
-	if len(s.candidates) == 0 {
-		return best, false
-	}
-	return s.nearest(), true
-}
-
 // NearestMiss finds the rule that would allow a direction but for one label, namespace, address, name, port or protocol.
 // It is false if there is none, or if no default deny drops the connection. matched are rules that once allowed it: they
 // come first, and may miss two things.

@@ -51,10 +51,8 @@ type question struct {
 
 // Open opens a socket. It needs CAP_NET_RAW. If the kernel does not support IPv4 or IPv6, Ping fails for its
 // addresses.
-func Open() (*Socket, error) { return OpenWith(net.ListenConfig{}, netip.Addr{}, netip.Addr{}) }
-
-// OpenWith is like [Open], with options, and with the source address of each family; zero: the kernel chooses.
-func OpenWith(config net.ListenConfig, source4, source6 netip.Addr) (*Socket, error) {
+// source4 and source6 are the source addresses; zero: the kernel chooses.
+func Open(config net.ListenConfig, source4, source6 netip.Addr) (*Socket, error) {
 	return open(config, uint16(rand.Uint32()), source4, source6)
 }
 
@@ -112,14 +110,9 @@ func (s *Socket) Close() error {
 }
 
 // Ping sends one request, and returns how long the answer took. If no answer arrives in time, it returns the
-// error of ctx.
-func (s *Socket) Ping(ctx context.Context, to netip.Addr) (time.Duration, error) {
-	return s.PingSize(ctx, to, 0)
-}
-
-// PingSize is like [Socket.Ping], with an IP packet of size bytes, or the smallest possible one. Like a container's
-// datagram, it has the flag DF, unless the kernel knows that the path has a smaller MTU and sends fragments.
-func (s *Socket) PingSize(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
+// error of ctx. The IP packet has size bytes; 0 means the smallest possible one. Like a container's datagram, it has
+// the flag DF, unless the kernel knows that the path has a smaller MTU and sends fragments.
+func (s *Socket) Ping(ctx context.Context, to netip.Addr, size int) (time.Duration, error) {
 	ipv4 := to.Is4()
 	conn := s.conns[ipv4]
 	if conn == nil {

@@ -3,6 +3,7 @@ package echo_test
 import (
 	"context"
 	"errors"
+	"net"
 	"net/netip"
 	"sync"
 	"testing"
@@ -24,7 +25,7 @@ func TestPing(t *testing.T) {
 		t.Fatal(err)
 	}
 	var s *echo.Socket
-	if err := ns.Do(func() (err error) { s, err = echo.Open(); return err }); err != nil {
+	if err := ns.Do(func() (err error) { s, err = echo.Open(net.ListenConfig{}, netip.Addr{}, netip.Addr{}); return err }); err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
@@ -34,7 +35,7 @@ func TestPing(t *testing.T) {
 			all.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
-				if took, err := s.Ping(ctx, netip.MustParseAddr(to)); err != nil || took <= 0 {
+				if took, err := s.Ping(ctx, netip.MustParseAddr(to), 0); err != nil || took <= 0 {
 					t.Errorf("%s: %s, %v", to, took, err)
 				}
 			})
@@ -43,7 +44,7 @@ func TestPing(t *testing.T) {
 	all.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := s.Ping(ctx, netip.MustParseAddr("127.0.0.1")); err != nil && !errors.Is(err, context.Canceled) {
+	if _, err := s.Ping(ctx, netip.MustParseAddr("127.0.0.1"), 0); err != nil && !errors.Is(err, context.Canceled) {
 		t.Errorf("a request that nobody waits for: %v", err)
 	}
 }

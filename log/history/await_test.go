@@ -33,7 +33,8 @@ func bounds(all []Lost) (text string) {
 
 func fillGaps(t *testing.T, h *History, records []log.Record) {
 	t.Helper()
-	for first, last, ok := h.Gap(1); ok; first, last, ok = h.Gap(1) {
+	for gaps := h.Gaps(); len(gaps) > 0; gaps = h.Gaps() {
+		first, last := gaps[0].First, gaps[0].Last
 		if err := h.Insert(first, last, records[first-2].Chain, give(records[first-1:last])); err != nil {
 			t.Fatal(err)
 		}

@@ -53,15 +53,6 @@ func (h *History) Insert(first, last log.Revision, before log.Hash, read func(ad
 	return h.addInserted(seg)
 }
 
-// Gap returns the newest range of lost revisions that Insert accepts, but none before
-// oldest.
-func (h *History) Gap(oldest log.Revision) (first, last log.Revision, ok bool) {
-	if gaps := h.Gaps(); len(gaps) > 0 && gaps[0].Last >= oldest {
-		return max(gaps[0].First, oldest), gaps[0].Last, true
-	}
-	return 0, 0, false
-}
-
 // Gaps returns the ranges that Insert accepts for the lost and awaited revisions, the newest first. A range lies within
 // one sealed segment, and goes to its end, also if only records in its middle are damaged.
 func (h *History) Gaps() (gaps []Lost) {

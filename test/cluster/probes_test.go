@@ -62,7 +62,7 @@ func TestProbesAreNoTraffic(t *testing.T) {
 			return err
 		}
 		defer socket.Close()
-		if _, err := socket.Ping(t.Context(), at.Addr()); err != nil {
+		if _, err := socket.Ping(t.Context(), at.Addr(), 0); err != nil {
 			return err
 		}
 		c, err := (&net.Dialer{Control: mark.Socket}).DialContext(t.Context(), "tcp", at.String())

@@ -255,20 +255,17 @@ func (w *walk) checkDiff(t *testing.T, was, is fsm.View) {
 		}
 	}
 	got := map[string]bool{}
-	err := audit.DiffState(was, is, func(c audit.StateChange) error {
-		key := c.Kind + " " + c.Name
+	inUTC := func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339Nano) }
+	for c := range fsm.Diff(was, is, fsm.ObjectTables()) {
+		key := c.Table.Kind + " " + c.Row().Name
 		if _, known := before[key]; !known {
 			if _, known = after[key]; !known {
-				return nil // the model does not include nodes and identities
+				continue // the model does not include nodes and identities
 			}
 		}
-		if identityNumber.ReplaceAllString(c.Was, "") != identityNumber.ReplaceAllString(c.Is, "") || want[key] {
+		if identityNumber.ReplaceAllString(c.Was.Text(inUTC), "") != identityNumber.ReplaceAllString(c.Is.Text(inUTC), "") || want[key] {
 			got[key] = true
 		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("between revisions %d and %d (-simple +diff):\n%.4000s", was.Revision(), is.Revision(), diff)

@@ -17,7 +17,7 @@ import (
 
 // OpenTunnel returns a socket whose pings take the tunnel, also on a native node. They have the addresses of its gateways.
 func OpenTunnel(gateway4, gateway6 netip.Addr) (*echo.Socket, error) {
-	return echo.OpenWith(net.ListenConfig{Control: func(network, address string, c syscall.RawConn) error {
+	return echo.Open(net.ListenConfig{Control: func(network, address string, c syscall.RawConn) error {
 		return errors.Join(hostnet.FreeBind(network, address, c), hostnet.Mark(abi.MarkByTunnel)(network, address, c))
 	}}, gateway4, gateway6)
 }

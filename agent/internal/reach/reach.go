@@ -64,7 +64,7 @@ type Prober struct {
 	cfg  Config
 	ping func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
 	// pingTunnel is ping through the tunnel; nil: that is the way of ping, or containers cannot use it.
-	pingTunnel func(ctx context.Context, to netip.Addr) (time.Duration, error)
+	pingTunnel func(ctx context.Context, to netip.Addr, size int) (time.Duration, error)
 	blocked    probe.BlockedNodes
 
 	stale atomic.Bool // a node has lost its probed endpoint
@@ -122,7 +122,7 @@ func (r *Prober) Run(ctx context.Context) error {
 		r.cfg.Logger.Warn("other nodes cannot be probed", "error", err)
 		return nil
 	}
-	r.ping = socket.PingSize
+	r.ping = socket.Ping
 	if r.cfg.Native && !r.cfg.IPVLAN {
 		tunnel, err := probe.OpenTunnel(endpoint.Gateway(r.cfg.IPv4Range), endpoint.Gateway(r.cfg.IPv6Range))
 		if err != nil {
@@ -223,7 +223,7 @@ func (r *Prober) probe(ctx context.Context, name string, at probedNode) {
 	}
 	var tunnelErr error
 	if r.pingTunnel != nil && at.cluster == "" {
-		pinging.Go(func() { _, tunnelErr = r.pingTunnel(wait, at.host.to) })
+		pinging.Go(func() { _, tunnelErr = r.pingTunnel(wait, at.host.to, 0) })
 	}
 	host, container, large, machine := ping(at.host.to, 0), ping(at.endpoint.to, 0), ping(largeTo, r.cfg.MTU()), ping(machineTo, 0)
 	pinging.Wait()

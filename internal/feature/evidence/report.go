@@ -62,9 +62,6 @@ type Backend struct {
 	Failing, Former                        bool
 }
 
-// Text returns all in sentences.
-func (r *Report) Text() string { return finding.Text(r.Findings...) }
-
 // Fail says that the connection fails, and why. That replaces earlier reasons.
 func (r *Report) Fail(what Finding, sinceNS int64, why ...*findingpb.Finding) {
 	r.Finding, r.Failing = what, true

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -141,9 +142,23 @@ func (w *kindsWriter) deleteNamespace() {
 	w.admin(&eventpb.Event{Payload: &eventpb.Event_NamespaceDeleted{NamespaceDeleted: &eventpb.NamespaceDeleted{Name: "empty"}}})
 }
 
+// wantedGroups returns the groups that policies refer to, by id. It looks at every policy.
+func wantedGroups(v fsm.View) map[string]*policy.Group {
+	out := map[string]*policy.Group{}
+	for p := range v.Policies() {
+		p.RefersTo(func(peer *policy.Peer) bool {
+			if peer.Group != nil {
+				out[peer.Group.ID()] = peer.Group
+			}
+			return false
+		})
+	}
+	return out
+}
+
 // changeGroup changes the members of a group, if possible of one that a policy uses.
 func (w *kindsWriter) changeGroup() {
-	wanted := w.view().WantedGroups()
+	wanted := wantedGroups(w.view())
 	g := wanted[pick(w, slices.Sorted(maps.Keys(wanted))...)]
 	if g == nil {
 		g = &policy.Group{File: w.expand("$GROUP")}
