@@ -1,6 +1,12 @@
 // Package fsm computes the state from the log. State.Apply is a pure function of the state
 // and the event. So the same events give the same state, identities and digests on every
 // node, no matter how they are batched, and after every restart.
+//
+// Apply the bytes of each event in order, and read the state through a View:
+//
+//	state := fsm.New("default")
+//	record, _, err := state.Apply(encoded)
+//	_, exists := state.View().Namespace("shop")
 package fsm
 
 import (

@@ -8,7 +8,7 @@ import (
 )
 
 func ExampleParse() {
-	policies, _, err := policy.Parse("web.yaml", []byte(`
+	manifest := []byte(`
 apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy
 metadata: {name: web}
@@ -17,7 +17,8 @@ spec:
   ingress:
   - fromEntities: [world]
     toPorts: [{ports: [{port: "443", protocol: TCP}]}]
-`), policy.Options{})
+`)
+	policies, _, err := policy.Parse("web.yaml", manifest, policy.Options{})
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -6,6 +6,12 @@
 // JSON, and refuses what it does not support, with file, line, field and remedy. When the
 // policy is in the log, each node compiles it again, because an event in the log can come
 // from anybody. Nothing here reads a clock, a file or a socket.
+//
+// This parses a manifest, and shows what its first policy selects:
+//
+//	policies, _, err := policy.Parse("web.yaml", manifest, policy.Options{})
+//	p := policies[0]
+//	fmt.Println(p.Ref, "selects", p.Specs[0].Subject)
 package policy
 
 import (

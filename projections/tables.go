@@ -5,6 +5,11 @@
 // stand for, and of the cluster's name. So a row is the same on every replica and after
 // every restart. Indexes of interfaces can change at each boot, so they are zero here, and
 // package dataplane adds them.
+//
+// This computes the tables of the node n1:
+//
+//	tables, err := projections.Build(state.View(), "n1")
+//	fmt.Println(tables.Endpoints.Len(), "endpoints at revision", tables.Revision)
 package projections
 
 import (

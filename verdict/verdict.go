@@ -5,6 +5,13 @@
 // [Ask] is the last two steps alone. It combines the egress policies at one end with the ingress policies at the
 // other, and names the rules and events that decide. The package is pure. The View may have any revision, and the caller
 // provides the tables.
+//
+// This asks whether web may connect to db:
+//
+//	from, err := verdict.ParseParty(view, "default/web")
+//	to, err := verdict.ParseParty(view, "default/db")
+//	q := verdict.Question{From: from, To: to, Protocol: policy.ProtoTCP, Port: 5432}
+//	answer, err := verdict.Ask(view, verdict.Projected(view), q)
 package verdict
 
 import (

@@ -4,6 +4,13 @@
 // state. Then an engine gives every verdict.
 //
 // The format is one JSON object on each line; files may be gzipped. README.md describes it.
+//
+// This runs the cases of one file:
+//
+//	report, err := policytest.Run(context.Background(), []string{"testdata/example/db.jsonl"}, policytest.Options{})
+//	for _, result := range report.Results {
+//		fmt.Println(result.Case, result.Outcome)
+//	}
 package policytest
 
 import (
