@@ -22,7 +22,7 @@ TRINO_VERSION := 434
 GATEWAY_API_VERSION := 1.5.1
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
-LAST_RELEASE = $(lastword $(file <internal/testkit/testbin/releases.txt))
+LAST_RELEASE = $(lastword $(file <internal/version/releases.txt))
 CLANG := clang-19
 CLANG_FORMAT := clang-format-19
 

@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/service/health"
 )
@@ -123,7 +124,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 		Observe: n.met.ObserveRound, Record: e.digests.Record, Gaps: e.gaps, Logger: n.Logger,
 		Room: reconcile.Room{
 			Capacities: h.kernel.Capacities, KernelTables: h.kernel.KernelTables,
-			Grows: func(full *dataplane.FullError) bool { return e.grower.Grows(full) },
+			Grows: func(full *datapath.FullError) bool { return e.grower.Grows(full) },
 		},
 	})
 	e.foreign = n.foreignAddresses(e)

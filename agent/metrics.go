@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/feature/apiroute"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -120,7 +121,7 @@ type watchedKernel struct {
 }
 
 // Verify implements server.Kernel.
-func (k watchedKernel) Verify(ctx context.Context, t *projections.Tables) ([]dataplane.Difference, error) {
+func (k watchedKernel) Verify(ctx context.Context, t *projections.Tables) ([]datapath.Difference, error) {
 	differences, err := k.Dataplane.Verify(ctx, t)
 	if len(differences) > 0 {
 		k.met.DigestMismatch(metrics.DigestTables)

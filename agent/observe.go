@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/internal/feature/archive"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -49,7 +50,7 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 	}
 	var proxy link.Proxy
 	var proxyDir string
-	var repairNames func(context.Context) (int, []dataplane.Difference, error)
+	var repairNames func(context.Context) (int, []datapath.Difference, error)
 	if e.dns != nil {
 		o.names = e.dns.Names(e.loop.Current)
 		proxy, proxyDir, repairNames = e.dns.Proxy(), dnsclient.Dir(n.StateDir), o.names.Repair

@@ -3,6 +3,13 @@
 // The agent answers on a unix socket, for root and members of the group varve, and over TCP for clients with
 // credentials. The protobuf files in varve/v1 describe the methods and messages. This package connects to the
 // agent, repeats appends safely, and explains errors.
+//
+// This connects a container:
+//
+//	client, err := api.New(socket)
+//	added, err := client.Endpoints.Add(ctx, connect.NewRequest(&varvev1.AddEndpointRequest{
+//		Name: "web", Netns: "/run/netns/web", Labels: map[string]string{"app": "web"},
+//	}))
 package api
 
 import (

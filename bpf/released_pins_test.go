@@ -14,7 +14,7 @@ import (
 	"github.com/cilium/ebpf/btf"
 
 	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 var recordPins = flag.Bool("record-pins", false, "record today's pins as those of the last release")
@@ -55,7 +55,7 @@ func mayStartEmpty(name, description string) bool {
 }
 
 func releasedPins(t *testing.T, today map[string]string) (released map[string]string) {
-	path := "testdata/pins-" + testbin.LastRelease() + ".json"
+	path := "testdata/pins-" + version.LastRelease() + ".json"
 	if *recordPins {
 		text, err := json.MarshalIndent(today, "", "  ")
 		if err != nil {

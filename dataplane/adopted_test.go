@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Beside a pair of our own, only the programs of an adopted interface are checked and repaired.
@@ -23,11 +24,11 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 	w.check(err)
 	w.check(w.ActivateInterface(ctx, spec))
 
-	own, adopted := Bound{InterfaceSpec: w.pods["a"].spec, Ifindex: w.bind[w.pods["a"].id]}, Bound{InterfaceSpec: spec, Ifindex: ifindex}
+	own, adopted := datapath.Bound{InterfaceSpec: w.pods["a"].spec, Ifindex: w.bind[w.pods["a"].id]}, datapath.Bound{InterfaceSpec: spec, Ifindex: ifindex}
 	expect := func(when string, want ...string) {
 		t.Helper()
 		for range sweepPasses {
-			if got, err := w.SuspectInterfaces(ctx, []Bound{own, adopted}); err != nil || !slices.Equal(got, want) {
+			if got, err := w.SuspectInterfaces(ctx, []datapath.Bound{own, adopted}); err != nil || !slices.Equal(got, want) {
 				t.Fatalf("%s: suspects %q, %v; want %q", when, got, err, want)
 			}
 		}
@@ -43,7 +44,7 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 	w.check(w.node.Do(func() error { return w.objs.Detach(ifindex) }))
 	ip("link", "set", "down", "dev", own.HostName)
 	expect("without its programs", own.HostName, "theirs")
-	for b, kind := range map[Bound]DriftKind{own: DriftInterface, adopted: DriftLink} {
+	for b, kind := range map[datapath.Bound]datapath.DriftKind{own: datapath.DriftInterface, adopted: datapath.DriftLink} {
 		found, err := w.RepairInterface(ctx, b)
 		repaired := len(found) > 0 && found[0].Kind == kind && found[0].Err == nil
 		if err != nil || !repaired {
@@ -54,7 +55,7 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 
 	ip("link", "delete", "theirs")
 	expect("after its removal", "theirs")
-	if found, err := w.RepairInterface(ctx, adopted); err != nil || len(found) != 1 || !errors.Is(found[0].Err, ErrNoInterface) {
+	if found, err := w.RepairInterface(ctx, adopted); err != nil || len(found) != 1 || !errors.Is(found[0].Err, datapath.ErrNoInterface) {
 		t.Errorf("repair after its removal: %v, %v; want ErrNoInterface", found, err)
 	}
 }

@@ -9,21 +9,15 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// OverlayDevice is the name of the VXLAN device to other nodes.
-const OverlayDevice = datapath.OverlayDevice
-
 // Overlay describes this node's end of the tunnel.
 type Overlay = overlay.Spec
-
-// DirectNode is a node that receives packets of endpoints without the tunnel.
-type DirectNode = overlay.DirectNode
 
 // EnsureOverlay sets up the tunnel, or removes it if there are no ranges. With encryption it stays,
 // so that it is ready before another node sends a frame. It returns what
 // it has changed. mtu is the largest MTU that containers may have; 0: there is neither a tunnel nor an interface to other
 // machines. When it returns, the routes are in place. They are removed with their ranges.
 // While Watch runs, it reads the routes only after the kernel has announced a change.
-func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []Drift, mtu int, err error) {
+func (d *Dataplane) EnsureOverlay(ctx context.Context, o Overlay) (changed []datapath.Drift, mtu int, err error) {
 	return d.tunnel.Ensure(ctx, o)
 }
 

@@ -7,14 +7,15 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/firewall"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // Pinned reports what earlier agents have left in the kernel: the tables of a complete start, and a policy for the node
 // itself. Pins that cannot be read count as none; [Load] reports them.
 func Pinned(pinDir string) (tables, hostPolicy bool) {
-	head, _ := readHead(pinDir)                                                                      // Load reports it
-	host, _ := lookupPinned(pins.MapPath(pinDir, "endpoints"), &abi.EndpointKey{Ifindex: HostIndex}) // Load reports it
+	head, _ := readHead(pinDir)                                                                               // Load reports it
+	host, _ := lookupPinned(pins.MapPath(pinDir, "endpoints"), &abi.EndpointKey{Ifindex: datapath.HostIndex}) // Load reports it
 	return head != nil && binary.LittleEndian.Uint64(head) != 0, host != nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
@@ -48,7 +49,7 @@ func TestBBR(t *testing.T) {
 	w.check(w.node.Do(netspace.Want(congestionControl, "reno").Set))
 	w.check(a.ns.Do(netspace.Want(congestionControl, "reno").Set))
 	drift, err := w.CheckShared(t.Context(), gateways)
-	if err != nil || !slices.ContainsFunc(drift, func(d Drift) bool { return d.Object == "net.ipv4.tcp_congestion_control" && d.Err == nil }) {
+	if err != nil || !slices.ContainsFunc(drift, func(d datapath.Drift) bool { return d.Object == "net.ipv4.tcp_congestion_control" && d.Err == nil }) {
 		t.Errorf("drift %v, %v", drift, err)
 	}
 	has(w.node, "bbr")

@@ -10,12 +10,9 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// Flow is a conntrack entry.
-type Flow = datapath.Flow
-
 // Flows calls fn for each conntrack entry, also for expired ones, IPv4 first. If an entry
 // is added or removed during the call, fn may get it once, twice or not at all.
-func (d *Dataplane) Flows(ctx context.Context, fn func(Flow) error) error {
+func (d *Dataplane) Flows(ctx context.Context, fn func(datapath.Flow) error) error {
 	return d.flows.Flows(ctx, fn)
 }
 
@@ -30,7 +27,7 @@ func (d *Dataplane) UnansweredForwards(ctx context.Context, fn func(o datapath.O
 }
 
 // EachFlow does the same as Flows, for a caller that has only the maps.
-func EachFlow(ctx context.Context, o *bpf.Objects, fn func(Flow) error) error {
+func EachFlow(ctx context.Context, o *bpf.Objects, fn func(datapath.Flow) error) error {
 	return conntrack.EachFlow(ctx, o, fn)
 }
 

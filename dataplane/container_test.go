@@ -5,6 +5,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 func TestConnectedNamespacesAreLeftAlone(t *testing.T) {
@@ -32,7 +34,7 @@ func TestConnectedNamespacesAreLeftAlone(t *testing.T) {
 		if _, err := w.EnsureInterface(ctx, spec); !errors.Is(err, ErrNotContainer) || !strings.Contains(err.Error(), tt.says) {
 			t.Errorf("EnsureInterface in %s: %v, want ErrNotContainer that says %q", name, err, tt.says)
 		}
-		if _, err := w.AdoptInterface(ctx, spec.HostName); !errors.Is(err, ErrNoInterface) {
+		if _, err := w.AdoptInterface(ctx, spec.HostName); !errors.Is(err, datapath.ErrNoInterface) {
 			t.Errorf("EnsureInterface in %s left an interface: %v", name, err)
 		}
 	}

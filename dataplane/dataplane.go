@@ -113,7 +113,7 @@ type Dataplane struct {
 	bind map[uint32]int // the interfaces of the last Sync
 
 	eventsBusy   sync.Mutex
-	eventHandler atomic.Pointer[func(Event) error] // the current function of Events
+	eventHandler atomic.Pointer[func(datapath.Event) error] // the current function of Events
 }
 
 // Load loads the programs into the kernel, and opens the pinned maps of an earlier run, if
@@ -377,7 +377,7 @@ func (d *Dataplane) KernelTables(ctx context.Context) (*projections.Tables, erro
 
 // Verify compares the maps with desired, row by row. It uses the interfaces of the last
 // Sync.
-func (d *Dataplane) Verify(ctx context.Context, desired *projections.Tables) ([]Difference, error) {
+func (d *Dataplane) Verify(ctx context.Context, desired *projections.Tables) ([]datapath.Difference, error) {
 	d.mu.Lock()
 	bind := d.bind
 	d.mu.Unlock()

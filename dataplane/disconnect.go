@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // release records the backends whose rows were removed from the map of backends.
@@ -24,7 +25,7 @@ func (s *Syncer) release(rows []string) error {
 			left = append(left, b)
 		}
 	}
-	if _, err := s.maps.Left.Put(left, make([]abi.BackendValue, len(left))); err != nil && !errors.Is(err, ErrMapFull) {
+	if _, err := s.maps.Left.Put(left, make([]abi.BackendValue, len(left))); err != nil && !errors.Is(err, datapath.ErrMapFull) {
 		return err
 	}
 	return nil // backends that do not fit are remembered only by this agent
@@ -101,7 +102,7 @@ func (d *Dataplane) Disconnect(gone []abi.BackendKey, paths []string) error {
 		err := netspace.Visit(path, func() error {
 			return errors.Join(services.disconnect(gone, unix.IPPROTO_TCP), services.disconnect(gone, unix.IPPROTO_UDP))
 		})
-		if !errors.Is(err, ErrNoNamespace) { // else the container has ended, and its sockets with it
+		if !errors.Is(err, datapath.ErrNoNamespace) { // else the container has ended, and its sockets with it
 			errs = append(errs, err)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/projections"
 )
@@ -48,7 +49,7 @@ func newDriftingNode(t *testing.T) *driftingNode {
 
 // disturb changes something on the node while a talks to b and c tries to. Then it checks
 // and repairs until a check finds nothing. It returns all findings.
-func (w *driftingNode) disturb(t *testing.T, damage func()) []Drift {
+func (w *driftingNode) disturb(t *testing.T, damage func()) []datapath.Drift {
 	t.Helper()
 	done := make(chan struct{})
 	g, ctx := errgroup.WithContext(t.Context())
@@ -60,7 +61,7 @@ func (w *driftingNode) disturb(t *testing.T, damage func()) []Drift {
 	}
 	w.await(ctx, 20)
 	damage()
-	var all []Drift
+	var all []datapath.Drift
 	for {
 		found := w.pass(t)
 		if len(found) == 0 {
@@ -111,15 +112,15 @@ func (w *driftingNode) refused(ctx context.Context, ip netip.Addr, done <-chan s
 }
 
 // pass runs all checks and repairs.
-func (w *driftingNode) pass(t *testing.T) []Drift {
+func (w *driftingNode) pass(t *testing.T) []datapath.Drift {
 	t.Helper()
 	ctx := t.Context()
 	out, err := w.CheckShared(ctx, driftNode)
 	w.check(err)
-	var all []Bound
-	by := make(map[string]Bound)
+	var all []datapath.Bound
+	by := make(map[string]datapath.Bound)
 	for _, p := range w.pods {
-		b := Bound{InterfaceSpec: p.spec, Ifindex: w.bind[p.id]}
+		b := datapath.Bound{InterfaceSpec: p.spec, Ifindex: w.bind[p.id]}
 		all, by[p.spec.HostName] = append(all, b), b
 	}
 	for range sweepPasses { // each pass checks only a part of the sysctls
@@ -134,7 +135,7 @@ func (w *driftingNode) pass(t *testing.T) []Drift {
 	ds, err := w.CheckRows(ctx, w.want)
 	w.check(err)
 	for _, d := range ds {
-		out = append(out, Drift{Kind: DriftRow, Object: d.Map, What: d.String()})
+		out = append(out, datapath.Drift{Kind: datapath.DriftRow, Object: d.Map, What: d.String()})
 	}
 	if len(ds) > 0 {
 		_, err := w.sync(ctx, w.want, w.bind)

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -62,7 +63,7 @@ func newRowChecker(s *Syncer) *rowChecker {
 // pass compares the next part of the maps. If something differs, it returns the differences
 // in all maps, and the urgent ones are repaired already: see settle. The caller must call
 // Sync to repair the rest.
-func (c *rowChecker) pass(ctx context.Context, t *projections.Tables) ([]Difference, error) {
+func (c *rowChecker) pass(ctx context.Context, t *projections.Tables) ([]datapath.Difference, error) {
 	for _, w := range c.sweeps {
 		differs, err := w.step(ctx, c.s)
 		if err != nil {
@@ -375,7 +376,7 @@ func (s *Syncer) withRows(fn func(*rows) error) error {
 // important: no write may allow a packet that both the old and the correct rows deny. So it
 // removes wrong allows, adds missing denies, removes wrong denies, adds missing classes,
 // and removes wrong classes.
-func (s *Syncer) repairUrgent(ctx context.Context, t *projections.Tables) ([]Difference, error) {
+func (s *Syncer) repairUrgent(ctx context.Context, t *projections.Tables) ([]datapath.Difference, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.have == nil {

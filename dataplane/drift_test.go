@@ -17,6 +17,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
 )
@@ -236,13 +237,13 @@ func TestInterfaceGoneIsTold(t *testing.T) {
 		default:
 		}
 	}
-	bound := Bound{InterfaceSpec: b.spec, Ifindex: w.bind[b.id]}
+	bound := datapath.Bound{InterfaceSpec: b.spec, Ifindex: w.bind[b.id]}
 	if out, err := b.ns.Output(t.Context(), "ip", "link", "del", "eth0"); err != nil {
 		t.Fatal(err, out)
 	}
 	for gone := false; !gone; {
 		<-news
-		suspects, err := w.SuspectInterfaces(t.Context(), []Bound{bound})
+		suspects, err := w.SuspectInterfaces(t.Context(), []datapath.Bound{bound})
 		w.check(err)
 		gone = len(suspects) == 1 && suspects[0] == b.spec.HostName
 	}
@@ -250,7 +251,7 @@ func TestInterfaceGoneIsTold(t *testing.T) {
 	w.check(<-watched)
 	found, err := w.RepairInterface(t.Context(), bound)
 	w.check(err)
-	if len(found) != 1 || !errors.Is(found[0].Err, ErrNoInterface) {
+	if len(found) != 1 || !errors.Is(found[0].Err, datapath.ErrNoInterface) {
 		t.Errorf("found %v", found)
 	}
 }
@@ -279,7 +280,7 @@ func TestEveryRowIsComparedWithinTheBound(t *testing.T) {
 	} {
 		for i := range 3 {
 			w.check(damage(i * 40_000))
-			var found []Difference
+			var found []datapath.Difference
 			passes := 0
 			for ; len(found) == 0 && passes < 3*sweepPasses; passes++ {
 				// Other rows change all the time, also some that the sweep has passed already.
@@ -373,7 +374,7 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	go func() { watched <- w.Watch(ctx, func() {}) }()
 	defer func() { stop(); w.check(<-watched) }()
 	// until repeats the check until done returns true. read says whether the check has read the routes.
-	until := func(what string, done func(found []Drift, read bool) bool) {
+	until := func(what string, done func(found []datapath.Drift, read bool) bool) {
 		t.Helper()
 		for range timing.Every(ctx, time.Millisecond) {
 			before := w.tunnel.RoutesComparedAt()
@@ -385,17 +386,17 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 		t.Fatal("never:", what)
 	}
 	for _, damage := range []string{
-		"route del 10.78.0.0/24", "route replace 10.78.0.0/24 dev " + OverlayDevice,
-		"route add 10.79.0.0/24 dev " + OverlayDevice + " proto static",
-		"link set " + OverlayDevice + " down", // the kernel does not announce that the route goes with it
+		"route del 10.78.0.0/24", "route replace 10.78.0.0/24 dev " + datapath.OverlayDevice,
+		"route add 10.79.0.0/24 dev " + datapath.OverlayDevice + " proto static",
+		"link set " + datapath.OverlayDevice + " down", // the kernel does not announce that the route goes with it
 	} {
-		until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })
+		until("a check leaves out the routes", func(_ []datapath.Drift, read bool) bool { return !read })
 		w.ip(strings.Fields(damage)...)
-		until("repaired: "+damage, func(found []Drift, _ bool) bool {
-			return slices.ContainsFunc(found, func(d Drift) bool { return d.Kind == DriftRoute })
+		until("repaired: "+damage, func(found []datapath.Drift, _ bool) bool {
+			return slices.ContainsFunc(found, func(d datapath.Drift) bool { return d.Kind == datapath.DriftRoute })
 		})
 	}
-	until("a check leaves out the routes", func(_ []Drift, read bool) bool { return !read })
+	until("a check leaves out the routes", func(_ []datapath.Drift, read bool) bool { return !read })
 	o.Ranges = []netip.Prefix{o.Ranges[0], netip.MustParsePrefix("10.78.1.0/24")}
 	if found, _, err := w.EnsureOverlay(ctx, o); err != nil || len(found) != 1 {
 		t.Errorf("a new range: %v, %v", found, err)
@@ -405,7 +406,7 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 	// steps above do, so some rounds may be needed.
 	w.Dataplane.node.Changes.ContainerPrefix.Store(new("vvtest"))
 	compared, round := time.Time{}, 1
-	until("three rounds leave out the routes", func([]Drift, bool) bool {
+	until("three rounds leave out the routes", func([]datapath.Drift, bool) bool {
 		compared = w.tunnel.RoutesComparedAt()
 		for range 3 {
 			round++
@@ -419,7 +420,7 @@ func TestRoutesToNodesAreReadOnlyAfterNews(t *testing.T) {
 		return w.tunnel.RoutesComparedAt() == compared
 	})
 	w.ip("route", "add", "10.81.0.0/24", "dev", "uplink")
-	until("the routes are read, and right", func(found []Drift, _ bool) bool {
+	until("the routes are read, and right", func(found []datapath.Drift, _ bool) bool {
 		if len(found) > 0 {
 			t.Errorf("the changes have left %v", found)
 		}
@@ -465,9 +466,9 @@ func TestATunnelThatWasDownGetsItsRoutesAtOnce(t *testing.T) {
 	w.Dataplane.node.Changes.Watching.Store(true)
 	_, _, err := w.EnsureOverlay(t.Context(), o)
 	w.check(err)
-	w.ip("link", "set", OverlayDevice, "down")
+	w.ip("link", "set", datapath.OverlayDevice, "down")
 	found, _, err := w.EnsureOverlay(t.Context(), o)
-	if w.check(err); !slices.ContainsFunc(found, func(d Drift) bool { return d.Object == "range 10.78.0.0/24" }) {
+	if w.check(err); !slices.ContainsFunc(found, func(d datapath.Drift) bool { return d.Object == "range 10.78.0.0/24" }) {
 		t.Errorf("repaired only %v", found)
 	}
 }

@@ -13,9 +13,6 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// Event is a record of the ring buffer, decoded.
-type Event = datapath.Event
-
 // eventPause is how long the reader of the ring buffer pauses after it has read everything.
 // The programs wake up a waiting reader (bpf_ringbuf_submit without flags does that if all
 // earlier records were read), and a wake-up costs more than the packet of the event. With
@@ -29,7 +26,7 @@ const eventPause = 20 * time.Millisecond
 // Only one reader is allowed: the error is ErrEventsBusy. If fn is too slow, events are
 // lost and counted (Counters). At any time, fn is also called for connections that adopted
 // containers already had.
-func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
+func (d *Dataplane) Events(ctx context.Context, fn func(datapath.Event) error) error {
 	if !d.eventsBusy.TryLock() {
 		return ErrEventsBusy
 	}
@@ -76,7 +73,7 @@ func (d *Dataplane) Events(ctx context.Context, fn func(Event) error) error {
 }
 
 // report gives an event that no program has sent to the current reader of Events.
-func (d *Dataplane) report(e Event) {
+func (d *Dataplane) report(e datapath.Event) {
 	if fn := d.eventHandler.Load(); fn != nil {
 		_ = (*fn)(e)
 	}
@@ -89,18 +86,18 @@ const (
 )
 
 // decodeEvent decodes a record that the programs wrote.
-func decodeEvent(raw []byte) (Event, error) {
+func decodeEvent(raw []byte) (datapath.Event, error) {
 	var e abi.Event
 	// Decode by hand: the layout with its padding comes from the programs, and package
 	// encoding/binary would add a microsecond to every new flow.
 	size := int(unsafe.Sizeof(e))
 	// The kernel pads the records of the ring buffer to 8 bytes.
 	if len(raw) < size {
-		return Event{}, fmt.Errorf("map events: a record has %d bytes, an event %d", len(raw), size)
+		return datapath.Event{}, fmt.Errorf("map events: a record has %d bytes, an event %d", len(raw), size)
 	}
 	copy(unsafe.Slice((*byte)(unsafe.Pointer(&e)), size), raw)
 	be := binary.BigEndian
-	out := Event{
+	out := datapath.Event{
 		Type: e.Type, Reason: e.Reason, Direction: e.Direction, SinceBoot: time.Duration(e.TimeNS),
 		Endpoint: e.Endpoint, Ifindex: int(e.Ifindex), EtherType: be.Uint16(e.EtherTypeBE[:]), Protocol: e.Protocol, DSCP: uint8(e.DSCP),
 		SrcPort: be.Uint16(e.SrcPortBE[:]), DstPort: be.Uint16(e.DstPortBE[:]), Length: int(e.Length),

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // FuzzDecodeEvent decodes random bytes. It must not panic, must return an error only if the
@@ -33,7 +34,7 @@ func FuzzDecodeEvent(f *testing.F) {
 			t.Fatalf("%d bytes of %d: %v", len(raw), size, err)
 		}
 		if err != nil {
-			if got != (Event{}) {
+			if got != (datapath.Event{}) {
 				t.Errorf("an error and %+v", got)
 			}
 			return

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 func (w *testNode) shell(script string) string {
@@ -75,7 +76,7 @@ func TestRouteOfAnotherNetworkToANodeStays(t *testing.T) {
 	if diff := cmp.Diff(before, w.shell(list)); diff != "" || len(open) != 3 {
 		t.Fatalf("the errors are %q, want three; the other network's routes (-before +after):\n%s", open, diff)
 	}
-	w.shell("ip route show 10.78.1.0/24 | grep " + OverlayDevice)
+	w.shell("ip route show 10.78.1.0/24 | grep " + datapath.OverlayDevice)
 
 	for _, err := range open {
 		w.runRemedy(err)

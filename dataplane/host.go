@@ -8,12 +8,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
 	"github.com/varve-net/varve/dataplane/netfilter"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
-
-// HostIndex is the interface number under which the programs find the policy of the node
-// itself. It is that of the loopback.
-const HostIndex = datapath.HostIndex
 
 // SetAlwaysOpenPorts sets the ports that nodes use among each other. No policy for nodes can close
 // them.

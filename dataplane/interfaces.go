@@ -8,13 +8,6 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// InterfaceSpec describes an endpoint's interface as it should be. If an address is zero,
-// the endpoint has none of that family.
-type InterfaceSpec = datapath.InterfaceSpec
-
-// Bound is an interface as it should be, with the interface number of its host side.
-type Bound = datapath.Bound
-
 // NodeSlave is the name of the node's own IPVLAN slave, through which it reaches its containers.
 const NodeSlave = kernel.NodeSlave
 
@@ -28,14 +21,14 @@ const NodeSlave = kernel.NodeSlave
 //
 // The error is ErrNoNamespace, ErrForeignInterface or, for an adopted interface,
 // ErrNoInterface.
-func (d *Dataplane) EnsureInterface(ctx context.Context, s InterfaceSpec) (ifindex int, err error) {
+func (d *Dataplane) EnsureInterface(ctx context.Context, s datapath.InterfaceSpec) (ifindex int, err error) {
 	return d.interfaces.Ensure(ctx, s)
 }
 
 // ActivateInterface sets the container side up and adds its routes. Call it after Sync has
 // written the endpoint's rows. An adopted interface gets its programs now. It can be
 // repeated. When it returns, a veth pair passes packets in both directions.
-func (d *Dataplane) ActivateInterface(ctx context.Context, s InterfaceSpec) error {
+func (d *Dataplane) ActivateInterface(ctx context.Context, s datapath.InterfaceSpec) error {
 	return d.interfaces.Activate(ctx, s)
 }
 
@@ -63,7 +56,7 @@ func (d *Dataplane) AdoptInterface(ctx context.Context, hostName string) (ifinde
 }
 
 // LeadsElsewhere reports whether the host side of a veth pair was set up for a container with another MAC address.
-func (d *Dataplane) LeadsElsewhere(ctx context.Context, b Bound) (bool, error) {
+func (d *Dataplane) LeadsElsewhere(ctx context.Context, b datapath.Bound) (bool, error) {
 	return d.interfaces.LeadsElsewhere(ctx, b)
 }
 
@@ -77,14 +70,14 @@ func (d *Dataplane) ListInterfaces(ctx context.Context) ([]string, error) {
 // should be. It changes nothing. Somebody may be creating or removing one of them, so the
 // caller must check that before RepairInterface. It checks sysctls only on a fifth of the
 // interfaces at each call. Only one call may run at a time.
-func (d *Dataplane) SuspectInterfaces(ctx context.Context, all []Bound) ([]string, error) {
+func (d *Dataplane) SuspectInterfaces(ctx context.Context, all []datapath.Bound) ([]string, error) {
 	return d.interfaces.Suspects(ctx, all)
 }
 
 // RepairInterface repairs the host side of an interface, beginning with the programs, and
 // returns what was wrong. For a missing interface, it returns only one Drift, with
 // ErrNoInterface. Then the caller must find out whether it can be created again.
-func (d *Dataplane) RepairInterface(ctx context.Context, b Bound) ([]Drift, error) {
+func (d *Dataplane) RepairInterface(ctx context.Context, b datapath.Bound) ([]datapath.Drift, error) {
 	return d.interfaces.Repair(ctx, b)
 }
 
@@ -92,7 +85,7 @@ func (d *Dataplane) RepairInterface(ctx context.Context, b Bound) ([]Drift, erro
 // of a veth pair whose other side is on this node. An empty containerName means "eth0".
 //
 // The error is ErrNoNamespace, ErrNoInterface, ErrNotContainer or ErrNotAdoptable.
-func (d *Dataplane) FindInterface(ctx context.Context, netns, containerName string) (InterfaceSpec, error) {
+func (d *Dataplane) FindInterface(ctx context.Context, netns, containerName string) (datapath.InterfaceSpec, error) {
 	return d.interfaces.Find(ctx, netns, containerName)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/netdump"
 )
 
@@ -76,7 +77,7 @@ func (k L2) Config() (c abi.L2Config, err error) {
 }
 
 // Set makes the maps equal to s, and returns what was different.
-func (k L2) Set(s L2Spec) (changed []Drift, err error) {
+func (k L2) Set(s L2Spec) (changed []datapath.Drift, err error) {
 	wrote, err := bpfmap.Sync("l2_secrets", k.d.objs.Maps()["l2_secrets"], s.Secrets)
 	if wrote {
 		changed = append(changed, otherRows("l2_secrets", err))
@@ -85,12 +86,12 @@ func (k L2) Set(s L2Spec) (changed []Drift, err error) {
 	return append(changed, more...), errors.Join(err, failed)
 }
 
-func otherRows(name string, failed error) Drift {
-	return Drift{Kind: DriftRow, Object: name, What: "had other rows than the agent wrote", Err: failed}
+func otherRows(name string, failed error) datapath.Drift {
+	return datapath.Drift{Kind: datapath.DriftRow, Object: name, What: "had other rows than the agent wrote", Err: failed}
 }
 
 // Update is [L2.Set] for a kernel in which only the secrets with some numbers differ. It does not return those.
-func (k L2) Update(s L2Spec, secrets []uint64) (changed []Drift, err error) {
+func (k L2) Update(s L2Spec, secrets []uint64) (changed []datapath.Drift, err error) {
 	note := func(name string, wrote bool, failed error) {
 		if err = errors.Join(err, failed); wrote {
 			changed = append(changed, otherRows(name, failed))
@@ -170,7 +171,7 @@ func findGroupHolders(ctx context.Context, node *netspace.Namespace) (map[groupH
 
 // Listen makes interfaces members of the solicited-node multicast groups of exactly these IPv6 addresses, so that
 // network cards and switches pass the questions for them. It returns the interfaces that lacked a group.
-func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []Drift, err error) {
+func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []datapath.Drift, err error) {
 	had, err := findGroupHolders(ctx, k.d.node.Namespace)
 	if err != nil {
 		return nil, err
@@ -191,8 +192,8 @@ func (k L2) Listen(ctx context.Context, want map[L2Link][]netip.Addr) (joined []
 			failed = fmt.Errorf("interface %s cannot join multicast groups of IPv6: %w", link.Name, failed)
 		}
 		if err = errors.Join(err, failed); missing > 0 {
-			joined = append(joined, Drift{
-				Kind:   DriftNeighbour,
+			joined = append(joined, datapath.Drift{
+				Kind:   datapath.DriftNeighbour,
 				Object: "interface " + link.Name,
 				What:   "had left the multicast groups of announced addresses",
 				Err:    failed,

@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/netdump"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -86,7 +87,7 @@ func TestRemoveAfterTheNamespace(t *testing.T) {
 		t.Errorf("after removal (-before +after):\n%s", diff)
 	}
 	_, err := w.EnsureInterface(context.Background(), a.spec)
-	if !errors.Is(err, ErrNoNamespace) || !strings.Contains(err.Error(), a.spec.NetnsPath) {
+	if !errors.Is(err, datapath.ErrNoNamespace) || !strings.Contains(err.Error(), a.spec.NetnsPath) {
 		t.Errorf("EnsureInterface: %v, want ErrNoNamespace and the path", err)
 	}
 	if diff := cmp.Diff(empty, w.picture()); diff != "" {
@@ -301,19 +302,19 @@ func TestOneFamily(t *testing.T) {
 
 func TestNetnsID(t *testing.T) {
 	a, b := newNS(t, "a"), newNS(t, "b")
-	idA, errA := NetnsID(a.Path())
-	idB, errB := NetnsID(b.Path())
+	idA, errA := datapath.NetnsID(a.Path())
+	idB, errB := datapath.NetnsID(b.Path())
 	if errA != nil || errB != nil || idA == idB || !strings.Contains(idA, ":") {
 		t.Errorf("ids %q, %v and %q, %v, want two different ones", idA, errA, idB, errB)
 	}
-	if _, err := NetnsID(a.Path() + "x"); !errors.Is(err, ErrNoNamespace) {
+	if _, err := datapath.NetnsID(a.Path() + "x"); !errors.Is(err, datapath.ErrNoNamespace) {
 		t.Errorf("id of nothing: %v, want ErrNoNamespace", err)
 	}
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := netspace.Open(file); !errors.Is(err, ErrNoNamespace) {
+	if _, err := netspace.Open(file); !errors.Is(err, datapath.ErrNoNamespace) {
 		t.Errorf("open of a file: %v, want ErrNoNamespace", err)
 	}
 }
@@ -354,8 +355,8 @@ func TestLeadsElsewhere(t *testing.T) {
 	w.check(err)
 	earlier := a
 	earlier.MAC[5]++
-	for spec, want := range map[*InterfaceSpec]bool{&a: false, &earlier: true} {
-		if got, err := w.LeadsElsewhere(t.Context(), Bound{InterfaceSpec: *spec, Ifindex: ifindex}); got != want || err != nil {
+	for spec, want := range map[*datapath.InterfaceSpec]bool{&a: false, &earlier: true} {
+		if got, err := w.LeadsElsewhere(t.Context(), datapath.Bound{InterfaceSpec: *spec, Ifindex: ifindex}); got != want || err != nil {
 			t.Errorf("for MAC %x: %t, %v, want %t", spec.MAC, got, err, want)
 		}
 	}

@@ -8,20 +8,21 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // pinDrift repairs the folder of the pins, and all pins except those of containers' links. The caller must hold d.node.Pins.
-func (d *Dataplane) pinDrift() (out []Drift, err error) {
+func (d *Dataplane) pinDrift() (out []datapath.Drift, err error) {
 	out, err = d.pinDirDrift()
 	if err != nil {
 		return out, err
 	}
 	for _, f := range d.node.Guard.RepairMapPins() {
-		out = append(out, Drift{Kind: DriftPin, Object: f.Object, What: f.What, Err: f.Err})
+		out = append(out, datapath.Drift{Kind: datapath.DriftPin, Object: f.Object, What: f.What, Err: f.Err})
 	}
 	restored, err := d.node.Held.Restore()
 	for _, name := range restored {
-		out = append(out, Drift{Kind: DriftPin, Object: "pin " + name, What: "it is gone"})
+		out = append(out, datapath.Drift{Kind: datapath.DriftPin, Object: "pin " + name, What: "it is gone"})
 	}
 	if err = errors.Join(err, d.node.NotePins()); err != nil {
 		return out, err
@@ -30,7 +31,7 @@ func (d *Dataplane) pinDrift() (out []Drift, err error) {
 }
 
 // pinDirDrift repairs the folder itself: the mount, the lock, the owner and the map head.
-func (d *Dataplane) pinDirDrift() (out []Drift, err error) {
+func (d *Dataplane) pinDirDrift() (out []datapath.Drift, err error) {
 	dir := d.config.PinDir
 	locked, err := d.lock.Stat()
 	if err != nil {
@@ -46,12 +47,12 @@ func (d *Dataplane) pinDirDrift() (out []Drift, err error) {
 		}
 		defer d.lock.Close()
 		d.lock = lock
-		out = append(out, Drift{Kind: DriftPin, Object: dir, What: "was removed, unmounted or hidden by another mount"})
+		out = append(out, datapath.Drift{Kind: datapath.DriftPin, Object: dir, What: "was removed, unmounted or hidden by another mount"})
 	}
 	lost := func(name string, repair func(path string) error) {
 		path := filepath.Join(dir, name)
 		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
-			out = append(out, Drift{Kind: DriftPin, Object: "pin " + name, What: "it is gone", Err: repair(path)})
+			out = append(out, datapath.Drift{Kind: datapath.DriftPin, Object: "pin " + name, What: "it is gone", Err: repair(path)})
 		}
 	}
 	if d.config.Owner != "" {

@@ -5,6 +5,7 @@ import (
 	"maps"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -40,7 +41,7 @@ func (m *MemoryMap[K, V]) Rows(ctx context.Context) (map[K]V, error) {
 func (m *MemoryMap[K, V]) Put(keys []K, values []V) (int, error) {
 	for i, k := range keys {
 		if _, there := m.rows[k]; !there && len(m.rows) >= m.max {
-			return i, ErrMapFull
+			return i, datapath.ErrMapFull
 		}
 		m.rows[k] = values[i]
 		if err := m.changed(); err != nil {

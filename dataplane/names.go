@@ -16,21 +16,17 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// NameRow is a row of the map `fqdn`. It contains the DNS name classes that allow an
-// endpoint to use an address.
-type NameRow = datapath.NameRow
-
 // Names reads the map `fqdn`, sorted by endpoint and address.
-func (d *Dataplane) Names(ctx context.Context) ([]NameRow, error) {
+func (d *Dataplane) Names(ctx context.Context) ([]datapath.NameRow, error) {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_MONOTONIC, &ts); err != nil {
 		return nil, err
 	}
 	now := time.Now()
-	by := map[abi.FQDNKey]NameRow{} // a row that is read twice counts once
+	by := map[abi.FQDNKey]datapath.NameRow{} // a row that is read twice counts once
 	err := EachName(ctx, d.objs.FQDN, func(keys []abi.FQDNKey, values []abi.FQDNValue) error {
 		for i, k := range keys {
-			row := NameRow{Endpoint: k.Endpoint, Addr: k.Addr.Addr()}
+			row := datapath.NameRow{Endpoint: k.Endpoint, Addr: k.Addr.Addr()}
 			for j, class := range values[i].Class {
 				if class != 0 {
 					row.Class = append(row.Class, class)
@@ -41,7 +37,7 @@ func (d *Dataplane) Names(ctx context.Context) ([]NameRow, error) {
 		}
 		return nil
 	})
-	return slices.SortedFunc(maps.Values(by), func(a, b NameRow) int {
+	return slices.SortedFunc(maps.Values(by), func(a, b datapath.NameRow) int {
 		x, y := a.Addr.As16(), b.Addr.As16()
 		return cmp.Or(cmp.Compare(a.Endpoint, b.Endpoint), bytes.Compare(x[:], y[:]))
 	}), err

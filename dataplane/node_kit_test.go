@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/projections"
@@ -46,7 +47,7 @@ type pod struct {
 	id       uint32
 	identity uint32
 	ns       *testns.NS
-	spec     InterfaceSpec
+	spec     datapath.InterfaceSpec
 }
 
 func newNode(t testing.TB, sizes map[string]uint32) *testNode {
@@ -149,7 +150,7 @@ func (w *testNode) open() {
 func (w *testNode) spec(name string) *pod {
 	id := uint32(len(w.pods) + 1)
 	p := &pod{name: name, id: id, identity: 1000 + id, ns: newNS(w.t, name)}
-	p.spec = InterfaceSpec{
+	p.spec = datapath.InterfaceSpec{
 		HostName: "vv" + testns.Suffix(), ContainerName: "eth0", NetnsPath: p.ns.Path(), MAC: [6]byte{2, 0, 0, 0, 7, byte(id)},
 		IPv4: netip.AddrFrom4([4]byte{10, 77, 1, byte(id)}), IPv6: netip.MustParseAddr(fmt.Sprintf("fd77::1:%d", id)),
 		Gateway4: gateways.Gateway4, Gateway6: gateways.Gateway6,

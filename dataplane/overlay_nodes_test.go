@@ -19,7 +19,7 @@ func TestChangesOfNodesLeaveNoDrift(t *testing.T) {
 	own := outsideNet.Addr().Next()
 	o := Overlay{Port: 8472, Addresses: []netip.Addr{own}, Gateway4: gateways.Gateway4, Native: true, Nodes: new(datapath.Peers)}
 	w.Dataplane.node.Changes.Watching.Store(true) // but no message arrives
-	ensure := func(ctx context.Context) []Drift {
+	ensure := func(ctx context.Context) []datapath.Drift {
 		found, _, err := w.EnsureOverlay(ctx, o)
 		w.check(err)
 		return found
@@ -38,7 +38,7 @@ func TestChangesOfNodesLeaveNoDrift(t *testing.T) {
 			written += len(found)
 		}
 		w.Dataplane.node.Changes.Count.Add(1)
-		if found := ensure(t.Context()); slices.ContainsFunc(found, func(d Drift) bool { return d.Kind == DriftRoute }) {
+		if found := ensure(t.Context()); slices.ContainsFunc(found, func(d datapath.Drift) bool { return d.Kind == datapath.DriftRoute }) {
 			t.Fatalf("the changes have left %v", found)
 		}
 	}

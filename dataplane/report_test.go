@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -22,15 +23,15 @@ func TestEventsFlowsAndCounters(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	events := make(chan Event, 1024)
+	events := make(chan datapath.Event, 1024)
 	done := make(chan error, 1)
 	go func() {
-		done <- w.Events(ctx, func(e Event) error {
+		done <- w.Events(ctx, func(e datapath.Event) error {
 			events <- e
 			return nil
 		})
 	}()
-	next := func(want abi.EventType, dst netip.AddrPort, protocol uint8) Event {
+	next := func(want abi.EventType, dst netip.AddrPort, protocol uint8) datapath.Event {
 		t.Helper()
 		for timeout := time.After(patience); ; {
 			select {
@@ -60,8 +61,8 @@ func TestEventsFlowsAndCounters(t *testing.T) {
 	cancel()
 	w.check(<-done)
 
-	flows := make(map[netip.AddrPort]Flow)
-	w.check(w.Flows(context.Background(), func(f Flow) error {
+	flows := make(map[netip.AddrPort]datapath.Flow)
+	w.check(w.Flows(context.Background(), func(f datapath.Flow) error {
 		flows[f.Dst] = f
 		return nil
 	}))
@@ -107,7 +108,7 @@ func TestCollectFlowsRemovesExpiredOnesOnly(t *testing.T) {
 		t.Errorf("collected %d, %v, want 50", n, err)
 	}
 	left := 0
-	w.check(w.Flows(context.Background(), func(f Flow) error {
+	w.check(w.Flows(context.Background(), func(f datapath.Flow) error {
 		left++
 		if f.ExpiresIn <= 0 {
 			t.Errorf("expired, but not removed: %+v", f)
@@ -148,8 +149,8 @@ func TestAFullMapKeepsTheOldPolicy(t *testing.T) {
 		wide = append(wide, rule{pod: "b", direction: abi.Ingress, peer: "a", protocol: 17, port: 80 + port})
 	}
 	_, err := w.sync(context.Background(), w.tables(wide...), w.bind)
-	full := new(FullError)
-	if !errors.As(err, &full) || !errors.Is(err, ErrMapFull) {
+	full := new(datapath.FullError)
+	if !errors.As(err, &full) || !errors.Is(err, datapath.ErrMapFull) {
 		t.Fatalf("Sync: %v, want a FullError", err)
 	}
 	if full.Map != "policy" || full.MaxEntries != 4 || full.Need != 10 || full.Unfit != 6 {
@@ -225,7 +226,7 @@ func TestUnboundEndpointsHaveNoRow(t *testing.T) {
 		}
 	}
 	d, err := Verify(context.Background(), m, tables, bind)
-	if err != nil || len(d) != 1 || d[0].Kind != Missing {
+	if err != nil || len(d) != 1 || d[0].Kind != datapath.Missing {
 		t.Errorf("Verify: %v, %v, want endpoint 2 missing", d, err)
 	}
 }

@@ -21,7 +21,7 @@ func (d *Dataplane) prepareRestart() error {
 	}
 	d.node.Log.Warn("the running BPF programs are from a release that is more than one step away, so the datapath restarts: "+
 		"open connections may be reset, and policies stay enforced; an upgrade through the last release keeps the connections",
-		"maps", found, "bpf_root", dir, "last_release", version.LastRelease)
+		"maps", found, "bpf_root", dir, "last_release", version.LastRelease())
 
 	// After a rollback, the maps of this version are still pinned, and their rows are stale. But after an interrupted
 	// start, some programs already use them.

@@ -6,9 +6,6 @@ import (
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
-// MapUse says how full a map is that packets fill.
-type MapUse = datapath.MapUse
-
 // Refusal says that a container, or the traffic to it from outside, tried to use more than
 // its share of a resource that all containers have in common. The others are not affected.
 type Refusal struct {
@@ -18,7 +15,7 @@ type Refusal struct {
 
 // MapUses returns how full the maps are that packets fill. It takes only microseconds and
 // cannot fail, so health checks can use it.
-func (d *Dataplane) MapUses() []MapUse { return d.objs.MapUses() }
+func (d *Dataplane) MapUses() []datapath.MapUse { return d.objs.MapUses() }
 
 // Refusals lists the containers that have tried to use more than their share, and how often, since the maps were
 // created. Compare two results to see which ones still do. It is as fast as MapUses.

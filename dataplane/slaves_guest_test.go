@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // With IPVLAN, which some kernels do not have, policy works as with veth pairs. newNode
@@ -83,7 +84,7 @@ func outsideOfSlaves(t *testing.T) {
 	_, err = w.outside.Output(t.Context(), "ip", "address", "del", a.spec.IPv4.String()+"/32", "dev", "lo")
 	w.check(err)
 
-	all := []Bound{{InterfaceSpec: a.spec, Ifindex: w.bind[a.id]}, {InterfaceSpec: b.spec, Ifindex: w.bind[b.id]}}
+	all := []datapath.Bound{{InterfaceSpec: a.spec, Ifindex: w.bind[a.id]}, {InterfaceSpec: b.spec, Ifindex: w.bind[b.id]}}
 	suspects := func() (names []string) {
 		for range sweepPasses {
 			some, err := w.SuspectInterfaces(t.Context(), all)

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/dataplane/internal/sockmap"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/record"
 )
 
@@ -33,7 +34,7 @@ func (d *Dataplane) SetContainers(namespaces map[int]string) error {
 		if !known {
 			var err error
 			cookie, err = sockmap.NetnsCookie(path)
-			if err != nil && !errors.Is(err, ErrNoNamespace) { // else the container has ended
+			if err != nil && !errors.Is(err, datapath.ErrNoNamespace) { // else the container has ended
 				errs = append(errs, err)
 				continue
 			}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -251,7 +252,7 @@ func (s *Syncer) enforce(ctx context.Context, desired *projections.Tables, delta
 		// If a full map was detected before the first write, the known rows are still
 		// right.
 		s.synced = syncedTables{}
-		if full := (*FullError)(nil); first || !errors.As(err, &full) || w.wrote {
+		if full := (*datapath.FullError)(nil); first || !errors.As(err, &full) || w.wrote {
 			s.have = nil
 		}
 		return stats, err

@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -172,7 +173,7 @@ func TestADeltaThatDoesNotFollowIsNotTrusted(t *testing.T) {
 			}
 			s.Forget()
 		case 2: // writing b failed
-			watch(m, func() error { return ErrMapFull })
+			watch(m, func() error { return datapath.ErrMapFull })
 			_, err := s.Sync(context.Background(), b, deltaOf(a, b), bindB)
 			watch(m, nil)
 			if err != nil && s.synced.tables != nil {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // vacated makes sure that an endpoint gets no flows of an earlier one with its address, on this node or on another.
@@ -66,7 +67,7 @@ func (v *vacated) note(c *change, byEvents bool) error {
 		}
 		deleted := byEvents && old.Flags&abi.IPCacheAdopted == 0
 		err := v.add(p.Addr, old.Flags, deleted)
-		if errors.Is(err, ErrMapFull) {
+		if errors.Is(err, datapath.ErrMapFull) {
 			if err = v.end(func() lastOwners { return maps.Clone(v.owners) }); err == nil {
 				err = v.add(p.Addr, old.Flags, deleted)
 			}

@@ -62,23 +62,10 @@ func tableRows[K, V comparable](m map[K]V) []*projections.Row[K, V] {
 	return out
 }
 
-// DifferenceKind says how a row in the kernel differs from the desired one.
-type DifferenceKind = datapath.DifferenceKind
-
-// Kinds of differences.
-const (
-	Missing = datapath.Missing // desired, but not in the kernel
-	Extra   = datapath.Extra   // in the kernel, but not desired
-	Differs = datapath.Differs // in both, with different values
-)
-
-// Difference describes one row in the kernel that is not as desired.
-type Difference = datapath.Difference
-
 // Verify reads the maps and compares them with desired, row by row, including the interface
 // numbers. The differences are sorted by map, key and kind. Endpoints that are missing in
 // bind are reported as missing in the map.
-func Verify(ctx context.Context, m Maps, desired *projections.Tables, bind map[uint32]int) ([]Difference, error) {
+func Verify(ctx context.Context, m Maps, desired *projections.Tables, bind map[uint32]int) ([]datapath.Difference, error) {
 	have, err := readRows(ctx, m, &desired.IPCache)
 	if err != nil {
 		return nil, err
@@ -87,8 +74,8 @@ func Verify(ctx context.Context, m Maps, desired *projections.Tables, bind map[u
 	out := compareRows(m, have, want, desired)
 	for _, id := range unbound {
 		row, _ := desired.Endpoints.Get(projections.EndpointKey{ID: id})
-		out = append(out, Difference{
-			Map: m.Endpoints.Name(), Kind: Missing, Key: fmt.Sprintf("endpoint %d without interface", id), Want: projections.EndpointMap.Text(projections.NewLegend(fsm.View{}, desired, ""), row).Value,
+		out = append(out, datapath.Difference{
+			Map: m.Endpoints.Name(), Kind: datapath.Missing, Key: fmt.Sprintf("endpoint %d without interface", id), Want: projections.EndpointMap.Text(projections.NewLegend(fsm.View{}, desired, ""), row).Value,
 		})
 	}
 	sortDifferences(out)
@@ -96,7 +83,7 @@ func Verify(ctx context.Context, m Maps, desired *projections.Tables, bind map[u
 }
 
 // compareRows compares all maps row by row. t is used to name the rows, and may be nil.
-func compareRows(m Maps, have, want *rows, t *projections.Tables) []Difference {
+func compareRows(m Maps, have, want *rows, t *projections.Tables) []datapath.Difference {
 	extra, missing := differingPrefixes(have.prefixes, want.prefixes)
 	haveExact, haveTrie := split(extra)
 	wantExact, wantTrie := split(missing)
@@ -136,8 +123,8 @@ func rowText[K, V comparable](m *projections.Map[K, V], l *projections.Legend, k
 	return m.Text(l, &projections.Row[K, V]{Key: k, Value: v})
 }
 
-func sortDifferences(ds []Difference) {
-	slices.SortFunc(ds, func(a, b Difference) int {
+func sortDifferences(ds []datapath.Difference) {
+	slices.SortFunc(ds, func(a, b datapath.Difference) int {
 		if c := strings.Compare(a.Map, b.Map); c != 0 {
 			return c
 		}
@@ -148,24 +135,24 @@ func sortDifferences(ds []Difference) {
 	})
 }
 
-func differences[K, V comparable](name string, have, want map[K]V, text func(K, V) projections.RowText) []Difference {
-	var out []Difference
+func differences[K, V comparable](name string, have, want map[K]V, text func(K, V) projections.RowText) []datapath.Difference {
+	var out []datapath.Difference
 	for k, v := range want {
 		if old, ok := have[k]; !ok {
 			row := text(k, v)
-			out = append(out, Difference{Map: name, Kind: Missing, Key: row.Key, Want: row.Value})
+			out = append(out, datapath.Difference{Map: name, Kind: datapath.Missing, Key: row.Key, Want: row.Value})
 		} else if old != v {
 			was, row := text(k, old), text(k, v)
 			if was.Value == row.Value { // the text leaves out some fields
 				was.Value, row.Value = fmt.Sprintf("%s %+v", was.Value, old), fmt.Sprintf("%s %+v", row.Value, v)
 			}
-			out = append(out, Difference{Map: name, Kind: Differs, Key: row.Key, Have: was.Value, Want: row.Value})
+			out = append(out, datapath.Difference{Map: name, Kind: datapath.Differs, Key: row.Key, Have: was.Value, Want: row.Value})
 		}
 	}
 	for k, v := range have {
 		if _, ok := want[k]; !ok {
 			row := text(k, v)
-			out = append(out, Difference{Map: name, Kind: Extra, Key: row.Key, Have: row.Value})
+			out = append(out, datapath.Difference{Map: name, Kind: datapath.Extra, Key: row.Key, Have: row.Value})
 		}
 	}
 	return out

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // writer applies a change to the maps, and keeps have equal to them.
@@ -161,8 +162,8 @@ func putRows[K, V comparable](w *writer, m Map[K, V], have map[K]V, keys []K, va
 
 // fullError returns err, or a *FullError if the map had no room for more rows.
 func fullError[K, V comparable](m Map[K, V], rows, unfit int, err error) error {
-	if errors.Is(err, ErrMapFull) {
-		return &FullError{Map: m.Name(), MaxEntries: m.MaxEntries(), Need: rows + unfit, Unfit: unfit}
+	if errors.Is(err, datapath.ErrMapFull) {
+		return &datapath.FullError{Map: m.Name(), MaxEntries: m.MaxEntries(), Need: rows + unfit, Unfit: unfit}
 	}
 	return err
 }
@@ -240,7 +241,7 @@ func (w *writer) putPrefixes(want map[prefix]abi.IPCacheValue) error {
 	for i := range done {
 		w.have.prefixes.set(ps[i], values[i])
 	}
-	if errors.Is(err, ErrMapFull) {
+	if errors.Is(err, datapath.ErrMapFull) {
 		return w.prefixesFull(len(exact), len(ps), done)
 	}
 	return err
@@ -252,7 +253,7 @@ func (w *writer) prefixesFull(exact, all, done int) error {
 	if done >= exact {
 		m, unfit = w.IPCacheLPM, all-done
 	}
-	return &FullError{Map: m.Name(), MaxEntries: m.MaxEntries(), Need: m.MaxEntries() + unfit, Unfit: unfit}
+	return &datapath.FullError{Map: m.Name(), MaxEntries: m.MaxEntries(), Need: m.MaxEntries() + unfit, Unfit: unfit}
 }
 
 // deletePrefixes removes rows of the ipcache, the shortest prefix first.
@@ -326,7 +327,7 @@ func fitCount(name string, maxEntries, need int) error {
 	if need <= maxEntries {
 		return nil
 	}
-	return &FullError{Map: name, MaxEntries: maxEntries, Need: need, Unfit: need - maxEntries}
+	return &datapath.FullError{Map: name, MaxEntries: maxEntries, Need: need, Unfit: need - maxEntries}
 }
 
 // dropUnreferenced removes rows of tables and scopes that are not in want, and to which no

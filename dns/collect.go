@@ -14,6 +14,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/journal"
@@ -102,7 +103,7 @@ func (k *keeper) collect(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = dataplane.EachFlow(ctx, pinned, func(f dataplane.Flow) error {
+	err = dataplane.EachFlow(ctx, pinned, func(f datapath.Flow) error {
 		if !f.Denied && f.ExpiresIn > 0 {
 			ends := liveFlow{f.Src.Addr(), f.Dst.Addr()}
 			live[ends] = append(live[ends], abi.FlowSlotOf(f.Protocol, f.Src.Port(), f.Dst.Port()))

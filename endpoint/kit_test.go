@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -36,7 +36,7 @@ func (l *links) call(name string) error {
 	return l.fail[name]
 }
 
-func (l *links) EnsureInterface(_ context.Context, s dataplane.InterfaceSpec) (int, error) {
+func (l *links) EnsureInterface(_ context.Context, s datapath.InterfaceSpec) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.call("ensure"); err != nil {
@@ -50,7 +50,7 @@ func (l *links) EnsureInterface(_ context.Context, s dataplane.InterfaceSpec) (i
 	return l.have[s.HostName], nil
 }
 
-func (l *links) ActivateInterface(_ context.Context, s dataplane.InterfaceSpec) error {
+func (l *links) ActivateInterface(_ context.Context, s datapath.InterfaceSpec) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.call("activate"); err != nil {
@@ -71,10 +71,10 @@ func (l *links) RemoveInterface(_ context.Context, host string) error {
 	return nil
 }
 
-func (l *links) FindInterface(_ context.Context, netns, name string) (dataplane.InterfaceSpec, error) {
+func (l *links) FindInterface(_ context.Context, netns, name string) (datapath.InterfaceSpec, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return dataplane.InterfaceSpec{
+	return datapath.InterfaceSpec{
 		HostName: "veth1", ContainerName: name, NetnsPath: netns, MAC: [6]byte{2, 1}, IPv4: netip.MustParseAddr("172.17.0.2"), Adopted: true,
 	}, l.call("find")
 }
@@ -95,10 +95,10 @@ func (l *links) AdoptInterface(_ context.Context, host string) (int, error) {
 	if i, ok := l.have[host]; ok {
 		return i, nil
 	}
-	return 0, dataplane.ErrNoInterface
+	return 0, datapath.ErrNoInterface
 }
 
-func (*links) LeadsElsewhere(context.Context, dataplane.Bound) (bool, error) { return false, nil }
+func (*links) LeadsElsewhere(context.Context, datapath.Bound) (bool, error) { return false, nil }
 
 func (l *links) ListInterfaces(context.Context) ([]string, error) {
 	l.mu.Lock()
@@ -111,7 +111,7 @@ func (l *links) ListInterfaces(context.Context) ([]string, error) {
 	return names, nil
 }
 
-func (l *links) RepairInterface(context.Context, dataplane.Bound) ([]dataplane.Drift, error) {
+func (l *links) RepairInterface(context.Context, datapath.Bound) ([]datapath.Drift, error) {
 	return nil, nil
 }
 

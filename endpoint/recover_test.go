@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // reusedLinks has one interface that leads to another container.
@@ -16,7 +16,7 @@ type reusedLinks struct {
 	reused string
 }
 
-func (l reusedLinks) LeadsElsewhere(_ context.Context, b dataplane.Bound) (bool, error) {
+func (l reusedLinks) LeadsElsewhere(_ context.Context, b datapath.Bound) (bool, error) {
 	return b.HostName == l.reused, nil
 }
 

@@ -33,14 +33,14 @@ const (
 
 // kernel is used instead of the datapath.
 type kernel struct {
-	counters []dataplane.Counter
+	counters []datapath.Counter
 	lost     uint64
 	fail     error
 	entered  chan struct{} // if set, gets a message for each read of the counters,
 	proceed  chan struct{} // and the read waits for a message here
 }
 
-func (k *kernel) Counters() ([]dataplane.Counter, uint64, error) {
+func (k *kernel) Counters() ([]datapath.Counter, uint64, error) {
 	if k.entered != nil {
 		k.entered <- struct{}{}
 		<-k.proceed
@@ -52,8 +52,8 @@ func (k *kernel) Capacities() map[string]int {
 	return map[string]int{"ipcache": 100, "ipcache_lpm": 10, "endpoints": 4, "classes": 50, "policy": 50}
 }
 
-func (k *kernel) MapUses() []dataplane.MapUse {
-	return []dataplane.MapUse{{Map: "ct4", Used: 250, Room: 1000}, {Map: "ct6", Used: 1, Room: 500}}
+func (k *kernel) MapUses() []datapath.MapUse {
+	return []datapath.MapUse{{Map: "ct4", Used: 250, Room: 1000}, {Map: "ct6", Used: 1, Room: 500}}
 }
 
 // kit has what the metrics need from an agent: a real log, and rounds that succeed when the test wants it.
@@ -103,8 +103,8 @@ func (k *kit) attach() {
 			return map[[2]string]int{{"shop", "policy"}: 1}, true, nil
 		},
 		Upgrade: func() (bool, int64, int) { return true, 1, 0 },
-		Overuses: func() []dataplane.Overuse {
-			return []dataplane.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
+		Overuses: func() []datapath.Overuse {
+			return []datapath.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
 		},
 		Reach:    func() map[string][3]int { return map[string][3]int{"node": {2, 1, 0}, "endpoint": {2, 0, 0}} },
 		NAT:      func() datapath.NATUse { return datapath.NATUse{} },
@@ -230,6 +230,6 @@ func serve(t *testing.T, m *Metrics) *Server {
 
 var errTest = errors.New("the counters are gone")
 
-func counter(r abi.Reason, d abi.Direction, packets, bytes uint64) dataplane.Counter {
-	return dataplane.Counter{Reason: r, Direction: d, Packets: packets, Bytes: bytes}
+func counter(r abi.Reason, d abi.Direction, packets, bytes uint64) datapath.Counter {
+	return datapath.Counter{Reason: r, Direction: d, Packets: packets, Bytes: bytes}
 }

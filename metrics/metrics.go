@@ -20,6 +20,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -288,7 +289,7 @@ func (m *Metrics) countOverflow(err error) {
 		}
 		return
 	}
-	var full *dataplane.FullError
+	var full *datapath.FullError
 	if errors.As(err, &full) {
 		m.mapOps.WithLabelValues(full.Map, opUpdate, fail).Add(float64(full.Unfit))
 	}

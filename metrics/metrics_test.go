@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 )
 
@@ -80,7 +81,7 @@ func TestScrapeTellsWhatIs(t *testing.T) {
 	k.round(dataplane.Stats{}, nil)
 	k.mustAppend(policySet(t, "more")) // not in force
 	k.kernel.lost = 7
-	k.kernel.counters = []dataplane.Counter{
+	k.kernel.counters = []datapath.Counter{
 		counter(abi.Forwarded, abi.Egress, 10, 1000), counter(abi.Forwarded, abi.Ingress, 9, 900),
 		counter(abi.PolicyDefaultDeny, abi.Ingress, 2, 120),
 	}
@@ -157,7 +158,7 @@ func TestRounds(t *testing.T) {
 	k.round(dataplane.Stats{
 		Endpoints: dataplane.Changes{Added: 1, Updated: 2}, IPCacheLPM: dataplane.Changes{Added: 2}, Policy: dataplane.Changes{Deleted: 4},
 	}, nil)
-	full := func(name string, unfit int) error { return &dataplane.FullError{Map: name, Unfit: unfit} }
+	full := func(name string, unfit int) error { return &datapath.FullError{Map: name, Unfit: unfit} }
 	k.round(dataplane.Stats{Policy: dataplane.Changes{Added: 99}}, fmt.Errorf("sync: %w", errors.Join(full("policy", 5), full("classes", 6))))
 	k.round(dataplane.Stats{}, errors.New("map policy: update: EPERM"))
 	k.ObserveRound(Round{Revision: 9, Build: time.Second, Err: errors.New("revision 9: no such identity")})

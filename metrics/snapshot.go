@@ -13,7 +13,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
@@ -35,9 +34,9 @@ type Log interface {
 
 // Datapath has the methods of the datapath that a scrape uses.
 type Datapath interface {
-	Counters() (counters []dataplane.Counter, lostEvents uint64, err error)
+	Counters() (counters []datapath.Counter, lostEvents uint64, err error)
 	Capacities() map[string]int
-	MapUses() []dataplane.MapUse
+	MapUses() []datapath.MapUse
 }
 
 // Sources are what a scrape reads. All methods and functions must return at once, and be safe for concurrent
@@ -57,7 +56,7 @@ type Sources struct {
 	Flows func() flows.Stats
 	// Overuses returns the endpoints that have used up their share of a common resource; nil if that is not
 	// checked.
-	Overuses func() []dataplane.Overuse
+	Overuses func() []datapath.Overuse
 	// NAT returns how full the NAT maps and the source ports are. It may be nil.
 	NAT func() datapath.NATUse
 	// Health returns the result of each check of the node's health: nil, or why the check fails.
@@ -358,7 +357,7 @@ func collectCounters(d Datapath, ch chan<- prometheus.Metric) {
 		ch <- prometheus.NewInvalidMetric(descDropCount, err)
 		return
 	}
-	var sums, audited [abi.ReasonCount][2]dataplane.Counter
+	var sums, audited [abi.ReasonCount][2]datapath.Counter
 	for _, c := range counters {
 		if c.Audited {
 			audited[c.Reason][c.Direction] = c

@@ -68,7 +68,7 @@ func writeAll(t *testing.T, dir string) {
 
 	for _, packed := range []bool{false, true} {
 		name := map[bool]string{false: "plain", true: "packed"}[packed]
-		h, err := history.OpenSized(filepath.Join(dir, name), 32<<10, slog.New(slog.DiscardHandler))
+		h, err := history.Open(filepath.Join(dir, name), 32<<10, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/feature/serving"
 )
 
 func TestListenRefusesASocketInUse(t *testing.T) {
@@ -18,7 +19,7 @@ func TestListenRefusesASocketInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if _, err := Bind(path, "", ""); err == nil || !strings.Contains(err.Error(), "another agent answers") {
+	if _, err := serving.Bind(path, "", ""); err == nil || !strings.Contains(err.Error(), "another agent answers") {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -31,7 +32,7 @@ func TestListenReplacesADeadSocket(t *testing.T) {
 	}
 	l.SetUnlinkOnClose(false)
 	l.Close()
-	l2, err := Bind(path, "", "")
+	l2, err := serving.Bind(path, "", "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -223,8 +223,6 @@ type Membership membership.Node
 type (
 	// Actor is an authenticated caller.
 	Actor = access.Actor
-	// AddressOwners is a node's part in choosing who announces the addresses of services.
-	AddressOwners = membership.AddressOwners
 	// Check is one health check of a node.
 	Check = health.Check
 	// DriftReport has the changes by others in the kernel that the agent has found since its start.

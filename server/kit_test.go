@@ -13,11 +13,11 @@ import (
 
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
@@ -58,7 +58,7 @@ func newKit(t testing.TB, change ...func(*Config)) *kit {
 		t.Fatal(err)
 	}
 	k := &kit{log: rlog, flows: openFlows(t), socket: filepath.Join(dir, "varve.sock")}
-	listener, err := Bind(k.socket, "", "")
+	listener, err := serving.Bind(k.socket, "", "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,17 +189,17 @@ func (kernel) KernelTables(context.Context) (*projections.Tables, error) {
 	return &projections.Tables{}, nil
 }
 
-func (kernel) Verify(context.Context, *projections.Tables) ([]dataplane.Difference, error) {
-	return []dataplane.Difference{{Map: "policy", Kind: dataplane.Missing, Key: "some row", Want: "allow"}}, nil
+func (kernel) Verify(context.Context, *projections.Tables) ([]datapath.Difference, error) {
+	return []datapath.Difference{{Map: "policy", Kind: datapath.Missing, Key: "some row", Want: "allow"}}, nil
 }
 
-func (kernel) Flows(context.Context, func(dataplane.Flow) error) error { return nil }
+func (kernel) Flows(context.Context, func(datapath.Flow) error) error { return nil }
 
-func (kernel) Counters() ([]dataplane.Counter, uint64, error) { return nil, 7, nil }
+func (kernel) Counters() ([]datapath.Counter, uint64, error) { return nil, 7, nil }
 
 func (kernel) Capacities() map[string]int { return map[string]int{"policy": 100} }
 
-func (kernel) MapUses() []dataplane.MapUse { return nil }
+func (kernel) MapUses() []datapath.MapUse { return nil }
 
 func (kernel) NATRows(context.Context) ([]datapath.NATRow, error) { return nil, nil }
 
@@ -209,7 +209,7 @@ func (kernel) UnansweredForwards(context.Context, func(datapath.Opening, time.Du
 
 func (kernel) Ifindex(uint32) int { return 42 }
 
-func (kernel) Names(context.Context) ([]dataplane.NameRow, error) { return nil, nil }
+func (kernel) Names(context.Context) ([]datapath.NameRow, error) { return nil, nil }
 
 type monitor struct{}
 

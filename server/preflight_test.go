@@ -9,8 +9,8 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/internal/health"
@@ -87,8 +87,8 @@ func TestPreflight(t *testing.T) {
 // busy is a kernel whose conntrack is nearly full.
 type busy struct{ kernel }
 
-func (busy) MapUses() []dataplane.MapUse {
-	return []dataplane.MapUse{{Map: "ct4", Used: 95, Room: 100}, {Map: "ct6", Used: 1, Room: 100}, {Map: "held", Used: 9, Room: 9}}
+func (busy) MapUses() []datapath.MapUse {
+	return []datapath.MapUse{{Map: "ct4", Used: 95, Room: 100}, {Map: "ct6", Used: 1, Room: 100}, {Map: "held", Used: 9, Room: 9}}
 }
 
 func TestAFullConntrackIsNoHealth(t *testing.T) {

@@ -108,7 +108,7 @@ func TestRecordsThatAreBeingFetchedAreNotLost(t *testing.T) {
 		k := newKit(t, func(c *Config) { l.Log, c.Log, c.Past.Log = c.Log, l, l })
 		k.server.wired().services.log.FetchPatience = 0
 		rare := withRareNotes(t, k)
-		h, err := history.Open(t.TempDir(), k.server.Logger)
+		h, err := history.Open(t.TempDir(), 0, k.server.Logger)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/varve-net/varve/internal/feature/serving"
 )
 
 // Only the owner and the two groups can connect to the socket.
@@ -20,7 +22,7 @@ func TestSocketLetsInBothGroups(t *testing.T) {
 	}
 	for _, group := range []string{"daemon", ""} {
 		path := filepath.Join(dir, "s"+group)
-		l, err := Bind(path, group, "bin")
+		l, err := serving.Bind(path, group, "bin")
 		if err != nil {
 			t.Fatal(err)
 		}

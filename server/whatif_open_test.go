@@ -14,17 +14,17 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 // withEntries is a kernel whose conntrack has some entries.
 type withEntries struct {
 	kernel
-	entries []dataplane.Flow
+	entries []datapath.Flow
 }
 
-func (k withEntries) Flows(_ context.Context, fn func(dataplane.Flow) error) error {
+func (k withEntries) Flows(_ context.Context, fn func(datapath.Flow) error) error {
 	for _, f := range k.entries {
 		if err := fn(f); err != nil {
 			return err
@@ -33,8 +33,8 @@ func (k withEntries) Flows(_ context.Context, fn func(dataplane.Flow) error) err
 	return nil
 }
 
-func openEntry(src, dst string, identity uint32) dataplane.Flow {
-	return dataplane.Flow{
+func openEntry(src, dst string, identity uint32) datapath.Flow {
+	return datapath.Flow{
 		Src:         netip.MustParseAddrPort(src + ":40000"),
 		Dst:         netip.MustParseAddrPort(dst),
 		Protocol:    6,
@@ -45,7 +45,7 @@ func openEntry(src, dst string, identity uint32) dataplane.Flow {
 }
 
 // openKit has web and db, the address 192.0.2.1, and some open connections.
-func openKit(t *testing.T, entries ...dataplane.Flow) *kit {
+func openKit(t *testing.T, entries ...datapath.Flow) *kit {
 	k := newKit(t, func(c *Config) { c.Kernel = withEntries{entries: entries} })
 	k.node(t, &eventpb.Event{Payload: &eventpb.Event_NodeJoined{NodeJoined: &eventpb.NodeJoined{
 		Name: testNode, Addresses: [][]byte{{192, 0, 2, 1}}, EndpointCidrs: []string{"10.1.0.0/24"},
@@ -122,17 +122,17 @@ func TestSuggestHasOpenConnections(t *testing.T) {
 
 func TestEachReaderOfFlowsSeesTheSameOpenConnections(t *testing.T) {
 	t.Parallel()
-	entry := func(port string, change func(*dataplane.Flow)) dataplane.Flow {
+	entry := func(port string, change func(*datapath.Flow)) datapath.Flow {
 		f := openEntry("10.1.0.2", "10.1.0.3:"+port, 256)
 		change(&f)
 		return f
 	}
 	k := openKit(t,
-		entry("8001", func(f *dataplane.Flow) { f.Protocol, f.SeenReply = 17, false }),
-		entry("8002", func(f *dataplane.Flow) { f.SrcTCP = abi.TCPFin }),
-		entry("9001", func(f *dataplane.Flow) { f.SeenReply = false }),
-		entry("9002", func(f *dataplane.Flow) { f.SrcTCP, f.DstTCP = abi.TCPFin, abi.TCPFin }),
-		entry("9003", func(f *dataplane.Flow) { f.Protocol, f.Refused = 17, true }),
+		entry("8001", func(f *datapath.Flow) { f.Protocol, f.SeenReply = 17, false }),
+		entry("8002", func(f *datapath.Flow) { f.SrcTCP = abi.TCPFin }),
+		entry("9001", func(f *datapath.Flow) { f.SeenReply = false }),
+		entry("9002", func(f *datapath.Flow) { f.SrcTCP, f.DstTCP = abi.TCPFin, abi.TCPFin }),
+		entry("9003", func(f *datapath.Flow) { f.Protocol, f.Refused = 17, true }),
 	)
 	var rules []string
 	for _, port := range []string{"8001", "8002", "9001", "9002", "9003"} {

@@ -10,9 +10,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -50,7 +50,7 @@ func newRecording(t *testing.T) *recording {
 	return r
 }
 
-func (r *recording) observe(e dataplane.Event) {
+func (r *recording) observe(e datapath.Event) {
 	if f, ok := r.Explain(e).Flow(); ok {
 		r.store.Observe(f, 0)
 	}
@@ -71,7 +71,7 @@ func (r *recording) remove(name string, incarnation uint64) {
 // names returns the names of the source and the destination of a flow.
 func (r *recording) names(from, to byte) string {
 	r.t.Helper()
-	r.observe(dataplane.Event{
+	r.observe(datapath.Event{
 		Type: abi.EventNewFlow, SinceBoot: 101 * time.Second, Protocol: 6, DstPort: 80, SrcPort: 40000,
 		Src: netip.AddrFrom4([4]byte{10, 0, 0, from}), Dst: netip.AddrFrom4([4]byte{10, 0, 0, to}),
 	})
@@ -137,10 +137,10 @@ spec: {endpointSelector: {matchLabels: {app: db}}, ingressDeny: [{fromEntities: 
 		row = p.Value.Row
 	}
 	world, db := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.0.0.6")
-	for _, e := range []dataplane.Event{
+	for _, e := range []datapath.Event{
 		{Type: abi.EventDrop, Reason: abi.PolicyDenied, Direction: abi.Ingress, SinceBoot: 100 * time.Second, Protocol: 1, SrcPort: 8, DstPort: 0, Src: world, Dst: db, SrcPeer: uint64(abi.IdentityWorldIPv4), DstPeer: 256, Row: row},
 		{Type: abi.EventDrop, Reason: abi.PolicyDenied, Direction: abi.Ingress, SinceBoot: 103 * time.Second, Protocol: 1, SrcPort: 8, DstPort: 0, Src: world, Dst: db, SrcPeer: uint64(abi.IdentityWorldIPv4), DstPeer: 256, Row: row},
-		{Type: abi.EventDrop, Drift: &dataplane.Drift{}},
+		{Type: abi.EventDrop, Drift: &datapath.Drift{}},
 		{Type: abi.EventClosed, Src: world, Dst: db},
 		{Type: abi.EventAudited, Reason: abi.PolicyDefaultDeny, Direction: abi.Ingress, SinceBoot: 104 * time.Second, Protocol: 6, SrcPort: 4000, DstPort: 80, Src: world, Dst: db, SrcPeer: uint64(abi.IdentityWorldIPv4), DstPeer: 256},
 	} {
@@ -169,7 +169,7 @@ spec: {endpointSelector: {matchLabels: {app: db}}, ingressDeny: [{fromEntities: 
 
 	// The rules of a deleted row are still known.
 	r.Admin(&eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: policies[0].Set.Ref}}})
-	if e := r.Explain(dataplane.Event{Type: abi.EventDrop, Row: row}); e.Cause == nil || len(e.Cause.Rules) != 1 {
+	if e := r.Explain(datapath.Event{Type: abi.EventDrop, Row: row}); e.Cause == nil || len(e.Cause.Rules) != 1 {
 		t.Errorf("the rules of a deleted row: %+v", e.Cause)
 	}
 }

@@ -8,14 +8,15 @@ import (
 	"os"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 func main() {
 	last := flag.Bool("last", false, "build only the last release")
 	flag.Parse()
-	releases := testbin.Releases()
+	releases := version.Releases()
 	if *last {
-		releases = []string{testbin.LastRelease()}
+		releases = []string{version.LastRelease()}
 	}
 	for _, commit := range releases {
 		binary, err := testbin.BuildRelease(commit)

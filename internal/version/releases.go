@@ -1,15 +1,24 @@
 package version
 
 import (
+	_ "embed"
 	"slices"
 	"strings"
 )
 
-// LastRelease is the release from which this version takes over under traffic (ADR 124).
-const LastRelease = "cbdaf750"
+// releases has a commit on each line, the oldest first. The Makefile reads the file too.
+//
+//go:embed releases.txt
+var releases string
 
-// earlierReleases are the commits of the releases before LastRelease.
-var earlierReleases = []string{"0b9c3835", "1d09b2af", "13108a6c", "8f5b229b", "560ccace", "2a528011"}
+// Releases returns the commits that were released, the oldest first.
+func Releases() []string { return strings.Fields(releases) }
+
+// LastRelease returns the newest release. This version takes over from it under traffic (ADR 124).
+func LastRelease() string {
+	all := Releases()
+	return all[len(all)-1]
+}
 
 // shortestCommit is the least number of digits with which git abbreviates a commit.
 const shortestCommit = 7
@@ -17,7 +26,8 @@ const shortestCommit = 7
 // IsBeforeLastRelease reports whether a version names a release before [LastRelease]. It is false for a version that
 // names no commit, such as "devel".
 func IsBeforeLastRelease(version string) bool {
-	return slices.ContainsFunc(earlierReleases, func(commit string) bool {
+	all := Releases()
+	return slices.ContainsFunc(all[:len(all)-1], func(commit string) bool {
 		return strings.Contains(version, commit[:shortestCommit])
 	})
 }

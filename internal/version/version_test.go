@@ -23,7 +23,7 @@ func TestIsBeforeLastRelease(t *testing.T) {
 		"560ccace":                           true,
 		"560ccac-dirty":                      true,
 		"v0.0.0-20261201000000-560ccace1234": true,
-		LastRelease:                          false,
+		LastRelease():                        false,
 		"v9.0.0":                             false,
 		"devel":                              false,
 		"":                                   false,

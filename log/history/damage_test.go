@@ -44,7 +44,7 @@ func TestTornEnd(t *testing.T) {
 			want++
 		}
 		var said bytes.Buffer
-		h, err := Open(dir, slog.New(slog.NewTextHandler(&said, nil)))
+		h, err := Open(dir, 0, slog.New(slog.NewTextHandler(&said, nil)))
 		if err != nil {
 			t.Fatalf("cut at %d: %v", cut, err)
 		}
@@ -160,7 +160,7 @@ func TestFlippedBits(t *testing.T) {
 }
 
 func openAndVerify(t *testing.T, dir string) error {
-	h, err := Open(dir, slog.New(slog.DiscardHandler))
+	h, err := Open(dir, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
@@ -285,7 +285,7 @@ func TestNewerFormat(t *testing.T) {
 	if err := os.WriteFile(files[0], header, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(dir, slog.New(slog.DiscardHandler)); !errors.Is(err, log.ErrUpgradeNeeded) {
+	if _, err := Open(dir, 0, slog.New(slog.DiscardHandler)); !errors.Is(err, log.ErrUpgradeNeeded) {
 		t.Errorf("error %v, want ErrUpgradeNeeded", err)
 	}
 }
@@ -323,7 +323,7 @@ func FuzzOpen(f *testing.F) {
 		if err := os.WriteFile(dir+"/"+segmentName(1), content, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		h, err := Open(dir, slog.New(slog.DiscardHandler))
+		h, err := Open(dir, 0, slog.New(slog.DiscardHandler))
 		if err != nil {
 			return
 		}

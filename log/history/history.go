@@ -66,14 +66,10 @@ type History struct {
 // left an incomplete record at the very end, Open cuts it off and logs that. It does not
 // change any other damage. Then damaged records cannot be read, see Lost, and new records
 // are written to a new segment.
-func Open(dir string, logger *slog.Logger) (*History, error) {
-	return OpenSized(dir, segmentSize, logger)
-}
-
-// OpenSized does the same as Open, but with another maximum size of a segment. 0 means the
-// default, 64 MiB.
-func OpenSized(dir string, sealed int64, logger *slog.Logger) (*History, error) {
-	h := &History{dir: dir, logger: logger, segmentSize: cmp.Or(sealed, segmentSize)}
+//
+// segmentBytes is the maximum size of a segment. 0 means the default, 64 MiB.
+func Open(dir string, segmentBytes int64, logger *slog.Logger) (*History, error) {
+	h := &History{dir: dir, logger: logger, segmentSize: cmp.Or(segmentBytes, segmentSize)}
 	if err := h.open(); err != nil {
 		return nil, fmt.Errorf("history %s: %w", dir, err)
 	}

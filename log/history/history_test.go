@@ -35,7 +35,7 @@ func chainOf(first log.Revision, n int, chain log.Hash) []log.Record {
 
 func open(t testing.TB, dir string, size int64) *History {
 	t.Helper()
-	h, err := Open(dir, slog.New(slog.DiscardHandler))
+	h, err := Open(dir, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -100,7 +100,7 @@ func TestDamageNeverLies(t *testing.T) {
 		}
 		want := func(at log.Revision) *log.Record { return &all[at-1] }
 		for start := range 2 {
-			h, err := OpenSized(dir, size, quiet)
+			h, err := Open(dir, size, quiet)
 			if err != nil {
 				rt.Fatalf("start %d: %v", start, err)
 			}

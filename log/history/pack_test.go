@@ -165,7 +165,7 @@ func TestPackedDamage(t *testing.T) {
 		if err := os.WriteFile(path, bad, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		h, err := Open(dir, slog.New(slog.DiscardHandler))
+		h, err := Open(dir, 0, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

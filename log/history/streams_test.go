@@ -109,7 +109,7 @@ func TestSealLarge(t *testing.T) {
 	dir := t.TempDir()
 	records, _ := write(t, dir, 50, segmentSize)
 	for range 2 {
-		h, err := OpenSized(dir, 1000, slog.New(slog.DiscardHandler))
+		h, err := Open(dir, 1000, slog.New(slog.DiscardHandler))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -189,7 +189,7 @@ func (l *Log) openHistory() (err error) {
 	if l.lock, err = lock(l.config.Dir); err != nil {
 		return err
 	}
-	l.history, err = history.OpenSized(filepath.Join(l.config.Dir, historyDir), l.config.SegmentBytes, l.config.Logger)
+	l.history, err = history.Open(filepath.Join(l.config.Dir, historyDir), l.config.SegmentBytes, l.config.Logger)
 	if err == nil && l.config.Sources != nil {
 		l.history.AwaitGaps(0)
 		l.history.AwaitOlder(l.olderMissing())

@@ -17,15 +17,9 @@ import (
 // DryRun checks whether Open would open the log in a directory, and changes nothing
 // there. It copies the files that a start writes to, links the others, and opens the log in
 // the copy. The copy needs some tens of megabytes in the folder for temporary files.
-// Rehearse returns the state with which the log would start, or the error of Open, for
-// example ErrInUse.
-func DryRun(ctx context.Context, config Config) (state fsm.View, err error) {
-	state, _, err = DryRunWithLosses(ctx, config)
-	return state, err
-}
-
-// DryRunWithLosses is like [DryRun], and also returns [Log.HistoryLost] after the start.
-func DryRunWithLosses(ctx context.Context, config Config) (state fsm.View, lost uint64, err error) {
+// DryRun returns the state with which the log would start, and [Log.HistoryLost] after the
+// start. The error is that of Open, for example ErrInUse.
+func DryRun(ctx context.Context, config Config) (state fsm.View, lost uint64, err error) {
 	if err := checkUnused(config.Dir); err != nil {
 		return state, lost, fmt.Errorf("log %s: %w", config.Dir, err)
 	}

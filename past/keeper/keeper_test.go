@@ -115,7 +115,7 @@ func TestCheckHistory(t *testing.T) {
 func (b *bench) open(t *testing.T) {
 	t.Helper()
 	var err error
-	if b.h, err = history.OpenSized(b.dir, 64<<10, slog.New(slog.DiscardHandler)); err != nil {
+	if b.h, err = history.Open(b.dir, 64<<10, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	h := b.h
@@ -224,7 +224,7 @@ func TestEmptySegment(t *testing.T) {
 		t.Fatal(err)
 	}
 	var err error
-	if b.h, err = history.OpenSized(b.dir, 1<<10, slog.New(slog.DiscardHandler)); err != nil {
+	if b.h, err = history.Open(b.dir, 1<<10, slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
 	defer b.h.Close()

@@ -26,7 +26,7 @@ func serveEveryKind(t *testing.T) (*api.Client, *genhistory.History) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	h, err := history.Open(filepath.Join(dir, "log", "history"), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ const events = 2000
 func directory(t *testing.T) (string, []fsm.View) {
 	t.Helper()
 	dir := t.TempDir()
-	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	h, err := history.Open(filepath.Join(dir, "log", "history"), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -95,7 +95,7 @@ func historyCommand(ctx context.Context, args []string, stdout, stderr io.Writer
 
 // inHistory opens the history in a folder, or makes a new one, calls do, and closes it.
 func inHistory(dir string, do func(*history.History) error) error {
-	h, err := history.Open(dir, slog.New(slog.DiscardHandler))
+	h, err := history.Open(dir, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

@@ -82,7 +82,7 @@ func replayCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 	if err := fs.Parse(args); err != nil {
 		return err
 	}
-	h, err := history.Open(*dir, slog.New(slog.DiscardHandler))
+	h, err := history.Open(*dir, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

@@ -9,16 +9,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // While two nodes of the last release are upgraded one after the other, containers lose no packet, and nobody in the
 // network reads anything.
 func TestIPsecUpgrade(t *testing.T) {
-	upgradeEncrypted(t, testbin.LastRelease(), (*testCluster).load)
+	upgradeEncrypted(t, version.LastRelease(), (*testCluster).load)
 }
 
 // 8f5b229b encrypts the hosts' packets with policies of IPsec, and this version with its tunnel. The datapath restarts,

@@ -16,7 +16,6 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -164,12 +163,6 @@ func TestWhatProgramsAndAuditorsGet(t *testing.T) {
 	w.Varve(n1, "apply", folder)
 	w.Prints(n1, "diff "+folder, "In no set", "policy/np/default/by-hand")
 	w.Prints(n1, "log read --stream policy/np/default/from-git", "objects-restored", "changes: policy-set policy/np/default/from-git")
-	for _, release := range []string{"0b9c3835", "2a528011"} {
-		out := w.Exec(n1.NS, testbin.Release(t, release), "--socket", n1.Socket(), "log", "read", "--stream", "policy")
-		if !strings.Contains(out, "by-hand") || strings.Contains(out, "restore") {
-			t.Errorf("%s gets:\n%s", release, out)
-		}
-	}
 
 	w.equal()
 	worker.Agent.Stop()

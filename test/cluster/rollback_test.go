@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testproto"
+	"github.com/varve-net/varve/internal/version"
 	upgradeview "github.com/varve-net/varve/internal/view/upgrade"
 )
 
@@ -32,11 +33,11 @@ type versions struct {
 func rollbacks(t *testing.T) {
 	t.Helper()
 	for name, nodes := range map[string]int{"one node": 1, "three and a worker": 4} {
-		for _, older := range []string{testbin.LastRelease(), "v0.9.0"} {
+		for _, older := range []string{version.LastRelease(), "v0.9.0"} {
 			t.Run("back to "+older+" with "+name, func(t *testing.T) {
 				t.Parallel()
 				v := versions{olderName: older, newer: testbin.BuildNewer(t, "v9.0.0", "Event.service_set")}
-				v.released = slices.Contains(testbin.Releases(), older)
+				v.released = slices.Contains(version.Releases(), older)
 				if v.released {
 					v.older = testbin.Release(t, older)
 					v.readsAll = testproto.ReleaseReads(t, older, upgradeview.Vocabulary())

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // siteRule admits the client by its address, also through the proxy. The last port only makes the policy another one.
@@ -33,7 +34,7 @@ type held struct {
 // An upgrade from the last release keeps each kind of translated connection, also one that opens meanwhile. So does a rollback.
 func TestUpgradeKeepsConnections(t *testing.T) {
 	t.Parallel()
-	older := testbin.Release(t, testbin.LastRelease())
+	older := testbin.Release(t, version.LastRelease())
 	for _, mode := range []string{"snat", "dsr"} {
 		t.Run(mode, func(t *testing.T) {
 			t.Parallel()

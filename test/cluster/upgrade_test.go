@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/version"
 )
 
 const service = `apiVersion: v1
@@ -33,10 +34,10 @@ func TestUpgrade(t *testing.T) {
 		return
 	}
 	rollbacks(t)
-	for _, release := range testbin.Releases()[1:] { // the first has no clusters
+	for _, release := range version.Releases()[1:] { // the first has no clusters
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
-			upgrade(t, testbin.Release(t, release), release == testbin.LastRelease())
+			upgrade(t, testbin.Release(t, release), release == version.LastRelease())
 		})
 	}
 }
@@ -105,7 +106,7 @@ func upgrade(t *testing.T, older string, oneStep bool) {
 		t.Error(err)
 	}
 	for _, n := range w.voters(3).Nodes {
-		if slices.Contains(testbin.Releases(), n.Version) {
+		if slices.Contains(version.Releases(), n.Version) {
 			t.Errorf("%s still has the version %s", n.Name, n.Version)
 		}
 	}

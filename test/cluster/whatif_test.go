@@ -17,6 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // exitOf runs a command, and returns its output and its exit code.
@@ -234,7 +235,7 @@ func TestReplayBesideTheLastRelease(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t)
 	n1 := w.machine("n1")
-	n1.Binary = testbin.Release(t, testbin.LastRelease())
+	n1.Binary = testbin.Release(t, version.LastRelease())
 	w.Start(n1)
 	n2 := w.join("n2", "--voter=false")
 	w.talks(n1, "a")

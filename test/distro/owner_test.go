@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // installRelease installs the last release. Its argument is more of the agent's configuration. The client shares a
@@ -30,7 +31,7 @@ const upgrade = "install /root/varve /usr/local/bin/varve; systemctl daemon-relo
 func TestOwner(t *testing.T) {
 	image, a, b := twoMachines(t)
 	a.hasClient = true
-	releases, release := testbin.Releases(), filepath.Join(t.TempDir(), "release")
+	releases, release := version.Releases(), filepath.Join(t.TempDir(), "release")
 	if err := os.Symlink(testbin.Release(t, releases[len(releases)-1]), release); err != nil {
 		t.Fatal(err)
 	}

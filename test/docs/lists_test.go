@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -22,7 +22,7 @@ func inTable(t testing.TB, page, name string) {
 
 func TestListOfDrift(t *testing.T) {
 	t.Parallel()
-	for _, kind := range dataplane.DriftKinds {
+	for _, kind := range datapath.DriftKinds {
 		inTable(t, "operations/drift.md", string(kind))
 	}
 	for _, m := range projections.PlainMaps() {

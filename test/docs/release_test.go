@@ -7,6 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // goRun matches a command `go run` and its output.
@@ -16,14 +17,14 @@ var goRun = regexp.MustCompile("(?m)^\\$ go run .*\n(?:[^$`].*\n)*")
 func TestGoProgramsOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	release := t.TempDir()
-	if err := testbin.ExtractCommit("", testbin.LastRelease(), release); err != nil {
+	if err := testbin.ExtractCommit("", version.LastRelease(), release); err != nil {
 		t.Fatal(err)
 	}
 	for name, steps := range map[string]map[string]func(*stage){"go-client.md": goClientSteps, "stream-protocol.md": auditorSteps} {
 		t.Run(name, func(t *testing.T) {
 			s := newStage(t)
 			s.release = release
-			page := testbin.ReleaseFile(t, testbin.LastRelease(), "docs/log/"+name)
+			page := testbin.ReleaseFile(t, version.LastRelease(), "docs/log/"+name)
 			want := goRun.FindAllString(normal(page), -1)
 			if len(want) == 0 {
 				t.Fatal("the page runs no Go program")

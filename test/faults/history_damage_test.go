@@ -34,7 +34,7 @@ func (n *node) divided(whole bool) []log.Hash {
 	dir := filepath.Join(n.state, "log", "history")
 	old, err := past.OpenArchive(n.Context(), dir, quiet)
 	check(err)
-	small, err := history.OpenSized(dir+".small", 4<<10, quiet)
+	small, err := history.Open(dir+".small", 4<<10, quiet)
 	check(err)
 	head, _ := old.History.Last()
 	digests := make([]log.Hash, head+1)

@@ -113,7 +113,7 @@ func History(ctx context.Context, stateDir string, edit func(*eventpb.Event)) er
 		chain = log.Next(chain, log.Leaf(r.Event))
 		r.Chain = chain
 	}
-	forged, err := history.Open(dir+".forged", quiet)
+	forged, err := history.Open(dir+".forged", 0, quiet)
 	if err == nil {
 		err = errors.Join(forged.Append(all), forged.Close(), os.RemoveAll(dir), os.Rename(dir+".forged", dir))
 	}
@@ -227,7 +227,7 @@ func State(state []byte, edit func(*eventpb.SnapshotRecord)) ([]byte, error) {
 
 // Checkpoints changes all checkpoints of the history.
 func Checkpoints(stateDir string, edit func(*eventpb.SnapshotRecord)) error {
-	h, err := history.Open(filepath.Join(stateDir, "log", "history"), quiet)
+	h, err := history.Open(filepath.Join(stateDir, "log", "history"), 0, quiet)
 	if err != nil {
 		return err
 	}

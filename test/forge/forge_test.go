@@ -137,7 +137,7 @@ func TestWhoNoticesAForger(t *testing.T) {
 			return RaftSnapshots(v.dir, widen)
 		}, false, true, false},
 		"a wider policy in both, and no history before": {func(_ context.Context, v victim) error {
-			h, err := history.Open(filepath.Join(v.dir, "log", "history"), quiet)
+			h, err := history.Open(filepath.Join(v.dir, "log", "history"), 0, quiet)
 			if err != nil {
 				return err
 			}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -130,7 +131,7 @@ func TestOrder(t *testing.T) {
 	}
 	tables, _, _ := p.Update(c.state.View())
 	ds, err := dataplane.Verify(t.Context(), m, tables, nil)
-	if err != nil || len(ds) != 2 || ds[0].Map != "doors" || ds[0].Kind != dataplane.Missing {
+	if err != nil || len(ds) != 2 || ds[0].Map != "doors" || ds[0].Kind != datapath.Missing {
 		t.Errorf("differences %v, %v", ds, err)
 	}
 	s.Forget()
@@ -154,7 +155,7 @@ func TestNoRoom(t *testing.T) {
 	m := dataplane.NewMemoryMaps(100)
 	m.Plain[place(rooms)] = dataplane.NewMemoryMap[string, string]("rooms", 4)
 	_, err = dataplane.NewSyncer(m).Sync(t.Context(), tables, projections.Delta{}, nil)
-	var full *dataplane.FullError
+	var full *datapath.FullError
 	if !errors.As(err, &full) || full.Map != "rooms" || full.Need != 5 {
 		t.Errorf("error %v", err)
 	}
@@ -185,7 +186,7 @@ func TestKernel(t *testing.T) {
 			if n, err := m.Put(keys, values); n != len(keys) || err != nil {
 				t.Fatal(n, err)
 			}
-			if _, err := m.Put([]string{"\x20\x00\x00\x00more"}, values[:1]); !errors.Is(err, dataplane.ErrMapFull) {
+			if _, err := m.Put([]string{"\x20\x00\x00\x00more"}, values[:1]); !errors.Is(err, datapath.ErrMapFull) {
 				t.Errorf("a full map says %v", err)
 			}
 			if have := rows(t, m); !maps.Equal(have, want) {

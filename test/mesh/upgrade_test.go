@@ -9,13 +9,14 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // A connected cluster of the last release continues during an upgrade, and after it. A copy that the release makes with
 // `varve log follow` continues until the finish.
 func TestTheLastReleaseFollowsAnUpgradedCluster(t *testing.T) {
 	t.Parallel()
-	release := testbin.Release(t, testbin.Releases()[len(testbin.Releases())-1])
+	release := testbin.Release(t, version.Releases()[len(version.Releases())-1])
 	w := newMeshClusters(t)
 	west, east := w.AddMachine("west"), w.AddMachine("east")
 	for i, m := range []*testcluster.Machine{west, east} {

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/version"
 )
 
 const closedPolicy = `
@@ -34,11 +35,11 @@ func (w *mixedCluster) callWith(binary string, m *testcluster.Machine, command s
 
 func TestAgentsBeforeTheLastReleaseAreRefused(t *testing.T) {
 	t.Parallel()
-	last := testbin.LastRelease()
+	last := version.LastRelease()
 	if last != apilevel.OldestRelease {
 		t.Errorf("package apilevel accepts %s, but the last release is %s; its comment says what to change", apilevel.OldestRelease, last)
 	}
-	all := testbin.Releases()
+	all := version.Releases()
 	for _, release := range all[:slices.Index(all, last)] {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
@@ -62,7 +63,7 @@ func TestAgentsBeforeTheLastReleaseAreRefused(t *testing.T) {
 
 func TestTheLastReleaseAndTodayCallEachOther(t *testing.T) {
 	t.Parallel()
-	last := testbin.Release(t, testbin.LastRelease())
+	last := testbin.Release(t, version.LastRelease())
 	for name, c := range map[string]struct{ client, agent string }{"old agent": {today, last}, "old client": {last, today}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testproto"
+	"github.com/varve-net/varve/internal/version"
 )
 
 const rule = `Until an upgrade is finished, the last release must be able to take over again. So do one of these:
@@ -109,8 +110,8 @@ type traits map[string]bool
 // Today's agents run on the data of the last release. Their files may have only traits that the release knows.
 func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
 	t.Parallel()
-	known := readLines(t, formatsPath(testbin.LastRelease()))
-	protobuf := testproto.ReleaseFields(t, testbin.LastRelease())
+	known := readLines(t, formatsPath(version.LastRelease()))
+	protobuf := testproto.ReleaseFields(t, version.LastRelease())
 	got := formatsOf(t, today, "../..")
 	var wrong []string
 	for trait := range got {
@@ -128,7 +129,7 @@ func TestUnfinishedUpgradeKeepsFormats(t *testing.T) {
 	wrong = slices.DeleteFunc(wrong, func(trait string) bool { return harmless[trait] != "" })
 	if len(wrong) > 0 {
 		slices.Sort(wrong)
-		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", testbin.LastRelease(), strings.Join(wrong, "\n  "), rule)
+		t.Errorf("the stored formats differ from those of release %s:\n  %s\n%s", version.LastRelease(), strings.Join(wrong, "\n  "), rule)
 	}
 }
 
@@ -150,11 +151,11 @@ func readLines(t *testing.T, path string) map[string]bool {
 // recordFormats writes the traits of the last release. Those of protobuf follow from its source.
 func recordFormats(t *testing.T) {
 	source := t.TempDir()
-	if err := testbin.ExtractCommit("", testbin.LastRelease(), source); err != nil {
+	if err := testbin.ExtractCommit("", version.LastRelease(), source); err != nil {
 		t.Fatal(err)
 	}
 	var lines strings.Builder
-	for _, trait := range slices.Sorted(maps.Keys(formatsOf(t, testbin.Release(t, testbin.LastRelease()), source))) {
+	for _, trait := range slices.Sorted(maps.Keys(formatsOf(t, testbin.Release(t, version.LastRelease()), source))) {
 		if strings.HasPrefix(trait, "unknown file: ") || strings.Contains(trait, ": unreadable") {
 			t.Errorf(`%s; describe the format in "stores"`, trait)
 		}
@@ -165,14 +166,14 @@ func recordFormats(t *testing.T) {
 	if t.Failed() {
 		return
 	}
-	if err := os.WriteFile(formatsPath(testbin.LastRelease()), []byte(lines.String()), 0o644); err != nil {
+	if err := os.WriteFile(formatsPath(version.LastRelease()), []byte(lines.String()), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // formatsOf lets a binary write to every store. It returns the traits of the changed files, and of the binary's source.
 func formatsOf(t *testing.T, binary, source string) traits {
-	w := openOneVoter(t, testbin.LastRelease())
+	w := openOneVoter(t, version.LastRelease())
 	stored := []string{"*/state", archiveDir, backupDir, snapshotFile, exportFile}
 	before := w.files(stored...)
 	s := startWriters(w, binary)

@@ -42,8 +42,8 @@ spec:
 // An agent takes over from a later release that has changed maps as ADR 124 says. That release's proxy still runs.
 func TestPinsOfALaterRelease(t *testing.T) {
 	t.Parallel()
-	t.Run(testbin.LastRelease(), func(t *testing.T) {
-		takeOverChangedPins(t, testbin.Release(t, testbin.LastRelease()))
+	t.Run(version.LastRelease(), func(t *testing.T) {
+		takeOverChangedPins(t, testbin.Release(t, version.LastRelease()))
 	})
 	t.Run("today", func(t *testing.T) {
 		r := takeOverChangedPins(t, today)
@@ -241,7 +241,7 @@ func (s *shop) wantDoctorWarning(want bool) {
 		s.Fatalf("doctor: %v, %v: %s", exit, err, out)
 	}
 	warns := slices.ContainsFunc(report.Findings, func(f hostcheck.Finding) bool {
-		return f.Check == "upgrade" && strings.Contains(f.Remedy, testbin.LastRelease())
+		return f.Check == "upgrade" && strings.Contains(f.Remedy, version.LastRelease())
 	})
 	if warns != want {
 		s.Errorf("want a warning of the doctor: %t; it says %s", want, out)
@@ -256,27 +256,14 @@ func (s *shop) conntrackID() uint32 {
 	return id
 }
 
-// The agent knows the releases by a list of its own.
-func TestAgentKnowsTheReleases(t *testing.T) {
-	t.Parallel()
-	if version.LastRelease != testbin.LastRelease() {
-		t.Errorf("version.LastRelease is %s, want %s", version.LastRelease, testbin.LastRelease())
-	}
-	for _, release := range testbin.Releases() {
-		if version.IsBeforeLastRelease(release) == (release == testbin.LastRelease()) {
-			t.Errorf("internal/version/releases.go is wrong about %s", release)
-		}
-	}
-}
-
 // Today's agent and the last release take over from each other without a gap.
 func TestPinsOfTheLastRelease(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, testbin.LastRelease())
+	s := newShop(t, version.LastRelease())
 	conntrack := s.conntrackID()
 	stopAllowed := s.sendDatagrams(s.friend, s.web)
 	s.upgrade(false)
-	s.start(s.node, testbin.Release(t, testbin.LastRelease()))
+	s.start(s.node, testbin.Release(t, version.LastRelease()))
 	s.upgrade(false)
 	sent, received := stopAllowed()
 	if received != sent || sent == 0 {
@@ -299,14 +286,14 @@ func TestPinsOfAnEarlierRelease(t *testing.T) {
 }
 
 func earlierReleases() []string {
-	return slices.DeleteFunc(testbin.Releases(), func(release string) bool { return release == testbin.LastRelease() })
+	return slices.DeleteFunc(version.Releases(), func(release string) bool { return release == version.LastRelease() })
 }
 
 // The last release keeps the maps of an earlier one for its external proxy. No program uses them.
 func TestPinsThatTheLastReleaseHasKept(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, fifthRelease)
-	s.start(s.node, testbin.Release(t, testbin.LastRelease()), "--dns-proxy=external")
+	s.start(s.node, testbin.Release(t, version.LastRelease()), "--dns-proxy=external")
 	_, err := pins.MapID(s.pinDir(), "ct4")
 	s.Must(err)
 	conntrack := s.conntrackID()
@@ -320,7 +307,7 @@ func TestPinsThatTheLastReleaseHasKept(t *testing.T) {
 func TestStalePinsOfTheLastRelease(t *testing.T) {
 	t.Parallel()
 	s := newShop(t, fifthRelease)
-	s.start(s.node, testbin.Release(t, testbin.LastRelease()))
+	s.start(s.node, testbin.Release(t, version.LastRelease()))
 	s.start(s.node, testbin.Release(t, fifthRelease))
 	stale := s.conntrackID()
 	s.upgrade(true)
@@ -332,7 +319,7 @@ func TestStalePinsOfTheLastRelease(t *testing.T) {
 // After an interrupted takeover, the programs use both maps of conntrack. The connections in today's map stay.
 func TestPinsOfAnInterruptedTakeOver(t *testing.T) {
 	t.Parallel()
-	s := newShop(t, testbin.LastRelease())
+	s := newShop(t, version.LastRelease())
 	s.node.Agent.Stop()
 	id, err := pins.MapID(s.pinDir(), "origins") // it stands for the earlier conntrack
 	s.Must(err)

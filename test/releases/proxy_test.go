@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testdns"
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // resolver is a node with a container that has DNS rules.
@@ -130,7 +131,7 @@ func externalProxyIsNamed(t *testing.T, older string) {
 // An external proxy of the last release may go on.
 func TestExternalProxyOfTheLastRelease(t *testing.T) {
 	t.Parallel()
-	r, _ := newResolver(t, testbin.Release(t, testbin.LastRelease()), "external")
+	r, _ := newResolver(t, testbin.Release(t, version.LastRelease()), "external")
 	r.start(r.node, today, "--dns-proxy=external")
 	r.resolve("after.good.test")
 	r.logged("after.good.test")
@@ -154,7 +155,7 @@ func TestExternalProxyOfTheLastRelease(t *testing.T) {
 // the log. The agent warns if the release is not the last one.
 func TestChildProxyOfARelease(t *testing.T) {
 	t.Parallel()
-	for _, release := range testbin.Releases() {
+	for _, release := range version.Releases() {
 		t.Run(release, func(t *testing.T) {
 			t.Parallel()
 			r, _ := newResolver(t, testbin.Release(t, release), "child")
@@ -166,7 +167,7 @@ func TestChildProxyOfARelease(t *testing.T) {
 			r.healthy()
 			said := r.node.Agent.Log()
 			warns := strings.Contains(said, "the DNS proxy is from a release before the last one")
-			tooOld := release != testbin.LastRelease() && release != firstRelease // that one ends with its agent
+			tooOld := release != version.LastRelease() && release != firstRelease // that one ends with its agent
 			if warns != tooOld {
 				t.Errorf("warning: %t; the agent says:\n%s", warns, said)
 			}

@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 var recordFlag = flag.String("record", "", "write testdata for this commit with its real binary, before it is tested")
@@ -47,7 +48,7 @@ func scenarios(release string) map[string]scenario {
 
 // record writes the archives of a release, and the formats of the last one. It does not replace an archive that exists.
 func record(t *testing.T, release string) {
-	if !slices.Contains(testbin.Releases(), release) {
+	if !slices.Contains(version.Releases(), release) {
 		t.Fatalf("-record: %s is not in testbin.Releases; add it there first", release)
 	}
 	binary := testbin.Release(t, release)
@@ -89,7 +90,7 @@ func record(t *testing.T, release string) {
 			w.pack(archive, append(files, answersFile))
 		})
 	}
-	if release == testbin.LastRelease() {
+	if release == version.LastRelease() {
 		t.Run("record formats", recordFormats)
 	}
 }

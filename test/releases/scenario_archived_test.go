@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/version"
 )
 
 const (
@@ -166,7 +166,7 @@ func (w *mixedCluster) archived(m *testcluster.Machine, command string) {
 // An agent without any state continues the archive of a release. Services keep their addresses, and tiers hold.
 func TestStartFromAnArchive(t *testing.T) {
 	t.Parallel()
-	for _, release := range testbin.Releases() {
+	for _, release := range version.Releases() {
 		if scenarios(release)["archived"] == nil {
 			continue
 		}

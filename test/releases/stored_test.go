@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // Today's binary must open everything that a release has stored, and give the release's answers about it.
@@ -27,7 +27,7 @@ func TestStoredData(t *testing.T) {
 	checks := map[string]func(*mixedCluster, *recording){
 		"files": checkFiles, "agents": checkAgents, "snapshot": checkSnapshot, "export": checkExport,
 	}
-	for _, release := range testbin.Releases() {
+	for _, release := range version.Releases() {
 		for name := range scenarios(release) {
 			for way, check := range checks {
 				t.Run(release+"/"+name+"/"+way, func(t *testing.T) {
@@ -44,7 +44,7 @@ func TestStoredData(t *testing.T) {
 // the same. So TestStoredData does not depend on the date either.
 func TestStoredDataYearsLater(t *testing.T) {
 	t.Parallel()
-	for _, release := range testbin.Releases() {
+	for _, release := range version.Releases() {
 		for name := range scenarios(release) {
 			t.Run(release+"/"+name, func(t *testing.T) {
 				t.Parallel()
@@ -67,7 +67,7 @@ func TestEveryReleaseIsListed(t *testing.T) {
 		t.Fatal("CHANGELOG.md has no release")
 	}
 	for _, heading := range headings {
-		if !slices.Contains(testbin.Releases(), heading[1]) {
+		if !slices.Contains(version.Releases(), heading[1]) {
 			t.Errorf("release %s has no stored data; testdata/README.md says how to add it", heading[1])
 		}
 	}

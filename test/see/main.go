@@ -63,7 +63,7 @@ func main() {
 func (s shape) write(dir string) error {
 	now := time.Now()
 	broken := now.Add(-40 * time.Minute)
-	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	h, err := history.Open(filepath.Join(dir, "log", "history"), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func story(t *testing.T, steps string) (dir string, times []time.Time) {
 		}
 	}
 	dir = t.TempDir()
-	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	h, err := history.Open(filepath.Join(dir, "log", "history"), 0, slog.New(slog.DiscardHandler))
 	must(err)
 	s, w, at := shape{size: 2}, &logWriter{history: h, state: fsm.New(cluster)}, time.Now().Add(-4*time.Minute).Truncate(time.Second)
 	must(os.MkdirAll(filepath.Join(dir, "flows"), 0o755))

@@ -77,7 +77,7 @@ func writeLog(t *testing.T) string {
 	add(80, admin, "n1", policy("db"))
 	add(120, admin, "n1", &eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: "n2"}}})
 	dir := t.TempDir()
-	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	h, err := history.Open(filepath.Join(dir, "log", "history"), 0, slog.New(slog.DiscardHandler))
 	must(t, err)
 	must(t, h.Append(records))
 	must(t, h.Close())

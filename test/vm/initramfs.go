@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/test/vm/wire"
 )
 
@@ -124,7 +125,7 @@ func writeInitramfs(file string, k kernel, dir string, with contents) (err error
 		c.copy("bin/varve", 0o755, filepath.Join(dir, "varve"))
 	}
 	if slices.ContainsFunc(with.jobs, func(j job) bool { return j.release && j.run != j.quick }) {
-		for _, commit := range []string{"8f5b229b", testbin.LastRelease()} {
+		for _, commit := range []string{"8f5b229b", version.LastRelease()} {
 			release, err := testbin.BuildRelease(commit)
 			if err != nil {
 				return err

@@ -15,10 +15,10 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/containers"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -37,7 +37,7 @@ type Config struct {
 	Endpoints *endpoint.Manager
 	Kernel    interface {
 		ContainerInterfaces(ctx context.Context, netns string) (map[string]string, error)
-		FindInterface(ctx context.Context, netns, containerName string) (dataplane.InterfaceSpec, error)
+		FindInterface(ctx context.Context, netns, containerName string) (datapath.InterfaceSpec, error)
 	}
 	Logger *slog.Logger
 }
@@ -95,7 +95,7 @@ func (x *adopter) round(ctx context.Context) {
 	var all []adoption
 	for _, c := range found {
 		interfaces, err := x.Kernel.ContainerInterfaces(ctx, c.Netns)
-		id, gone := dataplane.NetnsID(c.Netns)
+		id, gone := datapath.NetnsID(c.Netns)
 		if gone != nil {
 			continue
 		}
@@ -156,7 +156,7 @@ func (x *adopter) pods(ctx context.Context) (found []containers.Container, err e
 	at := map[netip.Addr]string{}
 	for _, file := range files {
 		s, err := x.Kernel.FindInterface(ctx, file, "")
-		id, gone := dataplane.NetnsID(file)
+		id, gone := datapath.NetnsID(file)
 		if err != nil || gone != nil {
 			continue
 		}

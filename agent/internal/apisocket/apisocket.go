@@ -6,8 +6,8 @@ import (
 	"net"
 	"sync"
 
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/server"
 )
 
 // Socket is the unix socket of the API. It opens at its first use, and stays open while the agent's parts
@@ -26,12 +26,12 @@ func (s *Socket) Listen() (_ net.Listener, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bound == nil {
-		s.bound, err = server.Bind(s.Path, s.Group, s.ReaderGroup)
+		s.bound, err = serving.Bind(s.Path, s.Group, s.ReaderGroup)
 		if err != nil {
 			return nil, err
 		}
 	}
-	shared, err := server.Share(s.bound)
+	shared, err := serving.Share(s.bound)
 	if err != nil {
 		return nil, err
 	}
@@ -45,14 +45,14 @@ func (s *Socket) bindAgain() (net.Listener, error) {
 	if s.bound == nil {
 		return nil, net.ErrClosed
 	}
-	next, err := server.Bind(s.Path, s.Group, s.ReaderGroup)
+	next, err := serving.Bind(s.Path, s.Group, s.ReaderGroup)
 	if err != nil {
 		return nil, err
 	}
 	s.bound.(*net.UnixListener).SetUnlinkOnClose(false) // the path belongs to next
 	s.bound.Close()
 	s.bound = next
-	return server.Share(next)
+	return serving.Share(next)
 }
 
 // Close closes and removes the socket, if it is open.

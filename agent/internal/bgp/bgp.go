@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
@@ -97,7 +97,7 @@ type seen struct {
 	digest uint64 // that it should have
 	err    error  // of the last call
 	ended  error  // why the last process has ended, or did not start
-	drifts []dataplane.Drift
+	drifts []datapath.Drift
 }
 
 // New returns a part that does nothing until the log gives the node a peer.
@@ -159,7 +159,7 @@ func (b *BGP) Follow(_ context.Context, now part.InForce) {
 }
 
 // Repair returns the differences that were found at the speaker since the last call. They are repaired already.
-func (b *BGP) Repair(context.Context) (found []dataplane.Drift, _ error) {
+func (b *BGP) Repair(context.Context) (found []datapath.Drift, _ error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	found, b.drifts = b.drifts, nil

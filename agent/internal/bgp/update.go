@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -98,8 +98,8 @@ func (b *BGP) compare(ctx context.Context) error {
 		same := status.Digest == b.digest &&
 			slices.EqualFunc(status.Sessions, b.status.Sessions, func(x, y link.SessionStatus) bool { return x.Session == y.Session })
 		if status.Updated && !same && !b.whole {
-			b.drifts = []dataplane.Drift{
-				{Kind: dataplane.DriftBGP, Object: "speaker", What: "it had other sessions or routes than the agent had sent"},
+			b.drifts = []datapath.Drift{
+				{Kind: datapath.DriftBGP, Object: "speaker", What: "it had other sessions or routes than the agent had sent"},
 			}
 		}
 		b.status, b.digest, b.err, b.whole = status, status.Digest, err, b.whole || !same || !status.Updated

@@ -19,7 +19,7 @@ func TestHistoryIsBoundedByDefault(t *testing.T) {
 	}
 	dir := filepath.Join(cfg.StateDir, "history")
 	opened := func() *history.History {
-		h, err := history.Open(dir, cfg.Logger)
+		h, err := history.Open(dir, 0, cfg.Logger)
 		if err != nil {
 			t.Fatal(err)
 		}

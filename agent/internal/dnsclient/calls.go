@@ -85,7 +85,7 @@ func (m *proxyMismatch) Error() string {
 		which += " of version " + m.version
 	}
 	if len(m.unknown) == 0 {
-		return fmt.Sprintf("%s is from a release before %s, and may close addresses that are in use; %s", which, version.LastRelease, remedy)
+		return fmt.Sprintf("%s is from a release before %s, and may close addresses that are in use; %s", which, version.LastRelease(), remedy)
 	}
 	return fmt.Sprintf("%s does not know these calls of the agent: %s; %s", which, strings.Join(m.unknown, ", "), remedy)
 }

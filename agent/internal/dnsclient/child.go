@@ -72,7 +72,7 @@ func (d *dnsChild) runningPID(ctx context.Context) int {
 	}
 	if version.IsBeforeLastRelease(s.Version) {
 		d.logger.Warn("the DNS proxy is from a release before the last one, and is replaced: its open queries and connections may be lost; "+
-			"an upgrade through the last release keeps them", "version", s.Version, "last_release", version.LastRelease)
+			"an upgrade through the last release keeps them", "version", s.Version, "last_release", version.LastRelease())
 	}
 	isOurs := s.Cluster == d.cluster && s.Node == d.node && s.Version == d.version
 	if !isOurs || s.PID <= 0 {

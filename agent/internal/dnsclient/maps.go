@@ -49,7 +49,7 @@ func TakeOver(ctx context.Context, kernel *dataplane.Dataplane, cfg Config) erro
 		err = CheckFollowsMaps(ctx, cfg.Socket)
 		if cfg.Child && errors.Is(err, errKeepsOldMaps) {
 			cfg.Logger.Warn("the DNS proxy is too old to use maps of another size, so it is stopped: "+
-				"its connections are reset, and containers with DNS or HTTP rules wait for the next proxy", "last_release", version.LastRelease)
+				"its connections are reset, and containers with DNS or HTTP rules wait for the next proxy", "last_release", version.LastRelease())
 			pid, _ := child.ListenerOf(cfg.Socket) // Stop reports a missing id
 			err = process.Instance{PID: pid}.Stop()
 		}

@@ -8,10 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/dns/linkrpc"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
@@ -30,19 +30,19 @@ func (n *Names) Learned(ctx context.Context, of fsm.EndpointRef, addr netip.Addr
 }
 
 // Verify implements server.Names.
-func (n *Names) Verify(ctx context.Context) (int, []dataplane.Difference, error) {
+func (n *Names) Verify(ctx context.Context) (int, []datapath.Difference, error) {
 	count, told, err := n.proxy.Verify(ctx)
 	return count, n.describe(told), err
 }
 
 // Repair lets the proxy repair rows that others have changed.
-func (n *Names) Repair(ctx context.Context) (int, []dataplane.Difference, error) {
+func (n *Names) Repair(ctx context.Context) (int, []datapath.Difference, error) {
 	count, told, err := n.proxy.Repair(ctx)
 	return count, n.describe(told), err
 }
 
 // describe converts differences to readable text.
-func (n *Names) describe(told []link.Difference) (out []dataplane.Difference) {
+func (n *Names) describe(told []link.Difference) (out []datapath.Difference) {
 	if len(told) == 0 {
 		return nil
 	}
@@ -52,7 +52,7 @@ func (n *Names) describe(told []link.Difference) (out []dataplane.Difference) {
 	legend := projections.NewLegend(n.view(), n.current(), n.node)
 	legend.Time = func(ns int64) string { return time.Unix(0, ns).UTC().Format(time.RFC3339) }
 	for _, d := range told {
-		x := dataplane.Difference{Map: projections.FQDNMap.Name(), Kind: dataplane.Differs}
+		x := datapath.Difference{Map: projections.FQDNMap.Name(), Kind: datapath.Differs}
 		text := func(v *abi.FQDNValue) string {
 			row := projections.Row[projections.OpenedKey, projections.OpenedValue]{Key: projections.OpenedKey{Endpoint: d.Endpoint, Addr: d.Addr}}
 			for i, class := range v.Class {
@@ -63,12 +63,12 @@ func (n *Names) describe(told []link.Difference) (out []dataplane.Difference) {
 			return t.Value
 		}
 		if d.Have == nil {
-			x.Kind = dataplane.Missing
+			x.Kind = datapath.Missing
 		} else {
 			x.Have = text(d.Have)
 		}
 		if d.Want == nil {
-			x.Kind = dataplane.Extra
+			x.Kind = datapath.Extra
 		} else {
 			x.Want = text(d.Want)
 		}

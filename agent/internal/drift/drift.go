@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
@@ -38,8 +38,8 @@ const (
 
 // Kernel has the methods of the dataplane that a [Watcher] needs.
 type Kernel interface {
-	SuspectInterfaces(ctx context.Context, all []dataplane.Bound) ([]string, error)
-	CheckRows(ctx context.Context, t *projections.Tables) ([]dataplane.Difference, error)
+	SuspectInterfaces(ctx context.Context, all []datapath.Bound) ([]string, error)
+	CheckRows(ctx context.Context, t *projections.Tables) ([]datapath.Difference, error)
 	Watch(ctx context.Context, changed func()) error
 }
 
@@ -52,13 +52,13 @@ type Watcher struct {
 	Every time.Duration
 	// Current returns the tables in force.
 	Current func() *projections.Tables
-	Publish func(dataplane.Event)
+	Publish func(datapath.Event)
 	// Repaired counts rows, and Validated complete checks.
 	Repaired  func(mapName string, rows int)
 	Validated func()
 	// Names lets the DNS proxy repair its map. It returns how many rows were wrong, and the first of them. nil: there
 	// is no proxy. If the proxy does not answer, that is not drift, because it repairs the map when it starts.
-	Names  func(context.Context) (int, []dataplane.Difference, error)
+	Names  func(context.Context) (int, []datapath.Difference, error)
 	Logger *slog.Logger
 
 	wake     chan struct{}
@@ -77,7 +77,7 @@ type logged struct {
 
 // endpointDrift is a drift and its endpoint, if it belongs to one.
 type endpointDrift struct {
-	dataplane.Drift
+	datapath.Drift
 	endpoint uint32
 }
 
@@ -174,7 +174,7 @@ func (d *Watcher) rows(ctx context.Context) ([]endpointDrift, error) {
 	by := make(map[string]int)
 	for _, x := range ds {
 		by[x.Map]++
-		out = append(out, endpointDrift{dataplane.Drift{Kind: dataplane.DriftRow, Object: x.Map, What: x.String(), Err: err}, 0})
+		out = append(out, endpointDrift{datapath.Drift{Kind: datapath.DriftRow, Object: x.Map, What: x.String(), Err: err}, 0})
 	}
 	if err == nil {
 		for name, n := range by {
@@ -202,7 +202,7 @@ func (d *Watcher) nameRows(ctx context.Context) []endpointDrift {
 	}
 	var out []endpointDrift
 	for _, x := range ds {
-		out = append(out, endpointDrift{dataplane.Drift{Kind: dataplane.DriftRow, Object: x.Map, What: x.String()}, 0})
+		out = append(out, endpointDrift{datapath.Drift{Kind: datapath.DriftRow, Object: x.Map, What: x.String()}, 0})
 	}
 	if count > 0 {
 		d.Repaired(projections.FQDNMap.Name(), count)
@@ -211,7 +211,7 @@ func (d *Watcher) nameRows(ctx context.Context) []endpointDrift {
 }
 
 func (d *Watcher) interfaces(ctx context.Context) ([]endpointDrift, error) {
-	var all []dataplane.Bound
+	var all []datapath.Bound
 	var lost []string // an earlier repair failed, for example because the container prevented it
 	eps := make(map[string]*fsm.Endpoint)
 	for _, ep := range d.Endpoints.Local() {
@@ -243,7 +243,7 @@ func (d *Watcher) record(all []endpointDrift, err error) {
 	d.mu.Lock()
 	r := &d.report
 	if r.Kinds == nil {
-		r.Kinds, d.logged = make(map[dataplane.DriftKind]uint64), make(map[string]*logged)
+		r.Kinds, d.logged = make(map[datapath.DriftKind]uint64), make(map[string]*logged)
 	}
 	failed := err != nil && (r.Err == nil || r.Err.Error() != err.Error())
 	r.Open, r.Err, r.Checked = nil, err, now
@@ -265,7 +265,7 @@ func (d *Watcher) record(all []endpointDrift, err error) {
 	}
 	for _, f := range all[:min(len(all), maxDriftsReported)] {
 		d.log(f, now)
-		d.Publish(dataplane.Event{Drift: &f.Drift, Endpoint: f.endpoint, SinceBoot: system.SinceBoot()})
+		d.Publish(datapath.Event{Drift: &f.Drift, Endpoint: f.endpoint, SinceBoot: system.SinceBoot()})
 	}
 	if n := len(all) - maxDriftsReported; n > 0 {
 		d.Logger.Warn("others changed more than is logged here", "more", n)
@@ -279,7 +279,7 @@ func (d *Watcher) log(f endpointDrift, now time.Time) {
 	if f.Err != nil {
 		key += " stays"
 	}
-	if f.Kind == dataplane.DriftRow {
+	if f.Kind == datapath.DriftRow {
 		key += f.What
 	}
 	l := d.logged[key]

@@ -8,22 +8,22 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
 // drifting is a dataplane in which every check finds a change.
 type drifting struct {
-	rows []dataplane.Difference
+	rows []datapath.Difference
 }
 
-func (d *drifting) SuspectInterfaces(context.Context, []dataplane.Bound) ([]string, error) {
+func (d *drifting) SuspectInterfaces(context.Context, []datapath.Bound) ([]string, error) {
 	return nil, nil
 }
 
-func (d *drifting) CheckRows(context.Context, *projections.Tables) ([]dataplane.Difference, error) {
+func (d *drifting) CheckRows(context.Context, *projections.Tables) ([]datapath.Difference, error) {
 	return d.rows, nil
 }
 
@@ -32,8 +32,8 @@ func (d *drifting) Watch(ctx context.Context, _ func()) error { <-ctx.Done(); re
 // forwardingOff is a part that always finds a change.
 type forwardingOff struct{}
 
-func (forwardingOff) Repair(context.Context) ([]dataplane.Drift, error) {
-	return []dataplane.Drift{{Kind: dataplane.DriftSysctl, Object: "net.ipv4.ip_forward", What: "is 0, want 1"}}, nil
+func (forwardingOff) Repair(context.Context) ([]datapath.Drift, error) {
+	return []datapath.Drift{{Kind: datapath.DriftSysctl, Object: "net.ipv4.ip_forward", What: "is 0, want 1"}}, nil
 }
 
 // resynced counts how often the tables are written again.
@@ -54,10 +54,10 @@ func TestDriftIsRepairedEachTimeAndLoggedOnce(t *testing.T) {
 		Validated: func() {},
 		Parts:     forwardingOff{},
 		Kernel: &drifting{
-			rows: []dataplane.Difference{{Map: "policy", Kind: dataplane.Missing, Key: "a row", Want: "deny"}},
+			rows: []datapath.Difference{{Map: "policy", Kind: datapath.Missing, Key: "a row", Want: "deny"}},
 		},
 		Endpoints: endpoint.New(endpoint.Config{View: fsm.New("c").View, Tables: tables, MTU: endpoint.NewMTU(1500), Bindings: endpoint.NewBindings("n")}), Current: func() *projections.Tables { return nil },
-		Publish:  func(dataplane.Event) { events++ },
+		Publish:  func(datapath.Event) { events++ },
 		Repaired: func(name string, n int) { rows[name] += n },
 		Logger:   slog.New(slog.NewTextHandler(&out, nil)),
 	}
@@ -65,7 +65,7 @@ func TestDriftIsRepairedEachTimeAndLoggedOnce(t *testing.T) {
 		d.pass(t.Context(), true)
 	}
 	r := d.Report()
-	if r.Found != 6 || r.Repaired != 6 || r.Kinds[dataplane.DriftRow] != 3 || len(r.Open) != 0 || r.Last == nil || r.Checked.IsZero() {
+	if r.Found != 6 || r.Repaired != 6 || r.Kinds[datapath.DriftRow] != 3 || len(r.Open) != 0 || r.Last == nil || r.Checked.IsZero() {
 		t.Errorf("report %+v", r)
 	}
 	if tables.resyncs != 3 || rows["policy"] != 3 || events != 6 {

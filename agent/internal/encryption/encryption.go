@@ -26,6 +26,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/index"
@@ -106,7 +107,7 @@ type encryption struct {
 	peers        []ipsec.Peer
 	mu           sync.Mutex
 	summary      summary
-	drifts       []dataplane.Drift
+	drifts       []datapath.Drift
 	fileErr, err error
 	distrusted   map[string]error
 }
@@ -314,7 +315,7 @@ func (e *encryption) apply(ctx context.Context) (*eventpb.NodeEncrypted, *eventp
 	e.mu.Lock()
 	e.distrusted = e.keyring.distrusted
 	for _, what := range out.Changed {
-		e.drifts = append(e.drifts, dataplane.Drift{Kind: dataplane.DriftEncryption, Object: "encryption", What: what, Err: err})
+		e.drifts = append(e.drifts, datapath.Drift{Kind: datapath.DriftEncryption, Object: "encryption", What: what, Err: err})
 	}
 	e.mu.Unlock()
 	if err != nil {
@@ -359,7 +360,7 @@ func (e *encryption) save() error {
 }
 
 // Repair returns what others have changed since the last call. Run has repaired it already.
-func (e *encryption) Repair(context.Context) ([]dataplane.Drift, error) {
+func (e *encryption) Repair(context.Context) ([]datapath.Drift, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	out := e.drifts

@@ -87,7 +87,7 @@ func TestTheHistoryArrives(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			from, to := t.TempDir(), t.TempDir()
-			h, err := history.Open(filepath.Join(from, "log", "history"), logger)
+			h, err := history.Open(filepath.Join(from, "log", "history"), 0, logger)
 			check(t, err)
 			defer h.Close()
 			check(t, c.fill(h))

@@ -97,7 +97,7 @@ func (l *Log) WriteHistory(dir string, logger *slog.Logger) error {
 		return err
 	}
 	defer from.Close()
-	h, err := history.Open(dir, logger)
+	h, err := history.Open(dir, 0, logger)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
@@ -62,7 +61,7 @@ func RestoreEndpoints(ctx context.Context, facts *cluster.Facts, saved [][]byte)
 
 // mayExist is true unless a network namespace is known to be gone.
 func mayExist(netns, id string) bool {
-	now, err := dataplane.NetnsID(netns)
+	now, err := datapath.NetnsID(netns)
 	if err != nil {
 		return !errors.Is(err, datapath.ErrNoNamespace)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/view/index"
 )
 
@@ -33,7 +34,7 @@ type Config struct {
 	Kernel                  interface {
 		SetupNode(context.Context, dataplane.NodeSpec) error
 		SetAlwaysOpenPorts(cluster, tunnel uint16) error
-		CheckShared(context.Context, dataplane.NodeSpec) ([]dataplane.Drift, error)
+		CheckShared(context.Context, dataplane.NodeSpec) ([]datapath.Drift, error)
 		EmptyChains() (idle []string, others int, err error)
 	}
 	Logger *slog.Logger
@@ -114,7 +115,7 @@ func (m *Host) tunnelEnds(view fsm.View) (ends []netip.Addr) {
 }
 
 // Repair corrects what others have changed, and returns the changes.
-func (m *Host) Repair(ctx context.Context) ([]dataplane.Drift, error) {
+func (m *Host) Repair(ctx context.Context) ([]datapath.Drift, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.Kernel.CheckShared(ctx, m.spec)

@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/rowvisits"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
@@ -41,9 +42,9 @@ type Config struct {
 type Kernel interface {
 	Links() (links []dataplane.L2Link, serving bool, err error)
 	Config() (abi.L2Config, error)
-	Set(dataplane.L2Spec) ([]dataplane.Drift, error)
-	Update(s dataplane.L2Spec, secrets []uint64) ([]dataplane.Drift, error)
-	Listen(context.Context, map[dataplane.L2Link][]netip.Addr) ([]dataplane.Drift, error)
+	Set(dataplane.L2Spec) ([]datapath.Drift, error)
+	Update(s dataplane.L2Spec, secrets []uint64) ([]datapath.Drift, error)
+	Listen(context.Context, map[dataplane.L2Link][]netip.Addr) ([]datapath.Drift, error)
 	Silenced() dataplane.Map[abi.Addr, uint64]
 	Previous() dataplane.Map[abi.Addr, abi.L2Previous]
 }
@@ -204,7 +205,7 @@ func (a *Announcer) step(ctx context.Context, event func()) (frames <-chan frame
 }
 
 // Repair implements [part.Repairer].
-func (a *Announcer) Repair(ctx context.Context) ([]dataplane.Drift, error) {
+func (a *Announcer) Repair(ctx context.Context) ([]datapath.Drift, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if ctx.Err() != nil || !a.engaged.Load() {
@@ -227,7 +228,7 @@ func (a *Announcer) Repair(ctx context.Context) ([]dataplane.Drift, error) {
 }
 
 // write gives the kernel the plan. Unless whole is set, it looks only at the secrets that have changed.
-func (a *Announcer) write(whole bool) ([]dataplane.Drift, error) {
+func (a *Announcer) write(whole bool) ([]datapath.Drift, error) {
 	secrets := a.keyring.unwritten
 	a.keyring.unwritten = nil
 	if !whole {
@@ -239,7 +240,7 @@ func (a *Announcer) write(whole bool) ([]dataplane.Drift, error) {
 }
 
 // refresh makes the kernel follow the log and the interfaces, and returns what it has changed there.
-func (a *Announcer) refresh(ctx context.Context) (changed []dataplane.Drift) {
+func (a *Announcer) refresh(ctx context.Context) (changed []datapath.Drift) {
 	in := a.input.Load()
 	if in == nil || !a.engaged.Load() {
 		return nil

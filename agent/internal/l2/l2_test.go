@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/version"
 	"github.com/varve-net/varve/log/eventpb"
@@ -57,11 +58,11 @@ func (h *host) Previous() dataplane.Map[abi.Addr, abi.L2Previous] { return h.pre
 func (h *host) Frames() <-chan frame                              { return h.frames }
 func (h *host) Close()                                            {}
 
-func (h *host) Listen(context.Context, map[dataplane.L2Link][]netip.Addr) ([]dataplane.Drift, error) {
+func (h *host) Listen(context.Context, map[dataplane.L2Link][]netip.Addr) ([]datapath.Drift, error) {
 	return nil, nil
 }
 
-func (h *host) Set(s dataplane.L2Spec) ([]dataplane.Drift, error) {
+func (h *host) Set(s dataplane.L2Spec) ([]datapath.Drift, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.spec = s
@@ -70,7 +71,7 @@ func (h *host) Set(s dataplane.L2Spec) ([]dataplane.Drift, error) {
 	return nil, nil
 }
 
-func (h *host) Update(s dataplane.L2Spec, secrets []uint64) ([]dataplane.Drift, error) {
+func (h *host) Update(s dataplane.L2Spec, secrets []uint64) ([]datapath.Drift, error) {
 	kept := map[uint64]abi.L2Secret{}
 	maps.Copy(kept, h.current().Secrets)
 	for _, number := range secrets {

@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/l7"
 	"github.com/varve-net/varve/log/eventpb"
@@ -34,7 +34,7 @@ func TestEventsOfADeletedEndpoint(t *testing.T) {
 	var got []flows.Flow
 	x.CountWith(func(_ *explain.Event, f flows.Flow) { got = append(got, f) })
 
-	x.Publish(dataplane.Event{
+	x.Publish(datapath.Event{
 		Type: abi.EventNewFlow, SinceBoot: time.Second, Src: netip.MustParseAddr("10.0.0.5"), Dst: netip.MustParseAddr("192.0.2.1"),
 	})
 	r := requests{Events: x}

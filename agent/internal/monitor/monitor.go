@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
@@ -27,7 +26,7 @@ const monitorBuffer = 4096
 type Config struct {
 	Node string
 	// Kernel calls a function for each event of the BPF programs.
-	Kernel func(context.Context, func(dataplane.Event) error) error
+	Kernel func(context.Context, func(datapath.Event) error) error
 	// Reply asks conntrack what has come back for a connection. It may be nil.
 	Reply func(context.Context, datapath.Opening) (datapath.Reply, error)
 	// ProxyDir is the folder of the node's proxy; empty: it has none.
@@ -75,7 +74,7 @@ func (x *Events) Run(ctx context.Context) error {
 		g.Go(func() error { newQuestions(x).follow(ctx); return nil })
 	}
 	g.Go(func() error {
-		if err := x.cfg.Kernel(ctx, func(e dataplane.Event) error { x.Publish(e); return nil }); ctx.Err() == nil {
+		if err := x.cfg.Kernel(ctx, func(e datapath.Event) error { x.Publish(e); return nil }); ctx.Err() == nil {
 			return err
 		}
 		return nil
@@ -84,7 +83,7 @@ func (x *Events) Run(ctx context.Context) error {
 }
 
 // Publish explains an event, records it, and passes it to all listeners.
-func (x *Events) Publish(e dataplane.Event) {
+func (x *Events) Publish(e datapath.Event) {
 	now := x.explainer.Explain(e)
 	again := func(with *explain.Explainer, _ *projections.Tables) *explain.Event { return with.Explain(e) }
 	x.dispatch(x.asOf(now.TimeNS, now, again), e.Ifindex)

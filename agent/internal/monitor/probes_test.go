@@ -5,11 +5,11 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/mark"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -18,22 +18,22 @@ func TestOnlyMarkedPingsOfNodesAreProbes(t *testing.T) {
 	t.Parallel()
 	view := fsm.New("default").View()
 	for name, c := range map[string]struct {
-		change func(*dataplane.Event)
+		change func(*datapath.Event)
 		isFlow bool
 	}{
-		"a probe":                    {func(*dataplane.Event) {}, false},
-		"a probe that a policy cuts": {func(e *dataplane.Event) { e.Type, e.Reason = abi.EventDrop, abi.PolicyDefaultDeny }, false},
-		"a user's ping":              {func(e *dataplane.Event) { e.DSCP = 0 }, true},
-		"from outside":               {func(e *dataplane.Event) { e.SrcPeer = uint64(abi.IdentityWorldIPv4) }, true},
-		"from a container":           {func(e *dataplane.Event) { e.SrcPeer = uint64(abi.IdentityFirstDynamic) }, true},
-		"from another cluster's pod": {func(e *dataplane.Event) { e.SrcPeer = uint64(abi.IdentityOtherCluster) }, true},
-		"with a forged address": {func(e *dataplane.Event) {
+		"a probe":                    {func(*datapath.Event) {}, false},
+		"a probe that a policy cuts": {func(e *datapath.Event) { e.Type, e.Reason = abi.EventDrop, abi.PolicyDefaultDeny }, false},
+		"a user's ping":              {func(e *datapath.Event) { e.DSCP = 0 }, true},
+		"from outside":               {func(e *datapath.Event) { e.SrcPeer = uint64(abi.IdentityWorldIPv4) }, true},
+		"from a container":           {func(e *datapath.Event) { e.SrcPeer = uint64(abi.IdentityFirstDynamic) }, true},
+		"from another cluster's pod": {func(e *datapath.Event) { e.SrcPeer = uint64(abi.IdentityOtherCluster) }, true},
+		"with a forged address": {func(e *datapath.Event) {
 			e.Type, e.Reason, e.Direction = abi.EventDrop, abi.SpoofedAddress, abi.Egress
 		}, true},
-		"another ICMP type":         {func(e *dataplane.Event) { e.SrcPort = 13 }, true},
-		"to a port without a check": {func(e *dataplane.Event) { e.Protocol, e.DstPort = policy.ProtoTCP, 80 }, true},
+		"another ICMP type":         {func(e *datapath.Event) { e.SrcPort = 13 }, true},
+		"to a port without a check": {func(e *datapath.Event) { e.Protocol, e.DstPort = policy.ProtoTCP, 80 }, true},
 	} {
-		e := dataplane.Event{
+		e := datapath.Event{
 			Type:      abi.EventNewFlow,
 			Direction: abi.Ingress,
 			Endpoint:  1,

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	dnsproxy "github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -192,7 +192,7 @@ func (q *questions) explain(line []byte) *explain.Event {
 	if err != nil || err2 != nil {
 		return nil
 	}
-	of := dataplane.Event{
+	of := datapath.Event{
 		Type: abi.EventNewFlow, Direction: abi.Egress, Protocol: policy.ProtoUDP,
 		Src: client.Addr(), SrcPort: client.Port(), Dst: server.Addr(), DstPort: server.Port(), Row: e.Row,
 	}

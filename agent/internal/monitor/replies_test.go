@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dns/relay"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
@@ -27,8 +26,8 @@ func newRecording(t testing.TB, reply func(context.Context, datapath.Opening) (d
 	return New(Config{Node: "one", Reply: reply, Recorded: store, InForce: func() (fsm.View, *projections.Tables) { return fsm.View{}, nil }})
 }
 
-func newFlow(port uint16, holder int) dataplane.Event {
-	return dataplane.Event{
+func newFlow(port uint16, holder int) datapath.Event {
+	return datapath.Event{
 		Type: abi.EventNewFlow, Protocol: 17, SinceBoot: time.Hour, Ifindex: holder,
 		Src: netip.MustParseAddr("10.0.0.1"), Dst: netip.MustParseAddr("10.0.0.2"), SrcPort: 40000, DstPort: port,
 	}

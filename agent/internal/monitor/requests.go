@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane"
 	dnsproxy "github.com/varve-net/varve/dns"
 	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/l7"
 	"github.com/varve-net/varve/log"
@@ -119,7 +119,7 @@ func (c judgedConnection) explain(with *explain.Explainer, tables *projections.T
 	if err != nil || err2 != nil {
 		return nil
 	}
-	of := dataplane.Event{
+	of := datapath.Event{
 		Type:      abi.EventNewFlow,
 		Direction: c.direction,
 		Protocol:  policy.ProtoTCP,
@@ -142,7 +142,7 @@ func (c judgedConnection) explain(with *explain.Explainer, tables *projections.T
 }
 
 // setVerdict sets type and reason of an event from a verdict in one of the proxy's logs.
-func setVerdict(of *dataplane.Event, verdict string) {
+func setVerdict(of *datapath.Event, verdict string) {
 	switch verdict {
 	case l7.VerdictDenied:
 		of.Type, of.Reason = abi.EventDrop, abi.PolicyDefaultDeny

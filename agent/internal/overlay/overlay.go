@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/mtu"
 )
 
@@ -40,7 +41,7 @@ type Config struct {
 	// WantMTU is the agent's setting; 0: containers get the largest MTU that fits.
 	WantMTU int
 	Kernel  interface {
-		EnsureOverlay(context.Context, dataplane.Overlay) ([]dataplane.Drift, int, error)
+		EnsureOverlay(context.Context, dataplane.Overlay) ([]datapath.Drift, int, error)
 		AttachAtNewAddresses(context.Context) error
 		Untranslated(by string, ranges []netip.Prefix) error
 		Routed() dataplane.Map[abi.IPCacheLPMKey, abi.Addr]
@@ -127,7 +128,7 @@ func (o *Overlay) Follow(ctx context.Context, now part.InForce) {
 }
 
 // Repair corrects what others have changed, and returns the changes.
-func (o *Overlay) Repair(ctx context.Context) ([]dataplane.Drift, error) {
+func (o *Overlay) Repair(ctx context.Context) ([]datapath.Drift, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	failed := o.err != nil
@@ -138,7 +139,7 @@ func (o *Overlay) Repair(ctx context.Context) ([]dataplane.Drift, error) {
 	return found, errors.Join(err, o.routed.Follow(o.seen))
 }
 
-func (o *Overlay) ensure(ctx context.Context) (found []dataplane.Drift, err error) {
+func (o *Overlay) ensure(ctx context.Context) (found []datapath.Drift, err error) {
 	// This must be done before packets can leave without the tunnel.
 	if err := o.cfg.Kernel.Untranslated("nodes", o.want.Endpoints); err != nil {
 		o.cfg.Logger.Error("the host may translate addresses of packets between nodes", "error", err)

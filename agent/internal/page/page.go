@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/reload"
-	"github.com/varve-net/varve/server"
 	"github.com/varve-net/varve/ui"
 )
 
@@ -57,7 +57,7 @@ func Open(ctx context.Context, c Config) (*Server, error) {
 
 // Run implements [part.Part].
 func (s *Server) Run(ctx context.Context) error {
-	return server.ServeHTTP(ctx, &http.Server{
+	return serving.ServeHTTP(ctx, &http.Server{
 		Handler:           s.page.Handler(),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       time.Minute,

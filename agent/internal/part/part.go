@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -64,7 +64,7 @@ type Cleaner interface {
 // Repairer is a part that has set up something in the kernel that others can change.
 type Repairer interface {
 	// Repair corrects and returns such changes. It is called at regular intervals, and when the kernel reports one.
-	Repair(ctx context.Context) ([]dataplane.Drift, error)
+	Repair(ctx context.Context) ([]datapath.Drift, error)
 }
 
 // Checker is a part with lines in `varve status`, which also count for /healthz and the metrics.

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Set has the parts of an agent. The zero value is empty. Nothing may be added once Run was called; from then on it is
@@ -87,7 +87,7 @@ func (s *Set) Clean() (err error) {
 }
 
 // Repair calls each [Repairer], also after an error.
-func (s *Set) Repair(ctx context.Context) (all []dataplane.Drift, err error) {
+func (s *Set) Repair(ctx context.Context) (all []datapath.Drift, err error) {
 	for p := range with[Repairer](s.parts) {
 		found, failed := p.Repair(ctx)
 		all, err = append(all, found...), errors.Join(err, failed)

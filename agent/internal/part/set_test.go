@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // able has all abilities, and notes each call.
@@ -27,8 +27,8 @@ func (a able) Follow(context.Context, InForce) { _ = a.note("follow") }
 func (a able) Clean() error                    { return a.note("clean") }
 func (a able) Close() error                    { return a.note("close") }
 func (a able) Checks() []Check                 { return []Check{{Name: a.name}} }
-func (a able) Repair(context.Context) ([]dataplane.Drift, error) {
-	return []dataplane.Drift{{Object: a.name}}, a.note("repair")
+func (a able) Repair(context.Context) ([]datapath.Drift, error) {
+	return []datapath.Drift{{Object: a.name}}, a.note("repair")
 }
 
 func TestAbilitiesAreCalledInOrder(t *testing.T) {

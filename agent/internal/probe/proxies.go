@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/projections"
 )
@@ -34,8 +35,8 @@ type Proxies struct {
 	Process func() error
 	Logger  *slog.Logger
 
-	client    *dataplane.Probe        // nil while no proxy is in use
-	connected dataplane.InterfaceSpec // of client; zero: it must be connected or repaired
+	client    *dataplane.Probe       // nil while no proxy is in use
+	connected datapath.InterfaceSpec // of client; zero: it must be connected or repaired
 
 	rounds
 }
@@ -164,7 +165,7 @@ func (p *Proxies) round(ctx context.Context, targets []target) error {
 	if len(dead) == 0 {
 		return nil
 	}
-	p.connected = dataplane.InterfaceSpec{} // somebody may have changed only the probe's interface
+	p.connected = datapath.InterfaceSpec{} // somebody may have changed only the probe's interface
 	return fmt.Errorf("containers cannot use the %s: %s", strings.Join(dead, ", "), strings.Join(causes, "; "))
 }
 
@@ -195,7 +196,7 @@ func (p *Proxies) cause(t target, err error) string {
 
 // connect gives the client an address for each target.
 func (p *Proxies) connect(ctx context.Context, targets []target) (err error) {
-	var want dataplane.InterfaceSpec
+	var want datapath.InterfaceSpec
 	for _, t := range targets {
 		if t.client().Is4() {
 			want.IPv4, want.Gateway4 = t.client(), endpoint.Gateway(t.family)
@@ -226,5 +227,5 @@ func (p *Proxies) disconnect() {
 	if err := p.client.Close(); err != nil {
 		p.Logger.Warn("the interface for probes could not be removed", "error", err)
 	}
-	p.client, p.connected = nil, dataplane.InterfaceSpec{}
+	p.client, p.connected = nil, datapath.InterfaceSpec{}
 }

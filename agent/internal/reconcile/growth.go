@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/agent/internal/part"
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -97,14 +97,14 @@ func (g *Grower) Needed() Growth {
 	if tables := g.Loop.Current(); tables != nil {
 		need = tables.Need()
 	}
-	if full, ok := errors.AsType[*dataplane.FullError](g.Loop.Err()); ok {
+	if full, ok := errors.AsType[*datapath.FullError](g.Loop.Err()); ok {
 		need[full.Map] = full.Need
 	}
 	return growthFor(need, g.Capacities(), g.Configured, maxMapRows())
 }
 
 // Grows is for [Room.Grows].
-func (g *Grower) Grows(full *dataplane.FullError) bool {
+func (g *Grower) Grows(full *datapath.FullError) bool {
 	return g.heldBack.Load() == nil && len(growthFor(projections.Need{full.Map: full.Need}, g.Capacities(), g.Configured, maxMapRows())) > 0
 }
 
@@ -135,13 +135,13 @@ func checkRoom(tables *projections.Tables, view fsm.View, policies []*policy.Pol
 	return nil
 }
 
-// fitsGrown returns a *dataplane.FullError for each map that is too small after growthFor.
+// fitsGrown returns a *datapath.FullError for each map that is too small after growthFor.
 func fitsGrown(need projections.Need, capacity map[string]int, configured map[string]uint32, most int) error {
 	larger := growthFor(need, capacity, configured, most)
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(capacity)) {
 		if size := max(capacity[name], int(larger[name])); need[name] > size {
-			errs = append(errs, &dataplane.FullError{Map: name, MaxEntries: size, Need: need[name], Unfit: need[name] - size})
+			errs = append(errs, &datapath.FullError{Map: name, MaxEntries: size, Need: need[name], Unfit: need[name] - size})
 		}
 	}
 	return errors.Join(errs...)
@@ -163,7 +163,7 @@ func (g *Grower) Run(ctx context.Context) error {
 		}
 		g.heldBack.Store(nil)
 		wait -= part.Retry
-		if wait < 0 || errors.Is(g.Loop.Err(), dataplane.ErrMapFull) {
+		if wait < 0 || errors.Is(g.Loop.Err(), datapath.ErrMapFull) {
 			g.HandOver()
 			return larger
 		}

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -34,7 +34,7 @@ func TestFitsGrown(t *testing.T) {
 			t.Error(err)
 		}
 		err := fitsGrown(projections.Need{name: most + 1}, capacity, configured, 2000)
-		if full, ok := errors.AsType[*dataplane.FullError](err); !ok || full.Map != name || full.MaxEntries != most {
+		if full, ok := errors.AsType[*datapath.FullError](err); !ok || full.Map != name || full.MaxEntries != most {
 			t.Errorf("%d rows in map %q: %v", most+1, name, err)
 		}
 	}
@@ -62,7 +62,7 @@ func TestCheckRoomLooksAtTheNodeOfTheSubjects(t *testing.T) {
 	if err := check(1000); err != nil {
 		t.Error(err)
 	}
-	if err := check(10); !errors.Is(err, dataplane.ErrMapFull) || !strings.HasPrefix(err.Error(), "node n1,") {
+	if err := check(10); !errors.Is(err, datapath.ErrMapFull) || !strings.HasPrefix(err.Error(), "node n1,") {
 		t.Errorf("with a small map: %v", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/metrics"
@@ -47,7 +48,7 @@ func TestOrderOfARound(t *testing.T) {
 		head  log.Revision
 	}{
 		"good":            {steps{}, "rules kernel parts clean clean digest", 1},
-		"kernel refuses":  {steps{refused: dataplane.ErrMapFull}, "rules kernel", 0},
+		"kernel refuses":  {steps{refused: datapath.ErrMapFull}, "rules kernel", 0},
 		"rules not saved": {steps{notSaved: ErrRulesUnsaved}, "rules kernel parts", 1},
 	} {
 		s := &c.steps

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -23,13 +24,13 @@ type Room struct {
 	// KernelTables reads the maps. The loop calls it while it does not know what they hold.
 	KernelTables func(context.Context) (*projections.Tables, error)
 	// Grows reports whether a full map is about to be replaced by a larger one.
-	Grows func(*dataplane.FullError) bool
+	Grows func(*datapath.FullError) bool
 }
 
 // Lockdown says that the tables are in force, except for policy tables that do not fit into the maps. Their endpoints
 // are denied all traffic in that direction (ADR 121).
 type Lockdown struct {
-	full   *dataplane.FullError
+	full   *datapath.FullError
 	locked map[lockedSide]uint64 // the ids of the tables that are left out
 	// The revisions above after, up to at, have last given a locked endpoint other rules.
 	after, at log.Revision
@@ -48,7 +49,7 @@ func (l *Lockdown) Error() string {
 	return fmt.Sprintf("lockdown: all %s is denied, because its policy does not fit: %v", sidesText(l.sides()), l.full)
 }
 
-// Unwrap returns the [dataplane.FullError].
+// Unwrap returns the [datapath.FullError].
 func (l *Lockdown) Unwrap() error { return l.full }
 
 // sides returns the locked directions as sorted texts, such as "ingress of shop/db".
@@ -117,7 +118,7 @@ func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Table
 			break
 		}
 		w, err = p.writeWithout(ctx, view, want, unfit, full)
-		if refused, ok := errors.AsType[*dataplane.FullError](err); ok && p.overflows(err) {
+		if refused, ok := errors.AsType[*datapath.FullError](err); ok && p.overflows(err) {
 			// The change also needs rows for its transition. No new table gets any room, then.
 			unfit, _ = unfitTables(held, want, nil) // refused names the full map
 			w, err = p.writeWithout(ctx, view, want, unfit, refused)
@@ -132,14 +133,14 @@ func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Table
 
 // overflows reports whether an error says that policy tables do not fit, and will not.
 func (p *Loop) overflows(err error) bool {
-	full, ok := errors.AsType[*dataplane.FullError](err)
+	full, ok := errors.AsType[*datapath.FullError](err)
 	ofPolicy := ok && (full.Map == projections.PolicyMap.Name() || full.Map == projections.ClassMap.Name())
 	return ofPolicy && !p.room.Grows(full)
 }
 
 // writeWithout writes all tables but the unfit ones. full is why they do not fit.
 func (p *Loop) writeWithout(
-	ctx context.Context, view fsm.View, want *projections.Tables, unfit map[uint64]bool, full *dataplane.FullError,
+	ctx context.Context, view fsm.View, want *projections.Tables, unfit map[uint64]bool, full *datapath.FullError,
 ) (w written, err error) {
 	w.tables = want
 	if len(unfit) > 0 {
@@ -156,7 +157,7 @@ func (p *Loop) writeWithout(
 // unfitTables chooses the policy tables of want for which there is no room beside the rows of held. Tables that add the
 // fewest rows come first, so what is in force stays. The node's own tables are never chosen: that would cut it off from
 // its cluster and its administrators. full is nil if all fit.
-func unfitTables(held, want *projections.Tables, capacity map[string]int) (unfit map[uint64]bool, full *dataplane.FullError) {
+func unfitTables(held, want *projections.Tables, capacity map[string]int) (unfit map[uint64]bool, full *datapath.FullError) {
 	policyRows := addedRows(&held.Policy, &want.Policy, func(k abi.PolicyKey) uint64 { return k.Table })
 	classRows := addedRows(&held.Classes, &want.Classes, func(k abi.ClassKey) uint64 { return k.Scope })
 	scopes, ofHost := map[uint64]uint64{}, map[uint64]bool{}
@@ -180,7 +181,7 @@ func unfitTables(held, want *projections.Tables, capacity map[string]int) (unfit
 		added := [...]int{policyRows[table], classRows[scopes[table]]}
 		for i, name := range names {
 			if need := used[i] + added[i]; added[i] > 0 && need > capacity[name] && !ofHost[table] {
-				unfit[table], full = true, &dataplane.FullError{Map: name, MaxEntries: capacity[name], Need: need, Unfit: need - capacity[name]}
+				unfit[table], full = true, &datapath.FullError{Map: name, MaxEntries: capacity[name], Need: need, Unfit: need - capacity[name]}
 			}
 		}
 		if !unfit[table] {

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -68,9 +69,9 @@ func (k *smallKernel) sync(_ context.Context, want *projections.Tables, _ projec
 	}
 	switch {
 	case policy > 100:
-		return dataplane.Stats{}, &dataplane.FullError{Map: "policy"}
+		return dataplane.Stats{}, &datapath.FullError{Map: "policy"}
 	case classes > 100:
-		return dataplane.Stats{}, &dataplane.FullError{Map: "classes"}
+		return dataplane.Stats{}, &datapath.FullError{Map: "classes"}
 	}
 	k.has, k.transition = want, 0
 	return dataplane.Stats{}, nil
@@ -105,10 +106,10 @@ func TestWhatDoesNotFitIsLockedDown(t *testing.T) {
 			p.room = Room{
 				Capacities:   func() map[string]int { return map[string]int{"policy": 100, "classes": 100} },
 				KernelTables: func(context.Context) (*projections.Tables, error) { return k.has, nil },
-				Grows:        func(*dataplane.FullError) bool { return c.grows },
+				Grows:        func(*datapath.FullError) bool { return c.grows },
 			}
 			w, err := p.write(t.Context(), l.View(), tablesOf(t, c.want), projections.Delta{})
-			if errors.Is(err, dataplane.ErrMapFull) != c.stalls || (err != nil && !c.stalls) {
+			if errors.Is(err, datapath.ErrMapFull) != c.stalls || (err != nil && !c.stalls) {
 				t.Fatalf("write: %v", err)
 			}
 			if c.stalls {
@@ -134,7 +135,7 @@ func TestGapsOutlastTheAgent(t *testing.T) {
 	dir, logger, at := t.TempDir(), slog.New(slog.DiscardHandler), func(s int64) time.Time { return time.Unix(s, 0) }
 	db := &fsm.Endpoint{Ref: fsm.EndpointRef{Namespace: "shop", Name: "db"}, Node: "n1"}
 	elsewhere := &fsm.Endpoint{Ref: fsm.EndpointRef{Namespace: "shop", Name: "web"}, Node: "n2"}
-	lockdown := &Lockdown{full: &dataplane.FullError{Map: "policy"}, locked: map[lockedSide]uint64{{db.Ref, policy.Ingress}: 1}}
+	lockdown := &Lockdown{full: &datapath.FullError{Map: "policy"}, locked: map[lockedSide]uint64{{db.Ref, policy.Ingress}: 1}}
 	g := OpenGaps(dir, "n1", logger)
 	g.record(4, nil, at(4))
 	g.record(6, errors.New("map ipcache is full"), at(6))

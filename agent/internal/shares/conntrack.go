@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -29,7 +30,7 @@ func Collect(dp *dataplane.Dataplane) part.Part {
 func collect(ctx context.Context, dp *dataplane.Dataplane) error {
 	var last time.Time // zero: the shares have not been counted yet
 	for range timing.Ticks(ctx, gcPressedInterval) {
-		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m dataplane.MapUse) bool {
+		if time.Since(last) >= gcInterval || slices.ContainsFunc(dp.MapUses(), func(m datapath.MapUse) bool {
 			return m.Used > min(m.Room/4, gcPressedRows)
 		}) {
 			if _, err := dp.CollectFlows(ctx); err != nil && ctx.Err() == nil {

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -28,7 +28,7 @@ type outsideShare struct {
 }
 
 type recentOveruse struct {
-	dataplane.Overuse
+	datapath.Overuse
 	forgotten, dropped uint64 // their sum is Overuse.Refused
 	at                 time.Time
 }
@@ -86,7 +86,7 @@ func (b *outsideShare) nameOf(a netip.Addr) string {
 }
 
 // List returns the containers that have recently wanted more than their share.
-func (b *outsideShare) List() (all []dataplane.Overuse) {
+func (b *outsideShare) List() (all []datapath.Overuse) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, x := range b.recent {

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/system"
 	"github.com/varve-net/varve/internal/timing"
 )
@@ -44,7 +45,7 @@ type Config struct {
 	Endpoints *endpoint.Manager
 	// Proxy is nil if the node has no DNS proxy.
 	Proxy   link.Proxy
-	Publish func(dataplane.Event)
+	Publish func(datapath.Event)
 	Logger  *slog.Logger
 }
 
@@ -60,13 +61,13 @@ type Watcher struct {
 	nameOf  func(id uint32) string // returns an endpoint's "namespace/name"; empty if it no longer exists
 	proxy   link.Proxy             // nil: no DNS proxy
 	beyond  *outsideShare          // overuse of connections to the outside
-	publish func(dataplane.Event)
+	publish func(datapath.Event)
 	logger  *slog.Logger
 
 	refused map[refusal]refusedMore // counters of the kernel; only the running goroutine uses it
 
 	mu  sync.Mutex
-	now []dataplane.Overuse
+	now []datapath.Overuse
 }
 
 type refusal struct {
@@ -80,7 +81,7 @@ type refusedMore struct {
 }
 
 // List returns these endpoints, sorted by name. It returns at once.
-func (o *Watcher) List() []dataplane.Overuse {
+func (o *Watcher) List() []datapath.Overuse {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.now
@@ -92,7 +93,7 @@ func (o *Watcher) Run(ctx context.Context) error {
 	outside.Go(func() { o.beyond.run(ctx) })
 	defer outside.Wait()
 	o.ofKernel(time.Now()) // ignore what was refused before the agent's start
-	var names []dataplane.Overuse
+	var names []datapath.Overuse
 	for timing.Tick(ctx, overuseInterval) {
 		if o.proxy != nil {
 			wait, cancel := context.WithTimeout(ctx, overuseInterval)
@@ -108,7 +109,7 @@ func (o *Watcher) Run(ctx context.Context) error {
 }
 
 // ofKernel returns the endpoints that have recently exceeded a share in the kernel.
-func (o *Watcher) ofKernel(now time.Time) (all []dataplane.Overuse) {
+func (o *Watcher) ofKernel(now time.Time) (all []datapath.Overuse) {
 	first := o.refused == nil
 	before := o.refused
 	o.refused = map[refusal]refusedMore{}
@@ -126,7 +127,7 @@ func (o *Watcher) ofKernel(now time.Time) (all []dataplane.Overuse) {
 			continue
 		}
 		if name := o.nameOf(r.Endpoint); name != "" {
-			all = append(all, dataplane.Overuse{
+			all = append(all, datapath.Overuse{
 				Endpoint: name, Resource: shareNames[r.Resource][r.Holder.Direction()], Uses: uint64(r.Uses), Limit: uint64(max(r.Limit, 1)), Refused: uint64(r.Times),
 			})
 		}
@@ -134,9 +135,9 @@ func (o *Watcher) ofKernel(now time.Time) (all []dataplane.Overuse) {
 	return all
 }
 
-func ofProxy(all []link.Overuse) (out []dataplane.Overuse) {
+func ofProxy(all []link.Overuse) (out []datapath.Overuse) {
 	for _, x := range all {
-		out = append(out, dataplane.Overuse{
+		out = append(out, datapath.Overuse{
 			Endpoint: x.Namespace + "/" + x.Name, Resource: cmp.Or(x.Of, "DNS names and addresses"), Uses: uint64(x.Addresses), Limit: uint64(x.Limit), Refused: x.Refused,
 		})
 	}
@@ -144,7 +145,7 @@ func ofProxy(all []link.Overuse) (out []dataplane.Overuse) {
 }
 
 // take replaces the list.
-func (o *Watcher) take(now []dataplane.Overuse) {
+func (o *Watcher) take(now []datapath.Overuse) {
 	type use struct{ endpoint, of string }
 	before := map[use]bool{}
 	for _, u := range o.List() {
@@ -153,7 +154,7 @@ func (o *Watcher) take(now []dataplane.Overuse) {
 	for _, u := range now {
 		if !before[use{u.Endpoint, u.Resource}] {
 			o.logger.Warn("a container has used up its share", "endpoint", u.Endpoint, "of", u.Resource, "uses", u.Uses, "limit", u.Limit, "refused", u.Refused)
-			o.publish(dataplane.Event{Overuse: &u, SinceBoot: system.SinceBoot()})
+			o.publish(datapath.Event{Overuse: &u, SinceBoot: system.SinceBoot()})
 		}
 	}
 	o.mu.Lock()

@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 type refusing struct{ times uint32 }
@@ -27,7 +28,7 @@ func TestOverusesOfTheKernel(t *testing.T) {
 	var told []string
 	o := &Watcher{
 		kernel: kernel, nameOf: func(id uint32) string { return map[uint32]string{3: "default/web"}[id] },
-		publish: func(e dataplane.Event) { told = append(told, e.Overuse.Endpoint) }, logger: slog.New(slog.DiscardHandler),
+		publish: func(e datapath.Event) { told = append(told, e.Overuse.Endpoint) }, logger: slog.New(slog.DiscardHandler),
 	}
 	now := time.Now()
 	for _, step := range []struct {

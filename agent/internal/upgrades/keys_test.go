@@ -8,6 +8,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/upgrades"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // keysIn returns the settings on the reference page of the agent's flags, sorted.
@@ -31,7 +32,7 @@ func TestNewKeysAreListed(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := keysIn(t, string(page))
-	released := keysIn(t, testbin.ReleaseFile(t, testbin.LastRelease(), path))
+	released := keysIn(t, testbin.ReleaseFile(t, version.LastRelease(), path))
 	added := slices.DeleteFunc(slices.Clone(known), func(key string) bool { return slices.Contains(released, key) })
 	refused := upgrades.RefusedKeys(known)
 	slices.Sort(refused)

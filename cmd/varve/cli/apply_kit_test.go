@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/testkit/testlog"
@@ -62,7 +63,7 @@ func startRealServer(t *testing.T) *realServer {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	s := &realServer{t: t, socket: filepath.Join(dir, "s")}
 	s.log, _ = testlog.Open(t)
-	listener, err := server.Bind(s.socket, "", "")
+	listener, err := serving.Bind(s.socket, "", "")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -66,7 +66,7 @@ func (r *recorder) add(role eventpb.Role, node string, events ...*eventpb.Event)
 // save writes the records so far into a new state directory.
 func (r *recorder) save(t *testing.T) string {
 	dir := t.TempDir()
-	h, err := history.Open(filepath.Join(dir, "log", "history"), slog.New(slog.DiscardHandler))
+	h, err := history.Open(filepath.Join(dir, "log", "history"), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,7 @@ var textReaders = map[string]string{
 	"cmd/varve/internal/commands/statuscmd.showStatus":  "it prints the commands of a check below the table",
 	"internal/feature/hostcheck.Run":                    "it puts the error on one line",
 	"internal/feature/migrate.previewed":                "it puts the error on one line",
-	"log/raftlog.DryRunWithLosses":                      "it names the original directory, not its copy",
+	"log/raftlog.DryRun":                                "it names the original directory, not its copy",
 	"policy.trimErrInvalid":                             "it leaves out the word \"invalid\"",
 	"server/internal/services/snapshotapi.hideTempName": "it leaves out the name of a temporary file",
 }

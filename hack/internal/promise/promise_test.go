@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 const repository = "../../.."
@@ -32,7 +33,7 @@ type name struct{ where, text string }
 
 func TestARemovedNameHasAnUpgradeStep(t *testing.T) {
 	release := t.TempDir()
-	if err := testbin.ExtractCommit("", testbin.LastRelease(), release); err != nil {
+	if err := testbin.ExtractCommit("", version.LastRelease(), release); err != nil {
 		t.Fatal(err)
 	}
 	packages := packagesForPrograms(t, release)

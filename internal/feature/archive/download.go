@@ -123,7 +123,7 @@ func (to *Copy) reach(revision log.Revision, chain log.Hash) (err error) {
 			return err
 		}
 	}
-	to.run, err = history.Open(to.runDir(), slog.New(slog.DiscardHandler))
+	to.run, err = history.Open(to.runDir(), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

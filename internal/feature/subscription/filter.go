@@ -17,8 +17,6 @@ type Filter struct {
 	related          bool // also keep events that may have changed the same objects
 	// States gives the changes of restores. Without it, some are not known.
 	States States
-	// OwnStreams is for a released client, which cannot read changes. A restore then matches only its own stream.
-	OwnStreams bool
 }
 
 // NewFilter checks a reader's filter, which may be nil. The error names the field.
@@ -60,10 +58,8 @@ func (f Filter) Keep(ctx context.Context, r log.Record) (*varvev1.Record, error)
 	if !restoresObjects(r) {
 		return m, nil
 	}
-	if !f.OwnStreams {
-		addChanges(ctx, f.States, m, func(object string) bool { return matches || f.matchStream(object) })
-		Fit(m)
-	}
+	addChanges(ctx, f.States, m, func(object string) bool { return matches || f.matchStream(object) })
+	Fit(m)
 	hasChanges := f.matchKind(kind) && (len(m.Changes) > 0 || m.ChangesUnknown != "")
 	isRelated := related && f.followsRestored(m.Event.GetObjectsRestored())
 	if !keep && !hasChanges && !isRelated {

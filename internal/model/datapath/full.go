@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// ErrMapFull says that a map has no room for the rows. It is always inside a *FullError.
+// ErrMapFull says that a map has no room for the rows. Nothing that refers to them was changed, so the old policy
+// still applies completely. The error is always inside a *FullError.
 var ErrMapFull = errors.New("map is full")
 
 // FullError says which map is too small, and by how much.

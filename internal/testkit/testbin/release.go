@@ -2,7 +2,6 @@ package testbin
 
 import (
 	"bytes"
-	_ "embed"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,26 +10,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/internal/version"
 )
-
-// releases has a commit on each line. The Makefile reads it too.
-//
-//go:embed releases.txt
-var releases string
-
-// Releases returns the commits that were released, the oldest first.
-func Releases() []string { return strings.Fields(releases) }
-
-// LastRelease returns the commit of the newest release.
-func LastRelease() string {
-	all := Releases()
-	return all[len(all)-1]
-}
 
 // RollbackReleases returns the releases that can read all stored data while an upgrade from them is unfinished, the
 // oldest first.
 func RollbackReleases() []string {
-	all := Releases()
+	all := version.Releases()
 	return all[slices.Index(all, "560ccace"):]
 }
 

@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/version"
 )
 
 // lastingFacts returns what must stay in a manifest: the fields that Kubernetes cannot change, the node's folders, and
@@ -68,7 +69,7 @@ func product(lists ...[]string) (all []string) {
 
 func TestTheLastReleaseCanTakeOverTheObjects(t *testing.T) {
 	const path = "deploy/kubernetes/varve.yaml"
-	last := testbin.LastRelease()
+	last := version.LastRelease()
 	released := testbin.ReleaseFile(t, last, path)
 	current, err := os.ReadFile(repository + path)
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 func (s *Service) Export(
 	ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.ExportChunk],
 ) error {
-	keep, err := s.newFilter(req.Msg.Filter, req.Header())
+	keep, err := s.newFilter(req.Msg.Filter)
 	if err != nil {
 		return err
 	}

@@ -16,7 +16,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/subscription"
-	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -133,12 +132,12 @@ func fieldError(i int, err error) error {
 	return out
 }
 
-func (s *Service) newFilter(f *varvev1.Filter, header http.Header) (subscription.Filter, error) {
+func (s *Service) newFilter(f *varvev1.Filter) (subscription.Filter, error) {
 	keep, err := subscription.NewFilter(f)
 	if err != nil {
 		return keep, apierr.Invalid("%w", err)
 	}
-	keep.States, keep.OwnStreams = s.Past, isGo(header) && header.Get(socket.VocabularyHeader) == ""
+	keep.States = s.Past
 	return keep, nil
 }
 

@@ -18,7 +18,7 @@ import (
 // Read implements LogService.
 func (s *Service) Read(ctx context.Context, req *connect.Request[varvev1.ReadRequest], stream *connect.ServerStream[varvev1.Record]) error {
 	stream.ResponseHeader().Set(socket.TailHeader, "matches")
-	keep, err := s.newFilter(req.Msg.Filter, req.Header())
+	keep, err := s.newFilter(req.Msg.Filter)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"strconv"
 
 	"connectrpc.com/connect"
@@ -26,7 +25,7 @@ func (s *Service) Subscribe(
 	epoch := func() uint64 { return s.Log.View().Recovery().Epoch }
 	var sub subscription.Subscription
 	err := s.whenFetched(ctx, func() (err error) {
-		sub, err = s.subscription(ctx, req.Msg, req.Header())
+		sub, err = s.subscription(ctx, req.Msg)
 		return err
 	})
 	if req.Msg.Marks {
@@ -69,10 +68,10 @@ func (s *Service) subscriptionError(after log.Revision, err error) error {
 
 // subscription checks a request, and finds where it begins.
 func (s *Service) subscription(
-	ctx context.Context, req *varvev1.SubscribeRequest, header http.Header,
+	ctx context.Context, req *varvev1.SubscribeRequest,
 ) (sub subscription.Subscription, err error) {
 	sub = subscription.Subscription{Log: s.Log, After: log.Revision(req.After), Lost: s.Members.CheckLeader, Lacks: s.lacks}
-	sub.Filter, err = s.newFilter(req.Filter, header)
+	sub.Filter, err = s.newFilter(req.Filter)
 	if err != nil {
 		return sub, err
 	}

@@ -299,7 +299,7 @@ func (b *backup) fill(dir, records string) error {
 	if err := from.Damage(); err != nil {
 		return err
 	}
-	to, err := history.Open(dir, quiet)
+	to, err := history.Open(dir, 0, quiet)
 	if err != nil {
 		return err
 	}

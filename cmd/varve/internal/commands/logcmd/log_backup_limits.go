@@ -51,7 +51,7 @@ func shrink(ctx context.Context, dir string, maxBytes int64) (err error) {
 	if maxBytes == 0 {
 		return nil
 	}
-	h, err := history.Open(dir, slog.New(slog.DiscardHandler))
+	h, err := history.Open(dir, 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

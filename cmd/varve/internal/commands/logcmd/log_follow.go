@@ -190,7 +190,7 @@ func openCopy(ctx context.Context, out *output.Printer, c *api.Client, dir strin
 	if err != nil {
 		return nil, err
 	}
-	l.history, err = history.Open(historyOfCopy(dir), slog.New(slog.DiscardHandler))
+	l.history, err = history.Open(historyOfCopy(dir), 0, slog.New(slog.DiscardHandler))
 	return l, err
 }
 
@@ -256,7 +256,7 @@ func beginCopy(ctx context.Context, out *output.Printer, c *api.Client, dir stri
 		return err
 	}
 	defer from.History.Close()
-	to, err := history.Open(historyOfCopy(dir), slog.New(slog.DiscardHandler))
+	to, err := history.Open(historyOfCopy(dir), 0, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}

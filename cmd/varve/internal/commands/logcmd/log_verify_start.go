@@ -49,7 +49,7 @@ func testStart(ctx context.Context, out *output.Printer, path string, signed uin
 		}
 		return "", nil
 	}
-	state, lost, err := raftlog.DryRunWithLosses(ctx, raftlog.Config{
+	state, lost, err := raftlog.DryRun(ctx, raftlog.Config{
 		Dir: filepath.Join(path, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
 	})
 	switch {

@@ -21,8 +21,8 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/server"
 	"github.com/varve-net/varve/ui"
 )
 
@@ -109,7 +109,7 @@ func serve(cmd *cobra.Command, conn *connection.Connection, out *output.Printer,
 			link()
 		}
 	}()
-	return server.ServeHTTP(cmd.Context(), &http.Server{
+	return serving.ServeHTTP(cmd.Context(), &http.Server{
 		Handler: page.Handler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 	}, l)
 }
