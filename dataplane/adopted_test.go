@@ -24,7 +24,8 @@ func TestDriftOfAdoptedInterface(t *testing.T) {
 	w.check(err)
 	w.check(w.ActivateInterface(ctx, spec))
 
-	own, adopted := datapath.Bound{InterfaceSpec: w.pods["a"].spec, Ifindex: w.bind[w.pods["a"].id]}, datapath.Bound{InterfaceSpec: spec, Ifindex: ifindex}
+	own := datapath.Bound{InterfaceSpec: w.pods["a"].spec, Ifindex: w.bind[w.pods["a"].id]}
+	adopted := datapath.Bound{InterfaceSpec: spec, Ifindex: ifindex}
 	expect := func(when string, want ...string) {
 		t.Helper()
 		for range sweepPasses {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
@@ -30,15 +31,15 @@ func TestBigTCP(t *testing.T) {
 	w := newNode(t, nil)
 	p := w.spec("a")
 	hasIPv4 := w.sizes(w.node, "lo")[2] != 0 // since Linux 6.3
-	if err := w.CheckBigTCP(true); errors.Is(err, ErrNoBigTCP) == hasIPv4 {
+	if err := w.CheckBigTCP(true); errors.Is(err, iface.ErrNoBigTCP) == hasIPv4 {
 		t.Errorf("CheckBigTCP: %v", err)
 	}
 	for _, big := range [][2]bool{{true, true}, {true, false}, {false, true}, {false, false}, {true, true}} { // IPv6, IPv4
 		p.spec.BigTCP6, p.spec.BigTCP4 = big[0], big[1]
 		_, err := w.EnsureInterface(t.Context(), p.spec)
 		if big[1] && !hasIPv4 {
-			if !errors.Is(err, ErrNoBigTCP) {
-				t.Errorf("%v: %v, want %v", big, err, ErrNoBigTCP)
+			if !errors.Is(err, iface.ErrNoBigTCP) {
+				t.Errorf("%v: %v, want %v", big, err, iface.ErrNoBigTCP)
 			}
 			continue
 		}

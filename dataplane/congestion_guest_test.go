@@ -49,7 +49,8 @@ func TestBBR(t *testing.T) {
 	w.check(w.node.Do(netspace.Want(congestionControl, "reno").Set))
 	w.check(a.ns.Do(netspace.Want(congestionControl, "reno").Set))
 	drift, err := w.CheckShared(t.Context(), gateways)
-	if err != nil || !slices.ContainsFunc(drift, func(d datapath.Drift) bool { return d.Object == "net.ipv4.tcp_congestion_control" && d.Err == nil }) {
+	isRepaired := func(d datapath.Drift) bool { return d.Object == "net.ipv4.tcp_congestion_control" && d.Err == nil }
+	if err != nil || !slices.ContainsFunc(drift, isRepaired) {
 		t.Errorf("drift %v, %v", drift, err)
 	}
 	has(w.node, "bbr")

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -31,8 +32,8 @@ func TestConnectedNamespacesAreLeftAlone(t *testing.T) {
 	} {
 		spec := w.spec("second").spec
 		spec.NetnsPath, spec.ContainerName = tt.netns, "eth1"
-		if _, err := w.EnsureInterface(ctx, spec); !errors.Is(err, ErrNotContainer) || !strings.Contains(err.Error(), tt.says) {
-			t.Errorf("EnsureInterface in %s: %v, want ErrNotContainer that says %q", name, err, tt.says)
+		if _, err := w.EnsureInterface(ctx, spec); !errors.Is(err, iface.ErrNotContainer) || !strings.Contains(err.Error(), tt.says) {
+			t.Errorf("EnsureInterface in %s: %v, want iface.ErrNotContainer that says %q", name, err, tt.says)
 		}
 		if _, err := w.AdoptInterface(ctx, spec.HostName); !errors.Is(err, datapath.ErrNoInterface) {
 			t.Errorf("EnsureInterface in %s left an interface: %v", name, err)
@@ -55,8 +56,8 @@ func TestActivateKeepsAnothersDefaultRoute(t *testing.T) {
 	_, err := w.EnsureInterface(ctx, spec)
 	w.check(err)
 	w.check(w.ActivateInterface(ctx, w.pods["a"].spec))
-	if err := w.ActivateInterface(ctx, spec); !errors.Is(err, ErrNotContainer) {
-		t.Errorf("ActivateInterface: %v, want ErrNotContainer", err)
+	if err := w.ActivateInterface(ctx, spec); !errors.Is(err, iface.ErrNotContainer) {
+		t.Errorf("ActivateInterface: %v, want iface.ErrNotContainer", err)
 	}
 	out, err := w.pods["a"].ns.Output(ctx, "ip", "route", "show", "default")
 	w.check(err)

@@ -19,8 +19,8 @@ const NodeSlave = kernel.NodeSlave
 // For an adopted interface, it checks that the interface exists, and notes the container's
 // connections. Its traffic does not change until ActivateInterface.
 //
-// The error is ErrNoNamespace, ErrForeignInterface or, for an adopted interface,
-// ErrNoInterface.
+// The error is datapath.ErrNoNamespace, iface.ErrForeignInterface or, for an adopted interface,
+// datapath.ErrNoInterface.
 func (d *Dataplane) EnsureInterface(ctx context.Context, s datapath.InterfaceSpec) (ifindex int, err error) {
 	return d.interfaces.Ensure(ctx, s)
 }
@@ -35,7 +35,7 @@ func (d *Dataplane) ActivateInterface(ctx context.Context, s datapath.InterfaceS
 // RemoveInterface removes an endpoint's veth pair, with its routes, neighbours and pins.
 // hostName is the name of its host side. The programs stay attached until the end, so no
 // packet passes without policy. If the interface or the container's namespace no longer
-// exists, that is no error. The error is ErrForeignInterface if somebody else made the
+// exists, that is no error. The error is iface.ErrForeignInterface if somebody else made the
 // interface.
 func (d *Dataplane) RemoveInterface(ctx context.Context, hostName string) error {
 	return d.interfaces.Remove(ctx, hostName)
@@ -50,7 +50,7 @@ func (d *Dataplane) ReleaseInterface(ctx context.Context, hostName string) error
 
 // AdoptInterface finds the host side of an interface that an earlier run made, and makes
 // sure that the programs are attached. It changes nothing else, because the interface may
-// be in use. The error is ErrNoInterface or ErrForeignInterface.
+// be in use. The error is datapath.ErrNoInterface or iface.ErrForeignInterface.
 func (d *Dataplane) AdoptInterface(ctx context.Context, hostName string) (ifindex int, err error) {
 	return d.interfaces.Reattach(ctx, hostName)
 }
@@ -76,7 +76,7 @@ func (d *Dataplane) SuspectInterfaces(ctx context.Context, all []datapath.Bound)
 
 // RepairInterface repairs the host side of an interface, beginning with the programs, and
 // returns what was wrong. For a missing interface, it returns only one Drift, with
-// ErrNoInterface. Then the caller must find out whether it can be created again.
+// datapath.ErrNoInterface. Then the caller must find out whether it can be created again.
 func (d *Dataplane) RepairInterface(ctx context.Context, b datapath.Bound) ([]datapath.Drift, error) {
 	return d.interfaces.Repair(ctx, b)
 }
@@ -84,7 +84,7 @@ func (d *Dataplane) RepairInterface(ctx context.Context, b datapath.Bound) ([]da
 // FindInterface describes the interface that somebody else made for a container: one side
 // of a veth pair whose other side is on this node. An empty containerName means "eth0".
 //
-// The error is ErrNoNamespace, ErrNoInterface, ErrNotContainer or ErrNotAdoptable.
+// The error is datapath.ErrNoNamespace, datapath.ErrNoInterface, iface.ErrNotContainer or iface.ErrNotAdoptable.
 func (d *Dataplane) FindInterface(ctx context.Context, netns, containerName string) (datapath.InterfaceSpec, error) {
 	return d.interfaces.Find(ctx, netns, containerName)
 }
@@ -101,7 +101,7 @@ func (d *Dataplane) MasterMAC() (mac [6]byte, err error) {
 	return d.interfaces.MasterMAC()
 }
 
-// CheckBigTCP returns ErrNoBigTCP if the kernel does not support BIG TCP.
+// CheckBigTCP returns iface.ErrNoBigTCP if the kernel does not support BIG TCP.
 func (d *Dataplane) CheckBigTCP(ipv4 bool) error {
 	return d.interfaces.CheckBigTCP(ipv4)
 }

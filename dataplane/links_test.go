@@ -269,15 +269,15 @@ func TestForeignInterfacesAreLeftAlone(t *testing.T) {
 	before := w.picture()
 
 	_, err = w.EnsureInterface(ctx, a.spec)
-	if !errors.Is(err, ErrForeignInterface) || !strings.Contains(err.Error(), "eth0") {
+	if !errors.Is(err, iface.ErrForeignInterface) || !strings.Contains(err.Error(), "eth0") {
 		t.Errorf("EnsureInterface with a foreign eth0: %v", err)
 	}
 	_, err = w.EnsureInterface(ctx, b.spec)
-	if !errors.Is(err, ErrForeignInterface) || !strings.Contains(err.Error(), b.spec.HostName) {
+	if !errors.Is(err, iface.ErrForeignInterface) || !strings.Contains(err.Error(), b.spec.HostName) {
 		t.Errorf("EnsureInterface with a foreign host side: %v", err)
 	}
-	if err := w.RemoveInterface(ctx, b.spec.HostName); !errors.Is(err, ErrForeignInterface) {
-		t.Errorf("RemoveInterface: %v, want ErrForeignInterface", err)
+	if err := w.RemoveInterface(ctx, b.spec.HostName); !errors.Is(err, iface.ErrForeignInterface) {
+		t.Errorf("RemoveInterface: %v, want iface.ErrForeignInterface", err)
 	}
 	if diff := cmp.Diff(before, w.picture()); diff != "" {
 		t.Errorf("after the refusals (-before +after):\n%s", diff)

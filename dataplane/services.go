@@ -160,14 +160,6 @@ func (d *Dataplane) ServesOwnSockets() bool {
 	return d.services.cgroup != "" && d.services.inside
 }
 
-// StopServices detaches the programs of ServeServices. It can be repeated.
-func (d *Dataplane) StopServices() error {
-	d.node.Pins.Lock()
-	defer d.node.Pins.Unlock()
-	d.services.close()
-	return errors.Join(d.objs.DetachSockets(), d.objs.SetServiceConfig(abi.ServiceConfig{}), d.uplinks.StopServices(d.config.Master != ""))
-}
-
 // attachSockets attaches the programs for the sockets of the cgroup's processes.
 func (d *Dataplane) attachSockets(s ServiceSpec) (err error) {
 	if !s.Sockets {

@@ -13,6 +13,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/internal/model/datapath"
 )
 
@@ -143,8 +144,8 @@ func slavesOutliveAgents(t *testing.T) {
 	w.check(w.Close())
 	other := w.config
 	other.Master = ""
-	if d, err := open(other); !errors.Is(err, ErrOtherMode) {
-		t.Errorf("veth pairs beside slaves: %v, want ErrOtherMode", err)
+	if d, err := open(other); !errors.Is(err, iface.ErrOtherMode) {
+		t.Errorf("veth pairs beside slaves: %v, want iface.ErrOtherMode", err)
 		if err == nil {
 			w.check(d.Close())
 		}

@@ -232,9 +232,6 @@ func (p *Proxy) announce() error {
 	return nil
 }
 
-// Port returns the port on which the proxy listens.
-func (p *Proxy) Port() uint16 { return p.relay.Port() }
-
 // Log returns the log of questions.
 func (p *Proxy) Log() *Log { return p.log }
 

@@ -27,7 +27,7 @@ const (
 // fields: text is for people, and may change. New kinds may appear.
 //
 // A response lists as its doubts the findings about what varve could not see, and what may change the answer. An answer
-// without doubts is certain. An agent of release 2a528011 or earlier sends none.
+// without doubts is certain.
 type Finding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // "wants-label"

@@ -942,15 +942,14 @@ type AuditReplayResponse struct {
 	DifferingFlows  uint64              `protobuf:"varint,10,opt,name=differing_flows,json=differingFlows,proto3" json:"differing_flows,omitempty"`
 	DifferingEvents uint64              `protobuf:"varint,11,opt,name=differing_events,json=differingEvents,proto3" json:"differing_events,omitempty"`
 	Node            string              `protobuf:"bytes,12,opt,name=node,proto3" json:"node,omitempty"` // the node that was asked
-	// Not set by an agent of an earlier release, which tests only its own flows.
-	Coverage *Coverage `protobuf:"bytes,13,opt,name=coverage,proto3" json:"coverage,omitempty"`
+	Coverage        *Coverage           `protobuf:"bytes,13,opt,name=coverage,proto3" json:"coverage,omitempty"`
 	// Flows for which the record lacks something that the other policies would look at. They may have been allowed or
 	// denied differently. They are not in groups, and do not count as differing.
 	UndecidedGroups []*AuditReplayGroup   `protobuf:"bytes,14,rep,name=undecided_groups,json=undecidedGroups,proto3" json:"undecided_groups,omitempty"`
 	UndecidedFlows  uint64                `protobuf:"varint,15,opt,name=undecided_flows,json=undecidedFlows,proto3" json:"undecided_flows,omitempty"`
 	UndecidedEvents uint64                `protobuf:"varint,16,opt,name=undecided_events,json=undecidedEvents,proto3" json:"undecided_events,omitempty"`
 	Doubts          []*findingpb.Finding  `protobuf:"bytes,17,rep,name=doubts,proto3" json:"doubts,omitempty"`
-	Plan            *ApplyObjectsResponse `protobuf:"bytes,18,opt,name=plan,proto3" json:"plan,omitempty"` // what happens to the objects; not set by an agent of release 2a528011 or earlier
+	Plan            *ApplyObjectsResponse `protobuf:"bytes,18,opt,name=plan,proto3" json:"plan,omitempty"` // what happens to the objects
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1130,7 +1129,7 @@ type AuditReplayGroup struct {
 	MapTo   string `protobuf:"bytes,13,opt,name=map_to,json=mapTo,proto3" json:"map_to,omitempty"`
 	// What the record lacks, if the flows are undecided: "HTTP requests", "query string", "header x-team".
 	Missing       []string      `protobuf:"bytes,14,rep,name=missing,proto3" json:"missing,omitempty"`
-	Named         *ReplayReason `protobuf:"bytes,15,opt,name=named,proto3" json:"named,omitempty"` // not set by an agent of release 2a528011 or earlier
+	Named         *ReplayReason `protobuf:"bytes,15,opt,name=named,proto3" json:"named,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2199,7 +2198,7 @@ type WhyResponse struct {
 	Diagnosis *AuditDiagnosis `protobuf:"bytes,20,opt,name=diagnosis,proto3" json:"diagnosis,omitempty"`
 	Evidence  *AuditEvidence  `protobuf:"bytes,21,opt,name=evidence,proto3" json:"evidence,omitempty"`
 	// All that varve has found, the most important first. The fields explanation, caveat, diagnosis.text and evidence.text
-	// have the sentences of some. An agent of release 2a528011 or earlier sends none.
+	// have the sentences of some.
 	Findings      []*findingpb.Finding `protobuf:"bytes,22,rep,name=findings,proto3" json:"findings,omitempty"`
 	Doubts        []*findingpb.Finding `protobuf:"bytes,23,rep,name=doubts,proto3" json:"doubts,omitempty"` // they are among the findings too
 	unknownFields protoimpl.UnknownFields

@@ -290,9 +290,9 @@ type ReplayNodeResult struct {
 	Skipped     uint64                 `protobuf:"varint,3,opt,name=skipped,proto3" json:"skipped,omitempty"` // as in AuditReplayResponse
 	Unexplained uint64                 `protobuf:"varint,4,opt,name=unexplained,proto3" json:"unexplained,omitempty"`
 	TooOld      uint64                 `protobuf:"varint,5,opt,name=too_old,json=tooOld,proto3" json:"too_old,omitempty"`
-	// False for an agent of an earlier release, which counts undecided flows as unchanged.
+	// Both are always true. An agent of the last release doubts a result without them.
 	FindsUndecided bool `protobuf:"varint,6,opt,name=finds_undecided,json=findsUndecided,proto3" json:"finds_undecided,omitempty"`
-	TakesObjects   bool `protobuf:"varint,7,opt,name=takes_objects,json=takesObjects,proto3" json:"takes_objects,omitempty"` // false for an agent of release 2a528011 or earlier
+	TakesObjects   bool `protobuf:"varint,7,opt,name=takes_objects,json=takesObjects,proto3" json:"takes_objects,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
