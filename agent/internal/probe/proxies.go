@@ -77,6 +77,8 @@ func (p *Proxies) Check(context.Context) (string, error) {
 		return "", err
 	case lost > 0:
 		return "the last probe was lost; it is repeated", nil
+	case len(used) == 0 && len(p.targets()) > 0:
+		return "rules need a proxy; the first probe has no result yet", nil
 	case len(used) == 0:
 		return "no rule needs a proxy", nil
 	}
