@@ -88,5 +88,6 @@ func TestAnOldServerIsSkipped(t *testing.T) {
 	for _, command := range []string{"policy list", "policy delete np/default/web", "ui"} {
 		says(t, exit.Failure, "varve: "+refusal, "", strings.Fields(command+" --context prod")...)
 	}
+	says(t, exit.Failure, "warning: waiting for a newer agent: "+refusal, "", "status", "--wait=300ms", "--context", "prod")
 	says(t, exit.Yes, "warning: server "+old+": "+refusal, "", "policy", "list", "--context", "prod", "--server", old+","+live)
 }

@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -58,7 +59,12 @@ each: the latency of the last answer, and how many of the last ten probes were l
 				return c.Agent.Status(ctx, connect.NewRequest(&req))
 			}
 			resp, err := ask()
+			warned := false
 			for end := time.After(wait); wait > 0 && (err != nil || !healthy(resp.Msg, req.Verify)); resp, err = ask() {
+				if old, ok := errors.AsType[*api.OldAgentError](err); ok && !warned {
+					out.Warn("waiting for a newer agent: " + old.Error())
+					warned = true
+				}
 				select {
 				case <-end:
 					wait = 0
