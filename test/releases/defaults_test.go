@@ -1,6 +1,8 @@
 package releases
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/netip"
@@ -82,13 +84,20 @@ func (b *border) want(when string, want behaviour) {
 		got.ListensForNodes = true
 		c.Close()
 	}
-	b.Must(b.client.Do(func() error {
-		link, err := net.InterfaceByName("eth0")
-		if err == nil {
+	// An agent updates the MTU of running containers in the background, after its start.
+	b.Eventually(when+": the MTU", func(context.Context) error {
+		return b.client.Do(func() error {
+			link, err := net.InterfaceByName("eth0")
+			if err != nil {
+				return err
+			}
 			got.MTU = link.MTU
-		}
-		return err
-	}))
+			if got.MTU != want.MTU {
+				return fmt.Errorf("it is %d, want %d", got.MTU, want.MTU)
+			}
+			return nil
+		})
+	})
 	if diff := cmp.Diff(want, got); diff != "" {
 		b.Errorf("%s (-want +got):\n%s", when, diff)
 	}
