@@ -17,6 +17,7 @@ func (c Config) checkUpgrade() ([]Finding, error) {
 		Severity: Warning,
 		Problem:  "the running BPF programs are from a release that is more than one step away (maps " + strings.Join(found, ", ") + ")",
 		Breaks:   "an agent of this version restarts the datapath, and open connections may be reset",
-		Remedy:   "to keep them, upgrade to " + version.LastRelease() + " first. Make a backup: the running release may not be able to take over again",
+		Remedy: "to keep them, upgrade to " + version.LastRelease() + " first. " +
+			"Make a backup: the running release may not be able to take over again",
 	}}, nil
 }
