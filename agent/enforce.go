@@ -137,6 +137,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 		AdoptBehind:      n.AdoptBehind,
 		ForeignAddresses: e.foreign.Addresses,
 		ForeignRoute:     hostnet.RoutedApart,
+		IsHostAddress:    hostnet.IsLocal,
 		MTU:              h.mtu,
 		IPv4BigTCP:       n.IPv4BigTCP,
 		IPv6BigTCP:       n.IPv6BigTCP,

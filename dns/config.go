@@ -27,6 +27,8 @@ type Config struct {
 	Port uint16
 	// MinTTL is the shortest time that an address is open. [tofqdns-min-ttl]
 	MinTTL time.Duration
+	// TTLGrace is how long an address stays open after its TTL. [tofqdns-ttl-grace-period]
+	TTLGrace time.Duration
 	// MaxAddresses is the limit for one name of one endpoint. Addresses with live connections stay open above
 	// it. [tofqdns-endpoint-max-ip-per-hostname]
 	MaxAddresses int
@@ -65,6 +67,8 @@ const (
 	DefaultTimeout         = 10 * time.Second
 	DefaultCollectInterval = 5 * time.Second
 	DefaultLogBytes        = 64 << 20
+	// DefaultTTLGrace covers clients that cache an address whatever its TTL is: Java for 30 s, browsers for a minute.
+	DefaultTTLGrace = 90 * time.Second
 )
 
 // maxEndpointMax is the highest allowed MaxEndpointAddresses. An endpoint may exceed its limit by a quarter, and the
@@ -104,6 +108,9 @@ func (c *Config) normalize() error {
 	}
 	if c.MinTTL < 0 {
 		errs = append(errs, fmt.Errorf("tofqdns-min-ttl: %s; give a number of seconds", c.MinTTL))
+	}
+	if c.TTLGrace < 0 {
+		errs = append(errs, fmt.Errorf("tofqdns-ttl-grace-period: %s; give 0 or more", c.TTLGrace))
 	}
 	if c.MaxAddresses < 1 {
 		errs = append(errs, fmt.Errorf("tofqdns-endpoint-max-ip-per-hostname: %d; give at least 1", c.MaxAddresses))

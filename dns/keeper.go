@@ -93,7 +93,7 @@ func newKeeper(cfg *Config, maps *bpf.Objects, r *atomic.Pointer[rules], m *Metr
 
 // lifetime returns how long an address with a TTL is open.
 func (k *keeper) lifetime(ttlSeconds uint32) time.Duration {
-	return max(time.Duration(ttlSeconds)*time.Second, k.cfg.MinTTL, minLifetime)
+	return max(time.Duration(ttlSeconds)*time.Second+k.cfg.TTLGrace, k.cfg.MinTTL, minLifetime)
 }
 
 // The expiry in the journal may be earlier than the real one, by the address's lifetime divided by refreshShare, or

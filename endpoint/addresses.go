@@ -32,6 +32,7 @@ type addresses struct {
 	// foreign is the last result of [Config.ForeignAddresses], and foreignRoute is [Config.ForeignRoute].
 	foreign      map[netip.Addr]string
 	foreignRoute func(netip.Addr, netip.Prefix) bool
+	ofHost       func(netip.Addr) (bool, error) // [Config.IsHostAddress]
 }
 
 func newAddresses(view func() fsm.View, node string, first ...netip.Prefix) *addresses {
@@ -79,8 +80,8 @@ func (a *addresses) take(first netip.Prefix) (addr netip.Addr, err error) {
 	}
 	for _, avoid := range []func(netip.Addr, netip.Prefix) bool{routed, nil} {
 		for _, r := range ranges {
-			if addr, ok := a.takeFrom(r, used, avoid); ok {
-				return addr, nil
+			if addr, err := a.takeFrom(r, used, avoid); err != nil || addr.IsValid() {
+				return addr, err
 			}
 		}
 	}
@@ -95,8 +96,8 @@ func (a *addresses) take(first netip.Prefix) (addr netip.Addr, err error) {
 func listed(ranges []netip.Prefix) string { return strings.Trim(fmt.Sprint(ranges), "[]") }
 
 // takeFrom continues where the last search stopped. So a released address stays unused as
-// long as possible. avoid may be nil.
-func (a *addresses) takeFrom(r netip.Prefix, used func(netip.Addr) bool, avoid func(netip.Addr, netip.Prefix) bool) (netip.Addr, bool) {
+// long as possible. avoid may be nil. It returns the zero Addr if no address is free.
+func (a *addresses) takeFrom(r netip.Prefix, used func(netip.Addr) bool, avoid func(netip.Addr, netip.Prefix) bool) (netip.Addr, error) {
 	addr, ok := a.last[r]
 	if !ok {
 		addr = a.newestIn(r)
@@ -110,10 +111,28 @@ func (a *addresses) takeFrom(r netip.Prefix, used func(netip.Addr) bool, avoid f
 		if used(addr) || a.held[addr] || addr == Gateway(r) || avoid != nil && avoid(addr, r) {
 			continue
 		}
-		a.held[addr], a.last[r] = true, addr
-		return addr, true
+		ofHost, err := a.hostHas(addr)
+		if err != nil {
+			return netip.Addr{}, err
+		}
+		if !ofHost {
+			a.held[addr], a.last[r] = true, addr
+			return addr, nil
+		}
 	}
-	return netip.Addr{}, false
+	return netip.Addr{}, nil
+}
+
+// hostHas asks the kernel, because the log has only some addresses of a node, and learns them late.
+func (a *addresses) hostHas(addr netip.Addr) (bool, error) {
+	if a.ofHost == nil {
+		return false, nil
+	}
+	has, err := a.ofHost(addr)
+	if err != nil {
+		return false, withKind(ErrIncomplete, fmt.Errorf("address %s: %w", addr, err))
+	}
+	return has, nil
 }
 
 // newestIn returns where the searches of earlier processes probably stopped: at the newest pod in r, or at the gateway.
@@ -148,6 +167,13 @@ func (a *addresses) claim(addr netip.Addr) error {
 	}
 	if holder, ok := a.foreign[addr]; ok {
 		return withKind(ErrExists, fmt.Errorf("address %s: another network has given it to %s; choose another one, or leave it out to get a free one", addr, holder))
+	}
+	ofHost, err := a.hostHas(addr)
+	if err != nil {
+		return err
+	}
+	if ofHost {
+		return withKind(ErrExists, fmt.Errorf("address %s: the host has it; choose another one, or leave it out to get a free one", addr))
 	}
 	if a.held[addr] || a.used()(addr) {
 		return withKind(ErrExists, fmt.Errorf("address %s: is in use; choose another one, or leave it out to get a free one", addr))

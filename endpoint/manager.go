@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -81,7 +82,9 @@ type Config struct {
 	ForeignAddresses func(ctx context.Context, ref fsm.EndpointRef, netns string) (map[netip.Addr]string, error)
 	// ForeignRoute reports whether another network routes an address of a range. nil: none does.
 	ForeignRoute func(netip.Addr, netip.Prefix) bool
-	MTU          *MTU
+	// IsHostAddress reports whether the host delivers the packets for an address to itself. nil: only the log says that.
+	IsHostAddress func(netip.Addr) (bool, error)
+	MTU           *MTU
 	// MAC is the MAC address of every interface; nil: each one gets its own.
 	MAC func() ([6]byte, error)
 	// IPv4BigTCP and IPv6BigTCP enable BIG TCP for endpoints that do not request it themselves.
@@ -130,6 +133,7 @@ type refLock struct {
 func New(c Config) *Manager {
 	addresses := newAddresses(c.View, c.Node, c.IPv4Range, c.IPv6Range)
 	addresses.foreignRoute = c.ForeignRoute
+	addresses.ofHost = c.IsHostAddress
 	return &Manager{
 		Config: c, addresses: addresses,
 		locks: map[fsm.EndpointRef]*refLock{}, states: map[fsm.EndpointRef]string{}, withheld: map[fsm.EndpointRef]bool{},
@@ -387,7 +391,7 @@ func (m *Manager) reserveAddresses(ctx context.Context, w *checkedSpec) error {
 // more range. The kernel knows that range before the address is used.
 func (m *Manager) takeFree(ctx context.Context, first netip.Prefix) (netip.Addr, error) {
 	addr, err := m.addresses.take(first)
-	if err == nil || m.MoreAddresses == nil {
+	if !errors.Is(err, ErrNoAddress) || m.MoreAddresses == nil {
 		return addr, err
 	}
 	m.growing.Lock()

@@ -35,6 +35,7 @@ const (
 	CorrectionOtherProtocols
 	CorrectionManyLabels
 	CorrectionFloatingHostPorts
+	CorrectionSearchDomains
 
 	correctionsEnd
 )
@@ -56,6 +57,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionOtherProtocols:    "protocols without ports, such as GRE, ESP and VRRP, pass for endpoints that no policy selects",
 	CorrectionManyLabels:        "nodes, namespaces, endpoints and services may have thousands of labels",
 	CorrectionFloatingHostPorts: "a node translates the host ports of another one only at addresses that cannot move",
+	CorrectionSearchDomains:     "a denied search domain does not keep a client from resolving an allowed name",
 }
 
 // repair corrects what the old rule has left in the state.

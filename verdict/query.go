@@ -46,7 +46,7 @@ func (r resolver) lookUp(q Question, a *Answer) error {
 	if l == nil && err == nil {
 		l, err = r.anyServer(q, a)
 	}
-	if err == nil && l.Query == QueryAllowed {
+	if err == nil && l.Query == QueryAllowed && !r.view.Corrected(fsm.CorrectionSearchDomains) {
 		err = l.search(q, a)
 	}
 	if err != nil {
@@ -83,6 +83,7 @@ const ndots = 5
 
 // search judges the queries that a resolver sends before the one that gets addresses. After NXDOMAIN every resolver
 // continues. After REFUSED, musl gives up, glibc skips the other search domains and tries the name as it is, and Go continues.
+// With [fsm.CorrectionSearchDomains], these queries get NXDOMAIN.
 func (l *lookup) search(q Question, a *Answer) error {
 	dialled := cmp.Or(q.To.dialled, q.To.Name)
 	needsDomain := dialled != a.Name.Asked

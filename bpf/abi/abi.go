@@ -411,14 +411,14 @@ type Config struct {
 	OtherSeconds          uint32
 }
 
-// DefaultConfig returns a Config with both address families enabled and the lifetimes of
-// Cilium.
+// DefaultConfig returns a Config with both address families enabled. An idle TCP connection lasts a day, as with
+// kube-proxy. The other lifetimes are those of Cilium.
 func DefaultConfig(gatewayMAC [6]byte) Config {
 	return Config{
 		GatewayMAC:            gatewayMAC,
 		EnableIPv4:            true,
 		EnableIPv6:            true,
-		TCPEstablishedSeconds: 8000,
+		TCPEstablishedSeconds: 24 * 60 * 60,
 		TCPSynSeconds:         60,
 		TCPClosingSeconds:     10,
 		OtherSeconds:          60,

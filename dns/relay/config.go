@@ -26,8 +26,11 @@ type Config struct {
 	DialMark func(client, server netip.Addr) (uint32, error)
 	// Workers is the number of threads for UDP; 0: one for each CPU, at most 4.
 	Workers int
-	// RejectCode is the code for questions that no rule allows: wire.Refused or wire.NXDomain.
+	// RejectCode is the code for questions that no rule allows: wire.Refused or wire.NXDomain. The expansions of
+	// a search list always get wire.NXDomain.
 	RejectCode int
+	// SearchDomains is the node's search list, in lower case and with the last dot.
+	SearchDomains []string
 	// Compress says that an answer that is too long for the client is compressed before it is truncated.
 	Compress bool
 	// MaxDelay is how long opening an answer's addresses may take. After that, the client gets SERVFAIL.

@@ -97,6 +97,9 @@ func (r *Relay) judge(e *Exchange, err error) bool {
 	var ok bool
 	if e.Row, e.Selector, ok = e.Ruling.Admits(e.Name); !ok {
 		e.Verdict, e.RCode = Rejected, r.cfg.RejectCode
+		if isExpansion(e.Name, e.Ruling, r.cfg.SearchDomains) {
+			e.RCode = wire.NXDomain
+		}
 		return false
 	}
 	return true

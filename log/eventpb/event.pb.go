@@ -7866,8 +7866,10 @@ type Corrections struct {
 	ManyLabels bool `protobuf:"varint,12,opt,name=many_labels,json=manyLabels,proto3" json:"many_labels,omitempty"`
 	// A node translates the host ports of another one only at addresses that cannot move.
 	FloatingHostPorts bool `protobuf:"varint,13,opt,name=floating_host_ports,json=floatingHostPorts,proto3" json:"floating_host_ports,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// A denied search domain does not keep a client from resolving an allowed name.
+	SearchDomains bool `protobuf:"varint,14,opt,name=search_domains,json=searchDomains,proto3" json:"search_domains,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -7987,6 +7989,13 @@ func (x *Corrections) GetManyLabels() bool {
 func (x *Corrections) GetFloatingHostPorts() bool {
 	if x != nil {
 		return x.FloatingHostPorts
+	}
+	return false
+}
+
+func (x *Corrections) GetSearchDomains() bool {
+	if x != nil {
+		return x.SearchDomains
 	}
 	return false
 }
@@ -14885,7 +14894,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xc7\x04\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xee\x04\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14902,7 +14911,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x0fother_protocols\x18\v \x01(\bR\x0eotherProtocols\x12\x1f\n" +
 	"\vmany_labels\x18\f \x01(\bR\n" +
 	"manyLabels\x12.\n" +
-	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\"J\n" +
+	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\x12%\n" +
+	"\x0esearch_domains\x18\x0e \x01(\bR\rsearchDomains\"J\n" +
 	"\x06Listed\x12&\n" +
 	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\"7\n" +

@@ -7522,6 +7522,16 @@ func (m *Corrections) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.SearchDomains {
+		i--
+		if m.SearchDomains {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x70
+	}
 	if m.FloatingHostPorts {
 		i--
 		if m.FloatingHostPorts {
@@ -16954,6 +16964,9 @@ func (m *Corrections) SizeVT() (n int) {
 		n += 2
 	}
 	if m.FloatingHostPorts {
+		n += 2
+	}
+	if m.SearchDomains {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -37895,6 +37908,26 @@ func (m *Corrections) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.FloatingHostPorts = bool(v != 0)
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SearchDomains", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.SearchDomains = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -71491,6 +71524,26 @@ func (m *Corrections) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.FloatingHostPorts = bool(v != 0)
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SearchDomains", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.SearchDomains = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -52,7 +52,7 @@ type sharedCluster struct {
 
 func newSharedCluster(t *testing.T) *sharedCluster {
 	w := &sharedCluster{Kit: testcluster.NewKitOf(t, binary)}
-	w.Settings = testcluster.BusyMachine + "bpf-lb-sock: false\ntofqdns-proxy-response-max-delay: 5s\n"
+	w.Settings = testcluster.BusyMachine + "bpf-lb-sock: false\ntofqdns-proxy-response-max-delay: 5s\ntofqdns-ttl-grace-period: 0s\n"
 	w.n1, w.n2, w.outside = w.AddMachine("n1"), w.AddMachine("n2"), w.AddMachine("outside")
 	w.Start(w.n1, "--node-labels", "name=n1")
 	w.Start(w.n2, append(w.Invitation(w.n1), "--node-labels", "name=n2")...)

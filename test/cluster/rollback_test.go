@@ -183,13 +183,14 @@ func TestUpgradeEndsByItself(t *testing.T) {
 	w.Start(n2, w.invitation()...)
 
 	newer := testbin.BuildNewer(t, "v9.0.1", "Corrections.service_addresses")
-	restart := func(m *testcluster.Machine, setting string) {
+	restart := func(m *testcluster.Machine, settings ...string) {
 		m.Agent.Stop()
 		m.Binary = newer
-		w.Start(m, setting)
+		w.Start(m, settings...)
 	}
 	restart(n1, "--upgrade-finish=v9.0.1")
-	restart(n2, "--upgrade-finish-after=0")
+	restart(n2, "--upgrade-finish-after=0", "--tofqdns-ttl-grace-period=1m")
+	w.PrintsMatch(n2, "tofqdns-ttl-grace-period: give them as environment variables", "status")
 	for _, m := range w.nodes {
 		w.PrintsMatch(m, "(?s)Until: +you run .*corrections: +service-addresses", "cluster", "upgrade")
 	}

@@ -16,7 +16,7 @@ import (
 // The machine's clock is changed while the proxy runs. An open address must stay open for its TTL and then
 // close, and a new answer must open it again.
 func TestClockSetUnderTheProxy(t *testing.T) {
-	w := newResolvers(t)
+	w := newResolvers(t, noTTLGrace)
 	short, server := site(301), w.kubeDNS.addr[0]
 	w.resolves(w.client, server, "n1.domain.com", site(1))
 	var set time.Duration

@@ -73,7 +73,7 @@ func told(learned []*varvev1.LearnedAddress) string {
 // that name.
 func TestWhatNamesOpenIsExplained(t *testing.T) {
 	t.Parallel()
-	w := newResolvers(t)
+	w := newResolvers(t, noTTLGrace)
 	to, never, server := site(1)[0], site(2)[0], outsideAddr[0]
 	seen := w.events()
 	if v := w.verdict(to.String()); v.Allowed || !v.Egress.ByName || len(v.Egress.Facts) > 0 {

@@ -20,7 +20,7 @@ func (s *stage) musl() string {
 }
 
 // musl's resolver asks for IPv4 and IPv6 addresses at the same time, from one socket. After a REFUSED answer
-// it continues to wait, so in this test denied names get the answer that they do not exist. If an answer is
+// it continues to wait, so in this test all denied names get the answer that they do not exist. If an answer is
 // cut, old versions use what they got, and newer ones ask again over TCP.
 func TestMusl(t *testing.T) {
 	t.Parallel()

@@ -57,7 +57,7 @@ func (w *resolvers) agree(to netip.Addr, outcome string) {
 // After the TTL an address stays open for a container until its last connection to it has ended.
 func TestExpiry(t *testing.T) {
 	t.Parallel()
-	w := newResolvers(t)
+	w := newResolvers(t, noTTLGrace)
 	pool := w.afterTTL(func() {})
 	w.connectsAgain(pool)
 	w.apply("client.yaml", "443", "444", "8080", "443") // other rows, which still allow the name
@@ -79,7 +79,7 @@ func TestExpiry(t *testing.T) {
 // That needs neither the agent nor a timer of the proxy.
 func TestExpiryWithoutProcesses(t *testing.T) {
 	t.Parallel()
-	w := newResolvers(t)
+	w := newResolvers(t, noTTLGrace)
 	proxy := w.proxyPID()
 	defer func() { _ = unix.Kill(proxy, unix.SIGCONT) }()
 	pool := w.afterTTL(func() {

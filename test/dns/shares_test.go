@@ -260,7 +260,7 @@ const (
 // closes.
 func TestBusyNameMakesNoEvents(t *testing.T) {
 	t.Parallel()
-	s := newStage(t)
+	s := newStage(t, noTTLGrace)
 	s.authority(s.outside, outsideAddr[0])
 	s.apply("client.yaml")
 	var pods []*client

@@ -98,7 +98,7 @@ type soak struct {
 
 func newSoak(t *testing.T, size soakSize) *soak {
 	t.Helper()
-	k := &soak{stage: newStage(t), soakSize: size, told: map[string]bool{}, again: map[string]int{}}
+	k := &soak{stage: newStage(t, noTTLGrace), soakSize: size, told: map[string]bool{}, again: map[string]int{}}
 	k.IPBatch(k.node, "route add 198.18.0.0/15 via 198.51.100.2")
 	k.IPBatch(k.outside, "route add local 198.18.0.0/15 dev lo")
 	k.serve(k.outside, outsideAddr[0], k.answer)

@@ -6,9 +6,7 @@ import (
 	"errors"
 	"os"
 	"regexp"
-	"slices"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -111,9 +109,6 @@ var known = map[string]func(t trial, difference string) bool{
 		isReply := t.udp && t.act == tells && difference == fails
 		isLate := isReply && t.line == 1 && t.afterPause
 		return sharesPort && (isLate || clashes)
-	},
-	"idle-connection": func(t trial, difference string) bool {
-		return difference == fails && slices.ContainsFunc(t.steps, func(s step) bool { return s.pause > 8000*time.Second })
 	},
 	// No conversation has a second router, or replaces a pod while the log is away.
 	"unknown-router": func(trial, string) bool { return false },

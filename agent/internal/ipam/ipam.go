@@ -91,7 +91,7 @@ func rangeRequest(added *eventpb.NodeRangeAdded) *eventpb.Event {
 // others work; an address that two containers have does. The CNI plugin reads the message for STATUS.
 func (n Ranges) Status(m *endpoint.Manager, foreign *Foreign) part.Part {
 	return part.Status("ipam", func(context.Context) (string, error) {
-		return n.left(m.View(), m.Local(), m.IPv4Range, m.IPv6Range), foreign.Err()
+		return n.left(m.View(), m.Local(), m.IPv4Range, m.IPv6Range), errors.Join(foreign.Err(), hostConflicts(m))
 	})
 }
 

@@ -102,7 +102,7 @@ bpf-ct-max: 1000
 		},
 		{
 			name: "the longer lifetime wins", args: []string{"--bpf-ct-timeout-service-tcp=1m", "--bpf-ct-timeout-service-any=2m", "--bpf-ct-timeout-service-tcp-grace=5s"},
-			want: func(c *agent.Config) { c.Lifetimes.TCP, c.Lifetimes.Any = 8000, 120 },
+			want: func(c *agent.Config) { c.Lifetimes.TCP, c.Lifetimes.Any = 86400, 120 },
 		},
 		{
 			name: "map sizes", args: []string{"--bpf-ct-global-tcp-max", "1000", "--bpf-ct-global-any-max", "500", "--bpf-policy-map-max", "10", "--bpf-map-max", "classes=20,events=4096", "--bpf-fragments-map-max", "7"},

@@ -178,11 +178,12 @@ dnsProxy: # see docs/policy/dns.md
   logMaxBytes: 67108864 # largest size of the DNS query log, in bytes or such as 500MiB
   proxyPort: 0 # 0: a free one. A new proxy also takes a free one while the old proxy has this port
   minTtl: 0 # shortest time that an address from a DNS response stays allowed, in seconds
+  ttlGracePeriod: 1m30s # how long an address from a DNS response stays allowed after its TTL, for clients that still cache it
   endpointMaxIpPerHostname: 1000 # how many addresses to keep for one DNS name of one endpoint, not counting those in use
   endpointMaxIpTotal: 16384 # how many addresses to keep for all DNS names of one endpoint, not counting those in use
-  dnsRejectResponseCode: refused # response code for a DNS query that no rule allows: refused, nameError
+  dnsRejectResponseCode: refused # response code for a DNS query that no rule allows, unless it comes from a search list: refused, nameError
   proxyResponseMaxDelay: 100ms # how long a DNS response may wait until its addresses are allowed; after that the client gets SERVFAIL
-  idleConnectionGracePeriod: 0s # how long an address from a DNS response stays allowed after its TTL and the end of its last connection
+  idleConnectionGracePeriod: 0s # how long an address from a DNS response stays allowed after the end of its last connection
   enableDnsCompression: true # compress DNS responses that are too long for the client, before truncating them
   healthPort: 9967 # for the proxy's probes and metrics; at 127.0.0.1, unless prometheus has a Service
   maxSurge: 100% # on how many nodes at once a new pod of the DaemonSet varve-dns-proxy takes over; see docs/policy/dns.md

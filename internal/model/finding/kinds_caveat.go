@@ -14,7 +14,8 @@ var (
 		"Service {service} is an alias of {wanted}; the log knows its addresses only from the client's DNS queries.")
 	KnownAddress = define("known-address", Caveat, wide, "A connection to an address that {client} already knows is allowed.")
 	GoResolver   = define("go-resolver", Caveat, always,
-		"Go's resolver still finds the name, and so does each resolver if the proxy has --tofqdns-dns-reject-response-code nameError.")
+		"Go's resolver still finds the name. So does each resolver if the node knows the correction search-domains, "+
+			"or has --tofqdns-dns-reject-response-code nameError.")
 	Musl = define("musl", Caveat, always,
 		"With the search domains of Kubernetes, musl (Alpine) does not find the name, because DNS rules refuse {found}.")
 	DNSOverTCP = define("dns-over-tcp", Caveat, always,

@@ -14,7 +14,7 @@ const (
 	maxLifetime = 365 * 24 * time.Hour
 )
 
-// addLifetimes adds the flags for the lifetimes of flows. Their names and defaults are Cilium's.
+// addLifetimes adds the flags for the lifetimes of flows. Their names are Cilium's.
 func (f *Agent) addLifetimes(l *list) {
 	f.lifetimes = map[string]*time.Duration{}
 	lifetime := func(name string, seconds uint32, usage string) *Setting {

@@ -137,6 +137,9 @@ func (f *Proxy) addFQDN(l *list, cfg *dns.Config) {
 		"shortest `duration` that an address from a DNS response stays allowed, in seconds or such as 1h, even if its TTL is shorter").
 		helm("dnsProxy.minTtl").comment("shortest time that an address from a DNS response stays allowed, in seconds").example(60).pods(proxyPod).
 		schema("pattern: '^(0|-1|[1-9][0-9]*|([0-9]+d)?([0-9]+[hms])*)$'")
+	add(l, &cfg.TTLGrace, "tofqdns-ttl-grace-period", dns.DefaultTTLGrace,
+		"how long an address from a DNS response stays allowed after its TTL, for clients that still cache it").
+		helm("dnsProxy.ttlGracePeriod").example("5m").pods(proxyPod)
 	add(l, &cfg.MaxAddresses, "tofqdns-endpoint-max-ip-per-hostname", dns.DefaultMaxAddresses,
 		"how many addresses to keep for one DNS name of one endpoint, not counting those in use").
 		helm("dnsProxy.endpointMaxIpPerHostname").example(50).pods(proxyPod).schema(isPositive)
@@ -144,13 +147,14 @@ func (f *Proxy) addFQDN(l *list, cfg *dns.Config) {
 		"how many addresses to keep for all DNS names of one endpoint, not counting those in use").
 		helm("dnsProxy.endpointMaxIpTotal").example(500).pods(proxyPod).schema(isPositive)
 	l.choice(&f.reject, "tofqdns-dns-reject-response-code", "refused",
-		"response code for a DNS query that no rule allows: refused, nameError", "refused", "nameError").
+		"response code for a DNS query that no rule allows, unless it comes from a search list: refused, nameError",
+		"refused", "nameError").
 		helm("dnsProxy.dnsRejectResponseCode").example("nameError").pods(proxyPod)
 	add(l, &cfg.MaxDelay, "tofqdns-proxy-response-max-delay", dns.DefaultMaxDelay,
 		"how long a DNS response may wait until its addresses are allowed; after that the client gets SERVFAIL").
 		helm("dnsProxy.proxyResponseMaxDelay").example("1s").pods(proxyPod)
 	add(l, &cfg.IdleGrace, "tofqdns-idle-connection-grace-period", 0,
-		"how long an address from a DNS response stays allowed after its TTL and the end of its last connection").
+		"how long an address from a DNS response stays allowed after the end of its last connection").
 		helm("dnsProxy.idleConnectionGracePeriod").example("1m").pods(proxyPod)
 	add(l, &cfg.Compress, "tofqdns-enable-dns-compression", true,
 		"compress DNS responses that are too long for the client, before truncating them").

@@ -296,6 +296,9 @@
 {{- if hasKey .changed "dnsProxy.minTtl" }}
 --tofqdns-min-ttl={{ .Values.dnsProxy.minTtl }}
 {{- end }}
+{{- if hasKey .changed "dnsProxy.ttlGracePeriod" }}
+--tofqdns-ttl-grace-period={{ .Values.dnsProxy.ttlGracePeriod }}
+{{- end }}
 {{- if hasKey .changed "dnsProxy.endpointMaxIpPerHostname" }}
 --tofqdns-endpoint-max-ip-per-hostname={{ .Values.dnsProxy.endpointMaxIpPerHostname }}
 {{- end }}
