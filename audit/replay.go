@@ -193,7 +193,9 @@ func (r *replayRun) startAt(view fsm.View, keep *recordFilter, ownState bool) {
 		r.supposed.state = keep.excerpt(view)
 		return
 	}
-	if x := fsm.NewSimulation(r.override.Set, r.override.Delete); x != nil && !r.plainReplay {
+	gainsPeers := func(p *policy.Policy) bool { return p.With(view.PolicySettings().Settings) != p }
+	x := fsm.NewSimulation(r.override.Set, r.override.Delete)
+	if x != nil && !r.plainReplay && !slices.ContainsFunc(r.override.Set, gainsPeers) {
 		r.supposed.base, r.supposed.simulation, r.supposed.override = r.real, x, r.override
 		return
 	}

@@ -334,8 +334,12 @@ func (c *causeTracer) settings(answer *verdict.Answer) {
 		return
 	}
 	for _, p := range []verdict.Party{answer.From, answer.To} {
-		if _, isNode := c.view.NodeWithAddress(p.Addr); isNode && settings.CIDRsMatchNodes {
+		_, isNode := c.view.NodeWithAddress(p.Addr)
+		switch {
+		case isNode && settings.CIDRsMatchNodes:
 			c.add(settings.Revision, "policyCIDRMatchMode=nodes: CIDRs match the address of %s", p)
+		case isNode && settings.CIDRsAsInCilium:
+			c.add(settings.Revision, "policyCIDRMatchMode=cilium: no CIDR matches the address of %s", p)
 		}
 		if p.Endpoint == nil || settings.Ingress == nil {
 			continue

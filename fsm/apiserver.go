@@ -47,7 +47,7 @@ func (t *tables) apiServerAddresses() (addrs []netip.Addr) {
 
 // withAPIServer adds the API servers to the rules of a policy for the entity kube-apiserver.
 func (s *State) withAPIServer(p *policy.Policy) *policy.Policy {
-	if !s.dependsOnAPIServer(p) {
+	if !p.DependsOnAPIServer() {
 		return p
 	}
 	x, ok := lookup(s.services, apiService.key())
@@ -68,11 +68,6 @@ func (s *State) withAPIServer(p *policy.Policy) *policy.Policy {
 	return p.WithAPIServer(a)
 }
 
-// dependsOnAPIServer reports whether the service of the API servers may change what a policy resolves to.
-func (s *State) dependsOnAPIServer(p *policy.Policy) bool {
-	return s.policySettings.CIDRsMatchNodes || p.NamesAPIServer()
-}
-
 // resolveAPIServer resolves the policies for the entity kube-apiserver again, if changed is the API servers' service.
 // That is rare, so these policies have no index.
 func (s *State) resolveAPIServer(changed ServiceRef) {
@@ -80,7 +75,7 @@ func (s *State) resolveAPIServer(changed ServiceRef) {
 		return
 	}
 	for _, row := range slices.Collect(all(s.policies)) {
-		if s.dependsOnAPIServer(row.Policy) {
+		if row.Policy.DependsOnAPIServer() {
 			s.resolveRow(row)
 		}
 	}

@@ -36,6 +36,7 @@ const (
 	CorrectionManyLabels
 	CorrectionFloatingHostPorts
 	CorrectionSearchDomains
+	CorrectionCIDRsOfNodes
 
 	correctionsEnd
 )
@@ -58,6 +59,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionManyLabels:        "nodes, namespaces, endpoints and services may have thousands of labels",
 	CorrectionFloatingHostPorts: "a node translates the host ports of another one only at addresses that cannot move",
 	CorrectionSearchDomains:     "a denied search domain does not keep a client from resolving an allowed name",
+	CorrectionCIDRsOfNodes:      "the CIDRs of deny rules and ipBlocks match the nodes in them",
 }
 
 // repair corrects what the old rule has left in the state.
@@ -78,6 +80,8 @@ func (s *State) repair(c *change, x Correction) {
 		s.assumeForgotten(c)
 	case CorrectionPoolsAroundNodes:
 		s.yieldToNodes(c)
+	case CorrectionCIDRsOfNodes:
+		s.resolveAll()
 	default: // the rule is applied when the state is read
 	}
 }

@@ -15,17 +15,25 @@ import (
 // PolicySettings are the settings with which all policies are resolved (ADR 141).
 type PolicySettings struct {
 	policy.Settings
-	Revision log.Revision // 0 if no event has set them
+	// CIDRsAsInCilium says that [CorrectionCIDRsOfNodes] has no effect.
+	CIDRsAsInCilium bool
+	Revision        log.Revision // 0 if no event has set them
 
 	written *policy.Selector // Ingress as the event has it, without the cluster
 }
 
 // PolicySettings returns the current settings.
-func (v View) PolicySettings() PolicySettings { return v.tables().policySettings }
+func (v View) PolicySettings() PolicySettings { return v.tables().currentPolicySettings() }
+
+func (t *tables) currentPolicySettings() PolicySettings {
+	x := t.policySettings
+	x.BlocksMatchNodes = t.corrected(CorrectionCIDRsOfNodes) && !x.CIDRsAsInCilium
+	return x
+}
 
 // Event returns the event that gives these settings.
 func (x PolicySettings) Event() *eventpb.PolicyConfigured {
-	pb := &eventpb.PolicyConfigured{CidrsMatchNodes: x.CIDRsMatchNodes}
+	pb := &eventpb.PolicyConfigured{CidrsMatchNodes: x.CIDRsMatchNodes, CidrsAsInCilium: x.CIDRsAsInCilium}
 	if x.written != nil {
 		pb.Ingress = x.written.PB()
 	}
@@ -34,9 +42,12 @@ func (x PolicySettings) Event() *eventpb.PolicyConfigured {
 
 // String describes the settings for people.
 func (x PolicySettings) String() string {
-	text := "CIDRs match no nodes"
-	if x.CIDRsMatchNodes {
+	text := "CIDRs have the default match mode"
+	switch {
+	case x.CIDRsMatchNodes:
 		text = "CIDRs match nodes"
+	case x.CIDRsAsInCilium:
+		text = "CIDRs match no nodes, as in Cilium"
 	}
 	if x.written == nil {
 		return text + "; no endpoint is the entity ingress"
@@ -46,7 +57,7 @@ func (x PolicySettings) String() string {
 
 // NewPolicySettings checks and compiles the settings of a cluster.
 func NewPolicySettings(cluster string, pb *eventpb.PolicyConfigured) (PolicySettings, error) {
-	x := PolicySettings{Settings: policy.Settings{CIDRsMatchNodes: pb.GetCidrsMatchNodes()}}
+	x := PolicySettings{Settings: policy.Settings{CIDRsMatchNodes: pb.GetCidrsMatchNodes()}, CIDRsAsInCilium: pb.GetCidrsAsInCilium()}
 	if pb.GetIngress() == nil {
 		return x, nil
 	}
@@ -90,10 +101,14 @@ func (x PolicySettings) canon() []byte {
 }
 
 func (x PolicySettings) canonicalText() string {
-	if x.written == nil {
-		return fmt.Sprint(x.CIDRsMatchNodes)
+	mode := fmt.Sprint(x.CIDRsMatchNodes)
+	if x.CIDRsAsInCilium {
+		mode += ",cilium"
 	}
-	return fmt.Sprint(x.CIDRsMatchNodes, " ", x.written.String())
+	if x.written == nil {
+		return mode
+	}
+	return mode + " " + x.written.String()
 }
 
 func (x PolicySettings) pb() *eventpb.SnapshotPolicySettings {

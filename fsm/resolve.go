@@ -23,7 +23,7 @@ func (s *State) resolve(p *policy.Policy) *policy.Policy {
 		}
 		return peers, true
 	})
-	return s.withAPIServer(resolved.With(s.policySettings.Settings))
+	return s.withAPIServer(resolved.With(s.currentPolicySettings().Settings))
 }
 
 // namedBy yields the services that a policy refers to, sorted by name.

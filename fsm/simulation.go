@@ -20,7 +20,8 @@ func NewSimulation(set []*policy.Policy, removed []policy.Ref) *Simulation {
 		x.changed[policyKey(ref)] = nil
 	}
 	for _, p := range set {
-		if p.Ref.Kind == policy.KindCiliumCIDRGroup || p.RefersTo(anyPeer) || p.NamesAPIServer() {
+		dependsOnAPIServer := p.With(policy.Settings{BlocksMatchNodes: true}).DependsOnAPIServer()
+		if p.Ref.Kind == policy.KindCiliumCIDRGroup || p.RefersTo(anyPeer) || dependsOnAPIServer {
 			return nil
 		}
 		x.changed[policyKey(p.Ref)] = &cell[string, Policy]{key: policyKey(p.Ref), row: Policy{Policy: p}}

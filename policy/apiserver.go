@@ -18,9 +18,10 @@ type APIServerPort struct {
 	Service, Backend uint16
 }
 
-// NamesAPIServer reports whether a rule of the policy has the entity kube-apiserver.
-func (p *Policy) NamesAPIServer() bool {
-	return slices.ContainsFunc(p.Specs, func(s Spec) bool { return slices.ContainsFunc(s.Rules, namesAPIServer) })
+// DependsOnAPIServer reports whether [Policy.WithAPIServer] may change the policy.
+func (p *Policy) DependsOnAPIServer() bool {
+	depends := func(r Rule) bool { return namesAPIServer(r) || r.HasNodeRanges() }
+	return slices.ContainsFunc(p.Specs, func(s Spec) bool { return slices.ContainsFunc(s.Rules, depends) })
 }
 
 func namesAPIServer(r Rule) bool {

@@ -14,8 +14,16 @@ import (
 type Settings struct {
 	// CIDRsMatchNodes says that a CIDR also matches the addresses of nodes.
 	CIDRsMatchNodes bool
+	// BlocksMatchNodes says that at least the CIDRs of deny rules and the ipBlocks of NetworkPolicies do.
+	BlocksMatchNodes bool
 	// Ingress selects the endpoints that also count as the entity ingress; nil for none.
 	Ingress *Selector
+}
+
+// MatchNodes reports whether the CIDRs in a section of a kind of policy match the addresses of nodes.
+func (s Settings) MatchNodes(kind Kind, section Section) bool {
+	isBlock := kind == KindNetworkPolicy || section.Denies()
+	return KindTiered(kind) || s.CIDRsMatchNodes || (s.BlocksMatchNodes && isBlock)
 }
 
 // With returns the policy with the further peers and the subjects that settings give it. [Policy.Resolve] undoes it.
@@ -36,7 +44,7 @@ func (p *Policy) With(s Settings) *Policy {
 			edit(i).Subject = *s.Ingress
 		}
 		for j := range spec.Rules {
-			if more := s.furtherPeers(spec, &spec.Rules[j]); len(more) > 0 {
+			if more := s.furtherPeers(p.Ref.Kind, &spec.Rules[j]); len(more) > 0 {
 				edit(i).Rules[j].Peers = slices.Concat(spec.Rules[j].Peers, more)
 			}
 		}
@@ -57,11 +65,11 @@ func (p *Policy) editable() *Policy {
 	return &out
 }
 
-func (s Settings) furtherPeers(spec *Spec, r *Rule) (more []Peer) {
+func (s Settings) furtherPeers(kind Kind, r *Rule) (more []Peer) {
 	if s.Ingress != nil && slices.ContainsFunc(r.Peers, isIngress) {
 		more = append(more, Peer{Selector: s.Ingress})
 	}
-	if !s.CIDRsMatchNodes || spec.Tier != TierNetworkPolicy { // the networks of tiers always match nodes
+	if KindTiered(kind) || !s.MatchNodes(kind, r.Section) { // the networks of tiers need no further peer
 		return more
 	}
 	if ranges := nodeRangesOf(r); ranges != nil {
@@ -81,6 +89,11 @@ func (s Selector) asksForIngress() bool {
 		return r.source == SourceReserved && r.key == string(EntityIngress) && needsLabel
 	}
 	return slices.ContainsFunc(s.reqs, asks) && s.Matches(ReservedLabels(identityIngress))
+}
+
+// HasNodeRanges reports whether [Policy.With] has let the rule's CIDRs match nodes.
+func (r *Rule) HasNodeRanges() bool {
+	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.NodeRanges != nil })
 }
 
 // NodeRanges are the CIDRs of one rule, as a peer that matches only the addresses of nodes. It is immutable.

@@ -65,7 +65,7 @@ func (s *missSearch) peerMisses(r *policy.Rule) []miss {
 	}
 	best := s.otherPeer("nothing")
 	for i := range r.Peers {
-		next := s.misses(&r.Peers[i])
+		next := s.misses(r, &r.Peers[i])
 		sameCost := costOf(next) == costOf(best)
 		if costOf(next) < costOf(best) || (sameCost && isSimilar(next)) {
 			best = next
@@ -80,7 +80,7 @@ func (s *missSearch) otherPeer(wanted string) []miss {
 	return []miss{{wants: wants, has: s.aboutPeer(finding.HasAddress), far: true}}
 }
 
-func (s *missSearch) misses(p *policy.Peer) (all []miss) {
+func (s *missSearch) misses(r *policy.Rule, p *policy.Peer) (all []miss) {
 	switch {
 	case p.Selector != nil && s.peer.Endpoint != nil:
 		labels := s.labelsOf(s.peer)
@@ -90,7 +90,7 @@ func (s *missSearch) misses(p *policy.Peer) (all []miss) {
 		}
 		return all
 	case p.CIDR.IsValid():
-		return s.addressMisses(p)
+		return s.addressMisses(r, p)
 	case p.Entity != "" && p.Entity.MatchesIdentity(s.identityOf(s.peer)):
 		return nil
 	case p.FQDN != policy.FQDNSelector{} && s.peer.Name != "":
@@ -111,7 +111,7 @@ func (s *missSearch) nameMisses(selector policy.FQDNSelector) []miss {
 	}}
 }
 
-func (s *missSearch) addressMisses(p *policy.Peer) []miss {
+func (s *missSearch) addressMisses(r *policy.Rule, p *policy.Peer) []miss {
 	addr, _ := s.peer.address(p.CIDR.Addr().Is6())
 	_, isNode := s.view.NodeWithAddress(addr)
 	m := miss{
@@ -130,7 +130,7 @@ func (s *missSearch) addressMisses(p *policy.Peer) []miss {
 		return nil
 	case s.peer.Endpoint != nil:
 		m.has.Kind = finding.IsPod
-	case isNode && !s.view.PolicySettings().CIDRsMatchNodes:
+	case isNode && !r.HasNodeRanges():
 		m.has.Kind, m.similar = finding.IsNode, true
 	default:
 		return nil

@@ -96,7 +96,8 @@ func newRecorder(config *rest.Config, recordUsers bool, logger *slog.Logger) (*r
 		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
 	r := &recorder{summary: "not looked at yet", writable: writable, writer: writer, name: config.Host}
-	r.host.Note, r.host.Configure = func(context.Context, log.Revision) string { return "" }, func(context.Context, bool) {}
+	r.host.Note = func(context.Context, log.Revision) string { return "" }
+	r.host.Configure = func(context.Context, bool) func() { return func() {} }
 	r.follower = &Follower{Client: client, Node: recorded.Node, RecordUsers: recordUsers, Logger: logger, sight: &r.sight}
 	return r, nil
 }
@@ -225,7 +226,7 @@ func (r *recorder) recordAs(ctx context.Context, c orchestrator.RecordConfig, d 
 	defer stop()
 	f := r.follower
 	f.dialect, f.BlocksMatchPods = d, d.BlocksMatchPods == recorded.Yes
-	r.host.Configure(ctx, d.BlocksMatchNodes == recorded.Yes)
+	running.Go(r.host.Configure(ctx, d.BlocksMatchNodes == recorded.Yes))
 	noteAt := func(at log.Revision) string { return r.host.Note(ctx, at) }
 	kinds := f.recordedKinds(noteAt)
 	r.sight.follow(kinds, c.Seen)

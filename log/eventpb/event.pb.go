@@ -7675,9 +7675,11 @@ type PolicyConfigured struct {
 	// A CIDR of a rule also matches the addresses of nodes.
 	CidrsMatchNodes bool `protobuf:"varint,1,opt,name=cidrs_match_nodes,json=cidrsMatchNodes,proto3" json:"cidrs_match_nodes,omitempty"`
 	// The endpoints that count as the entity ingress. It must name their namespace. Not set: none.
-	Ingress       *Selector `protobuf:"bytes,2,opt,name=ingress,proto3" json:"ingress,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ingress *Selector `protobuf:"bytes,2,opt,name=ingress,proto3" json:"ingress,omitempty"`
+	// Not even the CIDRs of deny rules and ipBlocks match nodes. cidrs_match_nodes wins.
+	CidrsAsInCilium bool `protobuf:"varint,3,opt,name=cidrs_as_in_cilium,json=cidrsAsInCilium,proto3" json:"cidrs_as_in_cilium,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *PolicyConfigured) Reset() {
@@ -7722,6 +7724,13 @@ func (x *PolicyConfigured) GetIngress() *Selector {
 		return x.Ingress
 	}
 	return nil
+}
+
+func (x *PolicyConfigured) GetCidrsAsInCilium() bool {
+	if x != nil {
+		return x.CidrsAsInCilium
+	}
+	return false
 }
 
 // UpgradeFinished ends the time in which the previous release can take over again. From this
@@ -7868,6 +7877,8 @@ type Corrections struct {
 	FloatingHostPorts bool `protobuf:"varint,13,opt,name=floating_host_ports,json=floatingHostPorts,proto3" json:"floating_host_ports,omitempty"`
 	// A denied search domain does not keep a client from resolving an allowed name.
 	SearchDomains bool `protobuf:"varint,14,opt,name=search_domains,json=searchDomains,proto3" json:"search_domains,omitempty"`
+	// The CIDRs of deny rules and ipBlocks match the nodes in them.
+	CidrsOfNodes  bool `protobuf:"varint,15,opt,name=cidrs_of_nodes,json=cidrsOfNodes,proto3" json:"cidrs_of_nodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7996,6 +8007,13 @@ func (x *Corrections) GetFloatingHostPorts() bool {
 func (x *Corrections) GetSearchDomains() bool {
 	if x != nil {
 		return x.SearchDomains
+	}
+	return false
+}
+
+func (x *Corrections) GetCidrsOfNodes() bool {
+	if x != nil {
+		return x.CidrsOfNodes
 	}
 	return false
 }
@@ -14883,10 +14901,11 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\tipv4_pool\x18\x01 \x01(\v2\x14.varve.event.v1.PoolR\bipv4Pool\x121\n" +
 	"\tipv6_pool\x18\x02 \x01(\v2\x14.varve.event.v1.PoolR\bipv6Pool\x12*\n" +
 	"\x11service_ipv4_cidr\x18\x10 \x01(\tR\x0fserviceIpv4Cidr\x12*\n" +
-	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"r\n" +
+	"\x11service_ipv6_cidr\x18\x11 \x01(\tR\x0fserviceIpv6Cidr\"\x9f\x01\n" +
 	"\x10PolicyConfigured\x12*\n" +
 	"\x11cidrs_match_nodes\x18\x01 \x01(\bR\x0fcidrsMatchNodes\x122\n" +
-	"\aingress\x18\x02 \x01(\v2\x18.varve.event.v1.SelectorR\aingress\"K\n" +
+	"\aingress\x18\x02 \x01(\v2\x18.varve.event.v1.SelectorR\aingress\x12+\n" +
+	"\x12cidrs_as_in_cilium\x18\x03 \x01(\bR\x0fcidrsAsInCilium\"K\n" +
 	"\x0fUpgradeFinished\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x1e\n" +
 	"\n" +
@@ -14894,7 +14913,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xee\x04\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x94\x05\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14912,7 +14931,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\vmany_labels\x18\f \x01(\bR\n" +
 	"manyLabels\x12.\n" +
 	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\x12%\n" +
-	"\x0esearch_domains\x18\x0e \x01(\bR\rsearchDomains\"J\n" +
+	"\x0esearch_domains\x18\x0e \x01(\bR\rsearchDomains\x12$\n" +
+	"\x0ecidrs_of_nodes\x18\x0f \x01(\bR\fcidrsOfNodes\"J\n" +
 	"\x06Listed\x12&\n" +
 	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\"7\n" +

@@ -25,6 +25,25 @@ func TestPolicySettings(t *testing.T) {
 	const fromIngress = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web},
 		spec: {endpointSelector: {matchLabels: {app: operator}},
 		ingress: [{fromEntities: [ingress], toPorts: [{ports: [{port: "82"}]}]}]}}`
+	w.apply(blocks(80))
+	w.passes(operator, n1, 80, "np/default/operator")
+	w.passes(n1, operator, 81, "np/default/operator")
+	restartWith := func(status string, flags ...string) {
+		for _, m := range []*testcluster.Machine{w.n2, w.n1} {
+			m.Agent.Stop()
+			w.Start(m, flags...)
+		}
+		w.Eventually("the settings are in force", func(ctx context.Context) error {
+			out, err := w.n2.Varve(ctx, "status")
+			if !strings.Contains(out, status) || strings.Contains(out, "other settings") {
+				return fmt.Errorf("status (%w):\n%s", err, out)
+			}
+			return nil
+		})
+		w.settle()
+	}
+
+	restartWith("as in Cilium", "--policy-cidr-match-mode", "cilium")
 	w.Prints(w.n1, "policy validate "+w.file(blocks(80)), "has the address of node n1", "policyCIDRMatchMode=nodes")
 	off := w.apply(blocks(80), fromIngress)
 	w.drops(operator, n1, 80, "default deny")
@@ -32,17 +51,8 @@ func TestPolicySettings(t *testing.T) {
 	w.drops(proxy, operator, 82, "default deny")
 	w.Prints(w.n1, "audit why"+question(operator, n1, 80), "policyCIDRMatchMode=nodes")
 
-	for _, m := range []*testcluster.Machine{w.n2, w.n1} {
-		m.Agent.Stop()
-		w.Start(m, "--policy-cidr-match-mode", "nodes", "--ingress-entity-namespace", "default", "--ingress-entity-pod-selector", "app=proxy")
-	}
-	w.Eventually("the settings are in force", func(ctx context.Context) error {
-		if out, _ := w.n2.Varve(ctx, "status"); !strings.Contains(out, "(endpoints: 1)") {
-			return fmt.Errorf("status:\n%s", out)
-		}
-		return nil
-	})
-	w.settle()
+	restartWith("(endpoints: 1)",
+		"--policy-cidr-match-mode", "nodes", "--ingress-entity-namespace", "default", "--ingress-entity-pod-selector", "app=proxy")
 	w.passes(operator, n1, 80, "np/default/operator")
 	w.passes(n1, operator, 81, "np/default/operator")
 	w.passes(proxy, operator, 82, "cnp/default/web")

@@ -41,30 +41,38 @@ func (k *Keeper) Start(ctx context.Context) error {
 
 // Run appends the settings whenever this node leads and the log has others.
 func (k *Keeper) Run(ctx context.Context) error {
-	for range timing.Ticks(ctx, time.Second) {
-		k.try(ctx)
-	}
+	k.keep(ctx)
 	return nil
 }
 
-// Configure takes the place of Run for a recorder, which must know first whether its CNI's CIDRs match nodes.
-func (k *Keeper) Configure(ctx context.Context, cidrsMatchNodes bool) {
-	with := *k
-	with.Own.CIDRsMatchNodes = k.Own.CIDRsMatchNodes || cidrsMatchNodes
-	for range timing.Every(ctx, time.Second) {
-		with.try(ctx)
-		view := k.Author.Log.View()
-		if with.inForce(view) || upgrade.Admit(view, with.event()) != nil {
-			return
-		}
+func (k *Keeper) keep(ctx context.Context) {
+	for range timing.Ticks(ctx, time.Second) {
+		k.try(ctx)
 	}
 }
 
+// Configure takes the place of Run for a recorder, which must know first whether its CNI's CIDRs match nodes. varve's
+// own default never applies there. The result keeps the settings in force until ctx ends.
+func (k *Keeper) Configure(ctx context.Context, cidrsMatchNodes bool) (keep func()) {
+	with := *k
+	with.Own.CIDRsMatchNodes = k.Own.CIDRsMatchNodes || cidrsMatchNodes
+	with.Own.CIDRsAsInCilium = !with.Own.CIDRsMatchNodes
+	for range timing.Every(ctx, time.Second) {
+		with.try(ctx)
+		view := k.Author.Log.View()
+		if with.inForce(view) || upgrade.Admit(view, with.event(view)) != nil {
+			break
+		}
+	}
+	return func() { with.keep(ctx) }
+}
+
 func (k *Keeper) try(ctx context.Context) {
-	if !k.Leads() || k.inForce(k.Author.Log.View()) {
+	view := k.Author.Log.View()
+	if !k.Leads() || k.inForce(view) {
 		return
 	}
-	_, err := k.Author.AsAdmin(ctx, k.event())
+	_, err := k.Author.AsAdmin(ctx, k.event(view))
 	switch {
 	case err == nil:
 		k.reported = ""
@@ -75,16 +83,17 @@ func (k *Keeper) try(ctx context.Context) {
 	}
 }
 
-func (k *Keeper) event() *eventpb.Event {
-	return &eventpb.Event{Payload: &eventpb.Event_PolicyConfigured{PolicyConfigured: k.Own.Event()}}
+func (k *Keeper) event(view fsm.View) *eventpb.Event {
+	settings := k.Own.Event()
+	e := &eventpb.Event{Payload: &eventpb.Event_PolicyConfigured{PolicyConfigured: settings}}
+	if settings.CidrsAsInCilium && upgrade.Admit(view, e) != nil {
+		settings.CidrsAsInCilium = false // until the upgrade is finished, CIDRs have Cilium's meaning anyway
+	}
+	return e
 }
 
 func (k *Keeper) inForce(view fsm.View) bool {
-	logged := view.PolicySettings()
-	if logged.Revision == 0 {
-		return logged.Settings == k.Own.Settings
-	}
-	return proto.Equal(logged.Event(), k.Own.Event())
+	return proto.Equal(view.PolicySettings().Event(), k.event(view).GetPolicyConfigured())
 }
 
 // Checks returns the line of `varve status`, unless node and log have the defaults. It never fails, so that a rollout
@@ -106,7 +115,7 @@ func (k *Keeper) describe(view fsm.View) string {
 		return text
 	}
 	why := "the leader's settings count, so give all nodes the same"
-	if upgrade.Admit(view, k.event()) != nil {
+	if upgrade.Admit(view, k.event(view)) != nil {
 		why = "they wait for `varve cluster upgrade finish`"
 	}
 	return fmt.Sprintf("%s; but this node has other settings (%s): %s", text, k.Own, why)

@@ -109,7 +109,7 @@ func (f *Follower) Resume(ctx context.Context, l log.Reader) error {
 }
 
 // Host lets the source use a log.
-func (f *Follower) Host(l log.Reader, configure func(context.Context, bool)) {
+func (f *Follower) Host(l log.Reader, configure func(context.Context, bool) func()) {
 	note := func(ctx context.Context, at log.Revision) (text string) {
 		if at == 0 || at < l.First() {
 			return ""

@@ -13,6 +13,10 @@ type SettingsChange struct {
 	After, Before *eventpb.PolicyConfigured
 }
 
+func (c *SettingsChange) changesMatchMode() bool {
+	return c.After.CidrsMatchNodes != c.Before.CidrsMatchNodes || c.After.CidrsAsInCilium != c.Before.CidrsAsInCilium
+}
+
 // settingsChange returns nil if the settings stay.
 func settingsChange(was, is fsm.View) *SettingsChange {
 	c := &SettingsChange{After: is.PolicySettings().Event(), Before: was.PolicySettings().Event()}
@@ -25,8 +29,8 @@ func settingsChange(was, is fsm.View) *SettingsChange {
 // undoSettings takes each setting back as a whole: a mix of two selectors may select anything.
 func (s *State) undoSettings(view fsm.View, c *SettingsChange) error {
 	next := view.PolicySettings().Event()
-	if c.After.CidrsMatchNodes != c.Before.CidrsMatchNodes {
-		next.CidrsMatchNodes = c.Before.CidrsMatchNodes
+	if c.changesMatchMode() {
+		next.CidrsMatchNodes, next.CidrsAsInCilium = c.Before.CidrsMatchNodes, c.Before.CidrsAsInCilium
 	}
 	if proto.Equal(next.Ingress, c.After.Ingress) {
 		next.Ingress = c.Before.Ingress
@@ -37,7 +41,7 @@ func (s *State) undoSettings(view fsm.View, c *SettingsChange) error {
 // MatchNodes makes CIDRs match nodes.
 func (s *State) MatchNodes() error {
 	next := s.View().PolicySettings().Event()
-	next.CidrsMatchNodes = true
+	next.CidrsMatchNodes, next.CidrsAsInCilium = true, false
 	return s.configure(next)
 }
 
@@ -52,7 +56,7 @@ func (steps *Steps) addSettings(s *State) {
 		return
 	}
 	var names []string
-	if c.After.CidrsMatchNodes != c.Before.CidrsMatchNodes {
+	if c.changesMatchMode() {
 		names = append(names, "policyCIDRMatchMode (--policy-cidr-match-mode)")
 	}
 	if !proto.Equal(c.After.Ingress, c.Before.Ingress) {

@@ -54,6 +54,7 @@ var partialValues = [][3]string{
 		"", `bandwidthManager: {bbr: true, bbrHostNamespaceOnly: true}`},
 	{`bandwidthManager: {bbr: true}`, "", ``},
 	{`policyCIDRMatchMode: [nodes, pods]`, "", `policyCIDRMatchMode: [nodes, pods]`},
+	{`policyCIDRMatchMode: [pods]`, "", `policyCIDRMatchMode: [pods, cilium]`},
 	{`policyCIDRMatchMode: nodes`, "", `policyCIDRMatchMode: nodes`},
 	{`podAnnotations: {a: b, c: "${D}"}, extraEnv: [{name: CILIUM_X}, {name: TZ}]`,
 		"unknown", `podAnnotations: {a: b}, extraEnv: [{name: TZ}]`},

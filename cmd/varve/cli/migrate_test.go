@@ -40,6 +40,9 @@ func wantValues(t *testing.T, report migrate.Report, text string) {
 	if err := yaml.Unmarshal([]byte(text), &want); err != nil {
 		t.Fatal(err)
 	}
+	if want["policyCIDRMatchMode"] == nil { // each installation without that value needs it
+		want["policyCIDRMatchMode"] = "cilium"
+	}
 	if diff := cmp.Diff(want, report.Values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}

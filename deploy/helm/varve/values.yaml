@@ -56,7 +56,7 @@ openHostFirewall: true # if the host's firewall drops forwarded packets, add rul
 policyEnforcementMode: default # always: also isolate pods that no policy selects; never: enforce nothing
 policyAuditMode: false # do not drop the packets of this node's endpoints that policy denies; only report them
 policyDenyResponse: none # what a pod gets if policy denies its packet: none, or icmp (an error, so that it fails at once)
-policyCIDRMatchMode: "" # nodes: a CIDR or ipBlock also matches nodes; pods: an ipBlock also matches pods; or a list of both
+policyCIDRMatchMode: "" # deny rules and ipBlocks match nodes; nodes: all CIDRs do; cilium: none does; pods: an ipBlock matches pods; or a list
 ingressEntity: # the pods of your controller for Ingress or Gateway API, which count as the entity ingress in Cilium's policies
   namespace: "" # the namespace of the endpoints that count as the entity ingress (default none does)
   podSelector: "" # with ingressEntity.namespace: only the endpoints with these labels, as for kubectl -l (default all)

@@ -63,6 +63,7 @@ func (s *settings) translate() *translation {
 	}
 	t.dropMismatches()
 	t.subtractHeaders()
+	t.keepCIDRMeaning()
 	noAPIServer := isEmpty(t.cilium["k8sServiceHost"]) && isEmpty(t.cilium["k8s.apiServerURLs"])
 	replacesKubeProxy := s.found && isOn(t.cilium["kubeProxyReplacement"])
 	if replacesKubeProxy && t.carried["kubeProxyReplacement"] == nil && noAPIServer {
@@ -270,6 +271,21 @@ func (t *translation) serveMetrics() {
 	for _, i := range t.causes[hubbleMetrics] {
 		t.lines[i].Note += "; that works only with " + enabled + "=true, so the values have it too"
 	}
+}
+
+// keepCIDRMeaning keeps deny rules and ipBlocks from matching nodes, unless they do so in Cilium.
+func (t *translation) keepCIDRMeaning() {
+	const path, mode = "policyCIDRMatchMode", "cilium"
+	modes := text(t.carried[path])
+	if !t.found || t.isUndecided(path) || strings.Contains(modes, "nodes") {
+		return
+	}
+	t.carried[path] = mode
+	if strings.Contains(modes, "pods") {
+		t.carried[path] = []any{"pods", mode}
+	}
+	t.lines = append(t.lines, Line{Source: impliedSource, Subject: path}.with(Carries,
+		"with the word "+mode+", so that no CIDR matches a node; without it, deny rules and ipBlocks do"))
 }
 
 // subtractHeaders turns Cilium's MTU, which is that of the underlay, into varve's, which is that of pods.

@@ -38,7 +38,8 @@ type Host struct {
 	// Note returns the text of the note at a revision; "" if the log has lost it.
 	Note func(context.Context, log.Revision) string
 	// Configure appends the settings for all policies, if they differ. The argument says that the CNI's CIDRs match nodes.
-	Configure func(ctx context.Context, cidrsMatchNodes bool)
+	// The result keeps them in force until ctx ends.
+	Configure func(ctx context.Context, cidrsMatchNodes bool) (keep func())
 }
 
 // ErrForbidden is wrapped by an error of [Recorder.Seen] that waiting does not end.

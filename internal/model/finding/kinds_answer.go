@@ -38,7 +38,7 @@ var (
 	HasNamespace      = define("has-namespace", Rule, always, "The {reason} is in the namespace {name}.")
 	HasAddress        = define("has-address", Rule, always, "The {reason} is {subject}.")
 	IsPod             = define("is-pod", Rule, always, "The {reason} has such an address, but is a pod, which no CIDR matches.")
-	IsNode            = define("is-node", Rule, always, "The {reason} is a node, which a CIDR matches only with policyCIDRMatchMode=nodes.")
+	IsNode            = define("is-node", Rule, always, "The {reason} is a node, which this CIDR matches only with policyCIDRMatchMode=nodes.")
 	HasName           = define("has-name", Rule, always, "The client dials {name}.")
 	HasPort           = define("has-port", Rule, always, "The connection goes to port {port}.")
 	HasTargetPort     = define("has-target-port", Rule, always,

@@ -64,7 +64,7 @@ var (
 	UntriedPort = define("untried-port", Trial, wide,
 		"A new rule may not help: {server} has never answered on port {port}. For such a rule, ask about that backend.")
 	MatchNodes = define("match-nodes", Trial, always,
-		"A rule has the node's address in a CIDR, but a CIDR matches no nodes. To make the connection work, {reason}.")
+		"A rule has the node's address in a CIDR, but that CIDR matches no nodes. To make the connection work, {reason}.")
 	AskOwner = define("ask-owner", Trial, always, "Ask the owner of what has changed outside your namespaces, or an admin.")
 
 	AssumesReports = define("assumes-reports", Trial, withUndo, "That assumes that the nodes then report what they did before.")

@@ -81,6 +81,7 @@ func (w *kindsWriter) configure() {
 func (w *kindsWriter) configurePolicies() {
 	settings := &eventpb.PolicyConfigured{CidrsMatchNodes: !w.oneIn(3)}
 	if w.oneIn(2) {
+		settings.CidrsAsInCilium = !settings.CidrsMatchNodes
 		settings.Ingress = &eventpb.Selector{Requirements: []*eventpb.Requirement{
 			{Key: policy.SourceK8s + ":" + policy.KeyNamespace, Operator: eventpb.Requirement_IN, Values: []string{pick(w, "default", "shop")}},
 		}}

@@ -113,7 +113,7 @@ func takesPeer(r policy.Rule, other Party) bool {
 			if other.Addr.IsValid() && slices.ContainsFunc(other.Names, p.FQDN.Matches) {
 				return true
 			}
-		case p.NodeRanges != nil: // the reference reads the CIDRs themselves
+		case p.NodeRanges != nil: // it only says that the rule's CIDRs match nodes; the reference reads these itself
 		case p.Nodes != nil:
 			if other.Node != nil && p.Nodes.Matches(policy.NodeLabels(other.Reserved, nodeLabels(other.Node))) {
 				return true

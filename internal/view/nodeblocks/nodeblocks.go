@@ -1,4 +1,4 @@
-// Package nodeblocks finds CIDRs in policies that were evidently meant for nodes, while CIDRs match none.
+// Package nodeblocks finds CIDRs in policies that were evidently meant for nodes, but match none.
 package nodeblocks
 
 import (
@@ -21,6 +21,7 @@ type Block struct {
 
 // Finder looks at the policies of one state.
 type Finder struct {
+	settings  policy.Settings
 	nodes     []nodeAddress // by address
 	several   bool          // there is more than one node
 	nodePorts []uint16
@@ -45,10 +46,10 @@ const (
 	widestIPv6 = 48
 )
 
-// New returns a Finder. It finds nothing if CIDRs match nodes.
+// New returns a Finder. It finds nothing in rules whose CIDRs match nodes.
 func New(view fsm.View) *Finder {
-	f := &Finder{nodePorts: []uint16{apiServerPort, webhookPort, kubeletPort}}
-	if view.PolicySettings().CIDRsMatchNodes {
+	f := &Finder{settings: view.PolicySettings().Settings, nodePorts: []uint16{apiServerPort, webhookPort, kubeletPort}}
+	if f.settings.CIDRsMatchNodes {
 		return f
 	}
 	for n := range view.Nodes() {
@@ -87,6 +88,9 @@ func (f *Finder) In(p *policy.Policy) (found []Block) {
 		}
 		for j := range spec.Rules {
 			r := &spec.Rules[j]
+			if f.settings.MatchNodes(p.Ref.Kind, r.Section) {
+				continue
+			}
 			if problem := f.problemOf(spec, r); problem != "" {
 				found = append(found, Block{fmt.Sprintf("%s.%s[%d]", at, r.Section, r.Index), problem})
 			}
@@ -97,7 +101,7 @@ func (f *Finder) In(p *policy.Policy) (found []Block) {
 
 func (f *Finder) problemOf(spec *policy.Spec, r *policy.Rule) string {
 	onlyOwnNode := !f.several && r.Section == policy.SectionIngress // which is always let in
-	if spec.Tier != policy.TierNetworkPolicy || onlyOwnNode {
+	if onlyOwnNode {
 		return ""
 	}
 	for i := range r.Peers {
@@ -106,7 +110,7 @@ func (f *Finder) problemOf(spec *policy.Spec, r *policy.Rule) string {
 			continue
 		}
 		if n, ok := f.firstIn(p); ok && !namesNodes(spec, r.Section) {
-			return fmt.Sprintf("%s has the address of node %s, but a CIDR matches no nodes", p.CIDR, n.node)
+			return fmt.Sprintf("%s has the address of node %s, but the CIDRs of this rule match no nodes", p.CIDR, n.node)
 		}
 	}
 	return ""

@@ -107,10 +107,12 @@ func (f *Agent) addNetwork(l *list, cfg *agent.Config) {
 	l.choice(&cfg.PolicyDenyResponse, "policy-deny-response", "none",
 		"what a pod gets if policy denies its packet: none, or icmp (an error, so that it fails at once)", "none", "icmp").
 		helm("policyDenyResponse").example("icmp")
-	add(l, &f.peers.cidrMatch, "policy-cidr-match-mode", "", "what a CIDR in a policy matches besides hosts outside the cluster: nodes, "+
-		"pods (only the ipBlock of a NetworkPolicy, on an agent with --kubernetes), or nodes,pods (default nothing)").
+	add(l, &f.peers.cidrMatch, "policy-cidr-match-mode", "", "what a CIDR in a policy matches in the cluster, as a list: "+
+		"nodes (in all rules), cilium (nodes in no rule), pods (in an ipBlock, on an agent with --kubernetes) "+
+		"(default: nodes, in deny rules and ipBlocks)").
 		helm("policyCIDRMatchMode").
-		comment(`nodes: a CIDR or ipBlock also matches nodes; pods: an ipBlock also matches pods; or a list of both`).example("nodes").
+		comment(`deny rules and ipBlocks match nodes; nodes: all CIDRs do; cilium: none does; pods: an ipBlock matches pods; or a list`).
+		example("nodes").
 		schema(isCIDRMatchMode)
 	l.group("ingressEntity", "the pods of your controller for Ingress or Gateway API, which count as the entity ingress in Cilium's policies")
 	add(l, &f.peers.ingressNamespace, "ingress-entity-namespace", "",

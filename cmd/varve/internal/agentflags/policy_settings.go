@@ -13,8 +13,9 @@ import (
 
 // Words of --policy-cidr-match-mode.
 const (
-	cidrMatchNodes = "nodes"
-	cidrMatchPods  = "pods"
+	cidrMatchNodes  = "nodes"
+	cidrMatchPods   = "pods"
+	cidrMatchCilium = "cilium"
 )
 
 // peerFlags are the flags that say what the peers of policies match.
@@ -33,16 +34,19 @@ func (f *peerFlags) blocksMatchPods() bool { return slices.Contains(f.modes(), c
 // settings checks the flags, and returns what they tell the log.
 func (f *peerFlags) settings(kubernetes bool) (*eventpb.PolicyConfigured, error) {
 	for _, mode := range f.modes() {
-		if mode != cidrMatchNodes && (mode != cidrMatchPods || !kubernetes) {
-			return nil, fmt.Errorf("policy-cidr-match-mode: %q; give nothing, %s, or for an agent with --kubernetes %s",
-				mode, cidrMatchNodes, cidrMatchPods)
+		worksAnywhere := mode == cidrMatchNodes || mode == cidrMatchCilium
+		if !worksAnywhere && (mode != cidrMatchPods || !kubernetes) {
+			return nil, fmt.Errorf("policy-cidr-match-mode: %q; give nothing, %s, %s, or for an agent with --kubernetes %s",
+				mode, cidrMatchNodes, cidrMatchCilium, cidrMatchPods)
 		}
 	}
-	if !slices.Contains(f.modes(), cidrMatchNodes) && f.ingressNamespace+f.ingressSelector == "" {
+	nodes := slices.Contains(f.modes(), cidrMatchNodes)
+	cilium := slices.Contains(f.modes(), cidrMatchCilium) && !nodes
+	if !nodes && !cilium && f.ingressNamespace+f.ingressSelector == "" {
 		return nil, nil //nolint:nilnil // nil stands for the defaults
 	}
 	ingress, err := f.ingress()
-	return &eventpb.PolicyConfigured{CidrsMatchNodes: slices.Contains(f.modes(), cidrMatchNodes), Ingress: ingress}, err
+	return &eventpb.PolicyConfigured{CidrsMatchNodes: nodes, CidrsAsInCilium: cilium, Ingress: ingress}, err
 }
 
 // ingress returns the selector of the entity ingress; nil if there is none.

@@ -18,7 +18,7 @@ const (
 	isResources = "additionalProperties: false, properties: {requests: {}, limits: {}, claims: {}}"
 
 	isAutoOrBool    = `enum: [auto, true, false, "true", "false"]`
-	isCIDRMatchMode = `type: [array, string], pattern: "^((nodes|pods)([, ]+|$))*$", items: {enum: [nodes, pods]}`
+	isCIDRMatchMode = `type: [array, string], pattern: "^((nodes|pods|cilium)([, ]+|$))*$", items: {enum: [nodes, pods, cilium]}`
 
 	// Entries such as eth0, eth+ and !eth1, separated by spaces or commas.
 	isDevices = `type: [array, string], pattern: "^ *(!?([^+!$, ]+[+]?|[+])([, ]+|$))*$",

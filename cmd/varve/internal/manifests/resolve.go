@@ -31,7 +31,7 @@ func (c *Change) resolve() {
 			return false
 		})
 	}
-	if len(probes) == 0 && len(c.base.APIServerAddresses()) == 0 && c.base.PolicySettings().Revision == 0 {
+	if len(probes) == 0 && len(c.base.APIServerAddresses()) == 0 && c.base.PolicySettings().Settings == (policy.Settings{}) {
 		return
 	}
 	var views [2]fsm.View
