@@ -7,11 +7,14 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"path/filepath"
 	"strconv"
 
 	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/early"
 	"github.com/varve-net/varve/agent/internal/join"
+	"github.com/varve-net/varve/agent/internal/nodemark"
+	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/view/recorded"
@@ -32,7 +35,10 @@ func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Confi
 		if !stored.Booted {
 			return nil
 		}
-		err := firewall.Enforce(ctx, stored.View, cmp.Or(stored.ID.Node, cfg.Node))
+		view, node, err := stored.HostFirewall()
+		if err == nil {
+			err = firewall.Enforce(ctx, view, cmp.Or(node, cfg.Node))
+		}
 		if _, grows := errors.AsType[reconcile.Growth](err); grows || err == nil {
 			return err
 		}
@@ -74,10 +80,14 @@ func enforceWithDefaults(ctx context.Context, cfg config.Config, stored *join.St
 		StateDir: cfg.StateDir, BPFRoot: cfg.BPFRoot, ClusterAddress: cfg.ClusterAddress, TunnelPort: cfg.TunnelPort,
 		EnableIPv4: true, EnableIPv6: true, Logger: cfg.Logger,
 	}
+	view, node, err := stored.HostFirewall()
+	if err != nil {
+		return err
+	}
 	sizes := map[string]uint32{}
 	for {
 		firewall := newFirewall(plain, sizes)
-		err := firewall.Enforce(ctx, stored.View, stored.ID.Node)
+		err := firewall.Enforce(ctx, view, node)
 		closeErr := firewall.Close()
 		larger, grows := errors.AsType[reconcile.Growth](err)
 		if !grows || closeErr != nil {
@@ -85,6 +95,17 @@ func enforceWithDefaults(ctx context.Context, cfg config.Config, stored *join.St
 		}
 		maps.Copy(sizes, larger)
 	}
+}
+
+// nodeMark returns the part that notes on the root file system that the machine is a node.
+func (n node) nodeMark() part.Part {
+	stateDir, _ := filepath.Abs(n.StateDir) // without it, the mark only says less
+	mark := nodemark.Mark{
+		Cluster: n.Cluster, Node: n.Node, ServerID: n.id.ServerID,
+		StateDir: stateDir, BPFRoot: filepath.Clean(n.BPFRoot), Machine: nodemark.ThisMachine(),
+	}
+	folder := n.Marks()
+	return part.If(folder != "", &nodemark.Keeper{Folder: folder, Mark: mark, View: n.log.View})
 }
 
 func newFirewall(cfg config.Config, mapSizes map[string]uint32) *early.Firewall {

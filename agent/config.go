@@ -46,7 +46,7 @@ const (
 	DefaultDNS         = config.DefaultDNS
 	DefaultGroup       = "varve"
 	DefaultReaderGroup = "varve-reader"
-	DefaultBPFRoot     = "/sys/fs/bpf/varve"
+	DefaultBPFRoot     = config.DefaultBPFRoot
 	DefaultCluster     = join.DefaultCluster
 	DefaultVoters      = config.DefaultVoters
 	DefaultTunnelPort  = config.DefaultTunnelPort
@@ -69,6 +69,19 @@ const DefaultHistoryMaxBytes = config.DefaultHistoryMaxBytes
 
 // ErrConfig is returned by Run for an invalid setting. The message names the setting.
 var ErrConfig = part.ErrConfig
+
+// ErrNewSettings is returned by Run if the agent must be started again, with the settings that its file has now.
+var ErrNewSettings = join.ErrNewSettings
+
+// NodeMark returns the folder in which an agent with these settings has noted that the machine is a node, and a
+// function that removes it. The folder is "" if there is none.
+func (c Config) NodeMark() (folder string, remove func() error) {
+	marks := config.Config(c).Marks()
+	if marks == "" || !marks.Exists() {
+		return "", nil
+	}
+	return string(marks), marks.Remove
+}
 
 // HostRecord returns the path of the file that says what the agent has changed on the host.
 func HostRecord(stateDir string) string { return config.HostRecord(stateDir) }

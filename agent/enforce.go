@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/l2"
 	"github.com/varve-net/varve/agent/internal/nat"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/portguard"
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/cluster"
@@ -28,6 +29,7 @@ import (
 
 // enforcer has the loop from the log to the kernel, and what it works with.
 type enforcer struct {
+	portGuard *portguard.Guard
 	host
 	journal
 	dns       *dnsclient.Client // nil: there is no DNS proxy

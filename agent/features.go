@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/policysettings"
 	"github.com/varve-net/varve/agent/internal/pools"
+	"github.com/varve-net/varve/agent/internal/portguard"
 	"github.com/varve-net/varve/agent/internal/probe"
 	"github.com/varve-net/varve/agent/internal/proxyhealth"
 	"github.com/varve-net/varve/agent/internal/services"
@@ -59,7 +60,9 @@ func (n node) hostParts(e *enforcer) []part.Part {
 	e.bgp = n.newBGP(balancer.Err)
 	e.ports = &health.Ports{Node: n.Node, Log: e.state, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}
 	e.nat = &nat.Collector{Kernel: k}
+	e.portGuard = &portguard.Guard{Kernel: k, Now: time.Now}
 	return []part.Part{
+		e.portGuard,
 		encryption.New(n.encryptionConfig(k)),
 		balancer,
 		hostports.New(hostports.Config{
@@ -97,12 +100,15 @@ func (n node) hostParts(e *enforcer) []part.Part {
 		shares.Collect(k),
 		e.nat,
 		wallclock.New(logger),
+		n.nodeMark(),
 	}
 }
 
 // clusterParts returns the features that depend on this node's role in its cluster.
 func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 	e.l2.LeaderErr = c.reporter.Err
+	e.portGuard.OpenWhile("the node has no leader, and the voters may have new addresses", func() bool { return n.lacksLeader(c) })
+	e.portGuard.OpenWhile("a node does not report, and may have a new address", c.missesNode)
 	return append([]part.Part{
 		n.backendChecks(e, c),
 		n.backendFallback(e, c),

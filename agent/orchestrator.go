@@ -126,7 +126,8 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 					_, err := n.peers.Node(on.ServerID).InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
 					return err
 				},
-				Silent: func(ctx context.Context) []string { return status.SilentNodes(ctx, c.Membership, api.Health()) },
+				Joining: func(has func() bool) { e.portGuard.OpenWhile("a Node of Kubernetes has not joined yet", has) },
+				Silent:  func(ctx context.Context) []string { return status.SilentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())
 					slices.Sort(all)

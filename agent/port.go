@@ -106,11 +106,29 @@ func (n *network) clusterPort() uint16 {
 	return at.Port()
 }
 
+// lacksLeader reports whether a node with others hears no leader.
+func (n node) lacksLeader(c *membership) bool {
+	if c.reporter.Err() == nil {
+		return false
+	}
+	for other := range n.log.View().Nodes() {
+		if other.Name != n.Node && !other.Left {
+			return true
+		}
+	}
+	return false
+}
+
+// missesNode reports whether this node leads, and has not heard of another one for some seconds.
+func (c *membership) missesNode() bool {
+	return c.Coordinator != nil && len(c.Coordinator.Missing()) > 0
+}
+
 // staysOpen lists what policies for nodes never block.
 func (n node) staysOpen() []string {
-	all := []string{"existing connections", "DHCP", "pings between nodes", fmt.Sprintf("UDP port %d, the tunnel between nodes", n.TunnelPort)}
+	all := []string{"the node's DHCP client", "pings between nodes", fmt.Sprintf("UDP port %d between nodes", n.TunnelPort)}
 	if p := n.clusterPort(); p != 0 {
-		all = append(all, fmt.Sprintf("TCP port %d, for other nodes and remote clients", p))
+		all = append(all, fmt.Sprintf("TCP port %d for nodes, and for others while a token or certificate is valid", p))
 	}
 	return all
 }

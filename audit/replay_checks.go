@@ -79,6 +79,9 @@ func (r *replayRun) judgeChecks(all []healthCheck) error {
 		if err != nil {
 			return err
 		}
+		if q.To.Endpoint != nil && q.To.Endpoint.Node == r.node { // the node's own rules do not apply to these checks
+			was[policy.Egress], is[policy.Egress] = nil, nil
+		}
 		if !ok || was.outcome() == Denied || is.outcome() == Allowed {
 			continue
 		}

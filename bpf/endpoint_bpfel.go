@@ -322,6 +322,13 @@ type endpointHop struct {
 	}
 }
 
+type endpointHostFirewall struct {
+	_              structs.HostLayout
+	FirstEphemeral uint16
+	AdmitsAnybody  uint8
+	Pad            uint8
+}
+
 type endpointIpcacheKey struct {
 	_    structs.HostLayout
 	Addr [16]uint8
@@ -633,6 +640,7 @@ const (
 	endpointMapGenerations    = "generations"
 	endpointMapHeld           = "held"
 	endpointMapHops           = "hops"
+	endpointMapHostFirewall   = "host_firewall"
 	endpointMapHostFlows      = "host_flows"
 	endpointMapIpcache        = "ipcache"
 	endpointMapIpcacheLpm     = "ipcache_lpm"
@@ -754,6 +762,7 @@ type endpointMapSpecs struct {
 	Generations   *ebpf.MapSpec `ebpf:"generations"`
 	Held          *ebpf.MapSpec `ebpf:"held"`
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
+	HostFirewall  *ebpf.MapSpec `ebpf:"host_firewall"`
 	HostFlows     *ebpf.MapSpec `ebpf:"host_flows"`
 	Ipcache       *ebpf.MapSpec `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.MapSpec `ebpf:"ipcache_lpm"`
@@ -845,6 +854,7 @@ type endpointMaps struct {
 	Generations   *ebpf.Map `ebpf:"generations"`
 	Held          *ebpf.Map `ebpf:"held"`
 	Hops          *ebpf.Map `ebpf:"hops"`
+	HostFirewall  *ebpf.Map `ebpf:"host_firewall"`
 	HostFlows     *ebpf.Map `ebpf:"host_flows"`
 	Ipcache       *ebpf.Map `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.Map `ebpf:"ipcache_lpm"`
@@ -910,6 +920,7 @@ func (m *endpointMaps) Close() error {
 		m.Generations,
 		m.Held,
 		m.Hops,
+		m.HostFirewall,
 		m.HostFlows,
 		m.Ipcache,
 		m.IpcacheLpm,

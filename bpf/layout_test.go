@@ -71,6 +71,7 @@ func TestLayout(t *testing.T) {
 		"tunnel":          reflect.TypeFor[abi.Tunnel](),
 		"overlay":         reflect.TypeFor[abi.Overlay](),
 		"framing":         reflect.TypeFor[abi.Framing](),
+		"host_firewall":   reflect.TypeFor[abi.HostFirewall](),
 		"kept_open":       reflect.TypeFor[abi.KeptOpen](),
 		"origin_key":      reflect.TypeFor[abi.OriginKey](),
 		"origin_value":    reflect.TypeFor[abi.OriginValue](),
@@ -210,6 +211,7 @@ func TestMapTypes(t *testing.T) {
 		"framing":       {4, reflect.TypeFor[abi.Framing]().Size()},
 		"tunnel_mtu":    {4, 4},
 		"tunnel_source": {4, reflect.TypeFor[abi.Addr]().Size()},
+		"host_firewall": {4, reflect.TypeFor[abi.HostFirewall]().Size()},
 		"kept_open":     {4, reflect.TypeFor[abi.KeptOpen]().Size()},
 		"origins":       {reflect.TypeFor[abi.OriginKey]().Size(), reflect.TypeFor[abi.OriginValue]().Size()},
 

@@ -74,6 +74,14 @@ func (o *Objects) SetKeptOpen(k abi.KeptOpen) error {
 	return nil
 }
 
+// SetHostFirewall writes the only element of the map host_firewall.
+func (o *Objects) SetHostFirewall(f abi.HostFirewall) error {
+	if err := o.others["host_firewall"].Put(uint32(0), &f); err != nil {
+		return fmt.Errorf("map host_firewall: %w", err)
+	}
+	return nil
+}
+
 // OverlayAttached reports, from the pins, whether both programs are attached to a device.
 func (o *Objects) OverlayAttached(ifindex int) (bool, error) {
 	for _, h := range []hook{hookFromOverlay, hookToOverlay} {

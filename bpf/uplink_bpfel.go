@@ -322,6 +322,13 @@ type uplinkHop struct {
 	}
 }
 
+type uplinkHostFirewall struct {
+	_              structs.HostLayout
+	FirstEphemeral uint16
+	AdmitsAnybody  uint8
+	Pad            uint8
+}
+
 type uplinkIpcacheKey struct {
 	_    structs.HostLayout
 	Addr [16]uint8
@@ -639,6 +646,7 @@ const (
 	uplinkMapGenerations    = "generations"
 	uplinkMapHeld           = "held"
 	uplinkMapHops           = "hops"
+	uplinkMapHostFirewall   = "host_firewall"
 	uplinkMapHostFlows      = "host_flows"
 	uplinkMapIpcache        = "ipcache"
 	uplinkMapIpcacheLpm     = "ipcache_lpm"
@@ -773,6 +781,7 @@ type uplinkMapSpecs struct {
 	Generations   *ebpf.MapSpec `ebpf:"generations"`
 	Held          *ebpf.MapSpec `ebpf:"held"`
 	Hops          *ebpf.MapSpec `ebpf:"hops"`
+	HostFirewall  *ebpf.MapSpec `ebpf:"host_firewall"`
 	HostFlows     *ebpf.MapSpec `ebpf:"host_flows"`
 	Ipcache       *ebpf.MapSpec `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.MapSpec `ebpf:"ipcache_lpm"`
@@ -877,6 +886,7 @@ type uplinkMaps struct {
 	Generations   *ebpf.Map `ebpf:"generations"`
 	Held          *ebpf.Map `ebpf:"held"`
 	Hops          *ebpf.Map `ebpf:"hops"`
+	HostFirewall  *ebpf.Map `ebpf:"host_firewall"`
 	HostFlows     *ebpf.Map `ebpf:"host_flows"`
 	Ipcache       *ebpf.Map `ebpf:"ipcache"`
 	IpcacheLpm    *ebpf.Map `ebpf:"ipcache_lpm"`
@@ -950,6 +960,7 @@ func (m *uplinkMaps) Close() error {
 		m.Generations,
 		m.Held,
 		m.Hops,
+		m.HostFirewall,
 		m.HostFlows,
 		m.Ipcache,
 		m.IpcacheLpm,

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -55,6 +56,8 @@ func (c *change) notePlain() {
 }
 
 func (c *change) compareEndpoints() {
+	host := abi.EndpointKey{Ifindex: datapath.HostIndex}
+	c.allFlows = c.allFlows || c.have.endpoints[host] != c.want.endpoints[host] // that row has no address
 	involved := func(v abi.EndpointValue) { c.staleAddrs = append(c.staleAddrs, addresses(v)...) }
 	for k, old := range c.have.endpoints {
 		v, stays := c.want.endpoints[k]

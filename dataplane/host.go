@@ -11,12 +11,27 @@ import (
 )
 
 // SetAlwaysOpenPorts sets the ports that nodes use among each other. No policy for nodes can close
-// them.
+// them between nodes.
 func (d *Dataplane) SetAlwaysOpenPorts(cluster, tunnel uint16) error {
 	var k abi.KeptOpen
 	binary.BigEndian.PutUint16(k.ClusterBE[:], cluster)
 	binary.BigEndian.PutUint16(k.TunnelBE[:], tunnel)
 	return d.objs.SetKeptOpen(k)
+}
+
+// SetHostFirewall says whether the cluster port is also open to machines that are no nodes. It also tells the programs
+// which ports the host gives to its own clients.
+func (d *Dataplane) SetHostFirewall(admitsAnybody bool) error {
+	var f abi.HostFirewall
+	if admitsAnybody {
+		f.AdmitsAnybody = 1
+	}
+	err := d.node.Do(func() error {
+		low, _, err := localPorts()
+		f.FirstEphemeral = uint16(low)
+		return err
+	})
+	return errors.Join(err, d.objs.SetHostFirewall(f))
 }
 
 // AttachHostPolicy attaches the programs for policies of the node itself to all interfaces that may lead

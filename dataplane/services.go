@@ -203,17 +203,26 @@ func (d *Dataplane) setNodeAddresses(addrs []netip.Addr) error {
 // the calling thread's network namespace uses for its own sockets, if enough are left.
 // Otherwise both share the highest ports: the programs note which of them the host's own flows use.
 func natPorts() (first, last uint16, err error) {
-	const file, fewest, usualEnd = "/proc/sys/net/ipv4/ip_local_port_range", 1024, 60999
-	text, err := os.ReadFile(file)
+	const fewest, usualEnd = 1024, 60999
+	_, high, err := localPorts()
 	if err != nil {
 		return 0, 0, err
-	}
-	var low, high int
-	if _, err := fmt.Sscan(string(text), &low, &high); err != nil {
-		return 0, 0, fmt.Errorf("%s: %w", file, err)
 	}
 	if high > math.MaxUint16-fewest {
 		high = usualEnd
 	}
 	return uint16(high + 1), math.MaxUint16, nil
+}
+
+// localPorts returns the ports that the calling thread's network namespace uses for its own sockets.
+func localPorts() (low, high int, err error) {
+	const file = "/proc/sys/net/ipv4/ip_local_port_range"
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return 0, 0, err
+	}
+	if _, err := fmt.Sscan(string(text), &low, &high); err != nil {
+		return 0, 0, fmt.Errorf("%s: %w", file, err)
+	}
+	return low, high, nil
 }

@@ -37,6 +37,7 @@ const (
 	CorrectionFloatingHostPorts
 	CorrectionSearchDomains
 	CorrectionCIDRsOfNodes
+	CorrectionStrictHostFirewall
 
 	correctionsEnd
 )
@@ -60,6 +61,8 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionFloatingHostPorts: "a node translates the host ports of another one only at addresses that cannot move",
 	CorrectionSearchDomains:     "a denied search domain does not keep a client from resolving an allowed name",
 	CorrectionCIDRsOfNodes:      "the CIDRs of deny rules and ipBlocks match the nodes in them",
+	CorrectionStrictHostFirewall: "policies for nodes also hold for a node's own containers, its open connections, " +
+		"and strangers at the cluster's ports",
 }
 
 // repair corrects what the old rule has left in the state.

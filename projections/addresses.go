@@ -38,6 +38,9 @@ func (e env) endpointRow(ep *fsm.Endpoint, egress, ingress *subject) *Row[Endpoi
 	if ep.ID == HostID && e.marker.exact.on {
 		v.Ingress.Flags |= abi.PolicyNamedPods
 	}
+	if ep.ID == HostID && e.strictHost {
+		v.Flags |= abi.EndpointStrict
+	}
 	if ep.ID != HostID && e.otherProtocols {
 		v.Flags |= abi.EndpointPortless | egress.selected
 	}

@@ -107,6 +107,7 @@ func build(f input, node string) (*Tables, error) {
 		tableIdentity: make(map[uint64]uint32),
 	}
 	b.env.l7NeedsIsolation = f.l7NeedsIsolation || f.view.Corrected(fsm.CorrectionL7WithoutIsolation)
+	b.env.strictHost = f.view.Corrected(fsm.CorrectionStrictHostFirewall)
 	b.env.otherProtocols = f.view.Corrected(fsm.CorrectionOtherProtocols)
 	for _, e := range f.endpoints {
 		id, ok := f.identity(e.Identity)

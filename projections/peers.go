@@ -49,6 +49,7 @@ type env struct {
 	marker           marker
 	l7NeedsIsolation bool // fsm.CorrectionL7WithoutIsolation holds
 	otherProtocols   bool // fsm.CorrectionOtherProtocols holds
+	strictHost       bool // fsm.CorrectionStrictHostFirewall holds
 }
 
 // entityBases returns the base classes that an entity covers. The entity must not be "all".

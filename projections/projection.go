@@ -76,6 +76,7 @@ func (p *Projection) rebuild(v fsm.View) (err error) {
 	}
 	x := newLive(v.Cluster(), self)
 	x.env.l7NeedsIsolation = v.Corrected(fsm.CorrectionL7WithoutIsolation)
+	x.env.strictHost = v.Corrected(fsm.CorrectionStrictHostFirewall)
 	x.env.otherProtocols = v.Corrected(fsm.CorrectionOtherProtocols)
 	p.live = x
 	x.env.meshed, x.apiServers = v.IsMeshed(), v.APIServerAddresses()

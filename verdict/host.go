@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/portless"
+	"github.com/varve-net/varve/internal/view/clusterport"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
@@ -18,7 +19,7 @@ import (
 const defaultTunnelPort = 8472
 
 // hostOf returns the node whose address p has, if the node's policies apply to connections with other; otherwise nil.
-// They do not apply between a node and its own containers, or between two of its addresses.
+// They do not apply between two of its addresses. For its own containers they need [fsm.CorrectionStrictHostFirewall].
 func hostOf(view fsm.View, p, other Party) *fsm.Endpoint {
 	var found *fsm.Node
 	for n := range view.Nodes() {
@@ -27,8 +28,12 @@ func hostOf(view fsm.View, p, other Party) *fsm.Endpoint {
 		}
 		ownContainer := other.Endpoint != nil && other.Endpoint.Node == n.Name
 		ownAddress := other.Endpoint == nil && hasAddress(n, other.Addr)
-		if ownContainer || ownAddress {
+		if ownAddress || (ownContainer && !view.Corrected(fsm.CorrectionStrictHostFirewall)) {
 			return nil
+		}
+		if ownContainer { // several nodes may have the address, but the container reaches its own one
+			host, _, _ := projections.HostOf(view, n)
+			return host
 		}
 		// If an address has moved, the node that had it may be dead. The node that has it now has said so later.
 		if found == nil || n.Revision > found.Revision {
@@ -50,9 +55,25 @@ func hasAddress(n *fsm.Node, a netip.Addr) bool {
 	return !n.Left && (slices.Contains(n.Addresses, a) || slices.Contains(n.LocalAddresses, a))
 }
 
+// dhcpPorts are the destination ports of a node that is a DHCP client, for each direction.
+var dhcpPorts = [2][]uint16{policy.Egress: {67, 547}, policy.Ingress: {68, 546}}
+
+// isPeerNode reports whether other is another node, of this cluster or of a connected one.
+func isPeerNode(view fsm.View, node string, other Party, addr netip.Addr) bool {
+	if !addr.IsValid() {
+		return other.Identity == abi.IdentityRemoteNode
+	}
+	return other.Endpoint == nil && clusterport.IsNode(view, node, addr)
+}
+
 // isAlwaysOpen reports whether no policy of a node can close a connection with other, as is_always_open() in
-// bpf/include/policy/host.h does.
-func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
+// bpf/include/policy/host_open.h does. addr is the address of other, if it has one.
+func isAlwaysOpen(view fsm.View, node string, d policy.Direction, other Party, addr netip.Addr, q Question) bool {
+	strict := view.Corrected(fsm.CorrectionStrictHostFirewall)
+	ownContainer := other.Endpoint != nil && other.Endpoint.Node == node
+	if ownContainer && q.Protocol != policy.ProtoTCP {
+		return false
+	}
 	switch q.Protocol {
 	case portless.IGMP:
 		return true
@@ -61,11 +82,17 @@ func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 		encrypts := ok && n.Encryption != nil
 		return encrypts && other.Endpoint == nil && isOtherNode(view, other, other.Addr)
 	case policy.ProtoUDP:
-		dhcp := []uint16{67, 68, 546, 547}
-		return q.Port == cmp.Or(q.TunnelPort, defaultTunnelPort) || slices.Contains(dhcp, q.Port)
+		if q.Port == cmp.Or(q.TunnelPort, defaultTunnelPort) {
+			return !strict || isPeerNode(view, node, other, addr)
+		}
+		return slices.Contains(dhcpPorts[d], q.Port) || (!strict && slices.Contains(dhcpPorts[1-d], q.Port))
 	case policy.ProtoTCP:
 		n, ok := view.Node(node)
-		return ok && strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(q.Port)))
+		if !ok || !strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(q.Port))) {
+			return false
+		}
+		admitsAnybody := d == policy.Ingress && clusterport.OpenFor(view, cmp.Or(q.TimeNS, view.TimeNS())) != ""
+		return !strict || admitsAnybody || isPeerNode(view, node, other, addr)
 	case policy.ProtoICMP, policy.ProtoICMPv6:
 		neighbourDiscoveryAndMLD := []uint16{130, 131, 132, 133, 134, 135, 136, 137, 143}
 		if q.Protocol == policy.ProtoICMPv6 && slices.Contains(neighbourDiscoveryAndMLD, q.Port) {
@@ -90,8 +117,8 @@ func isAlwaysOpen(view fsm.View, node string, other Party, q Question) bool {
 }
 
 // byLinkRange returns the answer of a node's policy for the range that contains the IPv6 link-local address of another
-// node, if the default denies that node and a rule names the range. Otherwise it returns got. judge_host() in
-// bpf/include/policy/host.h does the same.
+// node, if the default denies that node and a rule names the range. Otherwise it returns got. decide_for_host() in
+// bpf/include/policy/host_flow.h does the same.
 func byLinkRange(t *projections.Tables, asked projections.Question, addr netip.Addr, got projections.Answer) (projections.Answer, error) {
 	isNode := policy.EntityRemoteNode.MatchesIdentity(uint32(asked.Peer)) && asked.Peer&abi.PeerCIDR == 0
 	deniedByDefault := got.Default && got.Ref.Flags&abi.PolicyEnforced != 0

@@ -331,7 +331,7 @@ func (by decider) decide(e *fsm.Endpoint, asked projections.Question, other Part
 			s.Reason = AlwaysEnforced
 		}
 	}
-	if e.ID == projections.HostID && (!s.Allowed || s.Audited) && isAlwaysOpen(view, e.Node, other, q) {
+	if e.ID == projections.HostID && (!s.Allowed || s.Audited) && isAlwaysOpen(view, e.Node, d, other, addr, q) {
 		return Side{Allowed: true, Reason: AlwaysOpen}, nil
 	}
 	if names := got.Names; s.Allowed && got.DNS != nil {

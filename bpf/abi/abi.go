@@ -263,6 +263,10 @@ const (
 	EndpointAuditSelected uint16 = 1 << 4 // a policy in audit mode selects it, so they are reported
 )
 
+// EndpointStrict is a flag of the node's own row. Its rules then also hold for its containers, for its open connections,
+// and for strangers at the ports that nodes use among each other.
+const EndpointStrict uint16 = 1 << 5
+
 // EndpointValue contains everything that the programs know about a local endpoint.
 type EndpointValue struct {
 	ID       uint32

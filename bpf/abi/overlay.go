@@ -41,10 +41,17 @@ type Framing struct {
 	Encrypted uint32
 }
 
-// KeptOpen contains the ports of nodes that no policy for nodes can close.
+// KeptOpen contains the ports that no policy for nodes can close between nodes.
 type KeptOpen struct {
 	ClusterBE [2]byte // TCP
 	TunnelBE  [2]byte // UDP
+}
+
+// HostFirewall has what the policies for the node depend on, besides the tables.
+type HostFirewall struct {
+	FirstEphemeral uint16 // the lowest port that the host gives to its own clients
+	AdmitsAnybody  uint8  // 1: the cluster port is also open to machines that are no nodes
+	_              uint8
 }
 
 // OverlayMAC is the MAC address of every node's VXLAN device.

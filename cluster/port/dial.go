@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/greeting"
+	"github.com/varve-net/varve/internal/mark"
 )
 
 // dialTime is how long connecting and the TLS handshake may take.
@@ -67,7 +68,7 @@ func (p *Port) DialCluster(ctx context.Context, address string, authority []byte
 func dial(ctx context.Context, address, protocol string, config *tls.Config) (*conn, *tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
-	dialer := net.Dialer{KeepAliveConfig: keepAlive}
+	dialer := net.Dialer{KeepAliveConfig: keepAlive, Control: mark.Cluster}
 	tcp, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, nil, err

@@ -95,7 +95,7 @@ func readGuardSet(conn *nftables.Conn, table *nftables.Table) (string, error) {
 	return strings.Join(keys, " "), nil
 }
 
-// keepOpen accepts what no policy for a node can close (needs_verdict in bpf/include/policy/host.h), and drops the rest.
+// keepOpen accepts what no policy for a node can close (bpf/include/policy/host_open.h), and drops the rest.
 func (g Guard) keepOpen(add rule) {
 	const (
 		tcpFlags, syn, ack  = 13, 0x02, 0x10

@@ -131,3 +131,12 @@ func goneNodes(nodes *source, view fsm.View) (gone []string) {
 	}
 	return gone
 }
+
+// hasNewNode reports whether a Node object has no node in the log.
+func hasNewNode(nodes *source, view fsm.View) (found bool) {
+	nodes.each(func(name string, _ *desired) {
+		n, ok := view.Node(name)
+		found = found || !ok || n.Left
+	})
+	return found
+}

@@ -7878,9 +7878,11 @@ type Corrections struct {
 	// A denied search domain does not keep a client from resolving an allowed name.
 	SearchDomains bool `protobuf:"varint,14,opt,name=search_domains,json=searchDomains,proto3" json:"search_domains,omitempty"`
 	// The CIDRs of deny rules and ipBlocks match the nodes in them.
-	CidrsOfNodes  bool `protobuf:"varint,15,opt,name=cidrs_of_nodes,json=cidrsOfNodes,proto3" json:"cidrs_of_nodes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	CidrsOfNodes bool `protobuf:"varint,15,opt,name=cidrs_of_nodes,json=cidrsOfNodes,proto3" json:"cidrs_of_nodes,omitempty"`
+	// Policies for nodes also hold for a node's own containers, its open connections, and strangers at the cluster's ports.
+	StrictHostFirewall bool `protobuf:"varint,16,opt,name=strict_host_firewall,json=strictHostFirewall,proto3" json:"strict_host_firewall,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -8014,6 +8016,13 @@ func (x *Corrections) GetSearchDomains() bool {
 func (x *Corrections) GetCidrsOfNodes() bool {
 	if x != nil {
 		return x.CidrsOfNodes
+	}
+	return false
+}
+
+func (x *Corrections) GetStrictHostFirewall() bool {
+	if x != nil {
+		return x.StrictHostFirewall
 	}
 	return false
 }
@@ -14913,7 +14922,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\x94\x05\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xc6\x05\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14932,7 +14941,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"manyLabels\x12.\n" +
 	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\x12%\n" +
 	"\x0esearch_domains\x18\x0e \x01(\bR\rsearchDomains\x12$\n" +
-	"\x0ecidrs_of_nodes\x18\x0f \x01(\bR\fcidrsOfNodes\"J\n" +
+	"\x0ecidrs_of_nodes\x18\x0f \x01(\bR\fcidrsOfNodes\x120\n" +
+	"\x14strict_host_firewall\x18\x10 \x01(\bR\x12strictHostFirewall\"J\n" +
 	"\x06Listed\x12&\n" +
 	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\"7\n" +

@@ -7532,6 +7532,18 @@ func (m *Corrections) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.StrictHostFirewall {
+		i--
+		if m.StrictHostFirewall {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x80
+	}
 	if m.CidrsOfNodes {
 		i--
 		if m.CidrsOfNodes {
@@ -16994,6 +17006,9 @@ func (m *Corrections) SizeVT() (n int) {
 	}
 	if m.CidrsOfNodes {
 		n += 2
+	}
+	if m.StrictHostFirewall {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -37994,6 +38009,26 @@ func (m *Corrections) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.CidrsOfNodes = bool(v != 0)
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StrictHostFirewall", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.StrictHostFirewall = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])
@@ -71650,6 +71685,26 @@ func (m *Corrections) UnmarshalVTUnsafe(dAtA []byte) error {
 				}
 			}
 			m.CidrsOfNodes = bool(v != 0)
+		case 16:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StrictHostFirewall", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.StrictHostFirewall = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			skippy, err := protohelpers.Skip(dAtA[iNdEx:])

@@ -87,8 +87,8 @@ func (h *host) isSilent(from *testns.NS, at netip.AddrPort) error {
 	})
 }
 
-// A policy for the node does not apply between the node and its adopted containers, as `policy verdict` says. It
-// does apply to other containers on their bridge.
+// A policy for the node applies to its adopted containers with their identity, as `policy verdict` says. Other
+// containers on their bridge are the world.
 func TestNodePolicyBehindBridge(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
@@ -101,7 +101,18 @@ func TestNodePolicyBehindBridge(t *testing.T) {
 		"spec": {"nodeSelector": {}, "ingress": [{"fromEntities": ["remote-node"]}], "egress": [{"toEntities": ["remote-node"]}]}}`)
 	h.Varve(h.node, "policy", "apply", "--wait", file)
 	h.reaches("a container that is not adopted", stranger.NS, bridge, false)
-	h.Varve(h.node, "policy", "verdict", "--from", "adopted", "--to", bridge.String(), "--port", "80")
+	verdict := []string{"policy", "verdict", "--from", "adopted", "--to", bridge.String(), "--port", "80"}
+	if out, err := h.node.Varve(t.Context(), verdict...); err == nil {
+		t.Errorf("the verdict allows what no rule does: %s", out)
+	}
+	h.reaches("to the node, without a rule", adopted.NS, bridge, false)
+	h.reaches("from the node, without a rule", h.node.NS, adopted.addr, false)
+
+	file = h.File("closed.json", `{"apiVersion": "cilium.io/v2", "kind": "CiliumClusterwideNetworkPolicy", "metadata": {"name": "closed"},
+		"spec": {"nodeSelector": {}, "ingress": [{"fromEndpoints": [{}]}], "egress": [{"toEndpoints": [{}]}]}}`)
+	h.Varve(h.node, "policy", "apply", "--wait", file)
+	h.Varve(h.node, verdict...)
+	h.reaches("a container that is not adopted, again", stranger.NS, bridge, false)
 	h.reaches("to the node", adopted.NS, bridge, true)
 	h.reaches("from the node", h.node.NS, adopted.addr, true)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // Policies for nodes must decide which connections to and from a node can be opened. They must not close
-// existing connections, or those that the cluster itself needs.
+// those that the cluster itself needs.
 func TestPoliciesForNodes(t *testing.T) {
 	t.Parallel()
 	w := found(t, "--node-labels=role=edge")
@@ -28,13 +28,13 @@ func TestPoliciesForNodes(t *testing.T) {
 	w.Must(testns.RoundTrip(session, "before", 5*time.Second))
 
 	out := w.policyForNodes("closed", `{"nodeSelector": {"matchLabels": {"role": "edge"}}, "ingress": [{"fromEntities": ["remote-node"]}], "egress": [{"toEntities": ["cluster"]}]}`)
-	if !strings.Contains(out, "stays open on nodes: existing connections") {
+	if !strings.Contains(out, "stays open on nodes: the node's DHCP client") {
 		t.Errorf("policy apply does not say what stays open: %q", out)
 	}
 	w.Eventually("a client, which may not", func(context.Context) error { return closed(client.NS, n1.Addr) })
 	w.Eventually("the way out, which is closed", func(context.Context) error { return closed(n1.NS, client.Addr) })
-	if err := testns.RoundTrip(session, "a connection that exists", 5*time.Second); err != nil {
-		t.Error(err)
+	if testns.RoundTrip(session, "a connection that exists", silence) == nil {
+		t.Error("the open connection of a denied client still works")
 	}
 	w.speaks("another node, which may", n2.NS, n1.Addr)
 	w.speaks("a node that is not selected", client.NS, n2.Addr)

@@ -115,14 +115,13 @@ func (x *trial) unlessOwnHost(o outcome) outcome {
 }
 
 // nodeJudges reports whether a policy for the judging node applies to the connection. It does not apply to what
-// the node forwards, and not between the node and its own containers (docs/policy/host-firewall.md).
+// the node forwards (docs/policy/host-firewall.md).
 func (x *trial) nodeJudges() bool {
 	own, other := x.to, x.from
 	if x.has(egress) {
 		own, other = other, own
 	}
-	isOwnContainer := other.container != nil && other.container.node == x.judge
-	return own.entity == entityHost && other.entity != entityHost && !isOwnContainer
+	return own.entity == entityHost && other.entity != entityHost
 }
 
 func (x *trial) toPorts(port uint16, more string) string {

@@ -38,6 +38,8 @@ type Directory struct {
 	// Known says that it is known whose directory this is. If not, Older says what shows an earlier cluster, and what to do.
 	Known bool
 	Older string
+	// Misplaced says that the machine was a node whose state is not in this directory, and what to do.
+	Misplaced string
 	// Nested is a folder in it that has a log.
 	Nested string
 	// NoState says that the node has had a log, of which nothing can be read. Revision is the last one otherwise.
@@ -147,6 +149,8 @@ func Decide(e *Evidence) Decision {
 		return Enter.because("Kubernetes has named another epoch of the cluster")
 	case !e.Known || e.Removed:
 		return e.newNode()
+	case e.Misplaced != "":
+		return Wait.because("%s", e.Misplaced)
 	case e.leaves() && e.Refused == "":
 		return Join.because("the machine has a token, and is a cluster of its own or was told to reset")
 	case e.leaves() && !e.OwnCA && len(e.Others) == 0:
@@ -194,12 +198,16 @@ func (e *Evidence) newNode() Decision {
 	case first:
 	case e.Registry:
 		return AskOrchestrator.because("the machine is no node yet; Kubernetes knows whether it joins a cluster or begins one")
+	case e.Refused != "" && e.Misplaced != "":
+		return Wait.because("%s%s", e.Misplaced, e.refusal())
 	case e.Refused != "":
 		return e.refused()
 	case e.Token || e.Invited:
 		return Join.because("the machine is no node yet, and has a token")
 	case e.Removed:
 		return Wait.because("the cluster has removed this node; %s", tokenLine)
+	case e.Shared && e.Misplaced != "":
+		return Wait.because("%s", e.Misplaced)
 	case e.Shared:
 		return Wait.because("this machine is no node yet, and has no policies. " +
 			"If its cluster exists, set `token` to one that `varve token create` prints there, " +
@@ -213,6 +221,8 @@ func (e *Evidence) newNode() Decision {
 			"to start a new cluster without policies, move the folder away", e.Path, e.Nested)
 	case e.Older != "" && !e.Gone: // with an orchestrator, the policies come again
 		return Wait.because("no state can be read, and a new cluster would allow everything. Restore a backup, or %s. %s", tokenLine, e.Older)
+	case e.Misplaced != "" && !first:
+		return Wait.because("%s", e.Misplaced)
 	}
 	return Create.because("nothing shows an earlier cluster")
 }

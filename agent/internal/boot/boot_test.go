@@ -27,7 +27,7 @@ var (
 	}
 	ofNewMachine = []finding{
 		{func(e *Evidence) { e.Older = "older" }},
-		{func(e *Evidence) { e.Nested = "nested" }},
+		{func(e *Evidence) { e.Nested = "nested" }, func(e *Evidence) { e.Misplaced = "misplaced" }},
 	}
 	ofNode = []finding{
 		{func(e *Evidence) { e.Confirmed = true }},
@@ -104,6 +104,8 @@ func broken(e *Evidence, d Decision) string {
 		return "a voter never votes as if it had what it has lost"
 	case is(Create) && (mayHaveLog || (mayHaveHadCluster && !e.Gone)), is(Recover) && e.NoState:
 		return "never an open cluster where evidence of an older one exists"
+	case is(Create) && e.Misplaced != "" && !e.Create && !e.Gone:
+		return "only a command makes a new cluster of a machine that was a node"
 	case is(Create, ReadArchive) && isToJoin:
 		return "only a command creates the cluster of hosts that are to join"
 	case aloneUnasked && e.Missing != "":
@@ -151,6 +153,8 @@ func TestOrdinaryStarts(t *testing.T) {
 	joined.Joined, joined.Others = true, n2
 	lost := joined
 	lost.LostRaft, lost.OnlyTerm = "raft.db", true
+	missing, other := Directory{Misplaced: "mount it"}, node
+	other.Misplaced = "restore the settings"
 	for name, tc := range map[string]struct {
 		Evidence
 		want string
@@ -161,6 +165,10 @@ func TestOrdinaryStarts(t *testing.T) {
 		"the list and a token":     {Evidence{Settings: Settings{Shared: true, Token: true}}, "join"},
 		"its own token":            {Evidence{Settings: Settings{Shared: true, Token: true, OwnCA: true}, Directory: node}, "continue"},
 		"a token that was left":    {Evidence{Settings: Settings{Token: true, OwnCA: true, Reset: true}, Directory: joined}, "continue"},
+		"a missing disk":           {Evidence{Directory: missing}, "wait"},
+		"that, and a token":        {Evidence{Settings: Settings{Token: true}, Directory: missing}, "join"},
+		"that, and the command":    {Evidence{Settings: Settings{Create: true}, Directory: missing}, "create"},
+		"another node's state":     {Evidence{Directory: other}, "wait"},
 		"a lost term":              {Evidence{Directory: lost, Cluster: Cluster{Leader: true}}, "catch up"},
 		"a lost term and quorum":   {Evidence{Directory: lost}, "wait"},
 		"that, confirmed":          {Evidence{Settings: Settings{Confirmed: true}, Directory: lost}, "recover"},

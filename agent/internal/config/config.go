@@ -220,6 +220,11 @@ type Config struct {
 	// upgrade. 0: seven days; negative: never. An upgrade to the version UpgradeFinish does not wait for that time.
 	UpgradeFinishAfter time.Duration
 	UpgradeFinish      string
+	// OwnsMachine says that the machine's own configuration file has named BPFRoot. See [Config.Marks].
+	OwnsMachine bool
+	// SettingsChanged, if set, reports whether the configuration file has changed since it was read. An agent that waits
+	// for its state then ends with ErrNewSettings.
+	SettingsChanged func() bool
 	// GivenKeys are the settings that are flags or in the configuration file. The previous release may refuse some.
 	GivenKeys []string
 

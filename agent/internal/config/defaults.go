@@ -15,6 +15,7 @@ import (
 // settings whose default would change a node that release 0b9c3835 has set up. On such a node the agent replaces
 // these defaults by what that release did. The zero value replaces nothing.
 type Defaulted struct {
+	StateDir          bool
 	IPv4Masquerade    bool
 	IPv6Masquerade    bool
 	LeaveHostFirewall bool

@@ -72,6 +72,9 @@ func (f *Firewall) write(ctx context.Context, view fsm.View, node string) error 
 	if err := f.kernel.SetAlwaysOpenPorts(f.ClusterPort, f.TunnelPort); err != nil {
 		return err
 	}
+	if err := f.kernel.SetHostFirewall(false); err != nil { // nobody listens at the cluster port yet
+		return err
+	}
 	grower := &reconcile.Grower{Capacities: f.kernel.Capacities, Configured: f.Configured}
 	grower.Loop = reconcile.New(reconcile.Config{
 		Node: node, Log: stoppedLog{view}, Kernel: headless{f.kernel}, Interfaces: endpoint.NewBindings(node).Of, Parts: new(part.Set),

@@ -30,7 +30,7 @@ func AllowCreate(ctx context.Context, n Config) error {
 	case s.Known:
 		return fmt.Errorf("this machine is node %s of cluster %s already", s.ID.Node, s.ID.Cluster)
 	}
-	if d := boot.Decide(&boot.Evidence{Directory: s.Directory}); d.Step != boot.Create {
+	if d := boot.Decide(&boot.Evidence{Settings: boot.Settings{Create: true}, Directory: s.Directory}); d.Step != boot.Create {
 		return errors.New(d.Reason)
 	}
 	var calls errgroup.Group

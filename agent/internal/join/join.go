@@ -13,6 +13,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/backup"
 	"github.com/varve-net/varve/agent/internal/heal"
+	"github.com/varve-net/varve/agent/internal/nodemark"
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
@@ -33,6 +34,12 @@ const DefaultCluster = "default"
 // Config says how a machine finds its cluster.
 type Config struct {
 	StateDir, DNSSocket string
+	// DefaultStateDir says that no setting names StateDir.
+	DefaultStateDir bool
+	// Marks has the machine's mark; empty: this agent is not the machine's own one.
+	Marks nodemark.Folder
+	// SettingsChanged, if set, reports whether the configuration file differs from the one that was read.
+	SettingsChanged func() bool
 	// Speaker is the folder of the BGP speaker; empty: there is none.
 	Speaker link.Folder
 	// Kernel says where the machine's old endpoints are.

@@ -71,6 +71,9 @@ func Identity(ctx context.Context, n Config, stored *Stored) (id cluster.Identit
 		if err := s.repair(ctx); err != nil {
 			return id, d, err
 		}
+		if s.hasNewSettings() {
+			return id, d, ErrNewSettings
+		}
 		e := s.evidence(ctx)
 		d = boot.Decide(e)
 		if err := ctx.Err(); err != nil { // then silence is no evidence
@@ -285,7 +288,7 @@ func (s *start) awaitChange(ctx context.Context, d boot.Decision) {
 		case s.refused != nil && time.Since(s.refusedAt) > joinAgain && d.Step == boot.Wait:
 			s.refused = nil
 			return
-		case files != s.files || boot.Decide(s.evidence(ctx)) != d:
+		case files != s.files || s.hasNewSettings() || boot.Decide(s.evidence(ctx)) != d:
 			return
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/agent/internal/backup"
 	"github.com/varve-net/varve/agent/internal/boot"
+	"github.com/varve-net/varve/agent/internal/nodemark"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
@@ -47,6 +48,8 @@ type Stored struct {
 	epoch       epoch.File
 	copied      *epoch.Copy // nil: the log is no copy
 	missing     backup.Missing
+	marks       nodemark.Folder
+	mark        *nodemark.Mark // nil: the machine has none
 }
 
 // repair writes a file whose content is known from others.
@@ -63,6 +66,7 @@ func (n Config) Read(ctx context.Context) *Stored {
 	s.readLogFiles()
 	s.readKeys()
 	s.readIdentity(ctx, n)
+	s.readNodeMark(n)
 	if !s.Known {
 		s.repairs = nil
 		s.findOlder(hostPolicy)

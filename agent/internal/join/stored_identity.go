@@ -84,7 +84,7 @@ func (s *Stored) findOlder(hostPolicy bool) {
 		!joining && s.has(member.CredentialsFile, member.VotersFile):
 		s.Older = fmt.Sprintf("%s has files of a node, but no readable %s; for a new cluster, move that directory away",
 			s.Path, cluster.IdentityFile)
-	case hostPolicy:
+	case hostPolicy && s.Misplaced == "":
 		s.Older = "The kernel still enforces policies for this host; " +
 			"is the disk of the state directory mounted? For a new cluster, stop the agent and run `varve cleanup`"
 	}

@@ -9,6 +9,7 @@
 #include "tunnel/crossing.h"
 #include "container/deliver.h"
 #include "container/denial.h"
+#include "container/own_node.h"
 #include "policy/entry.h"
 #include "track/fqdn.h"
 #include "policy/policy.h"
@@ -70,6 +71,8 @@ static __noinline void note_sender(struct __sk_buff *skb, const struct packet *p
 				   struct admission *a)
 {
 	a->sender = find_sender(skb, p, &a->other.ifindex);
+	if (is_exempt(skb, p))
+		a->judged.flags |= CT_EXEMPT;
 }
 
 /* Sets or clears CT_UNLISTED. It is not inline, because judge_again() needs the stack. */
@@ -183,6 +186,8 @@ __noinline enum result open_flow(struct __sk_buff *skb, struct packet *p,
 	    fqdn_held(p, own->id))
 		a.t.flags |= TRACE_AGAIN;
 	reason = judge(p, own, true, &a);
+	if (!reason)
+		reason = judge_own_node(p, &a);
 	if (reason == REASON_STALE)
 		return RESULT_AGAIN;
 	if (!reason && !(a.t.flags & (TRACE_DNS | TRACE_L7))) /* a proxy is on this node */
@@ -315,6 +320,8 @@ __noinline enum result judge_again(struct __sk_buff *skb, const struct packet *p
 		a.other.ifindex = ct->side[a.judged.flags & CT_ORIGIN].ifindex;
 	}
 	reason = judge(p, own, ct_src_side(p) == (a.judged.flags & CT_ORIGIN), &a);
+	if (!reason)
+		reason = judge_own_node(p, &a);
 	if (reason == REASON_STALE)
 		return RESULT_AGAIN;
 	/* The entry decides. judge() ran so that the event says whose policy revoked the flow. */

@@ -102,6 +102,9 @@ struct endpoint_key {
 #define ENDPOINT_PORTLESS 4U	    /* the cluster has enabled them */
 #define ENDPOINT_SELECTED 8U	    /* a policy selects it */
 #define ENDPOINT_AUDIT_SELECTED 16U /* a policy in audit mode selects it */
+/* For the node: its rules also hold for its containers, its open flows and strangers at its ports.
+ */
+#define ENDPOINT_STRICT 32U
 
 struct endpoint_value {
 	__u32 id;
@@ -214,6 +217,10 @@ struct proxy {
 #define MARK_SEALED 0xd00U     /* packets of a node that have come through the tunnel, see seal.h */
 #define MARK_AGAIN 0xe00U      /* packets that a program has sent to its own hook, see again.h */
 #define MARK_UNROUTED 0xf00U   /* replies of backends from send_unrouted() */
+/* Two kinds of the agent's sockets, under MARK_SOCKET_MASK. internal/mark sets them. */
+#define MARK_SOCKET_MASK (MARK_MASK | 7)
+#define MARK_CHECK (MARK_PROBE | 2)   /* health checks and pings */
+#define MARK_CLUSTER (MARK_PROBE | 4) /* connections to the port of another agent */
 /* With MARK_TO_PROXY: the packet enters through another interface than the loopback (ADR 67). */
 #define MARK_NOT_LOOPED 0x8U
 /* Bits in addition to MARK_FROM_PROXY. bpf/abi has all of them. */

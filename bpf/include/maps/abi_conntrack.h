@@ -87,12 +87,13 @@ struct ct_side {
 #define CT_TOO_LONG (1U << 28) /* a fragment from the tunnel has not fitted its container */
 #define CT_STREAM (1U << 29)   /* without a handshake: it has had packets in more than one second */
 #define CT_FOREIGN                                                                                 \
-	(1U << 30) /* the backend is no container and no node, so nothing shows its end */
+	(1U << 30)	     /* the backend is no container and no node, so nothing shows its end */
+#define CT_EXEMPT (1U << 31) /* the rules of the node do not apply, whatever the addresses are */
 
 /* The flags that a verdict replaces. */
 #define CT_VERDICT                                                                                 \
 	(CT_ORIGIN | CT_DENIED | CT_PROXY | CT_HOME | CT_HIDDEN | CT_L7 | CT_UNSURE | CT_RELAYED | \
-	 CT_UNLISTED | CT_UNJUDGED | CT_HOST | CT_ONE_WAY | CT_INTRODUCED)
+	 CT_UNLISTED | CT_UNJUDGED | CT_HOST | CT_ONE_WAY | CT_INTRODUCED | CT_EXEMPT)
 /* The client has asked for `service`. */
 #define CT_REQUESTED (CT_SERVICE | CT_SERVED | CT_DIRECT | CT_MOVED)
 

@@ -47,12 +47,19 @@ struct framing {
 };
 
 /*
- * The only element of the map `kept_open`: ports of nodes that no policy for nodes can
- * close.
+ * The only element of the map `kept_open`: ports that no policy for nodes can close between
+ * nodes.
  */
 struct kept_open {
 	__be16 cluster; /* TCP */
 	__be16 tunnel;	/* UDP */
+};
+
+/* The only element of the map `host_firewall`. */
+struct host_firewall {
+	__u16 first_ephemeral; /* the lowest port that the host gives to its own clients */
+	__u8 admits_anybody;   /* the cluster port is also open to machines that are no nodes */
+	__u8 pad;
 };
 
 /*

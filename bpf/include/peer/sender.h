@@ -56,7 +56,7 @@ __noinline __u32 adopted_behind(struct __sk_buff *skb)
 static __always_inline bool from_outside(const struct __sk_buff *skb)
 {
 	if (slaves)
-		return skb->mark & MARK_MASK;
+		return (skb->mark & MARK_MASK) && (skb->mark & MARK_SOCKET_MASK) != MARK_CHECK;
 	return !from_host(skb) && !from_adopted(skb) && !endpoint_find(entered_by(skb));
 }
 

@@ -65,7 +65,7 @@ static __always_inline void ct_restart(struct ct_value *ct)
 /* Returns the flags of the verdict about a flow that p opens. */
 static __always_inline __u32 verdict_flags(const struct packet *p, const struct admission *a)
 {
-	__u32 flags = a->judged.flags & (CT_HOME | CT_HIDDEN | CT_UNSURE | CT_RELAYED);
+	__u32 flags = a->judged.flags & (CT_HOME | CT_HIDDEN | CT_UNSURE | CT_RELAYED | CT_EXEMPT);
 
 	if (a->t.flags & TRACE_DNS)
 		flags |= CT_PROXY;

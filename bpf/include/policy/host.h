@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
 /*
  * Policies for the node itself, for its traffic with other machines. If a policy selects
- * the node, the map `endpoints` has a row for the loopback. Only the first packet of a
- * connection is judged. So existing connections continue, and an administrator cannot
- * disconnect himself.
+ * the node, the map `endpoints` has a row for the loopback. This file judges the packets that
+ * open a flow, host_flow.h the later ones, and container/own_node.h those of its containers.
  */
 #pragma once
 
@@ -11,53 +10,10 @@
 #include "track/record.h"
 #include "packet/hint.h"
 #include "parse/link.h"
+#include "policy/host_flow.h"
+#include "policy/host_open.h"
 #include "policy/policy.h"
 #include "policy/proxy.h"
-
-struct {
-	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, 1);
-	__type(key, __u32);
-	__type(value, struct kept_open);
-} kept_open SEC(".maps");
-
-#define DHCP_SERVER 67
-#define DHCP_CLIENT 68
-#define DHCPV6_CLIENT 546
-#define DHCPV6_SERVER 547
-
-/*
- * Reports whether no policy can close the connection of p: one with another node, or one of
- * the node to itself.
- */
-static __noinline bool is_always_open(const struct packet *p, enum direction direction)
-{
-	__u16 port = bpf_ntohs(p->dst_port);
-	struct kept_open *open;
-	__u32 zero = 0;
-
-	if (p->protocol == PROTO_IGMP)
-		return true;
-	if (p->protocol ==
-	    PROTO_ICMPV6) /* without MLD, switches do not forward neighbour discovery */
-		return (p->icmp_type >= ICMPV6_MLD_QUERY && p->icmp_type <= ICMPV6_MLD_DONE) ||
-		       p->icmp_type == ICMPV6_MLD2_REPORT;
-	if (p->protocol == PROTO_ESP) {
-		const struct tunnel *t = tunnel_find(direction == DIR_INGRESS ? &p->src : &p->dst);
-
-		return t && (t->flags & TUNNEL_NODE) && framing_get().encrypted;
-	}
-	if (direction == DIR_INGRESS && !port &&
-	    (p->protocol == PROTO_TCP || p->protocol == PROTO_UDP))
-		return true; /* refusing_host(): nobody can listen there */
-	if (p->protocol == PROTO_UDP && (port == DHCP_SERVER || port == DHCP_CLIENT ||
-					 port == DHCPV6_CLIENT || port == DHCPV6_SERVER))
-		return true;
-	open = bpf_map_lookup_elem(&kept_open, &zero);
-	return open && port &&
-	       ((p->protocol == PROTO_TCP && p->dst_port == open->cluster) ||
-		(p->protocol == PROTO_UDP && p->dst_port == open->tunnel));
-}
 
 /* Results of bpf_fib_lookup. */
 #define FIB_NOT_FORWARDED 4
@@ -94,11 +50,6 @@ static __always_inline bool is_not_forwarded(struct __sk_buff *skb, const union 
 	int result = route_result(skb, from, to, 0);
 
 	return result < 0 || result == FIB_NOT_FORWARDED || result == FIB_FORWARDING_OFF;
-}
-
-static __always_inline bool is_link_local6(const union addr *a)
-{
-	return (a->w[0] & bpf_htonl(0xffc00000)) == bpf_htonl(0xfe800000);
 }
 
 /*
@@ -138,22 +89,6 @@ __noinline int unlisted_flag(struct __sk_buff *skb, const struct packet *p)
 }
 
 /*
- * Returns the narrowest range of a rule that contains a, if ref tells that range from the rest of
- * the world; else 0.
- */
-static __noinline __u64 named_range(const struct policy_ref *ref, const union addr *a)
-{
-	struct ipcache_lpm_key prefix = { .prefixlen = 128 };
-	const struct ipcache_value *v;
-	__u64 peer;
-
-	__builtin_memcpy(prefix.addr, a->b, sizeof(prefix.addr));
-	v = bpf_map_lookup_elem(&ipcache_lpm, &prefix);
-	peer = v ? v->peer : 0;
-	return (peer & PEER_CIDR) && (class_of(ref->scope, peer, 0) & CLASS_OWN) ? peer : 0;
-}
-
-/*
  * Reports whether p goes between the node itself and another machine. The log does not have
  * every address of the node, and learns of a new one later than the kernel. So the routing
  * tables decide about all addresses that belong neither to the node nor to a container.
@@ -184,35 +119,13 @@ static __always_inline bool is_unreadable(enum parsed parsed)
 }
 
 /*
- * Reports whether policy decides about p. A fragment that comes before the first one passes,
- * because the host cannot use it without the first one.
+ * Reports whether p is of a kind about which policy decides. A fragment that comes before the first
+ * one passes, because the host cannot use it without the first one.
  */
-static __always_inline bool needs_verdict(const struct packet *p, enum parsed parsed,
-					  enum direction direction)
+static __always_inline bool needs_verdict(const struct packet *p, enum parsed parsed)
 {
-	if (is_unreadable(parsed))
-		return true;
-	if ((parsed != PARSED_FLOW && parsed != PARSED_RELEASE && !is_refused(parsed)) ||
-	    (p->flags & (PKT_RELATED | PKT_NO_NEW)))
-		return false;
-	if ((p->protocol == PROTO_TCP || p->protocol == PROTO_SCTP) && !(p->flags & PKT_OPENS))
-		return false;
-	return !is_always_open(p, direction);
-}
-
-/*
- * Returns a number that changes with the node's rules for a direction. The node's row has no
- * address whose generation could say that.
- */
-static __always_inline __u32 host_generation(enum direction direction)
-{
-	const struct endpoint_value *host = endpoint_find(LOOPBACK);
-	const struct policy_ref *ref;
-
-	if (!host)
-		return 0;
-	ref = direction == DIR_INGRESS ? &host->ingress : &host->egress;
-	return ref->table + ref->flags;
+	return (parsed == PARSED_FLOW || parsed == PARSED_RELEASE || is_refused(parsed)) &&
+	       !(p->flags & (PKT_RELATED | PKT_NO_NEW));
 }
 
 /*
@@ -296,20 +209,12 @@ __noinline enum reason judge_host(struct __sk_buff *skb, const struct packet *p,
 	t->src_peer = in ? peer : ID_HOST;
 	t->dst_peer = in ? ID_HOST : peer;
 	if (!is_unreadable(parsed))
-		reason = decide(ref, in ? ingress_peer(peer) : peer, p, p->policy_port, t);
+		reason = decide_for_host(ref, peer, in ? &p->src : &p->dst, p, p->policy_port, t);
 	else if ((ref->flags & POLICY_ENFORCED) ||
 		 (ref->class_lens | ref->base_lens | ref->any_lens))
 		reason = why_refused(parsed);
 	else
 		reason = 0;
-	/* A rule for fe80::/10 means all neighbours, also those that are nodes. */
-	if (reason == REASON_POLICY_DEFAULT_DENY && is_remote_node(peer) &&
-	    is_link_local6(in ? &p->src : &p->dst)) {
-		__u64 range = named_range(ref, in ? &p->src : &p->dst);
-
-		if (range)
-			reason = decide(ref, range, p, p->policy_port, t);
-	}
 	reason = audit(ref, t, reason);
 	if (!reason && (unsure || may_be_excluded(ref, peer)))
 		reason = refuse_unknown(ref, t);
@@ -318,60 +223,196 @@ __noinline enum reason judge_host(struct __sk_buff *skb, const struct packet *p,
 	return endpoint_is(host, LOOPBACK) ? reason : REASON_STALE;
 }
 
-/* Reports whether p answers an allowed datagram, or follows one under the same rules. */
-static __noinline bool host_goes_on(const struct packet *p, __u32 generation)
+/* Reports whether the node sends p for a container or its proxy, with the node's address. */
+static __always_inline bool sends_for_others(const struct __sk_buff *skb, enum direction direction)
 {
-	__u32 src = ct_src_side(p), now = now_seconds();
-	struct ct_value *ct = ct_of(p);
-	struct judged judged;
+	return direction == DIR_EGRESS && (from_proxy(skb) || has_entered(skb));
+}
 
-	if (!ct || ct_expired(ct, now))
+/* Returns what the upper half of a flow's generation says about the sender of p. */
+static __always_inline __u32 sender_mark(struct __sk_buff *skb, const struct packet *p,
+					 enum direction direction)
+{
+	if (direction == DIR_EGRESS)
+		return 0;
+	if ((skb->mark & MARK_MASK) == MARK_NAMED)
+		return named_identity(skb) << 16; /* another container may get the port */
+	return host_hint(skb, p) << 16;
+}
+
+/*
+ * Reports whether p is of a connection to the cluster port. The agent itself closes those whose
+ * client it does not accept.
+ */
+static __always_inline bool is_of_cluster(const struct packet *p, bool in)
+{
+	if (is_cluster_port(p, in ? p->dst_port : p->src_port))
+		return true;
+	return is_cluster_port(p, in ? p->src_port : p->dst_port) &&
+	       is_known_node(in ? &p->src : &p->dst);
+}
+
+/* What find_host_flow() says about a packet. Its other results are flags for a new record. */
+#define FLOW_PASSES 0 /* the node's rules do not apply */
+#define FLOW_OPENS 1  /* guard_opening() must judge it */
+#define FLOW_KNOWN 2  /* it has a record with CT_HOST */
+
+/* Finds out whether p is a later packet of a flow of the node. Global, so verified only once. */
+__noinline __u32 find_host_flow(struct __sk_buff *skb, const struct packet *p,
+				enum direction direction)
+{
+	bool in = direction == DIR_INGRESS;
+	struct ct_value *ct;
+
+	if (!p || is_of_cluster(p, in))
+		return FLOW_PASSES;
+	ct = ct_of(p);
+	if (!has_connections(p->protocol))
+		return if_of_host(ct) && ct_src_side(p) != (ct->flags & CT_ORIGIN) &&
+				       !is_always_open(skb, p, direction) ?
+			       FLOW_KNOWN :
+			       FLOW_OPENS;
+	if (if_of_host(ct))
+		return FLOW_KNOWN;
+	if (p->protocol != PROTO_TCP || (ct && ct_has_container(ct)) ||
+	    sends_for_others(skb, direction) || !concerns_host(skb, p, in))
+		return FLOW_PASSES;
+	return adoption_flags(skb, p, in);
+}
+
+/*
+ * Does the work of guard_host() for the later packets of a connection, and for replies. It returns
+ * RESULT_CONTINUE for all others, and if a denied datagram may open a flow of its own, as in
+ * may_open_flow(). Global, so verified only once.
+ */
+__noinline enum result guard_host_flow(struct __sk_buff *skb, const struct packet *p,
+				       enum parsed parsed, enum direction direction)
+{
+	const struct endpoint_value *host = endpoint_find(LOOPBACK);
+	struct trace t = { .direction = direction };
+	struct ct_value *ct;
+	enum reason reason;
+	__u32 found;
+
+	if (!p || !host)
+		return TC_ACT_UNSPEC;
+	if (is_unreadable(parsed))
+		return RESULT_CONTINUE;
+	if (!needs_verdict(p, parsed))
+		return TC_ACT_UNSPEC;
+	if ((p->flags & PKT_OPENS) || is_icmp(p))
+		return RESULT_CONTINUE;
+	if (!(host->flags & ENDPOINT_STRICT))
+		return has_connections(p->protocol) ? TC_ACT_UNSPEC : RESULT_CONTINUE;
+	found = find_host_flow(skb, p, direction);
+	if (found == FLOW_PASSES)
+		return TC_ACT_UNSPEC;
+	if (found == FLOW_OPENS)
+		return RESULT_CONTINUE;
+	if (found != FLOW_KNOWN)
+		host_remember(p, generation_sum(p) - 1, found, ID_UNKNOWN);
+	ct = if_of_host(ct_of(p));
+	reason = ct ? follow_host_flow(p, ct, &t) : 0;
+	if (!reason) {
+		report_audited(skb, p, &t);
+		return TC_ACT_UNSPEC;
+	}
+	if (!has_connections(p->protocol) && p->src_port == p->dst_port)
+		return RESULT_CONTINUE;
+	return drop(skb, p, &t, reason);
+}
+
+/*
+ * Reports whether p answers an allowed datagram, or follows one under the same rules. Global, so
+ * verified only once.
+ */
+__noinline int datagram_goes_on(const struct packet *p, __u32 generation)
+{
+	struct ct_value *ct = p ? if_of_host(ct_of(p)) : 0;
+	struct judged judged;
+	__u32 src;
+
+	if (!p || !ct)
 		return false;
+	src = ct_src_side(p);
 	judged = ct_judged(ct);
-	if (!(judged.flags & CT_HOST) ||
+	if ((judged.flags & CT_DENIED) ||
 	    (src == (judged.flags & CT_ORIGIN) && judged.generation != generation))
 		return false;
-	ct_follow(ct, p, src, now);
+	ct_follow(ct, p, src, now_seconds());
 	return true;
 }
 
 /*
- * Judges a packet between this node and another machine. parsed is the result of the parser. It
- * returns TC_ACT_UNSPEC if the packet is allowed, or if it is only forwarded. Global, so verified
- * only once.
+ * Returns the flags for the record of the flow that p opens, or 0 if it needs none. t has its
+ * verdict. Global, so verified only once.
  */
-__noinline enum result guard_host(struct __sk_buff *skb, const struct packet *p, enum parsed parsed,
-				  enum direction direction)
+__noinline __u32 opening_flags(struct __sk_buff *skb, const struct packet *p, const struct trace *t)
+{
+	__u32 flags, ifindex;
+
+	if (!p || !t || lends_address(skb, p, t->direction) ||
+	    (has_connections(p->protocol) && !host_is_strict()))
+		return 0;
+	flags = CT_HOST | ct_src_side(p);
+	if (sends_for_others(skb, t->direction)) {
+		/* Such a connection passes without a record, unless an older flow has left one. */
+		if (has_connections(p->protocol) && !if_of_host(ct_of(p)))
+			return 0;
+		return flags | CT_EXEMPT;
+	}
+	if (t->direction == DIR_EGRESS)
+		return flags;
+	if (is_remote_node(t->src_peer))
+		return flags | host_hint(skb, p);
+	if (t->src_peer != ipcache_peer(&p->src, p->ethertype, &ifindex))
+		return flags | CT_HIDDEN;
+	return flags;
+}
+
+/* Does the work of guard_host() for a packet that may open a flow. Global, so verified only once.
+ */
+__noinline enum result guard_opening(struct __sk_buff *skb, const struct packet *p,
+				     enum parsed parsed, enum direction direction)
 {
 	struct trace t = { .direction = direction };
 	const struct config *cfg = config_get();
 	enum reason reason = REASON_STALE;
-	__u32 generation;
-	bool datagram;
+	__u32 generation, flags;
+	bool tracked;
 
-	if (!p || !cfg || !endpoint_find(LOOPBACK) || !needs_verdict(p, parsed, direction) ||
+	if (!p || !cfg || (!is_unreadable(parsed) && is_always_open(skb, p, direction)) ||
 	    !concerns_host(skb, p, direction == DIR_INGRESS))
 		return TC_ACT_UNSPEC;
-	generation = generation_sum_acquire(p) + host_generation(direction);
-	if (direction == DIR_INGRESS && (skb->mark & MARK_MASK) == MARK_NAMED)
-		generation += named_identity(skb) << 16; /* another container may get the port */
-	else if (direction == DIR_INGRESS)
-		generation += host_hint(skb, p) << 16;
-	datagram = !is_unreadable(parsed) && !is_icmp(p) && !(p->flags & PKT_OPENS);
-	if (datagram && host_goes_on(p, generation))
+	generation = generation_sum_acquire(p) + sender_mark(skb, p, direction);
+	tracked = !is_unreadable(parsed) && !is_icmp(p);
+	if (tracked && !(p->flags & PKT_OPENS) && datagram_goes_on(p, generation))
 		return TC_ACT_UNSPEC;
-	if (direction == DIR_EGRESS && (from_proxy(skb) || has_entered(skb)))
-		reason = 0; /* from a container or its proxy, with the node's address */
+	if (sends_for_others(skb, direction))
+		reason = 0;
 	for (int i = 0; i < JUDGE_TRIES && reason == REASON_STALE; i++)
 		reason = judge_host(skb, p, parsed, &t);
 	if (reason)
 		return drop(skb, p, &t, reason == REASON_STALE ? REASON_NO_ENDPOINT : reason);
 	report_audited(skb, p, &t);
-	if (datagram && !lends_address(skb, p, direction))
-		ct_remember(p, generation, CT_HOST); /* so that its replies are allowed too */
+	flags = tracked ? opening_flags(skb, p, &t) : 0;
+	if (flags)
+		host_remember(p, generation, flags, is_foreign(t.src_peer) ? ID_WORLD : t.src_peer);
 	if (cfg->new_flow_events && !t.audited && t.dst_peer)
 		emit(skb, p, &t, EVENT_NEW_FLOW, REASON_FORWARDED);
 	return TC_ACT_UNSPEC;
+}
+
+/*
+ * Judges a packet between this node and another machine. parsed is the result of the parser. It
+ * returns TC_ACT_UNSPEC if the packet is allowed, or if it is only forwarded.
+ */
+static __always_inline enum result guard_host(struct __sk_buff *skb, const struct packet *p,
+					      enum parsed parsed, enum direction direction)
+{
+	enum result result = guard_host_flow(skb, p, parsed, direction);
+
+	return result == RESULT_CONTINUE ? guard_opening(skb, p, parsed, direction) : result;
 }
 
 /* Does the same for a packet that is not parsed yet, or only in part. It may overwrite p. */

@@ -266,14 +266,14 @@ static __always_inline struct ct_value *ct_claim(const struct packet *p, struct 
 	return ct ?: ct_of(p);
 }
 
-/* Notes a verdict for a flow that passes no container's hook here, with these flags. */
-static __noinline void ct_remember(const struct packet *p, __u32 generation, __u32 flags)
+/* Notes a flow that passes no container's hook here. */
+static __noinline void ct_remember(const struct packet *p)
 {
 	struct ct_value *ct = ct_claim(p, ct_of(p), 0);
 	__u32 src = ct_src_side(p);
 
 	if (!ct || ct_has_container(ct))
 		return;
-	ct_set_judged(ct, (struct judged){ generation, src | flags });
+	ct_set_judged(ct, (struct judged){ .flags = src });
 	ct_follow(ct, p, src, now_seconds());
 }

@@ -497,5 +497,5 @@ static __noinline void remember_translated(const struct packet *p, const struct 
 		return;
 	ipcache_peer(&p->src, p->ethertype, &ifindex);
 	if (ifindex)
-		ct_remember(p, 0, 0);
+		ct_remember(p);
 }

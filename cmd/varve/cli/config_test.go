@@ -147,7 +147,8 @@ bpf-ct-max: 1000
 			}
 			want := defaultAgentConfig()
 			tt.want(&want)
-			if diff := cmp.Diff(want, cfg, cmpopts.IgnoreFields(agent.Config{}, "Logger", "Version", "GivenKeys"),
+			want.Defaulted.StateDir = want.StateDir == agent.DefaultStateDir
+			if diff := cmp.Diff(want, cfg, cmpopts.IgnoreFields(agent.Config{}, "Logger", "Version", "GivenKeys", "SettingsChanged"),
 				cmp.Comparer(func(x, y netip.Addr) bool { return x == y }), cmp.Comparer(func(x, y netip.Prefix) bool { return x == y })); diff != "" {
 				t.Errorf("config (-want +got):\n%s", diff)
 			}

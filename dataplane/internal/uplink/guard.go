@@ -41,6 +41,9 @@ func (s *Set) Guard() (g netfilter.Guard, err error) {
 		return g, err
 	}
 	g.ClusterPort, g.TunnelPort = binary.BigEndian.Uint16(open.ClusterBE[:]), binary.BigEndian.Uint16(open.TunnelBE[:])
+	if host.Flags&abi.EndpointStrict != 0 {
+		g.ClusterPort = 0 // only a running agent uses it, and that attaches the programs at once
+	}
 	g.Attached, err = s.attachedOutside()
 	return g, err
 }

@@ -19,6 +19,7 @@ import (
 func Policies(view fsm.View, source string, policies []*policy.Policy, noProxies string) []*varvev1.PolicyWarning {
 	out := findings.Advice(source, advise.Warnings(view, policies))
 	out = append(out, findings.Advice(source, blocksOfNodes(view, policies))...)
+	out = append(out, findings.Advice(source, lockedOutContainers(view, policies))...)
 	out = append(out, unenforcedWarning(view, source)...)
 	if noProxies == "" {
 		return out

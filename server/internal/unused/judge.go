@@ -189,8 +189,9 @@ func (j *Judge) subjects(e, other end) []*life {
 	}
 	n, ok := j.history.View.Node(j.node)
 	isHost := e.identity == abi.IdentityHost || (ok && slices.Contains(n.Addresses, e.addr))
-	if !isHost || (len(other.lives) > 0 && !slices.ContainsFunc(other.lives, func(l *life) bool { return l.node != j.node })) {
-		return nil // policies for a node do not apply to its own containers
+	ownContainer := len(other.lives) > 0 && !slices.ContainsFunc(other.lives, func(l *life) bool { return l.node != j.node })
+	if !isHost || (ownContainer && !j.history.View.Corrected(fsm.CorrectionStrictHostFirewall)) {
+		return nil
 	}
 	return []*life{{node: j.node}}
 }

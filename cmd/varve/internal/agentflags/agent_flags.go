@@ -149,6 +149,7 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 func (f *Agent) Defaulted(cmd *cobra.Command) agent.Defaulted {
 	given, masquerade := cmd.Flags().Changed, f.services.Masquerade || f.masq
 	return agent.Defaulted{
+		StateDir:          !given("state-dir"),
 		IPv4Masquerade:    !given("enable-ipv4-masquerade") && !masquerade,
 		IPv6Masquerade:    !given("enable-ipv6-masquerade") && !masquerade,
 		LeaveHostFirewall: !given("open-host-firewall"),

@@ -83,6 +83,7 @@ func (k kubernetesAgent) follower(f orchestrator.FollowConfig) *kubernetes.Follo
 		Authority:       f.Authority,
 		Addresses:       f.Addresses,
 		Silent:          f.Silent,
+		Joining:         f.Joining,
 		Logger:          k.logger,
 		BlocksMatchPods: k.blocksMatchPods,
 		Connects:        k.isCNI,

@@ -42,7 +42,7 @@ keys are named as the flags are, and the default.`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.Flags().SetOutput(out.Stderr) // for warnings about the file
-			if err := settings.Load(cmd.Flags()); err != nil {
+			if err := loadSettings(cmd.Flags(), &cfg); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			if err := errors.Join(f.Fill(&cfg, out.Stderr), df.Check(&proxy)); err != nil {
@@ -52,6 +52,10 @@ keys are named as the flags are, and the default.`,
 			cfg.GivenKeys = settings.Given(cmd.Flags())
 			notifySystemd(cmd.Context(), &cfg)
 			err := run(cmd.Context(), cfg)
+			if errors.Is(err, agent.ErrNewSettings) && cmd.Context().Err() == nil {
+				cfg.Logger.Info("the agent starts again", "reason", err)
+				return startAgain()
+			}
 			if errors.Is(err, agent.ErrConfig) {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}

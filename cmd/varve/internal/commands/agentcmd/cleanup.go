@@ -107,6 +107,11 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 		dnsSocket = filepath.Join(filepath.Dir(socket), filepath.Base(agent.DefaultDNS))
 	}
 	left = append(append(leftover.Proxy(ctx, dnsSocket), left...), leftover.Files(socket, dnsSocket, dir, state)...)
+	folder, remove := agent.Config{BPFRoot: kernel.PinDir}.NodeMark()
+	if folder != "" {
+		const what = "remove the mark that this machine is a node, and its last host firewall"
+		left = append(left, dataplane.Leftover{Kind: "file", Name: folder, What: what, Remove: remove})
+	}
 	left = append(left, leftover.Speaker(link.FolderOf(socket))...)
 	// The order matters. Withdraw all routes before anything else. Then remove the interfaces of varve's containers,
 	// so that none has an interface without policy. Containers that another network connected keep running:

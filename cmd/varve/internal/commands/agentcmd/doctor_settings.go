@@ -98,6 +98,7 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 		return needs, err
 	}
 	s.cfg.Defaulted.ClusterAddress = !s.flags.Given("cluster-address")
+	s.cfg.Defaulted.StateDir = !s.flags.Given("state-dir")
 	needs = s.cfg.MachineNeeds()
 	needs.Running, needs.AgentPID = running, pid
 	if running {
