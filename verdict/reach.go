@@ -311,15 +311,19 @@ func (r resolver) sender(a *Answer) (own *fsm.Node, source Party) {
 }
 
 // masquerade returns the node of a container, and what the container is for the policy of the other node that it
-// dials. The node is nil if there is no such policy, or if the container keeps its address, as it does to a gateway.
+// dials. The node is nil if there is no such policy, or if the container keeps its address, as it does to a gateway
+// and to its own node.
 func (r resolver) masquerade(a *Answer) (own *fsm.Node, source Party) {
 	to := a.To.Addr
 	if a.From.Endpoint == nil || a.To.Endpoint != nil || a.Ingress.Reason == NoPolicy {
 		return nil, source
 	}
 	own, known := r.view.Node(a.From.Endpoint.Node)
+	if !known || hasAddress(own, to) {
+		return nil, source
+	}
 	other := nodeAt(r.view, to, nil)
-	if !known || other == nil || slices.ContainsFunc(other.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(to) }) {
+	if other == nil || slices.ContainsFunc(other.EndpointCIDRs, func(p netip.Prefix) bool { return p.Contains(to) }) {
 		return nil, source
 	}
 	for _, addr := range slices.Concat(own.TunnelAddresses, own.Addresses) {
