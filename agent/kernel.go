@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/internal/view/upgrade"
 )
 
 // loadKernel starts to load the datapath. The result waits for it.
@@ -114,6 +115,9 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		ClusterPort:       n.clusterPort(),
 		TunnelPort:        uint16(n.TunnelPort),
 		Kernel:            h.kernel,
+		HostRecord:        HostRecord(n.StateDir),
+		TrialPath:         filepath.Join(n.StateDir, hostsetup.TrialFile),
+		Upgraded:          func() bool { return !upgrade.Of(n.log.View(), n.Version).Unfinished },
 		Logger:            n.Logger,
 	}, n.log.View())
 	if err != nil {

@@ -19,6 +19,7 @@
 #include "uplink/l2.h"
 #include "tunnel/native.h"
 #include "parse/parse.h"
+#include "uplink/scout.h"
 #include "tunnel/seal.h"
 #include "uplink/unserved.h"
 
@@ -153,6 +154,8 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 	hop = hop_to(skb, &p->src);
 	if (hop && !has_route(hop->err))
 		set_mark(skb, MARK_SERVED); /* the stack will not see the replies */
+	if (host_filters())
+		return TC_ACT_OK;
 	ipcache_peer(&p->dst, p->ethertype, &ifindex);
 	to = ifindex && !ip_offset(p) && !framing_get().encrypted ? endpoint_find(ifindex) : 0;
 	if (!to || (to->flags & ENDPOINT_ADOPTED) || !fits_link(skb, p, ifindex))
@@ -166,9 +169,16 @@ __noinline enum result enter_by_rule(struct __sk_buff *skb, const struct packet 
 	return send_to_container(skb, cfg, to, ifindex, MARK_SERVED);
 }
 
+/* Reports whether p loses nothing if it enters its interface again. */
+static __noinline bool may_follow_scout(struct __sk_buff *skb, const struct packet *p)
+{
+	return !is_outside_fragment(p) && !may_be_reassembled(skb, p) && may_come_again(skb);
+}
+
 /* Handles a packet from outside that has a flow, on a node with services. */
 static __always_inline enum result enter_served(struct __sk_buff *skb, struct packet *p)
 {
+	__u32 scouted = host_filters() && may_follow_scout(skb, p) ? send_scout(skb, p) : 0;
 	enum result result = enter(skb, p);
 	bool translated = result == TC_ACT_UNSPEC;
 
@@ -182,6 +192,9 @@ static __always_inline enum result enter_served(struct __sk_buff *skb, struct pa
 		result = send_unrouted(skb, p);
 	if (result != TC_ACT_OK)
 		return result;
+	admit(skb, p);
+	if (scouted)
+		return follow_scout(skb, p, scouted);
 	return may_come_again(skb) ? track_anew(skb, p) : TC_ACT_UNSPEC;
 }
 
@@ -194,7 +207,7 @@ SEC("tc") enum result uplink_in(struct __sk_buff *skb)
 	enum result result;
 
 	if (comes_again(skb))
-		return TC_ACT_UNSPEC; /* from track_anew() */
+		return enter_again(skb);
 	if (slaves)
 		set_mark(skb, MARK_OUTSIDE);
 	if (skb->pkt_type == PACKET_OTHERHOST || is_sealed(skb))
@@ -305,17 +318,20 @@ static __noinline void mark_native(struct __sk_buff *skb, const struct packet *p
 	const struct overlay *o = overlay_get();
 	const struct tunnel *t;
 	union addr machine;
+	__u32 ifindex = 0;
 
 	if (!o || !(o->native & NATIVE_TAKES) || ip_offset(p) == ETH_LEN)
 		return;
 	t = tunnel_find(&p->src);
-	if (!t || t->flags)
+	if (t && t->flags == TUNNEL_NODE)
+		ipcache_peer(&p->dst, p->ethertype, &ifindex);
+	if (!t || (t->flags && !ifindex))
 		return;
 	machine = machine_at(t->ipv4);
 	if (!t->ipv4)
 		__builtin_memcpy(machine.b, t->ipv6, 16);
 	if (hop_back(skb, &machine, TRIES_MANY, false))
-		set_mark(skb, MARK_BY_HOST);
+		set_mark(skb, ifindex ? MARK_ADMITTED : MARK_BY_HOST);
 }
 
 SEC("tc") enum result link_in(struct __sk_buff *skb)
@@ -324,6 +340,8 @@ SEC("tc") enum result link_in(struct __sk_buff *skb)
 	enum result result = TC_ACT_UNSPEC;
 	enum parsed parsed;
 
+	if (comes_again(skb))
+		return enter_again(skb);
 	if (slaves)
 		set_mark(skb, MARK_OUTSIDE);
 	if (skb->pkt_type == PACKET_OTHERHOST || (skb->mark & MARK_MASK) == MARK_TO_PROXY)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/firewall"
+	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/model/pins"
 )
@@ -29,6 +30,7 @@ func LoadForHost(ctx context.Context, c Config, hostPrefix string) (*Dataplane, 
 	d.node.HostRecord = ""
 	// for the rules that keep new interfaces closed
 	d.firewall = firewall.New(d.node, NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true})
+	d.firewall.KeepTransit(hostnet.RecordedTransit(d.node.Namespace, c.HostRecord))
 	used, err := d.hasContainers(ctx)
 	if err == nil && !used {
 		err = d.TakeOver()

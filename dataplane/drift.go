@@ -61,7 +61,11 @@ func (d *Dataplane) CheckShared(ctx context.Context, s NodeSpec) ([]datapath.Dri
 		}
 	}
 	if s.HostPrefix != "" {
-		changed, err := d.firewall.Ensure(ctx, s)
+		transit, err := d.transit(ctx, s)
+		if err != nil {
+			return out, err
+		}
+		changed, err := d.ensureFirewall(ctx, s, transit)
 		for _, c := range changed {
 			out = append(out, datapath.Drift{Kind: datapath.DriftFirewall, Object: c, What: "had lost rules that containers need"})
 		}

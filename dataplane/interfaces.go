@@ -29,7 +29,10 @@ func (d *Dataplane) EnsureInterface(ctx context.Context, s datapath.InterfaceSpe
 // written the endpoint's rows. An adopted interface gets its programs now. It can be
 // repeated. When it returns, a veth pair passes packets in both directions.
 func (d *Dataplane) ActivateInterface(ctx context.Context, s datapath.InterfaceSpec) error {
-	return d.interfaces.Activate(ctx, s)
+	if err := d.interfaces.Activate(ctx, s); err != nil || !s.Adopted || !d.firewall.LimitsTransit() {
+		return err
+	}
+	return d.forwardForAdopted(ctx, d.firewall.Spec().HostPrefix)
 }
 
 // RemoveInterface removes an endpoint's veth pair, with its routes, neighbours and pins.

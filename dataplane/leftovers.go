@@ -49,15 +49,18 @@ func Leftovers(ctx context.Context, c Config, hostPrefix string) (found []Leftov
 	rules := netfilter.Config{Table: firewall.TableOf(c.PinDir), Interfaces: hostPrefix}
 	otherRules := func(family int) []iprule.Rule { return append(overlay.Rules(family), iface.NodeSlaveRule) }
 	record, err := hostnet.ReadRecord(c.HostRecord)
+	if err == nil {
+		rules.Transit, err = hostnet.LastingTransit(node, record)
+	}
 	for _, find := range []func() ([]Leftover, error){
 		func() ([]Leftover, error) { return iface.Leftovers(ctx, node, kernel.OwnerOf(c.PinDir, c.GatewayMAC)) },
 		func() ([]Leftover, error) { return xfrm.Leftovers(ctx, node) },
-		func() ([]Leftover, error) { return firewall.Leftovers(node, rules) },
 		func() ([]Leftover, error) { return overlay.LeftRoutes(ctx, node) },
 		func() ([]Leftover, error) { return hostnet.LeftRoutes(ctx, node, record, otherRules) },
 		func() ([]Leftover, error) { return leftGroups(ctx, node) },
 		func() ([]Leftover, error) { return iface.LeftPorts(ctx, node) },
 		func() ([]Leftover, error) { return hostnet.LeftSysctls(node, rules, record) },
+		func() ([]Leftover, error) { return firewall.Leftovers(node, rules) }, // after forwarding is off
 		func() ([]Leftover, error) { return leftPins(ctx, node, c.PinDir, kernel.PinRecord(c.HostRecord)), nil },
 	} {
 		if err != nil {

@@ -2,11 +2,9 @@ package dataplane
 
 import (
 	"context"
-	"errors"
 	"net/netip"
 
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
-	"github.com/varve-net/varve/dataplane/netfilter"
 )
 
 // NodeSpec describes what the node itself needs. If an address is zero, the family is not used.
@@ -16,23 +14,13 @@ type NodeSpec = hostnet.Spec
 // it deliver packets to the DNS proxy. It can be repeated. If firewall rules cannot be
 // added, that is no error, but FirewallStatus reports it.
 func (d *Dataplane) SetupNode(ctx context.Context, s NodeSpec) error {
+	if s.HostPrefix != "" { // the rules come first, so that the host is never an open router
+		if err := d.setupFirewall(ctx, s); err != nil {
+			return err
+		}
+	}
 	if err := d.host.Setup(ctx, s); err != nil {
 		return err
-	}
-	if s.HostPrefix != "" {
-		d.node.Changes.ContainerPrefix.Store(&s.HostPrefix)
-		if err := d.GuardNewInterfaces(); err != nil { // so that the new rules keep the guard of an earlier run
-			d.node.Log.Error("new interfaces may be open although a policy selects this node", "error", err)
-		}
-		changed, err := d.firewall.Ensure(ctx, s)
-		if len(changed) > 0 {
-			d.node.Log.Info("added firewall rules", "added", changed)
-		}
-		if errors.Is(err, netfilter.ErrNoMasquerade) {
-			d.node.Log.Warn("containers do not reach addresses outside the node yet", "error", err)
-		} else if err != nil {
-			d.node.Log.Error("containers may not reach addresses outside the node", "error", err)
-		}
 	}
 	if _, err := d.interfaces.SetupNode(ctx, hostnet.Gateways(s), s.Ranges); err != nil {
 		return err

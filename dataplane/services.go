@@ -86,6 +86,7 @@ func (d *Dataplane) ServeServices(s ServiceSpec) error {
 		return d.serveContainers(s, c)
 	}
 	d.services.beside = false
+	c.Flags |= d.hostRuleFlags()
 	outside, err := uplink.Find(d.node.Namespace, s.Devices, s.Addresses, s.HostPrefix)
 	if err != nil {
 		return fmt.Errorf("services: %w", err)

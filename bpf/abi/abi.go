@@ -382,10 +382,16 @@ const (
 	MarkReply     = 0x100 // of a container, and needs no masquerade
 	MarkToProxy   = 0x200
 	MarkStraight  = 0x400 // between nodes, and checked by the programs
+	MarkByHost    = 0x500 // the same, in the host's network stack
 	MarkByTunnel  = 0x600
+	MarkAdopted   = 0x700
 	MarkServed    = 0x900
 	MarkFromProxy = 0xb00
 	MarkProbe     = 0xc00 // a socket of the node that connects to a service reaches its own port at the loopback
+	// MarkAdmitted is on packets from outside that belong to a published port, reply to a container, or come from a node.
+	MarkAdmitted = MarkProbe
+	// MarkScout is on the untranslated copy of a packet for a published port.
+	MarkScout = 0xf00
 	// MarkAnswers is set in addition to MarkFromProxy on sockets with which the proxy talks
 	// to containers, not to servers.
 	MarkAnswers = 0x10

@@ -188,10 +188,12 @@ type UplinkSource struct {
 
 // Flags of ServiceConfig.
 const (
-	ServicesSockets     uint32 = 1 // programs at sockets translate addresses
-	ServicesHostSockets uint32 = 2 // only for processes in the node's network namespace
-	ServicesPackets     uint32 = 4 // packets from containers to services are translated
-	ServicesBeside      uint32 = 8 // only those; kube-proxy has all other clients
+	ServicesSockets     uint32 = 1  // programs at sockets translate addresses
+	ServicesHostSockets uint32 = 2  // only for processes in the node's network namespace
+	ServicesPackets     uint32 = 4  // packets from containers to services are translated
+	ServicesBeside      uint32 = 8  // only those; kube-proxy has all other clients
+	ServicesFiltered    uint32 = 16 // the host has firewall rules that clients outside must pass
+	ServicesScouted     uint32 = 32 // some of them may ask for the address of a service: see bpf/include/uplink/scout.h
 )
 
 // ServiceConfig is the only element of the map service_config.

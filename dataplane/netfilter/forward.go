@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -17,29 +16,6 @@ import (
 
 // comment marks our rules in the chains of other firewalls.
 const comment = "varve: policy is enforced at the container"
-
-// side selects packets that a chain must accept.
-type side struct {
-	out  bool   // to the interface, not from it
-	name string // of the interface, as for matchIfname
-}
-
-// sidesOf returns the rules for a chain: for packets from and to containers, and the same for the tunnel, through
-// which the host forwards clients to containers of other nodes.
-func sidesOf(c Config) []side {
-	sides := []side{{false, c.Interfaces}, {true, c.Interfaces}}
-	if c.Tunnel != "" {
-		sides = append(sides, side{false, c.Tunnel + "\x00"}, side{true, c.Tunnel + "\x00"})
-	}
-	return sides
-}
-
-func (s side) match() []expr.Any {
-	if s.out {
-		return matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpEq, s.name)
-	}
-	return matchIfname(expr.MetaKeyIIFNAME, expr.CmpOpEq, s.name)
-}
 
 // listChains returns all chains of the host; none if conn is nil, since then the kernel lacks nftables.
 func listChains(conn *nftables.Conn) ([]*nftables.Chain, error) {
@@ -68,74 +44,82 @@ func foreignChains(conn *nftables.Conn, own string, hooks ...*nftables.ChainHook
 
 func chainName(c *nftables.Chain) string {
 	family := map[nftables.TableFamily]string{nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6"}
+	family[nftables.TableFamilyNetdev] = "netdev"
 	return "chain " + family[c.Table.Family] + " " + c.Table.Name + " " + c.Name
 }
 
 func isOurs(r *nftables.Rule) bool { return nftcomment.Of(r.UserData) == comment }
 
 // allowByNFT adds our rules to each chain that drops packets by default. They come after
-// the specific rules of the chain's owner. They have the same form as those of
-// iptables-nft, which otherwise could not list its own table.
-func allowByNFT(conn *nftables.Conn, c Config) (admitted, added []string, err error) {
+// the specific rules of the chain's owner. admitted are the chains that need our rules, and opened the base
+// chains whose ends all have them.
+func allowByNFT(conn *nftables.Conn, c Config) (admitted, opened, added []string, err error) {
 	chains, err := foreignChains(conn, c.Table, nftables.ChainHookForward)
 	if err != nil {
-		return nil, nil, err
-	}
-	var ends []end
-	for _, ch := range chains {
-		more, err := endsOf(conn, ch)
-		if err != nil {
-			return nil, nil, err
-		}
-		ends = append(ends, more...)
+		return nil, nil, nil, err
 	}
 	var refused error
-	sides := sidesOf(c)
-	for _, e := range ends {
-		ch, rules, end := e.chain, e.rules, e.index
-		if slices.Contains(admitted, chainName(ch)) {
-			continue
+	for _, base := range chains {
+		ends, err := endsOf(conn, base)
+		if err != nil {
+			return nil, nil, nil, err
 		}
-		admitted = append(admitted, chainName(ch))
-		if ours := len(slices.DeleteFunc(slices.Clone(rules[:end]), func(r *nftables.Rule) bool { return !isOurs(r) })); ours == len(sides) {
-			continue
+		var ours [][]expr.Any
+		for _, o := range openingsOf(c) {
+			ours = append(ours, o.matches(base.Table.Family != nftables.TableFamilyINet && base.Name == "FORWARD")...)
 		}
-		for _, r := range rules {
-			if isOurs(r) {
-				if err := conn.DelRule(r); err != nil {
-					return admitted, added, fmt.Errorf("nftables: %s: %w", chainName(ch), err)
-				}
+		isOpen := len(ends) > 0
+		for _, e := range ends {
+			name := chainName(e.chain)
+			if slices.Contains(admitted, name) {
+				continue
 			}
-		}
-		for _, side := range sides {
-			rule := &nftables.Rule{
-				Table: ch.Table, Chain: ch, UserData: userdata.AppendString(nil, userdata.TypeComment, comment),
-				Exprs: slices.Concat(side.match(), []expr.Any{&expr.Counter{}}, verdict(expr.VerdictAccept)),
+			admitted = append(admitted, name)
+			if len(slices.DeleteFunc(slices.Clone(e.rules[:e.index]), func(r *nftables.Rule) bool { return !isOurs(r) })) == len(ours) {
+				continue
 			}
-			if end < len(rules) {
-				rule.Position = rules[end].Handle
-				conn.InsertRule(rule)
-			} else {
-				conn.AddRule(rule)
+			if err := e.put(conn, ours); err != nil {
+				isOpen = false
+				refused = errors.Join(refused, fmt.Errorf(refusal, name, err))
+				continue // other chains may need the rules, too
 			}
+			added = append(added, name)
 		}
-		if err := conn.Flush(); err != nil {
-			refused = errors.Join(refused, fmt.Errorf("nftables: %s drops packets of containers, and varve cannot add a rule to it: %w; "+
-				"if it belongs to firewalld, add the containers' addresses to a trusted zone: firewall-cmd --permanent --zone=trusted --add-source=%s && firewall-cmd --reload",
-				chainName(ch), err, rangesOf(c)))
-			continue // other chains may need the rules, too
+		if isOpen {
+			opened = append(opened, chainName(base))
 		}
-		added = append(added, chainName(ch))
 	}
-	return admitted, added, refused
+	return admitted, opened, added, refused
 }
 
-func rangesOf(c Config) string {
-	var all []string
-	for _, r := range c.Ranges {
-		all = append(all, r.String())
+// refusal is the error for a chain whose owner lets nobody else change it. A trusted zone is no remedy: it opens the
+// host's own ports to the containers, and cannot tell a published port from another one.
+const refusal = "nftables: %s drops packets of containers and of published ports, and varve cannot add a rule to it: %w; " +
+	"if it belongs to firewalld, set NftablesTableOwner=no in /etc/firewalld/firewalld.conf, and run `systemctl restart firewalld`"
+
+// put replaces our rules in the chain of an end by rules that accept these matches.
+func (e end) put(conn *nftables.Conn, matches [][]expr.Any) error {
+	for _, r := range e.rules {
+		if !isOurs(r) {
+			continue
+		}
+		if err := conn.DelRule(r); err != nil {
+			return err
+		}
 	}
-	return strings.Join(all, " --add-source=")
+	for _, match := range matches {
+		rule := &nftables.Rule{
+			Table: e.chain.Table, Chain: e.chain, UserData: userdata.AppendString(nil, userdata.TypeComment, comment),
+			Exprs: slices.Concat(match, []expr.Any{&expr.Counter{}}, verdict(expr.VerdictAccept)),
+		}
+		if e.index < len(e.rules) {
+			rule.Position = e.rules[e.index].Handle
+			conn.InsertRule(rule)
+		} else {
+			conn.AddRule(rule)
+		}
+	}
+	return conn.Flush()
 }
 
 // ForeignForwardChains returns the chains and tables of other firewalls that filter forwarded packets,

@@ -1,14 +1,12 @@
 package netfilter
 
 import (
-	"encoding/binary"
 	"errors"
 	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
 	"github.com/google/nftables/userdata"
-	"github.com/google/nftables/xt"
 
 	"github.com/varve-net/varve/bpf/abi"
 )
@@ -70,8 +68,5 @@ func matchToProxy(ch *nftables.Chain) []expr.Any {
 	if ch.Table.Family == nftables.TableFamilyINet || ch.Table.Name != "filter" || ch.Name != "INPUT" {
 		return marked(abi.MarkToProxy)
 	}
-	info := make(xt.Unknown, 16) // struct xt_mark_mtinfo1, padded
-	binary.NativeEndian.PutUint32(info, abi.MarkToProxy)
-	binary.NativeEndian.PutUint32(info[4:], abi.MarkMask)
-	return []expr.Any{&expr.Match{Name: "mark", Rev: 1, Info: &info}}
+	return opening{mark: abi.MarkToProxy, mask: abi.MarkMask}.matches(true)[0]
 }

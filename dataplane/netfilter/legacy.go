@@ -18,11 +18,12 @@ type legacyFamily struct {
 	command, names string // names is the file in which the kernel lists the tables
 	family, level  int    // of a socket that reads them
 	filter         xtables.Family
+	protocol       byte // the family for netfilter
 }
 
 var legacyFamilies = []legacyFamily{
-	{"ip6tables-legacy", "ip6_tables_names", unix.AF_INET6, unix.SOL_IPV6, xtables.IPv6},
-	{"iptables-legacy", "ip_tables_names", unix.AF_INET, unix.SOL_IP, xtables.IPv4},
+	{"ip6tables-legacy", "ip6_tables_names", unix.AF_INET6, unix.SOL_IPV6, xtables.IPv6, unix.NFPROTO_IPV6},
+	{"iptables-legacy", "ip_tables_names", unix.AF_INET, unix.SOL_IP, xtables.IPv4, unix.NFPROTO_IPV4},
 }
 
 // tables returns the names of all tables; none if the kernel has not loaded the modules.
@@ -38,6 +39,46 @@ func (f legacyFamily) tables() []string {
 // find out, because that would load unused kernel modules.
 func legacyTables() []legacyFamily {
 	return slices.DeleteFunc(slices.Clone(legacyFamilies), func(f legacyFamily) bool { return !slices.Contains(f.tables(), "filter") })
+}
+
+// eachLegacyTable calls fn for each table that the kernel has.
+func eachLegacyTable(withNAT bool, fn func(f legacyFamily, table string) error) error {
+	for _, f := range legacyFamilies {
+		for _, table := range f.tables() {
+			if table == "nat" && !withNAT {
+				continue
+			}
+			err := fn(f, table)
+			if err != nil && !errors.Is(err, unix.EAFNOSUPPORT) { // a kernel without IPv6 can still have its tables
+				return fmt.Errorf("%s table %s: %w", f.command, table, err)
+			}
+		}
+	}
+	return nil
+}
+
+// fewLegacyRules is the number of rules up to which each check reads them all.
+const fewLegacyRules = 500
+
+// followLegacy reads the rules of iptables-legacy, which does not report changes. It reads many rules only if their
+// size has changed, or if all is due. It reports whether they differ from the last ones.
+func (r *Rules) followLegacy(due bool) (differ bool, err error) {
+	var size [2]uint32
+	err = eachLegacyTable(r.config.Transit.Any(), func(f legacyFamily, table string) error {
+		rules, bytes, err := f.filter.Size(table)
+		size = [2]uint32{size[0] + rules, size[1] + bytes}
+		return err
+	})
+	if err != nil || (!due && size == r.legacySize && size[0] > fewLegacyRules) {
+		return false, err
+	}
+	rules, err := legacyHostRules(r.config.Transit.Any())
+	if err != nil {
+		return false, err
+	}
+	differ = size != r.legacySize || !slices.Equal(rules, r.hostLegacy)
+	r.hostLegacy, r.legacySize = rules, size
+	return differ, nil
 }
 
 // legacyChain is a built-in chain of the table filter.
@@ -82,7 +123,7 @@ func isOurLegacy(r xtables.Rule) bool { return r.Comment() == comment }
 
 // ensureLegacy does the same as allowByNFT and allowToProxies for iptables-legacy.
 func (r *Rules) ensureLegacy(c Config) (added []string, err error) {
-	r.legacy = nil
+	r.legacy, r.openedLegacy = nil, nil
 	if c.LeaveOthers {
 		return nil, removeLegacy()
 	}
@@ -96,8 +137,9 @@ func (r *Rules) ensureLegacy(c Config) (added []string, err error) {
 		if chain.hook == xtables.Input {
 			ours = append(ours, chain.filter.AcceptMark(abi.MarkToProxy, abi.MarkMask, comment))
 		} else {
-			for _, s := range slices.Backward(sidesOf(c)) {
-				ours = append(ours, chain.filter.Accept(s.name, s.out, comment))
+			r.openedLegacy = append(r.openedLegacy, chain.String())
+			for _, o := range openingsOf(c) {
+				ours = append(ours, o.legacy(chain.filter))
 			}
 		}
 		if len(slices.DeleteFunc(rules[:end], func(r xtables.Rule) bool { return !isOurLegacy(r) })) == len(ours) {

@@ -36,8 +36,7 @@ END`)
 				})
 			}
 			withoutCommands("add", func() { s.ensures("table inet varve", command+" chain FORWARD") })
-			const rest = ` vv+ -m comment --comment "` + comment + "\" -j ACCEPT\n"
-			want := strings.Replace(before, "[6:600]", "[0:0] -A FORWARD -o"+rest+"[0:0] -A FORWARD -i"+rest+"[6:600]", 1)
+			want := strings.Replace(before, "[6:600]", strings.ReplaceAll(openingsText(), "-A FORWARD", "[0:0] -A FORWARD")+"[6:600]", 1)
 			if got := s.run(list); got != want {
 				t.Errorf("now\n%s\nwant\n%s", got, want)
 			}

@@ -73,7 +73,10 @@ func keepMarks(before, save, after rule) {
 		[]expr.Any{&expr.Verdict{Kind: expr.VerdictJump, Chain: saveChain}})
 	save(tagged(expr.CmpOpNeq, arrivalTag), setPriority(enteredSomewhere))
 	after(tagged(expr.CmpOpNeq, savedTag), verdict(expr.VerdictAccept))
-	for mark := uint32(abi.MarkToProxy); mark <= abi.MarkFromProxy; mark += markStep {
+	for mark := uint32(abi.MarkToProxy); mark <= abi.MarkScout; mark += markStep {
+		if mark > abi.MarkAdmitted && mark < abi.MarkScout {
+			continue
+		}
 		save(marked(mark), retag(savedTag|mark/markStep), verdict(expr.VerdictReturn))
 		after(masked(expr.MetaKeyPRIORITY, savedMask, 0), compare(expr.CmpOpEq, mark/markStep),
 			masked(expr.MetaKeyMARK, ^uint32(abi.MarkMask), mark), store(expr.MetaKeyMARK), retag(arrivalTag), verdict(expr.VerdictAccept))

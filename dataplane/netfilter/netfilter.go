@@ -12,6 +12,7 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -59,7 +60,16 @@ type Config struct {
 	ClusterPort uint16
 	// LeaveOthers adds no rules to other firewalls, and removes those that were added before.
 	LeaveOthers bool
+	Transit     Transit
+	// Adopted are the interfaces through which the host reaches adopted containers, and Cluster the ranges of the
+	// containers that it reaches without the tunnel. Transit does not apply to them.
+	Adopted []string
+	Cluster []netip.Prefix
+	// Trial are the limits that do not hold yet.
+	Trial Limits
 
+	grants  [2]grant      // by family; they follow from the host's rules
+	scouts  bool          // the same
 	opening connRateLimit // zero: it depends on how many connections the kernel can track
 }
 
@@ -80,6 +90,13 @@ type Rules struct {
 	config      Config // from the last Ensure
 	lastScan    conntrackScan
 
+	hostNFT, hostLegacy     []hostRule
+	legacySize              [2]uint32 // rules and bytes of hostLegacy
+	openedNFT, openedLegacy []string  // base chains that accept containers' packets by our rules
+	grants                  [2]grant  // those in our table
+	scouts                  bool      // it has the chains for scouts
+	unlimited               bool      // the kernel has no nftables, but Transit needs it
+
 	chains atomic.Pointer[baseChains] // from the last EmptyChains
 }
 
@@ -92,6 +109,9 @@ func New(netns *os.File) *Rules { return &Rules{netns: int(netns.Fd()), getGener
 func (r *Rules) Ensure(c Config) (changed []string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if c.Trial != r.config.Trial {
+		r.legacyDue = time.Time{}
+	}
 	if !reflect.DeepEqual(c, r.config) {
 		r.generation, r.written = 0, ""
 	}
@@ -112,11 +132,16 @@ var ErrNoMasquerade = errors.New("the kernel has no nftables, so nobody gives wh
 	"load its modules (nf_tables, nft_masq, nft_fib_inet, nft_ct), or have BPF do it with --enable-bpf-masquerade")
 
 func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err error) {
+	r.unlimited = conn == nil && c.Transit.Any()
 	if conn == nil && c.ByPrograms == 0 && len(c.Masquerade) > 0 {
 		return nil, ErrNoMasquerade
 	}
 	if conn == nil && len(c.Detours) > 0 {
 		return nil, errors.New("the kernel has no nftables, so the node's UDP sockets cannot follow their services")
+	}
+	legacyDiffers, unread := r.followLegacy(time.Now().After(r.legacyDue))
+	if legacyDiffers {
+		r.generation, r.legacyDue = 0, time.Time{}
 	}
 	var failed error // iptables-legacy needs its rules anyway
 	if conn != nil {
@@ -137,11 +162,11 @@ func (r *Rules) ensure(conn *nftables.Conn, c Config) (changed []string, err err
 		more, err := r.ensureLegacy(c)
 		changed = append(changed, more...)
 		if err != nil {
-			return changed, errors.Join(failed, err)
+			return changed, errors.Join(unread, failed, err)
 		}
 		r.legacyDue = now.Add(legacyInterval)
 	}
-	return changed, failed
+	return changed, errors.Join(unread, failed)
 }
 
 func (r *Rules) ensureNFT(conn *nftables.Conn, c Config) (changed []string, err error) {
@@ -149,23 +174,35 @@ func (r *Rules) ensureNFT(conn *nftables.Conn, c Config) (changed []string, err 
 	if err != nil {
 		return nil, err
 	}
-	if have == "" || have != r.written {
+	// If the host's rules cannot be read, the last ones count.
+	rules, unread := readHostRules(conn, c.Transit.Any())
+	if unread == nil {
+		r.hostNFT = rules
+	}
+	c.grants = c.Transit.grants(slices.Concat(r.hostNFT, r.hostLegacy))
+	c.scouts = needScouts(slices.Concat(r.hostNFT, r.hostLegacy))
+	lost := have == "" || have != r.written
+	if lost || c.scouts != r.scouts || !reflect.DeepEqual(c.grants, r.grants) {
 		if err := writeTable(conn, c); err != nil {
 			return nil, fmt.Errorf("nftables: table inet %s: %w", c.Table, err)
 		}
 		if r.written, err = readTable(conn, c.Table); err != nil {
 			return nil, err
 		}
+		r.grants, r.scouts = c.grants, c.scouts
+	}
+	if lost {
 		changed = append(changed, "table inet "+c.Table)
 	}
 	if c.LeaveOthers {
-		r.nft = nil
-		return changed, removeFromOthers(conn, c)
+		r.nft, r.openedNFT = nil, nil
+		return changed, errors.Join(unread, removeFromOthers(conn, c))
 	}
-	admitted, added, err := allowByNFT(conn, c)
+	admitted, opened, added, err := allowByNFT(conn, c)
+	r.openedNFT = opened
 	input, addedToInput, failed := allowToProxies(conn, c)
 	r.nft = append(admitted, input...)
-	return slices.Concat(changed, added, addedToInput), errors.Join(err, failed)
+	return slices.Concat(changed, added, addedToInput), errors.Join(unread, err, failed)
 }
 
 // generation returns a number that the kernel increases with every change of a rule.
@@ -192,6 +229,10 @@ func generation() (uint32, error) {
 
 var errFull = errors.New("the kernel's connection tracking table is full, so new connections to other hosts fail; increase net.netfilter.nf_conntrack_max")
 
+// ErrUnlimited says that the kernel cannot enforce a Transit.
+var ErrUnlimited = errors.New("varve has turned forwarding on, and without nftables it cannot limit that to containers, so the host routes " +
+	"for its neighbours; load the module nf_tables, or turn forwarding on at boot if the host may be a router")
+
 // Report returns the chains of other firewalls that contain our rules. The error says why
 // packets of containers may not leave the node.
 func (r *Rules) Report() (admitted []string, err error) {
@@ -201,6 +242,16 @@ func (r *Rules) Report() (admitted []string, err error) {
 		err = errFull
 	}
 	return slices.Concat(r.nft, r.legacy), err
+}
+
+// Err returns the error of the last Ensure, or ErrUnlimited.
+func (r *Rules) Err() error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.unlimited {
+		return ErrUnlimited
+	}
+	return r.err
 }
 
 // Find returns everything that Ensure has added in the namespace. It changes nothing.
@@ -214,7 +265,7 @@ func (r *Rules) Find(c Config) (found []string, err error) {
 		if err != nil {
 			return err
 		}
-		if have != "" {
+		if isOfAgent(have) {
 			found = append(found, "table inet "+c.Table)
 		}
 		ours, err := oursInOthers(conn, c)
@@ -232,8 +283,15 @@ func (r *Rules) Find(c Config) (found []string, err error) {
 	return found, err
 }
 
-// Remove removes everything that Find returns.
+// isOfAgent reports whether the text of readTable is that of an agent's table.
+func isOfAgent(table string) bool { return strings.Contains("\n"+table, "\n"+incomingChain+" ") }
+
+// Remove removes everything that Find returns. If c has a Transit, a table stays that keeps it closed.
 func (r *Rules) Remove(c Config) error {
+	rules, err := r.allHostRules()
+	if err != nil {
+		return err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.generation, r.written, r.nft, r.legacy = 0, "", nil, nil
@@ -245,8 +303,15 @@ func (r *Rules) Remove(c Config) error {
 		if err != nil {
 			return err
 		}
-		if have != "" {
-			conn.DelTable(&nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet})
+		table := &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}
+		if isOfAgent(have) {
+			conn.DelTable(table)
+		}
+		if c.Transit.Any() && (have == "" || isOfAgent(have)) {
+			c.grants = c.Transit.grants(rules)
+			if err := addLastingTransit(conn, conn.AddTable(table), c); err != nil {
+				return err
+			}
 		}
 		if err := removeFromOthers(conn, c); err != nil {
 			return err

@@ -98,6 +98,17 @@ func TestOwnTable(t *testing.T) {
 	}
 }
 
+// openingsText returns our rules as iptables lists them.
+func openingsText() (text string) {
+	for _, match := range []string{
+		"-i vv+", "-o vv+ -m conntrack --ctstate RELATED,ESTABLISHED,DNAT", "-m mark --mark 0xc00/0xf00",
+		"-o vv+ -m mark --mark 0x500/0xd00", "-o vv+ -m mark --mark 0x900/0xf00",
+	} {
+		text += "-A FORWARD " + match + " -m comment --comment \"" + comment + "\" -j ACCEPT\n"
+	}
+	return text
+}
+
 // TestOthersFirewalls: a chain that drops packets by default lets those of containers pass.
 // Its specific rules still apply, and Remove removes our rules.
 func TestOthersFirewalls(t *testing.T) {
@@ -109,30 +120,27 @@ func TestOthersFirewalls(t *testing.T) {
 			"Docker by iptables-nft",
 			"iptables-nft -N DOCKER-USER; iptables-nft -A FORWARD -j DOCKER-USER; iptables-nft -A FORWARD -i docker0 -j ACCEPT; iptables-nft -P FORWARD DROP",
 			"iptables-nft -S FORWARD",
-			"-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i docker0 -j ACCEPT\n-A FORWARD -i vv+ -m comment --comment \"" + comment + "\" -j ACCEPT\n" +
-				"-A FORWARD -o vv+ -m comment --comment \"" + comment + "\" -j ACCEPT\n",
+			"-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i docker0 -j ACCEPT\n" + openingsText(),
 			[]string{"chain ip filter FORWARD"},
 		},
 		{
 			"a last rule that rejects, from iptables-nft",
 			"iptables-nft -A FORWARD -s 192.0.2.1 -j DROP; iptables-nft -A FORWARD -j REJECT --reject-with icmp-host-prohibited",
 			"iptables-nft -S FORWARD",
-			"-P FORWARD ACCEPT\n-A FORWARD -s 192.0.2.1/32 -j DROP\n-A FORWARD -i vv+ -m comment --comment \"" + comment + "\" -j ACCEPT\n" +
-				"-A FORWARD -o vv+ -m comment --comment \"" + comment + "\" -j ACCEPT\n-A FORWARD -j REJECT --reject-with icmp-host-prohibited\n",
+			"-P FORWARD ACCEPT\n-A FORWARD -s 192.0.2.1/32 -j DROP\n" + openingsText() + "-A FORWARD -j REJECT --reject-with icmp-host-prohibited\n",
 			[]string{"chain ip filter FORWARD"},
 		},
 		{
 			"Docker by iptables-legacy",
 			"iptables-legacy -A FORWARD -i docker0 -j ACCEPT; iptables-legacy -P FORWARD DROP",
 			"iptables-legacy -S FORWARD",
-			"-P FORWARD DROP\n-A FORWARD -i docker0 -j ACCEPT\n-A FORWARD -o vv+ -m comment --comment \"" + comment + "\" -j ACCEPT\n" +
-				"-A FORWARD -i vv+ -m comment --comment \"" + comment + "\" -j ACCEPT\n",
+			"-P FORWARD DROP\n-A FORWARD -i docker0 -j ACCEPT\n" + openingsText(),
 			[]string{"iptables-legacy chain FORWARD"},
 		},
 		{
 			"firewalld",
 			"nft 'table inet firewalld { chain filter_FORWARD { type filter hook forward priority filter + 10; policy accept; ct state established,related accept; reject with icmpx type admin-prohibited; }; }'",
-			"nft list table inet firewalld | grep -c 'vv.*accept'", "2\n",
+			"nft list table inet firewalld | grep -c 'vv.*accept'", "5\n",
 			[]string{"chain inet firewalld filter_FORWARD"},
 		},
 		{
@@ -140,13 +148,13 @@ func TestOthersFirewalls(t *testing.T) {
 			`nft 'table inet firewalld { chain allow { }; chain public { jump allow; reject; }; chain block { jump allow; reject; }
 				chain zones { ip daddr 192.0.2.1 goto block; goto public; }
 				chain filter_FORWARD { type filter hook forward priority filter + 10; jump zones; reject; }; }'`,
-			"nft list table inet firewalld | grep -c 'vv.*accept'", "4\n",
+			"nft list table inet firewalld | grep -c 'vv.*accept'", "10\n",
 			[]string{"chain inet firewalld public", "chain inet firewalld filter_FORWARD"},
 		},
 		{
 			"a chain that logs and drops serves specific rules, too",
 			"iptables-nft -N deny; iptables-nft -A deny -m limit --limit 5/min; iptables-nft -A deny -j DROP; iptables-nft -A FORWARD -d 192.0.2.1 -j deny; iptables-nft -A FORWARD -j deny",
-			"iptables-nft -S | grep -e -A | cut -d' ' -f2,3 | xargs", "FORWARD -d FORWARD -i FORWARD -o FORWARD -j deny -m deny -j\n",
+			"iptables-nft -S | grep -e -A | cut -d' ' -f2,3 | xargs", "FORWARD -d FORWARD -i FORWARD -o FORWARD -m FORWARD -o FORWARD -o FORWARD -j deny -m deny -j\n",
 			[]string{"chain ip filter FORWARD"},
 		},
 		{

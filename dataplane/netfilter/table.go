@@ -16,6 +16,9 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 )
 
+// incomingChain is in the table of each agent, but not in the one that outlasts a cleanup.
+const incomingChain = "incoming"
+
 // writeTable replaces our table in one step.
 func writeTable(conn *nftables.Conn, c Config) error {
 	table := &nftables.Table{Name: c.Table, Family: nftables.TableFamilyINet}
@@ -26,7 +29,7 @@ func writeTable(conn *nftables.Conn, c Config) error {
 		return addChain(conn, &nftables.Chain{Name: name, Table: table, Type: kind, Hooknum: hook, Priority: priority})
 	}
 
-	in := chain("incoming", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
+	in := chain(incomingChain, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, nftables.ChainPriorityRaw)
 	out := chain("outgoing", nftables.ChainTypeFilter, nftables.ChainHookOutput, nftables.ChainPriorityRaw)
 	keepArrival(in, out)
 	keepMarks(in, chain(saveChain, "", nil, nil), chain("restore_mark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterMangle))
@@ -113,11 +116,16 @@ func writeTable(conn *nftables.Conn, c Config) error {
 			}
 		}
 	}
+	if c.scouts {
+		if err := addScouts(conn, table); err != nil {
+			return err
+		}
+	}
 	if len(c.Detours) > 0 {
 		addDetours(chain("detours", nftables.ChainTypeNAT, nftables.ChainHookOutput, beforeDNAT),
 			chain("former_backends", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, beforeDNAT), c.Detours)
 	}
-	if err := addGuard(conn, table, c); err != nil {
+	if err := errors.Join(addGuard(conn, table, c), addTransit(conn, table, c), watchOpenings(conn, table, c)); err != nil {
 		return err
 	}
 	return conn.Flush()

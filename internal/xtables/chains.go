@@ -23,6 +23,17 @@ type Summary struct {
 	DNAT netip.Addr
 	// Selects says that the rule has a condition.
 	Selects bool
+
+	// Verdict is ACCEPT or DROP for a rule that has it as its target.
+	Verdict string
+	// In and Out begin the names of the interfaces. A whole name ends with a zero byte. Like Source and Destination,
+	// they are zero if the rule lacks or inverts them.
+	In, Out             string
+	Source, Destination netip.Prefix
+	Inverted            bool // the rule inverts an interface, an address or the protocol
+	Tracked             bool // it asks connection tracking
+	NotNew              bool // for a state that the first packet of a connection does not have
+	Narrower            bool // it has any other condition
 }
 
 // BuiltIn are the names of the built-in chains, by the numbers of their hooks.
@@ -93,10 +104,12 @@ func (r Rule) summary(chains map[uint32]string) Summary {
 	size := r.family.names / 4
 	field := func(i int) []byte { return r.data[i*size:][:size] }
 	s := Summary{Target: nameOf(r.target()), Selects: slices.ContainsFunc(r.data[:r.family.selectors], func(b byte) bool { return b != 0 })}
-	for i := range 2 {
+	s.addEntry(r)
+	for i, to := range []*netip.Prefix{&s.Source, &s.Destination} {
 		p := MaskedPrefix(field(i), field(i+2))
 		if p.Bits() > 0 && r.data[r.family.inversions]&(invertSource<<i) == 0 {
 			s.Addresses = append(s.Addresses, p)
+			*to = p
 		}
 	}
 	for rest := r.data[r.family.matches : len(r.data)-len(r.target())]; len(rest) > 0; rest = rest[native.Uint16(rest):] {
@@ -104,10 +117,14 @@ func (r Rule) summary(chains map[uint32]string) Summary {
 			s.Comments = append(s.Comments, text(rest[headerBytes:commentBytes]))
 		} else {
 			s.Selects = true
+			s.addMatch(rest[:native.Uint16(rest)])
 		}
 	}
 	if to, ok := r.verdict(); ok && to >= 0 && uint32(to) != r.offset+uint32(len(r.data)) {
 		s.Target = chains[uint32(to)]
+	}
+	if verdict, ok := r.verdict(); ok {
+		s.Verdict = map[int32]string{verdictAccept: "ACCEPT", verdictDrop: "DROP"}[verdict]
 	}
 	if nameOf(r.target()) == "DNAT" {
 		at := headerBytes + 4 // after the flags of struct nf_nat_range

@@ -79,8 +79,9 @@ type Rule struct {
 }
 
 // Accept returns a rule that accepts packets from interfaces whose name has a prefix, or with out those to them.
-func (f Family) Accept(prefix string, out bool, comment string) Rule {
-	r := f.accept(nil, comment)
+// matches are further conditions, from [Match].
+func (f Family) Accept(prefix string, out bool, comment string, matches ...byte) Rule {
+	r := f.accept(matches, comment)
 	name := r.data[f.names:]
 	if out {
 		name = name[unix.IFNAMSIZ:]
@@ -92,13 +93,7 @@ func (f Family) Accept(prefix string, out bool, comment string) Rule {
 
 // AcceptMark returns a rule that accepts packets with a mark.
 func (f Family) AcceptMark(mark, mask uint32, comment string) Rule {
-	match := make([]byte, headerBytes+16) // with struct xt_mark_mtinfo1, padded
-	native.PutUint16(match, uint16(len(match)))
-	copy(match[2:], "mark")
-	match[headerBytes-1] = 1 // the revision
-	native.PutUint32(match[headerBytes:], mark)
-	native.PutUint32(match[headerBytes+4:], mask)
-	return f.accept(match, comment)
+	return f.accept(Match("mark", MarkRevision, MarkInfo(mark, mask)), comment)
 }
 
 // accept returns a rule with these matches and a comment.

@@ -37,6 +37,7 @@ type stage struct {
 	*testcluster.Kit
 	node          *testcluster.Machine
 	host, outside *testns.NS
+	cgroup        *testns.Cgroup // for startAlone
 }
 
 func newStage(t *testing.T) *stage {

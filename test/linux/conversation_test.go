@@ -21,7 +21,10 @@ type conversation struct {
 }
 
 // mode is how varve is set up.
-type mode struct{ native, bpfMasquerade bool }
+type mode struct {
+	native, bpfMasquerade bool
+	filters               bool // the nodes have a firewall rule, which drops no conversation
+}
 
 func (m mode) flags() []string {
 	flags := []string{fmt.Sprint("--enable-bpf-masquerade=", m.bpfMasquerade)}

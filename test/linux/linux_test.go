@@ -37,12 +37,13 @@ func TestMain(m *testing.M) { os.Exit(testbin.Main(m, &varveBinary)) }
 // The tests are not parallel, because they move their process between cgroups.
 
 func TestConversations(t *testing.T) {
-	compare(t, testseed.Get(t), 240, 13*time.Second, mode{}, mode{native: true, bpfMasquerade: true})
+	compare(t, testseed.Get(t), 240, 13*time.Second, mode{}, mode{native: true, bpfMasquerade: true}, mode{filters: true})
 }
 
 // A round needs some 12,000 sockets.
 func TestManyConversations(t *testing.T) {
 	modes := []mode{{}, {native: true}, {bpfMasquerade: true}, {native: true, bpfMasquerade: true}}
+	modes = append(modes, mode{native: true, bpfMasquerade: true, filters: true})
 	seeds := rand.NewPCG(testseed.Get(t), 0)
 	for round := range *rounds {
 		seed := seeds.Uint64()

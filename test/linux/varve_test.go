@@ -38,6 +38,9 @@ func (v varveNetwork) startNode(n int) {
 	if n > 1 {
 		flags = v.Invitation(v.nodes[0], fmt.Sprint("--worker=", n >= dyingNode))
 	}
+	if v.mode.filters {
+		v.Exec(v.nodes[n-1].NS, "nft", "table inet own { chain early { type filter hook prerouting priority raw; tcp dport 23 drop; }; }")
+	}
 	own := []string{"--cgroup-root", v.cgroups[n].Path(), "--ipv4-range", podRange(n, 0).String(), "--ipv6-range", podRange(n, 1).String()}
 	v.Start(v.nodes[n-1], slices.Concat(flags, own, v.mode.flags())...)
 }

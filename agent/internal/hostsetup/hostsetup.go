@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/self"
@@ -36,8 +38,14 @@ type Config struct {
 		SetAlwaysOpenPorts(cluster, tunnel uint16) error
 		CheckShared(context.Context, dataplane.NodeSpec) ([]datapath.Drift, error)
 		EmptyChains() (idle []string, others int, err error)
+		Limits() (netfilter.Limits, error)
+		WouldCut(context.Context, netfilter.Limits) (map[netfilter.Connection]string, error)
 	}
-	Logger *slog.Logger
+	// HostRecord and TrialPath are files of the state directory.
+	HostRecord, TrialPath string
+	// Upgraded reports whether the cluster's upgrade to this version is finished.
+	Upgraded func() bool
+	Logger   *slog.Logger
 }
 
 var _ interface {
@@ -55,19 +63,28 @@ type Host struct {
 	spec dataplane.NodeSpec
 	// others tells when spec.Encrypted.Nodes is outdated.
 	others index.NodeFeed
+
+	began     time.Time
+	trial     trial // only Run uses it after Open
+	unsaved   bool  // the trial has no file yet
+	trialText atomic.Pointer[string]
 }
 
 // Open sets up the host for a view.
 func Open(ctx context.Context, c Config, view fsm.View) (*Host, error) {
-	m := &Host{Config: c}
+	m := &Host{Config: c, began: time.Now()}
+	ofLastRelease, _ := dataplane.SetUpByLastRelease(c.HostRecord) // SetupNode reports or replaces a bad file
+	m.trial, m.unsaved = readTrial(c.TrialPath, ofLastRelease)
+	if m.unsaved {
+		m.unsaved = m.trial.save(c.TrialPath) != nil // Run tries again, and reports the error
+	}
+	m.spec.Trial = m.trial.bits()
+	m.trialText.Store(new(m.trial.describe(c.TrialPath)))
 	if err := m.follow(ctx, view); err != nil {
 		return nil, err
 	}
 	return m, c.Kernel.SetAlwaysOpenPorts(c.ClusterPort, c.TunnelPort)
 }
-
-// Run has nothing to do.
-func (*Host) Run(context.Context) error { return nil }
 
 // Follow implements [part.Follower].
 func (m *Host) Follow(ctx context.Context, now part.InForce) {
@@ -86,6 +103,7 @@ func (m *Host) follow(ctx context.Context, view fsm.View) error {
 		return nil
 	}
 	spec := nodeSpec(m.Config, view)
+	spec.Trial = m.spec.Trial
 	if m.Encrypted {
 		spec.Encrypted = netfilter.Encrypted{Port: m.TunnelPort, Nodes: m.tunnelEnds(view)}
 	}
@@ -153,7 +171,9 @@ func nodeSpec(cfg Config, view fsm.View) dataplane.NodeSpec {
 }
 
 // Checks implements [part.Checker].
-func (m *Host) Checks() []part.Check { return []part.Check{{Name: "netfilter", Run: m.checkNetfilter}} }
+func (m *Host) Checks() []part.Check {
+	return []part.Check{{Name: "netfilter", Run: m.checkNetfilter}, {Name: "host-limits", Run: m.checkTrial}}
+}
 
 // checkNetfilter lists the firewall chains that have no rules but slow down packets.
 func (m *Host) checkNetfilter(context.Context) (string, error) {

@@ -282,6 +282,7 @@ HELPER(26, long, bpf_skb_load_bytes, const struct __sk_buff *skb, __u32 offset, 
 HELPER(28, __s64, bpf_csum_diff, const void *from, __u32 from_size, const void *to, __u32 to_size,
        __u32 seed);
 HELPER(32, long, bpf_skb_change_type, struct __sk_buff *skb, __u32 type);
+HELPER(48, long, bpf_set_hash, struct __sk_buff *skb, __u32 hash);
 HELPER(35, __u64, bpf_get_current_task, void);
 HELPER(38, long, bpf_skb_change_tail, struct __sk_buff *skb, __u32 len, __u64 flags);
 HELPER(39, long, bpf_skb_pull_data, struct __sk_buff *skb, __u32 len);

@@ -221,6 +221,9 @@ struct proxy {
 #define MARK_SOCKET_MASK (MARK_MASK | 7)
 #define MARK_CHECK (MARK_PROBE | 2)   /* health checks and pings */
 #define MARK_CLUSTER (MARK_PROBE | 4) /* connections to the port of another agent */
+/* The host's firewall may forward these packets from outside: see admit(). No socket sends them. */
+#define MARK_ADMITTED MARK_PROBE
+#define MARK_SCOUT MARK_UNROUTED /* at ingress, see scout.h */
 /* With MARK_TO_PROXY: the packet enters through another interface than the loopback (ADR 67). */
 #define MARK_NOT_LOOPED 0x8U
 /* Bits in addition to MARK_FROM_PROXY. bpf/abi has all of them. */

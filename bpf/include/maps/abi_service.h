@@ -177,6 +177,8 @@ struct uplink_source {
 #define SERVICES_HOST_SOCKETS 2U /* only for processes in the node's network namespace */
 #define SERVICES_PACKETS 4U	 /* packets from containers to services are translated */
 #define SERVICES_BESIDE 8U	 /* only those; kube-proxy has all other clients */
+#define SERVICES_FILTERED 16U	 /* the host has firewall rules that clients must pass */
+#define SERVICES_SCOUTED 32U	 /* some of them may ask for the address of a service */
 
 /* The only element of the map `service_config`. */
 struct service_config {

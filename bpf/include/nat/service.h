@@ -30,6 +30,14 @@ static __always_inline bool serves_outside(const struct service_config *cfg)
 	return cfg && cfg->flags && !(cfg->flags & SERVICES_BESIDE);
 }
 
+/* Reports whether the packets of clients outside must pass the host's network stack. */
+static __always_inline bool host_filters(void)
+{
+	const struct service_config *cfg = service_config_get();
+
+	return cfg && (cfg->flags & SERVICES_FILTERED);
+}
+
 /* Changes key to the frontend for every address of the node. */
 static __always_inline void frontend_anywhere(struct frontend_key *key)
 {

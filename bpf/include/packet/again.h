@@ -4,9 +4,13 @@
 
 #include "packet/packet.h"
 
+/* The word of cb with a packet's priority, which a redirect does not keep. */
+#define AGAIN_PRIORITY 4
+
 static __always_inline void mark_again(struct __sk_buff *skb)
 {
 	skb->cb[0] = skb->mark & MARK_MASK;
+	skb->cb[AGAIN_PRIORITY] = 0;
 	set_mark(skb, MARK_AGAIN);
 }
 

@@ -129,7 +129,8 @@ __noinline enum result send_direct(struct __sk_buff *skb, struct packet *p, stru
 	if (!t || !o)
 		return RESULT_CONTINUE;
 	ct_follow(ct, p, nat_client(ct), now_seconds());
-	if (!fits_tunnel(skb, p, o) || (nat_may_open(p) && !is_routed_back(skb, p))) {
+	if (!fits_tunnel(skb, p, o) ||
+	    (nat_may_open(p) && (host_filters() || !is_routed_back(skb, p)))) {
 		copy_in_fragments(skb, p, o, t, ct);
 		reason = send_by_host(skb, p, ct);
 		return reason ? refuse_packet(skb, p, reason) : TC_ACT_UNSPEC;

@@ -6,6 +6,7 @@
 #pragma once
 
 #include "report/event.h"
+#include "uplink/firewall.h"
 #include "nat/maglev.h"
 #include "uplink/masquerade.h"
 #include "nat/nat_open.h"
@@ -84,7 +85,8 @@ static __noinline enum result leave_to_stack(struct __sk_buff *skb, const struct
  * Delivers a translated packet into the container that is its backend, or to the hook
  * before it, without the host's network stack. The replies do not use the stack either. But
  * if a flow began in the stack, it continues there, because the stack tracks connections.
- * The stack also checks whether the source may come from this interface.
+ * The stack also checks whether the source may come from this interface, and applies the host's
+ * own firewall rules, if there are any.
  */
 __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u32 ifindex)
 {
@@ -104,9 +106,13 @@ __noinline enum result serve(struct __sk_buff *skb, const struct packet *p, __u3
 	if (ct && !ct_expired(ct, now_seconds()) && !ct_opens_anew(ct, p, src)) {
 		if (!side_is_served(&ct->side[src & 1]))
 			return leave_to_stack(skb, p);
+		if (host_filters())
+			return filter_untracked(skb);
 		if (is_live(p, ct, src) && !(p->flags & PKT_RELATED))
 			return enter_container(skb, p, cfg, ct, src);
 	}
+	if (host_filters())
+		return leave_to_stack(skb, p);
 	/* Netfilter reassembles a datagram, so the stack needs all of its fragments, or none. */
 	if ((is_routed_back(skb, p) ? is_outside_fragment(p) : !service_routes_back(skb, p)) ||
 	    !fits_link(skb, p, ifindex))

@@ -21,6 +21,15 @@ struct {
 	__type(value, __u8);
 } bridges SEC(".maps");
 
+/* Reports whether netfilter may have reassembled p from IPv6 fragments, at a bridge's port. */
+static __always_inline bool may_be_reassembled(const struct __sk_buff *skb, const struct packet *p)
+{
+	__u32 ifindex = skb->ifindex;
+
+	return !is_mapped(&p->dst) && p->protocol != PROTO_TCP &&
+	       skb->len > ETH_LEN + IPV6_MIN_MTU && bpf_map_lookup_elem(&bridges, &ifindex);
+}
+
 /* Passes the translated packet p to the host's network stack. */
 static __noinline enum result track_anew(struct __sk_buff *skb, const struct packet *p)
 {
@@ -29,7 +38,7 @@ static __noinline enum result track_anew(struct __sk_buff *skb, const struct pac
 	/* If netfilter had tracked a fragment, it would have reassembled its datagram. */
 	if (is_outside_fragment(p) || !bpf_map_lookup_elem(&bridges, &ifindex))
 		return TC_ACT_UNSPEC;
-	if (is_mapped(&p->dst) || p->protocol == PROTO_TCP || skb->len <= ETH_LEN + IPV6_MIN_MTU) {
+	if (!may_be_reassembled(skb, p)) {
 		mark_again(skb);
 		return bpf_redirect(ifindex, BPF_F_INGRESS);
 	}
@@ -38,7 +47,7 @@ static __noinline enum result track_anew(struct __sk_buff *skb, const struct pac
 	 * again. So p stays as it is tracked, and a container's replies are not tracked.
 	 */
 	ipcache_peer(&p->dst, p->ethertype, &ifindex);
-	if (ifindex && !(skb->mark & MARK_MASK))
+	if (ifindex && (!(skb->mark & MARK_MASK) || (skb->mark & MARK_MASK) == MARK_ADMITTED))
 		set_mark(skb, MARK_SERVED);
 	return TC_ACT_UNSPEC;
 }

@@ -51,6 +51,16 @@ func (t *Table) NATRows(ctx context.Context) (rows []datapath.NATRow, err error)
 	return rows, err
 }
 
+// EachClient calls fn for each connection from another machine to a published port, also for expired ones.
+func (t *Table) EachClient(ctx context.Context, fn func(protocol uint8, client netip.Addr, service, backend netip.AddrPort)) error {
+	return eachRecord(ctx, t.records(), func(k record.Key, r *record.Record) error {
+		if r.Has(record.Served|record.Direct) && r.Set != 0 {
+			fn(k.Protocol, r.Client.Addr(), record.End(r.Service, r.ServicePortBE), record.End(r.Backend, r.BackendPortBE))
+		}
+		return nil
+	})
+}
+
 // natRows returns the steps that bpf/include/nat/nat.h describes.
 func natRows(protocol uint8, r *record.Record, now uint32) (rows []datapath.NATRow) {
 	add := func(hook abi.NATHook, src, dst, newSrc, newDst netip.AddrPort) {

@@ -41,6 +41,8 @@ type Firewall struct {
 	guard      netfilter.Guard
 	sources    []netfilter.Source
 	detours    []netfilter.Detour
+	transit    netfilter.Transit
+	adopted    []string
 }
 
 // New returns the firewall of a node. It adds no rule while the HostPrefix of its spec is empty.
@@ -48,8 +50,8 @@ func New(node *kernel.Node, s hostnet.Spec) *Firewall {
 	return &Firewall{node: node, Rules: netfilter.New(node.File), spec: s, untranslated: map[string][]netip.Prefix{}}
 }
 
-// Ensure adds the rules that s needs, and returns those that were missing.
-func (f *Firewall) Ensure(ctx context.Context, s hostnet.Spec) (changed []string, err error) {
+// Ensure adds the rules that s and transit need, and returns those that were missing.
+func (f *Firewall) Ensure(ctx context.Context, s hostnet.Spec, transit netfilter.Transit) (changed []string, err error) {
 	sources, unknown := routeSources(ctx, f.node.Namespace)
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -57,13 +59,17 @@ func (f *Firewall) Ensure(ctx context.Context, s hostnet.Spec) (changed []string
 	if follows {
 		f.sources = sources
 	}
-	f.spec = s
+	follows = follows || (f.spec.HostPrefix != "" && !reflect.DeepEqual(transit, f.transit))
+	f.spec, f.transit = s, transit
 	changed, err = f.applyRules()
-	if follows { // the routes have changed, and nobody has removed a rule
+	if follows { // the host has changed, and nobody has removed a rule
 		changed = nil
 	}
 	return changed, errors.Join(err, unknown)
 }
+
+// ClusterRanges is the caller of Untranslated whose ranges are those of other nodes' containers.
+const ClusterRanges = "nodes"
 
 // Untranslated sets one caller's list of destinations that are not masqueraded.
 func (f *Firewall) Untranslated(by string, ranges []netip.Prefix) error {
@@ -85,6 +91,31 @@ func (f *Firewall) SetGuard(guard netfilter.Guard) error {
 	}
 	f.guard = guard
 	return f.update()
+}
+
+// SetAdopted sets the interfaces through which the host reaches adopted containers.
+func (f *Firewall) SetAdopted(names []string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if slices.Equal(names, f.adopted) {
+		return nil
+	}
+	f.adopted = names
+	return f.update()
+}
+
+// KeepTransit sets what stays closed, for a caller that never calls Ensure.
+func (f *Firewall) KeepTransit(t netfilter.Transit) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.transit = t
+}
+
+// LimitsTransit reports whether the host forwards any packet only because of varve.
+func (f *Firewall) LimitsTransit() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.transit.Any()
 }
 
 // SetDetours sets where the datagrams of some sockets go.
@@ -176,6 +207,10 @@ func (f *Firewall) rulesOf(s hostnet.Spec) netfilter.Config {
 		Detours:     f.detours,
 	}
 	c.LeaveOthers, c.Guard, c.Sources = s.LeaveHostFirewall, f.guard, f.sources
+	c.Transit, c.Trial = f.transit, s.Trial
+	if c.Transit.Any() {
+		c.Adopted, c.Cluster = f.adopted, f.untranslated[ClusterRanges]
+	}
 	for _, m := range s.Masquerade {
 		m.Except = slices.Clone(m.Except)
 		for _, by := range slices.Sorted(maps.Keys(f.untranslated)) {
@@ -208,6 +243,9 @@ func Leftovers(node *netspace.Namespace, config netfilter.Config) (found []kerne
 		what := "remove varve's rules"
 		if strings.HasPrefix(name, "table ") {
 			what = "remove"
+		}
+		if what == "remove" && config.Transit.Any() {
+			what = "remove all but the chains that keep the host from routing between its own networks, since others need forwarding"
 		}
 		remove := func() error { return nil } // the first Remove removes all rules
 		if i == 0 {

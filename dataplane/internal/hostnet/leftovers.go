@@ -87,10 +87,10 @@ func LeftRoutes(
 var forwards = regexp.MustCompile(`/(ip_forward|forwarding|accept_ra)$`)
 
 // LeftSysctls finds the settings that still have the value from the agent. Forwarding stays
-// enabled if another firewall has rules for forwarded packets, because it probably needs
+// enabled if another program has added rules for forwarded packets, because it probably needs
 // forwarding.
 func LeftSysctls(node *netspace.Namespace, rules netfilter.Config, record Record) (found []kernel.Leftover, err error) {
-	by4, by6, err := netfilter.New(node.File).ForeignForwardChains(rules)
+	by4, by6, err := needForwarding(node, rules, record)
 	if err != nil {
 		return nil, err
 	}
@@ -124,8 +124,8 @@ func LeftSysctls(node *netspace.Namespace, rules netfilter.Config, record Record
 			if strings.HasPrefix(s.File, "ipv6/") {
 				others = by6
 			}
-			if len(others) > 0 && forwards.MatchString(s.File) {
-				l.What, l.Remove = fmt.Sprintf("stays %s: %s also has rules for forwarded packets", s.Set, others[0]), nil
+			if others != "" && forwards.MatchString(s.File) {
+				l.What, l.Remove = fmt.Sprintf("stays %s: %s also has rules for forwarded packets", s.Set, others), nil
 			}
 			found = append(found, l)
 		}

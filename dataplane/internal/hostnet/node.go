@@ -8,6 +8,7 @@ import (
 	"math"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/vishvananda/netlink"
@@ -32,6 +33,9 @@ type Host struct {
 
 	unsavedRecord    atomic.Pointer[[]byte]           // the content of the record while the disk has no room for it
 	beforeForwarding atomic.Pointer[beforeForwarding] // nil: the host forwards IPv6 by itself, or not at all
+
+	transitMu sync.Mutex
+	transit   transitRecord // zero before the first call of Transit
 }
 
 // New returns the host of a node. It changes nothing yet.
@@ -81,6 +85,8 @@ type Spec struct {
 	// ClusterPort is the TCP port at which agents accept connections from other nodes; 0: none.
 	ClusterPort uint16
 	Encrypted   netfilter.Encrypted
+	// Trial are the limits that do not hold yet.
+	Trial netfilter.Limits
 }
 
 // Gateways returns the valid gateways of s.

@@ -24,6 +24,7 @@ type Record struct {
 	Ranges   []netip.Prefix   `json:"ranges"`
 	Sysctls  []oldSysctl      `json:"sysctls"`
 	Before   beforeForwarding `json:"beforeForwarding,omitzero"`
+	Transit  transitRecord    `json:"transit,omitzero"`
 }
 
 // has reports whether an agent has changed a setting.
