@@ -243,7 +243,7 @@ func (n node) followGroups(c *membership) part.Part {
 		if limited := aws.Limited(); limited != nil {
 			text += ", but " + limited.Error()
 		}
-		return text, cmp.Or(aws.CredentialsErr(), err)
+		return text + status.MissingCIDRGroups(n.log.View()), cmp.Or(aws.CredentialsErr(), err)
 	}
 	if !n.votes {
 		return part.Status("groups", check)

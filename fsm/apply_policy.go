@@ -28,13 +28,19 @@ func (s *State) setPolicy(c *change, compiled *policy.Policy) {
 	}
 }
 
-func (s *State) policyDeleted(d *eventpb.PolicyDeleted) error {
+func (s *State) policyDeleted(c *change, d *eventpb.PolicyDeleted) error {
 	ref, err := policy.RefFromPB(d.Ref)
 	if err != nil {
 		return err
 	}
-	if _, ok := lookup(s.policies, policyKey(ref)); !ok {
+	row, ok := lookup(s.policies, policyKey(ref))
+	if !ok {
 		return fmt.Errorf("policy %s: does not exist", ref)
+	}
+	if s.guardsGroups(c) && !c.restoring { // a restore checks its result
+		if err := s.checkDeletion(row.Policy); err != nil {
+			return err
+		}
 	}
 	s.removePolicy(ref)
 	if ref.Kind == policy.KindCiliumCIDRGroup {

@@ -38,6 +38,7 @@ const (
 	CorrectionSearchDomains
 	CorrectionCIDRsOfNodes
 	CorrectionStrictHostFirewall
+	CorrectionDeniedGroups
 
 	correctionsEnd
 )
@@ -63,6 +64,7 @@ var correctionRules = [correctionsEnd]string{
 	CorrectionCIDRsOfNodes:      "the CIDRs of deny rules and ipBlocks match the nodes in them",
 	CorrectionStrictHostFirewall: "policies for nodes also hold for a node's own containers, its open connections, " +
 		"and strangers at the cluster's ports",
+	CorrectionDeniedGroups: "a CIDR group cannot be deleted while a deny rule needs it",
 }
 
 // repair corrects what the old rule has left in the state.

@@ -152,7 +152,11 @@ func (s *State) objectsRestored(c *change, r *eventpb.ObjectsRestored) error {
 	if !c.folded {
 		before = s.View()
 	}
-	if err := s.restoreObjects(c, steps); err != nil {
+	err = s.restoreObjects(c, steps)
+	if err == nil && s.guardsGroups(c) {
+		err = s.checkDeletionsSince(before)
+	}
+	if err != nil {
 		if !c.folded {
 			s.rewind(before)
 		}

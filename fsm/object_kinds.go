@@ -61,7 +61,7 @@ func policyObjects() objects {
 	restore := func(s *State, c *change, o *eventpb.Object) error {
 		if o.Value == nil {
 			p, _ := lookup(s.policies, key(o.Stream))
-			return s.policyDeleted(&eventpb.PolicyDeleted{Ref: p.Set.Ref})
+			return s.policyDeleted(c, &eventpb.PolicyDeleted{Ref: p.Set.Ref})
 		}
 		compiled, err := policy.CompileStored(o.GetPolicy())
 		if err == nil {

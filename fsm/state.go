@@ -250,7 +250,7 @@ func (s *State) apply(c *change) error {
 	case *eventpb.Event_PolicySet:
 		return s.policySet(c, p.PolicySet)
 	case *eventpb.Event_PolicyDeleted:
-		return s.policyDeleted(p.PolicyDeleted)
+		return s.policyDeleted(c, p.PolicyDeleted)
 	case *eventpb.Event_NamespaceSet:
 		return s.namespaceSet(c, p.NamespaceSet)
 	case *eventpb.Event_NamespaceDeleted:

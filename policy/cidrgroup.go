@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -88,6 +89,20 @@ func (s *CIDRGroups) Selects(name string, g *CIDRGroup) bool {
 		return s.Name == name
 	}
 	return s.Labels.Matches(g.Labels)
+}
+
+// DeniedGroups returns the selections of groups in the policy's deny rules. It also works after Resolve.
+func (p *Policy) DeniedGroups() (denied []*CIDRGroups) {
+	for _, s := range cmp.Or(p.unresolved, p).Specs {
+		for _, r := range s.Rules {
+			for i := range r.Peers {
+				if r.Peers[i].CIDRGroups != nil && r.Section.Denies() {
+					denied = append(denied, r.Peers[i].CIDRGroups)
+				}
+			}
+		}
+	}
+	return denied
 }
 
 // Peers returns the ranges of a group without the exceptions.

@@ -49,6 +49,7 @@ func (c *copying) run(ctx context.Context, after func(began time.Time, err error
 	f := c.Follower
 	f.blocksCurrent, f.outer, f.held = false, nil, nil
 	f.cut = cutLabels{}
+	f.kept.Clear()
 	start := time.Now()
 	retry := time.NewTicker(retryAfter)
 	defer retry.Stop()

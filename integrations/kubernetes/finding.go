@@ -33,6 +33,9 @@ const (
 	problemNodeBlock problem = "cidr_of_nodes"
 	problemAlias     problem = "external_name"
 
+	problemKeptGroup    problem = "deleted_cidr_group"
+	problemMissingGroup problem = "missing_cidr_group"
+
 	problemStaleEndpoint problem = "stale_endpoint"
 )
 
@@ -51,6 +54,8 @@ var problems = []struct {
 	{problemTooLarge, "policies that do not fit", reasonTooLarge},
 	{problemWaiting, "objects that wait for an upgrade", reasonWaiting},
 	{problemRefused, "other invalid objects", reasonInvalid},
+	{problemKeptGroup, "deleted CIDR groups that stay, and the policies that need them", "DeletedCIDRGroup"},
+	{problemMissingGroup, "policies that deny a missing CIDR group", "MissingCIDRGroup"},
 	{problemIgnored, "ignored objects", "Ignored"},
 	{problemNoAddress, "load balancers without an address", "NoAddress"},
 	{problemSelector, "policies that select by a label that no pod has", "ImpossibleSelector"},

@@ -81,6 +81,7 @@ type Follower struct {
 
 	held map[string]heldChange // by heldKey
 	cut  cutLabels
+	kept keptGroups
 
 	noted map[string]rangesNote // by node
 
@@ -512,7 +513,7 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			ref := refOf(name)
 			old, ok := view.Policy(ref)
 			switch {
-			case w == nil && ok && old.Set.Uid != "":
+			case w == nil && ok && old.Set.Uid != "" && !f.keepsGroup(view, old.Policy):
 				return &eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: old.Set.Ref}}}
 			case w == nil, w.event == nil:
 				return nil // an invalid policy does not replace the old version

@@ -75,7 +75,7 @@ func (c *copying) noteMissingLabels(ctx context.Context, found []finding) error 
 // off, or if another CNI plugin may serve the object.
 func (s *survey) isUnserved(f finding) bool {
 	if f.problem != problemIgnored {
-		return f.problem.lacksInLog()
+		return f.problem.lacksInLog() || f.problem == problemKeptGroup
 	}
 	if f.about.APIVersion == "v1" {
 		return f.about.Kind == "Service"
@@ -163,7 +163,7 @@ func (s *survey) watched(now time.Time) (found []finding) {
 			return mayGetOne || len(own) > 0
 		})
 	}
-	return append(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName))...)
+	return slices.Concat(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName)), s.keptGroupFindings(view))
 }
 
 var externalNameServices = index.Services(func(x *fsm.Service) bool { return x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME })
@@ -183,6 +183,7 @@ func (s *survey) findingsOf(view fsm.View, kind, name string, w *desired) (found
 // findingsOfReported returns the further findings of an object that has a [reportTarget].
 func (s *survey) findingsOfReported(view fsm.View, w *desired, externalNames []aliases.Service, now time.Time) []finding {
 	found := slices.Concat(limitFindings(view, w), blockFindings(view, s.blocks, w), aliasFindings(view, externalNames, w))
+	found = append(found, missingGroupFindings(view, w)...)
 	if f := w.object.finding.Load(); f != nil {
 		found = append(found, *f)
 	}

@@ -7881,8 +7881,10 @@ type Corrections struct {
 	CidrsOfNodes bool `protobuf:"varint,15,opt,name=cidrs_of_nodes,json=cidrsOfNodes,proto3" json:"cidrs_of_nodes,omitempty"`
 	// Policies for nodes also hold for a node's own containers, its open connections, and strangers at the cluster's ports.
 	StrictHostFirewall bool `protobuf:"varint,16,opt,name=strict_host_firewall,json=strictHostFirewall,proto3" json:"strict_host_firewall,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// A CIDR group cannot be deleted while a deny rule needs it.
+	DeniedGroups  bool `protobuf:"varint,17,opt,name=denied_groups,json=deniedGroups,proto3" json:"denied_groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Corrections) Reset() {
@@ -8023,6 +8025,13 @@ func (x *Corrections) GetCidrsOfNodes() bool {
 func (x *Corrections) GetStrictHostFirewall() bool {
 	if x != nil {
 		return x.StrictHostFirewall
+	}
+	return false
+}
+
+func (x *Corrections) GetDeniedGroups() bool {
+	if x != nil {
+		return x.DeniedGroups
 	}
 	return false
 }
@@ -14922,7 +14931,7 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"vocabulary\"v\n" +
 	"\x12CorrectionsEnabled\x12=\n" +
 	"\vcorrections\x18\x01 \x01(\v2\x1b.varve.event.v1.CorrectionsR\vcorrections\x12!\n" +
-	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xc6\x05\n" +
+	"\funless_wider\x18\x02 \x01(\bR\vunlessWider\"\xeb\x05\n" +
 	"\vCorrections\x12+\n" +
 	"\x11selected_backends\x18\x01 \x01(\bR\x10selectedBackends\x12-\n" +
 	"\x12unchecked_backends\x18\x02 \x01(\bR\x11uncheckedBackends\x12+\n" +
@@ -14942,7 +14951,8 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x13floating_host_ports\x18\r \x01(\bR\x11floatingHostPorts\x12%\n" +
 	"\x0esearch_domains\x18\x0e \x01(\bR\rsearchDomains\x12$\n" +
 	"\x0ecidrs_of_nodes\x18\x0f \x01(\bR\fcidrsOfNodes\x120\n" +
-	"\x14strict_host_firewall\x18\x10 \x01(\bR\x12strictHostFirewall\"J\n" +
+	"\x14strict_host_firewall\x18\x10 \x01(\bR\x12strictHostFirewall\x12#\n" +
+	"\rdenied_groups\x18\x11 \x01(\bR\fdeniedGroups\"J\n" +
 	"\x06Listed\x12&\n" +
 	"\x0fwritten_unix_ns\x18\x01 \x01(\x03R\rwrittenUnixNs\x12\x18\n" +
 	"\amanager\x18\x02 \x01(\tR\amanager\"7\n" +

@@ -80,7 +80,11 @@ func (a *Appender) Rehearse(actor access.Actor, have fsm.View, events []*eventpb
 			return have, &Refusal{Reason: result.Reason}
 		}
 	}
-	return state.View(), nil
+	after := state.View()
+	if err := after.CheckDeletionsSince(have); err != nil { // the log itself checks that only after its upgrade
+		return have, &Refusal{Reason: err.Error()}
+	}
+	return after, nil
 }
 
 // describePart describes a staged part for messages.

@@ -237,8 +237,15 @@ func (s *Service) Delete(
 	if err != nil {
 		return nil, apierr.Invalid("ref: %v", err)
 	}
-	if _, ok := s.Log.View().Policy(ref); !ok && changes.RefusesMissing(s.Log.View(), req.Msg.RequestId) {
-		return nil, apierr.NotFound("%s does not exist; `varve policy list` shows what does%s", ref, hints.Policies(s.Log.View(), ref))
+	view := s.Log.View()
+	p, ok := view.Policy(ref)
+	if !ok && changes.RefusesMissing(view, req.Msg.RequestId) {
+		return nil, apierr.NotFound("%s does not exist; `varve policy list` shows what does%s", ref, hints.Policies(view, ref))
+	}
+	if ok && !access.IsDelegate(ctx) && changes.RefusesMissing(view, req.Msg.RequestId) { // a delegate may delete no group at all
+		if err := view.CheckDeletion(p.Policy); err != nil {
+			return nil, connect.NewError(connect.CodeFailedPrecondition, err)
+		}
 	}
 	r, err := s.Writer.Append(ctx, &eventpb.Event{
 		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,

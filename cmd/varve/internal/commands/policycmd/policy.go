@@ -158,7 +158,7 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 				return exit.Usagef("--expected-revision and --request-id: need a single policy, not %d", len(refs))
 			}
 			deleted := out.NewDeletions()
-			return errors.Join(cmdline.IgnoreNotFound(ignore, absent), cmdline.EachOf(refs, func(ref policy.Ref) error {
+			return errors.Join(cmdline.IgnoreNotFound(ignore, absent), cmdline.EachOf(groupsLast(refs), func(ref policy.Ref) error {
 				req := &varvev1.DeletePolicyRequest{Ref: ref.PB(), RequestId: requestID}
 				if cmd.Flags().Changed("expected-revision") {
 					req.ExpectedRevision = &expected
@@ -178,6 +178,19 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	cmdline.AddIgnoreNotFound(flags, &ignore)
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
 	return namespaced.WithFlag(conn, out, fileargs.WithTree(out.WithFlag(cmd)), namespaced.Default)
+}
+
+// groupsLast puts CIDR groups behind the policies, whose deny rules may need them.
+func groupsLast(refs []policy.Ref) []policy.Ref {
+	var policies, groups []policy.Ref
+	for _, ref := range refs {
+		if ref.Kind == policy.KindCiliumCIDRGroup {
+			groups = append(groups, ref)
+		} else {
+			policies = append(policies, ref)
+		}
+	}
+	return append(policies, groups...)
 }
 
 func policiesToDelete(
