@@ -68,6 +68,12 @@ rules:
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
   verbs: [get, create]
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions] # only their schemas; see the ValidatingAdmissionPolicy
+  resourceNames: [ciliumnetworkpolicies.cilium.io, ciliumclusterwidenetworkpolicies.cilium.io, ciliumcidrgroups.cilium.io,
+    ciliumloadbalancerippools.cilium.io, ciliuml2announcementpolicies.cilium.io, ciliumbgpclusterconfigs.cilium.io,
+    ciliumbgppeerconfigs.cilium.io, ciliumbgpadvertisements.cilium.io, ciliumbgpnodeconfigoverrides.cilium.io]
+  verbs: [update]
 - apiGroups: [""]
   resources: [nodes, nodes/status] # only its own; see the ValidatingAdmissionPolicy
   verbs: [patch]
@@ -265,6 +271,13 @@ spec:
     expression: variables.kind != 'leases' || variables.new.metadata.name in ['varve-follower', 'varve-warner']
   - message: varve may restart only pods of the cluster's DNS
     expression: variables.kind != 'pods' || variables.old.metadata.?labels[?'k8s-app'].orValue('') == 'kube-dns'
+  - message: varve may change only the schemas of a definition
+    expression: >-
+      variables.kind != 'customresourcedefinitions' || request.operation != 'UPDATE' ||
+      ['names', 'conversion'].all(k, variables.new.spec[?k] == variables.old.spec[?k]) &&
+      ['labels', 'ownerReferences', 'finalizers'].all(k, variables.new.metadata[?k] == variables.old.metadata[?k]) &&
+      variables.new.spec.versions.map(v, [v.name, v.served, v.storage].map(x, string(x))) ==
+      variables.old.spec.versions.map(v, [v.name, v.served, v.storage].map(x, string(x)))
   - message: varve may install only the definitions of the kinds that it follows
     expression: >-
       variables.kind != 'customresourcedefinitions' || variables.new.metadata.name in [

@@ -211,7 +211,8 @@ func TestTheLogFollowsAnAPIServer(t *testing.T) {
 	s.apply(c, cilium, `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"namespace": "default", "name": "web"},
 		"spec": {"endpointSelector": {"matchLabels": {"app": "web"}}, "ingress": [{"fromCIDRSet": [{"cidrGroupRef": "offices"}]}]}}`)
 	s.apply(c, ranges, `{"apiVersion": "cilium.io/v2", "kind": "CiliumCIDRGroup", "metadata": {"name": "offices"}, "spec": {"externalCIDRs": ["192.0.2.0/24"]}}`)
-	s.apply(c, cilium, `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"namespace": "default", "name": "typo"}, "spec": {"endpointSelectr": {}}}`)
+	s.apply(c, cilium, `{"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"namespace": "default", "name": "typo"}, 
+		"spec": {"endpointSelector": {"matchLabels": {"no key": "a"}}, "ingress": [{}]}}`)
 	ref := policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: defaultNS, Name: "web"}
 	inLog := func() bool {
 		view := l.View()
@@ -239,7 +240,7 @@ func TestTheLogFollowsAnAPIServer(t *testing.T) {
 	s.await("an event that says why", func() bool {
 		var events corev1.EventList
 		err := c.core.Get().Namespace(defaultNS).Resource("events").Do(t.Context()).Into(&events)
-		return err == nil && slices.ContainsFunc(events.Items, func(e corev1.Event) bool { return strings.Contains(e.Message, "endpointSelectr") })
+		return err == nil && slices.ContainsFunc(events.Items, func(e corev1.Event) bool { return strings.Contains(e.Message, "no key") })
 	})
 
 	// Pods are appended last. So when the pod is in the log, everything before it was handled.

@@ -20,12 +20,14 @@ type current struct {
 	namespaces map[string]map[string]string // their labels
 	policies   map[policy.Ref]*eventpb.PolicySet
 	unread     map[policy.Kind]bool // varve may not list these kinds
+	isolating  map[policy.Ref]bool  // invalid policies that would isolate pods, and that no follower has reported yet
 }
 
 // Policies lists all namespaces and policies. The result says what a View lacks of them that could judge the packets of
 // a new pod in a namespace, or returns nil. It is for varve's agent.
 func (c *Client) Policies(ctx context.Context, cluster string) (lacks func(view fsm.View, namespace string) error, err error) {
 	now := current{namespaces: map[string]map[string]string{}, policies: map[policy.Ref]*eventpb.PolicySet{}, unread: map[policy.Kind]bool{}}
+	now.isolating = map[policy.Ref]bool{}
 	var namespaces corev1.NamespaceList
 	if err := c.core.Get().Resource(namespacesResource.Resource).Do(ctx).Into(&namespaces); err != nil {
 		return nil, fmt.Errorf("namespaces: %w", err)
@@ -40,11 +42,14 @@ func (c *Client) Policies(ctx context.Context, cluster string) (lacks func(view 
 			return nil, fmt.Errorf("%s: %w", k.resource.Resource, err)
 		}
 		for i := range objects {
+			ref := policy.Ref{Kind: k.kind, Namespace: objects[i].GetNamespace(), Name: objects[i].GetName()}
 			var p *eventpb.PolicySet // nil if the object is invalid
 			if parsed, err := policyOf(&objects[i], cluster); err == nil {
 				p = parsed.Policy.Set
+			} else if k.resource.Group == ciliumGroup && new(reporter).object(k.resource, &objects[i]).status == "" {
+				now.isolating[ref] = isolationOf(&objects[i], cluster) != nil
 			}
-			now.policies[policy.Ref{Kind: k.kind, Namespace: objects[i].GetNamespace(), Name: objects[i].GetName()}] = p
+			now.policies[ref] = p
 		}
 	}
 	return now.lacks, nil
@@ -90,7 +95,8 @@ func (now current) lacks(view fsm.View, namespace string) error {
 	for ref, p := range now.policies {
 		have, ok := view.Policy(ref)
 		isBehind := p != nil && (!ok || !isVersion(have.Set, p))
-		if isBehind && matters(ref) {
+		lacksIsolation := now.isolating[ref] && !ok
+		if (isBehind || lacksIsolation) && matters(ref) {
 			missing = max(missing, ref.String()) // the same one each time
 		}
 	}
@@ -100,7 +106,7 @@ func (now current) lacks(view fsm.View, namespace string) error {
 	for p := range view.Policies() {
 		_, exists := now.policies[p.Policy.Ref]
 		wasDeleted := !exists && p.Set.Uid != "" && !now.unread[p.Policy.Ref.Kind]
-		if wasDeleted && matters(p.Policy.Ref) {
+		if wasDeleted && matters(p.Policy.Ref) && len(view.DeniersOf(p.Policy)) == 0 {
 			return fmt.Errorf("the log still has %s, which was deleted", p.Policy.Ref)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/policy"
 )
 
 // lister lists and watches a resource whose Go type is not imported.
@@ -41,11 +42,12 @@ const definitionRetry = 100 * time.Millisecond
 func basicDefinitions() []*unstructured.Unstructured {
 	ciliums := schema.GroupVersion{Group: "cilium.io", Version: "v2"}
 	return []*unstructured.Unstructured{
-		definition(ciliums.WithResource("ciliumnetworkpolicies"), "Namespaced",
-			"CiliumNetworkPolicy", "ciliumnetworkpolicy", "cnp", "ciliumnp"),
-		definition(ciliums.WithResource("ciliumclusterwidenetworkpolicies"), "Cluster",
-			"CiliumClusterwideNetworkPolicy", "ciliumclusterwidenetworkpolicy", "ccnp"),
-		definition(ciliums.WithResource("ciliumcidrgroups"), "Cluster", "CiliumCIDRGroup", "ciliumcidrgroup", "ccg"),
+		withSchema(definition(ciliums.WithResource("ciliumnetworkpolicies"), "Namespaced",
+			"CiliumNetworkPolicy", "ciliumnetworkpolicy", "cnp", "ciliumnp"), policy.OpenAPI(policy.KindCiliumNetworkPolicy)),
+		withSchema(definition(ciliums.WithResource("ciliumclusterwidenetworkpolicies"), "Cluster",
+			"CiliumClusterwideNetworkPolicy", "ciliumclusterwidenetworkpolicy", "ccnp"), policy.OpenAPI(policy.KindCiliumClusterwideNetworkPolicy)),
+		withSchema(definition(ciliums.WithResource("ciliumcidrgroups"), "Cluster",
+			"CiliumCIDRGroup", "ciliumcidrgroup", "ccg"), policy.OpenAPI(policy.KindCiliumCIDRGroup)),
 		definition(exportsResource, "Namespaced", "ServiceExport", "serviceexport", "svcex", "svcexport"),
 		definition(importsResource, "Namespaced", "ServiceImport", "serviceimport", "svcim", "svcimport"),
 	}

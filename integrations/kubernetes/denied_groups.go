@@ -26,8 +26,8 @@ func (f *Follower) keepsGroup(view fsm.View, p *policy.Policy) bool {
 // keptGroupFindings returns a finding for each kept group, and for each policy of Kubernetes that needs one. It lets the
 // follower delete the groups that no rule needs any more.
 func (s *survey) keptGroupFindings(view fsm.View) (found []finding) {
-	groups := sourceNamed(s.sources, policyKinds[0].resource.Resource)
 	for key := range s.kept.Range {
+		groups := sourceNamed(s.sources, policyKinds[0].resource.Resource) // a recorder may lack it, but keeps no group
 		name, _ := key.(string)
 		var deniers []policy.Ref
 		group, ok := view.Policy(policy.Ref{Kind: policy.KindCiliumCIDRGroup, Name: name})

@@ -14,26 +14,22 @@ import (
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/service"
 )
 
 var definitionsResource = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 
-// edgeNames has Cilium's short names for each kind, and what `kubectl explain` says about its spec.
-var edgeNames = map[eventpb.EdgeKind]struct {
-	short  []any
-	fields string
-}{
-	eventpb.EdgeKind_ADDRESS_POOL: {
-		[]any{"ippools", "ippool", "lbippool", "lbippools"}, "blocks, allowFirstLastIPs, serviceSelector, disabled",
-	},
-	eventpb.EdgeKind_L2_POLICY:         {[]any{"l2announcement"}, "serviceSelector, nodeSelector, interfaces, loadBalancerIPs, externalIPs"},
-	eventpb.EdgeKind_BGP_CLUSTER:       {[]any{"cbgpcluster"}, "nodeSelector, bgpInstances"},
-	eventpb.EdgeKind_BGP_PEER_CONFIG:   {[]any{"cbgppeer"}, "timers, gracefulRestart, authSecretRef, ebgpMultihop, transport, families, bfd"},
-	eventpb.EdgeKind_BGP_ADVERTISEMENT: {[]any{"cbgpadvert"}, "advertisements"},
-	eventpb.EdgeKind_BGP_OVERRIDE:      {[]any{"cbgpnodeoverride"}, "bgpInstances"},
+// edgeShortNames has Cilium's short names for each kind.
+var edgeShortNames = map[eventpb.EdgeKind][]any{
+	eventpb.EdgeKind_ADDRESS_POOL:      {"ippools", "ippool", "lbippool", "lbippools"},
+	eventpb.EdgeKind_L2_POLICY:         {"l2announcement"},
+	eventpb.EdgeKind_BGP_CLUSTER:       {"cbgpcluster"},
+	eventpb.EdgeKind_BGP_PEER_CONFIG:   {"cbgppeer"},
+	eventpb.EdgeKind_BGP_ADVERTISEMENT: {"cbgpadvert"},
+	eventpb.EdgeKind_BGP_OVERRIDE:      {"cbgpnodeoverride"},
 }
 
-// edgeDefinition returns the definition of a kind. It takes any spec, since varve checks each object itself.
+// edgeDefinition returns the definition of a kind.
 func edgeDefinition(k edge.Kind) *unstructured.Unstructured {
 	column := func(name, kind, path string) any { return map[string]any{"name": name, "type": kind, "jsonPath": path} }
 	ofCondition := func(name, condition, field string) any {
@@ -57,46 +53,63 @@ func edgeDefinition(k edge.Kind) *unstructured.Unstructured {
 			"name": name, "served": true, "storage": i == 0,
 			"subresources": map[string]any{"status": map[string]any{}}, "additionalPrinterColumns": columns,
 			"schema": map[string]any{"openAPIV3Schema": map[string]any{"type": "object", "properties": map[string]any{
-				"spec":   anything("The fields are " + edgeNames[k.Kind].fields + "."),
 				"status": anything("The condition Valid says whether the object is in force."),
 			}}},
 		})
 	}
-	return &unstructured.Unstructured{Object: map[string]any{
+	crd := &unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
 		"metadata": map[string]any{"name": k.Resource + "." + ciliumGroup},
 		"spec": map[string]any{
 			"group": ciliumGroup, "scope": "Cluster", "versions": versions,
 			"names": map[string]any{
 				"kind": k.Name, "plural": k.Resource, "singular": strings.ToLower(k.Name),
-				"shortNames": edgeNames[k.Kind].short, "categories": []any{"cilium"},
+				"shortNames": edgeShortNames[k.Kind], "categories": []any{"cilium"},
 			},
 		},
 	}}
+	return withSchema(crd, map[string]any{"spec": service.EdgeOpenAPI(k.Kind)})
 }
 
-// installEdgeDefinitions installs the definitions of pools, L2 and BGP that do not exist. It tries until it succeeds
-// or ctx ends, since the rights may come later than the binary.
-func (f *Follower) installEdgeDefinitions(ctx context.Context) {
-	definitions := f.Client.objects.Resource(definitionsResource)
+// completeDefinitions installs the definitions of pools, L2 and BGP that do not exist, and updates the older schemas
+// of all kinds. It tries until it succeeds or ctx ends, since the rights may come later than the binary.
+func (f *Follower) completeDefinitions(ctx context.Context) {
 	for warned := false; ; warned = true {
 		var errs []error
-		for _, k := range edge.Kinds() {
-			d := edgeDefinition(k)
-			_, err := definitions.Get(ctx, d.GetName(), metav1.GetOptions{})
-			if apierrors.IsNotFound(err) {
-				_, err = definitions.Create(ctx, d, metav1.CreateOptions{})
-			}
-			if !apierrors.IsAlreadyExists(err) {
-				errs = append(errs, err)
-			}
+		for _, d := range allDefinitions() {
+			errs = append(errs, f.Client.completeDefinition(ctx, d))
 		}
 		err := errors.Join(errs...)
 		if err != nil && !warned && ctx.Err() == nil {
-			f.Logger.Warn("cannot install the definitions of pools, L2 and BGP; install the chart or manifest of this version", "error", err)
+			f.Logger.Warn("cannot install or update the CRDs; install the chart or manifest of this version", "error", err)
 		}
 		if err == nil || !timing.Sleep(ctx, foreignEvery) {
 			return
 		}
 	}
+}
+
+// allDefinitions returns the CRDs that each follower needs.
+func allDefinitions() []*unstructured.Unstructured {
+	all := basicDefinitions()
+	for _, k := range edge.Kinds() {
+		all = append(all, edgeDefinition(k))
+	}
+	return all
+}
+
+// completeDefinition installs a CRD, or updates its schema.
+func (c *Client) completeDefinition(ctx context.Context, d *unstructured.Unstructured) error {
+	definitions := c.objects.Resource(definitionsResource)
+	there, err := definitions.Get(ctx, d.GetName(), metav1.GetOptions{})
+	if err == nil {
+		return c.updateSchema(ctx, there, d)
+	}
+	if apierrors.IsNotFound(err) {
+		_, err = definitions.Create(ctx, d, metav1.CreateOptions{})
+	}
+	if apierrors.IsAlreadyExists(err) {
+		return nil
+	}
+	return err
 }

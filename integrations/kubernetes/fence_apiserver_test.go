@@ -203,7 +203,7 @@ func (s *followed) statusSaysWhoEnforces() {
 	nodes := schema.GroupVersionResource{Version: "v1", Resource: nodesName}
 	s.apply(s.c, nodes, `{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "stranger"},
 		"status": {"conditions": [{"type": "NetworkUnavailable", "status": "False", "reason": "`+reasonUp+`"}]}}`)
-	s.policy("shop", "deny", `{"endpointSelectr": {}}`)
+	s.policy("shop", "deny", unreadableSelector)
 	enforced(metav1.ConditionFalse, "condition Valid")
 	s.policy("shop", "deny", denyWorld)
 	enforced(metav1.ConditionFalse, "node stranger runs varve")
@@ -224,7 +224,7 @@ func (s *followed) nodesCompareTheirLog() {
 			s.Errorf("the log lacks %v, want %q", err, want)
 		}
 	}
-	s.policy("shop", "typo", `{"endpointSelectr": {}}`)
+	s.policy("shop", "typo", unreadableSelector)
 	s.namespace("empty", "{}")
 	s.policy("empty", "deny", denyAll)
 	lacks("shop", "")
@@ -238,3 +238,6 @@ func (s *followed) nodesCompareTheirLog() {
 	s.namespace("shop", "{}")
 	lacks("shop", "namespace shop")
 }
+
+// unreadableSelector is a spec that passes the CRD's schema, but is invalid and isolates nothing.
+const unreadableSelector = `{"endpointSelector": {"matchLabels": {"no key": "a"}}, "ingress": [{}]}`

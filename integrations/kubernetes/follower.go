@@ -140,7 +140,7 @@ func (f *Follower) follow(ctx context.Context) {
 	if f.Authority != "" {
 		running.Go(func() { f.Client.PublishJoinInfo(ctx, f.Authority, f.Addresses, f.Logger) })
 	}
-	running.Go(func() { f.installEdgeDefinitions(ctx) })
+	running.Go(func() { f.completeDefinitions(ctx) })
 	if err := f.confirmView(ctx); err != nil {
 		if ctx.Err() == nil {
 			f.Logger.Warn("this node may lack changes of the cluster, so it lets another one follow Kubernetes", "error", err)
@@ -469,6 +469,8 @@ var policyKinds = []policyKind{
 }
 
 func (f *Follower) policies(p policyKind, reports *reporter) kind {
+	began := time.Now()
+	mayIsolate := f.sight == nil && p.kind != policy.KindCiliumCIDRGroup && !policy.KindTiered(p.kind) // a recorder's CNI does not
 	refOf := func(name string) policy.Ref {
 		ref := policy.Ref{Kind: p.kind, Name: name}
 		if namespace, name, ok := strings.Cut(name, "/"); ok {
@@ -493,6 +495,10 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			parsed, err := policyOf(o, f.Cluster)
 			if err != nil {
 				w.object.markInvalid(err.Error())
+				if mayIsolate {
+					w.invalid = newInvalidPolicy(o, ref, w.object, f.Cluster, began)
+					w.object.explain = func(why string) string { return w.invalid.message(f.Log.View(), why) }
+				}
 				return w
 			}
 			set, warnings := parsed.Policy.Set, parsed.Warnings
@@ -515,6 +521,8 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			switch {
 			case w == nil && ok && old.Set.Uid != "" && !f.keepsGroup(view, old.Policy):
 				return &eventpb.Event{Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: old.Set.Ref}}}
+			case w != nil && w.invalid != nil:
+				return w.invalid.change(view)
 			case w == nil, w.event == nil:
 				return nil // an invalid policy does not replace the old version
 			case ok && f.outer == nil && hasNodePeers(w.event.GetPolicySet()):

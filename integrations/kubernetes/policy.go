@@ -12,9 +12,8 @@ import (
 // lastApplied is an annotation in which kubectl stores a second copy of the object.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
-// policyOf returns a policy object as varve enforces it, without the fields that the API server adds. The
-// error says why the policy is invalid.
-func policyOf(o *unstructured.Unstructured, cluster string) (reduce.Result, error) {
+// policyManifest returns a policy object as JSON, without the fields that the API server adds.
+func policyManifest(o *unstructured.Unstructured) ([]byte, error) {
 	metadata := map[string]any{"name": o.GetName()}
 	if ns := o.GetNamespace(); ns != "" {
 		metadata["namespace"] = ns
@@ -37,7 +36,12 @@ func policyOf(o *unstructured.Unstructured, cluster string) (reduce.Result, erro
 			manifest[part] = v
 		}
 	}
-	text, err := json.Marshal(manifest)
+	return json.Marshal(manifest)
+}
+
+// policyOf returns a policy object as varve enforces it. The error says why the policy is invalid.
+func policyOf(o *unstructured.Unstructured, cluster string) (reduce.Result, error) {
+	text, err := policyManifest(o)
 	if err != nil {
 		return reduce.Result{}, err
 	}

@@ -111,8 +111,8 @@ type reportTarget struct {
 	*reporter
 	resource schema.GroupVersionResource
 	ref      corev1.ObjectReference
-	// status and message are the object's current condition.
-	status, message string
+	// status, reason and message are the object's current condition.
+	status, reason, message string
 	// conditions are all that an object of tierGroup has, and generation is that of its spec.
 	conditions []metav1.Condition
 	generation int64
@@ -123,6 +123,8 @@ type reportTarget struct {
 	changes        []string    // how a policy was reduced
 	doubts         []doubt     // about the selectors of a policy
 	withoutAddress time.Time   // since when a load balancer has no address, or zero
+	// explain takes the place of inLog for a policy that may isolate pods although it is invalid. It completes the message.
+	explain func(why string) string
 	// onCondition gets the condition Valid of an object whose status the statusWriter writes.
 	onCondition func(metav1.Condition)
 	// finding is what report has found; nil if the object is in force as it is written.
@@ -141,6 +143,7 @@ func (r *reporter) object(resource schema.GroupVersionResource, o *unstructured.
 	for _, c := range conditions {
 		if c, ok := c.(map[string]any); ok && c["type"] == conditionValid {
 			x.status, _ = c["status"].(string)
+			x.reason, _ = c["reason"].(string)
 			x.message, _ = c["message"].(string)
 		}
 	}
@@ -191,6 +194,8 @@ func (o *reportTarget) reportHeld(reason, why string) (isNew bool) {
 // reportAbsent says why this version of the object is not in the log.
 func (o *reportTarget) reportAbsent(p problem, reason, why string) {
 	switch { // this comes first, since the end of a long message is cut off
+	case o.explain != nil:
+		why = o.explain(why)
 	case o.inLog == nil:
 	case o.inLog():
 		why = "the previous version stays in force: " + why

@@ -37,7 +37,8 @@ func TestStoredObjectsAreThoseOfTheRelease(t *testing.T) {
 			fmt.Fprintln(&got, "CRD", crd.GetName(), spec["scope"], v["name"], v["served"], v["subresources"])
 			fields, _, _ := unstructured.NestedMap(v, "schema", "openAPIV3Schema", "properties")
 			for name, field := range fields {
-				if !strings.Contains(fmt.Sprint(field), "x-kubernetes-preserve-unknown-fields:true") {
+				keepsNames := strings.Contains(fmt.Sprint(field), "additionalProperties:true")
+				if !keepsNames && !strings.Contains(fmt.Sprint(field), "x-kubernetes-preserve-unknown-fields:true") {
 					t.Errorf("CRD %s: the API server would prune the fields of other releases from %s", crd.GetName(), name)
 				}
 			}

@@ -68,6 +68,7 @@ type kind struct {
 type desired struct {
 	event    *eventpb.Event // only the payload is set
 	object   *reportTarget  // for reports to the user; or nil
+	invalid  *invalidPolicy // for an invalid policy that may isolate pods
 	headless bool           // for an EndpointSlice: its service has no address
 	families []string       // for a Service: "IPv4", "IPv6" or both
 	// closesAll is for a Service, and local for a Namespace; see [closesAll] and [localNamespaces].

@@ -161,10 +161,10 @@ func TestPoliciesThatAreNotInForceSaySo(t *testing.T) {
 		ciliumPolicy(t, "broken", invalid), ciliumPolicy(t, "never", invalid))
 	s.round(0,
 		"Warning Invalid CiliumNetworkPolicy/broken: the previous version stays in force: spec.ingress[0].fromEntities[0]: unknown entity",
-		"Warning Invalid CiliumNetworkPolicy/never: not in force: spec.ingress[0].fromEntities[0]: unknown entity",
+		"Warning Invalid CiliumNetworkPolicy/never: it isolates its pods, and allows nothing: spec.ingress[0].fromEntities[0]: unknown entity",
 		"Warning PartlyEnforced CiliumNetworkPolicy/changed: "+reduced, "Warning PartlyEnforced CiliumNetworkPolicy/new: "+reduced)
 	s.round(time.Hour)
-	for name, peers := range map[string]int{"changed": 0, "new": 0, "broken": 1} {
+	for name, peers := range map[string]int{"changed": 0, "new": 0, "broken": 1, "never": 0} {
 		p, ok := s.log.View().Policy(policy.Ref{Kind: policy.KindCiliumNetworkPolicy, Namespace: "shop", Name: name})
 		if !ok || !p.Policy.Specs[0].DefaultDeny[policy.Ingress] || len(p.Policy.Specs[0].Rules[0].Peers) != peers {
 			t.Errorf("policy %s is %+v", name, p)

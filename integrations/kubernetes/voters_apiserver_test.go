@@ -166,7 +166,7 @@ func (s rightsCluster) callFor(verb, group, resource string) apiCall {
 		"configmaps":                {homePath + kind, findingsMap, "metadata: {name: varve-findings}"},
 		"leases":                    {leasesPath, followerLease, "metadata: {name: varve-follower}"},
 		"serviceaccounts":           {accountPath + "/token", "", "spec: {}"},
-		"customresourcedefinitions": {crdsPath, "", plainCRD(ciliumGroup, "ciliumcidrgroups")},
+		"customresourcedefinitions": {crdsPath, "ciliumcidrgroups.cilium.io", plainCRD(ciliumGroup, "ciliumcidrgroups")},
 	}[kind]
 	if !builtIn {
 		s.do(apiCall{"create", crdsPath, plainCRD(group, kind)})

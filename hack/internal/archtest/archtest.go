@@ -52,6 +52,7 @@ var Pure = []Purity{
 	{"agent/internal/owners/placement", noWorld},
 	{"bpf/abi", noWorld},
 	{"internal/nearest", noWorld},
+	{"internal/openapi", noWorld},
 	{"internal/phrase", noWorld},
 	{"internal/selector", noWorld},
 	{"internal/model/edge", noWorld},

@@ -8,7 +8,7 @@ import (
 // Sets of folders that many rules allow. Each includes the one before it.
 const (
 	// pureHelpers are the helpers that pure packages may use. All files are read with internal/input.
-	pureHelpers = "internal/input internal/nearest internal/phrase internal/selector "
+	pureHelpers = "internal/input internal/nearest internal/openapi internal/phrase internal/selector "
 	events      = pureHelpers + "log log/eventpb "
 	model       = events + "policy api/findingpb internal/model "
 	state       = model + "fsm internal/view "
@@ -30,6 +30,7 @@ var Forbidden = slices.Concat(
 	only("internal", "helpers know nothing of varve's subject", pureHelpers),
 	only("internal/input", "all packages read files in the same way, so the reader can depend on none of them", "internal/phrase"),
 	only("internal/nearest", "pure packages import it", ""),
+	only("internal/openapi", "pure packages import it", ""),
 	only("internal/phrase", "pure packages import it", ""),
 	only("internal/selector", "pure packages import it", ""),
 	only("internal/model", "the model describes objects without a state", model+helpers+"bpf/abi"),

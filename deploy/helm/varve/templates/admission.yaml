@@ -92,6 +92,13 @@ spec:
       !variables.new.?status.?networking.?node.hasValue() &&
       variables.new.metadata.?finalizers.orValue([]) == (request.operation == 'CREATE' ? [] : variables.old.metadata.?finalizers.orValue([]))
   {{- end }}
+  - message: varve may change only the schemas of a definition
+    expression: >-
+      variables.kind != 'customresourcedefinitions' || request.operation != 'UPDATE' ||
+      ['names', 'conversion'].all(k, variables.new.spec[?k] == variables.old.spec[?k]) &&
+      ['labels', 'ownerReferences', 'finalizers'].all(k, variables.new.metadata[?k] == variables.old.metadata[?k]) &&
+      variables.new.spec.versions.map(v, [v.name, v.served, v.storage].map(x, string(x))) ==
+      variables.old.spec.versions.map(v, [v.name, v.served, v.storage].map(x, string(x)))
   - message: varve may install only the definitions of the kinds that it follows
     expression: >-
       variables.kind != 'customresourcedefinitions' || variables.new.metadata.name in [

@@ -88,6 +88,12 @@ rules:
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
   verbs: [get, create]
+- apiGroups: [apiextensions.k8s.io]
+  resources: [customresourcedefinitions] # only their schemas; see the ValidatingAdmissionPolicy
+  resourceNames: [ciliumnetworkpolicies.cilium.io, ciliumclusterwidenetworkpolicies.cilium.io, ciliumcidrgroups.cilium.io,
+    ciliumloadbalancerippools.cilium.io, ciliuml2announcementpolicies.cilium.io, ciliumbgpclusterconfigs.cilium.io,
+    ciliumbgppeerconfigs.cilium.io, ciliumbgpadvertisements.cilium.io, ciliumbgpnodeconfigoverrides.cilium.io]
+  verbs: [update]
 - apiGroups: [""]
   resources: [nodes, nodes/status] # only its own; see the ValidatingAdmissionPolicy
   verbs: [patch]

@@ -68,6 +68,10 @@ spec:
       apiVersions: ["*"]
       operations: [CREATE]
       resources: [events, customresourcedefinitions]
+    - apiGroups: [apiextensions.k8s.io]
+      apiVersions: ["*"]
+      operations: [UPDATE]
+      resources: [customresourcedefinitions]
     {{- if .Values.hubble.dropEvents.enabled }}
     - apiGroups: [""]
       apiVersions: ["*"]
