@@ -34,7 +34,7 @@ type enforcer struct {
 	journal
 	dns       *dnsclient.Client // nil: there is no DNS proxy
 	state     logWithOverlay
-	fallback  *fallback.Fallback // may be nil
+	fallback  *fallback.Fallback // nil until the node is a member
 	bgp       *bgp.BGP
 	digests   *reconcile.Digests
 	gaps      *reconcile.Gaps

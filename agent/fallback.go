@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/agent/internal/fallback"
-	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/owners"
 	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/verdict"
@@ -14,40 +14,31 @@ import (
 // logWithOverlay is the state from which the node builds its tables.
 type logWithOverlay struct {
 	logWithFacts
-	overlay *fallback.Overlay // nil without an orchestrator that has backends
+	overlay *fallback.Overlay
 }
 
-func (l logWithOverlay) View() fsm.View {
-	if l.overlay == nil {
-		return l.logWithFacts.View()
-	}
-	return l.overlay.On(l.logWithFacts.View())
-}
+func (l logWithOverlay) View() fsm.View { return l.overlay.On(l.logWithFacts.View()) }
 
 func (n node) openOverlay(j journal) logWithOverlay {
-	l := logWithOverlay{logWithFacts: logWithFacts{n.log, j.facts}}
-	if n.Orchestrator != nil {
-		l.overlay = fallback.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
-		n.parts.OnClose(l.overlay.Close)
-	}
-	return l
+	overlay := fallback.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
+	n.parts.OnClose(overlay.Close)
+	return logWithOverlay{logWithFacts{n.log, j.facts}, overlay}
 }
 
-// backendFallback returns the part that follows the orchestrator's backends while the log does not.
-func (n node) backendFallback(e *enforcer, c *membership) part.Part {
-	if n.Orchestrator == nil {
-		return nil
-	}
+// backendFallback returns the part that keeps the backends right while the log does not.
+func (n node) backendFallback(e *enforcer, c *membership) *fallback.Fallback {
 	config := fallback.Config{
-		Overlay: e.state.overlay, Source: n.Orchestrator, Running: n.Orchestrator.Running, View: n.log.View,
+		Overlay: e.state.overlay, ShowsLife: owners.ShowsLife, View: n.log.View,
 		LogErr: func() error { return n.logErr(c) }, Unconfirmed: func() error { return nil },
 		Resync: e.loop.Resync, Append: n.author(n.log).AsNode, Logger: n.Logger,
+	}
+	if n.Orchestrator != nil {
+		config.Source, config.Running = n.Orchestrator, n.Orchestrator.Running
 	}
 	if n.watcher != nil {
 		config.Unconfirmed = n.watcher.Unconfirmed
 	}
-	e.fallback = fallback.New(config)
-	return e.fallback
+	return fallback.New(config)
 }
 
 // logErr says why this node gets no changes. A worker gets them without a disk.
@@ -61,10 +52,10 @@ func (n node) logErr(c *membership) error {
 
 // notInForce says where the kernels may have differed from an answer, as far as the log does not have that yet.
 func (n node) notInForce(e *enforcer, c *membership) func(*verdict.Answer, int64) string {
-	if e.fallback == nil {
-		return e.gaps.Caveat
-	}
 	return func(a *verdict.Answer, askedNS int64) string {
+		if n.Orchestrator == nil { // a node without the log then knows no more about pods
+			return strings.TrimSpace(e.gaps.Caveat(a, askedNS) + " " + e.state.overlay.Period().Caveat(n.Node, a, askedNS))
+		}
 		var missing []string
 		if n.votes {
 			missing = c.Coordinator.Missing()

@@ -109,9 +109,10 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 	e.l2.LeaderErr = c.reporter.Err
 	e.portGuard.OpenWhile("the node has no leader, and the voters may have new addresses", func() bool { return n.lacksLeader(c) })
 	e.portGuard.OpenWhile("a node does not report, and may have a new address", c.missesNode)
+	e.fallback = n.backendFallback(e, c)
 	return append([]part.Part{
 		n.backendChecks(e, c),
-		n.backendFallback(e, c),
+		e.fallback,
 		n.followGroups(c),
 		n.addressOwners(e, c),
 		n.followUpgrade(c),
@@ -229,6 +230,7 @@ func (n node) backendChecks(e *enforcer, c *membership) part.Part {
 		_, err := e.facts.Append(ctx, "health-check", event)
 		return err
 	}}
+	checker.Unrecorded = e.fallback.SetUnrecordedChecks
 	if n.votes {
 		checker.Missing = func() (nodes, clusters []string) { return c.Coordinator.Missing(), c.Mesh.Missing() }
 	}

@@ -38,7 +38,9 @@ type Checker struct {
 	Log  Log
 	// Append appends a fact of this node to the log.
 	Append func(context.Context, *eventpb.Event) error
-	Logger *slog.Logger
+	// Unrecorded, if set, gets all results that the log lacks, before they are appended.
+	Unrecorded func([]*eventpb.BackendsChecked)
+	Logger     *slog.Logger
 	// Probe checks a backend; nil means the function Probe.
 	Probe func(context.Context, Target) error
 	// Missing returns the nodes and other clusters that do not answer, both sorted. This node then checks their
@@ -89,22 +91,32 @@ func (c *Checker) Run(ctx context.Context) {
 		defer t.Stop()
 		look = t.C
 	}
-	var again <-chan time.Time // nil if the log has all results
+	// Appends run beside the loop, because a log without a leader lets them wait.
+	var appended chan struct{} // nil unless they run
 	for {
 		changed, view := c.Log.Changed(), c.Log.View()
 		if mayChangeTargets(seen, view) {
 			c.updateTargets(ctx, view, missing)
 		}
 		seen = view
-		again = nil
-		if !c.report(ctx, view) {
-			again = time.After(appendRetry)
+		news := c.unrecorded(view)
+		if c.Unrecorded != nil {
+			c.Unrecorded(news)
+		}
+		if appended == nil && len(news) > 0 {
+			done := make(chan struct{})
+			appended = done
+			c.probes.Go(func() {
+				defer close(done)
+				c.report(ctx, news, changed)
+			})
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-again:
+		case <-appended:
+			appended = nil
 		case <-look:
 			nodes, clusters := c.Missing()
 			if !slices.Equal(nodes, missing.nodes) || !slices.Equal(clusters, missing.clusters) {
@@ -237,9 +249,8 @@ func (c *Checker) findings() map[serviceAddress]finding {
 	return all
 }
 
-// report appends the results to the log, in one event for each service. It returns false if
-// the log refused one.
-func (c *Checker) report(ctx context.Context, view fsm.View) bool {
+// unrecorded returns the results that a View lacks, in one event for each service.
+func (c *Checker) unrecorded(view fsm.View) []*eventpb.BackendsChecked {
 	news := map[fsm.ServiceRef]*eventpb.BackendsChecked{}
 	for at, found := range c.findings() {
 		if !slices.ContainsFunc(found.lists, func(list fsm.BackendsRef) bool {
@@ -260,16 +271,31 @@ func (c *Checker) report(ctx context.Context, view fsm.View) bool {
 			p.Recovered = append(p.Recovered, at.addr.AsSlice())
 		}
 	}
-	all := true
+	var sorted []*eventpb.BackendsChecked
 	for _, ref := range slices.SortedFunc(maps.Keys(news), func(a, b fsm.ServiceRef) int { return strings.Compare(a.String(), b.String()) }) {
 		p := news[ref]
 		sortAddresses(p.Failed)
 		sortAddresses(p.Recovered)
+		sorted = append(sorted, p)
+	}
+	return sorted
+}
+
+// report appends results to the log. It returns when the View has changed, or when it is time to try again.
+func (c *Checker) report(ctx context.Context, news []*eventpb.BackendsChecked, changed <-chan struct{}) {
+	for _, p := range news {
 		err := c.Append(ctx, &eventpb.Event{Payload: &eventpb.Event_BackendsChecked{BackendsChecked: p}})
-		if err != nil && ctx.Err() == nil {
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
+			ref := fsm.ServiceRef{Namespace: p.Service.Namespace, Name: p.Service.Name}
 			c.Logger.Warn("the log refused the results of health checks; trying again soon", "service", ref, "error", err)
-			all = false
 		}
 	}
-	return all
+	select {
+	case <-ctx.Done():
+	case <-changed:
+	case <-time.After(appendRetry):
+	}
 }

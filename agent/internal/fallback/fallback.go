@@ -1,4 +1,5 @@
-// Package fallback takes the backends of services from the orchestrator while the log does not get them (ADR 127).
+// Package fallback keeps the backends of services right while the log cannot. It takes them from the orchestrator (ADR 127),
+// and probes their machines (ADR 159).
 package fallback
 
 import (
@@ -7,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,7 +47,10 @@ const (
 // Config has what a fallback works with.
 type Config struct {
 	Overlay *Overlay
-	Source  orchestrator.BackendSource
+	// ShowsLife probes the machine of the node n, for the node own.
+	ShowsLife func(ctx context.Context, view fsm.View, own string, n *fsm.Node, wasDead bool) bool
+	// Source and Running are nil without an orchestrator.
+	Source orchestrator.BackendSource
 	// Running returns the workloads of a node, by their addresses.
 	Running func(ctx context.Context, node string) (map[netip.Addr]*eventpb.WorkloadSet, error)
 	// View returns the log's state, and LogErr why it gets no changes.
@@ -62,6 +68,7 @@ type Config struct {
 type Fallback struct {
 	Config
 	heart   heart
+	prober  prober
 	watches atomic.Bool
 	// unwritten says that the last Resync has failed.
 	unwritten  bool
@@ -69,7 +76,11 @@ type Fallback struct {
 }
 
 // New returns a fallback that does not watch yet.
-func New(c Config) *Fallback { return &Fallback{Config: c} }
+func New(c Config) *Fallback {
+	f := &Fallback{Config: c}
+	f.prober = prober{Config: &f.Config, dead: c.Overlay.load().Probes.Dead}
+	return f
+}
 
 // Needed reports whether the log does not follow the orchestrator now. It is false for nil.
 func (f *Fallback) Needed() bool { return f != nil && f.reason() != nil }
@@ -78,22 +89,36 @@ func (f *Fallback) Needed() bool { return f != nil && f.reason() != nil }
 func (f *Fallback) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { f.heart.listen(ctx, f.Source, f.View) })
+	running.Go(func() { f.prober.run(ctx) })
+	if f.Source != nil {
+		running.Go(func() { f.heart.listen(ctx, f.Source, f.View) })
+	}
 	well, patience := time.Now(), f.patience()
 	for range timing.Ticks(ctx, time.Second) {
 		why := f.reason()
+		hasFindings := !f.prober.findings(true).Empty()
 		switch {
 		case f.Overlay.lasts():
 			f.watch(ctx, errors.New("the agent has restarted during a fallback"))
 		case why == nil:
 			well = time.Now()
 			f.record(ctx)
-		case time.Since(well) >= patience && f.Unconfirmed() == nil:
-			f.Overlay.begin(well.Add(-unnoticed), why)
+		case time.Since(well) >= patience && (hasFindings || f.mayUseSource()):
+			f.Overlay.begin(well.Add(-unnoticed), why, f.Source == nil)
 			f.watch(ctx, why)
 		}
 	}
 	return nil
+}
+
+func (f *Fallback) mayUseSource() bool { return f.Source != nil && f.Unconfirmed() == nil }
+
+// watchSource is [orchestrator.BackendSource.WatchBackends]. Without an orchestrator, the log lacks no list.
+func (f *Fallback) watchSource(ctx context.Context, changed func()) (func(fsm.View) ([]*eventpb.BackendsChanged, bool), func()) {
+	if f.Source == nil {
+		return func(fsm.View) ([]*eventpb.BackendsChanged, bool) { return nil, true }, func() {}
+	}
+	return f.Source.WatchBackends(ctx, f.View, changed)
 }
 
 func (f *Fallback) patience() time.Duration {
@@ -107,28 +132,32 @@ func (f *Fallback) patience() time.Duration {
 // reason says why the log does not follow the orchestrator, or is nil.
 func (f *Fallback) reason() error { return cmp.Or(f.LogErr(), f.heart.stopped(f.View())) }
 
-// watch follows the orchestrator until the log has caught up. If ctx ends, the overlay stays for the next agent.
+// watch follows the orchestrator and the probes until the log has caught up. If ctx ends, the overlay stays for the next agent.
 func (f *Fallback) watch(ctx context.Context, why error) {
-	f.Logger.Warn("this node takes the backends of services from the orchestrator itself", "reason", why)
+	f.Logger.Warn("this node finds the backends of services without the log", "reason", why)
 	f.watches.Store(true)
 	defer f.watches.Store(false)
 	changed := make(chan struct{}, 1)
-	lacking, stop := f.Source.WatchBackends(ctx, f.View, func() { timing.Wake(changed) })
+	lacking, stop := f.watchSource(ctx, func() { timing.Wake(changed) })
 	defer stop()
 	owners := &owners{Config: &f.Config}
 	for needed := time.Now(); ; {
 		began := time.Now()
 		view := f.View()
 		lists, listed := lacking(view)
-		if listed && f.Unconfirmed() == nil {
+		probes := f.prober.findings(f.LogErr() != nil)
+		f.enforce(ctx, f.Overlay.setProbes(view, probes))
+		if listed && f.mayUseSource() {
 			usable, gone := owners.check(ctx, view, lists)
-			f.put(ctx, usable, gone)
+			f.enforce(ctx, f.Overlay.set(usable, gone))
 		}
-		caughtUp := listed && len(lists) == 0 && len(f.Overlay.load().Gone) == 0
+		listsAgree := listed && len(lists) == 0 && len(f.Overlay.load().Gone) == 0
+		caughtUp := listsAgree && probes.Empty()
 		if f.reason() != nil {
 			needed = time.Now()
 		} else if caughtUp || time.Since(needed) > f.timeToCatchUp() {
-			f.put(ctx, nil, nil)
+			f.enforce(ctx, f.Overlay.setProbes(view, fsm.Probes{}))
+			f.enforce(ctx, f.Overlay.set(nil, nil))
 			f.Overlay.end()
 			f.Overlay.save(0)
 			f.Logger.Info("the backends of services follow the log again", "caught_up", caughtUp)
@@ -153,13 +182,12 @@ func (f *Fallback) timeToCatchUp() time.Duration {
 	return catchUpTime
 }
 
-// put brings an overlay into force.
-func (f *Fallback) put(ctx context.Context, lists []*eventpb.BackendsChanged, gone []endpoint) {
-	changed := f.Overlay.set(lists, gone)
+// enforce writes the tables if the overlay has changed, or if the last write has failed.
+func (f *Fallback) enforce(ctx context.Context, changed bool) {
 	if changed || f.unwritten {
 		err := f.Resync(ctx)
 		if err != nil && !f.unwritten && ctx.Err() == nil {
-			f.Logger.Warn("the tables do not have the orchestrator's backends yet; it is tried again", "error", err)
+			f.Logger.Warn("the tables do not have the backends that this node has found yet; it is tried again", "error", err)
 		}
 		f.unwritten = err != nil
 	}
@@ -167,9 +195,7 @@ func (f *Fallback) put(ctx context.Context, lists []*eventpb.BackendsChanged, go
 
 // record appends the note of a period that has ended.
 func (f *Fallback) record(ctx context.Context) {
-	if f.unwritten {
-		f.put(ctx, nil, nil)
-	}
+	f.enforce(ctx, false)
 	period := f.Overlay.Period()
 	if period.Began.IsZero() || time.Since(f.noteFailed) < noteRetry {
 		return
@@ -196,8 +222,11 @@ func (f *Fallback) check(context.Context) (string, error) {
 	if !f.watches.Load() {
 		return "follow the log", nil
 	}
-	differing := len(f.Overlay.load().Lists)
-	text := fmt.Sprintf("this node watches EndpointSlices itself until the log has caught up; %d differ", differing)
+	now := f.Overlay.load()
+	text := describeProbes(now.Probes)
+	if f.Source != nil {
+		text = fmt.Sprintf("this node watches EndpointSlices itself until the log has caught up; %d differ; %s", len(now.Lists), text)
+	}
 	if _, err := f.Overlay.on(f.View()); err != nil {
 		return "", fmt.Errorf("%s, but some are not in force: %w", text, err)
 	}
@@ -205,4 +234,19 @@ func (f *Fallback) check(context.Context) (string, error) {
 		return "", fmt.Errorf("%w; %s", err, text)
 	}
 	return text, nil
+}
+
+func describeProbes(p fsm.Probes) string {
+	text := "this node probes the nodes of backends itself"
+	for _, node := range slices.Sorted(maps.Keys(p.Dead)) {
+		if p.Dead[node] {
+			text += ", " + node + " is dead"
+		} else {
+			text += ", " + node + " is back"
+		}
+	}
+	if len(p.Checks) > 0 {
+		text += fmt.Sprintf("; the health checks of %d services differ from the log", len(p.Checks))
+	}
+	return text
 }

@@ -124,6 +124,7 @@ func TestTheLogReplacesAWatchThatIsDead(t *testing.T) {
 
 func TestANewBackendRevivesItsNode(t *testing.T) {
 	simulate(t, func(w *simulation) {
+		w.after(0, func() { w.dead = true }) // it does not answer probes
 		dead := &eventpb.Event{Payload: &eventpb.Event_NodeAssessed{NodeAssessed: &eventpb.NodeAssessed{Name: "n2", Dead: true}}}
 		w.after(10, func() { w.log.Admin(dead); w.logErr = errDown })
 		w.reaches(0)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,8 +27,9 @@ import (
 
 // content is an immutable version of an overlay.
 type content struct {
-	Lists []*eventpb.BackendsChanged `json:"lists,omitempty"`
-	Gone  []endpoint                 `json:"gone,omitempty"`
+	Lists  []*eventpb.BackendsChanged `json:"lists,omitempty"`
+	Gone   []endpoint                 `json:"gone,omitempty"`
+	Probes fsm.Probes                 `json:"probes,omitzero"`
 	// Period stays until the log has its note.
 	Period fallbacknote.Period `json:"period"`
 }
@@ -68,6 +70,7 @@ func OpenOverlay(stateDir, node string, view fsm.View, logger *slog.Logger) *Ove
 	o.now.Store(&file.content)
 	if view.Revision() > file.Revision {
 		o.set(nil, nil)
+		o.setProbes(view, fsm.Probes{})
 	}
 	return o
 }
@@ -82,25 +85,29 @@ func (o *Overlay) On(view fsm.View) fsm.View {
 
 func (o *Overlay) on(view fsm.View) (fsm.View, error) {
 	now := o.load()
-	if now.empty() {
-		return view, nil
-	}
-	var gone []fsm.EndpointRef
-	for _, e := range now.Gone {
-		if e.isIn(view) {
-			gone = append(gone, e.Ref)
+	var err error
+	if len(now.Lists)+len(now.Gone) > 0 {
+		var gone []fsm.EndpointRef
+		for _, e := range now.Gone {
+			if e.isIn(view) {
+				gone = append(gone, e.Ref)
+			}
 		}
+		view, err = view.WithBackends(now.Lists, gone)
 	}
-	return view.WithBackends(now.Lists, gone)
+	if !now.Probes.Empty() {
+		view = view.WithProbes(now.Probes)
+	}
+	return view, err
 }
 
-func (c *content) empty() bool { return len(c.Lists)+len(c.Gone) == 0 }
+func (c *content) empty() bool { return len(c.Lists)+len(c.Gone) == 0 && c.Probes.Empty() }
 
-// begin opens a period, or continues the one that has no note yet.
-func (o *Overlay) begin(since time.Time, why error) {
+// begin opens a period, or continues the one that has no note yet. onlyProbes says that the node has no orchestrator.
+func (o *Overlay) begin(since time.Time, why error, onlyProbes bool) {
 	next := *o.load()
 	if next.Period.Began.IsZero() {
-		next.Period = fallbacknote.Period{Began: since, Reason: fmt.Sprintf("%.1000v", why)}
+		next.Period = fallbacknote.Period{Began: since, Reason: fmt.Sprintf("%.1000v", why), OnlyProbes: onlyProbes}
 	}
 	next.Period.Ended = time.Time{}
 	o.now.Store(&next)
@@ -126,11 +133,27 @@ func (o *Overlay) set(lists []*eventpb.BackendsChanged, gone []endpoint) bool {
 	if slices.EqualFunc(old.Lists, lists, same) && slices.Equal(old.Gone, gone) {
 		return false
 	}
-	next := &content{Lists: lists, Gone: gone, Period: old.Period}
+	next := &content{Lists: lists, Gone: gone, Probes: old.Probes, Period: old.Period}
 	for _, l := range lists {
 		next.Period = next.Period.With(fsm.ServiceRef{Namespace: l.Ref.Namespace, Name: l.Service})
 	}
 	o.now.Store(next)
+	return true
+}
+
+// setProbes replaces the results of probes, and reports whether that has changed them.
+func (o *Overlay) setProbes(view fsm.View, p fsm.Probes) bool {
+	next := *o.load()
+	same := func(a, b *eventpb.BackendsChecked) bool { return proto.Equal(a, b) }
+	if maps.Equal(next.Probes.Dead, p.Dead) && slices.EqualFunc(next.Probes.Checks, p.Checks, same) {
+		return false
+	}
+	next.Probes = p
+	next.Period.Probed = next.Period.Probed || !p.Empty()
+	for _, service := range servicesOf(view, p) {
+		next.Period = next.Period.With(service)
+	}
+	o.now.Store(&next)
 	return true
 }
 

@@ -38,6 +38,8 @@ type simulation struct {
 	notes          map[log.Revision]log.Record
 	logErr, apiErr error
 	noFollower     bool
+	onHosts, dead  bool // there is no orchestrator; the machine n2 is dead
+	probes         int
 	slice          *eventpb.BackendsChanged
 	pods           map[netip.Addr]*eventpb.WorkloadSet
 	watches, beats int
@@ -99,7 +101,10 @@ func (w *simulation) view() fsm.View { return locked(w, w.state.View) }
 func (w *simulation) start() {
 	logger := slog.New(slog.DiscardHandler)
 	w.projection = projections.New("n1")
-	w.fallback = New(Config{
+	config := Config{
+		ShowsLife: func(context.Context, fsm.View, string, *fsm.Node, bool) bool {
+			return locked(w, func() bool { w.probes++; return !w.dead })
+		},
 		Overlay: OpenOverlay(w.dir, "n1", w.view(), logger), Source: w, View: w.view, Resync: w.round, Append: w.append, Logger: logger,
 		LogErr:      func() error { return locked(w, func() error { return w.logErr }) },
 		Unconfirmed: func() error { return nil },
@@ -108,7 +113,11 @@ func (w *simulation) start() {
 			defer w.mu.Unlock()
 			return w.pods, w.apiErr
 		},
-	})
+	}
+	if w.onHosts {
+		config.Source, config.Running = nil, nil
+	}
+	w.fallback = New(config)
 	w.after(0, func() {})
 	ctx, cancel := context.WithCancel(w.Context())
 	done := make(chan error)

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -17,7 +16,6 @@ import (
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/policy"
 )
 
 const (
@@ -190,32 +188,12 @@ func (t *term) isDead(ctx context.Context, view fsm.View, w *watch) bool {
 func (t *term) probeBackends(ctx context.Context, view fsm.View, node string, silent, speaks bool) life {
 	ctx, cancel := context.WithTimeout(ctx, backendWait)
 	defer cancel()
-	var targets []netip.AddrPort
-	matters := speaks
-	for l := range view.BackendLists() {
-		for b := range view.BackendsIn(l.Ref) {
-			if len(targets) == backendsProbed || view.MachineOf(l, b) != node {
-				continue
-			}
-			matters = true
-			ports := l.PortsOf(b)
-			i := slices.IndexFunc(ports, func(p fsm.BackendPort) bool { return p.Protocol == policy.ProtoTCP })
-			// An address that this node has too is private, and leads to another container.
-			takesTCP := i >= 0 && b.Ready
-			if takesTCP && len(b.AlsoOn) == 0 && !ownsRangeOf(view, t.cfg.Node, b.Addr) {
-				targets = append(targets, netip.AddrPortFrom(b.Addr, ports[i].Port))
-			}
-		}
-	}
-	accepted := make([]bool, len(targets))
-	var probes sync.WaitGroup
-	for i, target := range targets {
-		probes.Go(func() { accepted[i] = t.accepts(ctx, target) })
-	}
-	probes.Wait()
+	targets, hasBackends := backendsToProbe(view, t.cfg.Node, node)
+	matters := speaks || hasBackends
+	accepted := anyAccepts(ctx, targets, t.accepts)
 	<-ctx.Done()
 	noEvidence := !silent && len(targets) == 0
-	if !matters || slices.Contains(accepted, true) || noEvidence {
+	if !matters || accepted || noEvidence {
 		return living
 	}
 	return lifeless

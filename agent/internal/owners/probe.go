@@ -33,6 +33,10 @@ const (
 // One goroutine sends, and then asks its own kernel for answers. Other goroutines could wait for a processor until all
 // rounds are over.
 func probeMachine(ctx context.Context, address string, rounds int) bool {
+	return probeAddresses(ctx, resolve(ctx, address), rounds)
+}
+
+func probeAddresses(ctx context.Context, targets []netip.AddrPort, rounds int) bool {
 	var lines []*echo.Line
 	var knocks []knock
 	defer func() {
@@ -43,7 +47,6 @@ func probeMachine(ctx context.Context, address string, rounds int) bool {
 			k.close()
 		}
 	}()
-	targets := resolve(ctx, address)
 	for _, to := range targets {
 		if l, err := echo.Dial(ctx, to.Addr()); err == nil { // otherwise connections must do
 			lines = append(lines, l)

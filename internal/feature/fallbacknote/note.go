@@ -1,4 +1,4 @@
-// Package fallbacknote records in the log when a node took backends from Kubernetes itself, and finds that for audits
+// Package fallbacknote records in the log when a node chose backends without the log, and finds that for audits
 // (ADR 127).
 package fallbacknote
 
@@ -31,6 +31,10 @@ type Period struct {
 	// Services had other backends than in the log, and are sorted. More says that there were too many to list.
 	Services []string `json:"services"`
 	More     bool     `json:"more,omitempty"`
+	// Probed says that the node's own probes have changed some backends. OnlyProbes says that nothing else could, because
+	// the node has no orchestrator.
+	Probed     bool `json:"probed,omitempty"`
+	OnlyProbes bool `json:"onlyProbes,omitempty"`
 	// Previous is the node's note before this one.
 	Previous log.Revision `json:"previous,omitempty"`
 }
@@ -86,9 +90,17 @@ func (p Period) Caveat(node string, a *verdict.Answer, askedNS int64) string {
 	if !Involves(node, a) || !p.Covers(askedNS) {
 		return ""
 	}
-	if a.Service != nil && slices.Contains(p.Services, a.Service.Ref.String()) {
+	listed := a.Service != nil && slices.Contains(p.Services, a.Service.Ref.String())
+	mayDiffer := listed || (a.Service != nil && p.More)
+	switch {
+	case mayDiffer && p.Probed:
+		return fmt.Sprintf("%s, node %s had no leader, and chose the backends of service %s itself. The log does not know which they were.",
+			p.when(), node, a.Service.Ref)
+	case listed:
 		return fmt.Sprintf("%s, node %s took the backends of service %s from Kubernetes itself. The log does not know which they were.",
 			p.when(), node, a.Service.Ref)
+	case p.OnlyProbes:
+		return ""
 	}
 	return p.doubt(node)
 }
@@ -137,7 +149,7 @@ func Caveat(ctx context.Context, records Records, newest func() fsm.View, a *ver
 // UnknownPods returns a sentence if the log may have lacked pods at a revision and a time, else "".
 func UnknownPods(ctx context.Context, records Records, newest fsm.View, at log.Revision, askedNS int64) string {
 	return search(ctx, records, newest, at, func(string) bool { return true }, func(p Period, node string) string {
-		if !p.Covers(askedNS) {
+		if p.OnlyProbes || !p.Covers(askedNS) {
 			return ""
 		}
 		return p.doubt(node)
