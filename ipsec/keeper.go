@@ -55,6 +55,8 @@ type Keeper struct {
 	made    map[[16]byte]map[State]bool // key: own nonce
 	started bool
 	idle    map[State]int64 // since when a state is not needed
+	// requiredFrom has the time from which each peer that encrypts may send no clear text.
+	requiredFrom map[string]int64
 }
 
 // Outcome is the result of a Step.
@@ -114,6 +116,7 @@ func (k *Keeper) Step(ctx context.Context, v fsm.View, file []Key, now int64) (o
 			break
 		}
 	}
+	k.requireEncryption(v, plan.Peers, now)
 	k.started = true
 	changed, directed := k.Kernel.Direct(ctx, plan.Peers)
 	out.Changed, out.Peers = append(out.Changed, changed...), plan.Peers

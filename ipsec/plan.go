@@ -37,6 +37,8 @@ type Peer struct {
 	Src, Dst netip.Addr
 	State    PeerState
 	Send     Association // the association to use, if State is Encrypted
+	// Required says that the other node encrypts all that it sends, so clear text with its address is forged. A [Keeper] sets it.
+	Required bool
 }
 
 // PeerState says whether a node can send encrypted packets to another.

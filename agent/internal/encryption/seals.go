@@ -95,13 +95,19 @@ func sealsOf(v fsm.View, me *fsm.Node, scope *eventpb.EncryptionScope, peers []i
 			row.End = abi.AddrFrom(way.Dst)
 		}
 		sealed := scope.Nodes || coverage.Said(n).GetNodes()
-		if sealed && scope.Strict {
+		// Only then does the other node encrypt to every address of this one.
+		sealsAll := scope.Nodes && coverage.Said(n).GetNodes() && n.Cluster() == ""
+		required := way.Required && n.Encryption != nil // peers may be older than the View
+		if (sealed && scope.Strict) || (sealsAll && required) {
 			row.Flags |= datapath.SealRequire
 		}
 		for _, r := range n.EndpointCIDRs { // their packets never leave without the tunnel
 			rows[projections.PrefixFrom(r)] = datapath.Seal{End: row.End, Flags: row.Flags | datapath.SealDrop}
 		}
 		row.Flags |= addressFlags(n, sealed, scope.Strict, reachable, way.State)
+		if required {
+			row.Flags |= datapath.SealFramesIn
+		}
 		row.Exempt = exemptPorts(coverage.Scope(v, n))
 		for _, a := range addressesOf(n) {
 			if n.Worker && !scope.Nodes && !slices.Contains(n.TunnelAddresses, a) {

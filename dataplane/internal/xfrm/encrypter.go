@@ -2,9 +2,11 @@
 package xfrm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -23,7 +25,7 @@ import (
 // Config says which packets between nodes are encrypted.
 type Config struct {
 	Port uint16 // UDP port of the tunnel, whose packets are encrypted
-	// Strict drops tunnel packets in clear text, in both directions.
+	// Strict drops tunnel packets in clear text, in both directions. Otherwise they pass to and from peers that do not encrypt yet.
 	Strict bool
 	// Nodes also encrypts all other traffic between nodes, except for ClusterPort,
 	// which uses TLS. It covers only the addresses of the tunnel, and hides the packets from the
@@ -157,7 +159,9 @@ func (e *Encrypter) Direct(ctx context.Context, peers []ipsec.Peer) (changed []s
 	if err != nil {
 		return nil, err
 	}
-	for s, p := range want {
+	exceptionsFirst := func(a, b espSelector) int { return cmp.Compare(want[a].priority, want[b].priority) }
+	for _, s := range slices.SortedFunc(maps.Keys(want), exceptionsFirst) {
+		p := want[s]
 		if have[s] == p {
 			continue
 		}
@@ -202,7 +206,7 @@ func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 		}
 		// Without an inbound policy, the kernel drops the packets that it has decrypted.
 		tunnel.dir = netlink.XFRM_DIR_IN
-		out[tunnel] = espPolicy{priority: policyRest, esp: true, optional: !e.config.Strict}
+		out[tunnel] = espPolicy{priority: policyRest, esp: true}
 		if e.config.Nodes || e.config.AcceptNodes {
 			for _, dir := range []netlink.Dir{netlink.XFRM_DIR_IN, netlink.XFRM_DIR_FWD} { // the host may forward packets to its own address
 				out[espSelector{dir: dir, src: all, dst: all}] = espPolicy{priority: policyLast, esp: true, optional: true}
@@ -211,6 +215,11 @@ func (e *Encrypter) policies(peers []ipsec.Peer) map[espSelector]espPolicy {
 	}
 	one := func(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 	for _, p := range peers {
+		if !p.Required && !e.config.Strict {
+			everywhere := netip.PrefixFrom(p.Dst, 0).Masked()
+			from := espSelector{dir: netlink.XFRM_DIR_IN, src: one(p.Dst), dst: everywhere, proto: unix.IPPROTO_UDP, dstPort: e.config.Port}
+			out[from] = espPolicy{priority: policyPeer, esp: true, optional: true}
+		}
 		way := espPolicy{priority: policyPeer, action: netlink.XFRM_POLICY_BLOCK}
 		switch {
 		case p.State == ipsec.Encrypted:

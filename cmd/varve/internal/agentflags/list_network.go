@@ -219,7 +219,7 @@ func (f *Agent) addNetwork(l *list, cfg *agent.Config) {
 	l.value("encryption.ipsec.secretName", "varve-ipsec-keys", "Cilium's cilium-ipsec-keys has the same format")
 	l.value("encryption.ipsec.keyFile", "keys", "")
 	add(l, &f.encryption.Strict, "enable-encryption-strict-mode", false,
-		"with --enable-ipsec: drop packets to and from other nodes that are not encrypted").
+		"with --enable-ipsec: drop packets to and from nodes that do not encrypt yet").
 		helm("encryption.strictMode.enabled").when(withEncryption).needs("encryption.enabled=true")
 	add(l, &f.encryption.Nodes, "encrypt-node", false,
 		"with --enable-ipsec: also encrypt the nodes' own packets, not only those of their containers").
