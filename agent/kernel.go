@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/agent/internal/hostsetup"
 	"github.com/varve-net/varve/agent/internal/join"
 	"github.com/varve-net/varve/agent/internal/overlay"
-	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/agent/internal/signer"
@@ -175,12 +174,12 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	if err := join.RestoreEndpoints(ctx, n.StateDir, n.epoch, j.facts, n.Logger); err != nil {
 		return j, err
 	}
-	return j, n.parts.Start(ctx, j.announcer, corrections.Status(n.log.View), n.policySettings(),
-		part.If(n.votes, &corrections.Switch{
-			Author:           n.author(n.log),
-			Leads:            n.leads,
-			Next:             n.vocabularies.NextCorrections,
-			AnnounceGateways: j.announcer.AnnounceGateways,
-			Logger:           n.Logger,
-		}))
+	return j, n.parts.Start(ctx, j.announcer, n.policySettings(), &corrections.Switch{
+		Author:           n.author(n.log),
+		Leads:            func() bool { return n.votes && n.leads() },
+		Next:             n.vocabularies.NextCorrections,
+		AnnounceGateways: j.announcer.AnnounceGateways,
+		Replay:           corrections.ReplayAt(n.Socket),
+		Logger:           n.Logger,
+	})
 }

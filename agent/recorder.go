@@ -148,7 +148,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	if err != nil {
 		return err
 	}
-	n.parts.Add(n.followUpgrade(c), corrections.Status(n.log.View))
+	n.parts.Add(n.followUpgrade(c))
 	n.parts.Add(&corrections.Switch{
 		Author:           n.author(n.log),
 		Leads:            n.leads,

@@ -27,7 +27,12 @@ type PolicyOverride struct {
 	// Objects are changes of Namespaces, Services and the like, sorted by stream. One without a value is deleted. With any,
 	// [Auditor.ReplayNode] judges flows only in the newest state.
 	Objects []*eventpb.Object
+	// Correction is one that the cluster lacks, or 0. With one, flows are judged only in the newest state too.
+	Correction fsm.Correction
 }
+
+// changesState reports whether more than some policies may mean something else.
+func (o PolicyOverride) changesState() bool { return len(o.Objects) > 0 || o.Correction != 0 }
 
 // Recording is the flow record of a node, for example a *flows.Store.
 type Recording interface {
@@ -79,11 +84,12 @@ type replayRun struct {
 	againstRecord bool // as in NodeQuestion
 	node          string
 	override      PolicyOverride
+	sockets       []flows.Key // [NodeQuestion.Sockets]
 	open          []flows.Key
 	alone         bool // the records of other nodes are not read
 	// onlyChange is [NodeQuestion.OnlyChange].
 	onlyChange bool
-	onlyNow    bool // [NodeQuestion.Now], or the override has objects
+	onlyNow    bool // [NodeQuestion.Now], or [PolicyOverride.changesState]
 	progress   func(judged, found int)
 	askProxy   func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// connection is set if flows are not judged, but passed to it.

@@ -64,6 +64,8 @@ type NodeQuestion struct {
 	// period does not have are judged in the newest state. They count only if the Override would cut them. An unspecified
 	// Src means that the client's address is not known.
 	Open []flows.Key
+	// Sockets are connections of the node itself, as in Open. They count if its policy would deny them, even if it does already.
+	Sockets []flows.Key
 	// OnlyChange judges the flows that are older than today's policies only in the newest state. The result then has
 	// nothing that earlier changes have already done to them.
 	OnlyChange bool
@@ -95,8 +97,9 @@ func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, 
 		override:   q.Override,
 		progress:   q.Progress,
 		open:       q.Open,
+		sockets:    q.Sockets,
 		onlyChange: q.OnlyChange,
-		onlyNow:    q.Now || len(q.Override.Objects) > 0,
+		onlyNow:    q.Now || q.Override.changesState(),
 	}
 	r.againstRecord = q.AgainstRecord
 	if err := r.replay(ctx, q.Record, q.FromNS, q.ToNS); err != nil {

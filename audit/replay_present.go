@@ -133,14 +133,20 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	open := r.unrecorded(all, toNS)
 	again, dialling = append(again, open...), append(dialling, open...)
 	var checks []healthCheck
+	var sockets []flows.Key
 	if !r.unfinished {
-		checks = healthChecks(view, r.node)
+		checks, sockets = healthChecks(view, r.node), r.sockets
 	}
-	if len(again)+len(dialling)+len(checks)+len(r.override.Objects) == 0 {
+	if len(again)+len(dialling)+len(checks)+len(sockets)+len(r.override.Objects) == 0 {
 		return nil
 	}
 	for _, c := range checks {
 		r.parties.of(c.backend)
+	}
+	for _, k := range sockets {
+		src, dst := endsOf(k)
+		r.parties.of(src)
+		r.parties.of(dst)
 	}
 	for _, ref := range r.endpoints() {
 		keep.addEndpoint(ref)
@@ -169,7 +175,7 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	if err := r.judgeServices(ctx, dialling); err != nil {
 		return err
 	}
-	return r.judgeChecks(checks)
+	return cmp.Or(r.judgeChecks(checks), r.judgeSockets(sockets))
 }
 
 // withoutUnchanged leaves out the connections for which [replayRun.judgeNow] would do nothing, and keeps the order of the
@@ -274,7 +280,7 @@ func (r *replayRun) mayCut(f *flowCount) bool {
 		return false
 	}
 	from, to := r.now.endpoints[f.src].Endpoint, r.now.endpoints[f.dst].Endpoint
-	if len(r.override.Objects) > 0 {
+	if r.override.changesState() {
 		return true
 	}
 	if from != nil && to == nil {
@@ -289,11 +295,16 @@ func (r *replayRun) mayCut(f *flowCount) bool {
 
 // moveTo makes both states those of the newest View. They also get the endpoints that are gone, as they were recorded.
 func (r *replayRun) moveTo(view fsm.View, keep *recordFilter) error {
-	r.startAt(view, keep, len(r.override.Objects) > 0)
+	r.startAt(view, keep, r.override.changesState())
 	if len(r.override.Objects) > 0 {
 		if err := r.supposed.state.SimulateObjects(r.override.Objects); err != nil {
 			return err
 		}
+	}
+	if r.override.Correction != 0 {
+		r.supposed.state.SimulateCorrection(r.override.Correction)
+	}
+	if r.override.changesState() {
 		r.applyOverride(r.supposed)
 	}
 	r.real.present, r.supposed.present = true, true

@@ -130,7 +130,7 @@ type sideRules struct {
 func (r *replayRun) rulesOf(p verdict.Party, d policy.Direction) (out sideRules) {
 	usesGroup := func(peer *policy.Peer) bool { return peer.CIDRGroups != nil }
 	groupChanges := slices.ContainsFunc(r.changed, func(ref policy.Ref) bool { return ref.Kind == policy.KindCiliumCIDRGroup })
-	out.changed = len(r.override.Objects) > 0
+	out.changed = r.override.changesState()
 	for _, w := range []*replayState{r.real, r.supposed} {
 		w.refresh()
 		labels := w.labelsOf(p.Endpoint)

@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/policy"
 )
 
 // Correction is a corrected rule by which the state or the tables follow from the events. It
@@ -111,6 +110,25 @@ func CorrectionsIn(m *eventpb.Corrections) []Correction {
 	return named
 }
 
+// NameCorrections returns the message that names some corrections.
+func NameCorrections(named ...Correction) *eventpb.Corrections {
+	m := new(eventpb.Corrections)
+	for _, x := range named {
+		m.ProtoReflect().Set(x.field(), protoreflect.ValueOfBool(true))
+	}
+	return m
+}
+
+// ParseCorrection returns the correction with a name, such as "selected-backends".
+func ParseCorrection(name string) (Correction, error) {
+	for _, x := range Corrections() {
+		if x.String() == name {
+			return x, nil
+		}
+	}
+	return 0, fmt.Errorf("%.100q is no correction; `varve cluster corrections` lists them", name)
+}
+
 func (x Correction) field() protoreflect.FieldDescriptor {
 	return (*eventpb.Corrections)(nil).ProtoReflect().Descriptor().Fields().ByNumber(protoreflect.FieldNumber(x))
 }
@@ -136,17 +154,11 @@ func (t *tables) corrected(x Correction) bool { return t.correctedAt[x] != 0 }
 
 // MissingCorrections returns the corrections of this version that do not hold yet; nil if all do.
 func (v View) MissingCorrections() *eventpb.Corrections {
-	var missing *eventpb.Corrections
-	for _, x := range Corrections() {
-		if v.Corrected(x) {
-			continue
-		}
-		if missing == nil {
-			missing = new(eventpb.Corrections)
-		}
-		missing.ProtoReflect().Set(x.field(), protoreflect.ValueOfBool(true))
+	missing := slices.DeleteFunc(Corrections(), v.Corrected)
+	if len(missing) == 0 {
+		return nil
 	}
-	return missing
+	return NameCorrections(missing...)
 }
 
 // correctionsEnabled enables corrections. Those that hold already keep their revision.
@@ -155,36 +167,32 @@ func (s *State) correctionsEnabled(c *change, p *eventpb.CorrectionsEnabled) err
 	if len(named) == 0 {
 		return errors.New("corrections: none is set; name at least one")
 	}
-	for _, w := range isolation.Waits {
-		if p.UnlessWider && len(s.affectedBy(w)) > 0 {
-			waits := CorrectionsIn(w.Message())
-			named = slices.DeleteFunc(named, func(x Correction) bool { return slices.Contains(waits, x) })
-		}
+	if p.UnlessWider {
+		named = slices.DeleteFunc(named, s.mayWiden)
 	}
 	s.enable(c, named)
 	return nil
 }
 
-// WaitsFor returns the policies because of which a correction is left to an admin.
-func (v View) WaitsFor(x Correction) []policy.Ref {
-	for _, w := range isolation.Waits {
-		if w.Message().ProtoReflect().Has(x.field()) {
-			return v.tables().affectedBy(w)
+// mayWiden is the test of the field unless_wider. No leader sets that field any more, but stored events have it.
+func (t *tables) mayWiden(x Correction) bool {
+	for p := range all(t.policies) {
+		switch {
+		case x == CorrectionExactPeers && isolation.NeedsOldPeers(p.Policy),
+			x == CorrectionL7WithoutIsolation && isolation.Widens(p.Policy),
+			x == CorrectionFloatingHostPorts && tree(t.hostPorts).Len() > 0:
+			return true
 		}
 	}
-	return nil
+	return false
 }
 
-func (t *tables) affectedBy(w isolation.Waiting) (refs []policy.Ref) {
-	if w.AtHostPorts && tree(t.hostPorts).Len() == 0 {
-		return nil
-	}
-	for p := range all(t.policies) {
-		if w.Affects(p.Policy) {
-			refs = append(refs, p.Policy.Ref)
-		}
-	}
-	return refs
+// SimulateCorrection enables a correction that the log lacks. Call it only on an Excerpt, and do not call Fold afterwards.
+func (s *State) SimulateCorrection(x Correction) {
+	c := &change{rev: s.revision + 1, now: s.timeNS, authorized: true, folded: true}
+	s.begin(c.rev)
+	s.revision = c.rev
+	s.enable(c, []Correction{x})
 }
 
 func (s *State) enable(c *change, named []Correction) {

@@ -7794,7 +7794,7 @@ func (x *UpgradeFinished) GetVocabulary() []string {
 type CorrectionsEnabled struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Corrections *Corrections           `protobuf:"bytes,1,opt,name=corrections,proto3" json:"corrections,omitempty"`
-	// Leave out a correction with which the present policies would allow more. The leader sets this when no admin has asked.
+	// Leave out a correction with which the present policies would allow more. Only stored events have it.
 	UnlessWider   bool `protobuf:"varint,2,opt,name=unless_wider,json=unlessWider,proto3" json:"unless_wider,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -760,7 +760,9 @@ type AuditReplayRequest struct {
 	SeenBy        *ReaderLimit `protobuf:"bytes,10,opt,name=seen_by,json=seenBy,proto3,oneof" json:"seen_by,omitempty"` // test only connections with an end in these namespaces
 	// Test what ObjectService.Apply would do. It takes the place of manifest and manifests. With only_change, or if it changes
 	// more than policies, all flows are judged only in the newest state.
-	Apply         *ApplyObjectsRequest `protobuf:"bytes,11,opt,name=apply,proto3" json:"apply,omitempty"`
+	Apply *ApplyObjectsRequest `protobuf:"bytes,11,opt,name=apply,proto3" json:"apply,omitempty"`
+	// Test a correction that the cluster lacks, such as "exact-peers". All flows are then judged only in the newest state.
+	Correction    string `protobuf:"bytes,12,opt,name=correction,proto3" json:"correction,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -870,6 +872,13 @@ func (x *AuditReplayRequest) GetApply() *ApplyObjectsRequest {
 		return x.Apply
 	}
 	return nil
+}
+
+func (x *AuditReplayRequest) GetCorrection() string {
+	if x != nil {
+		return x.Correction
+	}
+	return ""
 }
 
 // ReplayManifest is one file with policies.
@@ -4376,10 +4385,12 @@ func (x *CorrectionsResponse) GetAt() *Moment {
 
 // Correction is a corrected rule by which the state follows from the events.
 type Correction struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Rule          string                 `protobuf:"bytes,2,opt,name=rule,proto3" json:"rule,omitempty"`    // what holds with it, for people
-	Since         uint64                 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"` // the revision that enabled it; 0: the old rule holds
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Rule  string                 `protobuf:"bytes,2,opt,name=rule,proto3" json:"rule,omitempty"`    // what holds with it, for people
+	Since uint64                 `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"` // the revision that enabled it; 0: the old rule holds
+	// While the old rule holds: up to 20 connections of workloads and nodes whose verdict the correction would change, for people.
+	Changes       []string `protobuf:"bytes,4,rep,name=changes,proto3" json:"changes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4433,6 +4444,13 @@ func (x *Correction) GetSince() uint64 {
 		return x.Since
 	}
 	return 0
+}
+
+func (x *Correction) GetChanges() []string {
+	if x != nil {
+		return x.Changes
+	}
+	return nil
 }
 
 var File_api_varve_v1_audit_proto protoreflect.FileDescriptor
@@ -4493,7 +4511,7 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x03key\x18\x04 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x05 \x01(\tR\x05value\x12\x14\n" +
 	"\x05rules\x18\x06 \x03(\tR\x05rules\x12,\n" +
-	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\xba\x03\n" +
+	"\x06events\x18\a \x03(\v2\x14.varve.v1.AuditEventR\x06events\"\xda\x03\n" +
 	"\x12AuditReplayRequest\x12\x1a\n" +
 	"\bmanifest\x18\x01 \x01(\tR\bmanifest\x12\x16\n" +
 	"\x06source\x18\x02 \x01(\tR\x06source\x121\n" +
@@ -4507,7 +4525,10 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x0eagainst_record\x18\t \x01(\bR\ragainstRecord\x123\n" +
 	"\aseen_by\x18\n" +
 	" \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x06seenBy\x88\x01\x01\x123\n" +
-	"\x05apply\x18\v \x01(\v2\x1d.varve.v1.ApplyObjectsRequestR\x05applyB\n" +
+	"\x05apply\x18\v \x01(\v2\x1d.varve.v1.ApplyObjectsRequestR\x05apply\x12\x1e\n" +
+	"\n" +
+	"correction\x18\f \x01(\tR\n" +
+	"correctionB\n" +
 	"\n" +
 	"\b_seen_by\"<\n" +
 	"\x0eReplayManifest\x12\x16\n" +
@@ -4861,12 +4882,13 @@ const file_api_varve_v1_audit_proto_rawDesc = "" +
 	"\x13CorrectionsResponse\x126\n" +
 	"\vcorrections\x18\x01 \x03(\v2\x14.varve.v1.CorrectionR\vcorrections\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12 \n" +
-	"\x02at\x18\x03 \x01(\v2\x10.varve.v1.MomentR\x02at\"J\n" +
+	"\x02at\x18\x03 \x01(\v2\x10.varve.v1.MomentR\x02at\"d\n" +
 	"\n" +
 	"Correction\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04rule\x18\x02 \x01(\tR\x04rule\x12\x14\n" +
-	"\x05since\x18\x03 \x01(\x04R\x05since2\x99\x05\n" +
+	"\x05since\x18\x03 \x01(\x04R\x05since\x12\x18\n" +
+	"\achanges\x18\x04 \x03(\tR\achanges2\x99\x05\n" +
 	"\fAuditService\x12>\n" +
 	"\x02At\x12\x18.varve.v1.AuditAtRequest\x1a\x19.varve.v1.AuditAtResponse\"\x03\x90\x02\x01\x12O\n" +
 	"\vCorrections\x12\x1c.varve.v1.CorrectionsRequest\x1a\x1d.varve.v1.CorrectionsResponse\"\x03\x90\x02\x01\x12J\n" +

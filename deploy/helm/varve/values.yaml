@@ -110,7 +110,7 @@ encryption: # IPsec for packets from pods to other nodes; see docs/networking/ip
     secretName: varve-ipsec-keys # Cilium's cilium-ipsec-keys has the same format
     keyFile: keys
   strictMode:
-    enabled: false # with encryption.enabled: drop packets to and from other nodes that are not encrypted
+    enabled: false # with encryption.enabled: drop packets to and from nodes that do not encrypt yet
   nodeEncryption: false # with encryption.enabled: also encrypt the nodes' own packets, not only those of their containers
   nodeEncryptionExemptPorts: [] # further ports that stay in clear text, because a node needs them before its agent runs, such as [22, 53/udp]
 

@@ -1,6 +1,6 @@
 // Package isolation says which rules for requests and DNS names refuse nothing with the correction l7-without-isolation:
 // those of a spec with enableDefaultDeny: false, on an endpoint that no policy isolates in that direction. Rules for
-// TLS server names always hold, as in Cilium. The package also says which policies make a correction wait for an admin.
+// TLS server names always hold, as in Cilium. The package also says which policies the correction exact-peers concerns.
 package isolation
 
 import (

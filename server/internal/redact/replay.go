@@ -22,6 +22,9 @@ func checkReplay(l *tenant.Limit, req *varvev1.AuditReplayRequest) error {
 	if req.AgainstRecord {
 		return access.Denied("against_record: only a reader of the whole cluster may ask for that")
 	}
+	if req.Correction != "" {
+		return access.Denied("correction: only a reader of the whole cluster may test one")
+	}
 	if err := s.checkFiles(applyplan.OfReplay(req)); err != nil {
 		return err
 	}

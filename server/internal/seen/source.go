@@ -50,14 +50,17 @@ func (s *Source) Flows(ctx context.Context, record *flowrecord.Record) (q audit.
 		return s.Proxy.Learned(ctx, e, addr, "")
 	}
 	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
-	hasConntrack := record.Node == s.Node && !s.Archive && s.Node != recorded.Node
-	if hasConntrack && endsNow {
+	if s.hasKernelOf(record.Node) && endsNow {
 		q.Open, err = Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows)
 		if err != nil {
 			return q, apierr.FromStream(fmt.Errorf("open connections: %w", err))
 		}
 	}
 	return q, nil
+}
+
+func (s *Source) hasKernelOf(node string) bool {
+	return node == s.Node && !s.Archive && s.Node != recorded.Node
 }
 
 // Doubt returns a doubt if a connection may have begun before a period, and the server has no conntrack to find it. Else nil.

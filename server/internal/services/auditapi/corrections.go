@@ -7,7 +7,12 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/impact"
+	"github.com/varve-net/varve/internal/model/finding"
 )
+
+// listedChanges limits the connections that are listed for a missing correction.
+const listedChanges = 20
 
 // Corrections implements AuditService.
 func (s *Service) Corrections(
@@ -19,7 +24,13 @@ func (s *Service) Corrections(
 	}
 	resp := &varvev1.CorrectionsResponse{Revision: uint64(c.View.Revision()), At: c.At}
 	for _, x := range fsm.Corrections() {
-		resp.Corrections = append(resp.Corrections, &varvev1.Correction{Name: x.String(), Rule: x.Rule(), Since: uint64(c.View.CorrectedAt(x))})
+		changes, err := impact.Of(ctx, c.View, x, listedChanges)
+		if err != nil {
+			return nil, err
+		}
+		resp.Corrections = append(resp.Corrections, &varvev1.Correction{
+			Name: x.String(), Rule: x.Rule(), Since: uint64(c.View.CorrectedAt(x)), Changes: finding.Strings(changes...),
+		})
 	}
 	return connect.NewResponse(resp), nil
 }

@@ -9,6 +9,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -27,7 +28,7 @@ type change struct {
 // changeOf plans the files of a request as an apply does, and adds the policies to delete.
 func (s *Service) changeOf(ctx context.Context, req *varvev1.AuditReplayRequest) (*change, error) {
 	apply := applyplan.OfReplay(req)
-	hasInput := len(apply.Files)+len(req.Delete) > 0
+	hasInput := len(apply.Files)+len(req.Delete) > 0 || req.Correction != ""
 	switch {
 	case req.AgainstRecord && (hasInput || s.Node != recorded.Node):
 		return nil, apierr.Invalid("against_record: only a recorder compares verdicts, and it takes no policies for that; ask one with --socket")
@@ -52,7 +53,7 @@ func (s *Service) changeOf(ctx context.Context, req *varvev1.AuditReplayRequest)
 		c.objects = append(c.objects, &eventpb.Object{Kind: "policy", Stream: ref.Stream()})
 	}
 	var err error
-	c.PolicyOverride, err = overrideOf(c.objects)
+	c.PolicyOverride, err = overrideOf(c.objects, req.Correction)
 	if err != nil {
 		return nil, err
 	}
@@ -62,8 +63,14 @@ func (s *Service) changeOf(ctx context.Context, req *varvev1.AuditReplayRequest)
 // isAboutNow reports whether a request asks only what applying its files would do.
 func isAboutNow(req *varvev1.AuditReplayRequest) bool { return req.Apply != nil && req.OnlyChange }
 
-// overrideOf sorts objects into policies to set, policies to delete, and others.
-func overrideOf(objects []*eventpb.Object) (what audit.PolicyOverride, _ error) {
+// overrideOf sorts objects into policies to set, policies to delete, and others. correction is a name, or empty.
+func overrideOf(objects []*eventpb.Object, correction string) (what audit.PolicyOverride, err error) {
+	if correction != "" {
+		what.Correction, err = fsm.ParseCorrection(correction)
+		if err != nil {
+			return what, apierr.Invalid("correction: %v", err)
+		}
+	}
 	for _, o := range objects {
 		ref, err := policy.ParseStream(o.Stream)
 		switch isPolicy := err == nil; {

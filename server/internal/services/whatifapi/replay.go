@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/server/internal/apierr"
@@ -65,11 +66,11 @@ func (s *Service) ReplayNode(
 	ctx context.Context, req *connect.Request[varvev1.ReplayNodeRequest], stream *connect.ServerStream[varvev1.ReplayNodeUpdate],
 ) error {
 	req.Msg.Change = cmp.Or(req.Msg.Change, new(varvev1.AuditReplayRequest))
-	if len(req.Msg.Objects) == 0 && !req.Msg.Change.AgainstRecord {
+	if len(req.Msg.Objects) == 0 && !req.Msg.Change.AgainstRecord && req.Msg.Change.Correction == "" {
 		return apierr.Invalid("objects: is empty; if an agent older than release %s asks, upgrade it, or ask another node",
 			apilevel.OldestRelease)
 	}
-	what, err := overrideOf(req.Msg.Objects)
+	what, err := overrideOf(req.Msg.Objects, req.Msg.Change.Correction)
 	if err != nil {
 		return err
 	}
@@ -108,13 +109,15 @@ func (s *Service) ReplayCluster(
 	if err != nil {
 		return nil, err
 	}
-	if len(c.objects) == 0 && !req.AgainstRecord { // no flow can change
+	if len(c.objects) == 0 && !req.AgainstRecord && c.Correction == 0 { // no flow can change
 		covered := &varvev1.Coverage{FromUnixNs: period.FromUnixNs, ToUnixNs: cmp.Or(period.ToUnixNs, s.Records.Now().UnixNano())}
 		return &varvev1.AuditReplayResponse{Node: s.Node, Plan: c.plan, Coverage: covered, Doubts: finding.Doubts(s.States.Stale())}, nil
 	}
 	what := c.PolicyOverride
 	ask := &varvev1.ReplayNodeRequest{
-		Change:  &varvev1.AuditReplayRequest{OnlyChange: req.OnlyChange, AgainstRecord: req.AgainstRecord, SeenBy: req.SeenBy},
+		Change: &varvev1.AuditReplayRequest{
+			OnlyChange: req.OnlyChange, AgainstRecord: req.AgainstRecord, SeenBy: req.SeenBy, Correction: req.Correction,
+		},
 		Period:  period,
 		Objects: c.objects,
 		Now:     isAboutNow(req),
@@ -166,6 +169,12 @@ func (s *Service) replayRecord(
 	q, err := s.Source.Flows(ctx, record)
 	if err != nil {
 		return nil, err
+	}
+	if what.Correction == fsm.CorrectionStrictHostFirewall { // it ends connections that policy denies already
+		q.Sockets, err = s.Source.NodeSockets(record.Node)
+		if err != nil {
+			return nil, err
+		}
 	}
 	q.Override = what
 	q.OnlyChange = req.Change.OnlyChange

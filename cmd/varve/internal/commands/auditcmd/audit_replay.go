@@ -24,6 +24,8 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/policyref"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
+	"github.com/varve-net/varve/internal/feature/impact"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 func auditReplay(conn *connection.Connection, out *output.Printer) *cobra.Command {
@@ -31,7 +33,7 @@ func auditReplay(conn *connection.Connection, out *output.Printer) *cobra.Comman
 	files := folder.Flags{Namespace: namespaced.Default}
 	var deletes []string
 	cmd := &cobra.Command{
-		Use:   "replay [DIR... | FILE] [--delete POLICY]",
+		Use:   "replay [DIR... | FILE] [--delete POLICY] [--correction NAME]",
 		Short: "Find recorded flows that a change would cut or let pass",
 		Long: strings.TrimSpace(`
 Find the recorded flows of all nodes that a change would handle differently. Nothing is
@@ -43,6 +45,8 @@ Service again. Open connections and health checks count too.
 
 With one file of policies, or with --delete, it also evaluates each flow at the revision
 at which it was seen, as if the change had always held.
+
+With --correction, it tests what 'varve cluster corrections enable' would do now.
 
 A flow is undecided if the record lacks something that the change depends on, such as the
 requests on a port that had no HTTP rule. The exit code is 1 if a verdict differs. It is 4
@@ -57,7 +61,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
   varve audit replay --delete cnp/shop/guard --since 2026-03-01
   sed s/5432/5433/ db.yaml | varve audit replay - --since 1h -o json`,
 		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args)+len(deletes) == 0 && !cmd.Flags().Changed("filename") {
+			if len(args)+len(deletes) == 0 && !cmd.Flags().Changed("filename") && req.Correction == "" {
 				return exit.Usagef("no policies to test; give a manifest, a folder, or --delete POLICY")
 			}
 			return nil
@@ -88,11 +92,14 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 	files.AddTo(cmd)
 	flags := cmd.Flags()
 	flags.StringSliceVar(&deletes, "delete", nil, "test what happens without this policy")
+	flags.StringVar(&req.Correction, "correction", "", "test the correction with this `name`, which waits for an admin")
 	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
 		"test flows seen since this `time`: "+cmdline.TimeHelp+" (default all recorded flows)")
 	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "test flows seen until this `time`")
 	flags.BoolVar(&req.ThisNode, "this-node", false, "test only the flows that this node has recorded")
 	_ = cmd.RegisterFlagCompletionFunc("delete", complete.Each(conn, complete.Policies))
+	_ = cmd.RegisterFlagCompletionFunc("correction", // the flag exists
+		cobra.FixedCompletions(finding.Strings(impact.Corrections()...), cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("since", cobra.NoFileCompletions)
 	_ = cmd.RegisterFlagCompletionFunc("until", cobra.NoFileCompletions)
 	return out.WithFlag(cmd)

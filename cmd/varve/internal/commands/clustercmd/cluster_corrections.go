@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
@@ -15,7 +16,8 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/isolation"
+	"github.com/varve-net/varve/internal/feature/impact"
+	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -28,9 +30,9 @@ func clusterCorrections(conn *connection.Connection, out *output.Printer) *cobra
 Show the corrected rules that this version knows, and the revision since which each
 one holds. A new cluster has all of them. An upgraded cluster enables a correction by
 itself when every node runs a version that knows it. "varve cluster upgrade" shows those
-that also wait for the finish of the upgrade. A correction with which the cluster's
-policies would allow more waits for "varve cluster corrections enable". Earlier
-revisions keep the old rule.`,
+that also wait for the finish of the upgrade. A correction that would change the verdict
+of a workload or a node waits for "varve cluster corrections enable", and this command
+lists such connections. Earlier revisions keep the old rule.`,
 		Example: "  varve cluster corrections\n  varve cluster corrections --at -1d",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
@@ -45,6 +47,11 @@ revisions keep the old rule.`,
 					g.Add(x.Name, since, x.Rule)
 				}
 				out.PrintGrid(g, "no corrections")
+				for _, x := range r.Corrections {
+					if len(x.Changes) > 0 {
+						fmt.Fprintf(out.Stdout, "\n%s waits for an admin, because of connections such as these:\n  %s\n", x.Name, strings.Join(x.Changes, "\n  "))
+					}
+				}
 			})
 		}),
 	}
@@ -53,33 +60,24 @@ revisions keep the old rule.`,
 }
 
 func clusterCorrectionsEnable(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	var names []string
-	for _, w := range isolation.Waits {
-		names = append(names, fsm.CorrectionsIn(w.Message())[0].String())
-	}
+	names := finding.Strings(impact.Corrections()...)
 	return out.WithFlag(&cobra.Command{
 		Use:   "enable NAME",
 		Short: "Enable a correction that waits for an admin",
 		Long: `
-Enable a correction with which the cluster's policies allow more. "varve status" names
-the correction and these policies. All nodes must know it. It cannot be disabled again.
+Enable a correction that changes the verdict of some connections. All nodes must know it.
+It cannot be disabled again.
 
-With l7-without-isolation, the HTTP and DNS rules of a policy with enableDefaultDeny:
-false refuse nothing on an endpoint that no other policy isolates.
-
-With exact-peers, a selector of endpoints matches only endpoints, also in a rule that
-denies. In a policy for nodes, remote-node no longer matches containers: allow the
-entity cluster first, if they need the node.
-
-With floating-host-ports, a container is masqueraded if it dials a host port at another
-address of a node than that of the tunnel. Its egress rules must then allow that node.`,
+Before that, "varve cluster corrections" lists these connections, and "varve audit replay
+--correction NAME" lists the recorded flows among them. If you change the policies so
+that none is left, the cluster enables the correction by itself.`,
 		Example:   "  varve cluster corrections enable l7-without-isolation",
 		ValidArgs: names,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 || !slices.Contains(names, args[0]) {
 				return exit.Usagef("give the name %s; the cluster enables all other corrections by itself", strings.Join(names, " or "))
 			}
-			enabled := &eventpb.CorrectionsEnabled{Corrections: isolation.Waits[slices.Index(names, args[0])].Message()}
+			enabled := &eventpb.CorrectionsEnabled{Corrections: fsm.NameCorrections(impact.Corrections()[slices.Index(names, args[0])])}
 			return calls.AppendEvents(conn, out, cmd, &varvev1.AppendRequest{
 				Events: []*eventpb.Event{{Payload: &eventpb.Event_CorrectionsEnabled{CorrectionsEnabled: enabled}}},
 			})
