@@ -69,7 +69,8 @@ func (r *Rules) followLegacy(due bool) (differ bool, err error) {
 		size = [2]uint32{size[0] + rules, size[1] + bytes}
 		return err
 	})
-	if err != nil || (!due && size == r.legacySize && size[0] > fewLegacyRules) {
+	mayWait := !due && size == r.legacySize && size[0] > fewLegacyRules
+	if err != nil || mayWait {
 		return false, err
 	}
 	rules, err := legacyHostRules(r.config.Transit.Any())

@@ -26,7 +26,8 @@ const (
 func needScouts(rules []hostRule) bool {
 	return slices.ContainsFunc(rules, func(r hostRule) bool {
 		bySenderOnly := !r.narrower && !r.inverted && !r.tracked && !r.dst.IsValid() && !r.isEnd()
-		return r.action == drops && r.early && !r.notNew && !bySenderOnly
+		dropsNew := r.action == drops && !r.notNew
+		return dropsNew && r.early && !bySenderOnly
 	})
 }
 

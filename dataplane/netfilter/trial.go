@@ -192,7 +192,8 @@ func (r *Rules) MayDrop() func(client, backend netip.Addr) string {
 		family := families[client.BitLen()/128]
 		isLocal := slices.ContainsFunc(c.Ranges, func(p netip.Prefix) bool { return p.Contains(backend) })
 		for _, rule := range rules {
-			hasAddresses := rule.hasFamily(family) && has(rule.src, client) && (rule.early || has(rule.dst, backend))
+			hasBackend := rule.early || has(rule.dst, backend)
+			hasAddresses := rule.hasFamily(family) && has(rule.src, client) && hasBackend
 			hasPath := !isLocal || isOwn(rule.out)
 			if hasAddresses && hasPath && !rule.notNew {
 				return rule.chain

@@ -22,7 +22,22 @@ const rule = `Until an upgrade is finished, the last release must be able to tak
 Then add what remains to "harmless" in formats_test.go, with the reason. Never edit formats.txt.`
 
 // harmless has the differences from the last release that do not keep it from taking over, each with the reason.
-var harmless = map[string]string{}
+var harmless = map[string]string{
+	"fallback: declared key probes":        ignoredKey,
+	"host: declared key transit":           ignoredKey,
+	"host: key all":                        ignoredKey,
+	"host: key interfaces":                 ignoredKey,
+	"host: key ipv4":                       ignoredKey,
+	"host: key ipv6":                       ignoredKey,
+	"host: key transit":                    ignoredKey,
+	"internal/owned: word host-stays-open": ignoredFile,
+	"unknown file: host-stays-open":        ignoredFile,
+}
+
+const (
+	ignoredKey  = "the release ignores unknown keys of this JSON file"
+	ignoredFile = "the release does not read this file, and writes its own firewall rules"
+)
 
 // store is a kind of file.
 type store struct {

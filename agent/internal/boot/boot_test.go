@@ -89,6 +89,7 @@ func broken(e *Evidence, d Decision) string {
 	mayHaveLog := e.Archive || e.Nested != ""
 	isToJoin := (e.Shared || e.Token || e.Invited) && !e.Create && !e.Gone
 	mayJoin := (e.Token || e.Invited) && e.Refused == ""
+	mayBeginAgain := e.Create || e.Gone
 	switch {
 	case d.Reason == "":
 		return "each decision has a reason"
@@ -104,7 +105,7 @@ func broken(e *Evidence, d Decision) string {
 		return "a voter never votes as if it had what it has lost"
 	case is(Create) && (mayHaveLog || (mayHaveHadCluster && !e.Gone)), is(Recover) && e.NoState:
 		return "never an open cluster where evidence of an older one exists"
-	case is(Create) && e.Misplaced != "" && !e.Create && !e.Gone:
+	case is(Create) && e.Misplaced != "" && !mayBeginAgain:
 		return "only a command makes a new cluster of a machine that was a node"
 	case is(Create, ReadArchive) && isToJoin:
 		return "only a command creates the cluster of hosts that are to join"

@@ -24,8 +24,9 @@ func (s *Stored) readNodeMark(n Config) {
 		"or run `varve cluster create` for a new cluster without policies"
 	was := fmt.Sprintf("this machine was node %s of cluster %s, and keeps its last host firewall", m.Node, m.Cluster)
 	here, _ := filepath.Abs(s.Path) // after an error, the directories count as different
+	mayBeMarked := m.StateDir == "" || m.StateDir == here || m.ServerID == s.ID.ServerID
 	switch {
-	case s.Known && (m.StateDir == "" || m.StateDir == here || m.ServerID == s.ID.ServerID || !n.DefaultStateDir):
+	case s.Known && (mayBeMarked || !n.DefaultStateDir):
 	case s.Known:
 		s.Misplaced = fmt.Sprintf("%s. Its state was in %s, but no setting names that, and %s has another node. "+
 			"Restore the configuration file, and the node continues by itself. To use this directory, name it in the setting state-dir",

@@ -32,7 +32,8 @@ func cluster(t *testing.T, x fsm.Correction, spec string) fsm.View {
 	w.Node("n2", testevent.Endpoint("n2", "db", 130, func(e *eventpb.EndpointCreated) {
 		e.HostPorts = []*eventpb.HostPort{{Protocol: 6, Port: 443, ContainerPort: 8443}}
 	}))
-	w.Admin(testevent.Policies(t, `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, spec: {`+spec+`}}`)...)
+	manifest := `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: p}, spec: {` + spec + `}}`
+	w.Admin(testevent.Policies(t, manifest)...)
 	return state.View()
 }
 

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"net/netip"
 	"slices"
 
@@ -55,10 +54,11 @@ func readSockets() (all []socket, err error) {
 	if err != nil {
 		return nil, err
 	}
-	at := func(ip net.IP, port uint64) netip.AddrPort {
+	at := func(ip []byte, port uint64) netip.AddrPort {
 		addr, _ := netip.AddrFromSlice(ip)
 		return netip.AddrPortFrom(addr.Unmap(), uint16(port))
 	}
+	//nolint:staticcheck // netlink is faster, but this package also builds for macOS, and reads the sockets rarely
 	for _, read := range []func() (procfs.NetTCP, error){proc.NetTCP, proc.NetTCP6} {
 		lines, err := read()
 		if err != nil && !errors.Is(err, fs.ErrNotExist) { // a kernel may lack IPv6

@@ -49,7 +49,8 @@ lists such connections. Earlier revisions keep the old rule.`,
 				out.PrintGrid(g, "no corrections")
 				for _, x := range r.Corrections {
 					if len(x.Changes) > 0 {
-						fmt.Fprintf(out.Stdout, "\n%s waits for an admin, because of connections such as these:\n  %s\n", x.Name, strings.Join(x.Changes, "\n  "))
+						fmt.Fprintf(out.Stdout, "\n%s waits for an admin, because of connections such as these:\n  %s\n",
+							x.Name, strings.Join(x.Changes, "\n  "))
 					}
 				}
 			})
