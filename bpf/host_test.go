@@ -122,7 +122,7 @@ func TestClientsGoByTheTunnel(t *testing.T) {
 	families(t, func(t *testing.T, v family) {
 		w.serve(v, v.cidr)
 		w.put(w.o.Maps()["tunnels"], abi.IPCacheLPMKey{PrefixLen: 128, Addr: abi.AddrFrom(v.remote)}, abi.Tunnel{Node: 2})
-		for native, want := range map[uint8]uint32{0: 0, abi.NativeTakes | abi.NativeSends: abi.MarkByTunnel} {
+		for native, want := range map[uint8]uint32{0: abi.MarkAdmitted, abi.NativeTakes | abi.NativeSends: abi.MarkByTunnel} {
 			if err := w.o.SetOverlay(abi.Overlay{Ifindex: w.b.ifindex, Native: native}); err != nil {
 				t.Fatal(err)
 			}

@@ -311,7 +311,7 @@ func TestRevertWarnsIfARuleLosesItsGroup(t *testing.T) {
 	for _, manifest := range []string{
 		"--- {apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: bad}, spec: {externalCIDRs: [198.51.100.1/32]}}",
 		"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, " +
-			"spec: {endpointSelector: {}, ingressDeny: [{fromCIDRSet: [{cidrGroupRef: bad}]}]}}",
+			"spec: {endpointSelector: {}, ingress: [{fromCIDRSet: [{cidrGroupRef: bad}]}]}}",
 		"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: other}, spec: {endpointSelector: {}, ingress: [{}]}}",
 	} {
 		if _, err := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest})); err != nil {
@@ -325,6 +325,23 @@ func TestRevertWarnsIfARuleLosesItsGroup(t *testing.T) {
 	resp, err = k.revert(t, revisions[2])
 	restoredIs(t, restoredText(resp, err), "deleted policy/cnp/default/other")
 	restoredIs(t, strings.Join(resp.Msg.Warnings, "\n"), "")
+}
+
+func TestRevertKeepsTheGroupOfADenyRule(t *testing.T) {
+	k := newKit(t)
+	var revisions []uint64
+	for _, manifest := range []string{
+		"--- {apiVersion: cilium.io/v2, kind: CiliumCIDRGroup, metadata: {name: bad}, spec: {externalCIDRs: [198.51.100.1/32]}}",
+		"--- {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: web}, " +
+			"spec: {endpointSelector: {}, ingressDeny: [{fromCIDRSet: [{cidrGroupRef: bad}]}]}}",
+	} {
+		if _, err := k.Policies.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyPolicyRequest{Manifest: manifest})); err != nil {
+			t.Fatal(err)
+		}
+		revisions = append(revisions, k.newest())
+	}
+	resp, err := k.revert(t, revisions[0])
+	restoredIs(t, restoredText(resp, err), "...ccg/bad: deny rules of cnp/default/web need this group")
 }
 
 func TestRestoreWarnsOfBackendsThatOthersHaveNow(t *testing.T) {

@@ -26,7 +26,7 @@ var placeholders = map[string]string{
 	"TIME": "1h", "MOMENT": "1h", "FROM": "1", "TO": "2", "REVISION": "1", "N": "4096",
 	"NAME": "web", "CLIENT": "web", "NAMESPACE": "shop", "POLICY": "guard", "COMMAND": "status", "COPY": "/copy",
 	"HOST": "192.0.2.1", "ADDRESS": "192.0.2.1", "PORT": "4747", "[:PORT]": "", "CIDR": "10.0.0.0/16",
-	"MAP": "policy", "TOKEN": trust.Token{ID: trust.NewID()}.Line(),
+	"CORRECTION": "exact-peers", "MAP": "policy", "TOKEN": trust.Token{ID: trust.NewID()}.Line(),
 }
 
 var placeholderRE = regexp.MustCompile(`\[:PORT\]|\b[A-Z]+\b`)

@@ -92,7 +92,7 @@ With --log no agent is needed. Give a state directory; or an exported log, and w
 	files.AddTo(cmd)
 	flags := cmd.Flags()
 	flags.StringSliceVar(&deletes, "delete", nil, "test what happens without this policy")
-	flags.StringVar(&req.Correction, "correction", "", "test the correction with this `name`, which waits for an admin")
+	flags.StringVar(&req.Correction, "correction", "", "test the correction with this name, which waits for an admin")
 	flags.Var(cmdline.TimeFlag(out, &req.Since, ""), "since",
 		"test flows seen since this `time`: "+cmdline.TimeHelp+" (default all recorded flows)")
 	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "test flows seen until this `time`")

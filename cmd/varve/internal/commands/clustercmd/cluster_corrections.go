@@ -70,7 +70,7 @@ Enable a correction that changes the verdict of some connections. All nodes must
 It cannot be disabled again.
 
 Before that, "varve cluster corrections" lists these connections, and "varve audit replay
---correction NAME" lists the recorded flows among them. If you change the policies so
+--correction CORRECTION" lists the recorded flows among them. If you change the policies so
 that none is left, the cluster enables the correction by itself.`,
 		Example:   "  varve cluster corrections enable l7-without-isolation",
 		ValidArgs: names,
