@@ -60,7 +60,9 @@ func (n node) hostParts(e *enforcer) []part.Part {
 	e.bgp = n.newBGP(balancer.Err)
 	e.ports = &health.Ports{Node: n.Node, Log: e.state, Logger: logger, Healthy: func() bool { return e.loop.Current() != nil }}
 	e.nat = &nat.Collector{Kernel: k}
-	e.portGuard = &portguard.Guard{Kernel: k, Now: time.Now}
+	e.portGuard = portguard.New(portguard.Config{
+		Kernel: k, Now: time.Now, Node: n.Node, Port: n.port, Number: n.clusterPort(), Credentials: n.credentials,
+	})
 	return []part.Part{
 		e.portGuard,
 		encryption.New(n.encryptionConfig(k)),
@@ -107,8 +109,7 @@ func (n node) hostParts(e *enforcer) []part.Part {
 // clusterParts returns the features that depend on this node's role in its cluster.
 func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 	e.l2.LeaderErr = c.reporter.Err
-	e.portGuard.OpenWhile("the node has no leader, and the voters may have new addresses", func() bool { return n.lacksLeader(c) })
-	e.portGuard.OpenWhile("a node does not report, and may have a new address", c.missesNode)
+	e.portGuard.SetMisses(func() bool { return n.lacksLeader(c) || c.missesNode() })
 	e.fallback = n.backendFallback(e, c)
 	return append([]part.Part{
 		n.backendChecks(e, c),

@@ -58,6 +58,7 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 	o.events = monitor.New(monitor.Config{
 		Node:     n.Node,
 		Kernel:   e.kernel.Events,
+		Notice:   e.portGuard.Notice,
 		Reply:    e.kernel.Reply,
 		ProxyDir: proxyDir,
 		InForce:  e.loop.InForce,

@@ -126,7 +126,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 					_, err := n.peers.Node(on.ServerID).InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
 					return err
 				},
-				Joining: func(has func() bool) { e.portGuard.OpenWhile("a Node of Kubernetes has not joined yet", has) },
+				Joining: e.portGuard.SetJoining,
 				Silent:  func(ctx context.Context) []string { return status.SilentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())

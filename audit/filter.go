@@ -39,6 +39,8 @@ type recordFilter struct {
 	workloads map[string]bool
 	// named are the services that policies have as peers. Only hasObject looks at them.
 	named []*policy.Services
+	// credentials says that the question is about a cluster port, which tokens and certificates open.
+	credentials bool
 	// noRules says that policies and backends do not matter.
 	noRules bool
 }
@@ -136,7 +138,9 @@ func (f *recordFilter) matchesStream(stream []byte) bool {
 		return !f.noRules
 	case "note":
 		return len(f.redirected) > 0 && recorded.IsRedirectStream(string(stream))
-	case "session", "credential":
+	case "credential":
+		return f.credentials
+	case "session":
 		return false
 	}
 	return true

@@ -19,6 +19,8 @@ type Flip struct {
 	Before, After Outcome
 	// Expired are the learned addresses whose expiry changed the outcome. Nil: a record changed it.
 	Expired []verdict.LearnedAddress
+	// Lapsed is the record of the token or certificate whose expiry changed the outcome, or 0.
+	Lapsed log.Revision
 	// ReasonBefore and Reason are the results before and after, and Text explains Reason. They are empty where the outcome
 	// says it all: for Absent, and where policy simply allows or denies.
 	ReasonBefore, Reason verdict.Result
@@ -39,6 +41,8 @@ func (f *Flip) Cause() log.Revision {
 		return f.Blamed
 	case len(f.Expired) > 0:
 		return f.Expired[0].Revision
+	case f.Lapsed != 0:
+		return f.Lapsed
 	}
 	return f.Revision
 }

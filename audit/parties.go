@@ -10,8 +10,10 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/flowcontext"
 	"github.com/varve-net/varve/internal/feature/party"
+	"github.com/varve-net/varve/internal/view/clusterport"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -27,6 +29,7 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 			return nil, err
 		}
 	}
+	p.credentials = q.Port.Protocol == policy.ProtoTCP && clusterport.Is(view, q.Port.Number)
 	to := q.to.Party // an endpoint or a node is the zero Party
 	if to.Addr.IsValid() {
 		p.addrs[to.Addr] = true

@@ -35,7 +35,7 @@ func (a searcher) search(ctx context.Context, after, until log.Revision, endNS i
 	if err != nil {
 		return fmt.Errorf("revision %d: %w", after, err)
 	}
-	t.open = t.learned(now)
+	t.open, t.lapsedNS = t.learned(now), now
 	if after < until {
 		if err := a.readConcerning(ctx, after+1, until, func(r log.Record) error { return t.record(ctx, &r) }); err != nil {
 			return err
@@ -59,7 +59,9 @@ type flipSearch struct {
 	// open are the learned addresses that matter and have not expired, by their expiry. Then the outcome may change
 	// without a record.
 	open []verdict.LearnedAddress
-	fn   func(Flip) error
+	// lapsedNS is the time up to which the expiries of credentials are judged.
+	lapsedNS int64
+	fn       func(Flip) error
 	// pending is the flip of a group that may go on.
 	pending *Flip
 	group   undo.Group
@@ -129,6 +131,27 @@ func (t *flipSearch) expireUntil(ctx context.Context, untilNS int64) error {
 			return err
 		}
 	}
+	return t.lapseUntil(ctx, untilNS)
+}
+
+// lapseUntil handles the tokens and certificates that expire up to a time.
+func (t *flipSearch) lapseUntil(ctx context.Context, untilNS int64) error {
+	if !t.keep.credentials {
+		return nil
+	}
+	byExpiry := func(a, b *fsm.Credential) int { return cmp.Compare(a.ExpiresNS, b.ExpiresNS) }
+	for _, c := range slices.SortedFunc(t.view.Credentials(), byExpiry) {
+		if c.ExpiresNS <= t.lapsedNS || c.ExpiresNS > untilNS {
+			continue
+		}
+		if err := t.judge(ctx, Flip{Revision: t.at, TimeNS: c.ExpiresNS, Lapsed: c.Revision}, false); err != nil {
+			return err
+		}
+		if err := t.flush(); err != nil {
+			return err
+		}
+	}
+	t.lapsedNS = max(t.lapsedNS, untilNS)
 	return nil
 }
 

@@ -232,7 +232,11 @@ func (w *Why) addCauses(c causes) {
 // FlipEvents returns the record of a flip's cause. trigger is as [Why.Trigger].
 func (a *Auditor) FlipEvents(ctx context.Context, f *Flip) (cause, trigger *Event, err error) {
 	e, err := a.event(ctx, f.Cause())
-	if err != nil || f.Blamed == 0 || len(f.Expired) > 0 {
+	if f.Lapsed != 0 && f.Blamed == 0 {
+		e.Text += ", which has expired since"
+	}
+	byNoRecord := len(f.Expired) > 0 || f.Lapsed != 0
+	if err != nil || f.Blamed == 0 || byNoRecord {
 		return &e, nil, err
 	}
 	closing, err := a.event(ctx, f.Revision)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"syscall"
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
@@ -29,7 +30,7 @@ func (p *Port) Dial(ctx context.Context, address, protocol, id string) (*tls.Con
 func (p *Port) dialAt(ctx context.Context, address, protocol, id string) (*tls.Conn, error) {
 	config := p.credentials.Client(id)
 	p.guard.Introduce(config, id, address)
-	raw, secure, err := dial(ctx, address, protocol, config)
+	raw, secure, err := dial(ctx, address, protocol, config, p.calls.control)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func (p *Port) dialAt(ctx context.Context, address, protocol, id string) (*tls.C
 
 // DialToJoin connects with the protocol Join, and a token instead of credentials.
 func DialToJoin(ctx context.Context, address string, token trust.Token) (*tls.Conn, error) {
-	_, secure, err := dial(ctx, address, Join, token.Client())
+	_, secure, err := dial(ctx, address, Join, token.Client(), mark.Cluster)
 	return secure, err
 }
 
@@ -61,14 +62,17 @@ func Client(c net.Conn) *http.Client {
 // DialCluster connects to a node of another cluster with the protocol Mesh. authority is the certificate
 // (DER) of that cluster's authority.
 func (p *Port) DialCluster(ctx context.Context, address string, authority []byte) (*tls.Conn, error) {
-	_, secure, err := dial(ctx, address, Mesh, p.credentials.ClientOf(authority))
+	_, secure, err := dial(ctx, address, Mesh, p.credentials.ClientOf(authority), p.calls.control)
 	return secure, err
 }
 
-func dial(ctx context.Context, address, protocol string, config *tls.Config) (*conn, *tls.Conn, error) {
+// control prepares a socket.
+type control func(network, address string, raw syscall.RawConn) error
+
+func dial(ctx context.Context, address, protocol string, config *tls.Config, prepare control) (*conn, *tls.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
-	dialer := net.Dialer{KeepAliveConfig: keepAlive, Control: mark.Cluster}
+	dialer := net.Dialer{KeepAliveConfig: keepAlive, Control: prepare}
 	tcp, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, nil, err

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -55,6 +56,7 @@ type Port struct {
 	handshakes  handshakes
 	peers       peers
 	sightings   sightings
+	calls       calls
 	foreign     atomic.Pointer[func([]*x509.Certificate) error]
 	guard       guard
 	open        context.Context // ends when the port closes
@@ -83,7 +85,7 @@ func Listen(ctx context.Context, c Config) (*Port, error) {
 	}
 	p := &Port{
 		listener: l, credentials: c.Credentials, logger: c.Logger,
-		protocols: map[string]*listener{}, guard: c.Guard,
+		protocols: map[string]*listener{}, guard: c.Guard, calls: calls{began: map[netip.Addr]time.Time{}},
 	}
 	p.open, p.end = context.WithCancel(context.Background())
 	for _, name := range []string{Raft, Log, API, Join, Mesh, NATS} {

@@ -79,6 +79,11 @@ func (t Token) Client() *tls.Config {
 	})
 }
 
+// AnonymousClient returns a configuration that shows no certificate, and accepts each server. Send nothing with it.
+func AnonymousClient() *tls.Config {
+	return clientConfig(func([]*x509.Certificate) error { return nil })
+}
+
 // clientConfig returns a client configuration in which only check decides whether to accept the server.
 func clientConfig(check func(peer []*x509.Certificate) error) *tls.Config {
 	return &tls.Config{

@@ -59,8 +59,8 @@ type Follower struct {
 	WriteEndpoints bool
 	// Silent returns the nodes that have not answered for a long time.
 	Silent func(context.Context) []string
-	// Joining, if set, gets a function that reports whether a Node has not joined yet.
-	Joining func(has func() bool)
+	// Joining, if set, gets a function that reports whether an address is of a Node that has not joined yet.
+	Joining func(isJoining func(netip.Addr) bool)
 	// Fits returns an error if the maps cannot hold the rules of some more policies. It may be nil.
 	Fits func(fsm.View, []*policy.Policy) error
 	// InForce waits until a revision is in force on a node. If it is nil, policies get no condition Enforced.
@@ -159,7 +159,9 @@ func (f *Follower) follow(ctx context.Context) {
 		running.Go(func() { f.restartUnmanaged(ctx, pods) })
 	}
 	if f.Joining != nil {
-		f.Joining(func() bool { return ctx.Err() == nil && hasNewNode(sourceNamed(c.sources, nodesName), f.Log.View()) })
+		f.Joining(func(a netip.Addr) bool {
+			return ctx.Err() == nil && isOfNewNode(a, sourceNamed(c.sources, nodesName), f.Log.View())
+		})
 	}
 	running.Go(func() { f.removeGone(ctx, sourceNamed(c.sources, nodesName), c.epoch) })
 	running.Go(func() { f.survey(ctx, c, reports) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -132,11 +133,12 @@ func goneNodes(nodes *source, view fsm.View) (gone []string) {
 	return gone
 }
 
-// hasNewNode reports whether a Node object has no node in the log.
-func hasNewNode(nodes *source, view fsm.View) (found bool) {
-	nodes.each(func(name string, _ *desired) {
+// isOfNewNode reports whether an address belongs to a Node object that has no node in the log.
+func isOfNewNode(a netip.Addr, nodes *source, view fsm.View) (found bool) {
+	nodes.each(func(name string, w *desired) {
 		n, ok := view.Node(name)
-		found = found || !ok || n.Left
+		isNew := !ok || n.Left
+		found = found || (isNew && slices.Contains(w.addresses, a))
 	})
 	return found
 }

@@ -102,6 +102,7 @@ func TestLettingGoLosesNoPacket(t *testing.T) {
 	s := newSite(t)
 	n1, world := s.AddMachine("n1"), s.AddMachine("world")
 	s.dockerBridge(n1)
+	s.Must(n1.Forward()) // as Docker does
 	_, err := n1.NS.Output(t.Context(), "nft", "add table ip docker; add chain ip docker out { type nat hook postrouting priority srcnat; }; "+
 		"add rule ip docker out ip saddr 172.17.0.0/16 oifname eth0 masquerade")
 	s.Must(err)

@@ -252,6 +252,8 @@ func TestClusterPortIsOpenOnlyToThoseWhoNeedIt(t *testing.T) {
 
 	invitation := s.Invitation(n1, "--worker")
 	wantOpen(true, "because the token")
+	why := fmt.Sprint("audit why -o wide --from ", stranger.Addr, " --to ", n1.Addr, " --port ", clusterPort)
+	s.Prints(n1, why, "from denied to allowed by")
 	s.Start(n2, invitation...)
 	id := s.PrintsMatch(n1, `because the token (\S+) is valid`, "status", "--verbose")
 	s.Varve(n1, "token", "revoke", id[len(id)-1])
@@ -265,10 +267,27 @@ func TestClusterPortIsOpenOnlyToThoseWhoNeedIt(t *testing.T) {
 	s.Varve(n1, "token", "create", "--expires", "3s")
 	s.Prints(n1, "status --verbose", "because the token")
 	wantOpen(false, closed) // no event says that it has expired
+	s.Prints(n1, why, "from allowed to denied by", "which has expired since")
 
 	// A member is also a member at a new address.
-	moved := netip.AddrFrom4([4]byte(append(n2.Addr.AsSlice()[:3], 200)))
-	s.IPBatch(n2.NS, "address flush dev eth0 scope global", fmt.Sprintf("address add %s/24 dev eth0", moved))
-	s.announces(n2, moved.String())
+	s.move(n2, "192.0.2.200")
+	s.announces(n2, "192.0.2.200")
 	s.follows(n2, n1, "moved")
+
+	// A node of another cluster is no member, and a missing member opens the port for nobody else.
+	other := s.AddMachine("other")
+	s.Start(other)
+	n2.Agent.Stop()
+	s.Prints(n1, "cluster status", "silent")
+	wantOpen(false, closed)
+	for range 3 { // the call back would open the port for a later attempt
+		s.wantVerdict(n1, false, other.NS, other.Addr, n1.Addr, clusterPort)
+	}
+
+	// Neither node knows the other's address.
+	s.move(n1, "192.0.2.201")
+	s.move(n2, "192.0.2.202")
+	s.announces(n1, "192.0.2.201")
+	s.Start(n2, "--join", "192.0.2.201")
+	s.follows(n2, n1, "both-moved")
 }

@@ -58,7 +58,7 @@ func (x *trial) clientPeer(at *node) peer {
 // serverPeer returns what the server is for a node on the way. translated is false if that node sees the
 // address and the port that the client uses.
 func (x *trial) serverPeer(at *node) (_ peer, translated bool) {
-	nodeJudgesOther := x.has(nodeRule) && !x.has(containerHere, hostHere)
+	nodeJudgesOther := x.has(nodeRule) && !x.has(hostHere)
 	switch {
 	case x.has(outsideAddress):
 		return peer{entity: entityWorld, addr: x.outsideAddr}, true

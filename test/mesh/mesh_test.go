@@ -328,3 +328,20 @@ func (w *meshClusters) replace(m *testcluster.Machine, by string) {
 	}
 	w.Must(err)
 }
+
+// Neither cluster knows the nodes of the other one yet, and no token opens a port.
+func TestClustersWithClosedHostsConnect(t *testing.T) {
+	t.Parallel()
+	w := newMeshClusters(t)
+	west, east := w.found("west", 8), w.found("east", 9)
+	web, client := w.run(west, "web", "web"), w.run(east, "client", "client")
+	for _, m := range []*testcluster.Machine{west, east} {
+		w.Apply(m, "policy", `{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: nodes},
+  spec: {nodeSelector: {}, ingressDeny: [{fromEntities: [world]}], egressDeny: [{toEntities: [world]}]}}`)
+	}
+	w.connectByFiles(west, east)
+	w.Eventually("an endpoint of the other cluster", func(context.Context) error { return reaches(client, web.Addrs()...) })
+	for _, m := range []*testcluster.Machine{west, east} {
+		w.Prints(m, "status --verbose", "open to nodes, and to those whom a rule allows")
+	}
+}

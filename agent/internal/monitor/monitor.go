@@ -27,6 +27,8 @@ type Config struct {
 	Node string
 	// Kernel calls a function for each event of the BPF programs.
 	Kernel func(context.Context, func(datapath.Event) error) error
+	// Notice gets each of these events first, and must not block. It may be nil.
+	Notice func(datapath.Event)
 	// Reply asks conntrack what has come back for a connection. It may be nil.
 	Reply func(context.Context, datapath.Opening) (datapath.Reply, error)
 	// ProxyDir is the folder of the node's proxy; empty: it has none.
@@ -74,12 +76,20 @@ func (x *Events) Run(ctx context.Context) error {
 		g.Go(func() error { newQuestions(x).follow(ctx); return nil })
 	}
 	g.Go(func() error {
-		if err := x.cfg.Kernel(ctx, func(e datapath.Event) error { x.Publish(e); return nil }); ctx.Err() == nil {
+		if err := x.cfg.Kernel(ctx, x.takeFromKernel); ctx.Err() == nil {
 			return err
 		}
 		return nil
 	})
 	return g.Wait()
+}
+
+func (x *Events) takeFromKernel(e datapath.Event) error {
+	if x.cfg.Notice != nil {
+		x.cfg.Notice(e)
+	}
+	x.Publish(e)
+	return nil
 }
 
 // Publish explains an event, records it, and passes it to all listeners.

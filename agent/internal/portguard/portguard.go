@@ -1,14 +1,16 @@
-// Package portguard opens the cluster port to every address while somebody may need that (ADR 155). At other times the
-// node's policies decide about all machines that are no nodes.
+// Package portguard opens the cluster port to every address while a token or certificate is valid, and for a moment when a
+// member calls from an unknown address (ADR 155). At other times the node's policies decide about all machines that are no nodes.
 package portguard
 
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/clusterport"
@@ -18,21 +20,37 @@ import (
 // interval is how soon the port follows what no event says, such as the end of a token.
 const interval = time.Second
 
-// Guard is the part.
-type Guard struct {
+// Config has what a Guard works with.
+type Config struct {
 	Kernel interface {
 		SetHostFirewall(admitsAnybody bool) error
 	}
-	Now func() time.Time
-
-	mu       sync.Mutex
-	view     fsm.View
-	selected bool                   // a policy selects the node
-	reasons  map[string]func() bool // that the log does not have
-	why      string                 // the port is open to everybody; "": it is not
-	written  bool
-	err      error
+	Now  func() time.Time
+	Node string
+	// Port and its Number; 0: the node has none.
+	Port        Port
+	Number      uint16
+	Credentials *trust.Credentials
 }
+
+// Guard is the part.
+type Guard struct {
+	Config
+	callers chan netip.Addr // whose SYN the node's policies have dropped
+
+	mu        sync.Mutex
+	view      fsm.View
+	selected  bool // a policy selects the node
+	misses    func() bool
+	isJoining func(netip.Addr) bool
+	admitted  admission // the last one
+	why       string    // the port is open to everybody; "": it is not
+	written   bool
+	err       error
+}
+
+// New returns a Guard.
+func New(c Config) *Guard { return &Guard{Config: c, callers: make(chan netip.Addr, maxCallers)} }
 
 var _ interface {
 	part.Preparer
@@ -40,15 +58,18 @@ var _ interface {
 	part.Checker
 } = (*Guard)(nil)
 
-// OpenWhile keeps the port open while holds is true. why says the reason to people. It replaces the function that had
-// this reason. holds must be fast.
-func (g *Guard) OpenWhile(why string, holds func() bool) {
+// SetMisses sets the function that reports whether this node misses another one, which may have a new address.
+func (g *Guard) SetMisses(misses func() bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.reasons == nil {
-		g.reasons = map[string]func() bool{}
-	}
-	g.reasons[why] = holds
+	g.misses = misses
+}
+
+// SetJoining sets the function that reports whether an address is of a machine that the orchestrator expects to join.
+func (g *Guard) SetJoining(isJoining func(netip.Addr) bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.isJoining = isJoining
 }
 
 // Prepare implements [part.Preparer]. So the port is open when a new token is in force.
@@ -74,6 +95,11 @@ func (g *Guard) Follow(_ context.Context, now part.InForce) {
 
 // Run implements [part.Part].
 func (g *Guard) Run(ctx context.Context) error {
+	var examining sync.WaitGroup
+	defer examining.Wait()
+	if g.Number != 0 {
+		examining.Go(func() { g.examineCallers(ctx) })
+	}
 	for timing.Tick(ctx, interval) {
 		g.mu.Lock()
 		if g.selected {
@@ -85,11 +111,10 @@ func (g *Guard) Run(ctx context.Context) error {
 }
 
 func (g *Guard) update() {
-	why := clusterport.OpenFor(g.view, g.Now().UnixNano())
-	for reason, holds := range g.reasons {
-		if why == "" && g.selected && holds() {
-			why = reason
-		}
+	now := g.Now()
+	why := clusterport.OpenFor(g.view, now.UnixNano())
+	if why == "" && now.Before(g.admitted.until) && !clusterport.IsNode(g.view, g.Node, g.admitted.addr) {
+		why = g.admitted.why
 	}
 	changed := (why == "") != (g.why == "")
 	g.why = why

@@ -289,7 +289,7 @@ func (s *Services) checkHost(context.Context) (string, error) {
 	if !s.guarded {
 		return "no policy selects this node", nil
 	}
-	return "policies for this node are enforced at its interfaces to other machines", s.guardErr
+	return "policies for this node are enforced at its interfaces", s.guardErr
 }
 
 // attach attaches the programs for services at the node's current interfaces and addresses.

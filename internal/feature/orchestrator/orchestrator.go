@@ -136,8 +136,8 @@ type FollowConfig struct {
 	// Silent returns the nodes from which the leader has not heard for a long time. Without a leader it
 	// returns none.
 	Silent func(context.Context) []string
-	// Joining, if set, gets a function that reports whether a machine of the orchestrator is no node yet.
-	Joining func(has func() bool)
+	// Joining, if set, gets a function that reports whether an address is of a machine that is no node yet.
+	Joining func(isJoining func(netip.Addr) bool)
 	// Fits returns an error if the maps, at the largest size to which they grow, cannot hold some more policies.
 	Fits func(fsm.View, []*policy.Policy) error
 	// PodRanges says that endpoints get their addresses from the ranges of their machine.

@@ -4,13 +4,15 @@ package clusterport
 import (
 	"net/netip"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 // OpenFor returns why the port is open to every address at a Unix time, or "" if it is open only to nodes. It is open
-// while somebody whose address is not known has the right to use it.
+// while a token or a client's certificate is valid.
 func OpenFor(view fsm.View, nowNS int64) string {
 	for c := range view.Credentials() {
 		switch {
@@ -21,27 +23,21 @@ func OpenFor(view fsm.View, nowNS int64) string {
 			return "the certificate " + c.ID + " is valid"
 		}
 	}
-	for c := range view.Conditions() {
-		n, ok := view.Node(c.Node)
-		if c.Dead && ok && !n.Left {
-			return "node " + c.Node + " does not answer, and may have a new address"
-		}
-	}
-	for c := range view.RemoteClusters() {
-		if c.Silent || !hasNodesOf(view, c.Name) {
-			return "cluster " + c.Name + " does not answer, and may have new addresses"
-		}
-	}
 	return ""
 }
 
-func hasNodesOf(view fsm.View, cluster string) bool {
-	for n := range view.AllNodes() {
-		if n.Cluster() == cluster && !n.Left {
+// standard is the default number of the port.
+const standard = 4747
+
+// Is reports whether a TCP port is the default cluster port, or that of a node.
+func Is(view fsm.View, port uint16) bool {
+	suffix := ":" + strconv.Itoa(int(port))
+	for n := range view.Nodes() {
+		if strings.HasSuffix(n.PeerAddress, suffix) {
 			return true
 		}
 	}
-	return false
+	return port == standard
 }
 
 // IsNode reports whether an address belongs to a node other than self, of this cluster or of a connected one, as
