@@ -67,7 +67,7 @@ func (c *healthCheck) request() *policy.HTTPRequest {
 }
 
 // judgeChecks adds a group for the health checks that only the real policies allow. They count as flows without events.
-func (r *replayRun) judgeChecks(all []healthCheck) error {
+func (r *replayRun) judgeChecks(all []healthCheck, nowNS int64) error {
 	for _, c := range all {
 		q := verdict.Question{Protocol: policy.ProtoTCP, Port: c.port, Request: c.request()}
 		supposed := q
@@ -85,7 +85,7 @@ func (r *replayRun) judgeChecks(all []healthCheck) error {
 		if !ok || was.outcome() == Denied || is.outcome() == Allowed {
 			continue
 		}
-		f := flowCount{firstNS: r.real.view.TimeNS(), lastNS: r.real.view.TimeNS()}
+		f := flowCount{firstNS: nowNS, lastNS: nowNS}
 		f.src, f.dst, f.request = r.parties.of(c.node), r.parties.of(c.backend), r.requests.of(flows.Request{})
 		f.protocol, f.port = q.Protocol, q.Port
 		reason := fmt.Sprintf("%sthe health check of service %s fails: %s", ifAppliedNow, c.service.Ref, is.reason())

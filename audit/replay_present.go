@@ -175,7 +175,7 @@ func (r *replayRun) judgePresent(ctx context.Context, all []flowCount, keep *rec
 	if err := r.judgeServices(ctx, dialling); err != nil {
 		return err
 	}
-	return cmp.Or(r.judgeChecks(checks), r.judgeSockets(sockets))
+	return cmp.Or(r.judgeChecks(checks, toNS), r.judgeSockets(sockets, toNS))
 }
 
 // withoutUnchanged leaves out the connections for which [replayRun.judgeNow] would do nothing, and keeps the order of the

@@ -13,7 +13,7 @@ func endsOf(k flows.Key) (src, dst flowEnd) {
 
 // judgeSockets adds a group for the node's own connections that its policy would deny. They work now, whatever the real
 // policies say.
-func (r *replayRun) judgeSockets(sockets []flows.Key) error {
+func (r *replayRun) judgeSockets(sockets []flows.Key, nowNS int64) error {
 	for _, k := range sockets {
 		src, dst := endsOf(k)
 		q := verdict.Question{Protocol: k.Protocol, Port: k.Port}
@@ -26,7 +26,7 @@ func (r *replayRun) judgeSockets(sockets []flows.Key) error {
 		if !ok || is.outcome() == Allowed {
 			continue
 		}
-		f := flowCount{events: 1, firstNS: r.real.view.TimeNS(), lastNS: r.real.view.TimeNS()}
+		f := flowCount{events: 1, firstNS: nowNS, lastNS: nowNS}
 		f.src, f.dst, f.request = r.parties.of(src), r.parties.of(dst), r.requests.of(flows.Request{})
 		f.protocol, f.port = k.Protocol, k.Port
 		key := groupKey{from: r.supposed.workload(q.From), to: r.supposed.workload(q.To), reason: ifAppliedNow + openConnection + is.reason()}

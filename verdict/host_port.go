@@ -45,6 +45,8 @@ func (r resolver) hostPort(q Question, c client, node *fsm.Node, f fsm.HostFront
 		a.assume(ofNode(finding.NoHostPorts, node.Name))
 	case q.From.Endpoint != nil && !translated && c.scope == abi.ScopeInside:
 		a.assume(&finding.Finding{Kind: finding.Untranslated, Client: q.From.String(), Port: f.At.String()})
+	case c.scope == abi.ScopeOutside && a.Allowed():
+		a.assume(&finding.Finding{Kind: finding.HostRules})
 	case fromNodeItself && a.Allowed():
 		a.assume(&finding.Finding{Kind: finding.NoSocketHostPort})
 	}

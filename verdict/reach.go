@@ -215,6 +215,8 @@ func (r resolver) address(q Question) (*Answer, error) {
 		a.assume(&finding.Finding{Kind: finding.Portmap})
 	} else if node == nil && (settings.ServiceIPv4.Contains(to) || settings.ServiceIPv6.Contains(to)) {
 		a.assume(&finding.Finding{Kind: finding.UnusedIP, Server: to.String()})
+	} else if node == nil && c.scope == abi.ScopeOutside && len(a.Assumptions) == 0 {
+		a.assume(&finding.Finding{Kind: finding.NoEndInCluster})
 	}
 	return a, nil
 }

@@ -175,6 +175,9 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 	case a.Allowed() && q.From.Endpoint == nil && c.node != nil:
 		a.assume(&finding.Finding{Kind: finding.NoSocketLB})
 	}
+	if a.Allowed() && c.scope == abi.ScopeOutside {
+		a.assume(&finding.Finding{Kind: finding.HostRules})
+	}
 	for _, n := range best.nodes {
 		if found := r.view.Condition(n.Name); found.Wrong != "" && best.unannounced == "" && !best.assumed {
 			a.cite(found.Revision, "node %s does not follow the log", n.Name)

@@ -62,6 +62,10 @@ var (
 		"With --bpf-lb-sock=false, a node's own processes reach no service; the log does not have that setting.")
 	NoSocketHostPort = define("no-socket-host-port", Caveat, wide,
 		"With --bpf-lb-sock=false, a node's own processes do not reach its host ports; the log does not have that setting.")
+	HostRules = define("host-rules", Caveat, wide,
+		"The firewall rules of the nodes' hosts also hold for this client; the log does not have them.")
+	NoEndInCluster = define("no-end-in-cluster", Caveat, always,
+		"Neither end belongs to the cluster, so no policy applies. A node routes between them only if its host is a router.")
 	PingLeaves = define("ping-leaves", Caveat, wide,
 		"The ping leaves the client's node with the address of that node, and the network must lead it to one that announces {server}.")
 )
