@@ -65,6 +65,7 @@ type host struct {
 	kernel *dataplane.Dataplane
 	mtu    *endpoint.MTU // of containers
 	tunnel *overlay.Overlay
+	setup  *hostsetup.Host
 }
 
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
@@ -100,7 +101,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	if err != nil {
 		return h, err
 	}
-	setup, err := hostsetup.Open(ctx, hostsetup.Config{
+	h.setup, err = hostsetup.Open(ctx, hostsetup.Config{
 		Node:              n.Node,
 		IPv4Range:         n.IPv4Range,
 		IPv6Range:         n.IPv6Range,
@@ -111,6 +112,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		DNSProxy:          n.DNSProxy != DNSProxyOff,
 		LeaveHostFirewall: n.LeaveHostFirewall,
 		Encrypted:         n.Encryption != nil,
+		Translates:        n.Services != nil,
 		ClusterPort:       n.clusterPort(),
 		TunnelPort:        uint16(n.TunnelPort),
 		Kernel:            h.kernel,
@@ -122,7 +124,7 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 	if err != nil {
 		return h, err
 	}
-	n.parts.Add(setup, h.tunnel)
+	n.parts.Add(h.setup, h.tunnel)
 	n.met.Bootstrapped(phaseBPF, time.Since(n.began))
 	return h, nil
 }

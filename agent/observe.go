@@ -48,6 +48,7 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 	if err != nil {
 		return nil, err
 	}
+	e.setup.Flows = o.flows
 	var proxy link.Proxy
 	var proxyDir string
 	var repairNames func(context.Context) (int, []datapath.Difference, error)

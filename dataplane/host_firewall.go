@@ -114,6 +114,22 @@ func (d *Dataplane) Limits() (netfilter.Limits, error) {
 	return d.firewall.Rules.Applies(), d.firewall.Rules.Err()
 }
 
+// IsStillSetUp reports whether an agent has set up the host since its boot. Call it before SetupNode.
+func (d *Dataplane) IsStillSetUp(ctx context.Context) (bool, error) { return d.host.IsStillSetUp(ctx) }
+
+// InTransit is [netfilter.Rules.InTransit].
+func (d *Dataplane) InTransit() ([]netfilter.Connection, error) { return d.firewall.Rules.InTransit() }
+
+// Spared is [netfilter.Rules.Spared].
+func (d *Dataplane) Spared(limit netfilter.Limits, all []netfilter.Connection) (map[netfilter.Connection]bool, error) {
+	return d.firewall.Rules.Spared(limit, all)
+}
+
+// MayDrop is [netfilter.Rules.MayDrop].
+func (d *Dataplane) MayDrop() func(clients netip.Prefix, backend netip.Addr) string {
+	return d.firewall.Rules.MayDrop()
+}
+
 // WouldCut returns the recent connections that a limit on trial would cut. For netfilter.LimitClients, each has the
 // chain of the host that may drop it.
 func (d *Dataplane) WouldCut(ctx context.Context, limit netfilter.Limits) (map[netfilter.Connection]string, error) {
@@ -125,9 +141,9 @@ func (d *Dataplane) WouldCut(ctx context.Context, limit netfilter.Limits) (map[n
 		}
 		return found, err
 	}
-	mayDrop := d.firewall.Rules.MayDrop()
+	mayDrop := d.MayDrop()
 	err := d.flows.EachClient(ctx, func(protocol uint8, client netip.Addr, service, backend netip.AddrPort) {
-		chain := mayDrop(client, backend.Addr())
+		chain := mayDrop(netip.PrefixFrom(client, client.BitLen()), backend.Addr())
 		if chain != "" {
 			found[netfilter.Connection{Client: client, Server: service, Protocol: protocol}] = chain
 		}

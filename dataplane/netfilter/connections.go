@@ -82,6 +82,8 @@ func (c *connection) parse(attributes []byte, containers []netip.Prefix) error {
 			}
 		}
 	})
+	c.ends = Connection{opened.src, netip.AddrPortFrom(answered.src, answered.srcPort), opened.protocol}
+	c.translated = answered.src != opened.dst
 	within := func(a netip.Addr) bool {
 		return slices.ContainsFunc(containers, func(p netip.Prefix) bool { return p.Contains(a) })
 	}

@@ -75,7 +75,8 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, opened, added []string
 				continue
 			}
 			admitted = append(admitted, name)
-			if len(slices.DeleteFunc(slices.Clone(e.rules[:e.index]), func(r *nftables.Rule) bool { return !isOurs(r) })) == len(ours) {
+			complete, last := placeOf(e.rules[:e.index], len(ours), isOurs, onlyAccepts)
+			if complete && last {
 				continue
 			}
 			if err := e.put(conn, ours); err != nil {
@@ -83,13 +84,35 @@ func allowByNFT(conn *nftables.Conn, c Config) (admitted, opened, added []string
 				refused = errors.Join(refused, fmt.Errorf(refusal, name, err))
 				continue // other chains may need the rules, too
 			}
-			added = append(added, name)
+			if !complete {
+				added = append(added, name)
+			}
 		}
 		if isOpen {
 			opened = append(opened, chainName(base))
 		}
 	}
 	return admitted, opened, added, refused
+}
+
+// placeOf looks at the rules before an end. complete says that they have as many of ours as there should be, and last
+// that none behind ours may drop a packet. Others, such as Calico, keep a rule that accepts at the end themselves.
+func placeOf[R any](rules []R, want int, isOurs, accepts func(R) bool) (complete, last bool) {
+	have := 0
+	last = true
+	for _, r := range rules {
+		if isOurs(r) {
+			have++
+		} else if have > 0 && !accepts(r) {
+			last = false
+		}
+	}
+	return have == want, last
+}
+
+func onlyAccepts(r *nftables.Rule) bool {
+	v := verdictOf(r)
+	return v != nil && v.Kind == expr.VerdictAccept
 }
 
 // refusal is the error for a chain whose owner lets nobody else change it. A trusted zone is no remedy: it opens the

@@ -2,14 +2,17 @@ package netfilter
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"slices"
 	"strings"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
+	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/internal/xtables"
@@ -30,6 +33,8 @@ const (
 type selector struct {
 	in, out  string // as for matchIfname
 	src, dst netip.Prefix
+	protocol uint8
+	port     uint16 // of the destination
 }
 
 // conditions are those of a rule, with those of the jumps that lead to it.
@@ -59,7 +64,7 @@ func (c conditions) isEnd() bool { return c == conditions{family: c.family} }
 
 // key identifies a rule across restarts of the agent.
 func (r hostRule) key() string {
-	return fmt.Sprintf("%s: %d %q %q %s %s", r.chain, r.action, r.in, r.out, r.src, r.dst)
+	return fmt.Sprintf("%s: %d %q %q %s %s %d/%d", r.chain, r.action, r.in, r.out, r.src, r.dst, r.port, r.protocol)
 }
 
 // maxChains is how many chains are read for one base chain. kube-proxy and Calico may have thousands.
@@ -236,7 +241,7 @@ func (c *conditions) compare(loaded expr.Any, mask []byte, with *expr.Cmp) {
 	case *expr.Meta:
 		understood = with.Op == expr.CmpOpEq && mask == nil && c.setMeta(e.Key, with.Data)
 	case *expr.Payload:
-		understood = with.Op == expr.CmpOpEq && e.Base == expr.PayloadBaseNetworkHeader && c.setAddress(e.Offset, with.Data, mask)
+		understood = with.Op == expr.CmpOpEq && c.setField(e, with.Data, mask)
 	}
 	c.narrower = c.narrower || !understood
 }
@@ -256,6 +261,8 @@ func (c *conditions) setMeta(key expr.MetaKey, value []byte) bool {
 		return c.out != ""
 	case expr.MetaKeyNFPROTO:
 		c.family = value[0]
+	case expr.MetaKeyL4PROTO:
+		c.protocol = value[0]
 	default:
 		return false
 	}
@@ -289,6 +296,25 @@ func nameOfIndex(index []byte) string {
 	return request.Name() + "\x00"
 }
 
+// setField reports whether it understands a condition on a header.
+func (c *conditions) setField(field *expr.Payload, value, mask []byte) bool {
+	protocolAt := map[byte]uint32{unix.NFPROTO_IPV4: 9, unix.NFPROTO_IPV6: 6}
+	isWhole := func(offset, size uint32) bool {
+		return field.Offset == offset && len(value) == int(size) && mask == nil
+	}
+	switch {
+	case field.Base == expr.PayloadBaseTransportHeader && isWhole(2, 2):
+		c.port = binary.BigEndian.Uint16(value)
+		return c.port != 0
+	case field.Base != expr.PayloadBaseNetworkHeader:
+		return false
+	case c.family != 0 && isWhole(protocolAt[c.family], 1):
+		c.protocol = value[0]
+		return c.protocol != 0
+	}
+	return c.setAddress(field.Offset, value, mask)
+}
+
 // setAddress reports whether a condition on the IP header is a prefix of an address. nft loads only its whole bytes.
 func (c *conditions) setAddress(offset uint32, value, mask []byte) bool {
 	first, size := uint32(12), 4
@@ -314,8 +340,30 @@ func (c *conditions) match(m *expr.Match) {
 		c.tracked = true
 		c.notNew = c.notNew || excludesNew(m)
 	default:
-		c.narrower = true
+		port := onlyPort(m.Info)
+		c.port = cmp.Or(port, c.port)
+		c.narrower = c.narrower || port == 0
 	}
+}
+
+// onlyPort returns the destination port of a match "tcp" or "udp" that has no other condition, or else 0.
+func onlyPort(info xt.InfoAny) uint16 {
+	all := [2]uint16{0, math.MaxUint16}
+	var ports [2]uint16
+	switch m := info.(type) {
+	case *xt.Tcp:
+		if *m == (xt.Tcp{SrcPorts: all, DstPorts: m.DstPorts}) {
+			ports = m.DstPorts
+		}
+	case *xt.Udp:
+		if *m == (xt.Udp{SrcPorts: all, DstPorts: m.DstPorts}) {
+			ports = m.DstPorts
+		}
+	}
+	if ports[0] != ports[1] {
+		return 0
+	}
+	return ports[0]
 }
 
 // legacyHostRules returns the rules of iptables-legacy that others have added. The table nat cannot drop packets.
@@ -348,7 +396,9 @@ func (w *walker) walkLegacy(chains map[string]xtables.Chain, name string, outer 
 			continue
 		}
 		r := outer
-		r.selector = selector{cmp.Or(s.In, r.in), cmp.Or(s.Out, r.out), cmp.Or(s.Source, r.src), cmp.Or(s.Destination, r.dst)}
+		r.in, r.out = cmp.Or(s.In, r.in), cmp.Or(s.Out, r.out)
+		r.src, r.dst = cmp.Or(s.Source, r.src), cmp.Or(s.Destination, r.dst)
+		r.protocol, r.port = cmp.Or(s.Protocol, r.protocol), cmp.Or(s.Port, r.port)
 		r.narrower = r.narrower || s.Narrower
 		r.inverted = r.inverted || s.Inverted
 		r.tracked = r.tracked || s.Tracked

@@ -143,13 +143,16 @@ func (r *Rules) ensureLegacy(c Config) (added []string, err error) {
 				ours = append(ours, o.legacy(chain.filter))
 			}
 		}
-		if len(slices.DeleteFunc(rules[:end], func(r xtables.Rule) bool { return !isOurLegacy(r) })) == len(ours) {
+		complete, last := placeOf(rules[:end], len(ours), isOurLegacy, xtables.Rule.Accepts)
+		if complete && (last || chain.hook == xtables.Input) {
 			return nil
 		}
 		if err := chain.put(ours...); err != nil {
 			return err
 		}
-		added = append(added, chain.String())
+		if !complete {
+			added = append(added, chain.String())
+		}
 		return nil
 	})
 	return added, err

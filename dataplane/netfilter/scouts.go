@@ -25,7 +25,9 @@ const (
 // needScouts reports whether a rule that comes before the DNAT may drop a packet for its destination.
 func needScouts(rules []hostRule) bool {
 	return slices.ContainsFunc(rules, func(r hostRule) bool {
-		bySenderOnly := !r.narrower && !r.inverted && !r.tracked && !r.dst.IsValid() && !r.isEnd()
+		asksForMore := r.narrower || r.inverted || r.tracked
+		asksForServer := r.dst.IsValid() || r.protocol != 0 || r.port != 0
+		bySenderOnly := !asksForMore && !asksForServer && !r.isEnd()
 		dropsNew := r.action == drops && !r.notNew
 		return dropsNew && r.early && !bySenderOnly
 	})

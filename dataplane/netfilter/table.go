@@ -364,9 +364,14 @@ func protocol(number byte) []expr.Any {
 
 // toPort matches packets of a protocol to a port.
 func toPort(transport byte, port uint16) []expr.Any {
-	return append(protocol(transport),
+	return append(protocol(transport), matchPort(port)...)
+}
+
+func matchPort(port uint16) []expr.Any {
+	return []expr.Any{
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
-		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(port)})
+		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: binaryutil.BigEndian.PutUint16(port)},
+	}
 }
 
 // field is an address in the header of a packet.

@@ -102,7 +102,9 @@ func needsScan(count, most int, last conntrackScan) bool {
 
 // connection is a connection that the kernel tracks.
 type connection struct {
-	holder         Holder // zero: the host itself
+	holder         Holder     // zero: the host itself
+	ends           Connection // with the server after DNAT
+	translated     bool       // by DNAT
 	pool           portPool
 	timeoutSeconds uint32 // time until it expires without another packet
 	family         uint8

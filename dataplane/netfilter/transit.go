@@ -26,11 +26,14 @@ type Closed struct {
 	All    bool     `json:"all,omitempty"`
 	Except []string `json:"except,omitempty"`
 	Only   []string `json:"only,omitempty"`
-	// Interfaces are those that the host had.
+	// Interfaces are those that the host had. Like Rules, they are from the first time, and outlast a reboot.
 	Interfaces []string `json:"interfaces,omitempty"`
 	// Rules identify the rules of other firewalls that had no effect, since the host did not forward.
 	Rules []string `json:"rules,omitempty"`
 }
+
+// Lasting returns what outlasts a reboot. So the order in which a boot starts the agent, firewalls and links does not matter.
+func (c Closed) Lasting() Closed { return Closed{Interfaces: c.Interfaces, Rules: c.Rules} }
 
 // Any reports whether the host forwards any packet only because of varve.
 func (c Closed) Any() bool { return c.All || len(c.Only) > 0 }
@@ -92,9 +95,10 @@ func (c Closed) isAskedBy(r hostRule) bool {
 		return r.nested || isNew
 	case accepts:
 		forNewInterface := c.lacks(r.in) || c.lacks(r.out)
-		return !r.tracked && (forNewInterface || (isNew && !r.narrower))
+		isExact := !r.narrower && !r.inverted
+		return !r.tracked && (forNewInterface || (isNew && isExact))
 	case masquerades: // a VPN client masquerades all that leaves through its interface, also if the host is no router
-		isClient := c.lacks(r.out) && r.selector == selector{out: r.out}
+		isClient := c.lacks(r.out) && r.selector == selector{out: r.out, protocol: r.protocol, port: r.port}
 		return !isClient && (c.lacks(r.in) || (isNew && !r.narrower))
 	default:
 		return false
@@ -274,6 +278,12 @@ func (s selector) match() (all []expr.Any) {
 	}
 	if s.dst.IsValid() {
 		all = append(all, address(destination, expr.CmpOpEq, s.dst)...)
+	}
+	if s.protocol != 0 {
+		all = append(all, protocol(s.protocol)...)
+	}
+	if s.port != 0 {
+		all = append(all, matchPort(s.port)...)
 	}
 	return all
 }

@@ -33,7 +33,11 @@ func TestTransitFollowsLaterPrograms(t *testing.T) {
 	for _, tt := range []struct{ name, before, after, want string }{
 		{name: "an idle rule", before: "iptables -A FORWARD -i eth0 -o eth1 -j ACCEPT; iptables -t nat -A POSTROUTING -o eth0 -j MASQUERADE"},
 		{name: "an idle DNAT", before: "iptables -t nat -A PREROUTING -p tcp --dport 80 -j DNAT --to 192.0.2.2"},
-		{name: "a rule for one port", after: "iptables -A FORWARD -i eth0 -p tcp --dport 80 -j ACCEPT"},
+		{name: "a rule for some ports", after: "iptables -A FORWARD -i eth0 -p tcp --dport 80:90 -j ACCEPT"},
+		{name: "a rule for a source port", after: "iptables -A FORWARD -i eth0 -p udp --sport 53 --dport 53 -j ACCEPT"},
+		{name: "a rule with an exception", after: "iptables -A FORWARD -i eth0 ! -d 10.0.0.0/8 -j ACCEPT"},
+		{name: "a rule for one port", after: "iptables -A FORWARD -i eth0 -p tcp --dport 80 -j ACCEPT", want: `iifname "eth0" tcp dport 80`},
+		{name: "a port at a new bridge", after: "iptables -A FORWARD -o br9 -p udp --dport 53 -j ACCEPT", want: `oifname "br9" udp dport 53`},
 		{name: "a rule for replies", after: "iptables -A FORWARD -i eth0 -o wg0 -m conntrack --ctstate ESTABLISHED -j ACCEPT"},
 		{name: "a VPN client", after: "iptables -t nat -A POSTROUTING -o wg0 -j MASQUERADE"},
 		{name: "an admin's rule", after: "iptables -A FORWARD -i eth1 -d 192.0.2.0/25 -j ACCEPT", want: `iifname "eth1" ip daddr 192.0.2.0/25`},
@@ -129,7 +133,7 @@ func TestRulesThatMayDropClients(t *testing.T) {
 			t.Errorf("%s: clients pass the host's stack: %t, want %t", tt.setup, filters, tt.filters)
 		}
 		for _, client := range []netip.Addr{banned, other} {
-			chain := s.MayDrop()(client, netip.MustParseAddr("10.244.0.2"))
+			chain := s.MayDrop()(netip.PrefixFrom(client, client.BitLen()), netip.MustParseAddr("10.244.0.2"))
 			if (chain != "") != slices.Contains(tt.dropped, client) {
 				t.Errorf("%s: the chain that may drop %s is %q", tt.setup, client, chain)
 			}

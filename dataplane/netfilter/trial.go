@@ -31,9 +31,9 @@ const (
 
 // Connection is what a limit would cut.
 type Connection struct {
-	Client   netip.Addr
-	Server   netip.AddrPort // the port is 0 if the protocol has none
-	Protocol uint8
+	Client   netip.Addr     `json:"client"`
+	Server   netip.AddrPort `json:"server"` // the port is 0 if the protocol has none
+	Protocol uint8          `json:"protocol"`
 }
 
 // watchedFor is how long the kernel keeps a connection that a limit on trial would cut.
@@ -176,9 +176,9 @@ func (r *Rules) dropRules() (rules []hostRule) {
 	return rules
 }
 
-// MayDrop returns a function that names a chain of the host which may drop a client's new connection to a backend, or
-// returns "". It takes each condition that varve does not understand as met.
-func (r *Rules) MayDrop() func(client, backend netip.Addr) string {
+// MayDrop returns a function that names a chain of the host which may drop new connections of some clients to a
+// backend, or returns "". It takes each condition that varve does not understand as met.
+func (r *Rules) MayDrop() func(clients netip.Prefix, backend netip.Addr) string {
 	r.mu.Lock()
 	rules, c := r.dropRules(), r.config
 	r.mu.Unlock()
@@ -187,13 +187,13 @@ func (r *Rules) MayDrop() func(client, backend netip.Addr) string {
 			return strings.HasPrefix(own, pattern) || strings.HasPrefix(pattern, own)
 		})
 	}
-	has := func(p netip.Prefix, a netip.Addr) bool { return !p.IsValid() || p.Contains(a) }
-	return func(client, backend netip.Addr) string {
-		family := families[client.BitLen()/128]
+	return func(clients netip.Prefix, backend netip.Addr) string {
+		family := families[clients.Addr().BitLen()/128]
 		isLocal := slices.ContainsFunc(c.Ranges, func(p netip.Prefix) bool { return p.Contains(backend) })
 		for _, rule := range rules {
-			hasBackend := rule.early || has(rule.dst, backend)
-			hasAddresses := rule.hasFamily(family) && has(rule.src, client) && hasBackend
+			hasBackend := rule.early || !rule.dst.IsValid() || rule.dst.Contains(backend)
+			hasClient := !rule.src.IsValid() || rule.src.Overlaps(clients)
+			hasAddresses := rule.hasFamily(family) && hasClient && hasBackend
 			hasPath := !isLocal || isOwn(rule.out)
 			if hasAddresses && hasPath && !rule.notNew {
 				return rule.chain

@@ -30,10 +30,12 @@ type Summary struct {
 	// they are zero if the rule lacks or inverts them.
 	In, Out             string
 	Source, Destination netip.Prefix
-	Inverted            bool // the rule inverts an interface, an address or the protocol
-	Tracked             bool // it asks connection tracking
-	NotNew              bool // for a state that the first packet of a connection does not have
-	Narrower            bool // it has any other condition
+	Protocol            uint8
+	Port                uint16 // the only destination port; 0: any, or several
+	Inverted            bool   // the rule inverts an interface, an address or the protocol
+	Tracked             bool   // it asks connection tracking
+	NotNew              bool   // for a state that the first packet of a connection does not have
+	Narrower            bool   // it has any other condition
 }
 
 // BuiltIn are the names of the built-in chains, by the numbers of their hooks.

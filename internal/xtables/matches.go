@@ -1,6 +1,9 @@
 package xtables
 
-import "slices"
+import (
+	"math"
+	"slices"
+)
 
 // The revisions of the matches "mark" and "conntrack" for which this package knows the data.
 const (
@@ -54,6 +57,11 @@ func ExcludesNew(flags, inversions, states uint16) bool {
 // addMatch adds a match with its header to the conditions in s.
 func (s *Summary) addMatch(match []byte) {
 	name, info := nameOf(match), match[headerBytes:]
+	port, isPort := onlyPort(name, info)
+	if isPort {
+		s.Port = port
+		return
+	}
 	s.Tracked = s.Tracked || name == "conntrack" || name == "state"
 	s.Narrower = s.Narrower || (name != "conntrack" && name != "state")
 	if name == "conntrack" && match[headerBytes-1] == TrackedRevision && len(info) >= trackedBytes {
@@ -62,12 +70,29 @@ func (s *Summary) addMatch(match []byte) {
 	}
 }
 
+// onlyPort returns the destination port of a match "tcp" or "udp" that has no other condition.
+func onlyPort(name string, info []byte) (port uint16, ok bool) {
+	// struct xt_tcp and xt_udp begin with the first and the last source port, and the same for the destination.
+	const ports = 8
+	isTransport := name == "tcp" || name == "udp"
+	if !isTransport || len(info) < ports {
+		return 0, false
+	}
+	field := func(i int) uint16 { return native.Uint16(info[2*i:]) }
+	anySource := field(0) == 0 && field(1) == math.MaxUint16
+	hasFlags := slices.ContainsFunc(info[ports:], func(b byte) bool { return b != 0 })
+	return field(2), anySource && field(2) == field(3) && !hasFlags
+}
+
 // addEntry adds the interfaces and the protocol of a rule to s.
 func (s *Summary) addEntry(r Rule) {
 	const size = 16 // of a name. The two names are followed by their masks, and by the protocol
 	names, inversions := r.data[r.family.names:], r.data[r.family.inversions]
 	s.Inverted = inversions != 0
-	s.Narrower = native.Uint16(names[4*size:]) != 0
+	const invertProtocol = 0x40
+	if inversions&invertProtocol == 0 {
+		s.Protocol = uint8(native.Uint16(names[4*size:]))
+	}
 	for i, to := range []*string{&s.In, &s.Out} {
 		mask := names[(2+i)*size:][:size]
 		length := slices.Index(mask, 0)

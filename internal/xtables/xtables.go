@@ -147,6 +147,12 @@ func (r Rule) Comment() string {
 	return comment
 }
 
+// Accepts reports whether the rule's target is ACCEPT.
+func (r Rule) Accepts() bool {
+	verdict, _ := r.verdict()
+	return verdict == verdictAccept
+}
+
 // DropsAll reports whether the rule drops every packet that reaches it.
 func (r Rule) DropsAll() bool {
 	_, alone := r.comment()

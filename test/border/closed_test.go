@@ -10,10 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/version"
 )
 
 // silence is how long a connection must fail before it counts as closed.
@@ -218,6 +216,10 @@ func TestFirewallHolds(t *testing.T) {
 			fmt.Sprintf(chain, "forward priority -1"), "nft delete table inet mine; nft delete table inet base"},
 		{"iptables-nft", iptables("nft", "-P FORWARD DROP"), iptables("nft", "-I FORWARD -s CLIENT -j DROP"),
 			iptables("nft", "-P FORWARD ACCEPT") + ";" + iptables("nft", "-F")},
+		{"an appended rule", iptables("nft", "-P FORWARD DROP"), iptables("nft", "-A FORWARD -s CLIENT -j DROP"),
+			iptables("nft", "-P FORWARD ACCEPT") + ";" + iptables("nft", "-F")},
+		{"an appended legacy rule", iptables("legacy", "-P FORWARD DROP"), iptables("legacy", "-A FORWARD -s CLIENT -j DROP"),
+			iptables("legacy", "-P FORWARD ACCEPT") + ";" + iptables("legacy", "-F")},
 		{"iptables-legacy", iptables("legacy", "-P FORWARD DROP"), iptables("legacy", "-t raw -A PREROUTING -p tcp -s CLIENT -j DROP"),
 			iptables("legacy", "-P FORWARD ACCEPT") + ";" + iptables("legacy", "-t raw -F")},
 	} {
@@ -238,39 +240,37 @@ func TestFirewallHolds(t *testing.T) {
 	s.wantOpen("without an agent and its table", s.outside, published)
 }
 
-// After an upgrade, each limit waits and names the connections that it would cut. The last release can take over.
-func TestLimitsWaitAfterAnUpgrade(t *testing.T) {
-	t.Parallel()
-	releases := version.Releases()
-	last := testbin.Release(t, releases[len(releases)-1])
-	s := newClosedStage(t)
-	_, private := s.addNetwork(1, "eth1", "")
-	s.Sh(s.host, `nft 'table inet mine { chain forward { type filter hook forward priority 0; policy drop; ct state established accept;
-		tcp dport 80 iifname uplink oifname eth1 accept; }; }'`)
-	restart := func(binary string) {
-		s.node.Agent.Stop()
-		s.node.Binary = binary
-		s.startAlone()
-	}
-	s.node.Binary = last
-	s.startAlone()
-	s.publish()
-	s.Sh(s.host, "nft add rule inet mine forward ip saddr 198.51.100.2 tcp dport 80 ip daddr 10.244.0.9 ip ttl 1 drop")
-	all := append(append(private, unpublished...), published...)
-	s.wantOpen("with the last release", s.outside, all)
-	for _, binary := range []string{"", last, ""} {
-		restart(binary)
-		s.wantOpen("before the admin goes on", s.outside, all)
-	}
-	s.Varve(s.node, "cluster", "upgrade", "finish")
-	file := s.node.State() + "/host-stays-open"
-	s.Prints(s.node, "status", "TCP from 198.51.100.2 to 172.16.1.2:80", "TCP from 2001:db8:100::2 to [fd00:10:244::9]:80",
-		"TCP from 198.51.100.2 to 198.51.100.1:30080 (if chain inet mine forward drops it)", "rm "+file)
-	s.wantOpen("after the finish", s.outside, all)
+// reboot leaves the host as a boot does, for its forwarding and its firewall.
+func (s *stage) reboot() {
+	s.Helper()
+	s.node.Agent.Stop()
+	s.Sh(s.host, `nft flush ruleset; ip address flush dev lo scope global; ip address flush dev lo to 10.244.0.0/16
+		cd /proc/sys/net; echo 0 | tee ipv4/ip_forward ipv6/conf/all/forwarding
+		sed -i 's/"boot": *"/&earlier-/g' `+s.node.State()+"/host.json")
+}
 
-	s.Must(os.Remove(file))
-	s.awaitClosed("after the admin has gone on", s.outside, append(private, unpublished...))
-	restart("")
-	s.wantClosed("after a restart", s.outside, append(private, unpublished...))
-	s.wantOpen("in the end", s.outside, published)
+// A rule keeps its effect, or its lack of one, whether a boot loads it before the agent or after it.
+func TestRulesCountAsBeforeTheReboot(t *testing.T) {
+	t.Parallel()
+	s := newClosedStage(t)
+	_, closed := s.addNetwork(1, "eth1", "")
+	_, asked := s.addNetwork(2, "eth2", "")
+	const (
+		idleRule = "nft 'table inet mine { chain c { type filter hook forward priority 0; iifname uplink oifname eth1 accept; }; }'"
+		newRule  = "nft 'table inet mine { chain c { type filter hook forward priority 0; oifname eth2 tcp dport 80 accept; }; }'"
+	)
+	s.Sh(s.host, idleRule)
+	s.startAlone()
+	s.Sh(s.host, newRule)
+	s.wantOpen("by a new rule", s.outside, asked)
+	s.wantClosed("by a rule that had no effect", s.outside, closed)
+
+	s.reboot()
+	s.Sh(s.host, newRule)
+	s.startAlone()
+	s.wantOpen("by a rule that the boot has loaded first", s.outside, asked)
+	s.Sh(s.host, idleRule)
+	s.node.Agent.Stop()
+	s.startAlone() // so it has surely read the rule
+	s.wantClosed("by an idle rule that the boot has loaded last", s.outside, closed)
 }

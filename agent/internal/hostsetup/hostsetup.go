@@ -5,7 +5,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
-	reflect "reflect"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/endpoint"
+	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/view/index"
@@ -31,6 +32,8 @@ type Config struct {
 	IPv4NativeRouting, IPv6NativeRouting netip.Prefix
 	DNSProxy, LeaveHostFirewall          bool
 	Encrypted                            bool
+	// Translates says that varve serves Services and host ports on this node, and not kube-proxy.
+	Translates bool
 	// ClusterPort is this node's port for others; 0: none.
 	ClusterPort, TunnelPort uint16
 	Kernel                  interface {
@@ -38,8 +41,7 @@ type Config struct {
 		SetAlwaysOpenPorts(cluster, tunnel uint16) error
 		CheckShared(context.Context, dataplane.NodeSpec) ([]datapath.Drift, error)
 		EmptyChains() (idle []string, others int, err error)
-		Limits() (netfilter.Limits, error)
-		WouldCut(context.Context, netfilter.Limits) (map[netfilter.Connection]string, error)
+		limitsKernel
 	}
 	// HostRecord and TrialPath are files of the state directory.
 	HostRecord, TrialPath string
@@ -57,6 +59,8 @@ var _ interface {
 // Host is the part.
 type Host struct {
 	Config
+	// Flows is the node's flow record, or nil. Set it before Run.
+	Flows *flows.Store
 
 	mu   sync.Mutex
 	seen fsm.View // from which spec was made
@@ -65,18 +69,24 @@ type Host struct {
 	others index.NodeFeed
 
 	began     time.Time
-	trial     trial // only Run uses it after Open
-	unsaved   bool  // the trial has no file yet
+	booted    bool                           // this is the first agent since the boot
+	trial     trial                          // only Run uses it after Open
+	unsaved   bool                           // the trial has no file yet
+	before    map[netfilter.Limits]sightings // the results of earlier
 	trialText atomic.Pointer[string]
 }
 
 // Open sets up the host for a view.
 func Open(ctx context.Context, c Config, view fsm.View) (*Host, error) {
-	m := &Host{Config: c, began: time.Now()}
+	m := &Host{Config: c, began: time.Now(), before: map[netfilter.Limits]sightings{}}
 	ofLastRelease, _ := dataplane.SetUpByLastRelease(c.HostRecord) // SetupNode reports or replaces a bad file
 	m.trial, m.unsaved = readTrial(c.TrialPath, ofLastRelease)
 	if m.unsaved {
 		m.unsaved = m.trial.save(c.TrialPath) != nil // Run tries again, and reports the error
+	}
+	if len(m.trial) > 0 {
+		isSetUp, _ := c.Kernel.IsStillSetUp(ctx) // without an answer, the limits only wait longer
+		m.booted = !isSetUp
 	}
 	m.spec.Trial = m.trial.bits()
 	m.trialText.Store(new(m.trial.describe(c.TrialPath)))

@@ -9,13 +9,15 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-type kernel struct{ specs []dataplane.NodeSpec }
+type kernel struct {
+	limitsKernel
+	specs []dataplane.NodeSpec
+}
 
 func (k *kernel) SetupNode(_ context.Context, s dataplane.NodeSpec) error {
 	k.specs = append(k.specs, s)
@@ -23,10 +25,6 @@ func (k *kernel) SetupNode(_ context.Context, s dataplane.NodeSpec) error {
 }
 func (*kernel) SetAlwaysOpenPorts(_, _ uint16) error { return nil }
 func (*kernel) EmptyChains() ([]string, int, error)  { return nil, 0, nil }
-func (*kernel) Limits() (netfilter.Limits, error)    { return 0, nil }
-func (*kernel) WouldCut(context.Context, netfilter.Limits) (map[netfilter.Connection]string, error) {
-	return nil, nil
-}
 
 func (*kernel) CheckShared(context.Context, dataplane.NodeSpec) ([]datapath.Drift, error) {
 	return nil, nil

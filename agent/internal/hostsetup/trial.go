@@ -1,7 +1,6 @@
 package hostsetup
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -9,13 +8,12 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"net/netip"
 	"os"
 	"reflect"
 	"slices"
 	"strings"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/internal/durable"
@@ -28,11 +26,23 @@ const TrialFile = "host-stays-open"
 const (
 	// leastTrial is how long an agent watches before a limit that makes a difference takes effect by itself.
 	leastTrial = time.Minute
-	// keptFor is how long a connection counts. A weekly job is still known when it runs again.
-	keptFor = 8 * 24 * time.Hour
+	// bootTakes is how long after a boot other programs may still load their firewalls.
+	bootTakes = 5 * time.Minute
+	// keptFor is how long a connection counts. A monthly job is still known when it runs again.
+	keptFor = 35 * 24 * time.Hour
 	// maxKept and maxNamed limit the connections of one limit in the file and in the status.
 	maxKept, maxNamed = 100, 10
 )
+
+// limitsKernel says what the limits would cut. Its methods are those of [dataplane.Dataplane].
+type limitsKernel interface {
+	IsStillSetUp(context.Context) (bool, error)
+	Limits() (netfilter.Limits, error)
+	WouldCut(context.Context, netfilter.Limits) (map[netfilter.Connection]string, error)
+	InTransit() ([]netfilter.Connection, error)
+	MayDrop() func(clients netip.Prefix, backend netip.Addr) string
+	Spared(netfilter.Limits, []netfilter.Connection) (map[netfilter.Connection]bool, error)
+}
 
 // limits describes each limit. Its name is in the file.
 var limits = []struct {
@@ -41,7 +51,7 @@ var limits = []struct {
 }{
 	{
 		netfilter.LimitTransit, "forwarding", "the host will forward only for containers and Services",
-		"accept them by a rule in a forward chain, or turn forwarding on at boot",
+		"accept them by a rule in a forward chain until they leave this list, or turn forwarding on at boot",
 	},
 	{
 		netfilter.LimitOpenings, "unpublished-ports", "the host's firewall will close the unpublished ports of containers",
@@ -49,18 +59,18 @@ var limits = []struct {
 	},
 	{
 		netfilter.LimitClients, "host-rules", "the host's own rules will hold for published ports",
-		"make sure that the named chains accept them",
+		"make sure that the named chains accept them at the container's address and port, or by the marks 0xc00 and 0x600",
 	},
 }
 
 // trial has the limits that do not hold yet on a node that the last release has set up (ADR 154). For the name of
 // each, it has the connections that the limit would cut, with the time at which they were last seen.
-type trial map[string]map[string]time.Time
+type trial map[string]sightings
 
 func fullTrial() trial {
 	t := trial{}
 	for _, l := range limits {
-		t[l.name] = map[string]time.Time{}
+		t[l.name] = sightings{}
 	}
 	return t
 }
@@ -100,9 +110,12 @@ func (t trial) bits() (bits netfilter.Limits) {
 type findings struct {
 	now     time.Time
 	applies netfilter.Limits // these make a difference on this host
-	cut     map[netfilter.Limits][]string
+	cut     map[netfilter.Limits]sightings
+	spared  map[netfilter.Limits]map[netfilter.Connection]bool // by rules of the host
 	// enough says that the upgrade is finished, and that the agent has watched for leastTrial.
 	enough bool
+	// booting says that the host's firewall may still come.
+	booting bool
 }
 
 // next returns the trial after some findings. A limit takes effect at once if it makes no difference on this host, and
@@ -111,19 +124,15 @@ func (t trial) next(f findings) trial {
 	next := trial{}
 	for _, l := range limits {
 		was, waits := t[l.name]
-		known := map[string]time.Time{}
-		for name, seen := range was {
-			if f.now.Sub(seen) < keptFor {
-				known[name] = seen
+		known := sightings{}
+		for _, all := range []sightings{was, f.cut[l.bit]} {
+			for c, seen := range all {
+				if f.now.Sub(seen) < keptFor && !f.spared[l.bit][c.Connection] {
+					known.note(c, seen)
+				}
 			}
 		}
-		for _, name := range f.cut[l.bit] {
-			_, has := known[name]
-			if has || len(known) < maxKept {
-				known[name] = f.now.UTC().Truncate(time.Hour) // so that the file changes seldom
-			}
-		}
-		mayCut := f.applies&l.bit != 0 && !f.enough
+		mayCut := f.booting || (f.applies&l.bit != 0 && !f.enough)
 		if waits && (mayCut || len(known) > 0) {
 			next[l.name] = known
 		}
@@ -139,7 +148,7 @@ func (t trial) describe(path string) string {
 	var parts []string
 	for _, l := range limits {
 		known, waits := t[l.name]
-		names := slices.Sorted(maps.Keys(known))
+		names := known.names()
 		if len(names) > maxNamed {
 			names = append(names[:maxNamed], "more in the file")
 		}
@@ -153,25 +162,13 @@ func (t trial) describe(path string) string {
 	return "the node is still as open as with the last release: " + strings.Join(parts, "; ") + "; to go on now, run `rm " + path + "`"
 }
 
-// nameOf returns a connection for people. chain is the one that may drop it, or empty.
-func nameOf(c netfilter.Connection, chain string) string {
-	known := map[uint8]string{
-		unix.IPPROTO_TCP: "TCP", unix.IPPROTO_UDP: "UDP", unix.IPPROTO_SCTP: "SCTP", unix.IPPROTO_ICMP: "ICMP", unix.IPPROTO_ICMPV6: "ICMPv6",
+// find asks the kernel and the flow record about the limits on trial.
+func (m *Host) find(ctx context.Context) (f findings, err error) {
+	f = findings{
+		now: time.Now(), cut: map[netfilter.Limits]sightings{}, spared: map[netfilter.Limits]map[netfilter.Connection]bool{},
+		enough: time.Since(m.began) >= leastTrial && m.Upgraded(), booting: m.booted && time.Since(m.began) < bootTakes,
 	}
-	protocol := cmp.Or(known[c.Protocol], fmt.Sprint("protocol ", c.Protocol))
-	server := c.Server.String()
-	if c.Server.Port() == 0 {
-		server = c.Server.Addr().String()
-	}
-	if chain != "" {
-		server += " (if " + chain + " drops it)"
-	}
-	return fmt.Sprintf("%s from %s to %s", protocol, c.Client, server)
-}
-
-// find asks the kernel about the limits on trial.
-func (m *Host) find(ctx context.Context, onTrial netfilter.Limits) (f findings, err error) {
-	f = findings{now: time.Now(), cut: map[netfilter.Limits][]string{}, enough: time.Since(m.began) >= leastTrial && m.Upgraded()}
+	onTrial := m.trial.bits()
 	f.applies, err = m.Kernel.Limits()
 	if err != nil { // the check "border" reports it
 		f.applies, f.enough = onTrial, false
@@ -180,15 +177,33 @@ func (m *Host) find(ctx context.Context, onTrial netfilter.Limits) (f findings, 
 		if onTrial&f.applies&l.bit == 0 {
 			continue
 		}
-		cut, err := m.Kernel.WouldCut(ctx, l.bit)
+		f.cut[l.bit], err = m.wouldCut(ctx, l.bit, f.now)
 		if err != nil {
 			return f, err
 		}
-		for c, chain := range cut {
-			f.cut[l.bit] = append(f.cut[l.bit], nameOf(c, chain))
+		f.spared[l.bit], err = m.Kernel.Spared(l.bit, slices.Concat(f.cut[l.bit].connections(), m.trial[l.name].connections()))
+		if err != nil {
+			return f, err
 		}
 	}
 	return f, nil
+}
+
+// wouldCut returns the connections that a limit would cut.
+func (m *Host) wouldCut(ctx context.Context, limit netfilter.Limits, now time.Time) (sightings, error) {
+	if m.before[limit] == nil {
+		before, err := m.earlier(ctx, limit, now)
+		if err != nil {
+			return nil, err
+		}
+		m.before[limit] = before
+	}
+	all := maps.Clone(m.before[limit])
+	recent, err := m.Kernel.WouldCut(ctx, limit)
+	for c, chain := range recent {
+		all.put(sighting{c, chain}, now)
+	}
+	return all, err
 }
 
 // advanceTrial notes what the limits would cut, and enforces those that may take effect. It reports whether all hold.
@@ -202,7 +217,7 @@ func (m *Host) advanceTrial(ctx context.Context) (over bool, err error) {
 		}
 		m.unsaved = false
 	}
-	f, unknown := m.find(ctx, m.trial.bits())
+	f, unknown := m.find(ctx)
 	next := m.trial.next(f)
 	_, err = os.Stat(m.TrialPath)
 	switch {

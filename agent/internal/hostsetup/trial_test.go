@@ -12,16 +12,18 @@ import (
 func TestALimitTakesEffectIfItCutsNothing(t *testing.T) {
 	const transit, openings = netfilter.LimitTransit, netfilter.LimitOpenings
 	now, state := time.Unix(1e9, 0), fullTrial()
+	backup := map[netfilter.Limits]sightings{transit: {{Chain: "backup"}: now}}
 	for _, step := range []struct {
 		name string
 		findings
 		want netfilter.Limits
 	}{
+		{"the firewall may still come", findings{now: now, enough: true, booting: true}, transit | openings | netfilter.LimitClients},
 		{"a limit makes no difference", findings{now: now, applies: transit | openings}, transit | openings},
-		{"one would cut", findings{now, transit | openings, map[netfilter.Limits][]string{transit: {"backup"}}, true}, transit},
-		{"a week later", findings{now: now.Add(7 * 24 * time.Hour), applies: transit, enough: true}, transit},
+		{"one would cut", findings{now: now, applies: transit | openings, cut: backup, enough: true}, transit},
+		{"a month later", findings{now: now.Add(31 * 24 * time.Hour), applies: transit, enough: true}, transit},
 		{"the connection is gone", findings{now: now.Add(keptFor), applies: transit, enough: true}, 0},
-		{"no limit comes back", findings{now, transit, map[netfilter.Limits][]string{transit: {"backup"}}, false}, 0},
+		{"no limit comes back", findings{now: now, applies: transit, cut: backup}, 0},
 	} {
 		state = state.next(step.findings)
 		if state.bits() != step.want {

@@ -28,6 +28,16 @@ type transitRecord struct {
 // OfLastRelease reports whether an agent that did not limit forwarding has written the record.
 func (r Record) OfLastRelease() bool { return len(r.Gateways) > 0 && r.Transit.Boot == "" }
 
+// IsStillSetUp reports whether the host has a gateway of an earlier agent. After a reboot it has none.
+func (host *Host) IsStillSetUp(ctx context.Context) (bool, error) {
+	r, err := host.loadRecord()
+	if err != nil {
+		return false, err
+	}
+	addrs, err := host.node.Addrs(ctx, nil, netlink.FAMILY_ALL)
+	return slices.ContainsFunc(addrs, func(a netlink.Addr) bool { return slices.Contains(r.Gateways, netspace.AddrOf(a.IP)) }), err
+}
+
 // Transit returns what the host forwards only because of varve, after Setup or Repair has turned forwarding on. Call it
 // before these, so that the firewall rules come first. It records the result. table is the name of our nftables table.
 func (host *Host) Transit(ctx context.Context, s Spec, rules *netfilter.Rules, table string) (netfilter.Transit, error) {
@@ -71,6 +81,10 @@ func (host *Host) earlierTransit(s Spec, rules *netfilter.Rules, table string) (
 		ipv4, ipv6, err = rules.LimitsTransit(table)
 	}
 	names, failed := hostInterfaces(host.node.Namespace, s.HostPrefix)
+	t.IPv4, t.IPv6 = r.Transit.IPv4.Lasting(), r.Transit.IPv6.Lasting()
+	if r.OfLastRelease() { // all rules had an effect with it
+		t.IPv4.Interfaces, t.IPv6.Interfaces = names, names
+	}
 	if ipv4 && host.node.SysctlIs(forwarding4, "1") {
 		t.IPv4 = netfilter.Closed{All: true, Interfaces: names, Except: r.forwardedBefore()}
 	}
@@ -117,16 +131,25 @@ func (host *Host) closeTransit(ctx context.Context, s Spec, rules *netfilter.Rul
 			return !node.SysctlIs(path.Join(dir, "conf", name, setting), value)
 		})
 	}
+	begin := func(c *netfilter.Closed, idle []string) {
+		if c.Interfaces == nil {
+			c.Interfaces, c.Rules = names, idle
+		}
+	}
 	switch {
 	case off4 && node.SysctlIs("ipv4/conf/default/forwarding", "1"): // new interfaces would forward
-		t.IPv4 = netfilter.Closed{Only: with("ipv4", "forwarding", "0"), Interfaces: names, Rules: idle4}
+		t.IPv4.Only = with("ipv4", "forwarding", "0")
 	case off4:
-		t.IPv4 = netfilter.Closed{All: true, Except: with("ipv4", "forwarding", "1"), Interfaces: names, Rules: idle4}
-	case len(uplinks) > 0:
-		t.IPv4 = netfilter.Closed{Only: slices.Concat(t.IPv4.Only, uplinks), Interfaces: names, Rules: idle4}
+		t.IPv4.All, t.IPv4.Only, t.IPv4.Except = true, nil, with("ipv4", "forwarding", "1")
+	default:
+		t.IPv4.Only = slices.Concat(t.IPv4.Only, uplinks)
+	}
+	if t.IPv4.Any() {
+		begin(&t.IPv4, idle4)
 	}
 	if off6 {
-		t.IPv6 = netfilter.Closed{All: true, Except: with("ipv6", "force_forwarding", "1"), Interfaces: names, Rules: idle6}
+		t.IPv6.All, t.IPv6.Except = true, with("ipv6", "force_forwarding", "1")
+		begin(&t.IPv6, idle6)
 	}
 	return true, nil
 }
