@@ -39,6 +39,7 @@ func newHost(t *testing.T) *host {
 	h.Exec(h.node.NS, "ip", "link", "set", "br0", "up")
 	h.Exec(h.node.NS, "nft", "add table ip others; add chain ip others out { type nat hook postrouting priority srcnat; }; "+
 		"add rule ip others out ip saddr 172.17.0.0/16 oifname != br0 masquerade")
+	h.Must(h.node.Forward()) // as Docker does
 	return h
 }
 

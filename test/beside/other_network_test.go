@@ -19,6 +19,7 @@ func TestAddressesOfAnotherNetwork(t *testing.T) {
 	t.Parallel()
 	k := testcluster.NewKit(t)
 	n1 := k.AddMachine("n1")
+	k.Must(n1.Forward()) // as the other network does
 	// A new node would refuse this range beside the bridge.
 	k.Start(n1, "--ipv4-range=10.9.0.0/29", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
 	k.IP(n1.NS, "link add cni0 up type bridge", "address add 10.9.0.1/29 dev cni0")

@@ -36,6 +36,7 @@ func TestUnservedPacketsAreRefused(t *testing.T) { //nolint:paralleltest // like
 	machine := c.NewHost("machine")
 	c.Wire(c.host, "lan", machine, "eth0")
 	c.Sh(c.host, "ip link set lan up; ip addr add 192.0.2.1/24 dev lan")
+	c.Sh(c.host, "nft 'table ip router { chain c { type filter hook forward priority 0; oifname lan accept; }; }'")
 	c.Sh(machine, "ip link set eth0 up; ip addr add 192.0.2.2/24 dev eth0; ip route add default via 192.0.2.1")
 	c.Sh(c.outside, "ip route add 192.0.2.0/24 via 198.51.100.1; ip route add 10.96.0.0/16 via 198.51.100.1")
 	for _, ns := range []*testns.NS{machine, c.host} {
