@@ -82,7 +82,7 @@ func TestPortsBetweenNodes(t *testing.T) {
 	w.Admin(&eventpb.Event{Payload: &eventpb.Event_ClusterConnected{ClusterConnected: &eventpb.ClusterConnected{
 		Name: "west", OwnName: "west", Authority: []byte("w"), Addresses: []string{"west.example:4747"}, Ranges: []string{"10.8.0.0/16"},
 	}}})
-	want("before the other cluster's nodes are known", other, map[string]bool{"4747/tcp": true, "8472/udp": false})
+	want("before the other cluster's nodes are known", other, map[string]bool{"4747/tcp": false, "8472/udp": false})
 	w.Admin(&eventpb.Event{Payload: &eventpb.Event_ClusterChanged{ClusterChanged: &eventpb.ClusterChanged{
 		Name: "west", Revision: 7, Chain: make([]byte, 32),
 		Nodes: []*eventpb.RemoteNode{{Name: "w1", TunnelAddresses: [][]byte{{192, 0, 2, 9}}, EndpointCidrs: []string{"10.8.0.0/24"}}},

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"testing"
 	"time"
 
@@ -34,7 +35,10 @@ func TestIPsecRefusesClearTextByDefault(t *testing.T) {
 	defer in.Close()
 	stranger, err := w.Add("stranger")
 	w.Must(err)
-	w.Sh(stranger.NS, "echo 2 >/proc/sys/net/ipv4/conf/all/arp_announce; echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore")
+	w.Must(stranger.NS.Do(func() error { // so that it does not take the traffic of the addresses that it forges
+		const all = "/proc/sys/net/ipv4/conf/all/"
+		return errors.Join(os.WriteFile(all+"arp_announce", []byte("2"), 0), os.WriteFile(all+"arp_ignore", []byte("1"), 0))
+	}))
 	forge := func(as *testcluster.Machine, from netip.Addr) {
 		w.IPBatch(stranger.NS,
 			fmt.Sprintf("address replace %s/32 dev lo", as.Addr),
