@@ -19,7 +19,6 @@ func TestAddressesOfAnotherNetwork(t *testing.T) {
 	t.Parallel()
 	k := testcluster.NewKit(t)
 	n1 := k.AddMachine("n1")
-	k.Must(n1.Forward()) // as the other network does
 	// A new node would refuse this range beside the bridge.
 	k.Start(n1, "--ipv4-range=10.9.0.0/29", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
 	k.IP(n1.NS, "link add cni0 up type bridge", "address add 10.9.0.1/29 dev cni0")
@@ -66,6 +65,7 @@ func TestContainersOfAnotherNetworkKeepWorking(t *testing.T) {
 	const port, patience, silence = 80, 2 * time.Second, 300 * time.Millisecond
 	k := testcluster.NewKit(t)
 	n1, outside := k.AddMachine("n1"), k.AddMachine("outside")
+	k.Must(n1.Forward()) // as the other network does
 	// A new node would refuse these ranges beside the bridge.
 	k.Start(n1, "--ipv4-range=10.9.0.0/24", "--ipv6-range=fd00:9::/64", "--dns-proxy=off", "--bpf-lb-sock=false")
 	old := &testcluster.Container{NS: k.NewNS("old"), IPv4: netip.MustParseAddr("10.9.0.2"), IPv6: netip.MustParseAddr("fd00:9::2")}
@@ -76,6 +76,7 @@ func TestContainersOfAnotherNetworkKeepWorking(t *testing.T) {
 	k.IP(outside.NS, "address add 2001:db8::2/64 dev eth0 nodad")
 	hostAddrs := []netip.Addr{n1.Addr, netip.MustParseAddr("2001:db8::1")}
 	outsideAddrs := []netip.Addr{outside.Addr, netip.MustParseAddr("2001:db8::2")}
+	n1.Agent.Stop()
 	k.Restart(n1)
 	web := k.Connect(n1, "web", "web")
 	k.Sh(n1.NS, "echo 1 >/proc/sys/net/ipv4/conf/cni0/proxy_arp") // as the manual says
