@@ -69,6 +69,8 @@ func TestTheLastReleaseAndTodayCallEachOther(t *testing.T) {
 			t.Parallel()
 			w := newMixedCluster(t)
 			m := w.AddMachine("n1")
+			w.start(m, last, "--dns-proxy=off") // its `log backup` works only until an upgrade is finished
+			m.Agent.Stop()
 			w.start(m, c.agent, "--dns-proxy=off")
 			file := w.File("closed.yaml", closedPolicy)
 			for _, step := range []struct{ command, want string }{
