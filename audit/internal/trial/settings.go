@@ -5,6 +5,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -20,6 +21,9 @@ func (c *SettingsChange) changesMatchMode() bool {
 // settingsChange returns nil if the settings stay.
 func settingsChange(was, is fsm.View) *SettingsChange {
 	c := &SettingsChange{After: is.PolicySettings().Event(), Before: was.PolicySettings().Event()}
+	if recorded.Log(is) && c.After.CidrsAsInCilium != c.After.CidrsMatchNodes { // a recorded CNI has never had varve's default
+		c.Before.CidrsAsInCilium = !c.Before.CidrsMatchNodes
+	}
 	if proto.Equal(c.After, c.Before) {
 		return nil
 	}
