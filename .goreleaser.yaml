@@ -67,7 +67,7 @@ nfpms:
   - {src: .bin/dist/package/share/fish/vendor_completions.d/varve.fish, dst: /usr/share/fish/vendor_completions.d/varve.fish}
   - {src: .bin/dist/package/share/zsh/site-functions/_varve, dst: /usr/share/zsh/site-functions/_varve, packager: rpm}
   - {src: .bin/dist/package/share/zsh/site-functions/_varve, dst: /usr/share/zsh/vendor-completions/_varve, packager: deb}
-  - {src: .bin/dist/package/share/doc/varve/config.yaml, dst: /etc/varve/config.yaml, type: config|noreplace}
+  - {src: .bin/dist/package/share/doc/varve/config.yaml, dst: /etc/varve/config.yaml, type: config|noreplace, file_info: {mode: 0600}}
   - {src: varve, dst: /usr/bin/kubectl-varve, type: symlink}
   - {src: varve, dst: /usr/bin/kubectl_complete-varve, type: symlink}
   - {src: deploy/package/networkmanager.conf, dst: /usr/lib/NetworkManager/conf.d/varve.conf, file_info: {mode: 0644}}

@@ -2,8 +2,10 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -11,6 +13,9 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/portal"
 	"github.com/varve-net/varve/agent/internal/status"
+	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/feature/lastbackup"
 	"github.com/varve-net/varve/internal/feature/login"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/server"
@@ -36,7 +41,8 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	cfg.Overuses, cfg.Reach = o.shares.List, o.reach.Report
 	cfg.Probe = o.reach.ProbeNow
 	cfg.Workloads, cfg.NodeRanges = n.Orchestrator, n.nodeRanges()
-	cfg.StatusOnly = slices.Concat(n.findingLines(), []server.Check{{Name: "owners", Run: c.owners.Status}}, cfg.StatusOnly)
+	own := []server.Check{{Name: "owners", Run: c.owners.Status}, {Name: "secrets", Run: e.secrets.Check}}
+	cfg.StatusOnly = slices.Concat(n.findingLines(), own, cfg.StatusOnly)
 	cfg.DNSSocket, cfg.NoProxies = n.DNSSocket, n.NoProxies()
 	cfg.StaysOpen, cfg.NoServices = n.staysOpen(), n.Services == nil
 	cfg.DNSNameError = slices.Contains(n.DNSProxyArgs, "--tofqdns-dns-reject-response-code=nameError")
@@ -88,13 +94,32 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 		Voters:       n.peers.Addresses,
 		Worker:       n.Worker,
 		OtherNodes:   n.otherNodes,
+		Backups:      lastbackup.Folder(n.StateDir),
 	}
 	cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
 	cfg.SendLastFlows = o.archivedFlows.SendLast
+	cfg.StatusOnly = []server.Check{{Name: "backup", Run: func(context.Context) (string, error) {
+		if _, err := trust.Load(filepath.Join(n.StateDir, member.AuthorityFile)); err != nil && c.Admitter.Authority != nil {
+			return "", fmt.Errorf("the CA's key cannot be backed up, and the next start will wait for it; put the file back: %w", err)
+		}
+		known := lastbackup.Node{Now: time.Now(), Revision: n.log.View().Revision(), Votes: n.votes, Archive: n.archiveAge(o)}
+		return cfg.Backups.Describe(known), nil
+	}}}
 	if !n.ArchivesFlows() {
-		cfg.StatusOnly = []server.Check{{Name: "copies", Run: o.archivedFlows.CopiesStatus}}
+		cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "copies", Run: o.archivedFlows.CopiesStatus})
 	}
 	return cfg
+}
+
+// archiveAge is for [lastbackup.Node].
+func (n node) archiveAge(o *observers) string {
+	switch {
+	case o.archive != nil:
+		return o.archive.Age()
+	case n.Archive != "":
+		return "the voters know the age of the archive"
+	}
+	return ""
 }
 
 // newServer adds the web UI and the check of credentials to cfg. The caller must serve the result.

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/agent/internal/portguard"
 	"github.com/varve-net/varve/agent/internal/reconcile"
+	"github.com/varve-net/varve/agent/internal/secrets"
 	"github.com/varve-net/varve/agent/internal/status"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
@@ -36,6 +37,7 @@ type enforcer struct {
 	state     logWithOverlay
 	fallback  *fallback.Fallback // nil until the node is a member
 	bgp       *bgp.BGP
+	secrets   *secrets.Keeper
 	digests   *reconcile.Digests
 	gaps      *reconcile.Gaps
 	loop      *reconcile.Loop

@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/portguard"
 	"github.com/varve-net/varve/agent/internal/probe"
 	"github.com/varve-net/varve/agent/internal/proxyhealth"
+	"github.com/varve-net/varve/agent/internal/secrets"
 	"github.com/varve-net/varve/agent/internal/services"
 	"github.com/varve-net/varve/agent/internal/shares"
 	"github.com/varve-net/varve/agent/internal/sockops"
@@ -31,6 +32,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/wallclock"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/integrations/groups"
 	"github.com/varve-net/varve/internal/feature/hostcheck"
@@ -63,8 +65,10 @@ func (n node) hostParts(e *enforcer) []part.Part {
 	e.portGuard = portguard.New(portguard.Config{
 		Kernel: k, Now: time.Now, Node: n.Node, Port: n.port, Number: n.clusterPort(), Credentials: n.credentials,
 	})
+	e.secrets = n.policySecrets()
 	return []part.Part{
 		e.portGuard,
+		e.secrets,
 		encryption.New(n.encryptionConfig(k)),
 		balancer,
 		hostports.New(hostports.Config{
@@ -213,6 +217,15 @@ func (n node) proxyProbes(e *enforcer) part.Part {
 		Logger:  n.Logger,
 	}
 	return part.Task(p.Run, part.Check{Name: "proxies", Run: p.Check})
+}
+
+// policySecrets returns the part that gives the proxy the secrets of HTTP rules.
+func (n node) policySecrets() *secrets.Keeper {
+	source := secrets.Files(cmp.Or(n.PolicySecretsDir, secrets.DefaultDir))
+	if n.Orchestrator != nil && n.PolicySecretsDir == "" {
+		source = secrets.Source{Read: n.Orchestrator.PolicySecret, Every: secretInterval}
+	}
+	return &secrets.Keeper{Source: source, Path: link.SecretsPath(n.DNSSocket)}
 }
 
 // installer returns the part that installs the CNI plugin, if the settings ask for it.

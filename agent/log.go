@@ -1,9 +1,11 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -105,9 +107,11 @@ func (m machine) replicate(ctx context.Context, network *network, c raftlog.Conf
 		l, err = raftlog.Follow(ctx, c, source)
 		return l, source, err
 	}
+	var opened atomic.Pointer[raftlog.Log]
+	allow := func(id string) error { return cmp.Or(network.peers.AllowVoter(id), m.allowRaft(opened.Load(), id)) }
 	if network.port != nil {
 		t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream:  network.port.Raft(port.RaftAddress(m.id.ServerID, network.finderOf(m).PeerAddress()), network.peers.AllowVoter),
+			Stream:  network.port.Raft(port.RaftAddress(m.id.ServerID, network.finderOf(m).PeerAddress()), allow),
 			MaxPool: 3, MaxRPCsInFlight: 1, Timeout: raftTimeout, Logger: raftlog.Logger(m.Logger),
 		})
 		m.parts.OnClose(t.Close)
@@ -116,6 +120,7 @@ func (m machine) replicate(ctx context.Context, network *network, c raftlog.Conf
 	c.Abstain = true // until checkPast
 	c.Join = !member.Alone(m.StateDir, m.id.ServerID)
 	l, err = raftlog.Open(ctx, c)
+	opened.Store(l)
 	return l, nil, err
 }
 

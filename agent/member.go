@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -176,6 +177,7 @@ func (n node) openMembership(o *observers, peerAddress string, rows map[string]i
 		Peers:   n.peers, Admitter: gate, Coordinator: coordinator, Heads: heads, Mesh: clusters,
 		Commit: n.log.AppendEncoded, ProveLead: n.log.Linearize, Await: n.log.Wait, Changed: n.log.Changed, Current: n.connectedToLog,
 	}
+	c.NeedsVote = func(other *fsm.Node) bool { return n.needsVote(n.log.View(), other) }
 	watch := &subscription.LeaderWatch{
 		Check: func() error { return n.hearsLeader(c) }, Head: n.log.Head,
 		Patience: max(minLeaderPatience, cmp.Or(n.Timers.SilentAfter, member.DefaultSilentAfter)*3/2),

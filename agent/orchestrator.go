@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"slices"
 	"time"
@@ -84,6 +85,30 @@ func (n node) review(ctx context.Context, token string) (node string, votes bool
 	return node, m.Votes, err
 }
 
+// needsVote reports whether a node has a voter's rights only while it votes.
+func (m machine) needsVote(view fsm.View, n *fsm.Node) bool {
+	return m.Orchestrator != nil && m.VoterLabel().NeedsVote(view, n)
+}
+
+// allowRaft returns an error if a server may not speak Raft with this voter. It could pretend to be the leader. A voter
+// without a leader may not know the present members, so it must listen to each node that may get a vote.
+func (m machine) allowRaft(l *raftlog.Log, id string) error {
+	if l == nil {
+		return nil
+	}
+	view := l.View()
+	n, known := view.NodeByServer(id)
+	leader, _ := l.Leader()
+	isMember := slices.ContainsFunc(l.Members(), func(member raftlog.Member) bool { return member.ID == id })
+	if isMember || !known || leader == "" {
+		return nil
+	}
+	if m.needsVote(view, n) {
+		return fmt.Errorf("node %s has no vote", n.Name)
+	}
+	return nil
+}
+
 // orchestratorTimeout is how long a node that is already in the log waits for the orchestrator at its start.
 const orchestratorTimeout = 5 * time.Second
 
@@ -126,6 +151,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 					_, err := n.peers.Node(on.ServerID).InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
 					return err
 				},
+				Members: c.Coordinator.MemberNames,
 				Joining: e.portGuard.SetJoining,
 				Silent:  func(ctx context.Context) []string { return status.SilentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {

@@ -13,7 +13,6 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/feature/epoch"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server"
 )
 
@@ -107,14 +106,13 @@ func (m machine) compareState(ctx context.Context, r *replica) (wait func() erro
 }
 
 // awaitOperator is for [backup.Config].
-func (m machine) awaitOperator(ctx context.Context, why error, head, newest log.Revision) (string, error) {
+func (m machine) awaitOperator(ctx context.Context, p epoch.Prompt) (epoch.Confirmation, error) {
 	listener, err := m.socket.Listen()
 	if err != nil {
-		return "", err
+		return epoch.Confirmation{}, err
 	}
 	m.waits()
-	by, err := server.AwaitBackup(ctx, server.Config{
+	return server.AwaitBackup(ctx, server.Config{
 		Listener: listener, Group: m.Group, ReaderGroup: m.ReaderGroup, RestoreGroup: m.RestoreGroup, Logger: m.Logger,
-	}, why, head, newest)
-	return by.Name, err
+	}, p)
 }

@@ -65,6 +65,7 @@ var callKinds = map[string]callKind{
 	varvev1connect.EndpointServiceDeleteProcedure:   changesNode,
 	varvev1connect.LogServiceBackupKeysProcedure:    changesNode,
 	varvev1connect.LogServiceConfirmBackupProcedure: changesNode,
+	varvev1connect.LogServiceRecordBackupProcedure:  changesNode,
 
 	varvev1connect.DatapathServiceMonitorProcedure: follows,
 	varvev1connect.LogServiceSubscribeProcedure:    follows,

@@ -93,6 +93,7 @@ func TestALostAnswerNeverDoublesAWrite(t *testing.T) {
 		varvev1connect.ClusterServiceHandOverProcedure, varvev1connect.LogServiceBackupKeysProcedure,
 		varvev1connect.LogServiceConfirmBackupProcedure, varvev1connect.EndpointServiceAddProcedure,
 		varvev1connect.EndpointServiceCollectProcedure, varvev1connect.EndpointServiceDeleteProcedure,
+		varvev1connect.LogServiceRecordBackupProcedure,
 	}
 	for _, m := range writers(t) {
 		if m.IsStreamingServer() {

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/model/policytext"
+	"github.com/varve-net/varve/internal/model/setname"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/internal/view/recorded"
 	"github.com/varve-net/varve/internal/view/undo"
@@ -508,11 +509,17 @@ func keepsValue(o *eventpb.Object, set string) bool {
 	if len(before) == len(o.Sets) {
 		before = slices.Sorted(slices.Values(append(before, set)))
 	}
-	return bytes.Equal(o.Replaces, fsm.ObjectDigest(&eventpb.Object{Value: o.Value, Sets: before}))
+	had := func(sets []string) bool {
+		return bytes.Equal(o.Replaces, fsm.ObjectDigest(&eventpb.Object{Value: o.Value, Sets: sets}))
+	}
+	return had(before) || had([]string{setname.Default})
 }
 
 // objectsText describes the objects of a restore, or of an apply of a set.
 func objectsText(objects []*eventpb.Object, set string) string {
+	if len(objects) == 0 {
+		return "changes nothing, and records its request id"
+	}
 	var out []string
 	for _, o := range objects[:min(len(objects), maxListedChanges)] {
 		switch {

@@ -15,6 +15,7 @@ const (
 	missingQuery          = "query string"
 	missingHeader         = "header "
 	missingEnd            = "end of the "
+	missingSecret         = "the value of a secret"
 	missingEdits          = "headers before the client's rules changed them"
 	missingDNSQueries     = "DNS queries"
 	missingDNSResponses   = "DNS responses"

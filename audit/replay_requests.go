@@ -46,7 +46,7 @@ type variants struct {
 	recorded *flows.Request
 	fields   []unknownField
 	count    int
-	// matched is the rule that has allowed the request; nil if that is not known.
+	// matched has the rules of which one has allowed the request; nil if that is not known.
 	matched *policy.L7Matcher
 	// missing is set instead of all that if the variants cannot be listed. It says what the record lacks.
 	missing []string
@@ -55,7 +55,7 @@ type variants struct {
 // request returns a variant, or nil if the recorded rule would not have allowed it.
 func (v *variants) request(i int) *policy.HTTPRequest {
 	headers := map[string][]string{}
-	out := &policy.HTTPRequest{Method: v.recorded.Method, Path: v.recorded.Path, Host: v.recorded.Host}
+	out := &policy.HTTPRequest{Method: v.recorded.Method, Path: v.recorded.Path, Host: v.recorded.Host, HasStandIns: true}
 	out.Header = func(name string) []string { return headers[name] }
 	for _, field := range v.fields {
 		if value := field.values[i%len(field.values)]; field.header == "" {
@@ -135,6 +135,9 @@ func (x *requestRules) findVariants(key variantsKey) (v *variants, err error) {
 	if key.editsOtherHeaders() {
 		v.missing = append(v.missing, missingEdits)
 	}
+	if comparesSecrets(rules) && !key.keepsRules() {
+		v.missing = append(v.missing, missingSecret)
+	}
 	query, err := x.queriesOf(request, rules)
 	if err != nil {
 		return nil, err
@@ -156,8 +159,9 @@ func (x *requestRules) findVariants(key variantsKey) (v *variants, err error) {
 			return &variants{missing: v.fieldNames()}, nil
 		}
 	}
-	if i := slices.IndexFunc(rules, func(r policy.HTTPRule) bool { return r.String() == request.Rule }); i >= 0 {
-		v.matched, err = x.matcher(rules[i])
+	named := slices.DeleteFunc(httpRules(key.was[0], key.was[1]), func(r policy.HTTPRule) bool { return !r.HasText(request.Rule) })
+	if len(named) > 0 {
+		v.matched, err = x.matcher(named...)
 	}
 	return v, err
 }
@@ -176,6 +180,30 @@ func sameRules(a, b *policy.L7Rules) bool {
 		return true
 	}
 	return a != nil && b != nil && a.Text() == b.Text()
+}
+
+func (k variantsKey) keepsRules() bool {
+	same := func(d policy.Direction) bool { return k.was[d] == k.is[d] || sameRules(k.was[d], k.is[d]) }
+	return same(policy.Egress) && same(policy.Ingress)
+}
+
+// comparesSecrets reports whether one rule takes a header's value from a secret, and another one has another source for it.
+// Nobody knows whether the two values are equal.
+func comparesSecrets(rules []policy.HTTPRule) bool {
+	first := map[string]policy.HTTPHeader{}
+	for _, r := range rules {
+		for _, h := range r.Headers {
+			other, seen := first[h.Name]
+			switch {
+			case h.Value == "":
+			case !seen:
+				first[h.Name] = h
+			case h.Secret != other.Secret || h.Fallback != other.Fallback:
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // editsOtherHeaders reports whether the client's rules may change the headers that the server's rules look at in another way.
@@ -267,8 +295,8 @@ func (x *requestRules) headersOf(request *flows.Request, query []string, rules [
 	return fields, nil
 }
 
-func (x *requestRules) matcher(rule policy.HTTPRule) (m *policy.L7Matcher, err error) {
-	alone := &policy.L7Rules{HTTP: []policy.HTTPRule{rule}}
+func (x *requestRules) matcher(rules ...policy.HTTPRule) (m *policy.L7Matcher, err error) {
+	alone := &policy.L7Rules{HTTP: rules}
 	text := alone.Text()
 	m = x.matchers[text]
 	if m == nil {

@@ -82,7 +82,7 @@ func (s sides) tellApart(row *flows.Flow) bool {
 // tellsApart reports whether a rule may match only some of the requests of a row.
 func tellsApart(rule policy.HTTPRule, row *flows.Flow) bool {
 	switch {
-	case rule.String() == row.Request.Rule: // it has allowed all
+	case rule.HasText(row.Request.Rule): // it has allowed all
 		return false
 	case row.Spread.Varies&flows.VariesHost != 0:
 		return rule.Host != "" || len(rule.Headers) > 0 || looksAtPath(rule)

@@ -1,6 +1,6 @@
 // Package bugtool writes an archive for support: the agent's status, its tables, the newest events and flows
 // (as files that varve can read without an agent), and the machine's network settings. The archive has no
-// keys, tokens or certificates.
+// keys, tokens or certificates, and no value that an HTTP rule asks of a header or a query.
 package bugtool
 
 import (
@@ -22,6 +22,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bugtool/internal/mask"
 	"github.com/varve-net/varve/internal/pbjson"
 )
 
@@ -68,7 +69,8 @@ func Write(ctx context.Context, w io.Writer, c *api.Client, opts Options) (missi
 		return err
 	}
 	var problems strings.Builder
-	parts := append(fromAgent(c, opts), fromMachine()...)
+	masker := new(mask.Masker)
+	parts := append(fromAgent(c, opts, masker), fromMachine()...)
 	if opts.Doctor != nil {
 		parts = append(parts, part{"machine/doctor.json", opts.Doctor})
 	}
@@ -84,14 +86,18 @@ func Write(ctx context.Context, w io.Writer, c *api.Client, opts Options) (missi
 			missing = append(missing, p.name)
 			fmt.Fprintf(&problems, "%s: %v\n", p.name, err)
 		}
-		if data.Len() > 0 {
-			if err := add(p.name, data.Bytes()); err != nil {
+		content := data.Bytes()
+		if p.name != logFile && p.name != flowsFile {
+			content = []byte(masker.Text(data.String()))
+		}
+		if len(content) > 0 {
+			if err := add(p.name, content); err != nil {
 				return nil, err
 			}
 		}
 	}
 	if problems.Len() > 0 {
-		if err := add("errors.txt", []byte(problems.String())); err != nil {
+		if err := add("errors.txt", []byte(masker.Text(problems.String()))); err != nil {
 			return nil, err
 		}
 	}
@@ -128,30 +134,48 @@ func answerPart[Q, A any](name string, call func(context.Context, *connect.Reque
 	}}
 }
 
-// fromAgent returns the files that are made from the agent's answers.
-func fromAgent(c *api.Client, opts Options) []part {
+// fromAgent returns the files that are made from the agent's answers. Those with policies come first, so that the masker
+// knows their values for all later files.
+func fromAgent(c *api.Client, opts Options, masker *mask.Masker) []part {
+	listPolicies := func(ctx context.Context, req *connect.Request[varvev1.ListPoliciesRequest]) (*connect.Response[varvev1.ListPoliciesResponse], error) {
+		resp, err := c.Policies.List(ctx, req)
+		if err == nil {
+			masker.Message(resp.Msg)
+		}
+		return resp, err
+	}
 	parts := []part{
+		{logFile, func(ctx context.Context, w io.Writer) error {
+			exported, err := collect(c.Log.Export(ctx, connect.NewRequest(&varvev1.ReadRequest{Tail: opts.Events})))
+			if len(exported) == 0 {
+				return err
+			}
+			return errors.Join(err, masker.Log(context.WithoutCancel(ctx), w, exported))
+		}},
+		answerPart("agent/policies.json", listPolicies, &varvev1.ListPoliciesRequest{}),
 		answerPart("agent/status.json", c.Agent.Status, &varvev1.StatusRequest{Verify: true}),
 		answerPart("agent/counters.json", c.Datapath.Counters, &varvev1.CountersRequest{}),
 		answerPart("agent/cluster.json", c.Cluster.Status, &varvev1.ClusterStatusRequest{}),
 		answerPart("agent/nodes.json", c.Nodes.List, &varvev1.ListNodesRequest{}),
 		answerPart("agent/endpoints.json", c.Endpoints.List, &varvev1.ListEndpointsRequest{}),
-		answerPart("agent/policies.json", c.Policies.List, &varvev1.ListPoliciesRequest{}),
 		answerPart("agent/bgp-peers.json", c.BGP.ListPeers, &varvev1.ListBGPPeersRequest{}),
 		answerPart("agent/bgp-routes.json", c.BGP.ListRoutes, &varvev1.ListBGPRoutesRequest{}),
-		{logFile, func(ctx context.Context, w io.Writer) error {
-			stream, err := c.Log.Export(ctx, connect.NewRequest(&varvev1.ReadRequest{Tail: opts.Events}))
-			return copyStream(w, stream, err)
-		}},
 		{flowsFile, func(ctx context.Context, w io.Writer) error {
-			stream, err := c.Flows.Export(ctx, connect.NewRequest(&varvev1.ExportFlowsRequest{Since: opts.Flows.String()}))
-			return copyStream(w, stream, err)
+			exported, err := collect(c.Flows.Export(ctx, connect.NewRequest(&varvev1.ExportFlowsRequest{Since: opts.Flows.String()})))
+			return errors.Join(err, mask.Flows(context.WithoutCancel(ctx), w, exported))
 		}},
 	}
 	for _, name := range slices.Sorted(maps.Keys(opts.Maps)) {
 		parts = append(parts, answerPart("maps/"+name+".json", c.Datapath.Dump, opts.Maps[name]))
 	}
 	return parts
+}
+
+// collect returns what a stream has sent, also if it has failed later.
+func collect(stream *connect.ServerStreamForClient[varvev1.ExportChunk], err error) ([]byte, error) {
+	var data bytes.Buffer
+	err = copyStream(&limitedWriter{&data, maxPart}, stream, err)
+	return data.Bytes(), err
 }
 
 func copyStream(w io.Writer, stream *connect.ServerStreamForClient[varvev1.ExportChunk], err error) error {

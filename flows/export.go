@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 )
@@ -17,6 +18,7 @@ func FileName(fromNS int64) string { return segmentName(fromNS) }
 type Writer struct {
 	to    io.Writer
 	begun bool
+	edit  func(*Request) // may be nil
 }
 
 // NewWriter returns a Writer to w.
@@ -32,6 +34,9 @@ func (w *Writer) write(b *block) error {
 	if !w.begun {
 		out, w.begun = headerFor(b.summed), true
 	}
+	for i := 0; w.edit != nil && i < len(b.flows); i++ {
+		w.edit(&b.flows[i].Request)
+	}
 	body, err := b.encode()
 	if err != nil {
 		return err
@@ -42,8 +47,11 @@ func (w *Writer) write(b *block) error {
 
 // Export writes the flows of a period as one file.
 func (s *Store) Export(ctx context.Context, fromNS, toNS int64, to io.Writer) error {
+	return s.export(ctx, fromNS, toNS, NewWriter(to))
+}
+
+func (s *Store) export(ctx context.Context, fromNS, toNS int64, w *Writer) error {
 	all := s.snapshot()
-	w := NewWriter(to)
 	write := func(b *block) error {
 		if err := ctx.Err(); err != nil {
 			return err
@@ -64,6 +72,11 @@ func (s *Store) Export(ctx context.Context, fromNS, toNS int64, to io.Writer) er
 		return write(all.pending)
 	}
 	return nil
+}
+
+// ExportEdited is [Store.Export] of all flows, whose requests edit may change. The store must be read-only.
+func (s *Store) ExportEdited(ctx context.Context, to io.Writer, edit func(*Request)) error {
+	return s.export(ctx, 0, math.MaxInt64, &Writer{to: to, edit: edit})
 }
 
 // SummaryFiles calls fn with the name and the content of each file of summaries.

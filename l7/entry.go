@@ -80,7 +80,7 @@ func (c *conn) entry(start time.Time, protocol string, asked *policy.HTTPRequest
 	if asks {
 		path = strings.Clone(path[:min(len(path), maxTextLen)]) // a copy, so that the long query does not stay in memory
 	}
-	e := &Entry{Time: start, Protocol: protocol, Method: truncate(asked.Method), Path: truncate(path), Host: truncate(asked.Host)}
+	e := &Entry{Time: start, Protocol: protocol, Method: truncate(asked.Method), Path: truncate(path), Host: truncate(policy.MaskHost(asked.Host))}
 	e.HasQuery, e.NoQuery = asks, !asks
 	c.identify(e, by)
 	e.judged(answer)

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
@@ -151,6 +153,9 @@ type judge struct {
 	maps *bpf.Objects
 	path string
 
+	secretsPath    string
+	secretsChecked atomic.Pointer[time.Time]
+
 	rules   atomic.Pointer[rules]
 	reading sync.Mutex
 
@@ -175,6 +180,7 @@ type rules struct {
 	file      os.FileInfo // nil: no file was read
 	rows      map[uint64]*policy.L7Matcher
 	endpoints map[uint32]string
+	secrets   secretRows
 }
 
 // maxCachedRulings is the size of the cache.
@@ -188,8 +194,7 @@ func (j *judge) reload() error {
 	if err != nil {
 		return err
 	}
-	before := j.rules.Load()
-	if before.file != nil && os.SameFile(before.file, info) && before.file.ModTime().Equal(info.ModTime()) {
+	if isSameFile(j.rules.Load().file, info) {
 		return nil
 	}
 	raw, err := link.ReadRules(j.path)
@@ -212,8 +217,9 @@ func (p *Proxy) LoadRules(raw *link.Rules) error {
 func (j *judge) use(raw *link.Rules, info os.FileInfo) error {
 	before := j.rules.Load()
 	r := &rules{file: info, rows: map[uint64]*policy.L7Matcher{}, endpoints: map[uint32]string{}}
+	r.secrets.rules = map[uint64]*policy.L7Rules{}
 	for _, row := range raw.Requests {
-		if m := before.rows[row.ID]; m != nil { // an id never changes its meaning
+		if m := before.rows[row.ID]; m != nil && before.secrets.rules[row.ID] == nil { // an id never changes its meaning
 			r.rows[row.ID] = m
 			continue
 		}
@@ -221,9 +227,14 @@ func (j *judge) use(raw *link.Rules, info os.FileInfo) error {
 		if err != nil {
 			return err
 		}
-		if r.rows[row.ID], err = l7.Matcher(); err != nil {
+		if len(slices.Collect(l7.Secrets())) > 0 {
+			r.secrets.rules[row.ID] = l7
+		} else if r.rows[row.ID], err = l7.ProxyMatcher(nil); err != nil {
 			return err
 		}
+	}
+	if err := r.secrets.compile(j.secretsPath, r.rows); err != nil {
+		return err
 	}
 	for _, e := range raw.Endpoints {
 		r.endpoints[e.ID] = e.Namespace + "/" + e.Name
@@ -235,6 +246,7 @@ func (j *judge) use(raw *link.Rules, info os.FileInfo) error {
 // Rule returns the ruling for a client and a server.
 func (j *judge) Rule(key rulingKey) *Ruling {
 	src, dst := abi.AddrFrom(key.client), abi.AddrFrom(key.server.Addr())
+	j.followSecrets()
 	// Read both before the policy rows, so that a cached ruling is never older than its generation.
 	generation, r := j.maps.GenerationSum(src, dst), j.rules.Load()
 	j.mu.RLock()

@@ -28,6 +28,8 @@ import (
 type Config struct {
 	// Rules is the file that the agent writes for the proxies.
 	Rules string
+	// Secrets is the file in which the agent puts the secrets that the rules name.
+	Secrets string
 	// PinDir is the folder in which the agent has pinned the maps. They must exist.
 	PinDir string
 	// DialTimeout is how long connecting to a server may take. 0: the kernel's limit.
@@ -122,6 +124,7 @@ func Open(ctx context.Context, cfg Config) (_ *Proxy, err error) {
 		return nil, err
 	}
 	p.judge = newJudge(p.maps, cfg.Rules)
+	p.judge.secretsPath = cfg.Secrets
 	p.policy = p.judge
 	if err := p.judge.reload(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		cfg.Logger.Error("the rules for requests cannot be read; all requests are denied until the agent writes them again", "error", err)
@@ -422,7 +425,8 @@ func (p *Proxy) Close() error {
 
 func (p *Proxy) observe(e *Entry) {
 	if p.cfg.Observe != nil {
-		e.Host, e.Problem = truncate(e.Host), truncate(e.Problem) // both can contain text of the client
+		e.Host, e.Problem = truncate(policy.MaskHost(e.Host)), truncate(policy.MaskProblem(e.Problem))
+		e.Path = policy.MaskPath(e.Path)
 		p.cfg.Observe(e)
 	}
 }

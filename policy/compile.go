@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -222,6 +223,11 @@ func (c *compiler) rule(path string, section Section, position int, pb *eventpb.
 		}
 		if port.DNS != nil && section != SectionEgress {
 			c.fail(fmt.Sprintf("%s.ports[%d].dns", path, i), "DNS rules are for egress only")
+		}
+		for secret := range port.L7.Secrets() {
+			if namespace, _, _ := strings.Cut(secret, "/"); c.ref.Namespace != "" && namespace != c.ref.Namespace {
+				c.fail(fmt.Sprintf("%s.ports[%d].http", path, i), "the secret %s is not in the policy's namespace", secret)
+			}
 		}
 		if port.L7 != nil && section.Denies() {
 			c.fail(fmt.Sprintf("%s.ports[%d].http", path, i), "a deny rule denies whole ports")

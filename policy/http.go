@@ -40,6 +40,10 @@ type HTTPHeader struct {
 	// does not match. LOG, ADD, DELETE and REPLACE: the rule matches all the same, with the
 	// effect that Cilium describes for headerMatches.
 	Mismatch string `json:"mismatch,omitempty"`
+	// Secret is NAMESPACE/NAME if the value comes from one. Value is then a stand-in that no request can have, and Fallback
+	// is the value for the time in which the secret does not exist.
+	Secret   string `json:"secret,omitempty"`
+	Fallback string `json:"fallback,omitempty"`
 }
 
 // mismatchActions has the actions of HTTPHeader.Mismatch, at the index of their number in
@@ -86,9 +90,11 @@ func (r *L7Rules) String() string {
 
 // String returns the rule as people read it: "GET /public/.* host=api.example.com
 // x-team=blue".
-func (r *HTTPRule) String() string {
+func (r *HTTPRule) String() string { return r.text(r.Path, (*HTTPHeader).shownValue) }
+
+func (r *HTTPRule) text(path string, valueOf func(*HTTPHeader) string) string {
 	var parts []string
-	for _, s := range []string{r.Method, r.Path} {
+	for _, s := range []string{r.Method, path} {
 		if s != "" {
 			parts = append(parts, s)
 		}
@@ -99,7 +105,7 @@ func (r *HTTPRule) String() string {
 	for _, h := range r.Headers {
 		s := h.Name
 		if h.Value != "" {
-			s += "=" + h.Value
+			s += "=" + valueOf(&h)
 		}
 		if h.Mismatch != "" {
 			s += " (" + strings.ToLower(h.Mismatch) + ")"
@@ -177,7 +183,11 @@ func compileL7(port *eventpb.Port) (*L7Rules, error) {
 			if !isHeaderValue(h.GetValue()) || h.GetMismatch() < 0 || int(h.GetMismatch()) >= len(mismatchActions) {
 				return nil, fmt.Errorf("rules[%d]: %w: header %s", i, ErrInvalid, h.GetName())
 			}
-			r.Headers = append(r.Headers, HTTPHeader{h.GetName(), h.GetValue(), mismatchActions[h.GetMismatch()]})
+			header := HTTPHeader{Name: h.GetName(), Value: h.GetValue(), Mismatch: mismatchActions[h.GetMismatch()]}
+			if err := header.takeFrom(h.GetSecret()); err != nil {
+				return nil, fmt.Errorf("rules[%d]: header %s: %w", i, h.GetName(), err)
+			}
+			r.Headers = append(r.Headers, header)
 		}
 		out.HTTP = append(out.HTTP, r)
 	}

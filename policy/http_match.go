@@ -18,6 +18,8 @@ type HTTPRequest struct {
 	Host   string
 	// Header returns the values of all fields with a name. The name must be in lower case.
 	Header func(name string) []string
+	// HasStandIns says that a header has the stand-in of a secret where it has that secret's value.
+	HasStandIns bool
 }
 
 // HTTPEdit is a change to the fields with one name that a matching rule asks for: remove

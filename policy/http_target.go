@@ -69,7 +69,7 @@ func (r *HTTPRequest) Problem() string {
 	case hasSpace(r.Host):
 		return fmt.Sprintf("the host %.80q has a space or a control character", r.Host)
 	case r.Path == "" && strings.ContainsAny(r.Host, hostDelimiters):
-		return fmt.Sprintf("a server may read another host in %.80q", r.Host)
+		return fmt.Sprintf("a server may read another host than the proxy: %.80q", r.Host)
 	case strings.HasPrefix(r.Path, "/"), r.Path == "*" && r.Method == methodOptions, r.Path == "" && r.Method == methodConnect:
 		return ""
 	}

@@ -198,6 +198,7 @@ func (w *walker) ref(o object, kind Kind) (Ref, bool) {
 			}
 		}
 	}
+	w.namespace = r.Namespace
 	for _, name := range []string{"labels", "annotations"} {
 		if v, p := m.get(name); v != nil {
 			w.stringMap(v, p)

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -238,12 +239,20 @@ func (w *walker) httpRule(v *value, path string) *eventpb.HttpRule {
 // header returns a header field that a rule requires.
 func (w *walker) header(v *value, path, name, value string) *eventpb.HttpHeader {
 	if !isHeaderName(name) {
-		w.stricter(v.line, path, fmt.Sprintf("%q is not a valid name of a header", name), `write it like "X-Team" or "X-Team: blue"`)
+		w.stricter(v.line, path, fmt.Sprintf("%q is not a valid name of a header", maskAfterColon(name)), `write it like "X-Team" or "X-Team: blue"`)
 	}
 	if value = strings.TrimSpace(value); !isHeaderValue(value) {
 		w.stricter(v.line, path, "the value has a character that headers cannot have", "remove it")
 	}
 	return &eventpb.HttpHeader{Name: strings.ToLower(name), Value: value}
+}
+
+// maskAfterColon hides the value in "Name:value".
+func maskAfterColon(text string) string {
+	if name, value, _ := strings.Cut(text, ":"); value != "" {
+		return name + ":" + Masked
+	}
+	return text
 }
 
 func (w *walker) headerMatch(v *value, path string) *eventpb.HttpHeader {
@@ -267,9 +276,7 @@ func (w *walker) headerMatch(v *value, path string) *eventpb.HttpHeader {
 	h := w.header(v, path, name, value)
 	secret, sp := o.get("secret")
 	if secret != nil {
-		if o, ok := w.object(secret, sp, secretSchema); ok && w.requiredString(o, "name") != "" {
-			w.unsupported(secret.line, sp, "secrets are not read", "write the value itself; everybody who can read policies will see it")
-		}
+		h.Secret = w.secret(secret, sp)
 	}
 	if m, p := o.get("mismatch"); m != nil {
 		if s, ok := w.str(m, p); ok {
@@ -284,6 +291,30 @@ func (w *walker) headerMatch(v *value, path string) *eventpb.HttpHeader {
 		}
 	}
 	return h
+}
+
+// secret returns NAMESPACE/NAME of the secret that has a header's value, or "" if it has reported a problem.
+func (w *walker) secret(v *value, path string) string {
+	o, ok := w.object(v, path, secretSchema)
+	if !ok {
+		return ""
+	}
+	name, namespace := w.requiredString(o, "name"), ""
+	if given, p := o.get("namespace"); given != nil {
+		namespace, _ = w.str(given, p) // it reports the problem
+	}
+	namespace = cmp.Or(namespace, w.namespace, DefaultName)
+	switch problem := cmp.Or(checkDNSLabel(namespace), checkSubdomain(name)); {
+	case name == "":
+	case problem != "":
+		w.stricter(v.line, path, "no Secret can have this name or namespace: it "+problem, "correct it")
+	case w.namespace != "" && namespace != w.namespace: // the rule could send the value to a pod of its author
+		w.stricter(v.line, path, "a policy may name only Secrets of its own namespace",
+			"copy the Secret to "+w.namespace+", or write a CiliumClusterwideNetworkPolicy")
+	default:
+		return namespace + "/" + name
+	}
+	return ""
 }
 
 // serverNames reads the names of TLS servers. Like Cilium, it refuses an empty name, and

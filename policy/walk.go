@@ -19,9 +19,11 @@ type walker struct {
 	source   string
 	document int
 	cluster  string
-	errs     []error
-	warnings []Warning
-	pruned   bool // fields of the present policy were removed
+	// namespace is that of the present policy; empty if it is for the whole cluster.
+	namespace string
+	errs      []error
+	warnings  []Warning
+	pruned    bool // fields of the present policy were removed
 }
 
 func (w *walker) add(class error, code Code, line int, path, problem, remedy string) {

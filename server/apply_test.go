@@ -19,7 +19,7 @@ import (
 )
 
 func folderOf(manifests ...string) *varvev1.ApplyObjectsRequest {
-	req := &varvev1.ApplyObjectsRequest{Prune: true}
+	req := &varvev1.ApplyObjectsRequest{Set: "default", Prune: true}
 	for i, text := range manifests {
 		req.Files = append(req.Files, &varvev1.ManifestFile{Name: fmt.Sprintf("%d.yaml", i), Text: text})
 	}
@@ -53,8 +53,13 @@ func TestADelegateAppliesOnlyItsScope(t *testing.T) {
 	admins := folderOf(guardIn("bank"), fmt.Sprintf(labelled, "low"))
 	applyWith(t, k.Client, admins)
 
+	teams := func(manifests ...string) *varvev1.ApplyObjectsRequest {
+		req := folderOf(manifests...)
+		req.Set, req.Prune = "", false
+		return req
+	}
 	own := applyWith(t, c,
-		folderOf(append(manyGuards("shop"), fmt.Sprintf(labelled, "low"), "{apiVersion: v1, kind: Namespace, metadata: {name: default}}")...))
+		teams(append(manyGuards("shop"), fmt.Sprintf(labelled, "low"), "{apiVersion: v1, kind: Namespace, metadata: {name: default}}")...))
 	if own.Set != "team/ci" || own.Revision < own.BaseRevision+3 {
 		t.Errorf("set %s, revisions %d to %d; want the team's set, and several parts", own.Set, own.BaseRevision, own.Revision)
 	}
@@ -62,14 +67,12 @@ func TestADelegateAppliesOnlyItsScope(t *testing.T) {
 		t.Errorf("the admin's prune changes the team's objects: %v", again)
 	}
 	before := k.newest()
-	foreignSet := folderOf(guardIn("shop"))
-	foreignSet.Set = "default"
-	takeOver := folderOf(guardIn("bank"))
-	takeOver.TakeOver, takeOver.Prune = true, false
+	takeOver := teams(guardIn("bank"))
+	takeOver.TakeOver = true
 	applyWith(t, c, takeOver) // it is unchanged, and stays the admin's
 	for _, req := range []*varvev1.ApplyObjectsRequest{
-		foreignSet, folderOf(guardIn("shop"), guardIn("other")),
-		folderOf(fmt.Sprintf(labelled, "high")), folderOf(balancer("shop", "web")), folderOf(lanPool),
+		folderOf(guardIn("shop")), teams(guardIn("shop"), guardIn("other")), // the first would prune the admin's set
+		teams(fmt.Sprintf(labelled, "high")), teams(balancer("shop", "web")), teams(lanPool),
 	} {
 		_, err := c.Objects.Apply(t.Context(), connect.NewRequest(req))
 		codeIs(t, err, connect.CodePermissionDenied)
@@ -82,7 +85,9 @@ func TestADelegateAppliesOnlyItsScope(t *testing.T) {
 	if k.newest() != before {
 		t.Errorf("the log has grown from %d to %d", before, k.newest())
 	}
-	if pruned := applyWith(t, c, folderOf(guardIn("shop"))); len(pruned.Objects) != 7 || pruned.Objects[1].Action != "deleted" {
+	fewer := folderOf(guardIn("shop"))
+	fewer.Set = own.Set
+	if pruned := applyWith(t, c, fewer); len(pruned.Objects) != 7 || pruned.Objects[1].Action != "deleted" {
 		t.Errorf("the team's prune: %v", pruned.Objects)
 	}
 }

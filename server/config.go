@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/lastbackup"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log"
@@ -58,6 +59,8 @@ type Config struct {
 	NotInForce func(answer *verdict.Answer, askedNS int64) string
 	// LockedDown reports whether this node had locked down a direction of an endpoint, at a revision and a time. It may be nil.
 	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
+	// Backups is where the node remembers its newest backup; empty: nowhere.
+	Backups lastbackup.Folder
 	// Authority issues certificates. It is nil if this node does not vote.
 	Authority *trust.Authority
 	// Voters returns the addresses of the voters; nil if nobody can make calls over TCP.

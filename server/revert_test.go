@@ -140,7 +140,9 @@ func TestRestoreScopes(t *testing.T) {
 	dry := func(scope *varvev1.RestoreScope) string {
 		return restoredText(k.Snapshots.RestoreAt(t.Context(), connect.NewRequest(&varvev1.RestoreAtRequest{At: at, Scope: scope, DryRun: true})))
 	}
-	restoredIs(t, dry(nil), "set policy/cnp/default/p, left service/mail/smtp, left service/shop/web, left service/new/web")
+	restoredIs(t, dry(nil), "...these objects differ: service/mail/smtp, service/shop/web, service/new/web; give --all")
+	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"namespace", "policy"}}),
+		"set policy/cnp/default/p, left service/mail/smtp, left service/shop/web, left service/new/web")
 	restoredIs(t, dry(&varvev1.RestoreScope{Only: []string{"namespace/mail", "services"}}),
 		"set service/mail/smtp, left policy/cnp/default/p, left service/shop/web, left service/new/web")
 	restoredIs(t, dry(&varvev1.RestoreScope{All: true, Except: []string{"policy"}}),

@@ -13,10 +13,10 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/apilevel"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/view/recorded"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/middleware"
 	"github.com/varve-net/varve/server/internal/natsapi"
@@ -141,10 +141,9 @@ func (s *Server) WatchHealth(ctx context.Context) { s.wired().shared.checker.Wat
 // Health returns the last result of each check by name: nil or an error. It returns at once.
 func (s *Server) Health() map[string]error { return s.wired().shared.checker.Results() }
 
-// AwaitBackup waits until an operator confirms that the state directory is a restored backup, and returns that operator.
-// Until then, every other call gets the error in why. revision is the log's last revision; known is the newest revision
-// that the log had before; with 0, nobody can confirm. If both are 0, the node has no state yet, and is unavailable.
+// AwaitBackup waits until an operator confirms that the state directory is a restored backup. Until then, every other call
+// gets the prompt's error.
 // AwaitBackup uses only Listener, Logger and the groups of c, and it closes Listener.
-func AwaitBackup(ctx context.Context, c Config, why error, revision, known log.Revision) (Actor, error) {
-	return logapi.AwaitBackup(ctx, c.Listener, localAccess(c), c.Logger, why, revision, known)
+func AwaitBackup(ctx context.Context, c Config, p epoch.Prompt) (epoch.Confirmation, error) {
+	return logapi.AwaitBackup(ctx, c.Listener, localAccess(c), c.Logger, p)
 }

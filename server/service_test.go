@@ -43,7 +43,7 @@ func TestARejectedRequestFailsAgain(t *testing.T) {
 	k := newKit(t)
 	for attempt := range 2 {
 		missing := &varvev1.DeleteServiceRequest{Ref: &eventpb.ServiceRef{Namespace: "default", Name: "none"}, RequestId: "r1"}
-		if _, err := k.Services.Delete(t.Context(), connect.NewRequest(missing)); connect.CodeOf(err) != connect.CodeFailedPrecondition {
+		if _, err := k.Services.Delete(t.Context(), connect.NewRequest(missing)); connect.CodeOf(err) != connect.CodeNotFound {
 			t.Errorf("attempt %d: %v", attempt, err)
 		}
 	}

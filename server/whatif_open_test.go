@@ -170,7 +170,8 @@ func TestReplayTestsWhatApplyWouldDo(t *testing.T) {
 	closed := strings.Replace(ingressOfDB(""), "name: db", "name: closed", 1)
 	rename := strings.NewReplacer("team: a", "team: b")
 	folder := func(texts ...string) *varvev1.ApplyObjectsRequest {
-		return &varvev1.ApplyObjectsRequest{Prune: true, Files: []*varvev1.ManifestFile{{Name: "all", Text: strings.Join(texts, "\n---\n")}}}
+		files := []*varvev1.ManifestFile{{Name: "all", Text: strings.Join(texts, "\n---\n")}}
+		return &varvev1.ApplyObjectsRequest{Set: "all", Prune: true, Files: files}
 	}
 	if _, err := k.Objects.Apply(t.Context(), connect.NewRequest(folder(service, namespace, allow, closed))); err != nil {
 		t.Fatal(err)

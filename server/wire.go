@@ -85,7 +85,11 @@ func newShared(c Config) *shared {
 		auditor: &audit.Auditor{Past: c.Past, DNSNameError: c.DNSNameError},
 		local:   endpoint.NewLocal(c.Node),
 	}
-	p.access.Worker, p.access.Voters = c.Worker, c.Voters
+	p.access.Voters = c.Voters
+	p.access.Worker = func() bool {
+		self, known := c.Log.View().Node(c.Node)
+		return c.Worker || (known && p.members.IsWorker(self))
+	}
 	p.access.LookupCertificate = func(shown *x509.Certificate) (Actor, error) { return access.CertificateActor(c.Log.View(), shown) }
 	if c.NoServices {
 		p.auditor.KubeProxyNode = c.Node
@@ -200,6 +204,10 @@ func newServices(c Config, p *shared, handlerFor func(*access.Peer) http.Handler
 	return s
 }
 
+func (p *shared) staged(c Config) *staged.Appender {
+	return &staged.Appender{Writer: p.writer, Admit: c.Admit, Logger: c.Logger}
+}
+
 func (s *services) wireLog(c Config, p *shared) {
 	s.log = &logapi.Service{
 		Cluster:       c.Cluster,
@@ -207,6 +215,7 @@ func (s *services) wireLog(c Config, p *shared) {
 		Version:       c.Info.Version,
 		Archive:       c.Archive,
 		FetchPatience: logapi.FetchPatience,
+		Backups:       c.Backups,
 		Log:           c.Log,
 		Past:          c.Past,
 		Signer:        c.Signer,
@@ -228,7 +237,7 @@ func (s *services) wireLog(c Config, p *shared) {
 		Guard:     p.guard,
 		Preflight: p.preflight,
 		Files:     p.files,
-		Staged:    &staged.Appender{Writer: p.writer, Admit: c.Admit, Logger: c.Logger},
+		Staged:    p.staged(c),
 	}
 }
 
@@ -244,6 +253,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		Auditor:    p.auditor,
 		States:     p.states,
 		Writer:     p.writer,
+		Staged:     p.staged(c),
 		Preflight:  p.preflight,
 		Proxy:      p.proxy,
 	}
@@ -256,7 +266,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		OtherNodes: c.OtherNodes,
 		States:     p.states,
 		Writer:     p.writer,
-		Staged:     &staged.Appender{Writer: p.writer, Admit: c.Admit, Logger: c.Logger},
+		Staged:     p.staged(c),
 		Preflight:  p.preflight,
 	}
 	s.rule = &ruleapi.Service{
@@ -315,6 +325,7 @@ func (s *services) wireWorkloads(c Config, p *shared) {
 		States:    p.states,
 		Guard:     p.guard,
 		Access:    p.access,
+		Members:   p.members,
 		Writer:    p.writer,
 	}
 	if !c.Archive && c.Node != recorded.Node { // the nodes in their logs take no calls
@@ -322,7 +333,7 @@ func (s *services) wireWorkloads(c Config, p *shared) {
 	}
 	s.namespace = &endpointapi.Namespaces{States: p.states, Writer: p.writer}
 	s.identity = &endpointapi.Identities{States: p.states}
-	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer}
+	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer, Staged: p.staged(c)}
 }
 
 func (s *services) wireFlows(c Config, p *shared) {
@@ -363,6 +374,7 @@ func (s *services) wireAgent(c Config, p *shared, handlerFor func(*access.Peer) 
 	s.agent = &agentapi.Service{
 		Node:       c.Node,
 		Info:       c.Info,
+		Votes:      c.Authority != nil,
 		Log:        c.Log,
 		Projector:  c.Projector,
 		Kernel:     c.Kernel,

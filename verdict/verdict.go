@@ -362,6 +362,12 @@ func (s *Side) judgeRequest(by decider, texts []projections.RequestRules, audite
 	switch {
 	case q.Request != nil:
 		answer = matcher.Request(q.Request)
+		if answer.Allowed || q.Request.HasStandIns {
+			break
+		}
+		if secret := matcher.DecidingSecret(q.Request); secret != "" {
+			return &policy.SecretError{Secret: secret}
+		}
 	case q.ServerName != "":
 		answer = matcher.ServerName(q.ServerName)
 	default:

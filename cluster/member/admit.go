@@ -127,6 +127,9 @@ func (g *Admitter) Admit(ctx context.Context, a JoinRequest, token *fsm.Credenti
 	if recorded.Log(g.Log.View()) {
 		return nil, errors.New("join: this is a recorder, and no agent can join its log; let the agents start a cluster of their own")
 	}
+	if err := CheckUnused(token, a); err != nil {
+		return nil, err
+	}
 	id := trust.IDOfKey(a.PublicKey)
 	if _, ok := g.Log.View().NodeByServer(id); !ok { // if the log has it already, the machine's answer got lost, and it asks again
 		if err := g.join(ctx, id, a, token); err != nil {
@@ -149,6 +152,9 @@ func (g *Admitter) join(ctx context.Context, id string, a JoinRequest, token *fs
 		if err := g.checkInPools(a.Ranges); err != nil {
 			return err
 		}
+	}
+	if err := g.Use(ctx, token, a); err != nil {
+		return err
 	}
 	joined := &eventpb.NodeJoined{
 		Name: a.Node, ServerId: id, PeerAddress: a.PeerAddress, EndpointCidrs: a.Ranges, FromPools: true,
@@ -265,6 +271,14 @@ func (g *Admitter) issue(id string, publicKey []byte, address string, names []st
 // NewCluster writes the credentials of a new cluster's first node to a file. If there is no certificate
 // authority yet, it makes one.
 func NewCluster(stateDir, id, host string) error {
+	a, err := loadOrCreateAuthority(stateDir)
+	if err != nil {
+		return err
+	}
+	return issueOwn(stateDir, a, id, host)
+}
+
+func loadOrCreateAuthority(stateDir string) (*trust.Authority, error) {
 	path := filepath.Join(stateDir, AuthorityFile)
 	a, err := trust.Load(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -272,10 +286,7 @@ func NewCluster(stateDir, id, host string) error {
 			err = a.Save(path)
 		}
 	}
-	if err != nil {
-		return err
-	}
-	return issueOwn(stateDir, a, id, host)
+	return a, err
 }
 
 // issueOwn writes new credentials for a voter.
@@ -295,7 +306,7 @@ func issueOwn(stateDir string, a *trust.Authority, id, host string) error {
 	return trust.Save(filepath.Join(stateDir, CredentialsFile), bundle)
 }
 
-// CreateToken makes a token for joining that is valid for lifetime.
+// CreateToken makes a token for joining that is valid for lifetime. Unless it is for workers, it works once.
 func (g *Admitter) CreateToken(ctx context.Context, actor *eventpb.Actor, lifetime time.Duration, worker bool) (trust.Token, time.Time, error) {
 	if lifetime == 0 {
 		lifetime = DefaultTokenLife

@@ -2,6 +2,7 @@ package member
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"strings"
 	"testing"
@@ -67,9 +68,27 @@ func application(t *testing.T, node string, change ...func(*JoinRequest)) JoinRe
 	return a
 }
 
+func TestAVotersTokenAdmitsOneMachine(t *testing.T) {
+	g := openGate(t)
+	unused, winner, loser := token(t, g, false), application(t, "n1"), application(t, "n2")
+	if _, err := g.Admit(t.Context(), winner, unused); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := g.Admit(t.Context(), loser, unused); !errors.Is(err, ErrAskAgain) {
+		t.Errorf("a machine that has asked at the same time: %v", err)
+	}
+	used, _ := g.Log.View().Credential(unused.ID)
+	if _, err := g.Admit(t.Context(), loser, used); err == nil || !strings.Contains(err.Error(), "node n1 has used this one") {
+		t.Errorf("its next request: %v", err)
+	}
+	if _, err := g.Admit(t.Context(), winner, used); err != nil {
+		t.Errorf("after a lost answer: %v", err)
+	}
+}
+
 func TestAdmit(t *testing.T) {
 	g := openGate(t)
-	first := token(t, g, false)
+	first := token(t, g, true)
 	n1 := application(t, "n1")
 	admit := func(a JoinRequest, by *fsm.Credential, why string) {
 		t.Helper()

@@ -129,6 +129,18 @@ func (c *Coordinator) Peers() (all []Peer) {
 	return all
 }
 
+// MemberNames returns the sorted names of the voters and learners.
+func (c *Coordinator) MemberNames() (names []string) {
+	view := c.Log.View()
+	for _, m := range c.Log.Members() {
+		if n, ok := view.NodeByServer(m.ID); ok {
+			names = append(names, n.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // Run makes sure that the right nodes vote while this node is the leader, until ctx ends.
 func (c *Coordinator) Run(ctx context.Context) {
 	t := timing.NewTicker(c.Timers.reconcileEvery())

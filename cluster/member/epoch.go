@@ -14,7 +14,7 @@ import (
 )
 
 // BeginEpoch makes a stopped node the only voter, if its state directory says that it has won a new epoch. Unless the
-// directory says otherwise, the agent then makes a new authority, so that no voter of an older epoch can reach any node
+// directory says otherwise, it makes a new authority, so that no voter of an older epoch can reach any node
 // of this one. If the directory says that the node catches up from a copy, it makes the node a worker. After an error or
 // a crash, call it again.
 func BeginEpoch(ctx context.Context, stateDir string, logger *slog.Logger) error {

@@ -51,7 +51,7 @@ func TestAReplacementGoesOnAfterItsFirstEvent(t *testing.T) {
 	if _, err := g.Admit(t.Context(), application(t, "n1"), token(t, g, false)); err != nil {
 		t.Fatal(err)
 	}
-	line, machine := token(t, g, false), application(t, "n1")
+	line, machine := token(t, g, true), application(t, "n1")
 	refused := func(a JoinRequest) {
 		t.Helper()
 		before := g.Log.View().Revision()

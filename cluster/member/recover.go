@@ -117,8 +117,11 @@ func KnownRevision(stateDir, name string) (known log.Revision, err error) {
 // voter comes last. lost says that the cluster has lost nodes.
 func (s *Survivor) saveAsOnlyVoter(address string, lost bool) error {
 	path := func(name string) string { return filepath.Join(s.StateDir, name) }
-	if s.NeedsNewAuthority() { // the agent will make a new authority and its own certificate
-		if err := os.Remove(path(CredentialsFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if s.NeedsNewAuthority() { // the agent will issue its own certificate
+		if err := removeFiles(s.StateDir, CredentialsFile); err != nil {
+			return err
+		}
+		if _, err := loadOrCreateAuthority(s.StateDir); err != nil {
 			return err
 		}
 	}

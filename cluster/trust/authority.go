@@ -130,6 +130,9 @@ func ParseAuthority(b []byte) (*Authority, error) {
 		if len(keys) != len(certificates) || i >= maxAuthorities || !c.IsCA || !keys[i].PublicKey.Equal(c.PublicKey) {
 			return nil, errors.New("does not contain an authority's key and certificate; copy the file from another voter")
 		}
+		if err := c.CheckSignatureFrom(c); err != nil {
+			return nil, fmt.Errorf("has a damaged certificate; copy the file from another voter or a backup: %w", err)
+		}
 		signers = append(signers, signer{keys[i], c})
 	}
 	return authorityOf(signers...), nil

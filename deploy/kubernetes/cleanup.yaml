@@ -1,5 +1,5 @@
-# Removes everything that varve has left on the nodes: interfaces, programs, rules, the CNI plugin and the log. Configurations of other
-# networks get their old names back. Pods that varve has connected lose their network. Delete varve.yaml first:
+# Removes varve's interfaces, programs, rules and CNI plugin from the nodes. Configurations of other networks get their old names back.
+# Pods that varve has connected lose their network. The history stays, unless you add --delete-state below. Delete varve.yaml first:
 #
 #   kubectl delete -f varve.yaml
 #   kubectl apply -f cleanup.yaml
@@ -31,7 +31,7 @@ spec:
       initContainers: # when the pods run, the nodes are clean
       - name: cleanup
         image: localhost/varve:dev
-        args: [cleanup, --yes, --delete-state, --dns-socket=/run/varve/proxy/dns.sock]
+        args: [cleanup, --yes, --dns-socket=/run/varve/proxy/dns.sock]
         securityContext: &capabilities
           capabilities: {drop: [ALL], add: [NET_ADMIN, NET_RAW, SYS_ADMIN, DAC_OVERRIDE]}
         volumeMounts:

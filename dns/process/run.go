@@ -223,7 +223,7 @@ func openRequests(ctx context.Context, cfg *Config, registry prometheus.Register
 	}
 	counts := l7.NewMetrics(registry)
 	web, err := l7.Open(ctx, l7.Config{
-		Rules: rules, PinDir: cfg.PinDir, Logger: cfg.Logger,
+		Rules: rules, Secrets: link.SecretsPath(cfg.Socket), PinDir: cfg.PinDir, Logger: cfg.Logger,
 		Observe: func(e *l7.Entry) {
 			counts.Observe(e)
 			log.Add(e.Endpoint, e.AppendJSON)

@@ -19,7 +19,7 @@ jobs:
     - run: |
         export VARVE_CREDENTIAL="$RUNNER_TEMP/varve.pem"
         (umask 077 && echo "$CREDENTIAL" > "$VARVE_CREDENTIAL")
-        varve diff --prune --set cluster cluster/ -o markdown > comment.md || code=$?
+        varve diff --prune cluster/ -o markdown > comment.md || code=$?
         [ ! -s comment.md ] || gh pr comment "$PULL_REQUEST" --body-file comment.md
         [ "${code:-0}" -le 1 ]
       env:
@@ -38,6 +38,6 @@ jobs:
     - run: |
         export VARVE_CREDENTIAL="$RUNNER_TEMP/varve.pem"
         (umask 077 && echo "$CREDENTIAL" > "$VARVE_CREDENTIAL")
-        varve apply --prune --set cluster --wait cluster/
+        varve apply --prune --wait cluster/
       env:
         CREDENTIAL: ${{ secrets.VARVE_DEPLOY }} # from `varve certificate create deploy`

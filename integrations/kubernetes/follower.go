@@ -47,6 +47,8 @@ type Follower struct {
 	// Without an Authority nothing is published.
 	Authority string
 	Addresses func() []string
+	// Members returns the sorted names of the nodes that replicate the log with Raft; nil: only this one does.
+	Members func() []string
 	// BlocksMatchPods makes an ipBlock of a NetworkPolicy also select pods whose addresses are in it.
 	BlocksMatchPods bool
 	// Connects says that varve, and not another CNI plugin, connects the pods.
@@ -82,6 +84,8 @@ type Follower struct {
 	held map[string]heldChange // by heldKey
 	cut  cutLabels
 	kept keptGroups
+	// reduced has the [policy.Ref] of each policy that is in the log without its rules with secrets.
+	reduced sync.Map
 
 	noted map[string]rangesNote // by node
 
@@ -530,7 +534,11 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			case ok && f.outer == nil && hasNodePeers(w.event.GetPolicySet()):
 				return deferred // it would lose the addresses of outer nodes
 			}
-			if set := stored.Policy(f.withOuterNodes(w.event.GetPolicySet())); !ok || !proto.Equal(old.Set, set) {
+			admitted := admittedPolicy(view, w.event.GetPolicySet())
+			if admitted != w.event.GetPolicySet() {
+				f.reduced.Store(ref, nil)
+			}
+			if set := stored.Policy(f.withOuterNodes(admitted)); !ok || !proto.Equal(old.Set, set) {
 				return &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: set}}
 			}
 			return nil

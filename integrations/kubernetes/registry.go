@@ -96,7 +96,7 @@ func (r registry) Swap(ctx context.Context, record epoch.Record) error {
 			return err
 		}
 	}
-	if err := r.listVoters(ctx, keepNamed); err != nil {
+	if err := r.listVoters(ctx, forClaim); err != nil {
 		return err
 	}
 	return r.swap(ctx, record)

@@ -180,7 +180,7 @@ func (w *statusWriter) missingSecret(ctx context.Context, name string) (problem 
 	case apierrors.IsNotFound(err):
 		problem = about + " does not exist; create it, with the key password"
 	case apierrors.IsForbidden(err):
-		problem = about + " is not readable for varve; set the Helm value bgpControlPlane.secretsNamespace.name"
+		problem = about + " is not readable for varve; see the Helm values below bgpControlPlane.secretsNamespace"
 	case err == nil && len(secret.Data["password"]) == 0:
 		problem = about + " lacks the key password; add it"
 	}

@@ -163,7 +163,8 @@ func (s *survey) watched(now time.Time) (found []finding) {
 			return mayGetOne || len(own) > 0
 		})
 	}
-	return slices.Concat(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName)), s.keptGroupFindings(view))
+	return slices.Concat(found, impossibleSelectors(policies, sourceNamed(s.sources, podsName)), s.keptGroupFindings(view),
+		s.secretFindings(view))
 }
 
 var externalNameServices = index.Services(func(x *fsm.Service) bool { return x.Set.Type == eventpb.ServiceType_EXTERNAL_NAME })

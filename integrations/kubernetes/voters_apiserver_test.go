@@ -287,7 +287,7 @@ func (s rightsCluster) tryList(voter, worker *Client) {
 	l, _ := testlog.Open(s.T)
 	for before, want := range map[string]string{"voter worker": "voter", "null": testlog.Node + " voter"} {
 		s.do(setList(before))
-		s.check(voter.listVoters(s.Context(), func(listed []string) []string { return keepMembers(l.View(), listed) }))
+		s.check(voter.listVoters(s.Context(), forVoters(l.View(), nil)))
 		s.wantList(want)
 	}
 
@@ -302,6 +302,36 @@ func (s rightsCluster) tryList(voter, worker *Client) {
 	s.do(apiCall{"delete", "/api/v1/nodes/next", ""})
 	s.claimRecord(worker)
 	s.wantList(allNodes)
+	s.tryUnlabelled(worker)
+}
+
+// tryUnlabelled is for a cluster in which no Node has a label for voters, as a managed one.
+func (s rightsCluster) tryUnlabelled(worker *Client) {
+	first, second := s.addNode("first", ""), s.addNode("second", "")
+	l, _ := testlog.Open(s.T)
+	list := func(c *Client, members ...string) {
+		s.Helper()
+		f := &Follower{Client: c, Log: l}
+		testwait.Until(s.T, "the list", func(ctx context.Context) error { return f.listMembers(ctx, members) })
+		s.wantList(strings.Join(members, " "))
+	}
+	list(first, "first")
+	s.wantAllowed(first, takeLease)
+	s.wantRefused(worker, takeLease, onlyVoters)
+	s.wantRefused(worker, apiCall{"create", accountPath + "/token", "spec: {}"}, onlyVoters)
+	for _, names := range []string{"'*'", "null", "worker", "first worker", "''"} {
+		s.wantRefused(worker, setList(names), "varve-voter-list")
+	}
+
+	// The only listed node has lost its vote before it could list its successor.
+	s.check(first.Registry("first").Resign(s.Context()))
+	list(second, "second")
+	s.wantRefused(first, takeLease, onlyVoters)
+
+	// All voters are gone, so all nodes may bid for the next epoch.
+	s.do(apiCall{"delete", "/api/v1/nodes/second", ""})
+	s.claimRecord(worker)
+	s.wantAllowed(first, takeLease)
 }
 
 func (s rightsCluster) tryVoterLabel(worker *Client) {

@@ -3,11 +3,16 @@
 package monitoring
 
 import (
+	"bytes"
 	_ "embed"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -62,6 +67,19 @@ func withRunbooks() ([]byte, error) {
 	}
 	visit(&doc)
 	return yaml.Marshal(&doc)
+}
+
+// Changed returns the files in a folder that [Install] would give another content.
+func Changed(dir string) (paths []string, err error) {
+	files, err := Files()
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		path := filepath.Join(dir, filepath.FromSlash(name))
+		old, unreadable := os.ReadFile(path)
+		if !errors.Is(unreadable, fs.ErrNotExist) && !bytes.Equal(old, files[name]) {
+			paths = append(paths, path)
+		}
+	}
+	return paths, err
 }
 
 // Install writes all files to a folder, and returns their paths.

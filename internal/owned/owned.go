@@ -28,7 +28,7 @@ const (
 		`\.summary)?|log(\.new)?/` + log
 	state = backup + `|` + proxy + `|` + copies + `|facts` + journal + `|flows/(` +
 		number + `\.(flows|summary))?|tables-[01]\.digests|heads(-of-others)?|` +
-		`(apiservers|epoch|fallback|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|` +
+		`(apiservers|backup|epoch|fallback|gaps|host|jetstream|owner|pins|upgrade|voters|vocabularies)\.json|(authority|` +
 		`node)\.pem|signing\.key(\.next)?|archive-in-use|create|follows|joined|join\.seed|port-opened|host-stays-open|defaults-of-0b9c3835`
 )
 

@@ -101,7 +101,7 @@ func (c *Chunks) takeSize(line []byte) error {
 		size = size[1:]
 	}
 	if len(size) == 0 || len(size) > 15 {
-		return malformed("size of a chunk: %.20q", size)
+		return malformed("an invalid size of a chunk: %.20q", size)
 	}
 	c.size = 0
 	for _, d := range size {
@@ -111,7 +111,7 @@ func (c *Chunks) takeSize(line []byte) error {
 		case 'a' <= d|0x20 && d|0x20 <= 'f':
 			d = d | 0x20 - 'a' + 10
 		default:
-			return malformed("size of a chunk: %.20q", size)
+			return malformed("an invalid size of a chunk: %.20q", size)
 		}
 		c.size = c.size<<4 | uint64(d)
 	}

@@ -119,13 +119,13 @@ func (h *Head) checkRequest() error {
 	case hosts > 1, hosts == 0 && !h.HTTP10:
 		return malformed("%d Host fields", hosts)
 	case strings.ContainsAny(h.Host, " \t"):
-		return malformed("Host %.80q", h.Host)
+		return malformed("a space in the field Host: %.80q", h.Host)
 	case h.Chunked && h.HTTP10:
 		return malformed("chunks in HTTP/1.0")
 	case h.Method == "CONNECT":
 		h.Host = h.Target // a proxy connects to the target, whatever the field Host says
 		if !IsHost(h.Host) {
-			return malformed("CONNECT to %.80q", h.Target)
+			return malformed("CONNECT to no plain host: %.80q", h.Target)
 		}
 	case h.Target[0] != '/' && (h.Target != "*" || h.Method != "OPTIONS") && !strings.Contains(h.Target, "://"):
 		return malformed("the request is for no path: %.80q", h.Target)
@@ -151,7 +151,7 @@ func ParseResponse(b []byte, h *Head) error {
 	}
 	for _, c := range line[9:12] {
 		if c < '0' || c > '9' {
-			return malformed("status %q", line[9:12])
+			return malformed("an invalid status: %q", line[9:12])
 		}
 		h.Status = 10*h.Status + int(c-'0')
 	}
@@ -206,7 +206,7 @@ func parseVersion(b []byte) (old bool, err error) {
 	case "HTTP/1.0":
 		return true, nil
 	}
-	return false, malformed("version %.20q", b)
+	return false, malformed("no version of HTTP/1 after the path: %.20q", b)
 }
 
 // cutLine splits b after the first line, which must end with CR and LF.
@@ -279,12 +279,12 @@ func (h *Head) note(f *Field) error {
 			return malformed("two Content-Length fields")
 		}
 		if len(f.Value) == 0 || len(f.Value) > 18 {
-			return malformed("Content-Length %q", f.Value)
+			return malformed("an invalid Content-Length: %q", f.Value)
 		}
 		h.Length = 0
 		for _, c := range f.Value {
 			if c < '0' || c > '9' {
-				return malformed("Content-Length %q", f.Value)
+				return malformed("an invalid Content-Length: %q", f.Value)
 			}
 			h.Length = 10*h.Length + int64(c-'0')
 		}
@@ -293,7 +293,7 @@ func (h *Head) note(f *Field) error {
 			return nil
 		}
 		if h.Chunked || !equalFold(f.Value, "chunked") {
-			return malformed("Transfer-Encoding %q", f.Value)
+			return malformed("an unknown Transfer-Encoding: %q", f.Value)
 		}
 		h.Chunked = true
 	case len("connection"):

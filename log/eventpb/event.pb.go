@@ -3238,10 +3238,13 @@ func (x *HttpRule) GetHeaders() []*HttpHeader {
 // HttpHeader is a header field that a request must have. If value is not empty, the field
 // must have that value.
 type HttpHeader struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // in lower case
-	Value         string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
-	Mismatch      HttpHeader_Mismatch    `protobuf:"varint,3,opt,name=mismatch,proto3,enum=varve.event.v1.HttpHeader_Mismatch" json:"mismatch,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"` // in lower case
+	Value    string                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	Mismatch HttpHeader_Mismatch    `protobuf:"varint,3,opt,name=mismatch,proto3,enum=varve.event.v1.HttpHeader_Mismatch" json:"mismatch,omitempty"`
+	// NAMESPACE/NAME of a Secret that has the value. Each node reads it, so it never enters the log. The field value then counts
+	// only while the Secret does not exist.
+	Secret        string `protobuf:"bytes,4,opt,name=secret,proto3" json:"secret,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3295,6 +3298,13 @@ func (x *HttpHeader) GetMismatch() HttpHeader_Mismatch {
 		return x.Mismatch
 	}
 	return HttpHeader_DENY
+}
+
+func (x *HttpHeader) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
 }
 
 // Selector matches a peer if all its requirements match. Without requirements it matches
@@ -14504,12 +14514,13 @@ const file_log_eventpb_event_proto_rawDesc = "" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\tR\x04host\x124\n" +
-	"\aheaders\x18\x04 \x03(\v2\x1a.varve.event.v1.HttpHeaderR\aheaders\"\xb8\x01\n" +
+	"\aheaders\x18\x04 \x03(\v2\x1a.varve.event.v1.HttpHeaderR\aheaders\"\xd0\x01\n" +
 	"\n" +
 	"HttpHeader\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\x12?\n" +
-	"\bmismatch\x18\x03 \x01(\x0e2#.varve.event.v1.HttpHeader.MismatchR\bmismatch\"?\n" +
+	"\bmismatch\x18\x03 \x01(\x0e2#.varve.event.v1.HttpHeader.MismatchR\bmismatch\x12\x16\n" +
+	"\x06secret\x18\x04 \x01(\tR\x06secret\"?\n" +
 	"\bMismatch\x12\b\n" +
 	"\x04DENY\x10\x00\x12\a\n" +
 	"\x03LOG\x10\x01\x12\a\n" +

@@ -4,6 +4,7 @@ import (
 	"encoding/xml"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 )
 
@@ -44,10 +45,19 @@ type (
 	}
 )
 
+// reportName begins the name of a report.
+const reportName = "varve policy test, engine "
+
+// IsJUnit reports whether [WriteJUnit] has written a text.
+func IsJUnit(text []byte) bool {
+	var report junitSuites
+	return xml.Unmarshal(text, &report) == nil && strings.HasPrefix(report.Name, reportName)
+}
+
 // WriteJUnit writes a report as JUnit XML.
 func WriteJUnit(w io.Writer, r *Report) error {
 	out := junitSuites{
-		Name: "varve policy test, engine " + r.Engine, Tests: r.Cases, Failures: r.Failed, Skipped: r.Refused,
+		Name: reportName + r.Engine, Tests: r.Cases, Failures: r.Failed, Skipped: r.Refused,
 		Time: junitSeconds(time.Duration(r.Nanoseconds)),
 	}
 	for _, one := range r.Results {

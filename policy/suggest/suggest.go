@@ -49,11 +49,18 @@ type Name struct {
 
 // HTTPRule allows some requests.
 type HTTPRule struct {
-	Method string `yaml:"method,omitempty"`
-	Path   string `yaml:"path,omitempty"`
-	Host   string `yaml:"host,omitempty"`
-	// Headers have the keys "name", "value" and "mismatch".
-	Headers []map[string]string `yaml:"headerMatches,omitempty"`
+	Method  string   `yaml:"method,omitempty"`
+	Path    string   `yaml:"path,omitempty"`
+	Host    string   `yaml:"host,omitempty"`
+	Headers []Header `yaml:"headerMatches,omitempty"`
+}
+
+// Header is an item of headerMatches.
+type Header struct {
+	Mismatch string            `yaml:"mismatch,omitempty"`
+	Name     string            `yaml:"name"`
+	Secret   map[string]string `yaml:"secret,omitempty"`
+	Value    string            `yaml:"value,omitempty"`
 }
 
 // Flow is a flow that was allowed.

@@ -154,9 +154,7 @@ func newStaleCluster(t *testing.T) (*staleCluster, map[string]*testcluster.Machi
 		m := w.AddMachine(name)
 		w.Start(m, join...)
 		nodes[name] = m
-		if join == nil {
-			join = w.Invitation(m)
-		}
+		join = w.Invitation(nodes["n1"])
 		w.Eventually("the voters", func(ctx context.Context) error {
 			s, err := m.ClusterStatus(ctx)
 			if err != nil {

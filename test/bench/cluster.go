@@ -64,7 +64,7 @@ func (p *plan) clusterVarve(ctx context.Context, dir string, out sink) (err erro
 		if first == nil {
 			first = m
 		} else {
-			line, err := first.Varve(ctx, "token", "create")
+			line, err := first.Varve(ctx, "token", "create", "--voter")
 			if err != nil {
 				return err
 			}

@@ -213,11 +213,8 @@ func (s *segment) startVoters(ctx context.Context) (voters []*testcluster.Machin
 			return nil, err
 		}
 		voters = append(voters, m)
-		if i > 0 {
-			continue
-		}
 		if err := until(ctx, "a token", func() error {
-			line, err := m.Varve(ctx, "token", "create")
+			line, err := voters[0].Varve(ctx, "token", "create", "--voter")
 			if err == nil {
 				join = strings.Fields(line)[2:]
 			}

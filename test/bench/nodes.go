@@ -76,7 +76,7 @@ func (p *plan) varveNodes(mode string, more ...string) func(context.Context, *pa
 			m := machines[i]
 			var join []string
 			if i > 0 {
-				line, err := first.Varve(ctx, "token", "create")
+				line, err := first.Varve(ctx, "token", "create", "--voter")
 				if err != nil {
 					return nil, err
 				}

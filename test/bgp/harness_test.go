@@ -63,7 +63,7 @@ func (w *routedCluster) start(i int, worker bool, args ...string) {
 		fmt.Sprintf("--ipv4-range=10.244.%d.0/24", i+1), fmt.Sprintf("--ipv6-range=fd00:10:244:%d::/64", i+1),
 	}, args...)
 	if i > 0 {
-		all = append(all, strings.Fields(w.untilDone(w.nodes[0], "token", "create", fmt.Sprint("--worker=", worker)))[2:]...)
+		all = append(all, strings.Fields(w.untilDone(w.nodes[0], "token", "create", fmt.Sprint("--voter=", !worker)))[2:]...)
 	}
 	w.Start(w.nodes[i], all...)
 }

@@ -80,7 +80,7 @@ func (s *site) addNode(t *testing.T, i int) {
 	if i == 0 {
 		s.founder = m
 	} else {
-		command, err := s.founder.Varve(t.Context(), "token", "create", fmt.Sprint("--worker=", i >= s.voters))
+		command, err := s.founder.Varve(t.Context(), "token", "create", fmt.Sprint("--voter=", i < s.voters))
 		must(t, err)
 		args = strings.Fields(command)[2:]
 	}

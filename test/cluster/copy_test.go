@@ -71,7 +71,7 @@ func TestCopyOfAnOnlyVoterAndOfStateDirectories(t *testing.T) {
 
 	// The backup was made when n1 was the only voter. It has no keys to ask who votes now.
 	w.restore(n1, backup)
-	w.PrintsMatch(n1, "other voters: n2.*varve token create", "status")
+	w.PrintsMatch(n1, "other voters: n2.*varve token create --voter", "status")
 	n1.Agent.Stop()
 	w.Start(n1, w.Invitation(n2)...)
 	votes := func(m *testcluster.Machine) {

@@ -125,6 +125,7 @@ func TestCloneOfTheOnlyVoter(t *testing.T) {
 
 	w.handOver(original, clone)
 	w.epochIs(1)
+	w.PrintsMatch(clone, "later", "policy", "list")
 	w.Must(original.Restart())
 	w.wantRefused(original, clone)
 }

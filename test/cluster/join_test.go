@@ -60,9 +60,8 @@ func TestCallsWaitWhileANodeGetsItsVote(t *testing.T) {
 func TestRemove(t *testing.T) {
 	t.Parallel()
 	w := foundWithoutGC(t)
-	invitation := w.invitation()
 	for i := range 3 {
-		w.Start(w.machine(fmt.Sprintf("n%d", i+2)), invitation...)
+		w.join(fmt.Sprintf("n%d", i+2))
 	}
 	s := w.voters(3)
 	leader := w.node(s.Leader)

@@ -13,9 +13,8 @@ import (
 func TestRemoveSparesTheQuorum(t *testing.T) {
 	t.Parallel()
 	w := foundWithoutGC(t)
-	invitation := w.invitation()
 	for _, name := range []string{"n2", "n3"} {
-		w.Start(w.machine(name), invitation...)
+		w.join(name)
 	}
 	s := w.voters(3)
 	leader := w.node(s.Leader)

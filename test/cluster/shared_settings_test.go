@@ -33,12 +33,12 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 	}
 	says(n1, "start: wait", "doctor")
 	w.Varve(n1, "cluster", "create")
-	token := w.invitation()[2:]
+	tokens := [][]string{w.invitation()[2:], w.invitation()[2:], w.invitation()[2:]}
 	says(n1, "is node n1 of cluster", "cluster", "create")
 	says(n2, "so the cluster exists", "cluster", "create")
-	for _, m := range w.nodes {
+	for i, m := range w.nodes {
 		m.Agent.Stop()
-		w.Start(m, token...)
+		w.Start(m, tokens[i]...)
 	}
 	w.voters(3)
 	w.apply(n1, "web")
@@ -47,7 +47,7 @@ func TestOneConfigurationForAllHosts(t *testing.T) {
 	says(n1, "is no node yet", "status")
 	says(n1, "so the cluster exists", "cluster", "create")
 	n1.Agent.Stop()
-	w.Start(n1, strings.Fields(w.Varve(n2, "token", "create"))[4:]...)
+	w.Start(n1, w.Invitation(n2)[2:]...)
 	w.voters(3)
 	w.equal()
 }

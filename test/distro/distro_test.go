@@ -74,7 +74,7 @@ func TestTwoMachines(t *testing.T) {
 
 	step("install, and form a cluster")
 	a.run(fmt.Sprintf(install, ""))
-	line := strings.Fields(a.await("varve token create")) // varve agent --join ADDRESS --token TOKEN
+	line := strings.Fields(a.await("varve token create --voter")) // varve agent --join ADDRESS --token TOKEN
 	b.run(fmt.Sprintf(install, fmt.Sprintf(`join: %s\ntoken: %s\n`, line[3], line[5])))
 
 	step("start containers; without policies every port is open")

@@ -42,9 +42,8 @@ func TestFromOneToFive(t *testing.T) {
 	hold(t, "operations/cluster.md", s.play(read(t, "operations/cluster.md"), map[string]func(*stage){
 		"one": func(*stage) {},
 		"five": func(*stage) {
-			join := c.Invitation(first)
 			for n := 2; n <= 5; n++ {
-				c.start(fmt.Sprint("n", n), join...)
+				c.start(fmt.Sprint("n", n), c.Invitation(first, fmt.Sprint("--voter=", n <= 3))...)
 			}
 			s.Eventually("three vote, and all have the log", func(context.Context) error {
 				r, err := first.ClusterStatus(t.Context())

@@ -50,9 +50,8 @@ func newWestCluster(t *testing.T) *westCluster {
 
 	w.Must(w.east.Start(append(pools(9), "--bpf-lb-sock=false")...))
 	w.start(w.n1)
-	invitation := w.Invitation(w.n1)
 	for _, m := range w.voters[1:] {
-		w.Must(m.Start(append(w.flags(), invitation...)...))
+		w.Must(m.Start(append(w.flags(), w.Invitation(w.n1)...)...))
 	}
 	w.token = w.PrintsMatch(w.n1, `\n(\S+)`, "token", "list")[1]
 	w.start(w.worker, w.Invitation(w.n1, "--worker")...)

@@ -54,8 +54,8 @@ func newSite(t *testing.T) *site {
 		s.nodes = append(s.nodes, s.add(name))
 	}
 	s.Start(s.nodes[0])
-	join := strings.Fields(s.varveAt(s.up(), "token", "create"))[2:]
-	s.Must(s.nodes[1].Start(join...), s.nodes[2].Start(join...))
+	join := func() []string { return strings.Fields(s.varveAt(s.up(), "token", "create", "--voter"))[2:] }
+	s.Must(s.nodes[1].Start(join()...), s.nodes[2].Start(join()...))
 	s.Eventually("three voters", func(ctx context.Context) error {
 		r, err := s.nodes[0].ClusterStatus(ctx)
 		if err == nil && r.Voters != 3 {

@@ -36,7 +36,7 @@ func newVarve(t *testing.T, m mode, conversations []*conversation) *cluster {
 func (v varveNetwork) startNode(n int) {
 	flags := []string{"--cluster-pool-ipv4-cidr=10.8.0.0/16", "--cluster-pool-ipv6-cidr=fd00:8::/48"}
 	if n > 1 {
-		flags = v.Invitation(v.nodes[0], fmt.Sprint("--worker=", n >= dyingNode))
+		flags = v.Invitation(v.nodes[0], fmt.Sprint("--voter=", n < dyingNode))
 	}
 	if v.mode.filters {
 		v.Exec(v.nodes[n-1].NS, "nft", "table inet own { chain early { type filter hook prerouting priority raw; tcp dport 23 drop; }; }")

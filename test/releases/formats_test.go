@@ -32,6 +32,8 @@ var harmless = map[string]string{
 	"host: key transit":                    ignoredKey,
 	"internal/owned: word host-stays-open": ignoredFile,
 	"unknown file: host-stays-open":        ignoredFile,
+	"internal/owned: word backup":          "the release does not read this file",
+	"unknown file: backup.json":            "the release does not read this file",
 }
 
 const (

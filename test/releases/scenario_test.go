@@ -222,7 +222,7 @@ func playCluster(w *mixedCluster, _, binary string) (*recording, []question) {
 	}
 	n1 := start("n1", "--cluster-name=west")
 	join := func(name string, flags ...string) *testcluster.Machine {
-		return start(name, append(strings.Fields(w.VarveLine(n1, "token create"))[2:], flags...)...)
+		return start(name, append(w.Invitation(n1), flags...)...)
 	}
 	n2, n3, n4 := join("n2"), join("n3"), join("n4", "--voter=false")
 	e1 := start("e1", "--cluster-name=east", "--cluster-pool-ipv4-cidr=10.9.0.0/16", "--cluster-pool-ipv6-cidr=fd00:9::/48")

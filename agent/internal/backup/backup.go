@@ -35,9 +35,8 @@ type Config struct {
 	SetAside bool
 	// OnWait gets what the node waits for.
 	OnWait func(string)
-	// AwaitOperator answers every call of the API with why, until somebody confirms the backup at head. It returns
-	// the name of that actor. If newest is 0, nobody can confirm.
-	AwaitOperator func(ctx context.Context, why error, head, newest log.Revision) (by string, err error)
+	// AwaitOperator answers every call of the API with the prompt's error, until somebody confirms the backup.
+	AwaitOperator func(context.Context, epoch.Prompt) (epoch.Confirmation, error)
 	Logger        *slog.Logger
 }
 
@@ -196,12 +195,13 @@ func (n Config) awaitOperator(ctx context.Context, found []knownHead, reasons []
 		case <-ctx.Done():
 		}
 	}()
-	by, err := n.AwaitOperator(ctx, why, head, newest)
+	confirmed, err := n.AwaitOperator(ctx, epoch.Prompt{Why: why, Head: head, Known: newest})
 	if err != nil {
 		return nil, cmp.Or(n.Log.Err(), err)
 	}
-	n.Logger.Warn("an operator has confirmed that the state directory is a restored backup", "by", by, "revision", head, "known", newest)
-	return &Confirmed{n, by, found}, nil
+	n.Logger.Warn("an operator has confirmed that the state directory is a restored backup",
+		"by", confirmed.By, "revision", head, "known", newest)
+	return &Confirmed{n, confirmed.By, found}, nil
 }
 
 // Record appends an event which says that the log continues from a backup, for consumers and audits. Other

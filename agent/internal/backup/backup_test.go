@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/witness"
@@ -28,9 +29,9 @@ func TestAnOlderLogNeedsAnOperatorOnce(t *testing.T) {
 		Witnesses: map[string]cluster.Witness{
 			"file": remembers{{Cluster: testlog.Cluster, Node: testlog.Node, Revision: 7, Chain: log.Hash{7}, SignedNS: 1}},
 		},
-		AwaitOperator: func(context.Context, error, log.Revision, log.Revision) (string, error) {
+		AwaitOperator: func(context.Context, epoch.Prompt) (epoch.Confirmation, error) {
 			asked++
-			return "operator", nil
+			return epoch.Confirmation{By: "operator"}, nil
 		},
 		OnWait: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 	}
@@ -65,8 +66,10 @@ func contradicted(t *testing.T) (Config, *cluster.Facts) {
 		Witnesses: map[string]cluster.Witness{
 			"file": remembers{{Cluster: testlog.Cluster, Node: testlog.Node, Revision: 2, Chain: log.Hash{7}, SignedNS: 1}},
 		},
-		AwaitOperator: func(_ context.Context, why error, _, _ log.Revision) (string, error) { return "", why },
-		OnWait:        func(string) {}, Logger: slog.New(slog.DiscardHandler),
+		AwaitOperator: func(_ context.Context, p epoch.Prompt) (epoch.Confirmation, error) {
+			return epoch.Confirmation{}, p.Why
+		},
+		OnWait: func(string) {}, Logger: slog.New(slog.DiscardHandler),
 	}
 	for last := range byte(4) {
 		if _, err := facts.Append(t.Context(), testlog.Actor, testlog.Joined(2+last)); err != nil {
@@ -95,12 +98,12 @@ func TestALogThatWasSetAsideIsRecordedWithoutTheHistory(t *testing.T) {
 
 func TestTheWaitForAnOperatorEndsWithTheLog(t *testing.T) {
 	c, _ := contradicted(t)
-	c.AwaitOperator = func(ctx context.Context, _ error, _, _ log.Revision) (string, error) {
+	c.AwaitOperator = func(ctx context.Context, _ epoch.Prompt) (epoch.Confirmation, error) {
 		if err := c.Log.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
 		<-ctx.Done()
-		return "", ctx.Err()
+		return epoch.Confirmation{}, ctx.Err()
 	}
 	if _, err := Check(t.Context(), c); !errors.Is(err, log.ErrClosed) {
 		t.Errorf("got %v", err)

@@ -5,6 +5,8 @@ package boot
 import (
 	"fmt"
 	"strings"
+
+	"github.com/varve-net/varve/internal/phrase"
 )
 
 // Evidence is all that decides how a node starts. An empty text means that there is no such finding.
@@ -22,6 +24,8 @@ type Settings struct {
 	Shared bool
 	// Create is set by `varve cluster create`, and Confirmed by `varve log confirm-backup`.
 	Create, Confirmed bool
+	// TakeLater says that `varve log confirm-backup` has named the revision of [Cluster.Ahead].
+	TakeLater bool
 	// Registry says that an orchestrator knows which machines have the log, and Invited that one has named a cluster.
 	Registry, Invited bool
 	// Archive says that there is one, and that it may have a log.
@@ -57,8 +61,8 @@ type Directory struct {
 	// LostRaft says which of Raft's files cannot be read. OnlyTerm says that all entries are left.
 	LostRaft string
 	OnlyTerm bool
-	// Certificate and CAKey say that the node has these.
-	Certificate, CAKey bool
+	// Certificate and CAKey say that the node has these. HadCA says that its log shows a CA, although both are lost.
+	Certificate, CAKey, HadCA bool
 	// Missing says who remembers revisions that the log lacks.
 	Missing string
 	// Consequence says whose access changes if the node continues alone.
@@ -84,19 +88,33 @@ type Cluster struct {
 	Gone bool
 	// Overtaken says that a leader may have written to the archive since the node took its copy there.
 	Overtaken bool
+	// Ahead is a node whose log has later events, and Silent are the nodes that cannot be asked whether theirs has.
+	Ahead  Ahead
+	Silent []string
+}
+
+// Ahead describes a node whose log is longer than this node's. Node is empty if there is none.
+type Ahead struct {
+	Node     string
+	Revision uint64
+	// MayVote says that root on that node is an admin anyway. Any other node could have forged the events.
+	MayVote bool
+	// Failed says why its events could not be copied.
+	Failed string
 }
 
 // Step is what a node does next.
 type Step int
 
-// The steps. After the first five, the node decides again.
+// The steps. After the first six, the node decides again.
 const (
 	Wait            Step = iota
 	AwaitOperator        // wait, but an operator may confirm that the node continues alone
 	AskOrchestrator      // whether to join or to begin
 	ReadArchive
-	DropCopy // of the archive
-	Refuse   // the agent ends
+	DropCopy   // of the archive
+	TakeEvents // from the node that is ahead
+	Refuse     // the agent ends
 	Create
 	Continue
 	Doubt // open the log, but do not vote until the missing events have come, or an operator confirms
@@ -119,7 +137,7 @@ func (s Step) Action() string {
 		return "continue"
 	case Join, Enter:
 		return "join"
-	case Rejoin, Fetch, CatchUp:
+	case Rejoin, Fetch, CatchUp, TakeEvents:
 		return "catch up"
 	case Recover:
 		return "recover"
@@ -169,9 +187,36 @@ func Decide(e *Evidence) Decision {
 	case e.Copied && e.Leader:
 		return CatchUp.because("the state directory was copied, and its cluster still runs")
 	case e.Copied:
-		return EpochDue.because("the state directory was copied, so the cluster begins an epoch")
+		return e.copiedVoter()
 	}
 	return e.asItWas()
+}
+
+// copiedVoter decides for a voter whose whole directory was copied. Other voters would give it their later events through Raft.
+func (e *Evidence) copiedVoter() Decision {
+	const why = "the state directory was copied"
+	onlyVoter := len(e.Others) == 0 && !e.Registry
+	switch {
+	case onlyVoter && e.takesEvents():
+		return e.take(why)
+	case onlyVoter && e.mayLackEvents() && !e.Confirmed:
+		return e.awaitOperator(why, e.laterEvents())
+	}
+	return EpochDue.because("%s, so the cluster begins an epoch", why)
+}
+
+// mayLackEvents reports whether a new epoch could make other nodes drop events.
+func (e *Evidence) mayLackEvents() bool { return e.Ahead.Node != "" || len(e.Silent) > 0 }
+
+// takesEvents reports whether the node copies the later events of another one.
+func (e *Evidence) takesEvents() bool {
+	available := e.Ahead.Node != "" && e.Ahead.Failed == ""
+	unasked := e.Ahead.MayVote && len(e.Others) == 0
+	return available && (unasked || e.TakeLater)
+}
+
+func (e *Evidence) take(why string) Decision {
+	return TakeEvents.because("%s, and node %s has the events up to revision %d", why, e.Ahead.Node, e.Ahead.Revision)
 }
 
 // leaves reports whether a node uses its token to become a new node. Other tokens were only left in the settings.
@@ -267,17 +312,21 @@ func (d *Directory) Unfit() string {
 		return fmt.Sprintf("the state directory %s is a copy that ends at revision %d", d.Path, d.Revision)
 	case d.LostRaft != "":
 		return "a file of Raft is lost (" + d.LostRaft + ")"
-	case !d.CAKey && (d.Certificate || len(d.Others) > 0): // the only voter without both makes a new CA
-		return "the key of the cluster's CA, authority.pem, is lost"
+	case !d.CAKey && d.hadCA():
+		return "the key of the cluster's CA, authority.pem, is lost or damaged"
 	}
 	return ""
 }
+
+// hadCA is false for a new cluster, and for the log of a release without certificates.
+func (d *Directory) hadCA() bool { return d.Certificate || d.HadCA || len(d.Others) > 0 }
 
 // unfitVoter lets the node catch up if its cluster has a leader. It leads only if no other voter is left.
 func (e *Evidence) unfitVoter() Decision {
 	why := e.Unfit()
 	uncontested := len(e.Others)+len(e.OtherCA) == 0 && e.Missing == "" && e.Refused == ""
-	alone := uncontested && (e.Copy || e.CAKey)
+	mayLead := e.Copy || e.CAKey
+	alone := uncontested && mayLead && e.Ahead.Node == ""
 	mayUseToken := e.Token && !e.Gone && e.Refused == ""
 	copyNeedsKeys := e.Copy && (e.Reset || !e.CAKey)
 	needsCertificate := !e.Certificate || copyNeedsKeys || len(e.OtherCA) > 0
@@ -304,13 +353,45 @@ func (e *Evidence) unfitVoter() Decision {
 		return Wait.because("no state can be read: %s. "+
 			"The node catches up as soon as other voters have a leader. If there are none, stop the agent, "+
 			"move %s away, and restore a backup%s", why, e.Path, e.refusal())
-	case alone || e.Confirmed:
+	case e.takesEvents():
+		return e.take(why)
+	case (alone && !e.mayLackEvents()) || e.Confirmed:
 		return Recover.because("%s, and no other voter is left", why)
 	}
-	return AwaitOperator.because("%s, and the node waits: %s. What the kernel enforces stays in force. "+
-		"If no other voter is left, confirm that on one node only: varve log confirm-backup %d",
-		why, strings.Join(e.obstacles(), ". "), e.Revision)
+	return e.awaitOperator(why, e.obstacles())
 }
+
+func (e *Evidence) awaitOperator(why string, obstacles []string) Decision {
+	const waits = "%s, and the node waits: %s. What the kernel enforces stays in force. " +
+		"If no other voter is left, confirm that on one node only: varve log confirm-backup %d%s"
+	if e.Ahead.Node == "" || e.Ahead.Failed != "" {
+		return AwaitOperator.because(waits, why, strings.Join(obstacles, ". "), e.Revision, "")
+	}
+	choice := fmt.Sprintf(" takes the later events of node %s. Give %d instead to drop them", e.Ahead.Node, e.Revision)
+	return AwaitOperator.because(waits, why, strings.Join(obstacles, ". "), e.Ahead.Revision, choice)
+}
+
+// laterEvents says which nodes have events that this one lacks, or may have some.
+func (e *Evidence) laterEvents() (all []string) {
+	switch a := e.Ahead; {
+	case a.Failed != "":
+		all = append(all, fmt.Sprintf("node %s has events up to revision %d, which a confirmation drops, because they cannot be copied: %s",
+			a.Node, a.Revision, a.Failed))
+	case a.Node != "" && a.MayVote:
+		all = append(all, fmt.Sprintf("node %s has events up to revision %d", a.Node, a.Revision))
+	case a.Node != "":
+		all = append(all, fmt.Sprintf("node %s has events up to revision %d. It never votes, so root there could have forged them; "+
+			"`varve log read --from %d` on that node shows them", a.Node, a.Revision, e.Revision+1))
+	}
+	if len(e.Silent) > 0 {
+		all = append(all, "these nodes cannot be asked, and a confirmation drops the later events that only they have: "+
+			phrase.List(e.Silent, maxNames))
+	}
+	return all
+}
+
+// maxNames is how many nodes a reason lists.
+const maxNames = 10
 
 // obstacles says why an unfit voter may not lead alone, and what to do.
 func (e *Evidence) obstacles() (all []string) {
@@ -319,19 +400,21 @@ func (e *Evidence) obstacles() (all []string) {
 			all = append(all, fmt.Sprintf(format, list))
 		}
 	}
-	const rejoin = tokenLine + "; the node then catches up, and keeps its containers"
+	const rejoin = "start the agent with the line that `varve token create --voter` prints on a node of the cluster; " +
+		"the node then catches up, and keeps its containers"
 	add("it is not the newest of this node: %s", e.Missing)
 	switch {
 	case len(e.OtherCA) > 0:
 		add("these nodes run with another CA than the copy has: %s. If their cluster has rotated its CA, "+rejoin, e.OtherCA...)
 	case len(e.Others) == 0 && !e.CAKey && !e.Copy:
-		add("put keys/authority.pem of a backup into %s, and it continues", e.Path)
+		add("put keys/authority.pem of a backup into %s, and it continues. A confirmation makes a new CA instead", e.Path)
 	case !e.Certificate:
 		add("its cluster may continue with other voters: %s. The copy has no keys to ask them. If the cluster still runs, "+rejoin, e.Others...)
 	default:
 		add("its cluster may continue with other voters: %s. If the cluster still runs, this node catches up as soon as it has a leader",
 			e.Others...)
 	}
+	all = append(all, e.laterEvents()...)
 	add("The node could not join with its token: %s", e.Refused)
 	add("These voters run without a leader, and `varve cluster recover` on one of them would lose less: %s", e.Running...)
 	add("If this node continues alone, %s", e.Consequence)

@@ -45,7 +45,14 @@ var (
 			func(e *Evidence) { e.Certificate, e.RemovedBy = true, "n2" },
 			func(e *Evidence) { e.Certificate, e.Leader, e.RemovedBy = true, true, "n2" },
 		},
-		{func(e *Evidence) { e.OtherCA = n2 }},
+		{
+			func(e *Evidence) { e.OtherCA = n2 },
+			func(e *Evidence) { e.Silent = n2 },
+			func(e *Evidence) { e.Ahead = Ahead{Node: "n2", Revision: 9} },
+			func(e *Evidence) { e.Ahead, e.TakeLater = Ahead{Node: "n2", Revision: 9}, true },
+			func(e *Evidence) { e.Ahead = Ahead{Node: "n2", Revision: 9, MayVote: true} },
+			func(e *Evidence) { e.Ahead = Ahead{Node: "n2", Revision: 9, MayVote: true, Failed: "damaged"} },
+		},
 	}
 	rare = []finding{
 		{func(e *Evidence) { e.Voter = false }},
@@ -55,7 +62,7 @@ var (
 		{func(e *Evidence) { e.Twin = "192.0.2.1" }},
 		{func(e *Evidence) { e.Decided = true }, func(e *Evidence) { e.Enforced = 1 }},
 		{func(e *Evidence) { e.Create = true }},
-		{func(e *Evidence) { e.Invited = true }},
+		{func(e *Evidence) { e.Invited = true }, func(e *Evidence) { e.HadCA = true }},
 		{func(e *Evidence) { e.Archive = true }},
 	}
 	n2 = []string{"n2"}
@@ -90,6 +97,9 @@ func broken(e *Evidence, d Decision) string {
 	isToJoin := (e.Shared || e.Token || e.Invited) && !e.Create && !e.Gone
 	mayJoin := (e.Token || e.Invited) && e.Refused == ""
 	mayBeginAgain := e.Create || e.Gone
+	copiedAlone := is(EpochDue) && len(e.Others) == 0 && !e.Registry
+	beginsUnasked := (aloneUnasked && is(Recover)) || (copiedAlone && !e.Confirmed)
+	startsWithoutCA := votes && !e.CAKey && (e.Certificate || e.HadCA)
 	switch {
 	case d.Reason == "":
 		return "each decision has a reason"
@@ -111,6 +121,12 @@ func broken(e *Evidence, d Decision) string {
 		return "only a command creates the cluster of hosts that are to join"
 	case aloneUnasked && e.Missing != "":
 		return "only an operator gives up events that somebody remembers"
+	case beginsUnasked && (e.Ahead.Node != "" || len(e.Silent) > 0):
+		return "only an operator makes other nodes drop their later events"
+	case is(TakeEvents) && !e.Ahead.MayVote && !e.TakeLater:
+		return "only an operator believes a node that never votes"
+	case startsWithoutCA, aloneUnasked && !e.CAKey && !e.Copy:
+		return "only an operator replaces a lost CA"
 	case is(Join, Rejoin) && !mayJoin, is(CatchUp) && !e.Leader:
 		return "no caller makes a node give up its log"
 	case e.Known && e.Unwritable != "" && !is(Wait):

@@ -61,6 +61,8 @@ type Config struct {
 	BGPSpeaker string
 	// BGPPasswordsDir has a file for each password of BGP sessions. Empty: the orchestrator has them.
 	BGPPasswordsDir string
+	// PolicySecretsDir has a file NAMESPACE/NAME for each secret of HTTP rules. Empty: the orchestrator has them, or the default folder.
+	PolicySecretsDir string
 
 	// Cluster is the cluster's name; empty: the name in the state directory, or DefaultCluster for a new one.
 	Cluster string

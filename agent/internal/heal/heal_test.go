@@ -38,6 +38,8 @@ func (r registry) Machines(context.Context, bool) iter.Seq2[*epoch.Machine, erro
 	return func(yield func(*epoch.Machine, error) bool) { yield(r.machines["old"], nil) }
 }
 
+func (registry) Resign(context.Context) error { return nil }
+
 func (r registry) SetMark(_ context.Context, m epoch.Mark) error {
 	r.machines["new"].Mark = &m
 	return nil

@@ -35,7 +35,7 @@ func (n Config) AnswerWith(ctx context.Context, why error, head log.Revision) (s
 	ctx, cancel := context.WithCancel(ctx)
 	var serving sync.WaitGroup
 	serving.Go(func() {
-		if _, err := n.AwaitOperator(ctx, why, head, 0); ctx.Err() == nil {
+		if _, err := n.AwaitOperator(ctx, epoch.Prompt{Why: why, Head: head}); ctx.Err() == nil {
 			n.Logger.Warn("the API cannot say what the node waits for", "error", err)
 		}
 	})
@@ -56,7 +56,7 @@ func (s *start) takeArchive(ctx context.Context) error {
 func (s *start) dropCopy() error {
 	aside, err := moveAside(s.StateDir)
 	s.Logger.Warn("another node may have continued the archive, so this one reads it again; its copy was moved to another folder", "to", aside)
-	s.confirmedBy, s.silence, s.wasNode = "", nil, false
+	s.confirmed, s.silence, s.wasNode = epoch.Confirmation{}, nil, false
 	return cmp.Or(err, errDecideAgain)
 }
 

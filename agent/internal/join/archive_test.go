@@ -9,8 +9,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/witness"
 	"github.com/varve-net/varve/past"
 )
@@ -41,17 +41,17 @@ func TestOneFirstNodeContinuesTheArchive(t *testing.T) {
 				says, confirm, ended = make(chan string, 100), make(chan struct{}), make(chan error, 1)
 				c = machine(t, node)
 				c.Archive = dir
-				c.AwaitOperator = func(ctx context.Context, why error, _, known log.Revision) (string, error) {
-					says <- why.Error()
+				c.AwaitOperator = func(ctx context.Context, p epoch.Prompt) (epoch.Confirmation, error) {
+					says <- p.Why.Error()
 					confirmed := confirm
-					if known == 0 {
+					if p.Known == 0 {
 						confirmed = nil
 					}
 					select {
 					case <-confirmed:
-						return "operator", nil
+						return epoch.Confirmation{By: "operator", Revision: p.Head}, nil
 					case <-ctx.Done():
-						return "", ctx.Err()
+						return epoch.Confirmation{}, ctx.Err()
 					}
 				}
 				go func() {

@@ -22,7 +22,7 @@ import (
 const (
 	// askTimeout is how long a node may take to answer. The checks of a node without a leader take 6 seconds.
 	askTimeout = 8 * time.Second
-	// askAtMost limits how many nodes are asked.
+	// askAtMost limits how many nodes a worker asks, since all workers may do that at once.
 	askAtMost = 64
 )
 
@@ -31,23 +31,29 @@ type answer struct {
 	// status is nil if the node has another CA, or refuses this one because the cluster has removed it.
 	status  *varvev1.StatusResponse
 	otherCA bool
+	address string
 	// voters are set if the cluster has a leader.
 	voters []epoch.Voter
 }
 
-// ask asks nodes of a cluster how it is: first the voters, then other nodes of a state. It returns the answers by the
-// nodes' names. A state directory without credentials gets none.
-func ask(ctx context.Context, stateDir string, voters []member.Peer, view fsm.View) map[string]answer {
-	credentials, err := trust.Open(filepath.Join(stateDir, member.CredentialsFile))
-	if err != nil {
-		return nil
-	}
+// withMembers adds the nodes of a state to some voters, up to a limit.
+func withMembers(voters []member.Peer, view fsm.View, limit int) []member.Peer {
 	nodes := slices.Clone(voters)
 	for n := range recorded.Members(view) {
 		p := (member.Peer{ID: n.ServerID, Name: n.Name, Address: n.PeerAddress})
-		if !n.Left && len(nodes) < askAtMost && !slices.Contains(nodes, p) {
+		if !n.Left && len(nodes) < limit && !slices.Contains(voters, p) {
 			nodes = append(nodes, p)
 		}
+	}
+	return nodes
+}
+
+// ask asks nodes of a cluster how it is. It returns the answers by the nodes' names. A state directory without credentials
+// gets none.
+func ask(ctx context.Context, stateDir string, nodes []member.Peer, view fsm.View) map[string]answer {
+	credentials, err := trust.Open(filepath.Join(stateDir, member.CredentialsFile))
+	if err != nil {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
@@ -83,7 +89,7 @@ func askNode(ctx context.Context, credentials *trust.Credentials, address string
 		a.otherCA = errors.Is(err, trust.ErrOtherAuthority)
 		return a, a.otherCA || connect.CodeOf(err) == connect.CodeUnauthenticated
 	}
-	a.status = status.Msg
+	a.status, a.address = status.Msg, address
 	// The leader must prove a quorum without this node. A leader that needs this node's vote would lose it for good.
 	request := connect.NewRequest(&varvev1.ClusterStatusRequest{})
 	request.Header().Set(api.LinearizableHeader, "true")

@@ -44,7 +44,7 @@ func (s *start) nextEpoch() uint64 {
 
 // recover stores that the node begins an epoch, which [member.BeginEpoch] then does.
 func (s *start) recover(ctx context.Context) error {
-	r := &epoch.Recovery{Reason: "it continues from a copy of the log", Known: s.known(), By: s.confirmedBy, Witnesses: s.missing.Witnesses}
+	r := &epoch.Recovery{Reason: "it continues from a copy of the log", Known: s.known(), By: s.confirmedBy(), Witnesses: s.missing.Witnesses}
 	if !s.Copy {
 		r.Reason = "it has lost files of its state directory"
 		s.copied = &epoch.Copy{Revision: s.View.Revision()}
@@ -60,7 +60,7 @@ func (s *start) recover(ctx context.Context) error {
 	if err == nil && s.OnlyTerm {
 		err = s.raft.RenewTerm()
 	} else if err == nil && s.LostRaft != "" {
-		_, err = setAside(s.StateDir, "log/raft.db", "log/wal", "log/snapshots")
+		err = s.setRaftAside()
 	}
 	if err != nil {
 		return err

@@ -36,7 +36,9 @@ func machine(t *testing.T, hostname string) Config {
 	c := Config{StateDir: t.TempDir(), Node: hostname, OnWait: func(string) {}, OnNetwork: func() {}, Logger: slog.New(slog.DiscardHandler)}
 	c.Kernel.PinDir = filepath.Join(c.StateDir, "no-pins")
 	c.Enforce = func(context.Context, *Stored) error { return nil }
-	c.AwaitOperator = func(_ context.Context, why error, _, _ log.Revision) (string, error) { return "", why }
+	c.AwaitOperator = func(_ context.Context, p epoch.Prompt) (epoch.Confirmation, error) {
+		return epoch.Confirmation{}, p.Why
+	}
 	c.FindMissing = func(context.Context, cluster.Identity, *past.Past, fsm.View) (backup.Missing, error) {
 		return backup.Missing{}, nil
 	}
@@ -110,14 +112,14 @@ func TestEachCopyBeginsOneEpoch(t *testing.T) {
 			copied, err := epoch.LoadCopy(c.StateDir)
 			must(t, err)
 			proved := copied != nil && copied.Proved
-			c.AwaitOperator = func(_ context.Context, why error, _, _ log.Revision) (string, error) {
+			c.AwaitOperator = func(_ context.Context, p epoch.Prompt) (epoch.Confirmation, error) {
 				for _, want := range []string{"voters: n2, n3", "varve token create", "new certificates: auditor", "varve log confirm-backup 4"} {
-					if !strings.Contains(why.Error(), want) {
-						t.Errorf("it does not say %q: %v", want, why)
+					if !strings.Contains(p.Why.Error(), want) {
+						t.Errorf("it does not say %q: %v", want, p.Why)
 					}
 				}
 				asked++
-				return "operator", nil
+				return epoch.Confirmation{By: "operator", Revision: p.Head}, nil
 			}
 			for range 2 { // the second start changes nothing
 				if id, err := identity(t, c); err != nil || id.ServerID != "id-n1" {

@@ -24,7 +24,6 @@ import (
 	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
 	"github.com/varve-net/varve/internal/feature/epoch"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/past"
 )
 
@@ -71,7 +70,7 @@ type Config struct {
 	// FindMissing compares the log of a stopped node with what the kernel and the witnesses remember.
 	FindMissing func(context.Context, cluster.Identity, *past.Past, fsm.View) (backup.Missing, error)
 	// AwaitOperator is as in [backup.Config].
-	AwaitOperator func(ctx context.Context, why error, head, newest log.Revision) (by string, err error)
+	AwaitOperator func(context.Context, epoch.Prompt) (epoch.Confirmation, error)
 	// OnWait gets what the machine waits for.
 	OnWait func(string)
 	// OnNetwork is called before the node needs other machines, so that the boot goes on.

@@ -23,7 +23,7 @@ func (n Config) LeaveOldEpoch(ctx context.Context) (left bool, err error) {
 		return false, err
 	}
 	newest := view.Recovery().Epoch
-	for _, a := range ask(ctx, n.StateDir, s.Voters, view) {
+	for _, a := range ask(ctx, n.StateDir, withMembers(s.Voters, view, askAtMost), view) {
 		// A worker is not believed, or one worker could make the others give up their logs.
 		if node, known := view.NodeByServer(a.status.GetServerId()); a.voters != nil && (!known || !node.Worker) {
 			newest = max(newest, a.status.Epoch)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -27,6 +28,8 @@ const (
 	askAgain = 2 * time.Second
 	// joinAgain is the pause before it tries a refused token again.
 	joinAgain = 5 * time.Second
+	// takeAgain is the pause before it tries again to copy the events of another node.
+	takeAgain = 30 * time.Second
 )
 
 // errDecideAgain is returned by a step that has only added evidence.
@@ -40,7 +43,9 @@ type start struct {
 	answers      map[string]answer
 	refused      error // why the machine could not join
 	refusedAt    time.Time
-	confirmedBy  string
+	confirmed    epoch.Confirmation
+	notTaken     error // why the events of another node could not be copied
+	notTakenAt   time.Time
 	wasNode      bool // it has waited as a node, and has not given that up
 	waitedFor    error
 	gone         bool   // see [boot.Cluster.Gone]
@@ -130,7 +135,8 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 	e := &boot.Evidence{Directory: s.Directory}
 	e.Settings = boot.Settings{
 		Token: s.Token != "", OwnCA: s.isOwnCA(s.Token), Reset: s.Reset, Shared: IsShared(s.Join, s.ClusterAddress),
-		Create: s.has(createFile), Confirmed: s.confirmedBy != "", Registry: s.Registry != nil, Invited: s.Invitation != nil,
+		Create: s.has(createFile), Registry: s.Registry != nil, Invited: s.Invitation != nil,
+		Confirmed: s.confirmedBy() != "", TakeLater: s.confirmed.Revision > s.head(),
 		Archive: s.Archive != "" && !s.emptyArchive, OtherName: textOf(s.checkNames()),
 	}
 	e.Cluster = boot.Cluster{
@@ -156,11 +162,9 @@ func (s *start) evidence(ctx context.Context) *boot.Evidence {
 	}
 	s.OnNetwork()
 	s.OnWait("the node asks whether its cluster still runs")
-	s.answers = ask(ctx, s.path(s.keys), slices.Concat(s.others, s.listed), s.View)
+	s.answers = ask(ctx, s.path(s.keys), withMembers(slices.Concat(s.others, s.listed), s.View, math.MaxInt), s.View)
 	e.Leader, e.Overtaken = s.livingVoters() != nil, s.overtaken(ctx)
-	if known := s.known(); !s.Copy && e.Missing == "" && known > s.View.Revision() { // nobody has chosen to go back
-		e.Missing = fmt.Sprintf("another node has revision %d", known)
-	}
+	e.Ahead, e.Silent = s.ahead(), s.silent()
 	for _, name := range slices.Sorted(maps.Keys(s.answers)) {
 		switch a := s.answers[name]; {
 		case a.otherCA:
@@ -223,6 +227,8 @@ func (s *start) do(ctx context.Context, d boot.Decision) error {
 		return s.takeArchive(ctx)
 	case boot.DropCopy:
 		return s.dropCopy()
+	case boot.TakeEvents:
+		return s.takeEvents(ctx)
 	case boot.Refuse:
 		if textOf(s.refused) == d.Reason {
 			return s.refused
@@ -255,9 +261,12 @@ func (s *start) wait(ctx context.Context, d boot.Decision) error {
 	why := errors.New(d.Reason)
 	s.waitedFor, s.wasNode = why, s.wasNode || s.Known
 	s.Logger.Error("the agent waits for its cluster or an operator", "error", why)
-	var known log.Revision
+	prompt := epoch.Prompt{Why: why, Head: s.head()}
 	if d.Step == boot.AwaitOperator {
-		known = s.known()
+		prompt.Known = s.known()
+	}
+	if s.notTaken == nil {
+		prompt.Later = log.Revision(s.ahead().Revision)
 	}
 	waiting, stop := context.WithCancel(ctx)
 	var watching sync.WaitGroup
@@ -265,13 +274,24 @@ func (s *start) wait(ctx context.Context, d boot.Decision) error {
 		defer stop()
 		s.awaitChange(waiting, d)
 	})
-	by, err := s.AwaitOperator(waiting, why, max(s.View.Revision(), 1), known) // with 0, callers would take the node for unreachable
-	if by != "" || waiting.Err() != nil {
-		s.confirmedBy, err = by, errDecideAgain
+	confirmed, err := s.AwaitOperator(waiting, prompt)
+	if confirmed.By != "" || waiting.Err() != nil {
+		s.confirmed, err = confirmed, errDecideAgain
 	}
 	stop()
 	watching.Wait()
 	return cmp.Or(ctx.Err(), err)
+}
+
+// head returns the last revision of the log. With 0, callers would take a waiting node for unreachable.
+func (s *start) head() log.Revision { return max(s.View.Revision(), 1) }
+
+// confirmedBy returns who has confirmed that the log continues after its last revision, or "".
+func (s *start) confirmedBy() string {
+	if s.confirmed.Revision != s.head() {
+		return ""
+	}
+	return s.confirmed.By
 }
 
 // awaitChange returns when the decision may be another one. Files that somebody copies must have come to rest for that.
@@ -287,6 +307,9 @@ func (s *start) awaitChange(ctx context.Context, d boot.Decision) {
 		case files != before:
 		case s.refused != nil && time.Since(s.refusedAt) > joinAgain && d.Step == boot.Wait:
 			s.refused = nil
+			return
+		case s.notTaken != nil && time.Since(s.notTakenAt) > takeAgain:
+			s.notTaken = nil
 			return
 		case files != s.files || s.hasNewSettings() || boot.Decide(s.evidence(ctx)) != d:
 			return

@@ -32,18 +32,16 @@ func (s *Stored) readKeys() {
 	}
 }
 
-// repairKeys lets a voter issue its own certificate, and a node that nobody else trusts make a new CA.
+// repairKeys lets a voter issue its own certificate.
 func (s *Stored) repairKeys(ctx context.Context) {
 	switch {
 	case !s.Voter || s.Decided || s.Copy || s.busy:
 	case s.CAKey && !s.Certificate && s.state(ctx).Revision() > 0:
 		s.Certificate = true
 		s.rebuild(member.CredentialsFile, func() error { return member.NewCluster(s.Path, s.ID.ServerID, hostOf(s.View, s.ID)) })
-	case !s.CAKey && s.Certificate && len(s.others) == 0:
-		if epoch.LockedOut(s.state(ctx), s.ID.Node) == "" && !s.NoState {
-			s.Certificate = false
-			s.discard(member.CredentialsFile)
-		}
+	case !s.CAKey && !s.Certificate && s.hasRun():
+		self, ok := s.state(ctx).Node(s.ID.Node)
+		s.HadCA = ok && self.PeerAddress != ""
 	}
 }
 

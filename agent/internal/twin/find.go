@@ -25,7 +25,7 @@ import (
 const (
 	// goneAfter is how long the other machine must be silent before a refused one continues. Its agent may only restart.
 	goneAfter = 30 * time.Second
-	// onlyVoterGoneAfter also outlasts a reboot, because the cluster loses the events that the clone lacks.
+	// onlyVoterGoneAfter also outlasts a reboot, because the clone may lack events that only the original has.
 	onlyVoterGoneAfter = 3 * time.Minute
 	// busyTimeout is how long a machine may take to answer if its kernel accepts connections.
 	busyTimeout = 10 * time.Second

@@ -617,6 +617,7 @@ type StatusResponse struct {
 	Epoch    uint64         `protobuf:"varint,27,opt,name=epoch,proto3" json:"epoch,omitempty"` // of the node's log; it rises when the cluster is recovered
 	// Set if the caller sees only some namespaces. Then the answer has only version, cluster, node and revision.
 	Limit         *ReaderLimit `protobuf:"bytes,28,opt,name=limit,proto3,oneof" json:"limit,omitempty"`
+	Votes         bool         `protobuf:"varint,29,opt,name=votes,proto3" json:"votes,omitempty"` // the node is a voter, or about to get a vote
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -838,6 +839,13 @@ func (x *StatusResponse) GetLimit() *ReaderLimit {
 		return x.Limit
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetVotes() bool {
+	if x != nil {
+		return x.Votes
+	}
+	return false
 }
 
 // FlowStoreStatus is the status of the node's flow record.
@@ -2878,7 +2886,7 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02ok\x18\x02 \x01(\bR\x02ok\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12 \n" +
-	"\vnanoseconds\x18\x04 \x01(\x04R\vnanoseconds\"\x85\b\n" +
+	"\vnanoseconds\x18\x04 \x01(\x04R\vnanoseconds\"\x9b\b\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -2909,7 +2917,8 @@ const file_api_varve_v1_agent_proto_rawDesc = "" +
 	"\tserver_id\x18\x19 \x01(\tR\bserverId\x12-\n" +
 	"\x05reach\x18\x1a \x01(\v2\x17.varve.v1.ReachResponseR\x05reach\x12\x14\n" +
 	"\x05epoch\x18\x1b \x01(\x04R\x05epoch\x120\n" +
-	"\x05limit\x18\x1c \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x05limit\x88\x01\x01B\b\n" +
+	"\x05limit\x18\x1c \x01(\v2\x15.varve.v1.ReaderLimitH\x00R\x05limit\x88\x01\x01\x12\x14\n" +
+	"\x05votes\x18\x1d \x01(\bR\x05votesB\b\n" +
 	"\x06_limit\"\xea\x01\n" +
 	"\x0fFlowStoreStatus\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +

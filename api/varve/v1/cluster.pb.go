@@ -1140,8 +1140,10 @@ func (x *ClusterNode) GetJoinedUnixNs() int64 {
 type CreateTokenRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	LifetimeNs int64                  `protobuf:"varint,1,opt,name=lifetime_ns,json=lifetimeNs,proto3" json:"lifetime_ns,omitempty"` // 0: an hour
-	// Nodes that join with the token never vote, and may append only facts about themselves.
-	Worker        bool `protobuf:"varint,2,opt,name=worker,proto3" json:"worker,omitempty"`
+	// Nodes that join with the token never vote, and may append only facts about themselves. That is also the default.
+	Worker bool `protobuf:"varint,2,opt,name=worker,proto3" json:"worker,omitempty"`
+	// One node that may vote can join with the token, and it then gets the CA's key.
+	Voter         bool `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1186,6 +1188,13 @@ func (x *CreateTokenRequest) GetLifetimeNs() int64 {
 func (x *CreateTokenRequest) GetWorker() bool {
 	if x != nil {
 		return x.Worker
+	}
+	return false
+}
+
+func (x *CreateTokenRequest) GetVoter() bool {
+	if x != nil {
+		return x.Voter
 	}
 	return false
 }
@@ -1360,7 +1369,8 @@ type JoinToken struct {
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ExpiresUnixNs int64                  `protobuf:"varint,2,opt,name=expires_unix_ns,json=expiresUnixNs,proto3" json:"expires_unix_ns,omitempty"`
 	Worker        bool                   `protobuf:"varint,3,opt,name=worker,proto3" json:"worker,omitempty"`
-	Cluster       bool                   `protobuf:"varint,4,opt,name=cluster,proto3" json:"cluster,omitempty"` // for connecting another cluster
+	Cluster       bool                   `protobuf:"varint,4,opt,name=cluster,proto3" json:"cluster,omitempty"`            // for connecting another cluster
+	UsedBy        string                 `protobuf:"bytes,5,opt,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"` // the only node that may still use a voter's token; empty: none has used it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1421,6 +1431,13 @@ func (x *JoinToken) GetCluster() bool {
 		return x.Cluster
 	}
 	return false
+}
+
+func (x *JoinToken) GetUsedBy() string {
+	if x != nil {
+		return x.UsedBy
+	}
+	return ""
 }
 
 type RevokeTokenRequest struct {
@@ -3395,11 +3412,12 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x0eendpoint_cidrs\x18\n" +
 	" \x03(\tR\rendpointCidrs\x12\x12\n" +
 	"\x04zone\x18\v \x01(\tR\x04zone\x12$\n" +
-	"\x0ejoined_unix_ns\x18\f \x01(\x03R\fjoinedUnixNs\"M\n" +
+	"\x0ejoined_unix_ns\x18\f \x01(\x03R\fjoinedUnixNs\"c\n" +
 	"\x12CreateTokenRequest\x12\x1f\n" +
 	"\vlifetime_ns\x18\x01 \x01(\x03R\n" +
 	"lifetimeNs\x12\x16\n" +
-	"\x06worker\x18\x02 \x01(\bR\x06worker\"}\n" +
+	"\x06worker\x18\x02 \x01(\bR\x06worker\x12\x14\n" +
+	"\x05voter\x18\x03 \x01(\bR\x05voter\"}\n" +
 	"\x13CreateTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12&\n" +
@@ -3409,12 +3427,13 @@ const file_api_varve_v1_cluster_proto_rawDesc = "" +
 	"\x02at\x18\x01 \x01(\tR\x02at\"c\n" +
 	"\x12ListTokensResponse\x12+\n" +
 	"\x06tokens\x18\x01 \x03(\v2\x13.varve.v1.JoinTokenR\x06tokens\x12 \n" +
-	"\x02at\x18\x02 \x01(\v2\x10.varve.v1.MomentR\x02at\"u\n" +
+	"\x02at\x18\x02 \x01(\v2\x10.varve.v1.MomentR\x02at\"\x8e\x01\n" +
 	"\tJoinToken\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x0fexpires_unix_ns\x18\x02 \x01(\x03R\rexpiresUnixNs\x12\x16\n" +
 	"\x06worker\x18\x03 \x01(\bR\x06worker\x12\x18\n" +
-	"\acluster\x18\x04 \x01(\bR\acluster\"$\n" +
+	"\acluster\x18\x04 \x01(\bR\acluster\x12\x17\n" +
+	"\aused_by\x18\x05 \x01(\tR\x06usedBy\"$\n" +
 	"\x12RevokeTokenRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"1\n" +
 	"\x13RevokeTokenResponse\x12\x1a\n" +

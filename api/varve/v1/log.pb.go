@@ -1536,6 +1536,102 @@ func (x *Testimony) GetKeyKnown() bool {
 	return false
 }
 
+type RecordBackupRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Place         string                 `protobuf:"bytes,1,opt,name=place,proto3" json:"place,omitempty"`        // where the backup is, for people; at most 1,024 bytes
+	Revision      uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // its last one
+	Keys          bool                   `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`         // it has got the present private keys
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordBackupRequest) Reset() {
+	*x = RecordBackupRequest{}
+	mi := &file_api_varve_v1_log_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordBackupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordBackupRequest) ProtoMessage() {}
+
+func (x *RecordBackupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_log_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordBackupRequest.ProtoReflect.Descriptor instead.
+func (*RecordBackupRequest) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *RecordBackupRequest) GetPlace() string {
+	if x != nil {
+		return x.Place
+	}
+	return ""
+}
+
+func (x *RecordBackupRequest) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *RecordBackupRequest) GetKeys() bool {
+	if x != nil {
+		return x.Keys
+	}
+	return false
+}
+
+type RecordBackupResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RecordBackupResponse) Reset() {
+	*x = RecordBackupResponse{}
+	mi := &file_api_varve_v1_log_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RecordBackupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RecordBackupResponse) ProtoMessage() {}
+
+func (x *RecordBackupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_varve_v1_log_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RecordBackupResponse.ProtoReflect.Descriptor instead.
+func (*RecordBackupResponse) Descriptor() ([]byte, []int) {
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{21}
+}
+
 type BackupKeysRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1544,7 +1640,7 @@ type BackupKeysRequest struct {
 
 func (x *BackupKeysRequest) Reset() {
 	*x = BackupKeysRequest{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[20]
+	mi := &file_api_varve_v1_log_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1652,7 @@ func (x *BackupKeysRequest) String() string {
 func (*BackupKeysRequest) ProtoMessage() {}
 
 func (x *BackupKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[20]
+	mi := &file_api_varve_v1_log_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1665,7 @@ func (x *BackupKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupKeysRequest.ProtoReflect.Descriptor instead.
 func (*BackupKeysRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{20}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{22}
 }
 
 type BackupKeysResponse struct {
@@ -1582,7 +1678,7 @@ type BackupKeysResponse struct {
 
 func (x *BackupKeysResponse) Reset() {
 	*x = BackupKeysResponse{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[21]
+	mi := &file_api_varve_v1_log_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1690,7 @@ func (x *BackupKeysResponse) String() string {
 func (*BackupKeysResponse) ProtoMessage() {}
 
 func (x *BackupKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[21]
+	mi := &file_api_varve_v1_log_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1703,7 @@ func (x *BackupKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupKeysResponse.ProtoReflect.Descriptor instead.
 func (*BackupKeysResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{21}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BackupKeysResponse) GetServerId() string {
@@ -1635,7 +1731,7 @@ type KeyFile struct {
 
 func (x *KeyFile) Reset() {
 	*x = KeyFile{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[22]
+	mi := &file_api_varve_v1_log_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1647,7 +1743,7 @@ func (x *KeyFile) String() string {
 func (*KeyFile) ProtoMessage() {}
 
 func (x *KeyFile) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[22]
+	mi := &file_api_varve_v1_log_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1660,7 +1756,7 @@ func (x *KeyFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyFile.ProtoReflect.Descriptor instead.
 func (*KeyFile) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{22}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *KeyFile) GetName() string {
@@ -1686,7 +1782,7 @@ type ConfirmBackupRequest struct {
 
 func (x *ConfirmBackupRequest) Reset() {
 	*x = ConfirmBackupRequest{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[23]
+	mi := &file_api_varve_v1_log_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1698,7 +1794,7 @@ func (x *ConfirmBackupRequest) String() string {
 func (*ConfirmBackupRequest) ProtoMessage() {}
 
 func (x *ConfirmBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[23]
+	mi := &file_api_varve_v1_log_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1711,7 +1807,7 @@ func (x *ConfirmBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmBackupRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmBackupRequest) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{23}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ConfirmBackupRequest) GetRevision() uint64 {
@@ -1730,7 +1826,7 @@ type ConfirmBackupResponse struct {
 
 func (x *ConfirmBackupResponse) Reset() {
 	*x = ConfirmBackupResponse{}
-	mi := &file_api_varve_v1_log_proto_msgTypes[24]
+	mi := &file_api_varve_v1_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1742,7 +1838,7 @@ func (x *ConfirmBackupResponse) String() string {
 func (*ConfirmBackupResponse) ProtoMessage() {}
 
 func (x *ConfirmBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_varve_v1_log_proto_msgTypes[24]
+	mi := &file_api_varve_v1_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1755,7 +1851,7 @@ func (x *ConfirmBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmBackupResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmBackupResponse) Descriptor() ([]byte, []int) {
-	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{24}
+	return file_api_varve_v1_log_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ConfirmBackupResponse) GetKnown() uint64 {
@@ -1880,7 +1976,12 @@ const file_api_varve_v1_log_proto_rawDesc = "" +
 	"\vUNSPECIFIED\x10\x00\x12\b\n" +
 	"\x04SAME\x10\x01\x12\v\n" +
 	"\aDIFFERS\x10\x02\x12\f\n" +
-	"\bNOT_KEPT\x10\x03\"\x13\n" +
+	"\bNOT_KEPT\x10\x03\"[\n" +
+	"\x13RecordBackupRequest\x12\x14\n" +
+	"\x05place\x18\x01 \x01(\tR\x05place\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x12\n" +
+	"\x04keys\x18\x03 \x01(\bR\x04keys\"\x16\n" +
+	"\x14RecordBackupResponse\"\x13\n" +
 	"\x11BackupKeysRequest\"Z\n" +
 	"\x12BackupKeysResponse\x12\x1b\n" +
 	"\tserver_id\x18\x01 \x01(\tR\bserverId\x12'\n" +
@@ -1899,7 +2000,7 @@ const file_api_varve_v1_log_proto_rawDesc = "" +
 	"\x10OUTCOME_CONFLICT\x10\x03\x12\x12\n" +
 	"\x0eOUTCOME_REPEAT\x10\x04\x12\x13\n" +
 	"\x0fOUTCOME_ABORTED\x10\x05\x12\x13\n" +
-	"\x0fOUTCOME_EXPIRED\x10\x062\xec\x04\n" +
+	"\x0fOUTCOME_EXPIRED\x10\x062\xbb\x05\n" +
 	"\n" +
 	"LogService\x12;\n" +
 	"\x06Append\x12\x17.varve.v1.AppendRequest\x1a\x18.varve.v1.AppendResponse\x12Q\n" +
@@ -1911,7 +2012,8 @@ const file_api_varve_v1_log_proto_rawDesc = "" +
 	"\x04Head\x12\x15.varve.v1.HeadRequest\x1a\x14.varve.v1.SignedHead\"\x03\x90\x02\x01\x12P\n" +
 	"\rConfirmBackup\x12\x1e.varve.v1.ConfirmBackupRequest\x1a\x1f.varve.v1.ConfirmBackupResponse\x12G\n" +
 	"\n" +
-	"BackupKeys\x12\x1b.varve.v1.BackupKeysRequest\x1a\x1c.varve.v1.BackupKeysResponseB1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
+	"BackupKeys\x12\x1b.varve.v1.BackupKeysRequest\x1a\x1c.varve.v1.BackupKeysResponse\x12M\n" +
+	"\fRecordBackup\x12\x1d.varve.v1.RecordBackupRequest\x1a\x1e.varve.v1.RecordBackupResponseB1Z/github.com/varve-net/varve/api/varve/v1;varvev1b\x06proto3"
 
 var (
 	file_api_varve_v1_log_proto_rawDescOnce sync.Once
@@ -1926,7 +2028,7 @@ func file_api_varve_v1_log_proto_rawDescGZIP() []byte {
 }
 
 var file_api_varve_v1_log_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_api_varve_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_api_varve_v1_log_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_api_varve_v1_log_proto_goTypes = []any{
 	(Outcome)(0),                  // 0: varve.v1.Outcome
 	(Testimony_Verdict)(0),        // 1: varve.v1.Testimony.Verdict
@@ -1950,37 +2052,39 @@ var file_api_varve_v1_log_proto_goTypes = []any{
 	(*HeadRequest)(nil),           // 19: varve.v1.HeadRequest
 	(*SignedHead)(nil),            // 20: varve.v1.SignedHead
 	(*Testimony)(nil),             // 21: varve.v1.Testimony
-	(*BackupKeysRequest)(nil),     // 22: varve.v1.BackupKeysRequest
-	(*BackupKeysResponse)(nil),    // 23: varve.v1.BackupKeysResponse
-	(*KeyFile)(nil),               // 24: varve.v1.KeyFile
-	(*ConfirmBackupRequest)(nil),  // 25: varve.v1.ConfirmBackupRequest
-	(*ConfirmBackupResponse)(nil), // 26: varve.v1.ConfirmBackupResponse
-	(*eventpb.Event)(nil),         // 27: varve.event.v1.Event
-	(*PolicyError)(nil),           // 28: varve.v1.PolicyError
-	(*eventpb.Object)(nil),        // 29: varve.event.v1.Object
+	(*RecordBackupRequest)(nil),   // 22: varve.v1.RecordBackupRequest
+	(*RecordBackupResponse)(nil),  // 23: varve.v1.RecordBackupResponse
+	(*BackupKeysRequest)(nil),     // 24: varve.v1.BackupKeysRequest
+	(*BackupKeysResponse)(nil),    // 25: varve.v1.BackupKeysResponse
+	(*KeyFile)(nil),               // 26: varve.v1.KeyFile
+	(*ConfirmBackupRequest)(nil),  // 27: varve.v1.ConfirmBackupRequest
+	(*ConfirmBackupResponse)(nil), // 28: varve.v1.ConfirmBackupResponse
+	(*eventpb.Event)(nil),         // 29: varve.event.v1.Event
+	(*PolicyError)(nil),           // 30: varve.v1.PolicyError
+	(*eventpb.Object)(nil),        // 31: varve.event.v1.Object
 }
 var file_api_varve_v1_log_proto_depIdxs = []int32{
-	27, // 0: varve.v1.AppendRequest.events:type_name -> varve.event.v1.Event
+	29, // 0: varve.v1.AppendRequest.events:type_name -> varve.event.v1.Event
 	0,  // 1: varve.v1.AppendResult.outcome:type_name -> varve.v1.Outcome
 	3,  // 2: varve.v1.AppendResponse.results:type_name -> varve.v1.AppendResult
 	2,  // 3: varve.v1.AppendStreamRequest.groups:type_name -> varve.v1.AppendRequest
 	7,  // 4: varve.v1.AppendStreamResponse.answers:type_name -> varve.v1.AppendAnswer
 	3,  // 5: varve.v1.AppendAnswer.results:type_name -> varve.v1.AppendResult
 	8,  // 6: varve.v1.AppendAnswer.error:type_name -> varve.v1.AppendError
-	28, // 7: varve.v1.AppendError.policy_errors:type_name -> varve.v1.PolicyError
+	30, // 7: varve.v1.AppendError.policy_errors:type_name -> varve.v1.PolicyError
 	9,  // 8: varve.v1.ReadRequest.filter:type_name -> varve.v1.Filter
 	9,  // 9: varve.v1.SubscribeRequest.filter:type_name -> varve.v1.Filter
 	0,  // 10: varve.v1.Record.outcome:type_name -> varve.v1.Outcome
-	27, // 11: varve.v1.Record.event:type_name -> varve.event.v1.Event
+	29, // 11: varve.v1.Record.event:type_name -> varve.event.v1.Event
 	15, // 12: varve.v1.Record.mark:type_name -> varve.v1.Mark
 	14, // 13: varve.v1.Record.changes:type_name -> varve.v1.ObjectChange
-	29, // 14: varve.v1.ObjectChange.object:type_name -> varve.event.v1.Object
+	31, // 14: varve.v1.ObjectChange.object:type_name -> varve.event.v1.Object
 	21, // 15: varve.v1.VerifyResponse.testimonies:type_name -> varve.v1.Testimony
 	18, // 16: varve.v1.VerifyResponse.file:type_name -> varve.v1.FileSignature
 	20, // 17: varve.v1.FileSignature.head:type_name -> varve.v1.SignedHead
 	20, // 18: varve.v1.Testimony.head:type_name -> varve.v1.SignedHead
 	1,  // 19: varve.v1.Testimony.verdict:type_name -> varve.v1.Testimony.Verdict
-	24, // 20: varve.v1.BackupKeysResponse.files:type_name -> varve.v1.KeyFile
+	26, // 20: varve.v1.BackupKeysResponse.files:type_name -> varve.v1.KeyFile
 	2,  // 21: varve.v1.LogService.Append:input_type -> varve.v1.AppendRequest
 	5,  // 22: varve.v1.LogService.AppendStream:input_type -> varve.v1.AppendStreamRequest
 	10, // 23: varve.v1.LogService.Read:input_type -> varve.v1.ReadRequest
@@ -1988,19 +2092,21 @@ var file_api_varve_v1_log_proto_depIdxs = []int32{
 	12, // 25: varve.v1.LogService.Subscribe:input_type -> varve.v1.SubscribeRequest
 	16, // 26: varve.v1.LogService.Verify:input_type -> varve.v1.VerifyRequest
 	19, // 27: varve.v1.LogService.Head:input_type -> varve.v1.HeadRequest
-	25, // 28: varve.v1.LogService.ConfirmBackup:input_type -> varve.v1.ConfirmBackupRequest
-	22, // 29: varve.v1.LogService.BackupKeys:input_type -> varve.v1.BackupKeysRequest
-	4,  // 30: varve.v1.LogService.Append:output_type -> varve.v1.AppendResponse
-	6,  // 31: varve.v1.LogService.AppendStream:output_type -> varve.v1.AppendStreamResponse
-	13, // 32: varve.v1.LogService.Read:output_type -> varve.v1.Record
-	11, // 33: varve.v1.LogService.Export:output_type -> varve.v1.ExportChunk
-	13, // 34: varve.v1.LogService.Subscribe:output_type -> varve.v1.Record
-	17, // 35: varve.v1.LogService.Verify:output_type -> varve.v1.VerifyResponse
-	20, // 36: varve.v1.LogService.Head:output_type -> varve.v1.SignedHead
-	26, // 37: varve.v1.LogService.ConfirmBackup:output_type -> varve.v1.ConfirmBackupResponse
-	23, // 38: varve.v1.LogService.BackupKeys:output_type -> varve.v1.BackupKeysResponse
-	30, // [30:39] is the sub-list for method output_type
-	21, // [21:30] is the sub-list for method input_type
+	27, // 28: varve.v1.LogService.ConfirmBackup:input_type -> varve.v1.ConfirmBackupRequest
+	24, // 29: varve.v1.LogService.BackupKeys:input_type -> varve.v1.BackupKeysRequest
+	22, // 30: varve.v1.LogService.RecordBackup:input_type -> varve.v1.RecordBackupRequest
+	4,  // 31: varve.v1.LogService.Append:output_type -> varve.v1.AppendResponse
+	6,  // 32: varve.v1.LogService.AppendStream:output_type -> varve.v1.AppendStreamResponse
+	13, // 33: varve.v1.LogService.Read:output_type -> varve.v1.Record
+	11, // 34: varve.v1.LogService.Export:output_type -> varve.v1.ExportChunk
+	13, // 35: varve.v1.LogService.Subscribe:output_type -> varve.v1.Record
+	17, // 36: varve.v1.LogService.Verify:output_type -> varve.v1.VerifyResponse
+	20, // 37: varve.v1.LogService.Head:output_type -> varve.v1.SignedHead
+	28, // 38: varve.v1.LogService.ConfirmBackup:output_type -> varve.v1.ConfirmBackupResponse
+	25, // 39: varve.v1.LogService.BackupKeys:output_type -> varve.v1.BackupKeysResponse
+	23, // 40: varve.v1.LogService.RecordBackup:output_type -> varve.v1.RecordBackupResponse
+	31, // [31:41] is the sub-list for method output_type
+	21, // [21:31] is the sub-list for method input_type
 	21, // [21:21] is the sub-list for extension type_name
 	21, // [21:21] is the sub-list for extension extendee
 	0,  // [0:21] is the sub-list for field type_name
@@ -2019,7 +2125,7 @@ func file_api_varve_v1_log_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_varve_v1_log_proto_rawDesc), len(file_api_varve_v1_log_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   25,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

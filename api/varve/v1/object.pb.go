@@ -81,15 +81,19 @@ type ApplyObjectsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Files []*ManifestFile        `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
 	// The objects join this set. Empty: "default", or for a delegate a name that follows from its certificate.
+	// prune needs a name, since all callers share the default.
 	Set string `protobuf:"bytes,2,opt,name=set,proto3" json:"set,omitempty"`
 	// The set's other objects leave it. Those that are in no other set are deleted.
-	Prune         bool   `protobuf:"varint,3,opt,name=prune,proto3" json:"prune,omitempty"`
-	TakeOver      bool   `protobuf:"varint,4,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`   // the objects of the files leave all other sets
-	Namespace     string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`                  // for objects that name none; empty: "default"
-	Commit        string `protobuf:"bytes,6,opt,name=commit,proto3" json:"commit,omitempty"`                        // of git, in hexadecimal digits; may be empty
-	Uncommitted   bool   `protobuf:"varint,7,opt,name=uncommitted,proto3" json:"uncommitted,omitempty"`             // the files differ from that commit
-	RequestId     string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // a repeat gets the answer of the first call, and changes nothing
-	Wait          bool   `protobuf:"varint,9,opt,name=wait,proto3" json:"wait,omitempty"`                           // as in ApplyPolicyRequest
+	Prune       bool   `protobuf:"varint,3,opt,name=prune,proto3" json:"prune,omitempty"`
+	TakeOver    bool   `protobuf:"varint,4,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`   // the objects of the files leave all other sets
+	Namespace   string `protobuf:"bytes,5,opt,name=namespace,proto3" json:"namespace,omitempty"`                  // for objects that name none; empty: "default"
+	Commit      string `protobuf:"bytes,6,opt,name=commit,proto3" json:"commit,omitempty"`                        // of git, in hexadecimal digits; may be empty
+	Uncommitted bool   `protobuf:"varint,7,opt,name=uncommitted,proto3" json:"uncommitted,omitempty"`             // the files differ from that commit
+	RequestId   string `protobuf:"bytes,8,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"` // a repeat gets the answer of the first call, and changes nothing
+	Wait        bool   `protobuf:"varint,9,opt,name=wait,proto3" json:"wait,omitempty"`                           // as in ApplyPolicyRequest
+	// set names the folder or file that the manifests are from. Their objects then leave the default set, and the sets of
+	// the folder's parts.
+	SetIsSource   bool `protobuf:"varint,10,opt,name=set_is_source,json=setIsSource,proto3" json:"set_is_source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -183,6 +187,13 @@ func (x *ApplyObjectsRequest) GetRequestId() string {
 func (x *ApplyObjectsRequest) GetWait() bool {
 	if x != nil {
 		return x.Wait
+	}
+	return false
+}
+
+func (x *ApplyObjectsRequest) GetSetIsSource() bool {
+	if x != nil {
+		return x.SetIsSource
 	}
 	return false
 }
@@ -612,7 +623,7 @@ const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\x19api/varve/v1/object.proto\x12\bvarve.v1\x1a\x1bapi/findingpb/finding.proto\x1a\x19api/varve/v1/moment.proto\x1a\x19api/varve/v1/policy.proto\x1a\x17log/eventpb/event.proto\"6\n" +
 	"\fManifestFile\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04text\x18\x02 \x01(\tR\x04text\"\x93\x02\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xb7\x02\n" +
 	"\x13ApplyObjectsRequest\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.varve.v1.ManifestFileR\x05files\x12\x10\n" +
 	"\x03set\x18\x02 \x01(\tR\x03set\x12\x14\n" +
@@ -623,7 +634,9 @@ const file_api_varve_v1_object_proto_rawDesc = "" +
 	"\vuncommitted\x18\a \x01(\bR\vuncommitted\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\b \x01(\tR\trequestId\x12\x12\n" +
-	"\x04wait\x18\t \x01(\bR\x04wait\"\x85\x03\n" +
+	"\x04wait\x18\t \x01(\bR\x04wait\x12\"\n" +
+	"\rset_is_source\x18\n" +
+	" \x01(\bR\vsetIsSource\"\x85\x03\n" +
 	"\x14ApplyObjectsResponse\x12\x10\n" +
 	"\x03set\x18\x01 \x01(\tR\x03set\x121\n" +
 	"\aobjects\x18\x02 \x03(\v2\x17.varve.v1.AppliedObjectR\aobjects\x12#\n" +

@@ -196,16 +196,16 @@ func oneFolderAfterAnother(t *testing.T, rounds int) {
 		first, before := s.objects(), s.verdicts(c)
 
 		var predicted prediction
-		diff := s.want(exit.No, "diff --prune -o json "+dir)
+		diff := s.want(exit.No, "diff --prune --set default -o json "+dir)
 		if err := json.Unmarshal([]byte(diff.stdout), &predicted); err != nil {
 			t.Fatal(err)
 		}
-		s.want(exit.Yes, "apply --prune "+dir)
+		s.want(exit.Yes, "apply --prune --set default "+dir)
 		revision, second := s.log.View().Revision(), s.objects()
 		if got := slices.Sorted(maps.Keys(second)); !slices.Equal(got, streams) {
 			t.Fatalf("the objects are\n%v, want\n%v", got, streams)
 		}
-		s.want(exit.Yes, "diff --prune "+dir)
+		s.want(exit.Yes, "diff --prune --set default "+dir)
 		for x, open := range s.verdicts(c) {
 			want := map[[2]bool]string{{false, true}: "opened", {true, false}: "closed"}[[2]bool{before[x], open}]
 			if got := predicted.of(x); got != want {
@@ -215,7 +215,7 @@ func oneFolderAfterAnother(t *testing.T, rounds int) {
 		}
 
 		written := s.want(exit.Yes, "get -o yaml").stdout
-		again := s.run(written, "apply", "--prune", "-")
+		again := s.run(written, "apply", "--prune", "--set", "default", "-")
 		if !strings.Contains(again.stdout, fmt.Sprintf(": %d unchanged; nothing was recorded", len(streams))) {
 			t.Fatalf("applying what get has written: %+v\n%s", again, written)
 		}
@@ -224,7 +224,7 @@ func oneFolderAfterAnother(t *testing.T, rounds int) {
 		if d := cmp.Diff(first, s.objects()); d != "" || !maps.Equal(before, s.verdicts(c)) {
 			t.Fatalf("the revert does not give the first folder:\n%s", d)
 		}
-		s.want(exit.Yes, "apply --prune "+dir)
+		s.want(exit.Yes, "apply --prune --set default "+dir)
 	}
 	if flips < 5*rounds {
 		t.Errorf("only %d verdicts have changed", flips)

@@ -45,7 +45,7 @@ func TestApplyNamesTheCommit(t *testing.T) {
 	writeFiles(t, top, map[string]string{"other.yaml": "a: c", "prod/comment.md": "text"})
 	s.want(exit.Yes, "apply "+dir, "policy/np/shop/a created", "commit "+commit[:12]+": 1 created")
 	s.want(exit.Yes, "log tail", "restore/apply-"+commit[:7])
-	s.want(exit.No, "audit why --from shop/web --to shop/db --port 80", "applied the set default from commit "+commit[:12])
+	s.want(exit.No, "audit why --from shop/web --to shop/db --port 80", "applied the set", "/prod", commit[:12])
 	s.want(exit.No, "audit why --from shop/web --to shop/db --port 80 -o wide", "from commit "+commit+": sets policy/np/shop/a")
 
 	writeFiles(t, top, map[string]string{"base/p.yaml": closedIn("shop", "b")})
@@ -137,13 +137,19 @@ func TestPruneRefusesWhatItCannotRead(t *testing.T) {
 func TestPruneDeletesOnlyItsSet(t *testing.T) {
 	t.Parallel()
 	s := startRealServer(t)
+	first, second := t.TempDir(), t.TempDir()
 	apply := func(flags, names string, texts ...string) {
 		t.Helper()
 		var text strings.Builder
 		for name := range strings.FieldsSeq(names) {
 			text.WriteString(closedIn("shop", name))
 		}
-		s.want(exit.Yes, flags+" "+folderWith(t, map[string]string{"p.yaml": text.String()}), texts...)
+		dir := first
+		if strings.Contains(flags, "--set") {
+			dir = second
+		}
+		writeFiles(t, dir, map[string]string{"p.yaml": text.String()})
+		s.want(exit.Yes, flags+" "+dir, texts...)
 	}
 	has := func(want string) {
 		t.Helper()
@@ -184,7 +190,7 @@ func TestAnAdoptionIsNoCause(t *testing.T) {
 	}
 	s.want(exit.Yes, "apply "+dir, "nothing was recorded")
 	writeFiles(t, dir, map[string]string{"q.yaml": closedIn("bank", "b")})
-	s.want(exit.Yes, "apply --prune --set new "+dir, "the set new is new", "name it with --set: default")
+	s.want(exit.Yes, "apply --prune --set new "+dir, "the set new is new", "name it with --set: ", dir)
 	s.want(exit.No, "audit why --from shop/web --to bank/db --port 80 -o wide", "sets policy/np/bank/b, keeps policy/np/shop/a")
 }
 
@@ -220,7 +226,7 @@ func TestApplyKeepsAddresses(t *testing.T) {
 	s := startRealServer(t)
 	const sharing = "annotations: {lbipam.cilium.io/sharing-key: k}"
 	z := serviceWith("z", sharing, spec+named) + serviceWith("y", sharing, spec+"ports: [{port: 81}]")
-	s.want(exit.Yes, "apply "+folderWith(t, map[string]string{
+	s.want(exit.Yes, "apply --set all "+folderWith(t, map[string]string{
 		"s.yaml": serviceWith("a", "", spec+"ports: [{port: 80}]") + z + poolWith("old", "192.0.2.8/29"),
 	}))
 	before := service(s, "a")
@@ -228,14 +234,14 @@ func TestApplyKeepsAddresses(t *testing.T) {
 		t.Errorf("the VIPs are %v and %v, want one shared", y, z)
 	}
 	a := serviceWith("a", "", spec+"ports: [{port: 80, targetPort: 8080}]")
-	s.want(exit.Yes, "apply --prune "+folderWith(t, map[string]string{"s.yaml": a + z + poolWith("new", "192.0.2.0/28")}),
+	s.want(exit.Yes, "apply --prune --set all "+folderWith(t, map[string]string{"s.yaml": a + z + poolWith("new", "192.0.2.0/28")}),
 		"service/shop/a configured")
 	after := service(s, "a")
 	if !slices.Equal(before.LoadBalancerIPs, after.LoadBalancerIPs) ||
 		!slices.Equal(before.ClusterIPs, after.ClusterIPs) || before.Set.Ports[0].NodePort != after.Set.Ports[0].NodePort {
 		t.Errorf("the service was\n%v\nand is\n%v", before.Set, after.Set)
 	}
-	s.want(exit.No, "diff --prune "+folderWith(t, map[string]string{"s.yaml": a + z}),
+	s.want(exit.No, "diff --prune --set all "+folderWith(t, map[string]string{"s.yaml": a + z}),
 		"it loses its VIP "+before.LoadBalancerIPs[0].String(), "may change which clients reach")
 
 	// What get writes gives another cluster the same addresses.

@@ -11,6 +11,7 @@ func TestChartRequestsMemoryForMaps(t *testing.T) {
 	}{
 		{byPath{}, "448Mi"},
 		{byPath{"resources.requests.memory": "300Mi"}, "300Mi"},
+		{byPath{"resources.requests.memory": "256Mi"}, "256Mi"},
 		{byPath{"resources.limits.memory": "384Mi"}, "256Mi"},
 		{byPath{"resources.requests": nil}, "0"},
 	} {

@@ -298,6 +298,9 @@ func TestChartWorksWithTheDefaultsOfTheRelease(t *testing.T) {
 	for _, set := range []byPath{{}, {"hubble.ui.enabled": true, "devices": nil, "routingMode": nil, "resources": nil, "tunnelPort": "4789"}} {
 		old := mustRender(t, chart, valuesFile(set))
 		set["ipv4.enabled"], set["ipv6.enabled"] = true, true // the release's defaults, which such a cluster keeps
+		if _, given := set["resources"]; !given {
+			set["resources.requests.memory"] = "256Mi"
+		}
 		if diff := cmp.Diff(mustRender(t, chartDir, valuesFile(set)), old); diff != "" {
 			t.Errorf("%v (-today's defaults +those of the release):\n%s", set, diff)
 		}

@@ -115,7 +115,8 @@ func (p *plugin) runInPod(ctx context.Context, args []string, stdout io.Writer) 
 // bugtool collects in the pod, so that the archive is about the node, and writes it here.
 func (p *plugin) bugtool(ctx context.Context, args []string) error {
 	file := cmp.Or(p.line.Value("file"), statuscmd.BugtoolFile(p.out.Now()))
-	err := p.out.WriteFile(file, func(w io.Writer) error { return p.runInPod(ctx, append(args, "--file=-"), w) })
+	force := p.line.Value("force") == "true"
+	err := p.out.WriteFile(file, force, func(w io.Writer) error { return p.runInPod(ctx, append(args, "--file=-"), w) })
 	if err == nil && file != input.StdinPath {
 		fmt.Fprintln(p.out.Stdout, file)
 	}

@@ -129,7 +129,7 @@ var logCases = map[string]logCase{
 	"service get":            {args: "store", shows: "192.0.2.200"},
 	"service list":           {shows: "store"},
 	"snapshot inspect":       {args: "SNAPSHOT", shows: "default"},
-	"snapshot restore":       {args: "SNAPSHOT", refuses: readOnly},
+	"snapshot restore":       {args: "SNAPSHOT --all", refuses: readOnly},
 	"snapshot save":          {args: "-f NEW", shows: "bravo"},
 	"status":                 {shows: "only a running agent knows its kernel"},
 	"bugtool":                {args: "-f NEW", shows: "/new"},
@@ -224,7 +224,7 @@ func TestEveryCommandTakesAtAndLog(t *testing.T) {
 				return
 			}
 			if name == "snapshot restore" { // its --at stands for the file, and it writes
-				got := varve(t, nil, "", "snapshot", "restore", "--at", "2", "--log-node", "alpha", "--log", export)
+				got := varve(t, nil, "", "snapshot", "restore", "--at", "2", "--all", "--log-node", "alpha", "--log", export)
 				if !strings.Contains(got.stderr, readOnly) {
 					t.Errorf("with --at, want the reason %q: %+v", readOnly, got)
 				}

@@ -35,8 +35,11 @@ func TestARepeatedDeleteFindsItsPolicy(t *testing.T) {
 	f.on(varvev1connect.LogServiceReadProcedure, &varvev1.Record{Event: &eventpb.Event{
 		RequestId: "r1", Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: ccnp("web")}},
 	}})
-	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r2"); got.code != exit.No {
-		t.Errorf("another request: %+v", got)
+	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r2"); got.code != exit.Yes {
+		t.Fatalf("another request: %+v", got)
+	}
+	if sent := last[*varvev1.DeletePolicyRequest](t, f); proto.Equal(sent.Ref, ccnp("web")) {
+		t.Errorf("another request has sent %v", sent)
 	}
 	if got := varve(t, f, "", "policy", "delete", "web", "--request-id", "r1"); got.code != exit.Yes {
 		t.Fatalf("the retry: %+v", got)

@@ -94,16 +94,16 @@ func (t *clusterDemo) status(ctx context.Context, m *lan.Machine) (*varvev1.Clus
 
 func (t *clusterDemo) stepJoin(ctx context.Context) error {
 	t.out.section("Other machines join with one command")
-	line, err := t.machines[0].Varve(ctx, "token", "create")
-	if err != nil {
-		return err
-	}
-	t.out.printf("   %s\n   %s\n\n", t.out.paint(faint, "$ varve token create"), strings.TrimSpace(line))
-	words := strings.Fields(line)
-	if !t.check(len(words) == 6 && words[0] == "varve", "`varve token create` prints the command for the other machines") {
-		return nil
-	}
 	for i := 2; i <= machineCount; i++ {
+		line, err := t.machines[0].Varve(ctx, "token", "create", "--voter")
+		if err != nil {
+			return err
+		}
+		t.out.printf("   %s\n   %s\n\n", t.out.paint(faint, "$ varve token create --voter"), strings.TrimSpace(line))
+		words := strings.Fields(line)
+		if !t.check(len(words) == 6 && words[0] == "varve", "`varve token create` prints the command for another machine") {
+			return nil
+		}
 		began := time.Now()
 		m, err := t.machine(ctx, fmt.Sprintf("m%d", i), words[2:]...)
 		if err != nil {

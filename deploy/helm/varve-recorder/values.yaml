@@ -38,8 +38,8 @@ extraArgs: []
 # Secrets whose keys become environment variables, such as the credentials for S3.
 envFromSecrets: []
 
-# Without a limit, a request of 128Mi stands for 384Mi: questions about 5,000 pods need that.
+# The default request for memory is 384Mi, which queries about 5,000 pods need. Below a limit, it is 128Mi.
 resources:
-  requests: {cpu: 50m, memory: 128Mi}
+  requests: {cpu: 50m}
 nodeSelector: {}
 tolerations: []

@@ -93,11 +93,13 @@ enableLBIPAM: true # LB-IPAM gives Services of type LoadBalancer their VIPs from
 defaultLBServiceIPAM: lbipam # who serves load balancers without a loadBalancerClass: lbipam (the pools), or none (another controller)
 l2announcements:
   enabled: false # announce VIPs by ARP and NDP, as CiliumL2AnnouncementPolicies say. varve uses no Leases for them, so there are no timers to set
+policySecrets: [] # the Secrets that HTTP rules name, each as NAMESPACE/NAME. Every node may read them
 bgpControlPlane:
   enabled: false # watch CiliumBGPClusterConfigs and the other BGP CRDs
-  secretsNamespace: # for the BGP passwords. Every node may read all Secrets there, so better give them their own
-    name: kube-system # namespace of the Secrets with the BGP passwords
-    create: false
+  secretsNamespace: # for the BGP passwords only. Every node may read the Secrets there
+    name: varve-bgp # namespace of the Secrets with the BGP passwords
+    create: false # the chart always creates the default one, and never deletes any
+    secrets: [] # the only Secrets there that nodes may read. Empty: all
   resources: {requests: {cpu: 10m, memory: 32Mi}} # of the container with the BGP speaker; see docs/load-balancing/bgp.md
 
 # Encryption
@@ -252,7 +254,7 @@ bpf:
   policyMapMax: 0 # entries of the policy map, for all pods of a node together; 0: the map grows by itself
   fragmentsMapMax: 0 # entries of the map of fragmented datagrams (0: the built-in size)
   mapMax: {} # sizes of BPF maps by name, such as classes: 1048576
-  memoryRequestMiB: 192 # for the maps; added to resources.requests.memory if that has its default and there is no limit
+  memoryRequestMiB: 192 # for the maps; part of the default request for memory, unless there is a limit
 
 # The pods
 
@@ -272,7 +274,7 @@ podAnnotations: {}
 serviceAccounts:
   cilium: # the agent's account, under Cilium's key
     annotations: {}
-resources: {requests: {cpu: 100m, memory: 256Mi}} # for the agent. Without a request for CPU, pods start very slowly on a busy node
+resources: {requests: {cpu: 100m}} # for the agent. The default request for memory is 256Mi plus bpf.memoryRequestMiB, or 256Mi below a limit. Without a request for CPU, pods start very slowly on a busy node
 initResources: {}
 priorityClassName: system-node-critical
 tolerations: [{operator: Exists}]

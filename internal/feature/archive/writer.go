@@ -296,6 +296,14 @@ func (w *Writer) Admitted() error {
 // Behind returns the age of the oldest record that the archive is not known to have, or 0. It returns at once.
 func (w *Writer) Behind() time.Duration { return timing.Age(w.current().lacksSince) }
 
+// Age says how old the archive's log is, for people.
+func (w *Writer) Age() string {
+	if s := w.current(); !s.seen || s.unusable != nil {
+		return "the archive has no log that this node could read"
+	}
+	return fmt.Sprintf("the archive is %s behind the log", w.Behind().Round(time.Second))
+}
+
 // Check is the check for `varve status`. It fails if no cluster could start from the archive. It bears errors for
 // [MaxBehind], unless they need a person.
 func (w *Writer) Check(ctx context.Context) (string, error) {

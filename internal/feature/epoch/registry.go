@@ -24,6 +24,8 @@ type Registry interface {
 	Machines(ctx context.Context, controlPlane bool) iter.Seq2[*Machine, error]
 	// SetMark stores what this machine says about itself. No other machine can.
 	SetMark(ctx context.Context, m Mark) error
+	// Resign gives up the rights that this machine has only because it was a voter.
+	Resign(ctx context.Context) error
 	// Proof returns a token with which this machine shows a cluster who it is.
 	Proof() (string, error)
 }

@@ -137,6 +137,11 @@ func (w *Watcher) mark(ctx context.Context, self Self, lost bool) error {
 		}
 		w.controlPlane = m != nil && m.ControlPlane
 	}
+	if w.marked == nil && !self.Votes && !w.controlPlane {
+		if err := w.Registry.Resign(ctx); err != nil {
+			return err
+		}
+	}
 	mark := Mark{ID: self.ID, Authority: self.Authority, Lost: lost, Leaderless: self.Votes && !self.HasLeader}
 	mark.Offer = w.handover.offer
 	mark.Request = w.handover.request

@@ -104,6 +104,8 @@ func (r registry) Machines(_ context.Context, controlPlane bool) iter.Seq2[*Mach
 	}
 }
 
+func (r registry) Resign(context.Context) error { return r.call() }
+
 func (r registry) SetMark(_ context.Context, m Mark) error {
 	if err := r.call(); err != nil {
 		return err

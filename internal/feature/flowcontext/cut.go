@@ -1,6 +1,11 @@
 package flowcontext
 
-import "github.com/varve-net/varve/flows"
+import (
+	"strings"
+
+	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/policy"
+)
 
 // maxRecordedText is the length at which the proxy cuts off a method, a path or a host.
 const maxRecordedText = 1 << 10
@@ -9,7 +14,7 @@ const maxRecordedText = 1 << 10
 // judge them as whole.
 func CutFields(r *flows.Request) (names []string) {
 	for _, field := range [...]struct{ name, text string }{{"method", r.Method}, {"path", r.Path}, {"host", r.Host}} {
-		if len(field.text) >= maxRecordedText {
+		if len(field.text) >= maxRecordedText || strings.Contains(field.text, policy.Masked) {
 			names = append(names, field.name)
 		}
 	}

@@ -177,7 +177,7 @@ rules:
 - values: [extraVolumes, extraVolumeMounts, extraHostPathMounts, extraContainers, extraInitContainers, extraEnv]
   note: check that it does not rely on Cilium
 - {values: [k8sClientRateLimit.qps, k8sClientRateLimit.burst], note: "varve's announcements make no requests, so it can go if it was raised for them"}
-- {values: [bgpControlPlane.secretsNamespace.name], note: "every node may read all Secrets there; if Cilium's chart has made the namespace, it goes with Cilium"}
+- {values: [bgpControlPlane.secretsNamespace.name], note: "every node may read all Secrets there, unless bgpControlPlane.secretsNamespace.secrets lists some; if Cilium's chart has made the namespace, it goes with Cilium"}
 - {values: [defaultLBServiceIPAM], else: &nodeipam "Services do not get the nodes' addresses; use a CiliumLoadBalancerIPPool, or externalIPs"}
 # These lie below a value that can go.
 - values: [image.pullPolicy, operator.unmanagedPodWatcher.restart, serviceAccounts.cilium.annotations, clustermesh.mcsapi.enabled, l2announcements.enabled]

@@ -59,6 +59,8 @@ type Orchestrator interface {
 	ServiceFamilies(ctx context.Context, node string) ([]netip.Addr, error)
 	// BGPPassword returns the password of BGP sessions that a secret has.
 	BGPPassword(ctx context.Context, secret string) ([]byte, error)
+	// PolicySecret returns the value of a secret that an HTTP rule names. The error is fs.ErrNotExist if there is none.
+	PolicySecret(ctx context.Context, namespace, name string) ([]byte, error)
 	// FilterLabels returns a workload with the labels that it would have in a View.
 	FilterLabels(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet
 
@@ -133,6 +135,8 @@ type FollowConfig struct {
 	Cluster, Node string
 	Authority     string          // as in Invitation; empty: the agent publishes it by itself
 	Addresses     func() []string // as in Invitation
+	// Members returns the sorted names of the voters, and of the nodes that are about to get a vote.
+	Members func() []string
 	// Silent returns the nodes from which the leader has not heard for a long time. Without a leader it
 	// returns none.
 	Silent func(context.Context) []string

@@ -56,6 +56,9 @@ func (e *Export) create(place File) (io.WriteCloser, error) {
 	return f, nil
 }
 
+// HasEarlier reports whether the folder has an export of a cluster.
+func (e *Export) HasEarlier(cluster string) bool { return len(e.existing(cluster, ExportPrefix)) > 0 }
+
 // Commit puts the files in the place of the cluster's earlier export, and reports whether there was one. It deletes
 // first, so a crash leaves no row twice. The coverage goes first and comes last, so it never promises too much.
 func (e *Export) Commit(cluster string) (replaced bool, err error) {

@@ -10,6 +10,9 @@ import (
 // MaxSets is in how many sets one object may be.
 const MaxSets = 64
 
+// Default is the set of an admin's apply that names none.
+const Default = "default"
+
 const maxLength = 128
 
 var (

@@ -34,9 +34,13 @@ func (k *Kit) Apply(m *Machine, group string, manifests ...string) string {
 	return k.Varve(m, group, "apply", "-f", k.File("manifest.yaml", strings.Join(manifests, "\n---\n")))
 }
 
-// Invitation runs `varve token create`, and returns the flags of the agent in the command that it prints.
+// Invitation runs `varve token create`, and returns the flags of the agent in the command that it prints. Without
+// flags, the token is for one machine that may vote.
 func (k *Kit) Invitation(m *Machine, flags ...string) []string {
 	k.Helper()
+	if len(flags) == 0 && strings.Contains(k.Varve(m, "token", "create", "--help"), "--voter") { // a release may lack the flag
+		flags = []string{"--voter"}
+	}
 	line := k.Varve(m, append([]string{"token", "create"}, flags...)...)
 	words := strings.Fields(line)
 	if len(words) != 6 || strings.Join(words[:2], " ") != "varve agent" {

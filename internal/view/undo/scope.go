@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -19,6 +20,25 @@ type Scope struct {
 	kinds, namespaces, except []term
 	// outside is the reason for an object that does not match.
 	outside string
+}
+
+// notChosen is the reason for an object outside the scope of a restore without flags.
+const notChosen = "needs --all or --only"
+
+// CheckChosen returns an error if a plan leaves objects out that the caller has not asked to leave out.
+func (p *Plan) CheckChosen() error {
+	var streams []string
+	for _, c := range p.LeftOut {
+		if c.Reason == notChosen {
+			streams = append(streams, c.Object().Stream)
+		}
+	}
+	if len(streams) == 0 {
+		return nil
+	}
+	const maxNamed = 5
+	return fmt.Errorf("besides policies and namespaces, these objects differ: %s; give --all to restore them too, "+
+		"or --only namespace,policy to leave them as they are; nothing was changed", phrase.List(streams, maxNamed))
 }
 
 type term func(*eventpb.Object) bool
@@ -44,7 +64,7 @@ func NewScope(all bool, only, except []string, views ...fsm.View) (*Scope, error
 	case all && len(only) > 0:
 		return nil, errors.New("only: give it or all, not both")
 	case !all && len(only) == 0:
-		only, s.outside = []string{"namespace", "policy"}, "needs --all or --only"
+		only, s.outside = []string{"namespace", "policy"}, notChosen
 	}
 	for _, text := range only {
 		t, err := parseTerm(text, views)

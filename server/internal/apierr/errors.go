@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/server/findings"
 )
@@ -147,6 +148,8 @@ func FromPast(ctx context.Context, err error) error {
 		code = connect.CodeNotFound
 	case errors.As(err, &corrupt):
 		code = connect.CodeDataLoss
+	case errors.As(err, new(*policy.SecretError)):
+		code = connect.CodeFailedPrecondition
 	}
 	return connect.NewError(code, err)
 }

@@ -30,7 +30,10 @@ const (
 
 // Options of [New].
 type Options struct {
-	Set             string
+	Set string
+	// IsSource says that Set names the folder itself. Shared is the set of applies that name none.
+	IsSource        bool
+	Shared          string
 	Prune, TakeOver bool
 	// Kubernetes says that the cluster follows Kubernetes, which would overwrite its own objects.
 	Kubernetes bool
@@ -71,7 +74,11 @@ func New(have fsm.View, folder *Folder, options Options) (*Plan, error) {
 			errs = append(errs, p.prune(o))
 		}
 	}
-	if options.Prune && len(sets) > 0 && !sets[options.Set] {
+	if options.Prune && options.IsSource && !options.TakeOver {
+		errs = append(errs, p.checkFormerSets(sets[options.Set]))
+	}
+	isNew := len(sets) > 0 && !sets[options.Set]
+	if options.Prune && isNew && !options.IsSource {
 		p.Warnings = append(p.Warnings, &varvev1.PolicyWarning{
 			Problem: "the set " + options.Set + " is new, so --prune finds nothing to delete",
 			Remedy:  "if this folder has had a set before, name it with --set: " + phrase.List(slices.Sorted(maps.Keys(sets)), 5),
@@ -179,8 +186,9 @@ func (p *Plan) joined(w *Written, sets []string) []string {
 	return slices.Sorted(slices.Values(append(p.otherSets(sets), p.options.Set)))
 }
 
+// otherSets returns the sets that keep an object for somebody else.
 func (p *Plan) otherSets(sets []string) []string {
-	return slices.DeleteFunc(slices.Clone(sets), func(set string) bool { return set == p.options.Set })
+	return slices.DeleteFunc(slices.Clone(sets), func(set string) bool { return set == p.options.Set || p.supersedes(set) })
 }
 
 func withSets(o *eventpb.Object, sets []string) *eventpb.Object {

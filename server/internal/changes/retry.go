@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -21,7 +22,7 @@ import (
 // Attempt is a call whose events depend on the state, such as one that applies a manifest. A retry gets the state that
 // the first attempt has changed. So it computes the same events and the same answer, whatever has happened since.
 type Attempt struct {
-	id   string   // of the request; may be empty
+	ID   string   // of the request; may be empty
 	View fsm.View // to compute the events from
 	Now  fsm.View
 	// first is the revision of the first event of an earlier attempt; 0 if the log knows none.
@@ -35,7 +36,7 @@ func (wr *Writer) Begin(ctx context.Context, id string) (Attempt, error) {
 		return Attempt{}, err
 	}
 	now := wr.Log.View()
-	a := Attempt{id: id, View: now, Now: now, first: now.RequestRevision(id)}
+	a := Attempt{ID: id, View: now, Now: now, first: now.RequestRevision(id)}
 	if a.first == 0 {
 		return a, nil
 	}
@@ -49,6 +50,44 @@ func (wr *Writer) Begin(ctx context.Context, id string) (Attempt, error) {
 // if the log knows it.
 func RefusesMissing(view fsm.View, id string) bool {
 	return id == "" || (strings.HasPrefix(id, socket.GeneratedID) && view.RequestRevision(id) == 0)
+}
+
+// Delete appends the deletion of an object with some further events. absent is nil if the attempt's state has the object.
+// Otherwise it is the answer, also to each retry.
+func (wr *Writer) Delete(ctx context.Context, a Attempt, absent error, events ...*eventpb.Event) (log.Revision, error) {
+	if absent != nil && RefusesMissing(a.Now, a.ID) {
+		return 0, absent
+	}
+	if err := a.Number(events); err != nil {
+		return 0, err
+	}
+	results, err := wr.AppendAs(ctx, access.ActorFrom(ctx), events...)
+	if absent != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition { // the log has the id, with a rejection
+		return 0, absent
+	}
+	if err != nil {
+		return 0, err
+	}
+	revision := NewestOf(results)
+	return revision, wr.InForce(ctx, revision)
+}
+
+// IsChosen reports whether the caller has chosen a request id. A client repeats its own only at once.
+func IsChosen(id string) bool { return id != "" && !strings.HasPrefix(id, socket.GeneratedID) }
+
+// CheckRepeat is for a retry that finds nothing to change. It returns nil if the first attempt has appended its event to a
+// stream, or if this node no longer has that record.
+func (wr *Writer) CheckRepeat(ctx context.Context, a Attempt, stream string) error {
+	record, err := wr.Past.Record(ctx, a.first)
+	switch {
+	case errors.Is(err, log.ErrCompacted):
+		return nil
+	case err != nil:
+		return apierr.FromPast(ctx, err)
+	case string(log.PeekStream(record.Event)) == stream:
+		return nil
+	}
+	return a.Number(nil)
 }
 
 // ViewAfter returns the state that an answer describes: the current one, or for a retry that after the first attempt.
@@ -72,7 +111,7 @@ func (wr *Writer) viewOrNewest(ctx context.Context, revision log.Revision) (fsm.
 // events. The log compares their content.
 func (a Attempt) Number(events []*eventpb.Event) error {
 	for i, e := range events {
-		e.RequestId = subRequestID(a.id, i)
+		e.RequestId = subRequestID(a.ID, i)
 	}
 	exact := a.View.Revision() < a.first
 	if a.first == 0 || (!exact && len(events) == 0) {
@@ -84,15 +123,15 @@ func (a Attempt) Number(events []*eventpb.Event) error {
 	}
 	if !exact {
 		return apierr.FailedPrecondition("request_id %q: revision %d has it, but this node no longer has the state before that, "+
-			"and cannot compare the two requests; nothing was changed; use a new id to make the change again", a.id, a.first)
+			"and cannot compare the two requests; nothing was changed; use a new id to make the change again", a.ID, a.first)
 	}
 	return connect.NewError(connect.CodeAborted,
-		fmt.Errorf("conflict: request_id %q: another request has used it at revision %d; give each request its own id", a.id, a.first))
+		fmt.Errorf("conflict: request_id %q: another request has used it at revision %d; give each request its own id", a.ID, a.first))
 }
 
 // Has reports whether an earlier attempt has appended the i-th event.
 func (a Attempt) Has(i int) bool {
-	return a.first != 0 && a.Now.RequestRevision(subRequestID(a.id, i)) >= a.first
+	return a.first != 0 && a.Now.RequestRevision(subRequestID(a.ID, i)) >= a.first
 }
 
 // subRequestID returns the request id of the i-th event of a request: ID, ID/1, ID/2 and so on. If that is too long,

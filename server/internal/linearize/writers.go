@@ -60,6 +60,7 @@ var Writers = map[string]decider{
 	varvev1connect.ClusterServiceHandOverProcedure:  byNode,
 	varvev1connect.LogServiceConfirmBackupProcedure: byNode,
 	varvev1connect.LogServiceBackupKeysProcedure:    byNode,
+	varvev1connect.LogServiceRecordBackupProcedure:  byNode,
 }
 
 // dryRunner is a request that can ask for a dry run. A dry run changes nothing, so it needs no leader.

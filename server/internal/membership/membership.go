@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/varve-net/varve/internal/feature/bgp/link"
@@ -51,6 +52,20 @@ type Node struct {
 	// UpgradeEndsNS returns when the leader finishes an upgrade, as in ReportResponse. It may be nil.
 	UpgradeEndsNS func() int64
 	OldFollowers  subscription.Followers
+	// NeedsVote reports whether a node has a voter's rights only while it votes; nil: none does.
+	NeedsVote func(*fsm.Node) bool
+}
+
+// IsWorker reports whether a node has only a worker's rights now. m may be nil.
+func (m *Node) IsWorker(n *fsm.Node) bool {
+	needsVote := m != nil && m.NeedsVote != nil && m.NeedsVote(n)
+	if n.Worker || !needsVote {
+		return n.Worker
+	}
+	if m.Coordinator != nil {
+		return n.ServerID != m.Self && !slices.Contains(m.Coordinator.MemberNames(), n.Name)
+	}
+	return !slices.ContainsFunc(m.Peers.Voters(), func(p member.Peer) bool { return p.ID == n.ServerID })
 }
 
 // Leader returns the id of the leader, if it is known, and whether it is this node.

@@ -37,6 +37,7 @@ var archiveRefusals = map[string]string{
 	varvev1connect.ClusterMeshServiceDisconnectProcedure:  onlyRead,
 	varvev1connect.ClusterMeshServiceExportProcedure:      onlyRead,
 	varvev1connect.ObjectServiceApplyProcedure:            onlyRead,
+	varvev1connect.LogServiceRecordBackupProcedure:        onlyRead,
 	varvev1connect.LogServiceConfirmBackupProcedure:       onlyRead,
 	varvev1connect.LogServiceBackupKeysProcedure:          "only a running voter has the keys; ask one, without --log",
 	varvev1connect.ClusterServiceUpgradeProcedure:         onlyAgents,

@@ -309,9 +309,7 @@ func contentOf(dns []string, requests string) *suggest.Content {
 	for _, r := range rules.HTTP {
 		rule := suggest.HTTPRule{Method: r.Method, Path: r.Path, Host: r.Host}
 		for _, h := range r.Headers {
-			fields := map[string]string{"name": h.Name, "value": h.Value, "mismatch": h.Mismatch}
-			maps.DeleteFunc(fields, func(_, value string) bool { return value == "" })
-			rule.Headers = append(rule.Headers, fields)
+			rule.Headers = append(rule.Headers, headerOf(h))
 		}
 		out.HTTP = append(out.HTTP, rule)
 	}
@@ -381,4 +379,14 @@ func cutWarnings(f suggest.Flow, protocol uint8) (warnings []string) {
 			strings.Join(labels, ", "), w.Namespace, portless.Text(protocol)))
 	}
 	return warnings
+}
+
+// headerOf returns the item that compiles to a header.
+func headerOf(h policy.HTTPHeader) suggest.Header {
+	namespace, name, fromSecret := strings.Cut(h.Secret, "/")
+	if !fromSecret {
+		return suggest.Header{Mismatch: h.Mismatch, Name: h.Name, Value: h.Value}
+	}
+	secret := map[string]string{"namespace": namespace, "name": name}
+	return suggest.Header{Mismatch: h.Mismatch, Name: h.Name, Value: h.Fallback, Secret: secret}
 }

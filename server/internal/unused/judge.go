@@ -308,7 +308,7 @@ func (j *Judge) matcher(text string) (matcher, error) {
 		return m, err
 	}
 	for i := range rules.HTTP {
-		m.texts = append(m.texts, rules.HTTP[i].String())
+		m.texts = append(m.texts, rules.HTTP[i].Masked(), rules.HTTP[i].String())
 		rules.HTTP[i].Headers = nil
 	}
 	m.L7Matcher, err = rules.Matcher()

@@ -54,6 +54,8 @@ const (
 	LogServiceConfirmBackupProcedure = "/varve.v1.LogService/ConfirmBackup"
 	// LogServiceBackupKeysProcedure is the fully-qualified name of the LogService's BackupKeys RPC.
 	LogServiceBackupKeysProcedure = "/varve.v1.LogService/BackupKeys"
+	// LogServiceRecordBackupProcedure is the fully-qualified name of the LogService's RecordBackup RPC.
+	LogServiceRecordBackupProcedure = "/varve.v1.LogService/RecordBackup"
 )
 
 // LogServiceClient is a client for the varve.v1.LogService service.
@@ -95,6 +97,8 @@ type LogServiceClient interface {
 	ConfirmBackup(context.Context, *connect.Request[v1.ConfirmBackupRequest]) (*connect.Response[v1.ConfirmBackupResponse], error)
 	// BackupKeys returns the private keys of a voter and of the cluster's CA. Only those who may restore can call it.
 	BackupKeys(context.Context, *connect.Request[v1.BackupKeysRequest]) (*connect.Response[v1.BackupKeysResponse], error)
+	// RecordBackup tells the node that a backup of its log is complete. Its status then shows the backup's age.
+	RecordBackup(context.Context, *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error)
 }
 
 // NewLogServiceClient constructs a client for the varve.v1.LogService service. By default, it uses
@@ -167,6 +171,12 @@ func NewLogServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...
 			connect.WithSchema(logServiceMethods.ByName("BackupKeys")),
 			connect.WithClientOptions(opts...),
 		),
+		recordBackup: connect.NewClient[v1.RecordBackupRequest, v1.RecordBackupResponse](
+			httpClient,
+			baseURL+LogServiceRecordBackupProcedure,
+			connect.WithSchema(logServiceMethods.ByName("RecordBackup")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -181,6 +191,7 @@ type logServiceClient struct {
 	head          *connect.Client[v1.HeadRequest, v1.SignedHead]
 	confirmBackup *connect.Client[v1.ConfirmBackupRequest, v1.ConfirmBackupResponse]
 	backupKeys    *connect.Client[v1.BackupKeysRequest, v1.BackupKeysResponse]
+	recordBackup  *connect.Client[v1.RecordBackupRequest, v1.RecordBackupResponse]
 }
 
 // Append calls varve.v1.LogService.Append.
@@ -228,6 +239,11 @@ func (c *logServiceClient) BackupKeys(ctx context.Context, req *connect.Request[
 	return c.backupKeys.CallUnary(ctx, req)
 }
 
+// RecordBackup calls varve.v1.LogService.RecordBackup.
+func (c *logServiceClient) RecordBackup(ctx context.Context, req *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error) {
+	return c.recordBackup.CallUnary(ctx, req)
+}
+
 // LogServiceHandler is an implementation of the varve.v1.LogService service.
 type LogServiceHandler interface {
 	// Append appends events as one atomic group: either all are applied, or none. It returns when they are
@@ -267,6 +283,8 @@ type LogServiceHandler interface {
 	ConfirmBackup(context.Context, *connect.Request[v1.ConfirmBackupRequest]) (*connect.Response[v1.ConfirmBackupResponse], error)
 	// BackupKeys returns the private keys of a voter and of the cluster's CA. Only those who may restore can call it.
 	BackupKeys(context.Context, *connect.Request[v1.BackupKeysRequest]) (*connect.Response[v1.BackupKeysResponse], error)
+	// RecordBackup tells the node that a backup of its log is complete. Its status then shows the backup's age.
+	RecordBackup(context.Context, *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error)
 }
 
 // NewLogServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -335,6 +353,12 @@ func NewLogServiceHandler(svc LogServiceHandler, opts ...connect.HandlerOption) 
 		connect.WithSchema(logServiceMethods.ByName("BackupKeys")),
 		connect.WithHandlerOptions(opts...),
 	)
+	logServiceRecordBackupHandler := connect.NewUnaryHandler(
+		LogServiceRecordBackupProcedure,
+		svc.RecordBackup,
+		connect.WithSchema(logServiceMethods.ByName("RecordBackup")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/varve.v1.LogService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case LogServiceAppendProcedure:
@@ -355,6 +379,8 @@ func NewLogServiceHandler(svc LogServiceHandler, opts ...connect.HandlerOption) 
 			logServiceConfirmBackupHandler.ServeHTTP(w, r)
 		case LogServiceBackupKeysProcedure:
 			logServiceBackupKeysHandler.ServeHTTP(w, r)
+		case LogServiceRecordBackupProcedure:
+			logServiceRecordBackupHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -398,4 +424,8 @@ func (UnimplementedLogServiceHandler) ConfirmBackup(context.Context, *connect.Re
 
 func (UnimplementedLogServiceHandler) BackupKeys(context.Context, *connect.Request[v1.BackupKeysRequest]) (*connect.Response[v1.BackupKeysResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.LogService.BackupKeys is not implemented"))
+}
+
+func (UnimplementedLogServiceHandler) RecordBackup(context.Context, *connect.Request[v1.RecordBackupRequest]) (*connect.Response[v1.RecordBackupResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("varve.v1.LogService.RecordBackup is not implemented"))
 }

@@ -82,6 +82,7 @@ func (k kubernetesAgent) follower(f orchestrator.FollowConfig) *kubernetes.Follo
 		Node:            f.Node,
 		Authority:       f.Authority,
 		Addresses:       f.Addresses,
+		Members:         f.Members,
 		Silent:          f.Silent,
 		Joining:         f.Joining,
 		Logger:          k.logger,

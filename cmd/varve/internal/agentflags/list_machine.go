@@ -147,6 +147,6 @@ func (f *Agent) addMachine(l *list, cfg *agent.Config) {
 	add(l, &f.mapMax, "bpf-map-max", nil,
 		"entries of any BPF map, as MAP=ENTRIES, repeatable: classes=1048576; the error for an unknown name lists all")
 	l.value("bpf.mapMax", "{}", "sizes of BPF maps by name, such as classes: 1048576").schema("additionalProperties: {" + isCount + "}")
-	l.value("bpf.memoryRequestMiB", "192", "for the maps; added to resources.requests.memory if that has its default and there is no limit")
+	l.value("bpf.memoryRequestMiB", "192", "for the maps; part of the default request for memory, unless there is a limit")
 	f.addLifetimes(l)
 }

@@ -188,14 +188,20 @@ func (f *Agent) addNetwork(l *list, cfg *agent.Config) {
 	add(l, &cfg.BGPPasswordsDir, "bgp-passwords-dir", "",
 		"folder with a file for each password of BGP sessions, named like its authSecretRef (default: Secrets of Kubernetes)").
 		noValue("Secrets have the passwords")
+	add(l, &cfg.PolicySecretsDir, "policy-secrets-dir", "", "folder with a file NAMESPACE/NAME for each secret that an HTTP rule names "+
+		"(default: /etc/varve/secrets, or the Secrets of Kubernetes)").noValue("Secrets have the values")
+	l.value("policySecrets", "[]", "the Secrets that HTTP rules name, each as NAMESPACE/NAME. Every node may read them").
+		schema(`items: {type: string, pattern: "^[-a-z0-9]+/[-.a-z0-9]+$"}`)
 	add(l, &f.edge.BGP, "enable-bgp-control-plane", false, "with --kubernetes: watch CiliumBGPClusterConfigs and the other BGP CRDs").
 		helm("bgpControlPlane.enabled")
-	l.group("bgpControlPlane.secretsNamespace", "for the BGP passwords. Every node may read all Secrets there, so better give them their own").
+	l.group("bgpControlPlane.secretsNamespace", "for the BGP passwords only. Every node may read the Secrets there").
 		needs("bgpControlPlane.enabled=true")
-	add(l, &f.edge.SecretsNamespace, "bgp-secrets-namespace", "kube-system",
+	add(l, &f.edge.SecretsNamespace, "bgp-secrets-namespace", "varve-bgp",
 		"with --kubernetes: namespace of the Secrets with the BGP passwords").
 		helm("bgpControlPlane.secretsNamespace.name").example("bgp").schema(`pattern: "^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$"`)
-	l.value("bgpControlPlane.secretsNamespace.create", "false", "")
+	l.value("bgpControlPlane.secretsNamespace.create", "false", "the chart always creates the default one, and never deletes any")
+	l.value("bgpControlPlane.secretsNamespace.secrets", "[]", "the only Secrets there that nodes may read. Empty: all").
+		schema(`items: {type: string, minLength: 1}`)
 	l.value("bgpControlPlane.resources", "{requests: {cpu: 10m, memory: 32Mi}}",
 		"of the container with the BGP speaker; see docs/load-balancing/bgp.md").
 		schema(isResources)

@@ -22,7 +22,8 @@ func (f *Agent) addNode(l *list, cfg *agent.Config, file string) {
 	l.custom(joinFlag{&cfg.Join}, "join", "addresses of nodes whose cluster this machine joins, with --token; "+
 		"all hosts may have the same list, see \"varve cluster create\". A node looks there if its voters have moved").
 		noValue(fromKubernetes)
-	add(l, &cfg.Token, "token", "", "with --join: the join token that \"varve token create\" printed").noValue(fromKubernetes)
+	add(l, &cfg.Token, "token", "", "with --join: the join token that \"varve token create\" printed. "+
+		"The agent hides it from ps, but sudo and systemd do not, so there use VARVE_TOKEN or the configuration file").noValue(fromKubernetes)
 	add(l, &f.cni, "cni", false, "install the CNI plugin and its configuration, so that this machine's container runtimes use varve").
 		helm("cni.install").preset("true").always()
 	add(l, &f.kube, "kubernetes", false,

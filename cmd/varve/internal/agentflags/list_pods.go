@@ -19,8 +19,9 @@ func addPods(l *list) {
 	l.value("podAnnotations", "{}", "").schema(isTexts)
 	l.group("serviceAccounts.cilium", "the agent's account, under Cilium's key")
 	l.value("serviceAccounts.cilium.annotations", "{}", "").schema(isTexts)
-	l.value("resources", "{requests: {cpu: 100m, memory: 256Mi}}",
-		"for the agent. Without a request for CPU, pods start very slowly on a busy node").
+	l.value("resources", "{requests: {cpu: 100m}}",
+		"for the agent. The default request for memory is 256Mi plus bpf.memoryRequestMiB, or 256Mi below a limit. "+
+			"Without a request for CPU, pods start very slowly on a busy node").
 		schema(isResources)
 	l.value("initResources", "{}", "").schema(isResources).needs("bpf.autoMount.enabled=true")
 	l.value("priorityClassName", "system-node-critical", "")

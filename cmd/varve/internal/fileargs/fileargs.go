@@ -6,6 +6,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -21,7 +22,8 @@ import (
 
 // WithRecursive adds the flag for subfolders to a command that calls Find.
 func WithRecursive(cmd *cobra.Command) *cobra.Command {
-	cmd.Flags().BoolP("recursive", "R", false, "also read the subdirectories of a directory that has files of its own")
+	cmd.Flags().BoolP("recursive", "R", false,
+		"read the subdirectories of a directory that has files of its own; =false leaves them out (default: fail if they have manifests)")
 	return cmd
 }
 
@@ -92,9 +94,13 @@ func Find(out *output.Printer, cmd *cobra.Command, paths []string, wanted input.
 	if err != nil {
 		return nil, err
 	}
+	options.Complete = options.Recursive || !cmd.Flags().Changed("recursive")
 	t, err := tree.Find(cmd.Context(), paths, options)
 	if err != nil {
 		return nil, &exit.Error{Code: exit.Usage, Err: err}
+	}
+	if len(t.Unread) > 0 {
+		return nil, exit.Usagef("%s", strings.Join(t.Unread, "\n"))
 	}
 	for _, note := range t.Notes {
 		out.Warn(note)

@@ -33,7 +33,7 @@ func (f *Flags) AddTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.files, "filename", "f", nil, "a folder, a file, or - for standard input; repeatable")
 	flags.StringVar(&f.set, "set", "",
-		"name of the set that the objects join (default: default, or with a team's certificate team/ and its name)")
+		"name of the set that the objects join (default: the repository and path of the folder, or this host's name and the path)")
 	flags.BoolVar(&f.prune, "prune", false, "delete the objects of the set that the files no longer have")
 	flags.BoolVar(&f.takeOver, "take-over", false, "take the objects out of all other sets, as after renaming a set")
 	usage := "namespace of objects that name none"
@@ -74,6 +74,7 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 		return nil, exit.Usagef("--recursive: subfolders are always read; name the files instead")
 	}
 	options.Recursive = true
+	options.Complete = !f.prune // a prune has stricter checks
 	t, err := tree.Find(cmd.Context(), paths, options)
 	if errors.Is(err, tree.ErrNoFiles) {
 		return nil, exit.Nof("%w; nothing was changed", err)
@@ -91,10 +92,17 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 	if cmd.Flags().Changed("namespace") { // it becomes a part of the stored manifests
 		folder.Request.Namespace = f.Namespace
 	}
+	if f.set == "" {
+		source, err := sourceOf(cmd.Context(), paths, folder.Request.Namespace)
+		if err != nil && f.prune {
+			return nil, exit.Usagef("--prune: %w; name one with --set", err)
+		}
+		folder.Request.Set, folder.Request.SetIsSource = source, err == nil
+	}
 	for path := range t.Deployed {
 		folder.used = append(folder.used, path)
 	}
-	problems := folder.take(t.Parts)
+	problems := append(folder.take(t.Parts), t.Unread...)
 	for _, paused := range t.Paused {
 		if f.prune {
 			problems = append(problems, paused.Error()+"; --prune would delete it, so remove the annotation or the manifest")

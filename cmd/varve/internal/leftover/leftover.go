@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/dataplane"
+	dnslink "github.com/varve-net/varve/dns/link"
 	"github.com/varve-net/varve/dns/process"
 	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
 	"github.com/varve-net/varve/internal/feature/bgp/link"
@@ -49,6 +50,10 @@ func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Le
 			}
 			return nil
 		}
+	}
+	secrets := dnslink.SecretsPath(dnsSocket)
+	if _, err := os.Lstat(secrets); !errors.Is(err, fs.ErrNotExist) {
+		found = append(found, dataplane.Leftover{Kind: "file", Name: secrets, What: "remove", Remove: remove(secrets)})
 	}
 	for _, path := range []string{socket, dnsSocket} {
 		if st, err := os.Lstat(path); err == nil && st.Mode()&fs.ModeSocket != 0 {

@@ -2,12 +2,10 @@
 package output
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,8 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/internal/pbjson"
 	"github.com/varve-net/varve/internal/units"
 	"github.com/varve-net/varve/internal/yamltext"
@@ -143,23 +139,6 @@ func (p *Printer) RevisionAt(revision uint64, ns int64) string {
 		return fmt.Sprintf("revision %d", revision)
 	}
 	return fmt.Sprintf("revision %d of %s", revision, p.Time(ns))
-}
-
-// WriteFile writes to standard output or to a file. The file appears only when it is complete: after an
-// error, an old file is unchanged.
-func (p *Printer) WriteFile(path string, write func(io.Writer) error) error {
-	if path == "" || path == input.StdinPath {
-		w := bufio.NewWriter(p.Stdout)
-		if err := write(w); err != nil {
-			return err
-		}
-		return w.Flush()
-	}
-	defer p.Busy("writing " + filepath.Base(path))()
-	if err := durable.ReplaceShared(path, write); err != nil {
-		return fmt.Errorf("%s: %w", path, err)
-	}
-	return nil
 }
 
 // Warn prints a warning on standard error.

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"connectrpc.com/connect"
+
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
@@ -141,9 +142,25 @@ func Find(
 	return refs, errors.Join(absent...)
 }
 
-// DeletedBefore returns the policy that a request has deleted under a name without a kind, or none. The list of policies
+// FindForRequest is [Find] for a deletion with a request id. If no policy has the name, it returns a CiliumNetworkPolicy: the
+// log then records the id with a refusal, and a retry deletes no policy that has come since.
+func FindForRequest(conn *connection.Connection, cmd *cobra.Command, c *api.Client, arg, requestID string) ([]policy.Ref, error) {
+	refs, err := deletedBefore(cmd, c, arg, requestID)
+	if err != nil || len(refs) > 0 {
+		return refs, err
+	}
+	refs, err = Find(cmd.Context(), conn, cmd, []string{arg}, "", true)
+	if !errors.Is(err, cmdline.ErrNotFound) {
+		return refs, err
+	}
+	missing, _, err := splitPolicyArg(cmd, arg)
+	missing.Kind = policy.KindCiliumNetworkPolicy
+	return []policy.Ref{missing}, err
+}
+
+// deletedBefore returns the policy that a request has deleted under a name without a kind, or none. The list of policies
 // no longer has it, but a retry must repeat the first request.
-func DeletedBefore(cmd *cobra.Command, c *api.Client, arg, requestID string) (found []policy.Ref, err error) {
+func deletedBefore(cmd *cobra.Command, c *api.Client, arg, requestID string) (found []policy.Ref, err error) {
 	want, bare, err := splitPolicyArg(cmd, arg)
 	if err != nil || want.Kind != 0 {
 		return nil, err

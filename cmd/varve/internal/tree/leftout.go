@@ -64,8 +64,14 @@ func (r *reader) leftOut(used map[string]bool) (parts []Part) {
 		}
 	}
 	isTouched := func(path string) bool { return touched[realPath(path)] }
-	if skipped := slices.DeleteFunc(slices.Clone(r.skipped), isTouched); len(skipped) > 0 {
-		r.notef("subfolders are not read: %s; name them, or give --recursive", r.listOf(skipped))
+	hasUnread := func(dir string) bool {
+		return slices.ContainsFunc(filesBelow(dir), func(path string) bool { return isManifest(path) && !isTouched(path) })
+	}
+	skipped := slices.DeleteFunc(slices.Clone(r.skipped), func(dir string) bool { return isTouched(dir) || !hasUnread(dir) })
+	if len(skipped) > 0 && r.Complete {
+		r.passOver("subfolders have manifests too: %s; give --recursive to read them, or --recursive=false to leave them out", r.listOf(skipped))
+	} else if len(skipped) > 0 {
+		r.passOver("subfolders are not read: %s; name them, or give --recursive", r.listOf(skipped))
 	}
 	if len(r.units) == 1 && r.units[0].kind == namedFile {
 		return nil

@@ -29,6 +29,8 @@ type Options struct {
 	Stdin io.Reader
 	// Recursive also reads the subfolders of a folder that has manifests of its own.
 	Recursive bool
+	// Complete puts the manifests that the walk passes over into [Tree.Unread], and not into the notes.
+	Complete bool
 	// Variables are for those that have no value in the repository.
 	Variables map[string]string
 	// Charts is a folder with the rendered output of releases. ChartsFlags names it in remedies.
@@ -121,6 +123,8 @@ type Tree struct {
 	Paused []*input.Error
 	// Notes tell the user what was left out, and why.
 	Notes []string
+	// Unread is empty without [Options.Complete]. Each text names manifests and a remedy.
+	Unread []string
 
 	held         map[string]*held // by root and object
 	valueHolders map[string]bool
@@ -179,7 +183,7 @@ func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 	if !opt.Aside {
 		t.Parts = slices.DeleteFunc(t.Parts, func(p Part) bool { return p.Gap >= Aside })
 	}
-	t.Notes = f.notes
+	t.Notes, t.Unread = f.notes, f.unread
 	return t, f.err
 }
 
@@ -187,6 +191,7 @@ func Find(ctx context.Context, paths []string, opt Options) (*Tree, error) {
 type finder struct {
 	Options
 	ctx         context.Context
+	unread      []string
 	files       map[string]*file // by their real paths
 	bytes       int              // of all files
 	parsedBytes int
@@ -206,6 +211,15 @@ type finder struct {
 func (f *finder) notef(format string, args ...any) {
 	if note := fmt.Sprintf(format, args...); !slices.Contains(f.notes, note) {
 		f.notes = append(f.notes, note)
+	}
+}
+
+// passOver reports manifests that the walk does not read.
+func (f *finder) passOver(format string, args ...any) {
+	if f.Complete {
+		f.unread = append(f.unread, fmt.Sprintf(format, args...))
+	} else {
+		f.notef(format, args...)
 	}
 }
 

@@ -105,7 +105,7 @@ func (r *reader) folder(path string, recursive bool, visited map[string]bool) er
 		switch resolved := realPath(name); {
 		case !isManifest(name):
 		case !slices.Contains(suffixes, filepath.Ext(name)):
-			r.notef("%s: is not read; write its suffix in lower case", r.shown(filepath.Join(dir, filepath.Base(name))))
+			r.passOver("%s: is not read; write its suffix in lower case", r.shown(filepath.Join(dir, filepath.Base(name))))
 		default:
 			if r.Checkout != nil && !within(r.top, resolved) {
 				resolved = filepath.Join(dir, filepath.Base(name)) // reading it fails

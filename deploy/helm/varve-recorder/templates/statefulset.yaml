@@ -73,8 +73,8 @@ spec:
           periodSeconds: 5
           timeoutSeconds: 5
         {{- $resources := deepCopy (.Values.resources | default dict) }}
-        {{- if and (eq (toString ($resources.requests).memory) "128Mi") (not ($resources.limits).memory) }}
-        {{- $_ := set $resources.requests "memory" "384Mi" }}
+        {{- if and $resources.requests (not (hasKey $resources.requests "memory")) }}
+        {{- $_ := set $resources.requests "memory" (ternary "128Mi" "384Mi" (hasKey ($resources.limits | default dict) "memory")) }}
         {{- end }}
         resources: {{ toJson $resources }}
         securityContext:

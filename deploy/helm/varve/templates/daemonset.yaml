@@ -89,8 +89,9 @@ spec:
           failureThreshold: {{ .Values.readinessProbe.failureThreshold }}
         resources:
           {{- $resources := deepCopy (.Values.resources | default dict) }}
-          {{- if and (eq (toString ($resources.requests).memory) "256Mi") (not ($resources.limits).memory) }}
-          {{- $_ := set $resources.requests "memory" (printf "%dMi" (add 256 (int .Values.bpf.memoryRequestMiB))) }}
+          {{- if and $resources.requests (not (hasKey $resources.requests "memory")) }}
+          {{- $maps := ternary 0 (int .Values.bpf.memoryRequestMiB) (hasKey ($resources.limits | default dict) "memory") }}
+          {{- $_ := set $resources.requests "memory" (printf "%dMi" (add 256 $maps)) }}
           {{- end }}
           {{- toYaml $resources | nindent 10 }}
         securityContext:

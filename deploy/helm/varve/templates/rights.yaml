@@ -202,15 +202,48 @@ subjects:
 - kind: ServiceAccount
   name: varve
   namespace: {{ $namespace }}
+{{- $granted := dict }}
+{{- range .Values.policySecrets }}
+{{- $_ := set $granted (dir .) (append (get $granted (dir .) | default list) (base .)) }}
+{{- end }}
+{{- range $in, $names := $granted }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: varve-policy-secrets
+  namespace: {{ $in | quote }}
+  {{- include "varve.metadata" (list $) }}
+rules:
+- apiGroups: [""]
+  resources: [secrets]
+  resourceNames: {{ toJson $names }}
+  verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: varve-policy-secrets
+  namespace: {{ $in | quote }}
+  {{- include "varve.metadata" (list $) }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: varve-policy-secrets
+subjects:
+- kind: ServiceAccount
+  name: varve
+  namespace: {{ $namespace }}
+{{- end }}
 {{- if .Values.bgpControlPlane.enabled }}
 {{- $secrets := .Values.bgpControlPlane.secretsNamespace }}
-{{- if $secrets.create }}
+{{- if or $secrets.create (eq $secrets.name "varve-bgp") }}
 ---
 apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ $secrets.name | quote }}
-  {{- include "varve.metadata" (list $) }}
+  {{- include "varve.metadata" (list $ (dict "annotations" (dict "helm.sh/resource-policy" "keep"))) }}
 {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -222,6 +255,9 @@ metadata:
 rules:
 - apiGroups: [""]
   resources: [secrets]
+  {{- with $secrets.secrets }}
+  resourceNames: {{ toJson . }}
+  {{- end }}
   verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -15,8 +15,8 @@ metadata:
   {{- include "varve.metadata" (list $ (dict "annotations" (dict "helm.sh/resource-policy" "keep"))) }}
 data:
   README: |
-    A new installation of varve continues the history. To delete it instead, apply deploy/kubernetes/cleanup.yaml,
-    and delete this ConfigMap and the Secret varve-cluster. An archive stays in any case.
+    A new installation of varve continues the history. To delete it instead, apply deploy/kubernetes/cleanup.yaml
+    with --delete-state, and delete this ConfigMap and the Secret varve-cluster. An archive stays in any case.
 {{- end }}
 {{- if .Values.uninstall.cleanup }}
 {{- /*

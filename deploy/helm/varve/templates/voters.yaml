@@ -162,6 +162,8 @@ spec:
     expression: "!('*' in variables.new){{ if not $label }} || variables.new == ['*']{{ end }}"
   - message: a node that is not on the list may change it only when no listed Node has the label for voters
     expression: variables.byListed || !(variables.selected && params.metadata.name in variables.old)
+  - message: a node that is not on the list may open it to all only when no listed Node is left
+    expression: variables.byListed || variables.new != ['*'] || !(params.metadata.name in variables.old)
   - message: a node that is not on the list may add only itself and other Nodes, if their labels let them vote
     expression: >-
       variables.byListed || variables.new == ['*'] ||

@@ -103,7 +103,7 @@ type Authenticator struct {
 	Restorers string // members may also restore snapshots, if they may call; "" for none
 
 	LookupCertificate func(*x509.Certificate) (Actor, error) // nil: no calls over TCP
-	Worker            bool                                   // this node refuses users' changes of the cluster; voters accept them
+	Worker            func() bool                            // this node refuses users' changes of the cluster; voters accept them. May be nil
 	Voters            func() []string                        // their addresses
 }
 

@@ -157,7 +157,7 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 	case actor.Role == eventpb.Role_ROLE_DELEGATE && !slices.Contains(forDelegates, procedure):
 		return Denied("%s needs the certificate of an admin; yours may change only %s",
 			method, phrase.Scope(actor.scope.GetNamespaces(), actor.scope.GetStreams()))
-	case a.Worker && !isNodeLocal(procedure):
+	case a.Worker != nil && a.Worker() && !isNodeLocal(procedure):
 		return a.NeedVoterError("this node never votes, so it may change only its own part of the cluster")
 	default:
 		return nil
@@ -168,7 +168,8 @@ func (a Authenticator) Permit(actor Actor, procedure string) error {
 // methods change the state of the cluster.
 func isNodeLocal(procedure string) bool {
 	switch procedure {
-	case varvev1connect.LogServiceConfirmBackupProcedure, varvev1connect.ClusterServiceHandOverProcedure:
+	case varvev1connect.LogServiceConfirmBackupProcedure, varvev1connect.LogServiceRecordBackupProcedure,
+		varvev1connect.ClusterServiceHandOverProcedure:
 		return true
 	}
 	return strings.HasPrefix(procedure, "/"+varvev1connect.EndpointServiceName+"/") || strings.HasPrefix(procedure, ProfilesPath)

@@ -55,6 +55,7 @@ type Names interface {
 type Service struct {
 	Node       string
 	Info       Info
+	Votes      bool
 	Log        Log
 	Projector  Projector
 	Kernel     Kernel
@@ -141,6 +142,7 @@ func (s *Service) status(view fsm.View, tables *projections.Tables) *varvev1.Sta
 		Chain:                chain[:],
 		StateDigest:          digest[:],
 		Epoch:                view.Recovery().Epoch,
+		Votes:                s.Votes,
 		ReplayedEvents:       info.ReplayedEvents,
 		ReplayNanoseconds:    uint64(info.ReplayNS),
 		BootstrapNanoseconds: uint64(info.BootstrapNS),

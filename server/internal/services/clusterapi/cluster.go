@@ -258,9 +258,12 @@ func (s *Service) CreateToken(
 	if req.Msg.LifetimeNs < 0 {
 		return nil, apierr.Invalid("lifetime: is negative")
 	}
+	if req.Msg.Worker && req.Msg.Voter {
+		return nil, apierr.Invalid("worker, voter: give at most one of them")
+	}
 	ca := s.Authority.Certificate()
 	token, expires, err := s.Members.Admitter.CreateToken(ctx,
-		access.ActorFrom(ctx).Proto(), time.Duration(req.Msg.LifetimeNs), req.Msg.Worker)
+		access.ActorFrom(ctx).Proto(), time.Duration(req.Msg.LifetimeNs), !req.Msg.Voter)
 	if err != nil {
 		return nil, apierr.FromLog(err)
 	}
@@ -289,6 +292,7 @@ func (s *Service) ListTokens(
 			Id:            c.ID,
 			ExpiresUnixNs: c.ExpiresNS,
 			Worker:        c.Worker,
+			UsedBy:        member.UsedBy(c),
 			Cluster:       c.Role == eventpb.Role_ROLE_FOLLOWER,
 		})
 	}

@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/hints"
 	"github.com/varve-net/varve/server/internal/linearize"
+	"github.com/varve-net/varve/server/internal/membership"
 	"github.com/varve-net/varve/server/internal/states"
 )
 
@@ -54,6 +55,7 @@ type Service struct {
 	Guard      *linearize.Guard
 	OtherNodes fanout.Nodes // nil: no change is forwarded
 	Access     access.Authenticator
+	Members    *membership.Node // nil for an archive
 	Writer     *changes.Writer
 }
 

@@ -77,7 +77,7 @@ func (s *Service) author(ctx context.Context, h http.Header) (string, error) {
 		return actor.Name, nil
 	}
 	from, ok := s.Log.View().NodeByServer(actor.ID)
-	if !ok || from.Worker {
+	if !ok || s.Members.IsWorker(from) {
 		return "", access.Denied("a node that never votes may not change the endpoints of node %s", s.Node)
 	}
 	user, err := connect.DecodeBinaryHeader(h.Get(authorHeader))
@@ -90,7 +90,7 @@ func (s *Service) author(ctx context.Context, h http.Header) (string, error) {
 // reach returns a client for the node of an endpoint. It sends a read first, so that a silent node causes no doubt
 // whether it has made the change.
 func (s *Service) reach(ctx context.Context, ep *fsm.Endpoint) (client, error) {
-	if self, ok := s.Log.View().Node(s.Node); ok && self.Worker {
+	if self, ok := s.Log.View().Node(s.Node); ok && s.Members.IsWorker(self) {
 		return nil, s.Access.NeedVoterError(fmt.Sprintf("endpoint %s: is on node %s, and this node never votes", ep.Ref, ep.Node))
 	}
 	others := s.OtherNodes.Targets(ctx)

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
@@ -19,14 +20,15 @@ import (
 	"github.com/varve-net/varve/server/internal/middleware"
 )
 
-// AwaitBackup waits until an operator confirms that the state directory is a restored backup, and returns that operator.
-// Until then, every other call gets the error in why. revision is the log's last revision; known is the newest revision
-// that the log had before; with 0, nobody can confirm. If both are 0, the node has no state yet, and is unavailable.
-// AwaitBackup closes l.
-func AwaitBackup(ctx context.Context, l net.Listener, auth access.Authenticator, logger *slog.Logger, why error, revision, known log.Revision) (access.Actor, error) {
+// AwaitBackup waits until an operator confirms that the state directory is a restored backup. Until then, every other call
+// gets the prompt's error. AwaitBackup closes l.
+func AwaitBackup(
+	ctx context.Context, l net.Listener, auth access.Authenticator, logger *slog.Logger, p epoch.Prompt,
+) (epoch.Confirmation, error) {
+	why, revision, known := p.Why, p.Head, p.Known
 	ctx, done := context.WithCancel(ctx)
 	defer done()
-	confirmed := make(chan access.Actor, 1)
+	confirmed := make(chan epoch.Confirmation, 1)
 	refuse := connect.NewErrorWriter()
 	code := connect.CodeFailedPrecondition
 	if revision == 0 && known == 0 {
@@ -35,7 +37,7 @@ func AwaitBackup(ctx context.Context, l net.Listener, auth access.Authenticator,
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		if refuse.IsSupported(r) {
-			_ = refuse.Write(w, r, connect.NewError(code, why))
+			_ = refuse.Write(w, r, connect.NewError(code, why)) // it fails only if the caller has gone
 			return
 		}
 		http.Error(w, why.Error(), http.StatusServiceUnavailable)
@@ -49,11 +51,18 @@ func AwaitBackup(ctx context.Context, l net.Listener, auth access.Authenticator,
 			if known == 0 {
 				return nil, connect.NewError(connect.CodeFailedPrecondition, why)
 			}
-			if log.Revision(req.Msg.Revision) != revision {
-				return nil, apierr.Invalid("revision: %d; the log in the state directory ends at revision %d: give that revision if you have restored this backup", req.Msg.Revision, revision)
+			given := log.Revision(req.Msg.Revision)
+			switch {
+			case given == revision, given == p.Later && p.Later != 0:
+			case p.Later != 0:
+				return nil, apierr.Invalid("revision: %d; give %d to take the later events of another node, or %d to drop them",
+					given, p.Later, revision)
+			default:
+				return nil, apierr.Invalid("revision: %d; the log in the state directory ends at revision %d: "+
+					"give that revision if you have restored this backup", given, revision)
 			}
 			select {
-			case confirmed <- actor:
+			case confirmed <- epoch.Confirmation{By: actor.Name, Revision: given}:
 				done() // ends the server after this call is answered
 			default:
 			}
@@ -61,10 +70,10 @@ func AwaitBackup(ctx context.Context, l net.Listener, auth access.Authenticator,
 		}, connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{})))
 	err := serving.ServeHTTP(ctx, serving.NewHTTP(middleware.PlainContentType(mux), auth, logger), l)
 	select {
-	case actor := <-confirmed:
-		return actor, err
+	case c := <-confirmed:
+		return c, err
 	default:
-		return access.Actor{}, errors.Join(err, ctx.Err())
+		return epoch.Confirmation{}, errors.Join(err, ctx.Err())
 	}
 }
 
@@ -72,6 +81,8 @@ var errNoBackup = errors.New("there is nothing to confirm: the log is up to date
 
 // ConfirmBackup implements LogService. If there is something to confirm, AwaitBackup answers this call
 // instead.
-func (s *Service) ConfirmBackup(context.Context, *connect.Request[varvev1.ConfirmBackupRequest]) (*connect.Response[varvev1.ConfirmBackupResponse], error) {
+func (s *Service) ConfirmBackup(
+	context.Context, *connect.Request[varvev1.ConfirmBackupRequest],
+) (*connect.Response[varvev1.ConfirmBackupResponse], error) {
 	return nil, connect.NewError(connect.CodeFailedPrecondition, errNoBackup)
 }

@@ -9,12 +9,14 @@ import (
 	"math"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/lastbackup"
 	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -64,9 +66,11 @@ type Service struct {
 	Preflight     *preflight.Checker
 	Witnesses     *witnesses.Checker
 	Files         *exportfile.Writer
+	Backups       lastbackup.Folder // empty: the server records none
 	Logger        *slog.Logger
 
-	lost lostPositions
+	lost            lostPositions
+	recordingBackup sync.Mutex
 }
 
 // Append implements LogService.

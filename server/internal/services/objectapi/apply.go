@@ -55,6 +55,7 @@ type call struct {
 	*varvev1.ApplyObjectsRequest
 	actor  access.Actor
 	set    string
+	shared string // the set of the caller's applies that name none
 	name   string // of its events in the log
 	folder *applyplan.Folder
 }
@@ -62,7 +63,7 @@ type call struct {
 // outcome is what a call would do to a state.
 type outcome struct {
 	response *varvev1.ApplyObjectsResponse
-	events   []*eventpb.Event // none if nothing changes
+	events   []*eventpb.Event // none if nothing changes, unless the request id must be recorded
 	after    fsm.View
 	plan     *applyplan.Plan
 }
@@ -108,6 +109,8 @@ func (s *Service) Preview(ctx context.Context, req *varvev1.ApplyObjectsRequest)
 	have := s.Log.View()
 	plan, err := applyplan.New(have, c.folder, applyplan.Options{
 		Set:        c.set,
+		IsSource:   c.SetIsSource,
+		Shared:     c.shared,
 		Prune:      c.Prune,
 		TakeOver:   c.TakeOver,
 		Kubernetes: c.Prune && s.followsKubernetes(have),
@@ -147,10 +150,15 @@ func (s *Service) Apply(
 
 // newCall checks all of a request but its files.
 func newCall(ctx context.Context, req *varvev1.ApplyObjectsRequest) (*call, error) {
-	c := &call{ApplyObjectsRequest: req, actor: access.ActorFrom(ctx), set: cmp.Or(req.Set, "default")}
-	if req.Set == "" && access.IsDelegate(ctx) { // else an admin's prune would delete the team's policies
-		c.set = setname.From("team/" + access.Holder(c.actor))
+	c := &call{ApplyObjectsRequest: req, actor: access.ActorFrom(ctx), shared: setname.Default}
+	if access.IsDelegate(ctx) { // else an admin's prune would delete the team's policies
+		c.shared = setname.From("team/" + access.Holder(c.actor))
 	}
+	if req.Prune && req.Set == "" {
+		return nil, apierr.Invalid("prune: needs a set, since other folders may have applied objects to the set %s; name one with --set",
+			c.shared)
+	}
+	c.set = cmp.Or(req.Set, c.shared)
 	if err := setname.Check(c.set); err != nil {
 		return nil, apierr.Invalid("set: %v", err)
 	}
@@ -190,6 +198,8 @@ func (s *Service) rehearse(c *call, have fsm.View) (*outcome, error) {
 	applied := &eventpb.Applied{Set: c.set, Commit: c.Commit, Uncommitted: c.Uncommitted}
 	plan, err := applyplan.New(have, c.folder, applyplan.Options{
 		Set:        c.set,
+		IsSource:   c.SetIsSource,
+		Shared:     c.shared,
 		Prune:      c.Prune,
 		TakeOver:   c.TakeOver,
 		Kubernetes: s.followsKubernetes(have),
@@ -204,7 +214,7 @@ func (s *Service) rehearse(c *call, have fsm.View) (*outcome, error) {
 		plan:     plan,
 		response: &varvev1.ApplyObjectsResponse{Set: c.set, Objects: plan.Objects, BaseRevision: uint64(have.Revision())},
 	}
-	if len(plan.Changes) > 0 {
+	if len(plan.Changes) > 0 || staged.NeedsRecord(have, c.RequestId) {
 		last := plan.Event(c.name, have)
 		last.Applied, applied.Replaces = applied, have.SetDigest(c.set)
 		probe := &eventpb.Event_ObjectsRestored{ObjectsRestored: &eventpb.ObjectsRestored{Applied: applied}}

@@ -1,6 +1,7 @@
 package peerapi
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,21 +64,25 @@ func (s *Joiner) Join(ctx context.Context, req *connect.Request[varvev1.JoinRequ
 	}
 	n, known := s.Log.View().NodeByServer(r.ServerId)
 	known = known && n.Name == r.Node
+	asked := member.JoinRequest{
+		Node: r.Node, PublicKey: r.PublicKey, PeerAddress: r.PeerAddress, Ranges: r.EndpointCidrs,
+		Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster, NodeToken: r.NodeToken,
+	}
 	switch {
 	case r.NodeToken != "" && known && r.ServerId != m.Self:
 		return s.keep(ctx, r, out)
 	case r.NodeToken != "" || r.ServerId == "":
-		out.Certificate, err = m.Admitter.Admit(ctx, member.JoinRequest{
-			Node: r.Node, PublicKey: r.PublicKey, PeerAddress: r.PeerAddress, Ranges: r.EndpointCidrs,
-			Version: r.Version, Zone: r.Zone, Worker: r.Worker, Time: time.Unix(0, r.TimeUnixNs), Cluster: r.Cluster, NodeToken: r.NodeToken,
-		}, token)
+		out.Certificate, err = m.Admitter.Admit(ctx, asked, token)
 	case !known:
 		err = fmt.Errorf(
 			"this cluster does not have the node %s of the copy; to join as a new node, add --reset, which disconnects its containers", r.Node,
 		)
 	default:
 		if err = trust.CheckClock(time.Unix(0, r.TimeUnixNs), time.Now()); err == nil {
-			err = mayStandIn(ctx, m.Admitter, n, token)
+			err = cmp.Or(member.CheckUnused(token, asked), mayStandIn(ctx, m.Admitter, n, token))
+		}
+		if err == nil {
+			err = m.Admitter.Use(ctx, token, asked)
 		}
 		if err == nil {
 			s.Logger.Warn("a machine continues a node from a copy", "node", n.Name, "address", r.PeerAddress, "token", token.ID)
@@ -105,7 +110,7 @@ func mayStandIn(ctx context.Context, g *member.Admitter, n *fsm.Node, token *fsm
 		return fmt.Errorf("the token is older than the last change of node %s; create another one with `varve token create`", n.Name)
 	}
 	if token.Worker && !n.Worker {
-		return fmt.Errorf("the token is only for workers, but node %s may vote; create one without --worker", n.Name)
+		return fmt.Errorf("the token is only for workers, but node %s may vote; create one with `varve token create --voter`", n.Name)
 	}
 	gone, err := g.AwaitSilence(ctx, n.ServerID)
 	if err == nil && !gone {

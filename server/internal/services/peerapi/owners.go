@@ -15,7 +15,7 @@ import (
 
 // checkLeaderCall returns an error unless the caller may be the leader, and this node has the part that answers.
 func (s *Service) checkLeaderCall(ctx context.Context) error {
-	if from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID); !ok || from.Worker {
+	if from, ok := s.Log.View().NodeByServer(access.ActorFrom(ctx).ID); !ok || s.Members.IsWorker(from) {
 		return access.Denied("only nodes that may vote may call this")
 	}
 	return s.Members.CheckOwners(s.Node)

@@ -83,7 +83,7 @@ func (s *Service) Commit(
 		return connect.NewResponse(&varvev1.CommitResponse{Head: uint64(s.Log.View().Revision())}), nil
 	}
 	commit := s.Members.Commit
-	if from.Worker {
+	if s.Members.IsWorker(from) {
 		commit = podlabels.Guard{
 			Node: from.Name, Log: s.Log, Kubernetes: s.Workloads, ProveLead: s.Members.ProveLead, Append: commit,
 			Permit: func(event []byte) error {
@@ -176,7 +176,11 @@ func (s *Service) Report(
 		out.Heads = m.Heads.Others(from.Name)
 	}
 	if len(req.Msg.PublicKey) > 0 {
-		out.Certificate, err = m.Admitter.Renew(from, req.Msg.PublicKey, req.Msg.CertificateNames)
+		names := req.Msg.CertificateNames
+		if m.IsWorker(from) {
+			names = nil
+		}
+		out.Certificate, err = m.Admitter.Renew(from, req.Msg.PublicKey, names)
 		if err != nil && !errors.Is(err, member.ErrAskAgain) { // then the node asks again in its next report
 			return nil, connect.NewError(connect.CodeInvalidArgument, err)
 		}

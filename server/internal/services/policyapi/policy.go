@@ -25,6 +25,7 @@ import (
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/hints"
 	"github.com/varve-net/varve/server/internal/preflight"
+	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 )
 
@@ -40,6 +41,7 @@ type Service struct {
 	Auditor    *audit.Auditor
 	States     *states.Reader
 	Writer     *changes.Writer
+	Staged     *staged.Appender
 	Preflight  *preflight.Checker
 	Proxy      *dnsproxy.Client
 }
@@ -91,7 +93,7 @@ func (s *Service) Apply(
 		}
 		events, changed, setting = append(events, e), append(changed, a), append(setting, p)
 	}
-	if err := try.Number(events); err != nil {
+	if err := s.Staged.Identify(ctx, try, events, req.Msg); err != nil {
 		return nil, err
 	}
 	if len(events) > 0 && !try.Has(len(events)-1) {
@@ -237,25 +239,27 @@ func (s *Service) Delete(
 	if err != nil {
 		return nil, apierr.Invalid("ref: %v", err)
 	}
-	view := s.Log.View()
-	p, ok := view.Policy(ref)
-	if !ok && changes.RefusesMissing(view, req.Msg.RequestId) {
-		return nil, apierr.NotFound("%s does not exist; `varve policy list` shows what does%s", ref, hints.Policies(view, ref))
+	try, err := s.Writer.Begin(ctx, req.Msg.RequestId)
+	if err != nil {
+		return nil, err
 	}
-	if ok && !access.IsDelegate(ctx) && changes.RefusesMissing(view, req.Msg.RequestId) { // a delegate may delete no group at all
+	view := try.View
+	p, ok := view.Policy(ref)
+	var absent error
+	if !ok {
+		absent = apierr.NotFound("%s does not exist; `varve policy list` shows what does%s", ref, hints.Policies(view, ref))
+	}
+	if ok && !access.IsDelegate(ctx) && changes.RefusesMissing(try.Now, req.Msg.RequestId) { // a delegate may delete no group at all
 		if err := view.CheckDeletion(p.Policy); err != nil {
 			return nil, connect.NewError(connect.CodeFailedPrecondition, err)
 		}
 	}
-	r, err := s.Writer.Append(ctx, &eventpb.Event{
-		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,
-		Payload: &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: req.Msg.Ref}},
+	revision, err := s.Writer.Delete(ctx, try, absent, &eventpb.Event{
+		ExpectedRevision: req.Msg.ExpectedRevision,
+		Payload:          &eventpb.Event_PolicyDeleted{PolicyDeleted: &eventpb.PolicyDeleted{Ref: req.Msg.Ref}},
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := s.Writer.InForce(ctx, r.Revision); err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(&varvev1.DeletePolicyResponse{Revision: uint64(r.Revision)}), nil
+	return connect.NewResponse(&varvev1.DeletePolicyResponse{Revision: uint64(revision)}), nil
 }

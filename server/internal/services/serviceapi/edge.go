@@ -10,12 +10,10 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/bgp/plan"
-	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/internal/view/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/server/internal/apierr"
-	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/hints"
 )
 
@@ -126,19 +124,20 @@ func (s *Service) DeleteEdge(
 	ctx context.Context, req *connect.Request[varvev1.DeleteEdgeRequest],
 ) (*connect.Response[varvev1.DeleteServiceResponse], error) {
 	ref := req.Msg.GetRef()
-	if _, ok := s.Log.View().EdgeObject(ref.GetKind(), ref.GetName()); !ok && changes.RefusesMissing(s.Log.View(), req.Msg.RequestId) {
-		return nil, apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s",
-			edge.Name(ref), hints.EdgeObjects(s.Log.View(), ref))
-	}
-	results, err := s.Writer.AppendAs(ctx, access.ActorFrom(ctx), &eventpb.Event{
-		RequestId: req.Msg.RequestId, ExpectedRevision: req.Msg.ExpectedRevision,
-		Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: ref}},
-	})
+	try, err := s.Writer.Begin(ctx, req.Msg.RequestId)
 	if err != nil {
 		return nil, err
 	}
-	revision := changes.NewestOf(results)
-	if err := s.Writer.InForce(ctx, revision); err != nil {
+	var absent error
+	if _, ok := try.View.EdgeObject(ref.GetKind(), ref.GetName()); !ok {
+		absent = apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s",
+			edge.Name(ref), hints.EdgeObjects(try.View, ref))
+	}
+	revision, err := s.Writer.Delete(ctx, try, absent, &eventpb.Event{
+		ExpectedRevision: req.Msg.ExpectedRevision,
+		Payload:          &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: ref}},
+	})
+	if err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(&varvev1.DeleteServiceResponse{Revision: uint64(revision)}), nil

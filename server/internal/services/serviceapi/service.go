@@ -12,13 +12,13 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/edge"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/hints"
 	"github.com/varve-net/varve/server/internal/serviceplan"
+	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 	"github.com/varve-net/varve/service"
 )
@@ -28,6 +28,7 @@ type Service struct {
 	Log    states.Source
 	States *states.Reader
 	Writer *changes.Writer
+	Staged *staged.Appender
 }
 
 // Apply implements ServiceService.
@@ -57,7 +58,7 @@ func (s *Service) Apply(
 		}
 		events = append(events, e)
 	}
-	if err := try.Number(events); err != nil {
+	if err := s.Staged.Identify(ctx, try, events, req.Msg); err != nil {
 		return nil, err
 	}
 	if req.Msg.DryRun {
@@ -155,8 +156,9 @@ func (s *Service) Delete(
 		return nil, err
 	}
 	view := try.View
-	if _, ok := view.Service(ref); !ok && changes.RefusesMissing(try.Now, req.Msg.RequestId) {
-		return nil, apierr.NotFound("service %s does not exist; `varve service list` shows what does%s", ref, hints.Services(view, ref))
+	var absent error
+	if _, ok := view.Service(ref); !ok {
+		absent = apierr.NotFound("service %s does not exist; `varve service list` shows what does%s", ref, hints.Services(view, ref))
 	}
 	payloads := []*eventpb.Event{{
 		ExpectedRevision: req.Msg.ExpectedRevision,
@@ -169,15 +171,8 @@ func (s *Service) Delete(
 			}})
 		}
 	}
-	if err := try.Number(payloads); err != nil {
-		return nil, err
-	}
-	results, err := s.Writer.AppendAs(ctx, access.ActorFrom(ctx), payloads...)
+	revision, err := s.Writer.Delete(ctx, try, absent, payloads...)
 	if err != nil {
-		return nil, err
-	}
-	revision := changes.NewestOf(results)
-	if err := s.Writer.InForce(ctx, revision); err != nil {
 		return nil, err
 	}
 	return connect.NewResponse(&varvev1.DeleteServiceResponse{Revision: uint64(revision)}), nil

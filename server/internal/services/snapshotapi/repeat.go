@@ -14,7 +14,6 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/feature/subscription"
-	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/server/internal/apierr"
 	"github.com/varve-net/varve/server/internal/changes"
@@ -29,9 +28,6 @@ func attemptOf(id string, request proto.Message, source []byte) attempt {
 	sum := sha256.Sum256(fmt.Appendf(encoded, " %x %s", source, cmp.Or(id, rand.Text())))
 	return attempt{id, fmt.Sprintf("%x", sum[:16])}
 }
-
-// mayRepeat reports whether the caller has chosen the id. A client repeats its own only at once.
-func (a attempt) mayRepeat() bool { return a.id != "" && !strings.HasPrefix(a.id, socket.GeneratedID) }
 
 // repeated returns the answer of an earlier attempt; nil if the log has none.
 func (s *Service) repeated(ctx context.Context, a attempt) (*connect.Response[varvev1.RestoreSnapshotResponse], error) {

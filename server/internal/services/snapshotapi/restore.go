@@ -107,6 +107,9 @@ func (s *Service) restoreScope(
 		OtherLog:   r.otherLog,
 	}
 	r.plan = undo.NewPlan(r.have, undo.Changes(r.have, r.want), options)
+	if err := r.plan.CheckChosen(); err != nil {
+		return nil, connect.NewError(connect.CodeFailedPrecondition, err)
+	}
 	resp, err := s.checkAndCarryOut(ctx, r)
 	if err != nil {
 		return nil, err
@@ -178,7 +181,7 @@ func (s *Service) carryOut(ctx context.Context, r restoration) (*connect.Respons
 	}
 	resp.KubernetesManifests, resp.KubernetesCommands = r.plan.Kubernetes(r.want, yamlof.OfObject)
 	if len(resp.Streams) == 0 {
-		if r.dryRun || !r.attempt.mayRepeat() || recorded.Log(r.have) {
+		if r.dryRun || !staged.NeedsRecord(r.have, r.attempt.id) {
 			return connect.NewResponse(resp), nil
 		}
 		r.whole, r.reverts = false, 0 // an event without objects keeps the id, or a retry would undo later changes

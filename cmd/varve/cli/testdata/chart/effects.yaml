@@ -12,6 +12,8 @@
     k8s.apiServerURLs: ["https://192.0.2.1:6443 https://[2001:db8::1]", "https://192.0.2.1:6443 https://[2001:db8::1]"]
     bgpControlPlane.enabled: [true, "name: varve-bgp-secrets\n  namespace: \"bgp\""]
     bgpControlPlane.secretsNamespace.create: [true, "kind: Namespace"]
+    bgpControlPlane.secretsNamespace.secrets: [[router], 'resourceNames: ["router"]']
+    policySecrets: [[shop/key], "name: varve-policy-secrets\n  namespace: \"shop\""]
     bgpControlPlane.resources: [{limits: {memory: 79Mi}}, 79Mi]
     ipam.operator.clusterPoolIPv4PodCIDRList: [[10.8.0.0/14], ipv4-cidr=10.8.0.0/14]
     ipam.operator.clusterPoolIPv6PodCIDRList: [["fd00::/104"], "ipv6-cidr=fd00::/104"]

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +24,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/nearest"
 	"github.com/varve-net/varve/internal/phrase"
 	"github.com/varve-net/varve/log/eventpb"
@@ -51,6 +53,7 @@ func certificateCreate(conn *connection.Connection, out *output.Printer) *cobra.
 	var role, target string
 	var lifetime time.Duration
 	var namespaces, streams, seen []string
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a client certificate for a person or a program",
@@ -92,8 +95,12 @@ of these namespaces, with audit why, observe, audit replay and the web UI.`,
 				}
 				role, scope = "reader", &eventpb.Scope{ReadNamespaces: seen}
 			}
+			target = cmp.Or(target, args[0]+".pem")
+			if err := output.CheckNew(target, force); err != nil {
+				return err
+			}
 			req := &varvev1.CreateCertificateRequest{Name: args[0], Role: roles[role], LifetimeNs: int64(lifetime), Scope: scope}
-			return issue(cmd.Context(), c, out, req, target, trust.Save)
+			return issue(cmd.Context(), c, out, req, target, saveCredential)
 		}),
 	}
 	flags := cmd.Flags()
@@ -104,10 +111,18 @@ of these namespaces, with audit why, observe, audit replay and the web UI.`,
 	flags.StringSliceVar(&seen, "namespaces", nil, "make a reader who sees only the connections of these namespaces")
 	flags.Var(cmdline.Lifetime(&lifetime, 30*24*time.Hour), "expires", "how long the certificate is valid, such as 12h or 365d")
 	flags.StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
-	return cmd
+	return output.WithForce(cmd, &force, "the file if it exists")
 }
 
-// issue gets a certificate for a new key, and writes the credential to the file target: "" is NAME.pem, and "-" is
+// saveCredential writes a file that only its owner can read.
+func saveCredential(path string, bundle []byte) error {
+	return durable.ReplaceShared(path, func(w io.Writer) error {
+		_, err := w.Write(bundle)
+		return err
+	})
+}
+
+// issue gets a certificate for a new key, and writes the credential to the file target, or for "-" to
 // standard output. It revokes a certificate that it cannot write, since that would count as a renewal for the alert.
 func issue(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1.CreateCertificateRequest,
 	target string, save func(path string, bundle []byte) error,
@@ -126,7 +141,6 @@ func issue(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1
 		return err
 	}
 	issued := resp.Msg.Certificate
-	target = cmp.Or(target, req.Name+".pem")
 	if target == "-" {
 		_, err = out.Stdout.Write(bundle)
 	} else {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -18,26 +17,28 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/complete"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/internal/durable"
 )
 
 func certificateRenew(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var target string
 	var lifetime time.Duration
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "renew ID|NAME",
 		Short: "Issue the successor of a certificate before it expires",
 		Long: `
 Write a credential with a new key, and with the name, role and scope of a valid
 certificate. Only admins may renew. The old certificate stays valid until it expires or
-is revoked. An existing file keeps its owner and mode. Running commands that use the
-file change to the new credential by themselves.`,
+is revoked. The command replaces a file with a valid certificate of that name, and keeps
+its owner and mode. Running commands that use the file change to the new credential by
+themselves.`,
 		Example: `  varve certificate renew anna
   varve certificate renew grafana --expires 90d -o /etc/grafana/varve.pem`,
 		Args:              cmdline.OneArg("ID or NAME"),
@@ -51,6 +52,14 @@ file change to the new credential by themselves.`,
 			if target == "" && strings.Contains(old.Name, "/") { // somebody else may have chosen the name
 				return exit.Usagef("-o: the name %q is a path; name the file to write", old.Name)
 			}
+			target = cmp.Or(target, old.Name+".pem")
+			save, isOwn := saveCredential, isCredentialOf(ctx, c, target, old.Name)
+			if err := output.CheckNew(target, force || isOwn); err != nil {
+				return err
+			}
+			if isOwn { // the mode of any other file was not chosen for a key
+				save = replaceCredential
+			}
 			if lifetime == 0 {
 				lifetime, err = lifetimeOf(ctx, c, old)
 				if err != nil {
@@ -58,7 +67,7 @@ file change to the new credential by themselves.`,
 				}
 			}
 			req := &varvev1.CreateCertificateRequest{Name: old.Name, Role: old.Role, Scope: old.Scope, LifetimeNs: int64(lifetime)}
-			if err := issue(ctx, c, out, req, target, replaceCredential); err != nil {
+			if err := issue(ctx, c, out, req, target, save); err != nil {
 				return err
 			}
 			fmt.Fprintf(out.Stderr, "the old certificate is valid until %s; `varve certificate revoke %s` ends it now\n",
@@ -70,7 +79,20 @@ file change to the new credential by themselves.`,
 		"how long the certificate is valid (default as long as the old one, or 30d if the history has deleted its event)")
 	cmd.Flags().Lookup("expires").DefValue = "0" // keeps "0d" out of the help
 	cmd.Flags().StringVarP(&target, "out", "o", "", "file to write, or - for standard output (default NAME.pem)")
-	return cmd
+	return output.WithForce(cmd, &force, "the file, also if it has something else than a valid certificate of that name")
+}
+
+// isCredentialOf reports whether a file has a valid certificate of an owner. In doubt, it has not.
+func isCredentialOf(ctx context.Context, c *api.Client, path, name string) bool {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	stored, err := trust.Open(path)
+	if err != nil {
+		return false
+	}
+	found, err := findCertificates(ctx, c, stored.ID())
+	return err == nil && found[0].Name == name
 }
 
 // certificateToRenew returns the certificate with an id, or the newest of an owner whose certificates have equal rights.
@@ -107,10 +129,7 @@ func lifetimeOf(ctx context.Context, c *api.Client, x *varvev1.Certificate) (lif
 // replaceCredential writes a credential so that the program which has read the old file can also read the new one.
 func replaceCredential(path string, bundle []byte) error {
 	old, missing := os.Stat(path)
-	err := durable.ReplaceShared(path, func(w io.Writer) error {
-		_, err := w.Write(bundle)
-		return err
-	})
+	err := saveCredential(path, bundle)
 	if err != nil || missing != nil || !old.Mode().IsRegular() {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/complete"
 	"github.com/varve-net/varve/cmd/varve/internal/connection"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 )
@@ -35,24 +36,35 @@ func tokenCreate(conn *connection.Connection, out *output.Printer) *cobra.Comman
 		Use:   "create",
 		Short: "Print the command with which another machine joins",
 		Long: `
-Print the command with which other machines join the cluster. Whoever has the token can
-join until it expires or is revoked, so treat it like a password.`,
-		Example: "  varve token create\n  varve token create --expires 7d --worker",
+Print the command with which other machines join the cluster as workers. A worker never
+votes, and may append only facts about itself. Whoever has the token can join until it
+expires or is revoked, so treat it like a password.
+
+With --voter, the token admits one machine that may vote. Root there is an admin of the
+cluster. With three such nodes, the cluster survives the loss of one.`,
+		Example: "  varve token create\n  varve token create --expires 7d\n  varve token create --voter",
 		Args:    cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			req.LifetimeNs = int64(lifetime)
+			if cmd.Flags().Changed("worker") && req.Worker == req.Voter {
+				return exit.Usagef("--worker: is the default; for a machine that may vote, give only --voter")
+			}
+			req.LifetimeNs, req.Worker = int64(lifetime), !req.Voter
 			return calls.AndPrint(out, cmd, c.Cluster.CreateToken, &req, func(r *varvev1.CreateTokenResponse) {
 				address := r.Address
 				if host, port, err := net.SplitHostPort(address); err == nil && port == trust.Port {
 					address = host
 				}
 				fmt.Fprintf(out.Stdout, "varve agent --join %s --token %s\n", address, r.Token)
+				if req.Worker && output.IsTerminal(out.Stderr) {
+					fmt.Fprintln(out.Stderr, "this admits workers; for a node that may vote, give --voter")
+				}
 			})
 		}),
 	}
 	cmd.Flags().Var(cmdline.Lifetime(&lifetime, time.Hour), "expires",
 		"how long the token is valid, such as 30m or 7d")
-	cmd.Flags().BoolVar(&req.Worker, "worker", false, "only for machines that never vote, and may append only facts about themselves")
+	cmd.Flags().BoolVar(&req.Worker, "worker", false, "admit any number of machines that never vote; this is the default")
+	cmd.Flags().BoolVar(&req.Voter, "voter", false, "admit one machine that may vote; it gets the CA's key with its vote")
 	return out.WithFlag(cmd)
 }
 
@@ -67,7 +79,10 @@ func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command 
 				out.PrintMoment(r.At)
 				g := output.NewGrid("ID", "EXPIRES", "FOR")
 				for _, t := range r.Tokens {
-					who := "voters and workers"
+					who := "one voter"
+					if t.UsedBy != "" {
+						who = "used by " + t.UsedBy
+					}
 					if t.Worker {
 						who = "workers"
 					}
@@ -90,12 +105,16 @@ func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command 
 func tokenRevoke(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
 		Use:               "revoke ID",
-		Short:             "Revoke a token; machines that joined with it stay",
+		Short:             "Revoke a token by its id or text; machines that joined with it stay",
 		Args:              cmdline.OneArg("ID"),
 		ValidArgsFunction: complete.First(conn, tokenIDs),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			return calls.AndPrint(out, cmd, c.Cluster.RevokeToken, &varvev1.RevokeTokenRequest{Id: args[0]}, func(r *varvev1.RevokeTokenResponse) {
-				printRevoked(out, "token", args[0], r.Revision)
+			id := args[0]
+			if whole, err := trust.ParseToken(id); err == nil {
+				id = whole.ID
+			}
+			return calls.AndPrint(out, cmd, c.Cluster.RevokeToken, &varvev1.RevokeTokenRequest{Id: id}, func(r *varvev1.RevokeTokenResponse) {
+				printRevoked(out, "token", id, r.Revision)
 			})
 		}),
 	})

@@ -28,7 +28,7 @@ func Create(out *output.Printer, configFile string) *cobra.Command {
 		Long: `
 Make this machine the first node of a new cluster. Hosts that share their configuration,
 with all their addresses in 'join', create no cluster by themselves. Run this as root, once,
-on one of them. The others join with a token from 'varve token create'.
+on one of them. The others join with tokens from 'varve token create --voter'.
 
 The command refuses if this machine is or was a node, or if a node answers at an address in
 'join'. It takes all settings of 'varve agent', or those of the agent that runs. If none
@@ -51,7 +51,7 @@ runs, the cluster begins at its next start.`,
 			if err := awaitAgent(cmd.Context(), given.cfg.Socket); err != nil {
 				return exit.Nof("the agent has not created the cluster yet: %w", err)
 			}
-			text = "cluster created; `varve token create` prints a token for the other hosts"
+			text = "cluster created; `varve token create --voter` prints a token for one more voter, and without the flag one for all workers"
 		}
 		if out.Format == output.Table {
 			fmt.Fprintln(out.Stdout, text)

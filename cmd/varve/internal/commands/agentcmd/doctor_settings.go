@@ -75,7 +75,7 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 		if s.set.Changed(settings.FileFlag) {
 			err = first.set.Set(settings.FileFlag, s.flags.Config)
 		}
-		if err := errors.Join(err, settings.Load(first.set)); err != nil {
+		if err := errors.Join(err, first.load()); err != nil {
 			return needs, err
 		}
 		path = first.cfg.Socket
@@ -90,7 +90,7 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 	if running {
 		err = s.takeFrom(pid)
 	}
-	if err := errors.Join(err, settings.Load(s.set)); err != nil {
+	if err := errors.Join(err, s.load()); err != nil {
 		return needs, err
 	}
 	// After the logger, fill only makes the client for Kubernetes, which works only in a pod.
@@ -110,6 +110,16 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 		}
 	}
 	return needs, nil
+}
+
+// load reads the environment and the file. Only root may read the package's file, since it can have a token.
+func (s *agentSettings) load() error {
+	err := settings.Load(s.set)
+	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
+		s.noteUnseen("settings", "the agent's settings cannot be read: "+err.Error(), "run `sudo varve doctor`")
+		return nil
+	}
+	return err
 }
 
 func (s *agentSettings) noteUnseen(check, problem, remedy string) {

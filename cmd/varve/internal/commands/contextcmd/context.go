@@ -167,6 +167,7 @@ func contextUse(out *output.Printer) *cobra.Command {
 
 func contextAdd(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var file string
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "add NAME --server HOST[:PORT][,...] --credential FILE",
 		Short: "Save a server and a credential under a name",
@@ -186,6 +187,10 @@ give several, commands use the first that works. The credential is a file that
 			if err != nil {
 				return err
 			}
+			if old := all.All[args[0]]; old != nil && !force && !isRenewal(cmd.Context(), old, r) {
+				return exit.Nof("context %s: exists, with another credential for %s; choose another name, or give --force to replace it",
+					args[0], old.Server)
+			}
 			all.All[args[0]] = r
 			if err := all.Save(); err != nil {
 				return err
@@ -197,7 +202,7 @@ give several, commands use the first that works. The credential is a file that
 	}
 	cmd.Flags().StringVar(&file, "credential", "", "file that 'varve certificate create' wrote, or - for standard input")
 	_ = cmd.MarkFlagFilename("credential")
-	return cmd
+	return output.WithForce(cmd, &force, "a context of that name, also if it has the valid credential of somebody else")
 }
 
 func newRemote(conn *connection.Connection, stdin io.Reader, name, file string) (*contexts.Remote, error) {

@@ -36,6 +36,7 @@ const backupMark = "made-by-varve-log-backup"
 
 func logBackup(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	b := backup{out: out}
+	var ifVoter bool
 	cmd := &cobra.Command{
 		Use:   "backup DIR",
 		Short: "Copy a running agent's log to a state directory that starts",
@@ -51,7 +52,7 @@ flows. It always holds a complete backup, even if this command is interrupted.
 
 With --with-keys, DIR also gets the private keys of the node and of the cluster's CA.
 Workers, clients and connected clusters then continue by themselves after a restore.
-Whoever can read these keys controls the cluster. A run without the flag removes them.`,
+Whoever can read these keys controls the cluster. A run without the flag keeps earlier keys.`,
 		Example: "  varve log backup /backup/varve\n  varve log verify --log /backup/varve",
 		Args:    cmdline.OneArg("DIR"),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
@@ -59,12 +60,23 @@ Whoever can read these keys controls the cluster. A run without the flag removes
 				return exit.Usagef("--max-bytes, --min-free: must not be negative; give a size such as 2GiB, or 0 for no limit")
 			}
 			b.agent = c
+			if ifVoter {
+				votes, err := b.hasVote(cmd.Context())
+				if err != nil {
+					return err
+				}
+				if !votes {
+					fmt.Fprintln(out.Stderr, "this node has no vote, so it makes no backup")
+					return nil
+				}
+			}
 			b.dir = filepath.Clean(args[0])
 			return b.run(cmd.Context())
 		}),
 	}
 	cmd.Flags().Uint64Var(&b.from, "from", 0, "first revision of a new backup (0: the oldest kept)")
 	cmd.Flags().BoolVar(&b.withKeys, "with-keys", false, "also copy the keys of this voter and of the CA; only for those who may restore")
+	cmd.Flags().BoolVar(&ifVoter, "if-voter", false, "do nothing at a node without a vote, so that all nodes can run the same job")
 	cmd.Flags().Var(cmdline.Size(&b.maxBytes, 0), "max-bytes",
 		"delete the backup's oldest records above about this size, such as 2GiB (0: never)")
 	cmd.Flags().Var(cmdline.Size(&b.minFree, 0), "min-free", "fail, and keep the old backup, if the disk would have less free space than this")
@@ -89,6 +101,8 @@ func (b *backup) run(ctx context.Context) (err error) {
 	target := b.dir
 	if resolved, err := filepath.EvalSymlinks(target); err == nil { // a link to the backup stays a link
 		target = resolved
+	} else if place, err := os.Readlink(target); err == nil {
+		return exit.Nof("%s: is a link to %s, which does not exist; mount or create that folder", target, place)
 	}
 	partial, publish := target+partialName, func() error { return durable.Exchange(b.work, target) }
 	if durable.IsMountPoint(target) {
@@ -160,16 +174,18 @@ func (b *backup) run(ctx context.Context) (err error) {
 	if err := errors.Join(copied.Save(b.work), os.WriteFile(filepath.Join(b.work, backupMark), nil, 0o640)); err != nil {
 		return err
 	}
+	hasKeys := b.hasKeys()
 	if err := publish(); err != nil {
 		return err
 	}
+	b.report(ctx, head)
 	text := fmt.Sprintf("%s %s: revision %d of cluster %s, node %s; %s new\n",
 		b.dir, b.out.Colors.Good.Sprint("is a backup"), head, identity.Cluster, identity.Node, human.Plural(int(head-have), "event"))
 	result := saved{Path: b.dir, MayBeOld: mayBeOld, Cluster: identity.Cluster, Node: identity.Node, Revision: head}
 	if err := result.print(b.out, "backup", text); err != nil {
 		return err
 	}
-	if who := epoch.LockedOut(view, identity.Node); who != "" && !b.withKeys {
+	if who := epoch.LockedOut(view, identity.Node); who != "" && !hasKeys {
 		fmt.Fprintf(b.out.Stderr, "the backup has no keys (see --with-keys), so if the cluster continues from it, %s\n", who)
 	}
 	return nil

@@ -1,10 +1,12 @@
 package logcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,16 +14,21 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/log"
 )
 
-// copyKeys puts the keys of the node with this server id into the new backup, if the user has asked for them.
+// copyKeys puts the keys of the node with this server id into the new backup, if the user has asked for them. Otherwise
+// the new backup keeps those of the old one.
 func (b *backup) copyKeys(ctx context.Context, server string) error {
 	if !b.withKeys {
-		return nil
+		return b.keepKeys(server)
 	}
 	keys, err := b.agent.Log.BackupKeys(ctx, connect.NewRequest(&varvev1.BackupKeysRequest{}))
 	switch {
@@ -45,7 +52,60 @@ func (b *backup) copyKeys(ctx context.Context, server string) error {
 			return err
 		}
 	}
+	if err := checkKeys(dir); err != nil {
+		return exit.Nof("--with-keys: a key in the node's state directory is damaged, so the backup stays as it was; "+
+			"copy the file back from the backup's folder keys, or from another voter: %w", err)
+	}
 	return nil
+}
+
+// keepKeys links the keys of the old backup into the new one.
+func (b *backup) keepKeys(server string) error {
+	old, next := filepath.Join(b.dir, epoch.KeysDir), filepath.Join(b.work, epoch.KeysDir)
+	names := slices.DeleteFunc(slices.Clone(epoch.KeyFiles), func(name string) bool {
+		_, err := os.Stat(filepath.Join(old, name))
+		return errors.Is(err, fs.ErrNotExist)
+	})
+	if len(names) == 0 {
+		return nil
+	}
+	owner, err := cluster.LoadIdentity(b.dir)
+	if err != nil {
+		return err
+	}
+	if owner.ServerID != server {
+		return exit.Nof("%s: has the keys of node %s; give --with-keys to replace them, or choose another directory", b.dir, owner.Node)
+	}
+	err = os.Mkdir(next, 0o700)
+	for _, name := range names {
+		err = cmp.Or(err, os.Link(filepath.Join(old, name), filepath.Join(next, name)))
+	}
+	if err != nil {
+		return fmt.Errorf("%s has keys that this user cannot keep; run the command as their owner: %w", b.dir, err)
+	}
+	fmt.Fprintf(b.out.Stderr, "the backup keeps its earlier keys; --with-keys renews them, and deleting %s removes them\n", old)
+	return nil
+}
+
+// hasKeys reports whether the new backup has keys.
+func (b *backup) hasKeys() bool { return exists(filepath.Join(b.work, epoch.KeysDir)) }
+
+// report tells the node of a complete backup. A reader may not, and neither a file nor an older agent can take it.
+func (b *backup) report(ctx context.Context, head log.Revision) {
+	host, _ := os.Hostname()      // the place is only for people
+	dir, _ := filepath.Abs(b.dir) // the same
+	request := &varvev1.RecordBackupRequest{Place: human.Printable(host + ":" + dir), Revision: uint64(head), Keys: b.withKeys}
+	_, err := b.agent.Log.RecordBackup(ctx, connect.NewRequest(request))
+	expected := []connect.Code{connect.CodePermissionDenied, connect.CodeFailedPrecondition, connect.CodeUnimplemented}
+	if err != nil && !slices.Contains(expected, connect.CodeOf(err)) {
+		b.out.Warn("`varve status` will not show this backup: " + err.Error())
+	}
+}
+
+// hasVote reports whether the agent's node is a voter now.
+func (b *backup) hasVote(ctx context.Context) (bool, error) {
+	status, err := b.agent.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+	return err == nil && status.Msg.Votes, err
 }
 
 // voters returns the voters of the agent's cluster, or nil if every node that may vote must count as one.
@@ -64,7 +124,7 @@ func (b *backup) voters(ctx context.Context, view fsm.View) (voters []epoch.Vote
 		}
 		voters = append(voters, epoch.Voter{Name: n.Name, ID: known.ServerID, Address: n.Address})
 	}
-	if len(voters) == 1 && !b.withKeys { // the copy cannot ask whether other nodes have got votes since
+	if len(voters) == 1 && !b.hasKeys() { // the copy cannot ask whether other nodes have got votes since
 		return nil, nil
 	}
 	return voters, nil

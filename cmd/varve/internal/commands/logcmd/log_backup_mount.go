@@ -1,8 +1,6 @@
 package logcmd
 
 import (
-	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -22,11 +20,10 @@ func (b *backup) publishInside() error {
 	}
 	for _, name := range []string{cluster.IdentityFile, epoch.KeysDir, "log"} {
 		made, path := filepath.Join(b.work, name), filepath.Join(b.dir, name)
-		if exists(made) {
-			if err := durable.Exchange(made, path); err != nil {
-				return err
-			}
-		} else if err := os.Rename(path, made); err != nil && !errors.Is(err, fs.ErrNotExist) { // the new backup has no keys
+		if !exists(made) { // a backup without keys
+			continue
+		}
+		if err := durable.Exchange(made, path); err != nil {
 			return err
 		}
 	}

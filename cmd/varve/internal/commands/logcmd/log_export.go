@@ -27,6 +27,7 @@ const (
 func logExport(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	req := &varvev1.ReadRequest{Filter: &varvev1.Filter{}}
 	var file, format string
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "export",
 		Short: "Write records to a verifiable file, or to tables for SQL",
@@ -39,9 +40,9 @@ With a filter, the file has only the hashes of the other records. The chain can 
 verified, but the state cannot be computed from such a file.
 
 The format parquet writes three tables for SQL engines into a folder: events, the hourly
-flows of all nodes, and their coverage. They replace this cluster's earlier export in that
-folder. Filters apply only to events. The exit code is 4 if flows are missing.
-docs/log/sql.md has the columns and queries.`,
+flows of all nodes, and their coverage. With --force, they replace this cluster's earlier
+export in that folder. Filters apply only to events. The exit code is 4 if flows are
+missing. docs/log/sql.md has the columns and queries.`,
 		Example: `
   varve log export -f all.varve
   varve log export -f march.varve --since 2026-03-01 --until 2026-04-01
@@ -71,13 +72,14 @@ docs/log/sql.md has the columns and queries.`,
 				warnMayBeOld(out, "export")
 			}
 			if format == exportParquet {
-				return exportTables(cmd.Context(), c, out, req, file)
+				return exportTables(cmd.Context(), c, out, req, file, force)
 			}
-			return out.WriteFile(file, func(w io.Writer) error { return export(c, cmd, req, format, w) })
+			return out.WriteFile(file, force, func(w io.Writer) error { return export(c, cmd, req, format, w) })
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write, or folder for parquet (default standard output)")
 	cmdline.AddChoiceFlag(cmd, &format, "format", exportProto, "format: proto, json, parquet", exportProto, exportJSON, exportParquet)
+	output.WithForce(cmd, &force, "the file, or this cluster's earlier tables in the folder")
 	withSpan(out, cmd, req)
 	withFilter(cmd, req.Filter)
 	return cmd

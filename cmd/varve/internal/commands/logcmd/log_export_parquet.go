@@ -14,6 +14,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/calls"
 	"github.com/varve-net/varve/cmd/varve/internal/conclude"
+	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
 	"github.com/varve-net/varve/cmd/varve/internal/render"
@@ -23,7 +24,7 @@ import (
 )
 
 // exportTables writes events, flows and their coverage into a folder, as Parquet.
-func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1.ReadRequest, dir string) (err error) {
+func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *varvev1.ReadRequest, dir string, force bool) (err error) {
 	tables, err := sqltable.BeginExport(dir)
 	if err != nil {
 		return fmt.Errorf("-f: %w", err)
@@ -38,6 +39,9 @@ func exportTables(ctx context.Context, c *api.Client, out *output.Printer, req *
 	}
 	if err := exportCoverage(end, tables.Writer); err != nil {
 		return err
+	}
+	if !force && tables.HasEarlier(end.Cluster) {
+		return exit.Nof("%s: has an earlier export of cluster %s; choose another folder, or give --force to replace it", dir, end.Cluster)
 	}
 	replaced, err := tables.Commit(end.Cluster)
 	if err != nil {

@@ -242,7 +242,7 @@ func beginCopy(ctx context.Context, out *output.Printer, c *api.Client, dir stri
 	if err := os.WriteFile(path, nil, 0o640); err != nil {
 		return err
 	}
-	if err := out.WriteFile(path, func(w io.Writer) error {
+	if err := out.WriteFile(path, true, func(w io.Writer) error {
 		stream, err := c.Log.Export(ctx, connect.NewRequest(&varvev1.ReadRequest{First: first, Last: first}))
 		if err != nil {
 			return err

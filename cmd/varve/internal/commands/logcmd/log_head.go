@@ -41,14 +41,15 @@ func logConfirmBackup(conn *connection.Connection, out *output.Printer) *cobra.C
 		Use:   "confirm-backup REVISION",
 		Short: "Allow an agent to start with a restored backup",
 		Long: `
-An agent waits and changes nothing if its state directory is a copy of a cluster with
-other voters, or is older than the kernel or a witness remembers. This command says that
-no newer log is left. The agent then begins a new epoch, and removes the other voters of
-a copy. So confirm a copy on one node only.
+An agent waits and changes nothing if its state directory is a copy, and other nodes may
+have a newer log. It also waits if the kernel or a witness remembers a later revision, or
+if the CA's key is lost. This command lets it continue. The agent then begins a new epoch,
+and removes the other voters of a copy. So confirm a copy on one node only.
 
-REVISION is the last revision of the copy; the agent's message names it. Later events
-are lost. The log records that, with your name. Root may confirm, and members of the
-agent's --restore-group.`,
+REVISION is the revision after which the log continues; the agent's message names it.
+If another node has later events, give that node's last revision to take them. All events
+after REVISION are lost. The log records that, with your name. Root may confirm, and
+members of the agent's --restore-group.`,
 		Example: "  varve log confirm-backup 4711",
 		Args:    cmdline.OneArg("REVISION"),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {

@@ -53,6 +53,7 @@ It has no events and no flows.`, `
 func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.SaveSnapshotRequest
 	var file string
+	var force bool
 	cmd := &cobra.Command{
 		Use:     "save -f FILE",
 		Short:   "Save the state of now, or of a past moment",
@@ -66,7 +67,7 @@ func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Comma
 				return exit.Usagef("-o: the snapshot itself goes to standard output; name a file with -f")
 			}
 			result := saved{Path: file, MayBeOld: catchUpWithLeader(cmd.Context(), c)}
-			err := out.WriteFile(file, func(w io.Writer) error {
+			err := out.WriteFile(file, force, func(w io.Writer) error {
 				stream, err := c.Snapshots.Save(cmd.Context(), connect.NewRequest(&req))
 				if err != nil {
 					return err
@@ -80,6 +81,7 @@ func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Comma
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
+	output.WithForce(cmd, &force, "the file if it exists")
 	return cmdline.WithAt(out, out.WithFlag(cmd), &req.At)
 }
 
@@ -153,12 +155,13 @@ log or, with --at, to those of a past moment. All of them change at the same mom
 one event. Objects that are the same in both are not touched. Root may restore, and
 members of the agent's --restore-group.
 
-By default these are policies and namespaces. --all also restores services with their
-addresses, backends, exports, pools, L2 and BGP objects, labels of nodes, and settings.
---only and --except take kinds (service, pool), streams (service/shop/web), or
-namespace/NAME for all that is in a namespace. varve names each object that differs and
-was left out. Nodes, endpoints, DNS names and credentials always stay as they are. With
---at, --all or --only, varve prints the objects of Kubernetes as manifests to apply there.
+--all restores policies, namespaces, services with their addresses, backends, exports,
+pools, L2 and BGP objects, labels of nodes, and settings. Without --all or --only, the
+command refuses if anything but policies and namespaces differs. --only and --except take
+kinds (service, pool), streams (service/shop/web), or namespace/NAME for all that is in a
+namespace. varve names each object that differs and was left out. Nodes, endpoints, DNS
+names and credentials always stay as they are. With --at, --all or --only, varve prints the
+objects of Kubernetes as manifests to apply there.
 
 With --state-dir, make the state directory of a new node: its log continues the
 snapshot's chain after its revision. The directory must be empty. Start the

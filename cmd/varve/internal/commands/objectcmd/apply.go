@@ -40,8 +40,9 @@ IP pools, and the objects of L2 announcements and BGP. One event makes all chang
 names the git commit, so one 'varve log revert' undoes them. If a file is invalid, or a
 part of the folder cannot be read, nothing changes. Objects of other kinds are skipped.
 
-The objects join a set. --prune deletes those of the set that the files no longer have,
-unless another set has them too. Give each folder a set of its own.
+The objects join a set, which is named after the folder and its git repository. --prune
+deletes those of the set that the files no longer have, unless another set has them too.
+With standard input or several paths, --prune needs --set.
 
 The command returns once the kernel of this node enforces the change, and names the nodes
 that have not confirmed it three seconds later. With --wait, the exit code is 4 if a node
@@ -102,7 +103,7 @@ func printApplied(out *output.Printer, req *varvev1.ApplyObjectsRequest, resp *v
 	if req.Uncommitted {
 		of += " with uncommitted changes"
 	}
-	fmt.Fprintf(w, "%s: %s; %s\n", of, folder.Counts(resp.Objects), recorded(resp, dryRun))
+	fmt.Fprintf(w, "%s: %s; %s\n", of, folder.Counts(resp.Objects), recorded(req, resp, dryRun))
 	if len(resp.StaysOpen) > 0 {
 		fmt.Fprintf(w, "stays open on nodes: %s\n", strings.Join(resp.StaysOpen, "; "))
 	}
@@ -119,14 +120,18 @@ func printApplied(out *output.Printer, req *varvev1.ApplyObjectsRequest, resp *v
 }
 
 // recorded says what the log has got.
-func recorded(resp *varvev1.ApplyObjectsResponse, dryRun bool) string {
+func recorded(req *varvev1.ApplyObjectsRequest, resp *varvev1.ApplyObjectsResponse, dryRun bool) string {
+	kept := "which objects the set has"
+	if req.RequestId != "" {
+		kept = "the request id, and " + kept
+	}
 	switch {
 	case dryRun:
 		return "a dry run, nothing was recorded"
 	case resp.Revision == 0:
 		return "nothing was recorded"
 	case !slices.ContainsFunc(resp.Objects, folder.Changes):
-		return fmt.Sprintf("revision %d records only which objects the set has", resp.Revision)
+		return fmt.Sprintf("revision %d records only %s", resp.Revision, kept)
 	}
 	return fmt.Sprintf("recorded at revision %d, which `varve log revert %[1]d` undoes", resp.Revision)
 }

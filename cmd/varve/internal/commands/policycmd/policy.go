@@ -154,8 +154,8 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 				return absent
 			}
 			one := cmd.Flags().Changed("expected-revision") || requestID != ""
-			if one && len(refs) > 1 {
-				return exit.Usagef("--expected-revision and --request-id: need a single policy, not %d", len(refs))
+			if named := max(len(refs), len(args)); one && named > 1 {
+				return exit.Usagef("--expected-revision and --request-id: need a single policy, not %d", named)
 			}
 			deleted := out.NewDeletions()
 			return errors.Join(cmdline.IgnoreNotFound(ignore, absent), cmdline.EachOf(groupsLast(refs), func(ref policy.Ref) error {
@@ -201,9 +201,7 @@ func policiesToDelete(
 			return nil, exit.Usagef("no policy is given; name policies, or a manifest with -f")
 		}
 		if requestID != "" && len(args) == 1 {
-			if refs, err := policyref.DeletedBefore(cmd, c, args[0], requestID); err != nil || len(refs) > 0 {
-				return refs, err
-			}
+			return policyref.FindForRequest(conn, cmd, c, args[0], requestID)
 		}
 		return policyref.Find(cmd.Context(), conn, cmd, args, "", true)
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
+	"github.com/varve-net/varve/internal/input"
 	"github.com/varve-net/varve/policy/policytest"
 )
 
@@ -45,6 +46,7 @@ func newEngines(name string, newKernel func() (policytest.Engine, error)) ([]pol
 
 func policyTest(out *output.Printer, newKernel func() (policytest.Engine, error)) *cobra.Command {
 	var engine, junit string
+	var force bool
 	var verbose bool
 	var opts policytest.Options
 	cmd := &cobra.Command{
@@ -91,7 +93,7 @@ The exit code is 1 if a case fails.`,
 				// This is an error, so that a wrong path does not pass in CI.
 				return exit.Usagef("%s: no case in any of the files", strings.Join(args, ", "))
 			}
-			if err := writeReport(out, report, junit, verbose); err != nil {
+			if err := writeReport(out, report, junit, verbose, force); err != nil {
 				return err
 			}
 			if report.Failed > 0 {
@@ -105,6 +107,7 @@ The exit code is 1 if a case fails.`,
 	flags.IntVar(&opts.Parallel, "parallel", 0, "how many cases to run at a time (0: as many as there are CPUs)")
 	flags.StringVar(&junit, "junit", "", "also write a report as JUnit XML to this file")
 	flags.BoolVarP(&verbose, "verbose", "v", false, "show all refused and all failed cases")
+	output.WithForce(cmd, &force, "the file of --junit, also if it is no earlier report of this command")
 	_ = cmd.MarkFlagFilename("junit", "xml")
 	return out.WithFlag(cmd, output.JUnit)
 }
@@ -117,12 +120,24 @@ func joinErrors(err, more error) error {
 	return errors.Join(err, more)
 }
 
+// isEarlierReport reports whether this command has written a file. In doubt, it has not.
+func isEarlierReport(path string) bool {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
+		return false
+	}
+	text, err := input.ReadFile(path)
+	return err == nil && policytest.IsJUnit(text)
+}
+
 // writeReport prints a report in the chosen format. If junit names a file, it also writes the report there.
-func writeReport(out *output.Printer, report *policytest.Report, junit string, verbose bool) error {
+func writeReport(out *output.Printer, report *policytest.Report, junit string, verbose, force bool) error {
 	if junit != "" {
 		var xml bytes.Buffer
 		if err := policytest.WriteJUnit(&xml, report); err != nil {
 			return err
+		}
+		if err := output.CheckNew(junit, force || isEarlierReport(junit)); err != nil {
+			return exit.Usagef("--junit: %w", err)
 		}
 		if err := os.WriteFile(junit, xml.Bytes(), 0o666); err != nil {
 			return &exit.Error{Code: exit.Usage, Err: fmt.Errorf("--junit: %w", err)}

@@ -64,8 +64,8 @@ as shop/{app=web} takes their place. With --cluster, --socket, --server, --conte
 connections would have been cut. With --at, they are laid over the cluster of that moment,
 and no flows are tested.
 
-Exit codes: 0 nothing changes, 1 something does or may, 2 the input is invalid, 3 the cluster
-cannot be asked, 4 a node does not answer, or flows are gone and no other flow would change.`,
+Exit codes: 0 no connection of TCP, UDP, SCTP or ICMP changes, 1 one does or may, 2 the input is invalid,
+3 the cluster cannot be asked, 4 a node does not answer, or flows are gone and no other flow would change.`,
 		Example: `
   varve policy diff old.yaml new.yaml
   varve policy diff main HEAD -o markdown

@@ -30,6 +30,7 @@ func Bugtool(
 ) *cobra.Command {
 	var file, flowsSince string
 	var opts bugtool.Options
+	var force bool
 	cmd := &cobra.Command{
 		Use:   "bugtool",
 		Short: "Write an archive for support, without secrets",
@@ -37,7 +38,10 @@ func Bugtool(
 Write one archive for support. It has the agent's status, tables, policies, endpoints,
 BGP sessions and routes, the newest events and flows, the agent's own log, and the machine's
 interfaces, routes, firewall and eBPF programs, and what 'varve doctor' finds. It has no tokens, passwords and keys, but
-names, labels and addresses of your workloads. Run it on the node, as root.
+names, labels and addresses of your workloads, their HTTP paths, and the notes in the log. Run it on the node, as root.
+
+Each value that an HTTP rule asks of a header, or after a "=" in the path, becomes "removed-by-bugtool-N". The archive's
+log then has other chain values than the cluster's.
 
 With --log FILE, commands that read the state, the events or the flows answer from the archive.`,
 		Example: "  varve bugtool\n  varve --log varve-bugtool.tar.gz audit why --from shop/web --to shop/db --port 5432\n" +
@@ -56,7 +60,7 @@ With --log FILE, commands that read the state, the events or the flows answer fr
 				file = BugtoolFile(opts.Now)
 			}
 			var missing []string
-			err := out.WriteFile(file, func(w io.Writer) (err error) {
+			err := out.WriteFile(file, force, func(w io.Writer) (err error) {
 				missing, err = bugtool.Write(cmd.Context(), w, c, opts)
 				return err
 			})
@@ -75,5 +79,5 @@ With --log FILE, commands that read the state, the events or the flows answer fr
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write; - is standard output (default varve-bugtool-TIME.tar.gz)")
 	cmd.Flags().Uint64Var(&opts.Events, "events", 50_000, "how many of the newest events the archive has")
 	cmd.Flags().Var(cmdline.AgeFlag(out, &flowsSince, 6*time.Hour), "flows", "the archive has the flows since this `time`: "+cmdline.TimeHelp)
-	return cmd
+	return output.WithForce(cmd, &force, "the file if it exists")
 }

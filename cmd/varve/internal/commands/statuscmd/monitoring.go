@@ -15,12 +15,22 @@ import (
 // Monitoring returns `varve monitoring`.
 func Monitoring(out *output.Printer) *cobra.Command {
 	var namespace string
+	var force bool
 	install := &cobra.Command{
 		Use:     "install DIRECTORY",
 		Short:   "Write alert rules and dashboards into a folder",
 		Example: "  varve monitoring install /etc/varve/monitoring",
 		Args:    cmdline.OneArg("DIRECTORY"),
 		RunE: func(_ *cobra.Command, args []string) error {
+			changed, err := monitoring.Changed(args[0])
+			if err != nil {
+				return err
+			}
+			for _, path := range changed {
+				if err := output.CheckNew(path, force); err != nil {
+					return err
+				}
+			}
 			written, err := monitoring.Install(args[0])
 			if err != nil {
 				return err
@@ -30,6 +40,7 @@ func Monitoring(out *output.Printer) *cobra.Command {
 			return nil
 		},
 	}
+	output.WithForce(install, &force, "files that you have edited, or that another release has written")
 	manifests := &cobra.Command{
 		Use:     "manifests",
 		Short:   "Print alert rules and dashboards as Kubernetes manifests",
