@@ -31,3 +31,30 @@ func TestOnlyARenewalReplacesACredential(t *testing.T) {
 		t.Error("bob's credential has replaced anna's")
 	}
 }
+
+const routerWithPassword = `
+{apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: rack}, spec: {bgpInstances: [{name: main, localASN: 65001,
+ peers: [{name: router, peerAddress: 127.0.0.2, peerASN: 65000, peerConfigRef: {name: router}}]}]}}
+---
+{apiVersion: cilium.io/v2, kind: CiliumBGPPeerConfig, metadata: {name: router}, spec: {authSecretRef: router}}
+`
+
+// Neither the router nor the NATS server exists, so the agent has reasons to speak of them.
+func TestNoPasswordLeaks(t *testing.T) {
+	s := newSite(t)
+	m, passwords := s.AddMachine("n1"), t.TempDir()
+	for _, name := range []string{"router", "user", "password"} {
+		s.Must(os.WriteFile(filepath.Join(passwords, name), []byte("PlantedIn_"+name), 0o600))
+	}
+	s.Start(m, "--bpf-lb-sock=false", "--dns-proxy=off", "--log-level=debug", "--bgp-passwords-dir", passwords, "--bgp-speaker=external",
+		"--jetstream", "nats://127.0.0.1:4222", "--jetstream-credentials", passwords)
+	s.Apply(m, "service", routerWithPassword)
+	s.PrintsMatch(m, "jetstream.*127.0.0.1:4222|jetstream.*no servers", "status")
+
+	report := filepath.Join(t.TempDir(), "report.tar.gz")
+	s.Varve(m, "bugtool", "-f", report)
+	s.searchBugtool(report)
+	s.searchFolder(m.State(), anySecret)
+	s.search("the agent's log", m.Agent.Log(), anySecret)
+	s.search("the objects", s.Varve(m, "get", "-o", "yaml"), anySecret)
+}

@@ -11,6 +11,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/model/finding"
 )
 
 // drop returns a flow that a default deny has dropped at its server.
@@ -148,6 +149,20 @@ func TestWhatAClientChoosesStaysText(t *testing.T) {
 		w := warningOf(n, &varvev1.ExplainTrafficResponse{To: "b/db", Refusal: refusal})
 		if w.Advice != want || strings.ContainsAny(w.Message, "\x1b\n") || len(w.Message) > 2*maxClientBytes {
 			t.Errorf("path %.20q: %q, %q", path, w.Message, w.Advice)
+		}
+	}
+}
+
+func TestAnEventHasNoValueOfARule(t *testing.T) {
+	n := noticesOf(&sample{flows: []*varvev1.Flow{drop("a/web", "b/db", 80)}}, uidOfAll)[0]
+	for rules, want := range map[string]string{
+		"http(GET /a)": "only for http(GET /a).",
+		"http(GET /a, /b authorization=Bearer sesame)": "only for other requests.",
+	} {
+		refused := &finding.Finding{Kind: finding.RequestRefused, Direction: "ingress", Subject: "b/db", Wanted: []string{rules}, Brief: true}
+		w := warningOf(n, &varvev1.ExplainTrafficResponse{To: "b/db", Why: &varvev1.WhyResponse{Findings: finding.Of(refused)}})
+		if !strings.HasSuffix(w.Message, want) {
+			t.Errorf("%s: %s", rules, w.Message)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
@@ -38,7 +40,7 @@ func warningOf(n *notice, a *varvev1.ExplainTrafficResponse) orchestrator.PodWar
 	}
 	sentences := []string{finding.Text(first)}
 	for _, f := range reasons(n, a) {
-		sentences = append(sentences, clip(finding.Printable(finding.Text(f)), maxFindingBytes))
+		sentences = append(sentences, clip(finding.Printable(finding.Text(withoutValues(f))), maxFindingBytes))
 	}
 	// The sentences are no part of the ID, since they name the example's pods, port and request.
 	id := slices.Concat([]string{n.uid, first.Reason, first.Direction, peer, n.reason}, causeID(a.Why))
@@ -49,6 +51,17 @@ func warningOf(n *notice, a *varvev1.ExplainTrafficResponse) orchestrator.PodWar
 		Message: strings.Join(sentences, " "),
 		Advice:  "See: " + commandText(n, a),
 	}
+}
+
+// withoutValues leaves HTTP rules out of a finding if they have values, which may be tokens. Events are often sent to other systems.
+func withoutValues(f *finding.Finding) *finding.Finding {
+	namesRequests := f.Kind == finding.RequestRefused || f.Kind == finding.SomeRequests
+	if !namesRequests || !strings.Contains(strings.Join(f.Wanted, ""), "=") {
+		return f
+	}
+	f = proto.CloneOf(f)
+	f.Wanted = nil
+	return f
 }
 
 // reasons says what drops the connection, and since which change.
