@@ -22,7 +22,7 @@ func TestJoinAgain(t *testing.T) {
 		w.refused(n2, obstacle, line...)
 		w.Must(os.Remove(obstacle))
 	}
-	w.refused(other, "another machine", append([]string{"--node-name", "n2"}, line...)...)
+	w.refused(other, "node n2 has used this one", append([]string{"--node-name", "n2"}, line...)...)
 
 	// Without the line, the machine is a cluster of its own. It can still finish the join.
 	w.Start(n2)

@@ -61,7 +61,7 @@ func TestTablesOfACluster(t *testing.T) {
 	w.voters(3)
 	web, db, local := w.run(n1, "web-0"), w.run(n2, "db-0"), w.run(n2, "web-1")
 	w.apply(n1, "in-force-everywhere")
-	export := []string{"log", "export", "--format=parquet", "-f", exported}
+	export := []string{"log", "export", "--format=parquet", "--force", "-f", exported}
 	connect := func(from *container, total int64) {
 		w.Must(from.ExchangeTCP(netip.AddrPortFrom(db.addrs[0], 80), time.Minute))
 		w.Eventually("the archive's tables", func(context.Context) error {

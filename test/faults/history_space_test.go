@@ -73,7 +73,7 @@ func TestFullDiskBesideAppends(t *testing.T) {
 	if len(plain) < 3 {
 		t.Fatalf("%v: the test wants more segments", segments)
 	}
-	saved := map[string][]string{"export.varve": {"log", "export"}, "state.varve": {"snapshot", "save"}}
+	saved := map[string][]string{"export.varve": {"log", "export", "--force"}, "state.varve": {"snapshot", "save", "--force"}}
 	before := []byte("what was saved before")
 	for name := range saved {
 		n.Must(os.WriteFile(filepath.Join(n.state, name), before, 0o600))

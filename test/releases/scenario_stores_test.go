@@ -73,6 +73,7 @@ func (s *writers) write(round string) uint64 {
 	s.observed(s.node, "/"+round)
 	s.VarveLine(s.node, "log head")
 	saved := s.saveSnapshot(s.node)
+	s.Must(os.RemoveAll(filepath.Join(s.Dir, exportFile)))
 	s.VarveLine(s.node, "log export -f "+filepath.Join(s.Dir, exportFile))
 	s.VarveLine(s.node, "log backup --with-keys "+filepath.Join(s.Dir, backupDir))
 	s.archived(s.node, fmt.Sprint("audit at ", saved))

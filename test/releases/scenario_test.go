@@ -82,6 +82,7 @@ func (w *mixedCluster) notes(m *testcluster.Machine) {
 func (w *mixedCluster) saveSnapshot(m *testcluster.Machine) uint64 {
 	w.Helper()
 	at := w.revision(m)
+	w.Must(os.RemoveAll(filepath.Join(w.Dir, snapshotFile)))
 	w.VarveLine(m, fmt.Sprintf("snapshot save --at %d -f %s", at, filepath.Join(w.Dir, snapshotFile)))
 	return at
 }

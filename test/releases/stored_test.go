@@ -96,7 +96,7 @@ func checkAgents(w *mixedCluster, r *recording) {
 		})
 	}
 	// Each scenario deletes this policy after it has saved the snapshot.
-	w.VarveLine(n1, "snapshot restore "+filepath.Join(w.Dir, snapshotFile))
+	w.VarveLine(n1, "snapshot restore --only namespace,policy "+filepath.Join(w.Dir, snapshotFile))
 	w.VarveLine(n1, "policy get cnp/shop/guard")
 	if connected {
 		w.checkTraffic(machines[3], machines[4])

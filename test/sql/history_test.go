@@ -187,13 +187,14 @@ func TestExportFromFiles(t *testing.T) {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "log.varve")
 	varve(t, 0, "", "log", "export", "--log", state, "-f", file)
 	export(t, 4, "Wrote 6 events and 0 rows", file, dir)
-	export(t, 0, "Wrote 6 events and 7 rows", state, dir)
-	export(t, 0, "Wrote 2 events and 2 rows", archived, dir, "--from=5")
-	export(t, 0, "Wrote 1 event and 2 rows", archived, dir, "--kind=credential-issued",
+	export(t, 1, "give --force", state, dir)
+	export(t, 0, "Wrote 6 events and 7 rows", state, dir, "--force")
+	export(t, 0, "Wrote 2 events and 2 rows", archived, dir, "--force", "--from=5")
+	export(t, 0, "Wrote 1 event and 2 rows", archived, dir, "--force", "--kind=credential-issued",
 		"--until", begin.Add(15*time.Minute).Format(time.RFC3339))
 	// The flows of a damaged file are gone.
 	must(t, os.Truncate(filepath.Join(state, "flows", flows.FileName(minute(0))), 100))
-	export(t, 4, "INCOMPLETE", state, dir, "--since=1")
+	export(t, 4, "INCOMPLETE", state, dir, "--force", "--since=1")
 	export(t, 2, "name a folder", state, "-")
 	export(t, 3, "name a folder", state, file)
 }

@@ -34,7 +34,7 @@ func exportedTwice(t *testing.T) string {
 	_, archived := writeHistory(t)
 	dir := t.TempDir()
 	export(t, 0, "Covers 2 nodes", archived, dir, "--from=5")
-	export(t, 0, "Gap on n2", archived, dir)
+	export(t, 0, "Gap on n2", archived, dir, "--force")
 	return dir
 }
 

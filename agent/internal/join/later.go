@@ -50,7 +50,7 @@ func (s *start) ahead() (best boot.Ahead) {
 // silent returns the other nodes of the state that have not answered. No node follows the copy of an archive, so none
 // drops events for it.
 func (s *start) silent() (names []string) {
-	if s.Copy && s.copied.Archive {
+	if (s.Copy && s.copied.Archive) || s.replacesOnlyNode() {
 		return nil
 	}
 	for n := range recorded.Members(s.View) {
@@ -61,6 +61,12 @@ func (s *start) silent() (names []string) {
 		}
 	}
 	return names
+}
+
+// replacesOnlyNode reports whether the state is a single host's, which an operator has restored under another name.
+func (s *start) replacesOnlyNode() bool {
+	members := slices.DeleteFunc(slices.Collect(recorded.Members(s.View)), func(n *fsm.Node) bool { return n.Left })
+	return len(members) == 1 && members[0].Name != s.ID.Node
 }
 
 // takeEvents adds the later events of the node that is ahead to the history. A failure becomes evidence.
