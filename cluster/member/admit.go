@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,10 +128,10 @@ func (g *Admitter) Admit(ctx context.Context, a JoinRequest, token *fsm.Credenti
 	if recorded.Log(g.Log.View()) {
 		return nil, errors.New("join: this is a recorder, and no agent can join its log; let the agents start a cluster of their own")
 	}
-	if err := CheckUnused(token, a); err != nil {
-		return nil, err
-	}
 	id := trust.IDOfKey(a.PublicKey)
+	if err := CheckUnused(token, a); err != nil {
+		return nil, cmp.Or(g.checkNotRemoved(ctx, a.Node, id, token), err)
+	}
 	if _, ok := g.Log.View().NodeByServer(id); !ok { // if the log has it already, the machine's answer got lost, and it asks again
 		if err := g.join(ctx, id, a, token); err != nil {
 			return nil, err
@@ -216,13 +217,8 @@ func (g *Admitter) checkInPools(ranges []string) error {
 func (g *Admitter) claimName(ctx context.Context, name, id string, token *fsm.Credential) error {
 	view := g.Log.View()
 	n, ok := view.Node(name)
-	switch {
-	case !ok:
-		return nil
-	case n.Left && token.Revision < n.Revision && !g.wasReplacedBy(ctx, n, id):
-		return fmt.Errorf("node-name: node %q was removed after this token was made; if the machine is to come back, create another one with `varve token create`", name)
-	case n.Left:
-		return nil
+	if !ok || n.Left {
+		return g.checkNotRemoved(ctx, name, id, token)
 	}
 	gone := false
 	if token.Revision > n.Revision {
@@ -242,6 +238,16 @@ func (g *Admitter) claimName(ctx context.Context, name, id string, token *fsm.Cr
 	known := uint64(view.StreamRevision(stream)) // the append fails if another machine gets the name meanwhile
 	left.ExpectedRevision = &known
 	return g.append(ctx, &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "token:" + token.ID}, left)
+}
+
+// checkNotRemoved returns an error if the node with a name was removed after a token was made.
+func (g *Admitter) checkNotRemoved(ctx context.Context, name, id string, token *fsm.Credential) error {
+	n, ok := g.Log.View().Node(name)
+	removedSince := ok && n.Left && token.Revision < n.Revision
+	if removedSince && !g.wasReplacedBy(ctx, n, id) {
+		return fmt.Errorf("node-name: node %q was removed after this token was made; if the machine is to come back, create another one with `varve token create`", name)
+	}
+	return nil
 }
 
 // IssueCertificate issues a node's certificate. The error is ErrAskAgain if this voter lacks the key of a new CA.

@@ -184,7 +184,9 @@ func TestWorkerFollowsARestoreAtAnotherAddress(t *testing.T) {
 
 		w.Must(os.Rename(backup, restored.State()))
 		w.nodes[0] = restored
-		w.Start(restored)
+		w.Must(restored.Start())
+		w.Varve(restored, "log", "confirm-backup", w.PrintsMatch(restored, `cannot be asked.*confirm-backup (\d+)`, "status")[1])
+		w.Ready(restored)
 		w.Must(worker.Restart())
 		if killAt != "" {
 			w.Eventually(killAt, func(context.Context) error { return logged(worker, killAt) })
