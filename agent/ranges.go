@@ -15,7 +15,7 @@ import (
 // usableRange returns the zero Prefix for a range of the orchestrator that the node cannot take yet. The node then
 // continues with its recorded range.
 func (m machine) usableRange(view fsm.View, r netip.Prefix) netip.Prefix {
-	if m.PodRanges && !slices.Contains(m.fixedRanges, r) && ipam.MustWait(view, m.Node, r) {
+	if m.PodRanges && !slices.Contains(m.fixedRanges, r) && ipam.MustWait(view, m.Node, r, m.VoterLabel()) {
 		return netip.Prefix{}
 	}
 	return r
@@ -42,7 +42,7 @@ func (n node) followRanges(e *enforcer) part.Part {
 	}
 	return &ipam.Mover{
 		Author: n.author(n.log), Ranges: []netip.Prefix{n.IPv4Range, n.IPv6Range}, Fixed: n.fixedRanges, View: e.facts.State,
-		Given: given, Announce: e.announcer.Announce, HandOver: n.log.HandOver, Logger: n.Logger,
+		Given: given, Announce: e.announcer.Announce, HandOver: n.log.HandOver, Logger: n.Logger, VoterLabel: n.VoterLabel(),
 	}
 }
 

@@ -129,7 +129,7 @@ func TestAppliesOfOneSetLeaveNoUnion(t *testing.T) {
 		for _, m := range w.nodes {
 			files := []*varvev1.ManifestFile{{Name: "f", Text: portPolicy(fmt.Sprint(m.Name, "-", round), 80, 0)}}
 			running.Go(func() {
-				_, err := m.Client.Objects.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyObjectsRequest{Files: files, Prune: true}))
+				_, err := m.Client.Objects.Apply(t.Context(), connect.NewRequest(&varvev1.ApplyObjectsRequest{Files: files, Set: "one", Prune: true}))
 				if err != nil && !strings.Contains(err.Error(), "in the meantime") {
 					t.Error(err)
 				}

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/self"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/internal/feature/orchestrator"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -34,14 +35,15 @@ func taken(view fsm.View, node string, r netip.Prefix) error {
 }
 
 // MustWait reports whether a node has to keep its recorded range instead of r: because another node has r, or because the
-// node never votes and the log has not given r to it.
-func MustWait(view fsm.View, node string, r netip.Prefix) bool {
+// node may have only a worker's rights, and the log has not given r to it.
+func MustWait(view fsm.View, node string, r netip.Prefix, label orchestrator.VoterLabel) bool {
 	n, ok := view.Node(node)
 	if !ok || n.Left || !slices.ContainsFunc(n.EndpointCIDRs, func(has netip.Prefix) bool { return has.Addr().Is4() == r.Addr().Is4() }) {
 		return false
 	}
 	given := slices.ContainsFunc(n.EndpointCIDRs, func(has netip.Prefix) bool { return has.Bits() <= r.Bits() && has.Contains(r.Addr()) })
-	return (n.Worker && !given) || taken(view, node, r) != nil
+	mustAsk := n.Worker || label.NeedsVote(view, n)
+	return (mustAsk && !given) || taken(view, node, r) != nil
 }
 
 // askAgain is how long a node waits after the log has refused a range. Each refusal may take a revision.
@@ -53,6 +55,7 @@ type Mover struct {
 	// Ranges are those from which new containers get addresses, and Fixed those of them that the settings name.
 	Ranges, Fixed []netip.Prefix
 	View          func() fsm.View
+	VoterLabel    orchestrator.VoterLabel
 	// Given asks the orchestrator for the ranges of a node.
 	Given func(ctx context.Context, node string) ([]netip.Prefix, error)
 	// Announce describes this node in the log. HandOver lets another voter become the leader.
@@ -78,7 +81,7 @@ func (m *Mover) Run(ctx context.Context) error {
 			m.Logger.Debug("cannot ask the orchestrator for this node's ranges", "error", err)
 		case !next.IsValid():
 			m.problem.Store(nil)
-		case !MustWait(m.Author.Log.View(), m.Author.Node, next):
+		case !MustWait(m.Author.Log.View(), m.Author.Node, next, m.VoterLabel):
 			m.Logger.Info("the orchestrator has given this node another range; running containers keep their addresses", "range", next)
 			m.HandOver()
 			return ErrNewRange
