@@ -112,3 +112,14 @@ func TestNodeGetsAnotherRange(t *testing.T) {
 	k.checkSays(n3, "ranges", true, "")
 	k.speaks("to the new owner", client.NS, k.runIn(n3, "heir", 2, 1).addrs...)
 }
+
+// Without labels, the second node may get a vote, but has only a worker's rights.
+func TestNodeWithoutAVoteGetsAnotherRange(t *testing.T) {
+	t.Parallel()
+	k := newKubeCluster(t)
+	k.Settings += "ipam: kubernetes\n"
+	n1, n2 := k.addNode("n1", "{}}, "+podCIDRs(1)), k.addNode("n2", "{}}, "+podCIDRs(2))
+	client := k.runPod(n1, "client")
+	k.registerAgain(n2, 3)
+	k.speaks("to the new range", client.NS, k.runIn(n2, "new", 3, 1).addrs...)
+}
