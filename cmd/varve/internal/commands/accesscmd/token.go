@@ -105,7 +105,7 @@ func tokenList(conn *connection.Connection, out *output.Printer) *cobra.Command 
 func tokenRevoke(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
 		Use:               "revoke ID",
-		Short:             "Revoke a token by its id or text; machines that joined with it stay",
+		Short:             "Revoke a token by its id or text; joined machines stay",
 		Args:              cmdline.OneArg("ID"),
 		ValidArgsFunction: complete.First(conn, tokenIDs),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
