@@ -144,7 +144,7 @@ const (
 	tcp80   = `ports: [{port: "80", protocol: TCP}]`
 	port80  = `toPorts: [{` + tcp80 + `}]`
 	a80     = podA + `, ` + port80
-	secret  = `{path: /secret, headerMatches: [{name: X-Token, secret: {name: s}}]}`
+	secret  = `{path: /secret, headerMatches: [{name: X-Token, secret: {name: s, namespace: other}}]}`
 	outside = `PEERCIDR: [0.0.0.0/0, "::/0"]`
 	all     = `PEEREntities: [all]`
 )
@@ -276,6 +276,20 @@ func TestPartsThatNarrowOtherRules(t *testing.T) {
 		if open := small.open(t, r.Policy); !open[c.open] || open[c.closed] {
 			t.Errorf("%s: %q is open: %t; %q is open: %t: %s", name, c.open, open[c.open], c.closed, open[c.closed], r.Policy.Set.Manifest)
 		}
+	}
+}
+
+func TestASecretOfTheOwnNamespaceIsNotReduced(t *testing.T) {
+	t.Parallel()
+	own := strings.Replace(secret, "namespace: other", "namespace: default", 1)
+	manifest := cnp(strings.ReplaceAll(`ingress: [{`+on80(`rules: {http: [`+own+`]}`)+`}]`, "PEER", "from"))
+	r, err := Parse(toJSON(t, manifest), policy.Options{})
+	if err != nil || len(r.Changes) > 0 {
+		t.Fatalf("changes %q, error %v", r.Changes, err)
+	}
+	header := r.Policy.Set.Specs[0].Ingress[0].Ports[0].Http.Rules[0].Headers[0]
+	if header.Secret != "default/s" {
+		t.Errorf("the header takes its value from %q", header.Secret)
 	}
 }
 
