@@ -69,21 +69,21 @@ func TestWhoMayContinueANode(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	full, worker := token(false), token(true)
+	worker := token(true)
 	for name, tc := range map[string]struct {
 		token, node, id string
 		ahead           time.Duration
 		refusal         string
 	}{
-		"voter":                   {full, "voter", "id-voter", 0, ""},
+		"voter":                   {token(false), "voter", "id-voter", 0, ""},
 		"worker":                  {worker, "w1", "w1", 0, ""},
 		"no token":                {"", "voter", "id-voter", 0, "token is not known"},
 		"worker's token":          {worker, "voter", "id-voter", 0, "only for workers"},
 		"worker's name":           {worker, "w1", "id-voter", 0, "does not have the node"},
 		"token older than a node": {old, "voter", "id-voter", 0, "token is older"},
-		"node that runs":          {full, "runs", "id-runs", 0, "still runs"},
-		"removed node":            {full, "removed", "id-removed", 0, "does not have the node"},
-		"wrong clock":             {full, "voter", "id-voter", 48 * time.Hour, "clock"},
+		"node that runs":          {token(false), "runs", "id-runs", 0, "still runs"},
+		"removed node":            {token(false), "removed", "id-removed", 0, "does not have the node"},
+		"wrong clock":             {token(false), "voter", "id-voter", 48 * time.Hour, "clock"},
 	} {
 		key, err := trust.NewKey()
 		if err != nil {
