@@ -206,7 +206,10 @@ func TestArchiveIsOnlyRead(t *testing.T) {
 	_, add := c.Endpoints.Add(ctx, connect.NewRequest(&varvev1.AddEndpointRequest{Name: "web", Netns: "x"}))
 	_, counters := c.Datapath.Counters(ctx, connect.NewRequest(&varvev1.CountersRequest{}))
 	_, policies := c.Policies.Delete(ctx, connect.NewRequest(&varvev1.DeletePolicyRequest{Ref: &eventpb.PolicyRef{Kind: 2, Namespace: "a", Name: "b"}, RequestId: "r"}))
-	for what, err := range map[string]error{"append": append, "add": add, "counters": counters, "delete": policies} {
+	_, services := c.Services.Delete(ctx, connect.NewRequest(&varvev1.DeleteServiceRequest{
+		Ref: &eventpb.ServiceRef{Namespace: "a", Name: "b"}, RequestId: "r",
+	}))
+	for what, err := range map[string]error{"append": append, "add": add, "counters": counters, "delete": policies, "service": services} {
 		if err == nil || !strings.Contains(err.Error(), "archive") {
 			t.Errorf("%s: %v", what, err)
 		}

@@ -177,7 +177,7 @@ func outcomeError(stream string, r log.Result) error {
 		return apierr.FailedPrecondition("%s: rejected at revision %d: %w", stream, r.Revision, RejectedError(r))
 	case log.OutcomeRepeat:
 		if r.Reason != "" {
-			return apierr.FailedPrecondition("%s: the first attempt was rejected at revision %d: %s", stream, r.Revision, r.Reason)
+			return apierr.FailedPrecondition("%s: the first attempt was rejected at revision %d: %w", stream, r.Revision, RejectedError(r))
 		}
 		return nil
 	default:

@@ -62,7 +62,7 @@ func (wr *Writer) Delete(ctx context.Context, a Attempt, absent error, events ..
 		return 0, err
 	}
 	results, err := wr.AppendAs(ctx, access.ActorFrom(ctx), events...)
-	if absent != nil && connect.CodeOf(err) == connect.CodeFailedPrecondition { // the log has the id, with a rejection
+	if absent != nil && errors.As(err, new(RejectedError)) { // the log has the id, with a rejection
 		return 0, absent
 	}
 	if err != nil {
