@@ -134,6 +134,7 @@ func (n node) logParts(c *membership) []part.Part {
 			Trusted: func() bool { return c.leads() && n.log.CheckClock() == nil },
 		}).Run)),
 		part.Status(member.CheckAppends, func(context.Context) (string, error) { return n.checkAppends(c) }),
+		part.If(n.log.LostEntries() != nil, part.Status("raft", n.checkRaft)),
 		part.Status("past", func(context.Context) (string, error) {
 			return "no other node has signed a different past", c.Heads.Err()
 		}),

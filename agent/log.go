@@ -3,6 +3,7 @@ package agent
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"path/filepath"
 	"sync/atomic"
@@ -56,7 +57,7 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: config.SegmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
 		Latest: &network.latest, Clock: r.clock.Now, ClockAhead: r.clock.Ahead, Admit: r.vocabularies.Admit,
 		Forward: member.NewForwarder(network.peers, m.Cluster, m.Node).Forward, TrailingLogs: m.TrailingLogs,
-		Sources: m.otherVoters(network), KeepHistory: r.historyLimit == 0 && m.HistoryMaxAge == 0,
+		Newest: network.peers.Newest, Sources: m.otherVoters(network), KeepHistory: r.historyLimit == 0 && m.HistoryMaxAge == 0,
 	}); err != nil {
 		return nil, err
 	}
@@ -150,4 +151,13 @@ const raftTimeout = 10 * time.Second
 func (n node) leads() bool {
 	leader, _ := n.log.Leader()
 	return leader == n.id.ServerID
+}
+
+// checkRaft is for a voter that has started without entries that it had.
+func (n node) checkRaft(context.Context) (string, error) {
+	if err := n.log.LostEntries(); err != nil {
+		return "", fmt.Errorf("%w, and votes only for a node that has them; start all voters. "+
+			"If they run and elect no leader, no copy is left: run `varve cluster recover` on the one with the highest revision", err)
+	}
+	return "the entries that were lost through damage have come again", nil
 }

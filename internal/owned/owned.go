@@ -19,8 +19,8 @@ type Layout struct{ paths *regexp.Regexp }
 const (
 	number  = `\d{20}`
 	history = `history/(` + number + `\.(history((\.\d+)?\.damaged)?|checkpoint)|anchors|floor|bounded)?`
-	log     = `(LOCK|original|copy\.json|raft\.db|older|` + history + `|wal(\.new)?/(` + number +
-		`\.wal)?|snapshots/(permTest|\d+-\d+-\d+(\.tmp)?/(meta\.json(\.sha256)?|state\.bin)?)?)?`
+	log     = `(LOCK|original|copy\.json|raft\.db|older|` + history + `|wal(\.new)?/(progress|` + number +
+		`\.wal(\.damaged)?)?|snapshots/(permTest|\d+-\d+-\d+(\.tmp)?/(meta\.json(\.sha256)?|state\.bin)?)?)?`
 	journal = `(\.damaged)?/(` + number + `\.journal(\.next)?|lock)?`
 	proxy   = `dns/(rules|failure|seed|starting\.lock|journal` + journal + `|(log|requests)/(dns(\.1|\.next)?\.jsonl)?)?`
 	copies  = `flow-copies/([^/]+/(\.?` + number + `(-\w+){4}\.flows(\.\d+)?)?)?`

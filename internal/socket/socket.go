@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 )
 
 // OfRecorder returns the default path of this user's recorder; "" if the user has no home directory.
@@ -51,6 +52,9 @@ const UnchangedHeader = "Varve-Unchanged"
 // Probe is the value of the header Varve-Linearizable with which a client chooses among its servers.
 // It differs from a linearizable read only in its error.
 const Probe = "probe"
+
+// RequestTimeout is the default time limit of a command's request, and of a query that has no deadline.
+const RequestTimeout = 10 * time.Minute
 
 // GeneratedID begins the request ids that a client with several servers makes by itself.
 const GeneratedID = "auto-"

@@ -57,3 +57,6 @@ func Login(*net.UnixConn, *Process) string { return "" }
 
 // SetMark is not supported.
 func SetMark(_, _ int) error { return errors.ErrUnsupported }
+
+// BootID returns a text that identifies this boot of the machine.
+func BootID() (string, error) { return unix.Sysctl("kern.bootsessionuuid") }

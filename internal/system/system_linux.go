@@ -108,3 +108,9 @@ func Login(c *net.UnixConn, cred *Process) string {
 
 // SetMark sets the firewall mark of a socket.
 func SetMark(fd, mark int) error { return unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, mark) }
+
+// BootID returns a text that identifies this boot of the machine.
+func BootID() (string, error) {
+	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(id)), err
+}

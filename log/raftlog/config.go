@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"iter"
@@ -49,6 +50,9 @@ type Config struct {
 	// Forward sends appends to the leader if this node cannot commit them itself. Without
 	// it, they fail with log.ErrNotLeader.
 	Forward Forward
+	// Newest returns the last revision of a leader that has just proved its leadership. With it and Forward, an append
+	// survives that this server loses the leadership. Without it, the append fails with log.ErrUncertain.
+	Newest func(context.Context) (log.Revision, error)
 	// Sources yields the other voters, from which the log fetches the records that its history lacks. Each is used
 	// only until the next is yielded. Without it, a follower asks its own source, and a voter needs calls of Backfill.
 	Sources iter.Seq[Source]
@@ -125,6 +129,8 @@ func (c Config) withDefaults() (Config, error) {
 		return c, errors.New("Raft: nil; use cluster.RaftConfig")
 	case c.Join && c.Transport == nil:
 		return c, errors.New("Join: needs a Transport, so that a leader can reach this server")
+	case c.Newest != nil && c.Forward == nil:
+		return c, errors.New("Newest: needs Forward")
 	case c.MaxBatchEvents < 0:
 		return c, fmt.Errorf("MaxBatchEvents: %d; must not be negative", c.MaxBatchEvents)
 	case c.MaxBatchBytes < 0 || c.MaxBatchBytes > log.MaxBatchBytes:

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -36,10 +37,12 @@ const (
 type files struct {
 	stable  *raftboltdb.BoltStore
 	entries *wal.Store
+	// progress is open if the disk had space for it.
+	progress progress
 }
 
 // close closes everything that was opened.
-func (f files) close() error {
+func (f *files) close() error {
 	var errs []error
 	if f.entries != nil {
 		errs = append(errs, f.entries.Close())
@@ -47,7 +50,7 @@ func (f files) close() error {
 	if f.stable != nil {
 		errs = append(errs, f.stable.Close())
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, f.progress.close())...)
 }
 
 func openBolt(path string) (*raftboltdb.BoltStore, error) {
@@ -99,8 +102,47 @@ func (l *Log) openFiles(fresh bool, snapshots raft.SnapshotStore) error {
 	if err := l.moveEntries(); err != nil {
 		return err
 	}
-	l.files.entries, err = wal.Open(filepath.Join(c.Dir, walDir), c.Logger)
+	if l.files.entries, err = wal.Open(filepath.Join(c.Dir, walDir), c.Logger); err != nil {
+		return err
+	}
+	if err = l.files.progress.open(c.Dir); durable.IsFull(err) {
+		c.Logger.Warn("until the next start, the node cannot tell damage at the end of its Raft log from an unfinished write", "error", err)
+		return nil
+	}
 	return err
+}
+
+// lastPosition returns the position of the last entry, which may be in the snapshot.
+func (l *Log) lastPosition() (position, error) {
+	newest, err := l.snapshots.newest()
+	if err != nil {
+		return position{}, err
+	}
+	last, err := l.files.entries.LastIndex()
+	if err != nil || last <= newest.Index {
+		return position{newest.Term, newest.Index}, err
+	}
+	var entry raft.Log
+	err = l.files.entries.GetLog(last, &entry)
+	return positionOf(&entry), err
+}
+
+// resumeProgress compares Raft's files with their marks, and brings these up to date.
+func (l *Log) resumeProgress() error {
+	p := &l.files.progress
+	last, err := l.lastPosition()
+	if err != nil {
+		return err
+	}
+	term, err := l.files.stable.GetUint64([]byte(keyTerm))
+	if err != nil && !errors.Is(err, raftboltdb.ErrKeyNotFound) {
+		return err
+	}
+	if err := cmp.Or(p.checkEnd(l.config.Dir, last), p.checkTerm(l.config.Dir, term)); err != nil {
+		return err
+	}
+	l.restrictVotes(last)
+	return cmp.Or(p.markStored(last), p.markTerm(term))
 }
 
 func (l *Log) bootstrap(path string, snapshots raft.SnapshotStore) (err error) {

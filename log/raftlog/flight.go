@@ -17,6 +17,7 @@ type entry struct {
 	batch    []*request
 	data     []byte
 	began    time.Time
+	after    log.Revision  // the last one when it was proposed
 	future   raft.Future   // the answer of Raft; nil if the entry was not proposed
 	durable  chan struct{} // closed when the entry is durable, or never will be
 	answered chan struct{} // closed when its requests have their answers
@@ -52,6 +53,16 @@ func (f *inflight) takeByData(data []byte) *entry {
 // remove removes an entry. It returns false if that has already happened.
 func (f *inflight) remove(lost *entry) bool {
 	return f.take(func(e *entry) bool { return e == lost }) != nil
+}
+
+// removeAfter is remove, but first calls before, if the entry is still there. The next entry waits for that.
+func (f *inflight) removeAfter(lost *entry, before func()) bool {
+	return f.take(func(e *entry) bool {
+		if e == lost {
+			before()
+		}
+		return e == lost
+	}) != nil
 }
 
 func (f *inflight) take(which func(*entry) bool) *entry {
@@ -124,7 +135,7 @@ func (l *Log) propose() {
 			proposed <- e
 			continue
 		}
-		e.data = encode(batch)
+		e.data, e.after = encode(batch), l.View().Revision()
 		l.flight.add(e)
 		e.future = l.currentRaft().Apply(e.data, 0)
 		proposed <- e
@@ -160,7 +171,9 @@ func (l *Log) watchProposals(proposed <-chan *entry) {
 				e.batch = l.forwardOwn(e.batch)
 				l.flight.mu.Unlock()
 			}
-			if err != nil && l.flight.remove(e) {
+			if errors.Is(err, log.ErrUncertain) && l.config.Newest != nil && l.Err() == nil {
+				l.forwardInDoubt(e, err)
+			} else if err != nil && l.flight.remove(e) {
 				l.answerEntry(e, nil, err)
 			}
 		}

@@ -52,7 +52,7 @@ func (l *Log) forwardAll() {
 		if !ok {
 			return
 		}
-		for batch = l.outage.answer(batch); len(batch) > 0; batch = l.outage.answer(batch) {
+		for batch = l.outage.answer(l.settle(ctx, batch)); len(batch) > 0; batch = l.outage.answer(batch) {
 			n, each := forwardBatchSize(batch)
 			l.forward(ctx, each, batch[:n])
 			batch = batch[n:]

@@ -32,7 +32,16 @@ type Stopped struct {
 
 	dir      string
 	snapshot raft.SnapshotMeta
+	members  int // voters and learners
+	marks    marks
+	term     uint64 // in raft.db
 	lastTerm uint64 // of the entries
+	last     position
+	// termChanged says that raft.db is not as its mark says. It may be damaged, or the mark may be older.
+	termChanged  bool
+	torn         bool
+	lostSnapshot error
+	salvage      *salvage // nil unless entries are lost
 	// committed is the last entry that is known to be committed. A leader proposes an entry when its last one is.
 	committed uint64
 }
@@ -41,6 +50,10 @@ type Stopped struct {
 func Inspect(dir string) (*Stopped, error) {
 	s := &Stopped{dir: dir}
 	if err := checkUnused(dir); err != nil {
+		return s, err
+	}
+	var err error
+	if s.marks, err = readMarks(dir); err != nil {
 		return s, err
 	}
 	lostSnapshot := s.checkSnapshot()
@@ -57,6 +70,12 @@ func Inspect(dir string) (*Stopped, error) {
 	if lostTerm == nil && term < s.lastTerm {
 		lostTerm = damaged(filepath.Join(dir, stableFile), fmt.Errorf("it has term %d, but an entry has term %d", term, s.lastTerm))
 	}
+	lostTerm, lostEntries = cmp.Or(lostTerm, s.marks.checkTerm(dir, term)), cmp.Or(lostEntries, s.marks.checkEnd(dir, s.last))
+	if lostTerm == nil && s.marks.term.Term > 0 {
+		checksum, err := stableChecksum(dir)
+		s.termChanged, lostTerm = checksum != s.marks.term.Checksum, err
+	}
+	s.term, s.lostSnapshot = term, lostSnapshot
 	s.HasRaft, s.LostTerm, s.LostEntries = true, lostTerm, cmp.Or(lostSnapshot, lostEntries)
 	for _, err := range []error{lostSnapshot, lostEntries, lostTerm} {
 		if err != nil && !errors.Is(err, log.ErrCorrupt) && !errors.Is(err, fs.ErrNotExist) {
@@ -151,15 +170,16 @@ func (s *Stopped) checkSnapshot() error {
 }
 
 func (s *Stopped) setVoters(c raft.Configuration) {
+	s.members = len(c.Servers)
 	s.Voters = slices.DeleteFunc(membersOf(c), func(m Member) bool { return !m.Voter })
 }
 
 // checkEntries returns the index of the last entry.
 func (s *Stopped) checkEntries() (last uint64, err error) {
-	s.lastTerm, s.committed = s.snapshot.Term, s.snapshot.Index
+	s.last, s.committed = position{s.snapshot.Term, s.snapshot.Index}, s.snapshot.Index
 	var commandTerm uint64
-	err = s.readEntries(func(e *raft.Log) error {
-		last, s.lastTerm = e.Index, e.Term
+	s.torn, err = s.readEntries(func(e *raft.Log) error {
+		last, s.last = e.Index, positionOf(e)
 		switch {
 		case e.Type == raft.LogConfiguration:
 			s.setVoters(raft.DecodeConfiguration(e.Data))
@@ -168,46 +188,32 @@ func (s *Stopped) checkEntries() (last uint64, err error) {
 		case e.Type == raft.LogCommand:
 			commandTerm = e.Term
 		}
+		if s.last == s.marks.committed().At {
+			s.committed = e.Index
+		}
 		return nil
 	})
+	s.lastTerm = s.last.Term
 	return last, err
 }
 
 // readEntries calls read with each entry after the snapshot.
-func (s *Stopped) readEntries(read func(*raft.Log) error) error {
+func (s *Stopped) readEntries(read func(*raft.Log) error) (torn bool, err error) {
 	dir := filepath.Join(s.dir, walDir)
 	entries, err := wal.OpenReadOnly(dir)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer entries.Close()
 	last, err := entries.LastIndex()
 	for index := s.snapshot.Index + 1; index <= last && err == nil; index++ {
 		var e raft.Log
 		if err = entries.GetLog(index, &e); errors.Is(err, raft.ErrLogNotFound) {
-			return damaged(dir, fmt.Errorf("neither it nor a readable snapshot has entry %d", index))
+			return false, damaged(dir, fmt.Errorf("neither it nor a readable snapshot has entry %d", index))
 		}
 		if err == nil {
 			err = read(&e)
 		}
 	}
-	return err
-}
-
-// RenewTerm replaces raft.db with one whose term is above that of all entries. That is safe only for a server that
-// leads alone from now on: any other could vote twice in a term.
-func (s *Stopped) RenewTerm() error {
-	path := filepath.Join(s.dir, stableFile)
-	if err := os.RemoveAll(path + tmpSuffix); err != nil {
-		return err
-	}
-	stable, err := openBolt(path + tmpSuffix)
-	if err != nil {
-		return err
-	}
-	err = stable.SetUint64([]byte(keyTerm), s.lastTerm+1)
-	if err = errors.Join(err, stable.Close()); err != nil {
-		return err
-	}
-	return giveFinalName(path)
+	return entries.Torn(), err
 }

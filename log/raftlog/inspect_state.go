@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -22,45 +23,69 @@ import (
 // State returns the newest committed state that the history or Raft's files give, and changes nothing. Its revision is 0
 // if there is none. With an error, it may be an older one. server is the id of the log's node.
 //
-// It also sets LostEntries if a voter's entries end before its history.
+// It also sets LostEntries if a voter's entries end before its history, and finds out what a repair would keep.
 func (s *Stopped) State(ctx context.Context, cluster, server string) (fsm.View, error) {
-	var committed, all fsm.View
-	var raftErr error
-	var replaying sync.WaitGroup
-	replaying.Go(func() { committed, all, raftErr = s.replayEntries(ctx, cluster) })
-	view, err := s.replayHistory(ctx, cluster)
-	replaying.Wait()
-
-	votes := slices.ContainsFunc(s.Voters, func(m Member) bool { return m.ID == server })
-	if votes && len(s.Voters) == 1 {
-		committed = all
+	view, known, err := s.intactState(ctx, cluster, server)
+	if s.LostEntries == nil || errors.Is(err, log.ErrUpgradeNeeded) {
+		return view, err
 	}
-	switch failed := errors.Join(err, raftErr, ctx.Err()); {
-	case errors.Is(failed, log.ErrUpgradeNeeded), ctx.Err() != nil:
-		return fsm.New(cluster).View(), failed
-	case all.Revision() == view.Revision() && !slices.Equal(all.TableHashes(), view.TableHashes()):
-		return view, fmt.Errorf("at revision %d, the history and the Raft log of %s give different states", view.Revision(), s.dir)
-	case committed.Revision() > view.Revision():
-		return committed, raftErr
-	case raftErr == nil && votes && all.Revision() < view.Revision():
-		short := fmt.Errorf("it ends at revision %d, but the history at %d", all.Revision(), view.Revision())
-		s.LostEntries = cmp.Or(s.LostEntries, damaged(filepath.Join(s.dir, walDir), short))
+	if err := s.findSalvage(ctx, known); err != nil {
+		return view, err
+	}
+	if s.salvage != nil && s.isOnlyVoter(server) && s.salvage.all.Revision() > view.Revision() {
+		return s.salvage.all, nil
 	}
 	return view, err
 }
 
-// replayHistory replays the history up to its end, or its first damage.
-func (s *Stopped) replayHistory(ctx context.Context, cluster string) (_ fsm.View, err error) {
-	l := &Log{config: Config{Logger: slog.New(slog.DiscardHandler)}} // Open reports damage
+func (s *Stopped) isOnlyVoter(server string) bool {
+	return len(s.Voters) == 1 && s.Voters[0].ID == server
+}
+
+// intactState ignores the entries after a damaged one. known is the state that the history gives.
+func (s *Stopped) intactState(ctx context.Context, cluster, server string) (_, known fsm.View, _ error) {
+	var committed, all fsm.View
+	var raftErr error
+	var replaying sync.WaitGroup
+	replaying.Go(func() { committed, all, raftErr = s.replayEntries(ctx, cluster) })
+	view, err := s.replayHistory(ctx, cluster, math.MaxUint64)
+	replaying.Wait()
+
+	votes := slices.ContainsFunc(s.Voters, func(m Member) bool { return m.ID == server })
+	if s.isOnlyVoter(server) {
+		committed = all
+	}
+	awaitsEntries := s.last.before(s.marks.term.Had)
+	switch failed := errors.Join(err, raftErr, ctx.Err()); {
+	case errors.Is(failed, log.ErrUpgradeNeeded), ctx.Err() != nil:
+		return fsm.New(cluster).View(), view, failed
+	case all.Revision() == view.Revision() && !slices.Equal(all.TableHashes(), view.TableHashes()):
+		return view, view, fmt.Errorf("at revision %d, the history and the Raft log of %s give different states", view.Revision(), s.dir)
+	case committed.Revision() > view.Revision():
+		return committed, view, raftErr
+	case awaitsEntries:
+	case raftErr == nil && votes && all.Revision() < view.Revision():
+		short := fmt.Errorf("it ends at revision %d, but the history at %d", all.Revision(), view.Revision())
+		s.LostEntries = cmp.Or(s.LostEntries, damaged(filepath.Join(s.dir, walDir), short))
+	}
+	return view, view, err
+}
+
+var quiet = slog.New(slog.DiscardHandler)
+
+// replayHistory replays the history up to a revision, its end, or its first damage.
+func (s *Stopped) replayHistory(ctx context.Context, cluster string, upTo log.Revision) (_ fsm.View, err error) {
+	l := &Log{config: Config{Logger: quiet}} // Open reports damage
 	empty := fsm.New(cluster).View()
 	l.history, err = history.OpenReadOnly(filepath.Join(s.dir, historyDir), l.config.Logger)
 	if err != nil {
 		return empty, err
 	}
 	defer l.history.Close()
-	state := l.nearestState(empty)
+	state := l.nearestStateUpTo(empty, upTo)
 	checkpoint := state.View()
 	last, _ := l.history.Last()
+	last = min(last, upTo)
 	if last <= checkpoint.Revision() {
 		return checkpoint, nil
 	}
@@ -76,16 +101,13 @@ func (s *Stopped) replayHistory(ctx context.Context, cluster string) (_ fsm.View
 
 // replayEntries returns the state after the entries that are known to be committed, and that after all.
 func (s *Stopped) replayEntries(ctx context.Context, cluster string) (committed, all fsm.View, err error) {
-	m := machine{state: fsm.New(cluster)}
-	committed = m.state.View()
-	if s.snapshot.Index > 0 {
-		m.state, err = readState(os.Open(s.statePath()))
-		if err != nil {
-			return committed, committed, err
-		}
-		committed = m.state.View()
+	var m machine
+	if m.state, err = s.snapshotState(cluster); err != nil {
+		committed = fsm.New(cluster).View()
+		return committed, committed, err
 	}
-	err = s.readEntries(func(e *raft.Log) (err error) {
+	committed = m.state.View()
+	_, err = s.readEntries(func(e *raft.Log) (err error) {
 		if e.Type == raft.LogCommand {
 			m.records = m.records[:0]
 			_, err = m.apply(e.Data)
@@ -99,4 +121,12 @@ func (s *Stopped) replayEntries(ctx context.Context, cluster string) (committed,
 		return committed, committed, err
 	}
 	return committed, m.state.View(), nil
+}
+
+// snapshotState returns the state with which Raft would start.
+func (s *Stopped) snapshotState(cluster string) (*fsm.State, error) {
+	if s.snapshot.Index == 0 {
+		return fsm.New(cluster), nil
+	}
+	return readState(os.Open(s.statePath()))
 }

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -259,6 +261,58 @@ func TestRefusedEventHarmsNoOther(t *testing.T) {
 	for i, p := range all {
 		if _, err := p.Wait(t.Context()); (err != nil) != (i%20 == 10) {
 			t.Errorf("event %d: %v", i, err)
+		}
+	}
+}
+
+// newest works like the Config.Newest of an agent.
+func (vs *voters) newest(ctx context.Context) (log.Revision, error) {
+	l, err := vs.findLeader(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return l.View().Revision(), nil
+}
+
+// deafTransport delivers entries, but loses the answers while deaf is set.
+type deafTransport struct {
+	*raft.InmemTransport
+	deaf *atomic.Bool
+}
+
+func (d deafTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest, a *raft.AppendEntriesResponse) error {
+	if err := d.InmemTransport.AppendEntries(id, to, q, a); err != nil || !d.deaf.Load() {
+		return err
+	}
+	return errors.New("the answer is lost")
+}
+
+// An event without a request id is recorded once, whether or not the next leader has its entry.
+func TestAnAppendSurvivesTheLossOfTheLeadership(t *testing.T) {
+	t.Parallel()
+	for _, delivered := range []bool{false, true} {
+		var vs *voters
+		vs = newVoters(t, 3, func(_ int, c *Config) {
+			c.Newest = func(ctx context.Context) (log.Revision, error) { return vs.newest(ctx) }
+		})
+		old := vs.leader()
+		at := vs.index(old)
+		deaf := &vs.all[at].deaf
+		if deaf.Store(delivered); !delivered {
+			vs.connect(at, false)
+		}
+		lost := old.LeaderChanged()
+		pending, err := old.Propose(t.Context(), namespaceSet("a", ""))
+		must(t, err)
+		<-lost
+		deaf.Store(false)
+		vs.connect(at, true)
+		results, err := pending.Wait(t.Context())
+		if err != nil || results[0].Outcome != log.OutcomeApplied || results[0].Revision != 1 {
+			t.Fatalf("delivered %t: %+v, %v", delivered, results, err)
+		}
+		if head, _ := vs.leader().Head(); head != 1 {
+			t.Errorf("delivered %t: the log has %d events", delivered, head)
 		}
 	}
 }

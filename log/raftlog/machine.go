@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,6 +28,7 @@ type machine struct {
 	replay  *history.Cursor // during a replay: the position in the existing history; else nil
 
 	unsaved snapshotTrigger
+	mark    appliedMark // of the last entry that was applied
 
 	missed      []log.Record // replayed records that history cannot read; they are copies
 	missedBytes int
@@ -75,6 +77,9 @@ func (m *machine) applyAll(entries []*raft.Log) error {
 	}
 	m.records = m.records[:0]
 	for i, entry := range entries {
+		if entry.Type == raft.LogConfiguration {
+			m.mark.members, m.mark.MembersIndex = entry.Data, entry.Index
+		}
 		if entry.Type != raft.LogCommand {
 			continue
 		}
@@ -85,8 +90,8 @@ func (m *machine) applyAll(entries []*raft.Log) error {
 		m.applied[i].results = results
 		m.unsaved.add(&m.log.config, len(results), len(entry.Data))
 	}
-	if len(m.records) == 0 {
-		return nil
+	if err := m.markApplied(positionOf(entries[len(entries)-1])); err != nil || len(m.records) == 0 {
+		return err
 	}
 	if err := m.appendHistory(m.records); err != nil {
 		return err
@@ -95,6 +100,12 @@ func (m *machine) applyAll(entries []*raft.Log) error {
 		m.log.publish(m.state.View(), m.records)
 	}
 	return nil
+}
+
+func (m *machine) markApplied(at position) error {
+	view := m.state.View()
+	m.mark.At, m.mark.Revision, m.mark.Chain = at, view.Revision(), view.Chain()
+	return m.log.files.progress.markApplied(m.mark)
 }
 
 // entryError adds the entry to an error and, if it is damaged, the file and the remedy.
@@ -286,7 +297,12 @@ func (m *machine) restore(r io.Reader) error {
 		m.log.restored = view.Revision()
 	}
 	m.log.publish(view, nil)
-	return m.endReplay()
+	newest, err := m.log.snapshots.newest()
+	if err != nil {
+		return err
+	}
+	m.mark.members, m.mark.MembersIndex = raft.EncodeConfiguration(newest.Configuration), newest.ConfigurationIndex
+	return cmp.Or(m.markApplied(position{newest.Term, newest.Index}), m.endReplay())
 }
 
 // matchHistory checks that history matches a state. If history ends earlier, it continues after

@@ -18,9 +18,10 @@ import (
 )
 
 const (
-	metaFile     = "meta.json" // the name that Raft uses
-	checksumFile = metaFile + ".sha256"
-	probeFile    = "permTest" // Raft tests with it that it can write
+	metaFile         = "meta.json" // the name that Raft uses
+	checksumFile     = metaFile + ".sha256"
+	unfinishedSuffix = ".tmp"     // of the folder into which Raft writes
+	probeFile        = "permTest" // Raft tests with it that it can write
 )
 
 // newestSnapshot gives Raft access only to the newest snapshot. If Raft silently used an
@@ -39,7 +40,18 @@ func openSnapshots(c *Config, stop func(error)) (newestSnapshot, error) {
 	if err != nil {
 		err = cmp.Or(cause, err) // Raft's error does not wrap the errno
 	}
-	return newestSnapshot{all, dir, stop}, err
+	return newestSnapshot{all, dir, stop}, cmp.Or(err, removeUnfinished(dir))
+}
+
+// removeUnfinished removes the snapshots of a process that was killed while it wrote them. Raft only skips these.
+func removeUnfinished(dir string) error {
+	folders, err := os.ReadDir(dir)
+	for _, f := range folders {
+		if strings.HasSuffix(f.Name(), unfinishedSuffix) {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
+		}
+	}
+	return err
 }
 
 func (s newestSnapshot) List() ([]*raft.SnapshotMeta, error) {

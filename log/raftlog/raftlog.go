@@ -53,6 +53,8 @@ type Log struct {
 	// Open sets these: the revision of the newest snapshot, and the last one that was
 	// applied after it.
 	restored, opened log.Revision
+	// committed is the last entry that was applied before the start, as far as that is known.
+	committed appliedFields
 
 	lock        *os.File
 	files       files
@@ -158,19 +160,21 @@ func (l *Log) open(ctx context.Context) (err error) {
 	if err := l.recoverPanics(l.start); err != nil {
 		return err
 	}
-	l.background.Go(l.superviseRaft)
 	alone, err := l.isOnlyVoter()
 	if err != nil {
 		return err
 	}
+	if !alone {
+		if err := cmp.Or(l.publishLastState(ctx), l.recoverPanics(l.applyCommitted)); err != nil {
+			return err
+		}
+	}
+	l.background.Go(l.superviseRaft)
 	if alone {
 		l.Vote()
-		err = l.leadAlone(ctx)
-	} else {
-		err = l.publishLastState(ctx)
-	}
-	if err != nil {
-		return err
+		if err := l.leadAlone(ctx); err != nil {
+			return err
+		}
 	}
 	l.opened = l.View().Revision()
 	if l.config.Forward != nil {
@@ -239,6 +243,10 @@ func (l *Log) start() error {
 	if err := l.checkContinuity(newest.Index); err != nil {
 		return err
 	}
+	l.committed = l.files.progress.committed().appliedFields
+	if err := l.resumeProgress(); err != nil {
+		return err
+	}
 	l.machine = &machine{log: l, state: fsm.New(c.Cluster), unsaved: snapshotTrigger{due: make(chan struct{}, 1)}}
 	if l.seed != nil {
 		l.machine.state = l.seed
@@ -246,7 +254,7 @@ func (l *Log) start() error {
 	view := l.machine.state.View()
 	l.view.Store(&view)
 	l.feed.reset(view.Revision(), view.Chain())
-	l.store.Store, l.store.StableStore = l.files.entries, l.files.stable
+	l.store.Store, l.store.StableStore, l.store.progress = l.files.entries, l.files.stable, &l.files.progress
 	return l.startRaft()
 }
 

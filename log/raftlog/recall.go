@@ -1,10 +1,14 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
+	"math"
 	"slices"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/replay"
@@ -38,9 +42,62 @@ func (l *Log) publishLastState(ctx context.Context) error {
 	return nil
 }
 
+// applyCommitted gives the history the records that it has lost, from entries that this server has applied before. It needs
+// no leader, so voters whose histories are all damaged still elect one.
+func (l *Log) applyCommitted() error {
+	var entry raft.Log
+	inLog := l.files.entries.GetLog(l.committed.At.Index, &entry) == nil && entry.Term == l.committed.At.Term
+	if !inLog || l.View().Revision() >= l.committed.Revision {
+		return nil
+	}
+	l.shutdownRaft()
+	if err := l.shutdown.Error(); err != nil {
+		return err
+	}
+	select {
+	case <-l.restarts: // Raft has asked for that meanwhile
+	default:
+	}
+	return cmp.Or(l.replayUpTo(entry.Index), l.restartRaft())
+}
+
+// replayUpTo does what Raft does at its start, while it is stopped.
+func (l *Log) replayUpTo(last uint64) error {
+	m := l.machine
+	m.state = fsm.New(l.config.Cluster)
+	l.store.running.Store(false)
+	newest, err := l.snapshots.newest()
+	if err = cmp.Or(err, m.endReplay()); err != nil {
+		return err
+	}
+	if newest.Index > 0 {
+		_, snapshot, err := l.snapshots.Open(newest.ID)
+		if err != nil {
+			return err
+		}
+		if err := m.Restore(snapshot); err != nil {
+			return err
+		}
+	}
+	for index := newest.Index + 1; index <= last && l.Err() == nil; index++ {
+		entry := new(raft.Log)
+		if err := l.files.entries.GetLog(index, entry); err != nil {
+			return err
+		}
+		m.Apply(entry)
+	}
+	l.heal()
+	return l.Err()
+}
+
 // nearestState returns the newest usable checkpoint after a state, or a copy of that state.
-func (l *Log) nearestState(from fsm.View) *fsm.State {
+func (l *Log) nearestState(from fsm.View) *fsm.State { return l.nearestStateUpTo(from, math.MaxUint64) }
+
+func (l *Log) nearestStateUpTo(from fsm.View, last log.Revision) *fsm.State {
 	for _, at := range slices.Backward(l.history.Checkpoints()) {
+		if at > last {
+			continue
+		}
 		if at <= from.Revision() {
 			break
 		}

@@ -3,11 +3,12 @@ package raftlog
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/durable"
@@ -18,10 +19,11 @@ import (
 // there. It copies the files that a start writes to, links the others, and opens the log in
 // the copy. The copy needs some tens of megabytes in the folder for temporary files.
 // DryRun returns the state with which the log would start, and [Log.HistoryLost] after the
-// start. The error is that of Open, for example ErrInUse.
-func DryRun(ctx context.Context, config Config) (state fsm.View, lost uint64, err error) {
-	if err := checkUnused(config.Dir); err != nil {
-		return state, lost, fmt.Errorf("log %s: %w", config.Dir, err)
+// start. The error is that of Open.
+func (s *Stopped) DryRun(ctx context.Context, config Config) (state fsm.View, lost uint64, err error) {
+	config.Dir = s.dir
+	if s.members != 1 && s.HasRaft { // the others are not reached
+		_, config.Transport = raft.NewInmemTransport("")
 	}
 	dir, err := os.MkdirTemp("", "varve-rehearsal-")
 	if err != nil {

@@ -22,6 +22,7 @@ type request struct {
 	queued    time.Time // since when it waits for Config.Forward
 	// needsAdmit is set if Config.Admit has not seen the events, because this server was not the leader.
 	needsAdmit bool
+	doubt      *doubt // nil unless its entry may have been committed
 
 	buffer []byte // the encoded events one after the other
 }

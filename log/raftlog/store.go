@@ -20,6 +20,7 @@ type store struct {
 	*wal.Store       // entries
 	raft.StableStore // term and vote
 	snapshots        newestSnapshot
+	progress         *progress
 	stop             func(error)
 	restartRaft      func()                    // starts Raft again with the data on disk
 	refusalReason    func() error              // says why this server takes no entries, or returns nil
@@ -110,6 +111,9 @@ func (s *store) StoreLogs(entries []*raft.Log) error {
 		runtime.Gosched() // otherwise the write below would delay the goroutines that send the entries
 	}
 	err := s.Store.StoreLogs(entries)
+	if err == nil {
+		err = s.progress.markStored(positionOf(entries[len(entries)-1]))
+	}
 	s.writing.Store(nil)
 	s.installed.Store(false)
 	s.truncated.Store(false)
@@ -144,6 +148,9 @@ func (s *store) DeleteRange(low, high uint64) error {
 	if high <= newest.Index { // the snapshot contains these entries
 		return s.Store.DeleteRange(low, high)
 	}
+	if err := s.progress.forgetStored(); err != nil {
+		return err
+	}
 	if !s.installed.Load() { // a leader has other entries with these indexes
 		s.truncated.Store(true)
 		return s.Store.DeleteRange(low, high)
@@ -164,7 +171,7 @@ func (s *store) DeleteRange(low, high uint64) error {
 // Set makes a value of Raft durable.
 func (s *store) Set(key, value []byte) error {
 	defer s.timeWrite()()
-	return s.checkStored(key, s.StableStore.Set(key, value))
+	return s.checkStored(key, 0, s.StableStore.Set(key, value))
 }
 
 // SetUint64 makes a number of Raft durable, for example its term.
@@ -173,10 +180,14 @@ func (s *store) SetUint64(key []byte, value uint64) error {
 		return errAbstains // Raft gives no vote that it cannot store, not even to itself
 	}
 	defer s.timeWrite()()
-	return s.checkStored(key, s.StableStore.SetUint64(key, value))
+	return s.checkStored(key, value, s.StableStore.SetUint64(key, value))
 }
 
-func (s *store) checkStored(key []byte, err error) error {
+// checkStored ends a write to raft.db, whose numbers are all terms.
+func (s *store) checkStored(key []byte, term uint64, err error) error {
+	if err == nil {
+		err = s.progress.markTerm(term)
+	}
 	if err != nil {
 		err = fmt.Errorf("store Raft's %s: %w", key, wrapDiskError(err))
 		s.fatal(err)

@@ -35,7 +35,7 @@ func TestStoreStopsInsteadOfPanic(t *testing.T) {
 				t.Fatal(err)
 			}
 			var cause error
-			s := &store{Store: entries, StableStore: bolt, stop: func(err error) { cause = err }}
+			s := &store{progress: new(progress), Store: entries, StableStore: bolt, stop: func(err error) { cause = err }}
 			if err := call(s); err == nil || cause == nil {
 				t.Errorf("before Raft runs: error %v, cause %v", err, cause)
 			}

@@ -21,6 +21,7 @@ type transport struct {
 	ahead    *earlySender
 	hangs    func() bool
 	abstains func() bool
+	loss     *loss                                                               // nil: this server has lost no entries
 	onStored func(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest) // called when a follower has stored entries
 
 	lastContact sync.Map // by raft.ServerID: the time.Time at which that server last accepted a message
@@ -64,6 +65,24 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req 
 		return errAbstains
 	}
 	return t.WithPreVote.RequestPreVote(id, to, req, resp)
+}
+
+// RequestVote implements raft.Transport. This server has voted for itself, which counts only if others are asked.
+func (t *transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	if t.loss != nil {
+		if err := t.loss.checkCandidate(req); err != nil {
+			return err
+		}
+	}
+	return t.Transport.RequestVote(id, to, req, resp)
+}
+
+// Consumer implements raft.Transport.
+func (t *transport) Consumer() <-chan raft.RPC {
+	if t.loss != nil {
+		return t.loss.requests
+	}
+	return t.Transport.Consumer()
 }
 
 // AppendEntriesPipeline implements raft.Transport.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,6 +30,7 @@ type voter struct {
 	net    *raft.InmemTransport
 	log    *Log // nil while the server does not run
 	cut    bool // disconnected from the others
+	deaf   atomic.Bool
 }
 
 func (v *voter) id() string { return string(v.config.Raft.LocalID) }
@@ -74,7 +76,7 @@ func (vs *voters) start(i int) *Log {
 	vs.t.Helper()
 	v := vs.all[i]
 	_, v.net = raft.NewInmemTransport(raft.ServerAddress(v.address()))
-	v.config.Transport = v.net
+	v.config.Transport = deafTransport{v.net, &v.deaf}
 	vs.connect(i, true)
 	l, err := Open(vs.t.Context(), v.config)
 	if err != nil {

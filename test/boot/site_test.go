@@ -38,6 +38,7 @@ type site struct {
 	binary, dir string
 
 	cluster  *testcluster.Cluster // nil while the site is closed
+	nodes    []*testcluster.Machine
 	founder  *testcluster.Machine
 	node     *testcluster.Machine // the one that boots
 	stranger *testcluster.Machine // has no agent
@@ -75,7 +76,7 @@ func (s *site) addNode(t *testing.T, i int) {
 	m, err := s.cluster.Add(fmt.Sprint("n", i+1))
 	must(t, err)
 	must(t, mountDisk(m.State()))
-	s.disks = append(s.disks, m.State())
+	s.disks, s.nodes = append(s.disks, m.State()), append(s.nodes, m)
 	var args []string
 	if i == 0 {
 		s.founder = m

@@ -53,7 +53,7 @@ func TestDrill(t *testing.T) {
 		run(c)
 		d.checkLeader()
 		d.checkPackets()
-		d.checkSubscriber(c.procedure == "F")
+		d.checkSubscriber(c.procedure == "F" && !c.takesLaterEvents())
 	}
 }
 
@@ -261,7 +261,7 @@ func (d *drill) continueAlone(c cell) {
 	if c.loss == allMachines {
 		d.loseMachine(d.worker)
 	}
-	d.changed, d.archive = false, ""
+	d.changed, d.archive = c.takesLaterEvents(), ""
 	flags := d.flags()
 	if c.copy == archive {
 		own := filepath.Join(d.TempDir(), "archive") // the node writes to it, and the next cell needs it unchanged
@@ -281,7 +281,8 @@ func (d *drill) continueAlone(c cell) {
 	d.Ready(d.n1)
 	d.PrintsMatch(d.n1, `(?s)backup-restored.*cluster-recovered`, "log", "read")
 	credentials := d.Varve(d.n1, "token", "list") + d.Varve(d.n1, "certificate", "list")
-	if strings.Contains(credentials, d.token) == c.newCA ||
+	validAgain := !c.newCA && !c.takesLaterEvents()
+	if strings.Contains(credentials, d.token) != validAgain ||
 		strings.Contains(credentials, "auditor") == c.newCA {
 		d.Fatalf("new CA: %t, but the valid credentials are:\n%s", c.newCA, credentials)
 	}
@@ -299,6 +300,9 @@ func (d *drill) continueAlone(c cell) {
 	}
 	d.replaceWorkloads()
 }
+
+// takesLaterEvents reports whether a copy in procedure F can ask the worker for the events that it lacks.
+func (c cell) takesLaterEvents() bool { return !c.newCA && c.loss != allMachines }
 
 // admitReaders checks that the subscriber and the other cluster were told about the new CA, and lets them in again.
 func (d *drill) admitReaders() {

@@ -15,8 +15,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testseed"
+	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
 // damaged has the state directory of a stopped agent, and the events that were acknowledged.
@@ -75,6 +77,10 @@ func (n *node) survives(what string, acked map[string]uint64) {
 	n.Helper()
 	a := n.launch()
 	defer a.Kill()
+	if strings.HasPrefix(what, member.AuthorityFile) {
+		n.awaitsKey(a, acked)
+		return
+	}
 	if n.up(a) {
 		if err := n.holds(acked); err == nil {
 			return
@@ -92,6 +98,26 @@ func (n *node) survives(what string, acked map[string]uint64) {
 		n.Errorf("%s: the error names neither a file nor a revision:\n%s", what, a.Log())
 	}
 	n.Logf("%s: refused: %s", what, lastLine(a.Log()))
+}
+
+// awaitsKey checks that an agent with a damaged CA names the file, unless the key still works.
+func (n *node) awaitsKey(a *testbin.Process, acked map[string]uint64) {
+	n.Helper()
+	ctx, cancel := context.WithTimeout(n.Context(), patience)
+	defer cancel()
+	err := testwait.Poll(ctx, func(ctx context.Context) error {
+		_, err := n.client.Agent.Status(ctx, connect.NewRequest(&varvev1.StatusRequest{}))
+		switch {
+		case err == nil:
+			return n.holds(acked)
+		case strings.Contains(err.Error(), "put keys/authority.pem of a backup"):
+			return nil
+		}
+		return err
+	})
+	if err != nil {
+		n.Errorf("%v\n%s", err, a.Log())
+	}
 }
 
 // tellsLoss checks an agent that has lost a part of its history, and returns the first mistake. Each

@@ -226,6 +226,10 @@ func TestAReceivedSnapshotLeavesNoSilentGap(t *testing.T) {
 	for _, part := range []string{"snapshots", "wal"} {
 		replace(t, filepath.Join(behind, "log", part), filepath.Join(ahead, "log", part))
 	}
+	// The node has stored the sender's term before.
+	if err := os.Rename(filepath.Join(ahead, "log", "raft.db"), filepath.Join(behind, "log", "raft.db")); err != nil {
+		t.Fatal(err)
+	}
 	over := func(lost ...log.Revision) *raftlog.Log {
 		t.Helper()
 		l, err := raftlog.Open(t.Context(), logConfig(behind, m))

@@ -33,6 +33,8 @@ var harmless = map[string]string{
 	"internal/owned: word host-stays-open": ignoredFile,
 	"unknown file: host-stays-open":        ignoredFile,
 	"internal/owned: word backup":          "the release does not read this file",
+	"internal/owned: word progress":        "the release does not read this file, and a stale one only makes a voter more careful",
+	"unknown file: log/wal/progress":       "the release does not read this file, and a stale one only makes a voter more careful",
 	"unknown file: backup.json":            "the release does not read this file",
 }
 

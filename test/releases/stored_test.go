@@ -194,7 +194,7 @@ func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 		}
 		asked++
 		got, said := w.ask(today, "Asia/Kathmandu", want.question)
-		want = withHealthyWorker(want)
+		want = withHealthyNode(want)
 		output := corrected(want)
 		if r.TypedWhy {
 			output = withoutWhyWording(want.Command, output)
@@ -212,13 +212,16 @@ func (w *mixedCluster) compare(r *recording, selected func(*answer) bool) {
 	}
 }
 
-// withHealthyWorker corrects the answer of `log verify` that took a worker's directory for a voter's without its Raft log.
-func withHealthyWorker(a answer) answer {
+// falseAlarms are what `log verify` of a release says about a healthy worker, and about one of several voters.
+var falseAlarms = regexp.MustCompile(`n4/state/log/raft.db is missing|n1/state/log: raft.db belongs to the members`)
+
+// withHealthyNode corrects such an answer.
+func withHealthyNode(a answer) answer {
 	if len(a.Output) != 1 || !strings.HasPrefix(a.Command, "log verify") {
 		return a
 	}
 	verdict, _ := a.Output[0].(map[string]any)
-	if problem, _ := verdict["problem"].(string); strings.Contains(problem, "n4/state/log/raft.db is missing") {
+	if problem, _ := verdict["problem"].(string); falseAlarms.MatchString(problem) {
 		verdict = maps.Clone(verdict)
 		verdict["problem"] = ""
 		a.Output, a.ExitCode = []any{verdict}, 0

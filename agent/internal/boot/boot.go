@@ -58,9 +58,8 @@ type Directory struct {
 	Decided bool
 	// Copy is a backup or the like, from which no node has continued (ADR 93). Copied is a copy of a whole directory.
 	Copy, Copied bool
-	// LostRaft says which of Raft's files cannot be read. OnlyTerm says that all entries are left.
+	// LostRaft says which of Raft's files cannot be read or repaired.
 	LostRaft string
-	OnlyTerm bool
 	// Certificate and CAKey say that the node has these. HadCA says that its log shows a CA, although both are lost.
 	Certificate, CAKey, HadCA bool
 	// Missing says who remembers revisions that the log lacks.
@@ -123,7 +122,6 @@ const (
 	Enter  // the epoch of the orchestrator
 	Fetch  // what the node has lost from the voters
 	CatchUp
-	RenewTerm
 	EpochDue // continue as a voter, and the cluster begins an epoch
 	Recover
 )
@@ -133,7 +131,7 @@ func (s Step) Action() string {
 	switch s {
 	case Create:
 		return "create"
-	case Continue, RenewTerm, EpochDue:
+	case Continue, EpochDue:
 		return "continue"
 	case Join, Enter:
 		return "join"
@@ -330,7 +328,6 @@ func (e *Evidence) unfitVoter() Decision {
 	mayUseToken := e.Token && !e.Gone && e.Refused == ""
 	copyNeedsKeys := e.Copy && (e.Reset || !e.CAKey)
 	needsCertificate := !e.Certificate || copyNeedsKeys || len(e.OtherCA) > 0
-	original, removed := !e.Copy && !e.Copied, e.RemovedBy != ""
 	switch {
 	case e.Registry && !e.Gone && e.Copy:
 		return AskOrchestrator.because("%s", why)
@@ -342,11 +339,9 @@ func (e *Evidence) unfitVoter() Decision {
 		return Recover.because("%s, and no other machine has the log", why)
 	case e.Overtaken:
 		return DropCopy.because("another node may have continued the archive")
-	case alone && e.OnlyTerm && original && !removed:
-		return RenewTerm.because("%s, but the node is the only voter, and has all entries", why)
 	case e.Registry:
 		return AskOrchestrator.because("%s", why)
-	case removed:
+	case e.RemovedBy != "":
 		return Wait.because("%s, and the node waits: node %s says that the cluster has removed this node. To join it again, add --reset and %s",
 			why, e.RemovedBy, tokenLine)
 	case e.NoState:
@@ -408,6 +403,8 @@ func (e *Evidence) obstacles() (all []string) {
 		add("these nodes run with another CA than the copy has: %s. If their cluster has rotated its CA, "+rejoin, e.OtherCA...)
 	case len(e.Others) == 0 && !e.CAKey && !e.Copy:
 		add("put keys/authority.pem of a backup into %s, and it continues. A confirmation makes a new CA instead", e.Path)
+	case !e.CAKey && !e.Copy && e.LostRaft == "":
+		add("copy authority.pem from another voter, or wait until these have a leader: %s", e.Others...)
 	case !e.Certificate:
 		add("its cluster may continue with other voters: %s. The copy has no keys to ask them. If the cluster still runs, "+rejoin, e.Others...)
 	default:

@@ -36,7 +36,7 @@ var (
 		{func(e *Evidence) { e.Others = n2 }},
 		{func(e *Evidence) { e.Copy = true }, func(e *Evidence) { e.Copy, e.Overtaken = true, true }},
 		{func(e *Evidence) { e.Copied = true }},
-		{func(e *Evidence) { e.LostRaft = "wal" }, func(e *Evidence) { e.LostRaft, e.OnlyTerm = "raft.db", true }},
+		{func(e *Evidence) { e.LostRaft = "wal" }},
 		{func(e *Evidence) { e.CAKey = true }},
 		{func(e *Evidence) { e.Missing = "the kernel" }},
 		{ // only a node with a certificate gets answers
@@ -87,7 +87,7 @@ func combine(e *Evidence, findings []finding, visit func(*Evidence)) {
 // broken returns the property that a decision breaks, or "".
 func broken(e *Evidence, d Decision) string {
 	is := func(steps ...Step) bool { return slices.Contains(steps, d.Step) }
-	alone := is(Recover, RenewTerm)
+	alone := is(Recover)
 	votes := e.Voter && !e.Decided && is(Continue, Doubt, Fetch, EpochDue)
 	aloneUnasked := alone && !e.Confirmed && !e.Gone
 	leftBehind := (e.RemovedBy != "" || e.Overtaken) && !e.Gone
@@ -98,7 +98,7 @@ func broken(e *Evidence, d Decision) string {
 	mayJoin := (e.Token || e.Invited) && e.Refused == ""
 	mayBeginAgain := e.Create || e.Gone
 	copiedAlone := is(EpochDue) && len(e.Others) == 0 && !e.Registry
-	beginsUnasked := (aloneUnasked && is(Recover)) || (copiedAlone && !e.Confirmed)
+	beginsUnasked := aloneUnasked || (copiedAlone && !e.Confirmed)
 	startsWithoutCA := votes && !e.CAKey && (e.Certificate || e.HadCA)
 	switch {
 	case d.Reason == "":
@@ -111,7 +111,7 @@ func broken(e *Evidence, d Decision) string {
 		return "never two leaders: the cluster continues without this node"
 	case hasTwin && !is(Wait, Refuse, Join, Enter):
 		return "two machines are never one node"
-	case votes && (e.Copy || e.LostRaft != ""), is(RenewTerm) && (len(e.Others) > 0 || !e.OnlyTerm):
+	case votes && (e.Copy || e.LostRaft != ""):
 		return "a voter never votes as if it had what it has lost"
 	case is(Create) && (mayHaveLog || (mayHaveHadCluster && !e.Gone)), is(Recover) && e.NoState:
 		return "never an open cluster where evidence of an older one exists"
@@ -169,7 +169,7 @@ func TestOrdinaryStarts(t *testing.T) {
 	joined := node
 	joined.Joined, joined.Others = true, n2
 	lost := joined
-	lost.LostRaft, lost.OnlyTerm = "raft.db", true
+	lost.LostRaft = "raft.db"
 	missing, other := Directory{Misplaced: "mount it"}, node
 	other.Misplaced = "restore the settings"
 	for name, tc := range map[string]struct {

@@ -57,8 +57,8 @@ func (s *start) recover(ctx context.Context) error {
 	if err == nil {
 		err = c.Save(s.StateDir)
 	}
-	if err == nil && s.OnlyTerm {
-		err = s.raft.RenewTerm()
+	if err == nil && s.raft.Damage() != nil && s.raft.Salvaged() {
+		err = s.raft.Repair(ctx)
 	} else if err == nil && s.LostRaft != "" {
 		err = s.setRaftAside()
 	}

@@ -244,9 +244,6 @@ func (s *start) do(ctx context.Context, d boot.Decision) error {
 		return s.enter(ctx, s.Change)
 	case boot.CatchUp:
 		return s.catchUp(d.Reason)
-	case boot.RenewTerm:
-		s.Logger.Warn("Raft's term is rebuilt; nothing is lost", "reason", d.Reason)
-		return s.raft.RenewTerm()
 	case boot.EpochDue:
 		return s.noteDueEpoch(ctx)
 	case boot.Recover:

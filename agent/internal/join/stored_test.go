@@ -94,7 +94,7 @@ func TestLossesAfterWhichANodeWaits(t *testing.T) {
 		others bool
 		says   string
 	}{
-		{"log/raft.db", true, "other voters: n2"},
+		{"log/raft.db log/wal/progress", true, "other voters: n2"},
 		{"log/wal", true, "other voters: n2"},
 		{"log/raft.db log/wal log/snapshots", true, "other voters: n2"},
 		{"log", true, "no state can be read"},

@@ -1,7 +1,6 @@
 package join
 
 import (
-	"cmp"
 	"context"
 	"os"
 	"slices"
@@ -27,11 +26,12 @@ func (s *Stored) readVoters(ctx context.Context, promoted bool) {
 	if own >= 0 && voters[own].Address != "" && !isOwnHost(voters[own].Address) {
 		s.state(ctx) // the machine may be a clone
 	}
-	switch lost := cmp.Or(s.raft.LostEntries, s.raft.LostTerm); {
-	case !s.Voter || s.Decided || s.busy:
-	case lost != nil:
-		s.state(ctx)
-		s.LostRaft, s.OnlyTerm = lost.Error(), s.raft.LostEntries == nil
+	usesRaft := s.Voter && !s.Decided && !s.busy
+	if usesRaft {
+		s.repairRaft(ctx)
+	}
+	switch {
+	case !usesRaft, s.LostRaft != "":
 	case s.copied != nil:
 	case onlyMember && s.raft.Voters[0].Address == s.ID.ServerID && len(s.others) > 0:
 		s.copied = new(epoch.Copy) // the log of a release's backup has no mark, but a member without an address
@@ -43,9 +43,27 @@ func (s *Stored) readVoters(ctx context.Context, promoted bool) {
 		s.LostRaft = s.path("log") + " has none of them"
 	}
 	if s.LostRaft != "" && s.copied == nil { // the list in the file may be a moment behind
-		if all := s.possibleVoters(ctx); s.OnlyTerm || len(all) >= 2 {
+		if all := s.possibleVoters(ctx); s.raft.LostEntries == nil || len(all) >= 2 {
 			s.addOthers(all)
 		}
+	}
+}
+
+// repairRaft plans the repair of Raft's files, or notes that they are lost.
+func (s *Stored) repairRaft(ctx context.Context) {
+	if s.raft.MayHaveLost() {
+		s.state(ctx)
+	}
+	switch {
+	case !s.raft.NeedsRepair():
+	case !s.raft.Repairable():
+		s.LostRaft = s.raft.Damage().Error()
+	case s.raft.Damage() == nil:
+		s.rebuild("", func() error { return s.raft.Repair(ctx) })
+	case s.raft.LostEntries == nil:
+		s.rebuild("log/raft.db", func() error { return s.raft.Repair(ctx) })
+	default:
+		s.rebuild("log/wal", func() error { return s.raft.Repair(ctx) })
 	}
 }
 

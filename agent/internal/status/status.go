@@ -22,7 +22,7 @@ import (
 
 // statusOrder is the order in which `varve status` shows the checks of the parts. Others come last.
 var statusOrder = strings.Fields(
-	`kubernetes hubble files appends past facts machine other-networks enforcement ipam ranges upgrade corrections growth
+	`kubernetes hubble files appends raft past facts machine other-networks enforcement ipam ranges upgrade corrections growth
 	retention tunnel nodes host groups clustermesh apiserver epoch
 	datapath encryption archive parquet jetstream ip-masq-agent dns proxies services host-ports backends
 	masquerade nat sockops features netfilter role voters`)

@@ -98,11 +98,11 @@ func TestBackup(t *testing.T) {
 	if code, said := runVarve(t, "log", "backup", "--log", to, from.path); code == 0 || !strings.Contains(said, "not a backup") {
 		t.Errorf("over a state directory: %d, %s", code, said)
 	}
-	// Its history is complete, but an agent cannot start with it.
+	// Its history is complete, but it is damaged.
 	if err := os.Remove(filepath.Join(to, "log", "raft.db")); err != nil {
 		t.Fatal(err)
 	}
-	if code, said := runVarve(t, "log", "verify", "--log", to); code != 1 || !strings.Contains(said, "an agent could not start") || !strings.Contains(said, filepath.Join(to, "log", "raft.db")) {
+	if code, said := runVarve(t, "log", "verify", "--log", to); code != 1 || !strings.Contains(said, "an agent repairs this") || !strings.Contains(said, filepath.Join(to, "log", "raft.db")) {
 		t.Errorf("without raft.db: %d, %s", code, said)
 	}
 }

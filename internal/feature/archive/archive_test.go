@@ -418,3 +418,15 @@ func TestRun(t *testing.T) {
 		says(t, waited, "n1 2m30s")
 	})
 }
+
+func TestACheckpointThatIsCutOffIsDamage(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	a, n := open(t, dir), newNode(t).grow(2)
+	n.Checkpoint(n.Views[2])
+	n.mustWrite(a)
+	checkpoint := files(t, dir, kindCheckpoint)[0]
+	must(t, os.Truncate(checkpoint, 20))
+	c, _ := download(t, a)
+	says(t, c.Damage, checkpoint, "its size")
+}

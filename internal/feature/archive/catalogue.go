@@ -27,6 +27,8 @@ type catalogue struct {
 	written    *part             // how far the last leader has said that it got; or nil
 }
 
+var errIncomplete = errors.New("its size is not that in its name")
+
 // list lists the branches whose names sort behind after.
 func (a *Archive) list(ctx context.Context, after string) (*catalogue, error) {
 	c := &catalogue{Archive: a, after: after, bad: map[object]error{}}
@@ -205,7 +207,7 @@ func (c *catalogue) lost(b *branch, s span) error {
 		}
 	}
 	if i := slices.IndexFunc(c.incomplete, concerns); i >= 0 {
-		return c.damaged(c.incomplete[i], errors.New("its size is not that in its name"))
+		return c.damaged(c.incomplete[i], errIncomplete)
 	}
 	return &log.CorruptError{Revision: s.first, What: fmt.Sprintf(
 		"%s: no object has %s; they were deleted here, or on the nodes before they were copied; restore them if there is a copy",

@@ -68,6 +68,12 @@ func (to *Copy) fill(ctx context.Context, c *catalogue) error {
 		return errors.Join(append(to.Damage, fmt.Errorf("%s has no records that can be read", c.url(c.tip.name())))...)
 	}
 	damaged := map[log.Revision]error{} // another object may have the same checkpoint
+	for _, o := range c.incomplete {
+		inLineage := func(p part) bool { return p.name() == o.branch && o.last <= p.until }
+		if o.kind == kindCheckpoint && slices.ContainsFunc(c.lineage(), inLineage) {
+			damaged[o.last] = c.damaged(o, errIncomplete)
+		}
+	}
 	for _, o := range c.checkpoints() {
 		raw, err := c.fetch(ctx, o)
 		if errors.Is(err, log.ErrCorrupt) {

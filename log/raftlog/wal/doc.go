@@ -35,6 +35,6 @@
 //
 // Open returns an error for all other damage and leaves the files unchanged. That includes a flipped bit in any frame
 // except the last one, and also in the last one if the store was closed cleanly. If the process was killed, a flipped
-// bit in the last frame looks like a torn write. Package raftlog notices that loss, because its history contains the
-// events.
+// bit in the last frame looks like a torn write. Package raftlog tells them apart, and repairs a store with [Salvage]
+// and [Rewrite].
 package wal

@@ -13,6 +13,7 @@ const (
 	magic      = "VARVEWAL"
 	version    = 1
 	headerSize = 64
+	saltOffset = 24 // in the header
 	frameSize  = 24 // size of a frame without its body
 	entrySize  = 28 // size of an entry without data and extensions
 
@@ -85,6 +86,12 @@ func contentOf(whole []byte) (frameContent, bool) {
 		return c, c.count > 0 && c.count <= len(c.body)/entrySize
 	}
 	return c, c.kind == kindTruncation || c.kind == kindClosing
+}
+
+// mayBeFrame is for [frame.Format.Find].
+func mayBeFrame(whole []byte) bool {
+	_, ok := contentOf(whole)
+	return ok
 }
 
 // parseFrame reads the frame at the start of b. problem is "" if the frame is valid.

@@ -29,7 +29,7 @@ func open(dir string, logger *slog.Logger, sizes sizes) (_ *Store, err error) {
 	if err := os.MkdirAll(dir, 0o750); err != nil {
 		return nil, err
 	}
-	if err := removeNew(dir); err != nil {
+	if err := removeAll(dir, suffix+newSuffix); err != nil {
 		return nil, err
 	}
 	if err := s.openSegments(); err != nil {
@@ -63,6 +63,9 @@ func OpenReadOnly(dir string) (*Store, error) {
 	}
 	return s, nil
 }
+
+// Torn reports whether a read-only store ends with bytes that [Open] would remove.
+func (s *Store) Torn() bool { return s.torn }
 
 func (s *Store) openSegments() error {
 	numbers, err := list(s.dir)
@@ -171,10 +174,11 @@ func (s *Store) openEnd(seg *segment, rest []byte, last bool, problem string) er
 	if !last {
 		return corruptf(seg.path, "offset %d, entry %d: %s, and there is a later segment, so this is not an incomplete write", seg.end, next, problem)
 	}
-	if _, at := seg.format.Find(rest, func(whole []byte) bool { _, ok := contentOf(whole); return ok }); at >= 0 {
+	if _, at := seg.format.Find(rest, mayBeFrame); at >= 0 {
 		return corruptf(seg.path, "offset %d, entry %d: %s, and there is a valid frame at offset %d, so this is not an incomplete write", seg.end, next, problem, seg.end+int64(at))
 	}
 	if s.writeErr != nil {
+		s.torn = true
 		return nil
 	}
 	if _, err := seg.file.WriteAt(make([]byte, used), seg.end); err != nil {

@@ -141,15 +141,15 @@ func (s *spare) discard() error {
 	return s.segment.discard()
 }
 
-// removeNew removes unfinished segments that a crash has left.
-func removeNew(dir string) error {
-	names, err := filepath.Glob(filepath.Join(dir, "*"+suffix+newSuffix))
+// removeAll removes the files with a suffix, such as the unfinished segments that a crash has left.
+func removeAll(dir, suffix string) error {
+	names, err := filepath.Glob(filepath.Join(dir, "*"+suffix))
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		if err := os.Remove(name); err != nil {
-			return fmt.Errorf("remove an unfinished segment: %w", err)
+			return fmt.Errorf("remove an unused segment: %w", err)
 		}
 	}
 	return nil

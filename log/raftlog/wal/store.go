@@ -32,6 +32,7 @@ type Store struct {
 	dir    string
 	logger *slog.Logger
 	sizes  sizes
+	torn   bool
 
 	mu       sync.RWMutex
 	segments []*segment // new frames go to the last one

@@ -52,7 +52,7 @@ func (b *backup) copyKeys(ctx context.Context, server string) error {
 			return err
 		}
 	}
-	if err := checkKeys(dir); err != nil {
+	if err := errors.Join(checkCertificates(dir, true), checkSigningKey(dir, nil)); err != nil {
 		return exit.Nof("--with-keys: a key in the node's state directory is damaged, so the backup stays as it was; "+
 			"copy the file back from the backup's folder keys, or from another voter: %w", err)
 	}

@@ -9,16 +9,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"syscall"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/cmd/varve/internal/human"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"
 )
@@ -38,8 +35,18 @@ func testStart(ctx context.Context, out *output.Printer, path string, signed uin
 	if err != nil {
 		return err.Error(), nil
 	}
-	if err := checkKeys(filepath.Join(path, epoch.KeysDir)); err != nil {
-		v.Problem = fmt.Sprintf("a key is damaged: %v; make a new backup with --with-keys", err)
+	stopped, err := raftlog.Inspect(filepath.Join(path, "log"))
+	if errors.Is(err, raftlog.ErrInUse) {
+		fmt.Fprintf(out.Stderr, "an agent is using %s, so no test start was made\n", path)
+		v.Problem = checkKeys(path, nil)
+		return "", nil
+	}
+	if err != nil {
+		return err.Error(), nil
+	}
+	stored, differs := stopped.State(ctx, identity.Cluster, identity.ServerID)
+	self, _ := stored.NodeByServer(identity.ServerID)
+	if v.Problem = checkKeys(path, self); v.Problem != "" {
 		return "", nil
 	}
 	if !member.Votes(path) { // a worker starts from the history that was just replayed
@@ -49,12 +56,14 @@ func testStart(ctx context.Context, out *output.Printer, path string, signed uin
 		}
 		return "", nil
 	}
-	state, lost, err := raftlog.DryRun(ctx, raftlog.Config{
-		Dir: filepath.Join(path, "log"), Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
+	if stopped.Damage() != nil && stopped.Repairable() {
+		v.Problem = fmt.Sprintf("an agent repairs this at its next start: %v", stopped.Damage())
+		return "", ctx.Err()
+	}
+	state, lost, err := stopped.DryRun(ctx, raftlog.Config{
+		Cluster: identity.Cluster, Raft: cluster.RaftConfig(identity), Logger: slog.New(slog.DiscardHandler),
 	})
-	switch {
-	case errors.Is(err, raftlog.ErrInUse):
-		fmt.Fprintf(out.Stderr, "an agent is using %s, so no test start was made\n", path)
+	switch err = cmp.Or(err, stopped.Damage()); {
 	case err != nil:
 		return err.Error(), nil
 	case uint64(state.Revision()) > v.Last && lost > 0:
@@ -67,27 +76,10 @@ func testStart(ctx context.Context, out *output.Printer, path string, signed uin
 	case state.Digest().String() != hex.EncodeToString(v.StateDigest):
 		return fmt.Sprintf("its state would be %s, but its events lead to another one: somebody changed a snapshot in %s",
 			state.Digest(), filepath.Join(path, "log", "snapshots")), nil
+	case differs != nil:
+		v.Problem = differs.Error()
 	}
 	return "", ctx.Err()
-}
-
-// checkKeys reads the keys of a backup, if it has some.
-func checkKeys(dir string) error {
-	if !slices.ContainsFunc(epoch.KeyFiles, func(name string) bool { return exists(filepath.Join(dir, name)) }) {
-		return nil
-	}
-	_, authorityErr := trust.Load(filepath.Join(dir, member.AuthorityFile))
-	_, _, signingErr := cluster.LoadKey(dir)
-	if errors.Is(signingErr, os.ErrNotExist) { // a node runs also without one
-		signingErr = nil
-	}
-	bundle, err := os.ReadFile(filepath.Join(dir, member.CredentialsFile))
-	if err == nil {
-		if _, err = trust.Parse(bundle); err != nil {
-			err = fmt.Errorf("%s: %w", filepath.Join(dir, member.CredentialsFile), err)
-		}
-	}
-	return cmp.Or(authorityErr, signingErr, err)
 }
 
 // lastSigned returns the revision of the newest head in a state directory; 0 if it has none.
