@@ -77,6 +77,7 @@ type options struct {
 	remote    *trust.Credentials // nil: over a unix socket
 	oneNode   bool
 	guarded   bool
+	pings     bool
 	report    func(server string, skipped []error)
 	times     serverTimes
 }
@@ -109,6 +110,10 @@ func WithServerReport(report func(server string, skipped []error)) Option {
 // new fields of a request. The call then changes nothing, and errors.As finds an [*OldAgentError] in its error. A client with
 // several servers uses the next one. The check costs a round trip before a change or a stream, and none before another read.
 func WithReleaseCheck() Option { return func(o *options) { o.guarded = true } }
+
+// WithPings makes calls fail after 20 seconds if the agent hangs, however long they may take otherwise. They then use
+// HTTP/2, which makes a short call slower. A client with several servers always does that, and waits less.
+func WithPings() Option { return func(o *options) { o.pings = true } }
 
 // WithDialer makes the client connect with dial, and ignore its address.
 func WithDialer(dial func(context.Context) (net.Conn, error)) Option {
@@ -231,7 +236,7 @@ func (o *options) route(address string) (*route, error) {
 		address: path,
 		url:     "http://varve", // HTTP needs a host name, but the socket decides where the request goes
 		// On one machine, compression costs more time than it saves.
-		transport: newTransports(dial), options: []connect.ClientOption{connect.WithAcceptCompression("gzip", nil, nil)},
+		transport: newTransports(dial, o.pings), options: []connect.ClientOption{connect.WithAcceptCompression("gzip", nil, nil)},
 	}, nil
 }
 

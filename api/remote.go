@@ -28,6 +28,9 @@ func (o *options) remoteRoute(address string) (*route, error) {
 	r := &route{address: strings.Join(all, ","), url: "https://" + all[0]}
 	if len(all) == 1 {
 		r.transport = remoteTransports(o.remote)
+		if o.pings {
+			r.transport = pingedTransports(o.remote, patientPings)
+		}
 		r.options = []connect.ClientOption{connect.WithInterceptors(voterRetry{})}
 		return r, nil
 	}
@@ -95,7 +98,7 @@ func pingedTransports(c *trust.Credentials, times serverTimes) *transports {
 			DialTLSContext:     tlsDialer(c, "h2"),
 			Protocols:          protocols,
 			DisableCompression: true,
-			HTTP2:              &http.HTTP2Config{SendPingTimeout: times.idle, PingTimeout: times.ping},
+			HTTP2:              times.config(),
 		}
 		return pool{unary: t, streams: t}
 	}}

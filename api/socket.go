@@ -64,13 +64,24 @@ type pool struct {
 	unary, streams *http.Transport
 }
 
+// patientPings are for a client with one agent, which has no other to turn to.
+var patientPings = serverTimes{idle: 5 * time.Second, ping: 15 * time.Second}
+
+func (t serverTimes) config() *http.HTTP2Config {
+	return &http.HTTP2Config{SendPingTimeout: t.idle, PingTimeout: t.ping}
+}
+
 // maxIdle is how many unused connections are kept for later calls.
 const maxIdle = 256
 
-func newTransports(dial func(context.Context, string, string) (net.Conn, error)) *transports {
+func newTransports(dial func(context.Context, string, string) (net.Conn, error), pings bool) *transports {
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
 	return &transports{newPool: func() pool {
+		if pings {
+			t := &http.Transport{DialContext: dial, Protocols: protocols, DisableCompression: true, HTTP2: patientPings.config()}
+			return pool{unary: t, streams: t}
+		}
 		return pool{
 			unary:   &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdle, DisableCompression: true},
 			streams: &http.Transport{DialContext: dial, Protocols: protocols, DisableCompression: true},

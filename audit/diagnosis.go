@@ -99,11 +99,11 @@ func (d *diagnoser) diagnose() *Diagnosis {
 		return cmp.Or(out, new(Diagnosis))
 	}
 	all := d.changes
-	undone = trial.WithLater(trial.Fewest(undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
+	undone = trial.WithLater(trial.Fewest(d.ctx, undone, func(some []*trial.Change) bool { return d.helps(trial.WithLater(some, all)) }), all)
 	if !d.helps(undone) { // exactly what the commands will do
 		return newDiagnosis(FindingUnknown, &finding.Finding{Kind: finding.WholeObjects})
 	}
-	causes := trial.Fewest(undone, d.helps)
+	causes := trial.Fewest(d.ctx, undone, d.helps)
 	first, last := causes[len(causes)-1], causes[0]
 	revisions := numbers(revisionsOf(causes)...)
 	worksWithout := &finding.Finding{Kind: finding.WorksWithout, Revisions: revisions}
@@ -154,7 +154,7 @@ func (d *diagnoser) withOtherNodes(undone []*trial.Change) []*trial.Change {
 	if helps(nil) || !helps(alike) {
 		return undone
 	}
-	return with(trial.Fewest(alike, helps))
+	return with(trial.Fewest(d.ctx, alike, helps))
 }
 
 // helpsAllPods is helps for all pods of the question's workloads. It needs addPods.

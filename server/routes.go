@@ -43,7 +43,8 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 			return []connect.HandlerOption{connect.WithReadMaxBytes(middleware.MaxRequestBytes)}
 		}),
 		connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{}),
-		connect.WithInterceptors(middleware.Stopping{Streams: streams}, redact.Interceptor{}, w.shared.guard.Interceptor()),
+		connect.WithInterceptors(middleware.Stopping{Streams: streams}, redact.Interceptor{}, w.shared.guard.Interceptor(),
+			middleware.NewBudget(c.Archive)),
 	)
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewLogServiceHandler(w.services.log, opts))

@@ -160,6 +160,9 @@ func parseIdentity(bundle []byte) (*identity, error) {
 		if err := own.CheckSignatureFrom(authority); err != nil {
 			return nil, errors.New("the certificate was issued by another authority; ask for new credentials")
 		}
+		if err := authority.CheckSignatureFrom(authority); err != nil {
+			return nil, errors.New("the authority's certificate is damaged; ask for new credentials")
+		}
 		out.authorities = append(out.authorities, authority)
 	}
 	for _, c := range certificates {

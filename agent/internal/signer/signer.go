@@ -71,26 +71,29 @@ var errNoNews = errors.New("no new revision is in force")
 
 // headFrom is Head, but returns errNoNews for a revision before first. Unless whole is set, it may leave out the state.
 func (s *Signer) headFrom(ctx context.Context, first log.Revision, whole bool) (*witness.Head, error) {
-	var h witness.Head
-	err := s.Hold(ctx, func(view fsm.View, tables *projections.Tables) error {
-		if view.Revision() < first {
-			return errNoNews
-		}
-		if whole || isStateDue(view, log.Revision(s.hashed.Load())) {
-			h = past.HeadOf(view)
-		} else {
-			h = witness.Head{Cluster: view.Cluster(), Revision: view.Revision(), Chain: view.Chain()}
-			h.SetState(nil) // all releases read this as a head that says nothing about the state
-		}
-		if tables != nil && tables.Revision == view.Revision() && !view.IsDraft() {
-			h.InForce = tables.Digest()
-		}
+	var view fsm.View
+	var tables *projections.Tables
+	err := s.Hold(ctx, func(v fsm.View, t *projections.Tables) error {
+		view, tables = v, t // hashing them must not delay the next change
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
-	return s.Sign(h) // outside of hold, because it waits while a new key is written to disk
+	if view.Revision() < first {
+		return nil, errNoNews
+	}
+	var h witness.Head
+	if whole || isStateDue(view, log.Revision(s.hashed.Load())) {
+		h = past.HeadOf(view)
+	} else {
+		h = witness.Head{Cluster: view.Cluster(), Revision: view.Revision(), Chain: view.Chain()}
+		h.SetState(nil) // all releases read this as a head that says nothing about the state
+	}
+	if tables != nil && tables.Revision == view.Revision() && !view.IsDraft() {
+		h.InForce = tables.Digest()
+	}
+	return s.Sign(h)
 }
 
 // isStateDue reports whether a head should have the hash of the state, which reads all rows. hashed is the revision of the

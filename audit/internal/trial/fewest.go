@@ -1,6 +1,7 @@
 package trial
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -14,13 +15,14 @@ import (
 
 // Fewest returns a part of some changes for which helps is true, and which needs each of its changes. helps must be true
 // for all of them. The newest change must come first. If several parts would do, Fewest prefers newer changes.
-func Fewest(all []*Change, helps func([]*Change) bool) []*Change {
+func Fewest(ctx context.Context, all []*Change, helps func([]*Change) bool) []*Change {
 	var leaveOut func(some []*Change)
 	leaveOut = func(some []*Change) {
-		rest := slices.DeleteFunc(slices.Clone(all), func(c *Change) bool { return slices.Contains(some, c) })
+		left := setOf(some)
+		rest := slices.DeleteFunc(slices.Clone(all), func(c *Change) bool { return left[c] })
 		if len(rest) > 0 && helps(rest) {
 			all = rest
-		} else if half := len(some) / 2; half > 0 {
+		} else if half := len(some) / 2; half > 0 && ctx.Err() == nil {
 			leaveOut(some[half:])
 			leaveOut(some[:half])
 		}
@@ -75,9 +77,9 @@ func FewestTraits(changes []*Change, helps func([]*Change) bool) []*Change {
 // WithLater returns some changes, and the later ones of the same objects, without which the log refuses a revert. All
 // lists have the newest change first.
 func WithLater(some, all []*Change) (out []*Change) {
-	streams := map[string]bool{}
+	chosen, streams := setOf(some), map[string]bool{}
 	for _, c := range slices.Backward(all) {
-		needed := slices.Contains(some, c)
+		needed := chosen[c]
 		for _, x := range c.Objects {
 			needed = needed || streams[x.Object().Stream]
 		}
@@ -115,4 +117,12 @@ func isReplica(x, of *Change, now fsm.View) bool {
 	}
 	holds := !proto.Equal(undo.Without(Traits(e), x.Pod.After, x.Pod.Before), Traits(e))
 	return holds && proto.Equal(undo.Without(x.Pod.After, of.Pod.After, of.Pod.Before), x.Pod.Before)
+}
+
+func setOf(changes []*Change) map[*Change]bool {
+	set := make(map[*Change]bool, len(changes))
+	for _, c := range changes {
+		set[c] = true
+	}
+	return set
 }

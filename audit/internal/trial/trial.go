@@ -3,6 +3,7 @@ package trial
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"strings"
 
@@ -116,14 +117,43 @@ func (s *State) Undo(c *Change) error {
 	return s.restore(objects)
 }
 
-// UndoAll takes changes back, in their order.
+// UndoAll takes changes back, in their order. Of a policy's successive versions it restores only the oldest.
 func (s *State) UndoAll(changes []*Change) error {
+	pending := map[string]*eventpb.Object{}
+	flush := func() error {
+		objects := slices.Collect(maps.Values(pending))
+		clear(pending)
+		return s.restore(objects)
+	}
 	for _, c := range changes {
-		if err := s.Undo(c); err != nil {
+		if earlier := s.earlierPolicy(c, pending); earlier != nil {
+			pending[earlier.Stream] = earlier
+			continue
+		}
+		if err := cmp.Or(flush(), s.Undo(c)); err != nil {
 			return err
 		}
 	}
-	return nil
+	return flush()
+}
+
+// earlierPolicy returns the version before a change that has edited one policy, if its result is the present version; or nil.
+func (s *State) earlierPolicy(c *Change, pending map[string]*eventpb.Object) *eventpb.Object {
+	if len(c.Objects) != 1 || c.Pod != nil || c.Node != nil {
+		return nil
+	}
+	x := c.Objects[0]
+	if x.To.GetPolicy() == nil || x.From == nil {
+		return nil
+	}
+	now := pending[x.To.Stream]
+	if now == nil {
+		now = s.View().Object(x.To.Kind, x.To.Stream)
+	}
+	if now != x.From && !undo.Same(now, x.From) {
+		return nil
+	}
+	return x.To
 }
 
 // SetPolicies adds or replaces policies.

@@ -10,6 +10,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/spf13/cobra"
 
@@ -47,6 +48,8 @@ type app struct {
 	// running becomes true when a command's own code starts. Errors before that are mistakes in the command
 	// line.
 	running bool
+	// windsDown is set if the command that runs is one of commandsThatWindDown.
+	windsDown atomic.Bool
 }
 
 func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
@@ -59,10 +62,6 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 		newMachine:  thisMachine,
 		rename:      func(text string) string { return text },
 	}
-}
-
-func (a *app) run(ctx context.Context, args []string) int {
-	return a.report(ctx, a.execute(ctx, a.root(), args))
 }
 
 // execute runs a command line, and releases what it has used.
@@ -145,6 +144,7 @@ func (a *app) prepareCommand(cmd *cobra.Command) {
 	if run := cmd.RunE; run != nil {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
 			a.running = true
+			a.windsDown.Store(windsDown(commandName(c)))
 			a.conn.WholeLog = slices.Contains(commandsThatVerify, commandName(c))
 			a.conn.OnlyLog = slices.Contains(commandsOfTheLog, commandName(c))
 			a.conn.WithFlows = slices.Contains(commandsWithFlows, commandName(c))

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/http"
 	"os"
+	"time"
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/bugtool"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/contexts"
 	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/cmd/varve/internal/output"
@@ -40,9 +42,10 @@ type Connection struct {
 	// Kubernetes, if set before AddFlags, opens the way to the default agent. Then varve's contexts are not used.
 	Kubernetes func(context.Context) (http.RoundTripper, error)
 
-	node         string // node that --log-node names
-	flows        string // folder that --log-flows names
-	linearizable bool   // the agent asks the leader before it answers
+	node         string        // node that --log-node names
+	flows        string        // folder that --log-flows names
+	timeout      time.Duration // of each request
+	linearizable bool          // the agent asks the leader before it answers
 
 	out             *output.Printer // for warnings
 	client          *api.Client
@@ -54,7 +57,9 @@ type Connection struct {
 }
 
 // New returns a connection to the default agent. It prints its warnings with out.
-func New(out *output.Printer) *Connection { return &Connection{out: out} }
+func New(out *output.Printer) *Connection {
+	return &Connection{out: out, timeout: socket.RequestTimeout}
+}
 
 // AddFlags adds the flags that choose the agent or the archive to root and to all its commands.
 func (c *Connection) AddFlags(root *cobra.Command) {
@@ -77,6 +82,8 @@ func (c *Connection) AddFlags(root *cobra.Command) {
 		"with --log: read flows from this copy of a node's folder \"flows\" (default: the one in the state directory)")
 	_ = root.MarkPersistentFlagFilename("log")
 	_ = root.MarkPersistentFlagDirname("log-flows")
+	flags.Var(cmdline.Duration(&c.timeout, socket.RequestTimeout), "request-timeout",
+		"how long the agent may work on a request; one that hangs is noticed after 20 seconds")
 	flags.BoolVar(&c.linearizable, "linearizable", false, "ask the cluster's leader first, "+
 		"so that the answer has every change that was acknowledged before (default: the node answers at once from its own copy of the log)")
 }
@@ -134,6 +141,9 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 	if c.linearizable && c.Archive != "" {
 		return nil, exit.Usagef("--linearizable: cannot be combined with --log")
 	}
+	if c.timeout <= 0 {
+		return nil, exit.Usagef("--request-timeout: must be positive, such as 30s or 2h")
+	}
 	if c.client == nil && c.Archive != "" {
 		return c.dialArchive(ctx)
 	}
@@ -143,6 +153,7 @@ func (c *Connection) Dial(ctx context.Context) (*api.Client, error) {
 			return nil, err
 		}
 		options := []api.Option{api.WithoutSession(), api.WithReleaseCheck(), c.showBusy("waiting for the answer")}
+		options = append(options, api.WithPings(), api.WithConnect(connect.WithInterceptors(timeout(c.timeout))))
 		if credentials != nil {
 			options = append(options, api.WithCredentials(credentials), api.WithServerReport(c.reportServer))
 		}

@@ -137,6 +137,9 @@ func explainCall(err error, ce *connect.Error) (string, int) {
 	if before, ok := strings.CutSuffix(err.Error(), ce.Error()); ok {
 		message = before + message
 	}
+	if ce.Code() == connect.CodeUnavailable && !connect.IsWireError(err) {
+		return fmt.Sprintf("the agent hangs or has ended, and a change may still take effect (%s); its log tells more", message), Failure
+	}
 	switch ce.Code() {
 	case connect.CodeNotFound, connect.CodeAlreadyExists, connect.CodeAborted, connect.CodeFailedPrecondition:
 		return message, No

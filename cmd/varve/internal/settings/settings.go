@@ -186,7 +186,7 @@ func suggestSetting(flags *pflag.FlagSet, key string) string {
 
 // IsSetting is false for flags that work only on the command line.
 func IsSetting(f *pflag.Flag) bool {
-	return f.Name != "help" && f.Name != "no-color" && f.Name != "linearizable"
+	return !slices.Contains([]string{"help", "no-color", "linearizable", "request-timeout"}, f.Name)
 }
 
 // Names returns the names of the settings in flags.

@@ -3,10 +3,12 @@ package agentapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -71,6 +73,8 @@ type Service struct {
 	Local      *endpoint.Local
 	States     *states.Reader
 	Checker    *health.Checker
+
+	verifying sync.Mutex
 }
 
 // Status implements AgentService.
@@ -81,16 +85,13 @@ func (s *Service) Status(
 	view, tables := s.Projector.InForce()
 	resp := s.status(view, tables)
 	if req.Msg.Verify {
-		err := s.Projector.Hold(ctx, func(v fsm.View, t *projections.Tables) error {
-			view, tables, resp = v, t, s.status(v, t)
-			resp.Checks = []*varvev1.Check{health.Result(ctx, health.Check{Name: "kernel", Run: s.checkKernel(t, resp)})}
-			return nil
-		})
+		kernel, err := s.readKernel(ctx)
 		if err != nil {
 			return nil, err
 		}
+		view, tables, resp = kernel.view, kernel.want, s.status(kernel.view, kernel.want)
+		resp.Checks = []*varvev1.Check{health.Result(ctx, health.Check{Name: "kernel", Run: s.checkKernel(kernel, resp)})}
 	}
-	// outside of Hold, so that a slow check delays no policy
 	resp.Checks = append(health.Run(ctx, append(s.Checker.All(view, tables), s.StatusOnly...)), resp.Checks...)
 	if req.Msg.Reach {
 		resp.Reach = s.reach(ctx)
@@ -184,19 +185,38 @@ func (s *Service) tableStatus(t *projections.Tables) []*varvev1.TableStatus {
 	return out
 }
 
-func (s *Service) checkKernel(tables *projections.Tables, resp *varvev1.StatusResponse) func(context.Context) (string, error) {
-	return func(ctx context.Context) (string, error) {
+// kernelState is what the kernel had while one view was in force.
+type kernelState struct {
+	view       fsm.View
+	want, have *projections.Tables
+	diffs      []datapath.Difference
+	err        error
+}
+
+// readKernel holds back changes only while it reads the maps. One call does so at a time, so a change waits for at most one.
+func (s *Service) readKernel(ctx context.Context) (k kernelState, err error) {
+	s.verifying.Lock()
+	defer s.verifying.Unlock()
+	err = s.Projector.Hold(ctx, func(view fsm.View, tables *projections.Tables) error {
+		k.view, k.want = view, tables
 		if tables == nil {
-			return "", fmt.Errorf("nothing is in force yet")
+			k.err = errors.New("nothing is in force yet")
+			return nil
 		}
-		diffs, err := s.Kernel.Verify(ctx, tables)
-		if err != nil {
-			return "", err
+		if k.diffs, k.err = s.Kernel.Verify(ctx, tables); k.err == nil {
+			k.have, k.err = s.Kernel.KernelTables(ctx)
 		}
-		have, err := s.Kernel.KernelTables(ctx)
-		if err != nil {
-			return "", err
+		return nil
+	})
+	return k, err
+}
+
+func (s *Service) checkKernel(k kernelState, resp *varvev1.StatusResponse) func(context.Context) (string, error) {
+	return func(ctx context.Context) (string, error) {
+		if k.err != nil {
+			return "", k.err
 		}
+		tables, have, diffs := k.want, k.have, k.diffs
 		d := have.Digest()
 		resp.KernelDigest = d[:]
 		for i, sum := range have.Summaries() {
