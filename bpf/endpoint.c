@@ -95,6 +95,20 @@ static __noinline bool has_no_flow(const struct packet *p, const struct ct_value
 }
 
 /*
+ * Reports whether a closed socket of this node with the addresses of p can only be a proxy's: p is
+ * not for the host, and no container here has a connection of its own with these addresses.
+ */
+static __noinline bool may_end_at_proxy(const struct packet *p, const struct ct_value *ct)
+{
+	__u32 ifindex;
+
+	if (p->protocol != PROTO_TCP || is_host(ipcache_peer(&p->dst, p->ethertype, &ifindex)))
+		return false;
+	return !ct || !ct_has_container(ct) || (ct->flags & CT_PROXY) ||
+	       ct_expired(ct, now_seconds());
+}
+
+/*
  * Delivers p if a proxy waits for it, and drops it if it would bypass the proxy of its
  * receiver. Otherwise it returns RESULT_CONTINUE.
  */
@@ -116,7 +130,7 @@ __noinline enum result check_proxy(struct __sk_buff *skb, struct packet *p,
 	if (!to && !(own->ingress.flags & POLICY_REQUESTS) &&
 	    (if_judged(ct) || p->protocol != PROTO_TCP))
 		return RESULT_CONTINUE;
-	result = answer(skb, p);
+	result = answer(skb, p, may_end_at_proxy(p, ct));
 	if (result != RESULT_CONTINUE || !to || !has_no_flow(p, ct))
 		return result;
 	if (!(p->direction == DIR_EGRESS && answers_tracked(p)) && !bypasses_proxy(p, to))
@@ -199,6 +213,21 @@ static __noinline void mark_reply(struct __sk_buff *skb, const struct packet *p,
 }
 
 /*
+ * Reports whether p is a reply of a service to a container here, which needs the service's address.
+ * A proxy may have the container's port for its own flow to the backend. Replies to the proxy then
+ * find the container's record ct too, and must keep their addresses. ct may be NULL.
+ */
+static __always_inline bool is_service_reply(const struct __sk_buff *skb, const struct packet *p,
+					     const struct ct_value *ct)
+{
+	if (!ct || !ct_answers(ct->flags, ct_src_side(p)) || ct_expired(ct, now_seconds()))
+		return false;
+	if ((ct->flags & (CT_PROXY | CT_UNJUDGED)) == CT_PROXY)
+		return from_proxy(skb);
+	return (skb->mark & MARK_MASK) != MARK_TO_PROXY;
+}
+
+/*
  * Handles every packet that is not the next one of an established flow. If a row is updated
  * many times while a packet is judged, the packet is dropped. Global, so verified only
  * once.
@@ -215,8 +244,8 @@ __noinline enum result slow(struct __sk_buff *skb, struct packet *p, struct ct_v
 			continue;
 		if (result == RESULT_DENIED)
 			return result;
-		if (result != TC_ACT_SHOT && ct && ct_answers(ct->flags, ct_src_side(p)) &&
-		    !ct_expired(ct, now_seconds()) && from_service(skb, p, ct))
+		if (result != TC_ACT_SHOT && is_service_reply(skb, p, ct) &&
+		    from_service(skb, p, ct))
 			return drop_early(skb, p, 0, REASON_MALFORMED);
 		if (result == TC_ACT_OK && p->direction == DIR_EGRESS)
 			mark_reply(skb, p, ct_of(p));

@@ -266,6 +266,7 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 {
 	struct packet p = { .direction = DIR_INGRESS, .ifindex = skb->ifindex };
 	enum result result;
+	bool may_name;
 	int ttl;
 
 	note_arrival(skb);
@@ -289,10 +290,11 @@ SEC("tc") enum result uplink_out(struct __sk_buff *skb)
 	if (from_proxy(skb))
 		clamp_for_container(skb, &p);
 	result = guard_host(skb, &p, PARSED_FLOW, DIR_EGRESS);
+	may_name = !is_proxys_frame(skb);
 	ttl = hint_for(skb, &p);
 	if (result == TC_ACT_UNSPEC && serves())
 		result = leave(skb, &p);
-	if (result == TC_ACT_UNSPEC && nat_may_open(&p))
+	if (result == TC_ACT_UNSPEC && may_name && nat_may_open(&p))
 		result = send_named(skb, &p);
 	return result == TC_ACT_UNSPEC ? then_seal(skb, &p, send_hinted(skb, &p, ttl)) : result;
 }

@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/internal/proxydial"
 )
 
 // conn is a client's connection, with the connection to its server.
@@ -161,17 +163,12 @@ func (c *conn) resetClient() {
 
 // dial connects to the server, with the client's address.
 func (c *conn) dial(ctx context.Context) error {
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: c.from.Addr().AsSlice()}, Control: control(int(c.dialMark)), Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
-	d.SetMultipathTCP(false)
-	network := "tcp4"
-	if c.to.Addr().Is6() {
-		network = "tcp6"
-	}
-	up, err := d.DialContext(ctx, network, c.to.String())
+	dialer := proxydial.Dialer{Mark: c.dialMark, Timeout: c.proxy.cfg.DialTimeout, KeepAlive: keepAlive}
+	up, err := dialer.Dial(ctx, c.from.Addr(), c.to)
 	if err != nil {
 		return err
 	}
-	c.server = newStream(up.(*net.TCPConn), &c.memoryBytes)
+	c.server = newStream(up, &c.memoryBytes)
 	c.dialled.Store(c.server.TCPConn)
 	return nil
 }

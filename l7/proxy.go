@@ -80,22 +80,15 @@ func listenControl(mark int) func(network, address string, c syscall.RawConn) er
 	}
 }
 
-// control returns a function that sets up a socket with a mark.
-func control(mark int) func(network, address string, c syscall.RawConn) error {
-	return func(network, _ string, c syscall.RawConn) error { return transparent(network, c, mark) }
-}
-
 // transparent allows a socket to use any address, and sets its mark.
 func transparent(network string, c syscall.RawConn, mark int) error {
 	var err error
 	set := func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, mark)
 		if network == "tcp4" {
-			err = errors.Join(err, unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_TRANSPARENT, 1),
-				unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1))
+			err = errors.Join(err, unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_TRANSPARENT, 1))
 		} else {
-			err = errors.Join(err, unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_TRANSPARENT, 1),
-				unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1))
+			err = errors.Join(err, unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_TRANSPARENT, 1))
 		}
 	}
 	return errors.Join(c.Control(set), err)

@@ -11,6 +11,8 @@ import (
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
+
+	"github.com/varve-net/varve/bpf/abi"
 )
 
 // Guard refuses new connections of the host itself at interfaces that have no BPF programs yet. Programs can only be
@@ -56,9 +58,10 @@ func addGuard(conn *nftables.Conn, table *nftables.Table, c Config) error {
 		chain       string
 		hook        *nftables.ChainHook
 		index, name expr.MetaKey
+		proxyMark   uint32
 	}{
-		{g.Ingress, "to_host", nftables.ChainHookInput, expr.MetaKeyIIF, expr.MetaKeyIIFNAME},
-		{g.Egress, "from_host", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME},
+		{g.Ingress, "to_host", nftables.ChainHookInput, expr.MetaKeyIIF, expr.MetaKeyIIFNAME, abi.MarkToProxy},
+		{g.Egress, "from_host", nftables.ChainHookOutput, expr.MetaKeyOIF, expr.MetaKeyOIFNAME, abi.MarkFromProxy},
 	} {
 		if !way.closed {
 			continue
@@ -73,6 +76,8 @@ func addGuard(conn *nftables.Conn, table *nftables.Table, c Config) error {
 		add(masked(way.index, ^uint32(notAnInterface), notAnInterface),
 			[]expr.Any{&expr.Lookup{SourceRegister: 1, SetName: set.Name, SetID: set.ID}}, verdict(expr.VerdictAccept))
 		add(matchIfname(way.name, expr.CmpOpEq, c.Interfaces), verdict(expr.VerdictAccept))
+		// The proxies' packets are those of containers. They also pass the interfaces of adopted containers.
+		add(marked(way.proxyMark), verdict(expr.VerdictAccept))
 		if c.Tunnel != "" {
 			add(matchIfname(way.name, expr.CmpOpEq, c.Tunnel+"\x00"), verdict(expr.VerdictAccept))
 		}

@@ -14,10 +14,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/varve-net/varve/dns/sock"
 	"github.com/varve-net/varve/dns/wire"
 	"github.com/varve-net/varve/internal/clients"
 	"github.com/varve-net/varve/internal/dnsprobe"
+	"github.com/varve-net/varve/internal/proxydial"
 	"github.com/varve-net/varve/internal/timing"
 )
 
@@ -290,7 +290,7 @@ func (s *session) upstream() (*tcpUpstream, Problem) {
 	if err != nil {
 		return nil, ServerGone
 	}
-	c, err := sock.DialTCP(ctx, s.client.Addr(), s.server, mark)
+	c, err := proxydial.Dialer{Mark: mark}.Dial(ctx, s.client.Addr(), s.server)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil, ServerSilent

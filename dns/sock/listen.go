@@ -170,20 +170,6 @@ func DialUDP(from netip.Addr, server netip.AddrPort, mark uint32) (fd int, err e
 	return fd, nil
 }
 
-// DialTCP connects to a server from a container's address and a free port.
-func DialTCP(ctx context.Context, from netip.Addr, server netip.AddrPort, mark uint32) (*net.TCPConn, error) {
-	d := net.Dialer{
-		LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(from, 0)),
-		Control:   control(func(fd int) error { return transparent(fd, from.Is6(), mark) }),
-	}
-	d.SetMultipathTCP(false)
-	c, err := d.DialContext(ctx, "tcp", server.String())
-	if err != nil {
-		return nil, err
-	}
-	return c.(*net.TCPConn), nil
-}
-
 func sockaddr(a netip.AddrPort) unix.Sockaddr {
 	if a.Addr().Is4() {
 		return &unix.SockaddrInet4{Addr: a.Addr().As4(), Port: int(a.Port())}

@@ -113,6 +113,19 @@ const (
 	twoRouters   value = "two-routers"   // each node has two uplinks, with ECMP
 )
 
+// Rules that hold at the same time. together_rules_test.go has their policies.
+const (
+	noDNSRule     value = "no-dns-rule"
+	dnsAtClient   value = "dns-at-client"
+	dnsAtBoth     value = "dns-at-both" // the server's container has a DNS rule too
+	noHTTPRule    value = "no-http-rule"
+	httpAtClient  value = "http-at-client"
+	httpAtServer  value = "http-at-server"
+	httpAtBoth    value = "http-at-both"
+	noHostPolicy  value = "no-host-policy"
+	hasHostPolicy value = "host-policy" // for both nodes, in both directions
+)
+
 // modes are those that this kernel runs. The emulated kernel runs the others.
 var modes = []value{tunnel, native, masquerade, adopted, sockmap}
 
@@ -121,6 +134,9 @@ const (
 	eventDimension = 9 + iota
 	forwardingDimension
 	networkDimension
+	dnsDimension
+	httpDimension
+	hostPolicyDimension
 	dimensionCount
 )
 
@@ -128,7 +144,9 @@ const (
 type space [dimensionCount][]value
 
 // spaces returns the space of each test.
-func spaces() []space { return []space{shortFlows(), longFlows(), directFlows(), networkFlows()} }
+func spaces() []space {
+	return []space{shortFlows(), longFlows(), directFlows(), networkFlows(), conversations()}
+}
 
 // dimensions returns all values of each dimension.
 func dimensions() (all space) {

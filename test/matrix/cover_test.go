@@ -13,10 +13,15 @@ func cover(candidates []combination, strength int, first ...combination) []combi
 	// A set of values is a number with one bit for each value.
 	bit, masks := map[value]uint64{}, []uint64{}
 	var ofDimension [dimensionCount]uint64
-	for d, values := range dimensions() {
-		for _, v := range values {
-			bit[v] = 1 << len(bit)
-			ofDimension[d] |= bit[v]
+	for _, c := range candidates {
+		for d, v := range c {
+			if v != "" && bit[v] == 0 {
+				if len(bit) == 64 {
+					panic("a space has more than 64 values")
+				}
+				bit[v] = 1 << len(bit)
+				ofDimension[d] |= bit[v]
+			}
 		}
 	}
 	if len(candidates) == 0 {
@@ -86,29 +91,36 @@ func cover(candidates []combination, strength int, first ...combination) []combi
 	return out
 }
 
-func TestEveryPairIsCovered(t *testing.T) {
-	t.Parallel()
+// wantEveryPair checks that each pair of values that makes sense in a space is in one of the chosen combinations.
+func wantEveryPair(t *testing.T, s space, chosen []combination) {
+	t.Helper()
 	pairs := func(of []combination) map[[2]value]bool {
 		all := map[[2]value]bool{}
 		for _, c := range of {
-			for i, a := range c {
-				for _, b := range c[i+1:] {
+			values := slices.DeleteFunc(c[:], func(v value) bool { return v == "" })
+			for i, a := range values {
+				for _, b := range values[i+1:] {
 					all[[2]value{a, b}] = true
 				}
 			}
 		}
 		return all
 	}
-	chosen, err := choose("", 2)
-	if err != nil {
-		t.Fatal(err)
-	}
 	has := pairs(chosen)
-	for pair := range pairs(shortFlows().combinations()) {
+	for pair := range pairs(s.combinations()) {
 		if !has[pair] {
 			t.Errorf("none of %d combinations has %v", len(chosen), pair)
 		}
 	}
+}
+
+func TestEveryPairIsCovered(t *testing.T) {
+	t.Parallel()
+	chosen, err := choose("", 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantEveryPair(t, shortFlows(), chosen)
 	if again, _ := choose("", 2); !slices.Equal(chosen, again) {
 		t.Error("a second run chooses other combinations")
 	}

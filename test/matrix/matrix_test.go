@@ -8,7 +8,7 @@
 //   - with sockmap and BPF masquerade, these carry the traffic, and not their fallbacks.
 //
 // TestMeanwhile keeps flows open while their service changes. TestDirectServerReturn adds the ways of forwarding,
-// and TestNetworks other links.
+// and TestNetworks other links. TestRulesTogether has several kinds of rules at once, and uses source ports again.
 //
 // A [topology] has the machines of one mode and one [profile]. A [trial] runs one [combination] in it.
 package matrix
@@ -106,6 +106,11 @@ func TestCombinations(t *testing.T) {
 
 // runAll runs combinations on hosts of a profile.
 func runAll(t *testing.T, hosts profile, chosen []combination) {
+	runEach(t, hosts, chosen, (*trial).run)
+}
+
+// runEach calls run for a trial of each combination, in one topology for each mode.
+func runEach(t *testing.T, hosts profile, chosen []combination, run func(*trial)) {
 	t.Logf("%d combinations", len(chosen))
 	for _, mode := range modes {
 		ofMode := slices.DeleteFunc(slices.Clone(chosen), func(c combination) bool { return !c.has(mode) })
@@ -116,7 +121,7 @@ func runAll(t *testing.T, hosts profile, chosen []combination) {
 			t.Parallel()
 			w := newTopology(t, mode, hosts)
 			for i, c := range ofMode {
-				t.Run(c.String(), func(t *testing.T) { newTrial(t, w, c, i).run() })
+				t.Run(c.String(), func(t *testing.T) { run(newTrial(t, w, c, i)) })
 			}
 		})
 	}

@@ -201,12 +201,31 @@ func (w *topology) addBridge(n, other *node) {
 	w.ip(n.NS, "link add cni0 address 02:00:00:00:00:01 type bridge")
 	w.sysctl(n.NS, "ipv6/conf/cni0/accept_dad", "0")
 	w.addAddresses(n.NS, "cni0", onBridge(n, 1))
-	theirs := onBridge(other, 0)
-	w.route(n.NS, netip.PrefixFrom(theirs[0], 24), netip.PrefixFrom(theirs[1], 64), other.addrs)
+	theirs, via := onBridge(other, 0), other.addrs
+	if w.profile.pluginTunnel {
+		w.ip(n.NS, "link add plugin0 mtu %d type vxlan id 1 dstport %d local %s remote %s",
+			w.bridgeMTU(n), pluginTunnelPort, n.addrs[0], other.addrs[0])
+		w.sysctl(n.NS, "ipv6/conf/plugin0/accept_dad", "0")
+		w.addAddresses(n.NS, "plugin0", onPluginTunnel(n))
+		via = onPluginTunnel(other)
+	}
+	w.route(n.NS, netip.PrefixFrom(theirs[0], 24), netip.PrefixFrom(theirs[1], 64), via)
 	w.Must(runScript(n.NS, `table inet plugin { chain leaving { type nat hook postrouting priority srcnat
 		ip saddr 10.5.0.0/16 ip daddr != 10.5.0.0/16 masquerade
 		ip6 saddr fd00:5::/32 ip6 daddr != fd00:5::/32 masquerade
 	}; }`, "nft", "-f", "-"))
+}
+
+const pluginTunnelPort = 4789
+
+func onPluginTunnel(n *node) dual { return numbered("10.6.0.%d", "fd00:6::%d", n.number) }
+
+// bridgeMTU returns the MTU of the other plugin's containers.
+func (w *topology) bridgeMTU(n *node) int {
+	if w.profile.pluginTunnel {
+		return w.linkMTU(n) - 50 // the headers of VXLAN over IPv4
+	}
+	return w.linkMTU(n)
 }
 
 func onBridge(n *node, host int) dual {
@@ -215,7 +234,7 @@ func onBridge(n *node, host int) dual {
 
 // plugIntoBridge connects a container as the other plugin does.
 func (w *topology) plugIntoBridge(n *node, ns *testns.NS, name string, addrs dual) {
-	w.ip(n.NS, "link add %s mtu %d type veth peer name eth0 mtu %[2]d netns %s; link set %[1]s master cni0 up", name, w.linkMTU(n), ns.Path())
+	w.ip(n.NS, "link add %s mtu %d type veth peer name eth0 mtu %[2]d netns %s; link set %[1]s master cni0 up", name, w.bridgeMTU(n), ns.Path())
 	w.addAddresses(ns, "eth0", addrs)
 	w.route(ns, "0.0.0.0/0", "::/0", onBridge(n, 1))
 }

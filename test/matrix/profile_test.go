@@ -13,6 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"sigs.k8s.io/yaml"
+
+	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
 var profileName = flag.String("profile", "",
@@ -35,6 +37,8 @@ type profile struct {
 	Mounts []struct{ At, Of string }
 
 	network value // between the hosts; "": that of network_test.go
+	// pluginTunnel gives the other plugin of the mode adopted a VXLAN tunnel of its own, as flannel has.
+	pluginTunnel bool
 }
 
 func readProfiles(t *testing.T) (all map[string]profile) {
@@ -168,8 +172,15 @@ func (w *topology) changeHosts() {
 
 // setUp sets the profile's sysctls on a node, and runs commands there.
 func (w *topology) setUp(n *node, commands []string) {
-	sysctls := w.profile.of(n).Sysctls
-	w.Must(n.NS.Do(func() error {
+	w.Must(setSysctls(n.NS, w.profile.of(n).Sysctls))
+	if len(commands) > 0 {
+		w.Must(runScript(n.NS, fmt.Sprintf("N=%d\n%s", n.number, strings.Join(commands, "\n")), "sh", "-e"))
+	}
+}
+
+// setSysctls sets sysctls in a namespace. Their names are as in [profile].
+func setSysctls(ns *testns.NS, sysctls map[string]string) error {
+	return ns.Do(func() error {
 		for _, name := range slices.Sorted(maps.Keys(sysctls)) {
 			files, err := filepath.Glob("/proc/sys/" + strings.ReplaceAll(name, ".", "/"))
 			if err != nil || len(files) == 0 {
@@ -185,8 +196,5 @@ func (w *topology) setUp(n *node, commands []string) {
 			}
 		}
 		return nil
-	}))
-	if len(commands) > 0 {
-		w.Must(runScript(n.NS, fmt.Sprintf("N=%d\n%s", n.number, strings.Join(commands, "\n")), "sh", "-e"))
-	}
+	})
 }

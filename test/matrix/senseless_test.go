@@ -52,6 +52,17 @@ var senseless = []struct {
 		entersAtNode := c.has(outside, otherCluster) && c.has(nodePortThere, loadBalancer, byARP, byBGP)
 		return c.has(ipvlan) && (c.has(hostPort, tun) || entersAtNode)
 	}},
+	{"IPVLAN has none of these rules (docs/networking/routing.md)", func(c combination) bool {
+		return c.has(ipvlan) && c.has(dnsAtClient, dnsAtBoth, httpAtClient, httpAtServer, httpAtBoth)
+	}},
+	{"only containers have rules for DNS and HTTP", func(c combination) bool {
+		atClient := c.has(outside) && c.has(dnsAtClient, dnsAtBoth, httpAtClient, httpAtBoth)
+		atServer := c.has(nodeAddress, outsideAddress) && c.has(dnsAtBoth, httpAtServer, httpAtBoth)
+		return atClient || atServer
+	}},
+	{"HTTP rules at both ends need a service in place of a port of their node (docs/networking/source-identity.md)", func(c combination) bool {
+		return c.has(httpAtBoth) && c.has(containerHere) && c.has(hostPort)
+	}},
 	{"backends on nodes with IPVLAN are always translated (docs/load-balancing/services.md)", func(c combination) bool {
 		return c.has(ipvlan) && c.has(dsr, hybrid, dsrByAnnotation, snatByAnnotation)
 	}},

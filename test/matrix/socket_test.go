@@ -57,6 +57,7 @@ func (p place) socket(protocol value, family netip.Addr, port uint16, ready func
 	if p.addr.IsValid() {
 		reuse := min(int(port), 1) // with it, Linux may choose one port for two UDP clients
 		err = errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, reuse),
+			unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1), // connect can take a port in TIME_WAIT
 			unix.Bind(fd, sockaddr(netip.AddrPortFrom(p.addr, port))))
 	}
 	if err == nil {

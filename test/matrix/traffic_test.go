@@ -59,7 +59,7 @@ func (x *trial) joinsFragments() bool {
 
 // serve starts a server that sends back what it gets, until the trial ends. Over TCP it speaks HTTP.
 func (x *trial) serve(at place, port uint16) {
-	if x.has(udp) {
+	if x.protocolAt(port) == udp {
 		conn, err := at.listenUDP(port)
 		x.Must(err)
 		x.Cleanup(func() { _ = conn.Close() })
@@ -81,6 +81,7 @@ func (x *trial) serve(at place, port uint16) {
 		ErrorLog: log.New(io.Discard, "", 0), // the client sees the errors
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			x.arrived.Store(arrival{port, strings.TrimPrefix(r.URL.Path, "/")}, r.RemoteAddr)
+			x.noteSource(port, r.RemoteAddr)
 			body, _ := io.ReadAll(r.Body)
 			_, _ = w.Write(body)
 		}),
@@ -100,6 +101,13 @@ func (x *trial) serve(at place, port uint16) {
 type arrival struct {
 	port uint16
 	name string
+}
+
+// source is a port from which a port of the server has got something.
+type source struct{ server, client uint16 }
+
+func (x *trial) noteSource(port uint16, from string) {
+	x.sources.Store(source{port, netip.MustParseAddrPort(from).Port()}, true)
 }
 
 // exchange sends messages to a server over one connection, and compares the answers. name is the path of the
@@ -157,6 +165,11 @@ func post(conn net.Conn, name string, body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return roundTrip(conn, request)
+}
+
+// roundTrip sends a request, and returns the body of its response.
+func roundTrip(conn net.Conn, request *http.Request) ([]byte, error) {
 	go func() { _ = request.Write(conn) }() // a proxy may refuse before it has read the body
 	response, err := http.ReadResponse(bufio.NewReader(conn), request)
 	if err != nil {
@@ -182,6 +195,7 @@ func (x *trial) serveDNS(at place, port uint16, addr netip.Addr) {
 	server := &dns.Server{NotifyStartedFunc: func() { close(started) }, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		header := dns.RR_Header{Name: q.Question[0].Name, Rrtype: q.Question[0].Qtype, Class: dns.ClassINET, Ttl: 3600}
 		x.arrived.Store(arrival{port, strings.TrimSuffix(header.Name, ".")}, true)
+		x.noteSource(port, w.RemoteAddr().String())
 		r := new(dns.Msg).SetReply(q)
 		r.Answer = []dns.RR{&dns.AAAA{Hdr: header, AAAA: addr.AsSlice()}}
 		if addr.Is4() {
@@ -210,7 +224,7 @@ func (x *trial) lookUp(ctx context.Context, server netip.AddrPort, name string) 
 	if err != nil {
 		return err
 	}
-	question := new(dns.Msg).SetQuestion(name+".", [...]uint16{dns.TypeA, dns.TypeAAAA}[x.family]).SetEdns0(4096, false)
+	question := x.queryFor(name)
 	answer := new(dns.Msg)
 	if x.has(udp) {
 		var packed []byte
@@ -221,9 +235,19 @@ func (x *trial) lookUp(ctx context.Context, server netip.AddrPort, name string) 
 	} else if err = (&dns.Conn{Conn: conn}).WriteMsg(question); err == nil {
 		answer, err = (&dns.Conn{Conn: conn}).ReadMsg()
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
+	}
+	return checkResponse(answer)
+}
+
+func (x *trial) queryFor(name string) *dns.Msg {
+	return new(dns.Msg).SetQuestion(name+".", [...]uint16{dns.TypeA, dns.TypeAAAA}[x.family]).SetEdns0(4096, false)
+}
+
+// checkResponse returns nil if a response has one address.
+func checkResponse(answer *dns.Msg) error {
+	switch {
 	case answer.Rcode == dns.RcodeRefused:
 		return errRefused
 	case len(answer.Answer) != 1 || answer.Truncated:

@@ -38,6 +38,7 @@ type trial struct {
 	translated bool  // the judge sees the server's own port
 
 	arrived sync.Map // has each arrival, with its source unless it is a DNS query
+	sources sync.Map // has each [source] of an HTTP request or a DNS query
 }
 
 func newTrial(t testing.TB, w *topology, c combination, number int) *trial {
@@ -72,6 +73,14 @@ func (x *trial) protocol() value {
 		return udp
 	}
 	return tcp
+}
+
+// protocolAt returns the protocol of a port of the server. In a conversation, only DNS may use UDP.
+func (x *trial) protocolAt(port uint16) value {
+	if x.combination[httpDimension] != "" && port != x.port {
+		return tcp
+	}
+	return x.protocol()
 }
 
 func (x *trial) direction() value {

@@ -111,7 +111,7 @@ func (x *trial) publish(n *node, ports ...uint16) {
 	var rules string
 	for _, port := range ports {
 		rules += fmt.Sprintf("%s daddr %s %s dport %d dnat to %s\n", [...]string{"ip", "ip6"}[x.family],
-			x.target(port).Addr(), x.protocol(), x.target(port).Port(), netip.AddrPortFrom(x.serverPlace().addr, port))
+			x.target(port).Addr(), x.protocolAt(port), x.target(port).Port(), netip.AddrPortFrom(x.serverPlace().addr, port))
 	}
 	x.Must(runScript(n.NS, fmt.Sprintf(`table inet published {
 		chain entering { type nat hook prerouting priority -100; %s }
@@ -125,7 +125,7 @@ func (x *trial) applyService(n *node, ports []uint16) {
 	var list []string
 	for _, port := range ports {
 		list = append(list, fmt.Sprintf("{name: p%d, protocol: %s, targetPort: %[1]d, port: %[3]d, nodePort: %d}",
-			port, strings.ToUpper(string(x.protocol())), firstServicePort+port-firstPort, firstNodePort+port-firstPort))
+			port, strings.ToUpper(string(x.protocolAt(port))), firstServicePort+port-firstPort, firstNodePort+port-firstPort))
 	}
 	ref := &eventpb.ServiceRef{Namespace: "default", Name: fmt.Sprint("server-", x.port)}
 	addrs, status := x.balancerAddrs(), ""

@@ -18,7 +18,7 @@
 #define TTL_CONTAINER 40
 
 /* Values of skb->tc_index. They are no result of unnamed_index(). */
-#define INDEX_HINTED 0xffff /* the TTL says already that a container has sent the packet */
+#define INDEX_HINTED 0xffff /* the packet shows already that a container has sent it */
 #define INDEX_ROUTED 0xfffb /* the source is an adopted container of another node */
 
 static __always_inline __u32 ttl_offset(const struct packet *p)

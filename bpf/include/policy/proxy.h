@@ -223,8 +223,26 @@ static __noinline bool is_redirected(struct __sk_buff *skb, const struct packet 
 	       (sk->dst_ip6[2] ^ p->dst.w[2]) | (sk->dst_ip6[3] ^ p->dst.w[3]);
 }
 
-/* Returns the proxy's socket for the reply p, whose destination seems to be a container. */
-static __always_inline struct bpf_sock *asker(struct __sk_buff *skb, const struct packet *p)
+/* Returns the closed TCP socket with these addresses, or NULL. It may still wait for a FIN. */
+static __always_inline struct bpf_sock *closed_socket(struct __sk_buff *skb,
+						      struct bpf_sock_tuple *tuple, __u32 size)
+{
+	struct bpf_sock *sk = bpf_skc_lookup_tcp(skb, tuple, size, BPF_F_CURRENT_NETNS, 0);
+
+	if (sk && sk->state != SOCKET_TIME_WAIT) {
+		bpf_sk_release(sk);
+		return 0;
+	}
+	return sk;
+}
+
+/*
+ * Returns the proxy's socket for the reply p, whose destination seems to be a container. closed
+ * says that a closed TCP socket counts too. It has no mark, so the caller must know that no other
+ * program can have had its addresses.
+ */
+static __always_inline struct bpf_sock *asker(struct __sk_buff *skb, const struct packet *p,
+					      bool closed)
 {
 	struct bpf_sock_tuple tuple = {};
 	__u32 size = tuple_of(&tuple, p);
@@ -235,7 +253,7 @@ static __always_inline struct bpf_sock *asker(struct __sk_buff *skb, const struc
 	else
 		sk = bpf_sk_lookup_udp(skb, &tuple, size, BPF_F_CURRENT_NETNS, 0);
 	if (!sk)
-		return 0;
+		return closed ? closed_socket(skb, &tuple, size) : 0;
 	if (sk->state == SOCKET_LISTEN || !is_proxys(sk) || !awaits(sk, p)) {
 		bpf_sk_release(sk);
 		return 0;
@@ -307,9 +325,9 @@ static __noinline enum result to_l7(struct __sk_buff *skb, const struct packet *
 /*
  * If p is the reply of a server to the proxy, or an ICMP error about a packet of the proxy, it
  * delivers p to the proxy. Otherwise it returns RESULT_CONTINUE. No policy applies, because the
- * proxy has sent the request.
+ * proxy has sent the request. closed is for asker().
  */
-__noinline enum result answer(struct __sk_buff *skb, const struct packet *p)
+__noinline enum result answer(struct __sk_buff *skb, const struct packet *p, bool closed)
 {
 	struct bpf_sock *sk;
 
@@ -319,7 +337,7 @@ __noinline enum result answer(struct __sk_buff *skb, const struct packet *p)
 		return RESULT_CONTINUE;
 	if (p->protocol != PROTO_TCP && p->protocol != PROTO_UDP)
 		return RESULT_CONTINUE;
-	sk = asker(skb, p);
+	sk = asker(skb, p, closed);
 	if (!sk)
 		return RESULT_CONTINUE;
 	if (p->direction == DIR_EGRESS) {

@@ -169,6 +169,16 @@ static __noinline enum result send_named(struct __sk_buff *skb, const struct pac
 }
 
 /*
+ * Reports whether skb is a frame of another network's tunnel around a packet of a proxy. It has the
+ * proxy's mark and socket, but is the node's own. Call it before hint_for(), which notes the
+ * packet.
+ */
+static __always_inline bool is_proxys_frame(const struct __sk_buff *skb)
+{
+	return from_proxy(skb) && skb->tc_index == INDEX_HINTED;
+}
+
+/*
  * Returns the TTL that p needs if it leaves without a name (hint.h), or 0. Each packet of a flow
  * gets it, because any one can make the receiver's entry. Call it before leave() changes the
  * source. Global, so verified only once.
@@ -180,7 +190,7 @@ __noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 	union addr key;
 
 	if (!p || (p->flags & PKT_RELATED) || is_portless(p->protocol) || !overlay_get() ||
-	    (!slaves && from_host(skb) && !from_proxy(skb)))
+	    (!slaves && from_host(skb) && !from_proxy(skb)) || is_proxys_frame(skb))
 		return 0;
 	key = p->dst;
 	to = bpf_map_lookup_elem(&ipcache, key.b);
@@ -189,20 +199,19 @@ __noinline int hint_for(struct __sk_buff *skb, const struct packet *p)
 		return 0;
 	key = p->src;
 	from = bpf_map_lookup_elem(&ipcache, key.b);
-	if (from && from->ifindex)
+	if (from && from->ifindex) {
+		if (from_proxy(skb))
+			skb->tc_index = INDEX_HINTED;
 		return is_remote_node(to->peer) && !from_stranger(skb) ? TTL_CONTAINER : 0;
+	}
 	if (from_host(skb) && !from_proxy(skb))
 		return 0;
 	/* Another node may have a new address of this one in its maps first. */
 	if (from ? !is_host(from->peer) : !host_has(skb, &key))
 		return 0;
 	if (container_behind(skb, p)) {
-		if (!from_proxy(skb))
-			return TTL_CONTAINER;
-		/* The frame of another network's tunnel keeps the mark, and is the node's own. */
-		if (skb->tc_index == INDEX_HINTED)
-			return 0;
-		skb->tc_index = INDEX_HINTED;
+		if (from_proxy(skb))
+			skb->tc_index = INDEX_HINTED;
 		return TTL_CONTAINER;
 	}
 	if (mark == MARK_NAMED || mark == MARK_BY_HOST || skb->tc_index == INDEX_ROUTED ||

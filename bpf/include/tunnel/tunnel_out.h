@@ -106,5 +106,7 @@ static __always_inline enum result leave_by_tunnel(struct __sk_buff *skb)
 		translated = origin_tell(skb, &p, &client);
 	else if (!translated && to_pod)
 		translated = tell_forwarded(skb, &p);
+	if (from_proxy(skb))
+		set_mark(skb, 0); /* the frame gets the mark, but it is the node's own packet */
 	return translated < 0 ? drop_at_tunnel(skb, &p, REASON_MALFORMED) : TC_ACT_OK;
 }
