@@ -37,6 +37,7 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	cfg.Log, cfg.Projector, cfg.Endpoints = logWithFacts{n.log, e.facts}, e.loop, e.endpoints
 	cfg.InForce, cfg.NotInForce, cfg.LockedDown = e.digests.All, n.notInForce(e, c), e.gaps.LockedDown
 	cfg.Kernel, cfg.Firewalls, cfg.Speaker = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus, e.bgp
+	cfg.Fit = e.grower.Checker()
 	cfg.Monitor, cfg.Drift = o.events, o.drift.Report
 	cfg.Overuses, cfg.Reach = o.shares.List, o.reach.Report
 	cfg.Probe = o.reach.ProbeNow

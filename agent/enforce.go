@@ -23,7 +23,6 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/service/health"
 )
@@ -72,10 +71,6 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err != nil {
 		return nil, err
 	}
-	e.grower = &reconcile.Grower{
-		Loop: e.loop, Capacities: h.kernel.Capacities, Configured: config.MapSizes(&n.Config), HandOver: n.log.HandOver,
-		ProxyFollows: func(ctx context.Context) error { return dnsclient.CheckFollowsMaps(ctx, n.DNSSocket) },
-	}
 	n.parts.Add(e.loop, e.grower, n.shipFacts(e))
 	if err := n.parts.Start(ctx, n.hostParts(e)...); err != nil {
 		return nil, err
@@ -123,14 +118,18 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	e.gaps = reconcile.OpenGaps(n.StateDir, n.Node, n.Logger)
 	n.parts.OnClose(e.gaps.Close)
 	bindings := endpoint.NewBindings(n.Node)
+	e.grower = &reconcile.Grower{
+		Capacities: h.kernel.Capacities, Configured: config.MapSizes(&n.Config), HandOver: n.log.HandOver,
+		ProxyFollows: func(ctx context.Context) error { return dnsclient.CheckFollowsMaps(ctx, n.DNSSocket) },
+	}
 	e.loop = reconcile.New(reconcile.Config{
 		Node: n.Node, Log: e.state, Kernel: h.kernel, Interfaces: bindings.Of, Rules: rules, Parts: n.parts,
 		Observe: n.met.ObserveRound, Record: e.digests.Record, Gaps: e.gaps, Logger: n.Logger,
 		Room: reconcile.Room{
-			Capacities: h.kernel.Capacities, KernelTables: h.kernel.KernelTables,
-			Grows: func(full *datapath.FullError) bool { return e.grower.Grows(full) },
+			Capacities: h.kernel.Capacities, KernelTables: h.kernel.KernelTables, Grows: e.grower.Grows, MaxRows: e.grower.MaxRows(),
 		},
 	})
+	e.grower.Loop = e.loop
 	e.foreign = n.foreignAddresses(e)
 	c := endpoint.Config{
 		Cluster:          n.Cluster,

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/agent/internal/boot"
 	"github.com/varve-net/varve/agent/internal/config"
 	"github.com/varve-net/varve/agent/internal/part"
+	"github.com/varve-net/varve/agent/internal/reconcile"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
@@ -69,7 +70,9 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 	if r.historyLimit, err = config.KeepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
 		return nil, err
 	}
-	r.past = past.New(past.Config{Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger})
+	r.past = past.New(past.Config{
+		Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger, MaxRows: reconcile.MaxRows(config.MapSizes(&m.Config)),
+	})
 	keep := keeper.Config{
 		Log: r.log, Past: r.past, Events: log.Revision(m.CheckpointEvents), MaxAge: m.HistoryMaxAge, MaxBytes: r.historyLimit, Logger: m.Logger,
 	}

@@ -143,7 +143,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 				Self: c.Self, Voter: n.log, ProveLead: c.ProveLead, CheckQuorum: c.Coordinator.CheckQuorum, Newest: c.Peers.Newest, Await: c.Await,
 			}}
 			n.Orchestrator.Follow(ctx, orchestrator.FollowConfig{
-				Log: followed, Cluster: n.Cluster, Node: n.Node, Authority: token, Fits: e.grower.Fits, PodRanges: n.PodRanges,
+				Log: followed, Cluster: n.Cluster, Node: n.Node, Authority: token, Fits: e.grower.Checker().Policies, PodRanges: n.PodRanges,
 				InForce: func(ctx context.Context, on *fsm.Node, revision log.Revision) error {
 					if on.Name == n.Node {
 						return e.loop.Wait(ctx, revision)

@@ -162,6 +162,7 @@ func New(address string, opts ...Option) (*Client, error) {
 	at.transport.guard = &apilevel.Guard{Send: at.transport.send, Reads: isRead}
 	at.transport.guardsAll = o.guarded
 	h, url, c := httpClient{at.transport}, at.url, append(at.options, o.connect...)
+	c = append(c, connect.WithInterceptors(connect.UnaryInterceptorFunc(awaitGrowth)))
 	log := varvev1connect.NewLogServiceClient(h, url, connect.WithClientOptions(c...), connect.WithInterceptors(withVocabulary{}))
 	shared := &sharedLog{LogServiceClient: log, session: newSession(log), unary: o.unary}
 	shared.session.disabled = o.noSession

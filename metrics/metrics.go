@@ -293,6 +293,10 @@ func (m *Metrics) countOverflow(err error) {
 	if errors.As(err, &full) {
 		m.mapOps.WithLabelValues(full.Map, opUpdate, fail).Add(float64(full.Unfit))
 	}
+	var uncomputed *projections.SizeError
+	if errors.As(err, &uncomputed) {
+		m.mapOps.WithLabelValues(projections.PolicyMap.Name(), opUpdate, fail).Add(float64(uncomputed.Need - uncomputed.Limit))
+	}
 }
 
 // Bootstrapped records the end of a phase of the agent's start. after is the time since the start of the process.

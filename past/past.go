@@ -67,6 +67,8 @@ type Config struct {
 	Now func() time.Time
 	// Logger is optional. It gets warnings about damaged checkpoints.
 	Logger *slog.Logger
+	// MaxRows is for [projections.Projection].
+	MaxRows int
 }
 
 // Past answers questions about the past. It is safe for concurrent use. Only one replay

@@ -38,7 +38,7 @@ func newTablesCache() tablesCache {
 }
 
 // Tables returns what a node's maps should have held at a revision, exactly as its agent
-// computed it. The errors are those of View, and projections.ErrUnknownNode for a node that
+// computed it. The errors are those of View, projections.ErrTooLarge, and projections.ErrUnknownNode for a node that
 // was not in the cluster then.
 func (p *Past) Tables(ctx context.Context, revision log.Revision, node string) (*projections.Tables, error) {
 	view, err := p.View(ctx, revision)
@@ -54,6 +54,7 @@ func (p *Past) Tables(ctx context.Context, revision log.Revision, node string) (
 	of, ok := c.nodes.Get(node)
 	if !ok {
 		of = projections.New(node)
+		of.MaxRows = p.MaxRows
 		c.nodes.Add(node, of)
 	}
 	t, _, err := of.Update(view)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -14,6 +15,10 @@ import (
 type CIDRGroup struct {
 	Labels Labels
 	Ranges []netip.Prefix // sorted
+
+	// peers has all Ranges. The policies that name the group share them.
+	peers     []Peer
+	makePeers sync.Once
 }
 
 // CIDRGroups selects groups of ranges by name or by label.
@@ -105,8 +110,16 @@ func (p *Policy) DeniedGroups() (denied []*CIDRGroups) {
 	return denied
 }
 
-// Peers returns the ranges of a group without the exceptions.
-func (s *CIDRGroups) Peers(g *CIDRGroup) (out []Peer) {
+// Peers returns the ranges of a group without the exceptions. Do not change the result.
+func (s *CIDRGroups) Peers(g *CIDRGroup) []Peer {
+	if len(s.Except) > 0 {
+		return s.newPeers(g)
+	}
+	g.makePeers.Do(func() { g.peers = slices.Clip(s.newPeers(g)) })
+	return g.peers
+}
+
+func (s *CIDRGroups) newPeers(g *CIDRGroup) (out []Peer) {
 	for _, r := range g.Ranges {
 		p := Peer{CIDR: r}
 		excepted := slices.ContainsFunc(s.Except, func(e netip.Prefix) bool {

@@ -94,6 +94,9 @@ type Rule struct {
 	// rule selects nobody.
 	AnyPeer bool
 	Peers   []Peer
+	// Unexpanded, if not 0, says that [Policy.Resolve] has left the groups and services among Peers as they are, because the
+	// policy would get at least so many peers from them. No table may be made from such a rule.
+	Unexpanded int
 	// AllPorts means every protocol and port. Otherwise Ports counts; if it is empty, the
 	// rule matches nothing.
 	AllPorts bool

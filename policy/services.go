@@ -85,8 +85,12 @@ func (p *Policy) RefersTo(match func(*Peer) bool) bool {
 	return false
 }
 
+// MaxExpandedPeers is the most peers that groups and services give to one policy, in all its rules together.
+const MaxExpandedPeers = 1 << 21
+
 // Resolve returns the policy with its services and groups replaced by the peers that find
 // returns. If find returns false, the peer stays. The result can be resolved again.
+// Beyond [MaxExpandedPeers] all peers stay; see [Rule.Unexpanded].
 func (p *Policy) Resolve(find func(*Peer) ([]Peer, bool)) *Policy {
 	if p.unresolved != nil {
 		p = p.unresolved
@@ -94,24 +98,57 @@ func (p *Policy) Resolve(find func(*Peer) ([]Peer, bool)) *Policy {
 	if !p.RefersTo(func(*Peer) bool { return true }) {
 		return p
 	}
+	found, count := p.findPeers(find)
 	out := &Policy{Ref: p.Ref, Set: p.Set, Specs: slices.Clone(p.Specs), CIDRGroup: p.CIDRGroup, unresolved: p}
 	for i := range out.Specs {
 		out.Specs[i].Rules = slices.Clone(out.Specs[i].Rules)
 		for j := range out.Specs[i].Rules {
 			r := &out.Specs[i].Rules[j]
-			var peers []Peer
-			for k := range r.Peers {
-				found, ok := []Peer(nil), false
-				if r.Peers[k].isReference() {
-					found, ok = find(&r.Peers[k])
-				}
-				if !ok {
-					found = r.Peers[k : k+1]
-				}
-				peers = append(peers, found...)
+			switch {
+			case !slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.isReference() }):
+			case count > MaxExpandedPeers:
+				r.Unexpanded = count
+			default:
+				r.Peers = expand(r.Peers, found)
 			}
-			r.Peers = peers
 		}
+	}
+	return out
+}
+
+// findPeers calls find once for each distinct reference, and returns its results by key. count is how many peers all rules
+// would get from them. It stops when that exceeds MaxExpandedPeers.
+func (p *Policy) findPeers(find func(*Peer) ([]Peer, bool)) (found map[string][]Peer, count int) {
+	found = map[string][]Peer{}
+	p.RefersTo(func(peer *Peer) bool {
+		key := peer.Key()
+		peers, known := found[key]
+		if !known {
+			peers, known = find(peer)
+		}
+		if known {
+			found[key] = peers
+		}
+		count += len(peers)
+		return count > MaxExpandedPeers
+	})
+	return found, count
+}
+
+// expand replaces the references among some peers. The result may share the memory of found.
+func expand(peers []Peer, found map[string][]Peer) (out []Peer) {
+	for i := range peers {
+		more, known := []Peer(nil), false
+		if peers[i].isReference() {
+			more, known = found[peers[i].Key()]
+		}
+		if !known {
+			more = peers[i : i+1]
+		}
+		if len(peers) == 1 {
+			return slices.Clip(more)
+		}
+		out = append(out, more...)
 	}
 	return out
 }

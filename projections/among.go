@@ -51,6 +51,6 @@ func BuildAmong(node *fsm.Node, policies []*fsm.Policy, subject *Workload, peers
 			f.variants = append(f.variants, v)
 		}
 	}
-	t, err = build(f, node.Name)
+	t, err = whole(build(f, node.Name))
 	return t, numbers, err
 }

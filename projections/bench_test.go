@@ -116,13 +116,14 @@ func BenchmarkScopes(b *testing.B) {
 func scopeCosts(f input) (perSet, perSubject, perNode [2]int) {
 	bl := &builder{
 		selected: map[uint32][]selection{},
-		env:      env{policies: f.policies}, ids: newIDs(f.cluster), node: "node00", names: make(map[uint64]string), tableIdentity: make(map[uint64]uint32),
+		env:      env{policies: f.policies}, ids: newIDs(f.cluster), node: "node00", names: make(map[uint64]string), budget: budget{limit: limitFor(0)},
 		subjects: make(map[string]*subject), tables: make(map[uint64]*table), scopes: make(map[uint64]*scope),
 	}
 	for _, e := range f.endpoints {
 		id, _ := f.identity(e.Identity)
 		bl.addEndpoint(e, id)
 	}
+	bl.admitRules()
 	bl.computeClasses()
 	for _, s := range bl.scopes {
 		perSet[0] += len(s.members)

@@ -1,7 +1,6 @@
 package projections
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,7 +14,8 @@ import (
 
 // Build computes from scratch what the maps of a node should have. It is a pure function:
 // the same View and node always give the same tables. The error is ErrUnknownNode if the
-// node is not in the cluster, or ErrCollision if two different contents have the same id.
+// node is not in the cluster, ErrCollision if two different contents have the same id, or
+// ErrTooLarge if the tables exceed [DefaultMaxRows].
 //
 // These are the steps. Each depends only on the ones before it:
 //
@@ -25,13 +25,14 @@ import (
 //	scope x matches -> classes
 //	table x classes -> policy rows
 func Build(v fsm.View, node string) (*Tables, error) {
-	return build(inputOf(v), node)
+	return whole(build(inputOf(v), node))
 }
 
 // BuildEndpoint builds only what the verdicts of one endpoint need: the endpoint's row, the
 // classes and policy rows of its two directions, and an ipcache with the prefixes that its
 // rules name. Except for the ipcache, these rows are the same as those of Build. The error
-// is ErrUnknownEndpoint if the View does not have the endpoint.
+// is ErrUnknownEndpoint if the View does not have the endpoint. A very large policy table has
+// no rows here: [Tables.Verdict] computes those that it needs.
 func BuildEndpoint(v fsm.View, ref fsm.EndpointRef) (*Tables, error) {
 	e, ok := v.Endpoint(ref)
 	if !ok {
@@ -39,6 +40,7 @@ func BuildEndpoint(v fsm.View, ref fsm.EndpointRef) (*Tables, error) {
 	}
 	f := inputOf(v)
 	f.subject = func(other *fsm.Endpoint, _ *fsm.Identity) bool { return other == e }
+	f.onDemand = onDemandRows
 	return build(f, e.Node)
 }
 
@@ -46,6 +48,7 @@ func BuildEndpoint(v fsm.View, ref fsm.EndpointRef) (*Tables, error) {
 func BuildHost(v fsm.View, node string) (*Tables, error) {
 	f := inputOf(v)
 	f.subject = func(e *fsm.Endpoint, _ *fsm.Identity) bool { return e.ID == HostID }
+	f.onDemand = onDemandRows
 	return build(f, node)
 }
 
@@ -83,7 +86,12 @@ type input struct {
 	// variants are further peers, which have no rows in the ipcache.
 	variants []variant
 	// countRow, if set, gets the key of each policy row. Then the tables have no such rows, and no causes.
-	countRow func(abi.PolicyKey) error
+	countRow func(abi.PolicyKey)
+	// maxRows is for [limitFor]. held has the ids of the policy tables that get their room first.
+	maxRows int
+	held    map[uint64]bool
+	// onDemand, if not 0, is the size above which a policy table becomes a [postponedTable].
+	onDemand int
 }
 
 func build(f input, node string) (*Tables, error) {
@@ -103,8 +111,11 @@ func build(f input, node string) (*Tables, error) {
 		scopes:   make(map[uint64]*scope),
 		names:    make(map[uint64]string),
 
-		endpoints:     make([]endpoint, 0, len(f.endpoints)),
-		tableIdentity: make(map[uint64]uint32),
+		endpoints: make([]endpoint, 0, len(f.endpoints)),
+		budget:    budget{limit: limitFor(f.maxRows)},
+		held:      f.held,
+		refused:   make(map[*table]*SizeError),
+		postponed: make(map[uint64]*postponedTable),
 	}
 	b.env.l7NeedsIsolation = f.l7NeedsIsolation || f.view.Corrected(fsm.CorrectionL7WithoutIsolation)
 	b.env.strictHost = f.view.Corrected(fsm.CorrectionStrictHostFirewall)
@@ -119,14 +130,24 @@ func build(f input, node string) (*Tables, error) {
 	b.addHost(f.nodes[i])
 	b.nameBases()
 	b.nodes, b.further = f.nodes, f.variants
+	b.admitRules()
 	b.computeClasses()
-	out := &Tables{Node: node, Revision: f.revision, Names: b.names}
-	out.extent.known = f.subject == nil
+	b.admitRows(f.onDemand)
+	b.dropRefused()
+	locked, err := b.lock()
+	if err != nil {
+		return nil, err
+	}
+	b.nameTables()
+	out := &Tables{Node: node, Revision: f.revision, Names: b.names, Locked: locked, forVerdicts: f.onDemand != 0}
+	if len(b.postponed) > 0 {
+		out.postponed = b.postponed
+	}
+	out.extent.known = f.subject == nil && len(locked) == 0
 	//purity:ordered the extent has maxima
 	for _, t := range b.tables {
 		out.extent = out.extent.with(t, len(t.scope.classes))
 	}
-	var err error
 	if out.Endpoints, err = EndpointMap.Table(b.endpointRows()); err != nil {
 		return nil, err
 	}
@@ -149,16 +170,11 @@ func build(f input, node string) (*Tables, error) {
 		return nil, err
 	}
 	if b.counts {
-		return out, errors.Join(b.countRows(f.countRow), b.ids.err)
+		b.countRows(f.countRow)
+		return out, b.ids.err
 	}
-	policies, questions, requests, learned := b.policyRows()
-	if out.Policy, err = PolicyMap.Table(policies); err != nil {
-		return nil, err
-	}
-	if out.Questions, err = newTable(&questionCodec, questions); err != nil {
-		return nil, err
-	}
-	if out.Requests, err = newTable(&requestCodec, requests); err != nil {
+	policies, learned := b.policyRows()
+	if err = policies.fill(out); err != nil {
 		return nil, err
 	}
 	if out.Learned, err = newTable(&learnedCodec, learned); err != nil {
@@ -176,19 +192,24 @@ type builder struct {
 	wanted func(*fsm.Endpoint, *fsm.Identity) bool
 	counts bool // see input.countRow
 
-	selected      map[uint32][]selection // by identity
-	endpoints     []endpoint             // of the cluster, by namespace and name
-	nodes         []*fsm.Node
-	further       []variant // see input.variants
-	host          *endpoint // the node itself; nil if no policy selects it
-	subjects      map[string]*subject
-	tables        map[uint64]*table // of local subjects
-	scopes        map[uint64]*scope
-	universes     [2]*universe // by direction
-	cidrs         map[netip.Prefix]Cause
-	itemCauses    map[*scope]causeLists[string]
-	names         map[uint64]string
-	tableIdentity map[uint64]uint32 // the identity after which each table is named
+	selected   map[uint32][]selection // by identity
+	endpoints  []endpoint             // of the cluster, by namespace and name
+	nodes      []*fsm.Node
+	further    []variant // see input.variants
+	host       *endpoint // the node itself; nil if no policy selects it
+	subjects   map[string]*subject
+	tables     map[uint64]*table // of local subjects
+	scopes     map[uint64]*scope
+	universes  [2]*universe // by direction
+	cidrs      map[netip.Prefix]Cause
+	itemCauses map[*scope]causeLists[string]
+	names      map[uint64]string
+
+	inOrder   []*subject // the values of subjects
+	budget    budget
+	held      map[uint64]bool // see input.held
+	refused   map[*table]*SizeError
+	postponed map[uint64]*postponedTable
 }
 
 // endpoint is an endpoint with the results for it.
@@ -205,6 +226,10 @@ type subject struct {
 	enforced  bool   // a connection is denied if no row allows it
 	audited   bool   // the same, but only by policies in audit mode
 	revisions []log.Revision
+
+	// Only Build sets these.
+	wants    *wantedRules
+	tooLarge *SizeError // why it gets no table
 }
 
 func (b *builder) addEndpoint(e *fsm.Endpoint, id *fsm.Identity) {
@@ -226,24 +251,10 @@ func (b *builder) subject(d policy.Direction, id *fsm.Identity, ports []fsm.Name
 		selected = b.env.selecting(id.Labels)
 		b.selected[id.ID] = selected
 	}
-	rs := b.env.forSubject(id).rulesOf(d, selected, ports)
-	sc := b.env.newScope(rs, b.ids)
-	if known, ok := b.scopes[sc.id]; ok {
-		sc = known
-	}
-	t := b.env.newTable(rs, sc, b.ids)
-	if known, ok := b.tables[t.id]; ok {
-		t = known
-	} else if t.id != 0 {
-		b.scopes[sc.id] = sc
-		b.tables[t.id] = t
-	}
-	if first, ok := b.tableIdentity[t.id]; t.id != 0 && (!ok || id.ID < first) {
-		b.tableIdentity[t.id] = id.ID
-		b.names[t.id] = tableName(d, id)
-	}
-	s := &subject{table: t, enforced: rs.enforced, audited: rs.audited, selected: rs.selected, revisions: rs.revisions}
-	b.subjects[key] = s
+	e := b.env.forSubject(id)
+	s := &subject{wants: &wantedRules{d, id, ports, selected, e.rulesCost(d, selected)}}
+	s.selected, s.revisions = e.selectedBy(selected)
+	b.subjects[key], b.inOrder = s, append(b.inOrder, s)
 	return s
 }
 
@@ -261,26 +272,22 @@ func (b *builder) nameBases() {
 	b.names[baseMesh] = "other clusters"
 }
 
-// computeClasses computes the classes of every scope.
+// computeClasses computes the classes of every scope, or refuses its tables.
 func (b *builder) computeClasses() {
 	b.gatherCauses()
 	cidrs := slices.SortedFunc(maps.Keys(b.cidrs), netip.Prefix.Compare)
 	variants := b.variants()
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
-		u := b.env.newUniverse(d, variants, cidrs, b.ids)
-		b.universes[d] = u
-		matches := make(map[string][]match)
-		for _, id := range slices.Sorted(maps.Keys(b.scopes)) {
-			s := b.scopes[id]
-			if s.direction != d || s.id == 0 {
-				continue
-			}
-			for _, key := range s.keys {
-				if _, ok := matches[key]; !ok {
-					matches[key] = u.matches(s.items[key])
-				}
-			}
-			s.computeClasses(u, matches, b.ids)
+		b.universes[d] = b.env.newUniverse(d, variants, cidrs, b.ids)
+	}
+	matches, refused := [2]map[string][]match{{}, {}}, map[*scope]*SizeError{}
+	for _, s := range b.scopesInOrder() {
+		refused[s] = b.admitClasses(s, matches[s.direction])
+	}
+	//purity:ordered a table has an entry of its own
+	for _, t := range b.tables {
+		if refused[t.scope] != nil {
+			b.refused[t] = refused[t.scope]
 		}
 	}
 }
@@ -334,16 +341,12 @@ func (b *builder) variants() []variant {
 
 // policyRows returns the rows of all policy tables, and the DNS names and requests that
 // belong to them.
-func (b *builder) policyRows() (rows []*PolicyRow, questions []*questionRow, requests []*requestRow, learned []*learnedRow) {
+func (b *builder) policyRows() (rows rowLists, learned []*learnedRow) {
 	for _, id := range slices.Sorted(maps.Keys(b.tables)) {
 		t := b.tables[id]
-		for r := range t.rows(b.ids) {
-			rows = append(rows, r.PolicyRow)
-			if r.Value.Flags&abi.PolicyDNS != 0 {
-				questions = append(questions, r.question())
-			}
-			if r.Value.Flags&abi.PolicyL7 != 0 {
-				requests = append(requests, r.request())
+		if b.postponed[id] == nil {
+			for r := range t.rows(b.ids) {
+				rows.add(r)
 			}
 		}
 		for _, s := range t.learnedSets() {
@@ -352,21 +355,18 @@ func (b *builder) policyRows() (rows []*PolicyRow, questions []*questionRow, req
 			learned = append(learned, &learnedRow{Key: LearnedKey{t.id, class}, Value: s, Cause: t.learnedCause(s)})
 		}
 	}
-	return rows, questions, requests, learned
+	return rows, learned
 }
 
-// countRows calls count with the key of each row of policyRows, until it returns an error.
-func (b *builder) countRows(count func(abi.PolicyKey) error) error {
+// countRows calls count with the key of each row of policyRows.
+func (b *builder) countRows(count func(abi.PolicyKey)) {
 	for _, id := range slices.Sorted(maps.Keys(b.tables)) {
 		for some := range b.tables[id].decisions(b.ids) {
 			for i := range some.decisions {
-				if err := count(policyKey(id, some.class, some.decisions[i].node)); err != nil {
-					return err
-				}
+				count(policyKey(id, some.class, some.decisions[i].node))
 			}
 		}
 	}
-	return nil
 }
 
 // classRows returns the class map's rows for all scopes, and the reasons for each class.

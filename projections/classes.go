@@ -78,6 +78,7 @@ func (s *scope) computeClasses(u *universe, matches map[string][]match, ids *ids
 			tokens[m.peer] = append(tokens[m.peer], token{key, m.port})
 		}
 	}
+	s.classes, s.members = nil, nil
 	byID := make(map[uint64]*class)
 	for _, g := range u.groups {
 		for i := g.first; i < g.last; i++ {

@@ -42,7 +42,7 @@ func BenchmarkCIDRGroup(b *testing.B) {
 				done("parse", err)
 				view := g.State.View()
 				advise.Warnings(view, set)
-				_, err = projections.Preflight(tables, view, view.PoliciesAfter(set), func(projections.Need) bool { return true })
+				_, _, err = tables.NeedAfter(projections.Change{View: view, Set: view.PoliciesAfter(set)}, 0, func(projections.Need) bool { return true })
 				done("check", err)
 				done("state", g.SetParsed(set))
 				tables, _, err = p.Update(g.State.View())

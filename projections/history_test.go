@@ -404,6 +404,7 @@ func (r rapidTB) Fatalf(f string, a ...any) { r.t.Fatalf(f, a...) }
 // checkNoLeaks checks that everything which nothing refers to was removed.
 func (x *live) checkNoLeaks(t testing.TB) {
 	t.Helper()
+	x.checkBudget(t)
 	for id, s := range x.scopes {
 		if len(s.tables) == 0 || !s.filled {
 			t.Fatalf("scope %x has %d tables", id, len(s.tables))

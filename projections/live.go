@@ -41,6 +41,11 @@ type live struct {
 	names       map[uint64]string
 	namesShared bool // the last Tables has this map: copy it before the next change
 
+	// budget has the cost of all tables and scopes. tooLarge says that it has refused something. Then the update stops
+	// anywhere, and x must not be used again.
+	budget   budget
+	tooLarge bool
+
 	peers
 	scopes     map[uint64]*liveScope
 	classUsers map[uint64]int // how many scopes have the class
@@ -69,6 +74,7 @@ func newLive(cluster string, self *fsm.Node) *live {
 		endpoints: newEditor(&EndpointMap.codec), ipcache: newEditor(&IPCacheMap.codec),
 		classes: newEditor(&ClassMap.codec), policy: newEditor(&PolicyMap.codec), reasons: newEditor(&reasonCodec),
 		questions: newEditor(&questionCodec), requests: newEditor(&requestCodec), learned: newEditor(&learnedCodec),
+		budget:     budget{limit: limitFor(0)},
 		names:      make(map[uint64]string),
 		scopes:     make(map[uint64]*liveScope),
 		classUsers: make(map[uint64]int),
@@ -123,13 +129,16 @@ func (x *live) name(id uint64, name string) {
 //	remove tables without subject; connect new ones to their scopes
 //	add prefixes to the existing scopes, and remove them
 //	fill new scopes with peers; update causes
-//	add the rows of new tables
+//	count the rows of new tables; add them
 //	update the rows of endpoints and addresses
 func (x *live) reconcile(policies func(func(*fsm.Policy) bool)) {
 	x.reconcilePeers()
 	//purity:ordered a subject finds its table by content and marks what is to be settled
 	for s := range x.dirtySubjects {
 		x.reconcileSubject(s, policies)
+	}
+	if x.tooLarge {
+		return
 	}
 	x.dirtySubjects = emptied(x.dirtySubjects)
 	//purity:ordered a table enters or leaves sets, and its scope is found by content
@@ -146,6 +155,9 @@ func (x *live) reconcile(policies func(func(*fsm.Policy) bool)) {
 			x.reconcileScope(s)
 		}
 	}
+	if x.tooLarge {
+		return
+	}
 	//purity:ordered a scope takes its own rows; classes and uses are counted
 	for s := range x.dirtyScopes { // last, so that a selector that a new scope also uses is kept
 		if len(s.tables) == 0 {
@@ -153,9 +165,13 @@ func (x *live) reconcile(policies func(func(*fsm.Policy) bool)) {
 		}
 	}
 	x.dirtyScopes = emptied(x.dirtyScopes)
+	x.countNewTables()
 	//purity:ordered a table has rows of its own
 	for t := range x.dirtyTables {
 		x.reconcileRows(t)
+	}
+	if x.tooLarge {
+		return
 	}
 	x.dirtyTables = emptied(x.dirtyTables)
 	//purity:ordered a prefix has one claim of this rank

@@ -134,6 +134,9 @@ func (x *live) unuseCIDR(p netip.Prefix, t *liveTable) {
 
 // reconcileCIDR adds a prefix to the peers if a table uses it, else removes it.
 func (x *live) reconcileCIDR(p netip.Prefix) {
+	if x.tooLarge {
+		return
+	}
 	c := x.cidrs[p]
 	switch used := len(c.tables) > 0; {
 	case used && !c.placed:

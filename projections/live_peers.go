@@ -251,6 +251,9 @@ func (p *peers) unuse(number uint64) {
 func (x *live) reconcilePeers() {
 	//purity:ordered a group has rows of its own; classes are counted and found by content
 	for id := range x.dirtyGroups {
+		if x.tooLarge {
+			return
+		}
 		g := x.groups[id]
 		renewed := g.placed && g.next != nil
 		reserved := g.identity == nil

@@ -22,6 +22,7 @@ type liveScope struct {
 	selectors []*liveSelector
 	causes    map[string]Cause // by item
 	filled    bool             // the rows of all peers exist
+	cost      cost             // its part of the budget
 
 	pending []token32 // scratch
 	sig     []byte    // scratch
@@ -46,6 +47,9 @@ func newLiveScope(s *scope) *liveScope {
 // reconcileScope fills a new scope. In an existing scope, it updates the reasons of the
 // classes.
 func (x *live) reconcileScope(s *liveScope) {
+	if x.tooLarge {
+		return
+	}
 	if !s.filled {
 		s.causes = s.gatherCauses()
 		x.fill(s)
@@ -86,13 +90,19 @@ func (x *live) classRows(scope uint64) []*classRow {
 func (x *live) fill(s *liveScope) {
 	s.filled = true
 	var touched []*liveGroup
+	var matches cost
 	add := func(g *liveGroup, index int) {
+		matches[peerMatches]++
 		if len(g.pending) == 0 {
 			touched = append(touched, g)
 		}
 		g.pending = append(g.pending, token32{index: uint32(index)})
 	}
 	for i, it := range s.inOrder {
+		if x.budget.refuses(matches) != nil {
+			x.tooLarge = true
+			return
+		}
 		u := use{s, uint32(i), it}
 		s.marked = s.marked || makesMarks(it.peer)
 		switch {
@@ -130,6 +140,9 @@ func (x *live) fill(s *liveScope) {
 	for _, g := range touched {
 		rows = x.fillGroup(s, g, rows)
 		g.pending = g.pending[:0]
+	}
+	if x.tooLarge {
+		return
 	}
 	x.classes.setAll(rows, slabRows)
 	clear(rows)
@@ -215,6 +228,9 @@ func (x *live) join(s *liveScope, g *liveGroup, number uint64, tokens []token32)
 // the peer's row.
 func (x *live) member(s *liveScope, g *liveGroup, number uint64, tokens []token32) classRow {
 	tokens = slices.Compact(tokens)
+	if !x.spend(&s.cost, memberCost(len(tokens))) {
+		return classRow{}
+	}
 	sig := append(s.sig[:0], byte(g.base))
 	for _, t := range tokens {
 		sig = le.AppendUint16(le.AppendUint32(sig, t.index), t.port)
@@ -245,7 +261,7 @@ func (x *live) newClass(s *liveScope, base uint64, tokens []token32) *liveClass 
 	//purity:ordered a table has rows of its own
 	for t := range s.tables {
 		if t.filled {
-			x.putRows(t, t.ofClass(c, x.ids))
+			x.putClass(t, c)
 		}
 	}
 	return out
@@ -254,10 +270,11 @@ func (x *live) newClass(s *liveScope, base uint64, tokens []token32) *liveClass 
 // leave removes a peer's row. If it was the last peer of its class, it removes the class.
 func (x *live) leave(s *liveScope, number uint64) {
 	row, ok := x.classes.remove(abi.ClassKey{Scope: s.id, Peer: number})
-	if !ok {
+	if !ok || x.tooLarge {
 		return
 	}
 	c := s.classes[row.Value.Class]
+	x.refund(&s.cost, memberCost(len(c.tokens)))
 	if c.members--; c.members > 0 {
 		return
 	}
@@ -268,6 +285,7 @@ func (x *live) leave(s *liveScope, number uint64) {
 		if !t.filled {
 			continue
 		}
+		x.refund(&t.cost, cost{portClaims: t.classClaimCount(c.class)}.plus(decisionsCost(t.ofClass(c.class, x.ids))))
 		drop := func(class uint64) {
 			x.dropRows(t.id, func(k abi.PolicyKey) bool { return k.Class == class }, abi.PolicyKey{Table: t.id, Class: class})
 		}
@@ -292,6 +310,7 @@ func (x *live) dropClass(s *liveScope, c *liveClass) {
 
 func (x *live) dropScope(s *liveScope) {
 	delete(x.scopes, s.id)
+	x.refund(&s.cost, s.cost)
 	x.ids.release("scope", s.id)
 	for _, row := range x.classRows(s.id) {
 		x.classes.remove(row.Key)

@@ -52,6 +52,7 @@ type liveTable struct {
 	filled      bool                   // its rows exist
 	causesStale bool                   // its rules have newer revisions than its rows
 	gone        bool
+	cost        cost // its part of the budget
 }
 
 func (x *live) subject(key subjectKey, id *fsm.Identity, ports []fsm.NamedPort) *liveSubject {
@@ -79,6 +80,9 @@ func (x *live) subject(key subjectKey, id *fsm.Identity, ports []fsm.NamedPort) 
 // reconcileSubject finds the table of a subject. If nobody uses the subject any more, it
 // removes it.
 func (x *live) reconcileSubject(s *liveSubject, policies func(func(*fsm.Policy) bool)) {
+	if x.tooLarge {
+		return
+	}
 	if len(s.users) == 0 {
 		x.leaveTable(s)
 		delete(x.subjects, s.key)
@@ -95,7 +99,13 @@ func (x *live) reconcileSubject(s *liveSubject, policies func(func(*fsm.Policy) 
 			id.selected = selectionsOf(id.selected, p, id.labels)
 		}
 	}
-	rs := x.env.forSubject(id.Identity).rulesOf(s.key.direction, id.selected, s.ports)
+	e := x.env.forSubject(id.Identity)
+	rulesCost, alone := e.rulesCost(s.key.direction, id.selected), budget{limit: x.budget.limit}
+	if alone.refuses(rulesCost) != nil {
+		x.tooLarge = true
+		return
+	}
+	rs := e.rulesOf(s.key.direction, id.selected, s.ports)
 	sc := x.env.newScope(rs, x.ids)
 	t := x.env.newTable(rs, sc, x.ids)
 	for l := range s.users {
@@ -114,7 +124,7 @@ func (x *live) reconcileSubject(s *liveSubject, policies func(func(*fsm.Policy) 
 		return
 	}
 	x.leaveTable(s)
-	x.joinTable(s, t)
+	x.joinTable(s, t, rulesCost)
 }
 
 func (x *live) leaveTable(s *liveSubject) {
@@ -128,7 +138,7 @@ func (x *live) leaveTable(s *liveSubject) {
 	s.table = nil
 }
 
-func (x *live) joinTable(s *liveSubject, t *table) {
+func (x *live) joinTable(s *liveSubject, t *table, rulesCost cost) {
 	s.table = t
 	if t.id == 0 {
 		return
@@ -137,6 +147,7 @@ func (x *live) joinTable(s *liveSubject, t *table) {
 	if !ok {
 		known = &liveTable{table: t, subjects: make(map[*liveSubject]struct{})}
 		x.tables[t.id] = known
+		x.spend(&known.cost, rulesCost)
 	} else if !slices.EqualFunc(known.rules, t.rules, func(a, b *rule) bool { return a.revision == b.revision }) {
 		known.rules, known.causesStale = t.rules, true
 	}
@@ -195,6 +206,7 @@ func (x *live) dropTable(t *liveTable) {
 	x.ids.release("table", t.id)
 	x.name(t.id, "")
 	t.gone = true
+	x.refund(&t.cost, t.cost)
 	//purity:ordered a prefix keeps its tables in no order
 	for p := range t.prefixes {
 		x.unuseCIDR(p, t)
@@ -227,18 +239,25 @@ func (x *live) dropRows(table uint64, more func(abi.PolicyKey) bool, first abi.P
 // reconcileRows adds the rows of a new table, and updates the causes of a table with newer
 // rules.
 func (x *live) reconcileRows(t *liveTable) {
-	if t.gone || (t.filled && !t.causesStale) {
+	if x.tooLarge || t.gone || (t.filled && !t.causesStale) {
 		return
 	}
 	x.putLearned(t)
 	defer func() { t.filled, t.causesStale = true, false }()
-	x.putRows(t, t.general(x.ids))
+	x.putNewRows(t, t.general(x.ids))
 	if t.in == nil {
 		return
 	}
 	//purity:ordered rows of a class are its own
 	for _, c := range t.in.classes {
-		x.putRows(t, t.ofClass(c.class, x.ids))
+		x.putNewRows(t, t.ofClass(c.class, x.ids))
+	}
+}
+
+// putNewRows is putRows for all rows of a table. They cost something only if it is new.
+func (x *live) putNewRows(t *liveTable, all []decided) {
+	if t.filled || x.spend(&t.cost, decisionsCost(all)) {
+		x.putRows(t, all)
 	}
 }
 

@@ -412,6 +412,7 @@ func (p *Pairs) build(group *specGroup, subject *fsm.Endpoint, node *fsm.Node, p
 		policies: group.policies,
 		identity: p.view.Identity,
 		exact:    exactPeersOf(p.view),
+		onDemand: onDemandRows,
 	}
 	f.subject = func(e *fsm.Endpoint, _ *fsm.Identity) bool {
 		return e.ID == standIn.ID && (e == &standIn || e.ID == HostID)

@@ -1,6 +1,7 @@
 package projections
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -15,7 +16,13 @@ import (
 // one goroutine may call its methods. The Tables that it returns are immutable, and anybody
 // may read them.
 type Projection struct {
+	// MaxRows is the most rows of the maps policy and classes that are computed; 0: [DefaultMaxRows].
+	// Set it before the first update.
+	MaxRows int
+
 	node string
+	// locks says that the last update has left out a policy table. Only Build can choose which.
+	locks bool
 
 	live    any // a *live, whose type is hidden (see [tree]); nil: build from scratch
 	view    fsm.View
@@ -38,6 +45,34 @@ func New(node string) *Projection { return &Projection{node: node} }
 //
 // The errors are those of Build. After an error, the next Update builds from scratch.
 func (p *Projection) Update(v fsm.View) (*Tables, Delta, error) {
+	tables, delta, err := p.UpdateOrLock(v, func() (*Tables, error) { return nil, nil }) //nolint:nilnil // no tables are enforced
+	tables, err = whole(tables, err)
+	return tables, delta, err
+}
+
+// UpdateOrLock is Update for a kernel. It leaves out the policy tables that exceed MaxRows, and names their endpoints in
+// [Tables.Locked]. Then it calls held for the tables that the kernel has, which keep their room. While an endpoint is
+// locked, each update builds from scratch. The error is ErrTooLarge only for the tables of the node itself.
+func (p *Projection) UpdateOrLock(v fsm.View, held func() (*Tables, error)) (*Tables, Delta, error) {
+	if !p.locks {
+		tables, delta, err := p.update(v)
+		if !errors.Is(err, ErrTooLarge) {
+			return tables, delta, err
+		}
+	}
+	enforced, err := held()
+	if err != nil {
+		return nil, Delta{}, err
+	}
+	f := inputOf(v)
+	f.maxRows, f.held = p.MaxRows, enforced.tableIDs()
+	tables, err := build(f, p.node)
+	p.locks = errors.Is(err, ErrTooLarge) || (err == nil && len(tables.Locked) > 0)
+	return tables, Delta{}, err
+}
+
+// update changes the live tables. It gives up with ErrTooLarge before they exceed MaxRows.
+func (p *Projection) update(v fsm.View) (*Tables, Delta, error) {
 	delta := Delta{From: p.current}
 	follows, err := p.follow(v)
 	if err != nil {
@@ -53,6 +88,10 @@ func (p *Projection) Update(v fsm.View) (*Tables, Delta, error) {
 	}
 	x := liveOf(p)
 	x.reconcile(v.Policies())
+	if x.tooLarge {
+		p.Forget()
+		return nil, Delta{}, ErrTooLarge
+	}
 	if err := x.ids.err; err != nil {
 		p.Forget()
 		return nil, Delta{}, err
@@ -78,7 +117,7 @@ func (p *Projection) rebuild(v fsm.View) (err error) {
 	x.env.l7NeedsIsolation = v.Corrected(fsm.CorrectionL7WithoutIsolation)
 	x.env.strictHost = v.Corrected(fsm.CorrectionStrictHostFirewall)
 	x.env.otherProtocols = v.Corrected(fsm.CorrectionOtherProtocols)
-	p.live = x
+	p.live, x.budget.limit = x, limitFor(p.MaxRows)
 	x.env.meshed, x.apiServers = v.IsMeshed(), v.APIServerAddresses()
 	x.exact = exactPeersOf(v)
 	x.env.marker, x.env.localAddresses = markerOf(slices.Collect(v.Policies()), x.exact), x.exact.local(self)

@@ -7,15 +7,12 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Most changes are small, and most maps are far from full. For them a rough upper bound replaces [Preflight], whose
+// Most changes are small, and most maps are far from full. For them a rough upper bound replaces [Tables.NeedAfter], whose
 // cost grows with all policies of the endpoints.
 
-// SurelyFit reports whether the maps have room for some policies by a rough upper bound of the Need of [Preflight] and
-// [PreflightElsewhere]. If it returns false, only these can tell.
+// SurelyFit reports whether the maps have room for some policies by a rough upper bound of [Tables.NeedAfter]. If it
+// returns false, only that can tell. The bound ignores the changes of v that t does not have yet.
 func (t *Tables) SurelyFit(v fsm.View, set []*policy.Policy, fits func(Need) bool) bool {
-	if t.Revision != v.Revision() {
-		return false
-	}
 	touched := slices.Clone(set)
 	for _, p := range set {
 		if old, ok := v.Policy(p.Ref); ok {

@@ -46,7 +46,7 @@ func TestTheRoughNeedIsAnUpperBound(t *testing.T) {
 			return
 		}
 		bounded++
-		if need, err := preflight(current, w.input, set, func(Need) bool { return false }); err != nil || !isAtLeast(bound, need) {
+		if need, _, err := needAfter(current, w.input, set, func(Need) bool { return false }); err != nil || !isAtLeast(bound, need) {
 			t.Fatalf("bound %v, need %v: %v", bound, need, err)
 		}
 	})
@@ -93,7 +93,7 @@ func TestSurelyFit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		need, err := Preflight(tables, view, set, func(Need) bool { return false })
+		need, _, err := tables.NeedAfter(Change{View: view, Set: set}, 0, func(Need) bool { return false })
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,8 +106,5 @@ func TestSurelyFit(t *testing.T) {
 		if sure != want || tables.SurelyFit(view, set, func(Need) bool { return false }) {
 			t.Errorf("%s: %t, want %t", rules, sure, want)
 		}
-	}
-	if err := g.AddPod(0, 1000, gencluster.Node); err != nil || tables.SurelyFit(g.State.View(), nil, func(Need) bool { return true }) {
-		t.Errorf("old tables give a bound: %v", err)
 	}
 }

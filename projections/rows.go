@@ -30,6 +30,7 @@ type table struct {
 	// A table has at most generalClaims rows, and itemClaims more for each class, unless it has tiers or namesPorts.
 	generalClaims, itemClaims int
 	namesPorts                bool
+	contentBytes              int // of the DNS names and requests in all rules; no row has more
 	// indexed is nil until [table.index] is called.
 	indexed *ruleIndex
 }
@@ -44,7 +45,7 @@ func (e env) newTable(rs *ruleSet, s *scope, ids *ids) *table {
 	c := content{make([]byte, 0, usualRule*len(t.rules))}
 	c.num(uint64(rs.direction)).flag(e.hostServesAPI).num(uint64(len(t.rules)))
 	for _, r := range t.rules {
-		r.describe(&c)
+		t.contentBytes += r.describe(&c)
 		t.asksDNS = t.asksDNS || r.asksDNS()
 		t.asksL7 = t.asksL7 || r.asksL7()
 		t.byName = t.byName || r.learned != ""
@@ -87,8 +88,8 @@ func (t *table) countClaims(r *rule) {
 }
 
 // describe adds everything that distinguishes r from another rule. The section already says
-// whether it denies.
-func (r *rule) describe(c *content) {
+// whether it denies. It returns the size of what the rule says about DNS names and requests.
+func (r *rule) describe(c *content) (contentBytes int) {
 	c.num(uint64(r.ref.Policy.Kind)).str(r.ref.Policy.Namespace).str(r.ref.Policy.Name)
 	c.num(uint64(r.ref.Spec)).num(uint64(r.ref.Section)).num(uint64(r.ref.Index)).str(r.ref.Implicit)
 	c.flag(r.any).flag(r.audit).num(uint64(r.bases))
@@ -106,8 +107,9 @@ func (r *rule) describe(c *content) {
 	}
 	c.str(string(r.learned))
 	if r.from == nil {
-		return
+		return 0
 	}
+	before := len(c.b)
 	if r.yields != "" {
 		c.str(r.yields).flag(r.onlyReports)
 	}
@@ -116,6 +118,7 @@ func (r *rule) describe(c *content) {
 			c.str(p.String())
 		}
 	}
+	return len(c.b) - before
 }
 
 // anyRows returns the rows for every peer.

@@ -37,13 +37,14 @@ func TestPortsNearLeavesOutNoPortThatAllows(t *testing.T) {
 		b := &builder{
 			selected: map[uint32][]selection{},
 			env:      env{policies: w.input.policies}, ids: newIDs("default"),
-			node: "one", names: map[uint64]string{}, tableIdentity: map[uint64]uint32{},
+			node: "one", names: map[uint64]string{}, budget: budget{limit: limitFor(0)},
 			subjects: map[string]*subject{}, tables: map[uint64]*table{}, scopes: map[uint64]*scope{},
 		}
 		for _, e := range w.input.endpoints {
 			id, _ := w.input.identity(e.Identity)
 			b.addEndpoint(e, id)
 		}
+		b.admitRules()
 		b.computeClasses()
 		for _, x := range b.tables {
 			classes := append([]*class{nil}, x.scope.classes...)

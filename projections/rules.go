@@ -93,12 +93,10 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 		return s
 	}
 	var yielding []*rule
-	s.revisions = slices.Grow(s.revisions, len(selected))
+	s.selected, s.revisions = e.selectedBy(selected)
 	for _, x := range inTierOrder(selected) {
 		p, spec := x.policy, &x.policy.Policy.Specs[x.spec]
-		s.revisions = append(s.revisions, p.Revision)
 		s.enforced = s.enforced || spec.DefaultDeny[d] && !spec.Audit
-		s.selected |= selectedFlag(spec)
 		s.audited = s.audited || spec.DefaultDeny[d] && spec.Audit
 		for j := range spec.Rules {
 			if r := &spec.Rules[j]; r.Section.Direction() == d {
@@ -114,8 +112,6 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 	if len(yielding) > 0 && !s.enforced {
 		s.yield(yielding)
 	}
-	slices.Sort(s.revisions)
-	s.revisions = slices.Compact(s.revisions)
 	if d == policy.Ingress && (s.enforced || s.audited) {
 		s.rules = append(s.rules, &rule{
 			ref:   RuleRef{Implicit: allowLocalhost},
@@ -124,6 +120,20 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 		})
 	}
 	return s
+}
+
+// selectedBy returns the fields selected and revisions of a ruleSet.
+func (e env) selectedBy(selected []selection) (flags uint16, revisions []log.Revision) {
+	if e.enforcement.mode == fsm.EnforceNever {
+		return 0, nil
+	}
+	revisions = slices.Grow(revisions, len(selected))
+	for _, x := range selected {
+		flags |= selectedFlag(&x.policy.Specs[x.spec])
+		revisions = append(revisions, x.policy.Revision)
+	}
+	slices.Sort(revisions)
+	return flags, slices.Compact(revisions)
 }
 
 // selectedFlag returns the flag of the endpoints that a spec selects.

@@ -102,5 +102,12 @@ type Tables struct {
 	// in no digest.
 	Names map[uint64]string
 
+	// Locked has the endpoints whose policy tables are left out. Only [Projection.UpdateOrLock] returns such tables
+	// for a whole node.
+	Locked []Locked
+
 	extent extent
+	// forVerdicts says that no kernel gets the tables, so that a verdict about a locked endpoint is not known.
+	forVerdicts bool
+	postponed   map[uint64]*postponedTable // by id
 }

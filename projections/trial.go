@@ -134,8 +134,8 @@ func (x *Trial) PeerAt(node string, a netip.Addr) (uint64, error) {
 }
 
 // Subject returns one direction of a workload on a node, or of the node itself if w is nil. Its rules count even if
-// the node enforces none at present.
-func (x *Trial) Subject(node string, w *TrialWorkload, d policy.Direction) *TrialSubject {
+// the node enforces none at present. The error is ErrTooLarge.
+func (x *Trial) Subject(node string, w *TrialWorkload, d policy.Direction) (*TrialSubject, error) {
 	n := &fsm.Node{Name: node}
 	if i := slices.IndexFunc(x.nodes, func(n *fsm.Node) bool { return n.Name == node }); i >= 0 {
 		n = x.nodes[i]
@@ -145,7 +145,7 @@ func (x *Trial) Subject(node string, w *TrialWorkload, d policy.Direction) *Tria
 		key.host = node
 	}
 	if s, ok := x.subjects[key]; ok {
-		return s
+		return s, nil
 	}
 	e := env{hostServesAPI: n.KubeAPIServer, meshed: x.view.IsMeshed(), marker: marker{exact: x.marker.exact}}
 	e.l7NeedsIsolation = x.view.Corrected(fsm.CorrectionL7WithoutIsolation)
@@ -167,10 +167,20 @@ func (x *Trial) Subject(node string, w *TrialWorkload, d policy.Direction) *Tria
 	for _, at := range selected {
 		s.Specs = append(s.Specs, TrialSpec{at.policy, at.spec})
 	}
+	s.name = tableName(d, w.Identity)
+	alone := budget{limit: limitFor(0)}
+	if err := alone.spend(e.rulesCost(d, selected)); err != nil {
+		return nil, fmt.Errorf("%s: %w", s.name, err)
+	}
 	s.rules = e.rulesOf(d, selected, w.Ports)
+	for _, item := range slices.Sorted(maps.Keys(s.rules.items)) {
+		if err := alone.spend(cost{peerMatches: len(s.peers.matchesOf(item, s.rules.items[item]))}); err != nil {
+			return nil, fmt.Errorf("%s: %w", s.name, err)
+		}
+	}
 	s.table = &table{rules: s.rules.rules, scope: &scope{direction: d, items: s.rules.items}}
 	x.subjects[key] = s
-	return s
+	return s, nil
 }
 
 func (x *Trial) peersOf(key peersKey, e env) *trialPeers {

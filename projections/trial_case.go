@@ -2,6 +2,7 @@ package projections
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"math"
 	"slices"
@@ -17,6 +18,7 @@ type TrialSubject struct {
 	Specs  []TrialSpec // those that select it
 	Always bool        // its node isolates it, whatever the policies say
 
+	name  string // for errors
 	trial *Trial
 	env   env
 	peers *trialPeers
@@ -98,10 +100,14 @@ func (s *TrialSubject) tokensOf(marks []string) (tokens []token) {
 	return tokens
 }
 
+// maxCaseSteps limits how often [TrialSubject.Cases] compares a port with a claim.
+const maxCaseSteps = 1 << 30
+
 // Cases returns a case for each kind of connection to which some rule applies. Every such connection has the same
-// rules and effects as one of them.
-func (s *TrialSubject) Cases() []*TrialCase {
+// rules and effects as one of them. The error is ErrTooLarge.
+func (s *TrialSubject) Cases() ([]*TrialCase, error) {
 	var out []*TrialCase
+	steps := 0
 	seen := map[string]bool{}
 	names := s.nameCases()
 	for _, c := range s.classes() {
@@ -110,7 +116,12 @@ func (s *TrialSubject) Cases() []*TrialCase {
 				break
 			}
 			claims := s.claims(c, learned)
-			for _, port := range borders(claims) {
+			ports := borders(claims)
+			steps += len(ports) * len(claims)
+			if steps > maxCaseSteps {
+				return nil, fmt.Errorf("%s: %w to try each peer with each port; use fewer of them in a rule", s.name, ErrTooLarge)
+			}
+			for _, port := range ports {
 				one := s.newCase(c, learned, claims, port)
 				if key := one.key(); len(one.rules) > 0 && !seen[key] {
 					seen[key] = true
@@ -119,7 +130,7 @@ func (s *TrialSubject) Cases() []*TrialCase {
 			}
 		}
 	}
-	return out
+	return out, nil
 }
 
 // classes returns the base classes, and the classes into which the subject's items divide the peers.

@@ -143,7 +143,7 @@ func BenchmarkCrowdedPod(b *testing.B) {
 		tables, _ := update(b, projections.New(gencluster.Node), g)
 		set, _, err := policy.Parse("", []byte(policies.Manifest(many, many+1)), policy.Options{})
 		for b.ReportAllocs(); err == nil && b.Loop(); {
-			_, err = projections.Preflight(tables, g.State.View(), set, func(projections.Need) bool { return true })
+			_, _, err = tables.NeedAfter(projections.Change{View: g.State.View(), Set: set}, 0, func(projections.Need) bool { return true })
 		}
 		if err != nil {
 			b.Fatal(err)

@@ -83,7 +83,8 @@ func (t *Tables) WorldPeer(ipv6 bool) uint64 {
 }
 
 // Verdict decides in the same way as the BPF programs for the first packet of a flow. There is one difference: the
-// programs always let an endpoint reach itself. The error is ErrUnknownEndpoint if the endpoint is not on this node.
+// programs always let an endpoint reach itself. The error is ErrUnknownEndpoint if the endpoint is not on this node,
+// or ErrTooLarge.
 // For a container, no row decides about a protocol without ports: ask package verdict.
 func (t *Tables) Verdict(q Question) (Answer, error) {
 	ep, ok := t.Endpoints.Get(EndpointKey{ID: q.Endpoint})
@@ -94,8 +95,18 @@ func (t *Tables) Verdict(q Question) (Answer, error) {
 	if q.Direction == abi.Ingress {
 		ref = ep.Value.Ingress
 	}
-	d := abi.Decide(rows{t}, &ref, abi.Question{Direction: q.Direction, Peer: q.Peer, Protocol: q.Protocol, Port: q.Port},
-		func() []uint64 { return q.Learned })
+	if err := t.checkComputed(q); err != nil {
+		return Answer{}, err
+	}
+	packet := abi.Question{Direction: q.Direction, Peer: q.Peer, Protocol: q.Protocol, Port: q.Port}
+	if p := t.postponed[ref.Table]; p != nil {
+		filled, err := p.tablesFor(t, ref, packet)
+		if err != nil {
+			return Answer{}, err
+		}
+		return filled.Verdict(q)
+	}
+	d := abi.Decide(rows{t}, &ref, packet, func() []uint64 { return q.Learned })
 	why, audited, row := d.Outcome(ref.Flags)
 	a := Answer{Verdict: abi.VerdictAllow, Default: row == nil, Audited: audited, Table: ref.Table, Class: d.Class, ByName: d.ByName, Named: d.Named, Ref: ref}
 	a.AuditMode = ref.Flags&abi.PolicyAudit != 0

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/feature/lastbackup"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/datapath"
@@ -53,6 +54,8 @@ type Config struct {
 	Monitor   Monitor
 	Past      *past.Past
 	Signer    Signer // nil: the server signs nothing
+	// Fit refuses changes that do not fit into the maps; nil: the node has no maps.
+	Fit *fit.Checker
 	// InForce returns the digests of the tables that this node had in force; nil if it records none.
 	InForce func() ([]inforce.Record, error)
 	// NotInForce says how this node's kernel differed from an answer at a time, or returns "". It may be nil.

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/flows/explain"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/feature/serving"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testevent"
@@ -67,6 +68,12 @@ func newKit(t testing.TB, change ...func(*Config)) *kit {
 		Info: Info{Version: "test", Cluster: testCluster, Node: testNode, PID: os.Getpid()},
 		Log:  rlog, Projector: projector{rlog}, Endpoints: endpoints{}, Kernel: kernel{}, Monitor: monitor{},
 		Flows: k.flows, Past: past.New(past.Config{Log: rlog, Cluster: testCluster, Checkpoints: rlog.History()}), Signer: signer{rlog, testKey},
+	}
+	config.Fit = &fit.Checker{
+		Node: testNode, Tables: func() *projections.Tables { return config.Projector.Current() },
+		Room: func() fit.Room {
+			return fit.Room{Sizes: config.Kernel.Capacities(), Largest: config.Kernel.Capacities()}
+		},
 	}
 	for _, fn := range change {
 		fn(&config)

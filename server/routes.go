@@ -9,7 +9,6 @@ import (
 	"connectrpc.com/grpchealth"
 	"connectrpc.com/grpcreflect"
 
-	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/integrations/hubble"
 	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
@@ -42,7 +41,7 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 			}
 			return []connect.HandlerOption{connect.WithReadMaxBytes(middleware.MaxRequestBytes)}
 		}),
-		connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{}),
+		middleware.Codecs(),
 		connect.WithInterceptors(middleware.Stopping{Streams: streams}, redact.Interceptor{}, w.shared.guard.Interceptor(),
 			middleware.NewBudget(c.Archive)),
 	)
@@ -84,10 +83,11 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	}
 
 	// For grpcurl and gRPC health probes. These calls also need authentication.
+	small := connect.WithReadMaxBytes(middleware.MaxJoinBytes)
 	reflector := grpcreflect.NewStaticReflector(serviceNames...)
-	mux.Handle(grpcreflect.NewHandlerV1(reflector))
-	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector))
-	mux.Handle(grpchealth.NewHandler(grpchealth.NewStaticChecker(append(slices.Clone(serviceNames), hubble.HealthName)...)))
+	mux.Handle(grpcreflect.NewHandlerV1(reflector, small))
+	mux.Handle(grpcreflect.NewHandlerV1Alpha(reflector, small))
+	mux.Handle(grpchealth.NewHandler(grpchealth.NewStaticChecker(append(slices.Clone(serviceNames), hubble.HealthName)...), small))
 
 	var routes http.Handler = mux
 	if c.Archive {

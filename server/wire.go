@@ -24,7 +24,6 @@ import (
 	"github.com/varve-net/varve/server/internal/lookups"
 	"github.com/varve-net/varve/server/internal/membership"
 	"github.com/varve-net/varve/server/internal/outages"
-	"github.com/varve-net/varve/server/internal/preflight"
 	"github.com/varve-net/varve/server/internal/requestlog"
 	"github.com/varve-net/varve/server/internal/seen"
 	"github.com/varve-net/varve/server/internal/services/agentapi"
@@ -66,7 +65,6 @@ type shared struct {
 	writer    *changes.Writer
 	guard     *linearize.Guard
 	issuer    *credential.Issuer
-	preflight *preflight.Checker
 	witnesses *witnesses.Checker
 	files     *exportfile.Writer
 	records   *flowrecord.Records
@@ -107,7 +105,6 @@ func newShared(c Config) *shared {
 	p.writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
 	p.guard = &linearize.Guard{Node: c.Node, Log: c.Log, Members: p.members}
 	p.issuer = &credential.Issuer{Log: c.Log, Authority: c.Authority, Members: p.members, Access: p.access, Writer: p.writer}
-	p.preflight = &preflight.Checker{Node: c.Node, Projector: c.Projector, Kernel: c.Kernel}
 	p.witnesses = &witnesses.Checker{Log: c.Log, Past: c.Past}
 	p.files = &exportfile.Writer{Node: c.Node, Version: c.Info.Version, Signer: c.Signer, Logger: c.Logger, States: encoded.CacheOf(c.Log)}
 	p.records = &flowrecord.Records{
@@ -222,7 +219,7 @@ func (s *services) wireLog(c Config, p *shared) {
 		Members:       p.members,
 		States:        p.states,
 		Writer:        p.writer,
-		Preflight:     p.preflight,
+		Fit:           c.Fit,
 		Witnesses:     p.witnesses,
 		Files:         p.files,
 		Logger:        c.Logger,
@@ -235,7 +232,7 @@ func (s *services) wireLog(c Config, p *shared) {
 		States:    p.states,
 		Writer:    p.writer,
 		Guard:     p.guard,
-		Preflight: p.preflight,
+		Fit:       c.Fit,
 		Files:     p.files,
 		Staged:    p.staged(c),
 	}
@@ -254,7 +251,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		States:     p.states,
 		Writer:     p.writer,
 		Staged:     p.staged(c),
-		Preflight:  p.preflight,
+		Fit:        c.Fit,
 		Proxy:      p.proxy,
 	}
 	s.object = &objectapi.Service{
@@ -267,7 +264,7 @@ func (s *services) wirePolicies(c Config, p *shared) {
 		States:     p.states,
 		Writer:     p.writer,
 		Staged:     p.staged(c),
-		Preflight:  p.preflight,
+		Fit:        c.Fit,
 	}
 	s.rule = &ruleapi.Service{
 		Node:     c.Node,

@@ -112,6 +112,14 @@ func (f *Follower) release(now time.Time) {
 	})
 }
 
+// mayStayOut reports whether a policy that does not fit is held. Others enter the log, so that their pods are locked down.
+// That would stop all pods for a policy of a tier, and all changes on a node for one that selects only nodes.
+func mayStayOut(set *eventpb.PolicySet) bool {
+	forPods := func(s *eventpb.PolicySpec) bool { return !s.SelectsNodes }
+	onlyNodes := len(set.GetSpecs()) > 0 && !slices.ContainsFunc(set.GetSpecs(), forPods)
+	return onlyNodes || policy.KindTiered(set.GetRef().GetKind())
+}
+
 // admitted returns the changes without the objects that are held, and the policies that would not fit.
 func (f *Follower) admitted(changes []change) []change {
 	changes = slices.DeleteFunc(changes, func(c change) bool {
@@ -129,7 +137,7 @@ func (f *Follower) admitted(changes []change) []change {
 	var all []*policy.Policy
 	compiled := map[string]*policy.Policy{}
 	for _, c := range changes {
-		if set := c.GetPolicySet(); policy.KindTiered(set.GetRef().GetKind()) {
+		if set := c.GetPolicySet(); mayStayOut(set) {
 			if p, err := policy.CompileStored(set); err == nil { // otherwise the log refuses it, and says why
 				all, compiled[c.name] = append(all, p), p
 			}

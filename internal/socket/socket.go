@@ -46,6 +46,9 @@ const VocabularyHeader = "Varve-Vocabulary"
 // TailHeader is in each response to Read. Without it, `varve log tail` of cbdaf750 reads the whole log.
 const TailHeader = "Varve-Tail"
 
+// GrowingHeader is in the error of a change that the node accepts only after its BPF maps have grown.
+const GrowingHeader = "Varve-Growing"
+
 // UnchangedHeader is in an error of a call that has certainly changed nothing, so that another node may get it.
 const UnchangedHeader = "Varve-Unchanged"
 

@@ -120,7 +120,7 @@ func (n *policyNode) apply(manifest string) error {
 		return true
 	}
 	if !n.tables.SurelyFit(view, set, fits) {
-		if _, err := projections.Preflight(n.tables, view, set, fits); err != nil {
+		if _, _, err := n.tables.NeedAfter(projections.Change{View: view, Set: set}, 0, fits); err != nil {
 			return err
 		}
 	}

@@ -59,16 +59,18 @@ func tier(kind string, n int, rule func(i int) string) string {
 		list(n, func(i int) string { return "{action: Deny, " + rule(i) + "}" }) + "]}}"
 }
 
-func TestPolicies(t *testing.T) {
-	t.Parallel()
+// policyLimit is a limit, and a manifest with n of the items that it counts.
+type policyLimit struct {
+	name            string
+	limit           int
+	manifest        func(n int) string
+	allowed, denied string // destinations of the client; one depends on the last item
+}
+
+func policyLimits() []policyLimit {
 	network := func(i int) string { return "{networks: [" + hostRange(i) + "]}" }
 	once := func(text string) func(int) string { return func(int) string { return text } }
-	for _, c := range []struct {
-		name            string
-		limit           int
-		manifest        func(n int) string
-		allowed, denied string // destinations of the client; one depends on the last item
-	}{
+	return []policyLimit{
 		{"specs", 256, func(n int) string {
 			return cilium("specs: [" + list(n, func(i int) string {
 				return "{" + subject + ", egress: [{toPorts: [{ports: [" + port(i) + "]}]}]}"
@@ -127,7 +129,12 @@ func TestPolicies(t *testing.T) {
 		{"ports of a predecessor", 100, func(n int) string {
 			return tier("anp", 1, once("to: [{namespaces: {}}], ports: ["+numbered(n, "{portNumber: {port: 1%03d}}")+"]"))
 		}, "server 1100", "server 1099"},
-	} {
+	}
+}
+
+func TestPolicies(t *testing.T) {
+	t.Parallel()
+	for _, c := range policyLimits() {
 		t.Run(c.name, func(t *testing.T) {
 			full := atAndPast(t, c.limit, func(x *cluster, n int) error { return x.applyPolicies(c.manifest(n)) })
 			full.expect("client "+c.allowed, true)

@@ -35,8 +35,15 @@ func edge(kind, name, spec string) string {
 	return "--- {apiVersion: cilium.io/v2alpha1, kind: Cilium" + kind + ", metadata: {name: " + name + "}, spec: {" + spec + "}}\n"
 }
 
-func TestServices(t *testing.T) {
-	t.Parallel()
+// serviceLimit is a limit, and a manifest with n of the items that it counts.
+type serviceLimit struct {
+	name     string
+	limit    int
+	manifest func(n int) string
+	allowed  string // a connection that needs the last item
+}
+
+func serviceLimits() []serviceLimit {
 	const balancer = "type: LoadBalancer, ports: [{port: 80}], "
 	pool := func(name, blocks string) string { return edge("LoadBalancerIPPool", name, "blocks: ["+blocks+"]") }
 	block := func(i int) string { return "{cidr: " + hostRange(i) + "}" }
@@ -47,12 +54,7 @@ func TestServices(t *testing.T) {
 		return edge("BGPAdvertisement", "a",
 			"advertisements: ["+strings.Repeat("{advertisementType: PodCIDR, attributes: {"+attributes+"}},", n)+"]")
 	}
-	for _, c := range []struct {
-		name     string
-		limit    int
-		manifest func(n int) string
-		allowed  string // a connection that needs the last item
-	}{
+	return []serviceLimit{
 		{"ports", 1024, func(n int) string { return web("", "ports: ["+numbered(n, "{name: p%[1]d, port: 1%04[1]d}")+"]") },
 			"client service:web 11023"},
 		{"external IPs", 256, func(n int) string { return web("", "ports: [{port: 80}], externalIPs: ["+list(n, ipv4)+"]") },
@@ -81,7 +83,12 @@ func TestServices(t *testing.T) {
 		{"advertisements", 256, func(n int) string { return advertise(n, "") }, ""},
 		{"communities", 128, func(n int) string { return advertise(1, "communities: {standard: ["+numbered(n, `"65000:%d"`)+"]}") }, ""},
 		{"large communities", 128, func(n int) string { return advertise(1, "communities: {large: ["+numbered(n, `"65000:1:%d"`)+"]}") }, ""},
-	} {
+	}
+}
+
+func TestServices(t *testing.T) {
+	t.Parallel()
+	for _, c := range serviceLimits() {
 		t.Run(c.name, func(t *testing.T) {
 			full := atAndPast(t, c.limit, func(x *cluster, n int) error { return x.applyServices(c.manifest(n)) })
 			if c.allowed != "" {

@@ -5,6 +5,7 @@ package early
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync"
@@ -41,13 +42,13 @@ func (f *Firewall) Enforce(ctx context.Context, view fsm.View, node string) erro
 	if !ok {
 		return nil
 	}
-	tables, _, err := projections.New(node).Update(view)
-	if err != nil {
-		return err
+	if self.Left {
+		return fmt.Errorf("node %s: %w", node, projections.ErrUnknownNode)
 	}
-	if _, selected := tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID}); !selected {
+	if _, _, selected := projections.HostOf(view, self); !selected {
 		return nil
 	}
+	var err error
 	if err := f.Close(); err != nil {
 		return err
 	}
@@ -79,7 +80,9 @@ func (f *Firewall) write(ctx context.Context, view fsm.View, node string) error 
 	grower.Loop = reconcile.New(reconcile.Config{
 		Node: node, Log: stoppedLog{view}, Kernel: headless{f.kernel}, Interfaces: endpoint.NewBindings(node).Of, Parts: new(part.Set),
 		Observe: func(metrics.Round) {}, Record: func(inforce.Record) {}, Logger: f.Logger,
-		Room: reconcile.Room{Capacities: f.kernel.Capacities, KernelTables: f.kernel.KernelTables, Grows: grower.Grows},
+		Room: reconcile.Room{
+			Capacities: f.kernel.Capacities, KernelTables: f.kernel.KernelTables, Grows: grower.Grows, MaxRows: grower.MaxRows(),
+		},
 	})
 	_, err := grower.Loop.Round(ctx)
 	if !grower.Loop.Stalled() {

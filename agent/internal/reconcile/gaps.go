@@ -72,7 +72,7 @@ func OpenGaps(stateDir, node string, logger *slog.Logger) *Gaps {
 func (g *Gaps) record(revision log.Revision, failure error, now time.Time) {
 	next := gap{From: revision, Began: now}
 	if lockdown, ok := errors.AsType[*Lockdown](failure); ok {
-		next.Locked, next.Reason = lockdown.sides(), lockdown.full.Error()
+		next.Locked, next.Reason = lockdown.sides(), lockdown.why.Error()
 	} else if failure != nil {
 		next.Reason = failure.Error()
 	}

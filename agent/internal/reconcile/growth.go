@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,16 +9,16 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/varve-net/varve/agent/internal/part"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
+	"github.com/varve-net/varve/internal/gctune"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -28,6 +29,10 @@ const (
 	// memoryPerRow limits a map to one row for this many bytes of the machine's memory. A row takes
 	// some 100 bytes, so no map takes more than a fortieth.
 	memoryPerRow = 4096
+	// limitPerRow limits the computed tables to one row for this many bytes of the agent's memory limit.
+	limitPerRow = 1024
+	// minComputedRows is how many rows are computed even for smaller maps. Then the lockdown can say what they lack.
+	minComputedRows = 1 << 18
 )
 
 // Growth has new sizes of maps by name. As an error, it ends the parts of the agent, which then start
@@ -70,9 +75,18 @@ var mapsOfTables = map[string][]string{"backends": {"backends", "slots"}}
 
 // maxMapRows returns the size beyond which no map grows on this machine.
 func maxMapRows() int {
-	var machine unix.Sysinfo_t
-	_ = unix.Sysinfo(&machine) // fails only for a bad pointer
-	return int(int64(machine.Totalram) * int64(machine.Unit) / memoryPerRow)
+	ram, _ := memory()
+	return int(ram / memoryPerRow)
+}
+
+// memory returns the machine's RAM and the agent's limit, as they were at the first call.
+var memory = sync.OnceValues(gctune.Memory)
+
+// MaxRows returns the most rows of the maps policy and classes that this agent computes, also for the past.
+func MaxRows(configured map[string]uint32) int {
+	_, limit := memory()
+	byMemory := min(maxMapRows(), int(limit/limitPerRow))
+	return max(byMemory, minComputedRows, int(configured[projections.PolicyMap.Name()]), int(configured[projections.ClassMap.Name()]))
 }
 
 // Grower is the part that decides when the maps grow.
@@ -86,12 +100,13 @@ type Grower struct {
 	// HandOver lets another voter become the leader.
 	HandOver func()
 
-	heldBack atomic.Pointer[error] // why the maps must not grow now; nil: there is no reason
+	heldBack atomic.Pointer[error]            // why the maps must not grow now; nil: there is no reason
+	wanted   atomic.Pointer[projections.Need] // by a change that waits for larger maps
 }
 
 var _ part.Checker = (*Grower)(nil)
 
-// Needed returns the maps that are too small for the tables in force, or for those that did not fit.
+// Needed returns the maps that are too small for the tables in force, for those that did not fit, or for a change that waits.
 func (g *Grower) Needed() Growth {
 	need := projections.Need{}
 	if tables := g.Loop.Current(); tables != nil {
@@ -99,6 +114,9 @@ func (g *Grower) Needed() Growth {
 	}
 	if full, ok := errors.AsType[*datapath.FullError](g.Loop.Err()); ok {
 		need[full.Map] = full.Need
+	}
+	for name, rows := range *cmp.Or(g.wanted.Load(), new(projections.Need)) {
+		need[name] = max(need[name], rows)
 	}
 	return growthFor(need, g.Capacities(), g.Configured, maxMapRows())
 }
@@ -108,47 +126,42 @@ func (g *Grower) Grows(full *datapath.FullError) bool {
 	return g.heldBack.Load() == nil && len(growthFor(projections.Need{full.Map: full.Need}, g.Capacities(), g.Configured, maxMapRows())) > 0
 }
 
-// Fits returns an error if the maps cannot hold the tables in force and those with some more policies, even if they
-// grow as far as they can.
-func (g *Grower) Fits(view fsm.View, policies []*policy.Policy) error {
-	tables := g.Loop.Current()
-	if tables == nil {
-		return nil
-	}
-	capacity, most := g.Capacities(), maxMapRows()
-	return checkRoom(tables, view, policies, func(need projections.Need) error { return fitsGrown(need, capacity, g.Configured, most) })
+// MaxRows is for [Room.MaxRows]. It is pointless to compute more rows than the maps can ever hold.
+func (g *Grower) MaxRows() int {
+	sizes := largestSizes(g.Capacities(), g.Configured, maxMapRows())
+	largest := max(sizes[projections.PolicyMap.Name()], sizes[projections.ClassMap.Name()], minComputedRows)
+	return min(largest, MaxRows(g.Configured))
 }
 
-// checkRoom checks the rows that policies need on this node, and on the other node where they select the most. Tables that
-// cannot be computed are no reason to keep a policy out: the [Loop] reports that.
-func checkRoom(tables *projections.Tables, view fsm.View, policies []*policy.Policy, check func(projections.Need) error) error {
-	set, fits := view.PoliciesAfter(policies), func(need projections.Need) bool { return check(need) == nil }
-	if tables.SurelyFit(view, set, fits) {
-		return nil
-	}
-	if need, err := projections.Preflight(tables, view, set, fits); err == nil && !fits(need) {
-		return check(need)
-	}
-	if other, need, err := projections.PreflightElsewhere(view, tables.Node, set, fits); err == nil && !fits(need) {
-		return fmt.Errorf("node %s, if its maps can grow as large as those of %s: %w", other, tables.Node, check(need))
-	}
-	return nil
+// Checker returns the check of what fits into the maps.
+func (g *Grower) Checker() *fit.Checker {
+	return &fit.Checker{Node: g.Loop.node, Tables: g.Loop.Current, Room: g.room, Grow: func(n projections.Need) { g.wanted.Store(&n) }}
 }
 
-// fitsGrown returns a *datapath.FullError for each map that is too small after growthFor.
-func fitsGrown(need projections.Need, capacity map[string]int, configured map[string]uint32, most int) error {
-	larger := growthFor(need, capacity, configured, most)
-	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(capacity)) {
-		if size := max(capacity[name], int(larger[name])); need[name] > size {
-			errs = append(errs, &datapath.FullError{Map: name, MaxEntries: size, Need: need[name], Unfit: need[name] - size})
+func (g *Grower) room() fit.Room {
+	r := fit.Room{Sizes: g.Capacities(), MaxRows: g.MaxRows()}
+	r.Largest = r.Sizes
+	if g.heldBack.Load() == nil {
+		r.Largest = largestSizes(r.Sizes, g.Configured, maxMapRows())
+	}
+	return r
+}
+
+// largestSizes returns the size of each map after it has grown as far as it can.
+func largestSizes(capacity map[string]int, configured map[string]uint32, most int) map[string]int {
+	sizes := maps.Clone(capacity)
+	for name, size := range sizes {
+		for configured[name] == 0 && size > 0 && 2*size <= most {
+			size *= 2
 		}
+		sizes[name] = size
 	}
-	return errors.Join(errs...)
+	return sizes
 }
 
 // Run watches the maps. When one is nearly full, it waits for a random time, and then returns the new
-// sizes as an error. If a map is full, it does not wait. In both cases the proxy must be able to follow.
+// sizes as an error. If a map is full, or a change waits for it, it does not wait.
+// In all cases the proxy must be able to follow.
 func (g *Grower) Run(ctx context.Context) error {
 	wait := rand.N(growSpread)
 	for range timing.Ticks(ctx, part.Retry) {
@@ -163,7 +176,7 @@ func (g *Grower) Run(ctx context.Context) error {
 		}
 		g.heldBack.Store(nil)
 		wait -= part.Retry
-		if wait < 0 || errors.Is(g.Loop.Err(), datapath.ErrMapFull) {
+		if wait < 0 || g.wanted.Load() != nil || errors.Is(g.Loop.Err(), datapath.ErrMapFull) {
 			g.HandOver()
 			return larger
 		}

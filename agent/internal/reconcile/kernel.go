@@ -55,7 +55,7 @@ type Rules interface {
 // New returns a loop that has written nothing yet.
 func New(c Config) *Loop {
 	l := newLoop(c.Node, c.Log, c.write, c.clean, c.roundDone, c.Logger)
-	l.room, l.gaps = c.Room, c.Gaps
+	l.room, l.gaps, l.projection.MaxRows = c.Room, c.Gaps, c.Room.MaxRows
 	l.preparer, _ = c.Parts.(part.Preparer)
 	return l
 }

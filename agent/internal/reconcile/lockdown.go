@@ -25,13 +25,15 @@ type Room struct {
 	KernelTables func(context.Context) (*projections.Tables, error)
 	// Grows reports whether a full map is about to be replaced by a larger one.
 	Grows func(*datapath.FullError) bool
+	// MaxRows is for [projections.Projection].
+	MaxRows int
 }
 
 // Lockdown says that the tables are in force, except for policy tables that do not fit into the maps. Their endpoints
 // are denied all traffic in that direction (ADR 121).
 type Lockdown struct {
-	full   *datapath.FullError
-	locked map[lockedSide]uint64 // the ids of the tables that are left out
+	why    error
+	locked map[lockedSide]uint64 // see [projections.Locked.Rules]
 	// The revisions above after, up to at, have last given a locked endpoint other rules.
 	after, at log.Revision
 }
@@ -46,11 +48,11 @@ type lockedSide struct {
 const maxNamedSides = 8
 
 func (l *Lockdown) Error() string {
-	return fmt.Sprintf("lockdown: all %s is denied, because its policy does not fit: %v", sidesText(l.sides()), l.full)
+	return fmt.Sprintf("lockdown: all %s is denied, because its policy does not fit: %v", sidesText(l.sides()), l.why)
 }
 
-// Unwrap returns the [datapath.FullError].
-func (l *Lockdown) Unwrap() error { return l.full }
+// Unwrap returns a [datapath.FullError], or a [projections.SizeError] if no larger map would help.
+func (l *Lockdown) Unwrap() error { return l.why }
 
 // sides returns the locked directions as sorted texts, such as "ingress of shop/db".
 func (l *Lockdown) sides() []string {
@@ -96,19 +98,16 @@ type written struct {
 // write makes the kernel equal to the tables. If a policy table does not fit, and its map cannot grow, it writes all
 // others. The caller holds p.writing.
 func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Tables, delta projections.Delta) (w written, err error) {
-	held := p.current
 	if p.lockdown == nil {
-		w = written{tables: want}
+		w = written{tables: want, lockdown: lockdownOf(want)}
 		w.stats, err = p.sync(ctx, want, delta)
 		if !p.overflows(err) {
 			return w, err
 		}
 	}
-	if held == nil || p.err != nil {
-		held, err = p.room.KernelTables(ctx)
-		if err != nil {
-			return w, err
-		}
+	held, err := p.held(ctx)
+	if err != nil {
+		return w, err
 	}
 	// A locked endpoint gives up its old rows. That may be the room which its new ones need, so there is a second pass.
 	left := -1
@@ -123,12 +122,32 @@ func (p *Loop) write(ctx context.Context, view fsm.View, want *projections.Table
 			unfit, _ = unfitTables(held, want, nil) // refused names the full map
 			w, err = p.writeWithout(ctx, view, want, unfit, refused)
 		}
-		if err != nil || w.lockdown == nil {
+		if err != nil || len(unfit) == 0 {
 			break
 		}
 		held, left = w.tables, len(unfit)
 	}
 	return w, err
+}
+
+// held returns the tables that the kernel has. The caller holds p.writing.
+func (p *Loop) held(ctx context.Context) (*projections.Tables, error) {
+	if p.current == nil || p.err != nil {
+		return p.room.KernelTables(ctx)
+	}
+	return p.current, nil
+}
+
+// lockdownOf returns the lockdown of the endpoints whose tables were too large to compute; nil if there are none.
+func lockdownOf(t *projections.Tables) *Lockdown {
+	if len(t.Locked) == 0 {
+		return nil
+	}
+	l := &Lockdown{why: t.Locked[0].Why, locked: map[lockedSide]uint64{}}
+	for _, each := range t.Locked {
+		l.locked[lockedSide{each.Endpoint, each.Direction}] = each.Rules
+	}
+	return l
 }
 
 // overflows reports whether an error says that policy tables do not fit, and will not.
@@ -142,13 +161,14 @@ func (p *Loop) overflows(err error) bool {
 func (p *Loop) writeWithout(
 	ctx context.Context, view fsm.View, want *projections.Tables, unfit map[uint64]bool, full *datapath.FullError,
 ) (w written, err error) {
-	w.tables = want
+	w.tables, w.lockdown = want, lockdownOf(want)
 	if len(unfit) > 0 {
-		w.lockdown = &Lockdown{full: full, locked: lockedSides(view, want, unfit)}
 		w.tables, err = without(want, unfit)
 		if err != nil {
 			return w, err
 		}
+		w.tables.Locked = slices.Concat(lockedBy(full, view, want, unfit), want.Locked)
+		w.lockdown = cmp.Or(lockdownOf(w.tables), &Lockdown{why: full})
 	}
 	w.stats, err = p.sync(ctx, w.tables, projections.Delta{})
 	return w, err
@@ -203,9 +223,8 @@ func addedRows[K, V comparable](held, want *projections.Table[K, V], owner func(
 	return added
 }
 
-// lockedSides returns the directions of endpoints that have an unfit table.
-func lockedSides(view fsm.View, t *projections.Tables, unfit map[uint64]bool) map[lockedSide]uint64 {
-	locked := map[lockedSide]uint64{}
+// lockedBy returns the directions of endpoints that have an unfit table.
+func lockedBy(full error, view fsm.View, t *projections.Tables, unfit map[uint64]bool) (locked []projections.Locked) {
 	for e := range view.Endpoints() {
 		row, ok := t.Endpoints.Get(projections.EndpointKey{ID: e.ID})
 		if !ok || e.Node != t.Node {
@@ -213,7 +232,7 @@ func lockedSides(view fsm.View, t *projections.Tables, unfit map[uint64]bool) ma
 		}
 		for direction, ref := range map[policy.Direction]abi.PolicyRef{policy.Egress: row.Value.Egress, policy.Ingress: row.Value.Ingress} {
 			if unfit[ref.Table] {
-				locked[lockedSide{e.Ref, direction}] = ref.Table
+				locked = append(locked, projections.Locked{Endpoint: e.Ref, Direction: direction, Rules: ref.Table, Why: full})
 			}
 		}
 	}

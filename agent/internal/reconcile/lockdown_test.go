@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -135,7 +136,7 @@ func TestGapsOutlastTheAgent(t *testing.T) {
 	dir, logger, at := t.TempDir(), slog.New(slog.DiscardHandler), func(s int64) time.Time { return time.Unix(s, 0) }
 	db := &fsm.Endpoint{Ref: fsm.EndpointRef{Namespace: "shop", Name: "db"}, Node: "n1"}
 	elsewhere := &fsm.Endpoint{Ref: fsm.EndpointRef{Namespace: "shop", Name: "web"}, Node: "n2"}
-	lockdown := &Lockdown{full: &datapath.FullError{Map: "policy"}, locked: map[lockedSide]uint64{{db.Ref, policy.Ingress}: 1}}
+	lockdown := &Lockdown{why: &datapath.FullError{Map: "policy"}, locked: map[lockedSide]uint64{{db.Ref, policy.Ingress}: 1}}
 	g := OpenGaps(dir, "n1", logger)
 	g.record(4, nil, at(4))
 	g.record(6, errors.New("map ipcache is full"), at(6))
@@ -172,3 +173,41 @@ func TestGapsOutlastTheAgent(t *testing.T) {
 		}
 	}
 }
+
+// A table that is too large to compute ends as one that does not fit, but it makes no map grow.
+func TestWhatIsTooLargeIsLockedDown(t *testing.T) {
+	state := fsm.New(testlog.Cluster)
+	w := testevent.Writer{T: t, Cluster: testlog.Cluster, State: state}
+	w.Node(testlog.Node, testevent.Node(testlog.Node), testevent.Endpoint(testlog.Node, "web", 1))
+	k := &smallKernel{has: new(projections.Tables)}
+	p := project(stateLog{state}, k.sync)
+	p.projection.MaxRows = 3
+	p.room = Room{
+		Capacities:   func() map[string]int { return map[string]int{"policy": 100, "classes": 100} },
+		KernelTables: func(context.Context) (*projections.Tables, error) { return k.has, nil },
+	}
+	grower := Grower{Loop: p, Capacities: p.room.Capacities}
+	const three = "{port: 1}, {port: 3}, {port: 5}"
+	for _, ports := range []string{three, three + ", {port: 7}", "{port: 1}", three} {
+		w.Admin(testevent.Policies(t, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, "+
+			"spec: {podSelector: {}, ingress: [{ports: ["+ports+"]}]}}")...)
+		_, err := p.Round(t.Context())
+		lockdown, locked := errors.AsType[*Lockdown](err)
+		if locked != (ports != "{port: 1}") || p.Stalled() || len(grower.Needed()) > 0 {
+			t.Fatalf("ports %s: %v", ports, err)
+		}
+		if locked && (!errors.Is(err, projections.ErrTooLarge) || !slices.Equal(lockdown.sides(), []string{"ingress of default/web"})) {
+			t.Errorf("ports %s: %v", ports, err)
+		}
+		for row := range k.has.Endpoints.All() {
+			if (row.Value.Ingress == abi.PolicyRef{Flags: abi.PolicyEnforced}) != locked {
+				t.Errorf("ports %s: the kernel has %+v", ports, row.Value.Ingress)
+			}
+		}
+	}
+}
+
+// stateLog is a Log for a test that starts each round itself.
+type stateLog struct{ *fsm.State }
+
+func (stateLog) Wait(context.Context, log.Revision) error { return errors.ErrUnsupported }

@@ -82,13 +82,14 @@ func newLoop(node string, views Log, sync syncFunc, clean func() error, observe 
 }
 
 // tables updates the tables to a view. If the incremental update fails, it builds the tables from scratch.
-func (p *Loop) tables(view fsm.View) (*projections.Tables, projections.Delta, error) {
-	tables, delta, err := p.projection.Update(view)
-	if err == nil || errors.Is(err, projections.ErrUnknownNode) {
+func (p *Loop) tables(ctx context.Context, view fsm.View) (*projections.Tables, projections.Delta, error) {
+	held := func() (*projections.Tables, error) { return p.held(ctx) }
+	tables, delta, err := p.projection.UpdateOrLock(view, held)
+	if err == nil || errors.Is(err, projections.ErrUnknownNode) || errors.Is(err, projections.ErrTooLarge) {
 		return tables, delta, err
 	}
 	p.logger.Warn("tables are built from scratch", "revision", view.Revision(), "error", err)
-	return p.projection.Update(view)
+	return p.projection.UpdateOrLock(view, held)
 }
 
 // Round updates the kernel to the newest view. If that locks down an endpoint, the error is a [*Lockdown].
@@ -105,7 +106,7 @@ func (p *Loop) Round(ctx context.Context) (dataplane.Stats, error) {
 		p.preparer.Prepare(ctx, view)
 	}
 	began := time.Now()
-	tables, delta, err := p.tables(view)
+	tables, delta, err := p.tables(ctx, view)
 	seen.Build, seen.Tables = time.Since(began), tables
 	var w written
 	if err == nil {

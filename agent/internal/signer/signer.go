@@ -90,7 +90,8 @@ func (s *Signer) headFrom(ctx context.Context, first log.Revision, whole bool) (
 		h = witness.Head{Cluster: view.Cluster(), Revision: view.Revision(), Chain: view.Chain()}
 		h.SetState(nil) // all releases read this as a head that says nothing about the state
 	}
-	if tables != nil && tables.Revision == view.Revision() && !view.IsDraft() {
+	isWhole := tables != nil && len(tables.Locked) == 0 // no audit could compute the digest of a lockdown
+	if isWhole && tables.Revision == view.Revision() && !view.IsDraft() {
 		h.InForce = tables.Digest()
 	}
 	return s.Sign(h)

@@ -45,6 +45,16 @@ func TestHeadsAreSignedWithTheKeyInTheLog(t *testing.T) {
 	if err := errors.Join(err, s.PromoteNextKey(l.View())); err != nil {
 		t.Fatal(err)
 	}
+	for _, tables := range []*projections.Tables{{Revision: revision}, {Revision: revision, Locked: make([]projections.Locked, 1)}} {
+		row := &projections.PolicyRow{}
+		tables.Policy, _ = projections.PolicyMap.Table([]*projections.PolicyRow{row}) // one row is no duplicate
+		locked := Signer{Keys: s.Keys, Hold: func(_ context.Context, f func(fsm.View, *projections.Tables) error) error {
+			return f(l.View(), tables)
+		}}
+		if h, err := locked.Head(t.Context()); err != nil || h.InForce.IsZero() != (len(tables.Locked) > 0) {
+			t.Errorf("the head with %d locked endpoints: %v, %v", len(tables.Locked), h, err)
+		}
+	}
 	ended, end := context.WithCancel(t.Context())
 	end()
 	if err := s.Run(ended); err != nil || len(witnesses) != 2 {

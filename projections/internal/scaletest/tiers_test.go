@@ -1,6 +1,7 @@
 package scaletest
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -48,7 +49,7 @@ func TestADefaultDenyNeedsNoRowForEachIdentity(t *testing.T) {
 }
 
 // The policy selects nobody on this node, and needs far more than 100,000 rows on another.
-func TestPreflightLooksAtOtherNodesAndStopsEarly(t *testing.T) {
+func TestTheCountLooksAtOtherNodesAndStopsEarly(t *testing.T) {
 	g, here := smallCluster(t)
 	var rules []string
 	for i := range 25 {
@@ -61,13 +62,16 @@ func TestPreflightLooksAtOtherNodesAndStopsEarly(t *testing.T) {
 	}
 	set := tiered(t, "{matchLabels: {kubernetes.io/metadata.name: ns019}}", "egress: ["+strings.Join(rules, ",")+"]")
 	fits := func(n projections.Need) bool { return n["policy"] < 10_000 }
-	if need, err := projections.Preflight(here, g.State.View(), set, fits); err != nil || !fits(need) {
-		t.Errorf("this node needs %v, %v", need, err)
+	change := projections.Change{View: g.State.View(), Set: set}
+	if need, locked, err := here.NeedAfter(change, 10_000, fits); err != nil || !fits(need) || locked != nil {
+		t.Errorf("this node needs %v, %v, %v", need, locked, err)
 	}
-	node, need, err := projections.PreflightElsewhere(g.State.View(), gencluster.Node, set, fits)
-	isOtherNode := node != "" && node != gencluster.Node
-	slightlyTooLarge := !fits(need) && need["policy"] <= 100_000
-	if err != nil || !isOtherNode || !slightlyTooLarge {
-		t.Errorf("node %q needs %v, %v", node, need, err)
+	node := projections.MostSelected(change.View, gencluster.Node, set)
+	_, locked, err := (&projections.Tables{Node: node}).NeedAfter(change, 10_000, fits)
+	if err != nil || node == gencluster.Node || len(locked) == 0 {
+		t.Fatalf("node %q locks %v, %v", node, locked, err)
+	}
+	if size, ok := errors.AsType[*projections.SizeError](locked[0]); !ok || size.Need > 100_000 {
+		t.Errorf("the count has not stopped early: %v", locked[0])
 	}
 }

@@ -10,7 +10,10 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/socket"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/past"
@@ -102,6 +105,20 @@ func withDetails(err error, problems []*varvev1.PolicyError) error {
 	return out
 }
 
+// FromFit gives a code to the result of a fit.Checker.
+func FromFit(err error) error {
+	if errors.Is(err, fit.ErrGrowing) {
+		out := connect.NewError(connect.CodeUnavailable, err)
+		out.Meta().Set(socket.GrowingHeader, "1")
+		out.Meta().Set(socket.UnchangedHeader, "1")
+		return out
+	}
+	if errors.Is(err, datapath.ErrMapFull) || errors.Is(err, projections.ErrTooLarge) {
+		return connect.NewError(connect.CodeFailedPrecondition, err)
+	}
+	return Internal(err)
+}
+
 // FromLog converts an error of the log to an API error with a code.
 func FromLog(err error) error {
 	if As(err) != nil {
@@ -148,7 +165,7 @@ func FromPast(ctx context.Context, err error) error {
 		code = connect.CodeNotFound
 	case errors.As(err, &corrupt):
 		code = connect.CodeDataLoss
-	case errors.As(err, new(*policy.SecretError)):
+	case errors.As(err, new(*policy.SecretError)), errors.Is(err, projections.ErrTooLarge):
 		code = connect.CodeFailedPrecondition
 	}
 	return connect.NewError(code, err)
@@ -164,6 +181,9 @@ func FromStream(err error) error {
 	}
 	if errors.Is(err, log.ErrCorrupt) || errors.Is(err, log.ErrUpgradeNeeded) {
 		return connect.NewError(connect.CodeDataLoss, err)
+	}
+	if errors.Is(err, projections.ErrTooLarge) {
+		return FromFit(err)
 	}
 	return FromLog(err)
 }

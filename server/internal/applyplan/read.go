@@ -48,6 +48,9 @@ type Folder struct {
 // Defaults are for what a manifest does not say.
 type Defaults struct{ Cluster, Namespace string }
 
+// parallelBytes is the size above which files are parsed one at a time. A dense document takes hundreds of times its size.
+const parallelBytes = 256 << 10
+
 // Read parses files. The errors are joined, and each names its file and line.
 func Read(files []*varvev1.ManifestFile, defaults Defaults) (*Folder, error) {
 	readers := make([]reader, len(files))
@@ -55,6 +58,10 @@ func Read(files []*varvev1.ManifestFile, defaults Defaults) (*Folder, error) {
 	workers.SetLimit(runtime.GOMAXPROCS(0))
 	for i, file := range files {
 		readers[i] = reader{Defaults: defaults, source: file.GetName()}
+		if len(file.GetText()) > parallelBytes {
+			readers[i].file([]byte(file.GetText()))
+			continue
+		}
 		workers.Go(func() error {
 			readers[i].file([]byte(file.GetText()))
 			return nil
@@ -145,6 +152,19 @@ type reader struct {
 	passed   input.PassedOver
 	warnings []*varvev1.PolicyWarning
 	errs     []error
+	// documentWarnings counts the calls of warnOfDocument.
+	documentWarnings int
+}
+
+// warnOfDocument adds a warning that a few bytes can cause. A file may have millions, so only the first ones are kept.
+func (r *reader) warnOfDocument(w *input.Error) {
+	r.documentWarnings++
+	switch {
+	case r.documentWarnings <= input.MaxProblems:
+		r.warnings = append(r.warnings, warningOf(w))
+	case r.documentWarnings == input.MaxProblems+1:
+		r.warnings = append(r.warnings, warningOf(&input.Error{Source: r.source, Line: w.Line, Problem: "has more warnings from here on"}))
+	}
 }
 
 func (r *reader) file(text []byte) {
@@ -157,7 +177,10 @@ func (r *reader) file(text []byte) {
 			if len(doc.Objects) == 0 { // a list with a misspelt "items": a prune would delete them
 				r.errs = append(r.errs, w.In(r.source))
 			}
-			r.warnings = append(r.warnings, warningOf(w.In(r.source)))
+			r.warnOfDocument(w.In(r.source))
+		}
+		if len(r.errs) > input.MaxProblems {
+			return
 		}
 		for _, o := range doc.Objects {
 			if len(r.errs) > input.MaxProblems {
@@ -184,8 +207,7 @@ func (r *reader) object(o input.Object) error {
 	case o.Class == input.Other:
 		r.passed.Add(o, input.Policy)
 	case isSettings(o.Node):
-		r.warnings = append(r.warnings,
-			warningOf(&input.Error{Source: r.source, Line: o.Line, Problem: "is skipped, since it has no field of an object"}))
+		r.warnOfDocument(&input.Error{Source: r.source, Line: o.Line, Problem: "is skipped, since it has no field of an object"})
 	default:
 		return o.Refusal("correct the kind, or take the object out").In(r.source)
 	}

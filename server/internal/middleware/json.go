@@ -11,7 +11,7 @@ import (
 
 // JSONCodec is like Connect's JSON codec, with two differences. An unknown field is an error, so that a
 // typing mistake such as "adresses" is noticed; Connect ignores it. And the output is the same in every
-// build.
+// build. It refuses a request above [MaxDecodedBytes].
 type JSONCodec struct{}
 
 // Name returns the name of Connect's own codec, which this one replaces.
@@ -35,6 +35,9 @@ func (JSONCodec) Unmarshal(b []byte, m any) error {
 	// Editors and shells on Windows write a byte order mark. RFC 8259, section 8.1, lets a parser ignore it.
 	if b = bytes.TrimPrefix(b, []byte("\ufeff")); len(b) == 0 {
 		return fmt.Errorf("empty body; send at least {}")
+	}
+	if err := checkJSON(b, p); err != nil {
+		return err
 	}
 	return pbjson.Unmarshal(b, p)
 }

@@ -147,7 +147,10 @@ func (f *finder) gather(ctx context.Context) error {
 			if l.remote || ctx.Err() != nil {
 				break
 			}
-			s := trial.Subject(l.node, l.workload, d)
+			s, err := trial.Subject(l.node, l.workload, d)
+			if err != nil {
+				return err
+			}
 			if seen[s] {
 				continue
 			}
@@ -158,7 +161,11 @@ func (f *finder) gather(ctx context.Context) error {
 				own.specs = append(own.specs, specs[at])
 			}
 			f.subjects = append(f.subjects, own)
-			f.addCases(s.Cases())
+			cases, err := s.Cases()
+			if err != nil {
+				return err
+			}
+			f.addCases(cases)
 		}
 	}
 	return ctx.Err()

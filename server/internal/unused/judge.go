@@ -161,7 +161,10 @@ func (j *Judge) credits(f flows.Key, open bool) (credits, error) {
 			if err != nil {
 				return nil, err
 			}
-			s := j.trial.Subject(l.node, l.workload, side.direction)
+			s, err := j.trial.Subject(l.node, l.workload, side.direction)
+			if err != nil {
+				return nil, err
+			}
 			for _, p := range peers {
 				more, err := j.credit(&f, open, side.direction, s, p)
 				if err != nil {

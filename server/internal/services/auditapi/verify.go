@@ -111,6 +111,7 @@ func (s *Service) compare(ctx context.Context, records []inforce.Record, resp *v
 		revisions[i] = r.Revision
 	}
 	of := projections.New(s.Node)
+	of.MaxRows = s.Past.MaxRows
 	return s.Past.Walk(ctx, revisions, func(v fsm.View) error {
 		r := records[resp.Compared]
 		tables, _, err := of.Update(v)

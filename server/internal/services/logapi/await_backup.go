@@ -9,7 +9,6 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/feature/epoch"
@@ -67,7 +66,7 @@ func AwaitBackup(
 			default:
 			}
 			return connect.NewResponse(&varvev1.ConfirmBackupResponse{Known: uint64(known)}), nil
-		}, connect.WithCodec(api.Codec()), connect.WithCodec(middleware.JSONCodec{})))
+		}, middleware.Codecs(), connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
 	err := serving.ServeHTTP(ctx, serving.NewHTTP(middleware.PlainContentType(mux), auth, logger), l)
 	select {
 	case c := <-confirmed:

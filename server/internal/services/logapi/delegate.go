@@ -9,8 +9,6 @@ import (
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/server/internal/apierr"
 )
 
 // noSession is an id that no session has. Its events get OUTCOME_EXPIRED, so the client opens another session.
@@ -43,23 +41,4 @@ func (s *Service) sessionFor(ctx context.Context, id uint64) (uint64, error) {
 		break
 	}
 	return id, nil
-}
-
-// preflightDelegate is [preflight.Checker.Policies] for the raw events of a delegate. All namespaces share the maps, so a delegate
-// may not skip this check, as an admin may.
-func (s *Service) preflightDelegate(ctx context.Context, events []*eventpb.Event) error {
-	if !access.IsDelegate(ctx) {
-		return nil
-	}
-	var policies []*policy.Policy
-	for _, e := range events {
-		if set := e.GetPolicySet(); set != nil {
-			p, err := policy.Compile(set)
-			if err != nil {
-				return apierr.FromPolicy(err)
-			}
-			policies = append(policies, p)
-		}
-	}
-	return s.Preflight.Policies(s.Log.View(), policies)
 }

@@ -16,6 +16,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/feature/lastbackup"
 	"github.com/varve-net/varve/internal/feature/subscription"
 	"github.com/varve-net/varve/log"
@@ -28,7 +29,6 @@ import (
 	"github.com/varve-net/varve/server/internal/convert"
 	"github.com/varve-net/varve/server/internal/exportfile"
 	"github.com/varve-net/varve/server/internal/membership"
-	"github.com/varve-net/varve/server/internal/preflight"
 	"github.com/varve-net/varve/server/internal/states"
 	"github.com/varve-net/varve/server/internal/witnesses"
 )
@@ -63,7 +63,7 @@ type Service struct {
 	Members       *membership.Node // nil for an archive
 	States        *states.Reader
 	Writer        *changes.Writer
-	Preflight     *preflight.Checker
+	Fit           *fit.Checker
 	Witnesses     *witnesses.Checker
 	Files         *exportfile.Writer
 	Backups       lastbackup.Folder // empty: the server records none
@@ -96,6 +96,10 @@ func (s *Service) group(ctx context.Context, req *varvev1.AppendRequest) ([]*eve
 	if len(req.Events) == 0 {
 		return nil, apierr.Invalid("events: empty; give at least one")
 	}
+	if len(req.Events) > changes.MaxGroupEvents {
+		return nil, connect.NewError(connect.CodeOutOfRange,
+			fmt.Errorf("events: %d; a group has at most %d, so send several groups", len(req.Events), changes.MaxGroupEvents))
+	}
 	if (req.Session == 0) != (req.SessionSeq == 0) {
 		return nil, apierr.Invalid("session_seq: %d in session %d; give both, from 1, or none", req.SessionSeq, req.Session)
 	}
@@ -121,7 +125,7 @@ func (s *Service) group(ctx context.Context, req *varvev1.AppendRequest) ([]*eve
 	if err := s.checkNumbers(ctx, events); err != nil {
 		return nil, err
 	}
-	return events, s.preflightDelegate(ctx, events)
+	return events, s.checkFit(ctx, events)
 }
 
 // fieldError adds the number of the event in its group to an error.

@@ -13,6 +13,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/feature/manifest"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/feature/unseen"
@@ -29,7 +30,6 @@ import (
 	"github.com/varve-net/varve/server/internal/applyplan"
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/fanout"
-	"github.com/varve-net/varve/server/internal/preflight"
 	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 )
@@ -45,7 +45,7 @@ type Service struct {
 	States     *states.Reader
 	Writer     *changes.Writer
 	Staged     *staged.Appender
-	Preflight  *preflight.Checker
+	Fit        *fit.Checker
 
 	applying sync.Mutex // so that the applies of one node wait for each other
 }
@@ -53,11 +53,12 @@ type Service struct {
 // call is an apply on its way to the log.
 type call struct {
 	*varvev1.ApplyObjectsRequest
-	actor  access.Actor
-	set    string
-	shared string // the set of the caller's applies that name none
-	name   string // of its events in the log
-	folder *applyplan.Folder
+	actor   access.Actor
+	set     string
+	shared  string // the set of the caller's applies that name none
+	name    string // of its events in the log
+	folder  *applyplan.Folder
+	records bool // it is not only a plan
 }
 
 // outcome is what a call would do to a state.
@@ -131,6 +132,7 @@ func (s *Service) Apply(
 	if err != nil {
 		return nil, err
 	}
+	c.records = true
 	resp, err := s.record(ctx, c)
 	if err != nil {
 		return nil, err
@@ -254,7 +256,7 @@ func (s *Service) try(c *call, have fsm.View, plan *applyplan.Plan, events []*ev
 	if err := plan.Review(after); err != nil {
 		return have, refused(err)
 	}
-	return after, s.Preflight.State(after)
+	return after, apierr.FromFit(s.Fit.Preparing(c.records).State(have, after))
 }
 
 func (s *Service) followsKubernetes(view fsm.View) bool {

@@ -12,6 +12,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/feature/serving/access"
 	"github.com/varve-net/varve/internal/model/stored"
 	"github.com/varve-net/varve/log/eventpb"
@@ -24,7 +25,6 @@ import (
 	"github.com/varve-net/varve/server/internal/dnsproxy"
 	"github.com/varve-net/varve/server/internal/fanout"
 	"github.com/varve-net/varve/server/internal/hints"
-	"github.com/varve-net/varve/server/internal/preflight"
 	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 )
@@ -42,7 +42,7 @@ type Service struct {
 	States     *states.Reader
 	Writer     *changes.Writer
 	Staged     *staged.Appender
-	Preflight  *preflight.Checker
+	Fit        *fit.Checker
 	Proxy      *dnsproxy.Client
 }
 
@@ -97,8 +97,8 @@ func (s *Service) Apply(
 		return nil, err
 	}
 	if len(events) > 0 && !try.Has(len(events)-1) {
-		if err := s.Preflight.Policies(try.Now, setting); err != nil {
-			return nil, err
+		if err := s.Fit.Preparing(!req.Msg.DryRun).Policies(try.Now, setting); err != nil {
+			return nil, apierr.FromFit(err)
 		}
 	}
 	if advice.SelectNodes(policies) {
@@ -184,8 +184,8 @@ func (s *Service) refusals(view fsm.View, source string, policies []*policy.Poli
 		old, ok := view.Policy(p.Ref)
 		return ok && proto.Equal(old.Set, p.Set)
 	})
-	if err := s.Preflight.Policies(view, changed); err != nil {
-		return []*varvev1.PolicyError{{Source: source, Problem: apierr.As(err).Message()}}
+	if err := s.Fit.Policies(view, changed); err != nil {
+		return []*varvev1.PolicyError{{Source: source, Problem: err.Error()}}
 	}
 	return nil
 }

@@ -250,7 +250,7 @@ func (s *Service) rehearse(actor access.Actor, r restoration) (events []*eventpb
 			return nil, after, r.refused(err)
 		}
 	}
-	return events, after, s.Preflight.State(after)
+	return events, after, apierr.FromFit(s.Fit.Preparing(!r.dryRun).State(r.have, after))
 }
 
 // explain adds to a refusal that nothing was changed.

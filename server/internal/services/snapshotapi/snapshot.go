@@ -10,6 +10,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/endpoint"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/past"
@@ -17,7 +18,6 @@ import (
 	"github.com/varve-net/varve/server/internal/changes"
 	"github.com/varve-net/varve/server/internal/exportfile"
 	"github.com/varve-net/varve/server/internal/linearize"
-	"github.com/varve-net/varve/server/internal/preflight"
 	"github.com/varve-net/varve/server/internal/staged"
 	"github.com/varve-net/varve/server/internal/states"
 )
@@ -38,7 +38,7 @@ type Service struct {
 	States    *states.Reader
 	Writer    *changes.Writer
 	Guard     *linearize.Guard
-	Preflight *preflight.Checker
+	Fit       *fit.Checker
 	Files     *exportfile.Writer
 	Staged    *staged.Appender
 }

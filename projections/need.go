@@ -1,7 +1,6 @@
 package projections
 
 import (
-	"errors"
 	"maps"
 	"slices"
 
@@ -10,33 +9,37 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Preflight computes how many rows a node's maps will need if some policies are set. During
-// the change, the maps hold the present rows and the new ones. fits reports whether the
-// maps have room for a Need.
-//
-// Usually the cost depends only on the endpoints that the policies select. It is that of
-// Build if new address ranges could exceed the room: they may divide the peers of all
-// endpoints. If there are far too many rows, the Need is only a lower bound.
-func Preflight(current *Tables, v fsm.View, set []*policy.Policy, fits func(Need) bool) (Need, error) {
-	need, err := preflight(current, inputOf(v), set, fits)
-	if large, ok := errors.AsType[*tooLarge](err); ok {
-		return large.need, nil
-	}
-	return need, err
+// Change is a state that the log does not have yet.
+type Change struct {
+	View fsm.View
+	// Set, unless it is empty, is the result of [fsm.View.PoliciesAfter] for policies that the View lacks.
+	Set []*policy.Policy
 }
 
-// PreflightElsewhere is [Preflight] for the node on which policies of the Admin and Baseline tiers select the most
-// identities, apart from the node except. It counts only the new rows. node is "" if they select nobody there.
-func PreflightElsewhere(v fsm.View, except string, set []*policy.Policy, fits func(Need) bool) (node string, need Need, err error) {
-	tiered := slices.DeleteFunc(slices.Clone(set), func(p *policy.Policy) bool { return !policy.KindTiered(p.Ref.Kind) })
-	if len(tiered) == 0 {
-		return "", nil, nil
+// NeedAfter counts the rows that the maps of t's node need during a change: those of t and the new ones. It builds no
+// policy row. locked has the endpoints whose tables exceed maxRows, as in [Projection.UpdateOrLock]; the Need lacks their
+// new rows. fits reports whether the maps have room for a Need.
+//
+// With a Set, the cost usually depends only on the endpoints that its policies select. It is that of Build if new address
+// ranges could exceed the room: they may divide the peers of all endpoints.
+func (t *Tables) NeedAfter(c Change, maxRows int, fits func(Need) bool) (need Need, locked []Locked, err error) {
+	f := inputOf(c.View)
+	f.maxRows, f.held = maxRows, t.tableIDs()
+	if len(c.Set) > 0 {
+		return needAfter(t, f, c.Set, fits)
 	}
+	need, _, locked, err = t.needOf(f)
+	return need, locked, err
+}
+
+// MostSelected returns the node on which some policies select the most identities, apart from the node except. It
+// returns "" if they select neither another node nor an endpoint there.
+func MostSelected(v fsm.View, except string, set []*policy.Policy) (node string) {
 	selected, onNode := map[uint32]bool{}, map[string]map[uint32]bool{}
 	for e := range v.Endpoints() {
 		is, known := selected[e.Identity]
 		if id, ok := v.Identity(e.Identity); ok && !known {
-			is = slices.ContainsFunc(tiered, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) })
+			is = slices.ContainsFunc(set, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) })
 			selected[e.Identity] = is
 		}
 		if !is || e.Node == except {
@@ -50,22 +53,30 @@ func PreflightElsewhere(v fsm.View, except string, set []*policy.Policy, fits fu
 		}
 	}
 	if presentNode(v, node) == nil {
-		return "", nil, nil
+		return selectedHost(v, except, set)
 	}
-	need, err = Preflight(&Tables{Node: node}, v, set, fits)
-	return node, need, err
+	return node
 }
 
-// fitsEvery is after how many policy rows a preflight asks whether they still fit. Rows grow with the product of classes
-// and ports, so all of them may not even fit into the agent's memory.
-const fitsEvery = 1 << 16
+// selectedHost returns the first node but except that some policies select itself, or "".
+func selectedHost(v fsm.View, except string, set []*policy.Policy) string {
+	forNodes := slices.DeleteFunc(slices.Clone(set), func(p *policy.Policy) bool {
+		return !slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes })
+	})
+	if len(forNodes) == 0 {
+		return ""
+	}
+	for n := range v.Nodes() {
+		_, id := env{hostServesAPI: n.KubeAPIServer}.hostOf(n)
+		selected := slices.ContainsFunc(forNodes, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) })
+		if selected && !n.Left && n.Name != except {
+			return n.Name
+		}
+	}
+	return ""
+}
 
-// tooLarge says that tables need at least some rows, which do not fit.
-type tooLarge struct{ need Need }
-
-func (*tooLarge) Error() string { return "the rows do not fit" }
-
-func preflight(current *Tables, f input, set []*policy.Policy, fits func(Need) bool) (Need, error) {
+func needAfter(current *Tables, f input, set []*policy.Policy, fits func(Need) bool) (Need, []Locked, error) {
 	marksBefore := markerOf(f.policies, f.exact)
 	touched, all := slices.Clone(set), slices.Clone(f.policies)
 	added := make(map[policy.Ref]*fsm.Policy)
@@ -84,9 +95,9 @@ func preflight(current *Tables, f input, set []*policy.Policy, fits func(Need) b
 		return slices.ContainsFunc(touched, func(p *policy.Policy) bool { return selectsAny(p, id.Labels) })
 	}
 	f.rangesOnly = true // the current tables have the addresses of endpoints and nodes
-	need, ranges, err := current.needOf(f, fits)
+	need, ranges, locked, err := current.needOf(f)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	// Wherever rules name a range around the new one, the new range may become a class of
 	// its own. At most, that is one row in each scope, and the rows of one class in each
@@ -96,28 +107,24 @@ func preflight(current *Tables, f input, set []*policy.Policy, fits func(Need) b
 	bound[PolicyMap.name] += ranges * current.Policy.Len()
 	// With other marks, addresses have other numbers, which need rows in the scopes of all endpoints.
 	if (ranges == 0 || fits(bound)) && marksBefore.marksAlike(markerOf(f.policies, f.exact)) {
-		return need, nil
+		return need, locked, nil
 	}
 	f.subject, f.rangesOnly = nil, false
-	need, _, err = current.needOf(f, fits)
-	return need, err
+	need, _, locked, err = current.needOf(f)
+	return need, locked, err
 }
 
 // needOf is needWith for the tables of an input. It only counts their policy rows.
-func (t *Tables) needOf(f input, fits func(Need) bool) (need Need, ranges int, err error) {
-	all, added := 0, 0
-	f.countRow = func(key abi.PolicyKey) error {
+func (t *Tables) needOf(f input) (need Need, ranges int, locked []Locked, err error) {
+	added := 0
+	f.countRow = func(key abi.PolicyKey) {
 		if _, has := t.Policy.Get(key); !has {
 			added++
 		}
-		if all++; all%fitsEvery == 0 && !fits(Need{PolicyMap.name: all}) {
-			return &tooLarge{Need{PolicyMap.name: all}}
-		}
-		return nil
 	}
 	other, err := build(f, t.Node)
 	if err != nil {
-		return nil, 0, err
+		return nil, 0, nil, err
 	}
 	need, ranges = t.needWith(other)
 	need[PolicyMap.name] += added
@@ -126,21 +133,11 @@ func (t *Tables) needOf(f input, fits func(Need) bool) (need Need, ranges int, e
 			ranges++
 		}
 	}
-	return need, ranges, nil
+	return need, ranges, other.Locked, nil
 }
 
 func selectsAny(p *policy.Policy, labels policy.Labels) bool {
 	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Selects(labels) })
-}
-
-// PreflightState is Preflight for a completely different state.
-func PreflightState(current *Tables, v fsm.View) (Need, error) {
-	t, err := build(inputOf(v), current.Node)
-	if err != nil {
-		return nil, err
-	}
-	need, _ := current.needWith(t)
-	return need, nil
 }
 
 // needWith returns the rows that the maps need to hold t and other at the same time, and how

@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/feature/fit"
 	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -17,7 +19,7 @@ import (
 )
 
 // A policy that does not fit into the maps is not recorded.
-func TestPreflight(t *testing.T) {
+func TestAPolicyThatDoesNotFit(t *testing.T) {
 	k := newKit(t)
 	k.endpoint(t, "w", "web", "10.1.0.2", 2)
 	k.endpoint(t, "c", "client", "10.1.0.3", 3)
@@ -96,5 +98,28 @@ func TestAFullConntrackIsNoHealth(t *testing.T) {
 	maps := checks[slices.IndexFunc(checks, func(c Check) bool { return c.Name == "maps" })]
 	if text, err := maps.Run(t.Context()); err == nil || !strings.HasPrefix(err.Error(), "map ct4 is 95% full") || strings.Contains(err.Error(), "held") {
 		t.Errorf("%q, %v", text, err)
+	}
+}
+
+// An admin's append is checked like any other change. The client repeats a change until the maps have grown.
+func TestAppendsAreCheckedAndChangesWaitForGrowth(t *testing.T) {
+	var size atomic.Int64
+	size.Store(1)
+	k := newKit(t, func(c *Config) {
+		c.Fit.Grow = func(projections.Need) { size.Add(1) }
+		c.Fit.Room = func() fit.Room {
+			return fit.Room{Sizes: map[string]int{"policy": int(size.Load())}, Largest: map[string]int{"policy": 4}}
+		}
+	})
+	k.endpoint(t, "w", "web", "10.1.0.2", 2)
+	const ports = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p},
+  spec: {podSelector: {}, ingress: [{ports: [{port: 1}, {port: 3}%s]}]}}`
+	set := &eventpb.PolicySet{Manifest: fmt.Sprintf(ports, ", {port: 5}, {port: 7}")}
+	_, err := k.Log.Append(t.Context(), connect.NewRequest(&varvev1.AppendRequest{
+		Events: []*eventpb.Event{{Payload: &eventpb.Event_PolicySet{PolicySet: set}}},
+	}))
+	codeIs(t, err, connect.CodeFailedPrecondition)
+	if _, err := k.apply(t, fmt.Sprintf(ports, "")); err != nil || size.Load() != 3 {
+		t.Errorf("with %d rows: %v", size.Load(), err)
 	}
 }

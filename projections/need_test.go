@@ -9,9 +9,9 @@ import (
 	"github.com/varve-net/varve/policy"
 )
 
-// Preflight returns the number of rows in the union of old and new tables. If fits accepts
+// NeedAfter returns the number of rows in the union of old and new tables. If fits accepts
 // a cheaper upper bound, that bound must be at least as high.
-func TestPreflightIsTheUnionOfBothTables(t *testing.T) {
+func TestTheNeedIsTheUnionOfBothTables(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w := drawCluster(t)
 		current, err := build(w.input, "one")
@@ -35,12 +35,12 @@ func TestPreflightIsTheUnionOfBothTables(t *testing.T) {
 		}
 		want, ranges := current.needWith(next)
 
-		exact, err := preflight(current, w.input, set, func(Need) bool { return false })
+		exact, _, err := needAfter(current, w.input, set, func(Need) bool { return false })
 		if err != nil || !maps.Equal(exact, want) {
 			t.Fatalf("need %+v, want %+v (%v)", exact, want, err)
 		}
 		bound := Need{}
-		quick, err := preflight(current, w.input, set, func(n Need) bool { bound = n; return true })
+		quick, _, err := needAfter(current, w.input, set, func(n Need) bool { bound = n; return true })
 		if err != nil {
 			t.Fatal(err)
 		}
