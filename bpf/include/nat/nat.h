@@ -86,6 +86,34 @@ static __always_inline struct ct_value *link_target(const struct nat_key *key,
 	return ct->node_port == key->dst_port && is_addr(key->dst, ct->node) ? ct : 0;
 }
 
+/*
+ * Reports whether the request p belongs to a later connection than ct, which has ended. That one
+ * has begun at another node, so only its sequence numbers tell (ADR 114).
+ */
+static __always_inline bool follows_ended(const struct packet *p, const struct ct_value *ct)
+{
+	__u32 client = nat_client(ct), end = ct->last[client];
+	__u64 pending = READ_ONCE(ct->pending[client]);
+
+	if (!ct_ended(ct) || (p->flags & (PKT_NUMBERED | PKT_OPENS)) != PKT_NUMBERED || !end)
+		return false;
+	if (tcp_kind(pending) == CT_TCP_FIN)
+		end = pending;
+	if (end - p->last < TCP_NEAR)
+		return false;
+	/* A client that has not closed the connection may have more data on the way. */
+	return (ct->side[client].tcp & (CT_TCP_FIN | CT_TCP_RST)) || p->last - end >= TCP_NEAR;
+}
+
+/* Reports whether the request p uses the ports of ct for another connection. */
+static __always_inline bool reuses_ports(const struct packet *p, const struct ct_value *ct)
+{
+	if (!ct->set)
+		return ct_reopens(ct, p);
+	/* For a SYN to a service, nat_goes_on() decides. */
+	return !(ct->flags & CT_SERVICE) && ct->set != NAT_NOBODY && follows_ended(p, ct);
+}
+
 /* Returns the record for p, which enters the node or leaves a container, or NULL. */
 static __noinline struct ct_value *nat_entering(const struct packet *p, enum nat_hook hook)
 {
@@ -93,9 +121,7 @@ static __noinline struct ct_value *nat_entering(const struct packet *p, enum nat
 	const struct nat_link *link = bpf_map_lookup_elem(&nat, &key);
 	struct ct_value *ct = link ? link_target(&key, link) : 0;
 
-	/* If a port is used again, it is for another connection. nat_goes_on() decides for
-	 * services. */
-	if (!ct || !ct_reopens(ct, p) || !is_request(p, ct) || ct->set)
+	if (!ct || !reuses_ports(p, ct) || !is_request(p, ct))
 		return ct;
 	ct->expires = now_seconds();
 	return 0;
