@@ -41,7 +41,7 @@ func numbered(n int, format string) string {
 	return list(n, func(i int) string { return fmt.Sprintf(format, i) })
 }
 
-func ipv4(i int) string { return fmt.Sprintf("100.%d.%d.200", 100+i>>8, i&255) }
+func ipv4(i int) string { return fmt.Sprintf("%d.%d.%d.200", 100+i>>16, (100+i>>8)&255, i&255) }
 
 // cluster is the state of a node with the endpoints client and server, and the node's tables.
 type cluster struct {
