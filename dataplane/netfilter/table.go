@@ -67,6 +67,8 @@ func writeTable(conn *nftables.Conn, c Config) error {
 	out(markedIn(abi.MarkMask|abi.MarkCrossing, abi.MarkFromProxy|abi.MarkCrossing), []expr.Any{&expr.Notrack{}}, verdict(expr.VerdictAccept))
 	out(marked(abi.MarkFromProxy), matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpEq, c.Interfaces), []expr.Any{&expr.Notrack{}})
 
+	keepProxySources(chain("proxy_to_host", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, beforeSNAT))
+
 	limit := c.opening
 	if limit == (connRateLimit{}) {
 		_, most, err := conntrackUsage()
@@ -162,6 +164,19 @@ func snat(to netip.Addr, random bool) []expr.Any {
 	return []expr.Any{
 		&expr.Immediate{Register: 1, Data: to.AsSlice()},
 		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: family, RegAddrMin: 1, FullyRandom: random},
+	}
+}
+
+// beforeSNAT is the priority of a chain whose translation takes precedence over the host's masquerade.
+var beforeSNAT = nftables.ChainPriorityRef(*nftables.ChainPriorityNATSource - 1)
+
+// keepProxySources lets a server on the host see the address of the proxy's client. Unlike the client's own packets, the
+// proxy's pass the hook postrouting, where another network would masquerade them. Only the first translation counts, so
+// each source is translated to itself.
+func keepProxySources(add rule) {
+	for _, family := range []uint32{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6} {
+		add(marked(abi.MarkFromProxy), matchIfname(expr.MetaKeyOIFNAME, expr.CmpOpEq, "lo\x00"), loadAddress(source, family == unix.NFPROTO_IPV6),
+			[]expr.Any{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: family, RegAddrMin: 1}})
 	}
 }
 
@@ -384,19 +399,26 @@ const (
 
 // address matches packets of p's family whose address is in p, or is not in p.
 func address(f field, op expr.CmpOp, p netip.Prefix) []expr.Any {
-	family, at, size := byte(unix.NFPROTO_IPV4), uint32(12), uint32(4)
-	if p.Addr().Is6() {
-		family, at, size = unix.NFPROTO_IPV6, 8, 16
-	}
+	size := uint32(p.Addr().BitLen() / 8)
 	mask := make([]byte, size)
 	for i := range p.Bits() {
 		mask[i/8] |= 0x80 >> (i % 8)
+	}
+	return append(loadAddress(f, p.Addr().Is6()),
+		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: size, Mask: mask, Xor: make([]byte, size)},
+		&expr.Cmp{Op: op, Register: 1, Data: p.Masked().Addr().AsSlice()},
+	)
+}
+
+// loadAddress matches the packets of one family, and loads an address of theirs into register 1.
+func loadAddress(f field, ipv6 bool) []expr.Any {
+	family, at, size := byte(unix.NFPROTO_IPV4), uint32(12), uint32(4)
+	if ipv6 {
+		family, at, size = unix.NFPROTO_IPV6, 8, 16
 	}
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{family}},
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: at + uint32(f)*size, Len: size},
-		&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: size, Mask: mask, Xor: make([]byte, size)},
-		&expr.Cmp{Op: op, Register: 1, Data: p.Masked().Addr().AsSlice()},
 	}
 }

@@ -192,8 +192,12 @@ func (x *conversation) requestAndEnd(conn net.Conn, round int) error {
 func (x *conversation) wantReusedPorts() error {
 	proxied := map[uint16]bool{x.dnsPort: x.hasDNSRule(), x.httpPort: !x.has(noHTTPRule)}
 	for port, byProxy := range proxied {
-		if x.has(nodeAddress) && x.protocolAt(port) == tcp {
-			byProxy = false // for a server on its own node, a proxy takes other ports
+		atOwnNode := x.has(nodeAddress, hostPort) && x.has(containerHere)
+		if atOwnNode && x.protocolAt(port) == tcp {
+			byProxy = false // for a server at its own node, a proxy takes other ports
+		}
+		if x.has(masquerade) && x.has(outsideAddress) {
+			byProxy = false // the server sees only the ports of SNAT
 		}
 		var again, shared int
 		for from, sockets := range x.used {

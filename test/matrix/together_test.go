@@ -36,6 +36,13 @@ func alwaysTogether() (all []combination) {
 	for _, mode := range modes {
 		all = append(all, allRules(mode, socketIP, ipv4, udp), allRules(mode, packetIP, ipv6, tcp))
 	}
+	// The server shares the network namespace of the proxy's sockets.
+	for _, family := range []value{ipv4, ipv6} {
+		all = append(all, combination{
+			adopted, containerHere, nodeAddress, "", "", family, tcp,
+			dnsDimension: dnsAtClient, httpDimension: httpAtClient, hostPolicyDimension: hasHostPolicy,
+		})
+	}
 	return all
 }
 

@@ -11,7 +11,7 @@
 #include "report/event.h"
 #include "track/ipcache.h"
 #include "maps/maps.h"
-#include "packet/packet.h"
+#include "packet/rewrite.h"
 #include "peer/sender.h"
 
 static __always_inline bool from_proxy(const struct __sk_buff *skb)
@@ -82,19 +82,46 @@ static __always_inline bool assign(struct __sk_buff *skb, struct bpf_sock *sk)
 	return true;
 }
 
+#define TCP_FLAG_ACK 16
+
+/*
+ * Adds the flag ACK to the SYN p, which goes to a closed socket (TIME_WAIT). Linux would pass a
+ * plain SYN on to whatever listens at its destination, and so past the proxy. Now the socket
+ * answers with an ACK. The client resets that, which ends the socket, and repeats its SYN at once.
+ */
+static __noinline void provoke_reset(struct __sk_buff *skb, const struct packet *p)
+{
+	bool whole;
+	__u32 l4 = transport(skb, p, ip_offset(p), &whole);
+	__be16 old, new;
+
+	if (!l4 || bpf_skb_load_bytes(skb, l4 + 12, &old, sizeof(old)))
+		return;
+	new = old | bpf_htons(TCP_FLAG_ACK);
+	if (!bpf_l4_csum_replace(skb, l4 + checksum_offset(PROTO_TCP), old, new, sizeof(new)))
+		bpf_skb_store_bytes(skb, l4 + 12, &new, sizeof(new), 0);
+}
+
+enum assigned {
+	NOT_ASSIGNED,
+	TO_OPEN_SOCKET,
+	TO_CLOSED_SOCKET,
+};
+
 /*
  * Assigns the packet to the socket of a connection that the proxy has accepted. A socket
  * that is opening or closing has no mark, but then its addresses are enough.
  */
-static __noinline bool assign_connected(struct __sk_buff *skb, const struct packet *p)
+static __noinline enum assigned assign_connected(struct __sk_buff *skb, const struct packet *p)
 {
 	struct bpf_sock_tuple tuple = {};
 	__u32 size = tuple_of(&tuple, p);
 	struct bpf_sock *sk = bpf_skc_lookup_tcp(skb, &tuple, size, BPF_F_CURRENT_NETNS, 0);
 	struct bpf_sock *full;
+	enum assigned to;
 
 	if (!sk)
-		return false;
+		return NOT_ASSIGNED;
 	full = bpf_sk_fullsock(sk);
 	/*
 	 * A server on this host may also listen there. A closed socket (TIME_WAIT) must also get a
@@ -102,9 +129,10 @@ static __noinline bool assign_connected(struct __sk_buff *skb, const struct pack
 	 */
 	if (sk->state == SOCKET_LISTEN || (full && !is_proxys(full))) {
 		bpf_sk_release(sk);
-		return false;
+		return NOT_ASSIGNED;
 	}
-	return assign(skb, sk);
+	to = sk->state == SOCKET_TIME_WAIT ? TO_CLOSED_SOCKET : TO_OPEN_SOCKET;
+	return assign(skb, sk) ? to : NOT_ASSIGNED;
 }
 
 /*
@@ -163,6 +191,7 @@ static __noinline bool assign_listener(struct __sk_buff *skb, const struct packe
 static __noinline bool to_proxy(struct __sk_buff *skb, const struct packet *p, __u32 endpoint,
 				__u32 flags)
 {
+	enum assigned assigned;
 	__u32 zero = 0;
 	struct proxy *at;
 
@@ -172,7 +201,10 @@ static __noinline bool to_proxy(struct __sk_buff *skb, const struct packet *p, _
 		accept_at_host(skb);
 		return true;
 	}
-	if (p->protocol == PROTO_TCP && assign_connected(skb, p))
+	assigned = p->protocol == PROTO_TCP ? assign_connected(skb, p) : NOT_ASSIGNED;
+	if (assigned == TO_CLOSED_SOCKET && (p->flags & PKT_OPENS))
+		provoke_reset(skb, p);
+	if (assigned)
 		return true;
 	if (p->protocol != PROTO_TCP && p->protocol != PROTO_UDP)
 		return false;
