@@ -25,7 +25,9 @@ var readerArgs = map[string]string{
 }
 
 // outlasting are the readers that do their work without an agent, or that wait for it.
-var outlasting = map[string]bool{"bugtool": true, "doctor": true, "log follow": true, "policy validate": true, "ui": true}
+var outlasting = map[string]bool{
+	"bugtool": true, "doctor": true, "log follow": true, "policy diff": true, "policy validate": true, "ui": true,
+}
 
 // everyCall returns the command lines that ask an agent.
 func (w *staleCluster) everyCall() (lines [][]string) {

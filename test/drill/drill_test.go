@@ -281,8 +281,7 @@ func (d *drill) continueAlone(c cell) {
 	d.Ready(d.n1)
 	d.PrintsMatch(d.n1, `(?s)backup-restored.*cluster-recovered`, "log", "read")
 	credentials := d.Varve(d.n1, "token", "list") + d.Varve(d.n1, "certificate", "list")
-	validAgain := !c.newCA && !c.takesLaterEvents()
-	if strings.Contains(credentials, d.token) != validAgain ||
+	if strings.Contains(credentials, d.token) == c.newCA ||
 		strings.Contains(credentials, "auditor") == c.newCA {
 		d.Fatalf("new CA: %t, but the valid credentials are:\n%s", c.newCA, credentials)
 	}
