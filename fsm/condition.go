@@ -89,7 +89,10 @@ func (s *State) nodeAssessed(c *change, p *eventpb.NodeAssessed) error {
 }
 
 // setCondition stores or removes a row, and marks the backends that die or revive with it.
-func (s *State) setCondition(c *change, x Condition) {
+func (s *State) setCondition(c *change, x Condition) { s.setConditionSparing(c, x, nil) }
+
+// setConditionSparing leaves the backends of some services as they are.
+func (s *State) setConditionSparing(c *change, x Condition, spared map[ServiceRef]bool) {
 	old, had := lookup(s.conditions, x.Node)
 	wasDead := had && old.Dead
 	hasWrongTables := len(x.Stale) > 0 || x.Wrong != ""
@@ -110,7 +113,7 @@ func (s *State) setCondition(c *change, x Condition) {
 				changed = append(changed, *b)
 			}
 		}
-		if len(changed) > 0 {
+		if len(changed) > 0 && !spared[l.ServiceRef()] {
 			s.changeBackends(c, *l, nil, changed)
 		}
 	}

@@ -6,8 +6,12 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/feature/fallbacknote"
+	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
+
+// spare is the last byte of a backend on n1. It terminates, so it is used only without the one on n2.
+const spare = 3
 
 // onBoth runs a test with an orchestrator, and without one.
 func onBoth(t *testing.T, test func(*simulation)) {
@@ -16,10 +20,20 @@ func onBoth(t *testing.T, test func(*simulation)) {
 		simulate(t, func(w *simulation) {
 			w.stop()
 			w.onHosts = onHosts
+			w.log.Node("n1", testevent.Endpoint("n1", "spare", spare))
+			w.commit(spareList(true))
 			w.start()
 			test(w)
 		})
 	}
+}
+
+func spareList(serving bool) *eventpb.BackendsChanged {
+	list := slice("spare", spare)
+	list.Ref.Name = "web-b"
+	b := list.Changed[0]
+	b.Node, b.Ready, b.Terminating, b.Serving = "n1", false, true, serving
+	return list
 }
 
 func (w *simulation) assess(dead bool) {
@@ -43,7 +57,7 @@ func TestNodeWithoutALeaderLeavesOutDeadMachines(t *testing.T) {
 		w.after(10, func() { w.logErr = errDown })
 		w.reaches(130)
 		w.after(3, func() { w.dead = true })
-		w.reaches(0)
+		w.reaches(spare)
 		during := w.audit()
 		line, err := w.fallback.check(w.Context())
 		if err != nil || !strings.Contains(line, "n2 is dead") {
@@ -53,7 +67,7 @@ func TestNodeWithoutALeaderLeavesOutDeadMachines(t *testing.T) {
 		w.stop()
 		w.start()
 		for range 10 {
-			w.reaches(0)
+			w.reaches(spare)
 			w.after(1, func() {})
 		}
 		w.after(3, func() { w.dead = false })
@@ -62,9 +76,9 @@ func TestNodeWithoutALeaderLeavesOutDeadMachines(t *testing.T) {
 		// The new leader needs some time to find the same.
 		w.after(3, func() { w.dead = true })
 		w.after(10, func() { w.logErr = nil })
-		w.reaches(0)
+		w.reaches(spare)
 		w.after(5, func() { w.assess(true) })
-		w.reaches(0)
+		w.reaches(spare)
 		if w.inForce.IsDraft() || w.fallback.watches.Load() {
 			w.Error("the fallback has not ended")
 		}
@@ -77,7 +91,7 @@ func TestNodeWithoutALeaderLeavesOutDeadMachines(t *testing.T) {
 func TestNodeWithoutALeaderUsesAMachineThatIsBack(t *testing.T) {
 	onBoth(t, func(w *simulation) {
 		w.after(10, func() { w.dead, w.logErr = true, errDown; w.assess(true) })
-		w.reaches(0)
+		w.reaches(spare)
 		w.after(3, func() { w.dead = false })
 		w.reaches(130)
 	})
@@ -93,5 +107,17 @@ func TestLeaderThatDisagreesCounts(t *testing.T) {
 		if (doubt == "") != w.onHosts {
 			w.Errorf("on hosts: %t; the doubt about pods is %q", w.onHosts, doubt)
 		}
+	})
+}
+
+// The node may be the one that is cut off. Then routers send it clients as soon as it is back.
+func TestProbesLeaveAServiceItsLastBackend(t *testing.T) {
+	onBoth(t, func(w *simulation) {
+		w.after(1, func() { w.commit(spareList(false)) })
+		w.after(10, func() { w.dead, w.logErr = true, errDown })
+		if !w.inForce.Condition("n2").Dead {
+			w.Fatal("the probes have not found n2 dead")
+		}
+		w.reaches(130)
 	})
 }
