@@ -168,7 +168,8 @@ func TestAProductIsCountedBeforeItIsBuilt(t *testing.T) { //nolint:paralleltest 
 				t.Fatalf("locked: %v, %v", lockedNames(got), err)
 			}
 			why, ok := errors.AsType[*SizeError](got.Locked[0])
-			if !ok || why.What != resourceNames[c.tooMuch] || mib > 400 || got.Policy.Len() != 1 {
+			named := ok && why.What == resourceNames[c.tooMuch]
+			if !named || mib > 400 || got.Policy.Len() != 1 {
 				t.Errorf("%d rows after allocating %d MiB: %v", got.Policy.Len(), mib, got.Locked[0])
 			}
 			t.Logf("allocated %d MiB", mib)

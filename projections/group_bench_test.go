@@ -42,7 +42,8 @@ func BenchmarkCIDRGroup(b *testing.B) {
 				done("parse", err)
 				view := g.State.View()
 				advise.Warnings(view, set)
-				_, _, err = tables.NeedAfter(projections.Change{View: view, Set: view.PoliciesAfter(set)}, 0, func(projections.Need) bool { return true })
+				change := projections.Change{View: view, Set: view.PoliciesAfter(set)}
+				_, _, err = tables.NeedAfter(change, 0, func(projections.Need) bool { return true })
 				done("check", err)
 				done("state", g.SetParsed(set))
 				tables, _, err = p.Update(g.State.View())

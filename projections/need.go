@@ -48,7 +48,8 @@ func MostSelected(v fsm.View, except string, set []*policy.Policy) (node string)
 		if onNode[e.Node] == nil {
 			onNode[e.Node] = map[uint32]bool{}
 		}
-		if onNode[e.Node][e.Identity] = true; len(onNode[e.Node]) > len(onNode[node]) {
+		onNode[e.Node][e.Identity] = true
+		if len(onNode[e.Node]) > len(onNode[node]) {
 			node = e.Node
 		}
 	}

@@ -45,7 +45,10 @@ func (w *staleCluster) everyCall() (lines [][]string) {
 }
 
 func isOutlasting(words []string) bool {
-	return (outlasting[words[0]] && words[len(words)-1] != "link") || (len(words) > 1 && outlasting[words[0]+" "+words[1]])
+	if len(words) > 1 && outlasting[words[0]+" "+words[1]] {
+		return true
+	}
+	return outlasting[words[0]] && words[len(words)-1] != "link"
 }
 
 // start runs a command at a node. Its standard input stays open.

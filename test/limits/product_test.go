@@ -10,7 +10,8 @@ import (
 // product returns a policy for the endpoints with a label app. Its rules allow some peers at some ports.
 func product(app string, rules int, peers string, ports int) string {
 	rule := "{" + peers + ", toPorts: [" + list(ports, func(i int) string { return "{ports: [" + port(i) + "]}" }) + "]}"
-	return cilium("spec: {endpointSelector: {matchLabels: {app: " + app + "}}, egress: [" + list(rules, func(int) string { return rule }) + "]}")
+	egress := list(rules, func(int) string { return rule })
+	return cilium("spec: {endpointSelector: {matchLabels: {app: " + app + "}}, egress: [" + egress + "]}")
 }
 
 func cidrGroup(n int) string {

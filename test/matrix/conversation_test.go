@@ -220,7 +220,11 @@ func (x *conversation) wantReusedPorts() error {
 func (x *conversation) wantRefusals() error {
 	check := func(port uint16, name string, wantRefused bool, err error) error {
 		_, arrived := x.arrived.Load(arrival{port, name})
-		if errors.Is(err, errRefused) == wantRefused && arrived != wantRefused && (wantRefused || err == nil) {
+		asWanted := err == nil && arrived
+		if wantRefused {
+			asWanted = errors.Is(err, errRefused) && !arrived
+		}
+		if asWanted {
 			return nil
 		}
 		return errors.Join(fmt.Errorf("%s: want refused: %t; the server has got it: %t", name, wantRefused, arrived), err)

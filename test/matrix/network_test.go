@@ -234,7 +234,8 @@ func onBridge(n *node, host int) dual {
 
 // plugIntoBridge connects a container as the other plugin does.
 func (w *topology) plugIntoBridge(n *node, ns *testns.NS, name string, addrs dual) {
-	w.ip(n.NS, "link add %s mtu %d type veth peer name eth0 mtu %[2]d netns %s; link set %[1]s master cni0 up", name, w.bridgeMTU(n), ns.Path())
+	w.ip(n.NS, "link add %s mtu %d type veth peer name eth0 mtu %[2]d netns %s; link set %[1]s master cni0 up",
+		name, w.bridgeMTU(n), ns.Path())
 	w.addAddresses(ns, "eth0", addrs)
 	w.route(ns, "0.0.0.0/0", "::/0", onBridge(n, 1))
 }

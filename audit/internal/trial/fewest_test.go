@@ -14,7 +14,8 @@ func TestFewestEndsWithItsContext(t *testing.T) {
 	defer cancel()
 	trials := 0
 	Fewest(ctx, all, func([]*Change) bool {
-		if trials++; trials == 100 {
+		trials++
+		if trials == 100 {
 			cancel()
 		}
 		return false

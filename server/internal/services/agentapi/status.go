@@ -203,7 +203,8 @@ func (s *Service) readKernel(ctx context.Context) (k kernelState, err error) {
 			k.err = errors.New("nothing is in force yet")
 			return nil
 		}
-		if k.diffs, k.err = s.Kernel.Verify(ctx, tables); k.err == nil {
+		k.diffs, k.err = s.Kernel.Verify(ctx, tables)
+		if k.err == nil {
 			k.have, k.err = s.Kernel.KernelTables(ctx)
 		}
 		return nil

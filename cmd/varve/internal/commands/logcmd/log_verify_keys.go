@@ -45,7 +45,8 @@ func checkCertificates(dir string, needsCA bool) error {
 		return err
 	}
 	// During a rotation, one of the two files may have only the old CA, or only the new one.
-	if !trust.Includes(authority.Certificates(), credentials.Authority()) && !trust.Includes(credentials.Authorities(), authority.Certificate()) {
+	issued := trust.Includes(authority.Certificates(), credentials.Authority())
+	if !issued && !trust.Includes(credentials.Authorities(), authority.Certificate()) {
 		return fmt.Errorf("%s: it is not the CA of %s", path, member.CredentialsFile)
 	}
 	return nil
