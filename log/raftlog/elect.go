@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/varve-net/varve/log"
 )
 
 // ErrLostEntries says that damage has taken entries that this server may have acknowledged, and no leader has sent them again.
@@ -44,6 +46,15 @@ func (l *Log) LostEntries() error {
 		return ErrLostEntries
 	}
 	return nil
+}
+
+// LostUpTo returns the last revision that this server had applied before it lost entries, or 0 if it has lost none. Its votes
+// go only to servers that have this revision.
+func (l *Log) LostUpTo() log.Revision {
+	if l.LostEntries() == nil {
+		return 0
+	}
+	return l.committed.Revision
 }
 
 // filter passes on the messages of other servers, until the log stops.

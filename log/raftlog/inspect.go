@@ -42,6 +42,8 @@ type Stopped struct {
 	torn         bool
 	lostSnapshot error
 	salvage      *salvage // nil unless entries are lost
+	// missingRecords are those that the history lacks, and the intact entries have. They are sorted.
+	missingRecords []log.Record
 	// committed is the last entry that is known to be committed. A leader proposes an entry when its last one is.
 	committed uint64
 }
@@ -53,7 +55,8 @@ func Inspect(dir string) (*Stopped, error) {
 		return s, err
 	}
 	var err error
-	if s.marks, err = readMarks(dir); err != nil {
+	s.marks, err = readMarks(dir)
+	if err != nil {
 		return s, err
 	}
 	lostSnapshot := s.checkSnapshot()

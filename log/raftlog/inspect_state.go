@@ -29,8 +29,12 @@ func (s *Stopped) State(ctx context.Context, cluster, server string) (fsm.View, 
 	if s.LostEntries == nil || errors.Is(err, log.ErrUpgradeNeeded) {
 		return view, err
 	}
-	if err := s.findSalvage(ctx, known); err != nil {
-		return view, err
+	known, failed := s.findSalvage(ctx, known)
+	if failed != nil {
+		return view, failed
+	}
+	if known.Revision() > view.Revision() {
+		view = known
 	}
 	if s.salvage != nil && s.isOnlyVoter(server) && s.salvage.all.Revision() > view.Revision() {
 		return s.salvage.all, nil
@@ -82,18 +86,26 @@ func (s *Stopped) replayHistory(ctx context.Context, cluster string, upTo log.Re
 		return empty, err
 	}
 	defer l.history.Close()
-	state := l.nearestStateUpTo(empty, upTo)
-	checkpoint := state.View()
-	last, _ := l.history.Last()
+	return continueReplay(ctx, l.history, l.nearestStateUpTo(empty, upTo), upTo)
+}
+
+// continueReplay is replayHistory from some state on.
+func continueReplay(ctx context.Context, h *history.History, state *fsm.State, upTo log.Revision) (fsm.View, error) {
+	start := state.View()
+	last, _ := h.Last()
 	last = min(last, upTo)
-	if last <= checkpoint.Revision() {
-		return checkpoint, nil
+	if last <= start.Revision() {
+		return start, nil
 	}
-	err = replay.Run(ctx, l.history, last, state)
+	err := replay.Run(ctx, h, last, state)
+	damage, isDamaged := errors.AsType[*log.CorruptError](err)
+	if isDamaged && damage.Revision > state.View().Revision()+1 { // the replay has read ahead
+		err = errors.Join(err, replay.Run(ctx, h, damage.Revision-1, state))
+	}
 	view := state.View()
 	if err != nil {
-		if record, failed := l.history.Record(ctx, view.Revision()); failed != nil || record.Chain != view.Chain() {
-			return checkpoint, err
+		if record, failed := h.Record(ctx, view.Revision()); failed != nil || record.Chain != view.Chain() {
+			return start, err
 		}
 	}
 	return view, err
@@ -102,7 +114,8 @@ func (s *Stopped) replayHistory(ctx context.Context, cluster string, upTo log.Re
 // replayEntries returns the state after the entries that are known to be committed, and that after all.
 func (s *Stopped) replayEntries(ctx context.Context, cluster string) (committed, all fsm.View, err error) {
 	var m machine
-	if m.state, err = s.snapshotState(cluster); err != nil {
+	m.state, err = s.snapshotState(cluster)
+	if err != nil {
 		committed = fsm.New(cluster).View()
 		return committed, committed, err
 	}

@@ -172,7 +172,8 @@ type progress struct {
 
 // open creates the file if necessary. It allocates all blocks, so that later writes need no space.
 func (p *progress) open(dir string) (err error) {
-	if p.marks, err = readMarks(dir); err != nil {
+	p.marks, err = readMarks(dir)
+	if err != nil {
 		return err
 	}
 	file, err := os.OpenFile(filepath.Join(dir, walDir, progressFile), os.O_RDWR|os.O_CREATE, 0o640)
@@ -209,7 +210,8 @@ func (p *progress) markTerm(term uint64) (err error) {
 	p.termMu.Lock()
 	defer p.termMu.Unlock()
 	p.term.Term = max(p.term.Term, term)
-	if p.term.Checksum, err = stableChecksum(p.dir); err != nil {
+	p.term.Checksum, err = stableChecksum(p.dir)
+	if err != nil {
 		return err
 	}
 	return cmp.Or(p.write(termSlot, &p.term, nil), durable.SyncData(p.file))

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog/wal"
 )
 
@@ -48,6 +49,14 @@ func (s *Stopped) Repairable() bool {
 		return !s.salvage.end().before(s.marks.committed().At)
 	}
 	return !s.salvage.end().before(s.had()) // no other voter can send what is lost
+}
+
+// Recorded returns a revision that the history has had, or 0 if that is unknown.
+func (s *Stopped) Recorded() log.Revision {
+	if !s.marks.current() {
+		return 0 // a power loss may have taken the last records
+	}
+	return s.marks.applied[1-s.marks.newest()].Revision
 }
 
 // nextTerm is later than each term in which this server may have voted, or acknowledged an entry.
@@ -90,6 +99,9 @@ func (s *Stopped) Repair(ctx context.Context) (err error) {
 	}
 	p.term.Had = later(p.term.Had, had)
 	if err := p.markTerm(s.term); err != nil || s.salvage == nil {
+		return err
+	}
+	if err := s.restoreRecords(); err != nil {
 		return err
 	}
 	if err := s.replaceSnapshot(); err != nil {

@@ -257,10 +257,52 @@ func TestTheOnlyVoterRepairsItself(t *testing.T) {
 		if !repair(t, c) {
 			t.Fatalf("a bit in %s needs a recovery", name)
 		}
-		if l = open(t, c); l.View().Digest() != want.Digest() || len(allIDs(t, l)) != 20 {
+		l = open(t, c)
+		if l.View().Digest() != want.Digest() || len(allIDs(t, l)) != 20 {
 			t.Errorf("after a bit in %s, the log is at revision %d", name, l.View().Revision())
 		}
 		fill(t, l, "c", 1)
+	}
+}
+
+// Each event has one intact copy: in the history, or in the Raft log.
+func TestTheOnlyVoterMergesItsHistoryAndItsEntries(t *testing.T) {
+	t.Parallel()
+	for _, damage := range []struct {
+		inEntries, inHistory string
+		cut                  bool // the history ends within that event
+	}{
+		{"b-9", "b-2", false}, {"b-5", "b-2", false}, {"b-2", "b-5", false}, {"b-5", "a-3", false}, {"b-5", "b-4", false},
+		{"b-2", "b-5", true}, {"b-4", "b-5", true},
+	} {
+		t.Run(fmt.Sprint(damage), func(t *testing.T) {
+			c := testConfig(t.TempDir())
+			l := open(t, c)
+			fill(t, l, "a", 10)
+			must(t, l.Snapshot(t.Context()))
+			fill(t, l, "b", 10)
+			must(t, l.Linearize(t.Context()))
+			want := l.View()
+			c.Dir = killedCopy(t, l)
+			flipInEvent(t, newestSegment(t, c.Dir), damage.inEntries)
+			if damage.cut {
+				edit(t, historyFile(c.Dir), func(b []byte) []byte { return b[:bytes.LastIndex(b, []byte(damage.inHistory))] })
+			} else {
+				flipInEvent(t, historyFile(c.Dir), damage.inHistory)
+			}
+			if !repair(t, c) {
+				t.Fatal("it needs a recovery")
+			}
+			l = open(t, c)
+			if l.View().Digest() != want.Digest() {
+				t.Fatalf("the log is at revision %d, want %d", l.View().Revision(), want.Revision())
+			}
+			for revision := want.Revision() - 9; revision <= want.Revision(); revision++ {
+				_, err := l.History().Record(t.Context(), revision)
+				must(t, err)
+			}
+			fill(t, l, "c", 1)
+		})
 	}
 }
 

@@ -38,14 +38,16 @@ func (v *salvage) end() position {
 }
 
 // findSalvage sets s.salvage to the longest log that agrees with the history, whose last readable state is known.
-func (s *Stopped) findSalvage(ctx context.Context, known fsm.View) error {
+// It returns the last state that history and entries give together.
+func (s *Stopped) findSalvage(ctx context.Context, known fsm.View) (fsm.View, error) {
 	left, err := wal.Salvage(filepath.Join(s.dir, walDir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return known, nil
 	}
 	if err != nil {
-		return err
+		return known, err
 	}
+	known = s.mergeEntries(ctx, known, left.Runs)
 	var choices []*salvage
 	if s.lostSnapshot == nil {
 		choices = append(choices, &salvage{start: position{s.snapshot.Term, s.snapshot.Index}})
@@ -68,7 +70,7 @@ func (s *Stopped) findSalvage(ctx context.Context, known fsm.View) error {
 			break
 		}
 	}
-	return ctx.Err()
+	return known, ctx.Err()
 }
 
 // continuation returns the entries after a position, from the newest run that is known to continue it.

@@ -92,6 +92,40 @@ func (c *trio) round(t *testing.T, kind string) {
 	c.await(t, "the votes", c.checkVotes)
 }
 
+// Two voters lose their last event in both copies. Their kernels remember it, but they must vote for the third.
+func TestTwoVotersLoseAnEventTwice(t *testing.T) {
+	binary, err := testbin.Build(t.TempDir())
+	must(t, err)
+	c := newTrio(t, binary, nil)
+	c.acknowledge(t, c.machines[0])
+	for _, m := range c.machines {
+		c.wantAcknowledged(t, m)
+		c.poll(t, m, func(ctx context.Context) error {
+			_, err := m.Varve(ctx, "status", "--verify") // the kernel has the revision
+			return err
+		})
+	}
+	for _, m := range c.machines {
+		m.Agent.Kill()
+	}
+	for _, m := range c.machines[1:] {
+		for _, pattern := range []string{"log/wal/*.wal", "log/history/*.history"} {
+			paths, err := filepath.Glob(filepath.Join(m.State(), pattern))
+			must(t, err)
+			content, err := os.ReadFile(paths[len(paths)-1])
+			must(t, err)
+			must(t, os.Truncate(paths[len(paths)-1], int64(strings.Index(string(content), c.acknowledged[0]))))
+		}
+	}
+	for _, m := range c.machines {
+		must(t, m.Start())
+	}
+	c.acknowledge(t, c.machines[0])
+	for _, m := range c.machines {
+		c.wantAcknowledged(t, m)
+	}
+}
+
 func (c *trio) poll(t *testing.T, m *testcluster.Machine, try func(context.Context) error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), *patience)
@@ -165,6 +199,13 @@ func TestVerifyOfVoters(t *testing.T) {
 			}
 			must(t, os.WriteFile(path, content, 0o600))
 		}
+	}
+	killed := c.machines[1].State()
+	histories, err := filepath.Glob(filepath.Join(killed, "log/history/*.history"))
+	must(t, err)
+	must(t, os.Truncate(histories[0], 3000))
+	if out, err := verify(c.founder, killed); err == nil || !strings.Contains(out, "the history ends too early") {
+		t.Errorf("a history that is cut short: %v\n%s", err, out)
 	}
 }
 

@@ -152,6 +152,9 @@ func Check(ctx context.Context, n Config) (*Confirmed, error) {
 		if err := n.Log.CheckSpace(); err != nil && member.Votes(n.StateDir) { // Raft takes no entries, so the node waits for its disk
 			return nil, err
 		}
+		if n.lostByDamage(found) {
+			n.Log.Vote() // most voters may be damaged
+		}
 		// This can happen without a backup: a worker whose disk is full enforces events that it cannot store.
 		n.OnWait("the node waits for events that it had before")
 		behind, stop := context.WithCancel(ctx)
@@ -171,6 +174,9 @@ func Check(ctx context.Context, n Config) (*Confirmed, error) {
 	}
 }
 
+// lostByDamage reports whether the log itself knows that it had some revisions. Then it is no older copy.
+func (n Config) lostByDamage(found []knownHead) bool { return newestOf(found) <= n.Log.LostUpTo() }
+
 func newestOf(all []knownHead) (newest log.Revision) {
 	for _, m := range all {
 		newest = max(newest, m.revision)
@@ -183,8 +189,14 @@ func (n Config) awaitOperator(ctx context.Context, found []knownHead, reasons []
 	head, _ := n.Log.Head()
 	why := fmt.Errorf("the state directory %s is not the newest of this node, or was changed: %s. What the kernel enforces stays in force. "+
 		"If it is a restored backup, confirm it: varve log confirm-backup %d", n.StateDir, strings.Join(reasons, "; "), head)
+	waits := "the state directory is older than the log was; an operator has to confirm that it is a restored backup"
+	if n.lostByDamage(found) && newestOf(found) > head {
+		waits = "damage has taken events, and the node waits for a leader that has them"
+		why = fmt.Errorf("%s: revisions %d to %d. What the kernel enforces stays in force. Start all voters. "+
+			"If they elect nobody, run `varve cluster recover` on the one with the highest revision", waits, head+1, newestOf(found))
+	}
 	n.Logger.Error("the agent waits for an operator", "error", why)
-	n.OnWait("the state directory is older than the log was; an operator has to confirm that it is a restored backup")
+	n.OnWait(waits)
 	newest := newestOf(found)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"os"
 	"path/filepath"
 
 	"github.com/varve-net/varve/fsm"
@@ -58,7 +59,7 @@ func (s *start) recover(ctx context.Context) error {
 		err = c.Save(s.StateDir)
 	}
 	if err == nil && s.raft.Damage() != nil && s.raft.Salvaged() {
-		err = s.raft.Repair(ctx)
+		err = s.repairRaftForRecovery(ctx)
 	} else if err == nil && s.LostRaft != "" {
 		err = s.setRaftAside()
 	}
@@ -78,6 +79,21 @@ func (s *start) recover(ctx context.Context) error {
 		s.Logger.Warn("the copy has no keys, so the cluster gets a new CA", "consequence", s.Consequence)
 	}
 	return epoch.File{Epoch: c.Epoch, Survives: true, KeepsCA: true, Unproved: !proved, Begin: r}.Save(s.StateDir)
+}
+
+// repairRaftForRecovery first copies the entries. A recovery may replace them all, and some may have events that it gives up.
+func (s *start) repairRaftForRecovery(ctx context.Context) error {
+	const entries = "log/wal"
+	if s.raft.LostEntries != nil {
+		aside, err := setAside(s.StateDir)
+		if err != nil {
+			return err
+		}
+		if err := os.CopyFS(filepath.Join(aside, entries), os.DirFS(s.path(entries))); err != nil {
+			return err
+		}
+	}
+	return s.raft.Repair(ctx)
 }
 
 // noteDueEpoch lets a voter whose whole directory was copied start as the voter that it was. It waits for no operator,

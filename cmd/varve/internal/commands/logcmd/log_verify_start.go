@@ -46,7 +46,8 @@ func testStart(ctx context.Context, out *output.Printer, path string, signed uin
 	}
 	stored, differs := stopped.State(ctx, identity.Cluster, identity.ServerID)
 	self, _ := stored.NodeByServer(identity.ServerID)
-	if v.Problem = checkKeys(path, self); v.Problem != "" {
+	v.Problem = checkKeys(path, self)
+	if v.Problem != "" {
 		return "", nil
 	}
 	if !member.Votes(path) { // a worker starts from the history that was just replayed
@@ -70,6 +71,9 @@ func testStart(ctx context.Context, out *output.Printer, path string, signed uin
 		v.BadRevision = v.Last + 1
 		v.Problem = fmt.Sprintf("the history ends too early: an agent would start at revision %d, and %s would be lost",
 			state.Revision(), human.Plural(int(lost), "record"))
+	case uint64(stopped.Recorded()) > v.Last:
+		v.BadRevision = v.Last + 1
+		v.Problem = fmt.Sprintf("the history ends too early: it had revision %d; an agent repairs this at its next start", stopped.Recorded())
 	case uint64(state.Revision()) != v.Last:
 		fmt.Fprintf(out.Stderr, "an agent would start at revision %d, so its state was not compared with that at revision %d\n",
 			state.Revision(), v.Last)
