@@ -44,3 +44,20 @@ func (t *tables) overlapsPools(pool *EdgeObject) bool {
 		return overlaps
 	})
 }
+
+// overlappingPools returns the keys of all stored pools that overlap another one.
+func (t *tables) overlappingPools() map[string]bool {
+	found := map[string]bool{}
+	var end, owner string // of the block that reaches furthest so far
+	tree(t.poolBlocks).Scan(func(key, last string) bool {
+		first, pool := key[:blockKeyBytes], key[blockKeyBytes:]
+		if first <= end {
+			found[pool], found[owner] = true, true
+		}
+		if last > end {
+			end, owner = last, pool
+		}
+		return true
+	})
+	return found
+}

@@ -33,8 +33,15 @@ func TestIndexOfBlocks(t *testing.T) {
 			if got := s.overlapsPools(&pool); got != (conflict != nil) {
 				t.Fatalf("%v: the index says %t, but the conflict is %v", set, got, conflict)
 			}
-			if conflict == nil {
-				s.putEdge(pool)
+			s.putEdge(pool) // as in a restore
+			found := s.overlappingPools()
+			for p := range s.edgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
+				if want := s.poolConflictWith(p, false, true); found[p.String()] != (want != nil) {
+					t.Fatalf("%s: the index finds %v, but the conflict is %v", p, found, want)
+				}
+			}
+			if conflict != nil {
+				_ = s.edgeDeleted(new(change), &eventpb.EdgeDeleted{Ref: set.Ref}) // it was just stored
 			}
 		}
 	})

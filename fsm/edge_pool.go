@@ -76,7 +76,7 @@ func (t *tables) rangesInUse(pool string, nodes, pools bool) iter.Seq2[edge.Rang
 		more := true
 		add := func(r edge.Range, what, name string) { more = more && yield(r, [2]string{what, name}) }
 		for p := range t.edgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
-			if !pools {
+			if !pools || !more {
 				break
 			}
 			for _, r := range p.ranges {

@@ -301,12 +301,15 @@ func edgeObjects() objects {
 		}
 		return err
 	}
-	check := func(t *tables, _ *change, o *eventpb.Object) error {
+	check := func(t *tables, c *change, o *eventpb.Object) error {
 		if tree(t.edge).Len() > maxEdgeObjects {
 			return errTooManyEdgeObjects
 		}
+		if c.overlappingPools == nil {
+			c.overlappingPools = t.overlappingPools()
+		}
 		row, _ := lookup(t.edge, nameIn(o.Stream))
-		return t.poolConflictWith(row, !t.corrected(CorrectionPoolsAroundNodes), true)
+		return t.poolConflictWith(row, !t.corrected(CorrectionPoolsAroundNodes), c.overlappingPools[row.String()])
 	}
 	return objectsIn(objects{restore: restore, check: check}, func(t *tables) table[string, EdgeObject] { return t.edge }, nameIn,
 		func(_ *tables, x *EdgeObject) *eventpb.Object {

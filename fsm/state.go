@@ -73,6 +73,8 @@ type change struct {
 	tookEndpointID bool
 	// folded says that the state is an Excerpt, and that the log has applied the event.
 	folded bool
+	// overlappingPools is set by the first check of a restore that needs it.
+	overlappingPools map[string]bool
 	// restoring says that several objects change in one step. Pools give out no addresses until all have changed;
 	// reallocate says that they must do so then.
 	restoring, reallocate bool
