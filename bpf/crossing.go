@@ -17,6 +17,11 @@ func (o *Objects) ProxyMark(client, server netip.Addr) (uint32, error) {
 func (l *Lookup) proxyMark(client, server netip.Addr) uint32 {
 	from, fromRouted := l.place(client)
 	to, toRouted := l.place(server)
+	if toRouted && to != nil && to.Flags&abi.TunnelHere != 0 {
+		// The host may have translated the client's own connection to these addresses. Connection tracking would then give
+		// the proxy's one another port, and the programs would not find its socket.
+		return abi.MarkFromProxy | abi.MarkCrossing
+	}
 	if from == nil || to == nil || fromRouted == toRouted {
 		return abi.MarkFromProxy
 	}

@@ -29,7 +29,7 @@ const (
 
 // Bits that sockets of the proxy have in addition to [MarkFromProxy].
 const (
-	MarkCrossing  = 0x08 // to a server in another network for containers than the client's: connection tracking must not see it
+	MarkCrossing  = 0x08 // to an adopted server here, or one in another network than the client's: connection tracking must not see it
 	MarkTracked   = 0x20 // with [MarkAnswers]: for [WayTracked]
 	MarkTunnelled = 0x40 // with [MarkAnswers]: for [WayTunnelled]; with MarkCrossing: to another node
 	MarkJudged    = 0x80 // to a server, for a client whose address does not say who it is: only the proxy can judge it

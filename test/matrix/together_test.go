@@ -36,6 +36,10 @@ func alwaysTogether() (all []combination) {
 	for _, mode := range modes {
 		all = append(all, allRules(mode, socketIP, ipv4, udp), allRules(mode, packetIP, ipv6, tcp))
 	}
+	// The host translates the client's connection to the addresses that the server's proxy uses too.
+	translated := allRules(adopted, hostPort, ipv4, udp)
+	translated[dnsDimension] = dnsAtBoth
+	all = append(all, translated)
 	// The server shares the network namespace of the proxy's sockets.
 	for _, family := range []value{ipv4, ipv6} {
 		all = append(all, combination{
