@@ -2,7 +2,7 @@
 # Installs the missing Debian packages for groups of Makefile targets. If nothing is missing, it
 # does nothing, and does not need root.
 #
-#   hack/deps.sh GROUP...     groups: go, root, race, net, disk, dns, http, bgp, kube, peers, browser, node, vm, distro, publish, generate, format
+#   hack/deps.sh GROUP...     groups: go, ui, root, race, net, disk, dns, http, bgp, kube, peers, browser, node, vm, distro, publish, generate, format
 set -euo pipefail
 
 # want COMMAND-OR-FILE PACKAGE records the package if the command or file is missing.
@@ -31,11 +31,23 @@ check_go() {
 	fi
 }
 
+# Debian's Node.js is too old to build the web UI.
+check_node() {
+	local need have
+	need=$(sed -n 's/.*"node": ">=\([0-9]*\)".*/\1/p' ui/package.json)
+	have=$(node -p 'parseInt(process.versions.node)' 2>/dev/null) || have=0
+	if ((have < need)); then
+		echo "deps: Node.js $need or newer is needed to build the web UI; see https://nodejs.org/en/download" >&2
+		exit 1
+	fi
+}
+
 cd "$(dirname "$0")/.."
 PATH=$PATH:/usr/sbin:/sbin
 for group in "$@"; do
 	case $group in
 	go) check_go ;;
+	ui) check_node ;;
 	root)
 		if ((EUID)); then
 			echo "deps: this target needs root, since it makes network namespaces and loads BPF programs" >&2

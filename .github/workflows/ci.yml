@@ -39,6 +39,9 @@ jobs:
       - uses: actions/setup-go@v5
         with:
           go-version-file: go.mod
+      - uses: actions/setup-node@v4
+        with:
+          node-version-file: ui/package.json
       # Without micromamba, the tests against a Kubernetes API server and the SQL engines do not run.
       - uses: mamba-org/setup-micromamba@v2
         with:

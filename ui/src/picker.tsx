@@ -45,8 +45,8 @@ export function UnknownNamespace() {
 
 /** LoginEnded stands in place of the whole page, whose data would no longer be current. */
 export const LoginEnded = () => (
-  <main id="ended" role="alert">
-    <h1>Your login has ended</h1>
+  <main id="ended">
+    <h1><span role="alert">Your login has ended</span></h1>
     <p class="note">{loginEnded.value}</p>
     <p>Run <code>varve ui</code> or <code>kubectl varve ui</code> again, and open the link that it prints.</p>
   </main>
