@@ -7,7 +7,7 @@ GO ?= go
 BIN := $(CURDIR)/.bin
 MODULE := github.com/varve-net/varve
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
-GOLANGCI_LINT_VERSION := 2.12.2
+GOLANGCI_LINT_VERSION := 2.16.0
 ACTIONLINT_VERSION := 1.7.12
 BUF_VERSION := 1.66.0
 GRPCURL_VERSION := 1.9.3
@@ -304,7 +304,7 @@ bench-go: deps-go ## Run the Go benchmarks; BENCH=regexp PKG=./fsm/... chooses s
 	$(GO) test -run '^$$' -bench '$(or $(BENCH),.)' -benchmem $(PKG) | grep -Ev 'no test files|^ok|^PASS'
 
 .PHONY: ui
-ui: deps-ui ## Build the web page of `varve ui` from ui/src (needs Node.js; the result is committed, so other targets do not)
+ui: deps-ui ## Build the web page of `varve ui` from ui/src (needs Node.js 26; the result is committed, so other targets do not)
 	@# Remove the downloaded packages at the end.
 	cd ui && trap 'rm -rf node_modules' EXIT && npm ci --no-audit --no-fund && npm run check && npm run build
 
@@ -419,4 +419,4 @@ deps-generate:
 deps-format:
 	@hack/deps.sh format
 deps-ui:
-	@hack/deps.sh node
+	@hack/deps.sh ui

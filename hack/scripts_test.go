@@ -17,7 +17,7 @@ type repository struct {
 
 func newRepository(t *testing.T) *repository {
 	r := &repository{t, t.TempDir()}
-	r.write("go.mod", "module example\n\ngo 1.26\n")
+	r.write("go.mod", "module example\n\ngo 1.27\n")
 	r.must("git init -q")
 	return r
 }

@@ -686,11 +686,9 @@ type Event struct {
 	// 112-119 clients. Keep the fields sorted by number.
 	//
 	// `make generate` writes log/kind.pb.go from the comment after each field:
-	//
-	//	role    who may append the event; "any" means admins and nodes
-	//	stream  the name of its stream, or a function of package log that returns it
-	//	owner   the node that the payload names, which must be the event's origin
-	//
+	//   role    who may append the event; "any" means admins and nodes
+	//   stream  the name of its stream, or a function of package log that returns it
+	//   owner   the node that the payload names, which must be the event's origin
 	// {ref.name} stands for that field of the payload, and {} for the payload.
 	//
 	// Types that are valid to be assigned to Payload:

@@ -579,12 +579,11 @@ type ProvenanceRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Map   string                 `protobuf:"bytes,1,opt,name=map,proto3" json:"map,omitempty"` // endpoint, ipcache, class, policy, fqdn
 	// The row's key, as `varve bpf MAP list` prints it:
-	//
-	//	endpoint  namespace/name, or the endpoint's id
-	//	ipcache   a prefix, or an address, for which the longest matching prefix is used
-	//	class     scope and peer
-	//	policy    the row's number; or table, class, protocol and ports
-	//	fqdn      endpoint and address
+	//   endpoint  namespace/name, or the endpoint's id
+	//   ipcache   a prefix, or an address, for which the longest matching prefix is used
+	//   class     scope and peer
+	//   policy    the row's number; or table, class, protocol and ports
+	//   fqdn      endpoint and address
 	Key           []string `protobuf:"bytes,2,rep,name=key,proto3" json:"key,omitempty"`
 	Node          string   `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"` // empty: the one that answers
 	At            string   `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`

@@ -1,7 +1,7 @@
 // This module pins h2spec, the conformance test for HTTP/2, and keeps it out of varve's own go.mod.
 module github.com/varve-net/varve/test/http/h2spec
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/summerwind/h2spec/cmd/h2spec
 

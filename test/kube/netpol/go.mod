@@ -1,6 +1,6 @@
 module netpol
 
-go 1.26.6
+go 1.27.0
 
 require (
 	k8s.io/apimachinery v0.36.4
