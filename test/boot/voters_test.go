@@ -110,11 +110,7 @@ func TestTwoVotersLoseAnEventTwice(t *testing.T) {
 	}
 	for _, m := range c.machines[1:] {
 		for _, pattern := range []string{"log/wal/*.wal", "log/history/*.history"} {
-			paths, err := filepath.Glob(filepath.Join(m.State(), pattern))
-			must(t, err)
-			content, err := os.ReadFile(paths[len(paths)-1])
-			must(t, err)
-			must(t, os.Truncate(paths[len(paths)-1], int64(strings.Index(string(content), c.acknowledged[0]))))
+			cutBefore(t, filepath.Join(m.State(), pattern), c.acknowledged[0])
 		}
 	}
 	for _, m := range c.machines {
@@ -124,6 +120,23 @@ func TestTwoVotersLoseAnEventTwice(t *testing.T) {
 	for _, m := range c.machines {
 		c.wantAcknowledged(t, m)
 	}
+}
+
+// cutBefore ends a row of segments where a text stands.
+func cutBefore(t *testing.T, pattern, text string) {
+	t.Helper()
+	paths, err := filepath.Glob(pattern)
+	must(t, err)
+	for _, path := range slices.Backward(paths) {
+		content, err := os.ReadFile(path)
+		must(t, err)
+		if at := strings.Index(string(content), text); at >= 0 {
+			must(t, os.Truncate(path, int64(at)))
+			return
+		}
+		must(t, os.Remove(path))
+	}
+	t.Fatalf("%s has no %s", pattern, text)
 }
 
 func (c *trio) poll(t *testing.T, m *testcluster.Machine, try func(context.Context) error) {
@@ -164,7 +177,10 @@ func TestVerifyOfVoters(t *testing.T) {
 	binary, err := testbin.Build(t.TempDir())
 	must(t, err)
 	c := newTrio(t, binary, nil)
-	c.acknowledge(t, c.founder)
+	for range 3 {
+		c.acknowledge(t, c.founder)
+		c.wantAcknowledged(t, c.machines[1])
+	}
 	verify := func(m *testcluster.Machine, dir string) (string, error) {
 		out, err := m.NS.Command(t.Context(), binary, "log", "verify", "--log", dir).CombinedOutput()
 		return string(out), err
@@ -201,9 +217,7 @@ func TestVerifyOfVoters(t *testing.T) {
 		}
 	}
 	killed := c.machines[1].State()
-	histories, err := filepath.Glob(filepath.Join(killed, "log/history/*.history"))
-	must(t, err)
-	must(t, os.Truncate(histories[0], 3000))
+	cutBefore(t, filepath.Join(killed, "log/history/*.history"), c.acknowledged[0])
 	if out, err := verify(c.founder, killed); err == nil || !strings.Contains(out, "the history ends too early") {
 		t.Errorf("a history that is cut short: %v\n%s", err, out)
 	}
