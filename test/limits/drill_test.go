@@ -37,6 +37,7 @@ func TestDrillOfPolicies(t *testing.T) {
 
 func TestDrillOfServices(t *testing.T) {
 	d := newDrill(t)
+	d.maxMiB = 2 * maxAgentMiB // the BGP peers far above their limit are one dense document; see "Memory" in limits.md
 	for _, c := range serviceLimits() {
 		d.tryLimit("service", c.name, c.limit, c.manifest)
 	}

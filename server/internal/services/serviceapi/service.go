@@ -68,6 +68,11 @@ func (s *Service) Apply(
 		p.Describe(view)
 		return connect.NewResponse(p.Response), s.Writer.InForce(ctx, view.Revision())
 	}
+	if len(events) > changes.MaxGroupEvents { // the log would reject only the last groups
+		if err := checkEdge(view, manifests.Edge); err != nil {
+			return nil, err
+		}
+	}
 	results, err := s.Writer.AppendManifest(ctx, events)
 	if err != nil {
 		return nil, err
