@@ -110,7 +110,7 @@ linters:
       # Users' kustomizations have the fields that kustomize has deprecated.
       - path: ^cmd/varve/internal/tree/
         linters: [staticcheck]
-        text: "SA1019: k\\."
+        text: "SA1019: .*types\\.Kustomization\\)"
       # Errors of Close are checked only where data can be lost. Reviewers check that.
       - linters: [errcheck]
         text: "[cC]lose. is not checked"

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/varve-net/varve/internal/input"
@@ -56,9 +57,9 @@ func refusedOutsideSpec(o input.Object, f field) string {
 	case f.is("metadata", "name") && o.Kind == "Service":
 		return strings.Join(validation.IsDNS1123Label(f.Value), "; ")
 	case f.is("metadata", "annotations", "*"):
-		return strings.Join(append(validation.IsQualifiedName(strings.ToLower(f.key())), nonEmpty(needsString(f))...), "; ")
+		return strings.Join(append(content.IsLabelKey(strings.ToLower(f.key())), nonEmpty(needsString(f))...), "; ")
 	case f.is("metadata", "labels", "*"):
-		return strings.Join(slices.Concat(validation.IsQualifiedName(f.key()), validation.IsValidLabelValue(f.Value), nonEmpty(needsString(f))),
+		return strings.Join(slices.Concat(content.IsLabelKey(f.key()), content.IsLabelValue(f.Value), nonEmpty(needsString(f))),
 			"; ")
 	}
 	return ""
@@ -100,7 +101,7 @@ func refusedByKubernetes(kind string, f field) string {
 	case kind == "Service" && f.is("spec", "externalTrafficPolicy"), kind == "Service" && f.is("spec", "internalTrafficPolicy"):
 		return oneOf("Cluster", "Local")
 	case kind == "Service" && f.is("spec", "selector", "*"):
-		return strings.Join(append(validation.IsValidLabelValue(f.Value), nonEmpty(needsString(f))...), "; ")
+		return strings.Join(append(content.IsLabelValue(f.Value), nonEmpty(needsString(f))...), "; ")
 	case kind == "Service" && f.is("spec", "ports", "", "port"):
 		if port, err := strconv.ParseUint(f.Value, 10, 16); err != nil || port == 0 {
 			return "write a number from 1 to 65535"

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/util/validation"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 
 	"github.com/varve-net/varve/agent"
 )
@@ -22,7 +22,7 @@ func (f *Agent) checkTaint(*agent.Config) error {
 	if !f.kube {
 		return errors.New("agent-not-ready-taint-key: works only with --kubernetes")
 	}
-	if len(validation.IsQualifiedName(f.taintKey)) > 0 {
+	if len(content.IsLabelKey(f.taintKey)) > 0 {
 		return fmt.Errorf("agent-not-ready-taint-key: %q; give the key of a taint without value and effect, such as example.com/not-ready",
 			f.taintKey)
 	}

@@ -76,8 +76,8 @@ func serviceObject(p *pod) corev1.Service {
 			Selector:       map[string]string{nameLabel: p.name},
 			IPFamilyPolicy: new(corev1.IPFamilyPolicyPreferDualStack),
 			Ports: []corev1.ServicePort{
-				{Name: "tcp", Protocol: corev1.ProtocolTCP, Port: servicePort, TargetPort: intstr.FromInt(probe.Port)},
-				{Name: "udp", Protocol: corev1.ProtocolUDP, Port: servicePort, TargetPort: intstr.FromInt(probe.Port)},
+				{Name: "tcp", Protocol: corev1.ProtocolTCP, Port: servicePort, TargetPort: intstr.FromInt32(probe.Port)},
+				{Name: "udp", Protocol: corev1.ProtocolUDP, Port: servicePort, TargetPort: intstr.FromInt32(probe.Port)},
 			},
 		},
 	}

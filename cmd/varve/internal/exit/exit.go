@@ -138,7 +138,7 @@ func explainCall(err error, ce *connect.Error) (string, int) {
 		message = before + message
 	}
 	if ce.Code() == connect.CodeUnavailable && !connect.IsWireError(err) {
-		return fmt.Sprintf("the agent hangs or has ended (%s); its log tells more. If you sent a change, it may still take effect", message), Failure
+		return "the agent hangs or has ended (" + message + "); its log tells more. If you sent a change, it may still take effect", Failure
 	}
 	switch ce.Code() {
 	case connect.CodeNotFound, connect.CodeAlreadyExists, connect.CodeAborted, connect.CodeFailedPrecondition:
