@@ -109,6 +109,15 @@ static __noinline bool may_end_at_proxy(const struct packet *p, const struct ct_
 }
 
 /*
+ * Reports whether the record ct shows that p is no reply to a proxy. A proxy may have the same port
+ * for a server as its client has for the proxy. ct may be NULL.
+ */
+static __always_inline bool is_containers_own(const struct packet *p, const struct ct_value *ct)
+{
+	return if_judged(ct) && !(p->direction == DIR_INGRESS && (ct->flags & CT_PROXY));
+}
+
+/*
  * Delivers p if a proxy waits for it, and drops it if it would bypass the proxy of its
  * receiver. Otherwise it returns RESULT_CONTINUE.
  */
@@ -128,7 +137,7 @@ __noinline enum result check_proxy(struct __sk_buff *skb, struct packet *p,
 	 * rules are removed.
 	 */
 	if (!to && !(own->ingress.flags & POLICY_REQUESTS) &&
-	    (if_judged(ct) || p->protocol != PROTO_TCP))
+	    (p->protocol != PROTO_TCP || is_containers_own(p, ct)))
 		return RESULT_CONTINUE;
 	result = answer(skb, p, may_end_at_proxy(p, ct));
 	if (result != RESULT_CONTINUE || !to || !has_no_flow(p, ct))

@@ -48,6 +48,7 @@ type conversation struct {
 	dnsPort, httpPort uint16         // of the server
 	closedPort        uint16         // of the node here; no host policy allows it
 	used              map[source]int // how many sockets of the client have had a port
+	kept              []net.Conn     // open through all rounds
 }
 
 // converseLong runs a conversation that uses each source port again.
@@ -79,7 +80,7 @@ func newConversation(t *trial) *conversation {
 // finish reports the error of the rounds, and checks that the rules were enforced meanwhile.
 func (x *conversation) finish(err error) {
 	if err == nil {
-		err = errors.Join(x.wantRefusals(), x.wantClosedNode())
+		err = errors.Join(x.wantRefusals(), x.wantClosedNode(), x.wantKeptWithoutRules())
 	}
 	if err := errors.Join(err, x.wantNoDrops(), x.w.wire.leaked(), x.w.checkFrames()); err != nil {
 		x.Error(err)
@@ -88,19 +89,18 @@ func (x *conversation) finish(err error) {
 
 // talk runs some rounds, up to the first error.
 func (x *conversation) talk(rounds int) error {
-	var kept []net.Conn
 	for round := range rounds {
 		if err := x.resolve(); err != nil {
 			return fmt.Errorf("round %d: DNS: %w", round, err)
 		}
 		conn, err := x.connect(x.httpPort)
 		if err == nil && round < keptConnections {
-			kept = append(kept, conn)
+			x.kept = append(x.kept, conn)
 		} else if err == nil {
 			err = x.requestAndEnd(conn, round)
 		}
 		if err == nil {
-			err = x.request(kept[round%len(kept)], mine, 40, false)
+			err = x.request(x.kept[round%len(x.kept)], mine, 40, false)
 		}
 		if err != nil {
 			return fmt.Errorf("round %d: HTTP: %w", round, err)
@@ -238,6 +238,23 @@ func (x *conversation) wantRefusals() error {
 		failures = errors.Join(failures, check(x.httpPort, path, wantRefused, err))
 	}
 	return failures
+}
+
+// wantKeptWithoutRules checks that open connections outlast the client's HTTP rules.
+func (x *conversation) wantKeptWithoutRules() error {
+	if !x.hasClientHTTPRule() {
+		return nil
+	}
+	const open = `{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {name: %s},
+		spec: {endpointSelector: {matchLabels: {app: %[1]s}}, egress: [{toEntities: [all]}]}}`
+	client := x.w.clients[x.clientNode()]
+	x.w.Varve(client.node.Machine, "policy", "apply", "-f", x.w.File("open.yaml", fmt.Sprintf(open, client.name)))
+	for _, conn := range x.kept {
+		if err := x.request(conn, mine, 40, false); err != nil {
+			return fmt.Errorf("without the client's rules: %w", err)
+		}
+	}
+	return nil
 }
 
 // wantClosedNode checks that the host policy, if there is one, drops a connection from outside.
