@@ -112,9 +112,11 @@ static __noinline bool may_end_at_proxy(const struct packet *p, const struct ct_
  * Reports whether the record ct shows that p is no reply to a proxy. A proxy may have the same port
  * for a server as its client has for the proxy. ct may be NULL.
  */
-static __always_inline bool is_containers_own(const struct packet *p, const struct ct_value *ct)
+static __noinline bool is_containers_own(const struct packet *p, const struct ct_value *ct)
 {
-	return if_judged(ct) && !(p->direction == DIR_INGRESS && (ct->flags & CT_PROXY));
+	if (!ct || !ct_has_container(ct) || ct_expired(ct, now_seconds()))
+		return false;
+	return !(ct->flags & CT_PROXY) || ct_src_side(p) == (ct->flags & CT_ORIGIN);
 }
 
 /*
@@ -140,9 +142,9 @@ __noinline enum result check_proxy(struct __sk_buff *skb, struct packet *p,
 	    (p->protocol != PROTO_TCP || is_containers_own(p, ct)))
 		return RESULT_CONTINUE;
 	result = answer(skb, p, may_end_at_proxy(p, ct));
-	if (result != RESULT_CONTINUE || !to || !has_no_flow(p, ct))
+	if (result != RESULT_CONTINUE || !has_no_flow(p, ct))
 		return result;
-	if (!(p->direction == DIR_EGRESS && answers_tracked(p)) && !bypasses_proxy(p, to))
+	if (!(p->direction == DIR_EGRESS && answers_tracked(p)) && !(to && bypasses_proxy(p, to)))
 		return RESULT_CONTINUE;
 	/*
 	 * The proxy may have sent its question to a service or a host port. The host's network
