@@ -146,7 +146,7 @@ func echo(w http.ResponseWriter, r *http.Request) {
 func newServer(t testing.TB, h http.HandlerFunc) *httptest.Server {
 	t.Helper()
 	s := httptest.NewUnstartedServer(h)
-	s.Config.MaxHeaderValueCount = 2000 // above the proxy's limit
+	s.Config.MaxHeaderValueCount = 2000                                         // above the proxy's limit
 	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // the tests' clients cause many errors
 	s.Config.Protocols = new(http.Protocols)
 	s.Config.Protocols.SetHTTP1(true)
