@@ -56,6 +56,9 @@ func TestTheCAIsRotatedWithoutAnOutage(t *testing.T) {
 	token := w.Invitation(n1, "--worker")
 	n2, n3 := w.joinWith("n2", w.Invitation(n1)), w.joinWith("n3", w.Invitation(n1))
 	worker := w.joinWith("worker", token)
+	for _, used := range regexp.MustCompile(`(?m)^(\S+) .*used by`).FindAllStringSubmatch(w.Varve(n1, "token", "list"), -1) {
+		w.Varve(n1, "token", "revoke", used[1])
+	}
 	w.Prints(n2, "cluster status", "3 voters, of which 1 may still fail")
 	w.connect(east, n1)
 	web, client := w.run(worker, "web", "web"), w.run(east, "client", "client")

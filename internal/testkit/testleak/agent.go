@@ -19,6 +19,7 @@ const NoGC = "GOGC=off"
 // agentLasting are the goroutines of an agent that belong to its process, and not to its parts.
 var agentLasting = []string{
 	"main.main",
+	"github.com/varve-net/varve/agent.Run",
 	"os/signal.loop",
 	"os/signal.NotifyContext.func1",
 	"github.com/varve-net/varve/internal/child.Keeper.start.func1", // it reaps the DNS proxy or the BGP speaker when that ends
