@@ -36,7 +36,7 @@ func Agent(t testing.TB, pid int, socket string) (restarted func()) {
 // which listens on apiPort.
 func KubernetesAgent(t testing.TB, pid int, socket string, apiPort uint16) (restarted func()) {
 	t.Helper()
-	lasting := append([]string{"golang.org/x/net/http2.(*ClientConn).readLoop"}, agentLasting...)
+	lasting := append([]string{"net/http/internal/http2.(*ClientConn).readLoop"}, agentLasting...)
 	return watch(t, Process{Pid: pid, Socket: socket, Lasting: lasting, LastingPort: apiPort})
 }
 
