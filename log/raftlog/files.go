@@ -287,6 +287,16 @@ func (l *Log) copyEntries(bolt *raftboltdb.BoltStore, dir string, first, last ui
 	return nil
 }
 
+// dropOutdatedEntries removes entries that end before the newest snapshot, since no new one could follow them. They are
+// left if a server ends while it installs a snapshot of the leader.
+func (l *Log) dropOutdatedEntries(snapshotIndex uint64) error {
+	first, last, err := indexRange(l.files.entries)
+	if err != nil || last == 0 || last >= snapshotIndex {
+		return err
+	}
+	return l.files.entries.DeleteRange(first, last)
+}
+
 // checkContinuity returns an error if there is a gap between the newest snapshot and the
 // first entry, or if an entry has a later term than raft.db. index is that of the snapshot;
 // 0: there is none.

@@ -243,6 +243,9 @@ func (l *Log) start() error {
 	if err := l.checkContinuity(newest.Index); err != nil {
 		return err
 	}
+	if err := l.dropOutdatedEntries(newest.Index); err != nil {
+		return err
+	}
 	l.committed = l.files.progress.committed().appliedFields
 	if err := l.resumeProgress(); err != nil {
 		return err

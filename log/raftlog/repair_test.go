@@ -306,6 +306,27 @@ func TestTheOnlyVoterMergesItsHistoryAndItsEntries(t *testing.T) {
 	}
 }
 
+// A server removes its entries after it has got a later snapshot. A kill, or damage in that last write, brings them back.
+func TestEntriesThatEndBeforeTheSnapshot(t *testing.T) {
+	t.Parallel()
+	vs := quickVoters(t)
+	vs.wantNamespaces(vs.acknowledge("old", 3))
+	vs.crash(0)
+	behind := vs.all[0].config.Dir
+	acknowledged := vs.acknowledge("new", 3)
+	vs.wantNamespaces(acknowledged)
+	must(t, vs.all[1].log.Snapshot(t.Context()))
+	vs.crash(1, 2)
+	sender := vs.all[1].config.Dir
+	must(t, os.RemoveAll(filepath.Join(behind, snapshotsDir)))
+	must(t, os.CopyFS(filepath.Join(behind, snapshotsDir), os.DirFS(filepath.Join(sender, snapshotsDir))))
+	stable, err := os.ReadFile(filepath.Join(sender, stableFile)) // it has stored the sender's term before
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(behind, stableFile), stable, 0o600))
+	vs.repairAndStart(0, 1, 2)
+	vs.wantNamespaces(append(acknowledged, vs.acknowledge("later", 1)...))
+}
+
 func TestAnUnfinishedWriteIsNoLoss(t *testing.T) {
 	t.Parallel()
 	vs, acknowledged := behind(t)
