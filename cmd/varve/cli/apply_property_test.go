@@ -69,10 +69,15 @@ func randomFolder(r *rand.Rand) map[string]string {
 			"spec: {podSelector: "+app()+", ingress: [{from: [{namespaceSelector: {matchLabels: {trust: "+
 				pick("high", "low")+"}}}], ports: [{port: 80}]}]}")
 	}
+	group := all["policy/ccg/office"]
 	for _, stream := range slices.Sorted(maps.Keys(all)) {
 		if r.IntN(5) < 2 {
 			delete(all, stream)
 		}
+	}
+	deniesGroup := func(manifest string) bool { return strings.Contains(manifest, "ingressDeny: [{fromCIDRSet") }
+	if slices.ContainsFunc(slices.Collect(maps.Values(all)), deniesGroup) { // varve refuses to remove it then
+		all["policy/ccg/office"] = group
 	}
 	if all["service/shop/a"] == "" {
 		delete(all, "export/shop/a")
