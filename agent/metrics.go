@@ -121,10 +121,12 @@ type watchedKernel struct {
 }
 
 // Verify implements server.Kernel.
-func (k watchedKernel) Verify(ctx context.Context, t *projections.Tables) ([]datapath.Difference, error) {
-	differences, err := k.Dataplane.Verify(ctx, t)
+func (k watchedKernel) Verify(
+	ctx context.Context, hold func(func(*projections.Tables)) error,
+) (*projections.Tables, []datapath.Difference, error) {
+	have, differences, err := k.Dataplane.Verify(ctx, hold)
 	if len(differences) > 0 {
 		k.met.DigestMismatch(metrics.DigestTables)
 	}
-	return differences, err
+	return have, differences, err
 }

@@ -104,10 +104,11 @@ type Dataplane struct {
 	detours    detourState
 	services   serviceState // node.Pins guards it
 
-	maps     Maps
-	syncer   *Syncer
-	rows     *rowChecker
-	settings abi.Config // the settings that were written last
+	maps      Maps
+	syncer    *Syncer
+	snapshots *snapshotter
+	rows      *rowChecker
+	settings  abi.Config // the settings that were written last
 
 	mu   sync.Mutex
 	bind map[uint32]int // the interfaces of the last Sync
@@ -241,7 +242,8 @@ func (d *Dataplane) takeOver() (err error) {
 		return err
 	}
 	d.maps = MapsOf(d.objs)
-	d.syncer = NewSyncer(d.maps)
+	d.snapshots = newSnapshotter(d.maps)
+	d.syncer = NewSyncer(d.snapshots.live)
 	if d.syncer.vacated, err = openVacated(NewKernelMap[abi.Addr, uint32]("vacated", d.objs.Maps()["vacated"]), d.flows.End, d.node.Log); err != nil {
 		return err
 	}
@@ -375,13 +377,27 @@ func (d *Dataplane) KernelTables(ctx context.Context) (*projections.Tables, erro
 	return ReadTables(ctx, d.maps)
 }
 
-// Verify compares the maps with desired, row by row. It uses the interfaces of the last
-// Sync.
-func (d *Dataplane) Verify(ctx context.Context, desired *projections.Tables) ([]datapath.Difference, error) {
-	d.mu.Lock()
-	bind := d.bind
-	d.mu.Unlock()
-	return Verify(ctx, d.maps, desired, bind)
+// Verify compares the maps with the tables in force, row by row, and also returns the maps as tables. Changes continue
+// meanwhile. hold must call its argument with the tables in force, while no Sync runs. That call takes constant time.
+func (d *Dataplane) Verify(
+	ctx context.Context, hold func(func(*projections.Tables)) error,
+) (have *projections.Tables, differences []datapath.Difference, err error) {
+	var desired *projections.Tables
+	var bind map[uint32]int
+	err = d.snapshots.snapshot(ctx, func(mark func()) error {
+		return hold(func(inForce *projections.Tables) {
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			desired, bind = inForce, d.bind
+			mark()
+		})
+	}, func(m Maps) (err error) {
+		if differences, err = Verify(ctx, m, desired, bind); err == nil {
+			have, err = ReadTables(ctx, m)
+		}
+		return err
+	})
+	return have, differences, err
 }
 
 // Maps returns the maps that Sync writes, for reading.

@@ -79,7 +79,7 @@ func (w *driftingNode) disturb(t *testing.T, damage func()) []datapath.Drift {
 	w.await(ctx, 20)
 	close(done)
 	w.check(g.Wait())
-	if d, err := w.Verify(t.Context(), w.want); err != nil || len(d) != 0 {
+	if d, err := w.differences(w.want); err != nil || len(d) != 0 {
 		t.Errorf("Verify: %v, %v", d, err)
 	}
 	return all

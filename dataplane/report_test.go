@@ -159,7 +159,7 @@ func TestAFullMapKeepsTheOldPolicy(t *testing.T) {
 	if err := a.ns.ExchangeUDP(netip.AddrPortFrom(b.spec.IPv4, 80), silence); err == nil {
 		t.Error("a part of the new policy is in force")
 	}
-	if d, err := w.Verify(context.Background(), w.tables(closed...)); err != nil || len(d) > 0 {
+	if d, err := w.differences(w.tables(closed...)); err != nil || len(d) > 0 {
 		t.Errorf("the old tables are no longer in force: %v, %v", d, err)
 	}
 	w.apply(wide[:3]...)
@@ -177,7 +177,7 @@ func TestVerifySaysWhatDiffers(t *testing.T) {
 	for row := range desired.Policy.All() {
 		w.check(w.objs.Policy.Delete(row.Key))
 	}
-	d, err := w.Verify(context.Background(), desired)
+	d, err := w.differences(desired)
 	w.check(err)
 	var lines []string
 	for _, d := range d {
@@ -200,7 +200,7 @@ func TestVerifySaysWhatDiffers(t *testing.T) {
 	if stats, err := w.sync(context.Background(), desired, w.bind); err != nil || stats.Total() != 3 || !stats.AllFlows {
 		t.Errorf("repair: %+v, %v, want 3 rows and all flows", stats, err)
 	}
-	if d, err := w.Verify(context.Background(), desired); err != nil || len(d) > 0 {
+	if d, err := w.differences(desired); err != nil || len(d) > 0 {
 		t.Errorf("after the repair: %v, %v", d, err)
 	}
 }

@@ -181,7 +181,7 @@ func TestRestartUnderTrafficLosesNothing(t *testing.T) {
 	if got.Digest() != want.Digest() {
 		t.Errorf("digest %x, want %x", got.Digest(), want.Digest())
 	}
-	if d, err := w.Verify(context.Background(), want); err != nil || len(d) != 0 {
+	if d, err := w.differences(want); err != nil || len(d) != 0 {
 		t.Errorf("Verify: %v, %v", d, err)
 	}
 }

@@ -174,7 +174,9 @@ type Endpoints interface {
 // Kernel reads the current datapath.
 type Kernel interface {
 	KernelTables(ctx context.Context) (*projections.Tables, error)
-	Verify(ctx context.Context, desired *projections.Tables) ([]datapath.Difference, error)
+	// Verify returns the maps as tables, and their differences from the tables in force. It delays no change.
+	// hold must call its argument with the tables in force, while nothing is written to the kernel.
+	Verify(ctx context.Context, hold func(func(*projections.Tables)) error) (*projections.Tables, []datapath.Difference, error)
 	Flows(ctx context.Context, fn func(datapath.Flow) error) error
 	Counters() (counters []datapath.Counter, lostEvents uint64, err error)
 	Capacities() map[string]int

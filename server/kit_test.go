@@ -196,8 +196,9 @@ func (kernel) KernelTables(context.Context) (*projections.Tables, error) {
 	return &projections.Tables{}, nil
 }
 
-func (kernel) Verify(context.Context, *projections.Tables) ([]datapath.Difference, error) {
-	return []datapath.Difference{{Map: "policy", Kind: datapath.Missing, Key: "some row", Want: "allow"}}, nil
+func (kernel) Verify(_ context.Context, hold func(func(*projections.Tables)) error) (*projections.Tables, []datapath.Difference, error) {
+	differences := []datapath.Difference{{Map: "policy", Kind: datapath.Missing, Key: "some row", Want: "allow"}}
+	return &projections.Tables{}, differences, hold(func(*projections.Tables) {})
 }
 
 func (kernel) Flows(context.Context, func(datapath.Flow) error) error { return nil }

@@ -56,8 +56,8 @@ type Kernel struct{ Err error }
 func (k Kernel) KernelTables(context.Context) (*projections.Tables, error) { return nil, k.Err }
 
 // Verify fails.
-func (k Kernel) Verify(context.Context, *projections.Tables) ([]datapath.Difference, error) {
-	return nil, k.Err
+func (k Kernel) Verify(context.Context, func(func(*projections.Tables)) error) (*projections.Tables, []datapath.Difference, error) {
+	return nil, nil, k.Err
 }
 
 // Flows fails.

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"connectrpc.com/connect"
@@ -43,8 +42,7 @@ type Projector interface {
 
 // Kernel is the part of server.Kernel that this package calls.
 type Kernel interface {
-	KernelTables(ctx context.Context) (*projections.Tables, error)
-	Verify(ctx context.Context, desired *projections.Tables) ([]datapath.Difference, error)
+	Verify(ctx context.Context, hold func(func(*projections.Tables)) error) (*projections.Tables, []datapath.Difference, error)
 	Capacities() map[string]int
 }
 
@@ -73,8 +71,6 @@ type Service struct {
 	Local      *endpoint.Local
 	States     *states.Reader
 	Checker    *health.Checker
-
-	verifying sync.Mutex
 }
 
 // Status implements AgentService.
@@ -193,23 +189,21 @@ type kernelState struct {
 	err        error
 }
 
-// readKernel holds back changes only while it reads the maps. One call does so at a time, so a change waits for at most one.
-func (s *Service) readKernel(ctx context.Context) (k kernelState, err error) {
-	s.verifying.Lock()
-	defer s.verifying.Unlock()
-	err = s.Projector.Hold(ctx, func(view fsm.View, tables *projections.Tables) error {
-		k.view, k.want = view, tables
-		if tables == nil {
-			k.err = errors.New("nothing is in force yet")
+// readKernel compares the maps with the tables in force. If that fails, the state has the reason, and the view in force now.
+func (s *Service) readKernel(ctx context.Context) (kernelState, error) {
+	var k kernelState
+	k.view, k.want = s.Projector.InForce()
+	k.have, k.diffs, k.err = s.Kernel.Verify(ctx, func(mark func(*projections.Tables)) error {
+		return s.Projector.Hold(ctx, func(view fsm.View, tables *projections.Tables) error {
+			if tables == nil {
+				return errors.New("nothing is in force yet")
+			}
+			k.view, k.want = view, tables
+			mark(tables)
 			return nil
-		}
-		k.diffs, k.err = s.Kernel.Verify(ctx, tables)
-		if k.err == nil {
-			k.have, k.err = s.Kernel.KernelTables(ctx)
-		}
-		return nil
+		})
 	})
-	return k, err
+	return k, ctx.Err()
 }
 
 func (s *Service) checkKernel(k kernelState, resp *varvev1.StatusResponse) func(context.Context) (string, error) {
