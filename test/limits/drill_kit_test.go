@@ -9,9 +9,7 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -46,28 +44,13 @@ func newDrill(t *testing.T) drill {
 // bounded takes a step, checks its time and the agent's peak memory, and returns the step's error.
 func (d drill) bounded(name string, step func(context.Context) error) error {
 	d.Helper()
-	proc := fmt.Sprintf("/proc/%d/", d.m.Agent.PID())
-	d.Must(os.WriteFile(proc+"clear_refs", []byte("5"), 0o600)) // resets the peak; see proc(5)
-	ctx, cancel := context.WithTimeout(d.Context(), maxStepTime)
-	defer cancel()
-	began := time.Now()
-	err := step(ctx)
-	mib := d.peakMiB()
-	d.Logf("%s: %.1f s, %d MiB", name, time.Since(began).Seconds(), mib)
-	if ctx.Err() != nil || mib > d.maxMiB {
-		d.Errorf("%s: the agent has %d MiB after %s", name, mib, time.Since(began))
-	}
-	return err
+	return d.Bounded(d.m, testcluster.Bounds{Time: maxStepTime, AgentMiB: d.maxMiB}, name, step)
 }
 
 // peakMiB returns the agent's highest use of memory since its start, or since the last step began.
 func (d drill) peakMiB() int {
 	d.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", d.m.Agent.PID()))
-	d.Must(err)
-	kib, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
-	d.Must(err)
-	return kib >> 10
+	return d.PeakMiB(d.m)
 }
 
 func (d drill) wantAccepted(name string, step func(context.Context) error) {
