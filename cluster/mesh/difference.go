@@ -53,13 +53,10 @@ func (m *mirror) difference(v fsm.View, cluster string, t touched) []*eventpb.Cl
 	identities, labels := map[string]int{}, 0 // labels counts the bytes of the labels in now
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
 		e := m.endpoints[ref]
-		if e == nil || d.hasEndpoint(ref, e) {
+		if e == nil || e.labelBytes > maxIdentityBytes || d.hasEndpoint(ref, e) {
 			continue
 		}
 		key := strings.Join(e.labels, "\x00")
-		if len(key) > maxIdentityBytes {
-			continue
-		}
 		if len(now.Endpoints) == pieceObjects || labels > log.MaxEventBytes/2 {
 			now, labels = d.add(), 0
 			clear(identities)
@@ -262,7 +259,12 @@ func (m *mirror) refused(v fsm.View, x *fsm.Cluster, t touched) (out []string) {
 	}
 	d := diff{mirror: m, view: v, cluster: x.Name}
 	for _, ref := range sorted(t.endpoints, compareEndpoints) {
-		if e := m.endpoints[ref]; e != nil && !d.hasEndpoint(ref, e) {
+		switch e := m.endpoints[ref]; {
+		case e == nil:
+		case e.labelBytes > maxIdentityBytes:
+			refuse("endpoint %.160q: its labels have %d bytes with those of its namespace, at most %d are allowed; remove some there",
+				ref.String(), e.labelBytes, maxIdentityBytes)
+		case !d.hasEndpoint(ref, e):
 			refuse("endpoint %.160q: its address is not in its node's ranges, or another endpoint has it, or its labels are invalid", ref.String())
 		}
 	}

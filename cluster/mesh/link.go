@@ -23,6 +23,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/decodedsize"
 	"github.com/varve-net/varve/internal/timing"
 	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
@@ -210,7 +211,7 @@ func (l *link) followRotation(ctx context.Context, authorities []byte) error {
 }
 
 // knownFields is a codec that drops fields of later versions, because this cluster's log could not store
-// them.
+// them. It refuses a message above [decodedsize.MaxBytes].
 type knownFields struct{ received *int }
 
 func (knownFields) Name() string { return "proto" }
@@ -221,7 +222,11 @@ func (knownFields) Marshal(m any) ([]byte, error) {
 
 func (c knownFields) Unmarshal(b []byte, m any) error {
 	*c.received = len(b)
-	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, m.(proto.Message)) //nolint:forcetypeassert // likewise
+	message := m.(proto.Message) //nolint:forcetypeassert // likewise
+	if err := decodedsize.CheckBinary(b, message); err != nil {
+		return err
+	}
+	return proto.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(b, message)
 }
 
 // dial connects to any node of the cluster. It does not wait for a node that does not answer before it tries

@@ -22,17 +22,17 @@ type mirror struct {
 
 type endpoint struct {
 	*eventpb.RemoteEndpoint
-	labels []string
+	labelSet
+}
+
+// labelSet has labels that several endpoints may share.
+type labelSet struct {
+	labels     []string
+	labelBytes int // of all labels, with one byte between two
 }
 
 // SizeVT returns the size with labels, although several endpoints may share them.
-func (e *endpoint) SizeVT() int {
-	n := e.RemoteEndpoint.SizeVT()
-	for _, l := range e.labels {
-		n += len(l)
-	}
-	return n
-}
+func (e *endpoint) SizeVT() int { return e.RemoteEndpoint.SizeVT() + e.labelBytes }
 
 type list struct {
 	service  string
@@ -126,12 +126,13 @@ func (m *mirror) apply(c *eventpb.ClusterChanged, own, name string) (touched, er
 		setObject(m, m.nodes, n.GetName(), n)
 		t.nodes[n.GetName()] = true
 	}
-	labels := make([][]string, len(c.Identities))
+	labels := make([]labelSet, len(c.Identities))
 	for i, set := range c.Identities {
-		var err error
-		if labels[i], err = renamed(set.GetLabels(), own, name); err != nil {
+		texts, err := renamed(set.GetLabels(), own, name)
+		if err != nil {
 			return t, err
 		}
+		labels[i] = labelSet{texts, len(strings.Join(texts, " "))}
 	}
 	for _, e := range c.Endpoints {
 		if int(e.GetIdentity()) >= len(labels) {

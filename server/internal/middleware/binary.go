@@ -5,6 +5,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/internal/decodedsize"
 )
 
 // fullCodec is a connect.Codec with the optional methods that Connect looks for.
@@ -15,14 +16,14 @@ type fullCodec interface {
 	IsBinary() bool
 }
 
-// binaryCodec is [api.Codec] for requests: it refuses those above [MaxDecodedBytes].
+// binaryCodec is [api.Codec] for requests: it refuses those above [decodedsize.MaxBytes].
 type binaryCodec struct{ fullCodec }
 
 // Unmarshal implements connect.Codec.
 func (c binaryCodec) Unmarshal(b []byte, m any) error {
 	request, isMessage := m.(proto.Message)
 	if isMessage {
-		if err := checkBinary(b, request); err != nil {
+		if err := decodedsize.CheckBinary(b, request); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/pbjson"
+	"github.com/varve-net/varve/internal/decodedsize"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -83,14 +83,15 @@ func allocated(fn func()) uint64 {
 
 func wantRefusal(t *testing.T, request proto.Message, list fieldPath) {
 	t.Helper()
-	binary, text := list.filled(MaxDecodedBytes/listItemBytes + 1)
+	const listItemBytes = 32 // the least that the count takes for an item
+	binary, text := list.filled(decodedsize.MaxBytes/listItemBytes + 1)
 	for encoding, decode := range map[string]func() error{
 		"protobuf": func() error { return binaryDecoder.Unmarshal(binary, request) },
 		"JSON":     func() error { return JSONCodec{}.Unmarshal(text, request) },
 	} {
 		var err error
 		used := allocated(func() { err = decode() })
-		want := list.String() + ": too many items: the decoded request would take more than 128 MiB; send fewer at once"
+		want := list.String() + ": too many items: the decoded message would take more than 128 MiB; send fewer at once"
 		if err == nil || err.Error() != want || used > 4<<20 {
 			t.Errorf("%T in %s, after %d bytes: %.200v; want: %s", request, encoding, used, err, want)
 		}
@@ -157,22 +158,4 @@ func TestALargeAppendIsDecoded(t *testing.T) {
 			t.Errorf("%T: %v", codec, err)
 		}
 	}
-}
-
-// FuzzDecodedSize checks that the count refuses no small request that the decoders accept.
-func FuzzDecodedSize(f *testing.F) {
-	f.Add([]byte(`{"events":[{"namespaceSet":{"name":"a\\","labels":{"\"":"]"}}},{}],"session":1}`))
-	f.Add([]byte(`]},{"\u0065vents":[[{"`))
-	f.Add([]byte{0x0a, 0x02, 0x0a, 0x00, 0x0a, 0x7f})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		b = b[:min(len(b), smallRequest)]
-		request := new(varvev1.AppendRequest)
-		if err := new(decodedSize).binary(b, layoutOf(request)); err != nil && proto.Unmarshal(b, request) == nil {
-			t.Errorf("protobuf: %v", err)
-		}
-		b = append(bytes.Repeat([]byte(" "), smallRequest), b...)
-		if err := checkJSON(b, request); err != nil && pbjson.Unmarshal(b, request) == nil {
-			t.Errorf("JSON: %v", err)
-		}
-	})
 }

@@ -6,12 +6,13 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/internal/decodedsize"
 	"github.com/varve-net/varve/internal/pbjson"
 )
 
 // JSONCodec is like Connect's JSON codec, with two differences. An unknown field is an error, so that a
 // typing mistake such as "adresses" is noticed; Connect ignores it. And the output is the same in every
-// build. It refuses a request above [MaxDecodedBytes].
+// build. It refuses a request above [decodedsize.MaxBytes].
 type JSONCodec struct{}
 
 // Name returns the name of Connect's own codec, which this one replaces.
@@ -36,7 +37,7 @@ func (JSONCodec) Unmarshal(b []byte, m any) error {
 	if b = bytes.TrimPrefix(b, []byte("\ufeff")); len(b) == 0 {
 		return fmt.Errorf("empty body; send at least {}")
 	}
-	if err := checkJSON(b, p); err != nil {
+	if err := decodedsize.CheckJSON(b, p); err != nil {
 		return err
 	}
 	return pbjson.Unmarshal(b, p)

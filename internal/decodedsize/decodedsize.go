@@ -1,4 +1,7 @@
-package middleware
+// Package decodedsize adds up what the objects and lists of an encoded message would take in memory. An empty object has
+// two bytes in a message, and hundreds in memory. So a codec first counts, and decodes a message only if it is within a
+// limit. The count allocates nothing for an item.
+package decodedsize
 
 import (
 	"cmp"
@@ -15,15 +18,12 @@ import (
 	"github.com/varve-net/varve/internal/input"
 )
 
-// An empty object has two bytes in a request, and hundreds in memory. So the codecs first add up what the objects and lists
-// of a request would take, and decode it only if that is within a limit. The count allocates nothing for an item.
-
-// MaxDecodedBytes is the most memory for the objects and lists of one decoded request, without the bytes of its texts.
-const MaxDecodedBytes = 128 << 20
+// MaxBytes is the most memory for the objects and lists of one decoded message, without the bytes of its texts.
+const MaxBytes = 128 << 20
 
 const (
-	// smallRequest is the size up to which a request cannot reach MaxDecodedBytes, so that it needs no count.
-	smallRequest = 16 << 10
+	// smallMessage is the size up to which a message cannot reach MaxBytes, so that it needs no count.
+	smallMessage = 16 << 10
 	// The memory of an item of a list, and of an entry of a map, with the room that they leave for growth.
 	listItemBytes = 32
 	mapEntryBytes = 96
@@ -87,20 +87,20 @@ func newLayout(d protoreflect.MessageDescriptor, begun map[protoreflect.FullName
 	return l
 }
 
-// decodedSize adds up the memory of a request.
+// decodedSize adds up the memory of a message.
 type decodedSize struct {
 	bytes int
-	path  []*field // from the request to the value that is being counted
+	path  []*field // from the message to the value that is being counted
 }
 
 // add counts some memory.
 func (s *decodedSize) add(bytes int) error {
 	s.bytes += bytes
-	if s.bytes <= MaxDecodedBytes {
+	if s.bytes <= MaxBytes {
 		return nil
 	}
-	return fmt.Errorf("%s: too many items: the decoded request would take more than %d MiB; send fewer at once",
-		s.where(), MaxDecodedBytes>>20)
+	return fmt.Errorf("%s: too many items: the decoded message would take more than %d MiB; send fewer at once",
+		s.where(), MaxBytes>>20)
 }
 
 // enter counts the beginning of a value of f, whose end is leave.
@@ -127,9 +127,9 @@ func (s *decodedSize) where() string {
 	return strings.Join(names[:last], ".")
 }
 
-// checkBinary returns an error if a request in the binary encoding is too large to decode into m.
-func checkBinary(b []byte, m proto.Message) error {
-	if len(b) <= smallRequest {
+// CheckBinary returns an error if a message in the binary encoding is too large to decode into m.
+func CheckBinary(b []byte, m proto.Message) error {
+	if len(b) <= smallMessage {
 		return nil
 	}
 	return new(decodedSize).binary(b, layoutOf(m))
@@ -161,7 +161,7 @@ func (s *decodedSize) binary(b []byte, l *layout) error {
 
 // broken refuses what cannot be counted, since a decoder might accept it.
 func (s *decodedSize) broken(code int) error {
-	return fmt.Errorf("%s: %w; check the client's encoder", cmp.Or(s.where(), "request"), protowire.ParseError(code))
+	return fmt.Errorf("%s: %w; check the client's encoder", cmp.Or(s.where(), "message"), protowire.ParseError(code))
 }
 
 // binaryValue counts a message, an item of a list, or packed numbers.
@@ -171,7 +171,7 @@ func (s *decodedSize) binaryValue(value []byte, f *field) error {
 	}
 	defer s.leave()
 	if f.packable {
-		const numberBytes = 8 // in memory; each has at least one in the request
+		const numberBytes = 8 // in memory; each has at least one in the message
 		return s.add(max(f.itemBytes, numberBytes*len(value)))
 	}
 	if f.message == nil {

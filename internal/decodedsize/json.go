@@ -1,4 +1,4 @@
-package middleware
+package decodedsize
 
 import (
 	"bytes"
@@ -19,10 +19,10 @@ type jsonLevel struct {
 	next    *field // of the value that comes next; nil while a name does
 }
 
-// checkJSON returns an error if a request in JSON is too large to decode into m. It does not check the syntax: the
+// CheckJSON returns an error if a message in JSON is too large to decode into m. It does not check the syntax: the
 // decoder stops at the first mistake, and up to there the count is right.
-func checkJSON(b []byte, m proto.Message) error {
-	if len(b) <= smallRequest {
+func CheckJSON(b []byte, m proto.Message) error {
+	if len(b) <= smallMessage {
 		return nil
 	}
 	s := jsonSize{levels: []jsonLevel{{isArray: true, of: new(field), next: &field{message: layoutOf(m)}}}}
