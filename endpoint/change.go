@@ -73,6 +73,9 @@ func (m *Manager) SetLabels(ctx context.Context, actor string, ref fsm.EndpointR
 			delete(u.Labels, k)
 		}
 		maps.Copy(u.Labels, set)
+		if err := m.checkLabelCount(u.Labels); err != nil {
+			return false, withKind(ErrInvalid, err)
+		}
 		return !maps.Equal(u.Labels, old), nil
 	})
 }

@@ -94,6 +94,12 @@ func (m *Manager) check(s Spec) (checkedSpec, error) {
 	if w.Adopt && len(w.HostPorts) > 0 {
 		return w, errors.New("adopt: leave out host_ports; the network that has made the interface publishes its ports")
 	}
+	if err := m.checkLabelCount(w.Labels); err != nil {
+		return w, err
+	}
+	if len(w.NamedPorts) > maxNamedPorts {
+		return w, fmt.Errorf("named_ports: got %d, at most %d are allowed", len(w.NamedPorts), maxNamedPorts)
+	}
 	_, err := fsm.ParseHostPorts(hostPortEvents(w.HostPorts))
 	if err != nil {
 		return w, err
@@ -118,6 +124,18 @@ func (m *Manager) check(s Spec) (checkedSpec, error) {
 		p.Name = strings.ToLower(p.Name)
 	}
 	return w, nil
+}
+
+// maxNamedPorts is how many named ports the state accepts for an endpoint.
+const maxNamedPorts = 256
+
+// checkLabelCount refuses more labels than the state accepts. The state checks that too, but its reason does not reach the
+// caller if the log answers late.
+func (m *Manager) checkLabelCount(labels map[string]string) error {
+	if most := m.View().MaxLabels(); len(labels) > most {
+		return fmt.Errorf("labels: got %d, at most %d are allowed", len(labels), most)
+	}
+	return nil
 }
 
 func (m *Manager) checkAddress(w *checkedSpec, addr netip.Addr) error {
