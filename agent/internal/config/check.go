@@ -71,6 +71,8 @@ func (c *Config) check() error {
 				c.ClusterAddress, DefaultClusterAddress, ClusterAddressOff))
 		}
 	}
+	mostLabels := fsm.View{}.MaxLabels() // no correction raises the limit for an agent's own labels
+	refuse(len(c.NodeLabels) > mostLabels, "node-labels: %d labels; give at most %d", len(c.NodeLabels), mostLabels)
 	refuse(c.BBRHostOnly && !c.BBR, "enable-bbr-hostns-only: it has no effect; also give enable-bbr")
 	refuse(c.Voters != 3 && c.Voters != 5, "voters: %d; give 3 or 5", c.Voters)
 	errs = append(errs, c.Timers.Check()...)

@@ -68,7 +68,7 @@ func CheckSubject(subject string) error {
 		}
 	}
 	if !valid {
-		return fmt.Errorf("%q; give up to %d letters, digits, '-' and '_', in tokens separated by dots, such as varve.prod-eu",
+		return fmt.Errorf("%.250q; give up to %d letters, digits, '-' and '_', in tokens separated by dots, such as varve.prod-eu",
 			subject, maxSubjectBytes)
 	}
 	return nil

@@ -45,9 +45,10 @@ func (n *Announcer) unlistedErr(view fsm.View) error {
 	if unlisted == 0 {
 		return nil
 	}
-	remedy := "remove some"
+	most, remedy := fsm.MaxExactLocalAddresses, "remove some"
 	if !view.Corrected(fsm.CorrectionExactPeers) {
-		remedy = "upgrade all nodes"
+		most, remedy = fsm.MaxLocalAddresses, "upgrade all nodes"
 	}
-	return fmt.Errorf("the log has no room for %d addresses of this host, so other nodes take them for the world; %s", unlisted, remedy)
+	return fmt.Errorf("the log has no room for %d addresses of this host, so other nodes take them for the world; "+
+		"it holds at most %d local addresses of a node, so %s", unlisted, most, remedy)
 }

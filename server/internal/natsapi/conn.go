@@ -152,7 +152,8 @@ func (c *conn) subscribe(op operation) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.subscriptions) == maxSubscriptions {
-		return "Maximum Subscriptions Exceeded"
+		return fmt.Sprintf("Maximum Subscriptions Exceeded: this connection has %d subscriptions; end one, or open another connection",
+			maxSubscriptions)
 	}
 	c.subscriptions[op.sid] = &subscription{subject: op.subject}
 	return ""

@@ -27,7 +27,7 @@ func TestLimits(t *testing.T) {
 				return errors.New(why)
 			}
 			return nil
-		}, "Maximum Subscriptions Exceeded"},
+		}, "Maximum Subscriptions Exceeded: this connection has 64 subscriptions"},
 		{1, func(i int) error {
 			_, err := read(fmt.Sprintf("PUB a %d\r\n%s\r\n", maxPayload+i, strings.Repeat("x", maxPayload+i)))
 			return err
