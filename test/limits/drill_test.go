@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -70,31 +71,32 @@ func TestDrillOfRequests(t *testing.T) {
 	d := newDrill(t)
 	const appends, asJSON, asProto = "LogService/Append", "application/json", "application/proto"
 	note := func(stream, text string) object { return object{"note": object{"stream": stream, "json": text}} }
-	group := func(n int, e object) object {
-		events := make([]object, n)
-		for i := range events {
-			events[i] = e
-		}
-		return object{"events": events}
-	}
+	group := func(n int, e object) []object { return slices.Repeat([]object{e}, n) }
 	quoted := func(size int) string { return `"` + strings.Repeat("x", size-2) + `"` }
 	for _, c := range []struct {
 		name         string
 		limit, above int
-		request      func(n int) object
+		events       func(n int) []object
 	}{
-		{"events of a group", 4096, 100_000, func(n int) object { return group(n, note("s", "1")) }},
-		{"JSON of a note", 64 << 10, 512 << 10, func(n int) object { return group(1, note("s", quoted(n))) }},
-		{"name of a stream", 256, 512 << 10, func(n int) object { return group(1, note(strings.Repeat("s", n), "1")) }},
-		{"size of a group", 4<<20 - 10, 15 << 20, func(n int) object { // the group has a header
+		{"events of a group", 4096, 100_000, func(n int) []object { return group(n, note("s", "1")) }},
+		{"JSON of a note", 64 << 10, 512 << 10, func(n int) []object { return group(1, note("s", quoted(n))) }},
+		{"name of a stream", 256, 512 << 10, func(n int) []object { return group(1, note(strings.Repeat("s", n), "1")) }},
+		{"size of a group", 4<<20 - 10, 15 << 20, func(n int) []object { // the group has a header
 			return group(64, note("s", quoted(min(n/64-512, 64<<10))))
 		}},
-		{"request id", 64, 8 << 20, func(n int) object {
+		{"size of an event", 1 << 20, 12 << 20, func(n int) []object {
+			values := labels(7870) // each label takes 133 bytes in an event at the limit
+			long := make(map[string]string, len(values))
+			for key := range values {
+				long[key+strings.Repeat("k", 63-len(key))] = strings.Repeat("v", 63*(n>>20))
+			}
+			return group(1, object{"namespaceSet": object{"name": "large", "labels": long}})
+		}},
+		{"request id", 64, 8 << 20, func(n int) []object {
 			return group(1, object{"note": object{"stream": "s", "json": "1"}, "requestId": strings.Repeat("r", n)})
 		}},
 	} {
-		d.wantAccepted(c.name+" at the limit", d.postJSON(appends, c.request(c.limit)))
-		d.wantError(c.name+" far above", fmt.Sprint(`\b`, c.limit, `\b`), d.postJSON(appends, c.request(c.above)))
+		d.tryWays(c.name, c.limit, c.above, "log read --stream note,namespace", func(n int) []way { return d.appendWays(c.events(n)...) })
 	}
 
 	const tooMany = "events: too many items.*128 MiB.*send fewer"
