@@ -219,7 +219,7 @@ func TestDrillOfReverts(t *testing.T) {
 	}
 	wantNamespaces := func(want int) {
 		t.Helper()
-		if got := strings.Count(d.VarveLine(d.m, "namespace list"), "new-"); got != want {
+		if got := strings.Count(d.VarveLine(d.m, "namespace list"), "\nnew-"); got != want {
 			t.Errorf("%d new namespaces exist, want %d", got, want)
 		}
 	}

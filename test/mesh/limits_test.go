@@ -95,6 +95,9 @@ func addExport(c *eventpb.ClusterChanged, i int) {
 	}})
 }
 
+// pacedTime bounds a step in which the leader pauses between its appends, or waits for the disk after each object.
+const pacedTime = 4 * time.Minute
+
 // limitDrill is an agent that follows one simulated cluster.
 type limitDrill struct {
 	*meshClusters
@@ -167,6 +170,7 @@ func TestDrillOfRemoteEndpoints(t *testing.T) {
 	const largeMap = "--bpf-map-max=ipcache=2097152"
 	t.Run("at the limit", func(t *testing.T) {
 		d, want := newLimitDrill(t, largeMap), uint32(190_000)
+		d.bounds.Time = pacedTime
 		if *allEndpoints {
 			d.bounds.Time, want = 15*time.Minute, 500_000
 		}
@@ -214,6 +218,7 @@ func TestDrillOfExportedServices(t *testing.T) {
 		d.follow("10,000 services", inThousands(10_000, addExport), func(x *varvev1.OtherCluster) bool {
 			return x.State == mesh.StateWell && len(x.Problems) == 0
 		})
+		d.bounds.Time = pacedTime
 		d.Must(d.Bounded(d.hub, d.bounds, "their derived services", func(ctx context.Context) error {
 			return testwait.PollEvery(ctx, 2*time.Second, func(ctx context.Context) error {
 				out, err := d.hub.Varve(ctx, "service", "list")
