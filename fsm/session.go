@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"strings"
@@ -179,23 +178,21 @@ func (s *State) sessionOpened(c *change) error {
 	owner := sessionOwner(c.event)
 	var ended []session
 	have := map[string]int{owner: 1}
+	last, run := owner, 0 // neighbours often have one owner, and then need no access to the map
 	for x := range all(s.sessions) {
 		if c.now-x.usedNS >= sessionNS {
 			ended = append(ended, *x)
 			continue
 		}
-		have[x.owner]++
-	}
-	if tree(s.sessions).Len()-len(ended) >= maxSessions {
-		var loser *session
-		var used log.Revision
-		for x := range all(s.sessions) {
-			at := s.lastAnswer(x)
-			if loser == nil || cmp.Or(cmp.Compare(have[loser.owner], have[x.owner]), cmp.Compare(at, used)) < 0 {
-				loser, used = x, at
-			}
+		if x.owner != last {
+			have[last] += run
+			last, run = x.owner, 0
 		}
-		ended = append(ended, *loser)
+		run++
+	}
+	have[last] += run
+	if tree(s.sessions).Len()-len(ended) >= maxSessions {
+		ended = append(ended, *s.sessionToEnd(have))
 	}
 	for i := range ended {
 		s.forgetAnswers(&ended[i], ended[i].last+1)
@@ -203,6 +200,28 @@ func (s *State) sessionOpened(c *change) error {
 	}
 	s.putSession(session{id: c.rev, owner: owner, usedNS: c.now})
 	return nil
+}
+
+// sessionToEnd returns the least recently used session of the owners who have the most. have counts the sessions of each owner.
+func (s *State) sessionToEnd(have map[string]int) (loser *session) {
+	most := 0
+	//purity:ordered the maximum does not depend on the order
+	for _, n := range have {
+		most = max(most, n)
+	}
+	var used log.Revision
+	for x := range all(s.sessions) {
+		if loser != nil && x.id >= used {
+			break // this session and all later ones were opened after the loser's last use
+		}
+		if have[x.owner] < most {
+			continue
+		}
+		if at := s.lastAnswer(x); loser == nil || at < used {
+			loser, used = x, at
+		}
+	}
+	return loser
 }
 
 func (s *State) putSession(x session) { put(s, s.sessions, &s.write.session, x.id, x) }

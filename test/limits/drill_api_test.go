@@ -198,7 +198,7 @@ func TestDrillOfWhatTheLogRemembers(t *testing.T) {
 
 	d.wantAccepted("sessions at the limit", d.appendMany(4096-1, open))
 	d.wantOutcome("the oldest session", applied, notes(16*4096+1, 1))
-	d.wantAccepted("sessions far above", d.appendMany(2*4096, open)) // each one searches all sessions
+	d.wantAccepted("sessions far above", d.appendMany(8*4096, open))
 	d.wantError("a session that has ended", "OUTCOME_EXPIRED.*open a new one", appending(notes(16*4096+2, 1)))
 	d.Healthy(d.m)
 }
