@@ -144,7 +144,7 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 	asked := a.names[start:]
 	name := asked
 	ttl := ^uint32(0)
-	for range maxChain {
+	for followed := 0; ; followed++ {
 		hash := maphash.Bytes(a.seed, name)
 		var alias *answerRecord
 		for i := range a.records {
@@ -164,7 +164,7 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 			}
 			a.Addresses = append(a.Addresses, Address{Addr: addr, TTLSeconds: min(ttl, lifetime(o.ttl))})
 		}
-		if alias == nil {
+		if alias == nil || followed == maxChain {
 			return nil
 		}
 		ttl = min(ttl, lifetime(alias.ttl))
@@ -180,7 +180,6 @@ func (a *Answer) follow(msg []byte, qtype uint16) error {
 		}
 		a.Chain = append(a.Chain, name) // stays valid when a.names grows
 	}
-	return nil // longer than any resolver follows
 }
 
 // inChain returns whether a name is already in the chain.

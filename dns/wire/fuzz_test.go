@@ -112,7 +112,7 @@ func plainAddresses(m *dns.Msg) map[netip.Addr]bool {
 		return found
 	}
 	name := strings.ToLower(m.Question[0].Name)
-	for range maxChain {
+	for range 1 + maxChain {
 		next := ""
 		for _, rr := range m.Answer {
 			if strings.ToLower(rr.Header().Name) != name || rr.Header().Class != dns.ClassINET {

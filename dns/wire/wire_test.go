@@ -185,6 +185,21 @@ func TestAnswer(t *testing.T) {
 	}
 }
 
+func TestLongestChain(t *testing.T) {
+	for aliases, found := range map[int]bool{maxChain: true, maxChain + 1: false} {
+		q := query("n0.io.", dns.TypeA)
+		m := new(dns.Msg).SetReply(q)
+		m.Answer = records(t, fmt.Sprintf("n%d.io. 30 A 192.0.2.1", aliases))
+		for i := range aliases {
+			m.Answer = append(m.Answer, records(t, fmt.Sprintf("n%d.io. 30 CNAME n%d.io.", i, i+1))...)
+		}
+		got, err := addresses(pack(t, q), pack(t, m))
+		if err != nil || strings.HasPrefix(got, "192.0.2.1/30") != found {
+			t.Errorf("%d CNAMEs give %q, %v; want the address: %t", aliases, got, err, found)
+		}
+	}
+}
+
 // addresses returns the addresses in a reply, as "ADDRESS/TTL ...".
 func addresses(query, reply []byte) (string, error) {
 	var q Query
