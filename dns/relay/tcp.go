@@ -256,8 +256,12 @@ func (s *session) forward(q *tcpQuestion, msg []byte) {
 		return
 	}
 	s.mu.Lock()
-	if len(up.waiting) >= maxPipelined || s.up != up {
+	full := len(up.waiting) >= maxPipelined
+	if full || s.up != up {
 		s.mu.Unlock()
+		if full {
+			s.r.cfg.Exceeded(s.client.Addr(), ShareWaiting)
+		}
 		s.refuse(q, TooMany)
 		return
 	}
