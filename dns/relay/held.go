@@ -15,6 +15,7 @@ type heldAnswer struct {
 	deadline time.Time
 	done     atomic.Bool // set by the goroutine that answers
 	session  *session    // nil: the client has asked over UDP
+	timer    *time.Timer // ends the wait of an answer over TCP; it keeps the answer in memory until it is stopped
 
 	e     Exchange
 	reply []byte
@@ -51,6 +52,9 @@ func (h *heldAnswer) answered() bool { return h.done.Load() }
 
 // Learned implements Waiter.
 func (h *heldAnswer) Learned(err error) {
+	if h.timer != nil {
+		h.timer.Stop()
+	}
 	switch {
 	case err == nil:
 		h.respond(NoProblem)

@@ -382,7 +382,7 @@ func (s *session) release(q *tcpQuestion, msg []byte, answer *wire.Answer) {
 	if q.e.opens() && !s.r.cfg.Learner.Known(&q.e) {
 		h := hold(s.r, &q.e, msg, q.text, &q.query)
 		h.session = s
-		time.AfterFunc(s.r.maxDelay(), func() { h.respond(NotApplied) })
+		h.timer = time.AfterFunc(s.r.maxDelay(), func() { h.respond(NotApplied) })
 		s.r.cfg.Learner.Learn(&h.e, h)
 		return
 	}
