@@ -116,6 +116,9 @@ var errTooLong = errors.New("too long")
 // headTooLong is the problem of a request whose head is larger than http1.MaxHead.
 const headTooLong = "the head is too long: over 64 KiB"
 
+// responseHeadTooLong is the same for the head of a response.
+const responseHeadTooLong = "the head of the response is too long"
+
 // passAll copies all data until the end of a connection, and then closes the other one for writing.
 func passAll(to, from *stream) error {
 	if rest := from.rest(); len(rest) > 0 {

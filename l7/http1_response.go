@@ -90,10 +90,12 @@ func (s *session) readServer() {
 // response passes on the next response. It returns errLast if the server has closed the connection normally.
 func (s *session) response(h *http1.Head) error {
 	size, err := s.readHead(s.server)
-	if err != nil {
-		if errors.Is(err, io.EOF) {
-			return errLast
-		}
+	switch {
+	case errors.Is(err, io.EOF):
+		return errLast
+	case errors.Is(err, errTooLong):
+		return s.badResponse(errors.New(responseHeadTooLong))
+	case err != nil:
 		return err
 	}
 	var head []byte // nil: unchanged

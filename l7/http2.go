@@ -329,7 +329,7 @@ func (s *h2Session) fromServer(f http2.Frame) error {
 			return nil // the stream was reset meanwhile
 		}
 		if f.Truncated {
-			return s.fail(id, "the head of the response is too long")
+			return s.fail(id, responseHeadTooLong)
 		}
 		if status, err := strconv.Atoi(f.PseudoValue("status")); err == nil {
 			s.mu.Lock()
