@@ -17,7 +17,9 @@ import (
 // called.
 func Serve(ns *testns.NS, at netip.Addr, answer dns.HandlerFunc) (stop func(), err error) {
 	where := netip.AddrPortFrom(at, 53)
-	udp, tcp := &dns.Server{Handler: answer}, &dns.Server{Handler: answer}
+	udp := &dns.Server{Handler: answer}
+	// By default the library closes a connection after 128 queries, or after some seconds without one.
+	tcp := &dns.Server{Handler: answer, MaxTCPQueries: -1, ReadTimeout: time.Minute, IdleTimeout: func() time.Duration { return time.Minute }}
 	if err := ns.Do(func() (err error) {
 		if udp.PacketConn, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(where)); err != nil {
 			return err
