@@ -198,6 +198,8 @@ func (j *Journal) Append(records ...[]byte) (first uint64, err error) {
 		return 0, fmt.Errorf("journal %s: %w: %d bytes of %d", j.config.Dir, ErrFull, size, j.config.MaxBytes)
 	}
 	first = j.next
+	// One call may bring a backlog of 32 MiB. Growing in steps would take several times as much memory.
+	j.queue, j.queuedPositions = slices.Grow(j.queue, int(need)), slices.Grow(j.queuedPositions, len(records))
 	for _, r := range records {
 		j.queuedPositions = append(j.queuedPositions, position{seq: j.next, offset: int64(len(j.queue)), length: len(r)})
 		j.queue = appendRecord(j.queue, j.next, len(j.queuedPositions)-1, r)
