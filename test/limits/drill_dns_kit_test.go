@@ -38,6 +38,8 @@ type dnsDrill struct {
 	held    chan func()    // for each query for "held.test.", a function that sends the response
 	ttl     *atomic.Uint32 // of the servers' records, in seconds
 	other   *resolver      // stays below all limits
+	// oneAddress gives all long names the same address, which costs the proxy the most time. Otherwise each has its own.
+	oneAddress *atomic.Bool
 }
 
 // overUDPAndTCP runs a test for each protocol, each time with a new node.
@@ -49,7 +51,10 @@ func overUDPAndTCP(t *testing.T, test func(d dnsDrill), prepare ...func(*testclu
 
 func newDNSDrill(t *testing.T, network string, prepare ...func(*testcluster.Machine) error) dnsDrill {
 	t.Helper()
-	d := dnsDrill{trafficDrill: newTrafficDrill(t, prepare...), network: network, held: make(chan func(), dnsWindow), ttl: new(atomic.Uint32)}
+	d := dnsDrill{
+		trafficDrill: newTrafficDrill(t, prepare...), network: network, held: make(chan func(), dnsWindow),
+		ttl: new(atomic.Uint32), oneAddress: new(atomic.Bool),
+	}
 	d.ttl.Store(3600)
 	for i := range byte(32) {
 		server := netip.AddrFrom4([4]byte{192, 0, 2, 128 + i})
@@ -62,7 +67,7 @@ func newDNSDrill(t *testing.T, network string, prepare ...func(*testcluster.Mach
 	return d
 }
 
-// respond gives each name the address of the machine outside. "N.chain.test." gets it after N CNAMEs. A name below
+// respond gives a short name the address of the machine outside. "N.chain.test." gets it after N CNAMEs. A name below
 // "full.test." gets as many more addresses as fit into 64 KiB.
 func (d dnsDrill) respond(w dns.ResponseWriter, query *dns.Msg) {
 	r := new(dns.Msg).SetReply(query)
@@ -77,7 +82,12 @@ func (d dnsDrill) respond(w dns.ResponseWriter, query *dns.Msg) {
 		r.Answer = append(r.Answer, &dns.CNAME{Hdr: header(dns.TypeCNAME), Target: target})
 		name = target
 	}
-	r.Answer = append(r.Answer, &dns.A{Hdr: header(dns.TypeA), A: d.outside.Addr.AsSlice()})
+	address := d.outside.Addr.AsSlice()
+	if len(name) == longNameBytes && !d.oneAddress.Load() {
+		number, _ := strconv.Atoi(name[:strings.IndexByte(name, '.')]) // see longNames
+		address = []byte{198, 19, byte(number >> 8), byte(number)}
+	}
+	r.Answer = append(r.Answer, &dns.A{Hdr: header(dns.TypeA), A: address})
 	if strings.HasSuffix(name, ".full.test.") {
 		for i := range 4000 {
 			r.Answer = append(r.Answer, &dns.A{Hdr: header(dns.TypeA), A: []byte{198, 18, byte(i >> 8), byte(i)}})

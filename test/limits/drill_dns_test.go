@@ -137,6 +137,7 @@ const (
 func TestDrillOfNewResponses(t *testing.T) {
 	overUDPAndTCP(t, func(d dnsDrill) {
 		r := d.newResolver("client")
+		d.oneAddress.Store(true)
 		d.tryBucket("new responses", tokenBucket{
 			burst: float64(4<<20) / responseBytes, perSecond: float64(32<<10) / responseBytes, otherIsServed: d.otherIsServed,
 			send: func(ctx context.Context, n int) (int, error) {
@@ -240,9 +241,10 @@ func (d dnsDrill) hangDisk() (recovers func()) {
 			return errors.Join(err, d.other.resolveAlone(ctx, "known.test."))
 		})
 		d.step("the disk works again", func(ctx context.Context) error {
-			return errors.Join(d.m.Freeze(false), testwait.Poll(ctx, d.otherIsServed))
+			d.Must(d.m.Freeze(false))
+			d.Healthy(d.m)
+			return testwait.Poll(ctx, d.otherIsServed)
 		})
-		d.Healthy(d.m)
 	}
 }
 
@@ -276,6 +278,7 @@ func TestDrillOfResponsesThatWaitForTheDisk(t *testing.T) {
 func TestDrillOfRecordsThatWaitForTheDisk(t *testing.T) {
 	overUDPAndTCP(t, func(d dnsDrill) {
 		const limit = 32 << 20
+		d.maxProxyMiB += 2 * limit >> 20 // the records, and their copy for the write
 		r := d.newResolver("client")
 		names := r.longNames(namesInBurst)
 		d.ttl.Store(600)

@@ -24,9 +24,10 @@ const maxTrafficMiB = 256
 // trafficDrill is a real agent with its proxy, and a machine outside of the cluster.
 type trafficDrill struct {
 	drill
-	outside  *testcluster.Machine
-	proxy    *linkrpc.Client
-	proxyPID int
+	outside     *testcluster.Machine
+	proxy       *linkrpc.Client
+	proxyPID    int
+	maxProxyMiB int
 }
 
 // newTrafficDrill calls prepare for the node before its agent starts.
@@ -34,7 +35,8 @@ func newTrafficDrill(t *testing.T, prepare ...func(*testcluster.Machine) error) 
 	t.Helper()
 	k := testcluster.NewKitOf(t, binary)
 	k.Settings = testcluster.BusyMachine
-	d := trafficDrill{drill: drill{Kit: k, m: k.AddMachine(node), maxMiB: maxTrafficMiB}, outside: k.AddMachine("outside")}
+	d := trafficDrill{drill: drill{Kit: k, m: k.AddMachine(node), maxMiB: maxTrafficMiB}, maxProxyMiB: maxTrafficMiB}
+	d.outside = k.AddMachine("outside")
 	for _, p := range prepare {
 		k.Must(p(d.m))
 	}
@@ -62,8 +64,8 @@ func (d trafficDrill) step(name string, step func(context.Context) error) {
 	kib, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
 	d.Must(err)
 	d.Logf("%s: the proxy has %d MiB", name, kib>>10)
-	if kib>>10 > maxTrafficMiB {
-		d.Errorf("%s: the proxy has more than %d MiB", name, maxTrafficMiB)
+	if kib>>10 > d.maxProxyMiB {
+		d.Errorf("%s: the proxy has more than %d MiB", name, d.maxProxyMiB)
 	}
 }
 
