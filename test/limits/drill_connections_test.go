@@ -9,8 +9,11 @@ import (
 	"net/netip"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
@@ -99,16 +102,22 @@ func TestDrillOfTheClusterPort(t *testing.T) {
 	d.Eventually("the cluster port is open", otherIsServed)
 	d.tryBucket("connections to the cluster port", tokenBucket{
 		burst: 2000, perSecond: 100, otherIsServed: otherIsServed,
-		send: func(ctx context.Context, n int) (accepted int, err error) {
+		send: func(ctx context.Context, n int) (int, error) {
+			var accepted atomic.Int64
+			var g errgroup.Group
+			g.SetLimit(128) // one at a time, a busy machine would stay below the rate
 			for range n {
-				err := handshake(ctx, d.outside.NS)
-				if err == nil {
-					accepted++
-				} else if !closedByPeer(err) {
-					return 0, err
-				}
+				g.Go(func() error {
+					err := handshake(ctx, d.outside.NS)
+					if closedByPeer(err) {
+						return nil
+					}
+					accepted.Add(1)
+					return err
+				})
 			}
-			return accepted, nil
+			err := g.Wait()
+			return int(accepted.Load()), err
 		},
 	}, 8*2000)
 	d.Healthy(d.m)
