@@ -50,7 +50,7 @@ func (d drill) bounded(name string, step func(context.Context) error) error {
 // peakMiB returns the agent's highest use of memory since its start, or since the last step began.
 func (d drill) peakMiB() int {
 	d.Helper()
-	return d.PeakMiB(d.m)
+	return d.PeakMiB(d.m.Agent.PID())
 }
 
 func (d drill) wantAccepted(name string, step func(context.Context) error) {

@@ -6,10 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"testing"
 	"time"
 
@@ -54,17 +51,13 @@ func newTrafficDrill(t *testing.T, prepare ...func(*testcluster.Machine) error) 
 // step is wantAccepted, and also checks the proxy's peak memory. It ends the test if the step fails.
 func (d trafficDrill) step(name string, step func(context.Context) error) {
 	d.Helper()
-	proc := fmt.Sprintf("/proc/%d/", d.proxyPID)
-	d.Must(os.WriteFile(proc+"clear_refs", []byte("5"), 0o600)) // resets the peak; see proc(5)
+	d.ResetPeak(d.proxyPID)
 	if err := d.bounded(name, step); err != nil {
 		d.Fatalf("%s: %.600v", name, err)
 	}
-	status, err := os.ReadFile(proc + "status")
-	d.Must(err)
-	kib, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
-	d.Must(err)
-	d.Logf("%s: the proxy has %d MiB", name, kib>>10)
-	if kib>>10 > d.maxProxyMiB {
+	mib := d.PeakMiB(d.proxyPID)
+	d.Logf("%s: the proxy has %d MiB", name, mib)
+	if mib > d.maxProxyMiB {
 		d.Errorf("%s: the proxy has more than %d MiB", name, d.maxProxyMiB)
 	}
 }

@@ -74,7 +74,7 @@ func (d *dnsFacts) run(ctx context.Context) {
 			return
 		}
 		if text := fmt.Sprint(err); err != nil && !errors.Is(err, errStaleDiff) && text != said && time.Since(began) > unhealthyAfter { // at a node's first start, the proxy may not run yet
-			d.logger.Warn("the DNS proxy does not answer; until it does, the log lacks new addresses of DNS names", "error", err)
+			d.logger.Warn("cannot copy the DNS proxy's changes to the log, which lacks new addresses of DNS names meanwhile", "error", err)
 			said = text
 		}
 		timing.Sleep(ctx, shipRetry)

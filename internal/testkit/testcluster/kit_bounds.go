@@ -19,12 +19,12 @@ type Bounds struct {
 // fails if the step exceeds the bounds. The step's context ends when the time is over.
 func (k *Kit) Bounded(m *Machine, most Bounds, name string, step func(context.Context) error) error {
 	k.Helper()
-	k.Must(os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.Agent.PID()), []byte("5"), 0o600)) // resets the peak; see proc(5)
+	k.ResetPeak(m.Agent.PID())
 	ctx, cancel := context.WithTimeout(k.Context(), most.Time)
 	defer cancel()
 	began := time.Now()
 	err := step(ctx)
-	mib := k.PeakMiB(m)
+	mib := k.PeakMiB(m.Agent.PID())
 	k.Logf("%s: %.1f s, %d MiB", name, time.Since(began).Seconds(), mib)
 	if ctx.Err() != nil || mib > most.AgentMiB {
 		k.Errorf("%s: the agent has %d MiB after %s", name, mib, time.Since(began))
@@ -32,14 +32,20 @@ func (k *Kit) Bounded(m *Machine, most Bounds, name string, step func(context.Co
 	return err
 }
 
-// PeakMiB returns the highest use of memory of a machine's agent since its start, or since [Kit.Bounded] began a step.
-func (k *Kit) PeakMiB(m *Machine) int {
+// ResetPeak makes the kernel forget the highest use of memory of a process; see proc(5).
+func (k *Kit) ResetPeak(pid int) {
 	k.Helper()
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", m.Agent.PID()))
+	k.Must(os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0o600))
+}
+
+// PeakMiB returns the highest use of memory of a process since its start, or since [Kit.ResetPeak].
+func (k *Kit) PeakMiB(pid int) int {
+	k.Helper()
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	k.Must(err)
 	peak := regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)
 	if peak == nil {
-		k.Fatalf("the agent of %s has ended", m.Name)
+		k.Fatalf("process %d has ended", pid)
 	}
 	kib, err := strconv.Atoi(string(peak[1]))
 	k.Must(err)
