@@ -14,7 +14,7 @@ builds:
   binary: varve
   goos: [linux]
   goarch: [amd64, arm64]
-  ldflags: ["-s -w -X github.com/varve-net/varve/internal/version.version=v{{ .Version }}"]
+  ldflags: ["-s -w -X github.com/varve-net/varve/internal/x/version.version=v{{ .Version }}"]
   mod_timestamp: "{{ .Env.SOURCE_DATE_EPOCH }}"
 - <<: *build
   id: varve-cni

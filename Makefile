@@ -22,7 +22,7 @@ TRINO_VERSION := 434
 GATEWAY_API_VERSION := 1.5.1
 # golangci-lint checks the files that were added after this commit.
 LINT_SINCE := 1d09b2af
-LAST_RELEASE = $(lastword $(file <internal/version/releases.txt))
+LAST_RELEASE = $(lastword $(file <internal/x/version/releases.txt))
 CLANG := clang-19
 CLANG_FORMAT := clang-format-19
 
@@ -40,7 +40,7 @@ FAILFAST ?=
 TEST_PACKAGES ?= $(shell nproc)
 TEST_PARALLEL ?= 2
 
-PROTOS := log/eventpb/event.proto flows/flowpb/flow.proto api/findingpb/finding.proto $(wildcard api/varve/v1/*.proto) $(wildcard integrations/hubble/*/*.proto)
+PROTOS := log/eventpb/event.proto internal/flows/flowpb/flow.proto api/findingpb/finding.proto $(wildcard api/varve/v1/*.proto) $(wildcard internal/hubble/*/*.proto)
 # Files that `make generate` writes.
 GENERATED := '*.pb.go' '*.connect.go' '*_bpfel.go' '*_bpfel.o' '*_bpfeb.go' '*_bpfeb.o'
 # $(call sources,PATTERNS) lists files, committed or not.
@@ -63,7 +63,7 @@ help: ## List the targets
 .PHONY: build
 build: deps-go ## Build the static binaries ./varve, ./varve-cni and ./varve-bgp
 	@[[ -e varve ]] || echo 'Building varve. The first build downloads Go modules, and takes several minutes.'
-	$(FAST) $(GO) build -ldflags '-s -w -X $(MODULE)/internal/version.version=$(VERSION)' -o . ./cmd/varve ./cmd/varve-cni ./cmd/varve-bgp
+	$(FAST) $(GO) build -ldflags '-s -w -X $(MODULE)/internal/x/version.version=$(VERSION)' -o . ./cmd/varve ./cmd/varve-cni ./cmd/varve-bgp
 
 IMAGE ?= localhost/varve:dev
 
@@ -130,7 +130,7 @@ TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(TRAEFIK):$(PROMETHEUS):$(HELM):$(DUCKDB):
 TEST_TAGS := $(if $(MICROMAMBA),-tags apiserver)
 GATE_PACKAGES = $(sort $(shell awk '/^ *[a-z]/ {print "./test/" $$1}' test/gate.txt))
 # Slow packages whose tests only compute. They wait for no clock, so they can use the CPU time that agents leave over.
-CPU_PACKAGES := $(addprefix $(MODULE)/,audit fsm policy/policytest projections cmd/varve/internal/policydiff hack/internal/archtest hack/internal/purity)
+CPU_PACKAGES := $(addprefix $(MODULE)/,audit fsm policy/policytest projections internal/policies/policydiff hack/internal/archtest hack/internal/purity)
 # The slowest package starts first, so that it does not run alone at the end.
 LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/... $(sort $(shell awk '/^[a-z]/ {print "./" $$1}' test/long.txt)),$(PKG))
 
@@ -222,7 +222,7 @@ test-unit: deps-go $(HELM)/helm ## Run the tests that need neither root nor the 
 check: check-format check-modules vet check-api $(HELM)/helm ## Find slips before a commit: format, go.mod, vet, the API, archtest and golden files
 	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/archtest
 	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Reference|Transcripts)' \
-	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./fsm ./cmd/varve/internal/manifest ./hack/monitoring ./l7 ./log ./log/raftlog ./metrics ./policy ./projections
+	  ./internal/hubble/flowmetrics ./cmd/varve/cli ./internal/proxy/dns ./fsm ./cmd/varve/internal/manifest ./hack/monitoring ./internal/proxy/l7 ./log ./log/raftlog ./internal/kit/metrics ./policy ./projections
 
 .PHONY: check-darwin
 check-darwin: deps-go ## Check the types of varve for macOS, where it has the commands that need no kernel
@@ -304,14 +304,14 @@ bench-go: deps-go ## Run the Go benchmarks; BENCH=regexp PKG=./fsm/... chooses s
 	$(GO) test -run '^$$' -bench '$(or $(BENCH),.)' -benchmem $(PKG) | grep -Ev 'no test files|^ok|^PASS'
 
 .PHONY: ui
-ui: deps-ui ## Build the web page of `varve ui` from ui/src (needs Node.js 26; the result is committed, so other targets do not)
+ui: deps-ui ## Build the web page of `varve ui` from internal/ui/src (needs Node.js 26; the result is committed, so other targets do not)
 	@# Remove the downloaded packages at the end.
 	cd ui && trap 'rm -rf node_modules' EXIT && npm ci --no-audit --no-fund && npm run check && npm run build
 
 .PHONY: check-ui
 check-ui: ui ## Check that the committed web page was built from the current sources
-	@changed=$$(git status --porcelain -- ui/dist); \
-	if [[ -n $$changed ]]; then printf 'ui/dist differs from its sources; run "make ui" and commit:\n%s\n' "$$changed" >&2; exit 1; fi
+	@changed=$$(git status --porcelain -- internal/ui/dist); \
+	if [[ -n $$changed ]]; then printf 'internal/ui/dist differs from its sources; run "make ui" and commit:\n%s\n' "$$changed" >&2; exit 1; fi
 
 .PHONY: manifest
 manifest: deps-go $(HELM)/helm ## Write values, schema and flags of the Helm chart from the settings, deploy/kubernetes/varve.yaml from the chart, and monitoring.yaml
@@ -321,7 +321,7 @@ manifest: deps-go $(HELM)/helm ## Write values, schema and flags of the Helm cha
 .PHONY: reference
 reference: deps-go ## Write the generated pages in docs/reference from the code
 	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -p 1 -run '^TestReference' \
-	  ./agent/internal/flowmetrics ./cmd/varve/cli ./dns ./cmd/varve/internal/manifest ./l7 ./log ./metrics
+	  ./internal/hubble/flowmetrics ./cmd/varve/cli ./internal/proxy/dns ./cmd/varve/internal/manifest ./internal/proxy/l7 ./log ./internal/kit/metrics
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects
@@ -334,9 +334,9 @@ proto: deps-generate ## Generate Go from the protobuf files
 	  --go-vtproto_out=. --go-vtproto_opt=paths=source_relative,features=marshal+unmarshal+unmarshal_unsafe+size log/eventpb/event.proto
 	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative \
 	  --connect-go_out=. --connect-go_opt=paths=source_relative api/varve/v1/*.proto
-	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative flows/flowpb/flow.proto api/findingpb/finding.proto
+	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative internal/flows/flowpb/flow.proto api/findingpb/finding.proto
 	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative \
-	  --connect-go_out=. --connect-go_opt=paths=source_relative integrations/hubble/*/*.proto
+	  --connect-go_out=. --connect-go_opt=paths=source_relative internal/hubble/*/*.proto
 	@# Faster encoding, without reflection, for the messages of appends.
 	PATH=$(BIN):$$PATH protoc -I . --go-vtproto_out=. --go-vtproto_opt=paths=source_relative,features=marshal+unmarshal+size \
 	  api/varve/v1/log.proto api/varve/v1/moment.proto api/varve/v1/policy.proto

@@ -19,11 +19,11 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/varve-net/varve/api/apilevel"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/apilevel"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // Client calls an agent. It is safe for concurrent use. It opens connections when a call needs them, also

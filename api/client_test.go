@@ -15,9 +15,9 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/api/apilevel"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/internal/apilevel"
 )
 
 // The fakes answer a few calls, as an agent would.

@@ -6,9 +6,9 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/api/apilevel"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/apilevel"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // OldAgentError says that an agent is older than the last release. See [WithReleaseCheck].

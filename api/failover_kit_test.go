@@ -24,7 +24,7 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // farm is some servers of one cluster, each behind a relay, and a client of all.

@@ -19,7 +19,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/api/apilevel"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/internal/apilevel"
-	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/socket"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

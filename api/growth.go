@@ -6,7 +6,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // awaitGrowth repeats a change that the agent has put off, because its BPF maps must grow first. The agent starts its

@@ -17,7 +17,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/greeting"
+	"github.com/varve-net/varve/internal/x/greeting"
 )
 
 func (o *options) remoteRoute(address string) (*route, error) {

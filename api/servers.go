@@ -12,8 +12,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/socket"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // serverTimes are the timers of a client with several servers.

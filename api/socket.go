@@ -13,9 +13,9 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/varve-net/varve/api/apilevel"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/apilevel"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // DefaultSocket is the default path of an agent's socket.

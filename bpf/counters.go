@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // ReadCounters returns every counter that is not zero, sorted by reason, egress first, and

@@ -9,7 +9,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // flowState is enum flow_state of include/track/fqdn.h, which explains this file.

@@ -15,7 +15,7 @@ import (
 	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/pin"
 
-	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/bpf/pins"
 )
 
 // A Guard finds out whether the pins and links of Objects have changed, and repairs them.

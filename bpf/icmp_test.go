@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 func (v family) echo(f frame, kind uint8, id uint16) frame {

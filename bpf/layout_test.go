@@ -11,8 +11,8 @@ import (
 	"github.com/cilium/ebpf/btf"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // TestLayout compares every type of package abi with its struct in abi.h: the size, and

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/portless"
+	"github.com/varve-net/varve/policy/portless"
 )
 
 const vrrp = 112

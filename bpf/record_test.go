@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 func (w *testbed) recordsOf(k record.Key) *ebpf.Map { return []*ebpf.Map{w.o.CT4, w.o.CT6}[k.Family()] }

@@ -13,8 +13,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
 
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 var recordPins = flag.Bool("record-pins", false, "record today's pins as those of the last release")

@@ -16,8 +16,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // The kernel cannot change the size of a map. So a copy replaces it, in three steps (ADR 57):

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // An accelerated socket keeps the program that it got first, with the old maps. A policy in the new maps must

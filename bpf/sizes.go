@@ -13,8 +13,8 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"github.com/varve-net/varve/internal/gctune"
-	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/internal/x/gctune"
 )
 
 // The default sizes follow the machine. A record is allocated when a connection needs it, and takes 256 bytes, or 640

@@ -14,9 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/feature/apiroute"
-	"github.com/varve-net/varve/internal/system"
+	"github.com/varve-net/varve/internal/kubernetes/apiroute"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/system"
 )
 
 // serviceWorld is a network namespace whose sockets can use services.

@@ -11,7 +11,7 @@ import (
 	"github.com/cilium/ebpf/link"
 	"github.com/cilium/ebpf/pin"
 
-	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/bpf/pins"
 )
 
 // knownPins returns the pins of maps and of cgroups' links, such as maps/policy. It includes features that are off.

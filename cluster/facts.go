@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log/witness"
 )
 

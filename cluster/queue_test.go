@@ -13,7 +13,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

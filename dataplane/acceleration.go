@@ -2,8 +2,8 @@ package dataplane
 
 import (
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/sockmap"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // AcceleratedContainer is a container whose processes send TCP data to others on the node directly

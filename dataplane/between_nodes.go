@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
 	"github.com/varve-net/varve/dataplane/internal/xfrm"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Overlay describes this node's end of the tunnel.

@@ -6,10 +6,10 @@ import (
 	"errors"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/pins"
 	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/pins"
 )
 
 // Pinned reports what earlier agents have left in the kernel: the tables of a complete start, and a policy for the node

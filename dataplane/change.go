@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/projections"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 

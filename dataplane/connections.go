@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Flows calls fn for each conntrack entry, also for expired ones, IPv4 first. If an entry

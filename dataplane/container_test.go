@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/iface"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 func TestConnectedNamespacesAreLeftAlone(t *testing.T) {

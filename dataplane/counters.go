@@ -1,6 +1,6 @@
 package dataplane
 
-import "github.com/varve-net/varve/internal/model/datapath"
+import "github.com/varve-net/varve/bpf/datapath"
 
 // Counters returns the counters that are not zero, sorted by reason, egress first. It also
 // returns the number of events that were lost because the ring buffer was full.

@@ -27,6 +27,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
 	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
@@ -36,7 +37,6 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/overlay"
 	"github.com/varve-net/varve/dataplane/internal/sockmap"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
-	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // release records the backends whose rows were removed from the map of backends.

@@ -19,7 +19,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/projections"
 )

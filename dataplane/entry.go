@@ -3,8 +3,8 @@ package dataplane
 import (
 	"errors"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // SetEntry writes the maps for packets from outside that belong to no connection of this node. They stay when the

@@ -10,7 +10,7 @@ import (
 	"github.com/cilium/ebpf/ringbuf"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // eventPause is how long the reader of the ring buffer pauses after it has read everything.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // FuzzDecodeEvent decodes random bytes. It must not panic, must return an error only if the

@@ -9,10 +9,10 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 func (w *testNode) shell(script string) string {

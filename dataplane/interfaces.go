@@ -3,9 +3,9 @@ package dataplane
 import (
 	"context"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // NodeSlave is the name of the node's own IPVLAN slave, through which it reaches its containers.

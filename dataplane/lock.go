@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/varve-net/varve/internal/filelock"
+	"github.com/varve-net/varve/internal/x/filelock"
 )
 
 // lockPins locks dir, a directory on a bpffs, until the file is closed or the process ends.

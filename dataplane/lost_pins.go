@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/bpf"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // pinDrift repairs the folder of the pins, and all pins except those of containers' links. The caller must hold d.node.Pins.

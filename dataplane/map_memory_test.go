@@ -43,7 +43,7 @@ func TestMapsFitWhatTheChartRequests(t *testing.T) {
 		bytes += size
 	}
 	if bytes == 0 || bytes>>20 >= values.BPF.MemoryRequestMiB {
-		t.Errorf("empty maps take %d MiB, and the chart requests %d; raise bpf.memoryRequestMiB, and the reserve in agent/internal/gc",
+		t.Errorf("empty maps take %d MiB, and the chart requests %d; raise bpf.memoryRequestMiB, and the reserve in internal/agent/gc",
 			bytes>>20, values.BPF.MemoryRequestMiB)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/projections"
 )
 

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Names reads the map `fqdn`, sorted by endpoint and address.

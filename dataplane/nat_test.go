@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
 )
 
 // forwarded returns the record of a client that comes to a node port, and whose backend is on another node.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
-	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/projections"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // Nodes come, go, share ranges, and move between the tunnel and the segment. The oracle is a comparison with the kernel's routes.

@@ -6,8 +6,8 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // prepareRestart warns if the running programs keep their connections in maps that this version cannot read (ADR 124).

@@ -2,8 +2,8 @@ package dataplane
 
 import (
 	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/netfilter"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Refusal says that a container, or the traffic to it from outside, tried to use more than

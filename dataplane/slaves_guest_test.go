@@ -13,8 +13,8 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/iface"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // With IPVLAN, which some kernels do not have, policy works as with veth pairs. newNode

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/dataplane/internal/sockmap"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
 )
 
 // SetContainers names the network namespaces of the containers that have the programs, by interface number. Their UDP

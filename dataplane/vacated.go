@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // vacated makes sure that an endpoint gets no flows of an earlier one with its address, on this node or on another.

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/projections"
 )

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/datapath"
 	"github.com/varve-net/varve/projections"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 // writer applies a change to the maps, and keeps have equal to them.

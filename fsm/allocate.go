@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -29,7 +29,7 @@ type allocator struct {
 	c     *change
 	pools []*EdgeObject // the oldest first
 	// full has ranges without a free address. It is valid while no service loses one.
-	full map[edge.Range]bool
+	full map[vip.Range]bool
 	// leftOut has the addresses of machines in the pools; nil until it is needed. It is valid as long as full.
 	leftOut map[netip.Addr]machine
 }
@@ -121,7 +121,7 @@ func (v View) WaitingServices() (out []*Service) {
 // asksPools reports whether a service gets addresses from pools, if there are any.
 func (x *Service) asksPools() bool {
 	isLoadBalancer := x.Set.Type == eventpb.ServiceType_LOAD_BALANCER && x.Balanced()
-	return isLoadBalancer && len(x.Set.Ports) > 0 && edge.HasClass(x.Set, edge.ClassL2, edge.ClassBGP)
+	return isLoadBalancer && len(x.Set.Ports) > 0 && vip.HasClass(x.Set, vip.ClassL2, vip.ClassBGP)
 }
 
 func (al *allocator) poolOf(a netip.Addr) *EdgeObject {
@@ -141,7 +141,7 @@ func (al *allocator) allocate(x Service, reported []netip.Addr, old *Allocation,
 		}
 	}
 	served := x.asksPools() && len(al.pools) > 0
-	wanted, invalid := edge.Wanted(x.Set)
+	wanted, invalid := vip.Wanted(x.Set)
 	r.wanted = wanted
 	for _, had := range old.Pooled {
 		switch {
@@ -243,8 +243,8 @@ func (r *applicant) obstacle(a netip.Addr, has, adopted bool) *Service {
 		theirs, pooled := o.Pooled(a)
 		switch {
 		case o.Ref == r.x.Ref, has && !pooled:
-		case adopted && theirs.Adopted && !edge.PortsCollide(r.x.Set, o.Set):
-		case !pooled || edge.SharingProblem(r.x.Set, o.Set) != "":
+		case adopted && theirs.Adopted && !vip.PortsCollide(r.x.Set, o.Set):
+		case !pooled || vip.SharingProblem(r.x.Set, o.Set) != "":
 			return o
 		}
 	}
@@ -300,7 +300,7 @@ func (r *applicant) takeWanted() {
 			r.lacks("invalid_ip", "it asks for %s, but has no cluster IP of that family; change spec.ipFamilies, or the address", a)
 		case pool == nil:
 			r.lacks("no_pool", "it asks for %s, which no pool has; add the address to a pool, or ask for another", a)
-		case !edge.SelectsService(pool.Set.Pool.ServiceSelector, r.x.Set):
+		case !vip.SelectsService(pool.Set.Pool.ServiceSelector, r.x.Set):
 			r.lacks("pool_selector_mismatch", "it asks for %s, but %s does not select it; change its labels, or the pool's serviceSelector", a, pool)
 		case pool.Set.Pool.Disabled:
 			r.lacks("pool_disabled", "it asks for %s, but %s is disabled; enable the pool, or ask for another address", a, pool)
@@ -310,7 +310,7 @@ func (r *applicant) takeWanted() {
 			r.lacks("already_allocated", "it asks for %s, which %s has; ask for another address", a, r.s.ownerOf(a))
 		case other != nil:
 			r.lacks("already_allocated", "it asks for %s, which the service %s has; %s", a, other.Ref,
-				cmp.Or(edge.SharingProblem(r.x.Set, other.Set), "ask for another address"))
+				cmp.Or(vip.SharingProblem(r.x.Set, other.Set), "ask for another address"))
 		default:
 			r.others = slices.DeleteFunc(r.others, func(o netip.Addr) bool {
 				replaced := o.Is4() == a.Is4() && !slices.Contains(r.wanted, o)
@@ -343,15 +343,15 @@ func (r *applicant) takeAny() {
 			r.lacks("out_of_ips", "the pools that select it have no free %s address; add a block to one of them", family)
 		}
 	}
-	if len(withoutPool) > 0 && (len(r.Pooled)+len(r.others) == 0 || r.x.Set.Annotations[edge.KeyFamilyPolicy] != "") {
+	if len(withoutPool) > 0 && (len(r.Pooled)+len(r.others) == 0 || r.x.Set.Annotations[vip.KeyFamilyPolicy] != "") {
 		r.lacks("no_pool", "no enabled pool with %s addresses selects it; add one, or change a pool's serviceSelector", withoutPool[0])
 	}
 }
 
 // rangesFor returns the ranges from which the service may get an address in the family of another.
-func (r *applicant) rangesFor(like netip.Addr) (out []edge.Range) {
+func (r *applicant) rangesFor(like netip.Addr) (out []vip.Range) {
 	for _, p := range r.pools {
-		if p.Set.Pool.Disabled || !edge.SelectsService(p.Set.Pool.ServiceSelector, r.x.Set) {
+		if p.Set.Pool.Disabled || !vip.SelectsService(p.Set.Pool.ServiceSelector, r.x.Set) {
 			continue
 		}
 		for _, block := range p.ranges {
@@ -364,8 +364,8 @@ func (r *applicant) rangesFor(like netip.Addr) (out []edge.Range) {
 }
 
 // find returns an address that the service can share, or else the first free one.
-func (r *applicant) find(ranges []edge.Range) (netip.Addr, bool) {
-	if edge.SharingKey(r.x.Set) != "" {
+func (r *applicant) find(ranges []vip.Range) (netip.Addr, bool) {
+	if vip.SharingKey(r.x.Set) != "" {
 		for _, block := range ranges {
 			for a := range r.s.claimedIn(block) {
 				if r.obstacle(a, false, false) == nil {
@@ -382,7 +382,7 @@ func (r *applicant) find(ranges []edge.Range) (netip.Addr, bool) {
 			return a, true
 		}
 		if r.full == nil {
-			r.full = map[edge.Range]bool{}
+			r.full = map[vip.Range]bool{}
 		}
 		r.full[block] = true
 	}

@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -92,7 +92,7 @@ func field(key, value string) serviceOption {
 	return func(s *eventpb.ServiceSet) { s.Annotations[key] = value }
 }
 
-func annotate(name, value string) serviceOption { return field(edge.AnnotationPrefix+name, value) }
+func annotate(name, value string) serviceOption { return field(vip.AnnotationPrefix+name, value) }
 
 func onPort(port uint32) serviceOption { return func(s *eventpb.ServiceSet) { s.Ports[0].Port = port } }
 
@@ -143,8 +143,8 @@ func TestAllocation(t *testing.T) {
 		},
 		"classes": {
 			events{
-				lan(), balanced("a", field(edge.KeyClass, "example.com/lb")),
-				balanced("b", field(edge.KeyClass, edge.ClassBGP)), balanced("c", field(edge.KeyClass, edge.ClassL2)),
+				lan(), balanced("a", field(vip.KeyClass, "example.com/lb")),
+				balanced("b", field(vip.KeyClass, vip.ClassBGP)), balanced("c", field(vip.KeyClass, vip.ClassL2)),
 			},
 			"a=, b=.1, c=.2",
 		},
@@ -160,12 +160,12 @@ func TestAllocation(t *testing.T) {
 
 		"both families":          {events{setPool("lan", one, "2001:db8:113::5/128"), balanced("a", dualStack)}, "a=.1 ::5"},
 		"one family is enough":   {events{lan(), balanced("a", dualStack)}, "a=.1"},
-		"both families required": {events{lan(), balanced("a", dualStack, field(edge.KeyFamilyPolicy, "RequireDualStack"))}, "a=.1!no_pool"},
+		"both families required": {events{lan(), balanced("a", dualStack, field(vip.KeyFamilyPolicy, "RequireDualStack"))}, "a=.1!no_pool"},
 
 		"wanted, in each spelling": {
 			events{
 				lan(), balanced("a", annotate("ips", three)),
-				balanced("b", field("io.cilium/lb-ipam-ips", two)), balanced("c", field(edge.KeyAddress, one)),
+				balanced("b", field("io.cilium/lb-ipam-ips", two)), balanced("c", field(vip.KeyAddress, one)),
 			},
 			"a=.3, b=.2, c=.1",
 		},
@@ -423,8 +423,8 @@ func checkAllocation(t *rapid.T, v View, x *Service) {
 	for _, own := range x.Allocation.Pooled {
 		for _, other := range v.ServicesWithAddress(own.Addr) {
 			theirs, _ := other.Pooled(own.Addr)
-			brought := own.Adopted && theirs.Adopted && !edge.PortsCollide(x.Set, other.Set)
-			if other != x && !brought && edge.SharingProblem(x.Set, other.Set) != "" {
+			brought := own.Adopted && theirs.Adopted && !vip.PortsCollide(x.Set, other.Set)
+			if other != x && !brought && vip.SharingProblem(x.Set, other.Set) != "" {
 				t.Fatalf("%s and %s both have %s", x.Ref, other.Ref, own.Addr)
 			}
 		}

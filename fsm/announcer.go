@@ -8,7 +8,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -49,14 +49,14 @@ func (v View) AnnouncersOf(node string) iter.Seq[*Announcer] {
 func (v View) L2Policies(x *Service, a netip.Addr) []*EdgeObject { return v.tables().l2Policies(x, a) }
 
 func (t *tables) l2Policies(x *Service, a netip.Addr) (out []*EdgeObject) {
-	if !x.Balanced() || !edge.HasClass(x.Set, edge.ClassL2) {
+	if !x.Balanced() || !vip.HasClass(x.Set, vip.ClassL2) {
 		return nil
 	}
 	for o := range t.edgeObjects(eventpb.EdgeKind_L2_POLICY) {
 		p := o.Set.L2Policy
 		asLoadBalancerIP := p.LoadBalancerIps && slices.Contains(x.LoadBalancerIPs, a)
 		asExternalIP := p.ExternalIps && slices.Contains(x.ExternalIPs, a)
-		if (asLoadBalancerIP || asExternalIP) && edge.SelectsService(p.ServiceSelector, x.Set) {
+		if (asLoadBalancerIP || asExternalIP) && vip.SelectsService(p.ServiceSelector, x.Set) {
 			out = append(out, o)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/model/edge"
-	"github.com/varve-net/varve/internal/selector"
+	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/internal/x/selector"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -46,7 +46,7 @@ func (s *State) serviceSet(c *change, set *eventpb.ServiceSet) error {
 	hadAddresses := len(old.LoadBalancerIPs)+len(old.ExternalIPs) > 0
 	s.allocateForEvent(c, &x, old)
 	s.putService(x)
-	if hadAddresses || edge.SharingKey(set) != "" {
+	if hadAddresses || vip.SharingKey(set) != "" {
 		s.allocateWaiting(c)
 	}
 	s.selectAll(c, &x)
@@ -106,12 +106,12 @@ func (s *State) putService(x Service) {
 	if old, ok := lookup(s.services, x.Ref.key()); ok {
 		exposed = slices.Concat(old.LoadBalancerIPs, old.ExternalIPs)
 		balanced, local, global, affinity = old.Balanced(), old.Local(), old.Global(), old.ClusterAffinity()
-		forwarding = old.Set.Annotations[edge.AnnotationForwardingMode]
+		forwarding = old.Set.Annotations[vip.AnnotationForwardingMode]
 		s.setClaims(old, false)
 	}
 	s.setClaims(&x, true)
 	if balanced != x.Balanced() || local != x.Local() || global != x.Global() || affinity != x.ClusterAffinity() ||
-		forwarding != x.Set.Annotations[edge.AnnotationForwardingMode] {
+		forwarding != x.Set.Annotations[vip.AnnotationForwardingMode] {
 		s.noteBackendsOf(x.Ref)
 	}
 	setMember(s.selectorServices, x.Ref.key(), x.selects())

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -289,7 +289,7 @@ func nodeRow(j *eventpb.NodeJoined, exact bool) (Node, error) {
 		ServerID: j.GetServerId(), PeerAddress: j.GetPeerAddress(), Version: j.GetVersion(), Zone: j.GetZone(), Worker: j.GetWorker(), Labels: j.GetLabels(), Native: j.GetNative(),
 		Enforcement: Enforcement(j.GetEnablePolicy()), LBMode: j.GetLbMode(), Settings: j.GetSettings(),
 	}
-	if err := cmp.Or(n.Enforcement.check(), edge.CheckLBMode(n.LBMode), checkSettings(n.Settings)); err != nil {
+	if err := cmp.Or(n.Enforcement.check(), vip.CheckLBMode(n.LBMode), checkSettings(n.Settings)); err != nil {
 		return Node{}, err
 	}
 	if err := checkLabels(n.Labels, maxLabels); err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -30,19 +30,19 @@ type EdgeObject struct {
 	Set               *eventpb.EdgeSet
 	Created, Revision log.Revision
 
-	ranges []edge.Range // of a pool, one for each block
+	ranges []vip.Range // of a pool, one for each block
 }
 
 // String is the kind and the name, such as "pool/lan".
-func (o *EdgeObject) String() string { return edge.Name(o.Set.Ref) }
+func (o *EdgeObject) String() string { return vip.Name(o.Set.Ref) }
 
 func (o *EdgeObject) has(a netip.Addr) bool {
-	return slices.ContainsFunc(o.ranges, func(r edge.Range) bool { return r.Contains(a) })
+	return slices.ContainsFunc(o.ranges, func(r vip.Range) bool { return r.Contains(a) })
 }
 
 // EdgeObject finds an object.
 func (v View) EdgeObject(kind eventpb.EdgeKind, name string) (*EdgeObject, bool) {
-	return lookup(v.tables().edge, edge.Name(&eventpb.EdgeRef{Kind: kind, Name: name}))
+	return lookup(v.tables().edge, vip.Name(&eventpb.EdgeRef{Kind: kind, Name: name}))
 }
 
 // EdgeObjects yields the objects of a kind, sorted by name.
@@ -61,7 +61,7 @@ func (t *tables) edgeObjects(kind eventpb.EdgeKind) iter.Seq[*EdgeObject] {
 
 // SameEdge reports whether an EdgeSet would change nothing but revisions.
 func (v View) SameEdge(set *eventpb.EdgeSet) bool {
-	o, ok := lookup(v.tables().edge, edge.Name(set.GetRef()))
+	o, ok := lookup(v.tables().edge, vip.Name(set.GetRef()))
 	return ok && proto.Equal(o.Set, set)
 }
 
@@ -75,10 +75,10 @@ func (v View) CheckEdge(set *eventpb.EdgeSet) error {
 func (v View) CheckEdges(sets []*eventpb.EdgeSet) error {
 	s := resume(v)
 	exists := func(set *eventpb.EdgeSet) bool {
-		_, ok := lookup(v.tables().edge, edge.Name(set.GetRef()))
+		_, ok := lookup(v.tables().edge, vip.Name(set.GetRef()))
 		return ok
 	}
-	for _, set := range edge.ExistingFirst(sets, exists) {
+	for _, set := range vip.ExistingFirst(sets, exists) {
 		o, err := s.admitEdge(set)
 		if err != nil {
 			return s.explainOldRule(set, err)
@@ -99,15 +99,15 @@ func SelectsNode(s *eventpb.Selector, n *Node) bool {
 	}
 	labels := map[string]string{"kubernetes.io/hostname": n.Name}
 	maps.Copy(labels, n.PeerLabels())
-	return edge.Selects(s, labels)
+	return vip.Selects(s, labels)
 }
 
 func edgeRow(set *eventpb.EdgeSet) (o EdgeObject, err error) {
-	if err := edge.Check(set); err != nil {
+	if err := vip.Check(set); err != nil {
 		return o, err
 	}
 	o.Set = set
-	o.ranges, err = edge.Ranges(set.Pool)
+	o.ranges, err = vip.Ranges(set.Pool)
 	return o, err
 }
 
@@ -116,11 +116,11 @@ func (t *tables) admitEdge(set *eventpb.EdgeSet) (EdgeObject, error) {
 	if err == nil {
 		err = t.poolConflict(&o)
 	}
-	if _, known := lookup(t.edge, edge.Name(set.GetRef())); err == nil && !known && tree(t.edge).Len() >= maxEdgeObjects {
+	if _, known := lookup(t.edge, vip.Name(set.GetRef())); err == nil && !known && tree(t.edge).Len() >= maxEdgeObjects {
 		err = errTooManyEdgeObjects
 	}
 	if err != nil {
-		err = fmt.Errorf("%.300s: %w", edge.Name(set.GetRef()), err)
+		err = fmt.Errorf("%.300s: %w", vip.Name(set.GetRef()), err)
 	}
 	return o, err
 }
@@ -155,7 +155,7 @@ func (s *State) putEdge(o EdgeObject) {
 }
 
 func (s *State) edgeDeleted(c *change, p *eventpb.EdgeDeleted) error {
-	key := edge.Name(p.GetRef())
+	key := vip.Name(p.GetRef())
 	if _, ok := lookup(s.edge, key); !ok {
 		return fmt.Errorf("%.300s: does not exist", key)
 	}

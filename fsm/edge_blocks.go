@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 )
 
 // blockKeyBytes is the length of a [blockKey].
@@ -20,7 +20,7 @@ func blockKey(a netip.Addr) string {
 }
 
 // indexBlocks replaces the blocks of the pool with a key in poolBlocks. Call it before the row changes.
-func (s *State) indexBlocks(key string, blocks []edge.Range) {
+func (s *State) indexBlocks(key string, blocks []vip.Range) {
 	if old, ok := lookup(s.edge, key); ok {
 		for _, r := range old.ranges {
 			tree(s.poolBlocks).Delete(blockKey(r.First) + key)
@@ -35,7 +35,7 @@ func (s *State) indexBlocks(key string, blocks []edge.Range) {
 // they may do during a restore.
 func (t *tables) overlapsPools(pool *EdgeObject) bool {
 	own := pool.String()
-	return slices.ContainsFunc(pool.ranges, func(r edge.Range) (overlaps bool) {
+	return slices.ContainsFunc(pool.ranges, func(r vip.Range) (overlaps bool) {
 		first := blockKey(r.First)
 		tree(t.poolBlocks).Descend(blockKey(r.Last)+"\xff", func(key, last string) bool {
 			overlaps = last >= first && key[blockKeyBytes:] != own

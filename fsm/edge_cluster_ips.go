@@ -3,7 +3,7 @@ package fsm
 import (
 	"slices"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -20,7 +20,7 @@ func (v View) AdvertisesClusterIPs(x *Service) (*EdgeObject, bool) {
 
 func (o *EdgeObject) advertisesClusterIPs(x *Service) bool {
 	return slices.ContainsFunc(o.Set.BgpAdvertisements.GetItems(), func(a *eventpb.BgpAdvertisement) bool {
-		return a.ClusterIps && a.Selector != nil && edge.SelectsService(a.Selector, x.Set)
+		return a.ClusterIps && a.Selector != nil && vip.SelectsService(a.Selector, x.Set)
 	})
 }
 

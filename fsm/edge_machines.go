@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -102,14 +102,14 @@ func (t *tables) leftOut(ranges ...edge.Range) map[netip.Addr]machine {
 
 // machineAt returns the machine for which pools leave an address out.
 func (t *tables) machineAt(a netip.Addr) (machine, bool) {
-	m, ok := t.leftOut(edge.Range{First: a, Last: a})[a]
+	m, ok := t.leftOut(vip.Range{First: a, Last: a})[a]
 	return m, ok
 }
 
 // isLeftOut reports whether an address of a pool is a machine's. It looks at the nodes only once.
 func (al *allocator) isLeftOut(a netip.Addr) bool {
 	if al.leftOut == nil {
-		var ranges []edge.Range
+		var ranges []vip.Range
 		for _, p := range al.pools {
 			ranges = append(ranges, p.ranges...)
 		}

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -63,7 +63,7 @@ func (t *tables) poolConflictWith(pool *EdgeObject, nodes, pools bool) error {
 	}
 	for r, whose := range t.rangesInUse(pool.Set.Ref.Name, nodes, pools) {
 		if i := slices.IndexFunc(pool.ranges, r.Overlaps); i >= 0 {
-			return fmt.Errorf("%s: %s overlaps %s, %s %s; %w", edge.BlockPath(i), pool.ranges[i], r, whose[0], whose[1], ErrPoolConflict)
+			return fmt.Errorf("%s: %s overlaps %s, %s %s; %w", vip.BlockPath(i), pool.ranges[i], r, whose[0], whose[1], ErrPoolConflict)
 		}
 	}
 	return nil
@@ -71,10 +71,10 @@ func (t *tables) poolConflictWith(pool *EdgeObject, nodes, pools bool) error {
 
 // rangesInUse yields the addresses that the pool with a name must not have, each with the two halves of a description.
 // nodes adds the addresses of nodes, and pools the blocks of other pools.
-func (t *tables) rangesInUse(pool string, nodes, pools bool) iter.Seq2[edge.Range, [2]string] {
-	return func(yield func(edge.Range, [2]string) bool) {
+func (t *tables) rangesInUse(pool string, nodes, pools bool) iter.Seq2[vip.Range, [2]string] {
+	return func(yield func(vip.Range, [2]string) bool) {
 		more := true
-		add := func(r edge.Range, what, name string) { more = more && yield(r, [2]string{what, name}) }
+		add := func(r vip.Range, what, name string) { more = more && yield(r, [2]string{what, name}) }
 		for p := range t.edgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
 			if !pools || !more {
 				break
@@ -87,7 +87,7 @@ func (t *tables) rangesInUse(pool string, nodes, pools bool) iter.Seq2[edge.Rang
 		}
 		for x := range all(t.clusters) {
 			for _, p := range x.Ranges {
-				add(edge.RangeOf(p), "a range of the cluster", x.Name)
+				add(vip.RangeOf(p), "a range of the cluster", x.Name)
 			}
 		}
 		// A pool of containers counts once a node has a range of it. Kubernetes may give out other ranges.
@@ -99,13 +99,13 @@ func (t *tables) rangesInUse(pool string, nodes, pools bool) iter.Seq2[edge.Rang
 			}
 			for _, a := range n.Addresses {
 				if nodes {
-					add(edge.Range{First: a, Last: a}, "an address of the node", n.Name)
+					add(vip.Range{First: a, Last: a}, "an address of the node", n.Name)
 				}
 			}
 			for _, p := range n.EndpointCIDRs {
-				add(edge.RangeOf(p), "the containers of the node", n.Name)
+				add(vip.RangeOf(p), "the containers of the node", n.Name)
 				if i := slices.IndexFunc(unused, func(pool Pool) bool { return pool.Holds(p) }); i >= 0 {
-					add(edge.RangeOf(unused[i].CIDR), "from which nodes get", "ranges for containers")
+					add(vip.RangeOf(unused[i].CIDR), "from which nodes get", "ranges for containers")
 					unused = slices.Delete(unused, i, i+1)
 				}
 			}
@@ -117,7 +117,7 @@ func (t *tables) rangesInUse(pool string, nodes, pools bool) iter.Seq2[edge.Rang
 func (t *tables) checkPoolsApart(what string, ranges ...netip.Prefix) error {
 	for p := range t.edgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
 		for _, r := range ranges {
-			if i := slices.IndexFunc(p.ranges, edge.RangeOf(r).Overlaps); i >= 0 {
+			if i := slices.IndexFunc(p.ranges, vip.RangeOf(r).Overlaps); i >= 0 {
 				return fmt.Errorf("%s: %s overlaps %s of %s, which is for services; change one of them", what, r, p.ranges[i], p)
 			}
 		}
@@ -126,7 +126,7 @@ func (t *tables) checkPoolsApart(what string, ranges ...netip.Prefix) error {
 }
 
 // claimedIn yields the addresses of a range at which a service has a frontend, ascending.
-func (t *tables) claimedIn(r edge.Range) iter.Seq[netip.Addr] {
+func (t *tables) claimedIn(r vip.Range) iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		var previous netip.Addr
 		tree(t.claims).Ascend(frontendKey(r.First, 0, 0), func(key, _ string) bool {
@@ -142,7 +142,7 @@ func (t *tables) claimedIn(r edge.Range) iter.Seq[netip.Addr] {
 
 // lowestFree returns the first address of a range that neither a service nor a node or an endpoint has, and that
 // is not left out.
-func (t *tables) lowestFree(r edge.Range, leftOut func(netip.Addr) bool) (netip.Addr, bool) {
+func (t *tables) lowestFree(r vip.Range, leftOut func(netip.Addr) bool) (netip.Addr, bool) {
 	for r.Contains(r.First) {
 		for a := range t.claimedIn(r) {
 			if a != r.First {

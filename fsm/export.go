@@ -11,7 +11,7 @@ import (
 )
 
 // Export says that all connected clusters may reach a service by one name (KEP-1645).
-// Package service/clusterset computes what follows from all exports of a service.
+// Package cluster/clusterset computes what follows from all exports of a service.
 type Export struct {
 	Ref     ServiceRef
 	Cluster string // the cluster that exports it; "" means this one

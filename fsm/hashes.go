@@ -5,7 +5,7 @@ import (
 	"crypto/sha256"
 	"hash"
 
-	"github.com/varve-net/varve/internal/model/rowvisits"
+	"github.com/varve-net/varve/fsm/rowvisits"
 	"github.com/varve-net/varve/log"
 )
 

@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/varve-net/varve/internal/model/edge"
+import "github.com/varve-net/varve/fsm/vip"
 
 // noteLBMode marks the services and backends as changed whose rows depend on the mode of a node, if that differs from
 // before.
@@ -13,7 +13,7 @@ func (s *State) noteLBMode(before, now *Node) {
 		return
 	}
 	services := all(s.services)
-	if !edge.IsDirectMode(was) && !edge.IsDirectMode(now.LBMode) {
+	if !vip.IsDirectMode(was) && !vip.IsDirectMode(now.LBMode) {
 		services = s.servicesOfNodes()
 	}
 	for x := range services {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 )
 
 // machineKeys returns the keys of a node in machineAddrs. They sort by address and name, and a gateway comes first. n may be nil.
@@ -50,7 +50,7 @@ func (t *tables) machinesAt(a netip.Addr) iter.Seq[machine] {
 }
 
 // machineAddresses yields the addresses in a range that nodes and their gateways have; nothing by the old rule.
-func (t *tables) machineAddresses(r edge.Range) iter.Seq[netip.Addr] {
+func (t *tables) machineAddresses(r vip.Range) iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		for from := r.First; t.corrected(CorrectionPoolsAroundNodes) && r.Contains(from); {
 			var a netip.Addr

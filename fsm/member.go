@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/model/setname"
+	"github.com/varve-net/varve/fsm/setname"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/selector"
+	"github.com/varve-net/varve/internal/x/selector"
 )
 
 // This file keeps the lists of selected endpoints under CorrectionSelectedBackends. The backend

@@ -4,15 +4,15 @@ import (
 	"iter"
 	"maps"
 
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 )
 
-func (v View) limits(x *Service) edge.Limits {
-	return edge.LimitsIf(v.Corrected(CorrectionServiceLimits), x.Set)
+func (v View) limits(x *Service) vip.Limits {
+	return vip.LimitsIf(v.Corrected(CorrectionServiceLimits), x.Set)
 }
 
 // closedBy reports whether limits close a frontend. The service keeps its claim, so that no other one gets its clients.
-func (f Frontend) closedBy(l edge.Limits) bool {
+func (f Frontend) closedBy(l vip.Limits) bool {
 	return [...]bool{
 		FrontendCluster:      l.NoClusterIP,
 		FrontendLoadBalancer: l.NoLoadBalancer,
@@ -27,14 +27,14 @@ func (s *State) noteServicesOfNodes(before, now *Node) {
 		return
 	}
 	for x := range s.servicesOfNodes() {
-		if edge.LimitsOf(x.Set).Nodes != "" {
+		if vip.LimitsOf(x.Set).Nodes != "" {
 			s.noteService(x.Ref)
 		}
 	}
 }
 
 func (x *Service) dependsOnNodes() bool {
-	return edge.LimitsOf(x.Set).Nodes != "" || x.Set.Annotations[edge.AnnotationForwardingMode] != ""
+	return vip.LimitsOf(x.Set).Nodes != "" || x.Set.Annotations[vip.AnnotationForwardingMode] != ""
 }
 
 // servicesOfNodes yields the services that [Service.dependsOnNodes].

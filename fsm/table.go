@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/internal/model/rowvisits"
+	"github.com/varve-net/varve/fsm/rowvisits"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

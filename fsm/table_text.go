@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/model/edge"
-	"github.com/varve-net/varve/internal/model/policytext"
-	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/policytext"
 )
 
 // The functions of this file sum a row up in one line, for Row.Text.
@@ -45,7 +45,7 @@ func nodeText(n *Node, _ formatTime) string {
 	addEach(&p, "endpoints in ", n.EndpointCIDRs)
 	p.addIf(n.KubeAPIServer, "kube-apiserver")
 	p.addIf(n.Enforcement != EnforceDefault, n.Enforcement.Setting())
-	p.addIf(edge.IsDirectMode(n.LBMode), "bpf-lb-mode="+n.LBMode)
+	p.addIf(vip.IsDirectMode(n.LBMode), "bpf-lb-mode="+n.LBMode)
 	return cmp.Or(p.String(), "no address")
 }
 
@@ -208,8 +208,8 @@ func groupText(g *Group, _ formatTime) string {
 func exportText(x *Export, format formatTime) string { return "exported since " + format(x.SinceNS) }
 
 func edgeText(o *EdgeObject, _ formatTime) string {
-	kinds := edge.Kinds()
-	p := phrases{kinds[slices.IndexFunc(kinds, func(k edge.Kind) bool { return k.Kind == o.Set.Ref.Kind })].Name}
+	kinds := vip.Kinds()
+	p := phrases{kinds[slices.IndexFunc(kinds, func(k vip.Kind) bool { return k.Kind == o.Set.Ref.Kind })].Name}
 	addEach(&p, "", o.ranges)
 	p.addf("set at revision %d", o.Revision)
 	return p.String()

@@ -34,7 +34,7 @@ check_go() {
 # Debian's Node.js is too old to build the web UI.
 check_node() {
 	local need have
-	need=$(sed -n 's/.*"node": ">=\([0-9]*\)".*/\1/p' ui/package.json)
+	need=$(sed -n 's/.*"node": ">=\([0-9]*\)".*/\1/p' internal/ui/package.json)
 	have=$(node -p 'parseInt(process.versions.node)' 2>/dev/null) || have=0
 	if ((have < need)); then
 		echo "deps: Node.js $need or newer is needed to build the web UI; see https://nodejs.org/en/download" >&2

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/phrase"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/openapi"
+	"github.com/varve-net/varve/internal/x/openapi"
 )
 
 // OpenAPI returns the schemas of spec and specs for the CRD of one of Cilium's kinds, by the name of the field. They have

@@ -3,7 +3,7 @@ package policy
 import (
 	"testing"
 
-	"github.com/varve-net/varve/internal/openapi"
+	"github.com/varve-net/varve/internal/x/openapi"
 )
 
 func TestEachFieldHasASchema(t *testing.T) {
@@ -11,7 +11,7 @@ func TestEachFieldHasASchema(t *testing.T) {
 	var check func(path string, s openapi.Schema)
 	check = func(path string, s openapi.Schema) {
 		if s == nil {
-			t.Errorf("%s has no schema; add it to openAPIOf, and raise schemaVersion in integrations/kubernetes", path)
+			t.Errorf("%s has no schema; add it to openAPIOf, and raise schemaVersion in internal/kubernetes", path)
 		}
 		if item, ok := s["items"].(openapi.Schema); ok {
 			check(path+"[]", item)

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 // ParseObject is [Parse] for one object that varve's own reader has found in a file. It returns a policy or an error.

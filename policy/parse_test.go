@@ -10,7 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 const allowAll = "endpointSelector: {}\ningress: [{fromEntities: [all]}]"

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/nearest"
+	"github.com/varve-net/varve/internal/x/input"
+	"github.com/varve-net/varve/internal/x/nearest"
 )
 
 // maxErrors is how many problems Parse reports at most.

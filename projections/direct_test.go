@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -23,7 +23,7 @@ func TestDirectServerReturnIsFollowed(t *testing.T) {
 	annotate := func(value string) func() {
 		return func() {
 			h.service(func(s *eventpb.ServiceSet) {
-				s.Annotations = map[string]string{edge.AnnotationForwardingMode: value}
+				s.Annotations = map[string]string{vip.AnnotationForwardingMode: value}
 				s.LoadBalancerIps, s.Type, s.SourceRanges = [][]byte{{198, 51, 100, 1}}, eventpb.ServiceType_LOAD_BALANCER, []string{"203.0.113.0/24"}
 			})
 		}

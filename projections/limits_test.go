@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -29,7 +29,7 @@ func TestLimitsAndIsolationAreFollowed(t *testing.T) {
 	}{
 		{func() {
 			h.service(func(s *eventpb.ServiceSet) {
-				s.Annotations = map[string]string{edge.AnnotationNodeSelector: "role=edge"}
+				s.Annotations = map[string]string{vip.AnnotationNodeSelector: "role=edge"}
 			})
 		}, true},
 		{func() {

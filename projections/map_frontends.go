@@ -6,7 +6,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -25,7 +25,7 @@ var FrontendMap = AddMap(Plain[abi.FrontendKey, abi.FrontendValue]{
 			return nil
 		}
 		self, ok := v.Node(node)
-		if ok && !edge.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).ServedOn(self.PeerLabels()) {
+		if ok && !vip.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).ServedOn(self.PeerLabels()) {
 			return nil
 		}
 		var rows []Row[abi.FrontendKey, abi.FrontendValue]

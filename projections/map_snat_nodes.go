@@ -2,7 +2,7 @@ package projections
 
 import (
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log"
 )
 
@@ -12,7 +12,7 @@ var _ = AddMap(Plain[uint64, uint8]{
 	Follows: []fsm.ChangeKind{fsm.ChangeNode},
 	Each: func(v fsm.View, _ string, c fsm.Change) []Row[uint64, uint8] {
 		n, ok := v.Node(c.Name())
-		takesPart := ok && n.LBMode != edge.ModeNone && n.Cluster() == ""
+		takesPart := ok && n.LBMode != vip.ModeNone && n.Cluster() == ""
 		if !ok || n.Left || !v.Corrected(fsm.CorrectionDirectServerReturn) || takesPart {
 			return nil
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log"
 )
 
@@ -23,7 +23,7 @@ var SourceRangeMap = AddMap(Plain[abi.SourceRangeKey, abi.SourceRangeValue]{
 		}
 		self, _ := v.Node(node)
 		var rows []Row[abi.SourceRangeKey, abi.SourceRangeValue]
-		admitted := slices.Compact(slices.SortedFunc(slices.Values(edge.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).Admitted(x.SourceRanges)), netip.Prefix.Compare))
+		admitted := slices.Compact(slices.SortedFunc(slices.Values(vip.LimitsIf(v.Corrected(fsm.CorrectionServiceLimits), x.Set).Admitted(x.SourceRanges)), netip.Prefix.Compare))
 		for _, p := range x.Set.Ports {
 			for _, r := range admitted {
 				set := setID(x.Ref, p.Name, uint8(p.Protocol), r.Addr(), outsideKind(v, self, x, uint8(p.Protocol), x.Set.ExternalLocal))

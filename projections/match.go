@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/model/labelindex"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/labelindex"
 )
 
 // item is something by which a scope distinguishes peers: a selector of endpoints or nodes, a CIDR with its

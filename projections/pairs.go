@@ -10,8 +10,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/isolation"
 )
 
 // Pairs builds small tables that decide between one subject and one peer, and keeps them while the View changes. All

@@ -6,9 +6,9 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/labelindex"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/labelindex"
 )
 
 // Base classes have small numbers, so that a baseSet has one bit for each.

@@ -5,9 +5,9 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/isolation"
 )
 
 // allowLocalhost is the name of the implicit rule that allows the local host to reach every

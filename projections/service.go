@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
+	"github.com/varve-net/varve/fsm/vip"
 )
 
 // Tiers of backends. A new connection goes to a backend in the lowest tier that has any.
@@ -37,7 +37,7 @@ const (
 
 // returnsDirectly reports whether a node uses direct server return for the ports of a service that have a protocol.
 func returnsDirectly(v fsm.View, self *fsm.Node, x *fsm.Service, protocol uint8) bool {
-	return self != nil && v.Corrected(fsm.CorrectionDirectServerReturn) && edge.ReturnsDirectly(self.LBMode, x.Set, protocol)
+	return self != nil && v.Corrected(fsm.CorrectionDirectServerReturn) && vip.ReturnsDirectly(self.LBMode, x.Set, protocol)
 }
 
 // outsideKind returns which set clients from outside use. here says that a traffic policy allows only this node's backends.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"github.com/varve-net/varve/internal/model/rowvisits"
+	"github.com/varve-net/varve/fsm/rowvisits"
 	"github.com/varve-net/varve/log"
 )
 

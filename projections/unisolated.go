@@ -3,8 +3,8 @@ package projections
 import (
 	"slices"
 
-	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/isolation"
 )
 
 // yield makes rules refuse no request and no DNS name, because their subject is not isolated. The traffic still passes

@@ -9,9 +9,9 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // A name stands for several addresses. The steps in this file say which ones an answer is about, and add the others.

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // aliasOf returns the service of a party if its type is ExternalName; otherwise nil.

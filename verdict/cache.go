@@ -7,8 +7,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 )
 

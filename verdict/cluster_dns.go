@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // kubeDNS is the service that the containers of Kubernetes ask by default.

@@ -6,10 +6,10 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/varve-net/varve/cluster/clusterset"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/projections"
-	"github.com/varve-net/varve/service/clusterset"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // spelling says where a DNS name comes from.

@@ -1,8 +1,8 @@
 package verdict
 
 import (
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/ipsec"
+	"github.com/varve-net/varve/projections/ipsec"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // betweenNodes denies an allowed connection between two containers if their nodes lack the keys to carry it.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/portless"
-	"github.com/varve-net/varve/internal/view/clusterport"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/clusterport"
 )
 
 // defaultTunnelPort is the port of the tunnel if a [Question] names none.

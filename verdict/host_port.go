@@ -5,7 +5,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // hostFrontendAt finds the host port that a node serves at an address. node may be nil.

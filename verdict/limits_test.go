@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/service"
 	"github.com/varve-net/varve/verdict"
 )
 

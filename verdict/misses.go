@@ -9,10 +9,10 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/internal/nearest"
+	"github.com/varve-net/varve/internal/x/nearest"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // This file compares one rule with a connection, for the nearest miss.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/isolation"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/isolation"
 	"github.com/varve-net/varve/projections"
 )
 

@@ -6,10 +6,10 @@ import (
 
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // NearestRule is the rule that comes closest to allowing a connection, if no rule allows it.

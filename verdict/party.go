@@ -9,8 +9,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
 )
 
 // Party is one end of a connection. At most one of Endpoint, Node, Identity and Name is set. Addr

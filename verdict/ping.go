@@ -6,10 +6,10 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
-	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 func isPing(q Question) bool {
@@ -43,7 +43,7 @@ func (r resolver) ping(q Question, c client) (a *Answer, err error) {
 func (r resolver) pingAt(q Question, c client, n *fsm.Node, x *fsm.Service, f fsm.Frontend) *Answer {
 	a := r.unanswered(q, x.Ref)
 	a.cite(x.Revision, "service %s gets its addresses", x.Ref)
-	limits := edge.LimitsIf(r.view.Corrected(fsm.CorrectionServiceLimits), x.Set)
+	limits := vip.LimitsIf(r.view.Corrected(fsm.CorrectionServiceLimits), x.Set)
 	choice, from := projections.Choose(r.view, n, x, f, abi.ScopeOutside), q.From
 	if c.node != nil {
 		own := slices.Concat(c.node.TunnelAddresses, c.node.Addresses)

@@ -6,9 +6,9 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Reasons for protocols without ports, such as GRE.

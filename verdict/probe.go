@@ -7,9 +7,9 @@ import (
 	"net/netip"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Probe is the connection with which a node checks the health of a backend.

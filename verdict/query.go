@@ -9,8 +9,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Query says what happens to a client's DNS query for a name. The log does not know which server a client asks. It is

@@ -8,12 +8,12 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/internal/model/portless"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Lookups tell [Reach] what it cannot read in a View. Package audit has them for any revision.

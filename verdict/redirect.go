@@ -4,9 +4,9 @@ import (
 	"net/netip"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // redirected returns the local redirect for what a pod dials, and its backends on the pod's node; or nil.

@@ -7,10 +7,10 @@ import (
 
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Result says what happens to a connection. The words are part of the API, and never change.

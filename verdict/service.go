@@ -9,12 +9,12 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/edge"
-	"github.com/varve-net/varve/internal/model/finding"
-	"github.com/varve-net/varve/internal/view/recorded"
-	"github.com/varve-net/varve/internal/view/targetport"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/fsm/vip"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict/finding"
+	"github.com/varve-net/varve/verdict/targetport"
 )
 
 // Service is the part of an answer that is about the service which the client dials.
@@ -115,7 +115,7 @@ func (r resolver) service(q Question, x *fsm.Service, c client, frontends []fsm.
 			return byRedirect(redirect, a, err)
 		}
 	}
-	limits := edge.LimitsIf(r.view.Corrected(fsm.CorrectionServiceLimits), x.Set)
+	limits := vip.LimitsIf(r.view.Corrected(fsm.CorrectionServiceLimits), x.Set)
 	excluded := func(n *fsm.Node) bool { return !limits.ServedOn(n.PeerLabels()) }
 	if c.node != nil && excluded(c.node) && frontends[0].Kind != fsm.FrontendCluster {
 		c = client{scope: abi.ScopeOutside} // the packets leave the client's node as they are

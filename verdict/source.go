@@ -6,7 +6,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // Other programs may choose the source address that a server sees. The log does not have their routes and rules.

@@ -25,9 +25,9 @@ import (
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/portless"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 )
 

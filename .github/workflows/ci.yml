@@ -41,7 +41,7 @@ jobs:
           go-version-file: go.mod
       - uses: actions/setup-node@v4
         with:
-          node-version-file: ui/package.json
+          node-version-file: internal/ui/package.json
       # Without micromamba, the tests against a Kubernetes API server and the SQL engines do not run.
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -17,7 +17,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -12,8 +12,8 @@ import (
 
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

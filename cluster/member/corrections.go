@@ -1,9 +1,9 @@
 package member
 
 import (
+	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/recorded"
-	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

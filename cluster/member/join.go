@@ -20,8 +20,8 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/cluster/upgrade"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // joinTimeout is how long joining may take. The cluster may have to elect a leader, and to wait for

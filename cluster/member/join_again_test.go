@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/past"
 )
 
 func TestOnlyTheSameLineGivesTheSameKey(t *testing.T) {

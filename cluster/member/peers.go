@@ -25,9 +25,9 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/index"
+	"github.com/varve-net/varve/fsm/index"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

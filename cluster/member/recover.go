@@ -11,8 +11,8 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/epoch"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

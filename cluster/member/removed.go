@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/index"
+	"github.com/varve-net/varve/fsm/index"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

@@ -17,8 +17,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/offload"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/offload"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
 

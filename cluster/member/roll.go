@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/index"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/fsm/index"
+	"github.com/varve-net/varve/fsm/recorded"
 )
 
 // roll knows since when the leader has been waiting for each node's next report. Its cost follows the reports and the

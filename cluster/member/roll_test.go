@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
-	"github.com/varve-net/varve/internal/view/recorded"
 )
 
 // The oracle reads all nodes each time.

@@ -19,8 +19,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/cluster/clusterset"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/service/clusterset"
 )
 
 // pieceObjects is how many endpoints or backends a piece of an export may have, so that it fits into an event.

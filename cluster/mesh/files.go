@@ -14,7 +14,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

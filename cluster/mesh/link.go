@@ -22,10 +22,10 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/decodedsize"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/internal/x/decodedsize"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -12,11 +12,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/varve-net/varve/cluster/clusterset"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/service/clusterset"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/mark"
+	"github.com/varve-net/varve/internal/x/mark"
 )
 
 // calls has the addresses to which the port has tried to connect, each with the time of the last attempt.

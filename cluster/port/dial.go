@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/greeting"
-	"github.com/varve-net/varve/internal/mark"
+	"github.com/varve-net/varve/internal/x/greeting"
+	"github.com/varve-net/varve/internal/x/mark"
 )
 
 // dialTime is how long connecting and the TLS handshake may take.

@@ -7,7 +7,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/varve-net/varve/internal/greeting"
+	"github.com/varve-net/varve/internal/x/greeting"
 )
 
 // greet sends NATS' first line to a client that waits for it before the TLS handshake.

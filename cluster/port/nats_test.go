@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/port"
-	"github.com/varve-net/varve/internal/greeting"
+	"github.com/varve-net/varve/internal/x/greeting"
 )
 
 // delayed returns the address of a proxy that passes a client's bytes on only after the port has sent its greeting.

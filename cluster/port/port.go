@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // Default is the default port number.

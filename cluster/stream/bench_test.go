@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/view/encoded"
+	"github.com/varve-net/varve/fsm/encoded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/raftlog"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/encoded"
+	"github.com/varve-net/varve/fsm/encoded"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/view/encoded"
+	"github.com/varve-net/varve/fsm/encoded"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/varve-net/varve/internal/view/encoded"
+	"github.com/varve-net/varve/fsm/encoded"
 	"github.com/varve-net/varve/log"
 )
 

@@ -11,7 +11,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/varve-net/varve/internal/reload"
+	"github.com/varve-net/varve/internal/x/reload"
 )
 
 // Key is a private key without a certificate. It never leaves the machine.

@@ -12,10 +12,10 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/varve-net/varve/cmd/varve-bgp/internal/speaker"
-	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/socket"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/bgp/speaker"
+	"github.com/varve-net/varve/internal/x/socket"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // exitRestart asks to be started again. It is EX_TEMPFAIL of sysexits.h.

@@ -8,8 +8,8 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/cni"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 func main() {

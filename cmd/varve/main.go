@@ -11,7 +11,7 @@ import (
 	_ "golang.org/x/crypto/x509roots/fallback" // the container image has no certificate authorities, which AWS needs
 
 	"github.com/varve-net/varve/cmd/varve/cli"
-	"github.com/varve-net/varve/cmd/varve/internal/argv"
+	"github.com/varve-net/varve/internal/x/argv"
 )
 
 // plugins are the functions that run instead of the command line, by the name with which the program was started.

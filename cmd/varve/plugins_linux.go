@@ -3,8 +3,8 @@ package main
 import (
 	"context"
 
-	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/cni"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // Container runtimes start the program by the names of the CNI plugins.

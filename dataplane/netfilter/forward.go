@@ -10,8 +10,8 @@ import (
 	"github.com/google/nftables/userdata"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/nftcomment"
-	"github.com/varve-net/varve/internal/xtables"
+	"github.com/varve-net/varve/internal/x/nftcomment"
+	"github.com/varve-net/varve/internal/x/xtables"
 )
 
 // comment marks our rules in the chains of other firewalls.

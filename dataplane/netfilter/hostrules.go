@@ -15,7 +15,7 @@ import (
 	"github.com/google/nftables/xt"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/xtables"
+	"github.com/varve-net/varve/internal/x/xtables"
 )
 
 // action is what a rule of the host does with a packet that the host forwards.

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/xtables"
+	"github.com/varve-net/varve/internal/x/xtables"
 )
 
 // legacyFamily is iptables-legacy for one address family.

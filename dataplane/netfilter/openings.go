@@ -8,7 +8,7 @@ import (
 	"github.com/google/nftables/xt"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/xtables"
+	"github.com/varve-net/varve/internal/x/xtables"
 )
 
 var native = binary.NativeEndian

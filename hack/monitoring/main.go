@@ -1,5 +1,5 @@
 // Command monitoring writes deploy/kubernetes/monitoring.yaml: Prometheus and Grafana, with the alert rules and
-// dashboards of integrations/monitoring.
+// dashboards of internal/monitoring.
 package main
 
 import (
@@ -15,7 +15,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/varve-net/varve/integrations/monitoring"
+	"github.com/varve-net/varve/internal/monitoring"
 )
 
 const (

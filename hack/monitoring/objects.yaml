@@ -5,7 +5,7 @@
 #
 # varve must have the Helm value prometheus.enabled=true. Without it, there are no metrics.
 #
-# "make manifest" writes this file from hack/monitoring and integrations/monitoring. Change those.
+# "make manifest" writes this file from hack/monitoring and internal/monitoring. Change those.
 apiVersion: v1
 kind: Namespace
 metadata:

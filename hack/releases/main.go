@@ -8,7 +8,7 @@ import (
 	"os"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 func main() {

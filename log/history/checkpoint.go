@@ -12,7 +12,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/frame"
 	"github.com/varve-net/varve/log"
 )
 

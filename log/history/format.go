@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/frame"
 	"github.com/varve-net/varve/log"
 )
 

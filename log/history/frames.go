@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/frame"
 )
 
 // frames reads the frames of a segment in large pieces.

@@ -8,7 +8,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log"
 )
 

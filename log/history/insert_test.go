@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log"
 )
 

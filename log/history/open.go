@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/frame"
 	"github.com/varve-net/varve/log"
 )
 

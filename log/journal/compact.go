@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 )
 
 // Shipped tells the journal that the log has the records up to a number. Compaction may then remove those that are not

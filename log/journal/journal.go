@@ -10,7 +10,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 )
 
 // Errors.

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/filelock"
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/filelock"
+	"github.com/varve-net/varve/internal/x/frame"
 )
 
 const (

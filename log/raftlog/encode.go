@@ -4,7 +4,7 @@ import (
 	"io"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/encoded"
+	"github.com/varve-net/varve/fsm/encoded"
 )
 
 // EncodedStates is for the parts of an agent that store or send the state. With it, they encode a state only once.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/filelock"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/filelock"
 )
 
 // ErrInUse is returned by Open if another Log, in this process or another one, uses the

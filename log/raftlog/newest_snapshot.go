@@ -13,7 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log"
 )
 

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log"
 )
 

@@ -13,9 +13,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/frame"
-	"github.com/varve-net/varve/internal/system"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/frame"
+	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/log"
 )
 

@@ -31,8 +31,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/offload"
-	"github.com/varve-net/varve/internal/view/encoded"
+	"github.com/varve-net/varve/fsm/encoded"
+	"github.com/varve-net/varve/internal/x/offload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )

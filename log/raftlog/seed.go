@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/owned"
+	"github.com/varve-net/varve/internal/x/owned"
 )
 
 // Seed creates a log that continues from a state: its first event gets the revision after

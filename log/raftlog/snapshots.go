@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 const (

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/system"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/log"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/offload"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/offload"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
 

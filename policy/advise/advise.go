@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/model/labelindex"
-	"github.com/varve-net/varve/internal/view/aliases"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/aliases"
+	"github.com/varve-net/varve/policy/labelindex"
 )
 
 // Warning is about one of the given policies.

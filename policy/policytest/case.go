@@ -25,7 +25,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy"
 )
 

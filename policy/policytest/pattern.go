@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy"
 )
 

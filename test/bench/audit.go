@@ -19,10 +19,10 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/server/offline"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
-	"github.com/varve-net/varve/server/offline"
 )
 
 var auditSection = section{

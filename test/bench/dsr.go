@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/lan"
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // The rows and a metric of the section dsr.

@@ -18,9 +18,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // The metric and the rows of the section failover.

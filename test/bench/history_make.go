@@ -11,13 +11,13 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/past/keeper"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/raftlog"
-	"github.com/varve-net/varve/past"
-	"github.com/varve-net/varve/past/keeper"
 )
 
 // kept is a log without Raft, with the methods that the keeper needs.

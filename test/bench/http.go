@@ -19,7 +19,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/internal/proxy/linkrpc"
 )
 
 var httpSection = section{

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/advise"

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/flowcontext"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
-// These tests check what docs/networking/istio.md says. integrations/cni has the test for cni.exclusive.
+// These tests check what docs/networking/istio.md says. internal/cni has the test for cni.exclusive.
 
 var istioModes = map[string]bool{"sidecar": false, "ambient": true}
 

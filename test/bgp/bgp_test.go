@@ -13,12 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testleak"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 func (w *routedCluster) installSpeaker() string {

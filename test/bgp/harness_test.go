@@ -14,10 +14,10 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // limit is how long to wait for something that must happen, on a busy machine. Hold times are much longer.

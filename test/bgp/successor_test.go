@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/view/fitness"
+	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/service/fitness"
 )
 
 // late makes a change that the agent of a node sees some time after the others.

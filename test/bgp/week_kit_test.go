@@ -18,10 +18,10 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/netns"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // shortAnswer returns what a user sees.

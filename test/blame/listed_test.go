@@ -13,9 +13,9 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/testkit/testseed"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 var rounds = flag.Int("rounds", 100, "how many rounds TestRandomOutagesAreListed has")

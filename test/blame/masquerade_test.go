@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/model/finding"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 const (

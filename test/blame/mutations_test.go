@@ -11,8 +11,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 // mutation is a change that may break an application.

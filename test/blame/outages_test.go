@@ -12,9 +12,9 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/model/finding"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testseed"
+	"github.com/varve-net/varve/verdict/finding"
 )
 
 var outages = flag.Int("outages", 200, "how many outages TestRandomOutages explains")

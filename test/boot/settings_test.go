@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/view/recorded"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 func TestBootWithWrongSettings(t *testing.T) {

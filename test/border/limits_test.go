@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // After an upgrade, each limit waits and names the connections that it would cut. The last release can take over.

@@ -6,9 +6,9 @@ import (
 	"regexp"
 	"testing"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/tests3"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 const onlyGET = `

@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/tests3"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // withS3 makes a cluster with a machine that is an S3 server. The varve of the other machines uses it; varve is its path.

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )

@@ -15,11 +15,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testkube"
 	"github.com/varve-net/varve/internal/testkit/testleak"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 const apiPort = 6443

@@ -17,10 +17,10 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/netns"
-	"github.com/varve-net/varve/internal/pbjson"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
+	"github.com/varve-net/varve/internal/x/netns"
+	"github.com/varve-net/varve/internal/x/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // The containers of these tests listen on namePort, and publish it as publishedPort.

@@ -20,10 +20,10 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testkube"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // The manifests and flags of docs/load-balancing/ingress.md work with Traefik, and do what the page says.

@@ -28,7 +28,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 func init() { settings = "" }

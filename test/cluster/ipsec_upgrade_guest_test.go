@@ -11,8 +11,8 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // While two nodes of the last release are upgraded one after the other, containers lose no packet, and nobody in the

@@ -22,8 +22,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/pbjson"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
+	"github.com/varve-net/varve/internal/x/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

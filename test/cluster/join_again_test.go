@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 )
 
 // A join breaks at each file that it writes. The same line then works, but not for another machine.

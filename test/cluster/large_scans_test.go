@@ -12,9 +12,9 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	manifest "github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	manifest "github.com/varve-net/varve/service"
 )
 
 // The same events, timers and scrapes visit as many rows in a cluster of three times the size.

@@ -19,9 +19,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testkube"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 const monitoringNamespace = "--namespace=varve-monitoring"

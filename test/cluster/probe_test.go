@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/internal/proxy/linkrpc"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // checkSays waits until a check of `varve status` passes or fails with all the texts.

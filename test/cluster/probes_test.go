@@ -14,8 +14,8 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/echo"
-	"github.com/varve-net/varve/internal/mark"
+	"github.com/varve-net/varve/internal/x/echo"
+	"github.com/varve-net/varve/internal/x/mark"
 )
 
 // Probes between nodes and health checks are no flows. The same packets from a user or a container are.

@@ -12,12 +12,12 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	upgradeview "github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testproto"
-	"github.com/varve-net/varve/internal/version"
-	upgradeview "github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // versions are the binaries of an upgrade. In the newer one, services are a new feature.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
-	"github.com/varve-net/varve/internal/feature/sqltable"
+	"github.com/varve-net/varve/internal/sqltable"
 )
 
 func tableRows[T any](w *testCluster, dir, table string) (rows []T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/demo/lan"
 )
 
 // n1 has its address on a bond, and n2 on a VLAN. The kernel blinds the constants of all programs, which makes them

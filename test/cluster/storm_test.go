@@ -19,7 +19,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
 

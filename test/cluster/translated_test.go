@@ -21,9 +21,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/varve-net/varve/internal/echo"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/echo"
 )
 
 // edge is a cluster with a service, and a client outside behind a router that sends it at most 1300 bytes.

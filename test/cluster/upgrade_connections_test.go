@@ -13,8 +13,8 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // siteRule admits the client by its address, also through the proxy. The last port only makes the policy another one.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // loadPace is the time between two appends of a node, and between two packets of a flow.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // installRelease installs the last release. Its argument is more of the agent's configuration. The client shares a

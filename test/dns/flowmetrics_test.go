@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/integrations/monitoring"
+	"github.com/varve-net/varve/internal/monitoring"
 )
 
 const byWorkload = "labelsContext=source_namespace,source_workload,destination_namespace,destination_workload"

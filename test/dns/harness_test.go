@@ -20,11 +20,11 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/dns/linkrpc"
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/proxy/linkrpc"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 const (

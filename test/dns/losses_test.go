@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/dns/linkrpc"
+	"github.com/varve-net/varve/internal/proxy/linkrpc"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )

@@ -13,9 +13,9 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testdns"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 var blockRE = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")

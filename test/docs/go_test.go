@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 var goClientSteps = map[string]func(*stage){"agent": func(s *stage) {

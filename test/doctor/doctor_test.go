@@ -17,7 +17,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/doctor"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
@@ -45,16 +45,16 @@ func (m machine) sh(script string) string {
 }
 
 // doctor returns the findings by their checks, without those that depend on the machine that runs the test.
-func (m machine) doctor(args ...string) map[string]hostcheck.Finding {
+func (m machine) doctor(args ...string) map[string]doctor.Finding {
 	m.kit.Helper()
 	out, err := m.Varve(m.kit.Context(), append([]string{"doctor", "-o", "json"}, args...)...)
-	var report hostcheck.Report
+	var report doctor.Report
 	exit, failed := errors.AsType[*exec.ExitError](err)
 	crashed := failed && exit.ExitCode() != 1
 	if json.Unmarshal([]byte(out), &report) != nil || report.OK == failed || crashed {
 		m.kit.Fatalf("doctor: %v\n%s", err, out)
 	}
-	found := map[string]hostcheck.Finding{}
+	found := map[string]doctor.Finding{}
 	for _, f := range report.Findings {
 		if f.Check != "managers" {
 			found[f.Check] = f
@@ -79,7 +79,7 @@ func TestDoctorChangesNothing(t *testing.T) {
 	found := m.doctor("--config", m.Dir+"/empty.yaml", "--state-dir", m.State(),
 		"--bpf-root", m.Dir+"/bpf", "--join", "192.0.2.9", "--token", "t",
 		"--cni", "--cni-exclusive=false", "--cni-conf-dir", m.Dir+"/net.d", "--cni-bin-dir", m.Dir+"/bin")
-	if len(found) != 2 || found["firewall"].Severity != hostcheck.Fault || found["cni"].Severity != hostcheck.Warning {
+	if len(found) != 2 || found["firewall"].Severity != doctor.Fault || found["cni"].Severity != doctor.Warning {
 		t.Errorf("found %q, want a fault of the firewall and a warning about CNI", found)
 	}
 	if out, err := m.Varve(t.Context(), "doctor", "--log", m.Dir); err == nil || !strings.Contains(out, "only at the machine") {
@@ -111,7 +111,7 @@ func TestRunningAgent(t *testing.T) {
 	}
 	status("status to fail", false, "Multus")
 	// The doctor gets the folder from the agent's flags. The agent's own ports, routes and rules are no findings.
-	if found := m.doctor(); len(found) != 1 || found["cni"].Severity != hostcheck.Fault {
+	if found := m.doctor(); len(found) != 1 || found["cni"].Severity != doctor.Fault {
 		t.Errorf("found %q, want only the fault of Multus", found)
 	}
 	archive := filepath.Join(t.TempDir(), "a.tar.gz")

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/feature/hostcheck"
+	"github.com/varve-net/varve/internal/doctor"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
@@ -25,7 +25,7 @@ func TestMoveFromFlannel(t *testing.T) {
 	const pool = "--cluster-pool-ipv4-cidr=10.245.0.0/16"
 
 	found := m.doctor(append(flags, "--state-dir", m.State())...)["ranges"]
-	if found.Severity != hostcheck.Fault || !strings.Contains(found.Remedy, pool) {
+	if found.Severity != doctor.Fault || !strings.Contains(found.Remedy, pool) {
 		t.Fatalf("the doctor finds %q, want a fault with %s", found, pool)
 	}
 	m.kit.Must(m.Start(flags...))

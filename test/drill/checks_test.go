@@ -13,9 +13,9 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // edgeObjects and vip are those of testdata/services.yaml.

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testdns"
 	"github.com/varve-net/varve/internal/testkit/testns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // westCluster is the cluster west, with three voters and a worker. The cluster east is connected to it. The machine outside

@@ -21,7 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // services is how many services there are. Each has an address of both families.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // stallLimit is a third of the agents' leader timeout. If the machine takes this long to run a goroutine or to sync a

@@ -13,9 +13,9 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
-	"github.com/varve-net/varve/past"
 )
 
 // packed changes the history of a stopped node to many small segments and checkpoints. All segments except

@@ -22,12 +22,12 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/raftlog/wal"
-	"github.com/varve-net/varve/past"
 )
 
 var quiet = slog.New(slog.DiscardHandler)

@@ -15,8 +15,8 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/dns/relay"
+	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/proxy/dns/relay"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )

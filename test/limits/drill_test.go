@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 // farAbove returns a manifest with up to 64 times as many items as a limit allows, and at most about 8 MiB.

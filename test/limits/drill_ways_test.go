@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/pbjson"
+	"github.com/varve-net/varve/internal/x/pbjson"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

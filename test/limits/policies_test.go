@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/model/stored"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/stored"
 )
 
 func (c *cluster) applyPolicies(text string) error {

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/service"
 )
 
 func (c *cluster) applyServices(text string) error {

@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 var (

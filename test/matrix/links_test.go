@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 

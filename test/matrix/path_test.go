@@ -8,8 +8,8 @@ import (
 	"github.com/cilium/ebpf"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // Two modes have a fallback that delivers the same data: the network stack for sockmap, and nftables for BPF

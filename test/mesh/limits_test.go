@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

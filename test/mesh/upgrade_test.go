@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // A connected cluster of the last release continues during an upgrade, and after it. A copy that the release makes with

@@ -16,12 +16,12 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
-	"github.com/varve-net/varve/past"
 )
 
 var crashesFlag = flag.Int("crashes", 5, "how often the writer of a short history is killed, in each of two")

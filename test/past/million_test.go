@@ -19,14 +19,14 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testseed"
-	"github.com/varve-net/varve/internal/view/undo"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/past"
 )
 
 var (
@@ -136,7 +136,7 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 	}
 	next, stop := iter.Pull2(m.From(0))
 	defer stop()
-	last, group := log.Revision(0), undo.Group{}
+	last, group := log.Revision(0), restore.Group{}
 	err := archive.History.Read(t.Context(), 1, w.head, func(r log.Record) error {
 		e, err := eventOf(&r, next)
 		if err != nil {
@@ -151,7 +151,7 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 		if err := simple.apply(r.Revision, e); err != nil {
 			return err
 		}
-		if now := undo.GroupOf(&r); !now.Same(group) {
+		if now := restore.GroupOf(&r); !now.Same(group) {
 			group, w.groupBegan = now, r.Revision
 		}
 		for i, q := range questions {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/varve-net/varve/audit"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/testkit/reference"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"

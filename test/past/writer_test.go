@@ -17,12 +17,12 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/past/keeper"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
-	"github.com/varve-net/varve/past"
-	"github.com/varve-net/varve/past/keeper"
 )
 
 // TestMain runs the writer instead of the tests if an environment variable is set.

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/apilevel"
+	"github.com/varve-net/varve/api/apilevel"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 const closedPolicy = `

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testproto"
-	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // After the finish, the newest release that lacks a field stops with a clear error. Today's agents then continue with all data.

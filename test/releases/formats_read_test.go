@@ -25,8 +25,8 @@ import (
 	"google.golang.org/protobuf/reflect/protorange"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/varve-net/varve/flows/flowpb"
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/flows/flowpb"
+	"github.com/varve-net/varve/internal/x/frame"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
@@ -222,7 +222,7 @@ func (r *reader) history(b []byte) {
 	}
 }
 
-// archived reads the format of internal/feature/archive/object.go.
+// archived reads the format of internal/archive/object.go.
 func (r *reader) archived(b []byte) {
 	header, b, _ := bytes.Cut(b, []byte("\n"))
 	r.json(header)
@@ -244,7 +244,7 @@ func (r *reader) journal(b []byte) {
 	}
 }
 
-// flows reads the format of flows/block.go.
+// flows reads the format of internal/flows/block.go.
 func (r *reader) flows(b []byte) {
 	r.header(b)
 	for _, body := range bodies(frame.Plain, b[16:]) {
@@ -385,7 +385,7 @@ func (r *reader) field(f *ast.Field) {
 // ownedNames notes the words in the file names that package owned lists. No scenario writes all of these files.
 func (r *reader) ownedNames(source string) {
 	words := regexp.MustCompile(`[a-zA-Z][\w-]{2,}`)
-	r.inspect(filepath.Join(source, "internal/owned"), func(node ast.Node) {
+	r.inspect(filepath.Join(source, "internal/x/owned"), func(node ast.Node) {
 		if literal, ok := node.(*ast.BasicLit); ok && literal.Value[0] == '`' {
 			for _, word := range words.FindAllString(literal.Value, -1) {
 				r.note("word %s", word)

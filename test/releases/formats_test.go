@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testproto"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/netns"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 const rule = `Until an upgrade is finished, the last release must be able to take over again. So do one of these:
@@ -23,19 +23,19 @@ Then add what remains to "harmless" in formats_test.go, with the reason. Never e
 
 // harmless has the differences from the last release that do not keep it from taking over, each with the reason.
 var harmless = map[string]string{
-	"fallback: declared key probes":        ignoredKey,
-	"host: declared key transit":           ignoredKey,
-	"host: key all":                        ignoredKey,
-	"host: key interfaces":                 ignoredKey,
-	"host: key ipv4":                       ignoredKey,
-	"host: key ipv6":                       ignoredKey,
-	"host: key transit":                    ignoredKey,
-	"internal/owned: word host-stays-open": ignoredFile,
-	"unknown file: host-stays-open":        ignoredFile,
-	"internal/owned: word backup":          "the release does not read this file",
-	"internal/owned: word progress":        "the release does not read this file, and a stale one only makes a voter more careful",
-	"unknown file: log/wal/progress":       "the release does not read this file, and a stale one only makes a voter more careful",
-	"unknown file: backup.json":            "the release does not read this file",
+	"fallback: declared key probes":          ignoredKey,
+	"host: declared key transit":             ignoredKey,
+	"host: key all":                          ignoredKey,
+	"host: key interfaces":                   ignoredKey,
+	"host: key ipv4":                         ignoredKey,
+	"host: key ipv6":                         ignoredKey,
+	"host: key transit":                      ignoredKey,
+	"internal/x/owned: word host-stays-open": ignoredFile,
+	"unknown file: host-stays-open":          ignoredFile,
+	"internal/x/owned: word backup":          "the release does not read this file",
+	"internal/x/owned: word progress":        "the release does not read this file, and a stale one only makes a voter more careful",
+	"unknown file: log/wal/progress":         "the release does not read this file, and a stale one only makes a voter more careful",
+	"unknown file: backup.json":              "the release does not read this file",
 }
 
 const (
@@ -80,7 +80,7 @@ var stores = []store{
 	{name: "backup mark", path: `made-by-varve-log-backup`, read: text(``)},
 	{name: "facts", path: `facts/\d{20}\.journal`, read: (*reader).journal},
 	{name: "dns journal", path: `dns/journal/\d{20}\.journal`, read: (*reader).journal},
-	{name: "dns rules", path: `dns/rules`, read: (*reader).rules, goType: "dns/link.Rules"},
+	{name: "dns rules", path: `dns/rules`, read: (*reader).rules, goType: "internal/proxy/link.Rules"},
 	{name: "dns log", path: `dns/log/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "request log", path: `dns/requests/dns\.jsonl`, read: (*reader).json, goType: "dns.Entry"},
 	{name: "flows", path: `flows/\d{20}\.flows`, read: (*reader).flows},
@@ -91,19 +91,19 @@ var stores = []store{
 	{name: "keys", path: `(keys/)?(authority\.pem|node\.pem|signing\.key)`, read: (*reader).pem},
 	{name: "identity", path: `identity\.json`, read: (*reader).json, goType: "cluster.identityJSON"},
 	{name: "host", path: `host\.json`, read: (*reader).json, goType: "dataplane/internal/hostnet.Record"},
-	{name: "pins", path: `pins\.json`, read: (*reader).json, goType: "internal/model/pins.record"},
+	{name: "pins", path: `pins\.json`, read: (*reader).json, goType: "bpf/pins.record"},
 	{name: "voters", path: `voters\.json`, read: (*reader).json, goType: "cluster/member.Peer"},
 	{name: "vocabularies", path: `vocabularies\.json`, read: text(`\{("[^"]+":"(\w+( [\d-]+)*(\\n)?)+",?)*\}\n`)},
-	{name: "copy", path: `log/copy\.json`, read: (*reader).json, goType: "internal/feature/epoch.Copy"},
-	{name: "epoch", path: `epoch\.json`, read: (*reader).json, goType: "internal/feature/epoch.File", rare: true},
-	{name: "owner", path: `owner\.json`, read: (*reader).json, goType: "internal/feature/epoch.Owner", rare: true},
-	{name: "gaps", path: `gaps\.json`, read: (*reader).json, goType: "agent/internal/reconcile.gap", rare: true},
-	{name: "jetstream", path: `jetstream\.json`, read: (*reader).json, goType: "agent/internal/jetstream.memory", rare: true},
-	{name: "upgrade", path: `upgrade\.json`, read: (*reader).upgradeMark, goType: "agent/internal/upgrades.mark", rare: true},
-	{name: "fallback", path: `fallback\.json`, read: (*reader).json, goType: "agent/internal/fallback.stored", rare: true},
+	{name: "copy", path: `log/copy\.json`, read: (*reader).json, goType: "cluster/epoch.Copy"},
+	{name: "epoch", path: `epoch\.json`, read: (*reader).json, goType: "cluster/epoch.File", rare: true},
+	{name: "owner", path: `owner\.json`, read: (*reader).json, goType: "cluster/epoch.Owner", rare: true},
+	{name: "gaps", path: `gaps\.json`, read: (*reader).json, goType: "internal/reconcile.gap", rare: true},
+	{name: "jetstream", path: `jetstream\.json`, read: (*reader).json, goType: "internal/jetstream.memory", rare: true},
+	{name: "upgrade", path: `upgrade\.json`, read: (*reader).upgradeMark, goType: "internal/upgrades.mark", rare: true},
+	{name: "fallback", path: `fallback\.json`, read: (*reader).json, goType: "internal/service/fallback.stored", rare: true},
 	{name: "API servers", path: `apiservers\.json`, read: (*reader).json, rare: true},
-	{name: "archive alive", path: `archive/varve-archive-1/alive`, read: (*reader).json, goType: "internal/feature/archive.alive"},
-	{name: "archive log", path: logObject + `\.records`, read: compressed((*reader).archived), goType: "internal/feature/archive.header"},
+	{name: "archive alive", path: `archive/varve-archive-1/alive`, read: (*reader).json, goType: "internal/archive.alive"},
+	{name: "archive log", path: logObject + `\.records`, read: compressed((*reader).archived), goType: "internal/archive.header"},
 	{name: "archive checkpoint", path: logObject + `\.checkpoint`, read: compressed((*reader).snapshot)},
 	{name: "archive flows", path: `archive/varve-flows-1/\w+/\d{20}(-\w+){4}\.flows`, read: compressed((*reader).flows)},
 	{name: "saved snapshot", path: snapshotFile, read: (*reader).history},
@@ -235,7 +235,7 @@ func formatsOf(t *testing.T, binary, source string) traits {
 			t.Errorf("no file has %q: the release misses it, or the scenario proves too little", proof)
 		}
 	}
-	r := &reader{cluster: w, store: "internal/owned", found: found}
+	r := &reader{cluster: w, store: "internal/x/owned", found: found}
 	r.ownedNames(source)
 	return found
 }

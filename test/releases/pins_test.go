@@ -18,13 +18,13 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"github.com/varve-net/varve/internal/feature/hostcheck"
-	"github.com/varve-net/varve/internal/model/pins"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/internal/doctor"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // connectionMaps are the maps that the later release of this test has changed.
@@ -236,11 +236,11 @@ func (s *shop) wantDoctorWarning(want bool) {
 	doctor := s.node.NS.Command(s.Context(), today, "doctor", "-o", "json",
 		"--socket", s.node.Socket(), "--state-dir", s.node.State(), "--bpf-root", s.pinDir())
 	out, exit := doctor.Output() // it fails if another check finds a fault on this machine
-	var report hostcheck.Report
+	var report doctor.Report
 	if err := json.Unmarshal(out, &report); err != nil {
 		s.Fatalf("doctor: %v, %v: %s", exit, err, out)
 	}
-	warns := slices.ContainsFunc(report.Findings, func(f hostcheck.Finding) bool {
+	warns := slices.ContainsFunc(report.Findings, func(f doctor.Finding) bool {
 		return f.Check == "upgrade" && strings.Contains(f.Remedy, version.LastRelease())
 	})
 	if warns != want {

@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testdns"
-	"github.com/varve-net/varve/internal/timing"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // resolver is a node with a container that has DNS rules.

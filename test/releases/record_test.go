@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 var recordFlag = flag.String("record", "", "write testdata for this commit with its real binary, before it is tested")

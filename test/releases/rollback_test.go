@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testbin"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // A release takes over all that today's agents have stored during an unfinished upgrade.

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 const (

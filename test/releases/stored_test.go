@@ -15,7 +15,7 @@ import (
 
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // Today's binary must open everything that a release has stored, and give the release's answers about it.

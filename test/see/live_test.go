@@ -20,9 +20,9 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/varve-net/varve/integrations/hubble/flow"
-	"github.com/varve-net/varve/integrations/hubble/observer"
-	"github.com/varve-net/varve/integrations/hubble/observer/observerconnect"
+	"github.com/varve-net/varve/api/hubble/flow"
+	"github.com/varve-net/varve/api/hubble/observer"
+	"github.com/varve-net/varve/api/hubble/observer/observerconnect"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/api"
+	"github.com/varve-net/varve/internal/server/offline"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/server/offline"
-	"github.com/varve-net/varve/ui"
+	"github.com/varve-net/varve/internal/ui"
 )
 
 // The browser and the servers run in a network namespace of their own.

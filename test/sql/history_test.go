@@ -14,16 +14,16 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/flows"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/witness"
-	"github.com/varve-net/varve/past"
 )
 
 var binary string

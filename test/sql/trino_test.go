@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 const trinoAddress = "127.0.0.1:8080"

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testdns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // tiered returns a ClusterNetworkPolicy for the containers of one app.

@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 	"github.com/varve-net/varve/test/vm/wire"
 )
 

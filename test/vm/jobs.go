@@ -67,7 +67,7 @@ var jobs = []job{
 		},
 	},
 	{
-		pkg: "dns/relay",
+		pkg: "internal/proxy/dns/relay",
 	},
 	{
 		// By a real clock, a flood of questions keeps the DNS server from answering in time.

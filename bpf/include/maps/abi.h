@@ -217,7 +217,7 @@ struct proxy {
 #define MARK_SEALED 0xd00U     /* packets of a node that have come through the tunnel, see seal.h */
 #define MARK_AGAIN 0xe00U      /* packets that a program has sent to its own hook, see again.h */
 #define MARK_UNROUTED 0xf00U   /* replies of backends from send_unrouted() */
-/* Two kinds of the agent's sockets, under MARK_SOCKET_MASK. internal/mark sets them. */
+/* Two kinds of the agent's sockets, under MARK_SOCKET_MASK. internal/x/mark sets them. */
 #define MARK_SOCKET_MASK (MARK_MASK | 7)
 #define MARK_CHECK (MARK_PROBE | 2)   /* health checks and pings */
 #define MARK_CLUSTER (MARK_PROBE | 4) /* connections to the port of another agent */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: (GPL-2.0-only OR BSD-2-Clause) */
-/* Layout of the records of connections. Package internal/model/record has it in Go. */
+/* Layout of the records of connections. Package bpf/record has it in Go. */
 #pragma once
 
 #include "kernel/kernel.h"

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 func TestSystemdIsToldWhenPolicyHolds(t *testing.T) {

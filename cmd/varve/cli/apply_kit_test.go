@@ -10,17 +10,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/serving"
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/internal/kit/api/serving"
+	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
-	"github.com/varve-net/varve/past"
 	"github.com/varve-net/varve/projections"
-	"github.com/varve-net/varve/server"
 )
 
 // realServer is the server of an agent with a real log, but without a kernel.

@@ -14,8 +14,8 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 )

@@ -15,13 +15,13 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/testkit/tests3"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/witness"
-	"github.com/varve-net/varve/past"
 )
 
 // replayedCheckpoints has a checkpoint at each of some revisions.

@@ -19,11 +19,11 @@ import (
 	"github.com/spf13/pflag"
 	"sigs.k8s.io/yaml"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/dns/process"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/proxy/process"
 )
 
 const chartDir = "../../../deploy/helm/varve"

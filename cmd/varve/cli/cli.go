@@ -14,12 +14,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
-	"github.com/varve-net/varve/cmd/varve/internal/connection"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/kit/cli/connection"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // Run executes a command line, given without the program's name, and returns the exit code: 0 for success or

@@ -12,12 +12,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/mesh"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/flows"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // runAgentWith returns the Config that the agent gets from a command line.

@@ -17,8 +17,8 @@ import (
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/cmd/varve/internal/contexts"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/contexts"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

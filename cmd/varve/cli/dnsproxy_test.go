@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/dns/process"
-	"github.com/varve-net/varve/dns/wire"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/proxy/dns/wire"
+	"github.com/varve-net/varve/internal/proxy/process"
 )
 
 func runDNSProxyWith(t *testing.T, args ...string) (process.Config, result) {

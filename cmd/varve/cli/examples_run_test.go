@@ -18,11 +18,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/dns/process"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/proxy/process"
 )
 
 // sandbox runs examples without an effect. Commands run with --log, so the API's real handlers answer within this
@@ -38,7 +38,7 @@ type sandbox struct {
 }
 
 func newSandbox(t *testing.T) *sandbox {
-	flows, err := filepath.Abs("../internal/commands/uicmd/incident/flows")
+	flows, err := filepath.Abs("../../../internal/ui/uicmd/incident/flows")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,11 +14,11 @@ import (
 
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
-	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/ui"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/ui"
 )
 
 // placeholders has a value for each word in capitals that would not pass as it is.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 func TestAnUnreadableLogIsNotMissing(t *testing.T) {

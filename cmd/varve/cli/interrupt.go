@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // grace is how long a command may take to end after a signal. It may be blocked in a read, or be computing.

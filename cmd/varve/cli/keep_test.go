@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/cmd/varve/internal/leftover"
-	"github.com/varve-net/varve/internal/feature/serving"
+	"github.com/varve-net/varve/internal/kit/api/serving"
 )
 
 const precious = "precious\n"

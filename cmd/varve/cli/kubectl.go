@@ -12,12 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/cmd/varve/internal/commands/statuscmd"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/cmd/varve/internal/kubectl"
-	"github.com/varve-net/varve/cmd/varve/internal/namespaced"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/namespaced"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/kubernetes/kubectl"
+	"github.com/varve-net/varve/internal/status/statuscmd"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 // commandInText finds where an example or a quoted command begins.

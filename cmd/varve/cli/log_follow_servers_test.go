@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/internal/feature/epoch"
+	"github.com/varve-net/varve/cluster/epoch"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/log/history"
 	"github.com/varve-net/varve/log/raftlog"
 )

@@ -6,10 +6,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/commands/agentcmd"
-	"github.com/varve-net/varve/cmd/varve/internal/output"
-	"github.com/varve-net/varve/dns/process"
+	"github.com/varve-net/varve/cmd/varve/internal/agentcmd"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/proxy/process"
 )
 
 // Functions that run the agent and the DNS proxy. Tests replace them.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // varveWithoutLinux runs a command line with the commands that other systems have.

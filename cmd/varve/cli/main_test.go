@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 // TestMain removes settings from the environment, so that those of the user who runs the tests have no

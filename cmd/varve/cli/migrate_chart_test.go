@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // Whatever goes in, Helm and the agent must accept the values that come out.

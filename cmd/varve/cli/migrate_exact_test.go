@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/feature/migrate"
+	"github.com/varve-net/varve/internal/migrate"
 )
 
 // decisions returns the verdicts that need a decision, sorted.

@@ -18,8 +18,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"sigs.k8s.io/yaml"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/internal/feature/migrate"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/migrate"
 )
 
 func checkMigration(t *testing.T, stdin string, args ...string) (report migrate.Report) {

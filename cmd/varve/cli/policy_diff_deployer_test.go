@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // chartRepository makes a repository in which Flux deploys the chart apps/db. commit adds a commit, and checks its diff.

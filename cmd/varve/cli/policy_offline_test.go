@@ -13,8 +13,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/cmd/varve/internal/policyref"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/policyref"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy/policytest"
 )

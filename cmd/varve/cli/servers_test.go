@@ -10,7 +10,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // closedPort returns an address of this machine that refuses connections.

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 // The code behind these flags and arguments needs a path, because it seeks, reads twice, or is a library's.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 func TestDashIsStandardInput(t *testing.T) {

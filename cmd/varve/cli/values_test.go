@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/cmd/varve/internal/exit"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
 )
 
 // grammar is what all flags of one kind take.

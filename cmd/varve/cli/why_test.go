@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/service"
 )
 
 // Pods of the Deployment web, from two ReplicaSets.

@@ -11,8 +11,8 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/rowcount"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // BatchRows is the number of rows that one system call reads or writes. It is large enough

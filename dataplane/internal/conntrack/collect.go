@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // CollectGrace is how long an expired record stays. A program that has just found it may still extend it.

@@ -5,10 +5,10 @@ import (
 	"net/netip"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/record"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 	"github.com/varve-net/varve/dataplane/internal/tracked"
-	"github.com/varve-net/varve/internal/model/record"
 )
 
 // End removes all that the node remembers about the traffic of some addresses: the connections of the proxies,

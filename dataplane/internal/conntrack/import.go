@@ -12,11 +12,11 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
-	"github.com/varve-net/varve/internal/system"
+	"github.com/varve-net/varve/internal/x/system"
 )
 
 // Importer returns a function that adds the container's new connections to conntrack. It does

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // CollectNAT does the same as CollectFlows if any flow is translated, and returns how much room such flows use.

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 const firstUserPort = 1024 // FIRST_USER_PORT in nat_ports.h

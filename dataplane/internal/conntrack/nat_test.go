@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 func addr(text string) abi.Addr { return abi.AddrFrom(netip.MustParseAddr(text)) }

@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // Limits of the search for the nodes that forward clients.

@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 func TestReplyOf(t *testing.T) {

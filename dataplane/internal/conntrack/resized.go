@@ -12,9 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/bpf/pins"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // While programs are replaced after a change of size (ADR 57), some write the old maps of conntrack, and some the new

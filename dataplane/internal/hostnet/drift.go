@@ -11,8 +11,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Repair compares the host with s, repairs it, and returns what was wrong.

@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/netfilter"
-	"github.com/varve-net/varve/internal/netdump"
+	"github.com/varve-net/varve/internal/x/netdump"
 )
 
 // LeftRoutes finds the agent's routing rules and routes, which it recognises by their form,

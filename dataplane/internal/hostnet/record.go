@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 )
 
 // Record contains changes of the host that nobody could recognise later. It is written

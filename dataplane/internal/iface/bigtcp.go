@@ -5,8 +5,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // These are the largest sizes of a TCP packet before segmentation: the kernel's GSO_LEGACY_MAX_SIZE, and the usual size

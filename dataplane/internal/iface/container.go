@@ -7,9 +7,9 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/netdump"
+	"github.com/varve-net/varve/internal/x/netdump"
 )
 
 // checkContainer returns an error for a network namespace that would lose its connection to

@@ -1,6 +1,6 @@
 package iface
 
-import "github.com/varve-net/varve/internal/model/datapath"
+import "github.com/varve-net/varve/bpf/datapath"
 
 // This file has what is the same for veth pairs and adopted interfaces: both have their programs on a host side.
 

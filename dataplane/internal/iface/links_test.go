@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/model/datapath"
+	"github.com/varve-net/varve/bpf/datapath"
 )
 
 func TestBadInterfaceSpecs(t *testing.T) {

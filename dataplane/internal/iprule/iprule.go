@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/netdump"
+	"github.com/varve-net/varve/internal/x/netdump"
 )
 
 // Step is the place of a rule among varve's rules.

@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 
 	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/bpf/pins"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/model/pins"
-	"github.com/varve-net/varve/internal/offload"
+	"github.com/varve-net/varve/internal/x/offload"
 )
 
 // Node is the node's network namespace with the programs and maps that are loaded for it.

@@ -11,9 +11,9 @@ import (
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/iprule"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/netdump"
+	"github.com/varve-net/varve/internal/x/netdump"
 )
 
 // Internet has addresses of each family that no host has. They are only looked up in the routes. There are several,

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/iproute"
+	"github.com/varve-net/varve/internal/x/iproute"
 )
 
 // ErrForeignRoute says that another program has a route with the same destination, table and metric.

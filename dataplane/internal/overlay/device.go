@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
 	"github.com/varve-net/varve/dataplane/internal/vxlanport"
 	"github.com/varve-net/varve/dataplane/internal/xfrm"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // isOverlay reports whether a device has the settings that makeOverlay would use, except

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/rowvisits"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/bpf/datapath"
+	"github.com/varve-net/varve/fsm/rowvisits"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // plan has the ways to the other nodes, and the wanted route to each of their ranges. A node's ways take a call to the

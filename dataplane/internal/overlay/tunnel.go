@@ -14,9 +14,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Tunnel is this node's end of the network between nodes. Only one call may run at a time.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
-	"github.com/varve-net/varve/internal/model/datapath"
-	"github.com/varve-net/varve/internal/model/mtu"
+	"github.com/varve-net/varve/dataplane/mtu"
 )
 
 // underlay describes how this node is connected to the network between nodes.

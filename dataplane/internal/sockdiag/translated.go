@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/model/record"
+	"github.com/varve-net/varve/bpf/record"
 )
 
 // From include/uapi/linux/sock_diag.h and inet_diag.h.

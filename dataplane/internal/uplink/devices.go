@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/netdump"
+	"github.com/varve-net/varve/internal/x/netdump"
 )
 
 // Device is an interface to clients on other machines.

@@ -12,9 +12,9 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"github.com/varve-net/varve/bpf"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/xfrm"
-	"github.com/varve-net/varve/internal/model/datapath"
 )
 
 // Config holds the settings of a Set.

@@ -18,8 +18,8 @@ import (
 
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/internal/netdump"
-	"github.com/varve-net/varve/ipsec"
+	"github.com/varve-net/varve/internal/x/netdump"
+	"github.com/varve-net/varve/projections/ipsec"
 )
 
 // Config says which packets between nodes are encrypted.

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/internal/testkit/testns"
-	"github.com/varve-net/varve/ipsec"
+	"github.com/varve-net/varve/projections/ipsec"
 )
 
 // TestStrictBeforeOthers: in strict mode, nothing leaves in clear text even before this node knows another one.

@@ -19,7 +19,7 @@ func TestFilesFormNoCircle(t *testing.T) {
 		sources string
 		imports string
 	}{
-		{"ui/src", `^ui/src/.*\.tsx?$`, `(?:from|import)[ (]"(\.[^"]+)"`},
+		{"internal/ui/src", `^internal/ui/src/.*\.tsx?$`, `(?:from|import)[ (]"(\.[^"]+)"`},
 		{"bpf/include", `^bpf/.*\.h$`, `(?m)^#\s*include "([^"]+)"`},
 	} {
 		sources, imports := regexp.MustCompile(language.sources), regexp.MustCompile(language.imports)

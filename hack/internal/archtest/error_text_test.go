@@ -18,31 +18,31 @@ import (
 // the reason. All others use errors.Is, errors.As, log.Rejection or policy.Code.
 var textReaders = map[string]string{
 	// Libraries that offer only a text.
-	"bpf.explain":                      "cilium/ebpf has one error for every missing feature",
-	"cluster/mesh.problem":             "crypto/tls has no type for the alerts that it receives",
-	"internal/input.syntaxError":       "the YAML library has the line only in its text",
-	"internal/feature/migrate.refusal": "the JSON Schema library nests causes in its text",
-	"internal/pbjson.Unmarshal":        "protobuf has the place only in its text",
+	"bpf.explain":                  "cilium/ebpf has one error for every missing feature",
+	"cluster/mesh.problem":         "crypto/tls has no type for the alerts that it receives",
+	"internal/x/input.syntaxError": "the YAML library has the line only in its text",
+	"internal/migrate.refusal":     "the JSON Schema library nests causes in its text",
+	"internal/x/pbjson.Unmarshal":  "protobuf has the place only in its text",
 	// Messages that are part of the protocol, because agents of releases send nothing else.
-	"api.isStopping":          "socket.Stopping is the whole message",
-	"integrations/cni.add":    "socket.Stopping is the whole message",
-	"integrations/cni.status": "the message of the check begins with socket.NoAddress",
-	"cluster/member.failure":  "a reported problem begins with the name of its check",
+	"api.isStopping":         "socket.Stopping is the whole message",
+	"internal/cni.add":       "socket.Stopping is the whole message",
+	"internal/cni.status":    "the message of the check begins with socket.NoAddress",
+	"cluster/member.failure": "a reported problem begins with the name of its check",
 	// The text is all that the log has.
-	"agent/internal/owners/placement.decide": "it does not append the reason for a missing owner twice",
-	"agent/internal/monitor.replyTo":         "the proxy's log has the error of a dial only as text",
+	"internal/l2/placement.decide":   "it does not append the reason for a missing owner twice",
+	"internal/flows/monitor.replyTo": "the proxy's log has the error of a dial only as text",
 	// These only reword an error for people. Nothing else depends on the text.
-	"cmd/varve/internal/tree.tidy":                      "kustomize has the cause and the paths only in its text",
-	"cmd/varve/internal/exit.explainCall":               "it leaves out the code that connect puts before a message",
-	"cmd/varve/internal/cmdline.ValueError":             "it names a wrong value only once",
-	"internal/feature/migrate.byKind":                   "it leaves out the separator before an empty remedy",
-	"cmd/varve/internal/commands/policycmd.showCase":    "it indents the lines of a reason",
-	"cmd/varve/internal/commands/statuscmd.showStatus":  "it prints the commands of a check below the table",
-	"internal/feature/hostcheck.Run":                    "it puts the error on one line",
-	"internal/feature/migrate.previewed":                "it puts the error on one line",
-	"log/raftlog.DryRun":                                "it names the original directory, not its copy",
-	"policy.trimErrInvalid":                             "it leaves out the word \"invalid\"",
-	"server/internal/services/snapshotapi.hideTempName": "it leaves out the name of a temporary file",
+	"internal/gitops.tidy":                      "kustomize has the cause and the paths only in its text",
+	"internal/kit/cli/exit.explainCall":         "it leaves out the code that connect puts before a message",
+	"internal/kit/cli/cmdline.ValueError":       "it names a wrong value only once",
+	"internal/migrate.byKind":                   "it leaves out the separator before an empty remedy",
+	"internal/policies/policycmd.showCase":      "it indents the lines of a reason",
+	"internal/status/statuscmd.showStatus":      "it prints the commands of a check below the table",
+	"internal/doctor.Run":                       "it puts the error on one line",
+	"internal/migrate.previewed":                "it puts the error on one line",
+	"log/raftlog.DryRun":                        "it names the original directory, not its copy",
+	"policy.trimErrInvalid":                     "it leaves out the word \"invalid\"",
+	"internal/restore/snapshotapi.hideTempName": "it leaves out the name of a temporary file",
 }
 
 func TestNobodySearchesErrorTexts(t *testing.T) {

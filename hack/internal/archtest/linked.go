@@ -21,14 +21,14 @@ type Ban struct {
 // Banned is what [Programs] may not be built from.
 var Banned = []Ban{
 	{
-		Prefixes: []string{"github.com/osrg/gobgp/", Module + "/cmd/varve-bgp/internal/speaker"},
+		Prefixes: []string{"github.com/osrg/gobgp/", Module + "/internal/bgp/speaker"},
 		Except:   []string{Module + "/cmd/varve-bgp"},
 		Reason:   "GoBGP takes memory as soon as it is linked, and nodes without BGP must not pay for it",
 	},
 	{
 		Prefixes: []string{Module + "/internal/testkit/", "net/http/httptest", "pgregory.net/rapid", "github.com/google/go-cmp", "testing/"},
 		Reason: "users must not get test code or ways to inject faults; " +
-			"what the demo shares with tests is in internal/netns and internal/feature/lan",
+			"what the demo shares with tests is in internal/x/netns and internal/demo/lan",
 	},
 	{
 		Prefixes: []string{"testing"},

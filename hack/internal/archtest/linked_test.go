@@ -24,7 +24,7 @@ func TestProgramsImportNothingBanned(t *testing.T) {
 }
 
 func TestCheckFindsBannedImports(t *testing.T) {
-	const demo, kit = Module + "/cmd/varve/demo", Module + "/internal/testkit/testns"
+	const demo, kit = Module + "/internal/demo", Module + "/internal/testkit/testns"
 	tests := []struct {
 		name  string
 		graph Graph
@@ -35,7 +35,7 @@ func TestCheckFindsBannedImports(t *testing.T) {
 		{"testing in another module", Graph{"example.org/x": {"testing"}}, "example.org/x: imports testing"},
 		{"an exception", Graph{"github.com/hashicorp/raft": {"testing"}}, ""},
 		{"an exception from another ban", Graph{"github.com/hashicorp/raft": {"pgregory.net/rapid"}}, "imports pgregory.net/rapid"},
-		{"no test code", Graph{demo: {Module + "/internal/netns", "net/http"}}, ""},
+		{"no test code", Graph{demo: {Module + "/internal/x/netns", "net/http"}}, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -54,7 +54,7 @@ var Order = []Level{
 	{Folder: "server"},
 	{Folder: "dns"},
 	{Folder: "l7"},
-	{"dns/process", "it is the process that runs the proxies of both dns and l7"},
+	{"internal/proxy/process", "it is the process that runs the proxies of both dns and l7"},
 	{Folder: "bugtool"},
 	{Folder: "ui"},
 	{Folder: "deploy"},

@@ -51,7 +51,7 @@ func TestCheckOrderFindsBreaches(t *testing.T) {
 func TestCheckUsersFindsPackagesWithOneUser(t *testing.T) {
 	t.Parallel()
 	both := []Import{{Path: Module + "/internal/model/shared"}, {Path: Module + "/internal/single"}}
-	got := Imports{"agent": both, "agent/internal/x": both, "server": both[:1], "internal/testkit/kit": nil}.CheckUsers()
+	got := Imports{"agent": both, "internal/agent/internal/x": both, "server": both[:1], "internal/testkit/kit": nil}.CheckUsers()
 	if len(got) != 1 || !strings.HasPrefix(got[0], `internal/single: only ["agent"]`) {
 		t.Errorf("%q, want only internal/single", got)
 	}

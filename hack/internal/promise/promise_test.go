@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 const repository = "../../.."

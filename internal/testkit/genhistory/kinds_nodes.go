@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/view/upgrade"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

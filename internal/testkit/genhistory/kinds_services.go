@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/service"
 )
 
 // This file has the steps of EveryKind for services, their backends, and the announcement of their addresses.

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/varve-net/varve/internal/filelock"
+	"github.com/varve-net/varve/internal/x/filelock"
 )
 
 // Env is the environment variable with the path of a binary that is already linked. `make test` sets it, and so do
@@ -51,7 +51,7 @@ func BuildOlder(t testing.TB, version, newField string) string {
 // BuildNewer builds a binary like that of a later release, in which a field such as "Event.note" is new.
 func BuildNewer(t testing.TB, version, newField string) string {
 	t.Helper()
-	return buildVersion(t, version, "internal/view/upgrade.alsoNew="+newField)
+	return buildVersion(t, version, "cluster/upgrade.alsoNew="+newField)
 }
 
 // buildVersion links a binary with a version, and sets one more variable.

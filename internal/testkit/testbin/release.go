@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // RollbackReleases returns the releases that can read all stored data while an upgrade from them is unfinished, the
@@ -80,7 +80,7 @@ func buildOnce(commit, binary string) error {
 		return err
 	}
 	// With -trimpath, packages that have not changed since the release come from Go's build cache.
-	ldflags := "-s -w -X " + module + "/internal/version.version=" + commit
+	ldflags := "-s -w -X " + module + "/internal/x/version.version=" + commit
 	_, err = outputIn(source, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", ldflags, "-o", binary+".new", "./cmd/varve")
 	if err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/varve-net/varve/internal/netns"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // Main is a TestMain for packages whose tests run the binary: it is built once.

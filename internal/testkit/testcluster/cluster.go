@@ -5,7 +5,7 @@ package testcluster
 import (
 	"errors"
 
-	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/demo/lan"
 )
 
 // BusyMachine are Settings for tests that run beside others. Nodes get their votes sooner, and a leader stays the

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/testkit/testwait"
-	"github.com/varve-net/varve/internal/timing"
+	"github.com/varve-net/varve/internal/x/timing"
 )
 
 // Test is the part of [Kit] that needs no cluster. Its methods end the test if they fail, and what they make lasts

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/feature/lan"
+	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 

@@ -4,7 +4,7 @@ package testcost
 import (
 	"testing"
 
-	"github.com/varve-net/varve/internal/model/rowvisits"
+	"github.com/varve-net/varve/fsm/rowvisits"
 )
 
 // Flat runs a case with two numbers of rows. It fails if the work that the case passes to count visits more of the larger one.

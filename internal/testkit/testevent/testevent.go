@@ -5,10 +5,10 @@ package testevent
 import (
 	"testing"
 
-	"github.com/varve-net/varve/internal/model/stored"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/stored"
 )
 
 // Node returns the event for a node that joins.

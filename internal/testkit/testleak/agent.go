@@ -19,10 +19,10 @@ const NoGC = "GOGC=off"
 // agentLasting are the goroutines of an agent that belong to its process, and not to its parts.
 var agentLasting = []string{
 	"main.main",
-	"github.com/varve-net/varve/agent.Run",
+	"github.com/varve-net/varve/internal/agent.Run",
 	"os/signal.loop",
 	"os/signal.NotifyContext.func1",
-	"github.com/varve-net/varve/internal/child.Keeper.start.func1", // it reaps the DNS proxy or the BGP speaker when that ends
+	"github.com/varve-net/varve/internal/x/child.Keeper.start.func1", // it reaps the DNS proxy or the BGP speaker when that ends
 }
 
 // Agent notes what the parts of a running agent hold. The result waits until these parts have started again, and fails

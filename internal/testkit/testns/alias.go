@@ -2,7 +2,7 @@
 // package inside a network namespace. It needs root.
 package testns
 
-import "github.com/varve-net/varve/internal/netns"
+import "github.com/varve-net/varve/internal/x/netns"
 
 // NS is a network namespace.
 type NS = netns.NS

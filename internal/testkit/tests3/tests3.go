@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/netns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
+	"github.com/varve-net/varve/internal/x/netns"
 )
 
 // Bucket is the only bucket of a server.

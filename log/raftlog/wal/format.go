@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/frame"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/frame"
 	"github.com/varve-net/varve/log"
 )
 

@@ -9,8 +9,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/varve-net/varve/internal/durable"
-	"github.com/varve-net/varve/internal/frame"
+	"github.com/varve-net/varve/internal/x/durable"
+	"github.com/varve-net/varve/internal/x/frame"
 )
 
 // sizes are the file sizes of the first segment and of the largest ones.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/varve-net/varve/internal/durable"
+	"github.com/varve-net/varve/internal/x/durable"
 )
 
 // ErrGap is the error for entries that do not directly follow the last one. Raft never

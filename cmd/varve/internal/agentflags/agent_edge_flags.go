@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/feature/apiroute"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/kubernetes/apiroute"
 )
 
 // Values of --default-lb-service-ipam, the same as in Cilium.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/dns"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/proxy/dns"
 )
 
 func TestEdgeFlagsAreChecked(t *testing.T) {

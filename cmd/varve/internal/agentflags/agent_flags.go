@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/cni"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 // Agent are the settings of `varve agent` that have another form in agent.Config.

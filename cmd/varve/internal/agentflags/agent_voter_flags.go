@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"regexp"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/votersecrets"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/awsconfig"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/kubernetes/votersecrets"
+	"github.com/varve-net/varve/internal/x/awsconfig"
 )
 
 // voterSecretsDir is where the chart mounts a folder in memory.

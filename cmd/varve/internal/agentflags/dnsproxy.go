@@ -13,13 +13,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/dns/process"
-	"github.com/varve-net/varve/dns/wire"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/proxy/dns/wire"
+	"github.com/varve-net/varve/internal/proxy/process"
 )
 
 // dnsMetricsFlag is a setting of the proxy that the agent passes on, but that Cilium does not have.

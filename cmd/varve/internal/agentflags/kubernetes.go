@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"sync"
 
-	"github.com/varve-net/varve/cmd/varve/internal/votersecrets"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/kubernetes/votersecrets"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

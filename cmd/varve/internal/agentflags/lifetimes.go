@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 const (

@@ -8,10 +8,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/dns"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/proxy/dns"
 )
 
 // AddAll adds all flags of the agent, and returns all settings. file is the default configuration file.

@@ -1,9 +1,9 @@
 package agentflags
 
 import (
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/integrations/cni"
-	"github.com/varve-net/varve/internal/feature/orchestrator"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/cni"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 )
 
 // addMachine adds the settings for the container runtimes, Kubernetes and the kernel.

@@ -3,8 +3,8 @@ package agentflags
 import (
 	"time"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cluster/mesh"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 // addNetwork adds the settings for the addresses and paths of packets.

@@ -1,10 +1,10 @@
 package agentflags
 
 import (
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 // addNode adds the settings of the node and of its cluster. file is the default configuration file.

@@ -1,11 +1,11 @@
 package agentflags
 
 import (
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
-	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/flows"
-	"github.com/varve-net/varve/internal/feature/archive"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/proxy/dns"
 )
 
 // addRecords adds the settings for what the node records and reports, and those of the DNS proxy.

@@ -4,7 +4,7 @@ import (
 	"io"
 	"log/slog"
 
-	"github.com/varve-net/varve/internal/offload"
+	"github.com/varve-net/varve/internal/x/offload"
 )
 
 var (

@@ -10,11 +10,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/dns"
-	"github.com/varve-net/varve/integrations/kubernetes"
-	"github.com/varve-net/varve/internal/socket"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kubernetes"
+	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // sharedWithRecorder are the flags of the agent that a recorder has too.

@@ -30,7 +30,7 @@ const (
 	isHostPathMounts = `items: {type: object, required: [name, hostPath, mountPath], additionalProperties: false,
 		properties: {name: {}, hostPath: {}, hostPathType: {}, mountPath: {}, readOnly: {}, mountPropagation: {}}}`
 
-	// A test of agent/internal/flowmetrics compares this pattern with what the agent takes.
+	// A test of internal/hubble/flowmetrics compares this pattern with what the agent takes.
 	isHubbleMetrics = `items: {type: string, pattern: "^((drop|flow|http|httpV2|tcp|icmp|port-distribution|policy)(:((` + hubbleOption +
 		`)(;|$))+)?|dns(:((query|ignoreAAAA|` + hubbleOption +
 		`)(;|$))+)?|flows-to-world(:((any-drop|port|syn-only|` + hubbleOption + `)(;|$))+)?)$"}`

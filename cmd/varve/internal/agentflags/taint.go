@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/validate/content"
 
-	"github.com/varve-net/varve/agent"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 // isTaintKey is the schema for what checkTaint accepts.

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/varve-net/varve/agent"
-	"github.com/varve-net/varve/internal/view/upgrade"
+	"github.com/varve-net/varve/cluster/upgrade"
+	"github.com/varve-net/varve/internal/agent"
 )
 
 func (f *Agent) fillUpgrade(cfg *agent.Config) error {

@@ -10,13 +10,13 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"github.com/varve-net/varve/agent"
 	"github.com/varve-net/varve/dataplane"
-	dnslink "github.com/varve-net/varve/dns/link"
-	"github.com/varve-net/varve/dns/process"
-	"github.com/varve-net/varve/internal/feature/bgp/dismiss"
-	"github.com/varve-net/varve/internal/feature/bgp/link"
-	"github.com/varve-net/varve/internal/owned"
+	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/bgp/dismiss"
+	"github.com/varve-net/varve/internal/bgp/link"
+	dnslink "github.com/varve-net/varve/internal/proxy/link"
+	"github.com/varve-net/varve/internal/proxy/process"
+	"github.com/varve-net/varve/internal/x/owned"
 )
 
 // Proxy finds a DNS proxy that still runs after its agent has ended.

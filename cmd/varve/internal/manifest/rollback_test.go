@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/internal/testkit/testbin"
-	"github.com/varve-net/varve/internal/version"
+	"github.com/varve-net/varve/internal/x/version"
 )
 
 // lastingFacts returns what must stay in a manifest: the fields that Kubernetes cannot change, the node's folders, and

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/internal/input"
-	"github.com/varve-net/varve/internal/nearest"
+	"github.com/varve-net/varve/internal/x/input"
+	"github.com/varve-net/varve/internal/x/nearest"
 )
 
 // Salvage returns the value of a setting that takes a path, after the command line or [Load] has failed. args is the

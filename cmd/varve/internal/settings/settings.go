@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
-	"github.com/varve-net/varve/cmd/varve/internal/cmdline"
-	"github.com/varve-net/varve/internal/input"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/x/input"
 )
 
 // FileFlag is the flag for the file with settings. VARVE_CONFIG can name the file, too.

@@ -1,0 +1,97 @@
+// Package agent connects the parts of a node: the log, the projections, the dataplane, the endpoints and the
+// API. It decides in which order they start and stop. wire.go has that order, and features.go one line for each
+// feature. The parts themselves are in the packages below internal, which test them alone.
+package agent
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/netip"
+	"sync"
+
+	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/agent/apisocket"
+	"github.com/varve-net/varve/internal/agent/config"
+	"github.com/varve-net/varve/internal/bgp/dismiss"
+	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/ipam"
+	"github.com/varve-net/varve/internal/l2"
+	"github.com/varve-net/varve/internal/nodes/heal"
+	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/reconcile"
+	"github.com/varve-net/varve/log"
+)
+
+// Run runs an agent until ctx ends or a part of it fails. Programs, maps and links stay pinned, so traffic
+// and policy go on after it.
+func Run(ctx context.Context, cfg Config) error {
+	return restartParts(ctx, config.Config(cfg))
+}
+
+// restartParts runs the parts of an agent, and starts them again when they ask for that.
+func restartParts(ctx context.Context, cfg config.Config) error {
+	p := process{portOptional: cfg.PortIsOptional(), named: cfg.Node != "", waits: func() {}}
+	if cfg.Waits != nil {
+		p.waits = sync.OnceFunc(cfg.Waits)
+	}
+	if err := cfg.Normalize(); err != nil {
+		return err
+	}
+	p.fixedRanges = []netip.Prefix{cfg.IPv4Range, cfg.IPv6Range}
+	p.ready = sync.OnceFunc(func() {
+		if cfg.Ready != nil {
+			close(cfg.Ready)
+		}
+	})
+	p.socket = &apisocket.Socket{Path: cfg.Socket, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, Logger: cfg.Logger}
+	defer p.socket.Close()
+	defer context.AfterFunc(ctx, p.socket.Close)() // new clients must not wait for an agent that is stopping
+	// The parts start again when the node gets another role, another range or larger maps.
+	for p.mapSizes = config.MapSizes(&cfg); ; {
+		parts, restart := context.WithCancelCause(ctx)
+		err := run(parts, cfg, p, restart)
+		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))
+		restart(nil)
+		p.newRole = errors.Is(err, member.ErrNewRole)
+		p.needsSpace = cfg.HasRun() && join.DiskCaused(cfg.StateDir, err)
+		if p.needsSpace && ctx.Err() == nil {
+			cfg.Logger.Error("the agent cannot write to its state directory, and waits for the disk", "error", err)
+			continue
+		}
+		if errors.Is(err, member.ErrRemoved) { // the node's own log may not say so
+			err = errors.Join(err, l2.Silence(cfg.BPFRoot), dismiss.Speaker(link.FolderOf(cfg.Socket)))
+		}
+		justRemoved := p.change == nil && errors.Is(err, member.ErrRemoved) && !p.removed
+		canRejoin := cfg.Token != "" || cfg.Orchestrator != nil
+		p.removed = justRemoved && canRejoin
+		if errors.Is(err, log.ErrCorrupt) && p.change == nil {
+			left, failed := join.Config{StateDir: cfg.StateDir, Logger: cfg.Logger}.LeaveOldEpoch(ctx)
+			if left && failed == nil {
+				continue
+			}
+			err = errors.Join(err, failed)
+		}
+		startsAgain := p.change != nil || p.removed || p.newRole
+		if larger, ok := errors.AsType[reconcile.Growth](err); ok {
+			cfg.Logger.Info("maps are nearly full, and are replaced by larger ones", "entries", map[string]uint32(larger))
+			maps.Copy(p.mapSizes, larger)
+		} else if !startsAgain && !errors.Is(err, ipam.ErrNewRange) {
+			return err
+		}
+	}
+}
+
+// process has what stays while the parts of an agent start again.
+type process struct {
+	socket              *apisocket.Socket
+	ready               func() // reports that the node enforces policy and answers calls
+	portOptional        bool   // see Config.PortIsOptional
+	waits               func() // see Config.Waits
+	named               bool   // a setting has given the node's name
+	newRole, needsSpace bool   // see join.Config
+	mapSizes            map[string]uint32
+	fixedRanges         []netip.Prefix // those of the settings, not of the orchestrator
+	removed             bool           // the cluster has removed this node
+	change              *heal.Change   // the epoch that the node enters; nil: it stays in its own
+}

@@ -1,0 +1,121 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"path/filepath"
+	"strconv"
+
+	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/agent/config"
+	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes/nodemark"
+	"github.com/varve-net/varve/internal/reconcile"
+	"github.com/varve-net/varve/internal/reconcile/early"
+)
+
+// enforceStored reads the state directory. After a boot, it puts the host's policies into the kernel.
+func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Config, *join.Stored, error) {
+	firewall := newFirewall(cfg, s.mapSizes)
+	s.parts.OnClose(firewall.Close)
+	j := cfg.StartSettings(s.named)
+	j.Removed = s.removed
+	j.Change = s.change
+	j.NewRole = s.newRole
+	j.NeedsSpace = s.needsSpace
+	j.Thorough = s.newRole // a machine that gives way to its duplicate needs the state
+	j.Release, j.OnNetwork = firewall.Close, s.waits
+	j.Enforce = func(ctx context.Context, stored *join.Stored) error {
+		if !stored.Booted {
+			return nil
+		}
+		view, node, err := stored.HostFirewall()
+		if err == nil {
+			err = firewall.Enforce(ctx, view, cmp.Or(node, cfg.Node))
+		}
+		if _, grows := errors.AsType[reconcile.Growth](err); grows || err == nil {
+			return err
+		}
+		if _, loaded := dataplane.Pinned(cfg.BPFRoot); !loaded && enforceWithDefaults(ctx, cfg, stored) == nil {
+			cfg.Logger.Warn("the host firewall cannot be loaded with these settings, and uses the default ones", "error", err)
+			return nil
+		}
+		cfg.Logger.Error("the stored policies of this host are not in force until the agent has started", "error", err)
+		return nil
+	}
+	stored := j.Read(ctx)
+	if stored.ID.Node == recorded.Node {
+		return j, stored, errRecordersLog
+	}
+	err := j.Enforce(ctx, stored)
+	if err == nil && cfg.Node == recorded.Node {
+		err = errRecordersLog
+	}
+	return j, stored, err
+}
+
+// EnforceStored puts the stored policies of the host into the kernel after a boot. It is for an agent that cannot
+// start because of its settings, and needs only StateDir, BPFRoot and Logger. It writes no file.
+func (c Config) EnforceStored(ctx context.Context) error {
+	if started, _ := dataplane.Pinned(c.BPFRoot); started {
+		return nil
+	}
+	cfg := config.Config(c)
+	err := enforceWithDefaults(ctx, cfg, cfg.StartSettings(false).Read(ctx))
+	if err != nil {
+		return fmt.Errorf("the stored policies of this host are not in force: %w", err)
+	}
+	return nil
+}
+
+// enforceWithDefaults enforces the host's policies without the settings that can keep the programs from loading.
+func enforceWithDefaults(ctx context.Context, cfg config.Config, stored *join.Stored) error {
+	plain := config.Config{
+		StateDir: cfg.StateDir, BPFRoot: cfg.BPFRoot, ClusterAddress: cfg.ClusterAddress, TunnelPort: cfg.TunnelPort,
+		EnableIPv4: true, EnableIPv6: true, Logger: cfg.Logger,
+	}
+	view, node, err := stored.HostFirewall()
+	if err != nil {
+		return err
+	}
+	sizes := map[string]uint32{}
+	for {
+		firewall := newFirewall(plain, sizes)
+		err := firewall.Enforce(ctx, view, node)
+		closeErr := firewall.Close()
+		larger, grows := errors.AsType[reconcile.Growth](err)
+		if !grows || closeErr != nil {
+			return errors.Join(err, closeErr)
+		}
+		maps.Copy(sizes, larger)
+	}
+}
+
+// nodeMark returns the part that notes on the root file system that the machine is a node.
+func (n node) nodeMark() part.Part {
+	stateDir, _ := filepath.Abs(n.StateDir) // without it, the mark only says less
+	mark := nodemark.Mark{
+		Cluster: n.Cluster, Node: n.Node, ServerID: n.id.ServerID,
+		StateDir: stateDir, BPFRoot: filepath.Clean(n.BPFRoot), Machine: nodemark.ThisMachine(),
+	}
+	folder := n.Marks()
+	return part.If(folder != "", &nodemark.Keeper{Folder: folder, Mark: mark, View: n.log.View})
+}
+
+func newFirewall(cfg config.Config, mapSizes map[string]uint32) *early.Firewall {
+	_, number, _ := net.SplitHostPort(cfg.ClusterAddress) // empty if it is off
+	clusterPort, _ := strconv.ParseUint(number, 10, 16)   // then 0
+	return &early.Firewall{
+		Kernel:      cfg.KernelConfig(mapSizes),
+		Configured:  config.MapSizes(&cfg),
+		ClusterPort: uint16(clusterPort),
+		TunnelPort:  uint16(cfg.TunnelPort),
+		Logger:      cfg.Logger,
+	}
+}

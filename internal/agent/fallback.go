@@ -1,0 +1,66 @@
+package agent
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/agent/status"
+	"github.com/varve-net/varve/internal/l2/owners"
+	"github.com/varve-net/varve/internal/service/fallback"
+	"github.com/varve-net/varve/verdict"
+)
+
+// logWithOverlay is the state from which the node builds its tables.
+type logWithOverlay struct {
+	logWithFacts
+	overlay *fallback.Overlay
+}
+
+func (l logWithOverlay) View() fsm.View { return l.overlay.On(l.logWithFacts.View()) }
+
+func (n node) openOverlay(j journal) logWithOverlay {
+	overlay := fallback.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
+	n.parts.OnClose(overlay.Close)
+	return logWithOverlay{logWithFacts{n.log, j.facts}, overlay}
+}
+
+// backendFallback returns the part that keeps the backends right while the log does not.
+func (n node) backendFallback(e *enforcer, c *membership) *fallback.Fallback {
+	config := fallback.Config{
+		Overlay: e.state.overlay, ShowsLife: owners.ShowsLife, View: n.log.View,
+		LogErr: func() error { return n.logErr(c) }, Unconfirmed: func() error { return nil },
+		Resync: e.loop.Resync, Append: n.author(n.log).AsNode, Logger: n.Logger,
+	}
+	if n.Orchestrator != nil {
+		config.Source, config.Running = n.Orchestrator, n.Orchestrator.Running
+	}
+	if n.watcher != nil {
+		config.Unconfirmed = n.watcher.Unconfirmed
+	}
+	return fallback.New(config)
+}
+
+// logErr says why this node gets no changes. A worker gets them without a disk.
+func (n node) logErr(c *membership) error {
+	if n.votes {
+		return cmp.Or(c.appendsErr(), n.checkDisk())
+	}
+	_, silent := status.Follower(n.source.Health())
+	return cmp.Or(c.appendsErr(), silent)
+}
+
+// notInForce says where the kernels may have differed from an answer, as far as the log does not have that yet.
+func (n node) notInForce(e *enforcer, c *membership) func(*verdict.Answer, int64) string {
+	return func(a *verdict.Answer, askedNS int64) string {
+		if n.Orchestrator == nil { // a node without the log then knows no more about pods
+			return strings.TrimSpace(e.gaps.Caveat(a, askedNS) + " " + e.state.overlay.Period().Caveat(n.Node, a, askedNS))
+		}
+		var missing []string
+		if n.votes {
+			missing = c.Coordinator.Missing()
+		}
+		backends := e.state.overlay.Caveat(n.Node, n.log.View(), missing, a, askedNS)
+		return strings.TrimSpace(e.gaps.Caveat(a, askedNS) + " " + backends)
+	}
+}

@@ -1,0 +1,267 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/agent/apisocket"
+	"github.com/varve-net/varve/internal/agent/config"
+	"github.com/varve-net/varve/internal/agent/gc"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/metrics"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
+	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/self"
+	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/recorder"
+	"github.com/varve-net/varve/internal/recorder/intake"
+	"github.com/varve-net/varve/internal/server"
+	"github.com/varve-net/varve/internal/upgrades/corrections"
+	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/projections"
+)
+
+// Recording has the settings that only a recorder has.
+type Recording struct {
+	Source orchestrator.Recorder
+	Hubble intake.Address
+	// HubbleFiles have the output of `hubble observe -o jsonpb`.
+	HubbleFiles []string
+}
+
+// How long the API waits for the cluster's objects: at the first start, and at later ones.
+const (
+	firstList = time.Minute
+	laterList = 5 * time.Second
+)
+
+// Record runs a recorder until ctx ends: the log, its audits and the API of a cluster whose network is not varve
+// (ADR 137). It needs no rights on its machine. Of cfg, it uses what concerns the log, the flow record and the API.
+func Record(ctx context.Context, cfg Config, r Recording) error {
+	return runRecorder(ctx, config.Config(cfg), r)
+}
+
+func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error) {
+	cfg.Node, cfg.BPFRoot = recorded.Node, filepath.Join(cfg.StateDir, "no-pins")
+	cfg.EnableIPv4, cfg.EnableIPv6 = true, false
+	if err := errors.Join(cfg.Normalize(), cfg.CheckRecorder(r.Hubble, r.HubbleFiles)); err != nil {
+		return err
+	}
+	follower := &recorder.Follower{Source: r.Source, StateDir: cfg.StateDir, Logger: cfg.Logger}
+	if err := follower.Load(ctx); err != nil {
+		return err
+	}
+	s := start{parts: new(part.Set), began: time.Now()}
+	s.named, s.waits, s.ready = true, func() {}, func() {}
+	s.socket = &apisocket.Socket{Path: cfg.Socket, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, Logger: cfg.Logger}
+	defer s.socket.Close()
+	defer func() { err = errors.Join(err, s.parts.Close()) }()
+	s.parts.Go(gc.Start())
+	n, err := s.openRecordersLog(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	listener, err := n.bindSocket()
+	if err != nil {
+		return err
+	}
+	follower.Log, follower.Cluster = n.log, n.Cluster
+	follower.Host(n.log, n.policySettings().Configure)
+	if n.PolicySettings != nil {
+		n.parts.Add(part.Status("policy-settings", func(context.Context) (string, error) {
+			return n.log.View().PolicySettings().String(), nil
+		}))
+	}
+	if err := follower.Resume(ctx, n.log); err != nil {
+		return err
+	}
+	n.parts.Add(follower)
+	return n.record(ctx, listener, follower, r)
+}
+
+// errRecordersLog is the error of an agent that would continue the log of a recorder.
+var errRecordersLog = fmt.Errorf("%w: state-dir, archive: this is the log of a recorder, which no agent can use; give the agent its own",
+	ErrConfig)
+
+// openRecordersLog takes those steps of [run] that need no kernel.
+func (s start) openRecordersLog(ctx context.Context, cfg config.Config) (n node, err error) {
+	s.met, err = openMetrics(cfg, s.parts)
+	if err != nil {
+		return n, err
+	}
+	settings := cfg.StartSettings(true)
+	settings.Release = func() error { return nil }
+	settings.Enforce = func(context.Context, *join.Stored) error { return nil }
+	n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx))
+	if err != nil {
+		return n, err
+	}
+	n.network, err = n.openNetwork(ctx)
+	if err != nil {
+		return n, err
+	}
+	replica, err := n.openLog(ctx, n.network)
+	if err != nil {
+		return n, err
+	}
+	if view := replica.log.View(); self.HasOthers(view, n.Node) && !recorded.Log(view) {
+		return n, fmt.Errorf("%w: state-dir, archive: this is the log of agents; give the recorder its own", ErrConfig)
+	}
+	n.trustedReplica, err = n.checkPast(ctx, replica)
+	if err != nil {
+		return n, err
+	}
+	return n, n.stateChecked()
+}
+
+// record adds the remaining parts of a recorder, and runs all.
+func (n node) record(ctx context.Context, listener net.Listener, follower *recorder.Follower, r Recording) error {
+	own, err := n.announceRecorder(ctx)
+	if err != nil {
+		return err
+	}
+	o := &observers{heads: &signer.Signer{Keys: own.Keys, Sync: n.log.History().SyncTo, Witnesses: n.witnesses, Announce: own.Announce}}
+	o.heads.Hold = func(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
+		return fn(n.log.View(), nil)
+	}
+	n.parts.Add(o.heads)
+	written := make(chan struct{})
+	o.flows, err = n.takeFlows(follower, r, written)
+	if err != nil {
+		return err
+	}
+	if err := n.openArchive(o, written); err != nil {
+		return err
+	}
+	o.feed = n.openFeed()
+	c, err := n.openMembership(o, own.PeerAddress, nil)
+	if err != nil {
+		return err
+	}
+	n.parts.Add(n.followUpgrade(c))
+	n.parts.Add(&corrections.Switch{
+		Author:           n.author(n.log),
+		Leads:            n.leads,
+		Next:             n.vocabularies.NextCorrections,
+		AnnounceGateways: func(context.Context) error { return nil },
+		Logger:           n.Logger,
+	})
+	n.parts.Add(n.logParts(c)...)
+	cfg := n.serverConfig(listener, o, c)
+	cfg.Log, cfg.NotInForce = n.log, follower.Stale
+	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: r.Source.CheckObjects})
+	api, err := n.newServer(ctx, cfg, o)
+	if err != nil {
+		return err
+	}
+	if err := n.openPortal(ctx, api, r.Source); err != nil {
+		return err
+	}
+	n.parts.Add(part.Func(func(ctx context.Context) error {
+		patience := laterList
+		if seen, _ := follower.Current(); seen.IsZero() { // an answer would only say that a pod does not exist
+			patience = firstList
+		}
+		wait, cancel := context.WithTimeout(ctx, patience)
+		defer cancel()
+		follower.AwaitCurrent(wait, false)
+		n.met.Ready(n.recordersSources(o, api))
+		defer n.met.NotReady("the recorder is stopping")
+		api.RunChecks(ctx)
+		n.Logger.Info("recording", "revision", n.log.View().Revision(), "took", time.Since(n.began), "socket", n.Socket)
+		return api.Serve(ctx)
+	}))
+	if err := n.serveOthers(c, api); err != nil {
+		return err
+	}
+	return n.serve(ctx, c)
+}
+
+// recordersSources returns what a scrape reads. A recorder is ready while it can answer, also about the past.
+func (n node) recordersSources(o *observers, api *server.Server) metrics.Sources {
+	s := metrics.Sources{Node: n.Node, Voter: true, Log: n.log, Health: api.Health, HistoryMaxBytes: n.historyLimit}
+	s.InForce = func() log.Revision { return n.log.View().Revision() }
+	s.Unready = func() map[fsm.EndpointRef]string { return nil }
+	s.Outages = n.outagesOfLeader(api)
+	o.addSources(&s)
+	return s
+}
+
+func (n node) announceRecorder(ctx context.Context) (own recorder.Node, err error) {
+	own = recorder.Node{Author: n.author(n.log), Version: n.Version, PeerAddress: n.finderOf(n.machine).PeerAddress()}
+	if n.backup != nil {
+		config := cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.id.ServerID}
+		facts, err := cluster.OpenFacts(config, filepath.Join(n.StateDir, "facts"), n.Logger)
+		if err != nil {
+			return own, err
+		}
+		if err := errors.Join(n.backup.Record(ctx, facts), facts.Close()); err != nil {
+			return own, err
+		}
+	}
+	own.Keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
+	return own, own.Announce(ctx)
+}
+
+// takeFlows opens the flow record, and adds the part that fills it. It closes written after the last flows are written.
+func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<- struct{}) (*flows.Store, error) {
+	if n.FlowStoreMaxBytes == 0 {
+		return nil, nil
+	}
+	relay := &intake.Relay{Address: r.Hubble, Log: n.log, Cluster: n.Cluster, Logger: n.Logger}
+	relay.MeshName = func() string {
+		d, _ := follower.Source.Dialect() // the check reports it
+		return d.Cluster
+	}
+	config := n.flowsConfig()
+	config.Lost, config.Blind = relay.Lost, relay.Blind
+	store, err := flows.Open(config)
+	if err != nil {
+		return nil, err
+	}
+	n.parts.OnClose(store.Close)
+	relay.Store = store
+	var files atomic.Pointer[string]
+	n.parts.Add(part.Func(func(ctx context.Context) error {
+		defer close(written)
+		if len(r.HubbleFiles) > 0 {
+			follower.AwaitCurrent(ctx, true)
+			reader := &intake.Files{Log: n.log, Cluster: n.Cluster, Past: n.past, Store: store, Marks: filepath.Join(n.StateDir, "flow-files")}
+			reader.MeshName = relay.MeshName
+			reports, err := reader.Read(ctx, r.HubbleFiles)
+			if err != nil && ctx.Err() == nil {
+				return err
+			}
+			files.Store(new(strings.Join(reports, ". ")))
+			n.Logger.Info("the files of flows are read", "result", *files.Load())
+		}
+		last, stop := context.WithCancel(context.WithoutCancel(ctx))
+		go func() {
+			defer stop()
+			if r.Hubble.Server != "" {
+				relay.Run(ctx)
+			}
+			<-ctx.Done()
+		}()
+		store.Run(last)
+		return nil
+	}))
+	n.parts.Add(part.If(r.Hubble.Server != "", part.Status("hubble", relay.Check)))
+	n.parts.Add(part.If(len(r.HubbleFiles) > 0, part.Status("files", func(context.Context) (string, error) {
+		if files.Load() == nil {
+			return "", errors.New("the files of flows are not read yet")
+		}
+		return *files.Load(), nil
+	})))
+	return store, nil
+}

@@ -1,0 +1,176 @@
+package trial
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/policy"
+)
+
+// History finds the changes in a span of records.
+type History struct {
+	// Changes has the oldest one first.
+	Changes []*Change
+	// Seen has, for each workload, the first revision at which it is known to have had an endpoint.
+	Seen map[string]log.Revision
+
+	state *fsm.State
+	view  fsm.View
+	keep  func(stream string) bool
+	last  map[string]*eventpb.EndpointUpdated // the traits of each endpoint and each workload, also after its end
+	known map[string]bool                     // all traits that each workload has had
+}
+
+// NewHistory begins at an excerpt. keep says which objects matter.
+func NewHistory(excerpt *fsm.State, keep func(stream string) bool) *History {
+	h := &History{
+		Seen:  map[string]log.Revision{},
+		state: excerpt,
+		view:  excerpt.View(),
+		keep:  keep,
+		last:  map[string]*eventpb.EndpointUpdated{},
+		known: map[string]bool{},
+	}
+	for _, e := range slices.SortedFunc(h.view.Endpoints(), func(a, b *fsm.Endpoint) int { return int(a.Created) - int(b.Created) }) {
+		h.meet(e)
+	}
+	return h
+}
+
+// Add reads the next record that concerns the excerpt.
+func (h *History) Add(r *log.Record) error {
+	if err := h.state.Fold(r); err != nil {
+		return err
+	}
+	was := h.view
+	h.view = h.state.View()
+	c := &Change{Revision: r.Revision, TimeNS: r.TimeNS, Was: was, Is: h.view}
+	stream := string(log.PeekStream(r.Event))
+	if recorded.ListingOf(r.Event) != recorded.NotListed { // nobody can undo it
+		if e, ok := h.view.Endpoint(fsm.ParseEndpointRef(strings.TrimPrefix(stream, "endpoint/"))); ok {
+			h.meet(e)
+		}
+		return nil
+	}
+	switch kind, name, _ := strings.Cut(stream, "/"); {
+	case kind == "endpoint":
+		c.Pod = h.podChange(was, fsm.ParseEndpointRef(name))
+	case kind == "node":
+		c.Node = nodeChange(was, h.view, name)
+	case log.PeekKind(r.Event) == log.KindPolicyConfigured:
+		c.Settings = settingsChange(was, h.view)
+	case restore.WhyNot(log.PeekKind(r.Event)) != "":
+	case kind == "edge": // a pool changes services, too
+		c.Objects = restore.Changes(h.view, was)
+	case kind == "restore":
+		many := objectsOf(r) != 1
+		for _, x := range restore.Changes(h.view, was) {
+			if !x.OnlySets() && h.matters(was, x.Object()) {
+				one := *c
+				one.Objects, one.OfRestore = []restore.Change{x}, many
+				h.add(&one)
+			}
+		}
+	default:
+		x := restore.Change{From: restore.ObjectOf(h.view, stream), To: restore.ObjectOf(was, stream)}
+		if !restore.Same(x.From, x.To) && h.matters(was, x.Object()) {
+			c.Objects = []restore.Change{x}
+		}
+	}
+	beyondObjects := c.Pod != nil || c.Node != nil || c.Settings != nil
+	if beyondObjects || len(c.Objects) > 0 {
+		h.add(c)
+	}
+	return nil
+}
+
+// keptViews limits the changes that keep their excerpts, since each one holds memory.
+const keptViews = 2000
+
+func (h *History) add(c *Change) {
+	h.Changes = append(h.Changes, c)
+	if len(h.Changes) > keptViews {
+		old := h.Changes[len(h.Changes)-keptViews-1]
+		old.Was, old.Is = fsm.View{}, fsm.View{}
+	}
+}
+
+// matters is false for the EndpointSlices that Kubernetes writes: those are facts.
+func (h *History) matters(was fsm.View, o *eventpb.Object) bool {
+	list := o.GetBackends()
+	if list == nil {
+		return h.keep(o.Stream)
+	}
+	ref := fsm.ServiceRef{Namespace: list.Ref.Namespace, Name: list.Service}
+	x, exists := was.Service(ref)
+	writtenByKubernetes := (exists && FollowsSelector(x)) || ref.String() == "default/kubernetes"
+	return h.keep("service/"+ref.String()) && !writtenByKubernetes
+}
+
+func (h *History) podChange(was fsm.View, ref fsm.EndpointRef) *PodChange {
+	e, exists := h.view.Endpoint(ref)
+	if !exists {
+		return nil
+	}
+	rollout := h.last[ref.String()] == nil
+	after, before := h.meet(e)
+	if old, ok := was.Endpoint(ref); ok && old.Created == e.Created {
+		after, before = Traits(e), Traits(old)
+	}
+	if before == nil || proto.Equal(after, before) {
+		return nil
+	}
+	c := &PodChange{Ref: ref, After: after, Before: before, Inherited: rollout}
+	for other := range was.EndpointsIn(ref.Namespace) {
+		if rollout && Lineage(other.Ref) == Lineage(ref) {
+			c.Replaces = append(c.Replaces, other.Ref)
+		}
+	}
+	if len(c.Replaces) > 0 && Numbered(ref) {
+		return nil // it joins the others
+	}
+	return c
+}
+
+// meet notes an endpoint. It returns its traits, and those of its predecessor; nil if it has none, or if its workload
+// has had these traits before. It leaves out labels that are no part of an identity, which each rollout changes.
+func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
+	now = Traits(e)
+	now.PolicyAuditMode = false // no new endpoint inherits it
+	if id, ok := h.view.Identity(e.Identity); ok {
+		now.Labels = maps.Clone(now.Labels)
+		maps.DeleteFunc(now.Labels, func(key, _ string) bool {
+			return !slices.ContainsFunc(id.Labels, func(l policy.Label) bool { return l.Key == key })
+		})
+	}
+	name := e.Ref.String()
+	workload, lineage := flows.Workload(name), Lineage(e.Ref)
+	key := fmt.Sprint(lineage, now.Labels, e.ServiceAccount, e.NamedPorts)
+	before = h.last[name]
+	if before == nil && !h.known[key] {
+		before = h.last[lineage]
+	}
+	h.last[name], h.last[lineage], h.known[key] = now, now, true
+	if _, ok := h.Seen[workload]; !ok {
+		h.Seen[workload] = e.Created
+	}
+	return now, before
+}
+
+// objectsOf returns how many objects a restore has changed; 0 if its record does not say. An excerpt may lack some.
+func objectsOf(r *log.Record) int {
+	if e, err := log.Unmarshal(r.Event); err == nil && e.GetObjectsRestored().GetParts() == 0 {
+		return len(e.GetObjectsRestored().GetObjects())
+	}
+	return 0
+}

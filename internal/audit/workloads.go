@@ -1,0 +1,107 @@
+package audit
+
+import (
+	"context"
+	"strings"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/log/eventpb"
+	"github.com/varve-net/varve/verdict"
+)
+
+// A party may be a workload. A search for flips follows it through its rollouts. Causes are found for one pair of its pods.
+
+func (q Question) pair() party.Pair { return party.Pair{From: q.from, To: q.to} }
+
+func (q Question) between(p party.Pair) Question { return q.Between(p.From, p.To) }
+
+// choosePods returns the pods that stand for the workloads of a question in a View. The error is ErrAbsent if there are none.
+func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (party.Choice, error) {
+	if !q.pair().HasWorkload() {
+		return party.Choice{Pair: q.pair()}, nil
+	}
+	verdicts := verdict.NewCache()
+	verdicts.Follow(view)
+	choice, err := party.Worst(view, q.pair(), func(p party.Pair) (*verdict.Answer, error) {
+		return a.reach(ctx, view, q.between(p), q.time(view), verdicts.Reach)
+	})
+	return choice, markAbsent(err)
+}
+
+// whyOfPods answers a question about workloads for the chosen pods.
+func (a *Auditor) whyOfPods(ctx context.Context, q Question, view fsm.View) (*Why, error) {
+	choice, err := a.choosePods(ctx, q, view)
+	if err != nil {
+		return nil, err
+	}
+	q.workloads = q.pair()
+	why, err := a.Why(ctx, q.between(choice.Pair), view.Revision())
+	if err != nil {
+		return nil, err
+	}
+	why.assumeFirst(choice.Notes...)
+	return why, nil
+}
+
+// clients returns the endpoints that the source of a question means in a View.
+func (q Question) clients(view fsm.View) []*fsm.Endpoint {
+	if q.from.Kind == party.Workload {
+		return q.from.Pods(view)
+	}
+	from, err := q.from.Find(view)
+	if err != nil || from.Endpoint == nil {
+		return nil
+	}
+	return []*fsm.Endpoint{from.Endpoint}
+}
+
+// findPods adds all pods that a party has at some time, if it is a workload.
+func (p partyFinder) findPods(ctx context.Context, n party.Name) error {
+	ref := n.Ref
+	if n.Kind != party.Workload {
+		return nil
+	}
+	for _, e := range workload.Pods(p.view, ref) {
+		p.addEndpoint(e.Ref)
+	}
+	streams := endpointStreams + ref.Namespace + "/" + ref.Name[:min(len(ref.Name), workload.MaxBase)]
+	return p.each(ctx, streams, nil, func(e *eventpb.Event) {
+		pod := fsm.ParseEndpointRef(strings.TrimPrefix(e.Stream, endpointStreams))
+		if workload.Has(ref, pod) {
+			p.addEndpoint(pod)
+		}
+	})
+}
+
+// asWorkload returns the party that stands for the workload of a pod.
+func asWorkload(pod string) party.Name {
+	return party.OfWorkload(fsm.ParseEndpointRef(flows.Workload(pod)))
+}
+
+// ofWorkloads returns the ends of a question, with a workload in the place of each pod.
+func (q Question) ofWorkloads(view fsm.View) party.Pair {
+	widen := func(n party.Name) party.Name {
+		if _, exists := view.Endpoint(n.Ref); exists && n.Kind == party.Pod {
+			return asWorkload(n.Ref.String())
+		}
+		return n
+	}
+	if q.workloads.HasWorkload() {
+		return q.workloads
+	}
+	return party.Pair{From: widen(q.from), To: widen(q.to)}
+}
+
+// addPods adds all pods of the question's workloads to the state in which changes are undone.
+func (d *diagnoser) addPods() {
+	for _, n := range []party.Name{d.q.workloads.From, d.q.workloads.To} {
+		for _, e := range n.Pods(d.whole) {
+			d.keep.addEndpoint(e.Ref) // its name may be cut, so that the filter takes it for another workload
+			d.keep.workloads[flows.Workload(e.Ref.String())] = true
+		}
+	}
+	d.now = d.keep.excerpt(d.whole).View()
+}

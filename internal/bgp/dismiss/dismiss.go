@@ -1,0 +1,29 @@
+// Package dismiss ends the BGP speaker of a node.
+package dismiss
+
+import (
+	"errors"
+	"time"
+
+	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/x/child"
+)
+
+// endTimeout is how long a speaker may take to end. If it is killed, routers with graceful restart keep its routes.
+const endTimeout = 30 * time.Second
+
+// Speaker makes the speaker withdraw all routes and end. It waits for that, unless the speaker runs in another
+// container; there it follows within a second.
+func Speaker(f link.Folder) error {
+	if !f.Wanted() {
+		return nil
+	}
+	err := f.Unwant()
+	switch pid, listens := child.ListenerOf(f.Socket()); {
+	case pid > 0:
+		err = errors.Join(err, child.Stop(pid, endTimeout))
+	case listens:
+		return err
+	}
+	return errors.Join(err, f.Clear())
+}

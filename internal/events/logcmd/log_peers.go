@@ -1,0 +1,64 @@
+package logcmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/human"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+)
+
+// comparePeers compares the log and state of the connected node with those of all others, and prints the
+// differences.
+func comparePeers(ctx context.Context, out *output.Printer, c *api.Client) error {
+	resp, err := c.Cluster.Compare(ctx, connect.NewRequest(&varvev1.CompareRequest{}))
+	if err != nil {
+		return err
+	}
+	r := resp.Msg
+	problems, differ := 0, 0
+	for _, n := range r.Nodes {
+		if n.Problem != "" {
+			problems++
+		}
+		if n.DiffersSince > 0 || len(n.Tables) > 0 { // a node that does not answer proves nothing
+			differ++
+		}
+	}
+	if err := out.Print(r, func() {
+		g := output.NewGrid("NODE", "REVISION", "BESIDE "+strings.ToUpper(r.Node))
+		for _, n := range r.Nodes {
+			g.Add(n.Name, human.Number(n.Revision), comparison(out, n))
+		}
+		out.PrintGrid(g, "there is no other node")
+		if differ > 1 && differ == len(r.Nodes) {
+			fmt.Fprintf(out.Stdout, "\nall others differ, so %s is probably the wrong one; run the command on another node, too\n", r.Node)
+		}
+	}); err != nil {
+		return err
+	}
+	if problems > 0 {
+		return exit.ErrNo
+	}
+	return nil
+}
+
+func comparison(out *output.Printer, n *varvev1.ComparedNode) string {
+	if n.Problem == "" {
+		return out.Colors.Good.Sprint("the same events and state")
+	}
+	text := out.Colors.Bad.Sprint(n.Problem)
+	if n.DiffersSince > 0 {
+		text += fmt.Sprintf(", since revision %d", n.DiffersSince)
+	}
+	if len(n.Tables) > 0 {
+		text += ", in the tables of " + strings.Join(n.Tables, ", ")
+	}
+	return text
+}

@@ -1,0 +1,107 @@
+package flowcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/cli/calls"
+	"github.com/varve-net/varve/internal/kit/cli/conclude"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/kit/unseen"
+)
+
+func addAllNodes(cmd *cobra.Command, to *bool, entries string) {
+	cmd.Flags().BoolVarP(to, "all-nodes", "A", false, "show the "+entries+" of all nodes; exit code 4 if one does not answer")
+}
+
+// receiveOwn is like receive, for the entries of one node. If the cluster has others, it first tells people so on
+// standard error.
+func receiveOwn[T any](
+	ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(*T) error,
+) error {
+	h := stream.ResponseHeader()
+	nodes, err := strconv.Atoi(h.Get(api.NodesHeader))
+	hasOthers := err == nil && nodes > 1
+	if hasOthers && out.Format == output.Table && h.Get(api.NodeHeader) != recorded.Node {
+		fmt.Fprintln(out.Stderr, out.Colors.Dim.Sprintf("Showing node %s, one of %d; --all-nodes shows all", h.Get(api.NodeHeader), nodes))
+	}
+	return calls.Receive(ctx, stream, follows, fn)
+}
+
+// withCoverage is a message of a stream for all nodes.
+type withCoverage[T any] interface {
+	*T
+	GetCoverage() *varvev1.Coverage
+}
+
+// receiveAll is like receive, for the entries of all nodes. It prints the coverage on standard error, and then how it
+// changes. The last one decides the exit code.
+func receiveAll[T any, M withCoverage[T]](
+	ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(M) error,
+) error {
+	var last *varvev1.Coverage
+	err := calls.Receive(ctx, stream, follows, func(m *T) error {
+		c := M(m).GetCoverage()
+		if c == nil {
+			return fn(m)
+		}
+		lines := coverageChanges(last, c)
+		if last == nil {
+			lines = append(render.CoverageLines(out, c), conclude.Answer{Doubts: unseen.OfCoverage(c)}.Lines()...)
+		}
+		for _, line := range lines {
+			fmt.Fprintln(out.Stderr, line)
+		}
+		last = c
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if last == nil && ctx.Err() == nil {
+		return errors.New("the agent's answer has ended without saying which nodes it covers")
+	}
+	return conclude.Answer{Doubts: unseen.OfCoverage(last)}.Exit()
+}
+
+// coverageChanges says which nodes have failed, are back, have joined or have left.
+func coverageChanges(before, after *varvev1.Coverage) (lines []string) {
+	was := map[string]*varvev1.NodeCoverage{}
+	for _, n := range before.GetNodes() {
+		was[n.Node] = n
+	}
+	for _, n := range after.GetNodes() {
+		switch old := was[n.Node]; {
+		case n.Problem != "" && old.GetProblem() == "":
+			lines = append(lines, fmt.Sprintf("INCOMPLETE: node %s does not answer: %s", n.Node, n.Problem))
+		case old == nil:
+			lines = append(lines, fmt.Sprintf("Node %s has joined", n.Node))
+		case n.Problem == "" && old.Problem != "":
+			lines = append(lines, fmt.Sprintf("Node %s answers again", n.Node))
+		}
+		delete(was, n.Node)
+	}
+	for _, n := range before.GetNodes() {
+		if was[n.Node] != nil {
+			lines = append(lines, fmt.Sprintf("Node %s has left", n.Node))
+		}
+	}
+	return lines
+}
+
+// nodeColumn is the column for the node. It is as wide as the longest name so far.
+type nodeColumn struct{ width int }
+
+func (c *nodeColumn) cell(node string) string {
+	c.width = max(c.width, len(node))
+	return fmt.Sprintf("%-*s ", c.width, node)
+}

@@ -1,0 +1,106 @@
+package flowrecord
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/flows"
+)
+
+// ErrBeforePeriod says that a node has nothing to do with a period, because it had left by then.
+var ErrBeforePeriod = errors.New("the node left before the period")
+
+// Archived returns a period of what the archive has of a node, until the node left or else until now. Without
+// archived flows the record is one gap. The error may be [ErrBeforePeriod].
+func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, period *varvev1.FlowPeriod) (*Record, error) {
+	archived := new(archive.FlowRecord)
+	if rs.ArchivedFlows != nil {
+		var err error
+		archived, err = archive.OpenFlows(ctx, rs.ArchivedFlows, node)
+		if err != nil {
+			return nil, err
+		}
+	}
+	span := archived.Span()
+	r := &Record{
+		Node:     node,
+		FromNS:   cmp.Or(period.GetFromUnixNs(), span.FromNS),
+		ToNS:     min(cmp.Or(period.GetToUnixNs(), rs.Now().UnixNano()), max(untilNS, span.ToNS)),
+		source:   archived,
+		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: span.FromNS, Archived: span.FromNS != 0, ReportsStops: true},
+	}
+	r.Coverage.Copied = r.Coverage.Archived && archive.AreCopies(rs.ArchivedFlows)
+	if span.FromNS < r.ToNS {
+		r.Coverage.SummariesUntilUnixNs = min(span.ToNS, r.ToNS)
+	}
+	if r.FromNS == 0 && rs.Flows != nil {
+		beginsNS, _ := rs.Begins()
+		r.FromNS = max(beginsNS, rs.Now().Add(-flows.DefaultSummaryAge).UnixNano()) // older copies have expired
+	}
+	if r.FromNS == 0 || r.FromNS > r.ToNS {
+		return nil, ErrBeforePeriod
+	}
+	return r, nil
+}
+
+// ownFlows is this node's flow record, and before it what only the archive has under the node's name: flows that the
+// record has deleted, and those of an earlier machine.
+type ownFlows struct {
+	*Records
+	finest   bool // read details wherever they exist
+	withLate bool // as in flows.Store.ReadReplies
+	after    bool // as in flows.ReplyQuery
+}
+
+// Begins returns when the node's record begins, and when it does together with the archive's part. An empty record begins now.
+func (rs *Records) Begins() (recordNS, allNS int64) {
+	stats := rs.Flows.Stats()
+	recordNS = cmp.Or(stats.FromNS, rs.Flows.Now().UnixNano())
+	recordNS = min(recordNS, cmp.Or(stats.SummaryFromNS, recordNS))
+	if rs.ArchivedFrom == nil {
+		return recordNS, recordNS
+	}
+	return recordNS, min(recordNS, cmp.Or(rs.ArchivedFrom(), recordNS))
+}
+
+// Read implements [audit.Recording].
+func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
+	if recordNS, allNS := s.Begins(); max(fromNS, allNS) < recordNS {
+		archived, err := archive.OpenFlows(ctx, s.ArchivedFlows, s.Node)
+		if err != nil {
+			return err
+		}
+		older := archived.Before(recordNS)
+		endNS := max(older.Span().ToNS, recordNS-1) // only the archive knows how an earlier machine has stopped
+		if err := older.Read(ctx, fromNS, min(toNS, endNS), flow, gap); err != nil || toNS <= endNS {
+			return err
+		}
+		fromNS = endNS + 1
+	}
+	if s.withLate {
+		return s.Flows.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS, Fast: !s.finest, After: s.after}, flow, gap)
+	}
+	if s.finest {
+		return s.Flows.ReadFinest(ctx, fromNS, toNS, flow, gap)
+	}
+	return s.Flows.ReadFast(ctx, fromNS, toNS, flow, gap)
+}
+
+// WithLateReplies makes Read also return the rows that have only replies, if the record is this node's.
+func (r *Record) WithLateReplies() {
+	if own, ok := r.source.(ownFlows); ok {
+		own.withLate = true
+		r.source = own
+	}
+}
+
+// WithAllReplies is like [Record.WithLateReplies], and adds the replies that were recorded after the period.
+func (r *Record) WithAllReplies() {
+	if own, ok := r.source.(ownFlows); ok {
+		own.withLate, own.after = true, true
+		r.source = own
+	}
+}

@@ -1,0 +1,217 @@
+package convert
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/audit/answer"
+	"github.com/varve-net/varve/internal/audit/outages"
+	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/log/author"
+	"github.com/varve-net/varve/projections"
+	"github.com/varve-net/varve/verdict"
+)
+
+// Why converts an answer to the API's message.
+func Why(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
+	out := unranked(view, w)
+	answer.Complete(out)
+	return out
+}
+
+// unranked returns a message that lacks [answer.Complete].
+func unranked(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
+	port := audit.Port{Protocol: w.Answer.Protocol, Number: w.Answer.Port}
+	if w.Answer.Service != nil {
+		port.Number = w.Answer.Service.Port
+	}
+	if w.Answer.HostPort.IsValid() {
+		port.Number = w.Answer.HostPort.Port()
+	}
+	out := &varvev1.WhyResponse{
+		Revision: uint64(w.Revision), TimeUnixNs: w.TimeNS, AskedUnixNs: w.AskedNS, Outcome: w.Outcome.String(),
+		From: auditParty(view, w.From, w.Answer.From), To: auditParty(view, w.To, w.Answer.To),
+		Port: port.String(), HeldFrom: uint64(w.HeldFrom),
+		Sides:  []*varvev1.AuditSide{sideProto("egress", w.Answer.From, w.Answer.Egress), sideProto("ingress", w.Answer.To, w.Answer.Ingress)},
+		Events: Events(w.Events), Notes: Events(w.Notes),
+		Flip:     Flip(w.Flip, w.FlipEvent, w.Trigger),
+		Reason:   string(w.Answer.Result),
+		Findings: w.All(),
+		Service:  ServiceVerdict(w.Answer),
+		Name:     NameVerdict(w.Answer, w.AskedNS),
+	}
+	if w.Diagnosis != nil {
+		addDiagnosis(out, w)
+	}
+	if w.Answer.Service != nil || w.Answer.HostPort.IsValid() {
+		out.To.Name = w.To
+	}
+	if w.Port.Name != "" {
+		out.Port = fmt.Sprintf("%s (%s)", w.Port.Name, port)
+	}
+	for _, p := range []verdict.Party{w.Answer.From, w.Answer.To} {
+		if p.Endpoint == nil {
+			continue
+		}
+		if x, ok := view.RemoteCluster(p.Endpoint.Cluster()); ok {
+			out.Clusters = append(out.Clusters, &varvev1.KnownCluster{Name: x.Name, Revision: uint64(x.RemoteRevision), Chain: x.RemoteChain[:]})
+		}
+	}
+	return out
+}
+
+// addDiagnosis adds what undoing has shown.
+func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
+	d := w.Diagnosis
+	out.Diagnosis = diagnosis(d)
+	f := out.Flip
+	if f == nil {
+		return
+	}
+	f.Revert = Revert(d)
+	if outages.BeganEarlier(w) {
+		f.Revision, f.TimeUnixNs, f.Before, f.ReasonBefore = f.Event.Revision, outages.BeganNS(w), audit.Allowed.String(), audit.Allowed.String()
+	}
+}
+
+// Revert returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.
+func Revert(d *audit.Diagnosis) string {
+	needsMore := func(e audit.Event) bool { return restore.WhyNot(e.Kind) != "" }
+	isBroken := d != nil && d.Finding == audit.FindingBroken
+	if !isBroken || len(d.Relabel) > 0 || slices.ContainsFunc(d.Causes, needsMore) {
+		return ""
+	}
+	return d.Revert
+}
+
+// Events converts several events to the API's messages.
+func Events(events []audit.Event) []*varvev1.AuditEvent {
+	out := make([]*varvev1.AuditEvent, len(events))
+	for i := range events {
+		out[i] = Event(&events[i])
+	}
+	return out
+}
+
+func auditParty(view fsm.View, words string, p verdict.Party) *varvev1.AuditParty {
+	if !p.Addr.IsValid() {
+		words = p.String()
+	}
+	v := VerdictParty(view, words, p)
+	return &varvev1.AuditParty{Name: v.Name, Endpoint: v.Endpoint, Address: v.Address, Identity: v.Identity, Labels: v.Labels, Node: v.Node}
+}
+
+func sideProto(direction string, subject verdict.Party, s verdict.Side) *varvev1.AuditSide {
+	out := &varvev1.AuditSide{
+		Direction: direction,
+		Subject:   subject.String(),
+		Allowed:   s.Allowed,
+		Reason:    string(s.Reason),
+		Table:     projections.IDText(s.Table),
+		Class:     s.ClassName,
+		ByName:    s.ByName,
+	}
+	out.Facts = Learned(s.Learned)
+	for _, r := range s.Rules {
+		out.Rules = append(out.Rules, r.RuleRef.String())
+	}
+	for _, r := range s.PassedBy {
+		out.PassedBy = append(out.PassedBy, r.String())
+	}
+	for _, i := range s.Isolated {
+		name := i.Policy.String()
+		if i.Spec > 0 {
+			name = fmt.Sprintf("%s specs[%d]", name, i.Spec)
+		}
+		out.IsolatedBy = append(out.IsolatedBy, name)
+	}
+	if s.Names != "" {
+		out.Requests = s.Names.String()
+	}
+	if s.Requests != nil {
+		out.Requests = s.Requests.String()
+	}
+	if s.Row != nil {
+		out.Row = projections.IDText(s.Row.Value.Row)
+	}
+	return out
+}
+
+// Event converts an event to the API's message. It returns nil for nil.
+func Event(e *audit.Event) *varvev1.AuditEvent {
+	if e == nil {
+		return nil
+	}
+	out := &varvev1.AuditEvent{Revision: uint64(e.Revision), Kept: e.Kept, Roles: e.Roles, Diff: e.Diff}
+	if e.Kept {
+		out.TimeUnixNs, out.Kind, out.Stream, out.Actor, out.Node = e.TimeNS, e.Kind.String(), e.Stream, e.Actor, e.Node
+		out.Rejected, out.Text, out.AuthorKind = e.Rejected, e.Text, author.Kind(e.Actor)
+		out.Act = e.Act
+	}
+	if e.EarliestNS != 0 {
+		out.EarliestUnixNs = &e.EarliestNS
+	}
+	return out
+}
+
+// reasonWord returns the API's word for one side of a flip.
+func reasonWord(o audit.Outcome, r verdict.Result) string {
+	if o == audit.Denied {
+		r = cmp.Or(r, verdict.ResultPolicy)
+	}
+	return cmp.Or(string(r), o.String())
+}
+
+// Flip converts a change of the outcome, with the event that has caused it and its trigger. It returns nil if f is nil.
+func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
+	if f == nil {
+		return nil
+	}
+	out := &varvev1.AuditFlip{
+		Revision:   uint64(f.Revision),
+		TimeUnixNs: f.TimeNS,
+		Before:     f.Before.String(),
+		After:      f.After.String(),
+		Event:      Event(e),
+	}
+	out.ReasonBefore = reasonWord(f.Before, f.ReasonBefore)
+	out.Reason = reasonWord(f.After, f.Reason)
+	out.Explanation = f.Text
+	out.Trigger = Event(trigger)
+	for _, x := range f.Expired {
+		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
+	}
+	return out
+}
+
+// learnedProto converts an address that an endpoint learned from DNS to the API's message.
+func learnedProto(f verdict.LearnedAddress, standing string) *varvev1.LearnedAddress {
+	return &varvev1.LearnedAddress{
+		Name:          f.Name,
+		Address:       f.Addr.String(),
+		Chain:         f.Chain,
+		ExpiresUnixNs: Expiry(f.ExpiresNS),
+		Revision:      uint64(f.Revision),
+		Standing:      standing,
+	}
+}
+
+// Learned converts several learned addresses, each with its effect on a connection.
+func Learned(learned []verdict.JudgedAddress) (out []*varvev1.LearnedAddress) {
+	for _, f := range learned {
+		out = append(out, learnedProto(f.LearnedAddress, string(f.Status)))
+	}
+	return out
+}
+
+// Expiry converts an expiry to the API's value: 0 if the address stays open until an event closes it.
+func Expiry(ns int64) int64 {
+	if ns == fsm.UntilClosed {
+		return 0
+	}
+	return ns
+}

@@ -1,0 +1,113 @@
+package fanout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/x/timing"
+	"github.com/varve-net/varve/log"
+)
+
+const (
+	// ReachTimeout is how long a node may be silent before it counts as unreachable.
+	ReachTimeout = 3 * time.Second
+	// ForceTimeout is how long a reachable node may take until a revision is in force.
+	ForceTimeout = 30 * time.Second
+	// unknownNodePause is the pause before a retry, if the other node does not know this node yet.
+	unknownNodePause = 50 * time.Millisecond
+)
+
+// AwaitInForce waits until a revision is in force on all reachable nodes. It returns the number of nodes that
+// enforce it, and a list of those that do not.
+func (n Nodes) AwaitInForce(ctx context.Context, revision log.Revision) (nodes uint32, behind []*varvev1.NodeBehind) {
+	nodes = 1
+	Ask(ctx, n, func(ctx context.Context, o Node) (struct{}, error) {
+		return struct{}{}, inForceAt(ctx, varvev1connect.NewPeerServiceClient(o.HTTP, o.URL), revision)
+	}, func(node string, _ struct{}, err error) {
+		if err == nil {
+			nodes++
+		} else {
+			behind = append(behind, &varvev1.NodeBehind{Node: node, Reason: err.Error()})
+		}
+	})
+	slices.SortFunc(behind, func(a, b *varvev1.NodeBehind) int { return cmp.Compare(a.Node, b.Node) })
+	return nodes, behind
+}
+
+// Behind returns the nodes that have not confirmed a revision within ReachTimeout.
+func (n Nodes) Behind(ctx context.Context, revision log.Revision) []*varvev1.NodeBehind {
+	ctx, cancel := context.WithTimeout(ctx, ReachTimeout)
+	defer cancel()
+	_, behind := n.AwaitInForce(ctx, revision)
+	return behind
+}
+
+// confirmTimeout is how long a question waits for a node to confirm a revision.
+const confirmTimeout = time.Second
+
+// Unconfirmed is a node that has not confirmed a revision.
+type Unconfirmed struct {
+	Name    string
+	Answers bool // its agent runs, and can be reached
+}
+
+// Unconfirmed returns those of some other nodes that do not confirm a revision at once, sorted by name.
+func (n Nodes) Unconfirmed(ctx context.Context, names []string, revision log.Revision) (all []Unconfirmed) {
+	chosen := slices.DeleteFunc(slices.Clone(n.Targets(ctx)), func(o Node) bool { return !slices.Contains(names, o.Name) })
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	Ask(ctx, func() []Node { return chosen }, func(ctx context.Context, o Node) (answers bool, err error) {
+		peer := varvev1connect.NewPeerServiceClient(o.HTTP, o.URL)
+		if _, err := peer.InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: 1})); err != nil {
+			return false, err
+		}
+		_, err = peer.InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
+		return true, err
+	}, func(node string, answers bool, err error) {
+		if err != nil {
+			all = append(all, Unconfirmed{node, answers})
+		}
+	})
+	slices.SortFunc(all, func(a, b Unconfirmed) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// inForceAt waits until a revision is in force on another node. To find out whether the node is reachable, it
+// first asks for revision 1, which is in force everywhere.
+func inForceAt(ctx context.Context, node varvev1connect.PeerServiceClient, revision log.Revision) error {
+	wait := func(revision log.Revision, most time.Duration) error {
+		ctx, cancel := context.WithTimeout(ctx, most)
+		defer cancel()
+		_, err := node.InForce(ctx, connect.NewRequest(&varvev1.InForceRequest{Revision: uint64(revision)}))
+		return err
+	}
+	err := wait(1, ReachTimeout)
+	end := time.Now().Add(ForceTimeout)
+	for isUnknownNode(err) && time.Now().Before(end) && timing.Sleep(ctx, unknownNodePause) {
+		err = wait(1, ReachTimeout)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot be reached: %w", err)
+	}
+	began := time.Now()
+	err = wait(revision, ForceTimeout)
+	if connect.CodeOf(err) == connect.CodeDeadlineExceeded {
+		waited := time.Since(began).Round(time.Second)
+		return fmt.Errorf("does not enforce revision %d after %s; `varve node list` shows its revision", revision, waited)
+	}
+	return err
+}
+
+// isUnknownNode returns whether a node refused the call because it does not know this node yet. This happens if
+// one of the two has just joined.
+func isUnknownNode(err error) bool {
+	code := connect.CodeOf(err)
+	return err != nil && (code == connect.CodePermissionDenied || code == connect.CodeUnauthenticated)
+}

@@ -1,0 +1,56 @@
+package staged
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/fsm/setname"
+	"github.com/varve-net/varve/internal/kit/api/access"
+	"github.com/varve-net/varve/internal/kit/api/changes"
+	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// NeedsRecord reports whether the log must get the id of a request that changes nothing. Otherwise its retry would undo
+// later changes.
+func NeedsRecord(view fsm.View, id string) bool {
+	return changes.IsChosen(id) && !recorded.Log(view)
+}
+
+// Manifest is a request that applies one.
+type Manifest interface {
+	GetManifest() string
+	GetDryRun() bool
+}
+
+// Identify gives the events of a manifest their request ids. If there are none, and the id needs a record, it appends an
+// apply without objects. It returns an error if another request has used the id.
+func (a *Appender) Identify(ctx context.Context, try changes.Attempt, changed []*eventpb.Event, m Manifest) error {
+	if len(changed) > 0 || !NeedsRecord(try.Now, try.ID) {
+		return try.Number(changed)
+	}
+	name := fmt.Sprintf("unchanged-%.6x", sha256.Sum256(fmt.Appendf(nil, "%q %s", try.ID, m.GetManifest())))
+	if try.Has(0) {
+		return a.Writer.CheckRepeat(ctx, try, "restore/"+name)
+	}
+	if m.GetDryRun() {
+		return nil
+	}
+	actor := access.ActorFrom(ctx)
+	have, err := a.AwaitTurn(ctx, Turn{Actor: actor, Name: name, View: a.Writer.Log.View})
+	if err != nil {
+		return err
+	}
+	empty := new(restore.Plan).Event(name, have)
+	empty.Applied = &eventpb.Applied{Set: setname.Default}
+	events := fsm.ObjectEvents(empty, PartBytes)
+	events[0].RequestId = try.ID
+	if _, err := a.Rehearse(actor, have, events); err != nil {
+		return err
+	}
+	_, err = a.Append(ctx, actor, events)
+	return err
+}

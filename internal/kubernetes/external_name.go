@@ -1,0 +1,24 @@
+package kubernetes
+
+import (
+	"strings"
+
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/policy/aliases"
+)
+
+// aliasFindings returns a finding if the log has a policy whose toServices means one of the Services.
+func aliasFindings(view fsm.View, services []aliases.Service, w *desired) []finding {
+	p, ok := storedPolicy(view, w)
+	if !ok {
+		return nil
+	}
+	var lines []string
+	for _, warning := range aliases.Warnings(p.Policy, services) {
+		lines = append(lines, warning.String())
+	}
+	if len(lines) == 0 {
+		return nil
+	}
+	return []finding{{problemAlias, w.object.ref, strings.Join(lines, "\n")}}
+}

@@ -1,0 +1,93 @@
+// Package login lets users of Kubernetes log in to an agent or a recorder, which never sees their credentials (ADR 138).
+//
+//  1. The client makes a secret, and sends its hash. The server answers with a name that binds the hash and the time.
+//  2. The client creates a CertificateSigningRequest with that name. The API server writes the user into it.
+//  3. The client sends name and secret. The server takes the request, and asks RBAC what that user may see.
+//
+// The secret is then a bearer token for [Lifetime], counted from step 1. The client repeats all steps while it runs.
+package login
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/varve-net/varve/internal/kit/tenant"
+)
+
+// Signer is the signerName of a login's CertificateSigningRequest. Nobody signs it.
+const Signer = "varve.net/login"
+
+// Port is the port in the pod to which users forward.
+const Port = 12000
+
+// Lifetime is how long a login lasts. A running call ends up to a second later.
+const Lifetime = 50 * time.Second
+
+// The resources in the API group Group on which RBAC grants the verb get. No API server serves them.
+const (
+	Group = "varve.net"
+	Flows = "flows" // the connections of a namespace
+	Log   = "log"   // everything that a reader sees
+)
+
+// ErrNoRequest is returned by [Cluster.Take] if no request with that name and [Signer] exists.
+var ErrNoRequest = errors.New("no CertificateSigningRequest of the signer " + Signer + " has this name")
+
+// User is a user as the API server has authenticated it.
+type User struct {
+	Name   string              `json:"username"`
+	UID    string              `json:"uid"`
+	Groups []string            `json:"groups"`
+	Extra  map[string][]string `json:"extra"`
+}
+
+// Rights are what a login gives.
+type Rights struct {
+	User  string
+	Limit *tenant.Limit
+}
+
+// Cluster is the API server, as the [Server] needs it. Its methods are called concurrently.
+type Cluster interface {
+	// Take deletes the CertificateSigningRequest with a name, and returns who has created it.
+	Take(ctx context.Context, name string) (User, error)
+	// MayGet reports whether a user may get a resource of [Group] in a namespace, or with "" in all.
+	MayGet(ctx context.Context, u User, resource, namespace string) (bool, error)
+	// Namespaces returns when each namespace was created, in Unix nanoseconds.
+	Namespaces(ctx context.Context) (map[string]int64, error)
+}
+
+// Provider is an orchestrator whose users can log in.
+type Provider interface {
+	Logins() (Cluster, error)
+}
+
+// Prefix begins the paths of the protocol. Each takes a POST with JSON, and answers an error with text.
+const Prefix = "/session/"
+
+const (
+	beginPath  = Prefix + "begin"
+	finishPath = Prefix + "finish"
+	endPath    = Prefix + "end"
+)
+
+type beginRequest struct {
+	Hash []byte `json:"hash"` // SHA-256 of the secret
+}
+
+type beginResponse struct {
+	Name string `json:"name"`
+}
+
+// finishRequest comes with the secret as its bearer token.
+type finishRequest struct {
+	Name string `json:"name"`
+	// Namespaces are reviewed even if they were denied a moment ago.
+	Namespaces []string `json:"namespaces"`
+}
+
+type finishResponse struct {
+	// Unreviewed counts the namespaces for which the time was too short. The next login continues with them.
+	Unreviewed int `json:"unreviewed"`
+}

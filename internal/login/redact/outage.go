@@ -1,0 +1,56 @@
+package redact
+
+import (
+	"cmp"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/audit/answer"
+	"github.com/varve-net/varve/internal/kit/tenant"
+	"slices"
+)
+
+// outagesReply filters the answers. The service has examined only the links that the reader sees, and these name no pods.
+func outagesReply(l *tenant.Limit, _ *varvev1.ListOutagesRequest, r *varvev1.ListOutagesResponse) (*varvev1.ListOutagesResponse, error) {
+	return &varvev1.ListOutagesResponse{
+		Outages:     each(r.Outages, func(o *varvev1.Outage) *varvev1.Outage { return outage(l, o) }),
+		NeverWorked: r.NeverWorked,
+		Coverage:    coverage(r.Coverage),
+		Doubts:      present(l).doubts(r.Doubts, ""),
+	}, nil
+}
+
+func outage(l *tenant.Limit, o *varvev1.Outage) *varvev1.Outage {
+	out := &varvev1.Outage{
+		Kind:        o.Kind,
+		Open:        o.Open,
+		SinceUnixNs: o.SinceUnixNs,
+		LastUnixNs:  o.LastUnixNs,
+		Attempts:    o.Attempts,
+		Links:       each(o.Links, func(link *varvev1.BrokenLink) *varvev1.BrokenLink { return brokenLink(l, link) }),
+		Command:     o.Command,
+		Why:         why(l, o.Why),
+	}
+	for _, e := range slices.Concat(out.Why.GetDiagnosis().GetCauses(), []*varvev1.AuditEvent{out.Why.GetFlip().GetEvent()}) {
+		if o.Cause != nil && e.GetRevision() == o.Cause.Revision {
+			out.Cause = cmp.Or(out.Cause, e)
+		}
+	}
+	answer.Outage(out)
+	return out
+}
+
+func brokenLink(l *tenant.Limit, link *varvev1.BrokenLink) *varvev1.BrokenLink {
+	out := &varvev1.BrokenLink{
+		From:        link.From,
+		To:          link.To,
+		Port:        link.Port,
+		Open:        link.Open,
+		SinceUnixNs: link.SinceUnixNs,
+		LastUnixNs:  link.LastUnixNs,
+		Attempts:    link.Attempts,
+		Server:      link.Server,
+	}
+	if l.Owns(link.From, link.LastUnixNs) {
+		out.Refusal, out.Stalled = link.Refusal, link.Stalled
+	}
+	return out
+}

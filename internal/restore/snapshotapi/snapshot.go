@@ -1,0 +1,69 @@
+// Package snapshotapi implements SnapshotService: saving and restoring snapshots, and reverting events.
+package snapshotapi
+
+import (
+	"context"
+	"fmt"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/api/apierr"
+	"github.com/varve-net/varve/internal/kit/api/changes"
+	"github.com/varve-net/varve/internal/kit/api/exportfile"
+	"github.com/varve-net/varve/internal/kit/api/linearize"
+	"github.com/varve-net/varve/internal/kit/api/staged"
+	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/fit"
+	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/log/eventpb"
+)
+
+// Log is the part of server.Log that this package calls.
+type Log interface {
+	View() fsm.View
+	Append(ctx context.Context, group ...*eventpb.Event) ([]log.Result, error)
+	Head() (log.Revision, log.Hash)
+}
+
+// Service implements SnapshotService.
+type Service struct {
+	Cluster   string
+	Log       Log
+	Past      *past.Past
+	Workloads endpoint.Workloads // nil without an orchestrator
+	States    *states.Reader
+	Writer    *changes.Writer
+	Guard     *linearize.Guard
+	Fit       *fit.Checker
+	Files     *exportfile.Writer
+	Staged    *staged.Appender
+}
+
+// Save implements SnapshotService.
+func (s *Service) Save(
+	ctx context.Context, req *connect.Request[varvev1.SaveSnapshotRequest], stream *connect.ServerStream[varvev1.ExportChunk],
+) error {
+	c, err := s.stateToRestore(ctx, req.Msg.At)
+	if err != nil {
+		return err
+	}
+	out := &exportfile.Chunks{Send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}
+	if err := s.Files.WriteState(out, c.View); err != nil {
+		return apierr.FromPast(ctx, fmt.Errorf("snapshot of revision %d: %w", c.View.Revision(), err))
+	}
+	return out.Flush()
+}
+
+// stateToRestore is [states.Reader.At], but refuses a time before the log: a restore of that state would delete every object.
+func (s *Service) stateToRestore(ctx context.Context, at string) (*states.State, error) {
+	c, err := s.States.At(ctx, at)
+	ofPastTime := err == nil && !c.IsCurrent() && c.AskedNS != 0
+	if ofPastTime && c.View.Revision() == 0 {
+		return nil, apierr.Invalid("at: %s is before the first event of the log; choose a later time, or 0 for an empty snapshot", at)
+	}
+	return c, err
+}

@@ -1,0 +1,259 @@
+package traffic
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
+)
+
+// Edge is a connection from one party to another on one port.
+type Edge struct {
+	From, To Party
+	Protocol uint8
+	Port     uint16
+	// LastPort is not 0 if a summary has joined ports from Port up to it.
+	LastPort uint16
+}
+
+// portsOf returns the edge of a flow without its parties.
+func portsOf(f *flows.Flow) Edge {
+	first, _ := f.Ports()
+	return Edge{Protocol: f.Protocol, Port: first, LastPort: f.Spread.LastPort}
+}
+
+func (w Edge) hasPortsOf(f *flows.Flow) bool {
+	return portsOf(f) == Edge{Protocol: w.Protocol, Port: w.Port, LastPort: w.LastPort}
+}
+
+// PortText returns the port in the syntax of `varve audit why`: "5432/tcp". A range is "1-1024/tcp".
+func (w Edge) PortText() string {
+	if w.LastPort != 0 {
+		return fmt.Sprintf("%d-%s", w.Port, PortText(w.Protocol, w.LastPort))
+	}
+	return PortText(w.Protocol, w.Port)
+}
+
+// PortText returns a port in the syntax of the commands.
+func PortText(protocol uint8, port uint16) string {
+	if portless.Is(protocol) {
+		return portless.Text(protocol)
+	}
+	return fmt.Sprintf("%d/%s", port, strings.ToLower(policy.ProtocolName(protocol)))
+}
+
+// EdgeStats holds the counts of an Edge.
+type EdgeStats struct {
+	Allowed, Audited uint64 // number of flows
+	Refused          uint64 // number of packets, requests and DNS questions
+	Reason           abi.Reason
+	Side             abi.Direction // the side that refused last
+	// SinceNS is when the refusals began, and WorkedNS the last time before that it was
+	// allowed. 0: never.
+	SinceNS, WorkedNS int64
+	// Request is the refused request or name that Reason, Side and the times are about. Zero: they are about packets.
+	Request flows.Request
+	// LongerTime says that the counts include a flow that was summed up over a long time, and reaches out of the period.
+	LongerTime bool
+
+	failures *failures // nil: no result is known
+}
+
+// countSlack is how far a flow may reach out of a period. A node sums up flows for five seconds.
+const countSlack = int64(10 * time.Second)
+
+// Map adds up the flows of a period. A flow between two nodes is in the records of both,
+// and counts on the node of its source. A dropped flow is in only one of the records.
+func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, fromNS, toNS int64) (map[Edge]*EdgeStats, error) {
+	lines := map[Edge]*EdgeStats{}
+	type row struct {
+		flows.Key
+		flows.Spread
+	}
+	ways := map[row]*EdgeStats{} // avoids resolving the same names for each block
+	refused := map[flows.Link][]*EdgeStats{}
+	err := record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
+		key := row{f.Key, f.Spread}
+		key.Row, key.Request = 0, flows.Request{}
+		line, known := ways[key]
+		if !known || f.DstName == "" { // an address may get another name
+			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.node) {
+				way := portsOf(f)
+				way.From, way.To = names.RowEnds(f)
+				if line = lines[way]; line == nil {
+					line = new(EdgeStats)
+					lines[way] = line
+				}
+			}
+			ways[key] = line
+		}
+		if line != nil && f.Replies != (flows.Replies{}) {
+			line.failures = cmp.Or(line.failures, new(failures))
+			line.failures.add(f, view)
+		}
+		if line != nil && (f.Request.Protocol == "" || f.Verdict == flows.Dropped) { // else its connection is counted already
+			line.add(f)
+			line.LongerTime = line.LongerTime || f.FirstNS < fromNS-countSlack || f.LastNS > toNS+countSlack
+		}
+		if f.Verdict == flows.Dropped {
+			if link := f.Link(); !slices.Contains(refused[link], line) {
+				refused[link] = append(refused[link], line)
+			}
+		}
+		return nil
+	}, nil)
+	if err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(lines, func(_ Edge, l *EdgeStats) bool { return l.Allowed+l.Refused+l.Failed().Count == 0 })
+	type subject struct {
+		link    flows.Link
+		request string
+	}
+	newest := map[subject]flows.Outage{}
+	record.Outages(fromNS, toNS, func(l flows.Link, s flows.Outage) {
+		if key := (subject{l, s.Request.String()}); s.FromNS >= newest[key].FromNS {
+			newest[key] = s
+		}
+	})
+	for key, s := range newest {
+		// If several links become one way, use the times of the one that worked.
+		for _, line := range refused[key.link] {
+			if s.Broken() && line.WorkedNS == 0 || s.Broken() == (line.WorkedNS != 0) && s.FromNS < line.SinceNS {
+				line.SinceNS, line.WorkedNS = s.FromNS, s.WorkedNS
+				if s.Request != line.Request {
+					line.Reason, line.Side, line.Request = s.Reason, s.Side, s.Request
+				}
+			}
+		}
+	}
+	return lines, nil
+}
+
+func (l *EdgeStats) add(f *flows.Flow) {
+	switch f.Verdict {
+	case flows.Dropped:
+		if l.Refused == 0 {
+			l.SinceNS = f.FirstNS
+		}
+		l.Refused += f.Count
+		l.Reason, l.Side, l.Request = f.Reason, f.Direction, f.RequestPattern()
+	case flows.Audited:
+		l.Audited += f.Count
+		l.Allowed += f.Count
+	default:
+		l.Allowed += f.Count
+	}
+}
+
+// onOtherNode reports whether a pod is on another node, which has the flow in its own record.
+func onOtherNode(view fsm.View, pod, node string) bool {
+	namespace, name, ok := strings.Cut(pod, "/")
+	if !ok {
+		return false
+	}
+	e, ok := view.Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name})
+	return ok && e.Node != node && node != recorded.Node
+}
+
+// Sample returns the newest flow of a way in a period. It prefers a broken one, then any
+// dropped one, then one that its server has failed; these may be requests or DNS questions. It returns nil if there is none.
+func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
+	const allowed, failed, untracked, refused, broken = 0, 1, 2, 3, 4
+	best := allowed
+	err = record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
+		fails := f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
+		if best == failed && f.Dst == found.Dst && f.Replies.Answered.LastNS > found.LastNS && way.hasPortsOf(f) && names.joins(f, way) {
+			best = allowed
+		}
+		if !fails && (f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Count == 0) || !way.hasPortsOf(f) {
+			return nil
+		}
+		if !names.joins(f, way) {
+			return nil
+		}
+		rank := allowed
+		if record.Broken(f) {
+			rank = broken
+		} else if f.Untracked {
+			rank = untracked
+		} else if f.Verdict == flows.Dropped {
+			rank = refused
+		} else if fails {
+			rank = failed
+		}
+		if rank >= best {
+			copied := *f
+			found, best = &copied, rank
+		}
+		return nil
+	}, nil)
+	return found, err
+}
+
+// maxKinds limits how many different requests [Requests] adds up for each verdict.
+const maxKinds = 10_000
+
+// Requests returns the requests or DNS questions on a way in a period, if policy checks them.
+// Denied requests come first, then the most frequent ones. It returns at most limit
+// requests.
+func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64, limit int) ([]*flows.Flow, error) {
+	type kind struct {
+		flows.Request
+		flows.Verdict
+	}
+	kinds, count := map[kind]*flows.Flow{}, map[flows.Verdict]int{}
+	err := record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
+		if f.Request.Protocol == "" || !way.hasPortsOf(f) {
+			return nil
+		}
+		if !names.joins(f, way) {
+			return nil
+		}
+		key := kind{f.RequestPattern(), f.Verdict}
+		key.Query = 0 // it is not shown
+		sum := kinds[key]
+		if sum == nil {
+			if count[f.Verdict]++; count[f.Verdict] > maxKinds {
+				return nil
+			}
+			copied := *f
+			kinds[key] = &copied
+			return nil
+		}
+		sum.Count += f.Count
+		sum.LatencyNS += f.LatencyNS
+		if f.LastNS > sum.LastNS { // the sum has the pods and the revision of its newest flow
+			sum.Key, sum.LastNS, sum.LastRevision = f.Key, f.LastNS, f.LastRevision
+			sum.Spread = f.Spread
+		}
+		return nil
+	}, nil)
+	all := slices.SortedFunc(maps.Values(kinds), func(a, b *flows.Flow) int {
+		denied := func(f *flows.Flow) int {
+			if f.Verdict == flows.Dropped {
+				return 0
+			}
+			return 1
+		}
+		return cmp.Or(cmp.Compare(denied(a), denied(b)), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Request.String(), b.Request.String()))
+	})
+	return all[:min(len(all), limit)], err
+}
+
+// joins reports whether a flow is between the ends of a way. The timeline does not know the address of a caller that
+// is no workload, so the name that it gives such a caller matches too.
+func (n *Names) joins(f *flows.Flow, way Edge) bool {
+	from, to := n.RowEnds(f)
+	return to.Name == way.To.Name && (from.Name == way.From.Name || f.SrcName == "" && way.From.Name != "world" && n.outside(f.SrcIdentity).Name == way.From.Name)
+}
