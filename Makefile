@@ -40,7 +40,7 @@ FAILFAST ?=
 TEST_PACKAGES ?= $(shell nproc)
 TEST_PARALLEL ?= 2
 
-PROTOS := log/eventpb/event.proto internal/flows/flowpb/flow.proto api/findingpb/finding.proto $(wildcard api/varve/v1/*.proto) $(wildcard internal/hubble/*/*.proto)
+PROTOS := log/eventpb/event.proto internal/flows/flowpb/flow.proto api/findingpb/finding.proto $(wildcard api/varve/v1/*.proto) $(wildcard api/hubble/*/*.proto)
 # Files that `make generate` writes.
 GENERATED := '*.pb.go' '*.connect.go' '*_bpfel.go' '*_bpfel.o' '*_bpfeb.go' '*_bpfeb.o'
 # $(call sources,PATTERNS) lists files, committed or not.
@@ -130,7 +130,7 @@ TEST_ENV = PATH=$(GRPCURL):$(RCLONE):$(TRAEFIK):$(PROMETHEUS):$(HELM):$(DUCKDB):
 TEST_TAGS := $(if $(MICROMAMBA),-tags apiserver)
 GATE_PACKAGES = $(sort $(shell awk '/^ *[a-z]/ {print "./test/" $$1}' test/gate.txt))
 # Slow packages whose tests only compute. They wait for no clock, so they can use the CPU time that agents leave over.
-CPU_PACKAGES := $(addprefix $(MODULE)/,audit fsm policy/policytest projections internal/policies/policydiff hack/internal/archtest hack/internal/purity)
+CPU_PACKAGES := $(addprefix $(MODULE)/,internal/audit fsm policy/policytest projections internal/policies/policydiff hack/internal/archtest hack/internal/purity)
 # The slowest package starts first, so that it does not run alone at the end.
 LONG_PACKAGES := $(if $(filter ./...,$(PKG)),./test/cluster ./test/... $(sort $(shell awk '/^[a-z]/ {print "./" $$1}' test/long.txt)),$(PKG))
 
@@ -170,11 +170,11 @@ test-race: deps-test deps-race test-programs ## Run the tests of the packages wi
 test-programs: deps-go
 	$(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve ./cmd/varve
 	@packages=$$($(GO) list $(PKG)); \
-	if grep -qE '/integrations/kubernetes|/test/(cluster|linux)' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
+	if grep -qE '/internal/kubernetes|/test/(cluster|linux)' <<<"$$packages"; then $(if $(MICROMAMBA),test/kube/programs,true); fi; \
 	if grep -qE '/test/(cluster|releases)' <<<"$$packages"; then $(if $(GATE_ONLY),true,$(FAST) $(GO) run ./hack/releases); fi; \
-	if grep -qE '/test/cluster|/internal/feature/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
+	if grep -qE '/test/cluster|/internal/archive' <<<"$$packages"; then $(MAKE) -s $(RCLONE)/rclone; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(dir $(TRAEFIK))gateway-api,true)); fi; \
-	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/(manifest|charts|tree)|/integrations/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
+	if grep -qE '/cmd/varve/cli|/cmd/varve/internal/manifest|/internal/gitops|/internal/kubernetes' <<<"$$packages"; then $(MAKE) -s $(HELM)/helm; fi; \
 	if grep -q /test/dist <<<"$$packages"; then $(if $(GATE_ONLY),true,hack/deps.sh publish && $(MAKE) -s $(HELM)/helm); fi; \
 	if grep -qE '/test/(bgp|matrix)' <<<"$$packages"; then $(FAST) $(GO) build -buildvcs=false -ldflags -w -o $(BIN)/test/varve-bgp ./cmd/varve-bgp; fi; \
 	if grep -q /test/cluster <<<"$$packages"; then $(if $(GATE_ONLY),true,$(if $(MICROMAMBA),$(MAKE) -s $(PROMETHEUS)/prometheus,true)); fi; \
@@ -306,7 +306,7 @@ bench-go: deps-go ## Run the Go benchmarks; BENCH=regexp PKG=./fsm/... chooses s
 .PHONY: ui
 ui: deps-ui ## Build the web page of `varve ui` from internal/ui/src (needs Node.js 26; the result is committed, so other targets do not)
 	@# Remove the downloaded packages at the end.
-	cd ui && trap 'rm -rf node_modules' EXIT && npm ci --no-audit --no-fund && npm run check && npm run build
+	cd internal/ui && trap 'rm -rf node_modules' EXIT && npm ci --no-audit --no-fund && npm run check && npm run build
 
 .PHONY: check-ui
 check-ui: ui ## Check that the committed web page was built from the current sources
@@ -336,7 +336,7 @@ proto: deps-generate ## Generate Go from the protobuf files
 	  --connect-go_out=. --connect-go_opt=paths=source_relative api/varve/v1/*.proto
 	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative internal/flows/flowpb/flow.proto api/findingpb/finding.proto
 	PATH=$(BIN):$$PATH protoc -I . --go_out=. --go_opt=paths=source_relative \
-	  --connect-go_out=. --connect-go_opt=paths=source_relative internal/hubble/*/*.proto
+	  --connect-go_out=. --connect-go_opt=paths=source_relative api/hubble/*/*.proto
 	@# Faster encoding, without reflection, for the messages of appends.
 	PATH=$(BIN):$$PATH protoc -I . --go-vtproto_out=. --go-vtproto_opt=paths=source_relative,features=marshal+unmarshal+size \
 	  api/varve/v1/log.proto api/varve/v1/moment.proto api/varve/v1/policy.proto

@@ -3,6 +3,6 @@
 version: v2
 modules:
   - path: .
-    includes: [api, flows, integrations, log]
+    includes: [api, flows, integrations, internal/flows, log] # the last release has flows and integrations
 breaking:
   use: [PACKAGE]

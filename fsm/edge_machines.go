@@ -85,7 +85,7 @@ func (t *tables) machines() iter.Seq2[netip.Addr, machine] {
 }
 
 // leftOut returns the addresses in some ranges that pools leave out.
-func (t *tables) leftOut(ranges ...edge.Range) map[netip.Addr]machine {
+func (t *tables) leftOut(ranges ...vip.Range) map[netip.Addr]machine {
 	out := map[netip.Addr]machine{}
 	for _, r := range ranges {
 		for a := range t.machineAddresses(r) {

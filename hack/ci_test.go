@@ -78,10 +78,10 @@ func TestStepsOfCI(t *testing.T) {
 // fakeGo has one package for each of the gate's calls of go test. The one in $FAILS fails.
 const fakeGo = `#!/bin/bash
 case $1 in
-list) printf 'github.com/varve-net/varve/%s\n' audit audit/below test/dns ;;
+list) printf 'github.com/varve-net/varve/%s\n' fsm fsm/below test/dns ;;
 run) cat ;;
 test)
-	for name in audit audit/below test/dns; do
+	for name in fsm fsm/below test/dns; do
 		[[ "$* " == *"/$name "* ]] || continue
 		echo "ran:$name"
 		[[ $FAILS != "$name" ]] || exit 1
@@ -94,13 +94,13 @@ func TestGateRunsEachPackageOnce(t *testing.T) {
 	r.write("bin/go", fakeGo)
 	r.write("test/gate.txt", "dns TestOne\n")
 	r.write("test/long.txt", "")
-	for _, fails := range []string{"", "audit", "audit/below", "test/dns"} {
+	for _, fails := range []string{"", "fsm", "fsm/below", "test/dns"} {
 		// The make that started this test has put its own variables into the environment.
 		out, err := r.run(
 			"env -i PATH=$PWD/bin:$PATH FAILS=" + fails + " make -f $HACK/../Makefile -o deps-test -o vet -o test-programs test BIN=$PWD",
 		)
 		ran := strings.Join(regexp.MustCompile(`ran:\S+`).FindAllString(out, -1), " ")
-		if (err == nil) != (fails == "") || ran != "ran:test/dns ran:audit/below ran:audit" {
+		if (err == nil) != (fails == "") || ran != "ran:test/dns ran:fsm/below ran:fsm" {
 			t.Errorf("with a failure in %q: %v\n%s", fails, err, out)
 		}
 	}

@@ -17,11 +17,19 @@ trap 'rm -rf "$work"' EXIT
 
 # With an index of its own, git also sees new and moved files that nobody has added yet.
 cp "$(git rev-parse --git-path index)" "$work/index"
-added() {
-	GIT_INDEX_FILE=$work/index git -c core.quotePath=false diff --no-color --no-ext-diff --src-prefix=a/ --dst-prefix=b/ \
-		--find-renames -l0 --diff-filter=A "$@" "$since" -- ':/*.go' ':(top,exclude,glob)**/testdata/**'
-}
 GIT_INDEX_FILE=$work/index git add --all --intent-to-add
+
+# A file that has changed much and was moved no longer resembles its old self. So follow each move in the history.
+mapfile -t moved < <(git -c core.quotePath=false log --reverse --format= --name-status --find-renames -l0 --diff-filter=R "$since..HEAD" -- '*.go' |
+	awk -F '\t' 'NR == FNR { old[$0] = "stayed"; next }
+		$2 in old { delete old[$2]; old[$3] = "moved" }
+		END { for (file in old) if (old[file] == "moved") print file }' <(git -c core.quotePath=false ls-tree -r --name-only "$since") -)
+changes() {
+	GIT_INDEX_FILE=$work/index git -c core.quotePath=false diff --no-color --no-ext-diff --src-prefix=a/ --dst-prefix=b/ \
+		--no-renames "$@"
+}
+mapfile -t files < <(changes --name-only --find-renames -l0 --diff-filter=A "$since" -- ':/*.go' ':(top,exclude,glob)**/testdata/**' |
+	grep -vxFf <(printf '%s\n' "${moved[@]}"))
 
 # The linter's cached findings have absolute paths. In another checkout they would match no new file, and be dropped.
 # So the linter reads a copy of the sources at a fixed path, and all checkouts share its cache.
@@ -35,7 +43,6 @@ rm -rf "$tree" && mkdir "$tree"
 GIT_INDEX_FILE=$work/index git ls-files -z | tar -c --null -T - | tar -x -C "$tree"
 
 code=0
-mapfile -t files < <(added --name-only)
 echo "lint: ${#files[@]} Go files were added after $since"
 declare -A packages # by the folder of their module
 for file in "${files[@]}"; do
@@ -50,7 +57,7 @@ for module in "${!packages[@]}"; do
 	# Go would compile the root module again for a module that requires it. In a workspace, both share its packages.
 	rm -f "$tree"/go.work*
 	if grep -qs '^replace .* => \.\.' "$module/go.mod"; then "${GO:-go}" -C "$tree" work init . "$module"; fi
-	(cd "$module" && added --relative >"$work/patch" && cd "$tree/$module" &&
+	(cd "$module" && changes --relative "$since" -- "${files[@]/#/:/}" >"$work/patch" && cd "$tree/$module" &&
 		"$linter" run --config "$tree/.golangci.yml" --new-from-patch "$work/patch" --whole-files "$@" "${dirs[@]}") || code=1
 done
 exit $code

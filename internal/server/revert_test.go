@@ -188,15 +188,15 @@ func TestRestoreFromAnotherLog(t *testing.T) {
 	old.applyPolicy(t, "p", "web")
 	old.applyServices(t, lanPool+balancer("shop", "web"))
 	k.applyPolicy(t, "q", "web")
-	restore := func(otherLog bool, scope *varvev1.RestoreScope) string {
+	restoreOld := func(otherLog bool, scope *varvev1.RestoreScope) string {
 		return restoredText(k.restoreWith(t, &varvev1.RestoreSnapshotRequest{Data: old.save(t, ""), OtherLog: otherLog, Scope: scope}))
 	}
-	restoredIs(t, restore(false, &varvev1.RestoreScope{All: true}), "...--other-log restores its objects here")
-	restoredIs(t, restore(true, &varvev1.RestoreScope{Only: []string{"service", "pool"}}),
+	restoredIs(t, restoreOld(false, &varvev1.RestoreScope{All: true}), "...--other-log restores its objects here")
+	restoredIs(t, restoreOld(true, &varvev1.RestoreScope{Only: []string{"service", "pool"}}),
 		"...outside of this cluster's service CIDR 10.96.0.0/16")
-	restoredIs(t, restore(true, &varvev1.RestoreScope{Only: []string{"service", "settings"}}),
+	restoredIs(t, restoreOld(true, &varvev1.RestoreScope{Only: []string{"service", "settings"}}),
 		"...no pool gives it its address 198.51.100.200")
-	restoredIs(t, restore(true, &varvev1.RestoreScope{All: true}), "...deleted policy/cnp/default/q")
+	restoredIs(t, restoreOld(true, &varvev1.RestoreScope{All: true}), "...deleted policy/cnp/default/q")
 	for _, c := range restore.Changes(k.log.View(), old.log.View()) {
 		if !restore.Same(c.From, c.To) { // ages are revisions of the other log
 			t.Errorf("%s differs", c.Object().Stream)

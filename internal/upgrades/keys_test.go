@@ -27,7 +27,7 @@ func keysIn(t *testing.T, page string) (keys []string) {
 func TestNewKeysAreListed(t *testing.T) {
 	t.Parallel()
 	const path = "docs/reference/agent-flags.md"
-	page, err := os.ReadFile("../../../" + path)
+	page, err := os.ReadFile("../../" + path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -233,9 +233,9 @@ func (s *shop) pinDir() string { return filepath.Join(s.node.Dir, "bpf") }
 // wantDoctorWarning runs today's `varve doctor`, whichever agent runs.
 func (s *shop) wantDoctorWarning(want bool) {
 	s.Helper()
-	doctor := s.node.NS.Command(s.Context(), today, "doctor", "-o", "json",
+	command := s.node.NS.Command(s.Context(), today, "doctor", "-o", "json",
 		"--socket", s.node.Socket(), "--state-dir", s.node.State(), "--bpf-root", s.pinDir())
-	out, exit := doctor.Output() // it fails if another check finds a fault on this machine
+	out, exit := command.Output() // it fails if another check finds a fault on this machine
 	var report doctor.Report
 	if err := json.Unmarshal(out, &report); err != nil {
 		s.Fatalf("doctor: %v, %v: %s", exit, err, out)

@@ -61,7 +61,7 @@ var jobs = []job{
 		pkg: "dataplane/internal/sockprobe", quick: "TestThisKernel",
 	},
 	{
-		pkg: "dns",
+		pkg: "internal/proxy/dns",
 		left: []left{
 			{"TestReferenceOfMetrics", "compares the source with docs/reference/metrics.md"},
 		},

@@ -5,7 +5,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: integrations/hubble/flow/flow.proto
+// source: api/hubble/flow/flow.proto
 
 package flow
 
@@ -62,11 +62,11 @@ func (x FlowType) String() string {
 }
 
 func (FlowType) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[0].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[0].Descriptor()
 }
 
 func (FlowType) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[0]
+	return &file_api_hubble_flow_flow_proto_enumTypes[0]
 }
 
 func (x FlowType) Number() protoreflect.EnumNumber {
@@ -75,7 +75,7 @@ func (x FlowType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FlowType.Descriptor instead.
 func (FlowType) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{0}
 }
 
 type TraceObservationPoint int32
@@ -111,11 +111,11 @@ func (x TraceObservationPoint) String() string {
 }
 
 func (TraceObservationPoint) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[1].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[1].Descriptor()
 }
 
 func (TraceObservationPoint) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[1]
+	return &file_api_hubble_flow_flow_proto_enumTypes[1]
 }
 
 func (x TraceObservationPoint) Number() protoreflect.EnumNumber {
@@ -124,7 +124,7 @@ func (x TraceObservationPoint) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TraceObservationPoint.Descriptor instead.
 func (TraceObservationPoint) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{1}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{1}
 }
 
 type L7FlowType int32
@@ -160,11 +160,11 @@ func (x L7FlowType) String() string {
 }
 
 func (L7FlowType) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[2].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[2].Descriptor()
 }
 
 func (L7FlowType) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[2]
+	return &file_api_hubble_flow_flow_proto_enumTypes[2]
 }
 
 func (x L7FlowType) Number() protoreflect.EnumNumber {
@@ -173,7 +173,7 @@ func (x L7FlowType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use L7FlowType.Descriptor instead.
 func (L7FlowType) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{2}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{2}
 }
 
 type IPVersion int32
@@ -209,11 +209,11 @@ func (x IPVersion) String() string {
 }
 
 func (IPVersion) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[3].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[3].Descriptor()
 }
 
 func (IPVersion) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[3]
+	return &file_api_hubble_flow_flow_proto_enumTypes[3]
 }
 
 func (x IPVersion) Number() protoreflect.EnumNumber {
@@ -222,7 +222,7 @@ func (x IPVersion) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use IPVersion.Descriptor instead.
 func (IPVersion) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{3}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{3}
 }
 
 type Verdict int32
@@ -273,11 +273,11 @@ func (x Verdict) String() string {
 }
 
 func (Verdict) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[4].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[4].Descriptor()
 }
 
 func (Verdict) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[4]
+	return &file_api_hubble_flow_flow_proto_enumTypes[4]
 }
 
 func (x Verdict) Number() protoreflect.EnumNumber {
@@ -286,7 +286,7 @@ func (x Verdict) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Verdict.Descriptor instead.
 func (Verdict) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{4}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{4}
 }
 
 // DropReason has the reasons of varve that also exist in Cilium, with Cilium's numbers.
@@ -347,11 +347,11 @@ func (x DropReason) String() string {
 }
 
 func (DropReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[5].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[5].Descriptor()
 }
 
 func (DropReason) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[5]
+	return &file_api_hubble_flow_flow_proto_enumTypes[5]
 }
 
 func (x DropReason) Number() protoreflect.EnumNumber {
@@ -360,7 +360,7 @@ func (x DropReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use DropReason.Descriptor instead.
 func (DropReason) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{5}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{5}
 }
 
 type TrafficDirection int32
@@ -396,11 +396,11 @@ func (x TrafficDirection) String() string {
 }
 
 func (TrafficDirection) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[6].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[6].Descriptor()
 }
 
 func (TrafficDirection) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[6]
+	return &file_api_hubble_flow_flow_proto_enumTypes[6]
 }
 
 func (x TrafficDirection) Number() protoreflect.EnumNumber {
@@ -409,7 +409,7 @@ func (x TrafficDirection) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TrafficDirection.Descriptor instead.
 func (TrafficDirection) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{6}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{6}
 }
 
 type LostEventSource int32
@@ -448,11 +448,11 @@ func (x LostEventSource) String() string {
 }
 
 func (LostEventSource) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_flow_flow_proto_enumTypes[7].Descriptor()
+	return file_api_hubble_flow_flow_proto_enumTypes[7].Descriptor()
 }
 
 func (LostEventSource) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_flow_flow_proto_enumTypes[7]
+	return &file_api_hubble_flow_flow_proto_enumTypes[7]
 }
 
 func (x LostEventSource) Number() protoreflect.EnumNumber {
@@ -461,7 +461,7 @@ func (x LostEventSource) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LostEventSource.Descriptor instead.
 func (LostEventSource) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{7}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{7}
 }
 
 type Flow struct {
@@ -498,7 +498,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[0]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +510,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[0]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +523,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Flow) GetTime() *timestamppb.Timestamp {
@@ -724,7 +724,7 @@ type Layer4 struct {
 
 func (x *Layer4) Reset() {
 	*x = Layer4{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[1]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -736,7 +736,7 @@ func (x *Layer4) String() string {
 func (*Layer4) ProtoMessage() {}
 
 func (x *Layer4) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[1]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -749,7 +749,7 @@ func (x *Layer4) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layer4.ProtoReflect.Descriptor instead.
 func (*Layer4) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{1}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Layer4) GetProtocol() isLayer4_Protocol {
@@ -853,7 +853,7 @@ type Layer7 struct {
 
 func (x *Layer7) Reset() {
 	*x = Layer7{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[2]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -865,7 +865,7 @@ func (x *Layer7) String() string {
 func (*Layer7) ProtoMessage() {}
 
 func (x *Layer7) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[2]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -878,7 +878,7 @@ func (x *Layer7) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Layer7.ProtoReflect.Descriptor instead.
 func (*Layer7) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{2}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Layer7) GetType() L7FlowType {
@@ -950,7 +950,7 @@ type DNS struct {
 
 func (x *DNS) Reset() {
 	*x = DNS{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[3]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -962,7 +962,7 @@ func (x *DNS) String() string {
 func (*DNS) ProtoMessage() {}
 
 func (x *DNS) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[3]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -975,7 +975,7 @@ func (x *DNS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DNS.ProtoReflect.Descriptor instead.
 func (*DNS) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{3}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *DNS) GetQuery() string {
@@ -1032,7 +1032,7 @@ type HTTP struct {
 
 func (x *HTTP) Reset() {
 	*x = HTTP{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[4]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1044,7 @@ func (x *HTTP) String() string {
 func (*HTTP) ProtoMessage() {}
 
 func (x *HTTP) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[4]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1057,7 @@ func (x *HTTP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTP.ProtoReflect.Descriptor instead.
 func (*HTTP) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{4}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HTTP) GetCode() uint32 {
@@ -1103,7 +1103,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[5]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1115,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[5]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1128,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{5}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Endpoint) GetID() uint32 {
@@ -1190,7 +1190,7 @@ type Service struct {
 
 func (x *Service) Reset() {
 	*x = Service{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[6]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1202,7 +1202,7 @@ func (x *Service) String() string {
 func (*Service) ProtoMessage() {}
 
 func (x *Service) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[6]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1215,7 +1215,7 @@ func (x *Service) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Service.ProtoReflect.Descriptor instead.
 func (*Service) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{6}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Service) GetName() string {
@@ -1242,7 +1242,7 @@ type Workload struct {
 
 func (x *Workload) Reset() {
 	*x = Workload{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[7]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1254,7 @@ func (x *Workload) String() string {
 func (*Workload) ProtoMessage() {}
 
 func (x *Workload) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[7]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1267,7 @@ func (x *Workload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Workload.ProtoReflect.Descriptor instead.
 func (*Workload) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{7}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Workload) GetName() string {
@@ -1295,7 +1295,7 @@ type TCP struct {
 
 func (x *TCP) Reset() {
 	*x = TCP{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[8]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1307,7 +1307,7 @@ func (x *TCP) String() string {
 func (*TCP) ProtoMessage() {}
 
 func (x *TCP) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[8]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1320,7 +1320,7 @@ func (x *TCP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TCP.ProtoReflect.Descriptor instead.
 func (*TCP) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{8}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TCP) GetSourcePort() uint32 {
@@ -1361,7 +1361,7 @@ type TCPFlags struct {
 
 func (x *TCPFlags) Reset() {
 	*x = TCPFlags{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[9]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1373,7 +1373,7 @@ func (x *TCPFlags) String() string {
 func (*TCPFlags) ProtoMessage() {}
 
 func (x *TCPFlags) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[9]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1386,7 +1386,7 @@ func (x *TCPFlags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TCPFlags.ProtoReflect.Descriptor instead.
 func (*TCPFlags) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{9}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *TCPFlags) GetFIN() bool {
@@ -1462,7 +1462,7 @@ type UDP struct {
 
 func (x *UDP) Reset() {
 	*x = UDP{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[10]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1474,7 @@ func (x *UDP) String() string {
 func (*UDP) ProtoMessage() {}
 
 func (x *UDP) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[10]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1487,7 @@ func (x *UDP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UDP.ProtoReflect.Descriptor instead.
 func (*UDP) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{10}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UDP) GetSourcePort() uint32 {
@@ -1514,7 +1514,7 @@ type SCTP struct {
 
 func (x *SCTP) Reset() {
 	*x = SCTP{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[11]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1526,7 @@ func (x *SCTP) String() string {
 func (*SCTP) ProtoMessage() {}
 
 func (x *SCTP) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[11]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1539,7 @@ func (x *SCTP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SCTP.ProtoReflect.Descriptor instead.
 func (*SCTP) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{11}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SCTP) GetSourcePort() uint32 {
@@ -1566,7 +1566,7 @@ type ICMPv4 struct {
 
 func (x *ICMPv4) Reset() {
 	*x = ICMPv4{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[12]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1578,7 +1578,7 @@ func (x *ICMPv4) String() string {
 func (*ICMPv4) ProtoMessage() {}
 
 func (x *ICMPv4) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[12]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1591,7 +1591,7 @@ func (x *ICMPv4) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ICMPv4.ProtoReflect.Descriptor instead.
 func (*ICMPv4) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{12}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ICMPv4) GetType() uint32 {
@@ -1618,7 +1618,7 @@ type ICMPv6 struct {
 
 func (x *ICMPv6) Reset() {
 	*x = ICMPv6{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[13]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1630,7 +1630,7 @@ func (x *ICMPv6) String() string {
 func (*ICMPv6) ProtoMessage() {}
 
 func (x *ICMPv6) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[13]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1643,7 +1643,7 @@ func (x *ICMPv6) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ICMPv6.ProtoReflect.Descriptor instead.
 func (*ICMPv6) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{13}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ICMPv6) GetType() uint32 {
@@ -1672,7 +1672,7 @@ type IP struct {
 
 func (x *IP) Reset() {
 	*x = IP{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[14]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1684,7 @@ func (x *IP) String() string {
 func (*IP) ProtoMessage() {}
 
 func (x *IP) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[14]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1697,7 @@ func (x *IP) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IP.ProtoReflect.Descriptor instead.
 func (*IP) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{14}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *IP) GetSource() string {
@@ -1741,7 +1741,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[15]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1753,7 +1753,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[15]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1766,7 +1766,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{15}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Policy) GetName() string {
@@ -1815,7 +1815,7 @@ type Aggregate struct {
 
 func (x *Aggregate) Reset() {
 	*x = Aggregate{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[16]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +1827,7 @@ func (x *Aggregate) String() string {
 func (*Aggregate) ProtoMessage() {}
 
 func (x *Aggregate) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[16]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1840,7 +1840,7 @@ func (x *Aggregate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Aggregate.ProtoReflect.Descriptor instead.
 func (*Aggregate) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{16}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Aggregate) GetIngressFlowCount() uint32 {
@@ -1874,7 +1874,7 @@ type CiliumEventType struct {
 
 func (x *CiliumEventType) Reset() {
 	*x = CiliumEventType{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[17]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +1886,7 @@ func (x *CiliumEventType) String() string {
 func (*CiliumEventType) ProtoMessage() {}
 
 func (x *CiliumEventType) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[17]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +1899,7 @@ func (x *CiliumEventType) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CiliumEventType.ProtoReflect.Descriptor instead.
 func (*CiliumEventType) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{17}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CiliumEventType) GetType() int32 {
@@ -1927,7 +1927,7 @@ type EventTypeFilter struct {
 
 func (x *EventTypeFilter) Reset() {
 	*x = EventTypeFilter{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[18]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +1939,7 @@ func (x *EventTypeFilter) String() string {
 func (*EventTypeFilter) ProtoMessage() {}
 
 func (x *EventTypeFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[18]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +1952,7 @@ func (x *EventTypeFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventTypeFilter.ProtoReflect.Descriptor instead.
 func (*EventTypeFilter) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{18}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *EventTypeFilter) GetType() int32 {
@@ -2026,7 +2026,7 @@ type FlowFilter struct {
 
 func (x *FlowFilter) Reset() {
 	*x = FlowFilter{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[19]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2038,7 @@ func (x *FlowFilter) String() string {
 func (*FlowFilter) ProtoMessage() {}
 
 func (x *FlowFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[19]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2051,7 @@ func (x *FlowFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowFilter.ProtoReflect.Descriptor instead.
 func (*FlowFilter) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{19}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *FlowFilter) GetUuid() []string {
@@ -2351,7 +2351,7 @@ type HTTPHeader struct {
 
 func (x *HTTPHeader) Reset() {
 	*x = HTTPHeader{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[20]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2363,7 +2363,7 @@ func (x *HTTPHeader) String() string {
 func (*HTTPHeader) ProtoMessage() {}
 
 func (x *HTTPHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[20]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2376,7 +2376,7 @@ func (x *HTTPHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HTTPHeader.ProtoReflect.Descriptor instead.
 func (*HTTPHeader) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{20}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *HTTPHeader) GetKey() string {
@@ -2403,7 +2403,7 @@ type NetworkInterface struct {
 
 func (x *NetworkInterface) Reset() {
 	*x = NetworkInterface{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[21]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2415,7 @@ func (x *NetworkInterface) String() string {
 func (*NetworkInterface) ProtoMessage() {}
 
 func (x *NetworkInterface) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[21]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2428,7 @@ func (x *NetworkInterface) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkInterface.ProtoReflect.Descriptor instead.
 func (*NetworkInterface) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{21}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NetworkInterface) GetIndex() uint32 {
@@ -2458,7 +2458,7 @@ type LostEvent struct {
 
 func (x *LostEvent) Reset() {
 	*x = LostEvent{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[22]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2470,7 +2470,7 @@ func (x *LostEvent) String() string {
 func (*LostEvent) ProtoMessage() {}
 
 func (x *LostEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[22]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2483,7 +2483,7 @@ func (x *LostEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostEvent.ProtoReflect.Descriptor instead.
 func (*LostEvent) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{22}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *LostEvent) GetSource() LostEventSource {
@@ -2530,7 +2530,7 @@ type FlowFilter_Experimental struct {
 
 func (x *FlowFilter_Experimental) Reset() {
 	*x = FlowFilter_Experimental{}
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[23]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2542,7 @@ func (x *FlowFilter_Experimental) String() string {
 func (*FlowFilter_Experimental) ProtoMessage() {}
 
 func (x *FlowFilter_Experimental) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_flow_flow_proto_msgTypes[23]
+	mi := &file_api_hubble_flow_flow_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2555,7 @@ func (x *FlowFilter_Experimental) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FlowFilter_Experimental.ProtoReflect.Descriptor instead.
 func (*FlowFilter_Experimental) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_flow_flow_proto_rawDescGZIP(), []int{19, 0}
+	return file_api_hubble_flow_flow_proto_rawDescGZIP(), []int{19, 0}
 }
 
 func (x *FlowFilter_Experimental) GetCelExpression() []string {
@@ -2565,11 +2565,11 @@ func (x *FlowFilter_Experimental) GetCelExpression() []string {
 	return nil
 }
 
-var File_integrations_hubble_flow_flow_proto protoreflect.FileDescriptor
+var File_api_hubble_flow_flow_proto protoreflect.FileDescriptor
 
-const file_integrations_hubble_flow_flow_proto_rawDesc = "" +
+const file_api_hubble_flow_flow_proto_rawDesc = "" +
 	"\n" +
-	"#integrations/hubble/flow/flow.proto\x12\x04flow\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\"\xc1\t\n" +
+	"\x1aapi/hubble/flow/flow.proto\x12\x04flow\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\"\xc1\t\n" +
 	"\x04Flow\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x12\n" +
 	"\x04uuid\x18\" \x01(\tR\x04uuid\x12'\n" +
@@ -2813,23 +2813,23 @@ const file_integrations_hubble_flow_flow_proto_rawDesc = "" +
 	"\x19UNKNOWN_LOST_EVENT_SOURCE\x10\x00\x12\x1a\n" +
 	"\x16PERF_EVENT_RING_BUFFER\x10\x01\x12\x19\n" +
 	"\x15OBSERVER_EVENTS_QUEUE\x10\x02\x12\x16\n" +
-	"\x12HUBBLE_RING_BUFFER\x10\x03B:Z8github.com/varve-net/varve/integrations/hubble/flow;flowb\x06proto3"
+	"\x12HUBBLE_RING_BUFFER\x10\x03B1Z/github.com/varve-net/varve/api/hubble/flow;flowb\x06proto3"
 
 var (
-	file_integrations_hubble_flow_flow_proto_rawDescOnce sync.Once
-	file_integrations_hubble_flow_flow_proto_rawDescData []byte
+	file_api_hubble_flow_flow_proto_rawDescOnce sync.Once
+	file_api_hubble_flow_flow_proto_rawDescData []byte
 )
 
-func file_integrations_hubble_flow_flow_proto_rawDescGZIP() []byte {
-	file_integrations_hubble_flow_flow_proto_rawDescOnce.Do(func() {
-		file_integrations_hubble_flow_flow_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_integrations_hubble_flow_flow_proto_rawDesc), len(file_integrations_hubble_flow_flow_proto_rawDesc)))
+func file_api_hubble_flow_flow_proto_rawDescGZIP() []byte {
+	file_api_hubble_flow_flow_proto_rawDescOnce.Do(func() {
+		file_api_hubble_flow_flow_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_api_hubble_flow_flow_proto_rawDesc), len(file_api_hubble_flow_flow_proto_rawDesc)))
 	})
-	return file_integrations_hubble_flow_flow_proto_rawDescData
+	return file_api_hubble_flow_flow_proto_rawDescData
 }
 
-var file_integrations_hubble_flow_flow_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
-var file_integrations_hubble_flow_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
-var file_integrations_hubble_flow_flow_proto_goTypes = []any{
+var file_api_hubble_flow_flow_proto_enumTypes = make([]protoimpl.EnumInfo, 8)
+var file_api_hubble_flow_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_api_hubble_flow_flow_proto_goTypes = []any{
 	(FlowType)(0),                   // 0: flow.FlowType
 	(TraceObservationPoint)(0),      // 1: flow.TraceObservationPoint
 	(L7FlowType)(0),                 // 2: flow.L7FlowType
@@ -2866,7 +2866,7 @@ var file_integrations_hubble_flow_flow_proto_goTypes = []any{
 	(*wrapperspb.BoolValue)(nil),    // 33: google.protobuf.BoolValue
 	(*wrapperspb.Int32Value)(nil),   // 34: google.protobuf.Int32Value
 }
-var file_integrations_hubble_flow_flow_proto_depIdxs = []int32{
+var file_api_hubble_flow_flow_proto_depIdxs = []int32{
 	32, // 0: flow.Flow.time:type_name -> google.protobuf.Timestamp
 	4,  // 1: flow.Flow.verdict:type_name -> flow.Verdict
 	22, // 2: flow.Flow.IP:type_name -> flow.IP
@@ -2919,19 +2919,19 @@ var file_integrations_hubble_flow_flow_proto_depIdxs = []int32{
 	0,  // [0:45] is the sub-list for field type_name
 }
 
-func init() { file_integrations_hubble_flow_flow_proto_init() }
-func file_integrations_hubble_flow_flow_proto_init() {
-	if File_integrations_hubble_flow_flow_proto != nil {
+func init() { file_api_hubble_flow_flow_proto_init() }
+func file_api_hubble_flow_flow_proto_init() {
+	if File_api_hubble_flow_flow_proto != nil {
 		return
 	}
-	file_integrations_hubble_flow_flow_proto_msgTypes[1].OneofWrappers = []any{
+	file_api_hubble_flow_flow_proto_msgTypes[1].OneofWrappers = []any{
 		(*Layer4_TCP)(nil),
 		(*Layer4_UDP)(nil),
 		(*Layer4_ICMPv4)(nil),
 		(*Layer4_ICMPv6)(nil),
 		(*Layer4_SCTP)(nil),
 	}
-	file_integrations_hubble_flow_flow_proto_msgTypes[2].OneofWrappers = []any{
+	file_api_hubble_flow_flow_proto_msgTypes[2].OneofWrappers = []any{
 		(*Layer7_Dns)(nil),
 		(*Layer7_Http)(nil),
 	}
@@ -2939,18 +2939,18 @@ func file_integrations_hubble_flow_flow_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_integrations_hubble_flow_flow_proto_rawDesc), len(file_integrations_hubble_flow_flow_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_hubble_flow_flow_proto_rawDesc), len(file_api_hubble_flow_flow_proto_rawDesc)),
 			NumEnums:      8,
 			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_integrations_hubble_flow_flow_proto_goTypes,
-		DependencyIndexes: file_integrations_hubble_flow_flow_proto_depIdxs,
-		EnumInfos:         file_integrations_hubble_flow_flow_proto_enumTypes,
-		MessageInfos:      file_integrations_hubble_flow_flow_proto_msgTypes,
+		GoTypes:           file_api_hubble_flow_flow_proto_goTypes,
+		DependencyIndexes: file_api_hubble_flow_flow_proto_depIdxs,
+		EnumInfos:         file_api_hubble_flow_flow_proto_enumTypes,
+		MessageInfos:      file_api_hubble_flow_flow_proto_msgTypes,
 	}.Build()
-	File_integrations_hubble_flow_flow_proto = out.File
-	file_integrations_hubble_flow_flow_proto_goTypes = nil
-	file_integrations_hubble_flow_flow_proto_depIdxs = nil
+	File_api_hubble_flow_flow_proto = out.File
+	file_api_hubble_flow_flow_proto_goTypes = nil
+	file_api_hubble_flow_flow_proto_depIdxs = nil
 }

@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: integrations/hubble/observer/observer.proto
+// source: api/hubble/observer/observer.proto
 
 package observer
 
@@ -36,7 +36,7 @@ type ServerStatusRequest struct {
 
 func (x *ServerStatusRequest) Reset() {
 	*x = ServerStatusRequest{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[0]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -48,7 +48,7 @@ func (x *ServerStatusRequest) String() string {
 func (*ServerStatusRequest) ProtoMessage() {}
 
 func (x *ServerStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[0]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -61,7 +61,7 @@ func (x *ServerStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerStatusRequest.ProtoReflect.Descriptor instead.
 func (*ServerStatusRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{0}
 }
 
 type ServerStatusResponse struct {
@@ -81,7 +81,7 @@ type ServerStatusResponse struct {
 
 func (x *ServerStatusResponse) Reset() {
 	*x = ServerStatusResponse{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[1]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -93,7 +93,7 @@ func (x *ServerStatusResponse) String() string {
 func (*ServerStatusResponse) ProtoMessage() {}
 
 func (x *ServerStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[1]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -106,7 +106,7 @@ func (x *ServerStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerStatusResponse.ProtoReflect.Descriptor instead.
 func (*ServerStatusResponse) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{1}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ServerStatusResponse) GetNumFlows() uint64 {
@@ -188,7 +188,7 @@ type GetFlowsRequest struct {
 
 func (x *GetFlowsRequest) Reset() {
 	*x = GetFlowsRequest{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[2]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -200,7 +200,7 @@ func (x *GetFlowsRequest) String() string {
 func (*GetFlowsRequest) ProtoMessage() {}
 
 func (x *GetFlowsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[2]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -213,7 +213,7 @@ func (x *GetFlowsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetFlowsRequest.ProtoReflect.Descriptor instead.
 func (*GetFlowsRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{2}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *GetFlowsRequest) GetNumber() uint64 {
@@ -288,7 +288,7 @@ type GetFlowsResponse struct {
 
 func (x *GetFlowsResponse) Reset() {
 	*x = GetFlowsResponse{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[3]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -300,7 +300,7 @@ func (x *GetFlowsResponse) String() string {
 func (*GetFlowsResponse) ProtoMessage() {}
 
 func (x *GetFlowsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[3]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -313,7 +313,7 @@ func (x *GetFlowsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetFlowsResponse.ProtoReflect.Descriptor instead.
 func (*GetFlowsResponse) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{3}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *GetFlowsResponse) GetResponseTypes() isGetFlowsResponse_ResponseTypes {
@@ -394,7 +394,7 @@ type GetAgentEventsRequest struct {
 
 func (x *GetAgentEventsRequest) Reset() {
 	*x = GetAgentEventsRequest{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[4]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -406,7 +406,7 @@ func (x *GetAgentEventsRequest) String() string {
 func (*GetAgentEventsRequest) ProtoMessage() {}
 
 func (x *GetAgentEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[4]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -419,7 +419,7 @@ func (x *GetAgentEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAgentEventsRequest.ProtoReflect.Descriptor instead.
 func (*GetAgentEventsRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{4}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{4}
 }
 
 type GetAgentEventsResponse struct {
@@ -430,7 +430,7 @@ type GetAgentEventsResponse struct {
 
 func (x *GetAgentEventsResponse) Reset() {
 	*x = GetAgentEventsResponse{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[5]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -442,7 +442,7 @@ func (x *GetAgentEventsResponse) String() string {
 func (*GetAgentEventsResponse) ProtoMessage() {}
 
 func (x *GetAgentEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[5]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -455,7 +455,7 @@ func (x *GetAgentEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAgentEventsResponse.ProtoReflect.Descriptor instead.
 func (*GetAgentEventsResponse) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{5}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{5}
 }
 
 type GetDebugEventsRequest struct {
@@ -466,7 +466,7 @@ type GetDebugEventsRequest struct {
 
 func (x *GetDebugEventsRequest) Reset() {
 	*x = GetDebugEventsRequest{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[6]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +478,7 @@ func (x *GetDebugEventsRequest) String() string {
 func (*GetDebugEventsRequest) ProtoMessage() {}
 
 func (x *GetDebugEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[6]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +491,7 @@ func (x *GetDebugEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDebugEventsRequest.ProtoReflect.Descriptor instead.
 func (*GetDebugEventsRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{6}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{6}
 }
 
 type GetDebugEventsResponse struct {
@@ -502,7 +502,7 @@ type GetDebugEventsResponse struct {
 
 func (x *GetDebugEventsResponse) Reset() {
 	*x = GetDebugEventsResponse{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[7]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +514,7 @@ func (x *GetDebugEventsResponse) String() string {
 func (*GetDebugEventsResponse) ProtoMessage() {}
 
 func (x *GetDebugEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[7]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +527,7 @@ func (x *GetDebugEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDebugEventsResponse.ProtoReflect.Descriptor instead.
 func (*GetDebugEventsResponse) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{7}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{7}
 }
 
 type GetNodesRequest struct {
@@ -538,7 +538,7 @@ type GetNodesRequest struct {
 
 func (x *GetNodesRequest) Reset() {
 	*x = GetNodesRequest{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[8]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +550,7 @@ func (x *GetNodesRequest) String() string {
 func (*GetNodesRequest) ProtoMessage() {}
 
 func (x *GetNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[8]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +563,7 @@ func (x *GetNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodesRequest.ProtoReflect.Descriptor instead.
 func (*GetNodesRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{8}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{8}
 }
 
 type GetNodesResponse struct {
@@ -575,7 +575,7 @@ type GetNodesResponse struct {
 
 func (x *GetNodesResponse) Reset() {
 	*x = GetNodesResponse{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[9]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -587,7 +587,7 @@ func (x *GetNodesResponse) String() string {
 func (*GetNodesResponse) ProtoMessage() {}
 
 func (x *GetNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[9]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -600,7 +600,7 @@ func (x *GetNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodesResponse.ProtoReflect.Descriptor instead.
 func (*GetNodesResponse) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{9}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetNodesResponse) GetNodes() []*Node {
@@ -627,7 +627,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[10]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -639,7 +639,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[10]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -652,7 +652,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{10}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Node) GetName() string {
@@ -728,7 +728,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[11]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +740,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[11]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +753,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{11}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TLS) GetEnabled() bool {
@@ -778,7 +778,7 @@ type GetNamespacesRequest struct {
 
 func (x *GetNamespacesRequest) Reset() {
 	*x = GetNamespacesRequest{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[12]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -790,7 +790,7 @@ func (x *GetNamespacesRequest) String() string {
 func (*GetNamespacesRequest) ProtoMessage() {}
 
 func (x *GetNamespacesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[12]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -803,7 +803,7 @@ func (x *GetNamespacesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNamespacesRequest.ProtoReflect.Descriptor instead.
 func (*GetNamespacesRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{12}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{12}
 }
 
 type GetNamespacesResponse struct {
@@ -815,7 +815,7 @@ type GetNamespacesResponse struct {
 
 func (x *GetNamespacesResponse) Reset() {
 	*x = GetNamespacesResponse{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[13]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -827,7 +827,7 @@ func (x *GetNamespacesResponse) String() string {
 func (*GetNamespacesResponse) ProtoMessage() {}
 
 func (x *GetNamespacesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[13]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -840,7 +840,7 @@ func (x *GetNamespacesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNamespacesResponse.ProtoReflect.Descriptor instead.
 func (*GetNamespacesResponse) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{13}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetNamespacesResponse) GetNamespaces() []*Namespace {
@@ -860,7 +860,7 @@ type Namespace struct {
 
 func (x *Namespace) Reset() {
 	*x = Namespace{}
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[14]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +872,7 @@ func (x *Namespace) String() string {
 func (*Namespace) ProtoMessage() {}
 
 func (x *Namespace) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_observer_observer_proto_msgTypes[14]
+	mi := &file_api_hubble_observer_observer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +885,7 @@ func (x *Namespace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Namespace.ProtoReflect.Descriptor instead.
 func (*Namespace) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_observer_observer_proto_rawDescGZIP(), []int{14}
+	return file_api_hubble_observer_observer_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Namespace) GetCluster() string {
@@ -902,11 +902,11 @@ func (x *Namespace) GetNamespace() string {
 	return ""
 }
 
-var File_integrations_hubble_observer_observer_proto protoreflect.FileDescriptor
+var File_api_hubble_observer_observer_proto protoreflect.FileDescriptor
 
-const file_integrations_hubble_observer_observer_proto_rawDesc = "" +
+const file_api_hubble_observer_observer_proto_rawDesc = "" +
 	"\n" +
-	"+integrations/hubble/observer/observer.proto\x12\bobserver\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a#integrations/hubble/flow/flow.proto\x1a%integrations/hubble/relay/relay.proto\"\x15\n" +
+	"\"api/hubble/observer/observer.proto\x12\bobserver\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1egoogle/protobuf/wrappers.proto\x1a\x1aapi/hubble/flow/flow.proto\x1a\x1capi/hubble/relay/relay.proto\"\x15\n" +
 	"\x13ServerStatusRequest\"\x92\x03\n" +
 	"\x14ServerStatusResponse\x12\x1b\n" +
 	"\tnum_flows\x18\x01 \x01(\x04R\bnumFlows\x12\x1b\n" +
@@ -977,22 +977,22 @@ const file_integrations_hubble_observer_observer_proto_rawDesc = "" +
 	"\x0eGetDebugEvents\x12\x1f.observer.GetDebugEventsRequest\x1a .observer.GetDebugEventsResponse\"\x03\x90\x02\x010\x01\x12F\n" +
 	"\bGetNodes\x12\x19.observer.GetNodesRequest\x1a\x1a.observer.GetNodesResponse\"\x03\x90\x02\x01\x12U\n" +
 	"\rGetNamespaces\x12\x1e.observer.GetNamespacesRequest\x1a\x1f.observer.GetNamespacesResponse\"\x03\x90\x02\x01\x12R\n" +
-	"\fServerStatus\x12\x1d.observer.ServerStatusRequest\x1a\x1e.observer.ServerStatusResponse\"\x03\x90\x02\x01BBZ@github.com/varve-net/varve/integrations/hubble/observer;observerb\x06proto3"
+	"\fServerStatus\x12\x1d.observer.ServerStatusRequest\x1a\x1e.observer.ServerStatusResponse\"\x03\x90\x02\x01B9Z7github.com/varve-net/varve/api/hubble/observer;observerb\x06proto3"
 
 var (
-	file_integrations_hubble_observer_observer_proto_rawDescOnce sync.Once
-	file_integrations_hubble_observer_observer_proto_rawDescData []byte
+	file_api_hubble_observer_observer_proto_rawDescOnce sync.Once
+	file_api_hubble_observer_observer_proto_rawDescData []byte
 )
 
-func file_integrations_hubble_observer_observer_proto_rawDescGZIP() []byte {
-	file_integrations_hubble_observer_observer_proto_rawDescOnce.Do(func() {
-		file_integrations_hubble_observer_observer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_integrations_hubble_observer_observer_proto_rawDesc), len(file_integrations_hubble_observer_observer_proto_rawDesc)))
+func file_api_hubble_observer_observer_proto_rawDescGZIP() []byte {
+	file_api_hubble_observer_observer_proto_rawDescOnce.Do(func() {
+		file_api_hubble_observer_observer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_api_hubble_observer_observer_proto_rawDesc), len(file_api_hubble_observer_observer_proto_rawDesc)))
 	})
-	return file_integrations_hubble_observer_observer_proto_rawDescData
+	return file_api_hubble_observer_observer_proto_rawDescData
 }
 
-var file_integrations_hubble_observer_observer_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
-var file_integrations_hubble_observer_observer_proto_goTypes = []any{
+var file_api_hubble_observer_observer_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_api_hubble_observer_observer_proto_goTypes = []any{
 	(*ServerStatusRequest)(nil),    // 0: observer.ServerStatusRequest
 	(*ServerStatusResponse)(nil),   // 1: observer.ServerStatusResponse
 	(*GetFlowsRequest)(nil),        // 2: observer.GetFlowsRequest
@@ -1017,7 +1017,7 @@ var file_integrations_hubble_observer_observer_proto_goTypes = []any{
 	(*flow.LostEvent)(nil),         // 21: flow.LostEvent
 	(relay.NodeState)(0),           // 22: relay.NodeState
 }
-var file_integrations_hubble_observer_observer_proto_depIdxs = []int32{
+var file_api_hubble_observer_observer_proto_depIdxs = []int32{
 	15, // 0: observer.ServerStatusResponse.num_connected_nodes:type_name -> google.protobuf.UInt32Value
 	15, // 1: observer.ServerStatusResponse.num_unavailable_nodes:type_name -> google.protobuf.UInt32Value
 	16, // 2: observer.GetFlowsRequest.blacklist:type_name -> flow.FlowFilter
@@ -1052,12 +1052,12 @@ var file_integrations_hubble_observer_observer_proto_depIdxs = []int32{
 	0,  // [0:15] is the sub-list for field type_name
 }
 
-func init() { file_integrations_hubble_observer_observer_proto_init() }
-func file_integrations_hubble_observer_observer_proto_init() {
-	if File_integrations_hubble_observer_observer_proto != nil {
+func init() { file_api_hubble_observer_observer_proto_init() }
+func file_api_hubble_observer_observer_proto_init() {
+	if File_api_hubble_observer_observer_proto != nil {
 		return
 	}
-	file_integrations_hubble_observer_observer_proto_msgTypes[3].OneofWrappers = []any{
+	file_api_hubble_observer_observer_proto_msgTypes[3].OneofWrappers = []any{
 		(*GetFlowsResponse_Flow)(nil),
 		(*GetFlowsResponse_NodeStatus)(nil),
 		(*GetFlowsResponse_LostEvents)(nil),
@@ -1066,17 +1066,17 @@ func file_integrations_hubble_observer_observer_proto_init() {
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_integrations_hubble_observer_observer_proto_rawDesc), len(file_integrations_hubble_observer_observer_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_hubble_observer_observer_proto_rawDesc), len(file_api_hubble_observer_observer_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_integrations_hubble_observer_observer_proto_goTypes,
-		DependencyIndexes: file_integrations_hubble_observer_observer_proto_depIdxs,
-		MessageInfos:      file_integrations_hubble_observer_observer_proto_msgTypes,
+		GoTypes:           file_api_hubble_observer_observer_proto_goTypes,
+		DependencyIndexes: file_api_hubble_observer_observer_proto_depIdxs,
+		MessageInfos:      file_api_hubble_observer_observer_proto_msgTypes,
 	}.Build()
-	File_integrations_hubble_observer_observer_proto = out.File
-	file_integrations_hubble_observer_observer_proto_goTypes = nil
-	file_integrations_hubble_observer_observer_proto_depIdxs = nil
+	File_api_hubble_observer_observer_proto = out.File
+	file_api_hubble_observer_observer_proto_goTypes = nil
+	file_api_hubble_observer_observer_proto_depIdxs = nil
 }

@@ -5,7 +5,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: integrations/hubble/peer/peer.proto
+// source: api/hubble/peer/peer.proto
 
 package peer
 
@@ -60,11 +60,11 @@ func (x ChangeNotificationType) String() string {
 }
 
 func (ChangeNotificationType) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_peer_peer_proto_enumTypes[0].Descriptor()
+	return file_api_hubble_peer_peer_proto_enumTypes[0].Descriptor()
 }
 
 func (ChangeNotificationType) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_peer_peer_proto_enumTypes[0]
+	return &file_api_hubble_peer_peer_proto_enumTypes[0]
 }
 
 func (x ChangeNotificationType) Number() protoreflect.EnumNumber {
@@ -73,7 +73,7 @@ func (x ChangeNotificationType) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeNotificationType.Descriptor instead.
 func (ChangeNotificationType) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_peer_peer_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_peer_peer_proto_rawDescGZIP(), []int{0}
 }
 
 type NotifyRequest struct {
@@ -84,7 +84,7 @@ type NotifyRequest struct {
 
 func (x *NotifyRequest) Reset() {
 	*x = NotifyRequest{}
-	mi := &file_integrations_hubble_peer_peer_proto_msgTypes[0]
+	mi := &file_api_hubble_peer_peer_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -96,7 +96,7 @@ func (x *NotifyRequest) String() string {
 func (*NotifyRequest) ProtoMessage() {}
 
 func (x *NotifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_peer_peer_proto_msgTypes[0]
+	mi := &file_api_hubble_peer_peer_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -109,7 +109,7 @@ func (x *NotifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotifyRequest.ProtoReflect.Descriptor instead.
 func (*NotifyRequest) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_peer_peer_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_peer_peer_proto_rawDescGZIP(), []int{0}
 }
 
 type ChangeNotification struct {
@@ -124,7 +124,7 @@ type ChangeNotification struct {
 
 func (x *ChangeNotification) Reset() {
 	*x = ChangeNotification{}
-	mi := &file_integrations_hubble_peer_peer_proto_msgTypes[1]
+	mi := &file_api_hubble_peer_peer_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -136,7 +136,7 @@ func (x *ChangeNotification) String() string {
 func (*ChangeNotification) ProtoMessage() {}
 
 func (x *ChangeNotification) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_peer_peer_proto_msgTypes[1]
+	mi := &file_api_hubble_peer_peer_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -149,7 +149,7 @@ func (x *ChangeNotification) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeNotification.ProtoReflect.Descriptor instead.
 func (*ChangeNotification) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_peer_peer_proto_rawDescGZIP(), []int{1}
+	return file_api_hubble_peer_peer_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *ChangeNotification) GetName() string {
@@ -189,7 +189,7 @@ type TLS struct {
 
 func (x *TLS) Reset() {
 	*x = TLS{}
-	mi := &file_integrations_hubble_peer_peer_proto_msgTypes[2]
+	mi := &file_api_hubble_peer_peer_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -201,7 +201,7 @@ func (x *TLS) String() string {
 func (*TLS) ProtoMessage() {}
 
 func (x *TLS) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_peer_peer_proto_msgTypes[2]
+	mi := &file_api_hubble_peer_peer_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -214,7 +214,7 @@ func (x *TLS) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TLS.ProtoReflect.Descriptor instead.
 func (*TLS) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_peer_peer_proto_rawDescGZIP(), []int{2}
+	return file_api_hubble_peer_peer_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *TLS) GetServerName() string {
@@ -224,11 +224,11 @@ func (x *TLS) GetServerName() string {
 	return ""
 }
 
-var File_integrations_hubble_peer_peer_proto protoreflect.FileDescriptor
+var File_api_hubble_peer_peer_proto protoreflect.FileDescriptor
 
-const file_integrations_hubble_peer_peer_proto_rawDesc = "" +
+const file_api_hubble_peer_peer_proto_rawDesc = "" +
 	"\n" +
-	"#integrations/hubble/peer/peer.proto\x12\x04peer\"\x0f\n" +
+	"\x1aapi/hubble/peer/peer.proto\x12\x04peer\"\x0f\n" +
 	"\rNotifyRequest\"\x91\x01\n" +
 	"\x12ChangeNotification\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
@@ -245,29 +245,29 @@ const file_integrations_hubble_peer_peer_proto_rawDesc = "" +
 	"\fPEER_DELETED\x10\x02\x12\x10\n" +
 	"\fPEER_UPDATED\x10\x032F\n" +
 	"\x04Peer\x12>\n" +
-	"\x06Notify\x12\x13.peer.NotifyRequest\x1a\x18.peer.ChangeNotification\"\x03\x90\x02\x010\x01B:Z8github.com/varve-net/varve/integrations/hubble/peer;peerb\x06proto3"
+	"\x06Notify\x12\x13.peer.NotifyRequest\x1a\x18.peer.ChangeNotification\"\x03\x90\x02\x010\x01B1Z/github.com/varve-net/varve/api/hubble/peer;peerb\x06proto3"
 
 var (
-	file_integrations_hubble_peer_peer_proto_rawDescOnce sync.Once
-	file_integrations_hubble_peer_peer_proto_rawDescData []byte
+	file_api_hubble_peer_peer_proto_rawDescOnce sync.Once
+	file_api_hubble_peer_peer_proto_rawDescData []byte
 )
 
-func file_integrations_hubble_peer_peer_proto_rawDescGZIP() []byte {
-	file_integrations_hubble_peer_peer_proto_rawDescOnce.Do(func() {
-		file_integrations_hubble_peer_peer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_integrations_hubble_peer_peer_proto_rawDesc), len(file_integrations_hubble_peer_peer_proto_rawDesc)))
+func file_api_hubble_peer_peer_proto_rawDescGZIP() []byte {
+	file_api_hubble_peer_peer_proto_rawDescOnce.Do(func() {
+		file_api_hubble_peer_peer_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_api_hubble_peer_peer_proto_rawDesc), len(file_api_hubble_peer_peer_proto_rawDesc)))
 	})
-	return file_integrations_hubble_peer_peer_proto_rawDescData
+	return file_api_hubble_peer_peer_proto_rawDescData
 }
 
-var file_integrations_hubble_peer_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_integrations_hubble_peer_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
-var file_integrations_hubble_peer_peer_proto_goTypes = []any{
+var file_api_hubble_peer_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_api_hubble_peer_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_api_hubble_peer_peer_proto_goTypes = []any{
 	(ChangeNotificationType)(0), // 0: peer.ChangeNotificationType
 	(*NotifyRequest)(nil),       // 1: peer.NotifyRequest
 	(*ChangeNotification)(nil),  // 2: peer.ChangeNotification
 	(*TLS)(nil),                 // 3: peer.TLS
 }
-var file_integrations_hubble_peer_peer_proto_depIdxs = []int32{
+var file_api_hubble_peer_peer_proto_depIdxs = []int32{
 	0, // 0: peer.ChangeNotification.type:type_name -> peer.ChangeNotificationType
 	3, // 1: peer.ChangeNotification.tls:type_name -> peer.TLS
 	1, // 2: peer.Peer.Notify:input_type -> peer.NotifyRequest
@@ -279,27 +279,27 @@ var file_integrations_hubble_peer_peer_proto_depIdxs = []int32{
 	0, // [0:2] is the sub-list for field type_name
 }
 
-func init() { file_integrations_hubble_peer_peer_proto_init() }
-func file_integrations_hubble_peer_peer_proto_init() {
-	if File_integrations_hubble_peer_peer_proto != nil {
+func init() { file_api_hubble_peer_peer_proto_init() }
+func file_api_hubble_peer_peer_proto_init() {
+	if File_api_hubble_peer_peer_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_integrations_hubble_peer_peer_proto_rawDesc), len(file_integrations_hubble_peer_peer_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_hubble_peer_peer_proto_rawDesc), len(file_api_hubble_peer_peer_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   3,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
-		GoTypes:           file_integrations_hubble_peer_peer_proto_goTypes,
-		DependencyIndexes: file_integrations_hubble_peer_peer_proto_depIdxs,
-		EnumInfos:         file_integrations_hubble_peer_peer_proto_enumTypes,
-		MessageInfos:      file_integrations_hubble_peer_peer_proto_msgTypes,
+		GoTypes:           file_api_hubble_peer_peer_proto_goTypes,
+		DependencyIndexes: file_api_hubble_peer_peer_proto_depIdxs,
+		EnumInfos:         file_api_hubble_peer_peer_proto_enumTypes,
+		MessageInfos:      file_api_hubble_peer_peer_proto_msgTypes,
 	}.Build()
-	File_integrations_hubble_peer_peer_proto = out.File
-	file_integrations_hubble_peer_peer_proto_goTypes = nil
-	file_integrations_hubble_peer_peer_proto_depIdxs = nil
+	File_api_hubble_peer_peer_proto = out.File
+	file_api_hubble_peer_peer_proto_goTypes = nil
+	file_api_hubble_peer_peer_proto_depIdxs = nil
 }

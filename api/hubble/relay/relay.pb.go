@@ -4,7 +4,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: integrations/hubble/relay/relay.proto
+// source: api/hubble/relay/relay.proto
 
 package relay
 
@@ -62,11 +62,11 @@ func (x NodeState) String() string {
 }
 
 func (NodeState) Descriptor() protoreflect.EnumDescriptor {
-	return file_integrations_hubble_relay_relay_proto_enumTypes[0].Descriptor()
+	return file_api_hubble_relay_relay_proto_enumTypes[0].Descriptor()
 }
 
 func (NodeState) Type() protoreflect.EnumType {
-	return &file_integrations_hubble_relay_relay_proto_enumTypes[0]
+	return &file_api_hubble_relay_relay_proto_enumTypes[0]
 }
 
 func (x NodeState) Number() protoreflect.EnumNumber {
@@ -75,7 +75,7 @@ func (x NodeState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use NodeState.Descriptor instead.
 func (NodeState) EnumDescriptor() ([]byte, []int) {
-	return file_integrations_hubble_relay_relay_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_relay_relay_proto_rawDescGZIP(), []int{0}
 }
 
 type NodeStatusEvent struct {
@@ -89,7 +89,7 @@ type NodeStatusEvent struct {
 
 func (x *NodeStatusEvent) Reset() {
 	*x = NodeStatusEvent{}
-	mi := &file_integrations_hubble_relay_relay_proto_msgTypes[0]
+	mi := &file_api_hubble_relay_relay_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -101,7 +101,7 @@ func (x *NodeStatusEvent) String() string {
 func (*NodeStatusEvent) ProtoMessage() {}
 
 func (x *NodeStatusEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_integrations_hubble_relay_relay_proto_msgTypes[0]
+	mi := &file_api_hubble_relay_relay_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -114,7 +114,7 @@ func (x *NodeStatusEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatusEvent.ProtoReflect.Descriptor instead.
 func (*NodeStatusEvent) Descriptor() ([]byte, []int) {
-	return file_integrations_hubble_relay_relay_proto_rawDescGZIP(), []int{0}
+	return file_api_hubble_relay_relay_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *NodeStatusEvent) GetStateChange() NodeState {
@@ -138,11 +138,11 @@ func (x *NodeStatusEvent) GetMessage() string {
 	return ""
 }
 
-var File_integrations_hubble_relay_relay_proto protoreflect.FileDescriptor
+var File_api_hubble_relay_relay_proto protoreflect.FileDescriptor
 
-const file_integrations_hubble_relay_relay_proto_rawDesc = "" +
+const file_api_hubble_relay_relay_proto_rawDesc = "" +
 	"\n" +
-	"%integrations/hubble/relay/relay.proto\x12\x05relay\"\x7f\n" +
+	"\x1capi/hubble/relay/relay.proto\x12\x05relay\"\x7f\n" +
 	"\x0fNodeStatusEvent\x123\n" +
 	"\fstate_change\x18\x01 \x01(\x0e2\x10.relay.NodeStateR\vstateChange\x12\x1d\n" +
 	"\n" +
@@ -154,27 +154,27 @@ const file_integrations_hubble_relay_relay_proto_rawDesc = "" +
 	"\x10NODE_UNAVAILABLE\x10\x02\x12\r\n" +
 	"\tNODE_GONE\x10\x03\x12\x0e\n" +
 	"\n" +
-	"NODE_ERROR\x10\x04B<Z:github.com/varve-net/varve/integrations/hubble/relay;relayb\x06proto3"
+	"NODE_ERROR\x10\x04B3Z1github.com/varve-net/varve/api/hubble/relay;relayb\x06proto3"
 
 var (
-	file_integrations_hubble_relay_relay_proto_rawDescOnce sync.Once
-	file_integrations_hubble_relay_relay_proto_rawDescData []byte
+	file_api_hubble_relay_relay_proto_rawDescOnce sync.Once
+	file_api_hubble_relay_relay_proto_rawDescData []byte
 )
 
-func file_integrations_hubble_relay_relay_proto_rawDescGZIP() []byte {
-	file_integrations_hubble_relay_relay_proto_rawDescOnce.Do(func() {
-		file_integrations_hubble_relay_relay_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_integrations_hubble_relay_relay_proto_rawDesc), len(file_integrations_hubble_relay_relay_proto_rawDesc)))
+func file_api_hubble_relay_relay_proto_rawDescGZIP() []byte {
+	file_api_hubble_relay_relay_proto_rawDescOnce.Do(func() {
+		file_api_hubble_relay_relay_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_api_hubble_relay_relay_proto_rawDesc), len(file_api_hubble_relay_relay_proto_rawDesc)))
 	})
-	return file_integrations_hubble_relay_relay_proto_rawDescData
+	return file_api_hubble_relay_relay_proto_rawDescData
 }
 
-var file_integrations_hubble_relay_relay_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_integrations_hubble_relay_relay_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
-var file_integrations_hubble_relay_relay_proto_goTypes = []any{
+var file_api_hubble_relay_relay_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_api_hubble_relay_relay_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
+var file_api_hubble_relay_relay_proto_goTypes = []any{
 	(NodeState)(0),          // 0: relay.NodeState
 	(*NodeStatusEvent)(nil), // 1: relay.NodeStatusEvent
 }
-var file_integrations_hubble_relay_relay_proto_depIdxs = []int32{
+var file_api_hubble_relay_relay_proto_depIdxs = []int32{
 	0, // 0: relay.NodeStatusEvent.state_change:type_name -> relay.NodeState
 	1, // [1:1] is the sub-list for method output_type
 	1, // [1:1] is the sub-list for method input_type
@@ -183,27 +183,27 @@ var file_integrations_hubble_relay_relay_proto_depIdxs = []int32{
 	0, // [0:1] is the sub-list for field type_name
 }
 
-func init() { file_integrations_hubble_relay_relay_proto_init() }
-func file_integrations_hubble_relay_relay_proto_init() {
-	if File_integrations_hubble_relay_relay_proto != nil {
+func init() { file_api_hubble_relay_relay_proto_init() }
+func file_api_hubble_relay_relay_proto_init() {
+	if File_api_hubble_relay_relay_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_integrations_hubble_relay_relay_proto_rawDesc), len(file_integrations_hubble_relay_relay_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_hubble_relay_relay_proto_rawDesc), len(file_api_hubble_relay_relay_proto_rawDesc)),
 			NumEnums:      1,
 			NumMessages:   1,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_integrations_hubble_relay_relay_proto_goTypes,
-		DependencyIndexes: file_integrations_hubble_relay_relay_proto_depIdxs,
-		EnumInfos:         file_integrations_hubble_relay_relay_proto_enumTypes,
-		MessageInfos:      file_integrations_hubble_relay_relay_proto_msgTypes,
+		GoTypes:           file_api_hubble_relay_relay_proto_goTypes,
+		DependencyIndexes: file_api_hubble_relay_relay_proto_depIdxs,
+		EnumInfos:         file_api_hubble_relay_relay_proto_enumTypes,
+		MessageInfos:      file_api_hubble_relay_relay_proto_msgTypes,
 	}.Build()
-	File_integrations_hubble_relay_relay_proto = out.File
-	file_integrations_hubble_relay_relay_proto_goTypes = nil
-	file_integrations_hubble_relay_relay_proto_depIdxs = nil
+	File_api_hubble_relay_relay_proto = out.File
+	file_api_hubble_relay_relay_proto_goTypes = nil
+	file_api_hubble_relay_relay_proto_depIdxs = nil
 }

@@ -1,5 +1,5 @@
 // Package cli is the varve command: its root, its help, and the list of its commands. The commands are in
-// cmd/varve/internal/commands.
+// the packages NAMEcmd of their features.
 package cli
 
 import (

@@ -46,7 +46,7 @@ var Pure = []Purity{
 	{"policy", noWorld},
 	{"fsm", noWorld},
 	{"projections", noWorld},
-	{"ipsec", noWorld},
+	{"projections/ipsec", noWorld},
 	{"cluster/clusterset", noWorld},
 	{"verdict", noWorld},
 	{"internal/l2/placement", noWorld},

@@ -41,7 +41,7 @@ func TestTableOfLimits(t *testing.T) {
 func constantIn(t *testing.T, folder, name string) string {
 	t.Helper()
 	if pkg, rest, ok := strings.Cut(name, "."); ok {
-		folder, name = "internal/"+pkg, rest
+		folder, name = "internal/x/"+pkg, rest
 	}
 	files, _ := filepath.Glob(filepath.Join("../../..", folder, "*.go"))
 	for _, path := range files {

@@ -6,7 +6,7 @@
 // versions:
 // 	protoc-gen-go v1.36.12
 // 	protoc        v3.21.12
-// source: flows/flowpb/flow.proto
+// source: internal/flows/flowpb/flow.proto
 
 package flowpb
 
@@ -58,7 +58,7 @@ type Block struct {
 
 func (x *Block) Reset() {
 	*x = Block{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[0]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -70,7 +70,7 @@ func (x *Block) String() string {
 func (*Block) ProtoMessage() {}
 
 func (x *Block) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[0]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -83,7 +83,7 @@ func (x *Block) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Block.ProtoReflect.Descriptor instead.
 func (*Block) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{0}
+	return file_internal_flows_flowpb_flow_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *Block) GetFromUnixNs() int64 {
@@ -210,7 +210,7 @@ type Piece struct {
 
 func (x *Piece) Reset() {
 	*x = Piece{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[1]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -222,7 +222,7 @@ func (x *Piece) String() string {
 func (*Piece) ProtoMessage() {}
 
 func (x *Piece) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[1]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -235,7 +235,7 @@ func (x *Piece) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Piece.ProtoReflect.Descriptor instead.
 func (*Piece) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{1}
+	return file_internal_flows_flowpb_flow_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Piece) GetSegment() int64 {
@@ -301,7 +301,7 @@ type Flow struct {
 
 func (x *Flow) Reset() {
 	*x = Flow{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[2]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -313,7 +313,7 @@ func (x *Flow) String() string {
 func (*Flow) ProtoMessage() {}
 
 func (x *Flow) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[2]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -326,7 +326,7 @@ func (x *Flow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Flow.ProtoReflect.Descriptor instead.
 func (*Flow) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{2}
+	return file_internal_flows_flowpb_flow_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Flow) GetSource() uint32 {
@@ -566,7 +566,7 @@ type Tally struct {
 
 func (x *Tally) Reset() {
 	*x = Tally{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -578,7 +578,7 @@ func (x *Tally) String() string {
 func (*Tally) ProtoMessage() {}
 
 func (x *Tally) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[3]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -591,7 +591,7 @@ func (x *Tally) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Tally.ProtoReflect.Descriptor instead.
 func (*Tally) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{3}
+	return file_internal_flows_flowpb_flow_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Tally) GetCount() uint64 {
@@ -636,7 +636,7 @@ type Request struct {
 
 func (x *Request) Reset() {
 	*x = Request{}
-	mi := &file_flows_flowpb_flow_proto_msgTypes[4]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -648,7 +648,7 @@ func (x *Request) String() string {
 func (*Request) ProtoMessage() {}
 
 func (x *Request) ProtoReflect() protoreflect.Message {
-	mi := &file_flows_flowpb_flow_proto_msgTypes[4]
+	mi := &file_internal_flows_flowpb_flow_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -661,7 +661,7 @@ func (x *Request) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Request.ProtoReflect.Descriptor instead.
 func (*Request) Descriptor() ([]byte, []int) {
-	return file_flows_flowpb_flow_proto_rawDescGZIP(), []int{4}
+	return file_internal_flows_flowpb_flow_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Request) GetProtocol() uint32 {
@@ -741,11 +741,11 @@ func (x *Request) GetQueryString() uint32 {
 	return 0
 }
 
-var File_flows_flowpb_flow_proto protoreflect.FileDescriptor
+var File_internal_flows_flowpb_flow_proto protoreflect.FileDescriptor
 
-const file_flows_flowpb_flow_proto_rawDesc = "" +
+const file_internal_flows_flowpb_flow_proto_rawDesc = "" +
 	"\n" +
-	"\x17flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xee\x03\n" +
+	" internal/flows/flowpb/flow.proto\x12\rvarve.flow.v1\"\xee\x03\n" +
 	"\x05Block\x12 \n" +
 	"\ffrom_unix_ns\x18\x01 \x01(\x03R\n" +
 	"fromUnixNs\x12\x1c\n" +
@@ -831,29 +831,29 @@ const file_flows_flowpb_flow_proto_rawDesc = "" +
 	"query_type\x18\t \x01(\rR\tqueryType\x12\x14\n" +
 	"\x05rcode\x18\n" +
 	" \x01(\rR\x05rcode\x12!\n" +
-	"\fquery_string\x18\v \x01(\rR\vqueryStringB0Z.github.com/varve-net/varve/flows/flowpb;flowpbb\x06proto3"
+	"\fquery_string\x18\v \x01(\rR\vqueryStringB9Z7github.com/varve-net/varve/internal/flows/flowpb;flowpbb\x06proto3"
 
 var (
-	file_flows_flowpb_flow_proto_rawDescOnce sync.Once
-	file_flows_flowpb_flow_proto_rawDescData []byte
+	file_internal_flows_flowpb_flow_proto_rawDescOnce sync.Once
+	file_internal_flows_flowpb_flow_proto_rawDescData []byte
 )
 
-func file_flows_flowpb_flow_proto_rawDescGZIP() []byte {
-	file_flows_flowpb_flow_proto_rawDescOnce.Do(func() {
-		file_flows_flowpb_flow_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_flows_flowpb_flow_proto_rawDesc), len(file_flows_flowpb_flow_proto_rawDesc)))
+func file_internal_flows_flowpb_flow_proto_rawDescGZIP() []byte {
+	file_internal_flows_flowpb_flow_proto_rawDescOnce.Do(func() {
+		file_internal_flows_flowpb_flow_proto_rawDescData = protoimpl.X.CompressGZIP(unsafe.Slice(unsafe.StringData(file_internal_flows_flowpb_flow_proto_rawDesc), len(file_internal_flows_flowpb_flow_proto_rawDesc)))
 	})
-	return file_flows_flowpb_flow_proto_rawDescData
+	return file_internal_flows_flowpb_flow_proto_rawDescData
 }
 
-var file_flows_flowpb_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
-var file_flows_flowpb_flow_proto_goTypes = []any{
+var file_internal_flows_flowpb_flow_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_internal_flows_flowpb_flow_proto_goTypes = []any{
 	(*Block)(nil),   // 0: varve.flow.v1.Block
 	(*Piece)(nil),   // 1: varve.flow.v1.Piece
 	(*Flow)(nil),    // 2: varve.flow.v1.Flow
 	(*Tally)(nil),   // 3: varve.flow.v1.Tally
 	(*Request)(nil), // 4: varve.flow.v1.Request
 }
-var file_flows_flowpb_flow_proto_depIdxs = []int32{
+var file_internal_flows_flowpb_flow_proto_depIdxs = []int32{
 	2, // 0: varve.flow.v1.Block.flows:type_name -> varve.flow.v1.Flow
 	2, // 1: varve.flow.v1.Block.late:type_name -> varve.flow.v1.Flow
 	1, // 2: varve.flow.v1.Block.pieces:type_name -> varve.flow.v1.Piece
@@ -868,26 +868,26 @@ var file_flows_flowpb_flow_proto_depIdxs = []int32{
 	0, // [0:7] is the sub-list for field type_name
 }
 
-func init() { file_flows_flowpb_flow_proto_init() }
-func file_flows_flowpb_flow_proto_init() {
-	if File_flows_flowpb_flow_proto != nil {
+func init() { file_internal_flows_flowpb_flow_proto_init() }
+func file_internal_flows_flowpb_flow_proto_init() {
+	if File_internal_flows_flowpb_flow_proto != nil {
 		return
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
-			RawDescriptor: unsafe.Slice(unsafe.StringData(file_flows_flowpb_flow_proto_rawDesc), len(file_flows_flowpb_flow_proto_rawDesc)),
+			RawDescriptor: unsafe.Slice(unsafe.StringData(file_internal_flows_flowpb_flow_proto_rawDesc), len(file_internal_flows_flowpb_flow_proto_rawDesc)),
 			NumEnums:      0,
 			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
-		GoTypes:           file_flows_flowpb_flow_proto_goTypes,
-		DependencyIndexes: file_flows_flowpb_flow_proto_depIdxs,
-		MessageInfos:      file_flows_flowpb_flow_proto_msgTypes,
+		GoTypes:           file_internal_flows_flowpb_flow_proto_goTypes,
+		DependencyIndexes: file_internal_flows_flowpb_flow_proto_depIdxs,
+		MessageInfos:      file_internal_flows_flowpb_flow_proto_msgTypes,
 	}.Build()
-	File_flows_flowpb_flow_proto = out.File
-	file_flows_flowpb_flow_proto_goTypes = nil
-	file_flows_flowpb_flow_proto_depIdxs = nil
+	File_internal_flows_flowpb_flow_proto = out.File
+	file_internal_flows_flowpb_flow_proto_goTypes = nil
+	file_internal_flows_flowpb_flow_proto_depIdxs = nil
 }

@@ -24,7 +24,7 @@ func TestNoCallIsUnimplemented(t *testing.T) {
 	defer proxy.Close()
 	calls := 0
 	for file := range protoregistry.GlobalFiles.RangeFiles {
-		if !strings.HasPrefix(file.Path(), "api/varve/") && !strings.HasPrefix(file.Path(), "internal/hubble/") {
+		if !strings.HasPrefix(file.Path(), "api/varve/") && !strings.HasPrefix(file.Path(), "api/hubble/") {
 			continue
 		}
 		for i := range file.Services().Len() {

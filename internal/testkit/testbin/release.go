@@ -31,6 +31,19 @@ func ReleaseFile(t testing.TB, commit, path string) string {
 	return text
 }
 
+// ReleasePath returns the path of the only file of a release whose path ends with a suffix. Releases differ in their layout.
+func ReleasePath(commit, suffix string) (string, error) {
+	files, err := outputIn("", "git", "ls-tree", "-r", "--name-only", "--full-tree", commit)
+	if err != nil {
+		return "", fmt.Errorf("%w; tests need a clone with its history", err)
+	}
+	found := slices.DeleteFunc(strings.Split(files, "\n"), func(file string) bool { return !strings.HasSuffix("/"+file, "/"+suffix) })
+	if len(found) != 1 {
+		return "", fmt.Errorf("release %s has %d files %s, want 1", commit, len(found), suffix)
+	}
+	return found[0], nil
+}
+
 // Release is like [BuildRelease], and ends the test after an error.
 func Release(t testing.TB, commit string) string {
 	t.Helper()
@@ -79,8 +92,12 @@ func buildOnce(commit, binary string) error {
 	if err := ExtractCommit("", commit, source); err != nil {
 		return err
 	}
+	versionFile, err := ReleasePath(commit, "version/version.go")
+	if err != nil {
+		return err
+	}
 	// With -trimpath, packages that have not changed since the release come from Go's build cache.
-	ldflags := "-s -w -X " + module + "/internal/x/version.version=" + commit
+	ldflags := "-s -w -X " + module + "/" + filepath.Dir(versionFile) + ".version=" + commit
 	_, err = outputIn(source, "go", "build", "-trimpath", "-buildvcs=false", "-ldflags", ldflags, "-o", binary+".new", "./cmd/varve")
 	if err != nil {
 		return err

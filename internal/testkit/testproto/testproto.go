@@ -15,7 +15,11 @@ import (
 // "varve.event.v1.NodeJoined.zone" and "varve.event.v1.Tier.TIER_ADMIN".
 func ReleaseFields(t testing.TB, commit string) map[string]bool {
 	t.Helper()
-	paths := []string{"log/eventpb/event.proto", "internal/flows/flowpb/flow.proto"}
+	flows, err := testbin.ReleasePath(commit, "flowpb/flow.proto")
+	if err != nil {
+		t.Fatal(err)
+	}
+	paths := []string{"log/eventpb/event.proto", flows}
 	texts := map[string]string{}
 	for _, path := range paths {
 		texts[path] = testbin.ReleaseFile(t, commit, path)

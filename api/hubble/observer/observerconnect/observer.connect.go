@@ -68,7 +68,7 @@ type ObserverClient interface {
 // http://api.acme.com or https://acme.com/grpc).
 func NewObserverClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) ObserverClient {
 	baseURL = strings.TrimRight(baseURL, "/")
-	observerMethods := observer.File_integrations_hubble_observer_observer_proto.Services().ByName("Observer").Methods()
+	observerMethods := observer.File_api_hubble_observer_observer_proto.Services().ByName("Observer").Methods()
 	return &observerClient{
 		getFlows: connect.NewClient[observer.GetFlowsRequest, observer.GetFlowsResponse](
 			httpClient,
@@ -171,7 +171,7 @@ type ObserverHandler interface {
 // By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
 // and JSON codecs. They also support gzip compression.
 func NewObserverHandler(svc ObserverHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	observerMethods := observer.File_integrations_hubble_observer_observer_proto.Services().ByName("Observer").Methods()
+	observerMethods := observer.File_api_hubble_observer_observer_proto.Services().ByName("Observer").Methods()
 	observerGetFlowsHandler := connect.NewServerStreamHandler(
 		ObserverGetFlowsProcedure,
 		svc.GetFlows,

@@ -55,7 +55,7 @@ type PeerClient interface {
 // http://api.acme.com or https://acme.com/grpc).
 func NewPeerClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) PeerClient {
 	baseURL = strings.TrimRight(baseURL, "/")
-	peerMethods := peer.File_integrations_hubble_peer_peer_proto.Services().ByName("Peer").Methods()
+	peerMethods := peer.File_api_hubble_peer_peer_proto.Services().ByName("Peer").Methods()
 	return &peerClient{
 		notify: connect.NewClient[peer.NotifyRequest, peer.ChangeNotification](
 			httpClient,
@@ -89,7 +89,7 @@ type PeerHandler interface {
 // By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
 // and JSON codecs. They also support gzip compression.
 func NewPeerHandler(svc PeerHandler, opts ...connect.HandlerOption) (string, http.Handler) {
-	peerMethods := peer.File_integrations_hubble_peer_peer_proto.Services().ByName("Peer").Methods()
+	peerMethods := peer.File_api_hubble_peer_peer_proto.Services().ByName("Peer").Methods()
 	peerNotifyHandler := connect.NewServerStreamHandler(
 		PeerNotifyProcedure,
 		svc.Notify,
