@@ -80,8 +80,8 @@ type Config struct {
 	// Archive says that the server answers from an archive: the log does not change, there is no kernel, and "now"
 	// means the newest revision.
 	Archive bool
-	Flows   *flows.Store       // nil: flows are not recorded
-	Drift   func() DriftReport // nil: the kernel is not checked for changes
+	Flows   *flows.Store              // nil: flows are not recorded
+	Drift   func() health.DriftReport // nil: the kernel is not checked for changes
 	// ArchivedFlows has the flows in the cluster's archive, or else the voters' copies; it may be nil. ArchivedFrom returns
 	// when those with this node's name begin, or 0.
 	ArchivedFlows archive.FlowStore
@@ -233,12 +233,8 @@ type (
 	Actor = access.Actor
 	// Check is one health check of a node.
 	Check = health.Check
-	// DriftReport has the changes by others in the kernel that the agent has found since its start.
-	DriftReport = health.DriftReport
 	// Info describes this process in `varve status`.
 	Info = agentapi.Info
 	// OtherNode is another node of the cluster, with a client for its API.
 	OtherNode = fanout.Node
-	// SeenDrift is a Drift with the time when it was found.
-	SeenDrift = health.SeenDrift
 )

@@ -57,7 +57,7 @@ func newApp(stdin io.Reader, stdout, stderr io.Writer) *app {
 	return &app{
 		stdin:       &standardInput{from: stdin},
 		out:         out,
-		conn:        connection.New(out),
+		conn:        connection.New(out, serveArchive),
 		agentConfig: "/etc/varve/config.yaml",
 		newMachine:  thisMachine,
 		rename:      func(text string) string { return text },

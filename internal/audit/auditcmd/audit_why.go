@@ -75,7 +75,7 @@ cluster has followed.`,
 				return err
 			}
 			for _, other := range others {
-				if err := queryOtherCluster(cmd.Context(), out, resp.Msg, &req, other); err != nil {
+				if err := queryOtherCluster(cmd.Context(), conn.Other(), out, resp.Msg, &req, other); err != nil {
 					return fmt.Errorf("--other %s: %w", other, err)
 				}
 			}
@@ -109,13 +109,14 @@ func conclusionOf(w *varvev1.WhyResponse) conclude.Answer {
 
 // queryOtherCluster asks the log of another cluster about the same connection. It names client and server by their
 // addresses, since the clusters may use different names for each other.
-func queryOtherCluster(ctx context.Context, out *output.Printer, own *varvev1.WhyResponse, req *varvev1.WhyRequest, where string) error {
+func queryOtherCluster(
+	ctx context.Context, other *connection.Connection, out *output.Printer, own *varvev1.WhyResponse, req *varvev1.WhyRequest, where string,
+) error {
 	name, where, _ := strings.Cut(where, "=")
 	i := slices.IndexFunc(own.Clusters, func(c *varvev1.KnownCluster) bool { return c.Name == name })
 	if i < 0 || where == "" {
 		return exit.Usagef("give CLUSTER=FILE or CLUSTER=CONTEXT, where CLUSTER is the client's or the server's cluster")
 	}
-	other := connection.New(out)
 	if _, err := os.Stat(where); err == nil {
 		other.Archive = where
 	} else {

@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/api/health"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
@@ -65,7 +65,7 @@ type Watcher struct {
 	namesDue time.Time
 
 	mu     sync.Mutex
-	report server.DriftReport
+	report health.DriftReport
 	logged map[string]*logged
 }
 
@@ -82,7 +82,7 @@ type endpointDrift struct {
 }
 
 // Report returns what was found since the agent's start.
-func (d *Watcher) Report() server.DriftReport {
+func (d *Watcher) Report() health.DriftReport {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := d.report
@@ -248,7 +248,7 @@ func (d *Watcher) record(all []endpointDrift, err error) {
 	failed := err != nil && (r.Err == nil || r.Err.Error() != err.Error())
 	r.Open, r.Err, r.Checked = nil, err, now
 	for _, f := range all {
-		seen := server.SeenDrift{Drift: f.Drift, At: now}
+		seen := health.SeenDrift{Drift: f.Drift, At: now}
 		r.Found++
 		r.Kinds[f.Kind]++
 		r.Last = &seen

@@ -121,6 +121,9 @@ func closeLog(a *past.Archive) error {
 	return a.History.Close()
 }
 
+// Log returns the log from which the server answers.
+func (s *Server) Log() *past.Archive { return s.Archive }
+
 // FlowDamage names each damaged file of the node's flow record, and what is wrong with it.
 func (s *Server) FlowDamage() []string {
 	if s.flows == nil {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"runtime/debug"
 	"slices"
@@ -17,10 +16,29 @@ import (
 	"github.com/varve-net/varve/internal/bugtool"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/past"
-	"github.com/varve-net/varve/internal/server/offline"
 	"github.com/varve-net/varve/internal/x/nearest"
 	"github.com/varve-net/varve/log"
 )
+
+// ArchiveSource is what --log and its flags name. The Config of package offline explains the fields.
+type ArchiveSource struct {
+	Path, Node, Flows string
+	WithoutFlows      bool
+	ArchivedLog       *archive.Reader
+	ArchivedFlows     *archive.FlowFolder
+}
+
+// ServeArchive opens an archive, and starts its server.
+type ServeArchive func(context.Context, ArchiveSource) (ArchiveServer, error)
+
+// ArchiveServer answers the API from an archive, within this process.
+type ArchiveServer interface {
+	Client(...api.Option) (*api.Client, error)
+	Log() *past.Archive
+	// FlowDamage names each damaged file of the flow record.
+	FlowDamage() []string
+	Close() error
+}
 
 // openClusterArchive opens the cluster's archive that --log names, and returns the node that wrote it last.
 func (c *Connection) openClusterArchive(ctx context.Context) (node string, err error) {
@@ -71,10 +89,10 @@ func (c *Connection) archivedFlows() *archive.FlowFolder {
 // lostEnd returns the first record that a history on disk has lost at its end, and says so; 0 and "" if there is no sign
 // of that. A checkpoint is written only after the records before it.
 func (c *Connection) lostEnd() (log.Revision, string) {
-	if c.offline == nil || c.offline.Archive.History == nil || c.downloaded != nil {
+	if c.offline == nil || c.offline.Log().History == nil || c.downloaded != nil {
 		return 0, ""
 	}
-	all, last := c.offline.Archive.History.Checkpoints(), c.offline.Archive.Newest()
+	all, last := c.offline.Log().History.Checkpoints(), c.offline.Log().Newest()
 	if len(all) == 0 || all[len(all)-1] <= last {
 		return 0, ""
 	}
@@ -128,16 +146,16 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	// time.
 	debug.SetGCPercent(200)
 	done := c.out.Busy("opening the log")
-	server, err := offline.Serve(context.Background(), offline.Config{
+	server, err := c.serveArchive(context.Background(), ArchiveSource{
 		Path: path, Node: node, Flows: recorded, WithoutFlows: c.OnlyLog,
-		ArchivedLog: c.archiveReader, ArchivedFlows: archivedFlows, Logger: slog.New(slog.DiscardHandler),
+		ArchivedLog: c.archiveReader, ArchivedFlows: archivedFlows,
 	})
 	done()
 	if err != nil {
 		return nil, fmt.Errorf("--log: %w", err)
 	}
 	c.offline = server
-	if h := server.Archive.History; h != nil && h.Damage() != nil {
+	if h := server.Log().History; h != nil && h.Damage() != nil {
 		c.warnOfArchive(h.Damage().Error())
 	}
 	if _, text := c.lostEnd(); text != "" {
@@ -146,7 +164,7 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	for _, text := range server.FlowDamage() {
 		c.warnOfArchive(text + "; the later flows of this file are missing")
 	}
-	c.suggestLogNode(ctx, server.Archive.Past)
+	c.suggestLogNode(ctx, server.Log().Past)
 	c.client, err = server.Client(c.showBusy("reading the log"))
 	if err != nil {
 		return nil, err
@@ -174,7 +192,7 @@ func (c *Connection) Past() *past.Past {
 	if c.offline == nil {
 		return nil
 	}
-	return c.offline.Archive.Past
+	return c.offline.Log().Past
 }
 
 // ArchivedHeads returns the signed heads of a cluster's archive, if Dial has downloaded one.

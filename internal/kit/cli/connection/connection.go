@@ -21,7 +21,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/contexts"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/server/offline"
 	"github.com/varve-net/varve/internal/x/socket"
 )
 
@@ -49,7 +48,8 @@ type Connection struct {
 
 	out             *output.Printer // for warnings
 	client          *api.Client
-	offline         *offline.Server  // answers client's calls if Archive is set
+	serveArchive    ServeArchive
+	offline         ArchiveServer    // answers client's calls if Archive is set
 	bugtoolArchive  *bugtool.Archive // the unpacked archive of `varve bugtool`, or nil
 	downloaded      *archive.Copy    // the whole log of a cluster's archive, or nil
 	archiveReader   *archive.Reader  // reads the parts of a cluster's archive that a question needs; or nil
@@ -57,9 +57,12 @@ type Connection struct {
 }
 
 // New returns a connection to the default agent. It prints its warnings with out.
-func New(out *output.Printer) *Connection {
-	return &Connection{out: out, timeout: socket.RequestTimeout}
+func New(out *output.Printer, serveArchive ServeArchive) *Connection {
+	return &Connection{out: out, serveArchive: serveArchive, timeout: socket.RequestTimeout}
 }
+
+// Other returns another connection to the default agent, which none of the flags affects.
+func (c *Connection) Other() *Connection { return New(c.out, c.serveArchive) }
 
 // AddFlags adds the flags that choose the agent or the archive to root and to all its commands.
 func (c *Connection) AddFlags(root *cobra.Command) {
