@@ -8,21 +8,28 @@ import (
 	"github.com/varve-net/varve/internal/access/accesscmd"
 	"github.com/varve-net/varve/internal/access/contextcmd"
 	"github.com/varve-net/varve/internal/audit/auditcmd"
+	"github.com/varve-net/varve/internal/bgp/bgpcmd"
+	"github.com/varve-net/varve/internal/bugtool/bugtoolcmd"
 	"github.com/varve-net/varve/internal/clustermesh/meshcmd"
 	"github.com/varve-net/varve/internal/connectivity/connectivitycmd"
+	"github.com/varve-net/varve/internal/encryption/encryptcmd"
 	"github.com/varve-net/varve/internal/endpoint/endpointcmd"
 	"github.com/varve-net/varve/internal/events/logcmd"
 	"github.com/varve-net/varve/internal/flows/flowcmd"
 	"github.com/varve-net/varve/internal/gitops/objectcmd"
+	"github.com/varve-net/varve/internal/ipam/ipamcmd"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/migrate/migratecmd"
+	"github.com/varve-net/varve/internal/monitoring/monitoringcmd"
 	"github.com/varve-net/varve/internal/nodes/clustercmd"
 	"github.com/varve-net/varve/internal/policies/policycmd"
 	"github.com/varve-net/varve/internal/reconcile/bpfcmd"
+	"github.com/varve-net/varve/internal/replay/replaycmd"
 	"github.com/varve-net/varve/internal/service/servicecmd"
 	"github.com/varve-net/varve/internal/status/statuscmd"
 	"github.com/varve-net/varve/internal/ui/uicmd"
+	"github.com/varve-net/varve/internal/upgrades/upgradecmd"
 )
 
 // addCommands adds all commands to the root, each in its section of the help text.
@@ -36,7 +43,7 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 	}
 	section("uses", "The four uses of the log (append, audit, follow, restore):",
 		logcmd.Log(conn, out),
-		auditcmd.Audit(conn, out),
+		auditcmd.Audit(conn, out, replaycmd.Replay(conn, out)),
 		logcmd.Snapshot(conn, out),
 	)
 	section("run", "Run:",
@@ -45,9 +52,10 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 		connectivitycmd.Connectivity(out),
 	)
 	section("cluster", "Many machines:",
-		clustercmd.Cluster(conn, out, m.create, m.recover),
+		clustercmd.Cluster(conn, out, m.create, m.recover,
+			ipamcmd.Pools(conn, out), upgradecmd.Upgrade(conn, out), upgradecmd.Corrections(conn, out)),
 		clustercmd.Node(conn, out),
-		clustercmd.Encrypt(conn, out),
+		encryptcmd.Encrypt(conn, out),
 		meshcmd.ClusterMesh(conn, out),
 		accesscmd.Token(conn, out),
 		accesscmd.Certificate(conn, out),
@@ -66,14 +74,14 @@ func addCommands(root *cobra.Command, conn *connection.Connection, out *output.P
 	section("look", "Look inside:",
 		endpointcmd.Identity(conn, out),
 		bpfcmd.BPF(conn, out),
-		servicecmd.BGP(conn, out),
+		bgpcmd.BGP(conn, out),
 		flowcmd.Monitor(conn, out),
 		flowcmd.Observe(conn, out),
 		flowcmd.FQDN(conn, out),
 		flowcmd.HTTP(conn, out),
 		uicmd.UI(conn, out),
-		statuscmd.Bugtool(conn, out, m.writeFindings),
-		statuscmd.Monitoring(out),
+		bugtoolcmd.Bugtool(conn, out, m.writeFindings),
+		monitoringcmd.Monitoring(out),
 	)
 	section("other", "Other:",
 		contextcmd.Context(conn, out),

@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/varve-net/varve/internal/bugtool/bugtoolcmd"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/kubernetes/kubectl"
-	"github.com/varve-net/varve/internal/status/statuscmd"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -114,7 +114,7 @@ func (p *plugin) runInPod(ctx context.Context, args []string, stdout io.Writer) 
 
 // bugtool collects in the pod, so that the archive is about the node, and writes it here.
 func (p *plugin) bugtool(ctx context.Context, args []string) error {
-	file := cmp.Or(p.line.Value("file"), statuscmd.BugtoolFile(p.out.Now()))
+	file := cmp.Or(p.line.Value("file"), bugtoolcmd.BugtoolFile(p.out.Now()))
 	force := p.line.Value("force") == "true"
 	err := p.out.WriteFile(file, force, func(w io.Writer) error { return p.runInPod(ctx, append(args, "--file=-"), w) })
 	if err == nil && file != input.StdinPath {

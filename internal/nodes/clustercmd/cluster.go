@@ -1,4 +1,4 @@
-// Package clustercmd has the commands for the members of a cluster: cluster, node and encrypt.
+// Package clustercmd has the commands for the members of a cluster: cluster and node.
 package clustercmd
 
 import (
@@ -19,12 +19,11 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/render"
 )
 
-// Cluster returns `varve cluster`. create and recovery are its commands that need Linux.
-func Cluster(conn *connection.Connection, out *output.Printer, create, recovery *cobra.Command) *cobra.Command {
+// Cluster returns `varve cluster`. more are its commands that belong to other features, or need Linux.
+func Cluster(conn *connection.Connection, out *output.Printer, more ...*cobra.Command) *cobra.Command {
 	cmd := cmdline.Group("cluster", "Show the cluster's health, recover it, and rotate its CA", "", "  varve cluster status")
-	cmd.AddCommand(clusterUpgrade(conn, out))
-	cmd.AddCommand(clusterStatus(conn, out), clusterPools(conn, out), clusterCorrections(conn, out),
-		create, recovery, clusterRotateCA(conn, out), clusterRetireCA(conn, out))
+	cmd.AddCommand(clusterStatus(conn, out), clusterRotateCA(conn, out), clusterRetireCA(conn, out))
+	cmd.AddCommand(more...)
 	return cmd
 }
 

@@ -1,11 +1,9 @@
 package clustercmd
 
 import (
-	"context"
 	"fmt"
 	"strings"
 
-	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
@@ -14,7 +12,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
 )
@@ -54,7 +51,7 @@ at once, and its agent stops. Its own kernel continues to enforce the last polic
 machine can join again with a new token.`,
 		Example:           "  varve node remove rack2-7",
 		Args:              cmdline.OneArg("NAME"),
-		ValidArgsFunction: complete.First(conn, nodeNames),
+		ValidArgsFunction: complete.First(conn, complete.Nodes),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			return calls.AndPrint(out, cmd, remover{c}.remove, &varvev1.RemoveNodeRequest{Name: args[0]}, func(r *varvev1.RemoveNodeResponse) {
 				fmt.Fprintf(out.Stdout, "node %s %s at revision %d\n", args[0], out.Colors.Good.Sprint("removed"), r.Revision)
@@ -75,7 +72,7 @@ themselves when all their addresses are in use. The node keeps the CIDR until it
 removed.`,
 		Example:           "  varve node add-range rack2-7\n  varve node add-range rack2-7 10.9.0.0/24",
 		Args:              cobra.MatchAll(cmdline.AtLeast(1, "the NAME of a node"), cobra.MaximumNArgs(2)),
-		ValidArgsFunction: complete.First(conn, nodeNames),
+		ValidArgsFunction: complete.First(conn, complete.Nodes),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req.Name = args[0]
 			if len(args) == 2 {
@@ -88,18 +85,4 @@ removed.`,
 	}
 	cmd.Flags().BoolVar(&req.Ipv6, "ipv6", false, "without RANGE: take the CIDR from the IPv6 pool")
 	return out.WithFlag(cmd)
-}
-
-func nodeNames(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {
-	resp, err := c.Nodes.List(ctx, connect.NewRequest(&varvev1.ListNodesRequest{}))
-	if err != nil {
-		return nil, err
-	}
-	var out []string
-	for _, n := range resp.Msg.Nodes {
-		if !n.Left {
-			out = append(out, n.Name+"\t"+human.Plural(int(n.Endpoints), "endpoint"))
-		}
-	}
-	return out, nil
 }

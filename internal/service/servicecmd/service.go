@@ -1,4 +1,4 @@
-// Package servicecmd has the commands for services and their announcement: service and bgp.
+// Package servicecmd has the commands of `varve service`.
 package servicecmd
 
 import (

@@ -1,4 +1,4 @@
-// Package statuscmd has the commands that report on an installation: status, bugtool, monitoring and version.
+// Package statuscmd has the commands that report on an installation: status and version.
 package statuscmd
 
 import (

@@ -111,3 +111,18 @@ func Policies(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, e
 	}
 	return out, nil
 }
+
+// Nodes lists the nodes that have not left the cluster.
+func Nodes(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {
+	resp, err := c.Nodes.List(ctx, connect.NewRequest(&varvev1.ListNodesRequest{}))
+	if err != nil {
+		return nil, err
+	}
+	var out []string
+	for _, n := range resp.Msg.Nodes {
+		if !n.Left {
+			out = append(out, n.Name+"\t"+human.Plural(int(n.Endpoints), "endpoint"))
+		}
+	}
+	return out, nil
+}

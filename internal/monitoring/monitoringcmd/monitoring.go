@@ -1,4 +1,5 @@
-package statuscmd
+// Package monitoringcmd has the commands of `varve monitoring`, which print alert rules and dashboards.
+package monitoringcmd
 
 import (
 	"fmt"

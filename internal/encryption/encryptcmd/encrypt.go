@@ -1,4 +1,5 @@
-package clustercmd
+// Package encryptcmd has the commands of `varve encrypt`, which show the state of IPsec.
+package encryptcmd
 
 import (
 	"fmt"
@@ -40,7 +41,7 @@ in use, since when, what is wrong, and what is exempt. The exit code is 1 if oth
 packets are sent in clear text, or not sent because a key is missing.`,
 		Example:           "  varve encrypt status\n  varve encrypt status n2 --at -1d",
 		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: complete.First(conn, nodeNames),
+		ValidArgsFunction: complete.First(conn, complete.Nodes),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				req.Node = args[0]

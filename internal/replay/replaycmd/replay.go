@@ -1,4 +1,5 @@
-package auditcmd
+// Package replaycmd has the command `varve audit replay`.
+package replaycmd
 
 import (
 	"cmp"
@@ -28,7 +29,8 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-func auditReplay(conn *connection.Connection, out *output.Printer) *cobra.Command {
+// Replay returns `varve audit replay`.
+func Replay(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.AuditReplayRequest
 	files := folder.Flags{Namespace: namespaced.Default}
 	var deletes []string

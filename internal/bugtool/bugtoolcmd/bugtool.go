@@ -1,4 +1,5 @@
-package statuscmd
+// Package bugtoolcmd has the command `varve bugtool`.
+package bugtoolcmd
 
 import (
 	"context"

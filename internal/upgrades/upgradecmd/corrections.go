@@ -1,4 +1,4 @@
-package clustercmd
+package upgradecmd
 
 import (
 	"fmt"
@@ -21,7 +21,8 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-func clusterCorrections(conn *connection.Connection, out *output.Printer) *cobra.Command {
+// Corrections returns `varve cluster corrections`.
+func Corrections(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var at string
 	cmd := &cobra.Command{
 		Use:   "corrections",

@@ -1,4 +1,5 @@
-package clustercmd
+// Package ipamcmd has the command `varve cluster pools`.
+package ipamcmd
 
 import (
 	"cmp"
@@ -17,7 +18,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-func clusterPools(conn *connection.Connection, out *output.Printer) *cobra.Command {
+// Pools returns `varve cluster pools`.
+func Pools(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	want := &eventpb.ClusterConfigured{Ipv4Pool: new(eventpb.Pool), Ipv6Pool: new(eventpb.Pool)}
 	var req varvev1.ClusterStatusRequest
 	cmd := &cobra.Command{

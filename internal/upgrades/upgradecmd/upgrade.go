@@ -1,4 +1,5 @@
-package clustercmd
+// Package upgradecmd has the commands `varve cluster upgrade` and `varve cluster corrections`.
+package upgradecmd
 
 import (
 	"cmp"
@@ -17,7 +18,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/output"
 )
 
-func clusterUpgrade(conn *connection.Connection, out *output.Printer) *cobra.Command {
+// Upgrade returns `varve cluster upgrade`.
+func Upgrade(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade",
 		Short: "Show to which release you can go back, and until when",

@@ -1,4 +1,5 @@
-package servicecmd
+// Package bgpcmd has the commands of `varve bgp`, which show sessions and routes.
+package bgpcmd
 
 import (
 	"fmt"
