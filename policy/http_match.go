@@ -7,8 +7,6 @@ import (
 	"regexp/syntax"
 	"slices"
 	"strings"
-
-	"github.com/varve-net/varve/policy/internal/readings"
 )
 
 // HTTPRequest has the parts of a request that rules look at.
@@ -244,11 +242,11 @@ func PathProblem(path string) string {
 				return "the path has a '%' without two hexadecimal digits"
 			}
 			switch d := unhex(path[i+1])<<4 | unhex(path[i+2]); {
-			case readings.Unreserved(d):
+			case isUnreserved(d):
 				return "the path escapes a character that needs none"
 			case d == '/' || d == '\\' || d < ' ' || d == 127:
 				return "the path escapes a slash or a control character"
-			case d == '%' && readings.DoubleEscape(path[i+3:]):
+			case d == '%' && isDoubleEscape(path[i+3:]):
 				return "the path escapes a dot or a slash more than once"
 			}
 			i += 2
@@ -258,7 +256,7 @@ func PathProblem(path string) string {
 			return "the path has an empty segment"
 		case c == '/' && i+1 < len(path) && path[i+1] == '.':
 			segment, _, _ := strings.Cut(path[i+1:], "/")
-			if readings.Dots(segment) != "" {
+			if dotSegment(segment) != "" {
 				return "the path has a segment . or .."
 			}
 		}

@@ -6,8 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-
-	"github.com/varve-net/varve/policy/internal/readings"
 )
 
 // A pure package does not import net/http for its constants.
@@ -122,15 +120,15 @@ func (t *target) matchReadings(m *textMatcher) (matches bool, doubt string) {
 	path, _, _ := strings.Cut(t.Path, "?")
 	query := t.Path[len(path):]
 	if t.readings == nil && t.err == nil {
-		t.readings, t.err = readings.Of(path)
+		t.readings, t.err = pathReadings(path)
 	}
 	all, err, spelled := t.readings, t.err, ""
 	// The author of a rule such as "/queues/%2F/.*" knows how the server reads that part. Only the rest is in doubt.
 	n := len(m.spelled)
 	beginsAsSpelled := n > 0 && n <= len(path) && strings.EqualFold(path[:n], m.spelled)
-	if beginsAsSpelled && err == nil && !slices.ContainsFunc(all, readings.HasDots) {
+	if beginsAsSpelled && err == nil && !slices.ContainsFunc(all, hasDotSegment) {
 		spelled = path[:n]
-		all, err = readings.Of(path[n:])
+		all, err = pathReadings(path[n:])
 	}
 	if err != nil {
 		return false, err.Error()

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/audit/queries"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/policy"
@@ -106,7 +105,7 @@ func (v *variants) fieldNames() (names []string) {
 // requestRules finds what HTTP rules look at. The zero value is ready for use.
 type requestRules struct {
 	matchers map[string]*policy.L7Matcher // for single rules
-	finders  map[string]*queries.Finder
+	finders  map[string]*queryFinder
 	variants map[variantsKey]*variants
 }
 
@@ -122,7 +121,7 @@ func (x *requestRules) variantsOf(request *flows.Request, was, is sides) (*varia
 		return v, nil
 	}
 	if x.variants == nil || len(x.variants) == maxKeptVariants {
-		*x = requestRules{map[string]*policy.L7Matcher{}, map[string]*queries.Finder{}, map[variantsKey]*variants{}}
+		*x = requestRules{map[string]*policy.L7Matcher{}, map[string]*queryFinder{}, map[variantsKey]*variants{}}
 	}
 	v, err := x.findVariants(key)
 	x.variants[key] = v
@@ -254,7 +253,7 @@ func (x *requestRules) queriesOf(request *flows.Request, rules []policy.HTTPRule
 	paths = slices.Compact(paths)
 	key := strings.Join(paths, "\x00")
 	if x.finders[key] == nil {
-		x.finders[key], err = queries.New(paths)
+		x.finders[key], err = newQueryFinder(paths)
 		if err != nil {
 			return nil, err
 		}

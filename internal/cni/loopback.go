@@ -9,8 +9,6 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
 	"github.com/vishvananda/netlink"
-
-	"github.com/varve-net/varve/internal/cni/container"
 )
 
 // Loopback is the name of the plugin that sets a container's loopback interface up. containerd calls it for
@@ -21,7 +19,7 @@ const loopbackInterface = "lo"
 
 var loopbackFuncs = skel.CNIFuncs{
 	Add: withLoopback(addLoopback),
-	Check: withLoopback(func(_ *skel.CmdArgs, _ container.Network, lo netlink.Link) error {
+	Check: withLoopback(func(_ *skel.CmdArgs, _ containerNetwork, lo netlink.Link) error {
 		if lo.Attrs().Flags&net.FlagUp == 0 {
 			return errors.New("the loopback interface is down")
 		}
@@ -29,14 +27,14 @@ var loopbackFuncs = skel.CNIFuncs{
 	}),
 	Del: func(args *skel.CmdArgs) error {
 		// The namespace may be gone already.
-		_ = withLoopback(func(_ *skel.CmdArgs, n container.Network, lo netlink.Link) error { return n.LinkSetDown(lo) })(args) // DEL must succeed
+		_ = withLoopback(func(_ *skel.CmdArgs, n containerNetwork, lo netlink.Link) error { return n.LinkSetDown(lo) })(args) // DEL must succeed
 		return nil
 	},
 }
 
-func withLoopback(f func(*skel.CmdArgs, container.Network, netlink.Link) error) func(*skel.CmdArgs) error {
+func withLoopback(f func(*skel.CmdArgs, containerNetwork, netlink.Link) error) func(*skel.CmdArgs) error {
 	return func(args *skel.CmdArgs) error {
-		n, err := container.Open(args.Netns)
+		n, err := openContainerNetwork(args.Netns)
 		if err != nil {
 			return err
 		}
@@ -49,7 +47,7 @@ func withLoopback(f func(*skel.CmdArgs, container.Network, netlink.Link) error) 
 	}
 }
 
-func addLoopback(args *skel.CmdArgs, n container.Network, lo netlink.Link) error {
+func addLoopback(args *skel.CmdArgs, n containerNetwork, lo netlink.Link) error {
 	var conf types.PluginConf
 	if err := json.Unmarshal(args.StdinData, &conf); err != nil {
 		return types.NewError(types.ErrDecodingFailure, "the network configuration cannot be read", err.Error())

@@ -21,7 +21,6 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	current "github.com/containernetworking/cni/pkg/types/100"
 
-	"github.com/varve-net/varve/internal/cni/container"
 	"github.com/varve-net/varve/internal/x/cniconf"
 	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -138,7 +137,7 @@ func add(ctx context.Context, c *call) error {
 	if err != nil {
 		return err
 	}
-	inside, err := container.Open(c.cmd.Netns)
+	inside, err := openContainerNetwork(c.cmd.Netns)
 	if err != nil {
 		return err
 	}
@@ -264,12 +263,12 @@ func check(ctx context.Context, c *call) error {
 	if e.Adopted {
 		return nil // the plugin that made the interface checks it
 	}
-	for _, ip := range container.Addresses(told, c.cmd.IfName) {
+	for _, ip := range interfaceAddresses(told, c.cmd.IfName) {
 		if a := ip.Address.IP.String(); a != e.IPv4 && a != e.IPv6 {
 			return types.NewError(types.ErrInternal, fmt.Sprintf("endpoint %s/%s does not have address %s", e.Namespace, e.Name, a), "")
 		}
 	}
-	inside, err := container.Open(c.cmd.Netns)
+	inside, err := openContainerNetwork(c.cmd.Netns)
 	if err != nil {
 		return err
 	}

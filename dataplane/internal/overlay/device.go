@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
-	"github.com/varve-net/varve/dataplane/internal/vxlanport"
 	"github.com/varve-net/varve/dataplane/internal/xfrm"
 )
 
@@ -27,9 +26,9 @@ func (t *Tunnel) isOverlay(l netlink.Link, o Spec) bool {
 	return listensAsWanted && bytes.Equal(v.HardwareAddr, abi.OverlayMAC[:]) && t.node.Owner.MadeOverlay(l)
 }
 
-// explainPort adds to an error of the device who has the tunnel's port; see [vxlanport.Explain].
+// explainPort adds to an error of the device who has the tunnel's port; see [explainPortConflict].
 func (t *Tunnel) explainPort(err error, o Spec) error {
-	return vxlanport.Explain(err, t.node.Handle, datapath.OverlayDevice, int(o.Port))
+	return explainPortConflict(err, t.node.Handle, datapath.OverlayDevice, int(o.Port))
 }
 
 func (t *Tunnel) makeOverlay(o Spec, mtu int) (netlink.Link, error) {

@@ -21,7 +21,6 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/networking/routedmap"
 )
 
 // DefaultMTU is assumed while the MTU of the network between the nodes is not known.
@@ -58,7 +57,7 @@ var _ interface {
 // Overlay is the part. The first round sets the tunnel up.
 type Overlay struct {
 	cfg    Config
-	routed *routedmap.Table
+	routed *routedMap
 	native chan struct{}
 	local  *endpoint.Local
 
@@ -79,7 +78,7 @@ func Open(c Config, view fsm.View) (*Overlay, error) {
 		return nil, err
 	}
 	return &Overlay{
-		cfg: c, want: want, routed: routedmap.New(c.Kernel.Routed()), native: make(chan struct{}), local: endpoint.NewLocal(c.Node),
+		cfg: c, want: want, routed: newRoutedMap(c.Kernel.Routed()), native: make(chan struct{}), local: endpoint.NewLocal(c.Node),
 	}, nil
 }
 

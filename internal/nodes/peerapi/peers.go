@@ -22,7 +22,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/nodes/podlabels"
 	"github.com/varve-net/varve/internal/nodes/workers"
 	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/log"
@@ -84,7 +83,7 @@ func (s *Service) Commit(
 	}
 	commit := s.Members.Commit
 	if s.Members.IsWorker(from) {
-		commit = podlabels.Guard{
+		commit = podLabelGuard{
 			Node: from.Name, Log: s.Log, Kubernetes: s.Workloads, ProveLead: s.Members.ProveLead, Append: commit,
 			Permit: func(event []byte) error {
 				view := s.Log.View()
@@ -104,7 +103,7 @@ func (s *Service) Commit(
 	if errors.Is(err, raftlog.ErrStalled) {
 		return nil, member.Stalled(err)
 	}
-	if errors.Is(err, podlabels.ErrUnknown) {
+	if errors.Is(err, errUnknownPod) {
 		return nil, connect.NewError(connect.CodeUnavailable, err)
 	}
 	if err != nil {

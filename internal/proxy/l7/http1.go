@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/proxy/l7/http1"
-	"github.com/varve-net/varve/internal/proxy/l7/repair"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -219,7 +218,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 // server must get h instead of raw.
 func parseRequest(raw []byte, h *http1.Head) (asked policy.HTTPRequest, repaired bool, err error) {
 	if err = http1.ParseRequest(raw, h); err != nil {
-		if raw = repair.Request(raw); raw != nil {
+		if raw = repairRequest(raw); raw != nil {
 			repaired, err = true, http1.ParseRequest(raw, h)
 		}
 		if err != nil {
@@ -312,7 +311,7 @@ func (s *session) readHead(from *stream) (int, error) {
 			from.use(bytes.IndexByte(rest, '\n') + 1)
 			rest, searched = from.rest(), 0
 		}
-		if n := repair.HeadSize(rest[searched:]); n > 0 {
+		if n := headSize(rest[searched:]); n > 0 {
 			return searched + n, nil
 		}
 		if len(rest) >= http1.MaxHead {

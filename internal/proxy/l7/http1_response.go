@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/proxy/l7/http1"
-	"github.com/varve-net/varve/internal/proxy/l7/repair"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/policy"
 )
@@ -102,7 +101,7 @@ func (s *session) response(h *http1.Head) error {
 	var drop, more []string
 	if raw := s.server.rest()[:size]; http1.ParseResponse(raw, h) != nil {
 		var codings string
-		head, codings = repair.Response(raw)
+		head, codings = repairResponse(raw)
 		if err := http1.ParseResponse(head, h); err != nil {
 			return s.badResponse(err)
 		}

@@ -27,7 +27,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/replay/seen"
-	"github.com/varve-net/varve/internal/replay/shares"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -150,7 +149,7 @@ func (s *Service) ReplayCluster(
 	for _, node := range slices.Sorted(maps.Keys(parts)) {
 		inOrder = append(inOrder, parts[node])
 	}
-	out := shares.Sum(inOrder)
+	out := sumNodeResults(inOrder)
 	out.Node, out.Coverage, out.FromUnixNs, out.ToUnixNs = s.Node, covered, covered.FromUnixNs, covered.ToUnixNs
 	out.Plan = c.plan
 	s.addDoubts(ctx, out, c, period)
@@ -191,7 +190,7 @@ func (s *Service) replayRecord(
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	return shares.Proto(r, names, record.Coverage), nil
+	return nodeResult(r, names, record.Coverage), nil
 }
 
 // replayAt asks another node for its part.

@@ -22,7 +22,6 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/service/nodeports"
 	"github.com/varve-net/varve/internal/status/probe"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -96,7 +95,7 @@ type Services struct {
 	self     *fsm.Node // the row of this node at the last attempt
 	served   bool      // an earlier run has attached programs, which this one may have to remove
 	serving  bool
-	ports    nodeports.Range
+	ports    nodePortRange
 	guarded  bool  // a policy selects the node itself
 	guardErr error // the reason if these policies are not enforced at all interfaces
 	err      error // the reason if some clients cannot reach services

@@ -1,6 +1,7 @@
-// Package vxlanport says who has the tunnel's UDP port. The kernel lets varve's device share its port with no other,
+package overlay
+
+// This file says who has the tunnel's UDP port. The kernel lets varve's device share its port with no other,
 // and varve removes no device of another network (ADR 67).
-package vxlanport
 
 import (
 	"errors"
@@ -10,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Explain returns the error with which the kernel has refused to make varve's device, or to set it up. If the
+// explainPortConflict returns the error with which the kernel has refused to make varve's device, or to set it up. If the
 // port is taken, it adds who has it, and what to do.
-func Explain(refused error, h *netlink.Handle, device string, port int) error {
+func explainPortConflict(refused error, h *netlink.Handle, device string, port int) error {
 	if !errors.Is(refused, unix.EEXIST) && !errors.Is(refused, unix.EADDRINUSE) {
 		return refused
 	}

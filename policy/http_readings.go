@@ -1,8 +1,9 @@
-// Package readings lists the ways in which servers may read the path of an HTTP request.
+package policy
+
+// This file lists the ways in which servers may read the path of an HTTP request.
 //
 // Servers differ in which escapes they decode, in whether they merge slashes and resolve "..", and in the order of
 // these steps. Several servers in a row may repeat a step. So a reading is the result of any sequence of steps.
-package readings
 
 import (
 	"errors"
@@ -15,14 +16,14 @@ import (
 
 // Limits for the work that one path can cause.
 const (
-	maxReadings = 64
-	maxBytes    = 1 << 20 // of the results of all steps together
+	maxReadings     = 64
+	maxReadingBytes = 1 << 20 // of the results of all steps together
 )
 
-// Of returns all readings of a path without its query. The first is the path itself. Escapes that all servers treat
+// pathReadings returns all readings of a path without its query. The first is the path itself. Escapes that all servers treat
 // alike, such as %20, stay as they are, because rules spell them so. The error says why the readings are unknown.
-func Of(path string) ([]string, error) {
-	if err := check(path); err != nil {
+func pathReadings(path string) ([]string, error) {
+	if err := checkRequestPath(path); err != nil {
 		return nil, err
 	}
 	all, size := []string{path}, 0
@@ -31,11 +32,11 @@ func Of(path string) ([]string, error) {
 		if !slices.Contains(all, p) {
 			all = append(all, p)
 		}
-		return len(all) <= maxReadings && size <= maxBytes
+		return len(all) <= maxReadings && size <= maxReadingBytes
 	}
 	for i := 0; i < len(all); i++ {
 		ok := resolveDots(all[i], add)
-		for _, step := range steps {
+		for _, step := range readingSteps {
 			ok = ok && add(step(all[i]))
 		}
 		if !ok {
@@ -45,8 +46,8 @@ func Of(path string) ([]string, error) {
 	return all, nil
 }
 
-// check refuses a path that servers may cut or repair in ways that cannot be listed.
-func check(path string) error {
+// checkRequestPath refuses a path that servers may cut or repair in ways that cannot be listed.
+func checkRequestPath(path string) error {
 	if !utf8.ValidString(path) || strings.Contains(path, "#") {
 		return errors.New("the path has a character that needs to be escaped")
 	}
@@ -63,12 +64,12 @@ func check(path string) error {
 	return nil
 }
 
-// steps are what servers do to a path, besides resolveDots.
-var steps = []func(string) string{
-	decoder(func(c byte, _ string) bool { return Unreserved(c) }),
+// readingSteps are what servers do to a path, besides resolveDots.
+var readingSteps = []func(string) string{
+	decoder(func(c byte, _ string) bool { return isUnreserved(c) }),
 	decoder(func(c byte, _ string) bool { return c == '/' }),
 	decoder(func(c byte, _ string) bool { return c == '\\' }),
-	decoder(func(c byte, rest string) bool { return c == '%' && DoubleEscape(rest) }),
+	decoder(func(c byte, rest string) bool { return c == '%' && isDoubleEscape(rest) }),
 	func(p string) string { return strings.ReplaceAll(p, `\`, "/") },
 	escapeUTF8,
 	mergeSlashes,
@@ -76,15 +77,15 @@ var steps = []func(string) string{
 	dropAuthority,
 }
 
-// Unreserved reports whether a character needs no escape (RFC 3986, 2.3).
-func Unreserved(c byte) bool {
+// isUnreserved reports whether a character needs no escape (RFC 3986, 2.3).
+func isUnreserved(c byte) bool {
 	isLetter, isDigit := 'a' <= c|0x20 && c|0x20 <= 'z', '0' <= c && c <= '9'
 	return isLetter || isDigit || strings.IndexByte("-._~", c) >= 0
 }
 
-// DoubleEscape reports whether an escaped '%' and the text after it become a dot or a slash if a path is decoded
+// isDoubleEscape reports whether an escaped '%' and the text after it become a dot or a slash if a path is decoded
 // more than once.
-func DoubleEscape(rest string) bool {
+func isDoubleEscape(rest string) bool {
 	for strings.HasPrefix(rest, "25") {
 		rest = rest[2:]
 	}
@@ -146,9 +147,9 @@ func dropAuthority(p string) string {
 	return "/" + path
 }
 
-// Dots returns "." or ".." if a server may take a segment for that, and otherwise "". Some servers remove parameters
+// dotSegment returns "." or ".." if a server may take a segment for that, and otherwise "". Some servers remove parameters
 // first. A server behind one that decodes the path also takes an escaped ';', '?' or '#' for the end of the name.
-func Dots(segment string) string {
+func dotSegment(segment string) string {
 	rest := strings.TrimPrefix(strings.TrimPrefix(segment, "."), ".")
 	c, _ := unescape(rest)
 	endsName := c == ';' || c == '?' || c == '#'
@@ -158,16 +159,16 @@ func Dots(segment string) string {
 	return ""
 }
 
-// HasDots reports whether a path has a segment for which [Dots] is not empty.
-func HasDots(path string) bool {
-	return slices.ContainsFunc(strings.Split(path, "/"), func(s string) bool { return Dots(s) != "" })
+// hasDotSegment reports whether a path has a segment for which [dotSegment] is not empty.
+func hasDotSegment(path string) bool {
+	return slices.ContainsFunc(strings.Split(path, "/"), func(s string) bool { return dotSegment(s) != "" })
 }
 
 // dropParameters removes parameters where that changes the structure of the path.
 func dropParameters(p string) string {
 	segments := strings.Split(p, "/")
 	for i, s := range segments {
-		if dots := Dots(s); dots != "" || strings.HasPrefix(s, ";") {
+		if dots := dotSegment(s); dots != "" || strings.HasPrefix(s, ";") {
 			segments[i] = dots
 		}
 	}

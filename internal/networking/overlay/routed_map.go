@@ -1,9 +1,10 @@
-// Package routedmap tells the BPF programs on which node each adopted container is that another network routes. A node
+package overlay
+
+// This file tells the BPF programs on which node each adopted container is that another network routes. A node
 // sends clients of services to these containers through the tunnel, which can say who the client is, and names its
 // own ones to other nodes (ADR 61).
 //
 // The map is no table of package projections: released versions have signed the digests of states with such containers.
-package routedmap
 
 import (
 	"context"
@@ -19,30 +20,30 @@ import (
 
 type rows = map[abi.IPCacheLPMKey]abi.Addr
 
-// Table keeps the map `routed` up to date. It is not safe for concurrent use.
-type Table struct {
+// routedMap keeps the map `routed` up to date. It is not safe for concurrent use.
+type routedMap struct {
 	kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]
 	routed *index.Index[fsm.Endpoint]
 	seen   fsm.View
 	err    error
 }
 
-// New returns a Table that writes to a map.
-func New(kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]) *Table {
-	return &Table{kernel: kernel, routed: index.Endpoints(func(e *fsm.Endpoint) bool { return e.Routed })}
+// newRoutedMap returns a Table that writes to a map.
+func newRoutedMap(kernel dataplane.Map[abi.IPCacheLPMKey, abi.Addr]) *routedMap {
+	return &routedMap{kernel: kernel, routed: index.Endpoints(func(e *fsm.Endpoint) bool { return e.Routed })}
 }
 
 // Err returns the result of the last call of [Table.Follow].
-func (t *Table) Err() error { return t.err }
+func (t *routedMap) Err() error { return t.err }
 
 // Follow writes what has changed since the last call. After an error it compares the whole map.
-func (t *Table) Follow(view fsm.View) error {
+func (t *routedMap) Follow(view fsm.View) error {
 	t.err = t.update(view)
 	t.seen = view
 	return t.err
 }
 
-func (t *Table) update(view fsm.View) (err error) {
+func (t *routedMap) update(view fsm.View) (err error) {
 	have, want, routed := rows{}, rows{}, t.routed.In(view)
 	changes, ok := view.ChangesSince(t.seen)
 	if !ok || t.err != nil || slices.ContainsFunc(changes, func(c fsm.Change) bool { return t.movesTunnel(view, c) }) {
@@ -70,7 +71,7 @@ func (t *Table) update(view fsm.View) (err error) {
 }
 
 // movesTunnel reports whether c changes the address of a node in the map.
-func (t *Table) movesTunnel(view fsm.View, c fsm.Change) bool {
+func (t *routedMap) movesTunnel(view fsm.View, c fsm.Change) bool {
 	return c.Kind == fsm.ChangeNode && tunnelEnd(view, c.Name()) != tunnelEnd(t.seen, c.Name())
 }
 
@@ -84,7 +85,7 @@ func tunnelEnd(view fsm.View, node string) netip.Addr {
 
 // add adds the rows of an endpoint. Older nodes would masquerade the replies to a client that comes through the tunnel.
 // A cluster enables corrections only when it has no such nodes, so there are no rows until then.
-func (t *Table) add(to rows, view fsm.View, e *fsm.Endpoint) {
+func (t *routedMap) add(to rows, view fsm.View, e *fsm.Endpoint) {
 	if !e.Routed || !view.Corrected(fsm.CorrectionSelectedBackends) {
 		return
 	}
@@ -97,7 +98,7 @@ func (t *Table) add(to rows, view fsm.View, e *fsm.Endpoint) {
 }
 
 // write replaces the rows have with the rows want.
-func (t *Table) write(have, want rows) error {
+func (t *routedMap) write(have, want rows) error {
 	var keys []abi.IPCacheLPMKey
 	var values []abi.Addr
 	for k, v := range want {

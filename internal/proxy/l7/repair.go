@@ -1,6 +1,7 @@
-// Package repair rewrites heads of HTTP/1 messages that clients and servers commonly accept, but that a proxy must
+package l7
+
+// This file rewrites heads of HTTP/1 messages that clients and servers commonly accept, but that a proxy must
 // not pass on as they are. The caller must parse the result strictly, and pass on the result, not the original.
-package repair
 
 import (
 	"bytes"
@@ -10,8 +11,8 @@ import (
 	"github.com/varve-net/varve/internal/proxy/l7/http1"
 )
 
-// HeadSize returns the length of the head at the beginning of b, or 0 if it is incomplete. Lines may end in LF alone.
-func HeadSize(b []byte) int {
+// headSize returns the length of the head at the beginning of b, or 0 if it is incomplete. Lines may end in LF alone.
+func headSize(b []byte) int {
 	for i := 0; ; {
 		n := bytes.IndexByte(b[i:], '\n')
 		if n < 0 {
@@ -26,22 +27,22 @@ func HeadSize(b []byte) int {
 	}
 }
 
-// Request repairs a head in which all lines end in LF alone, as scripts send it (RFC 9112, 2.2). It returns nil for
+// repairRequest repairs a head in which all lines end in LF alone, as scripts send it (RFC 9112, 2.2). It returns nil for
 // any other head: if line ends are mixed, a proxy in front may have seen other fields.
-func Request(head []byte) []byte {
+func repairRequest(head []byte) []byte {
 	if bytes.IndexByte(head, '\r') >= 0 {
 		return nil
 	}
 	return bytes.ReplaceAll(head, []byte("\n"), []byte("\r\n"))
 }
 
-// Response repairs the head of a response as RFC 9112 asks of a proxy: line ends (2.2), space before a colon (5.1),
+// repairResponse repairs the head of a response as RFC 9112 asks of a proxy: line ends (2.2), space before a colon (5.1),
 // folded lines (5.2), and repeated or overridden lengths (6.3). Control characters become spaces, and lines that are
 // no fields are left out.
 //
 // A strict parser knows no transfer coding but "chunked". So the result has at most that one. If the server has
 // named others, codings is the line that the client must get instead, with its line end.
-func Response(head []byte) (repaired []byte, codings string) {
+func repairResponse(head []byte) (repaired []byte, codings string) {
 	text := strings.ReplaceAll(string(head), "\r\n", "\n")
 	clean := []byte(strings.NewReplacer("\n ", " ", "\n\t", " ").Replace(text))
 	for i, c := range clean {
@@ -60,11 +61,11 @@ func Response(head []byte) (repaired []byte, codings string) {
 		}
 		switch strings.ToLower(name) {
 		case "content-length":
-			lengths = append(lengths, list(value)...)
+			lengths = append(lengths, fieldValues(value)...)
 		case "transfer-encoding":
-			coded = append(coded, list(value, "identity")...)
+			coded = append(coded, fieldValues(value, "identity")...)
 		case "connection":
-			if options := list(value, "host", "content-length", "transfer-encoding"); len(options) > 0 {
+			if options := fieldValues(value, "host", "content-length", "transfer-encoding"); len(options) > 0 {
 				out = append(out, name+": "+strings.Join(options, ", "))
 			}
 		default:
@@ -83,8 +84,8 @@ func Response(head []byte) (repaired []byte, codings string) {
 	return []byte(strings.Join(out, "\r\n") + "\r\n\r\n"), codings
 }
 
-// list returns the elements of a field's value in lower case, without the given ones.
-func list(value string, without ...string) (out []string) {
+// fieldValues returns the elements of a field's value in lower case, without the given ones.
+func fieldValues(value string, without ...string) (out []string) {
 	for element := range strings.SplitSeq(strings.ToLower(value), ",") {
 		element = strings.Trim(element, " ")
 		if element != "" && !slices.Contains(without, element) {

@@ -1,8 +1,9 @@
-// Package queries finds one query string for each way in which the paths of some HTTP rules can match a request. So
+package audit
+
+// This file finds one query string for each way in which the paths of some HTTP rules can match a request. So
 // a replay can try all queries that a request may have had.
 //
 // It runs the automata of all regular expressions side by side, and visits each combination of their states once.
-package queries
 
 import (
 	"encoding/binary"
@@ -11,22 +12,22 @@ import (
 	"unicode"
 )
 
-// maxStates limits how many combinations of states one search visits.
-const maxStates = 2000
+// maxQueryStates limits how many combinations of states one search visits.
+const maxQueryStates = 2000
 
-// maxRemembered limits how many results a Finder keeps.
-const maxRemembered = 4096
+// maxRememberedQueries limits how many results a Finder keeps.
+const maxRememberedQueries = 4096
 
-// Finder finds queries for a set of regular expressions. It is not safe for concurrent use.
-type Finder struct {
+// queryFinder finds queries for a set of regular expressions. It is not safe for concurrent use.
+type queryFinder struct {
 	programs []*syntax.Prog
 	alphabet []rune
 	found    map[string][]string // by the key of the state after the path
 }
 
-// New returns a Finder for expressions that must match the whole path with its query.
-func New(expressions []string) (*Finder, error) {
-	f := &Finder{found: map[string][]string{}, alphabet: []rune{unicode.MaxASCII + 1}}
+// newQueryFinder returns a Finder for expressions that must match the whole path with its query.
+func newQueryFinder(expressions []string) (*queryFinder, error) {
+	f := &queryFinder{found: map[string][]string{}, alphabet: []rune{unicode.MaxASCII + 1}}
 	for c := '!'; c <= '~'; c++ { // a request has no spaces or control characters
 		f.alphabet = append(f.alphabet, c)
 	}
@@ -53,16 +54,16 @@ func New(expressions []string) (*Finder, error) {
 	return f, nil
 }
 
-// state has, for each program, the instructions that follow the text so far.
-type state struct {
+// queryState has, for each program, the instructions that follow the text so far.
+type queryState struct {
 	next [][]uint32
 	last rune // the last character; -1: none
 }
 
 // After returns queries, each with its "?". Whatever query follows the path, the expressions match as they do for one
 // of these. It returns nil if the expressions are too complex. The caller must not change the result.
-func (f *Finder) After(path string) []string {
-	start := state{last: -1}
+func (f *queryFinder) After(path string) []string {
+	start := queryState{last: -1}
 	for _, p := range f.programs {
 		start.next = append(start.next, []uint32{uint32(p.Start)})
 	}
@@ -71,7 +72,7 @@ func (f *Finder) After(path string) []string {
 	}
 	found, ok := f.found[start.key()]
 	if !ok {
-		if len(f.found) == maxRemembered {
+		if len(f.found) == maxRememberedQueries {
 			clear(f.found)
 		}
 		found = f.search(start)
@@ -80,8 +81,8 @@ func (f *Finder) After(path string) []string {
 	return found
 }
 
-func (f *Finder) search(start state) (found []string) {
-	states, texts := []state{start}, []string{"?"}
+func (f *queryFinder) search(start queryState) (found []string) {
+	states, texts := []queryState{start}, []string{"?"}
 	visited, results := map[string]bool{start.key(): true}, map[string]bool{}
 	for i := 0; i < len(states); i++ {
 		if result := f.matches(states[i]); !results[result] {
@@ -92,7 +93,7 @@ func (f *Finder) search(start state) (found []string) {
 				visited[s.key()], states, texts = true, append(states, s), append(texts, texts[i]+string(c))
 			}
 		}
-		if len(states) > maxStates {
+		if len(states) > maxQueryStates {
 			return nil
 		}
 	}
@@ -100,8 +101,8 @@ func (f *Finder) search(start state) (found []string) {
 }
 
 // step returns the state after one more character.
-func (f *Finder) step(s state, c rune) state {
-	out := state{next: make([][]uint32, len(f.programs)), last: c}
+func (f *queryFinder) step(s queryState, c rune) queryState {
+	out := queryState{next: make([][]uint32, len(f.programs)), last: c}
 	for i, p := range f.programs {
 		for _, inst := range reachable(p, s.next[i], syntax.EmptyOpContext(s.last, c)) {
 			if inst.Op != syntax.InstMatch && inst.MatchRune(c) {
@@ -115,7 +116,7 @@ func (f *Finder) step(s state, c rune) state {
 }
 
 // matches returns one byte for each program, which is 1 if it matches a text that ends here.
-func (f *Finder) matches(s state) string {
+func (f *queryFinder) matches(s queryState) string {
 	out := make([]byte, len(f.programs))
 	for i, p := range f.programs {
 		for _, inst := range reachable(p, s.next[i], syntax.EmptyOpContext(s.last, -1)) {
@@ -155,7 +156,7 @@ func reachable(p *syntax.Prog, from []uint32, context syntax.EmptyOp) (out []*sy
 }
 
 // key identifies a state. Two states with the same key match the same remaining text.
-func (s state) key() string {
+func (s queryState) key() string {
 	key := []byte{0}
 	if syntax.IsWordChar(s.last) {
 		key[0] = 1

@@ -1,4 +1,4 @@
-package queries
+package audit
 
 import (
 	"fmt"
@@ -23,7 +23,7 @@ func TestEachQueryHasAFoundOne(t *testing.T) {
 		result := func(query string) string {
 			return fmt.Sprint(whole[0].MatchString("/a"+query), whole[1].MatchString("/a"+query), whole[2].MatchString("/a"+query))
 		}
-		f, err := New(expressions)
+		f, err := newQueryFinder(expressions)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,9 +46,9 @@ func TestEachQueryHasAFoundOne(t *testing.T) {
 	}
 }
 
-func TestTooComplex(t *testing.T) {
+func TestQueriesOfTooComplexPaths(t *testing.T) {
 	t.Parallel()
-	f, err := New([]string{`.*a.{12}`})
+	f, err := newQueryFinder([]string{`.*a.{12}`})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package routedmap
+package overlay
 
 import (
 	"maps"
@@ -16,7 +16,7 @@ func TestRowsFollowTheLog(t *testing.T) {
 	state := fsm.New("test")
 	w := testevent.Writer{T: t, Cluster: "test", State: state}
 	kernel := dataplane.NewMemoryMap[abi.IPCacheLPMKey, abi.Addr]("routed", 10)
-	table := New(kernel)
+	table := newRoutedMap(kernel)
 	join := func(name string, last byte) {
 		w.Node(name, testevent.Node(name, func(n *eventpb.NodeJoined) {
 			n.Addresses, n.TunnelAddresses = [][]byte{{192, 0, 2, last}}, [][]byte{{192, 0, 2, last}}

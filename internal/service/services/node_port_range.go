@@ -1,6 +1,7 @@
-// Package nodeports finds the range in which services have node ports. An API server may allow any range. The programs
+package services
+
+// This file finds the range in which services have node ports. An API server may allow any range. The programs
 // look for a node port only inside this one, which saves all other packets two lookups.
-package nodeports
 
 import (
 	"cmp"
@@ -9,16 +10,16 @@ import (
 	"github.com/varve-net/varve/fsm"
 )
 
-// Range contains the default range, and every node port that [Range.Follow] has seen. It never shrinks. The zero value
+// nodePortRange contains the default range, and every node port that [Range.Follow] has seen. It never shrinks. The zero value
 // has seen none.
-type Range struct {
+type nodePortRange struct {
 	First, Last uint16
 
 	seen fsm.View
 }
 
 // Follow widens the range for the services of a view, and reports whether it has changed.
-func (r *Range) Follow(view fsm.View) bool {
+func (r *nodePortRange) Follow(view fsm.View) bool {
 	first, last := cmp.Or(r.First, fsm.FirstNodePort), cmp.Or(r.Last, fsm.LastNodePort)
 	changes, known := view.ChangesSince(r.seen)
 	if !known || r.First == 0 {

@@ -1,4 +1,4 @@
-package repair
+package l7
 
 import (
 	"bufio"
@@ -11,7 +11,7 @@ import (
 )
 
 // A repaired head that the strict parser accepts is one head. net/http finds the same status and the same end of the body in it.
-func FuzzResponse(f *testing.F) {
+func FuzzRepairResponse(f *testing.F) {
 	for _, head := range []string{
 		"HTTP/1.1 200 OK\nContent-Length : 5\nContent-Length: 5\nX: a\n b\n\n",
 		"HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip, chunked\r\nContent-Length: 5\r\nConnection: close, content-length\r\n\r\n",
@@ -20,7 +20,7 @@ func FuzzResponse(f *testing.F) {
 		f.Add([]byte(head))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		repaired, codings := Response(data[:HeadSize(data)])
+		repaired, codings := repairResponse(data[:headSize(data)])
 		if strings.ContainsAny(strings.TrimSuffix(codings, "\r\n"), "\r\n") {
 			t.Errorf("the codings %q are more than one line", codings)
 		}
@@ -28,7 +28,7 @@ func FuzzResponse(f *testing.F) {
 		if http1.ParseResponse(repaired, &h) != nil {
 			return
 		}
-		if size := HeadSize(repaired); size != len(repaired) {
+		if size := headSize(repaired); size != len(repaired) {
 			t.Fatalf("%q ends after %d bytes", repaired, size)
 		}
 		lengths, chunked := h.Values("content-length"), len(h.Values("transfer-encoding")) > 0
@@ -48,14 +48,14 @@ func FuzzResponse(f *testing.F) {
 }
 
 // The repair of a request changes its line ends, and nothing else.
-func FuzzRequest(f *testing.F) {
+func FuzzRepairRequest(f *testing.F) {
 	f.Add([]byte("GET / HTTP/1.1\nHost: a\n\nbody\n\n"))
 	f.Add([]byte("GET / HTTP/1.1\r\nHost: a\n\r\n"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		head := data[:HeadSize(data)]
-		repaired := Request(head)
+		head := data[:headSize(data)]
+		repaired := repairRequest(head)
 		if repaired != nil &&
-			(HeadSize(repaired) != len(repaired) || !bytes.Equal(bytes.ReplaceAll(repaired, []byte("\r\n"), []byte("\n")), head)) {
+			(headSize(repaired) != len(repaired) || !bytes.Equal(bytes.ReplaceAll(repaired, []byte("\r\n"), []byte("\n")), head)) {
 			t.Errorf("%q became %q", head, repaired)
 		}
 	})

@@ -1,5 +1,6 @@
-// Package container reads the interfaces and routes in a container's network namespace, for the CNI plugins.
-package container
+package cni
+
+// This file reads the interfaces and routes in a container's network namespace, for the CNI plugins.
 
 import (
 	"errors"
@@ -15,44 +16,44 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Network is the open network namespace of a container.
-type Network struct{ *netlink.Handle }
+// containerNetwork is the open network namespace of a container.
+type containerNetwork struct{ *netlink.Handle }
 
-// Open opens the namespace at path, which is the value of CNI_NETNS. Its errors are those of CNI. The caller must
+// openContainerNetwork opens the namespace at path, which is the value of CNI_NETNS. Its errors are those of CNI. The caller must
 // call Close.
-func Open(path string) (Network, error) {
+func openContainerNetwork(path string) (containerNetwork, error) {
 	invalid := func(problem any) error {
 		return types.NewError(types.ErrInvalidEnvironmentVariables,
 			fmt.Sprintf("CNI_NETNS: %s: %v; give the path of the container's network namespace", path, problem), "")
 	}
 	file, err := netns.GetFromPath(path)
 	if err != nil {
-		return Network{}, invalid(err)
+		return containerNetwork{}, invalid(err)
 	}
 	defer file.Close()
 	own, unknown := ns.CheckNetNS(path)
 	if unknown != nil {
-		return Network{}, unknown
+		return containerNetwork{}, unknown
 	}
 	if own {
-		return Network{}, invalid("is the namespace of the node")
+		return containerNetwork{}, invalid("is the namespace of the node")
 	}
 	h, err := netlink.NewHandleAt(file, unix.NETLINK_ROUTE)
 	if err != nil {
-		return Network{}, invalid(err)
+		return containerNetwork{}, invalid(err)
 	}
-	return Network{h}, nil
+	return containerNetwork{h}, nil
 }
 
 // Has reports whether the container has an interface of this name.
-func (n Network) Has(name string) bool {
+func (n containerNetwork) Has(name string) bool {
 	_, err := n.LinkByName(name)
 	return err == nil
 }
 
 // OtherDefault returns the name of an interface other than name that has a default route for IPv4 and is thus the
 // container's way out, or "".
-func (n Network) OtherDefault(name string) string {
+func (n containerNetwork) OtherDefault(name string) string {
 	routes, _ := n.RouteList(nil, netlink.FAMILY_V4) // the agent looks again, and reports errors
 	for _, r := range routes {
 		if !isDefault(r) {
@@ -73,15 +74,15 @@ func isDefault(r netlink.Route) bool {
 	return bits == 0
 }
 
-// Index returns the place of a container's interface in a result, or -1.
-func Index(result *current.Result, name string) int {
+// interfaceIndex returns the place of a container's interface in a result, or -1.
+func interfaceIndex(result *current.Result, name string) int {
 	return slices.IndexFunc(result.Interfaces, func(i *current.Interface) bool { return i.Name == name && i.Sandbox != "" })
 }
 
-// Addresses returns the addresses that a result gives to a container's interface.
-func Addresses(result *current.Result, name string) (ips []*current.IPConfig) {
+// interfaceAddresses returns the addresses that a result gives to a container's interface.
+func interfaceAddresses(result *current.Result, name string) (ips []*current.IPConfig) {
 	for _, ip := range result.IPs {
-		if ip.Interface == nil || *ip.Interface == Index(result, name) {
+		if ip.Interface == nil || *ip.Interface == interfaceIndex(result, name) {
 			ips = append(ips, ip)
 		}
 	}
@@ -90,7 +91,7 @@ func Addresses(result *current.Result, name string) (ips []*current.IPConfig) {
 
 // Compare returns an error unless the interface is up, and has the MAC address, the addresses and the default routes
 // that the result gives to it.
-func (n Network) Compare(result *current.Result, name string) error {
+func (n containerNetwork) Compare(result *current.Result, name string) error {
 	link, err := n.LinkByName(name)
 	if err != nil {
 		return fmt.Errorf("interface %s: %w", name, err)
@@ -98,7 +99,7 @@ func (n Network) Compare(result *current.Result, name string) error {
 	if link.Attrs().Flags&net.FlagUp == 0 {
 		return fmt.Errorf("interface %s is down", name)
 	}
-	i, has := Index(result, name), link.Attrs().HardwareAddr.String()
+	i, has := interfaceIndex(result, name), link.Attrs().HardwareAddr.String()
 	if i >= 0 && result.Interfaces[i].Mac != "" && result.Interfaces[i].Mac != has {
 		return fmt.Errorf("interface %s has the MAC address %s, not %s", name, has, result.Interfaces[i].Mac)
 	}
@@ -107,7 +108,7 @@ func (n Network) Compare(result *current.Result, name string) error {
 	if err := errors.Join(err, routesErr); err != nil {
 		return fmt.Errorf("interface %s: %w", name, err)
 	}
-	for _, ip := range Addresses(result, name) {
+	for _, ip := range interfaceAddresses(result, name) {
 		want := ip.Address.IP //nolint:forbidigo // both libraries use net.IP
 		if !slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.Equal(want) }) {
 			return fmt.Errorf("interface %s does not have the address %s", name, want)

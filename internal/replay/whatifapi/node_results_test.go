@@ -1,4 +1,4 @@
-package shares
+package whatifapi
 
 import (
 	"fmt"
@@ -35,7 +35,7 @@ func TestEachConnectionCountsOnce(t *testing.T) {
 			parts{part("a", "b", false, 3, 10, "x"), part("c", "b", true, 2, 10, "x"), part("", "b", true, 1, 10, "x")}, "3 6 [x 6 10]",
 		},
 	} {
-		r := Sum(c.parts)
+		r := sumNodeResults(c.parts)
 		got := fmt.Sprint(r.Flows, r.Events)
 		for _, g := range r.Groups {
 			got += fmt.Sprintf(" [%s %d %d]", g.Because, g.Events, g.LastUnixNs)

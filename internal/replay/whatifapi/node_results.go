@@ -1,9 +1,10 @@
-// Package shares adds up the nodes' parts of a replay, so that each connection counts once.
+package whatifapi
+
+// This file adds up the nodes' parts of a replay, so that each connection counts once.
 //
 // A connection is recorded twice, at the client's egress and at the server's ingress, unless the egress dropped it, or
 // one end is outside the cluster. Either record may have gaps, or be missing. So both nodes judge the whole
 // connection, and for each pair of nodes the end that has seen more counts.
-package shares
 
 import (
 	"cmp"
@@ -19,8 +20,8 @@ import (
 // maxSamples limits how many flows of a group are listed.
 const maxSamples = 5
 
-// Proto converts a node's part to the API's message.
-func Proto(r *audit.NodeReplay, names *traffic.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
+// nodeResult converts a node's part to the API's message.
+func nodeResult(r *audit.NodeReplay, names *traffic.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
 	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld}
 	out.FindsUndecided, out.TakesObjects = true, true // without these, an agent of cbdaf750 doubts the part
 	for _, s := range r.Shares {
@@ -62,17 +63,17 @@ func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplay
 // route is a pair of nodes.
 type route struct{ client, server string }
 
-// change is a kind of connection whose verdict changes.
-type change struct{ from, to, port, was, is, missing string }
+// verdictChange is a kind of connection whose verdict changes.
+type verdictChange struct{ from, to, port, was, is, missing string }
 
-// seen is what one end has recorded.
-type seen struct {
+// endRecord is what one end has recorded.
+type endRecord struct {
 	flows, events uint64
 	groups        []*varvev1.AuditReplayGroup // one for each reason
 }
 
 // ends are the records of the client and of the server.
-type ends [2]seen
+type ends [2]endRecord
 
 func (e *ends) add(atServer bool, flows, events uint64, groups ...*varvev1.AuditReplayGroup) {
 	s := &e[0]
@@ -83,7 +84,7 @@ func (e *ends) add(atServer bool, flows, events uint64, groups ...*varvev1.Audit
 }
 
 // larger returns the end that has seen more, and the other one.
-func (e *ends) larger() (more, less *seen) {
+func (e *ends) larger() (more, less *endRecord) {
 	if e[1].events > e[0].events {
 		return &e[1], &e[0]
 	}
@@ -107,11 +108,11 @@ func (o *ordered[K, V]) get(key K) *V {
 	return o.at[key]
 }
 
-// Sum adds up the parts of all nodes. Their order decides which samples are listed.
-func Sum(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
+// sumNodeResults adds up the parts of all nodes. Their order decides which samples are listed.
+func sumNodeResults(parts []*varvev1.ReplayNodeResult) *varvev1.AuditReplayResponse {
 	type changeOnRoute struct {
 		route
-		change
+		verdictChange
 	}
 	out := new(varvev1.AuditReplayResponse)
 	// A summary does not know the other node. Then all clients are compared with all servers.
@@ -153,14 +154,14 @@ func hasSeveralNodes(p *varvev1.ReplayNodeResult) bool {
 	})
 }
 
-func changeOf(g *varvev1.AuditReplayGroup) change {
-	return change{g.From, g.To, g.Port, g.Was, g.Is, strings.Join(g.Missing, ",")}
+func changeOf(g *varvev1.AuditReplayGroup) verdictChange {
+	return verdictChange{g.From, g.To, g.Port, g.Was, g.Is, strings.Join(g.Missing, ",")}
 }
 
 // sumGroups adds up the groups of all routes, and sorts them: those with the most events first.
 func sumGroups(all []*ends) []*varvev1.AuditReplayGroup {
 	type changeWithReason struct {
-		change
+		verdictChange
 		because string
 	}
 	var sums ordered[changeWithReason, varvev1.AuditReplayGroup]

@@ -1,8 +1,9 @@
-// Package podlabels keeps a worker from choosing the identity of a container in a cluster that follows Kubernetes (ADR 27).
+package peerapi
+
+// This file keeps a worker from choosing the identity of a container in a cluster that follows Kubernetes (ADR 27).
 //
 // The state gives an endpoint the labels of its workload only while the log has that workload. At other times it
 // takes those in the node's event. So the leader puts the right labels into each such event before it appends it.
-package podlabels
 
 import (
 	"cmp"
@@ -21,11 +22,11 @@ import (
 // askTimeout limits a request to the API server. It is shorter than a worker waits for the leader.
 const askTimeout = 5 * time.Second
 
-// ErrUnknown is returned if the log lacks a pod and the API server does not answer. The worker must try again.
-var ErrUnknown = errors.New("the log does not have the pod yet, and Kubernetes does not answer the leader")
+// errUnknownPod is returned if the log lacks a pod and the API server does not answer. The worker must try again.
+var errUnknownPod = errors.New("the log does not have the pod yet, and Kubernetes does not answer the leader")
 
-// Guard appends the events of one worker.
-type Guard struct {
+// podLabelGuard appends the events of one worker.
+type podLabelGuard struct {
 	Node string // the worker
 	Log  interface {
 		View() fsm.View
@@ -45,7 +46,7 @@ type Guard struct {
 
 // Commit checks events and appends them: as one group, or with each as independent events. An independent event that
 // is refused gets a result, not an error, because a worker sends its facts again after an error. It takes no revision.
-func (g Guard) Commit(ctx context.Context, each bool, events [][]byte) ([]log.Result, error) {
+func (g podLabelGuard) Commit(ctx context.Context, each bool, events [][]byte) ([]log.Result, error) {
 	var passed [][]byte
 	refusals := make([]error, len(events))
 	for i, event := range events {
@@ -84,7 +85,7 @@ func (g Guard) Commit(ctx context.Context, each bool, events [][]byte) ([]log.Re
 }
 
 // check returns the event as it may be appended. The error is a [log.ErrForbidden] if it may not.
-func (g Guard) check(ctx context.Context, event []byte) ([]byte, error) {
+func (g podLabelGuard) check(ctx context.Context, event []byte) ([]byte, error) {
 	if err := g.Permit(event); err != nil || (g.Kubernetes == nil && g.Log.View().Epoch() == 0) {
 		return event, err
 	}
@@ -107,7 +108,7 @@ func (g Guard) check(ctx context.Context, event []byte) ([]byte, error) {
 }
 
 // created gives a new endpoint the labels of its pod, which must run on the worker.
-func (g Guard) created(ctx context.Context, c *eventpb.EndpointCreated) error {
+func (g podLabelGuard) created(ctx context.Context, c *eventpb.EndpointCreated) error {
 	if c.WorkloadUid == "" {
 		return g.refuse("it is no pod; run the container as a pod, or on a node that may vote")
 	}
@@ -125,7 +126,7 @@ func (g Guard) created(ctx context.Context, c *eventpb.EndpointCreated) error {
 }
 
 // updated lets an endpoint keep its labels.
-func (g Guard) updated(u *eventpb.EndpointUpdated) error {
+func (g podLabelGuard) updated(u *eventpb.EndpointUpdated) error {
 	live, ok := g.Log.View().Endpoint(refOf(u.Ref))
 	switch {
 	case !ok || live.Node != g.Node || live.Incarnation != u.Incarnation: // it might exist when the event is applied
@@ -140,7 +141,7 @@ func (g Guard) updated(u *eventpb.EndpointUpdated) error {
 
 // pod returns a pod with its node, or nil if there is none. The state does not keep the node, so pod reads the event.
 // If the history has lost that, Kubernetes knows the same.
-func (g Guard) pod(ctx context.Context, ref fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error) {
+func (g podLabelGuard) pod(ctx context.Context, ref fsm.EndpointRef, uid string) (*eventpb.WorkloadSet, error) {
 	if w, ok := g.Log.View().Workload(ref); ok && w.UID == uid {
 		pod := w.Event()
 		err := g.Log.Read(ctx, w.Revision, w.Revision, func(r log.Record) error {
@@ -159,12 +160,12 @@ func (g Guard) pod(ctx context.Context, ref fsm.EndpointRef, uid string) (*event
 	defer cancel()
 	pod, err := g.Kubernetes.Workload(ctx, ref, uid)
 	if err != nil {
-		return nil, fmt.Errorf("endpoint %s: %w: %w", ref, ErrUnknown, err)
+		return nil, fmt.Errorf("endpoint %s: %w: %w", ref, errUnknownPod, err)
 	}
 	return pod, nil
 }
 
-func (g Guard) refuse(why string) error {
+func (g podLabelGuard) refuse(why string) error {
 	return fmt.Errorf("%w: node %s never votes, so only Kubernetes gives labels to its containers: %s", log.ErrForbidden, g.Node, why)
 }
 
