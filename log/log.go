@@ -1,12 +1,3 @@
-// Package log defines varve's log: the event envelope, its codec and hash chain,
-// and the interfaces through which the rest of the system appends and reads.
-// It is pure: no clock, no disk, no network. Package log/raftlog replicates it,
-// package log/history keeps it.
-//
-// An auditor computes the hash chain like this, for each event:
-//
-//	encoded, err := log.Marshal(e)
-//	chain = log.Next(chain, log.Leaf(encoded))
 package log
 
 import (

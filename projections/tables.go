@@ -1,15 +1,3 @@
-// Package projections computes from a View exactly what a node's BPF maps should hold.
-// Every function is pure, and every row has its cause.
-//
-// The 64-bit ids of tables, scopes, classes, CIDR peers and rows are hashes of what they
-// stand for, and of the cluster's name. So a row is the same on every replica and after
-// every restart. Indexes of interfaces can change at each boot, so they are zero here, and
-// package dataplane adds them.
-//
-// This computes the tables of the node n1:
-//
-//	tables, err := projections.Build(state.View(), "n1")
-//	fmt.Println(tables.Endpoints.Len(), "endpoints at revision", tables.Revision)
 package projections
 
 import (

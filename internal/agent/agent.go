@@ -1,6 +1,3 @@
-// Package agent connects the parts of a node: the log, the projections, the dataplane, the endpoints and the
-// API. It decides in which order they start and stop. wire.go has that order, and features.go one line for each
-// feature. The parts themselves are in the packages below internal, which test them alone.
 package agent
 
 import (

@@ -1,8 +1,3 @@
-// Package audit answers questions about the past. Could one party reach another at some
-// revision? Which row, rule and events decided that? When did the answer last change? What
-// happened between two moments? Which recorded flows would have another verdict under other
-// policies? All verdicts follow from the records of the log alone. So an agent answers over
-// its API with the same code that reads a directory or an export offline.
 package audit
 
 import (

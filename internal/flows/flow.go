@@ -1,17 +1,3 @@
-// Package flows keeps the flow record of a node: who talked to whom, what the policy in
-// force decided, by which row and rules, when first and last, and how often. It counts the
-// events of the ring buffer in memory. Every few seconds it appends the counts to segment
-// files, whose size and age are limited.
-//
-//	ring buffer --Observe--> counts in memory --every 5 s--> block --> segment file (the details)
-//	                              |                                         |  every minute
-//	                              +--> followers, at once                   +--> summary file
-//
-// A [Summary] is far smaller than its details, and is kept for longer (ADR 130).
-//
-// If the process is killed, the counts in memory are lost, at most 5 s. A crash of the
-// machine also loses data that the kernel had not written to disk. The record lists such
-// times as a Gap.
 package flows
 
 import (

@@ -1,6 +1,3 @@
-// Package reconcile has the loop that is the product: it takes each new state of the log, computes the node's tables
-// from it, and makes the kernel equal to them. [Loop] decides when, kernel.go what is written in which order, and
-// [Grower] when the maps need more room. What gets no room ends in a [Lockdown].
 package reconcile
 
 import (

@@ -1,5 +1,3 @@
-// Package subscription sends the log to one reader, over any transport: the records that its filter keeps, marks with
-// its position, and an error if the node has lost its leader (ADR 101).
 package subscription
 
 import (

@@ -1,4 +1,3 @@
-// Package upgrades finishes an upgrade when its time is over, and reports it in `varve status` (ADR 123).
 package upgrades
 
 import (

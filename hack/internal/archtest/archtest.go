@@ -1,9 +1,8 @@
 // Package archtest has the rules for which packages may import which others, with the reasons. Its test
-// checks the whole repository (see ARCHITECTURE.md, "Folders").
+// checks the whole repository (see ARCHITECTURE.md, "Three rules").
 package archtest
 
 import (
-	"cmp"
 	"fmt"
 	"go/parser"
 	"go/token"
@@ -70,24 +69,8 @@ var Pure = []Purity{
 	{"internal/service/fitness", noWorld},
 }
 
-// Arrow forbids an import between packages of the module: packages in From may not import packages in To,
-// neither directly nor through others.
-type Arrow struct {
-	From, To string // folders in the module, with their subfolders but without Except
-	Except   []string
-	Reason   string
-}
-
-// folderOf returns the longest path in folders that contains the package, or "".
-func folderOf(pkg string) string {
-	best := ""
-	for _, f := range folders {
-		if within(pkg, f) && len(f) > len(best) {
-			best = f
-		}
-	}
-	return best
-}
+// usedByPure are the packages of the module that pure ones may import, although [Pure] does not check them.
+var usedByPure = []string{"fsm/index", "fsm/recorded", "fsm/rowvisits", "internal/bgp/link", "internal/x/input", "verdict/clusterport"}
 
 // Imports has the imports of all packages in a module, by the package's folder; "" is the root. Tests and
 // testdata are not included.
@@ -145,51 +128,22 @@ func Scan(root fs.FS) (Imports, error) {
 	return imports, err
 }
 
-// Check returns all forbidden imports, sorted, each with its place and the reason.
-func (im Imports) Check(pure []Purity, forbidden []Arrow) []string {
-	var breaches []string
+// CheckPurity returns all imports that a pure package may not have, sorted, each with its place and the reason.
+func (im Imports) CheckPurity(pure []Purity) (breaches []string) {
 	for _, p := range pure {
 		for _, i := range im[p.Package] {
 			if reason, bad := p.Forbid[i.Path]; bad && !i.Generated {
 				breaches = append(breaches, fmt.Sprintf("%s: imports %s: %s", i.File, i.Path, reason))
 			}
-		}
-	}
-	for pkg := range im {
-		from := folderOf(pkg)
-		for reached, via := range im.reach(pkg) {
-			to := folderOf(reached)
-			for _, a := range forbidden {
-				applies := a.To == to && (a.From == "" || a.From == from)
-				if !applies || slices.Contains(a.Except, from) {
-					continue
-				}
-				breaches = append(breaches, fmt.Sprintf("%s: imports %s (%s): %s",
-					cmp.Or(pkg, "."), reached, strings.Join(via, " -> "), a.Reason))
+			imported, inside := strings.CutPrefix(i.Path, Module+"/")
+			isPure := slices.ContainsFunc(pure, func(other Purity) bool { return other.Package == imported })
+			if inside && !isPure && !slices.Contains(usedByPure, imported) {
+				breaches = append(breaches, fmt.Sprintf("%s: imports %s, which is not pure", i.File, imported))
 			}
 		}
 	}
 	slices.Sort(breaches)
-	return slices.Compact(breaches)
-}
-
-// reach returns all packages of the module that pkg imports, directly or through others, each with the chain
-// of imports.
-func (im Imports) reach(pkg string) map[string][]string {
-	ways := map[string][]string{}
-	var visit func(at string, way []string)
-	visit = func(at string, way []string) {
-		for _, i := range im[at] {
-			next, inside := strings.CutPrefix(i.Path, Module+"/")
-			if _, seen := ways[next]; !inside || seen || next == pkg {
-				continue
-			}
-			ways[next] = append(slices.Clone(way), next)
-			visit(next, ways[next])
-		}
-	}
-	visit(pkg, []string{cmp.Or(pkg, ".")})
-	return ways
+	return breaches
 }
 
 // Packages lists the scanned packages, sorted.

@@ -18,22 +18,14 @@ func TestRepository(t *testing.T) {
 			t.Errorf("pure package %s is not there: the rule would hold for nothing", p.Package)
 		}
 	}
-	for _, pkg := range imports.Packages() {
-		if folderOf(pkg) == "" {
-			t.Errorf("package %q lies in no folder that a rule knows; add it to folders", pkg)
-		}
-	}
-	for _, folder := range folders {
-		if !slices.ContainsFunc(Forbidden, func(a Arrow) bool { return a.From == folder || a.From == "" && a.To == folder }) {
-			t.Errorf("no rule of Forbidden is about %s: say what it may import, and why", folder)
-		}
-	}
-	for _, breach := range imports.Check(Pure, Forbidden) {
+	exceptions := strings.Split(strings.TrimSpace(textOf(t, "hack/internal/archtest/testdata/feature_imports.txt")), "\n")
+	exceptions = slices.DeleteFunc(exceptions, func(line string) bool { return line == "" || line[0] == '#' })
+	for _, breach := range append(imports.CheckPurity(Pure), imports.CheckLayout(exceptions)...) {
 		t.Error(breach)
 	}
 }
 
-// Check must find each kind of forbidden import.
+// The checks must find each kind of forbidden import.
 func TestCheckFindsBreaches(t *testing.T) {
 	file := func(imports ...string) *fstest.MapFile {
 		var b strings.Builder
@@ -54,17 +46,21 @@ func TestCheckFindsBreaches(t *testing.T) {
 		{"tests are exempt", fstest.MapFS{"policy/a_test.go": file("os")}, ""},
 		{"netip is fine", fstest.MapFS{"policy/a.go": file("net/netip")}, ""},
 		{"a subpackage that is not pure", fstest.MapFS{"log/raftlog/a.go": file("time")}, ""},
-		{"arrow up", fstest.MapFS{"fsm/a.go": file(Module + "/projections")}, "fsm: imports projections"},
-		{"log does not know raftlog", fstest.MapFS{"log/a.go": file(Module + "/log/raftlog")}, "log: imports log/raftlog"},
-		{"arrow down", fstest.MapFS{"projections/a.go": file(Module+"/fsm", Module+"/bpf/abi")}, ""},
-		{"cluster to dataplane", fstest.MapFS{"cluster/a.go": file(Module + "/dataplane/x")}, "cluster: imports dataplane/x"},
-		{"dataplane to cluster", fstest.MapFS{"dataplane/x/a.go": file(Module + "/cluster")}, "dataplane/x: imports cluster"},
+		{"a pure package imports another kind", fstest.MapFS{"log/a.go": file(Module + "/log/raftlog")}, "which is not pure"},
+		{"within the core", fstest.MapFS{"cluster/a.go": file(Module+"/fsm", Module+"/internal/x/timing")}, ""},
+		{"core to feature", fstest.MapFS{"cluster/a.go": file(Module + "/internal/bgp")}, "the core imports no feature"},
+		{"helper to core", fstest.MapFS{"internal/x/a/a.go": file(Module + "/log")}, "helpers import only each other"},
+		{"a root and the kit", fstest.MapFS{"internal/a/b/a.go": file(Module+"/internal/c", Module+"/internal/kit/part")}, ""},
+		{"below a root", fstest.MapFS{"internal/a/a.go": file(Module + "/internal/c/d")}, "only through its root package"},
+		{"wiring goes below a root", fstest.MapFS{"internal/agent/a.go": file(Module + "/internal/c/d")}, ""},
 		{
-			"through a third",
-			fstest.MapFS{"cluster/a.go": file(Module + "/other/x"), "other/x/a.go": file(Module + "/dataplane")},
-			"(cluster -> other/x -> dataplane)",
+			"a cycle through subpackages",
+			fstest.MapFS{"internal/a/b/a.go": file(Module + "/internal/c"), "internal/c/d/a.go": file(Module + "/internal/a")},
+			"internal/a -> internal/c -> internal/a",
 		},
-		{"nobody imports the binary", fstest.MapFS{"hack/x/a.go": file(Module + "/cmd/varve")}, "hack/x: imports cmd/varve"},
+		{"feature to wiring", fstest.MapFS{"internal/a/a.go": file(Module + "/internal/server")}, "nothing imports the wiring"},
+		{"nobody imports the binary", fstest.MapFS{"hack/x/a.go": file(Module + "/cmd/varve")}, "nothing imports the wiring"},
+		{"another top-level folder", fstest.MapFS{"bgp/a.go": file()}, "is not in the core"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -72,7 +68,7 @@ func TestCheckFindsBreaches(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := imports.Check(Pure, Forbidden)
+			got := append(imports.CheckPurity(Pure), imports.CheckLayout(nil)...)
 			switch {
 			case tt.want == "" && len(got) > 0:
 				t.Errorf("breaches %q, want none", got)
@@ -80,5 +76,30 @@ func TestCheckFindsBreaches(t *testing.T) {
 				t.Errorf("breaches %q, want one with %q", got, tt.want)
 			}
 		})
+	}
+}
+
+func TestAnExceptionEndsWithItsImport(t *testing.T) {
+	exceptions := []string{"internal/a internal/c/d"}
+	if got := (Imports{"internal/a": {{Path: Module + "/internal/c/d"}}}).CheckLayout(exceptions); len(got) > 0 {
+		t.Errorf("with the import: %q", got)
+	}
+	if got := (Imports{"internal/a": nil}).CheckLayout(exceptions); len(got) != 1 {
+		t.Errorf("without the import: %q, want one breach", got)
+	}
+}
+
+// Runtimes start the CNI plugin for each container, and other programs link the client.
+func TestSmallPackagesStaySmall(t *testing.T) {
+	for _, pkg := range []string{"api", "cmd/varve-cni"} {
+		graph, err := ListGraph(t.Context(), Module+"/"+pkg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, large := range []string{"fsm", "policy", "bpf"} {
+			if _, linked := graph[Module+"/"+large]; linked {
+				t.Errorf("%s links %s", pkg, large)
+			}
+		}
 	}
 }

@@ -2,7 +2,6 @@ package archtest
 
 import (
 	"io/fs"
-	"maps"
 	"path"
 	"regexp"
 	"slices"
@@ -49,26 +48,4 @@ func TestFilesFormNoCircle(t *testing.T) {
 			t.Errorf("%s: move what these files share into another file", strings.Join(circle, " -> "))
 		}
 	}
-}
-
-// findCircle returns the files of one circle, with the first one again at the end; or nil.
-func findCircle(graph map[string][]string) []string {
-	cleared := map[string]bool{}
-	var search func(via, next []string) []string
-	search = func(via, next []string) []string {
-		for _, file := range next {
-			if i := slices.Index(via, file); i >= 0 {
-				return append(via[i:], file)
-			}
-			if cleared[file] {
-				continue
-			}
-			if circle := search(append(via, file), graph[file]); circle != nil {
-				return circle
-			}
-			cleared[file] = true
-		}
-		return nil
-	}
-	return search(nil, slices.Sorted(maps.Keys(graph)))
 }

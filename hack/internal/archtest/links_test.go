@@ -133,12 +133,16 @@ func TestIndexHasEveryPage(t *testing.T) {
 	}
 }
 
-func TestPictureHasEveryFolder(t *testing.T) {
+func TestArchitectureNamesEveryFolder(t *testing.T) {
 	t.Parallel()
-	picture := strings.Fields(fencedRE.FindString(textOf(t, "ARCHITECTURE.md")))
-	for _, l := range Order {
-		if l.Apart == "" && !slices.Contains(picture, l.Folder) {
-			t.Errorf("the picture in ARCHITECTURE.md lacks %s", l.Folder)
+	imports, err := Scan(checkout)
+	if err != nil {
+		t.Fatal(err)
+	}
+	words := regexp.MustCompile(`\w+`).FindAllString(textOf(t, "ARCHITECTURE.md"), -1)
+	for _, pkg := range imports.Packages() {
+		if folder := folderOf(pkg); !slices.Contains(words, path.Base(folder)) {
+			t.Errorf("ARCHITECTURE.md lacks %s, which has %s", folder, pkg)
 		}
 	}
 }
