@@ -178,7 +178,7 @@ func (d *Dataplane) forgetStaleAddresses() error {
 func (d *Dataplane) hostFlows() (map[abi.NATKey]bool, error) {
 	flows := map[abi.NATKey]bool{}
 	err := d.node.Do(func() error {
-		return tracked.EachTranslated(func(protocol uint8, from, to netip.AddrPort) {
+		return tracked.EachDNAT(func(protocol uint8, from, to netip.AddrPort) {
 			k := abi.NATKey{Src: abi.AddrFrom(from.Addr()), Dst: abi.AddrFrom(to.Addr()), Protocol: protocol}
 			k.SrcPortBE, k.DstPortBE = portBE(from), portBE(to)
 			flows[k] = true

@@ -27,7 +27,7 @@ const (
 type allocator struct {
 	s     *State
 	c     *change
-	pools []*EdgeObject // the oldest first
+	pools []*VIPConfig // the oldest first
 	// full has ranges without a free address. It is valid while no service loses one.
 	full map[vip.Range]bool
 	// leftOut has the addresses of machines in the pools; nil until it is needed. It is valid as long as full.
@@ -35,7 +35,7 @@ type allocator struct {
 }
 
 func (s *State) allocator(c *change) *allocator {
-	byAge := func(a, b *EdgeObject) int {
+	byAge := func(a, b *VIPConfig) int {
 		if a.Created == b.Created {
 			return cmp.Compare(a.Set.Ref.Name, b.Set.Ref.Name)
 		}
@@ -124,8 +124,8 @@ func (x *Service) asksPools() bool {
 	return isLoadBalancer && len(x.Set.Ports) > 0 && vip.HasClass(x.Set, vip.ClassL2, vip.ClassBGP)
 }
 
-func (al *allocator) poolOf(a netip.Addr) *EdgeObject {
-	if i := slices.IndexFunc(al.pools, func(p *EdgeObject) bool { return p.has(a) }); i >= 0 {
+func (al *allocator) poolOf(a netip.Addr) *VIPConfig {
+	if i := slices.IndexFunc(al.pools, func(p *VIPConfig) bool { return p.has(a) }); i >= 0 {
 		return al.pools[i]
 	}
 	return nil

@@ -313,7 +313,7 @@ func TestPoolsMustNotOverlap(t *testing.T) {
 		e := setPool("new", "198.18.0.1", block)
 		r := f.do(e)
 		if r.Outcome != log.OutcomeRejected || !strings.Contains(r.Reason, want) ||
-			!errors.Is(f.View().CheckEdge(e.GetEdgeSet()), ErrPoolConflict) {
+			!errors.Is(f.View().CheckVIPConfig(e.GetEdgeSet()), ErrPoolConflict) {
 			t.Errorf("%s: %q, want %q", block, r.Reason, want)
 		}
 	}

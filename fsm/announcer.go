@@ -46,9 +46,9 @@ func (v View) AnnouncersOf(node string) iter.Seq[*Announcer] {
 
 // L2Policies returns the L2 policies that announce an address of a service, sorted by name. Which nodes they
 // select is a matter of [SelectsNode].
-func (v View) L2Policies(x *Service, a netip.Addr) []*EdgeObject { return v.tables().l2Policies(x, a) }
+func (v View) L2Policies(x *Service, a netip.Addr) []*VIPConfig { return v.tables().l2Policies(x, a) }
 
-func (t *tables) l2Policies(x *Service, a netip.Addr) (out []*EdgeObject) {
+func (t *tables) l2Policies(x *Service, a netip.Addr) (out []*VIPConfig) {
 	if !x.Balanced() || !vip.HasClass(x.Set, vip.ClassL2) {
 		return nil
 	}

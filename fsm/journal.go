@@ -75,7 +75,7 @@ func (c Change) Policy() policy.Ref {
 	return policy.Ref{Kind: c.policyKind, Namespace: c.namespace, Name: c.name}
 }
 
-// Name returns the row's name if it is a namespace, a node, a [Condition] or an [EdgeObject].
+// Name returns the row's name if it is a namespace, a node, a [Condition] or a [VIPConfig].
 func (c Change) Name() string { return c.name }
 
 // Identity returns the row's number if it is an identity.
@@ -109,7 +109,7 @@ func (v View) Rows(kind ChangeKind) iter.Seq[Change] {
 			return Change{Kind: kind, namespace: b.List.Namespace, name: b.List.Name, within: string(b.Addr.AsSlice())}
 		})
 	case ChangeEdge:
-		return changesOf(t.edge, func(o *EdgeObject) Change { return Change{Kind: kind, name: o.String()} })
+		return changesOf(t.edge, func(o *VIPConfig) Change { return Change{Kind: kind, name: o.String()} })
 	case ChangeAnnouncer:
 		return changesOf(t.announcers, func(a *Announcer) Change { return Change{Kind: kind, within: addressKey(a.Addr)} })
 	case ChangeCondition:

@@ -350,7 +350,7 @@ type contents struct {
 	Groups    []*Group
 	Exports   []*Export
 
-	Edge       []*EdgeObject
+	Edge       []*VIPConfig
 	Announcers []*Announcer
 	Waiting    []string
 	Conditions []*Condition
@@ -377,7 +377,7 @@ func contentsOf(v View) contents {
 var compareContents = []cmp.Option{
 	protocmp.Transform(),
 	cmp.Comparer(func(a, b *policy.Policy) bool { return proto.Equal(a.Set, b.Set) && a.SamePeers(b) }),
-	cmp.AllowUnexported(request{}, requestID{}, part{}, session{}, answers{}, EdgeObject{}),
+	cmp.AllowUnexported(request{}, requestID{}, part{}, session{}, answers{}, VIPConfig{}),
 	cmpopts.IgnoreFields(part{}, "policies"), // follow from set
 	cmp.Comparer(func(a, b netip.Addr) bool { return a == b }),
 	cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),

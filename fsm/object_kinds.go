@@ -311,8 +311,8 @@ func edgeObjects() objects {
 		row, _ := lookup(t.edge, nameIn(o.Stream))
 		return t.poolConflictWith(row, !t.corrected(CorrectionPoolsAroundNodes), c.overlappingPools[row.String()])
 	}
-	return objectsIn(objects{restore: restore, check: check}, func(t *tables) table[string, EdgeObject] { return t.edge }, nameIn,
-		func(_ *tables, x *EdgeObject) *eventpb.Object {
+	return objectsIn(objects{restore: restore, check: check}, func(t *tables) table[string, VIPConfig] { return t.edge }, nameIn,
+		func(_ *tables, x *VIPConfig) *eventpb.Object {
 			return &eventpb.Object{Stream: "edge/" + x.String(), Value: &eventpb.Object_Edge{Edge: x.Set}, CreatedRevision: uint64(x.Created)}
 		})
 }

@@ -21,8 +21,8 @@ type Rotation struct {
 // Rotation returns the last rotation of the cluster's CA.
 func (v View) Rotation() Rotation { return v.tables().rotation }
 
-// UnderWay reports whether nodes trust both CAs.
-func (r Rotation) UnderWay() bool { return r.Began > 0 && r.Retired == 0 }
+// InProgress reports whether nodes trust both CAs.
+func (r Rotation) InProgress() bool { return r.Began > 0 && r.Retired == 0 }
 
 func (r Rotation) revision() log.Revision { return max(r.Began, r.Retired) }
 
@@ -45,7 +45,7 @@ func (s *State) caRotated(c *change, p *eventpb.CaRotated) error {
 	if last := s.rotation; last.Retired > 0 && (bytes.Equal(last.Old, r.Old) || bytes.Equal(last.Old, r.New)) {
 		return fmt.Errorf("the CA %s was retired at revision %d; rotate at a voter that has the current one", fingerprint(last.Old), last.Retired)
 	}
-	if last := s.rotation; last.UnderWay() && bytes.Equal(last.Old, r.Old) { // it replaces the new CA
+	if last := s.rotation; last.InProgress() && bytes.Equal(last.Old, r.Old) { // it replaces the new CA
 		s.removeCredentials(func(x *Credential) bool { return x.Revision > last.Began })
 	}
 	s.rotation = r
@@ -62,7 +62,7 @@ func (s *State) removeCredentials(which func(*Credential) bool) {
 
 // caRetired also removes the credentials of the old CA.
 func (s *State) caRetired(c *change, p *eventpb.CaRetired) error {
-	if !s.rotation.UnderWay() || s.rotation.Began != log.Revision(p.Rotation) {
+	if !s.rotation.InProgress() || s.rotation.Began != log.Revision(p.Rotation) {
 		return fmt.Errorf("rotation: none that began at revision %d is under way", p.Rotation)
 	}
 	s.removeCredentials(func(x *Credential) bool { return x.Revision < s.rotation.Began })
@@ -77,7 +77,7 @@ func fingerprint(der []byte) string {
 }
 
 func (r Rotation) text() string {
-	if r.UnderWay() {
+	if r.InProgress() {
 		return fmt.Sprintf("rotates from %s to %s; both are trusted", fingerprint(r.Old), fingerprint(r.New))
 	}
 	return fmt.Sprintf("%s; %s is retired", fingerprint(r.New), fingerprint(r.Old))

@@ -23,7 +23,7 @@ func TestARetiredCAStaysRetired(t *testing.T) {
 	f.ok(rotateCA("a", "b"))
 	f.ok(issue("new", eventpb.CredentialKind_TOKEN, eventpb.Role_ROLE_NODE, 0))
 	before := f.View()
-	if f.do(retireCA(1)); !f.View().Rotation().UnderWay() {
+	if f.do(retireCA(1)); !f.View().Rotation().InProgress() {
 		t.Error("the end of another rotation was accepted")
 	}
 	f.ok(retireCA(2))

@@ -77,7 +77,7 @@ type writers struct {
 	list     tableWriter[string, BackendList]
 	backends tableWriter[string, Backend]
 
-	edge      tableWriter[string, EdgeObject]
+	edge      tableWriter[string, VIPConfig]
 	announcer tableWriter[string, Announcer]
 	condition tableWriter[string, Condition]
 

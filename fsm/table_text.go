@@ -207,7 +207,7 @@ func groupText(g *Group, _ formatTime) string {
 
 func exportText(x *Export, format formatTime) string { return "exported since " + format(x.SinceNS) }
 
-func edgeText(o *EdgeObject, _ formatTime) string {
+func edgeText(o *VIPConfig, _ formatTime) string {
 	kinds := vip.Kinds()
 	p := phrases{kinds[slices.IndexFunc(kinds, func(k vip.Kind) bool { return k.Kind == o.Set.Ref.Kind })].Name}
 	addEach(&p, "", o.ranges)

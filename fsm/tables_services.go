@@ -80,15 +80,15 @@ var edgeTable = withRows(Table{
 	objects:  edgeObjects(),
 	signedAs: "services",
 	hash:     func(t *tables, h hash.Hash) { t.hashWithServices(h, hashRows(t.edge).Sum([]byte{0})) },
-}, manyRows[string, EdgeObject]{
-	in:         func(t *tables) *table[string, EdgeObject] { return &t.edge },
-	writer:     func(w *writers) *tableWriter[string, EdgeObject] { return &w.edge },
+}, manyRows[string, VIPConfig]{
+	in:         func(t *tables) *table[string, VIPConfig] { return &t.edge },
+	writer:     func(w *writers) *tableWriter[string, VIPConfig] { return &w.edge },
 	digestName: "edge",
 	canon:      canonEdge,
-	record: func(_ *tables, x *EdgeObject) *eventpb.SnapshotRecord {
+	record: func(_ *tables, x *VIPConfig) *eventpb.SnapshotRecord {
 		return &eventpb.SnapshotRecord{Record: &eventpb.SnapshotRecord_Edge{Edge: edgePB(x)}}
 	},
-	row: func(x *EdgeObject) Row {
+	row: func(x *VIPConfig) Row {
 		return Row{Name: x.String(), Stream: "edge/" + x.String(), Revision: x.Revision}
 	},
 	text: edgeText,

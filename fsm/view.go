@@ -55,9 +55,9 @@ type tables struct {
 	// hints has sums over the lists of each service that has a ready backend.
 	hints sorted[string, hintCounts]
 
-	edge       table[string, EdgeObject] // by EdgeObject.String
-	announcers table[string, Announcer]  // by addressKey
-	conditions table[string, Condition]  // by node
+	edge       table[string, VIPConfig] // by VIPConfig.String
+	announcers table[string, Announcer] // by addressKey
+	conditions table[string, Condition] // by node
 
 	members table[string, member]    // by the stream of the object
 	waiting sorted[string, struct{}] // index of the services that lack an address of a pool

@@ -71,7 +71,7 @@ func lacksNewCA(view fsm.View, authorities []byte) bool {
 
 // oldestTrusted returns the certificate of the oldest CA that counts.
 func oldestTrusted(now fsm.Rotation) []byte {
-	if now.UnderWay() {
+	if now.InProgress() {
 		return now.Old
 	}
 	return now.New
@@ -206,11 +206,11 @@ func (r *Rotator) progress(now fsm.Rotation, id string) (renewed, shared bool) {
 // Observe notes with which certificates a node reports to this leader. old says that a rotation is under way, and that
 // the caller has shown only the old CA's certificate. That is an error if the node has already shown the new one.
 func (r *Rotator) Observe(id string, shown []*x509.Certificate) (old bool, err error) {
-	if !r.Admitter.Log.View().Rotation().UnderWay() {
+	if !r.Admitter.Log.View().Rotation().InProgress() {
 		return false, nil
 	}
 	now := r.Rotation()
-	if !now.UnderWay() {
+	if !now.InProgress() {
 		return false, nil
 	}
 	if trust.IssuedBy(shown, now.New) {
@@ -266,9 +266,9 @@ func (r *Rotator) Check(context.Context) (string, error) {
 	switch lacks := !trust.Includes(r.Credentials.Authorities(), now.New); {
 	case err != nil:
 		return "", fmt.Errorf("the files of the CA cannot be written: %w", err)
-	case !now.UnderWay() && lacks:
+	case !now.InProgress() && lacks:
 		return "", fmt.Errorf("the CA of this node's certificate was retired at revision %d; %s", now.Retired, joinAgain)
-	case !now.UnderWay():
+	case !now.InProgress():
 		return "", r.Admitter.CanIssue()
 	}
 	text := fmt.Sprintf(

@@ -237,7 +237,7 @@ func leastVocabulary(view fsm.View) log.Vocabulary {
 	}
 	slices.Sort(known)
 	v[string(joined.Name())] = known
-	for range view.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
+	for range view.VIPConfigs(eventpb.EdgeKind_L2_POLICY) {
 		// Who reads L2 policies also reads moves. A new leader must move the addresses of a node that it never hears from.
 		v["Event"] = append(slices.Clone(v["Event"]), protoreflect.FieldNumber(log.KindAddressesMoved))
 		slices.Sort(v["Event"])

@@ -129,7 +129,7 @@ func (n node) clusterParts(e *enforcer, c *membership) []part.Part {
 // logParts returns the parts that look after the log of an agent or a recorder.
 func (n node) logParts(c *membership) []part.Part {
 	return []part.Part{
-		part.If(n.votes, part.Task((&logtime.Mender{
+		part.If(n.votes, part.Task((&logtime.Corrector{
 			Author: n.author(n.log), History: n.past, Now: time.Now, Logger: n.Logger,
 			Trusted: func() bool { return c.leads() && n.log.CheckClock() == nil },
 		}).Run)),

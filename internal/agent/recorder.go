@@ -220,7 +220,7 @@ func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<-
 	}
 	relay := &intake.Relay{Address: r.Hubble, Log: n.log, Cluster: n.Cluster, Logger: n.Logger}
 	relay.MeshName = func() string {
-		d, _ := follower.Source.Dialect() // the check reports it
+		d, _ := follower.Source.CNIProfile() // the check reports it
 		return d.Cluster
 	}
 	config := n.flowsConfig()

@@ -81,15 +81,15 @@ type groupKey struct {
 // replayRun is the state of one replay.
 type replayRun struct {
 	*Auditor
-	againstRecord bool // as in NodeQuestion
+	againstRecord bool // as in NodeQuery
 	node          string
 	override      PolicyOverride
-	sockets       []flows.Key // [NodeQuestion.Sockets]
+	sockets       []flows.Key // [NodeQuery.Sockets]
 	open          []flows.Key
 	alone         bool // the records of other nodes are not read
-	// onlyChange is [NodeQuestion.OnlyChange].
+	// onlyChange is [NodeQuery.OnlyChange].
 	onlyChange bool
-	onlyNow    bool // [NodeQuestion.Now], or [PolicyOverride.changesState]
+	onlyNow    bool // [NodeQuery.Now], or [PolicyOverride.changesState]
 	progress   func(judged, found int)
 	askProxy   func(fsm.EndpointRef, netip.Addr) []verdict.LearnedAddress
 	// connection is set if flows are not judged, but passed to it.

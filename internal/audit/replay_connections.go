@@ -30,7 +30,7 @@ type Connection struct {
 // Connections calls fn for the connections in a period of a record, at least once for each kind. For each of the
 // DstNames, it also calls fn for the connections to the DNS servers that gave the address, even if they are older.
 // Those of q.Open that the period lacks are described by the newest state. It ignores q.Override.
-func (a *Auditor) Connections(ctx context.Context, q NodeQuestion, fn func(*Connection)) error {
+func (a *Auditor) Connections(ctx context.Context, q NodeQuery, fn func(*Connection)) error {
 	r := &replayRun{Auditor: a, askProxy: q.Learned, progress: q.Progress, connection: fn, open: q.Open}
 	return r.replay(ctx, q.Record, q.FromNS, q.ToNS)
 }

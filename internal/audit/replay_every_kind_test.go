@@ -111,7 +111,7 @@ func TestReplayOfEveryKindOfChange(t *testing.T) {
 				cuts[kind]++
 				// The earlier flow makes the replay begin before the revision.
 				record := &recording{flows: []flows.Flow{m.flow(old, "192.0.2.1", "192.0.2.2", 1, true), m.flow(at, from, to, port, true)}}
-				got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuestion{Record: record, ToNS: 1 << 62, Override: what})
+				got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuery{Record: record, ToNS: 1 << 62, Override: what})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -50,8 +50,8 @@ type Share struct {
 	Undecided []ReplayGroup
 }
 
-// NodeQuestion asks for a replay of one node's flow record.
-type NodeQuestion struct {
+// NodeQuery asks for a replay of one node's flow record.
+type NodeQuery struct {
 	Record       Recording
 	FromNS, ToNS int64
 	Override     PolicyOverride
@@ -88,7 +88,7 @@ const progressStep = 1 << 13
 // the revision that was in force on the recording node when the flow was first seen. Flows that this leaves
 // unchanged, and the node's health checks, are also reported if the override would deny them in the newest state. The
 // Reason of their groups begins with "if applied now".
-func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuestion) (*NodeReplay, error) {
+func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuery) (*NodeReplay, error) {
 	r := &replayRun{
 		Auditor:    a,
 		node:       q.Node,

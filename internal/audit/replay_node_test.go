@@ -151,7 +151,7 @@ func TestReplayNodeEqualsAPlainReplay(t *testing.T) {
 		}
 		var judged, found int
 		part, err := (&Auditor{Past: m}).ReplayNode(t.Context(),
-			NodeQuestion{Record: record, ToNS: 1 << 62, Override: what, Progress: func(j, f int) { judged, found = j, f }})
+			NodeQuery{Record: record, ToNS: 1 << 62, Override: what, Progress: func(j, f int) { judged, found = j, f }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -180,7 +180,7 @@ func TestReplayNodeCountsFlowsAfterTheLog(t *testing.T) {
 	m := incident(t)
 	f := m.flow(5, "10.0.0.5", "10.0.0.6", 8080, true)
 	f.FirstRevision = m.Newest() + 1
-	got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuestion{Record: &recording{flows: []flows.Flow{f}}, ToNS: 1 << 62})
+	got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuery{Record: &recording{flows: []flows.Flow{f}}, ToNS: 1 << 62})
 	if err != nil || got.Unexplained != 1 {
 		t.Errorf("got %+v, %v; want one unexplained event", got, err)
 	}

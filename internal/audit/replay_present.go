@@ -35,7 +35,7 @@ type present struct {
 	// changed is the last revision that may matter to all flows. changedFor has those that matter to one endpoint.
 	changed    log.Revision
 	changedFor map[string]log.Revision
-	// policiesSince is the revision since which the newest policies are in force; 0 without [NodeQuestion.OnlyChange].
+	// policiesSince is the revision since which the newest policies are in force; 0 without [NodeQuery.OnlyChange].
 	policiesSince log.Revision
 	workloads     map[string][]sibling // see [replayRun.siblings]
 	identities    map[string]uint32    // of the recorded pods; 0: several

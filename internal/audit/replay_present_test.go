@@ -104,7 +104,7 @@ func TestReplayFindsWhatIsCutNow(t *testing.T) {
 			}
 			f := m.flow(at, q.From.Addr.String(), q.To.Addr.String(), q.Port, true)
 			got, err := (&Auditor{Past: m}).ReplayNode(t.Context(),
-				NodeQuestion{Record: &recording{flows: []flows.Flow{f}}, ToNS: 1 << 62, Override: what})
+				NodeQuery{Record: &recording{flows: []flows.Flow{f}}, ToNS: 1 << 62, Override: what})
 			if err != nil {
 				t.Fatal(err)
 			}

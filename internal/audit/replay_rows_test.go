@@ -233,7 +233,7 @@ type rowsOutcome struct {
 
 func (n *busyNode) replay(a *Auditor, all []flows.Flow, what PolicyOverride) rowsOutcome {
 	a.Past = n
-	got, err := a.ReplayNode(n.t.Context(), NodeQuestion{Record: &recording{flows: all}, ToNS: n.now, Node: "one", Override: what})
+	got, err := a.ReplayNode(n.t.Context(), NodeQuery{Record: &recording{flows: all}, ToNS: n.now, Node: "one", Override: what})
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -52,7 +52,7 @@ func TestReplayEqualsOneWithoutShortCuts(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, m := rand.New(rand.NewPCG(seed, 9)), memoryOf(t, h)
-		q := NodeQuestion{Record: drawRecord(m, r), ToNS: 1 << 62, Node: "n1"}
+		q := NodeQuery{Record: drawRecord(m, r), ToNS: 1 << 62, Node: "n1"}
 		for range 8 {
 			q.Override = PolicyOverride{}
 			for p := range pick(r, h.Views...).Policies() {

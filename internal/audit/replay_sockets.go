@@ -6,7 +6,7 @@ import (
 	"github.com/varve-net/varve/verdict"
 )
 
-// endsOf returns the client and the server of one of [NodeQuestion.Sockets].
+// endsOf returns the client and the server of one of [NodeQuery.Sockets].
 func endsOf(k flows.Key) (src, dst flowEnd) {
 	return flowEnd{addr: k.Src, name: k.SrcName}, flowEnd{addr: k.Dst, name: k.DstName}
 }

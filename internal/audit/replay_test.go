@@ -110,7 +110,7 @@ func TestReplayTellsWhatItLacks(t *testing.T) {
 	}
 	record.flows[1].Count = 10
 	m.DropUpTo(3)
-	got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuestion{Record: record, Node: "one", ToNS: 1 << 62, Override: PolicyOverride{
+	got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), NodeQuery{Record: record, Node: "one", ToNS: 1 << 62, Override: PolicyOverride{
 		Set: parse(t, "apiVersion: cilium.io/v2\nkind: CiliumNetworkPolicy\nmetadata: {name: lockdown, namespace: shop}\nspec: {endpointSelector: {}, ingressDeny: [{fromEntities: [all]}]}"),
 	}})
 	if err != nil {

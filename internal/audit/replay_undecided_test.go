@@ -42,7 +42,7 @@ func serverPort(content string) string {
 func serverHTTP(rules string) string { return serverPort("rules: {http: [" + rules + "]}") }
 
 // findings replays a record, and returns its groups as "PORT OUTCOME" or "PORT ? MISSING".
-func findings(t *testing.T, m *memory, q NodeQuestion, manifest string) string {
+func findings(t *testing.T, m *memory, q NodeQuery, manifest string) string {
 	t.Helper()
 	q.Node, q.ToNS, q.Override = "one", m.now, PolicyOverride{Set: parse(t, manifest)}
 	got, err := (&Auditor{Past: m}).ReplayNode(t.Context(), q)
@@ -65,7 +65,7 @@ func findings(t *testing.T, m *memory, q NodeQuestion, manifest string) string {
 	return strings.Join(slices.Compact(all), "; ")
 }
 
-func recordOf(all ...flows.Flow) NodeQuestion { return NodeQuestion{Record: &recording{flows: all}} }
+func recordOf(all ...flows.Flow) NodeQuery { return NodeQuery{Record: &recording{flows: all}} }
 
 func TestReplayOfAConnectionUnderRulesForItsContent(t *testing.T) {
 	t.Parallel()
@@ -296,15 +296,15 @@ func TestReplayOfWhatIsNotInTheRecord(t *testing.T) {
 		"metadata: {name: nodes}, spec: {nodeSelector: {}, ingress: [{fromEntities: [%s]}]}}\n"
 	open, closed := podPolicy("a", "server", "ingress: [{fromEntities: [all]}]"), podPolicy("a", "server", "ingress: [{}]")
 	m := twoPods(t)
-	check := func(q NodeQuestion, other, want string) {
+	check := func(q NodeQuery, other, want string) {
 		t.Helper()
 		if got := findings(t, m, q, other); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 	check(recordOf(), fmt.Sprintf(nodes, "cluster"), "0 ? connections of the node")
-	check(NodeQuestion{Record: &recording{gaps: []flows.Gap{{FromNS: 1, ToNS: 2}}}}, closed, "")
-	check(NodeQuestion{Record: &recording{gaps: []flows.Gap{{FromNS: 1, ToNS: 2, Overflowed: 3}}}}, closed, "0 ? events that were lost")
+	check(NodeQuery{Record: &recording{gaps: []flows.Gap{{FromNS: 1, ToNS: 2}}}}, closed, "")
+	check(NodeQuery{Record: &recording{gaps: []flows.Gap{{FromNS: 1, ToNS: 2, Overflowed: 3}}}}, closed, "0 ? events that were lost")
 
 	// A summary has joined the connections before and after a second policy stopped allowing them.
 	m.apply(open)

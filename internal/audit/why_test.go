@@ -263,7 +263,7 @@ spec:
 	}
 	record.flows = append(record.flows, m.flow(closed, "10.0.0.5", "10.0.0.6", 80, true)) // their connection
 	override := PolicyOverride{Set: parse(t, rules("{path: /secret}"))}
-	got, err := a.ReplayNode(t.Context(), NodeQuestion{Record: record, Node: "one", ToNS: 1 << 62, Override: override})
+	got, err := a.ReplayNode(t.Context(), NodeQuery{Record: record, Node: "one", ToNS: 1 << 62, Override: override})
 	if err != nil || got.Unexplained != 0 || len(changedGroups(got)) != 2 {
 		t.Fatalf("%+v, %v", got, err)
 	}

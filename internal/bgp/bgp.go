@@ -146,7 +146,7 @@ func (b *BGP) take(view fsm.View, touched []link.Key) (withdraws bool) {
 }
 
 // Follow lets the speaker announce the new routes, since the kernel serves them now.
-func (b *BGP) Follow(_ context.Context, now part.InForce) {
+func (b *BGP) Follow(_ context.Context, now part.Enforced) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, b.guarded = now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})

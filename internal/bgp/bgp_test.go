@@ -111,7 +111,7 @@ func TestRoutesComeAfterTheKernelAndGoBeforeIt(t *testing.T) {
 		want("before the kernel changes", before)
 		update()
 		want("while the kernel changes", before)
-		b.Follow(t.Context(), part.InForce{Tables: new(projections.Tables)})
+		b.Follow(t.Context(), part.Enforced{Tables: new(projections.Tables)})
 		update()
 		want("after the kernel has changed", after)
 	}

@@ -218,7 +218,7 @@ func (e *encryption) read() {
 }
 
 // Follow wakes the loop that updates the kernel for a new View.
-func (e *encryption) Follow(context.Context, part.InForce) {
+func (e *encryption) Follow(context.Context, part.Enforced) {
 	timing.Wake(e.wake)
 }
 

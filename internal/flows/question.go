@@ -33,11 +33,11 @@ func (r *Request) Kind() string {
 	return "http"
 }
 
-// QuestionFilter selects DNS questions by their names.
-type QuestionFilter []*regexp.Regexp
+// DNSQueryFilter selects DNS questions by their names.
+type DNSQueryFilter []*regexp.Regexp
 
-// NewQuestionFilter takes regular expressions for a part of the name. As for Hubble's clients, the name ends with a dot.
-func NewQuestionFilter(patterns []string) (f QuestionFilter, err error) {
+// NewDNSQueryFilter takes regular expressions for a part of the name. As for Hubble's clients, the name ends with a dot.
+func NewDNSQueryFilter(patterns []string) (f DNSQueryFilter, err error) {
 	for _, text := range patterns {
 		pattern, err := regexp.Compile(text)
 		if err != nil {
@@ -49,6 +49,6 @@ func NewQuestionFilter(patterns []string) (f QuestionFilter, err error) {
 }
 
 // Match reports whether r is a DNS question that one of the expressions matches.
-func (f QuestionFilter) Match(r *Request) bool {
+func (f DNSQueryFilter) Match(r *Request) bool {
 	return r.IsDNS() && slices.ContainsFunc(f, func(p *regexp.Regexp) bool { return p.MatchString(strings.TrimSuffix(r.Host, ".") + ".") })
 }

@@ -130,7 +130,7 @@ func newMatcher(f *flow.FlowFilter) (m matcher, err error) {
 			return x.Request.Method != "" && requests.Match(&x.Request) && (len(urls) == 0 || slices.ContainsFunc(urls, matches))
 		})
 	}
-	questions, err := flows.NewQuestionFilter(f.DnsQuery)
+	questions, err := flows.NewDNSQueryFilter(f.DnsQuery)
 	if err != nil {
 		return nil, fmt.Errorf("dns_%w", err)
 	}

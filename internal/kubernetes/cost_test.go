@@ -35,7 +35,7 @@ func objectsOf(t *testing.T, i int) map[string]any {
 
 func TestCostFollowsTheChange(t *testing.T) {
 	testcost.Flat(t, func(rows int, count func(func())) {
-		s := newEdgeStation(t, EdgeConfig{Pools: true})
+		s := newEdgeStation(t, VIPSettings{Pools: true})
 		lists, joins := map[string][]any{}, []*eventpb.Event{}
 		for i := range rows + 1 {
 			e := testevent.Node(fmt.Sprint("x", i), func(*eventpb.NodeJoined) {})

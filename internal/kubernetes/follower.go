@@ -68,7 +68,7 @@ type Follower struct {
 	// InForce waits until a revision is in force on a node. If it is nil, policies get no condition Enforced.
 	InForce func(context.Context, *fsm.Node, log.Revision) error
 	// Edge says whether pools, L2 policies and the objects of BGP are read.
-	Edge   EdgeConfig
+	Edge   VIPSettings
 	Logger *slog.Logger
 
 	blocks        map[string]block // the ipBlocks of NetworkPolicies in the log, by label
@@ -95,7 +95,7 @@ type Follower struct {
 	stamps *stamps // nil without RecordUsers
 	sight  *sight  // nil unless it is a recorder
 	// These are for a recorder. inner has the addresses that Cilium has given each node.
-	dialect            recorded.Dialect
+	dialect            recorded.CNIProfile
 	inner              map[string][]netip.Addr
 	recordedNodeSource *source
 
@@ -335,7 +335,7 @@ func (f *Follower) append(ctx context.Context, changes []change, epoch uint64) e
 const maxRefusals = 3
 
 func (f *Follower) refused(c change, reason string) {
-	if set := c.GetEdgeSet(); set != nil && f.Log.View().CheckEdge(set) != nil {
+	if set := c.GetEdgeSet(); set != nil && f.Log.View().CheckVIPConfig(set) != nil {
 		c.requeue() // the conflict has come up since the comparison; the next one reports it
 		return
 	}

@@ -12,7 +12,7 @@ import (
 
 func TestAnObjectThatWaitsForAnUpgradeStopsNoOther(t *testing.T) {
 	t.Parallel()
-	s := newEdgeStation(t, EdgeConfig{})
+	s := newEdgeStation(t, VIPSettings{})
 	want := func(summary string, inLog ...string) {
 		t.Helper()
 		var got []string

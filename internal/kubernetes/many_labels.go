@@ -120,7 +120,7 @@ func (c *cutLabels) readLog(view fsm.View) {
 		}
 	}
 	for _, k := range vip.Kinds() {
-		for o := range view.EdgeObjects(k.Kind) {
+		for o := range view.VIPConfigs(k.Kind) {
 			c.addKeys(o.Set)
 		}
 	}

@@ -30,7 +30,7 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 		if err != nil {
 			return &migrate.Outlook{Invalid: err}
 		}
-		_, value := EdgeConfig{}.switchOf(k.Kind)
+		_, value := VIPSettings{}.switchOf(k.Kind)
 		outlook := &migrate.Outlook{Warnings: warnings, Switch: value}
 		if lacksItem {
 			outlook.Lacks = warnings // Cilium does more with this object

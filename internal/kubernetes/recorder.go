@@ -40,7 +40,7 @@ type recorder struct {
 	host orchestrator.Host
 
 	mu      sync.Mutex
-	dialect recorded.Dialect
+	dialect recorded.CNIProfile
 	// forbidden is what the recorder may not read to find the dialect, and unanswered why its last attempt has failed.
 	forbidden  []string
 	unanswered error
@@ -146,8 +146,8 @@ func (r *recorder) Use(host orchestrator.Host) { r.host = host }
 // Name implements [orchestrator.Recorder].
 func (r *recorder) Name() string { return r.name }
 
-// Dialect implements [orchestrator.Recorder].
-func (r *recorder) Dialect() (recorded.Dialect, error) {
+// CNIProfile implements [orchestrator.Recorder].
+func (r *recorder) CNIProfile() (recorded.CNIProfile, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d := r.dialect
@@ -191,7 +191,7 @@ func (r *recorder) Record(ctx context.Context, c orchestrator.RecordConfig) {
 	}
 }
 
-func (r *recorder) findDialect(ctx context.Context) (recorded.Dialect, error) {
+func (r *recorder) findDialect(ctx context.Context) (recorded.CNIProfile, error) {
 	s, err := r.follower.Client.signs(ctx)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -203,7 +203,7 @@ func (r *recorder) findDialect(ctx context.Context) (recorded.Dialect, error) {
 }
 
 // awaitOtherDialect returns when a dialect was last found to hold.
-func (r *recorder) awaitOtherDialect(ctx context.Context, d recorded.Dialect) time.Time {
+func (r *recorder) awaitOtherDialect(ctx context.Context, d recorded.CNIProfile) time.Time {
 	confirmed := wallClock()
 	for timing.Sleep(ctx, dialectEvery) {
 		began := wallClock()
@@ -219,7 +219,7 @@ func (r *recorder) awaitOtherDialect(ctx context.Context, d recorded.Dialect) ti
 }
 
 // recordAs copies the cluster as a dialect reads it, until ctx ends.
-func (r *recorder) recordAs(ctx context.Context, c orchestrator.RecordConfig, d recorded.Dialect) {
+func (r *recorder) recordAs(ctx context.Context, c orchestrator.RecordConfig, d recorded.CNIProfile) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	ctx, stop := context.WithCancel(ctx)
@@ -243,8 +243,8 @@ func (r *recorder) recordAs(ctx context.Context, c orchestrator.RecordConfig, d 
 			lost = seen
 		}
 		if err == nil && time.Since(compared) >= dialectEvery {
-			if noteAt(f.Log.View().StreamRevision("note/"+recorded.NoteDialect)) != string(dialect) {
-				err = copying.noteLate(ctx, recorded.NoteDialect, string(dialect), r.sight.lostAt(podsName))
+			if noteAt(f.Log.View().StreamRevision("note/"+recorded.NoteCNIProfile)) != string(dialect) {
+				err = copying.noteLate(ctx, recorded.NoteCNIProfile, string(dialect), r.sight.lostAt(podsName))
 			}
 			if err == nil {
 				compared = began

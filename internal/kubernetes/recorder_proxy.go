@@ -26,7 +26,7 @@ type proxyConfig struct {
 }
 
 // readNeighbours fills in what kube-proxy and NodeLocal DNSCache do beside the CNI.
-func (s signs) readNeighbours(d *recorded.Dialect) {
+func (s signs) readNeighbours(d *recorded.CNIProfile) {
 	for i := range s.daemons {
 		daemon := &s.daemons[i]
 		_, args := daemon.program()
@@ -40,7 +40,7 @@ func (s signs) readNeighbours(d *recorded.Dialect) {
 	}
 }
 
-func (s signs) readKubeProxy(d *recorded.Dialect, args []string) {
+func (s signs) readKubeProxy(d *recorded.CNIProfile, args []string) {
 	var c proxyConfig
 	for i := range s.proxyConfigs {
 		_ = yaml.Unmarshal([]byte(s.proxyConfigs[i].Data["config.conf"]), &c) // kube-proxy would not start either

@@ -47,7 +47,7 @@ func TestCostFollowsTheChange(t *testing.T) {
 					n.Fatal(err)
 				}
 				count(func() {
-					n.part.Follow(n.Context(), part.InForce{View: view, Tables: tables})
+					n.part.Follow(n.Context(), part.Enforced{View: view, Tables: tables})
 					n.expect("as a guard", time.Second, "*")
 					n.part.Repair(n.Context())
 				})

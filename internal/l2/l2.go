@@ -88,7 +88,7 @@ type Announcer struct {
 
 // input is the newest round.
 type input struct {
-	part.InForce
+	part.Enforced
 	relevant log.Revision // of the last round that may have changed the plan
 }
 
@@ -109,8 +109,8 @@ func (a *Announcer) Start(context.Context) error {
 }
 
 // Follow implements [part.Follower].
-func (a *Announcer) Follow(_ context.Context, now part.InForce) {
-	next, last := &input{InForce: now}, a.input.Load()
+func (a *Announcer) Follow(_ context.Context, now part.Enforced) {
+	next, last := &input{Enforced: now}, a.input.Load()
 	inUse := a.engaged.Load() || placement.HasPolicies(now.View)
 	changed := inUse && a.mayHaveChanged(last, now.View)
 	if changed {
@@ -251,7 +251,7 @@ func (a *Announcer) refresh(ctx context.Context) (changed []datapath.Drift) {
 		a.fail(err)
 		return nil
 	}
-	before, next := a.plan, a.makePlan(in.InForce, links, serving)
+	before, next := a.plan, a.makePlan(in.Enforced, links, serving)
 	a.noteLosses(next)
 	a.plan = next
 	maps.DeleteFunc(a.peers, func(number uint64, _ *peer) bool { return next.peers[number] == "" && a.keyring.former[number] == nil })

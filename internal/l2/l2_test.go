@@ -153,7 +153,7 @@ func (n *node) follow() uint64 {
 	if err != nil {
 		n.Fatal(err)
 	}
-	n.part.Follow(n.Context(), part.InForce{View: n.state.View(), Tables: tables})
+	n.part.Follow(n.Context(), part.Enforced{View: n.state.View(), Tables: tables})
 	synctest.Wait()
 	return uint64(tables.Revision)
 }

@@ -36,13 +36,13 @@ type plan struct {
 	spec  dataplane.L2Spec
 }
 
-func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving bool) plan {
+func (a *Announcer) makePlan(now part.Enforced, links []dataplane.L2Link, serving bool) plan {
 	p := plan{revision: now.Tables.Revision, owned: map[netip.Addr]abi.L2Address{}, sets: map[uint64][]dataplane.L2Link{}}
 	self, ok := now.View.Node(a.Node)
 	if !ok {
 		return p
 	}
-	for o := range now.View.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
+	for o := range now.View.VIPConfigs(eventpb.EdgeKind_L2_POLICY) {
 		policy := o.Set.L2Policy
 		if !fsm.SelectsNode(policy.NodeSelector, self) {
 			continue
@@ -85,7 +85,7 @@ func (a *Announcer) makePlan(now part.InForce, links []dataplane.L2Link, serving
 // elders are the two living nodes with the oldest keys that policies select. A node whose agent has stopped believes only
 // nodes that it knew by then, and may not know the new owners.
 type elders struct {
-	policies []*fsm.EdgeObject
+	policies []*fsm.VIPConfig
 	since    log.Revision // of this node's key
 	older    *index.Index[fsm.Node]
 }
@@ -96,9 +96,9 @@ func (e *elders) has(view fsm.View, self *fsm.Node) bool {
 	if len(self.Keys) == 0 {
 		return false
 	}
-	policies, since := slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY)), keySince(self)
+	policies, since := slices.Collect(view.VIPConfigs(eventpb.EdgeKind_L2_POLICY)), keySince(self)
 	isOlder := func(n *fsm.Node) bool {
-		selects := func(o *fsm.EdgeObject) bool { return fsm.SelectsNode(o.Set.L2Policy.NodeSelector, n) }
+		selects := func(o *fsm.VIPConfig) bool { return fsm.SelectsNode(o.Set.L2Policy.NodeSelector, n) }
 		return len(n.Keys) > 0 && keySince(n) < since && slices.ContainsFunc(policies, selects)
 	}
 	if since != e.since || !slices.Equal(policies, e.policies) {
@@ -114,7 +114,7 @@ func (e *elders) has(view fsm.View, self *fsm.Node) bool {
 }
 
 // addOwned adds the rows that the kernel has, and their interfaces.
-func (a *Announcer) addOwned(p *plan, now part.InForce, self *fsm.Node, links []dataplane.L2Link) {
+func (a *Announcer) addOwned(p *plan, now part.Enforced, self *fsm.Node, links []dataplane.L2Link) {
 	for row := range projections.L2AddressMap.In(now.Tables).All() {
 		addr, value := abi.Addr([]byte(row.Key)).Addr(), abi.L2Address{}
 		_, _ = binary.Decode([]byte(row.Value), le, &value) // it was encoded from this type

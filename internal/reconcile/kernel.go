@@ -23,7 +23,7 @@ type Config struct {
 	Kernel Kernel
 	Room   Room
 	Gaps   *Gaps // may be nil
-	// Interfaces returns [part.InForce.Interfaces] for a view.
+	// Interfaces returns [part.Enforced.Interfaces] for a view.
 	Interfaces func(fsm.View) map[uint32]int
 	// Rules is nil if the node has no proxy.
 	Rules Rules
@@ -67,7 +67,7 @@ func (c Config) write(ctx context.Context, t *projections.Tables, d projections.
 		interfaces := c.Interfaces(view)
 		stats, err = c.Kernel.Enforce(ctx, t, d, interfaces)
 		if err == nil {
-			c.Parts.Follow(ctx, part.InForce{View: view, Tables: t, Interfaces: interfaces})
+			c.Parts.Follow(ctx, part.Enforced{View: view, Tables: t, Interfaces: interfaces})
 		}
 		return err
 	}

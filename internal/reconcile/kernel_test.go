@@ -36,9 +36,9 @@ func (s *steps) Update(_ context.Context, _ fsm.View, _ *projections.Tables, _ *
 	return cmp.Or(write(), s.notSaved)
 }
 
-func (s *steps) Follow(context.Context, part.InForce) { s.calls = append(s.calls, "parts") }
-func (s *steps) Clean() error                         { s.calls = append(s.calls, "clean"); return nil }
-func (s *steps) SetHead(h dataplane.Head) error       { s.head = h.Revision; return nil }
+func (s *steps) Follow(context.Context, part.Enforced) { s.calls = append(s.calls, "parts") }
+func (s *steps) Clean() error                          { s.calls = append(s.calls, "clean"); return nil }
+func (s *steps) SetHead(h dataplane.Head) error        { s.head = h.Revision; return nil }
 
 func TestOrderOfARound(t *testing.T) {
 	l, _ := testlog.Open(t)

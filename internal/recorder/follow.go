@@ -196,7 +196,7 @@ func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
 // Checks implements [part.Checker].
 func (f *Follower) Checks() []part.Check {
 	cni := func(context.Context) (string, error) {
-		d, err := f.Source.Dialect()
+		d, err := f.Source.CNIProfile()
 		return d.String(), err
 	}
 	return []part.Check{{Name: "cni", Run: cni}, {Name: "kubernetes", Run: func(context.Context) (string, error) {

@@ -66,7 +66,7 @@ func (p *Plan) lostPlaces(source, after fsm.View) (warnings []string) {
 }
 
 func byAge(v fsm.View, kind eventpb.EdgeKind) (names []string) {
-	for _, o := range slices.SortedStableFunc(v.EdgeObjects(kind), func(a, b *fsm.EdgeObject) int {
+	for _, o := range slices.SortedStableFunc(v.VIPConfigs(kind), func(a, b *fsm.VIPConfig) int {
 		return cmp.Compare(a.Created, b.Created)
 	}) {
 		names = append(names, o.String())

@@ -12,7 +12,7 @@ import (
 func (c *cluster) applyServices(text string) error {
 	m, err := service.Parse("", []byte(text))
 	if err == nil {
-		err = c.state.View().CheckEdges(m.Edge)
+		err = c.state.View().CheckVIPConfigs(m.Edge)
 	}
 	if err != nil {
 		return err

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// EachTranslated calls fn for each connection whose destination the kernel translates, in the calling thread's network
+// EachDNAT calls fn for each connection whose destination the kernel translates, in the calling thread's network
 // namespace. to is the destination that the client uses.
-func EachTranslated(fn func(protocol uint8, from, to netip.AddrPort)) error {
+func EachDNAT(fn func(protocol uint8, from, to netip.AddrPort)) error {
 	for _, family := range []netlink.InetFamily{unix.AF_INET, unix.AF_INET6} {
 		all, err := netlink.ConntrackTableList(netlink.ConntrackTable, family)
 		if err != nil && !errors.Is(err, unix.EPROTONOSUPPORT) && !errors.Is(err, unix.EINVAL) { // as in Delete

@@ -50,7 +50,7 @@ func (s *Service) List(
 	}
 	out := new(varvev1.ListOutagesResponse)
 	all, hasFlows := links{}, false
-	out.Coverage, err = gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.LinksResponse]{
+	out.Coverage, err = gather.Ask(ctx, s.AllNodes, gather.Query[*varvev1.LinksResponse]{
 		Period: period,
 		Local:  s.read,
 		Remote: func(ctx context.Context, o fanout.Node) (*varvev1.LinksResponse, error) {

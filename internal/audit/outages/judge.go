@@ -22,8 +22,8 @@ func LogKnows(r abi.Reason) bool {
 	return r.ByPolicy()
 }
 
-// Judge returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
-func (fi *Finder) Judge(ctx context.Context, f *flows.Flow) (why *audit.Why, problem *finding.Finding) {
+// Evaluate returns the log's answer for a flow, at the revision in force at that time. If it has none, problem says why.
+func (fi *Finder) Evaluate(ctx context.Context, f *flows.Flow) (why *audit.Why, problem *finding.Finding) {
 	dropped, request := f.Verdict == flows.Dropped, f.Request.Kind() != ""
 	if request && dropped && !f.Reason.ByPolicy() {
 		return nil, &finding.Finding{Kind: finding.Unreadable, Detail: cmp.Or(f.Request.Problem, f.Reason.String())}

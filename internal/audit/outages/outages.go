@@ -160,7 +160,7 @@ func (fi *Finder) Earlier(ctx context.Context, f *flows.Flow, beforeNS int64) (f
 			drop.LastNS, drop.LastRevision = drop.FirstNS, drop.FirstRevision
 		}
 		atNS, err = nextNS, nil
-		why, _ := fi.Judge(ctx, &drop)
+		why, _ := fi.Evaluate(ctx, &drop)
 		if why == nil || why.Revision > until {
 			continue
 		}

@@ -48,7 +48,7 @@ func (p *Plan) serviceClaims(ref fsm.ServiceRef) (out []claim) {
 		if len(claims) == 0 {
 			continue
 		}
-		verdict := a.Judge(p.setup.self)
+		verdict := a.Evaluate(p.setup.self)
 		rival, matters := a.Rival(verdict, a.Among(p.setup.group))
 		if a.Unplaced {
 			p.rivals.note(anyNode, ref)

@@ -36,7 +36,7 @@ func Speaks(v fsm.View, n *fsm.Node) bool {
 
 // InUse reports whether a cluster has a configuration.
 func InUse(v fsm.View) bool {
-	for range v.EdgeObjects(eventpb.EdgeKind_BGP_CLUSTER) {
+	for range v.VIPConfigs(eventpb.EdgeKind_BGP_CLUSTER) {
 		return true
 	}
 	return false
@@ -61,7 +61,7 @@ func Advertisers(v fsm.View, x *fsm.Service, addr netip.Addr) (nodes []*fsm.Node
 		if len(claims) == 0 {
 			continue
 		}
-		verdict := a.Judge(s.self)
+		verdict := a.Evaluate(s.self)
 		switch serves := a.Serves(verdict, a.Among(s.group)); {
 		case !serves && verdict.NoBackend:
 			idle[name] = verdict.Reason()
@@ -98,7 +98,7 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 			if len(claims) == 0 {
 				continue
 			}
-			verdict := a.Judge(s.self)
+			verdict := a.Evaluate(s.self)
 			verdict.Flaws &^= fitness.Stale
 			if !a.Serves(verdict, a.Among(s.group)) {
 				continue
@@ -135,5 +135,5 @@ func Stale(then, now fsm.View, node string, others []string) (prefixes []netip.P
 
 func (s *setup) canServe(v fsm.View, x *fsm.Service, addr netip.Addr) bool {
 	claims, a := s.offered(v, x, addr)
-	return len(claims) > 0 && a.Judge(s.self).Flaws < fitness.Stale
+	return len(claims) > 0 && a.Evaluate(s.self).Flaws < fitness.Stale
 }

@@ -34,7 +34,7 @@ type setup struct {
 	self     *fsm.Node
 	peers    []Peer
 	offers   []offer
-	configs  []*fsm.EdgeObject // of the cluster, the oldest first
+	configs  []*fsm.VIPConfig // of the cluster, the oldest first
 	config   *eventpb.BgpCluster
 	group    *fitness.Group // see [groups]
 	problems []string
@@ -65,7 +65,7 @@ func newSetup(v fsm.View, node string) (s setup) {
 		return s
 	}
 	var overrides []*eventpb.BgpInstanceOverride
-	if o, ok := v.EdgeObject(eventpb.EdgeKind_BGP_OVERRIDE, node); ok {
+	if o, ok := v.VIPConfig(eventpb.EdgeKind_BGP_OVERRIDE, node); ok {
 		overrides = o.Set.BgpOverride.Instances
 	}
 	for _, in := range config.Instances {
@@ -88,14 +88,14 @@ func named[T interface{ GetName() string }](all []T, name string) (found T) {
 	return found
 }
 
-func configsOf(v fsm.View) []*fsm.EdgeObject {
-	byAge := func(a, b *fsm.EdgeObject) int { return cmp.Compare(a.Created, b.Created) }
-	return slices.SortedStableFunc(v.EdgeObjects(eventpb.EdgeKind_BGP_CLUSTER), byAge)
+func configsOf(v fsm.View) []*fsm.VIPConfig {
+	byAge := func(a, b *fsm.VIPConfig) int { return cmp.Compare(a.Created, b.Created) }
+	return slices.SortedStableFunc(v.VIPConfigs(eventpb.EdgeKind_BGP_CLUSTER), byAge)
 }
 
 // chooseConfig returns the oldest configuration that selects the node, so that a new one closes no session.
 func (s *setup) chooseConfig() *eventpb.BgpCluster {
-	var all []*fsm.EdgeObject
+	var all []*fsm.VIPConfig
 	for _, o := range s.configs {
 		if fsm.SelectsNode(o.Set.BgpCluster.NodeSelector, s.self) {
 			all = append(all, o)
@@ -157,7 +157,7 @@ func (s *setup) addInstance(v fsm.View, in *eventpb.BgpInstance, override *event
 		own := named(override.GetPeers(), p.Name)
 		peer.Address, peer.LocalAddress, peer.LocalPort = address(p.Address), address(own.GetLocalAddress()), own.GetLocalPort()
 		config := &eventpb.BgpPeerConfig{HoldSeconds: 90, KeepaliveSeconds: 30, ConnectRetrySeconds: 120, EbgpMultihop: 1, PeerPort: 179}
-		if o, ok := v.EdgeObject(eventpb.EdgeKind_BGP_PEER_CONFIG, p.Config); ok {
+		if o, ok := v.VIPConfig(eventpb.EdgeKind_BGP_PEER_CONFIG, p.Config); ok {
 			config = o.Set.BgpPeerConfig
 		} else if p.Config != "" {
 			s.problem("peer %s has no session, since the CiliumBGPPeerConfig %s does not exist; apply it", peer.PeerID, p.Config)
@@ -191,7 +191,7 @@ func (s *setup) addPeer(v fsm.View, p Peer, c *eventpb.BgpPeerConfig) {
 	p.IPv4, p.IPv6 = len(c.Families) == 0, len(c.Families) == 0
 	for _, f := range c.Families {
 		p.IPv4, p.IPv6 = p.IPv4 || !f.Ipv6, p.IPv6 || f.Ipv6
-		for o := range v.EdgeObjects(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
+		for o := range v.VIPConfigs(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
 			if f.Advertisements == nil || !vip.Selects(f.Advertisements, o.Set.Labels) {
 				continue
 			}

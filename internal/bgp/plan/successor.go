@@ -37,7 +37,7 @@ func (p *Plan) Lost(k link.Key) []netip.Addr { return p.lost[k] }
 func (p *Plan) CanServe(k link.Key, addr netip.Addr) bool {
 	return slices.ContainsFunc(p.view.ServicesWithAddress(addr), func(x *fsm.Service) bool {
 		claims, a := p.setup.offered(p.view, x, addr)
-		return slices.ContainsFunc(claims, func(c claim) bool { return c.key == k }) && a.Judge(p.setup.self).Flaws < fitness.Unable
+		return slices.ContainsFunc(claims, func(c claim) bool { return c.key == k }) && a.Evaluate(p.setup.self).Flaws < fitness.Unable
 	})
 }
 

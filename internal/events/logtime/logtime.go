@@ -35,8 +35,8 @@ type History interface {
 	Record(context.Context, log.Revision) (log.Record, error)
 }
 
-// Mender is the part. It belongs on voters.
-type Mender struct {
+// Corrector is the part. It belongs on voters.
+type Corrector struct {
 	Author  self.Author
 	History History
 	// Trusted reports whether this node is the leader, and its clock agrees with those of most voters.
@@ -49,7 +49,7 @@ type Mender struct {
 }
 
 // Run works until ctx ends.
-func (m *Mender) Run(ctx context.Context) {
+func (m *Corrector) Run(ctx context.Context) {
 	for timing.Tick(ctx, interval) {
 		if err := m.round(ctx); err != nil && ctx.Err() == nil && err.Error() != m.reported {
 			m.reported = err.Error()
@@ -58,7 +58,7 @@ func (m *Mender) Run(ctx context.Context) {
 	}
 }
 
-func (m *Mender) round(ctx context.Context) error {
+func (m *Corrector) round(ctx context.Context) error {
 	view, now := m.Author.Log.View(), m.Now()
 	ahead := time.Unix(0, view.TimeNS()).Sub(now)
 	if ahead <= maxAhead || now.Before(earliest) || !m.Trusted() {
@@ -84,7 +84,7 @@ func (m *Mender) round(ctx context.Context) error {
 }
 
 // firstAhead finds the first record that is later than a time. It skips lost records.
-func (m *Mender) firstAhead(ctx context.Context, view fsm.View, ns int64) (*eventpb.TimeSetBack, error) {
+func (m *Corrector) firstAhead(ctx context.Context, view fsm.View, ns int64) (*eventpb.TimeSetBack, error) {
 	found := &eventpb.TimeSetBack{First: uint64(view.Revision()), FirstUnixNs: view.TimeNS()}
 	for low, high := m.History.Oldest()+1, view.Revision(); low < high; {
 		middle := low + (high-low)/2

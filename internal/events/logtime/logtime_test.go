@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// memoryLog is the History of a Mender.
+// memoryLog is the History of a Corrector.
 type memoryLog struct{ *memlog.Log }
 
 func (*memoryLog) Oldest() log.Revision { return 0 }
@@ -40,7 +40,7 @@ func TestMender(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l := &memoryLog{memlog.New(t, "c")}
-				m := &Mender{
+				m := &Corrector{
 					Author: self.Author{Identity: cluster.Identity{Cluster: "c", Node: "n1"}, Log: l}, History: l,
 					Trusted: func() bool { return tc.trusted },
 					Now:     func() time.Time { return time.Unix(0, l.NowNS) }, Logger: slog.New(slog.DiscardHandler),

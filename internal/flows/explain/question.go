@@ -6,9 +6,9 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// ExplainQuestion is [Explainer.Explain] for an event of the DNS proxy. The proxy names no row for a refused name, so
+// ExplainDNSQuery is [Explainer.Explain] for an event of the DNS proxy. The proxy names no row for a refused name, so
 // the cause is the row that has sent the question to the proxy.
-func (x *Explainer) ExplainQuestion(e datapath.Event) *Event {
+func (x *Explainer) ExplainDNSQuery(e datapath.Event) *Event {
 	out := x.Explain(e)
 	out.Subject = out.Source.Endpoint
 	refusedByPolicy := e.Type == abi.EventDrop && e.Reason.ByPolicy()

@@ -27,7 +27,7 @@ type flowFilter struct {
 	requests          *flows.RequestFilter // nil: all flows
 	anyPath           *flows.RequestFilter // requests without the paths
 	kinds             []string             // of requests; a flow matches if it has one of these or of the protocols
-	questions         flows.QuestionFilter // nil: all flows
+	questions         flows.DNSQueryFilter // nil: all flows
 	seenBy            *tenant.Limit        // nil: all flows
 }
 
@@ -75,7 +75,7 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 		out.protocols = append(out.protocols, all[n])
 	}
 	var err error
-	out.questions, err = flows.NewQuestionFilter(f.GetDnsQueries())
+	out.questions, err = flows.NewDNSQueryFilter(f.GetDnsQueries())
 	if err != nil {
 		return out, apierr.Invalid("filter: DNS %v", err)
 	}

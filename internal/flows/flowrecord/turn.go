@@ -6,10 +6,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 )
 
-// MaxQuestions is how many questions of this process evaluate a record at the same time.
-const MaxQuestions = 2
+// MaxQueries is how many questions of this process evaluate a record at the same time.
+const MaxQueries = 2
 
-var turns = make(chan struct{}, MaxQuestions)
+var turns = make(chan struct{}, MaxQueries)
 
 // AwaitTurn waits until a question may evaluate a record, or until ctx ends. The caller must call done. Until then it
 // must not wait for another question, also not on another node, since that one may wait for this node.

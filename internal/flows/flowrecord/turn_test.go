@@ -8,7 +8,7 @@ import (
 func TestAWaitingQuestionCanBeCancelled(t *testing.T) {
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
-	for range MaxQuestions {
+	for range MaxQueries {
 		done, err := AwaitTurn(t.Context())
 		if err != nil {
 			t.Fatal(err)

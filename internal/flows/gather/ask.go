@@ -39,8 +39,8 @@ type Answer interface {
 	GetCoverage() *varvev1.NodeCoverage
 }
 
-// Question is a question that each node answers from its own flows.
-type Question[T Answer] struct {
+// Query is a query that each node answers from its own flows.
+type Query[T Answer] struct {
 	Period   *varvev1.FlowPeriod // from [flowrecord.Records.Period]
 	ThisNode bool                // ask no other node
 	// Streams says that Local holds little memory, but waits for the client. So it takes no turn from other questions.
@@ -61,10 +61,10 @@ type Question[T Answer] struct {
 // Ask puts a question to all nodes, side by side, and says what their answers cover. A node may work as long as
 // it needs, if it answers probes. One that fails makes the coverage incomplete. For it, and for nodes that have left,
 // this node reads the archive. The error is that of ctx, or this node's own if it is the only source of flows.
-func Ask[T Answer](ctx context.Context, s *Nodes, q Question[T]) (*varvev1.Coverage, error) {
+func Ask[T Answer](ctx context.Context, s *Nodes, q Query[T]) (*varvev1.Coverage, error) {
 	askedNS := s.Records.Now().UnixNano()
 	progress := &meter{show: q.Show}
-	reading := make(chan struct{}, flowrecord.MaxQuestions) // other questions must not wait for all records of this one
+	reading := make(chan struct{}, flowrecord.MaxQueries) // other questions must not wait for all records of this one
 	read := func(record *flowrecord.Record, err error) (none T, _ error) {
 		if err != nil {
 			return none, err

@@ -204,7 +204,7 @@ func (q *questions) explain(line []byte) *explain.Event {
 		if tables != nil {
 			of.SrcPeer, of.DstPeer = tables.PeerOf(of.Src), tables.PeerOf(of.Dst)
 		}
-		return with.ExplainQuestion(of)
+		return with.ExplainDNSQuery(of)
 	}
 	_, tables := q.cfg.InForce()
 	explained := q.asOf(e.Time.UnixNano(), question(q.explainer, tables), question)

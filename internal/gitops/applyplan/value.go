@@ -32,7 +32,7 @@ func isInForce(view fsm.View, have, written *eventpb.Object) bool {
 	case *eventpb.Object_Backends:
 		return view.BackendsDiff(v.Backends) == nil
 	case *eventpb.Object_Edge:
-		return view.SameEdge(v.Edge)
+		return view.SameVIPConfig(v.Edge)
 	}
 	return true // an export has only its name
 }

@@ -17,7 +17,7 @@ var (
 
 func collectPools(view fsm.View, gauge func(*prometheus.Desc, float64, ...string)) {
 	gauge(descUnsatisfied, float64(len(view.WaitingServices())))
-	for pool := range view.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
+	for pool := range view.VIPConfigs(eventpb.EdgeKind_ADDRESS_POOL) {
 		total, used := view.PoolUsage(pool)
 		free, _ := total.Sub(total, big.NewInt(int64(used))).Float64()
 		gauge(descPoolAvailable, free, pool.Set.Ref.Name)

@@ -17,8 +17,8 @@ type Recorder interface {
 
 	// Name returns the cluster's server and context, for people.
 	Name() string
-	// Dialect returns how the cluster's CNI reads policies (ADR 149). The error says what cannot be read of it.
-	Dialect() (recorded.Dialect, error)
+	// CNIProfile returns how the cluster's CNI reads policies (ADR 149). The error says what cannot be read of it.
+	CNIProfile() (recorded.CNIProfile, error)
 	// Use must be called before Record.
 	Use(Host)
 	// ClusterID returns a text that differs between clusters.

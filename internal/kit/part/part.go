@@ -32,8 +32,8 @@ type Starter interface {
 	Start(ctx context.Context) error
 }
 
-// InForce is what a round has just written to the kernel.
-type InForce struct {
+// Enforced is what a round has just written to the kernel.
+type Enforced struct {
 	// View also has the events of this node that still wait for the log.
 	View   fsm.View
 	Tables *projections.Tables
@@ -52,7 +52,7 @@ type Preparer interface {
 type Follower interface {
 	// Follow is called in each round, never twice at once, and first before Run. Whoever waits for the revision also
 	// waits for Follow, so it must be fast. Policy is in force even if it fails: a [Checker] reports that.
-	Follow(ctx context.Context, now InForce)
+	Follow(ctx context.Context, now Enforced)
 }
 
 // Cleaner is a part with work after each round that nobody has to wait for.

@@ -72,7 +72,7 @@ func (s *Set) Prepare(ctx context.Context, next fsm.View) {
 }
 
 // Follow calls each [Follower].
-func (s *Set) Follow(ctx context.Context, now InForce) {
+func (s *Set) Follow(ctx context.Context, now Enforced) {
 	for p := range with[Follower](s.parts) {
 		p.Follow(ctx, now)
 	}

@@ -21,12 +21,12 @@ func (a able) note(what string) error {
 	return a.err
 }
 
-func (a able) Run(ctx context.Context) error   { <-ctx.Done(); return nil }
-func (a able) Start(context.Context) error     { return a.note("start") }
-func (a able) Follow(context.Context, InForce) { _ = a.note("follow") }
-func (a able) Clean() error                    { return a.note("clean") }
-func (a able) Close() error                    { return a.note("close") }
-func (a able) Checks() []Check                 { return []Check{{Name: a.name}} }
+func (a able) Run(ctx context.Context) error    { <-ctx.Done(); return nil }
+func (a able) Start(context.Context) error      { return a.note("start") }
+func (a able) Follow(context.Context, Enforced) { _ = a.note("follow") }
+func (a able) Clean() error                     { return a.note("clean") }
+func (a able) Close() error                     { return a.note("close") }
+func (a able) Checks() []Check                  { return []Check{{Name: a.name}} }
 func (a able) Repair(context.Context) ([]datapath.Drift, error) {
 	return []datapath.Drift{{Object: a.name}}, a.note("repair")
 }
@@ -41,7 +41,7 @@ func TestAbilitiesAreCalledInOrder(t *testing.T) {
 	s.Add(able{name: "b", calls: &calls})
 	failure := errors.New("a part fails")
 	s.Add(Func(func(context.Context) error { return failure }))
-	if err := s.Run(t.Context(), func() { s.Follow(t.Context(), InForce{}) }); !errors.Is(err, failure) {
+	if err := s.Run(t.Context(), func() { s.Follow(t.Context(), Enforced{}) }); !errors.Is(err, failure) {
 		t.Errorf("Run returns %v", err)
 	}
 	if err := s.Close(); err != nil {

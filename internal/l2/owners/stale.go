@@ -149,7 +149,7 @@ func (t *term) setOutdated(w *watch, outdated map[netip.Addr]string) {
 // askKernel lets some nodes in the same network ask the programs of a node. The caller holds t.mu.
 func (t *term) askKernel(view fsm.View, of *watch, well []string) {
 	owner, known := view.Node(of.name)
-	policies := slices.DeleteFunc(slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY)), func(p *fsm.EdgeObject) bool {
+	policies := slices.DeleteFunc(slices.Collect(view.VIPConfigs(eventpb.EdgeKind_L2_POLICY)), func(p *fsm.VIPConfig) bool {
 		return !known || !fsm.SelectsNode(p.Set.L2Policy.NodeSelector, owner)
 	})
 	asked := 0
@@ -158,7 +158,7 @@ func (t *term) askKernel(view fsm.View, of *watch, well []string) {
 		w := t.watches[name]
 		able := ok && w != nil && len(w.unable) == 0
 		if able && asked < kernelAskers &&
-			slices.ContainsFunc(policies, func(p *fsm.EdgeObject) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) }) {
+			slices.ContainsFunc(policies, func(p *fsm.VIPConfig) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) }) {
 			asked++
 			if !slices.Contains(w.stopped, of.name) {
 				w.stopped = append(w.stopped, of.name)

@@ -13,7 +13,7 @@ import (
 // offer has the nodes that some policies give to their addresses.
 type offer struct {
 	survey    *Survey
-	policies  []*fsm.EdgeObject
+	policies  []*fsm.VIPConfig
 	group     *fitness.Group
 	addresses int     // how many have it
 	plain     *choice // for all plain addresses
@@ -25,9 +25,9 @@ type choice struct {
 	lack       string
 }
 
-func newOffer(s *Survey, policies []*fsm.EdgeObject) *offer {
+func newOffer(s *Survey, policies []*fsm.VIPConfig) *offer {
 	return &offer{survey: s, policies: policies, group: fitness.NewGroup(s.view, func(n *fsm.Node) bool {
-		return slices.ContainsFunc(policies, func(p *fsm.EdgeObject) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) })
+		return slices.ContainsFunc(policies, func(p *fsm.VIPConfig) bool { return fsm.SelectsNode(p.Set.L2Policy.NodeSelector, n) })
 	})}
 }
 
@@ -47,7 +47,7 @@ func (o *offer) unlinked(n *fsm.Node) (why string) {
 }
 
 func (o *offer) judge(at fitness.Address, n *fsm.Node) Candidate {
-	v := at.Judge(n)
+	v := at.Evaluate(n)
 	if why := o.unlinked(n); why != "" {
 		v = v.Add(fitness.Unable, "cannot announce: %s", why)
 	}

@@ -276,7 +276,7 @@ func (p *plan) shed(from string, movable func(*slot) bool) bool {
 
 // HasPolicies reports whether a cluster has an L2 policy.
 func HasPolicies(v fsm.View) bool {
-	for range v.EdgeObjects(eventpb.EdgeKind_L2_POLICY) {
+	for range v.VIPConfigs(eventpb.EdgeKind_L2_POLICY) {
 		return true
 	}
 	return false

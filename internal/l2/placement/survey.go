@@ -16,7 +16,7 @@ const notAnnounced = "no L2 policy announces it"
 type Unable map[string]map[string]string
 
 // Policies returns the L2 policies that announce an address, for any of its services.
-func Policies(view fsm.View, a netip.Addr) (all []*fsm.EdgeObject) {
+func Policies(view fsm.View, a netip.Addr) (all []*fsm.VIPConfig) {
 	for _, x := range view.ServicesWithAddress(a) {
 		for _, p := range view.L2Policies(x, a) {
 			if !slices.Contains(all, p) {
@@ -33,7 +33,7 @@ type Survey struct {
 	Addresses []Address
 
 	view      fsm.View
-	policies  []*fsm.EdgeObject
+	policies  []*fsm.VIPConfig
 	offers    map[string]*offer // by the names of the policies
 	unable    Unable
 	onlyVoter string
@@ -58,7 +58,7 @@ func (s *Survey) Offers(node string) bool {
 // Follow moves the survey to a view. changed says that Addresses may have, and regrouped that [Survey.Offers] may have also
 // for nodes that have not changed.
 func (s *Survey) Follow(view fsm.View) (changed, regrouped bool) {
-	was, policies := s.view, slices.Collect(view.EdgeObjects(eventpb.EdgeKind_L2_POLICY))
+	was, policies := s.view, slices.Collect(view.VIPConfigs(eventpb.EdgeKind_L2_POLICY))
 	changes, known := view.ChangesSince(was)
 	s.view = view
 	var addrs []netip.Addr
@@ -206,7 +206,7 @@ func InUse(view fsm.View) bool {
 	return HasPolicies(view)
 }
 
-func names(policies []*fsm.EdgeObject) string {
+func names(policies []*fsm.VIPConfig) string {
 	all := make([]string, len(policies))
 	for i, p := range policies {
 		all[i] = p.Set.Ref.Name

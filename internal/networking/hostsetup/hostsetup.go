@@ -97,7 +97,7 @@ func Open(ctx context.Context, c Config, view fsm.View) (*Host, error) {
 }
 
 // Follow implements [part.Follower].
-func (m *Host) Follow(ctx context.Context, now part.InForce) {
+func (m *Host) Follow(ctx context.Context, now part.Enforced) {
 	if err := m.follow(ctx, now.View); err != nil && ctx.Err() == nil {
 		m.Logger.Error("the host could not be set up for all address ranges of this node; it is tried again", "error", err)
 	}

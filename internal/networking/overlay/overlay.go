@@ -109,7 +109,7 @@ func (o *Overlay) AttachAtNewAddresses(ctx context.Context) {
 func (o *Overlay) Native() <-chan struct{} { return o.native }
 
 // Follow updates the tunnel for a new view. The check reports an error, and Repair tries again.
-func (o *Overlay) Follow(ctx context.Context, now part.InForce) {
+func (o *Overlay) Follow(ctx context.Context, now part.Enforced) {
 	view := now.View
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -68,7 +68,7 @@ func (s *sockOps) accelerate(c []dataplane.AcceleratedContainer) error {
 	return s.Kernel.Accelerate(c, s.CgroupRoot)
 }
 
-func (s *sockOps) Follow(_ context.Context, now part.InForce) {
+func (s *sockOps) Follow(_ context.Context, now part.Enforced) {
 	var containers []dataplane.AcceleratedContainer
 	var namespaces []string
 	limited := 0

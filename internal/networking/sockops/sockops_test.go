@@ -61,7 +61,7 @@ func TestWhichContainersAreAccelerated(t *testing.T) {
 		c.Node, c.Kernel, c.Logger = testlog.Node, new(kernel), slog.New(slog.DiscardHandler)
 		var parts part.Set
 		parts.Add(New(c))
-		parts.Follow(t.Context(), part.InForce{View: l.View(), Interfaces: interfaces})
+		parts.Follow(t.Context(), part.Enforced{View: l.View(), Interfaces: interfaces})
 		if got := fmt.Sprint(parts.Checks()[0].Run(t.Context())); !strings.Contains(got, want) {
 			t.Errorf("the check says %q, want %q", got, want)
 		}

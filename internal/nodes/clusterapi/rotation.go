@@ -34,7 +34,7 @@ func (s *Service) RotateCA(
 	}
 	defer s.rotating.Unlock()
 	rotator, known := s.Members.Rotator, uint64(s.Log.View().StreamRevision("cluster/ca"))
-	if now := rotator.Rotation(); now.UnderWay() && !req.Msg.Force {
+	if now := rotator.Rotation(); now.InProgress() && !req.Msg.Force {
 		return nil, apierr.FailedPrecondition(
 			"a rotation is under way since revision %d; end it with `varve cluster retire-ca`, or replace its new CA with --force", now.Began,
 		)
@@ -135,7 +135,7 @@ func (s *Service) rotationStatus() *varvev1.CARotation {
 		return nil
 	}
 	now, view := m.Rotator.Rotation(), s.Log.View()
-	if !now.UnderWay() {
+	if !now.InProgress() {
 		return nil
 	}
 	nodes, quorum := m.Rotator.Dependents(now)

@@ -44,7 +44,7 @@ var _ interface {
 } = (*Keeper)(nil)
 
 // Follow implements [part.Follower].
-func (k *Keeper) Follow(_ context.Context, now part.InForce) {
+func (k *Keeper) Follow(_ context.Context, now part.Enforced) {
 	var host abi.EndpointValue
 	row, selected := now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
 	if selected {

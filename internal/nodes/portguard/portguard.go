@@ -83,7 +83,7 @@ func (g *Guard) Prepare(_ context.Context, next fsm.View) {
 }
 
 // Follow implements [part.Follower].
-func (g *Guard) Follow(_ context.Context, now part.InForce) {
+func (g *Guard) Follow(_ context.Context, now part.Enforced) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	_, selected := now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})

@@ -80,7 +80,7 @@ func unenforcedWarning(view fsm.View, source string) []*varvev1.PolicyWarning {
 
 // BGP returns the warning about policies for nodes in a cluster that has BGP.
 func BGP(view fsm.View, source string) []*varvev1.PolicyWarning {
-	for o := range view.EdgeObjects(eventpb.EdgeKind_BGP_CLUSTER) {
+	for o := range view.VIPConfigs(eventpb.EdgeKind_BGP_CLUSTER) {
 		return []*varvev1.PolicyWarning{{
 			Source: source, Path: "nodeSelector", Problem: "policies for nodes also apply to the BGP sessions of " + o.String(),
 			Remedy: "allow TCP port 179 to the routers, and for BFD UDP port 3784 in both directions",

@@ -86,7 +86,7 @@ func (s *Service) unused(
 		return nil, err
 	}
 	var uses *varvev1.RuleUses // nil while no node has answered
-	coverage, err := gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.RuleUses]{
+	coverage, err := gather.Ask(ctx, s.AllNodes, gather.Query[*varvev1.RuleUses]{
 		Period: &varvev1.FlowPeriod{FromUnixNs: fromNS},
 		Local: func(ctx context.Context, r *flowrecord.Record) (*varvev1.RuleUses, error) {
 			return s.usesIn(ctx, history, r)
@@ -180,7 +180,7 @@ func (s *Service) ruleHistory(ctx context.Context, req *varvev1.RuleUsesRequest)
 
 // usesIn judges a node's record and, for this node, its open connections.
 func (s *Service) usesIn(ctx context.Context, history *unused.History, r *flowrecord.Record) (*varvev1.RuleUses, error) {
-	judge := history.Judge(r.Node)
+	judge := history.Evaluator(r.Node)
 	// The time before the period says when an idle rule was last used. Its gaps do not count.
 	if begins := r.Coverage.RecordedFromUnixNs; begins != 0 && begins < r.FromNS {
 		if err := r.Read(ctx, max(begins, r.FromNS-int64(lookBack)), r.FromNS-1, judge.Recorded, nil); err != nil {

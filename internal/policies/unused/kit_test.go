@@ -92,11 +92,11 @@ func (c *cluster) history() *unused.History {
 }
 
 // find returns the findings, given the flows and what more tells the judge.
-func (c *cluster) find(recorded []*flows.Flow, more ...func(*unused.Judge) error) []*varvev1.UnusedRule {
+func (c *cluster) find(recorded []*flows.Flow, more ...func(*unused.Evaluator) error) []*varvev1.UnusedRule {
 	h := c.history()
-	j := h.Judge("n1")
+	j := h.Evaluator("n1")
 	for _, f := range recorded {
-		more = append(more, func(j *unused.Judge) error { return j.Recorded(f) })
+		more = append(more, func(j *unused.Evaluator) error { return j.Recorded(f) })
 	}
 	for _, tell := range more {
 		if err := tell(j); err != nil {

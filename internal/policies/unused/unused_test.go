@@ -68,8 +68,8 @@ func TestRulesThatMovedOrAreYoung(t *testing.T) {
 func TestAnOpenConnectionUsesItsRule(t *testing.T) {
 	c := shop(t)
 	c.policy(t, "db", "db", "ingress: ["+from("web", 80)+", "+from("web", 81)+", "+from("web", 82)+"]")
-	open := func(port uint16) func(*unused.Judge) error {
-		return func(j *unused.Judge) error { return j.Open(c.flow("web", "db", port, 0).Key, 300) }
+	open := func(port uint16) func(*unused.Evaluator) error {
+		return func(j *unused.Evaluator) error { return j.Open(c.flow("web", "db", port, 0).Key, 300) }
 	}
 	expect(t, c.find(nil, open(80), open(81)), "db ingress[2]: idle")
 }

@@ -80,7 +80,7 @@ func (k *Keeper) Start(context.Context) error {
 }
 
 // Follow reads the secrets that the rules name for the first time.
-func (k *Keeper) Follow(ctx context.Context, now part.InForce) {
+func (k *Keeper) Follow(ctx context.Context, now part.Enforced) {
 	wanted := wantedBy(now.Tables)
 	k.mu.Lock()
 	added := slices.DeleteFunc(slices.Collect(maps.Keys(wanted)), func(secret string) bool {

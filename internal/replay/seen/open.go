@@ -18,7 +18,7 @@ import (
 // senders has the identities that policy sees for SENDER_CLIENT and SENDER_NODE of sender.h.
 var senders = map[uint32]uint32{14: abi.IdentityWorld, 15: abi.IdentityUnmanaged}
 
-// Open returns the connections that are open on a node, for [audit.NodeQuestion]. entries lists the node's conntrack.
+// Open returns the connections that are open on a node, for [audit.NodeQuery]. entries lists the node's conntrack.
 func Open(
 	ctx context.Context, view fsm.View, node string, entries func(context.Context, func(datapath.Flow) error) error,
 ) ([]flows.Key, error) {

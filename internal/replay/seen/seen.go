@@ -56,7 +56,7 @@ type connection struct {
 // Connections returns each kind of connection in a node's record once. view is the newest. With a
 // namespace, it returns only the connections with an end in it. The coverage has only a gap for those that it cannot list.
 func Connections(
-	ctx context.Context, a *audit.Auditor, q audit.NodeQuestion, view fsm.View, namespace string,
+	ctx context.Context, a *audit.Auditor, q audit.NodeQuery, view fsm.View, namespace string,
 ) (*varvev1.SuggestNodeResponse, error) {
 	n := &node{
 		answer:      new(varvev1.SuggestNodeResponse),

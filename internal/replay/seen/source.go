@@ -38,7 +38,7 @@ const recent = time.Minute
 
 // Flows returns the flows of a record, with the open connections if the record ends now. It stops asking the DNS proxy if
 // that is slow.
-func (s *Source) Flows(ctx context.Context, record *flowrecord.Record) (q audit.NodeQuestion, err error) {
+func (s *Source) Flows(ctx context.Context, record *flowrecord.Record) (q audit.NodeQuery, err error) {
 	endsNow := time.Since(time.Unix(0, record.ToNS)) < recent
 	var waited time.Duration
 	learned := func(ref fsm.EndpointRef, addr netip.Addr) []verdict.LearnedAddress {
@@ -49,7 +49,7 @@ func (s *Source) Flows(ctx context.Context, record *flowrecord.Record) (q audit.
 		e, _ := s.Log.View().Endpoint(ref)
 		return s.Proxy.Learned(ctx, e, addr, "")
 	}
-	q = audit.NodeQuestion{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
+	q = audit.NodeQuery{Record: record, FromNS: record.FromNS, ToNS: record.ToNS, Node: record.Node, Learned: learned}
 	if s.hasKernelOf(record.Node) && endsNow {
 		q.Open, err = Open(ctx, s.Log.View(), s.Node, s.Kernel.Flows)
 		if err != nil {

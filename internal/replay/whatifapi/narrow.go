@@ -11,7 +11,7 @@ import (
 
 // narrow limits a question to the connections with an end in a reader's namespaces. The requests of foreign clients
 // stay, since the reader's rules may refuse them.
-func narrow(q *audit.NodeQuestion, reader *tenant.Limit) {
+func narrow(q *audit.NodeQuery, reader *tenant.Limit) {
 	if reader == nil {
 		return
 	}

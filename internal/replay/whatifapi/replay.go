@@ -130,7 +130,7 @@ func (s *Service) ReplayCluster(
 	}
 	progress := &replayProgress{show: show}
 	parts := map[string]*varvev1.ReplayNodeResult{}
-	covered, err := gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.ReplayNodeResult]{
+	covered, err := gather.Ask(ctx, s.AllNodes, gather.Query[*varvev1.ReplayNodeResult]{
 		Period:   period,
 		ThisNode: req.ThisNode,
 		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.ReplayNodeResult, error) {

@@ -44,7 +44,7 @@ func (s *Service) suggest(
 		return nil, err
 	}
 	var all seen.Cluster
-	covered, err := gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.SuggestNodeResponse]{
+	covered, err := gather.Ask(ctx, s.AllNodes, gather.Query[*varvev1.SuggestNodeResponse]{
 		Period:   period,
 		ThisNode: req.Msg.ThisNode,
 		Local: func(ctx context.Context, record *flowrecord.Record) (*varvev1.SuggestNodeResponse, error) {

@@ -175,8 +175,8 @@ func (a Address) Ready(n *fsm.Node) (count int) {
 	return count
 }
 
-// Judge says whether a node can serve the address.
-func (a Address) Judge(n *fsm.Node) Verdict {
+// Evaluate says whether a node can serve the address.
+func (a Address) Evaluate(n *fsm.Node) Verdict {
 	v, found := Verdict{node: n.Name}, a.view.Condition(n.Name)
 	switch {
 	case n.Left:
@@ -272,7 +272,7 @@ func (a Address) Rival(v Verdict, others []*fsm.Node) (name string, matters bool
 		return "", false
 	}
 	for _, n := range others {
-		if n.Name != v.node && !a.view.Condition(n.Name).NoSession && a.Judge(n).Flaws&^Reluctant < own {
+		if n.Name != v.node && !a.view.Condition(n.Name).NoSession && a.Evaluate(n).Flaws&^Reluctant < own {
 			return n.Name, true
 		}
 	}
@@ -284,14 +284,14 @@ func (a Address) Best(g *Group) func(*fsm.Node) bool {
 	least := Unable - 1
 	for _, n := range a.Among(g) {
 		if !a.view.Condition(n.Name).NoSession {
-			least = min(least, a.Judge(n).Flaws&^Reluctant)
+			least = min(least, a.Evaluate(n).Flaws&^Reluctant)
 		}
 		if least == 0 {
 			break
 		}
 	}
 	return func(n *fsm.Node) bool {
-		return a.Judge(n).Flaws&^Reluctant <= least && !a.view.Condition(n.Name).NoSession
+		return a.Evaluate(n).Flaws&^Reluctant <= least && !a.view.Condition(n.Name).NoSession
 	}
 }
 

@@ -146,7 +146,7 @@ func (p *Ports) withheld(view fsm.View, ref fsm.ServiceRef) string {
 		return ""
 	}
 	a := fitness.Of(view, x)
-	v := a.Judge(self)
+	v := a.Evaluate(self)
 	if p.Leaving != nil && p.Leaving() {
 		v = v.Leaves()
 	}

@@ -45,7 +45,7 @@ func (s *survey) findConflict(view fsm.View) error {
 // describe returns "" if there is neither a pool nor a conflict.
 func (s *survey) describe(view fsm.View) string {
 	pools, used := 0, 0
-	for p := range view.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
+	for p := range view.VIPConfigs(eventpb.EdgeKind_ADDRESS_POOL) {
 		_, n := view.PoolUsage(p)
 		pools, used = pools+1, used+n
 	}

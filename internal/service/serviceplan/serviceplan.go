@@ -154,19 +154,19 @@ func (p *Plan) servicesAndEdge(services []*eventpb.ServiceSet, objects []*eventp
 			p.service(set)
 		}
 	}
-	stored := func(set *eventpb.EdgeSet) (*fsm.EdgeObject, bool) {
-		return p.view.EdgeObject(set.Ref.Kind, set.Ref.Name)
+	stored := func(set *eventpb.EdgeSet) (*fsm.VIPConfig, bool) {
+		return p.view.VIPConfig(set.Ref.Kind, set.Ref.Name)
 	}
 	for _, set := range vip.ExistingFirst(objects, func(set *eventpb.EdgeSet) bool { _, ok := stored(set); return ok }) {
 		old, _ := stored(set)
-		p.edgeObject(set, cmp.Or(old, new(fsm.EdgeObject)))
+		p.edgeObject(set, cmp.Or(old, new(fsm.VIPConfig)))
 	}
 	for _, set := range later {
 		p.service(set)
 	}
 }
 
-func (p *Plan) edgeObject(set *eventpb.EdgeSet, old *fsm.EdgeObject) {
+func (p *Plan) edgeObject(set *eventpb.EdgeSet, old *fsm.VIPConfig) {
 	a := p.add(log.EdgeKindName(set.Ref.Kind), "", set.Ref.Name, old.Revision)
 	for _, w := range vip.Doubts(set) {
 		p.warn("%s: %s", vip.Name(set.Ref), w)
@@ -174,7 +174,7 @@ func (p *Plan) edgeObject(set *eventpb.EdgeSet, old *fsm.EdgeObject) {
 	if old.Set.GetFromKubernetes() {
 		p.warn("%s comes from Kubernetes, which will set it back; change it there", old)
 	}
-	if p.view.SameEdge(set) {
+	if p.view.SameVIPConfig(set) {
 		a.Action = varvev1.AppliedService_UNCHANGED
 		return
 	}

@@ -48,7 +48,7 @@ func pingAddress(v fsm.View, a netip.Addr) (row datapath.PingAddress, announced 
 
 func hasAnnouncements(v fsm.View) bool {
 	for _, kind := range []eventpb.EdgeKind{eventpb.EdgeKind_L2_POLICY, eventpb.EdgeKind_BGP_ADVERTISEMENT} {
-		for range v.EdgeObjects(kind) {
+		for range v.VIPConfigs(kind) {
 			return true
 		}
 	}
@@ -57,7 +57,7 @@ func hasAnnouncements(v fsm.View) bool {
 
 // isAdvertised reports whether a BGP advertisement covers the address of a frontend, on whichever node.
 func isAdvertised(v fsm.View, x *fsm.Service, f fsm.Frontend) bool {
-	for o := range v.EdgeObjects(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
+	for o := range v.VIPConfigs(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
 		for _, a := range o.Set.BgpAdvertisements.GetItems() {
 			asClusterIP := a.ClusterIps && f.Kind == fsm.FrontendCluster
 			asExternalIP := a.ExternalIps && slices.Contains(x.ExternalIPs, f.Addr)

@@ -206,7 +206,7 @@ func (s *Services) Err() error {
 }
 
 // Follow attaches the programs for services and for the node's own policies when the tables in force first need them.
-func (s *Services) Follow(_ context.Context, now part.InForce) {
+func (s *Services) Follow(_ context.Context, now part.Enforced) {
 	t := now.Tables
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -54,7 +54,7 @@ func TestProgramsAreAttachedOnlyWhenNeeded(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			s.Follow(t.Context(), part.InForce{View: l.View(), Tables: tables})
+			s.Follow(t.Context(), part.Enforced{View: l.View(), Tables: tables})
 			if err := s.Clean(); err != nil {
 				t.Fatal(err)
 			}

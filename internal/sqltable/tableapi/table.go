@@ -35,7 +35,7 @@ func (s *Service) ReadFlowRows(
 	}
 	end := &varvev1.FlowRows{Cluster: s.Cluster, Periods: map[string]*varvev1.FlowPeriod{}}
 	r := newRelay(period, stream.Send)
-	end.Coverage, err = gather.Ask(ctx, s.AllNodes, gather.Question[*varvev1.NodeFlowRows]{
+	end.Coverage, err = gather.Ask(ctx, s.AllNodes, gather.Query[*varvev1.NodeFlowRows]{
 		Period:  period,
 		Streams: true,
 		Local:   r.local,

@@ -170,7 +170,7 @@ func (w *kindsWriter) setTimeBack() {
 // rotateCA takes the next step of a rotation.
 func (w *kindsWriter) rotateCA() {
 	last := w.view().Rotation()
-	if last.UnderWay() {
+	if last.InProgress() {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_CaRetired{CaRetired: &eventpb.CaRetired{Rotation: uint64(last.Began)}}})
 		return
 	}

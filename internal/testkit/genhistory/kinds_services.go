@@ -167,9 +167,9 @@ func (w *kindsWriter) setEdge(kind eventpb.EdgeKind) {
 }
 
 func (w *kindsWriter) deleteEdge() {
-	var objects []*fsm.EdgeObject
+	var objects []*fsm.VIPConfig
 	for kind := range len(eventpb.EdgeKind_name) - 1 {
-		objects = slices.AppendSeq(objects, w.view().EdgeObjects(eventpb.EdgeKind(kind+1)))
+		objects = slices.AppendSeq(objects, w.view().VIPConfigs(eventpb.EdgeKind(kind+1)))
 	}
 	if o := pick(w, objects...); o != nil {
 		w.admin(&eventpb.Event{Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: o.Set.Ref}}})

@@ -152,7 +152,7 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 		out.Refusal = convert.Refusal(&f.Request)
 	}
 	out.Failed = f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
-	why, problem := s.Outages.Judge(ctx, f)
+	why, problem := s.Outages.Evaluate(ctx, f)
 	if why == nil {
 		answer.Explain(out, problem)
 		return out, nil

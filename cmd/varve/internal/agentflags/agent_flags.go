@@ -135,7 +135,7 @@ func (f *Agent) Fill(cfg *agent.Config, stderr io.Writer) (err error) {
 		logger:          cfg.Logger,
 		blocksMatchPods: f.peers.blocksMatchPods(),
 		isCNI:           f.cni,
-		edge:            f.edge.EdgeConfig,
+		edge:            f.edge.VIPSettings,
 		apiServerGiven:  f.Given("kube-apiserver"),
 		recordUsers:     f.recordUsers,
 		writeEndpoints:  !f.noEndpointCRD,

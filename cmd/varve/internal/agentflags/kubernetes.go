@@ -18,7 +18,7 @@ type kubernetesAgent struct {
 	logger *slog.Logger
 	// See kubernetes.Follower.
 	blocksMatchPods, isCNI bool
-	edge                   kubernetes.EdgeConfig
+	edge                   kubernetes.VIPSettings
 	// apiServerGiven says that the user has said whether the API server runs on this node.
 	apiServerGiven bool
 	recordUsers    bool

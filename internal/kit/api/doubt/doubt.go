@@ -30,8 +30,8 @@ func About(ctx context.Context, p *past.Past, a *verdict.Answer, askedNS int64) 
 	if why := cmp.Or(Missed(ctx, p, a.Revision, askedNS), Touching(ctx, p, view, a)); why != nil {
 		return finding.Of(why)
 	}
-	d := new(recorded.Dialect)
-	noteAt(ctx, p, view.StreamRevision("note/"+recorded.NoteDialect), d)
+	d := new(recorded.CNIProfile)
+	noteAt(ctx, p, view.StreamRevision("note/"+recorded.NoteCNIProfile), d)
 	all = finding.Of(&finding.Finding{Kind: finding.Dialect, Name: d.Name, Detail: d.String()})
 	if d.Enforces == recorded.No {
 		all[0].Kind, all[0].Detail = finding.EnforcesNothing, strings.Join(append([]string{d.Source}, d.Settings...), ", ")

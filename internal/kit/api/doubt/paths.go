@@ -18,7 +18,7 @@ import (
 var envoyPlaceholder = netip.MustParseAddr("192.192.192.192")
 
 // otherPath returns a doubt, or nil.
-func otherPath(view fsm.View, d *recorded.Dialect, a *verdict.Answer) *finding.Finding {
+func otherPath(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) *finding.Finding {
 	switch {
 	case a.Service != nil && isOfEnvoy(view, a.Service.Ref):
 		return &finding.Finding{Kind: finding.ThroughEnvoy, Service: a.Service.Ref.String()}
@@ -40,7 +40,7 @@ func isOfEnvoy(view fsm.View, ref fsm.ServiceRef) bool {
 }
 
 // cacheDiffers reports whether the lookup of an answer's name gets another verdict at the node's DNS cache.
-func cacheDiffers(view fsm.View, d *recorded.Dialect, a *verdict.Answer) bool {
+func cacheDiffers(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) bool {
 	needsLookup := a.Name != nil && a.From.Endpoint != nil
 	if !needsLookup || !d.DNSCache.IsValid() {
 		return false
@@ -54,7 +54,7 @@ func cacheDiffers(view fsm.View, d *recorded.Dialect, a *verdict.Answer) bool {
 }
 
 // hiddenClient returns a finding if a Service's client gets another verdict when a node gives it its own address; else nil.
-func hiddenClient(view fsm.View, d *recorded.Dialect, a *verdict.Answer) *finding.Finding {
+func hiddenClient(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) *finding.Finding {
 	if a.Service == nil {
 		return nil
 	}
@@ -75,7 +75,7 @@ func hiddenClient(view fsm.View, d *recorded.Dialect, a *verdict.Answer) *findin
 }
 
 // hidingNodes returns one node of each kind whose address a backend may see instead of its client's.
-func hidingNodes(view fsm.View, d *recorded.Dialect, b *verdict.Answer, service fsm.ServiceRef) (nodes []*fsm.Node) {
+func hidingNodes(view fsm.View, d *recorded.CNIProfile, b *verdict.Answer, service fsm.ServiceRef) (nodes []*fsm.Node) {
 	if b.To.Endpoint == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func hidingNodes(view fsm.View, d *recorded.Dialect, b *verdict.Answer, service 
 }
 
 // isMasqueraded reports whether kube-proxy takes a pod for a client outside the cluster.
-func isMasqueraded(d *recorded.Dialect, pod *fsm.Endpoint) bool {
+func isMasqueraded(d *recorded.CNIProfile, pod *fsm.Endpoint) bool {
 	hasPod := func(p netip.Prefix) bool { return p.Contains(pod.IPv4) || p.Contains(pod.IPv6) }
 	isOutside := len(d.MasqueradesOutside) > 0 && !slices.ContainsFunc(d.MasqueradesOutside, hasPod)
 	return d.MasqueradesAll || isOutside

@@ -47,11 +47,11 @@ func Nodes(view fsm.View, name string) string {
 	})
 }
 
-// EdgeObjects suggests objects for load balancers, such as address pools.
-func EdgeObjects(view fsm.View, ref *eventpb.EdgeRef) string {
+// VIPConfigs suggests objects for load balancers, such as address pools.
+func VIPConfigs(view fsm.View, ref *eventpb.EdgeRef) string {
 	return nearest.Hint(vip.Name(ref), func(yield func(string) bool) {
 		for _, kind := range vip.Kinds() {
-			for o := range view.EdgeObjects(kind.Kind) {
+			for o := range view.VIPConfigs(kind.Kind) {
 				if !yield(o.String()) {
 					return
 				}

@@ -229,7 +229,7 @@ func (s *session) question(msg []byte) bool {
 	}
 	ruling := s.r.cfg.Policy.Rule(s.client.Addr(), s.server, TCP)
 	if ruling == nil {
-		if string(msg) == dnsprobe.Question {
+		if string(msg) == dnsprobe.Query {
 			s.send(q.query.AppendError(nil, msg, wire.Refused, wire.NoExtended, ""))
 		}
 		return false

@@ -209,7 +209,7 @@ func (w *worker) question(d *sock.Datagram) {
 	}
 	ruling := w.r.cfg.Policy.Rule(d.From.Addr(), d.To, UDP)
 	if ruling == nil {
-		if string(d.Data) == dnsprobe.Question {
+		if string(d.Data) == dnsprobe.Query {
 			w.out = w.query.AppendError(w.out[:0], d.Data, wire.Refused, wire.NoExtended, "")
 			w.answers.Add(d.To, d.From, w.out)
 		}

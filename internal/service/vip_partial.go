@@ -150,9 +150,9 @@ func withoutFields(
 	return &out
 }
 
-// EdgeWarnings names each part of an object that [EdgeFromKubernetes] leaves out. lacksItem reports whether a whole
+// VIPConfigWarnings names each part of an object that [VIPConfigFromKubernetes] leaves out. lacksItem reports whether a whole
 // peer, family or advertisement is among them.
-func EdgeWarnings(data []byte) (warnings []string, lacksItem bool) {
+func VIPConfigWarnings(data []byte) (warnings []string, lacksItem bool) {
 	var left omissions
 	if _, err := edgeFromKubernetes(data, &left); err != nil {
 		return nil, false

@@ -170,21 +170,21 @@ func (s signs) running() (found []running) {
 }
 
 // dialect returns what is known of the CNI. docs/reference/cnis.md has the source of each fact.
-func (s signs) dialect() recorded.Dialect {
+func (s signs) dialect() recorded.CNIProfile {
 	all := s.running()
 	enforcing := slices.DeleteFunc(slices.Clone(all), func(r running) bool { return !r.enforces() })
 	slices.SortStableFunc(enforcing, func(a, b running) int { return cmp.Compare(a.name, b.name) })
 	enforcing = slices.CompactFunc(enforcing, func(a, b running) bool { return a.name == b.name })
 	switch {
 	case len(all) == 0:
-		return recorded.Dialect{}
+		return recorded.CNIProfile{}
 	case len(enforcing) == 0 && slices.Contains(s.forbidden, "daemonsets"): // another program may enforce
-		return recorded.Dialect{Name: all[0].name, Source: all[0].source, Unread: lacksRights("list daemonsets")}
+		return recorded.CNIProfile{Name: all[0].name, Source: all[0].source, Unread: lacksRights("list daemonsets")}
 	case len(enforcing) == 0:
-		return recorded.Dialect{Name: all[0].name, Source: all[0].source, Enforces: recorded.No}
+		return recorded.CNIProfile{Name: all[0].name, Source: all[0].source, Enforces: recorded.No}
 	}
 	first := enforcing[0]
-	d := recorded.Dialect{Name: first.name, Source: first.source, Enforces: recorded.Yes}
+	d := recorded.CNIProfile{Name: first.name, Source: first.source, Enforces: recorded.Yes}
 	for _, other := range enforcing[1:] {
 		d.Name, d.Source = d.Name+" and "+other.name, d.Source+", "+other.source
 	}
@@ -254,7 +254,7 @@ func (s signs) calicoHasTunnel() recorded.Fact {
 }
 
 // readCilium fills in Cilium's facts. The agent's arguments win over its ConfigMap.
-func (s signs) readCilium(d *recorded.Dialect, args []string) {
+func (s signs) readCilium(d *recorded.CNIProfile, args []string) {
 	d.BlocksMatchPods, d.BlocksMatchNodes, d.SelectsHostPods = recorded.No, recorded.No, recorded.No
 	d.DeniesOtherProtocols, d.HidesNodes, d.NoHostFirewall = recorded.Yes, recorded.No, true
 	d.IgnoredKinds = []string{policy.KindName(policy.KindAdminNetworkPolicy), policy.KindName(policy.KindBaselineAdminNetworkPolicy)}

@@ -17,7 +17,7 @@ import (
 
 // reading is one direction of an answer, as a CNI would judge it.
 type reading struct {
-	*recorded.Dialect
+	*recorded.CNIProfile
 	view      fsm.View
 	answer    *verdict.Answer
 	direction policy.Direction
@@ -25,7 +25,7 @@ type reading struct {
 	peer      verdict.Party
 }
 
-func readingsOf(view fsm.View, d *recorded.Dialect, a *verdict.Answer) []reading {
+func readingsOf(view fsm.View, d *recorded.CNIProfile, a *verdict.Answer) []reading {
 	return []reading{{d, view, a, policy.Egress, &a.Egress, a.To}, {d, view, a, policy.Ingress, &a.Ingress, a.From}}
 }
 

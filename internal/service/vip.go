@@ -18,9 +18,9 @@ type edgeSpec interface {
 	fill(set *eventpb.EdgeSet, meta *Metadata, left *omissions) error
 }
 
-// EdgeFromKubernetes converts a pool, an L2 policy or an object of BGP, as JSON of the API server, to an event. It
-// leaves out the parts that varve does not support, unless the rest would announce more or lose a protection; see [EdgeWarnings].
-func EdgeFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
+// VIPConfigFromKubernetes converts a pool, an L2 policy or an object of BGP, as JSON of the API server, to an event. It
+// leaves out the parts that varve does not support, unless the rest would announce more or lose a protection; see [VIPConfigWarnings].
+func VIPConfigFromKubernetes(data []byte) (*eventpb.EdgeSet, error) {
 	return edgeFromKubernetes(data, new(omissions))
 }
 

@@ -48,7 +48,7 @@ var badL2Fields = [][2]string{
 // All conditions but those about errors describe the version that is in force.
 func (w *statusWriter) ofEdgeObject(ctx context.Context, u *statusUpdate, view fsm.View, wanted *eventpb.EdgeSet) {
 	valid := u.valid.Load()
-	if valid == nil || (valid.Status == metav1.ConditionTrue && !view.SameEdge(wanted)) {
+	if valid == nil || (valid.Status == metav1.ConditionTrue && !view.SameVIPConfig(wanted)) {
 		return // a later round has the View with this version
 	}
 	if valid == u.restsWith && time.Now().Before(u.restsUntil) {
@@ -61,7 +61,7 @@ func (w *statusWriter) ofEdgeObject(ctx context.Context, u *statusUpdate, view f
 	}()
 	u.set(conditionValid, valid.Status, valid.Reason, valid.Message)
 	kind, _ := vip.FindKind(u.resource.Resource)
-	o, inLog := view.EdgeObject(kind.Kind, u.name)
+	o, inLog := view.VIPConfig(kind.Kind, u.name)
 	switch {
 	case kind.Kind == eventpb.EdgeKind_ADDRESS_POOL:
 		total, used := new(big.Int), 0
@@ -88,7 +88,7 @@ func (w *statusWriter) ofEdgeObject(ctx context.Context, u *statusUpdate, view f
 func (u *statusUpdate) ofPool(view fsm.View, wanted *eventpb.EdgeSet, total, used *big.Int) {
 	var err error
 	if wanted != nil {
-		err = view.CheckEdge(wanted)
+		err = view.CheckVIPConfig(wanted)
 	}
 	if errors.Is(err, fsm.ErrPoolConflict) {
 		u.set(conditionPoolConflict, metav1.ConditionTrue, "cidr_overlap", err.Error())
@@ -126,7 +126,7 @@ func missingPeerConfigs(view fsm.View, c *eventpb.BgpCluster) string {
 	missing := map[string]bool{}
 	for _, instance := range c.Instances {
 		for _, p := range instance.Peers {
-			if _, ok := view.EdgeObject(eventpb.EdgeKind_BGP_PEER_CONFIG, p.Config); !ok && p.Config != "" {
+			if _, ok := view.VIPConfig(eventpb.EdgeKind_BGP_PEER_CONFIG, p.Config); !ok && p.Config != "" {
 				missing[p.Config] = true
 			}
 		}
@@ -139,8 +139,8 @@ func missingPeerConfigs(view fsm.View, c *eventpb.BgpCluster) string {
 }
 
 // sharedNode says which node of a CiliumBGPClusterConfig follows an older one; "" if none does.
-func sharedNode(view fsm.View, c *fsm.EdgeObject) string {
-	for older := range view.EdgeObjects(eventpb.EdgeKind_BGP_CLUSTER) {
+func sharedNode(view fsm.View, c *fsm.VIPConfig) string {
+	for older := range view.VIPConfigs(eventpb.EdgeKind_BGP_CLUSTER) {
 		if older.Created >= c.Created {
 			continue
 		}

@@ -17,7 +17,7 @@ const (
 
 // edgeFlags say which objects for the addresses of load balancers the agent reads from Kubernetes, and how fast.
 type edgeFlags struct {
-	kubernetes.EdgeConfig
+	kubernetes.VIPSettings
 	defaultIPAM string
 	qps, burst  int
 	apiURLs     []string

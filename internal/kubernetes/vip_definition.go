@@ -68,7 +68,7 @@ func edgeDefinition(k vip.Kind) *unstructured.Unstructured {
 			},
 		},
 	}}
-	return withSchema(crd, map[string]any{"spec": service.EdgeOpenAPI(k.Kind)})
+	return withSchema(crd, map[string]any{"spec": service.VIPConfigOpenAPI(k.Kind)})
 }
 
 // completeDefinitions installs the definitions of pools, L2 and BGP that do not exist, and updates the older schemas

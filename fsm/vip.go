@@ -22,11 +22,11 @@ const maxEdgeObjects = 16384
 
 var errTooManyEdgeObjects = fmt.Errorf("at most %d pools and objects of L2 and BGP are allowed; delete some", maxEdgeObjects)
 
-// ErrPoolConflict is wrapped by the error of [View.CheckEdge] if a pool has addresses that are in use for something else.
+// ErrPoolConflict is wrapped by the error of [View.CheckVIPConfig] if a pool has addresses that are in use for something else.
 var ErrPoolConflict = errors.New("choose addresses that nothing else uses")
 
-// EdgeObject is a pool of addresses for services, an L2 policy, or an object of BGP. Rows in a View are immutable.
-type EdgeObject struct {
+// VIPConfig is a pool of addresses for services, an L2 policy, or an object of BGP. Rows in a View are immutable.
+type VIPConfig struct {
 	Set               *eventpb.EdgeSet
 	Created, Revision log.Revision
 
@@ -34,45 +34,45 @@ type EdgeObject struct {
 }
 
 // String is the kind and the name, such as "pool/lan".
-func (o *EdgeObject) String() string { return vip.Name(o.Set.Ref) }
+func (o *VIPConfig) String() string { return vip.Name(o.Set.Ref) }
 
-func (o *EdgeObject) has(a netip.Addr) bool {
+func (o *VIPConfig) has(a netip.Addr) bool {
 	return slices.ContainsFunc(o.ranges, func(r vip.Range) bool { return r.Contains(a) })
 }
 
-// EdgeObject finds an object.
-func (v View) EdgeObject(kind eventpb.EdgeKind, name string) (*EdgeObject, bool) {
+// VIPConfig finds an object.
+func (v View) VIPConfig(kind eventpb.EdgeKind, name string) (*VIPConfig, bool) {
 	return lookup(v.tables().edge, vip.Name(&eventpb.EdgeRef{Kind: kind, Name: name}))
 }
 
-// EdgeObjects yields the objects of a kind, sorted by name.
-func (v View) EdgeObjects(kind eventpb.EdgeKind) iter.Seq[*EdgeObject] {
+// VIPConfigs yields the objects of a kind, sorted by name.
+func (v View) VIPConfigs(kind eventpb.EdgeKind) iter.Seq[*VIPConfig] {
 	return v.tables().edgeObjects(kind)
 }
 
-func (t *tables) edgeObjects(kind eventpb.EdgeKind) iter.Seq[*EdgeObject] {
-	return func(yield func(*EdgeObject) bool) {
+func (t *tables) edgeObjects(kind eventpb.EdgeKind) iter.Seq[*VIPConfig] {
+	return func(yield func(*VIPConfig) bool) {
 		from := log.EdgeKindName(kind) + "/"
-		tree(t.edge).Ascend(from, func(key string, c *cell[string, EdgeObject]) bool {
+		tree(t.edge).Ascend(from, func(key string, c *cell[string, VIPConfig]) bool {
 			return strings.HasPrefix(key, from) && yield(&c.row)
 		})
 	}
 }
 
-// SameEdge reports whether an EdgeSet would change nothing but revisions.
-func (v View) SameEdge(set *eventpb.EdgeSet) bool {
+// SameVIPConfig reports whether an EdgeSet would change nothing but revisions.
+func (v View) SameVIPConfig(set *eventpb.EdgeSet) bool {
 	o, ok := lookup(v.tables().edge, vip.Name(set.GetRef()))
 	return ok && proto.Equal(o.Set, set)
 }
 
-// CheckEdge returns the reason for which the log would reject an object now, or nil.
-func (v View) CheckEdge(set *eventpb.EdgeSet) error {
+// CheckVIPConfig returns the reason for which the log would reject an object now, or nil.
+func (v View) CheckVIPConfig(set *eventpb.EdgeSet) error {
 	_, err := v.tables().admitEdge(set)
 	return v.tables().explainOldRule(set, err)
 }
 
-// CheckEdges is [View.CheckEdge] for objects that are stored together, those that exist already first.
-func (v View) CheckEdges(sets []*eventpb.EdgeSet) error {
+// CheckVIPConfigs is [View.CheckVIPConfig] for objects that are stored together, those that exist already first.
+func (v View) CheckVIPConfigs(sets []*eventpb.EdgeSet) error {
 	s := resume(v)
 	exists := func(set *eventpb.EdgeSet) bool {
 		_, ok := lookup(v.tables().edge, vip.Name(set.GetRef()))
@@ -88,7 +88,7 @@ func (v View) CheckEdges(sets []*eventpb.EdgeSet) error {
 	return nil
 }
 
-// SelectsNode reports whether a node of this cluster matches the selector of an [EdgeObject]. A nil selector matches
+// SelectsNode reports whether a node of this cluster matches the selector of a [VIPConfig]. A nil selector matches
 // all. The labels are the [Node.PeerLabels]; kubernetes.io/hostname is the node's name unless it has that label.
 func SelectsNode(s *eventpb.Selector, n *Node) bool {
 	if n.Left || n.Cluster() != "" {
@@ -102,7 +102,7 @@ func SelectsNode(s *eventpb.Selector, n *Node) bool {
 	return vip.Selects(s, labels)
 }
 
-func edgeRow(set *eventpb.EdgeSet) (o EdgeObject, err error) {
+func edgeRow(set *eventpb.EdgeSet) (o VIPConfig, err error) {
 	if err := vip.Check(set); err != nil {
 		return o, err
 	}
@@ -111,7 +111,7 @@ func edgeRow(set *eventpb.EdgeSet) (o EdgeObject, err error) {
 	return o, err
 }
 
-func (t *tables) admitEdge(set *eventpb.EdgeSet) (EdgeObject, error) {
+func (t *tables) admitEdge(set *eventpb.EdgeSet) (VIPConfig, error) {
 	o, err := edgeRow(set)
 	if err == nil {
 		err = t.poolConflict(&o)
@@ -135,7 +135,7 @@ func (s *State) edgeSet(c *change, set *eventpb.EdgeSet) error {
 }
 
 // setEdge stores an object. If its Created is 0, it gets that of the object which it replaces.
-func (s *State) setEdge(c *change, o EdgeObject) {
+func (s *State) setEdge(c *change, o VIPConfig) {
 	if old, ok := lookup(s.edge, o.String()); ok {
 		o.Created = cmp.Or(o.Created, old.Created)
 	}
@@ -148,7 +148,7 @@ func (s *State) setEdge(c *change, o EdgeObject) {
 	}
 }
 
-func (s *State) putEdge(o EdgeObject) {
+func (s *State) putEdge(o VIPConfig) {
 	s.note(Change{Kind: ChangeEdge, name: o.String()})
 	s.indexBlocks(o.String(), o.ranges)
 	put(s, s.edge, &s.write.edge, o.String(), o)
@@ -169,13 +169,13 @@ func (s *State) edgeDeleted(c *change, p *eventpb.EdgeDeleted) error {
 	return nil
 }
 
-func canonEdge(b []byte, o *EdgeObject) []byte {
+func canonEdge(b []byte, o *VIPConfig) []byte {
 	b = appendUint(appendUint(b, uint64(o.Created)), uint64(o.Revision))
 	set, _ := log.MarshalMessage(o.Set) // it was decoded before, so encoding cannot fail
 	return append(b, set...)
 }
 
-func edgePB(o *EdgeObject) *eventpb.SnapshotEdge {
+func edgePB(o *VIPConfig) *eventpb.SnapshotEdge {
 	return &eventpb.SnapshotEdge{Set: o.Set, CreatedRevision: uint64(o.Created), Revision: uint64(o.Revision)}
 }
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// NoteDialect is the stream of the notes that have a [Dialect].
-const NoteDialect = "kubernetes/dialect"
+// NoteCNIProfile is the stream of the notes that have a [CNIProfile].
+const NoteCNIProfile = "kubernetes/dialect"
 
 // Fact is what a CNI does in a case that Kubernetes leaves to it.
 type Fact string
@@ -22,8 +22,8 @@ const (
 // Cilium is the name of the only dialect with settings.
 const Cilium = "Cilium"
 
-// Dialect says how a cluster's CNI reads policies (ADR 149). The zero value is that of an unknown one.
-type Dialect struct {
+// CNIProfile says how a cluster's CNI reads policies (ADR 149). The zero value is that of an unknown one.
+type CNIProfile struct {
 	Name string `json:"name,omitempty"`
 	// Source is the object that shows the CNI, and Settings are those of its settings that change a fact.
 	Source   string   `json:"source,omitempty"`
@@ -62,7 +62,7 @@ type Dialect struct {
 }
 
 // String returns the line of `varve status`.
-func (d *Dialect) String() string {
+func (d *CNIProfile) String() string {
 	if d.Name == "" {
 		return "the CNI is not known, so only what Kubernetes specifies is certain"
 	}
@@ -86,7 +86,7 @@ type LabelFilter struct {
 }
 
 // LabelFilter returns Cilium's filter. The error is about a pattern of Labels.
-func (d *Dialect) LabelFilter() (LabelFilter, error) {
+func (d *CNIProfile) LabelFilter() (LabelFilter, error) {
 	var f LabelFilter
 	for i, pattern := range append(ciliumLabels[:len(ciliumLabels):len(ciliumLabels)], d.Labels...) {
 		source, rest, hasSource := strings.Cut(pattern, ":")

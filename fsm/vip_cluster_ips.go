@@ -9,8 +9,8 @@ import (
 
 // AdvertisesClusterIPs returns the first object that advertises the cluster IPs of a service by BGP. Only then do
 // nodes serve clients outside at these addresses.
-func (v View) AdvertisesClusterIPs(x *Service) (*EdgeObject, bool) {
-	for o := range v.EdgeObjects(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
+func (v View) AdvertisesClusterIPs(x *Service) (*VIPConfig, bool) {
+	for o := range v.VIPConfigs(eventpb.EdgeKind_BGP_ADVERTISEMENT) {
 		if o.advertisesClusterIPs(x) {
 			return o, true
 		}
@@ -18,7 +18,7 @@ func (v View) AdvertisesClusterIPs(x *Service) (*EdgeObject, bool) {
 	return nil, false
 }
 
-func (o *EdgeObject) advertisesClusterIPs(x *Service) bool {
+func (o *VIPConfig) advertisesClusterIPs(x *Service) bool {
 	return slices.ContainsFunc(o.Set.BgpAdvertisements.GetItems(), func(a *eventpb.BgpAdvertisement) bool {
 		return a.ClusterIps && a.Selector != nil && vip.SelectsService(a.Selector, x.Set)
 	})

@@ -33,7 +33,7 @@ func (s *State) indexBlocks(key string, blocks []vip.Range) {
 
 // overlapsPools reports whether a pool overlaps another one. The stored pools must not overlap each other, which
 // they may do during a restore.
-func (t *tables) overlapsPools(pool *EdgeObject) bool {
+func (t *tables) overlapsPools(pool *VIPConfig) bool {
 	own := pool.String()
 	return slices.ContainsFunc(pool.ranges, func(r vip.Range) (overlaps bool) {
 		first := blockKey(r.First)

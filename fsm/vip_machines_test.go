@@ -89,7 +89,7 @@ func TestPoolsLeaveOutMachines(t *testing.T) {
 			f := inLAN(t)
 			f.ok(c.events...)
 			v := f.View()
-			pool, _ := v.EdgeObject(eventpb.EdgeKind_ADDRESS_POOL, "lan")
+			pool, _ := v.VIPConfig(eventpb.EdgeKind_ADDRESS_POOL, "lan")
 			total, used := v.PoolUsage(pool)
 			if got := addressesOfAll(v); got != c.want || total.Int64() != int64(c.total) || used != c.used {
 				t.Errorf("got %s, %d of %d; want %s, %d of %d", got, used, total, c.want, c.used, c.total)
@@ -137,7 +137,7 @@ func TestPoolsAroundNodesRepair(t *testing.T) {
 	f.ok(join("n", nil), announceAll(), setPool("lan", lanRouter+"-"+lanFree), balanced("a"), plainService("b", withExternal(lanNode)),
 		move("n", lanRouter, lanNode), joinWorker("m", lanRouter, lanNode), balanced("a", has(lanRouter)))
 	wide := lanPool()
-	r, err := f.do(wide), f.View().CheckEdge(wide.GetEdgeSet())
+	r, err := f.do(wide), f.View().CheckVIPConfig(wide.GetEdgeSet())
 	rejectedAsBefore := r.Outcome == log.OutcomeRejected && !strings.Contains(r.Reason, "upgrade")
 	if !rejectedAsBefore || !errors.Is(err, ErrPoolConflict) || !strings.Contains(err.Error(), "upgrade all nodes") {
 		t.Errorf("by the old rule: %q, and %v", r.Reason, err)

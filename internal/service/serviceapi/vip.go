@@ -19,7 +19,7 @@ import (
 
 // checkEdge returns the error with which the log would refuse the objects of a manifest.
 func checkEdge(view fsm.View, objects []*eventpb.EdgeSet) error {
-	if err := view.CheckEdges(objects); err != nil {
+	if err := view.CheckVIPConfigs(objects); err != nil {
 		return connect.NewError(connect.CodeFailedPrecondition, err)
 	}
 	return nil
@@ -78,7 +78,7 @@ func problemsOf(view fsm.View, pb *varvev1.Service) (problems []string) {
 			return
 		}
 		a, _ := netip.ParseAddr(address) // it was written from one
-		if v := fitness.At(view, a).Judge(n); v.Flaws >= fitness.Terminating {
+		if v := fitness.At(view, a).Evaluate(n); v.Flaws >= fitness.Terminating {
 			problems = append(problems, v.Reason())
 		}
 		if wrong := view.Condition(node).Wrong; wrong != "" {
@@ -107,7 +107,7 @@ func (s *Service) ListEdge(
 	}
 	resp := &varvev1.ListEdgeResponse{Revision: uint64(c.View.Revision()), At: c.At}
 	for _, kind := range vip.Kinds() {
-		for o := range c.View.EdgeObjects(kind.Kind) {
+		for o := range c.View.VIPConfigs(kind.Kind) {
 			pb := &varvev1.EdgeObject{Name: o.String(), Set: o.Set, Revision: uint64(o.Revision)}
 			if o.Set.Pool != nil {
 				total, used := c.View.PoolUsage(o)
@@ -129,9 +129,9 @@ func (s *Service) DeleteEdge(
 		return nil, err
 	}
 	var absent error
-	if _, ok := try.View.EdgeObject(ref.GetKind(), ref.GetName()); !ok {
+	if _, ok := try.View.VIPConfig(ref.GetKind(), ref.GetName()); !ok {
 		absent = apierr.NotFound("%s does not exist; `varve service edge list` shows what does%s",
-			vip.Name(ref), hints.EdgeObjects(try.View, ref))
+			vip.Name(ref), hints.VIPConfigs(try.View, ref))
 	}
 	revision, err := s.Writer.Delete(ctx, try, absent, &eventpb.Event{
 		ExpectedRevision: req.Msg.ExpectedRevision,

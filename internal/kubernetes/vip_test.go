@@ -27,7 +27,7 @@ type edgeStation struct {
 	ordered []*source
 }
 
-func newEdgeStation(t *testing.T, c EdgeConfig) *edgeStation {
+func newEdgeStation(t *testing.T, c VIPSettings) *edgeStation {
 	t.Helper()
 	s := &edgeStation{station: newStation(t)}
 	s.restart(c)
@@ -35,7 +35,7 @@ func newEdgeStation(t *testing.T, c EdgeConfig) *edgeStation {
 }
 
 // restart makes a follower that has no lists yet.
-func (s *edgeStation) restart(c EdgeConfig) {
+func (s *edgeStation) restart(c VIPSettings) {
 	s.Edge, s.ordered = c, nil
 	for _, k := range s.kinds(policyKinds, newReporter(s.Client, s.Logger)) {
 		s.sources[k.name] = newSource(s.Context(), k, s.log.View, func() {})
@@ -63,7 +63,7 @@ func (s *edgeStation) settle() {
 
 func (s *edgeStation) pools() string {
 	var names []string
-	for p := range s.log.View().EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
+	for p := range s.log.View().VIPConfigs(eventpb.EdgeKind_ADDRESS_POOL) {
 		names = append(names, p.Set.Ref.Name)
 	}
 	return strings.Join(names, " ")
@@ -99,11 +99,11 @@ func balancerObject(t *testing.T, name string, number int, spec, ingress string)
 
 func TestNoServiceIsRenumbered(t *testing.T) {
 	t.Parallel()
-	s := newEdgeStation(t, EdgeConfig{Pools: true})
+	s := newEdgeStation(t, VIPSettings{Pools: true})
 	// As a version left it that did not record the class.
 	s.list("services", balancerObject(t, "foreign", 9, "", ""))
 
-	s.restart(EdgeConfig{Pools: true})
+	s.restart(VIPSettings{Pools: true})
 	s.list(poolsName, poolObject(t, "lan", 1, "198.51.100.0/29"))
 	if got := s.pools(); got != "" {
 		t.Fatalf("the log has the pools %q before the list of Services", got)
@@ -118,7 +118,7 @@ func TestNoServiceIsRenumbered(t *testing.T) {
 	s.wantAddresses("a-new", "[198.51.100.1]")
 
 	// A log from an archive has the pool, but lacks the newest Services.
-	s.restart(EdgeConfig{Pools: true})
+	s.restart(VIPSettings{Pools: true})
 	s.list("services", append(services, balancerObject(t, "b-new", 3, "", ""),
 		balancerObject(t, "x-asks", 4, "loadBalancerIP: 198.51.100.3", ""), balancerObject(t, "y-has", 5, "", "{ip: 198.51.100.2}"))...)
 	s.wantAddresses("y-has", "[198.51.100.2]")
@@ -128,7 +128,7 @@ func TestNoServiceIsRenumbered(t *testing.T) {
 
 func TestAPoolThatOverlapsWaitsOutsideOfTheLog(t *testing.T) {
 	t.Parallel()
-	s := newEdgeStation(t, EdgeConfig{Pools: true})
+	s := newEdgeStation(t, VIPSettings{Pools: true})
 	s.list("services")
 	before := s.log.View().Revision()
 	older, newer := poolObject(t, "z-older", 1, "198.51.100.0/28"), poolObject(t, "a-newer", 2, "198.51.100.0/24")
@@ -151,7 +151,7 @@ func TestAPoolThatOverlapsWaitsOutsideOfTheLog(t *testing.T) {
 
 func TestSwitchesTakeOnlyWhatCameFromKubernetes(t *testing.T) {
 	t.Parallel()
-	s := newEdgeStation(t, EdgeConfig{Pools: true, NeedsClass: true})
+	s := newEdgeStation(t, VIPSettings{Pools: true, NeedsClass: true})
 	own := &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_ADDRESS_POOL, Name: "own"}, Pool: &eventpb.AddressPool{}}
 	if _, err := log.AppendOne(t.Context(), s.log, &eventpb.Event{
 		Actor:   &eventpb.Actor{Role: eventpb.Role_ROLE_ADMIN, Name: testlog.Actor},
@@ -165,12 +165,12 @@ func TestSwitchesTakeOnlyWhatCameFromKubernetes(t *testing.T) {
 	s.wantAddresses("plain", "[]")
 	s.wantAddresses("classed", "[198.51.100.0]")
 
-	s.restart(EdgeConfig{Pools: true})
+	s.restart(VIPSettings{Pools: true})
 	s.list("services", balancerObject(t, "plain", 1, "", ""))
 	if got := s.pools(); got != "lan own" {
 		t.Errorf("without a list of pools the log has %q", got)
 	}
-	s.restart(EdgeConfig{})
+	s.restart(VIPSettings{})
 	s.list("services", balancerObject(t, "plain", 1, "", ""))
 	if got := s.pools(); got != "own" {
 		t.Errorf("with pools switched off the log has %q", got)
@@ -192,7 +192,7 @@ func (l olderNodes) Append(ctx context.Context, events ...*eventpb.Event) ([]log
 
 func TestAPoolWaitsForAnUpgradeAndStopsNothing(t *testing.T) {
 	t.Parallel()
-	s := newEdgeStation(t, EdgeConfig{Pools: true})
+	s := newEdgeStation(t, VIPSettings{Pools: true})
 	s.Log = olderNodes{s.log, "edge_set"}
 	s.list("services")
 	s.list(poolsName, poolObject(t, "lan", 1, "198.51.100.0/29"))
@@ -207,7 +207,7 @@ func TestAPoolWaitsForAnUpgradeAndStopsNothing(t *testing.T) {
 
 func TestStatusIsWrittenOnlyForTheVersionInTheLog(t *testing.T) {
 	t.Parallel()
-	s := newEdgeStation(t, EdgeConfig{Pools: true})
+	s := newEdgeStation(t, VIPSettings{Pools: true})
 	w := s.newStatusWriter(s.ordered)
 	writes := func() bool {
 		w.afterCatchUp(nil)

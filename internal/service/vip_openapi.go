@@ -8,8 +8,8 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// EdgeOpenAPI returns the schema of the spec for the CRD of a pool, an L2 policy or an object of BGP.
-func EdgeOpenAPI(kind eventpb.EdgeKind) map[string]any {
+// VIPConfigOpenAPI returns the schema of the spec for the CRD of a pool, an L2 policy or an object of BGP.
+func VIPConfigOpenAPI(kind eventpb.EdgeKind) map[string]any {
 	return openAPIOf(map[eventpb.EdgeKind]reflect.Type{
 		eventpb.EdgeKind_ADDRESS_POOL:      reflect.TypeFor[poolSpec](),
 		eventpb.EdgeKind_L2_POLICY:         reflect.TypeFor[l2Spec](),

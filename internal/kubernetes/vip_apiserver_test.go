@@ -62,7 +62,7 @@ func (s *edgeCluster) follow(l Log) (stop func()) {
 	done := make(chan struct{})
 	f := &Follower{
 		Client: s.accountClient(), Log: l, Cluster: testlog.Cluster, Node: testlog.Node, Logger: slog.New(slog.DiscardHandler),
-		Edge: EdgeConfig{Pools: true, L2: true, BGP: true, SecretsNamespace: defaultNS},
+		Edge: VIPSettings{Pools: true, L2: true, BGP: true, SecretsNamespace: defaultNS},
 	}
 	go func() { defer close(done); f.Run(ctx) }()
 	stop = func() { cancel(); <-done }
@@ -212,7 +212,7 @@ func TestLoadBalancersFollowAnAPIServer(t *testing.T) {
 		data, err := s.admin.published(t.Context())
 		return err == nil && strings.Contains(data[keyFindings], poolsName+": varve may not follow this kind")
 	})
-	if _, ok := l.View().EdgeObject(eventpb.EdgeKind_ADDRESS_POOL, "lan"); ok || s.writes.Load() > 0 {
+	if _, ok := l.View().VIPConfig(eventpb.EdgeKind_ADDRESS_POOL, "lan"); ok || s.writes.Load() > 0 {
 		t.Fatalf("without the rights: pool in the log: %t, %d writes", ok, s.writes.Load())
 	}
 
@@ -249,7 +249,7 @@ func TestLoadBalancersFollowAnAPIServer(t *testing.T) {
 	for _, name := range []string{"first", "a-second"} {
 		s.awaitCondition("CiliumBGPClusterConfig", name, conditionNoPeerConfigs, "False")
 	}
-	if c, ok := l.View().EdgeObject(eventpb.EdgeKind_BGP_PEER_CONFIG, "router"); !ok || c.Set.BgpPeerConfig.GetBfd().GetMultiplier() != 5 {
+	if c, ok := l.View().VIPConfig(eventpb.EdgeKind_BGP_PEER_CONFIG, "router"); !ok || c.Set.BgpPeerConfig.GetBfd().GetMultiplier() != 5 {
 		t.Errorf("the peer config is %v", c)
 	}
 	s.inLog(l, "new", 1)

@@ -12,8 +12,8 @@ import (
 )
 
 // PoolOf returns the pool that has an address. A pool does not have those that it leaves out for nodes and gateways.
-func (v View) PoolOf(a netip.Addr) (*EdgeObject, bool) {
-	for p := range v.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
+func (v View) PoolOf(a netip.Addr) (*VIPConfig, bool) {
+	for p := range v.VIPConfigs(eventpb.EdgeKind_ADDRESS_POOL) {
 		if p.has(a) {
 			if _, leftOut := v.tables().machineAt(a); leftOut {
 				break
@@ -26,7 +26,7 @@ func (v View) PoolOf(a netip.Addr) (*EdgeObject, bool) {
 
 // PoolUsage returns how many addresses a pool has, and at how many of them there is a service. Those that it
 // leaves out count for neither.
-func (v View) PoolUsage(pool *EdgeObject) (total *big.Int, used int) {
+func (v View) PoolUsage(pool *VIPConfig) (total *big.Int, used int) {
 	leftOut := v.tables().leftOut(pool.ranges...)
 	total = big.NewInt(-int64(len(leftOut)))
 	for _, r := range pool.ranges {
@@ -43,7 +43,7 @@ func (v View) PoolUsage(pool *EdgeObject) (total *big.Int, used int) {
 // CheckPools returns an error if a node or its gateway has got an address that a service keeps, or if a pool overlaps
 // something that a node has got since the pool was stored.
 func (v View) CheckPools() error {
-	for p := range v.EdgeObjects(eventpb.EdgeKind_ADDRESS_POOL) {
+	for p := range v.VIPConfigs(eventpb.EdgeKind_ADDRESS_POOL) {
 		if err := v.tables().poolConflict(p); err != nil {
 			return fmt.Errorf("%s: %w", p, err)
 		}
@@ -52,12 +52,12 @@ func (v View) CheckPools() error {
 }
 
 // poolConflict returns an error if a pool overlaps another pool, containers, or another cluster; by the old rule also a node.
-func (t *tables) poolConflict(pool *EdgeObject) error {
+func (t *tables) poolConflict(pool *VIPConfig) error {
 	return t.poolConflictWith(pool, !t.corrected(CorrectionPoolsAroundNodes), t.overlapsPools(pool))
 }
 
 // poolConflictWith compares with the addresses of nodes, and with other pools, only if told so.
-func (t *tables) poolConflictWith(pool *EdgeObject, nodes, pools bool) error {
+func (t *tables) poolConflictWith(pool *VIPConfig, nodes, pools bool) error {
 	if len(pool.ranges) == 0 {
 		return nil
 	}

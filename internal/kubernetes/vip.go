@@ -21,9 +21,9 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 )
 
-// EdgeConfig says which objects for the addresses of load balancers a [Follower] reads. If a switch is off, the
+// VIPSettings says which objects for the addresses of load balancers a [Follower] reads. If a switch is off, the
 // follower takes the objects of these kinds that came from Kubernetes out of the log.
-type EdgeConfig struct {
+type VIPSettings struct {
 	// Pools, L2 and BGP are the switches for CiliumLoadBalancerIPPool, CiliumL2AnnouncementPolicy and the kinds of BGP.
 	Pools, L2, BGP bool
 	// NeedsClass leaves the Services without a loadBalancerClass to another load balancer.
@@ -35,12 +35,12 @@ type EdgeConfig struct {
 const (
 	ciliumGroup = "cilium.io"
 	poolsName   = "ciliumloadbalancerippools"
-	// classNone is the class of a Service that has none, with [EdgeConfig.NeedsClass].
+	// classNone is the class of a Service that has none, with [VIPSettings.NeedsClass].
 	classNone = "none (defaultLBServiceIPAM)"
 )
 
 // switchOf returns whether a kind is read, and the value of the chart that decides it.
-func (c EdgeConfig) switchOf(kind eventpb.EdgeKind) (on bool, value string) {
+func (c VIPSettings) switchOf(kind eventpb.EdgeKind) (on bool, value string) {
 	switch kind {
 	case eventpb.EdgeKind_ADDRESS_POOL:
 		return c.Pools, "enableLBIPAM"
@@ -52,7 +52,7 @@ func (c EdgeConfig) switchOf(kind eventpb.EdgeKind) (on bool, value string) {
 }
 
 // ignored returns the kinds that are switched off.
-func (c EdgeConfig) ignored() (rows []input.IgnoredKinds) {
+func (c VIPSettings) ignored() (rows []input.IgnoredKinds) {
 	for _, k := range vip.Kinds() {
 		if on, value := c.switchOf(k.Kind); !on {
 			rows = append(rows, input.IgnoredKinds{
@@ -95,7 +95,7 @@ func (f *Follower) edgeKinds(reports *reporter) (out []kind) {
 
 func (f *Follower) edgeKind(k vip.Kind, reports *reporter) kind {
 	on, _ := f.Edge.switchOf(k.Kind)
-	objects := func(view fsm.View) iter.Seq[*fsm.EdgeObject] { return view.EdgeObjects(k.Kind) }
+	objects := func(view fsm.View) iter.Seq[*fsm.VIPConfig] { return view.VIPConfigs(k.Kind) }
 	return kind{
 		name: k.Resource, lister: onlyIfWatchable(f.Client.lister(edgeResource(k))), optional: true, mayBeAbsent: true, off: !on,
 		order: func(a, b *desired) int { return a.created.Compare(b.created) },
@@ -106,16 +106,16 @@ func (f *Follower) edgeKind(k vip.Kind, reports *reporter) kind {
 			}
 			return f.readEdge(k, o, reports)
 		},
-		namesInLog: names(objects, func(o *fsm.EdgeObject) (string, bool) { return o.Set.Ref.Name, o.Set.FromKubernetes }),
+		namesInLog: names(objects, func(o *fsm.VIPConfig) (string, bool) { return o.Set.Ref.Name, o.Set.FromKubernetes }),
 		change: func(view fsm.View, name string, w *desired) *eventpb.Event {
-			old, ok := view.EdgeObject(k.Kind, name)
+			old, ok := view.VIPConfig(k.Kind, name)
 			switch {
 			case w == nil && ok && old.Set.FromKubernetes:
 				return &eventpb.Event{Payload: &eventpb.Event_EdgeDeleted{EdgeDeleted: &eventpb.EdgeDeleted{Ref: old.Set.Ref}}}
-			case w == nil, w.event == nil, view.SameEdge(w.event.GetEdgeSet()):
+			case w == nil, w.event == nil, view.SameVIPConfig(w.event.GetEdgeSet()):
 				return nil // an invalid object does not replace the old version
 			}
-			if err := view.CheckEdge(w.event.GetEdgeSet()); err != nil {
+			if err := view.CheckVIPConfig(w.event.GetEdgeSet()); err != nil {
 				w.object.reportAbsent(problemRefused, reasonConflict, err.Error())
 				return deferred
 			}
@@ -127,7 +127,7 @@ func (f *Follower) edgeKind(k vip.Kind, reports *reporter) kind {
 func (f *Follower) readEdge(k vip.Kind, o *unstructured.Unstructured, reports *reporter) *desired {
 	w := &desired{created: o.GetCreationTimestamp().Time, object: reports.object(edgeResource(k), o), status: statusOf(edgeResource(k), o)}
 	name := o.GetName()
-	w.object.inLog = func() bool { _, ok := f.Log.View().EdgeObject(k.Kind, name); return ok }
+	w.object.inLog = func() bool { _, ok := f.Log.View().VIPConfig(k.Kind, name); return ok }
 	var doubts []string
 	w.object.onCondition = func(c metav1.Condition) {
 		if c.Status == metav1.ConditionTrue {
@@ -161,11 +161,11 @@ func edgeSetOf(o *unstructured.Unstructured) (set *eventpb.EdgeSet, warnings []s
 	if err != nil {
 		return nil, nil, false, err
 	}
-	set, err = service.EdgeFromKubernetes(text)
+	set, err = service.VIPConfigFromKubernetes(text)
 	if err != nil {
 		return nil, nil, false, err
 	}
-	warnings, lacksItem = service.EdgeWarnings(text)
+	warnings, lacksItem = service.VIPConfigWarnings(text)
 	return set, append(warnings, vip.Doubts(set)...), lacksItem, nil
 }
 

@@ -18,11 +18,11 @@ import (
 	"github.com/varve-net/varve/projections"
 )
 
-// maxRemembered limits how many distinct flows a Judge remembers.
+// maxRemembered limits how many distinct flows an Evaluator remembers.
 const maxRemembered = 50_000
 
-// Judge finds the rules that the connections of a node have used. It is not safe for concurrent use.
-type Judge struct {
+// Evaluator finds the rules that the connections of a node have used. It is not safe for concurrent use.
+type Evaluator struct {
 	// Uses is the result so far.
 	Uses *varvev1.RuleUses
 
@@ -51,10 +51,10 @@ type matcher struct {
 // are unknown.
 type credits []*int64
 
-// Judge returns a Judge for the connections that a node has seen.
-func (h *History) Judge(node string) *Judge {
+// Evaluator returns an Evaluator for the connections that a node has seen.
+func (h *History) Evaluator(node string) *Evaluator {
 	trial, _ := h.trial(math.MinInt64)
-	return &Judge{
+	return &Evaluator{
 		Uses:    &varvev1.RuleUses{Rules: map[string]*varvev1.RuleUse{}},
 		history: h, node: node, trial: trial, legend: projections.NewLegend(h.View, nil, node),
 		judged: map[flows.Key]credits{}, effects: map[effectKey]projections.TrialEffect{}, matchers: map[string]matcher{},
@@ -62,7 +62,7 @@ func (h *History) Judge(node string) *Judge {
 }
 
 // Recorded adds a flow of the record.
-func (j *Judge) Recorded(f *flows.Flow) error {
+func (j *Evaluator) Recorded(f *flows.Flow) error {
 	// A refused request uses no rule. Its connection is a flow of its own.
 	droppedByNoRule := f.Verdict == flows.Dropped && (!f.Reason.ByPolicy() || f.Request.Protocol != "")
 	if !f.Src.IsValid() || !f.Dst.IsValid() || droppedByNoRule {
@@ -91,7 +91,7 @@ func (j *Judge) Recorded(f *flows.Flow) error {
 }
 
 // Open adds a connection that was open at the time nowNS.
-func (j *Judge) Open(key flows.Key, nowNS int64) error {
+func (j *Evaluator) Open(key flows.Key, nowNS int64) error {
 	all, err := j.credits(key, true)
 	for _, ns := range all {
 		*ns = max(*ns, nowNS)
@@ -100,12 +100,12 @@ func (j *Judge) Open(key flows.Key, nowNS int64) error {
 }
 
 // endpointAt returns the endpoint that has an address now, or nil.
-func (j *Judge) endpointAt(a netip.Addr) *fsm.Endpoint {
+func (j *Evaluator) endpointAt(a netip.Addr) *fsm.Endpoint {
 	e, _ := j.legend.EndpointAt(a)
 	return e
 }
 
-func (j *Judge) use(rule string) *varvev1.RuleUse {
+func (j *Evaluator) use(rule string) *varvev1.RuleUse {
 	if j.Uses.Rules[rule] == nil {
 		j.Uses.Rules[rule] = new(varvev1.RuleUse)
 	}
@@ -121,7 +121,7 @@ type end struct {
 	lives []*life
 }
 
-func (j *Judge) end(addr netip.Addr, name string, identity uint32) (e end, known bool) {
+func (j *Evaluator) end(addr netip.Addr, name string, identity uint32) (e end, known bool) {
 	if name == "" {
 		// A container has no name in the record before it is adopted.
 		if at := j.endpointAt(addr); at != nil && at.Adopted {
@@ -139,7 +139,7 @@ func (j *Judge) end(addr netip.Addr, name string, identity uint32) (e end, known
 
 // credits judges both directions of a flow, since a connection within a node is recorded only once. The Key of an open
 // connection has no Verdict.
-func (j *Judge) credits(f flows.Key, open bool) (credits, error) {
+func (j *Evaluator) credits(f flows.Key, open bool) (credits, error) {
 	if all, ok := j.judged[f]; ok {
 		return all, nil
 	}
@@ -183,7 +183,7 @@ func (j *Judge) credits(f flows.Key, open bool) (credits, error) {
 
 // subjects returns those at one end whose policies apply to a connection with the other. A life without a workload is
 // the node itself.
-func (j *Judge) subjects(e, other end) []*life {
+func (j *Evaluator) subjects(e, other end) []*life {
 	if len(e.lives) > 0 {
 		if e.addr == other.addr {
 			return nil // an endpoint can always reach itself
@@ -200,7 +200,7 @@ func (j *Judge) subjects(e, other end) []*life {
 }
 
 // peers returns what the other end is for a subject on a node.
-func (j *Judge) peers(node string, subject, other end) (peers []projections.TrialPeer, err error) {
+func (j *Evaluator) peers(node string, subject, other end) (peers []projections.TrialPeer, err error) {
 	for _, l := range other.lives {
 		peers = append(peers, projections.TrialPeer{Workload: l.workload, Addr: other.addr})
 	}
@@ -221,7 +221,7 @@ func (j *Judge) peers(node string, subject, other end) (peers []projections.Tria
 	return []projections.TrialPeer{{Number: number, Names: j.history.learned[learnedKey{subject.name, other.addr}]}}, err
 }
 
-func (j *Judge) effect(k effectKey) projections.TrialEffect {
+func (j *Evaluator) effect(k effectKey) projections.TrialEffect {
 	e, ok := j.effects[k]
 	if !ok {
 		e = k.of.Effect(func(r projections.RuleRef) bool { return r == k.only || k.only == projections.RuleRef{} })
@@ -231,7 +231,7 @@ func (j *Judge) effect(k effectKey) projections.TrialEffect {
 }
 
 // credit returns the credits of the rules of one subject.
-func (j *Judge) credit(
+func (j *Evaluator) credit(
 	f *flows.Key, open bool, d policy.Direction, s *projections.TrialSubject, p projections.TrialPeer,
 ) (all credits, err error) {
 	c := s.Case(p, f.Protocol, f.Port)
@@ -278,7 +278,7 @@ func (j *Judge) credit(
 
 // allows reports whether the requests of one rule include a recorded one. The record has neither headers nor
 // queries, so it ignores headers, and believes the record if that names the rule.
-func (j *Judge) allows(requests string, r *flows.Request) (bool, error) {
+func (j *Evaluator) allows(requests string, r *flows.Request) (bool, error) {
 	if requests == "" || r.Protocol == "" {
 		return requests == "", nil
 	}
@@ -301,7 +301,7 @@ func (j *Judge) allows(requests string, r *flows.Request) (bool, error) {
 	return false, nil
 }
 
-func (j *Judge) matcher(text string) (matcher, error) {
+func (j *Evaluator) matcher(text string) (matcher, error) {
 	m, ok := j.matchers[text]
 	if ok {
 		return m, nil
