@@ -18,7 +18,7 @@ import (
 const (
 	maxLabels        = 256  // of an object, without CorrectionManyLabels
 	maxManyLabels    = 8192 // with it, and in snapshots
-	maxNamedPorts    = 256
+	MaxNamedPorts    = 256
 	maxNodeAddresses = 64
 	maxNodeCIDRs     = 64
 	maxInterface     = 15   // IFNAMSIZ - 1
@@ -239,8 +239,8 @@ func namedPorts(ports []*eventpb.NamedPort) ([]NamedPort, error) {
 	if len(ports) == 0 {
 		return nil, nil
 	}
-	if len(ports) > maxNamedPorts {
-		return nil, fmt.Errorf("named_ports: got %d, at most %d are allowed", len(ports), maxNamedPorts)
+	if len(ports) > MaxNamedPorts {
+		return nil, fmt.Errorf("named_ports: got %d, at most %d are allowed", len(ports), MaxNamedPorts)
 	}
 	out := make([]NamedPort, len(ports))
 	for i, p := range ports {

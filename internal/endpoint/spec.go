@@ -97,8 +97,8 @@ func (m *Manager) check(s Spec) (checkedSpec, error) {
 	if err := m.checkLabelCount(w.Labels); err != nil {
 		return w, err
 	}
-	if len(w.NamedPorts) > maxNamedPorts {
-		return w, fmt.Errorf("named_ports: got %d, at most %d are allowed", len(w.NamedPorts), maxNamedPorts)
+	if len(w.NamedPorts) > fsm.MaxNamedPorts {
+		return w, fmt.Errorf("named_ports: got %d, at most %d are allowed", len(w.NamedPorts), fsm.MaxNamedPorts)
 	}
 	_, err := fsm.ParseHostPorts(hostPortEvents(w.HostPorts))
 	if err != nil {
@@ -125,9 +125,6 @@ func (m *Manager) check(s Spec) (checkedSpec, error) {
 	}
 	return w, nil
 }
-
-// maxNamedPorts is how many named ports the state accepts for an endpoint.
-const maxNamedPorts = 256
 
 // checkLabelCount refuses more labels than the state accepts. The state checks that too, but its reason does not reach the
 // caller if the log answers late.
