@@ -5,5 +5,5 @@
 #   hack/unit-packages.sh PACKAGE...
 set -euo pipefail
 "${GO:-go}" list -tags unit -test -f '{{.ImportPath}} {{join .Deps " "}}' "$@" |
-	awk '$1 ~ /\.test$/ && $1 !~ /\/varve\/test\// && !/\/internal\/(testkit\/testns|netns)( |$)/ { sub(/\.test$/, "", $1); print $1; n++ }
+	awk '$1 ~ /\.test$/ && $1 !~ /\/varve\/test\// && !/\/internal\/(testkit\/testns|x\/netns)( |$)/ { sub(/\.test$/, "", $1); print $1; n++ }
 	END { if (!n) { print "none of these packages has tests that run without root; use: make test PKG=..." > "/dev/stderr"; exit 1 } }'
