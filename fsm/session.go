@@ -205,7 +205,7 @@ func (s *State) sessionOpened(c *change) error {
 // sessionToEnd returns the least recently used session of the owners who have the most. have counts the sessions of each owner.
 func (s *State) sessionToEnd(have map[string]int) (loser *session) {
 	most := 0
-	//purity:ordered the maximum does not depend on the order
+	// The maximum does not depend on the order of the map.
 	for _, n := range have {
 		most = max(most, n)
 	}
