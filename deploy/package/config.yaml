@@ -2,7 +2,6 @@
 # Without any, the machine is a cluster of one. After a change: systemctl restart varve-agent
 
 # To join a cluster, use the two values that `varve token create` prints on one of its nodes.
-# Add --voter there for a node that may vote. Keep this file readable only for root.
 #join: 192.0.2.1
 #token: TOKEN
 
