@@ -19,7 +19,11 @@ func (a *Auditor) endOfGroup(ctx context.Context, revision, limit log.Revision) 
 			first, last = revision-min(step, revision-limit), revision
 		}
 		var groups []restore.Group
-		if err := a.Past.Read(ctx, first, last, func(r log.Record) error { groups = append(groups, restore.GroupOf(&r)); return nil }); err != nil {
+		err := a.Past.Read(ctx, first, last, func(r log.Record) error {
+			groups = append(groups, restore.GroupOf(&r))
+			return nil
+		})
+		if err != nil {
 			return revision, err
 		}
 		for own := groups[revision-first]; revision != limit; {

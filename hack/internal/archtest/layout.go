@@ -71,6 +71,7 @@ func (im Imports) CheckLayout(exceptions []string) (breaches []string) {
 // brokenRule returns the rule that forbids a folder to import a package of another one, or "".
 func brokenRule(from, imported string) string {
 	to := folderOf(imported)
+	belowRoot := imported != to && to != "internal/kit"
 	switch {
 	case slices.Contains(Helpers, from):
 		return "helpers import only each other"
@@ -78,7 +79,7 @@ func brokenRule(from, imported string) string {
 		return "the core imports no feature"
 	case slices.Contains(Wiring, to) && !slices.Contains(Wiring, from) && from != "test":
 		return "nothing imports the wiring"
-	case isFeature(from) && isFeature(to) && imported != to && to != "internal/kit":
+	case isFeature(from) && isFeature(to) && belowRoot:
 		return "a feature uses another one only through its root package"
 	}
 	return ""
