@@ -14,6 +14,8 @@ import (
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/internal/agent/status"
 	"github.com/varve-net/varve/internal/backup/lastbackup"
+	"github.com/varve-net/varve/internal/bgp/bgpapi"
+	"github.com/varve-net/varve/internal/kit/feature"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/login"
 	"github.com/varve-net/varve/internal/login/portal"
@@ -36,7 +38,8 @@ func (n node) openServer(ctx context.Context, listener net.Listener, e *enforcer
 	cfg.Info.BootstrapWritten = uint64(e.written.Total())
 	cfg.Log, cfg.Projector, cfg.Endpoints = logWithFacts{n.log, e.facts}, e.loop, e.endpoints
 	cfg.InForce, cfg.NotInForce, cfg.LockedDown = e.digests.All, n.notInForce(e, c), e.gaps.LockedDown
-	cfg.Kernel, cfg.Firewalls, cfg.Speaker = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus, e.bgp
+	cfg.Kernel, cfg.Firewalls = watchedKernel{e.kernel, n.met}, e.kernel.FirewallStatus
+	cfg.Shared.Provide(bgpapi.Speaker(e.bgp))
 	cfg.Fit = e.grower.Checker()
 	cfg.Monitor, cfg.Drift = o.events, o.drift.Report
 	cfg.Overuses, cfg.Reach = o.shares.List, o.reach.Report
@@ -95,8 +98,10 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 		Voters:       n.peers.Addresses,
 		Worker:       n.Worker,
 		OtherNodes:   n.otherNodes,
-		Backups:      lastbackup.Folder(n.StateDir),
+		Shared:       new(feature.Shared),
 	}
+	backups := lastbackup.Folder(n.StateDir)
+	cfg.Shared.Provide(backups)
 	cfg.ArchivedFlows, cfg.ArchivedFrom = o.archivedFlows.Store, o.archivedFlows.ArchivedFrom
 	cfg.SendLastFlows = o.archivedFlows.SendLast
 	cfg.StatusOnly = []server.Check{{Name: "backup", Run: func(context.Context) (string, error) {
@@ -104,7 +109,7 @@ func (n node) serverConfig(listener net.Listener, o *observers, c *membership) s
 			return "", fmt.Errorf("the CA's key cannot be backed up, and the next start will wait for it; put the file back: %w", err)
 		}
 		known := lastbackup.Node{Now: time.Now(), Revision: n.log.View().Revision(), Votes: n.votes, Archive: n.archiveAge(o)}
-		return cfg.Backups.Describe(known), nil
+		return backups.Describe(known), nil
 	}}}
 	if !n.ArchivesFlows() {
 		cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "copies", Run: o.archivedFlows.CopiesStatus})

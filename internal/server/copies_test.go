@@ -14,6 +14,8 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/events/logapi"
+	"github.com/varve-net/varve/internal/nodes/peerapi"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -89,7 +91,7 @@ func TestWhoMayContinueANode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := k.server.wired().services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{
+		got, err := k.server.wired().api.Use[*peerapi.Joiner]().Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{
 			Token: tc.token, Node: tc.node, ServerId: tc.id, PublicKey: key.Public(),
 			PeerAddress: "127.0.0.1:1", TimeUnixNs: time.Now().Add(tc.ahead).UnixNano(),
 		}))
@@ -118,7 +120,7 @@ func TestALostPositionStaysLost(t *testing.T) {
 	head := k.log.View().Revision()
 	resume := func(after log.Revision, want connect.Code) {
 		t.Helper()
-		err := k.server.wired().services.log.CheckResume(t.Context(), after, nil)
+		err := k.server.wired().api.Use[*logapi.Service]().CheckResume(t.Context(), after, nil)
 		if (err == nil) != (want == 0) || (err != nil && connect.CodeOf(err) != want) {
 			t.Errorf("after %d: the error is %v, want code %d", after, err, want)
 		}
@@ -144,7 +146,7 @@ func TestAReaderLearnsOfEveryEpochThatItMayHaveMissed(t *testing.T) {
 		}
 		k.applyPolicy(t, fmt.Sprint("p", number), "web")
 	}
-	err := k.server.wired().services.log.CheckResume(t.Context(), k.log.View().Revision(), make([]byte, len(log.Hash{})))
+	err := k.server.wired().api.Use[*logapi.Service]().CheckResume(t.Context(), k.log.View().Revision(), make([]byte, len(log.Hash{})))
 	for _, want := range []string{
 		fmt.Sprintf("epoch 2 at revision %d, epoch 1 at revision %d", begins[1], begins[0]),
 		fmt.Sprintf("in doubt from revision %d", begins[0]), fmt.Sprintf("a backup that ended at revision %d,", begins[0]-1),

@@ -209,7 +209,7 @@ func TestDelegateUsesOnlyItsOwnSessions(t *testing.T) {
 	opening := func() *eventpb.Event {
 		return &eventpb.Event{Payload: &eventpb.Event_SessionOpened{SessionOpened: &eventpb.SessionOpened{Client: "test"}}}
 	}
-	opened, err := k.server.wired().shared.writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent"}, opening())
+	opened, err := k.server.wired().api.Writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_NODE, Name: "agent"}, opening())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -239,7 +239,7 @@ func TestDelegateUsesOnlyItsOwnSessions(t *testing.T) {
 	}
 	forwarded := noteTo("deploy/bank", "1")
 	forwarded.Session, forwarded.SessionSeq = ofNode, 1
-	r, err := k.server.wired().shared.writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}, forwarded)
+	r, err := k.server.wired().api.Writer.AppendAs(t.Context(), Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}, forwarded)
 	if err != nil || r[0].Outcome != log.OutcomeApplied {
 		t.Errorf("an admin's event in the node's session: %+v, %v", r, err)
 	}

@@ -44,7 +44,7 @@ func TestAllQuestionsHaveTheSameDoubt(t *testing.T) {
 	t.Parallel()
 	k := openKit(t, openEntry("10.1.0.2", "10.1.0.3:80", 256))
 	wantDoubt(t, k.doubtsAbout(t, ""), "")
-	states := k.server.wired().shared.states
+	states := k.server.wired().api.States
 	states.NotInForce = func(*verdict.Answer, int64) string { return "It kept older tables." }
 	wantDoubt(t, k.doubtsAbout(t, ""), "It kept older tables.")
 

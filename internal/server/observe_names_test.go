@@ -13,6 +13,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/flows/flowapi"
+	"github.com/varve-net/varve/internal/flows/flownames"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/x/fanin"
 	"github.com/varve-net/varve/log"
@@ -52,7 +54,7 @@ func TestHubbleKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.flows.Observe(k.expiredLookup(t, testNode), 0)
 	mux := http.NewServeMux()
-	k.server.wired().services.flow.Hubble().Handle(mux)
+	k.server.wired().api.Use[*flowapi.Service]().Hubble().Handle(mux)
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	var got []string
@@ -72,7 +74,7 @@ func TestArchivedFlowKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.elsewhere(t, testevent.Node("n2"))
 	f := k.expiredLookup(t, "n2")
-	onMap, err := k.server.wired().shared.namer.Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
+	onMap, err := k.server.wired().api.Use[*flownames.Namer]().Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/events/logapi"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
 )
@@ -106,7 +107,7 @@ func TestRecordsThatAreBeingFetchedAreNotLost(t *testing.T) {
 	}{{100, connect.CodeDataLoss}, {0, connect.CodeOutOfRange}} {
 		l := new(gappedLog)
 		k := newKit(t, func(c *Config) { l.Log, c.Log, c.Past.Log = c.Log, l, l })
-		k.server.wired().services.log.FetchPatience = 0
+		k.server.wired().api.Use[*logapi.Service]().FetchPatience = 0
 		rare := withRareNotes(t, k)
 		h, err := history.Open(t.TempDir(), 0, k.server.Logger)
 		if err != nil {

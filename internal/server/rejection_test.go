@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/clustermesh/meshapi"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -20,7 +21,7 @@ func TestOnlyAnOverlapOfClustersHasItsRemedy(t *testing.T) {
 		other := &varvev1.ClusterDescription{
 			Name: name, Authority: []byte(authority), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{cidr},
 		}
-		_, err := k.server.wired().services.mesh.Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
+		_, err := k.server.wired().api.Use[*meshapi.Service]().Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
 		return err
 	}
 	if err := connectTo("overlaps", "a", "10.8.0.0/16"); err != nil {

@@ -270,7 +270,7 @@ func TestWorkerSendsPeopleToVoters(t *testing.T) {
 	id, bundle := voter.person(t, "anna", eventpb.Role_ROLE_ADMIN)
 	known := &eventpb.CredentialIssued{Id: id, Kind: eventpb.CredentialKind_CERTIFICATE, Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}
 	admin := Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}
-	e, err := worker.server.wired().shared.writer.EventOf(admin, &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: known}})
+	e, err := worker.server.wired().api.Writer.EventOf(admin, &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: known}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/snapshotapi"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -172,11 +173,11 @@ func TestRestoreScopes(t *testing.T) {
 
 	// An admin may revert a revert, but only a restorer may revert a restore.
 	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}})
-	_, err := k.server.wired().services.snapshot.Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
+	_, err := k.server.wired().api.Use[*snapshotapi.Service]().Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	_, err = k.server.wired().services.snapshot.RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
+	_, err = k.server.wired().api.Use[*snapshotapi.Service]().RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	restoredIs(t, restoredText(k.server.wired().services.snapshot.Revert(admin,
+	restoredIs(t, restoredText(k.server.wired().api.Use[*snapshotapi.Service]().Revert(admin,
 		connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
 }
 

@@ -8,19 +8,18 @@ import (
 	"sync"
 	"time"
 
-	"connectrpc.com/connect"
-
 	"github.com/varve-net/varve/api/apilevel"
-	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/audit/outageapi"
+	"github.com/varve-net/varve/internal/clustermesh/meshapi"
 	"github.com/varve-net/varve/internal/events/logapi"
 	"github.com/varve-net/varve/internal/events/natsapi"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/middleware"
 	"github.com/varve-net/varve/internal/kit/api/serving"
+	"github.com/varve-net/varve/internal/kit/feature"
 	"github.com/varve-net/varve/internal/server/nokernel"
 )
 
@@ -33,8 +32,7 @@ type Server struct {
 
 // wiring has all that a Server makes from its Config.
 type wiring struct {
-	shared     *shared
-	services   *services
+	api        *feature.API
 	http       *http.Server
 	handler    http.Handler // handles requests after the authentication
 	endStreams context.CancelFunc
@@ -50,10 +48,9 @@ func New(cfg Config) *Server {
 	s := &Server{Config: cfg}
 	s.wired = sync.OnceValue(func() *wiring {
 		streams, endStreams := context.WithCancel(context.Background())
-		w := &wiring{shared: newShared(s.Config), endStreams: endStreams}
-		w.services = newServices(s.Config, w.shared, s.handlerFor)
-		w.handler = w.routes(streams, s.Config)
-		w.http = serving.NewHTTP(w.handler, w.shared.access, s.Logger)
+		w := &wiring{api: newAPI(s.Config, s.handlerFor), endStreams: endStreams}
+		w.handler = routes(streams, w.api)
+		w.http = serving.NewHTTP(w.handler, w.api.Access, s.Logger)
 		return w
 	})
 	return s
@@ -61,17 +58,13 @@ func New(cfg Config) *Server {
 
 // OpenOutages counts the present outages by namespace and kind. complete is false if flows are missing.
 func (s *Server) OpenOutages(ctx context.Context) (counts map[[2]string]int, complete bool, err error) {
-	return s.wired().services.outage.Open(ctx)
+	return s.wired().api.Use[*outageapi.Service]().Open(ctx)
 }
 
 // ServeJoins answers machines that want to join, clusters that want to connect, and BGP speakers, until ctx ends. l must accept the
 // TLS connections that have negotiated the protocol port.Join.
 func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
-	mux := http.NewServeMux()
-	mux.Handle(varvev1connect.NewJoinServiceHandler(s.wired().services.join, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
-	mux.Handle(varvev1connect.NewMeetServiceHandler(s.wired().services.mesh, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
-	mux.Handle("POST "+link.PathStale, http.MaxBytesHandler(http.HandlerFunc(s.wired().services.peer.AnswerSpeaker), middleware.MaxJoinBytes))
-	h := &http.Server{Handler: serving.LogPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
+	h := &http.Server{Handler: serving.LogPanics(s.wired().api.JoinMux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
 	return serving.ServeHTTP(ctx, h, middleware.HideTLS(l))
 }
 
@@ -80,7 +73,7 @@ func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 func (s *Server) ServeNATS(ctx context.Context, l net.Listener) error {
 	return natsapi.Serve(ctx, l, serving.ErrStopping, func(c net.Conn) natsapi.Client {
 		p := &access.Peer{Certificate: access.CertificateOf(c), ReadOnly: true}
-		return natsapi.HTTPClient(p, s.wired().shared.access, s.handlerFor(p))
+		return natsapi.HTTPClient(p, s.wired().api.Access, s.handlerFor(p))
 	})
 }
 
@@ -106,7 +99,7 @@ func (s *Server) HandlerFor(lookup func() (Actor, error)) http.Handler {
 // handlerFor returns a handler that serves requests with the rights of p. If p has a certificate, the handler looks it up in
 // the log at each request.
 func (s *Server) handlerFor(p *access.Peer) http.Handler {
-	h := serving.LogPanics(s.wired().shared.access.Authenticate(s.wired().handler), s.Logger)
+	h := serving.LogPanics(s.wired().api.Access.Authenticate(s.wired().handler), s.Logger)
 	h = apilevel.Announce(h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.ServeHTTP(w, r.WithContext(access.WithPeer(r.Context(), p)))
@@ -116,7 +109,7 @@ func (s *Server) handlerFor(p *access.Peer) http.Handler {
 // ServeRemote answers calls over TCP until ctx ends. The connections of l must be *tls.Conn, on which the
 // client has shown a valid certificate of the cluster.
 func (s *Server) ServeRemote(ctx context.Context, l net.Listener) error {
-	h := serving.NewHTTP(s.wired().handler, s.wired().shared.access, s.Logger)
+	h := serving.NewHTTP(s.wired().handler, s.wired().api.Access, s.Logger)
 	h.Protocols.SetHTTP2(true)
 	return serving.ServeHTTP(ctx, h, l)
 }
@@ -124,22 +117,22 @@ func (s *Server) ServeRemote(ctx context.Context, l net.Listener) error {
 // ServeClusters answers nodes of other clusters, until ctx ends. l must accept the TLS connections that have
 // negotiated the protocol port.Mesh.
 func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
-	return s.wired().services.export.Serve(ctx, l)
+	return s.wired().api.Use[*meshapi.Exporter]().Serve(ctx, l)
 }
 
 // CheckCluster returns nil if the certificates belong to a node of a connected cluster.
 func (s *Server) CheckCluster(shown []*x509.Certificate) error {
-	return s.wired().services.export.CheckCluster(shown)
+	return s.wired().api.Use[*meshapi.Exporter]().CheckCluster(shown)
 }
 
 // RunChecks runs all checks, and stores the results for Health.
-func (s *Server) RunChecks(ctx context.Context) { s.wired().shared.checker.Update(ctx) }
+func (s *Server) RunChecks(ctx context.Context) { s.wired().api.Checker.Update(ctx) }
 
 // WatchHealth calls RunChecks at regular intervals, until ctx ends.
-func (s *Server) WatchHealth(ctx context.Context) { s.wired().shared.checker.Watch(ctx) }
+func (s *Server) WatchHealth(ctx context.Context) { s.wired().api.Checker.Watch(ctx) }
 
 // Health returns the last result of each check by name: nil or an error. It returns at once.
-func (s *Server) Health() map[string]error { return s.wired().shared.checker.Results() }
+func (s *Server) Health() map[string]error { return s.wired().api.Checker.Results() }
 
 // AwaitBackup waits until an operator confirms that the state directory is a restored backup. Until then, every other call
 // gets the prompt's error.

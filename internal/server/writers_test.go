@@ -19,9 +19,11 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/clustermesh/meshapi"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/linearize"
+	"github.com/varve-net/varve/internal/nodes/peerapi"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
@@ -29,7 +31,7 @@ import (
 
 func TestEveryWriterIsClassified(t *testing.T) {
 	left := maps.Clone(linearize.Writers)
-	for _, name := range serviceNames {
+	for _, name := range newKit(t).server.wired().api.ServiceNames {
 		d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 		service, ok := d.(protoreflect.ServiceDescriptor)
 		if !ok {
@@ -86,7 +88,7 @@ func newLaggingKit(t *testing.T) laggingKit {
 		c.Members = &Membership{Self: "self", Peers: peers, Await: func(ctx context.Context, _ log.Revision) (err error) {
 			select {
 			case events := <-k.missing:
-				_, err = k.server.wired().shared.writer.AppendAs(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, events...)
+				_, err = k.server.wired().api.Writer.AppendAs(ctx, Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}, events...)
 			default:
 			}
 			return err
@@ -139,9 +141,9 @@ func TestAnUnknownTokenIsNotRefusedWithoutALeader(t *testing.T) {
 		k := newKit(t, func(c *Config) {
 			c.Members = &Membership{Admitter: new(member.Admitter), Current: func() error { return behind }}
 		})
-		_, err := k.server.wired().services.join.Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
+		_, err := k.server.wired().api.Use[*peerapi.Joiner]().Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
 		codeIs(t, err, want)
-		_, err = k.server.wired().services.mesh.Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
+		_, err = k.server.wired().api.Use[*meshapi.Service]().Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
 		codeIs(t, err, want)
 	}
 }

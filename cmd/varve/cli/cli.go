@@ -1,5 +1,4 @@
-// Package cli is the varve command: its root, its help, and the list of its commands. The commands are in
-// the packages NAMEcmd of their features.
+// Package cli is the varve command: its root and its help. Each feature adds its own commands.
 package cli
 
 import (

@@ -15,8 +15,8 @@ import (
 	"github.com/varve-net/varve/log/author"
 )
 
-// Audit returns `varve audit`. more are its commands that belong to other features.
-func Audit(conn *connection.Connection, out *output.Printer, more ...*cobra.Command) *cobra.Command {
+// Audit returns `varve audit`.
+func Audit(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("audit", "Ask the log what was allowed in the past, and who changed it", `
 The answers are computed from the log. A name or an address means what it meant at
 the moment that you ask about: a pod that is gone is found, and an address belongs to
@@ -33,7 +33,6 @@ who had it then. Moments are revisions, times or how long ago:
   varve audit replay lockdown.yaml --since 24h`)
 	cmd.AddCommand(auditAt(conn, out), auditVerify(conn, out), auditOutages(conn, out), auditWhy(conn, out),
 		auditBisect(conn, out), auditDiff(conn, out), auditProvenance(conn, out))
-	cmd.AddCommand(more...)
 	return cmd
 }
 

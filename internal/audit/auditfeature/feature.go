@@ -1,4 +1,76 @@
 package auditfeature
 
+import (
+	"context"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/audit/auditapi"
+	"github.com/varve-net/varve/internal/audit/auditcmd"
+	"github.com/varve-net/varve/internal/audit/connections"
+	"github.com/varve-net/varve/internal/audit/outageapi"
+	"github.com/varve-net/varve/internal/flows/flowrecord"
+	"github.com/varve-net/varve/internal/flows/gather"
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/witnesses"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Provide provides the auditor.
+func (Feature) Provide(a *feature.API) {
+	auditor := &audit.Auditor{Past: a.Past, DNSNameError: a.DNSNameError}
+	if a.NoServices {
+		auditor.KubeProxyNode = a.Node
+	}
+	a.Provide(auditor)
+}
+
+// Routes adds the services for audits and outages.
+func (Feature) Routes(a *feature.API) {
+	waiter, _ := a.Find[connections.Waiter]()
+	audits := &auditapi.Service{
+		Node:          a.Node,
+		TunnelPort:    a.TunnelPort,
+		Log:           a.Log,
+		Past:          a.Past,
+		InForce:       a.InForce,
+		ReplayCluster: a.Use[clusterReplayer]().ReplayCluster,
+		Evidence: &connections.Reader{
+			Node:       a.Node,
+			Log:        a.Log,
+			Records:    a.Use[*flowrecord.Records](),
+			OtherNodes: a.OtherNodes,
+			Waiter:     waiter,
+			Forwarder:  a.Kernel,
+			Reached:    a.Reach,
+			Probe:      a.Probe,
+		},
+		Auditor:   a.Use[*audit.Auditor](),
+		States:    a.States,
+		Witnesses: a.Use[*witnesses.Checker](),
+	}
+	a.Handle(varvev1connect.NewAuditServiceHandler(audits, a.Options))
+
+	outages := &outageapi.Service{
+		States:   a.States,
+		Records:  a.Use[*flowrecord.Records](),
+		AllNodes: a.Use[*gather.Nodes](),
+		Why:      audits.WhyAt,
+		WhyByLog: audits.WhyByLog,
+	}
+	a.Handle(varvev1connect.NewOutageServiceHandler(outages, a.Options))
+	a.Provide(outages)
+}
+
+// clusterReplayer replays the flows of all nodes against other policies.
+type clusterReplayer interface {
+	ReplayCluster(context.Context, *varvev1.AuditReplayRequest, func(*varvev1.ReplayUpdate)) (*varvev1.AuditReplayResponse, error)
+}
+
+// Commands adds `varve audit`.
+func (Feature) Commands(c *feature.CLI) {
+	c.Add(feature.SectionUses, auditcmd.Audit(c.Conn, c.Out))
+}

@@ -33,7 +33,7 @@ type Reader struct {
 	Waiter     Waiter // may be nil
 	Forwarder  Forwarder
 	Reached    func() []*varvev1.ReachedNode // may be nil
-	// Probe is as in server.Config. It may be nil.
+	// Probe is as in feature.APIConfig. It may be nil.
 	Probe func(ctx context.Context, nodes []string) []*varvev1.PathFault
 }
 

@@ -1,4 +1,23 @@
 package bgpfeature
 
+import (
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/bgp/bgpapi"
+	"github.com/varve-net/varve/internal/bgp/bgpcmd"
+	"github.com/varve-net/varve/internal/kit/feature"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Routes adds the service for sessions and routes. An archive and a recorder have no speaker.
+func (Feature) Routes(a *feature.API) {
+	speaker, _ := a.Find[bgpapi.Speaker]()
+	s := &bgpapi.Service{Node: a.Node, Speaker: speaker, States: a.States}
+	a.Handle(varvev1connect.NewBGPServiceHandler(s, a.Options))
+}
+
+// Commands adds `varve bgp`.
+func (Feature) Commands(c *feature.CLI) {
+	c.Add(feature.SectionLook, bgpcmd.BGP(c.Conn, c.Out))
+}

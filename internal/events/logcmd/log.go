@@ -1,4 +1,4 @@
-// Package logcmd has the commands that read, copy and restore the log: log and snapshot.
+// Package logcmd has the commands that read, copy and verify the log, and append to it.
 package logcmd
 
 import (
@@ -41,8 +41,8 @@ it. With -o json a record is one line of JSON, with -o yaml one document.`, `
   varve log backup /backup/varve
   varve log revert 4711
   varve log append event.json`)
-	cmd.AddCommand(logTail(conn, out), logRead(conn, out), logExport(conn, out), logBackup(conn, out), logAppend(conn, out),
-		logRevert(conn, out), logVerify(conn, out), logHead(conn, out), logFollow(conn, out), logConfirmBackup(conn, out))
+	cmd.AddCommand(logTail(conn, out), logRead(conn, out), logExport(conn, out), logAppend(conn, out),
+		logVerify(conn, out), logHead(conn, out), logFollow(conn, out), logConfirmBackup(conn, out))
 	return cmd
 }
 
@@ -88,7 +88,7 @@ func logRead(conn *connection.Connection, out *output.Printer) *cobra.Command {
 				return err
 			}
 			printer, found := recordPrinter{out: out, withChanges: len(req.Filter.StreamPrefixes) > 0}, false
-			err := readLog(cmd.Context(), c, req, func(r *varvev1.Record) error { found = true; return printer.print(r) })
+			err := calls.ReadLog(cmd.Context(), c, req, func(r *varvev1.Record) error { found = true; return printer.print(r) })
 			if err == nil && !found && len(req.Filter.StreamPrefixes) > 0 {
 				fmt.Fprintln(out.Stderr, "no record matches; --stream takes whole names without wildcards, such as policy or note/deploy")
 			}
@@ -109,14 +109,6 @@ func withSpan(out *output.Printer, cmd *cobra.Command, req *varvev1.ReadRequest)
 	for _, flag := range []string{"since", "until"} {
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.NoFileCompletions)
 	}
-}
-
-func readLog(ctx context.Context, c *api.Client, req *varvev1.ReadRequest, fn func(*varvev1.Record) error) error {
-	stream, err := c.Log.Read(ctx, connect.NewRequest(req))
-	if err != nil {
-		return err
-	}
-	return calls.Receive(ctx, stream, false, fn)
 }
 
 func logTail(conn *connection.Connection, out *output.Printer) *cobra.Command {

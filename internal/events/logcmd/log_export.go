@@ -68,8 +68,8 @@ missing. docs/log/sql.md has the columns and queries.`,
 			if err != nil {
 				return err
 			}
-			if catchUpWithLeader(cmd.Context(), c) {
-				warnMayBeOld(out, "export")
+			if calls.CatchUpWithLeader(cmd.Context(), c) {
+				calls.WarnMayBeOld(out, "export")
 			}
 			if format == exportParquet {
 				return exportTables(cmd.Context(), c, out, req, file, force)
@@ -87,7 +87,7 @@ missing. docs/log/sql.md has the columns and queries.`,
 
 func export(c *api.Client, cmd *cobra.Command, req *varvev1.ReadRequest, format string, w io.Writer) error {
 	if format == exportJSON {
-		return readLog(cmd.Context(), c, req, func(r *varvev1.Record) error {
+		return calls.ReadLog(cmd.Context(), c, req, func(r *varvev1.Record) error {
 			doc, err := pbjson.MarshalWhole(r)
 			if err != nil {
 				return err

@@ -65,14 +65,14 @@ func exportEvents(ctx context.Context, c *api.Client, bar *output.Bar, req *varv
 	var first, last uint64
 	newest := proto.CloneOf(req)
 	newest.Tail = 1
-	err := readLog(ctx, c, newest, func(r *varvev1.Record) error {
+	err := calls.ReadLog(ctx, c, newest, func(r *varvev1.Record) error {
 		last = r.Revision
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	err = readLog(ctx, c, req, func(r *varvev1.Record) error {
+	err = calls.ReadLog(ctx, c, req, func(r *varvev1.Record) error {
 		first = cmp.Or(first, r.Revision)
 		last = max(last, r.Revision)
 		bar.Set(int(r.Revision-first+1), int(last-first+1))

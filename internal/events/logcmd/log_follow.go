@@ -27,6 +27,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/x/durable"
@@ -209,11 +210,11 @@ func mayBeginCopy(dir string) (bool, error) {
 	}
 	mark := filepath.Join(dir, incompleteMark)
 	info, err := os.Stat(mark)
-	if err != nil || exists(filepath.Join(dir, cluster.IdentityFile)) { // the identity is written last
+	if err != nil || fileargs.Exists(filepath.Join(dir, cluster.IdentityFile)) { // the identity is written last
 		return false, nil
 	}
 	if info.Size() == 0 {
-		return !exists(historyOfCopy(dir)), nil // the history is made after the mark has its record
+		return !fileargs.Exists(historyOfCopy(dir)), nil // the history is made after the mark has its record
 	}
 	first, err := history.OpenFile(mark, slog.New(slog.DiscardHandler)) // in doubt, the files are not ours
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/log"
 )
 
@@ -66,7 +67,7 @@ func (l *logCopy) catchUp(ctx context.Context, c *api.Client, from *archive.Arch
 
 // oldestRecord returns the oldest record that a node has, or nil.
 func oldestRecord(ctx context.Context, c *api.Client) (oldest *varvev1.Record, err error) {
-	err = readLog(ctx, c, &varvev1.ReadRequest{}, func(r *varvev1.Record) error {
+	err = calls.ReadLog(ctx, c, &varvev1.ReadRequest{}, func(r *varvev1.Record) error {
 		oldest = r
 		return errStopReading
 	})

@@ -10,7 +10,6 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -63,7 +62,7 @@ With -o json, each event is one line of JSON.`,
 			if err != nil {
 				return calls.StreamEnd(cmd.Context(), err)
 			}
-			return calls.Receive(cmd.Context(), stream, true, func(e *varvev1.DatapathEvent) error { return printLine(out, e, eventLine(out, e)) })
+			return calls.Receive(cmd.Context(), stream, true, func(e *varvev1.DatapathEvent) error { return calls.PrintLine(out, e, eventLine(out, e)) })
 		}),
 	}
 	flags := cmd.Flags()
@@ -72,15 +71,6 @@ With -o json, each event is one line of JSON.`,
 	_ = cmd.RegisterFlagCompletionFunc("type", cobra.FixedCompletions(monitorTypes, cobra.ShellCompDirectiveNoFileComp))
 	_ = cmd.RegisterFlagCompletionFunc("endpoint", complete.Flag(conn, complete.Endpoints))
 	return out.WithFlag(cmd)
-}
-
-// printLine prints a message of a stream. In the table format it prints line, otherwise the whole message.
-func printLine(out *output.Printer, m proto.Message, line string) error {
-	if out.Format != output.Table {
-		return out.PrintItem(m)
-	}
-	_, err := fmt.Fprintln(out.Stdout, line)
-	return err
 }
 
 // eventLine formats one event for people.
@@ -114,7 +104,7 @@ func eventLine(out *output.Printer, e *varvev1.DatapathEvent) string {
 		}
 		line := fmt.Sprintf("%s %s %-30s %s -> %s %s",
 			at, verdict, "request, "+e.Direction, endpointText(out, e.SourceName, e.Source, e.SourcePort, e.Protocol),
-			endpointText(out, e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), requestText(out, r))
+			endpointText(out, e.DestinationName, e.Destination, e.DestinationPort, e.Protocol), render.RequestText(out, r))
 		if rules := render.RuleList(e.Rules, e.Revisions); rules != "" {
 			line += out.Colors.Dim.Sprint(" by ") + rules
 		}

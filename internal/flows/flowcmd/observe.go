@@ -1,4 +1,4 @@
-// Package flowcmd has the commands that show traffic: monitor, observe, fqdn and http.
+// Package flowcmd has the commands that show traffic: monitor and observe.
 package flowcmd
 
 import (
@@ -17,10 +17,12 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
+	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/render"
 )
 
 // observeLast is how many flows are shown without flags for time or number, as in hubble.
@@ -78,10 +80,10 @@ end of the record.`,
 				return calls.StreamEnd(cmd.Context(), err)
 			}
 			if !req.AllNodes {
-				return receiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, nil) })
+				return conclude.ReceiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, nil) })
 			}
-			var nodes nodeColumn
-			return receiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, &nodes) })
+			var nodes conclude.NodeColumn
+			return conclude.ReceiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, &nodes) })
 		}),
 	}
 	flags := cmd.Flags()
@@ -91,7 +93,7 @@ end of the record.`,
 	flags.Var(cmdline.UntilFlag(out, &req.Until), "until", "only flows seen until this `time`")
 	flags.Uint64Var(&req.Last, "last", 0, "only this many of the newest flows")
 	flags.BoolVarP(&req.Follow, "follow", "f", false, "after the recorded flows, show each new one")
-	addAllNodes(cmd, &req.AllNodes, "flows")
+	conclude.AddAllNodes(cmd, &req.AllNodes, "flows")
 	flags.StringSliceVar(&f.Verdicts, "verdict", nil, "only flows with this verdict: FORWARDED, DROPPED or AUDIT")
 	flags.StringSliceVar(&f.DropReasons, "drop-reason", nil, `reason of the drop, such as "policy denied"`)
 	flags.StringSliceVar(&f.FromPods, "from-pod", nil, "source pod or workload: [NAMESPACE/]NAME, or NAMESPACE/ for all pods in it")
@@ -132,13 +134,13 @@ func toUint32s(in []uint) []uint32 {
 	return out
 }
 
-func printFlow(out *output.Printer, r *varvev1.ObserveResponse, nodes *nodeColumn) error {
+func printFlow(out *output.Printer, r *varvev1.ObserveResponse, nodes *conclude.NodeColumn) error {
 	if out.Format != output.Table {
 		return out.PrintItem(r)
 	}
 	node := ""
 	if nodes != nil {
-		node = nodes.cell(r.GetFlow().GetNode() + r.GetGap().GetNode())
+		node = nodes.Cell(r.GetFlow().GetNode() + r.GetGap().GetNode())
 	}
 	if g := r.GetGap(); g != nil {
 		// Gaps go to standard error, so that standard output has only flows.
@@ -176,7 +178,7 @@ func flowLine(out *output.Printer, f *varvev1.Flow) string {
 	line := fmt.Sprintf("%s %s %-8s %s -> %s ", out.Time(f.FirstUnixNs), verdict.Sprintf("%-9s", f.Verdict), flowCount(f),
 		flowPartyText(out, f.Source, cmp.Or(f.Source.Address, f.Source.Cidr)), flowPartyText(out, f.Destination, to))
 	if f.Request != nil {
-		line += requestText(out, f.Request)
+		line += render.RequestText(out, f.Request)
 	} else if f.Dns != nil {
 		line += dnsText(out, f.Dns)
 	} else {

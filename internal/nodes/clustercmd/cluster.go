@@ -19,11 +19,10 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/render"
 )
 
-// Cluster returns `varve cluster`. more are its commands that belong to other features, or need Linux.
-func Cluster(conn *connection.Connection, out *output.Printer, more ...*cobra.Command) *cobra.Command {
+// Cluster returns `varve cluster`.
+func Cluster(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	cmd := cmdline.Group("cluster", "Show the cluster's health, recover it, and rotate its CA", "", "  varve cluster status")
 	cmd.AddCommand(clusterStatus(conn, out), clusterRotateCA(conn, out), clusterRetireCA(conn, out))
-	cmd.AddCommand(more...)
 	return cmd
 }
 

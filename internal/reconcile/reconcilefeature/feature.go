@@ -1,4 +1,30 @@
 package reconcilefeature
 
+import (
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/proxy/dnsproxy"
+	"github.com/varve-net/varve/internal/reconcile/bpfcmd"
+	"github.com/varve-net/varve/internal/reconcile/datapathapi"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Routes adds the service for the datapath.
+func (Feature) Routes(a *feature.API) {
+	events, _ := a.Find[datapathapi.Monitor]()
+	s := &datapathapi.Service{
+		Node:   a.Node,
+		Kernel: a.Kernel,
+		Events: events,
+		States: a.States,
+		Proxy:  a.Use[*dnsproxy.Client](),
+	}
+	a.Handle(varvev1connect.NewDatapathServiceHandler(s, a.Options))
+}
+
+// Commands adds `varve bpf`.
+func (Feature) Commands(c *feature.CLI) {
+	c.Add(feature.SectionLook, bpfcmd.BPF(c.Conn, c.Out))
+}

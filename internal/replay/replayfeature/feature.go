@@ -1,4 +1,55 @@
 package replayfeature
 
+import (
+	"context"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/flows/flownames"
+	"github.com/varve-net/varve/internal/flows/flowrecord"
+	"github.com/varve-net/varve/internal/flows/gather"
+	"github.com/varve-net/varve/internal/gitops/applyplan"
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/proxy/dnsproxy"
+	"github.com/varve-net/varve/internal/replay/replaycmd"
+	"github.com/varve-net/varve/internal/replay/seen"
+	"github.com/varve-net/varve/internal/replay/whatifapi"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Provide provides the source of seen connections, and the service that replays them.
+func (Feature) Provide(a *feature.API) {
+	source := &seen.Source{Node: a.Node, Archive: a.Archive, Log: a.Log, Kernel: a.Kernel, Proxy: a.Use[*dnsproxy.Client]()}
+	whatIf := &whatifapi.Service{
+		Node:     a.Node,
+		Log:      a.Log,
+		Source:   source,
+		Preview:  a.Use[previewer]().Preview,
+		Flows:    a.Use[*flows.Store](),
+		Auditor:  a.Use[*audit.Auditor](),
+		States:   a.States,
+		Records:  a.Use[*flowrecord.Records](),
+		AllNodes: a.Use[*gather.Nodes](),
+		Namer:    a.Use[*flownames.Namer](),
+	}
+	a.Provide(source, whatIf)
+}
+
+// Routes adds the service that replays flows.
+func (Feature) Routes(a *feature.API) {
+	a.Handle(varvev1connect.NewWhatIfServiceHandler(a.Use[*whatifapi.Service](), a.Options))
+}
+
+// previewer plans the changes of a folder of manifests, and appends nothing.
+type previewer interface {
+	Preview(context.Context, *varvev1.ApplyObjectsRequest) (*applyplan.Plan, error)
+}
+
+// Commands adds `varve audit replay`.
+func (Feature) Commands(c *feature.CLI) {
+	c.AddBelow("audit", replaycmd.Replay(c.Conn, c.Out))
+}

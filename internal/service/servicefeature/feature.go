@@ -1,4 +1,22 @@
 package servicefeature
 
+import (
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/service/serviceapi"
+	"github.com/varve-net/varve/internal/service/servicecmd"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Routes adds the API of Services.
+func (Feature) Routes(a *feature.API) {
+	s := &serviceapi.Service{Log: a.Log, States: a.States, Writer: a.Writer, Staged: a.NewAppender()}
+	a.Handle(varvev1connect.NewServiceServiceHandler(s, a.Options))
+}
+
+// Commands adds `varve service`.
+func (Feature) Commands(c *feature.CLI) {
+	c.Add(feature.SectionChange, servicecmd.Service(c.Conn, c.Out))
+}

@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/health"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/feature"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -54,7 +55,7 @@ type Names interface {
 // Service implements AgentService.
 type Service struct {
 	Node       string
-	Info       Info
+	Info       feature.Info
 	Votes      bool
 	Log        Log
 	Projector  Projector
@@ -289,18 +290,4 @@ func driftStatus(r health.DriftReport) *varvev1.DriftStatus {
 		out.Open = append(out.Open, convert.Drift(d.Drift, d.At.UnixNano()))
 	}
 	return out
-}
-
-// Info describes this process in `varve status`.
-type Info struct {
-	Version          string
-	Cluster          string
-	Node             string
-	ServerID         string // id in the state directory
-	PID              int
-	StartedUnixNS    int64
-	ReplayedEvents   uint64
-	ReplayNS         int64
-	BootstrapNS      int64
-	BootstrapWritten uint64
 }

@@ -1,4 +1,35 @@
 package trafficfeature
 
+import (
+	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/audit/outages"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/flows/flownames"
+	"github.com/varve-net/varve/internal/flows/flowrecord"
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/traffic/trafficapi"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Routes adds the service for the map of traffic.
+func (Feature) Routes(a *feature.API) {
+	s := &trafficapi.Service{
+		Node:       a.Node,
+		Log:        a.Log,
+		Past:       a.Past,
+		Flows:      a.Use[*flows.Store](),
+		Members:    a.Members,
+		OtherNodes: a.OtherNodes,
+		Auditor:    a.Use[*audit.Auditor](),
+		Changes:    &traffic.Changes{Log: a.Past.Log},
+		States:     a.States,
+		Records:    a.Use[*flowrecord.Records](),
+		Namer:      a.Use[*flownames.Namer](),
+		Outages:    &outages.Finder{Flows: a.Use[*flows.Store](), Auditor: a.Use[*audit.Auditor](), States: a.States},
+	}
+	a.Handle(varvev1connect.NewTrafficServiceHandler(s, a.Options))
+}

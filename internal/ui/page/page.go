@@ -68,7 +68,7 @@ func (s *Server) Run(ctx context.Context) error {
 // Close closes the port. Usually Run has done that already.
 func (s *Server) Close() error { s.listener.Close(); return nil }
 
-// Link is for [server.Config.Page].
+// Link is for [feature.APIConfig.Page].
 func (s *Server) Link(api http.Handler, allowChanges bool) string {
 	return s.scheme + "://" + s.listener.Addr().String() + s.page.Link(ui.Rights{API: api, Changes: allowChanges})
 }

@@ -1,4 +1,14 @@
 package witnessesfeature
 
+import (
+	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/witnesses"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Provide provides the checker of signed heads.
+func (Feature) Provide(a *feature.API) {
+	a.Provide(&witnesses.Checker{Log: a.Log, Past: a.Past})
+}

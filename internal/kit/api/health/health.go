@@ -74,7 +74,7 @@ type Check struct {
 }
 
 // All returns all health checks of this node. `varve status`, /healthz and the metrics use them. Add a new
-// check here, or to server.Config.Checks if it needs a part that the server does not have.
+// check here, or to feature.APIConfig.Checks if it needs a part that the server does not have.
 func (ch *Checker) All(view fsm.View, tables *projections.Tables) []Check {
 	checks := []Check{
 		{"log", ch.checkLog(view)},

@@ -39,7 +39,7 @@ type Reader struct {
 	Log       Source
 	Past      *past.Past
 	Projector Projector
-	// NotInForce and LockedDown are those of server.Config.
+	// NotInForce and LockedDown are those of feature.APIConfig.
 	NotInForce func(answer *verdict.Answer, askedNS int64) string
 	LockedDown func(e *fsm.Endpoint, direction policy.Direction, revision log.Revision, askedNS int64) bool
 	// Current returns why this node may lack new events of its cluster. Reported returns the revision that each node has last

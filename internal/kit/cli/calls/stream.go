@@ -3,9 +3,15 @@ package calls
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/x/progress"
 )
 
@@ -52,4 +58,22 @@ func StreamEnd(ctx context.Context, err error) error {
 		return errors.New("the agent ended the stream; it is stopping")
 	}
 	return err
+}
+
+// PrintLine prints a message of a stream. In the table format it prints line, otherwise the whole message.
+func PrintLine(out *output.Printer, m proto.Message, line string) error {
+	if out.Format != output.Table {
+		return out.PrintItem(m)
+	}
+	_, err := fmt.Fprintln(out.Stdout, line)
+	return err
+}
+
+// ReadLog calls fn for each record that req selects.
+func ReadLog(ctx context.Context, c *api.Client, req *varvev1.ReadRequest, fn func(*varvev1.Record) error) error {
+	stream, err := c.Log.Read(ctx, connect.NewRequest(req))
+	if err != nil {
+		return err
+	}
+	return Receive(ctx, stream, false, fn)
 }

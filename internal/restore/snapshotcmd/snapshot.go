@@ -1,4 +1,5 @@
-package logcmd
+// Package snapshotcmd has the commands that save and restore the state: snapshot and log revert.
+package snapshotcmd
 
 import (
 	"encoding/hex"
@@ -18,12 +19,12 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
-	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/stateapi"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
@@ -66,7 +67,7 @@ func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Comma
 			if out.Format != output.Table && (file == "" || file == input.StdinPath) {
 				return exit.Usagef("-o: the snapshot itself goes to standard output; name a file with -f")
 			}
-			result := saved{Path: file, MayBeOld: catchUpWithLeader(cmd.Context(), c)}
+			result := calls.Saved{Path: file, MayBeOld: calls.CatchUpWithLeader(cmd.Context(), c)}
 			err := out.WriteFile(file, force, func(w io.Writer) error {
 				stream, err := c.Snapshots.Save(cmd.Context(), connect.NewRequest(&req))
 				if err != nil {
@@ -77,7 +78,7 @@ func snapshotSave(conn *connection.Connection, out *output.Printer) *cobra.Comma
 			if err != nil {
 				return err
 			}
-			return result.print(out, "snapshot", "")
+			return result.Print(out, "snapshot", "")
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "", "file to write (default standard output)")
@@ -277,7 +278,7 @@ func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string,
 		return exit.Nof("%s: is not empty; choose another directory, or move this one away", dir)
 	}
 	v := s.State.View()
-	identity, err := identityIn(dir, v, s.Header.Cluster, node)
+	identity, err := fileargs.IdentityIn(dir, v, s.Header.Cluster, node)
 	if err != nil {
 		return err
 	}
@@ -295,16 +296,6 @@ func restoreNew(out *output.Printer, cmd *cobra.Command, file, dir, node string,
 		fmt.Fprintf(out.Stderr, "a snapshot has no keys, so if this node continues alone, %s\n", who)
 	}
 	return nil
-}
-
-// identityIn stores the identity of a node that goes on from a state. If the state has a node of this name, the new
-// one gets its server id, because the log refuses the name to every other server.
-func identityIn(dir string, state fsm.View, clusterName, node string) (cluster.Identity, error) {
-	if n, ok := state.Node(node); ok && !n.Left && n.ServerID != "" {
-		identity := cluster.Identity{Cluster: clusterName, Node: node, ServerID: n.ServerID}
-		return identity, cluster.WriteIdentity(dir, identity)
-	}
-	return cluster.LoadOrCreateIdentity(dir, clusterName, node)
 }
 
 // restoreChunk is how much of the file one message has.

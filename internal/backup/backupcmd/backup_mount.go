@@ -1,4 +1,4 @@
-package logcmd
+package backupcmd
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/x/durable"
 )
 
@@ -20,7 +21,7 @@ func (b *backup) publishInside() error {
 	}
 	for _, name := range []string{cluster.IdentityFile, epoch.KeysDir, "log"} {
 		made, path := filepath.Join(b.work, name), filepath.Join(b.dir, name)
-		if !exists(made) { // a backup without keys
+		if !fileargs.Exists(made) { // a backup without keys
 			continue
 		}
 		if err := durable.Exchange(made, path); err != nil {

@@ -1,10 +1,7 @@
-package flowcmd
+package proxycmd
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -12,8 +9,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
-	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/render"
 )
 
 // HTTP returns `varve http`.
@@ -67,7 +64,7 @@ func requestLine(out *output.Printer, r *varvev1.HTTPRequest) string {
 		}
 		return out.Colors.Strong.Sprint(name)
 	}
-	line := fmt.Sprintf("%s -> %s %s", party(r.From, r.Client), party(r.To, r.Server), requestText(out, r))
+	line := fmt.Sprintf("%s -> %s %s", party(r.From, r.Client), party(r.To, r.Server), render.RequestText(out, r))
 	if r.Rule != "" {
 		line += out.Colors.Dim.Sprint(" by ") + r.Rule
 	}
@@ -75,22 +72,4 @@ func requestLine(out *output.Printer, r *varvev1.HTTPRequest) string {
 		line += ": " + r.Problem
 	}
 	return line
-}
-
-// requestText describes a request and its answer: "http/1.1 GET api/orders: 200 in 3ms".
-func requestText(out *output.Printer, r *varvev1.HTTPRequest) string {
-	var what []string
-	// The client chose the host and the path. Quote them, so that they cannot contain control codes for the
-	// terminal.
-	asked := strconv.Quote(r.Host + r.Path)
-	for _, s := range []string{r.Protocol, r.Method, asked[1 : len(asked)-1]} {
-		if s != "" {
-			what = append(what, s)
-		}
-	}
-	line := strings.Join(what, " ") + ":"
-	if r.Status != 0 {
-		line += fmt.Sprintf(" %d", r.Status)
-	}
-	return line + out.Colors.Dim.Sprintf(" in %s", human.Duration(time.Duration(r.LatencyNs)))
 }

@@ -1,4 +1,4 @@
-package logcmd
+package backupcmd
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package flowcmd
+package proxycmd
 
 import (
 	"context"
@@ -9,8 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
+	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kit/cli/output"
@@ -30,7 +32,7 @@ func (l *proxyLog) addFlags(
 ) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&l.follow, "follow", "f", false, "also show new "+entries+", until interrupted")
-	addAllNodes(cmd, &l.allNodes, entries)
+	conclude.AddAllNodes(cmd, &l.allNodes, entries)
 	flags.StringVar(&l.endpoint, "endpoint", "", "only "+entries+" "+relation+" this endpoint or workload, [NAMESPACE/]NAME")
 	flags.StringVar(&l.verdict, "verdict", "", "only "+entries+" with this verdict: "+strings.Join(verdicts, ", "))
 	flags.Var(cmdline.AgeFlag(out, &l.since, 0), "since", "only "+entries+" since this `time`: "+cmdline.TimeHelp)
@@ -68,12 +70,12 @@ func printProxyLog[Q, E any, M proxyEntry[E]](
 	if err != nil {
 		return err
 	}
-	var nodes nodeColumn
-	return receiveOwn(ctx, out, stream, follow, func(entry *E) error { return printProxyEntry(out, &nodes, M(entry), describe) })
+	var nodes conclude.NodeColumn
+	return conclude.ReceiveOwn(ctx, out, stream, follow, func(entry *E) error { return printProxyEntry(out, &nodes, M(entry), describe) })
 }
 
 // printProxyLogs is printProxyLog for all nodes. entry takes the entry out of a message.
-func printProxyLogs[Q, T, E any, W withCoverage[T], M proxyEntry[E]](
+func printProxyLogs[Q, T, E any, W conclude.WithCoverage[T], M proxyEntry[E]](
 	ctx context.Context, out *output.Printer, read func(context.Context, *connect.Request[Q]) (*connect.ServerStreamForClient[T], error),
 	request *Q, follow bool, entry func(W) M, describe func(*output.Printer, M) string,
 ) error {
@@ -81,18 +83,18 @@ func printProxyLogs[Q, T, E any, W withCoverage[T], M proxyEntry[E]](
 	if err != nil {
 		return err
 	}
-	var nodes nodeColumn
-	return receiveAll(ctx, out, stream, follow, func(m W) error { return printProxyEntry(out, &nodes, entry(m), describe) })
+	var nodes conclude.NodeColumn
+	return conclude.ReceiveAll(ctx, out, stream, follow, func(m W) error { return printProxyEntry(out, &nodes, entry(m), describe) })
 }
 
-func printProxyEntry[E any, M proxyEntry[E]](out *output.Printer, nodes *nodeColumn, e M, describe func(*output.Printer, M) string) error {
+func printProxyEntry[E any, M proxyEntry[E]](out *output.Printer, nodes *conclude.NodeColumn, e M, describe func(*output.Printer, M) string) error {
 	paint := out.Colors.Bad
 	if e.GetVerdict() == "allowed" {
 		paint = out.Colors.Good
 	}
 	start := out.Colors.Dim.Sprint(time.Unix(0, e.GetTimeUnixNs()).In(out.Zone).Format("15:04:05.000000"))
 	if e.GetNode() != "" {
-		start = nodes.cell(e.GetNode()) + start
+		start = nodes.Cell(e.GetNode()) + start
 	}
-	return printLine(out, e, start+" "+paint.Sprintf("%-9s", e.GetVerdict())+" "+describe(out, e))
+	return calls.PrintLine(out, e, start+" "+paint.Sprintf("%-9s", e.GetVerdict())+" "+describe(out, e))
 }

@@ -1,4 +1,4 @@
-package logcmd
+package calls
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// saved is the result of a command that has copied the log or the state.
-type saved struct {
+// Saved is the result of a command that has copied the log or the state.
+type Saved struct {
 	Path     string `json:"path"`
 	MayBeOld bool   `json:"mayBeOld"`
 
@@ -24,19 +24,19 @@ type saved struct {
 	Revision log.Revision `json:"revision,omitempty,string"`
 }
 
-// catchUpWithLeader lets the node get all that its cluster has acknowledged. It returns true if the node could not.
+// CatchUpWithLeader lets the node get all that its cluster has acknowledged. It returns true if the node could not.
 // It ignores other errors: a file has no leader, and the caller's next call reports the rest.
-func catchUpWithLeader(ctx context.Context, c *api.Client) (mayBeOld bool) {
+func CatchUpWithLeader(ctx context.Context, c *api.Client) (mayBeOld bool) {
 	req := connect.NewRequest(&varvev1.ListCertificatesRequest{}) // any cheap call that readers may make
 	req.Header().Set(api.LinearizableHeader, "true")
 	_, err := c.Certificates.List(ctx, req)
 	return connect.CodeOf(err) == connect.CodeUnavailable
 }
 
-// print writes the text, or the result in the format that the user has chosen. what names the kind of copy.
-func (s saved) print(out *output.Printer, what, text string) error {
+// Print writes the text, or the result in the format that the user has chosen. what names the kind of copy.
+func (s Saved) Print(out *output.Printer, what, text string) error {
 	if s.MayBeOld {
-		warnMayBeOld(out, what)
+		WarnMayBeOld(out, what)
 	}
 	if out.Format == output.Table {
 		fmt.Fprint(out.Stdout, text)
@@ -49,7 +49,8 @@ func (s saved) print(out *output.Printer, what, text string) error {
 	return out.PrintJSON(doc)
 }
 
-func warnMayBeOld(out *output.Printer, what string) {
+// WarnMayBeOld says that the node could not catch up. what names the kind of copy.
+func WarnMayBeOld(out *output.Printer, what string) {
 	out.Warn("this " + what + " may be old: the node could not catch up with a leader; " +
 		"see `varve cluster status`, and repeat the command at a node that has one")
 }

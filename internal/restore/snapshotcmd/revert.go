@@ -1,4 +1,4 @@
-package logcmd
+package snapshotcmd
 
 import (
 	"fmt"
@@ -17,7 +17,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/output"
 )
 
-func logRevert(conn *connection.Connection, out *output.Printer) *cobra.Command {
+// Revert returns `varve log revert`.
+func Revert(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	var req varvev1.RevertRequest
 	cmd := &cobra.Command{
 		Use:   "revert REVISION...",

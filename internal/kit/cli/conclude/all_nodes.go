@@ -1,4 +1,4 @@
-package flowcmd
+package conclude
 
 import (
 	"context"
@@ -13,19 +13,19 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
-	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
 	"github.com/varve-net/varve/internal/kit/unseen"
 )
 
-func addAllNodes(cmd *cobra.Command, to *bool, entries string) {
+// AddAllNodes adds the flag --all-nodes. entries is the word for what the command shows.
+func AddAllNodes(cmd *cobra.Command, to *bool, entries string) {
 	cmd.Flags().BoolVarP(to, "all-nodes", "A", false, "show the "+entries+" of all nodes; exit code 4 if one does not answer")
 }
 
-// receiveOwn is like receive, for the entries of one node. If the cluster has others, it first tells people so on
+// ReceiveOwn is like calls.Receive, for the entries of one node. If the cluster has others, it first tells people so on
 // standard error.
-func receiveOwn[T any](
+func ReceiveOwn[T any](
 	ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(*T) error,
 ) error {
 	h := stream.ResponseHeader()
@@ -37,15 +37,15 @@ func receiveOwn[T any](
 	return calls.Receive(ctx, stream, follows, fn)
 }
 
-// withCoverage is a message of a stream for all nodes.
-type withCoverage[T any] interface {
+// WithCoverage is a message of a stream for all nodes.
+type WithCoverage[T any] interface {
 	*T
 	GetCoverage() *varvev1.Coverage
 }
 
-// receiveAll is like receive, for the entries of all nodes. It prints the coverage on standard error, and then how it
+// ReceiveAll is like calls.Receive, for the entries of all nodes. It prints the coverage on standard error, and then how it
 // changes. The last one decides the exit code.
-func receiveAll[T any, M withCoverage[T]](
+func ReceiveAll[T any, M WithCoverage[T]](
 	ctx context.Context, out *output.Printer, stream *connect.ServerStreamForClient[T], follows bool, fn func(M) error,
 ) error {
 	var last *varvev1.Coverage
@@ -56,7 +56,7 @@ func receiveAll[T any, M withCoverage[T]](
 		}
 		lines := coverageChanges(last, c)
 		if last == nil {
-			lines = append(render.CoverageLines(out, c), conclude.Answer{Doubts: unseen.OfCoverage(c)}.Lines()...)
+			lines = append(render.CoverageLines(out, c), Answer{Doubts: unseen.OfCoverage(c)}.Lines()...)
 		}
 		for _, line := range lines {
 			fmt.Fprintln(out.Stderr, line)
@@ -70,7 +70,7 @@ func receiveAll[T any, M withCoverage[T]](
 	if last == nil && ctx.Err() == nil {
 		return errors.New("the agent's answer has ended without saying which nodes it covers")
 	}
-	return conclude.Answer{Doubts: unseen.OfCoverage(last)}.Exit()
+	return Answer{Doubts: unseen.OfCoverage(last)}.Exit()
 }
 
 // coverageChanges says which nodes have failed, are back, have joined or have left.
@@ -98,10 +98,11 @@ func coverageChanges(before, after *varvev1.Coverage) (lines []string) {
 	return lines
 }
 
-// nodeColumn is the column for the node. It is as wide as the longest name so far.
-type nodeColumn struct{ width int }
+// NodeColumn is the column for the node. It is as wide as the longest name so far.
+type NodeColumn struct{ width int }
 
-func (c *nodeColumn) cell(node string) string {
+// Cell returns the name of a node, padded to the width of the column.
+func (c *NodeColumn) Cell(node string) string {
 	c.width = max(c.width, len(node))
 	return fmt.Sprintf("%-*s ", c.width, node)
 }

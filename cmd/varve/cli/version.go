@@ -1,4 +1,4 @@
-package statuscmd
+package cli
 
 import (
 	"encoding/json"
@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/internal/x/version"
 )
 
-// Version returns `varve version`.
-func Version(out *output.Printer) *cobra.Command {
+// versionCommand returns `varve version`.
+func versionCommand(out *output.Printer) *cobra.Command {
 	return out.WithFlag(&cobra.Command{
 		Use:   "version",
 		Short: "Show the version of varve",

@@ -1,4 +1,5 @@
-package logcmd
+// Package backupcmd has the command log backup.
+package backupcmd
 
 import (
 	"context"
@@ -20,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/past"
@@ -34,7 +36,8 @@ import (
 // this file.
 const backupMark = "made-by-varve-log-backup"
 
-func logBackup(conn *connection.Connection, out *output.Printer) *cobra.Command {
+// Backup returns `varve log backup`.
+func Backup(conn *connection.Connection, out *output.Printer) *cobra.Command {
 	b := backup{out: out}
 	var ifVoter bool
 	cmd := &cobra.Command{
@@ -114,7 +117,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	}
 	b.work = filepath.Join(partial, "backup")
 	defer func() { err = errors.Join(err, b.removeWork(), os.Remove(partial), lock.Close()) }()
-	mayBeOld := catchUpWithLeader(ctx, b.agent)
+	mayBeOld := calls.CatchUpWithLeader(ctx, b.agent)
 	have, chain, err := b.last(ctx)
 	if err != nil {
 		return err
@@ -151,7 +154,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 	if identity.ServerID != "" {
 		err = cluster.WriteIdentity(b.work, identity)
 	} else { // the source is an exported file, which has no server id
-		identity, err = identityIn(b.work, state.State.View(), identity.Cluster, identity.Node)
+		identity, err = fileargs.IdentityIn(b.work, state.State.View(), identity.Cluster, identity.Node)
 	}
 	if err != nil {
 		return err
@@ -181,8 +184,8 @@ func (b *backup) run(ctx context.Context) (err error) {
 	b.report(ctx, head)
 	text := fmt.Sprintf("%s %s: revision %d of cluster %s, node %s; %s new\n",
 		b.dir, b.out.Colors.Good.Sprint("is a backup"), head, identity.Cluster, identity.Node, human.Plural(int(head-have), "event"))
-	result := saved{Path: b.dir, MayBeOld: mayBeOld, Cluster: identity.Cluster, Node: identity.Node, Revision: head}
-	if err := result.print(b.out, "backup", text); err != nil {
+	result := calls.Saved{Path: b.dir, MayBeOld: mayBeOld, Cluster: identity.Cluster, Node: identity.Node, Revision: head}
+	if err := result.Print(b.out, "backup", text); err != nil {
 		return err
 	}
 	if who := epoch.LockedOut(view, identity.Node); who != "" && !hasKeys {
@@ -194,7 +197,7 @@ func (b *backup) run(ctx context.Context) (err error) {
 // removeWork removes the directory work. After the exchange that is the old backup, in which users may have put
 // files. These move to the new backup.
 func (b *backup) removeWork() error {
-	if exists(filepath.Join(b.work, backupMark)) {
+	if fileargs.Exists(filepath.Join(b.work, backupMark)) {
 		if err := owned.Backup.MoveOthers(b.work, b.dir); err != nil {
 			return err
 		}
@@ -211,7 +214,7 @@ func (b *backup) last(ctx context.Context) (have log.Revision, chain log.Hash, e
 	if _, err := os.Stat(filepath.Join(b.dir, backupMark)); err != nil {
 		return 0, chain, exit.Nof("%s: is not empty, and not a backup; choose another directory", b.dir)
 	}
-	if !exists(filepath.Join(b.dir, "log")) { // the first run on a mount point was interrupted
+	if !fileargs.Exists(filepath.Join(b.dir, "log")) { // the first run on a mount point was interrupted
 		return 0, chain, nil
 	}
 	if b.from != 0 {
@@ -224,7 +227,7 @@ func (b *backup) last(ctx context.Context) (have log.Revision, chain log.Hash, e
 	defer h.Close()
 	have, chain = h.Last()
 	var found *varvev1.Record
-	err = readLog(ctx, b.agent, &varvev1.ReadRequest{First: uint64(have), Last: uint64(have)}, func(r *varvev1.Record) error {
+	err = calls.ReadLog(ctx, b.agent, &varvev1.ReadRequest{First: uint64(have), Last: uint64(have)}, func(r *varvev1.Record) error {
 		found = r
 		return nil
 	})
@@ -344,9 +347,4 @@ func appendWithState(to, from *history.History) error {
 		_, err := io.Copy(w, state)
 		return err
 	})
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }

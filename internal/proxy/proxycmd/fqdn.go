@@ -1,4 +1,5 @@
-package flowcmd
+// Package proxycmd has the commands that show what the proxies have seen: fqdn and http.
+package proxycmd
 
 import (
 	"fmt"

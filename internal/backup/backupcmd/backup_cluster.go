@@ -1,4 +1,4 @@
-package logcmd
+package backupcmd
 
 import (
 	"cmp"
@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/log"
@@ -52,7 +53,7 @@ func (b *backup) copyKeys(ctx context.Context, server string) error {
 			return err
 		}
 	}
-	if err := errors.Join(checkCertificates(dir, true), checkSigningKey(dir, nil)); err != nil {
+	if err := errors.Join(fileargs.CheckCertificates(dir, true), fileargs.CheckSigningKey(dir, nil)); err != nil {
 		return exit.Nof("--with-keys: a key in the node's state directory is damaged, so the backup stays as it was; "+
 			"copy the file back from the backup's folder keys, or from another voter: %w", err)
 	}
@@ -88,7 +89,7 @@ func (b *backup) keepKeys(server string) error {
 }
 
 // hasKeys reports whether the new backup has keys.
-func (b *backup) hasKeys() bool { return exists(filepath.Join(b.work, epoch.KeysDir)) }
+func (b *backup) hasKeys() bool { return fileargs.Exists(filepath.Join(b.work, epoch.KeysDir)) }
 
 // report tells the node of a complete backup. A reader may not, and neither a file nor an older agent can take it.
 func (b *backup) report(ctx context.Context, head log.Revision) {
