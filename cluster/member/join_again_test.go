@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/internal/agent/apisocket"
 	"github.com/varve-net/varve/internal/agent/config"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/ipam"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/l2"
 	"github.com/varve-net/varve/internal/nodes/heal"
 	"github.com/varve-net/varve/internal/nodes/join"
@@ -57,7 +57,7 @@ func restartParts(ctx context.Context, cfg config.Config) error {
 			continue
 		}
 		if errors.Is(err, member.ErrRemoved) { // the node's own log may not say so
-			err = errors.Join(err, l2.Silence(cfg.BPFRoot), dismiss.Speaker(link.FolderOf(cfg.Socket)))
+			err = errors.Join(err, l2.Silence(cfg.BPFRoot), dismiss.Speaker(speakerlink.FolderOf(cfg.Socket)))
 		}
 		justRemoved := p.change == nil && errors.Is(err, member.ErrRemoved) && !p.removed
 		canRejoin := cfg.Token != "" || cfg.Orchestrator != nil

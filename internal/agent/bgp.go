@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/bgp"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // secretInterval is how often the agent asks the orchestrator for a password again.
@@ -14,7 +14,7 @@ const secretInterval = 30 * time.Second
 // newBGP returns the part for BGP. serving returns why clients may not reach services, or nil.
 func (n node) newBGP(serving func() error) *bgp.BGP {
 	c := bgp.Config{
-		Node: n.Node, Folder: link.FolderOf(n.Socket), External: n.BGPSpeaker == BGPSpeakerExternal, Passwords: bgp.Files(n.BGPPasswordsDir),
+		Node: n.Node, Folder: speakerlink.FolderOf(n.Socket), External: n.BGPSpeaker == BGPSpeakerExternal, Passwords: bgp.Files(n.BGPPasswordsDir),
 		Serving: serving, Logger: n.Logger,
 		Masquerades: n.MasqueradesEverywhere(),
 	}

@@ -5,8 +5,8 @@ import (
 	"context"
 
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/l2/owners"
 	"github.com/varve-net/varve/log"
 )
@@ -32,8 +32,8 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 	c.owners = owners.New(cfg)
 	c.Owners = c.owners
 	e.ports.Leaving = c.owners.HandsOver
-	e.bgp.Contact = func() link.Beat {
-		b := link.Beat{
+	e.bgp.Contact = func() speakerlink.Beat {
+		b := speakerlink.Beat{
 			Node:      n.Node,
 			Pass:      e.keys.SpeakerPass(),
 			Authority: n.credentials.Authority(),
@@ -41,7 +41,7 @@ func (n node) addressOwners(e *enforcer, c *membership) part.Part {
 		}
 		for _, v := range n.peers.Voters() {
 			if v.Name != n.Node {
-				b.Voters = append(b.Voters, link.Voter{ID: v.ID, Address: v.Address})
+				b.Voters = append(b.Voters, speakerlink.Voter{ID: v.ID, Address: v.Address})
 			}
 		}
 		return b

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 )
 

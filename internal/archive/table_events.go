@@ -7,7 +7,7 @@ import (
 	"sort"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/sqltable"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"

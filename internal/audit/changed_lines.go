@@ -6,8 +6,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/kit/manifest"
 	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/manifest"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/service/fallbacknote"
+	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/log"
 )
 

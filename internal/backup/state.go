@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log/raftlog"
 )
 

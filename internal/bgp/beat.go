@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // beat tells the speaker how far the kernel is and whom to ask without an agent, each time that is due, until ctx ends.
@@ -31,7 +31,7 @@ func (b *BGP) beat(ctx context.Context) {
 func (b *BGP) NoSession() (none bool) {
 	b.locked(func() {
 		none = len(b.peers)+len(b.problems) > 0 &&
-			!slices.ContainsFunc(b.status.Sessions, func(s link.SessionStatus) bool { return s.State == link.Established })
+			!slices.ContainsFunc(b.status.Sessions, func(s speakerlink.SessionStatus) bool { return s.State == speakerlink.Established })
 	})
 	return none
 }

@@ -11,9 +11,9 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/bgp/plan"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
@@ -29,7 +29,7 @@ const (
 // Config describes the node.
 type Config struct {
 	Node   string
-	Folder link.Folder
+	Folder speakerlink.Folder
 	// External says that another program starts the speaker, such as systemd.
 	External  bool
 	Passwords Passwords
@@ -54,10 +54,10 @@ var _ interface {
 type BGP struct {
 	Config
 	// Contact returns all of a beat but the revision. It must be set before Run; nil: the speaker asks nobody.
-	Contact func() link.Beat
+	Contact func() speakerlink.Beat
 
 	beatDue chan struct{}
-	client  *link.Client
+	client  *speakerlink.Client
 	wake    chan struct{} // the speaker needs an update
 	turn    chan struct{} // full while somebody calls the speaker, so that updates keep their order
 
@@ -78,22 +78,22 @@ type wanted struct {
 	ranges   bool // ranges of containers are announced
 	guarded  bool // a policy selects the node
 
-	sessions  []link.Session // peers, with the host's addresses
-	resolved  bool           // sessions are up to date
-	unusable  []string       // why some peers have no session, or lack routes
+	sessions  []speakerlink.Session // peers, with the host's addresses
+	resolved  bool                  // sessions are up to date
+	unusable  []string              // why some peers have no session, or lack routes
 	passwords map[string]password
 
 	inForce log.Revision // of the kernel's tables
-	table   link.Table
+	table   speakerlink.Table
 	linger  lingering
-	ahead   bool              // the kernel may not serve the routes in dirty yet
-	dirty   map[link.Key]bool // the speaker may have these routes otherwise
-	whole   bool              // it may have any route otherwise
+	ahead   bool                     // the kernel may not serve the routes in dirty yet
+	dirty   map[speakerlink.Key]bool // the speaker may have these routes otherwise
+	whole   bool                     // it may have any route otherwise
 }
 
 // seen is what the agent knows of the speaker.
 type seen struct {
-	status link.Status
+	status speakerlink.Status
 	digest uint64 // that it should have
 	err    error  // of the last call
 	ended  error  // why the last process has ended, or did not start
@@ -103,9 +103,9 @@ type seen struct {
 // New returns a part that does nothing until the log gives the node a peer.
 func New(c Config) *BGP {
 	return &BGP{
-		Config: c, client: link.NewClient(c.Folder), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1), plan: plan.New(c.Node),
+		Config: c, client: speakerlink.NewClient(c.Folder), wake: make(chan struct{}, 1), turn: make(chan struct{}, 1), plan: plan.New(c.Node),
 		beatDue: make(chan struct{}, 1), patience: withdrawTimeout,
-		wanted: wanted{dirty: map[link.Key]bool{}, whole: true, linger: lingering{routes: map[link.Key]stay{}}},
+		wanted: wanted{dirty: map[speakerlink.Key]bool{}, whole: true, linger: lingering{routes: map[speakerlink.Key]stay{}}},
 	}
 }
 
@@ -125,10 +125,10 @@ func (b *BGP) Prepare(ctx context.Context, view fsm.View) {
 }
 
 // take copies the changes of the plan. It reports whether the speaker answers, and may have to withdraw something.
-func (b *BGP) take(view fsm.View, touched []link.Key) (withdraws bool) {
+func (b *BGP) take(view fsm.View, touched []speakerlink.Key) (withdraws bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	var lost []link.Key
+	var lost []speakerlink.Key
 	for _, k := range touched {
 		if r, ok := b.plan.Route(k); ok && b.table.Set(r) {
 			b.dirty[k], b.ahead = true, true

@@ -15,8 +15,8 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
@@ -26,16 +26,16 @@ import (
 // fakeSpeaker keeps the routes of the updates that it gets.
 type fakeSpeaker struct {
 	mu    sync.Mutex
-	table link.Table
+	table speakerlink.Table
 }
 
 func (f *fakeSpeaker) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	var u link.Update
+	var u speakerlink.Update
 	json.NewDecoder(r.Body).Decode(&u)
 	f.table.Apply(u)
-	json.NewEncoder(w).Encode(link.Status{Updated: true, Digest: f.table.Digest(), Sessions: make([]link.SessionStatus, 1)})
+	json.NewEncoder(w).Encode(speakerlink.Status{Updated: true, Digest: f.table.Digest(), Sessions: make([]speakerlink.SessionStatus, 1)})
 }
 
 func (f *fakeSpeaker) prefixes() string {
@@ -67,7 +67,7 @@ func TestRoutesComeAfterTheKernelAndGoBeforeIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer os.RemoveAll(dir)
-	folder, speaker := link.Folder(dir), new(fakeSpeaker)
+	folder, speaker := speakerlink.Folder(dir), new(fakeSpeaker)
 	l, err := net.Listen("unix", folder.Socket())
 	if err = errors.Join(err, folder.Want()); err != nil {
 		t.Fatal(err)

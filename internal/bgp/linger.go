@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 const (
@@ -19,7 +19,7 @@ const (
 
 // lingering has the routes that the plan has lost, and that stay until a better node has had time to announce them.
 type lingering struct {
-	routes map[link.Key]stay
+	routes map[speakerlink.Key]stay
 	// recent has the moments of the last announceTime, and the one before them.
 	recent []moment
 }
@@ -36,7 +36,7 @@ type moment struct {
 
 // follow is called after each update of a plan, with the routes that it has lost. leaving says that a hand-over waits.
 // It reports whether a route must go before its time.
-func (l *lingering) follow(p *plan.Plan, lost []link.Key, leaving bool) (ended bool) {
+func (l *lingering) follow(p *plan.Plan, lost []speakerlink.Key, leaving bool) (ended bool) {
 	now := time.Now()
 	l.expire(now)
 	for _, k := range lost {
@@ -58,7 +58,7 @@ func (l *lingering) follow(p *plan.Plan, lost []link.Key, leaving bool) (ended b
 	return ended
 }
 
-func (l *lingering) add(p *plan.Plan, k link.Key, now time.Time) {
+func (l *lingering) add(p *plan.Plan, k speakerlink.Key, now time.Time) {
 	delete(l.routes, k)
 	i := slices.IndexFunc(p.Lost(k), func(a netip.Addr) bool { return p.CanServe(k, a) })
 	if i < 0 {
@@ -75,7 +75,7 @@ func (l *lingering) add(p *plan.Plan, k link.Key, now time.Time) {
 }
 
 func (l *lingering) expire(now time.Time) {
-	maps.DeleteFunc(l.routes, func(_ link.Key, s stay) bool { return !s.until.After(now) })
+	maps.DeleteFunc(l.routes, func(_ speakerlink.Key, s stay) bool { return !s.until.After(now) })
 	old := 0
 	for old+1 < len(l.recent) && now.Sub(l.recent[old+1].since) >= announceTime {
 		old++
@@ -83,12 +83,12 @@ func (l *lingering) expire(now time.Time) {
 	l.recent = slices.Delete(l.recent, 0, old)
 }
 
-// list returns the routes for [link.Update.Linger].
-func (l *lingering) list() (all []link.Linger) {
+// list returns the routes for [speakerlink.Update.Linger].
+func (l *lingering) list() (all []speakerlink.Linger) {
 	now := time.Now()
 	l.expire(now)
 	for k, s := range l.routes {
-		all = append(all, link.Linger{Key: k, For: s.until.Sub(now)})
+		all = append(all, speakerlink.Linger{Key: k, For: s.until.Sub(now)})
 	}
 	return all
 }

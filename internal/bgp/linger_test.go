@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/service/fitness"
 	"github.com/varve-net/varve/internal/testkit/testevent"
@@ -106,8 +106,8 @@ func TestHowLongARouteLingers(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			state, b := fsm.New("test"), New(Config{Node: "n1"})
 			s := story{testevent.Writer{T: t, Cluster: "test", State: state}}
-			b.status.Sessions = make([]link.SessionStatus, 1)
-			var u link.Update
+			b.status.Sessions = make([]speakerlink.SessionStatus, 1)
+			var u speakerlink.Update
 			for step := range strings.SplitSeq("joins n1, "+steps, ", ") {
 				s.tell(step)
 				had := len(b.linger.list())

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // CheckName is the name of the line in `varve status`.
@@ -50,7 +50,7 @@ func (b *BGP) check(ctx context.Context) (string, error) {
 
 // Peers returns the sessions, and all that is wrong with them.
 func (b *BGP) Peers(ctx context.Context) *varvev1.ListBGPPeersResponse {
-	var status link.Status
+	var status speakerlink.Status
 	var err error
 	if b.hasPeers() {
 		status, err = b.client.Status(ctx)
@@ -84,10 +84,10 @@ func (b *BGP) Peers(ctx context.Context) *varvev1.ListBGPPeersResponse {
 }
 
 // states returns the state of each peer of the plan.
-func (b *BGP) states(status link.Status) (all []link.SessionStatus) {
+func (b *BGP) states(status speakerlink.Status) (all []speakerlink.SessionStatus) {
 	for _, p := range b.peers {
-		s := link.SessionStatus{Session: p.Session, State: link.NoSession}
-		if i := slices.IndexFunc(status.Sessions, func(s link.SessionStatus) bool { return s.PeerID == p.PeerID }); i >= 0 {
+		s := speakerlink.SessionStatus{Session: p.Session, State: speakerlink.NoSession}
+		if i := slices.IndexFunc(status.Sessions, func(s speakerlink.SessionStatus) bool { return s.PeerID == p.PeerID }); i >= 0 {
 			s = status.Sessions[i]
 		}
 		all = append(all, s)
@@ -96,14 +96,14 @@ func (b *BGP) states(status link.Status) (all []link.SessionStatus) {
 }
 
 // trouble says what is wrong with a session, or returns "".
-func (b *BGP) trouble(s link.SessionStatus) string {
+func (b *BGP) trouble(s speakerlink.SessionStatus) string {
 	var why string
 	switch {
-	case s.State == link.NoSession && s.Error == "" && len(b.unusable) > 0:
+	case s.State == speakerlink.NoSession && s.Error == "" && len(b.unusable) > 0:
 		return "" // said already
-	case s.State == link.NoSession:
+	case s.State == speakerlink.NoSession:
 		return "has no session: " + cmp.Or(s.Error, "the speaker is starting")
-	case s.State != link.Established:
+	case s.State != speakerlink.Established:
 		why = "is " + s.State + ", not established"
 		if s.Error != "" {
 			why += ", after: " + s.Error
@@ -122,11 +122,11 @@ func (b *BGP) trouble(s link.SessionStatus) string {
 	return why
 }
 
-func (b *BGP) hasIPv6Route(id link.PeerID) bool {
-	return slices.ContainsFunc(b.table.Routes(), func(r link.Route) bool { return r.PeerID == id && r.Prefix.Addr().Is6() })
+func (b *BGP) hasIPv6Route(id speakerlink.PeerID) bool {
+	return slices.ContainsFunc(b.table.Routes(), func(r speakerlink.Route) bool { return r.PeerID == id && r.Prefix.Addr().Is6() })
 }
 
-func sessionPB(s link.SessionStatus) *varvev1.BGPSession {
+func sessionPB(s speakerlink.SessionStatus) *varvev1.BGPSession {
 	pb := &varvev1.BGPSession{
 		Instance:        s.Instance,
 		Name:            s.Peer,
@@ -182,8 +182,8 @@ func (b *BGP) Sessions() (all []metrics.BGPSession) {
 			Instance:    s.Instance,
 			Peer:        s.Peer,
 			Address:     pb.Address,
-			Established: s.State == link.Established,
-			BFD:         s.BFD != link.BFD{},
+			Established: s.State == speakerlink.Established,
+			BFD:         s.BFD != speakerlink.BFD{},
 			BFDUp:       s.BFDState == "up",
 		}
 		for _, f := range pb.Families {

@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/netdump"
 )
 
 // resolve completes peers with what only the host knows. It leaves out those that lack an address, and says why.
-func resolve(ctx context.Context, self *fsm.Node, peers []plan.Peer) (sessions []link.Session, problems []string) {
+func resolve(ctx context.Context, self *fsm.Node, peers []plan.Peer) (sessions []speakerlink.Session, problems []string) {
 	for _, p := range peers {
 		s, err := resolvePeer(ctx, self, p)
 		if err != nil {
@@ -29,7 +29,7 @@ func resolve(ctx context.Context, self *fsm.Node, peers []plan.Peer) (sessions [
 	return sessions, problems
 }
 
-func resolvePeer(ctx context.Context, self *fsm.Node, p plan.Peer) (s link.Session, err error) {
+func resolvePeer(ctx context.Context, self *fsm.Node, p plan.Peer) (s speakerlink.Session, err error) {
 	s = p.Session
 	if p.Gateway != "" {
 		s.Address, err = defaultGateway(ctx, p.Gateway == "ipv6")

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/bgp/dismiss"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/child"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -169,9 +169,9 @@ func program() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(filepath.Dir(self), link.Program)
+	path := filepath.Join(filepath.Dir(self), speakerlink.Program)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("%w; install the program %s of this version beside varve", err, link.Program)
+		return "", fmt.Errorf("%w; install the program %s of this version beside varve", err, speakerlink.Program)
 	}
 	return path, nil
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -56,10 +56,10 @@ func (b *BGP) resolve(ctx context.Context) {
 }
 
 // nextUpdate takes the changes that the speaker lacks. It also returns the digest of all routes.
-func (b *BGP) nextUpdate(serving bool) (link.Update, uint64) {
+func (b *BGP) nextUpdate(serving bool) (speakerlink.Update, uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	u := link.Update{
+	u := speakerlink.Update{
 		Sessions:   b.sessions,
 		Passwords:  map[string]string{},
 		Whole:      b.whole,
@@ -74,13 +74,13 @@ func (b *BGP) nextUpdate(serving bool) (link.Update, uint64) {
 	} else {
 		for k := range b.dirty {
 			if a, ok := b.table.Get(k); ok {
-				u.Announce = append(u.Announce, link.Route{Key: k, Attributes: a})
+				u.Announce = append(u.Announce, speakerlink.Route{Key: k, Attributes: a})
 			} else {
 				u.Withdraw = append(u.Withdraw, k)
 			}
 		}
 	}
-	b.whole, b.dirty = false, map[link.Key]bool{}
+	b.whole, b.dirty = false, map[speakerlink.Key]bool{}
 	if u.NothingNew {
 		for _, r := range u.Announce {
 			b.dirty[r.Key] = true
@@ -96,7 +96,7 @@ func (b *BGP) compare(ctx context.Context) error {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		same := status.Digest == b.digest &&
-			slices.EqualFunc(status.Sessions, b.status.Sessions, func(x, y link.SessionStatus) bool { return x.Session == y.Session })
+			slices.EqualFunc(status.Sessions, b.status.Sessions, func(x, y speakerlink.SessionStatus) bool { return x.Session == y.Session })
 		if status.Updated && !same && !b.whole {
 			b.drifts = []datapath.Drift{
 				{Kind: datapath.DriftBGP, Object: "speaker", What: "it had other sessions or routes than the agent had sent"},

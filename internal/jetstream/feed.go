@@ -15,7 +15,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/reload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"

@@ -23,7 +23,7 @@ import (
 	js "github.com/nats-io/nats.go/jetstream"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 	"github.com/varve-net/varve/internal/testkit/testwait"

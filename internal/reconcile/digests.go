@@ -5,7 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/varve-net/varve/internal/past/inforce"
+	"github.com/varve-net/varve/internal/kit/inforce"
 	"github.com/varve-net/varve/internal/x/offload"
 )
 

@@ -7,9 +7,9 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/inforce"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/past/inforce"
 	"github.com/varve-net/varve/projections"
 )
 

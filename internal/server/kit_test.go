@@ -20,7 +20,7 @@ import (
 	"github.com/varve-net/varve/internal/flows/explain"
 	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/fit"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"

@@ -14,13 +14,13 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/events/logapi"
 	"github.com/varve-net/varve/internal/events/natsapi"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/middleware"
 	"github.com/varve-net/varve/internal/kit/api/serving"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/server/nokernel"
 )
 
@@ -70,7 +70,7 @@ func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewJoinServiceHandler(s.wired().services.join, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
 	mux.Handle(varvev1connect.NewMeetServiceHandler(s.wired().services.mesh, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
-	mux.Handle("POST "+link.PathStale, http.MaxBytesHandler(http.HandlerFunc(s.wired().services.peer.AnswerSpeaker), middleware.MaxJoinBytes))
+	mux.Handle("POST "+speakerlink.PathStale, http.MaxBytesHandler(http.HandlerFunc(s.wired().services.peer.AnswerSpeaker), middleware.MaxJoinBytes))
 	h := &http.Server{Handler: serving.LogPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
 	return serving.ServeHTTP(ctx, h, middleware.HideTLS(l))
 }

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testleak"
@@ -30,7 +30,7 @@ func (w *routedCluster) installSpeaker() string {
 func (w *routedCluster) wantNoSpeaker(m *testcluster.Machine) {
 	w.Helper()
 	w.Eventually(m.Name+" has no speaker", func(ctx context.Context) error {
-		if s, err := link.NewClient(link.FolderOf(m.Socket())).Status(ctx); err == nil {
+		if s, err := speakerlink.NewClient(speakerlink.FolderOf(m.Socket())).Status(ctx); err == nil {
 			return fmt.Errorf("process %d answers", s.PID)
 		}
 		if files, _ := filepath.Glob(filepath.Join(m.Dir, "bgp", "*")); len(files) > 0 {
@@ -152,7 +152,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 	w.frr.startFRR()
 	w.bird.startBIRD()
 	w.server(n1, "web", "web", 10)
-	if out, _ := n1.Varve(t.Context(), "status"); strings.Contains(out, "\nbgp") || link.FolderOf(n1.Socket()).Wanted() {
+	if out, _ := n1.Varve(t.Context(), "status"); strings.Contains(out, "\nbgp") || speakerlink.FolderOf(n1.Socket()).Wanted() {
 		t.Errorf("a node without BGP has a speaker, or a line about it:\n%s", out)
 	}
 	w.apply(pool(1), service("web", 1, "Cluster"), w.peering(""), advertisement("all", "all", balancers), advertisement("pods", "all", pods))
@@ -191,7 +191,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 
 	t.Log("routers keep the routes while the speaker restarts, after a crash and for an upgrade")
 	w.Eventually("the speaker has saved its password", func(context.Context) error {
-		if saved, _ := os.ReadFile(link.FolderOf(n1.Socket()).Saved()); !strings.Contains(string(saved), password) {
+		if saved, _ := os.ReadFile(speakerlink.FolderOf(n1.Socket()).Saved()); !strings.Contains(string(saved), password) {
 			return errors.New("not yet")
 		}
 		return nil
@@ -211,7 +211,7 @@ func TestLifeOfASpeaker(t *testing.T) {
 	}
 
 	t.Log("what somebody else tells the speaker is undone")
-	_, err := link.NewClient(link.FolderOf(n1.Socket())).Update(t.Context(), link.Update{Whole: true})
+	_, err := speakerlink.NewClient(speakerlink.FolderOf(n1.Socket())).Update(t.Context(), speakerlink.Update{Whole: true})
 	w.Must(err)
 	w.wantSays(n1, "status", "it had other sessions or routes")
 	w.established(n1, 0)
@@ -262,7 +262,7 @@ func TestSpeakerAsInAPod(t *testing.T) {
 	t.Parallel()
 	w := newRoutedCluster(t, 1, "--bgp-speaker=external")
 	n1, program := w.nodes[0], w.installSpeaker()
-	folder := link.FolderOf(n1.Socket())
+	folder := speakerlink.FolderOf(n1.Socket())
 	start := func() *netns.Process {
 		p, err := netns.Start(n1.NS, program, "-pod", "-dir", string(folder))
 		w.Must(err)
@@ -282,7 +282,7 @@ func TestSpeakerAsInAPod(t *testing.T) {
 	w.bird.wantPaths("10.99.0.1/32", "via 192.0.2.1")
 	speaker = start()
 	w.Eventually("the speaker has sent its routes", func(ctx context.Context) error {
-		if sent, err := link.NewClient(folder).Sent(ctx); len(sent) != 2 {
+		if sent, err := speakerlink.NewClient(folder).Sent(ctx); len(sent) != 2 {
 			return fmt.Errorf("%v, %v", sent, err)
 		}
 		return nil

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service/fitness"
 )
 
@@ -34,7 +34,7 @@ func TestRoutersKeepARouteWhileAVIPMoves(t *testing.T) {
 		}},
 		{name: "a node hands over", cluster: "2", local: "2", do: func(w *week) {
 			w.untilDone(w.node(1), "node", "hand-over")
-			sent, err := link.NewClient(link.FolderOf(w.node(1).Socket())).Sent(w.Context())
+			sent, err := speakerlink.NewClient(speakerlink.FolderOf(w.node(1).Socket())).Sent(w.Context())
 			if w.Must(err); len(sent) > 0 {
 				w.Errorf("after the hand-over, the speaker sends %v", sent)
 			}

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/past/keeper"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/serving"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/testkit/testlog"

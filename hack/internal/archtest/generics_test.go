@@ -13,11 +13,11 @@ func TestImportersDoNotCompileTrees(t *testing.T) {
 	// varve never calls PopMin, so a package has its code only if it compiles all methods of a tree.
 	popMin := regexp.MustCompile(`(?m) T github\.com/tidwall/btree\..*\.PopMin$`)
 	for pkg, want := range map[string]bool{
-		"fsm":            true,
-		"projections":    true,
-		"internal/audit": false, // uses View and Tables
-		"internal/past":  false, // uses State and Projection
-		"dataplane":      false, // uses Map and PlainMap
+		"fsm":               true,
+		"projections":       true,
+		"internal/audit":    false, // uses View and Tables
+		"internal/kit/past": false, // uses State and Projection
+		"dataplane":         false, // uses Map and PlainMap
 	} {
 		compiled := strings.TrimSpace(goOutput(t, "list", "-export", "-f", "{{.Export}}", Module+"/"+pkg))
 		trees := len(popMin.FindAllString(goOutput(t, "tool", "nm", compiled), -1))

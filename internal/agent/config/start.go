@@ -9,19 +9,19 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/backup"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/doctor"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/nodes/boot"
 	"github.com/varve-net/varve/internal/nodes/join"
 	"github.com/varve-net/varve/internal/nodes/nodemark"
-	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/witnesses/signer"
 )
 
 // StartSettings returns the settings that decide how the node starts. named says that one has given the node's name.
 func (c Config) StartSettings(named bool) join.Config {
 	return join.Config{
-		StateDir: c.StateDir, DNSSocket: c.DNSSocket, Speaker: link.FolderOf(c.Socket),
+		StateDir: c.StateDir, DNSSocket: c.DNSSocket, Speaker: speakerlink.FolderOf(c.Socket),
 		Kernel:  dataplane.Config{PinDir: c.BPFRoot, HostRecord: HostRecord(c.StateDir)},
 		Cluster: c.Cluster, Node: c.Node, Named: named, Join: c.Join, Token: c.Token, Reset: c.Reset, Archive: c.Archive,
 		ClusterAddress: c.ClusterAddress, NoPort: c.ClusterAddress == ClusterAddressOff, Orchestrated: c.Orchestrator != nil,

@@ -13,8 +13,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/audit/suggested"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/policies/suggested"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/suggest"
 	"github.com/varve-net/varve/verdict"

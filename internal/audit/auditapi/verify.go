@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/past/inforce"
+	"github.com/varve-net/varve/internal/kit/inforce"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )

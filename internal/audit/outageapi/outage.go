@@ -22,8 +22,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/unseen"
-	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
 )

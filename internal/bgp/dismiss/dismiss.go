@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/child"
 )
 
@@ -14,7 +14,7 @@ const endTimeout = 30 * time.Second
 
 // Speaker makes the speaker withdraw all routes and end. It waits for that, unless the speaker runs in another
 // container; there it follows within a second.
-func Speaker(f link.Folder) error {
+func Speaker(f speakerlink.Folder) error {
 	if !f.Wanted() {
 		return nil
 	}

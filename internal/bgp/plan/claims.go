@@ -9,20 +9,20 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 // claim says that an advertisement asks for a route.
 type claim struct {
-	key  link.Key
+	key  speakerlink.Key
 	what *eventpb.BgpAdvertisement
 	addr netip.Addr // before aggregation
 }
 
 func (o offer) claim(prefix netip.Prefix) claim {
-	return claim{link.Key{PeerID: o.to, Prefix: prefix.Masked()}, o.what, prefix.Addr()}
+	return claim{speakerlink.Key{PeerID: o.to, Prefix: prefix.Masked()}, o.what, prefix.Addr()}
 }
 
 func (s *setup) rangeClaims() (out []claim) {
@@ -104,7 +104,7 @@ func wants(what *eventpb.BgpAdvertisement, x *fsm.Service, a netip.Addr) bool {
 
 // merge returns the attributes of a route for which several advertisements ask: all their communities, and the highest
 // local preference.
-func merge(counts []count) (out link.Attributes) {
+func merge(counts []count) (out speakerlink.Attributes) {
 	var standard []uint32
 	var large [][3]uint32
 	for _, n := range counts {

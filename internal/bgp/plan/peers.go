@@ -8,14 +8,14 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 // Peer is a session as far as the log describes it. The node adds what only its kernel knows.
 type Peer struct {
-	link.Session
+	speakerlink.Session
 	// Gateway is "ipv4" or "ipv6" if the peer is the default gateway of that family. Address is then zero.
 	Gateway string
 	// SourceInterface has the local address, unless LocalAddress is set.
@@ -24,7 +24,7 @@ type Peer struct {
 
 // offer says that a peer gets the routes of an advertisement in one family.
 type offer struct {
-	to   link.PeerID
+	to   speakerlink.PeerID
 	ipv6 bool
 	what *eventpb.BgpAdvertisement
 }
@@ -133,7 +133,7 @@ func (s *setup) addRanges(v fsm.View, old *setup, changes []fsm.Change) {
 }
 
 func (s *setup) addInstance(v fsm.View, in *eventpb.BgpInstance, override *eventpb.BgpInstanceOverride) {
-	router := link.Router{LocalASN: cmp.Or(override.GetLocalAsn(), in.LocalAsn), ListenPort: cmp.Or(override.GetLocalPort(), in.LocalPort)}
+	router := speakerlink.Router{LocalASN: cmp.Or(override.GetLocalAsn(), in.LocalAsn), ListenPort: cmp.Or(override.GetLocalPort(), in.LocalPort)}
 	router.RouterID, _ = netip.ParseAddr(override.GetRouterId()) // zero if it is empty
 	for _, a := range slices.Concat(s.self.TunnelAddresses, s.self.Addresses) {
 		if a.Is4() && !router.RouterID.IsValid() {
@@ -151,7 +151,7 @@ func (s *setup) addInstance(v fsm.View, in *eventpb.BgpInstance, override *event
 	}
 	for _, p := range in.Peers {
 		peer := Peer{
-			Session: link.Session{PeerID: link.PeerID{Instance: in.Name, Peer: p.Name}, Router: router, ASN: p.Asn},
+			Session: speakerlink.Session{PeerID: speakerlink.PeerID{Instance: in.Name, Peer: p.Name}, Router: router, ASN: p.Asn},
 			Gateway: p.GatewayFamily,
 		}
 		own := named(override.GetPeers(), p.Name)
@@ -181,11 +181,11 @@ func (s *setup) addPeer(v fsm.View, p Peer, c *eventpb.BgpPeerConfig) {
 	p.RestartSeconds = c.RestartSeconds
 	if b := c.Bfd; b != nil {
 		// Each instance would open UDP port 3784, and only one would get the packets.
-		if i := slices.IndexFunc(s.peers, func(x Peer) bool { return x.BFD != link.BFD{} && x.Instance != p.Instance }); i >= 0 {
+		if i := slices.IndexFunc(s.peers, func(x Peer) bool { return x.BFD != speakerlink.BFD{} && x.Instance != p.Instance }); i >= 0 {
 			s.problem("peer %s has no BFD, since only one instance of a node can use it, and %s does; move the peer there",
 				p.PeerID, s.peers[i].Instance)
 		} else {
-			p.BFD = link.BFD{TransmitMS: b.TransmitMs, ReceiveMS: b.ReceiveMs, Multiplier: b.Multiplier}
+			p.BFD = speakerlink.BFD{TransmitMS: b.TransmitMs, ReceiveMS: b.ReceiveMs, Multiplier: b.Multiplier}
 		}
 	}
 	p.IPv4, p.IPv6 = len(c.Families) == 0, len(c.Families) == 0

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -18,8 +18,8 @@ type Plan struct {
 	// claims has the claims of each service, and those for ranges of containers under the empty name.
 	claims map[fsm.ServiceRef][]claim
 	// routes counts the claims to each route, by advertisement. Many services may claim one aggregate.
-	routes map[link.Key][]count
-	lost   map[link.Key][]netip.Addr // see [Plan.Lost]
+	routes map[speakerlink.Key][]count
+	lost   map[speakerlink.Key][]netip.Addr // see [Plan.Lost]
 	rivals rivals
 }
 
@@ -30,7 +30,7 @@ type count struct {
 
 // New returns a plan without peers, which [Plan.Update] fills.
 func New(node string) *Plan {
-	return &Plan{node: node, claims: map[fsm.ServiceRef][]claim{}, routes: map[link.Key][]count{}, rivals: rivals{}}
+	return &Plan{node: node, claims: map[fsm.ServiceRef][]claim{}, routes: map[speakerlink.Key][]count{}, rivals: rivals{}}
 }
 
 // Of returns the plan of a node at a View.
@@ -65,20 +65,20 @@ func (p *Plan) servicePrefixes() map[netip.Prefix]bool {
 }
 
 // Route finds a route.
-func (p *Plan) Route(k link.Key) (link.Route, bool) {
+func (p *Plan) Route(k speakerlink.Key) (speakerlink.Route, bool) {
 	counts, ok := p.routes[k]
-	return link.Route{Key: k, Attributes: merge(counts)}, ok
+	return speakerlink.Route{Key: k, Attributes: merge(counts)}, ok
 }
 
 // Explained is a route with the services that have an address in it, sorted.
 type Explained struct {
-	link.Route
+	speakerlink.Route
 	Services []string
 }
 
 // Routes returns all routes, sorted.
 func (p *Plan) Routes() []Explained {
-	services := map[link.Key][]string{}
+	services := map[speakerlink.Key][]string{}
 	//purity:ordered the lists are sorted below
 	for ref, claims := range p.claims {
 		for _, c := range claims {
@@ -91,7 +91,7 @@ func (p *Plan) Routes() []Explained {
 	//purity:ordered the result is sorted below
 	for k, counts := range p.routes {
 		slices.Sort(services[k])
-		all = append(all, Explained{link.Route{Key: k, Attributes: merge(counts)}, slices.Compact(services[k])})
+		all = append(all, Explained{speakerlink.Route{Key: k, Attributes: merge(counts)}, slices.Compact(services[k])})
 	}
 	slices.SortFunc(all, func(a, b Explained) int { return a.Compare(b.Key) })
 	return all
@@ -99,7 +99,7 @@ func (p *Plan) Routes() []Explained {
 
 // Update moves the plan to another View. It returns the keys of the routes that may have changed, in any order, and
 // some of them twice. Unless advertisements or this node have changed, its cost depends only on what has.
-func (p *Plan) Update(v fsm.View) (touched []link.Key) {
+func (p *Plan) Update(v fsm.View) (touched []speakerlink.Key) {
 	was, old := p.view, p.setup
 	changes, known := v.ChangesSince(was)
 	p.view, p.lost = v, nil
@@ -189,7 +189,7 @@ func concerns(c fsm.Change, was, is fsm.View) (fsm.ServiceRef, bool) {
 	return l.ServiceRef(), ok && x.Local()
 }
 
-func (p *Plan) rebuild() (touched []link.Key) {
+func (p *Plan) rebuild() (touched []speakerlink.Key) {
 	clear(p.rivals)
 	//purity:ordered the caller gets them in any order
 	for ref := range p.claims {
@@ -203,7 +203,7 @@ func (p *Plan) rebuild() (touched []link.Key) {
 }
 
 // replace replaces the claims of a service, and appends the keys of the old and the new ones to touched.
-func (p *Plan) replace(ref fsm.ServiceRef, claims []claim, touched []link.Key) []link.Key {
+func (p *Plan) replace(ref fsm.ServiceRef, claims []claim, touched []speakerlink.Key) []speakerlink.Key {
 	old := p.claims[ref]
 	if slices.Equal(old, claims) {
 		return touched
@@ -213,7 +213,7 @@ func (p *Plan) replace(ref fsm.ServiceRef, claims []claim, touched []link.Key) [
 		touched = append(touched, c.key)
 	}
 	if p.lost == nil {
-		p.lost = map[link.Key][]netip.Addr{}
+		p.lost = map[speakerlink.Key][]netip.Addr{}
 	}
 	for _, c := range old {
 		p.count(c, -1)

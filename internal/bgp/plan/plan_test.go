@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/service/fitness"
 	"github.com/varve-net/varve/internal/testkit/testcost"
@@ -213,7 +213,7 @@ func TestPeersAndProblems(t *testing.T) {
 func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		w, p, tables := newCluster(t, peering, onlyIPv4), New("n1"), projections.New("n1")
-		var followed link.Table
+		var followed speakerlink.Table
 		node, number := rapid.SampledFrom([]string{"n1", "n2", "n3"}), rapid.IntRange(1, 3)
 		for range 30 {
 			switch n := number.Draw(t, "service"); rapid.IntRange(0, 11).Draw(t, "step") {
@@ -268,7 +268,7 @@ func TestUpdatesEqualAPlanFromScratch(t *testing.T) {
 			for row := range projections.FrontendMap.In(inForce).All() {
 				served = append(served, projections.FrontendMap.KeyText(view, row.Key))
 			}
-			var fresh link.Table
+			var fresh speakerlink.Table
 			for _, r := range Of(view, "n1").Routes() {
 				fresh.Set(r.Route)
 				if r.Prefix.IsSingleIP() && !slices.ContainsFunc(served, func(key string) bool {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service/fitness"
 )
 
@@ -31,10 +31,10 @@ const (
 )
 
 // Lost returns the addresses for which the node had a route that the last [Plan.Update] has removed, in any order.
-func (p *Plan) Lost(k link.Key) []netip.Addr { return p.lost[k] }
+func (p *Plan) Lost(k speakerlink.Key) []netip.Addr { return p.lost[k] }
 
 // CanServe reports whether the node would have a route for an address, if there were no better node.
-func (p *Plan) CanServe(k link.Key, addr netip.Addr) bool {
+func (p *Plan) CanServe(k speakerlink.Key, addr netip.Addr) bool {
 	return slices.ContainsFunc(p.view.ServicesWithAddress(addr), func(x *fsm.Service) bool {
 		claims, a := p.setup.offered(p.view, x, addr)
 		return slices.ContainsFunc(claims, func(c claim) bool { return c.key == k }) && a.Evaluate(p.setup.self).Flaws < fitness.Unable

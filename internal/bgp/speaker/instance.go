@@ -14,7 +14,7 @@ import (
 	"github.com/osrg/gobgp/v4/pkg/packet/bgp"
 	"github.com/osrg/gobgp/v4/pkg/server"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 const (
@@ -31,13 +31,13 @@ var errNoPassword = errors.New("its password is missing")
 
 // instance is one server of GoBGP.
 type instance struct {
-	link.Router
+	speakerlink.Router
 	server *server.BgpServer
 	cancel context.CancelFunc
 
-	wanted    []link.Session
-	peers     map[link.PeerID]peer // those that GoBGP has
-	histories map[link.PeerID]*history
+	wanted    []speakerlink.Session
+	peers     map[speakerlink.PeerID]peer // those that GoBGP has
+	histories map[speakerlink.PeerID]*history
 
 	marks    map[class]uint32
 	lastMark uint32
@@ -48,15 +48,15 @@ type instance struct {
 
 // peer has all that needs a new session if it changes.
 type peer struct {
-	link.Session
+	speakerlink.Session
 	password string
 }
 
-func startInstance(r link.Router, logger *slog.Logger) (*instance, error) {
+func startInstance(r speakerlink.Router, logger *slog.Logger) (*instance, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	in := &instance{
 		Router: r, server: server.NewBgpServer(server.LoggerOption(logger, new(slog.LevelVar))), cancel: cancel,
-		peers: map[link.PeerID]peer{}, histories: map[link.PeerID]*history{}, marks: map[class]uint32{}, paths: map[netip.Prefix][]uint32{},
+		peers: map[speakerlink.PeerID]peer{}, histories: map[speakerlink.PeerID]*history{}, marks: map[class]uint32{}, paths: map[netip.Prefix][]uint32{},
 	}
 	go in.server.Serve()
 	global := &api.Global{Asn: r.LocalASN, RouterId: r.RouterID.String(), ListenPort: int32(r.ListenPort)}
@@ -84,7 +84,7 @@ func (in *instance) stop(restart bool) error {
 	return nil
 }
 
-func asPeer(s link.Session, passwords map[string]string) peer {
+func asPeer(s speakerlink.Session, passwords map[string]string) peer {
 	s.NextHop4, s.NextHop6 = netip.Addr{}, netip.Addr{} // they belong to the routes
 	return peer{s, passwords[s.Secret]}
 }
@@ -92,7 +92,7 @@ func asPeer(s link.Session, passwords map[string]string) peer {
 // closePeers closes the sessions that are not wanted as they are.
 func (in *instance) closePeers(ctx context.Context, passwords map[string]string) error {
 	for _, p := range in.peers {
-		if slices.ContainsFunc(in.wanted, func(s link.Session) bool { return asPeer(s, passwords) == p }) {
+		if slices.ContainsFunc(in.wanted, func(s speakerlink.Session) bool { return asPeer(s, passwords) == p }) {
 			continue
 		}
 		if err := in.closePeer(ctx, p); err != nil {
@@ -150,7 +150,7 @@ func (p peer) settings(restarted bool) *api.Peer {
 			LocalRestarting: restarted,
 		}
 	}
-	if b := p.BFD; b != (link.BFD{}) {
+	if b := p.BFD; b != (speakerlink.BFD{}) {
 		out.Bfd = &api.BfdPeerConfig{
 			Enabled:                  true,
 			DesiredMinimumTxInterval: 1000 * b.TransmitMS,

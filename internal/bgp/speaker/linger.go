@@ -5,19 +5,19 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
-// stay is a route of [link.Update.Linger]. It is not saved.
+// stay is a route of [speakerlink.Update.Linger]. It is not saved.
 type stay struct {
-	link.Attributes
+	speakerlink.Attributes
 	until time.Time
 }
 
 // apply applies the routes of an update. Unless that is whole, it returns the prefixes whose routes may have changed.
-func (s *speaker) apply(u link.Update) map[netip.Prefix]bool {
+func (s *speaker) apply(u speakerlink.Update) map[netip.Prefix]bool {
 	now, before := time.Now(), s.lingering
-	s.lingering = map[link.Key]stay{}
+	s.lingering = map[speakerlink.Key]stay{}
 	for _, l := range u.Linger {
 		if a, ok := s.table.Get(l.Key); ok {
 			s.lingering[l.Key] = stay{a, now.Add(l.For)}

@@ -6,16 +6,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 func TestLingeringRoutesGoWithoutAnAgent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		key := func(name byte) link.Key {
-			return link.Key{Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, name}), 32)}
+		key := func(name byte) speakerlink.Key {
+			return speakerlink.Key{Prefix: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, 0, name}), 32)}
 		}
-		p, attributes := new(process), link.Attributes{Communities: "1:2"}
-		update := func(u link.Update) map[netip.Prefix]bool {
+		p, attributes := new(process), speakerlink.Attributes{Communities: "1:2"}
+		update := func(u speakerlink.Update) map[netip.Prefix]bool {
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			defer p.expire(t.Context())
@@ -40,19 +40,19 @@ func TestLingeringRoutesGoWithoutAnAgent(t *testing.T) {
 				t.Fatalf("peers get %q, want %q", got, names)
 			}
 		}
-		var routes []link.Route
-		var linger []link.Linger
+		var routes []speakerlink.Route
+		var linger []speakerlink.Linger
 		for i, name := range []byte("abcde") {
-			routes = append(routes, link.Route{Key: key(name), Attributes: attributes})
-			linger = append(linger, link.Linger{Key: key(name), For: time.Duration(i+1) * time.Second})
+			routes = append(routes, speakerlink.Route{Key: key(name), Attributes: attributes})
+			linger = append(linger, speakerlink.Linger{Key: key(name), For: time.Duration(i+1) * time.Second})
 		}
-		update(link.Update{Announce: routes[:4]})
-		update(link.Update{Whole: true, Linger: linger})
+		update(speakerlink.Update{Announce: routes[:4]})
+		update(speakerlink.Update{Whole: true, Linger: linger})
 		want(0, "abcd")
 		if saved := p.speaker.whole().Update; len(saved.Announce)+len(saved.Linger) > 0 {
 			t.Errorf("the next speaker would start with %v", saved)
 		}
-		if changed := update(link.Update{Announce: routes[2:3], Linger: linger[:3]}); !changed[key('d').Prefix] {
+		if changed := update(speakerlink.Update{Announce: routes[2:3], Linger: linger[:3]}); !changed[key('d').Prefix] {
 			t.Errorf("d is not among the changes: %v", changed)
 		}
 		want(time.Second-1, "abc")

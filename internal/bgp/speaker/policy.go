@@ -11,7 +11,7 @@ import (
 	"github.com/osrg/gobgp/v4/pkg/apiutil"
 	"github.com/osrg/gobgp/v4/pkg/packet/bgp"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // GoBGP has one path for each prefix, but each peer gets its own routes, with its own attributes. So a path carries a
@@ -20,7 +20,7 @@ import (
 
 // class is what a mark stands for.
 type class struct {
-	link.Attributes
+	speakerlink.Attributes
 	peer    netip.Addr
 	nextHop netip.Addr // zero: the session's local address
 }
@@ -88,7 +88,7 @@ func (c class) actions() *api.Actions {
 }
 
 // finder finds the route that a peer should get.
-type finder func(link.Key) (link.Attributes, bool)
+type finder func(speakerlink.Key) (speakerlink.Attributes, bool)
 
 // announce gives GoBGP the paths for some prefixes, as find has them. If they are all prefixes, it also forgets
 // the marks that are no longer used.
@@ -136,7 +136,7 @@ func (in *instance) announce(ctx context.Context, find finder, prefixes map[neti
 // marksOf returns the marks for a prefix, sorted, and adds them to used.
 func (in *instance) marksOf(find finder, prefix netip.Prefix, used map[class]uint32) (marks []uint32) {
 	for _, p := range in.wanted {
-		attributes, ok := find(link.Key{PeerID: p.PeerID, Prefix: prefix})
+		attributes, ok := find(speakerlink.Key{PeerID: p.PeerID, Prefix: prefix})
 		c := class{attributes, p.Address, p.NextHop4}
 		if prefix.Addr().Is6() {
 			c.nextHop = p.NextHop6

@@ -14,7 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -32,9 +32,9 @@ var errDismissed = errors.New("the node has no BGP")
 
 // Config has the settings of the process.
 type Config struct {
-	Folder link.Folder
+	Folder speakerlink.Folder
 	// Pod says that the speaker is a container. It then waits while the node has no BGP, and takes the end of ctx for
-	// the start of a graceful restart, unless [link.Folder.Leaving].
+	// the start of a graceful restart, unless [speakerlink.Folder.Leaving].
 	Pod    bool
 	Logger *slog.Logger
 }
@@ -116,7 +116,7 @@ func serve(ctx context.Context, c Config) error {
 }
 
 // nodeLeaves reports whether the agent says in time that the node shuts down, or a cleanup begins.
-func nodeLeaves(f link.Folder) bool {
+func nodeLeaves(f speakerlink.Folder) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), leavingDelay)
 	defer cancel()
 	for range timing.Every(ctx, leavingDelay/100) {
@@ -184,11 +184,11 @@ func (p *process) stop(restart bool) error {
 
 func (p *process) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle(link.PathStatus, handle(p, func(ctx context.Context, _ any) (link.Status, error) { return p.speaker.status(ctx) }))
-	mux.Handle(link.PathSent, handle(p, func(ctx context.Context, _ any) ([]link.Key, error) { return p.speaker.sent(ctx) }))
-	mux.Handle(link.PathBeat, handle(p, p.beat))
-	mux.Handle(link.PathUpgrade, handle(p, p.upgrade))
-	mux.Handle(link.PathUpdate, handle(p, func(ctx context.Context, u link.Update) (link.Status, error) {
+	mux.Handle(speakerlink.PathStatus, handle(p, func(ctx context.Context, _ any) (speakerlink.Status, error) { return p.speaker.status(ctx) }))
+	mux.Handle(speakerlink.PathSent, handle(p, func(ctx context.Context, _ any) ([]speakerlink.Key, error) { return p.speaker.sent(ctx) }))
+	mux.Handle(speakerlink.PathBeat, handle(p, p.beat))
+	mux.Handle(speakerlink.PathUpgrade, handle(p, p.upgrade))
+	mux.Handle(speakerlink.PathUpdate, handle(p, func(ctx context.Context, u speakerlink.Update) (speakerlink.Status, error) {
 		p.unsaved = p.speaker.update(ctx, u, false) || p.unsaved
 		p.speaker.updated = p.speaker.updated || u.Whole
 		p.expire(ctx)
@@ -197,7 +197,7 @@ func (p *process) handler() http.Handler {
 	return mux
 }
 
-// upgrade implements [link.Client.Upgrade].
+// upgrade implements [speakerlink.Client.Upgrade].
 func (p *process) upgrade(_ context.Context, program string) (bool, error) {
 	running, err := os.Stat("/proc/self/exe")
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/durable"
 )
 
@@ -15,7 +15,7 @@ import (
 type saved struct {
 	// Boot is the kernel's id of this boot. After the next one, the kernel serves none of the routes.
 	Boot   string
-	Update link.Update
+	Update speakerlink.Update
 	Past   past
 }
 
@@ -25,10 +25,10 @@ func bootID() (string, error) {
 }
 
 func (s *speaker) whole() saved {
-	return saved{Update: link.Update{Sessions: s.sessions, Passwords: s.passwords, Whole: true, Announce: s.table.Routes()}, Past: s.past}
+	return saved{Update: speakerlink.Update{Sessions: s.sessions, Passwords: s.passwords, Whole: true, Announce: s.table.Routes()}, Past: s.past}
 }
 
-func save(f link.Folder, s saved) (err error) {
+func save(f speakerlink.Folder, s saved) (err error) {
 	s.Boot, err = bootID()
 	if err != nil {
 		return err
@@ -37,7 +37,7 @@ func save(f link.Folder, s saved) (err error) {
 }
 
 // load returns what a speaker has saved since the last boot, or nil.
-func load(f link.Folder) (*saved, error) {
+func load(f speakerlink.Folder) (*saved, error) {
 	data, err := os.ReadFile(f.Saved())
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

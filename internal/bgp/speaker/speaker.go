@@ -11,27 +11,27 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // speaker has what the agent wants, and the servers that do it. It is not safe for concurrent use.
 type speaker struct {
 	logger *slog.Logger
 
-	sessions  []link.Session
+	sessions  []speakerlink.Session
 	passwords map[string]string
-	table     link.Table
-	lingering map[link.Key]stay
-	updated   bool // see link.Status
+	table     speakerlink.Table
+	lingering map[speakerlink.Key]stay
+	updated   bool // see speakerlink.Status
 	past      past
 
 	instances map[string]*instance
-	failed    map[link.PeerID]error // sessions that GoBGP does not have
+	failed    map[speakerlink.PeerID]error // sessions that GoBGP does not have
 }
 
 // update applies an update, and reports whether it has changed something. restarted says that peers may still have
 // the routes of an earlier process.
-func (s *speaker) update(ctx context.Context, u link.Update, restarted bool) bool {
+func (s *speaker) update(ctx context.Context, u speakerlink.Update, restarted bool) bool {
 	passwords := map[string]string{}
 	for _, session := range u.Sessions {
 		for _, from := range []map[string]string{s.passwords, u.Passwords} {
@@ -50,7 +50,7 @@ func (s *speaker) update(ctx context.Context, u link.Update, restarted bool) boo
 // reconcile makes GoBGP's state equal to the speaker's. It looks at the changed prefixes, or at all. What fails is
 // noted in s.failed, and tried again by the next call.
 func (s *speaker) reconcile(ctx context.Context, changed map[netip.Prefix]bool, all, restarted bool) {
-	wanted := map[string][]link.Session{}
+	wanted := map[string][]speakerlink.Session{}
 	for _, session := range s.sessions {
 		wanted[session.Instance] = append(wanted[session.Instance], session)
 	}
@@ -60,7 +60,7 @@ func (s *speaker) reconcile(ctx context.Context, changed map[netip.Prefix]bool, 
 		}
 	}
 	before := s.failed
-	s.failed = map[link.PeerID]error{}
+	s.failed = map[speakerlink.PeerID]error{}
 	for _, name := range slices.Sorted(maps.Keys(wanted)) {
 		// Routes come before sessions, so that a peer gets the End-of-RIB only after all of them.
 		in, err := s.prepareInstance(ctx, name, wanted[name], changed, all)
@@ -82,7 +82,7 @@ func (s *speaker) reconcile(ctx context.Context, changed map[netip.Prefix]bool, 
 
 // prepareInstance returns a running instance that has its routes, and no session that is not wanted.
 func (s *speaker) prepareInstance(
-	ctx context.Context, name string, sessions []link.Session, changed map[netip.Prefix]bool, all bool,
+	ctx context.Context, name string, sessions []speakerlink.Session, changed map[netip.Prefix]bool, all bool,
 ) (in *instance, err error) {
 	in = s.instances[name]
 	if in == nil {

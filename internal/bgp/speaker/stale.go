@@ -15,7 +15,7 @@ import (
 	"github.com/osrg/gobgp/v4/api"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -29,15 +29,15 @@ const (
 
 // past has what the speaker knows of the log.
 type past struct {
-	Beat link.Beat
+	Beat speakerlink.Beat
 	// Found is the newest answer, until the agent has come so far.
-	Found link.Answer
+	Found speakerlink.Answer
 }
 
 // shown finds a route that a peer gets.
-func (s *speaker) shown(k link.Key) (link.Attributes, bool) {
+func (s *speaker) shown(k speakerlink.Key) (speakerlink.Attributes, bool) {
 	if _, stale := slices.BinarySearchFunc(s.past.Found.Stale, k.Prefix, netip.Prefix.Compare); stale {
-		return link.Attributes{}, false
+		return speakerlink.Attributes{}, false
 	}
 	if a, ok := s.table.Get(k); ok {
 		return a, true
@@ -46,8 +46,8 @@ func (s *speaker) shown(k link.Key) (link.Attributes, bool) {
 	return l.Attributes, ok
 }
 
-// beat implements [link.Client.Beat].
-func (p *process) beat(ctx context.Context, b link.Beat) (bool, error) {
+// beat implements [speakerlink.Client.Beat].
+func (p *process) beat(ctx context.Context, b speakerlink.Beat) (bool, error) {
 	known := &p.speaker.past
 	if b.Revision == 0 {
 		b.Revision = known.Beat.Revision
@@ -55,13 +55,13 @@ func (p *process) beat(ctx context.Context, b link.Beat) (bool, error) {
 	p.unsaved = p.unsaved || !slices.Equal(known.Beat.Voters, b.Voters)
 	known.Beat, p.beatAt = b, time.Now()
 	if b.Revision >= known.Found.Since { // the agent's routes follow from that revision, too
-		p.withhold(ctx, link.Answer{})
+		p.withhold(ctx, speakerlink.Answer{})
 	}
 	return true, nil
 }
 
 // withhold withdraws the stale routes of an answer, and announces all others.
-func (p *process) withhold(ctx context.Context, found link.Answer) {
+func (p *process) withhold(ctx context.Context, found speakerlink.Answer) {
 	same := slices.Equal(found.Stale, p.speaker.past.Found.Stale)
 	p.speaker.past.Found = found
 	if same {
@@ -74,7 +74,7 @@ func (p *process) withhold(ctx context.Context, found link.Answer) {
 
 // followVoters asks the voters for as long as the agent is silent or behind, until ctx ends.
 func (p *process) followVoters(ctx context.Context) {
-	voters := map[link.Voter]*http.Client{}
+	voters := map[speakerlink.Voter]*http.Client{}
 	hangUp := func() {
 		for _, h := range voters {
 			h.CloseIdleConnections()
@@ -88,7 +88,7 @@ func (p *process) followVoters(ctx context.Context) {
 		b := p.speaker.past.Beat
 		due := len(b.Voters) > 0 && (b.Behind || time.Since(p.beatAt) > agentSilence)
 		p.unsaved = p.unsaved || (due && len(voters) == 0) // for the revision
-		q := link.Question{Node: b.Node, Pass: b.Pass, Revision: b.Revision, NoSession: due && !p.hasSession(ctx)}
+		q := speakerlink.Question{Node: b.Node, Pass: b.Pass, Revision: b.Revision, NoSession: due && !p.hasSession(ctx)}
 		p.mu.Unlock()
 		if !due {
 			hangUp()
@@ -122,10 +122,10 @@ func (p *process) hasSession(ctx context.Context) (has bool) {
 	return has
 }
 
-func (p *process) ask(ctx context.Context, h *http.Client, q link.Question) error {
+func (p *process) ask(ctx context.Context, h *http.Client, q speakerlink.Question) error {
 	limited, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
-	found, err := link.Ask(limited, h, q)
+	found, err := speakerlink.Ask(limited, h, q)
 	if err != nil {
 		return err
 	}
@@ -145,9 +145,9 @@ func (p *process) ask(ctx context.Context, h *http.Client, q link.Question) erro
 }
 
 // clientFor returns a client that talks only to one node of the cluster.
-func clientFor(v link.Voter, authority []byte) *http.Client {
+func clientFor(v speakerlink.Voter, authority []byte) *http.Client {
 	dialer := &tls.Dialer{Config: &tls.Config{
-		MinVersion: tls.VersionTLS13, NextProtos: []string{link.StaleProtocol},
+		MinVersion: tls.VersionTLS13, NextProtos: []string{speakerlink.StaleProtocol},
 		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection checks the certificate, which has no host name
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if err := trust.CheckNodeOf(s.PeerCertificates, authority); err != nil {

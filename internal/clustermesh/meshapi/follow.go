@@ -26,7 +26,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/middleware"
 	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/clients"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"

@@ -24,7 +24,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/fit"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/log"

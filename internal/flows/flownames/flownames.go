@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/internal/flows/flowrecord"
 	"github.com/varve-net/varve/internal/flows/lookups"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/log"
 )

@@ -3,7 +3,7 @@ package applyplan
 import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/manifest"
+	"github.com/varve-net/varve/internal/restore/manifest"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/service/fitness"
 	"github.com/varve-net/varve/log/eventpb"
@@ -54,12 +54,12 @@ func (s *sim) bgp() {
 
 // speaker asks the leader for two seconds, as the speaker of a node does, and returns the last answer.
 func (s *sim) speaker(node, signer string) string {
-	var last link.Answer
+	var last speakerlink.Answer
 	for range 4 {
 		s.pass(time.Second / 2)
 		var err error
-		pass := ed25519.Sign(keyOf(signer), link.PassText("test", node))
-		last, err = s.nodes[s.leads()].AnswerSpeaker(link.Question{
+		pass := ed25519.Sign(keyOf(signer), speakerlink.PassText("test", node))
+		last, err = s.nodes[s.leads()].AnswerSpeaker(speakerlink.Question{
 			Node: node, Pass: pass, Revision: uint64(s.reached(node)), NoSession: s.has("no session " + node),
 		})
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/log"
 )
 
@@ -26,21 +26,21 @@ func (o *Owners) speakerWord(node string) (last word, asks bool) {
 }
 
 // AnswerSpeaker tells the BGP speaker of another node which routes it must withdraw. Anybody can call it.
-func (o *Owners) AnswerSpeaker(q link.Question) (link.Answer, error) {
+func (o *Owners) AnswerSpeaker(q speakerlink.Question) (speakerlink.Answer, error) {
 	view, key := o.cfg.Log.View(), -1
 	n, ok := view.Node(q.Node)
 	if ok && n.Cluster() == "" {
 		key = slices.IndexFunc(n.Keys, func(k fsm.NodeKey) bool {
-			return ed25519.Verify(k.Key[:], link.PassText(view.Cluster(), q.Node), q.Pass)
+			return ed25519.Verify(k.Key[:], speakerlink.PassText(view.Cluster(), q.Node), q.Pass)
 		})
 	}
 	switch {
 	case key < 0:
-		return link.Answer{}, errors.New("no node of this cluster has signed the pass")
+		return speakerlink.Answer{}, errors.New("no node of this cluster has signed the pass")
 	case n.Left || key < len(n.Keys)-1: // another machine has the name now
-		return link.Answer{Revision: uint64(view.Revision()), Removed: true}, nil
+		return speakerlink.Answer{Revision: uint64(view.Revision()), Removed: true}, nil
 	}
 	o.speakers.Store(q.Node, word{log.Revision(q.Revision), q.NoSession, time.Now()})
 	found := view.Condition(q.Node)
-	return link.Answer{Revision: uint64(view.Revision()), Since: uint64(found.Revision), Stale: found.Stale, Reason: found.StaleReason}, nil
+	return speakerlink.Answer{Revision: uint64(view.Revision()), Since: uint64(found.Revision), Stale: found.Stale, Reason: found.StaleReason}, nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 	"github.com/varve-net/varve/log/witness"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"

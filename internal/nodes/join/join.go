@@ -18,12 +18,12 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/backup"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/nodes/heal"
 	"github.com/varve-net/varve/internal/nodes/nodemark"
-	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/proxy/process"
 )
 
@@ -40,7 +40,7 @@ type Config struct {
 	// SettingsChanged, if set, reports whether the configuration file differs from the one that was read.
 	SettingsChanged func() bool
 	// Speaker is the folder of the BGP speaker; empty: there is none.
-	Speaker link.Folder
+	Speaker speakerlink.Folder
 	// Kernel says where the machine's old endpoints are.
 	Kernel dataplane.Config
 	// Cluster may be empty. Unless a setting has Named it, Node is only the name for a new node.

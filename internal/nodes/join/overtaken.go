@@ -6,8 +6,8 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/nodes/heal"
-	"github.com/varve-net/varve/internal/past"
 )
 
 // LeaveOldEpoch is for a stopped worker whose log differs from that of its voters. If they have begun a newer epoch,

@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 )
 
 // noteOwner prepares the file that says to which cluster of the orchestrator the log belongs. anew says that the node has

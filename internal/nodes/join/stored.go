@@ -17,10 +17,10 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/backup"
+	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/nodes/boot"
 	"github.com/varve-net/varve/internal/nodes/nodemark"
-	"github.com/varve-net/varve/internal/past"
-	"github.com/varve-net/varve/internal/past/inforce"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )

@@ -8,9 +8,9 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // checkLeaderCall returns an error unless the caller may be the leader, and this node has the part that answers.
@@ -57,9 +57,9 @@ func (s *Service) PlanSpread(
 	return connect.NewResponse(plan), nil
 }
 
-// AnswerSpeaker answers [link.PathStale]. The caller has no certificate.
+// AnswerSpeaker answers [speakerlink.PathStale]. The caller has no certificate.
 func (s *Service) AnswerSpeaker(w http.ResponseWriter, r *http.Request) {
-	var q link.Question
+	var q speakerlink.Question
 	if err := json.NewDecoder(r.Body).Decode(&q); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return

@@ -17,9 +17,9 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/staged"
-	yamlof "github.com/varve-net/varve/internal/kit/manifest"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/restore"
+	yamlof "github.com/varve-net/varve/internal/restore/manifest"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/log"

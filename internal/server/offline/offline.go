@@ -22,7 +22,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	clusterarchive "github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/server/nokernel"
 	"github.com/varve-net/varve/internal/x/socket"

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service/fallbacknote"
+	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/offload"
 	"github.com/varve-net/varve/log"

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/service/fallbacknote"
+	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )

@@ -25,8 +25,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/tenant"
-	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/log"
 )

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log/witness"
 )
 

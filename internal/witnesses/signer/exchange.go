@@ -7,7 +7,7 @@ import (
 
 	"filippo.io/edwards25519"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // Public returns the public half of the key in use, or nil.
@@ -52,5 +52,5 @@ func (s *Keys) SpeakerPass() []byte {
 	if s.key == nil {
 		return nil
 	}
-	return ed25519.Sign(s.key, link.PassText(s.cluster, s.node))
+	return ed25519.Sign(s.key, speakerlink.PassText(s.cluster, s.node))
 }

@@ -19,12 +19,12 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/agent"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/cni"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/socket"
 )
 
@@ -112,7 +112,7 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 		const what = "remove the mark that this machine is a node, and its last host firewall"
 		left = append(left, dataplane.Leftover{Kind: "file", Name: folder, What: what, Remove: remove})
 	}
-	left = append(left, leftover.Speaker(link.FolderOf(socket))...)
+	left = append(left, leftover.Speaker(speakerlink.FolderOf(socket))...)
 	// The order matters. Withdraw all routes before anything else. Then remove the interfaces of varve's containers,
 	// so that none has an interface without policy. Containers that another network connected keep running:
 	// remove the BPF programs that send their packets to the proxy, then end the proxy, then remove the rest.

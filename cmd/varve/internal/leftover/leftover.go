@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	dnslink "github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/proxy/process"
 	"github.com/varve-net/varve/internal/x/owned"
@@ -29,7 +29,7 @@ func Proxy(ctx context.Context, socket string) []dataplane.Leftover {
 }
 
 // Speaker finds a BGP speaker, or its empty folder.
-func Speaker(f link.Folder) []dataplane.Leftover {
+func Speaker(f speakerlink.Folder) []dataplane.Leftover {
 	if files, err := os.ReadDir(string(f)); err != nil || (!f.Wanted() && len(files) > 0) {
 		return nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/api/findings"
 	"github.com/varve-net/varve/internal/kit/fit"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/log"

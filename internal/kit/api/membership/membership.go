@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/varve-net/varve/internal/bgp/link"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 
 	"connectrpc.com/connect"
 
@@ -99,7 +99,7 @@ type AddressOwners interface {
 	// PlanSpread returns, on the leader, the moves that would spread the addresses evenly.
 	PlanSpread() (*varvev1.PlanSpreadResponse, error)
 	// AnswerSpeaker checks and answers the question of another node's BGP speaker.
-	AnswerSpeaker(link.Question) (link.Answer, error)
+	AnswerSpeaker(speakerlink.Question) (speakerlink.Answer, error)
 }
 
 // PlanSpread returns the leader's plan. It fails on other nodes.

@@ -8,7 +8,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/manifest"
+	"github.com/varve-net/varve/internal/restore/manifest"
 )
 
 // Kinds returns the kinds of all rows.

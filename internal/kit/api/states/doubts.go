@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/api/doubt"
-	"github.com/varve-net/varve/internal/service/fallbacknote"
+	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"

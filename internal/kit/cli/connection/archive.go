@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/bugtool"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/nearest"
 	"github.com/varve-net/varve/log"
 )
