@@ -19,6 +19,7 @@ import (
 	"github.com/varve-net/varve/internal/endpoint/quota"
 	"github.com/varve-net/varve/internal/events/logtime"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/internal/l2"
 	"github.com/varve-net/varve/internal/networking/idle"
 	"github.com/varve-net/varve/internal/networking/masq"
@@ -36,7 +37,6 @@ import (
 	"github.com/varve-net/varve/internal/service/pools"
 	"github.com/varve-net/varve/internal/service/proxyhealth"
 	"github.com/varve-net/varve/internal/service/services"
-	"github.com/varve-net/varve/internal/status/probe"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

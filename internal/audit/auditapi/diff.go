@@ -15,10 +15,10 @@ import (
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
-	"github.com/varve-net/varve/internal/kit/api/stateapi"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/reconcile/maprows"
+	"github.com/varve-net/varve/internal/restore/stateapi"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )

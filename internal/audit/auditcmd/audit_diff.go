@@ -10,7 +10,6 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/api/stateapi"
 	"github.com/varve-net/varve/internal/kit/cli/bpfmaps"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
@@ -18,6 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
+	"github.com/varve-net/varve/internal/restore/stateapi"
 	"github.com/varve-net/varve/internal/x/nearest"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/status/probe"
+	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"

@@ -8,7 +8,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit/evidence"
-	"github.com/varve-net/varve/internal/status/probe"
+	"github.com/varve-net/varve/internal/kit/probe"
 )
 
 // pingsNow is how many pings of each kind must all be lost.

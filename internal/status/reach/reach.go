@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/fsm/index"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/status/probe"
+	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/internal/x/echo"
 	"github.com/varve-net/varve/internal/x/timing"
 )

@@ -11,7 +11,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/status/probe"
+	"github.com/varve-net/varve/internal/kit/probe"
 )
 
 // Values of the label "type" in metrics.

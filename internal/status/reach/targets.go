@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
-	"github.com/varve-net/varve/internal/status/probe"
+	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )

@@ -114,7 +114,7 @@ func TestManifestsCanBeApplied(t *testing.T) {
 }
 
 func TestTheManualHasEveryKind(t *testing.T) {
-	page, err := os.ReadFile("../../../../docs/reference/past.md")
+	page, err := os.ReadFile("../../../docs/reference/past.md")
 	if err != nil {
 		t.Fatal(err)
 	}
