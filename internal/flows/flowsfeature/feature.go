@@ -19,7 +19,7 @@ import (
 // Feature registers what this folder adds to varve.
 type Feature struct{}
 
-// Provide provides the readers of recorded flows, for this node and for all nodes.
+// Provide provides the readers of recorded flows, for this node and for all nodes, and their service.
 func (Feature) Provide(a *feature.API) {
 	archived, _ := a.Find[archive.FlowStore]()
 	records := &flowrecord.Records{
@@ -47,11 +47,6 @@ func (Feature) Provide(a *feature.API) {
 		Records: records,
 		Logger:  a.Logger,
 	}
-	a.Provide(records, allNodes, namer)
-}
-
-// Routes adds the service for flows.
-func (Feature) Routes(a *feature.API) {
 	s := &flowapi.Service{
 		Cluster:    a.Cluster,
 		Node:       a.Node,
@@ -61,13 +56,17 @@ func (Feature) Routes(a *feature.API) {
 		Log:        a.Log,
 		Flows:      a.Use[*flows.Store](),
 		OtherNodes: a.OtherNodes,
-		Records:    a.Use[*flowrecord.Records](),
-		AllNodes:   a.Use[*gather.Nodes](),
-		Namer:      a.Use[*flownames.Namer](),
+		Records:    records,
+		AllNodes:   allNodes,
+		Namer:      namer,
 		Requests:   a.Use[*requestlog.Reader](),
 	}
-	a.Handle(varvev1connect.NewFlowServiceHandler(s, a.Options))
-	a.Provide(s)
+	a.Provide(records, allNodes, namer, s)
+}
+
+// Routes adds the service for flows.
+func (Feature) Routes(a *feature.API) {
+	a.Handle(varvev1connect.NewFlowServiceHandler(a.Use[*flowapi.Service](), a.Options))
 }
 
 // Commands adds `varve monitor` and `varve observe`.

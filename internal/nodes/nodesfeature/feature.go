@@ -9,10 +9,10 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/bgp/link"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/api/middleware"
 	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/nodes/clusterapi"
 	"github.com/varve-net/varve/internal/nodes/clustercmd"
 	"github.com/varve-net/varve/internal/nodes/peerapi"
@@ -81,7 +81,7 @@ func routePeers(a *feature.API) {
 
 	joiner := &peerapi.Joiner{Cluster: a.Cluster, Node: a.Node, Log: a.Log, Past: a.Past, Members: a.Members, Logger: a.Logger}
 	a.JoinMux.Handle(varvev1connect.NewJoinServiceHandler(joiner, a.JoinOptions))
-	a.JoinMux.Handle("POST "+link.PathStale, http.MaxBytesHandler(http.HandlerFunc(peers.AnswerSpeaker), middleware.MaxJoinBytes))
+	a.JoinMux.Handle("POST "+speakerlink.PathStale, http.MaxBytesHandler(http.HandlerFunc(peers.AnswerSpeaker), middleware.MaxJoinBytes))
 	a.Provide(peers, joiner)
 }
 
