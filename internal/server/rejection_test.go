@@ -21,7 +21,8 @@ func TestOnlyAnOverlapOfClustersHasItsRemedy(t *testing.T) {
 		other := &varvev1.ClusterDescription{
 			Name: name, Authority: []byte(authority), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{cidr},
 		}
-		_, err := k.server.wired().api.Use[*meshapi.Service]().Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
+		mesh := k.server.wired().api.Use[*meshapi.Service]()
+		_, err := mesh.Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
 		return err
 	}
 	if err := connectTo("overlaps", "a", "10.8.0.0/16"); err != nil {

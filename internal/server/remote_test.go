@@ -270,7 +270,8 @@ func TestWorkerSendsPeopleToVoters(t *testing.T) {
 	id, bundle := voter.person(t, "anna", eventpb.Role_ROLE_ADMIN)
 	known := &eventpb.CredentialIssued{Id: id, Kind: eventpb.CredentialKind_CERTIFICATE, Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}
 	admin := Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "test"}
-	e, err := worker.server.wired().api.Writer.EventOf(admin, &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: known}})
+	issued := &eventpb.Event{Payload: &eventpb.Event_CredentialIssued{CredentialIssued: known}}
+	e, err := worker.server.wired().api.Writer.EventOf(admin, issued)
 	if err != nil {
 		t.Fatal(err)
 	}

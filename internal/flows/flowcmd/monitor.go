@@ -62,7 +62,9 @@ With -o json, each event is one line of JSON.`,
 			if err != nil {
 				return calls.StreamEnd(cmd.Context(), err)
 			}
-			return calls.Receive(cmd.Context(), stream, true, func(e *varvev1.DatapathEvent) error { return calls.PrintLine(out, e, eventLine(out, e)) })
+			return calls.Receive(cmd.Context(), stream, true, func(e *varvev1.DatapathEvent) error {
+				return calls.PrintLine(out, e, eventLine(out, e))
+			})
 		}),
 	}
 	flags := cmd.Flags()

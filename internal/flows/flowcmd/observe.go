@@ -80,10 +80,14 @@ end of the record.`,
 				return calls.StreamEnd(cmd.Context(), err)
 			}
 			if !req.AllNodes {
-				return conclude.ReceiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, nil) })
+				return conclude.ReceiveOwn(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error {
+					return printFlow(out, r, nil)
+				})
 			}
 			var nodes conclude.NodeColumn
-			return conclude.ReceiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error { return printFlow(out, r, &nodes) })
+			return conclude.ReceiveAll(cmd.Context(), out, stream, req.Follow, func(r *varvev1.ObserveResponse) error {
+				return printFlow(out, r, &nodes)
+			})
 		}),
 	}
 	flags := cmd.Flags()

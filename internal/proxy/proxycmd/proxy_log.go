@@ -87,7 +87,9 @@ func printProxyLogs[Q, T, E any, W conclude.WithCoverage[T], M proxyEntry[E]](
 	return conclude.ReceiveAll(ctx, out, stream, follow, func(m W) error { return printProxyEntry(out, &nodes, entry(m), describe) })
 }
 
-func printProxyEntry[E any, M proxyEntry[E]](out *output.Printer, nodes *conclude.NodeColumn, e M, describe func(*output.Printer, M) string) error {
+func printProxyEntry[E any, M proxyEntry[E]](
+	out *output.Printer, nodes *conclude.NodeColumn, e M, describe func(*output.Printer, M) string,
+) error {
 	paint := out.Colors.Bad
 	if e.GetVerdict() == "allowed" {
 		paint = out.Colors.Good
