@@ -47,7 +47,7 @@ struct {
 
 const volatile __u8 can_explain = 0; /* the kernel supports bpf_set_retval */
 
-/* The agent's socket that leaves a service to kube-proxy. internal/kubernetes/apiroute sets it. */
+/* The agent's socket that leaves a service to kube-proxy. internal/kit/apiroute sets it. */
 #define MARK_UNTRANSLATED (MARK_PROBE | 1)
 
 #define PROCEED 1

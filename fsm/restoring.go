@@ -10,7 +10,7 @@ import (
 // and is at most about partBytes long. The last event makes all of them take effect.
 // restore must be a new name for the restore.
 func (v View) RestoreEvents(restore string, partBytes int) []*eventpb.Event {
-	chain, digest, declared := v.Chain(), v.Digest(), v.DeclaredDigest()
+	declared := v.DeclaredDigest()
 	b := partBuilder{restore: restore, maxBytes: partBytes}
 	for n := range v.Namespaces() {
 		set := &eventpb.NamespaceSet{Name: n.Name, Labels: n.Labels}
@@ -28,7 +28,7 @@ func (v View) RestoreEvents(restore string, partBytes int) []*eventpb.Event {
 		Restore: restore,
 		Parts:   uint32(len(b.events)),
 		Digest:  declared[:],
-		Source:  &eventpb.SnapshotSource{Revision: uint64(v.Revision()), TimeUnixNs: v.TimeNS(), Chain: chain[:], Digest: digest[:]},
+		Source:  v.SnapshotSource(),
 	}}})
 }
 
@@ -65,4 +65,10 @@ func (b *partBuilder) end() {
 	b.part.Digest = sum[:]
 	b.events = append(b.events, &eventpb.Event{Payload: &eventpb.Event_SnapshotStaged{SnapshotStaged: b.part}})
 	b.part, b.bytes, b.digest = nil, 0, log.Digest{}
+}
+
+// SnapshotSource names the View as the state from which a restore takes its objects.
+func (v View) SnapshotSource() *eventpb.SnapshotSource {
+	chain, digest := v.Chain(), v.Digest()
+	return &eventpb.SnapshotSource{Revision: uint64(v.Revision()), TimeUnixNs: v.TimeNS(), Chain: chain[:], Digest: digest[:]}
 }

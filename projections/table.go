@@ -162,3 +162,25 @@ func newTable[K, V comparable](c *codec[K, V], rows []*Row[K, V]) (Table[K, V], 
 	t.digest = digest.Sum()
 	return t, nil
 }
+
+// DiffTable calls fn for each row that differs between two tables: first for the rows of
+// the later table, in its order, then for the removed ones. Either table may be nil.
+func DiffTable[K, V comparable](was, is *Table[K, V], fn func(was, is *Row[K, V]) error) error {
+	for row := range is.All() {
+		old, ok := was.Get(row.Key)
+		if ok && old.Value == row.Value {
+			continue
+		}
+		if err := fn(old, row); err != nil {
+			return err
+		}
+	}
+	for row := range was.All() {
+		if _, ok := is.Get(row.Key); !ok {
+			if err := fn(row, nil); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

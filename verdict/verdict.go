@@ -473,3 +473,11 @@ func addresses(q Question) (from, to netip.Addr, ipv6 bool, err error) {
 	}
 	return from, to, false, fmt.Errorf("%s to %s, %s: %w", q.From, q.To, policy.ProtocolName(q.Protocol), ErrFamily)
 }
+
+// Backends returns the answer for each server that may get a connection.
+func Backends(a *Answer) []*Answer {
+	if a.Service != nil {
+		return a.Service.Backends
+	}
+	return []*Answer{a}
+}

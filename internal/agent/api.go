@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/internal/agent/status"
 	"github.com/varve-net/varve/internal/backup/lastbackup"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/login"
 	"github.com/varve-net/varve/internal/login/portal"
 	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/ui/page"
@@ -156,7 +156,7 @@ func (n node) newServer(ctx context.Context, cfg server.Config, o *observers) (*
 }
 
 // openPortal adds the part at which the orchestrator's users log in, if the settings ask for it.
-func (n node) openPortal(ctx context.Context, api *server.Server, provider login.Provider) error {
+func (n node) openPortal(ctx context.Context, api *server.Server, provider orchestrator.LoginProvider) error {
 	if n.LoginAddress == "" {
 		return nil
 	}

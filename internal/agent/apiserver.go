@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/netip"
 
+	"github.com/varve-net/varve/internal/kit/apiroute"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/kubernetes/apiroute"
 )
 
 // apiServerProbes returns the part that checks the connection to the orchestrator, if there is one.

@@ -68,7 +68,9 @@ func (n node) observe(e *enforcer) (_ *observers, err error) {
 		Recorded: o.flows,
 		Logger:   n.Logger,
 	})
-	o.shares = quota.New(quota.Config{Kernel: e.kernel, Endpoints: e.endpoints, Proxy: proxy, Publish: o.events.Publish, Logger: n.Logger})
+	o.shares = quota.New(quota.Config{
+		Kernel: e.kernel, Endpoints: e.endpoints, Proxy: dnsclient.Overuses(proxy), Publish: o.events.Publish, Logger: n.Logger,
+	})
 	o.reach = reach.New(reach.Config{
 		Node: n.Node, EnableIPv4: n.EnableIPv4, EnableIPv6: n.EnableIPv6, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		TunnelPort: n.TunnelPort, Native: n.Native, Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "",

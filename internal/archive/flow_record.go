@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// FlowRecord is what an archive has of one node's flows. It is an audit.Recording, and safe for concurrent use. The zero
+// FlowRecord is what an archive has of one node's flows. It is a [flows.Recording], and safe for concurrent use. The zero
 // FlowRecord is empty.
 type FlowRecord struct {
 	store   FlowStore
@@ -136,4 +136,20 @@ func fetchFlows(ctx context.Context, store FlowStore, node string, objects []flo
 		})
 	}
 	return data, g.Wait()
+}
+
+// FlowOpener returns the function that opens the flows in a store. It returns nil for a nil store.
+func FlowOpener(store FlowStore) flows.OpenArchived {
+	if store == nil {
+		return nil
+	}
+	return func(ctx context.Context, node string, beforeNS int64) (flows.Archived, error) {
+		all, err := OpenFlows(ctx, store, node)
+		if err != nil {
+			return flows.Archived{}, err
+		}
+		record := all.Before(beforeNS)
+		span := record.Span()
+		return flows.Archived{Recording: record, FromNS: span.FromNS, ToNS: span.ToNS, Copied: AreCopies(store)}, nil
+	}
 }

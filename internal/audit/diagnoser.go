@@ -11,8 +11,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -87,7 +87,7 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	}
 	keep.workloads = map[string]bool{}
 	for _, ref := range keep.endpoints {
-		keep.workloads[flows.Workload(ref.String())] = true
+		keep.workloads[workload.NameOf(ref.String())] = true
 	}
 	q.TimeNS = q.time(view)
 	d := &diagnoser{

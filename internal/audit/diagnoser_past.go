@@ -9,8 +9,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 )
@@ -150,16 +150,16 @@ func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
 		}
 		earlier := d.predecessor(view, e)
 		if earlier == "" {
-			return q, flows.Workload(n.Ref.String())
+			return q, workload.NameOf(n.Ref.String())
 		}
 		*n = party.OfPod(fsm.ParseEndpointRef(earlier))
 	}
 	return q.between(ends), ""
 }
 
-func hasWorkload(view fsm.View, workload string) bool {
-	return slices.ContainsFunc(slices.Collect(view.EndpointsIn(fsm.ParseEndpointRef(workload).Namespace)), func(e *fsm.Endpoint) bool {
-		return flows.Workload(e.Ref.String()) == workload
+func hasWorkload(view fsm.View, name string) bool {
+	return slices.ContainsFunc(slices.Collect(view.EndpointsIn(fsm.ParseEndpointRef(name).Namespace)), func(e *fsm.Endpoint) bool {
+		return workload.NameOf(e.Ref.String()) == name
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 
 // mayListen reports whether the servers of an allowed connection may answer.
 func (d *diagnoser) mayListen(a *verdict.Answer) bool {
-	backends := evidence.Backends(a)
+	backends := verdict.Backends(a)
 	if d.avoidsServers {
 		in := d.q.inquiry
 		return !slices.ContainsFunc(backends, in.report.IsWrongServer) && slices.ContainsFunc(backends, func(b *verdict.Answer) bool {
@@ -51,7 +51,7 @@ func (d *diagnoser) listenNotes(a *verdict.Answer) []*finding.Finding {
 	if d.q.inquiry == nil {
 		return nil
 	}
-	for _, b := range evidence.Backends(a) {
+	for _, b := range verdict.Backends(a) {
 		if d.q.inquiry.seen.LastResult(b) == evidence.Refused {
 			return finding.Of(aboutServer(finding.AssumesRefuser, b))
 		}

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -202,7 +203,7 @@ func TestEachAddressOfADeletedServiceNamesTheDeletion(t *testing.T) {
 	} {
 		expectBlame(t, m, "web "+to, verdict.ResultNoService, deleted)
 	}
-	if _, err := (&Auditor{Past: m}).Why(t.Context(), dialled(t, "web service:never 80"), m.Newest()); !errors.Is(err, ErrAbsent) {
+	if _, err := (&Auditor{Past: m}).Why(t.Context(), dialled(t, "web service:never 80"), m.Newest()); !errors.Is(err, past.ErrAbsent) {
 		t.Errorf("a service that never existed: %v", err)
 	}
 }

@@ -100,7 +100,7 @@ func diffTables(t *testing.T, m *memory, from, to int) {
 	for row := range was.Policy.All() {
 		have[row.Key] = row.Value
 	}
-	if err := DiffTable(&was.Policy, &is.Policy, func(was, is *projections.PolicyRow) error {
+	if err := projections.DiffTable(&was.Policy, &is.Policy, func(was, is *projections.PolicyRow) error {
 		if is == nil {
 			delete(have, was.Key)
 			return nil

@@ -17,6 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -321,7 +322,7 @@ func compareWithWholeStates(
 
 		why, err := a.Why(ctx, q, at)
 		answer := whole.answer(q, at, now)
-		if answer == nil && errors.Is(err, ErrAbsent) {
+		if answer == nil && errors.Is(err, past.ErrAbsent) {
 			continue
 		}
 		answered := err == nil && answer != nil

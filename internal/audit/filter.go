@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -127,7 +127,7 @@ func (f *recordFilter) matchesStream(stream []byte) bool {
 	case "endpoint":
 		namespace, _, _ := bytes.Cut(subject, slash)
 		return f.streams[string(stream)] || f.serviceNamespaces[string(namespace)] ||
-			f.workloads != nil && f.namespaces[string(namespace)] && f.workloads[flows.Workload(string(subject))]
+			f.workloads != nil && f.namespaces[string(namespace)] && f.workloads[workload.NameOf(string(subject))]
 	case "namespace":
 		return f.namespaces[string(subject)]
 	case "policy": // KIND/NAMESPACE/NAME, or KIND/NAME for the whole cluster
@@ -161,7 +161,7 @@ func (f *recordFilter) mayAddAddress(event []byte) bool {
 func (f *recordFilter) excerpt(view fsm.View) *fsm.State {
 	refs := slices.Clone(f.endpoints)
 	sibling := func(ref fsm.EndpointRef) bool {
-		return f.workloads != nil && f.namespaces[ref.Namespace] && f.workloads[flows.Workload(ref.String())]
+		return f.workloads != nil && f.namespaces[ref.Namespace] && f.workloads[workload.NameOf(ref.String())]
 	}
 	for namespace := range f.namespaces {
 		hasBackends := f.serviceNamespaces[namespace]

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -22,7 +23,7 @@ func simpleOutcome(t *testing.T, m *memory, q Question, at log.Revision, timeNS 
 	view := m.Views[at]
 	q, _ = q.parse()
 	resolved, err := q.resolve(view)
-	if errors.Is(err, ErrAbsent) {
+	if errors.Is(err, past.ErrAbsent) {
 		return Absent
 	}
 	if err != nil {
@@ -195,7 +196,7 @@ func checkLast(t *testing.T, a *Auditor, m *memory, q Question, at log.Revision,
 	answer, err := a.Answer(t.Context(), q, at)
 	if err == nil {
 		outcome = outcomeOf(answer)
-	} else if errors.Is(err, ErrAbsent) {
+	} else if errors.Is(err, past.ErrAbsent) {
 		err = nil
 	}
 	if want := simpleOutcome(t, m, q, at, q.TimeNS); err != nil || outcome != want {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/evidence"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -86,7 +86,7 @@ func (a *Auditor) lostAddresses(ctx context.Context, pod fsm.EndpointRef, at log
 	if err != nil || after >= at {
 		return nil, err
 	}
-	workload := flows.Workload(pod.String())
+	wanted := workload.NameOf(pod.String())
 	held := map[fsm.EndpointRef][]netip.Addr{}
 	for e := range view.EndpointsIn(pod.Namespace) {
 		held[e.Ref] = []netip.Addr{e.IPv4, e.IPv6}
@@ -97,7 +97,7 @@ func (a *Auditor) lostAddresses(ctx context.Context, pod fsm.EndpointRef, at log
 		name, isEndpoint := bytes.CutPrefix(log.PeekStream(r.Event), []byte(endpointStreams))
 		replaces := kind == log.KindEndpointCreated || kind == log.KindEndpointDeleted
 		changesHolder := isEndpoint && replaces && r.Outcome == log.OutcomeApplied
-		if !changesHolder || flows.Workload(string(name)) != workload {
+		if !changesHolder || workload.NameOf(string(name)) != wanted {
 			return nil
 		}
 		e, err := log.Unmarshal(r.Event)

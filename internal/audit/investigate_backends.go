@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -99,7 +99,7 @@ func newBackends(view fsm.View, answer *verdict.Answer, after log.Revision, repo
 	if answer.Service != nil {
 		listed = backendsOf(view, answer.Service.Ref, answer.Protocol, answer.Service.Port)
 	}
-	for _, b := range evidence.Backends(answer) {
+	for _, b := range verdict.Backends(answer) {
 		created := listed[netip.AddrPortFrom(b.To.Addr, b.Port)]
 		fails := b.To.Endpoint != nil && report.Failed != nil && b.To.Endpoint.Ref == report.Failed.Ref
 		if fails {
@@ -160,12 +160,12 @@ func (d *diagnoser) removeStrangers(answer *verdict.Answer) *Diagnosis {
 	}
 	out := newDiagnosis(FindingBroken, &finding.Finding{
 		Kind:    finding.StrangerLabel,
-		Subject: flows.Workload(changes[0].Pod.Ref.String()),
+		Subject: workload.NameOf(changes[0].Pod.Ref.String()),
 		Found:   []string{key + "=" + x.Set.Selector[key]},
 	})
 	// The first pod of the workload is the cause, also if another one has replaced it.
 	revisions := revisionsOf(changes)
-	if first := d.seen[flows.Workload(changes[0].Pod.Ref.String())]; first > d.oldest {
+	if first := d.seen[workload.NameOf(changes[0].Pod.Ref.String())]; first > d.oldest {
 		revisions[0] = min(revisions[0], first)
 	}
 	for _, revision := range revisions {

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -71,7 +70,7 @@ func (a *Auditor) addListings(ctx context.Context, w *Why) error {
 
 // denyingPolicies returns the revisions of the policies that deny an answer, or one of its backends. The newest is first.
 func (w *Why) denyingPolicies() (all []log.Revision) {
-	for _, a := range evidence.Backends(w.Answer) {
+	for _, a := range verdict.Backends(w.Answer) {
 		for _, side := range []*verdict.Side{&a.Egress, &a.Ingress} {
 			if side.Allowed {
 				continue

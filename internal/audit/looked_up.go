@@ -10,9 +10,10 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -77,7 +78,7 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 }
 
 func ignoreAbsent(err error) error {
-	if errors.Is(err, ErrAbsent) {
+	if errors.Is(err, past.ErrAbsent) {
 		return nil
 	}
 	return err
@@ -103,7 +104,7 @@ func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lo
 	if err != nil || from.Endpoint == nil || f.to.Endpoint != nil {
 		return f
 	}
-	f.workload = flows.Workload(from.Endpoint.Ref.String())
+	f.workload = workload.NameOf(from.Endpoint.Ref.String())
 	f.term = f.to.Addr.AsSlice()
 	if f.to.Name != "" {
 		f.term = []byte(strings.TrimSuffix(f.to.Name, "."))
@@ -137,7 +138,7 @@ func (f *nameFinder) note(at log.Revision, all []flowcontext.Opening) {
 	newer := lookedUp{}
 	for _, o := range all {
 		a := o.Learned
-		if flows.Workload(o.Endpoint) != f.workload {
+		if workload.NameOf(o.Endpoint) != f.workload {
 			continue
 		}
 		if a.Name == f.to.Name || a.Addr == f.to.Addr {

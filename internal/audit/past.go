@@ -2,21 +2,10 @@ package audit
 
 import (
 	"context"
-	"errors"
 	"sync/atomic"
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
-)
-
-// Errors of this package.
-var (
-	// ErrQuestion: the question makes no sense at any revision.
-	ErrQuestion = errors.New("question")
-	// ErrAbsent: a party does not exist at the revision of the question.
-	ErrAbsent = errors.New("does not exist")
-	// ErrNoRow: no row of the map has the key.
-	ErrNoRow = errors.New("no such row")
 )
 
 // Past gives access to the records of a log and to the states that follow from them.

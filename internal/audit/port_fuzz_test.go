@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -18,7 +19,7 @@ func FuzzParsePort(f *testing.F) {
 			t.Errorf("%q is %+v, %v; want %d of protocol %d", text, p, err, number, protocol)
 		}
 		if err != nil {
-			if !errors.Is(err, ErrQuestion) {
+			if !errors.Is(err, past.ErrQuestion) {
 				t.Errorf("%q: %v", text, err)
 			}
 			return

@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/portless"
@@ -76,7 +77,7 @@ func ParsePort(s string) (Port, error) {
 		}
 	}
 	if !strings.ContainsAny(p.Name, "abcdefghijklmnopqrstuvwxyz") || given && p.Protocol == 0 {
-		return Port{}, fmt.Errorf("%w: %w; or give the name of a port of the destination", ErrQuestion, err)
+		return Port{}, fmt.Errorf("%w: %w; or give the name of a port of the destination", past.ErrQuestion, err)
 	}
 	return p, nil
 }
@@ -118,19 +119,19 @@ func (q Question) parse() (_ Question, err error) {
 		q.from, err = party.Parse(q.From)
 	}
 	if err != nil {
-		return q, fmt.Errorf("%w: from: %w", ErrQuestion, err)
+		return q, fmt.Errorf("%w: from: %w", past.ErrQuestion, err)
 	}
 	if q.from.Name != "" {
-		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", ErrQuestion, q.From)
+		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", past.ErrQuestion, q.From)
 	}
 	if q.from.IsService() {
-		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", ErrQuestion, q.From)
+		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", past.ErrQuestion, q.From)
 	}
 	if q.To == "" || q.To != q.to.String() {
 		q.to, err = party.Parse(q.To)
 	}
 	if err != nil {
-		return q, fmt.Errorf("%w: to: %w", ErrQuestion, err)
+		return q, fmt.Errorf("%w: to: %w", past.ErrQuestion, err)
 	}
 	return q, nil
 }
@@ -188,7 +189,7 @@ func (q Question) resolve(view fsm.View) (verdict.Question, error) {
 // absent marks an error as ErrAbsent. Its text says who or what does not exist.
 type absent struct{ error }
 
-func (absent) Is(target error) bool { return target == ErrAbsent }
+func (absent) Is(target error) bool { return target == past.ErrAbsent }
 
 func (a absent) Unwrap() error { return a.error }
 

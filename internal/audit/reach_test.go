@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -91,7 +92,7 @@ func TestNamesOfTheClustersDNS(t *testing.T) {
 	expectAnswer(t, m, dialled(t, "web db.default 80"), verdict.ResultPolicy, "search domains")
 	expectAnswer(t, m, dialled(t, "web db.default. 80"), verdict.ResultAllowed, "no valid address")
 	for _, name := range []string{"db-3.db.default.svc.cluster.local", "other.default.svc.cluster.local"} {
-		if _, err := (&Auditor{Past: m}).Answer(t.Context(), dialled(t, "web "+name+" 80"), m.Newest()); !errors.Is(err, ErrAbsent) {
+		if _, err := (&Auditor{Past: m}).Answer(t.Context(), dialled(t, "web "+name+" 80"), m.Newest()); !errors.Is(err, past.ErrAbsent) {
 			t.Errorf("%s, which nobody has: %v", name, err)
 		}
 	}

@@ -176,7 +176,7 @@ func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
 		addDNSRules(rules, q, a, ask)
 		return
 	}
-	for _, b := range evidence.Backends(a) {
+	for _, b := range verdict.Backends(a) {
 		if b.Egress.Reason != verdict.NotEvaluated {
 			rules.Add(b, name)
 		}
@@ -191,7 +191,7 @@ func addDNSRules(rules *allow.Rules, q Question, a *verdict.Answer, ask asker) {
 		if err != nil {
 			return
 		}
-		for _, b := range evidence.Backends(query) {
+		for _, b := range verdict.Backends(query) {
 			if a.Result == verdict.ResultNoDNSRule { // a rule for one name would refuse the others
 				rules.AddEgress(b, "", &suggest.Content{DNS: []suggest.Name{{Pattern: "*"}}})
 			} else {

@@ -34,11 +34,6 @@ type PolicyOverride struct {
 // changesState reports whether more than some policies may mean something else.
 func (o PolicyOverride) changesState() bool { return len(o.Objects) > 0 || o.Correction != 0 }
 
-// Recording is the flow record of a node, for example a *flows.Store.
-type Recording interface {
-	Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error
-}
-
 // ReplayGroup is a group of flows between two workloads whose verdicts would have changed
 // in the same way.
 type ReplayGroup struct {

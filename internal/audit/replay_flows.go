@@ -124,7 +124,7 @@ func (d *distinctFlows) compact() {
 }
 
 // gather reads the flow record. It judges all parts but the last.
-func (r *replayRun) gather(ctx context.Context, record Recording, fromNS, toNS int64) error {
+func (r *replayRun) gather(ctx context.Context, record flows.Recording, fromNS, toNS int64) error {
 	if fromNS > int64(dnsLookBack) {
 		note := func(f *flows.Flow) error { r.noteDNS(f); return nil }
 		if err := record.Read(ctx, fromNS-int64(dnsLookBack), fromNS-1, note, func(flows.Gap) error { return nil }); err != nil {

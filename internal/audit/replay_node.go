@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/portless"
@@ -52,7 +53,7 @@ type Share struct {
 
 // NodeQuery asks for a replay of one node's flow record.
 type NodeQuery struct {
-	Record       Recording
+	Record       flows.Recording
 	FromNS, ToNS int64
 	Override     PolicyOverride
 	// Node is the node whose record it is. Alone says that nobody replays the records of the other nodes.
@@ -110,7 +111,7 @@ func (a *Auditor) ReplayNode(ctx context.Context, q NodeQuery) (*NodeReplay, err
 }
 
 // replay fills r.out.
-func (r *replayRun) replay(ctx context.Context, record Recording, fromNS, toNS int64) error {
+func (r *replayRun) replay(ctx context.Context, record flows.Recording, fromNS, toNS int64) error {
 	r.shares, r.groups = map[ShareKey]*Share{}, map[groupKey]*ReplayGroup{}
 	for _, p := range r.override.Set {
 		r.changed = append(r.changed, p.Ref)
@@ -399,10 +400,10 @@ func (r *replayRun) addFinding(f *flowCount, q *verdict.Question, found *flowRes
 	key := groupKey{share: r.shareOf(f, q), from: r.real.workload(q.From), to: r.real.workload(q.To), reason: prefix + found.by.reason()}
 	src, dst := r.ends(f)
 	if f.spread.Varies&flows.VariesSrc != 0 && key.from == src.name { // no label names its workload
-		key.from = flows.Workload(src.name)
+		key.from = workload.NameOf(src.name)
 	}
 	if f.spread.Varies&flows.VariesDst != 0 && key.to == dst.name {
-		key.to = flows.Workload(dst.name)
+		key.to = workload.NameOf(dst.name)
 	}
 	r.addToGroup(key, f, found)
 }
@@ -413,7 +414,7 @@ func (r *replayRun) withoutState(f *flowCount) {
 	src, dst := r.ends(f)
 	found := flowResult{was: f.outcome()}
 	found.undecided(missingState)
-	r.addToGroup(groupKey{from: cmp.Or(flows.Workload(src.name), "world"), to: cmp.Or(flows.Workload(dst.name), "world")}, f, &found)
+	r.addToGroup(groupKey{from: cmp.Or(workload.NameOf(src.name), "world"), to: cmp.Or(workload.NameOf(dst.name), "world")}, f, &found)
 }
 
 // addUnknownFlows adds an undecided group for flows of the node that are not in its record.

@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/flowcontext"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -55,10 +56,10 @@ func (r *replayRun) siblings(pod string) []sibling {
 				p.identity = 0
 			}
 			r.now.identities[p.name] = p.identity
-			r.now.workloads[flows.Workload(p.name)] = nil
+			r.now.workloads[workload.NameOf(p.name)] = nil
 		}
 		for e := range r.now.view.AllEndpoints() {
-			name := flows.Workload(e.Ref.String())
+			name := workload.NameOf(e.Ref.String())
 			if pods, wanted := r.now.workloads[name]; wanted {
 				kind := podKind{e.Identity, flowcontext.Traits(r.now.view, e), e.Node == r.node}
 				numbered := strings.HasSuffix(strings.TrimRight(e.Ref.Name, "0123456789"), "-")
@@ -66,7 +67,7 @@ func (r *replayRun) siblings(pod string) []sibling {
 			}
 		}
 	}
-	return r.now.workloads[flows.Workload(pod)]
+	return r.now.workloads[workload.NameOf(pod)]
 }
 
 // mayBeIn reports whether the pod may have been one of those of a row, whose example was another endpoint.

@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/projections"
@@ -107,7 +108,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	}
 	if q.pair().HasWorkload() {
 		why, err := a.whyOfPods(ctx, q, view)
-		if !errors.Is(err, ErrAbsent) { // else the search finds out when it last had pods
+		if !errors.Is(err, past.ErrAbsent) { // else the search finds out when it last had pods
 			return why, err
 		}
 	}
@@ -120,7 +121,7 @@ func (a *Auditor) Why(ctx context.Context, q Question, at log.Revision) (*Why, e
 	if searchErr != nil {
 		return nil, searchErr
 	}
-	if errors.Is(err, ErrAbsent) {
+	if errors.Is(err, past.ErrAbsent) {
 		return nil, a.absent(ctx, err, at, flip)
 	}
 	if err != nil {

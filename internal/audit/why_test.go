@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -160,7 +161,7 @@ func TestWhyOfWhoIsGone(t *testing.T) {
 	m := incident(t)
 	_, err := why(t, m, "shop/web", "shop/db", "80", 10)
 	absent, ok := errors.AsType[*AbsentError](err)
-	if !ok || !errors.Is(err, ErrAbsent) || absent.LastSeen != 7 || absent.Gone.Revision != 8 {
+	if !ok || !errors.Is(err, past.ErrAbsent) || absent.LastSeen != 7 || absent.Gone.Revision != 8 {
 		t.Fatalf("got %v", err)
 	}
 	if !strings.Contains(err.Error(), "--at 7") || !strings.Contains(err.Error(), "deletes endpoint shop/web") {
@@ -170,7 +171,7 @@ func TestWhyOfWhoIsGone(t *testing.T) {
 	if absent, ok := errors.AsType[*AbsentError](err); !ok || absent.LastSeen != 0 {
 		t.Errorf("got %v", err)
 	}
-	if _, err = why(t, m, "shop/db", "shop/thief", "http", 10); !errors.Is(err, ErrAbsent) {
+	if _, err = why(t, m, "shop/db", "shop/thief", "http", 10); !errors.Is(err, past.ErrAbsent) {
 		t.Errorf("a port that the destination does not have: %v", err)
 	}
 }
@@ -206,12 +207,12 @@ func TestQuestionsThatMakeNoSense(t *testing.T) {
 		{"www.example.com", "shop/db", "a DNS name, which cannot open a connection"},
 		{"shop/db", "a..b", "to"},
 	} {
-		if _, err := why(t, m, c.from, c.to, "80", 5); !errors.Is(err, ErrQuestion) || !strings.Contains(err.Error(), c.says) {
+		if _, err := why(t, m, c.from, c.to, "80", 5); !errors.Is(err, past.ErrQuestion) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%q to %q: %v", c.from, c.to, err)
 		}
 	}
 	for _, p := range []string{"", "0", "65536", "http/nope", "-", "80/xyz", "http/icmp", "300/icmp"} {
-		if got, err := ParsePort(p); !errors.Is(err, ErrQuestion) {
+		if got, err := ParsePort(p); !errors.Is(err, past.ErrQuestion) {
 			t.Errorf("port %q: %+v, %v", p, got, err)
 		}
 	}

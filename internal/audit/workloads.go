@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log/eventpb"
@@ -78,7 +77,7 @@ func (p partyFinder) findPods(ctx context.Context, n party.Name) error {
 
 // asWorkload returns the party that stands for the workload of a pod.
 func asWorkload(pod string) party.Name {
-	return party.OfWorkload(fsm.ParseEndpointRef(flows.Workload(pod)))
+	return party.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(pod)))
 }
 
 // ofWorkloads returns the ends of a question, with a workload in the place of each pod.
@@ -100,7 +99,7 @@ func (d *diagnoser) addPods() {
 	for _, n := range []party.Name{d.q.workloads.From, d.q.workloads.To} {
 		for _, e := range n.Pods(d.whole) {
 			d.keep.addEndpoint(e.Ref) // its name may be cut, so that the filter takes it for another workload
-			d.keep.workloads[flows.Workload(e.Ref.String())] = true
+			d.keep.workloads[workload.NameOf(e.Ref.String())] = true
 		}
 	}
 	d.now = d.keep.excerpt(d.whole).View()

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/child"
@@ -140,7 +140,7 @@ func (b *BGP) upgrade(ctx context.Context) error {
 
 func (b *BGP) watchHost(ctx context.Context, changed chan<- struct{}) {
 	for {
-		if err := hostnet.Watch(ctx, endpoint.HostPrefix, changed); err != nil {
+		if err := hostnet.Watch(ctx, datapath.HostPrefix, changed); err != nil {
 			b.Logger.Warn("BGP may miss changes of the host's addresses; it is tried again", "error", err)
 		}
 		if !timing.Sleep(ctx, callTimeout) {

@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // maxProbes limits the search for a free address in a range. No node has more endpoints.
@@ -24,7 +25,7 @@ type addresses struct {
 	mu    sync.Mutex
 	view  func() fsm.View
 	node  string
-	local *Local
+	local *workload.Local
 	held  map[netip.Addr]bool
 	last  map[netip.Prefix]netip.Addr // where the last search in a range ended
 	// first are the node's fixed ranges, one for each enabled family.
@@ -36,30 +37,10 @@ type addresses struct {
 }
 
 func newAddresses(view func() fsm.View, node string, first ...netip.Prefix) *addresses {
-	return &addresses{view: view, node: node, local: NewLocal(node), held: map[netip.Addr]bool{}, last: map[netip.Prefix]netip.Addr{}, first: first}
+	return &addresses{view: view, node: node, local: workload.NewLocal(node), held: map[netip.Addr]bool{}, last: map[netip.Prefix]netip.Addr{}, first: first}
 }
 
-// Ranges returns the ranges from which endpoints of a node get their addresses: the first
-// one of each family, then those that were added to the node. If the first range of a
-// family is the zero Prefix, the family is disabled.
-func Ranges(view fsm.View, node string, first ...netip.Prefix) (all []netip.Prefix) {
-	for _, r := range first {
-		if !r.IsValid() {
-			continue
-		}
-		all = append(all, r)
-		if n, ok := view.Node(node); ok && !n.Left {
-			for _, added := range n.EndpointCIDRs[len(n.EndpointCIDRs)-n.AddedRanges:] {
-				if added.Addr().Is4() == r.Addr().Is4() && !added.Overlaps(r) {
-					all = append(all, added)
-				}
-			}
-		}
-	}
-	return all
-}
-
-func (a *addresses) ranges() []netip.Prefix { return Ranges(a.view(), a.node, a.first...) }
+func (a *addresses) ranges() []netip.Prefix { return workload.Ranges(a.view(), a.node, a.first...) }
 
 func (a *addresses) setForeign(holders map[netip.Addr]string) {
 	a.mu.Lock()
@@ -72,7 +53,7 @@ func (a *addresses) setForeign(holders map[netip.Addr]string) {
 func (a *addresses) take(first netip.Prefix) (addr netip.Addr, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	used, ranges := a.used(), Ranges(a.view(), a.node, first)
+	used, ranges := a.used(), workload.Ranges(a.view(), a.node, first)
 	lookups := 0
 	routed := func(addr netip.Addr, r netip.Prefix) bool {
 		lookups++
@@ -106,9 +87,9 @@ func (a *addresses) takeFrom(r netip.Prefix, used func(netip.Addr) bool, avoid f
 	for range min(maxProbes, sizeOf(r)) {
 		addr = addr.Next()
 		if !r.Contains(addr) || (addr.Is4() && addr == broadcast) {
-			addr = Gateway(r).Next()
+			addr = workload.Gateway(r).Next()
 		}
-		if used(addr) || a.held[addr] || addr == Gateway(r) || avoid != nil && avoid(addr, r) {
+		if used(addr) || a.held[addr] || addr == workload.Gateway(r) || avoid != nil && avoid(addr, r) {
 			continue
 		}
 		ofHost, err := a.hostHas(addr)
@@ -137,7 +118,7 @@ func (a *addresses) hostHas(addr netip.Addr) (bool, error) {
 
 // newestIn returns where the searches of earlier processes probably stopped: at the newest pod in r, or at the gateway.
 func (a *addresses) newestIn(r netip.Prefix) netip.Addr {
-	newest, id := Gateway(r), uint32(0)
+	newest, id := workload.Gateway(r), uint32(0)
 	for _, ep := range a.local.Of(a.view()) {
 		for _, addr := range [...]netip.Addr{ep.IPv4, ep.IPv6} {
 			if r.Contains(addr) && ep.ID > id && ep.WorkloadUID != "" { // users may have chosen the other addresses
@@ -158,7 +139,7 @@ func (a *addresses) claim(addr netip.Addr) error {
 			addr, listed(ranges)))
 	}
 	for _, r := range ranges {
-		if addr == Gateway(r) {
+		if addr == workload.Gateway(r) {
 			return withKind(ErrExists, fmt.Errorf("address %s: is the address of the gateway; choose another one", addr))
 		}
 		if addr == r.Addr() || addr.Is4() && addr == broadcastAddr(r) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -23,7 +24,7 @@ func TestTakeGoesThroughTheWholeRangeOnce(t *testing.T) {
 		if err != nil {
 			t.Fatalf("address %d: %v", i, err)
 		}
-		if seen[addr] || !r.Contains(addr) || addr == Gateway(r) || addr == netip.MustParseAddr("10.1.2.7") || addr == r.Addr() {
+		if seen[addr] || !r.Contains(addr) || addr == workload.Gateway(r) || addr == netip.MustParseAddr("10.1.2.7") || addr == r.Addr() {
 			t.Fatalf("address %d: got %s", i, addr)
 		}
 		seen[addr] = true

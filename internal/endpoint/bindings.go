@@ -5,13 +5,14 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/projections"
 )
 
 // Bindings maps this node's endpoints to their interface numbers. The numbers change with
 // each boot, so they are not in the log. It is safe for concurrent use.
 type Bindings struct {
-	local *Local
+	local *workload.Local
 
 	mu      sync.Mutex
 	ifindex map[string]int // key: name of the host side
@@ -19,7 +20,7 @@ type Bindings struct {
 
 // NewBindings returns empty Bindings. Manager.Adopt then finds the existing interfaces.
 func NewBindings(node string) *Bindings {
-	return &Bindings{local: NewLocal(node), ifindex: map[string]int{}}
+	return &Bindings{local: workload.NewLocal(node), ifindex: map[string]int{}}
 }
 
 // Of returns the interface number of each endpoint of the node that has one, by endpoint

@@ -18,12 +18,10 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
-
-// HostPrefix is the prefix of the name of the host side of every endpoint's interface.
-const HostPrefix = datapath.HostPrefix
 
 // Ready is the state of an endpoint without problems.
 const Ready = "ready"
@@ -503,7 +501,7 @@ func (m *Manager) specOf(ep *fsm.Endpoint) datapath.InterfaceSpec {
 	}
 	return datapath.InterfaceSpec{
 		HostName: ep.HostInterface, ContainerName: ep.ContainerInterface, NetnsPath: ep.Netns, MAC: ep.MAC, IPv4: ep.IPv4, IPv6: ep.IPv6,
-		Gateway4: Gateway(m.IPv4Range), Gateway6: Gateway(m.IPv6Range), MTU: m.MTU.of(int(ep.MTU)),
+		Gateway4: workload.Gateway(m.IPv4Range), Gateway6: workload.Gateway(m.IPv6Range), MTU: m.MTU.of(int(ep.MTU)),
 		BigTCP4: ep.BigTCP || m.IPv4BigTCP, BigTCP6: ep.BigTCP || m.IPv6BigTCP, IngressRate: ep.IngressBandwidth, EgressRate: ep.EgressBandwidth,
 	}
 }
@@ -513,7 +511,7 @@ func (m *Manager) specOf(ep *fsm.Endpoint) datapath.InterfaceSpec {
 // the kernel allows.
 func hostName(cluster, node string, ref fsm.EndpointRef) string {
 	sum := sha256.Sum256([]byte(cluster + "\x00" + node + "\x00" + ref.Namespace + "\x00" + ref.Name))
-	return HostPrefix + hex.EncodeToString(sum[:6])
+	return datapath.HostPrefix + hex.EncodeToString(sum[:6])
 }
 
 // newMAC returns a random, locally administered unicast address.
@@ -525,13 +523,4 @@ func newMAC() (mac [6]byte) {
 
 func refEvent(r fsm.EndpointRef) *eventpb.EndpointRef {
 	return &eventpb.EndpointRef{Namespace: r.Namespace, Name: r.Name}
-}
-
-// Gateway returns the address of the host for the endpoints of a range: the first address.
-// For the zero Prefix it returns the zero Addr.
-func Gateway(r netip.Prefix) netip.Addr {
-	if !r.IsValid() {
-		return netip.Addr{}
-	}
-	return r.Addr().Next()
 }

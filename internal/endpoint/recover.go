@@ -85,7 +85,7 @@ func (m *Manager) Recover(ctx context.Context) {
 		return
 	}
 	for _, host := range links {
-		if known[host] || !strings.HasPrefix(host, HostPrefix) {
+		if known[host] || !strings.HasPrefix(host, datapath.HostPrefix) {
 			continue
 		}
 		if err := m.Links.RemoveInterface(ctx, host); err != nil {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // Limits of a summary's block, which has an hour at most. Sizes are those of [Flow.size].
@@ -135,9 +136,9 @@ type client struct {
 
 func (f *Flow) client() client {
 	if f.SrcName == "" {
-		return client{Workload(f.DstName), true}
+		return client{workload.NameOf(f.DstName), true}
 	}
-	return client{workload: Workload(f.SrcName)}
+	return client{workload: workload.NameOf(f.SrcName)}
 }
 
 // fit makes the rows of a block coarser where they are crowded, and removes those beyond its limits. It treats each

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // Varies is a set of things that differ among the flows of a summary's row.
@@ -11,7 +13,7 @@ type Varies uint8
 
 // The numbers are stored in files, so they must never change.
 const (
-	// VariesSrc and VariesDst mean several pods of one [Workload] if that end has a name, and else outside addresses.
+	// VariesSrc and VariesDst mean several pods of one [workload.OfPod] if that end has a name, and else outside addresses.
 	VariesSrc Varies = 1 << iota
 	VariesDst
 	VariesPort
@@ -149,11 +151,11 @@ type rowKey struct {
 func (f *Flow) rowKey() rowKey {
 	k := rowKey{f.countKey(), f.Spread}
 	if f.Context != 0 && f.SrcName != "" {
-		k.Src, k.SrcName = masked(f.Src, 0), Workload(f.SrcName)
+		k.Src, k.SrcName = masked(f.Src, 0), workload.NameOf(f.SrcName)
 		k.spread.Varies, k.spread.SrcBits = k.spread.Varies&^VariesSrc, 0
 	}
 	if f.Context != 0 && f.DstName != "" && f.Replies.Failed().Count == 0 { // a backend that fails keeps its name
-		k.Dst, k.DstName = masked(f.Dst, 0), Workload(f.DstName)
+		k.Dst, k.DstName = masked(f.Dst, 0), workload.NameOf(f.DstName)
 		k.spread.Varies, k.spread.DstBits = k.spread.Varies&^VariesDst, 0
 	}
 	return k

@@ -12,6 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 )
 
@@ -42,7 +43,7 @@ func (s *testStore) must(err error) {
 func (s *testStore) totals(fromNS int64, fast bool) (counts map[string]uint64, gaps []Gap) {
 	counts = map[string]uint64{}
 	w := newWindow(fromNS, s.clock.ns,
-		func(f *Flow) error { counts[Workload(f.SrcName)] += f.Count; return nil },
+		func(f *Flow) error { counts[workload.NameOf(f.SrcName)] += f.Count; return nil },
 		func(g Gap) error { gaps = append(gaps, g); return nil })
 	s.must(w.readAll(s.t.Context(), s.snapshot(), fast))
 	return counts, gaps
@@ -70,7 +71,7 @@ func TestSummariesAndDetailsHaveEachFlowOnce(t *testing.T) {
 			for pod := range r.IntN(40) {
 				f := s.call([]string{"web", "web", "api"}[r.IntN(3)], pod)
 				f.SrcName = []string{f.SrcName, "shop/noisy"}[seed%2*uint64(min(1, pod%4))]
-				want[Workload(f.SrcName)]++
+				want[workload.NameOf(f.SrcName)]++
 				s.Observe(f, 0)
 			}
 			s.pass(time.Duration(5+r.IntN(50)) * time.Second)
@@ -99,7 +100,7 @@ func TestSummariesAndDetailsHaveEachFlowOnce(t *testing.T) {
 		got := map[string]uint64{}
 		for _, b := range sent.blocks {
 			for _, f := range b.flows {
-				got[Workload(f.SrcName)] += f.Count
+				got[workload.NameOf(f.SrcName)] += f.Count
 			}
 		}
 		if diff := cmp.Diff(want, got); diff != "" || sent.Len() > 30 {
@@ -324,7 +325,7 @@ func TestAFileThatIsPutBackCountsOnce(t *testing.T) {
 			for pod := range 30 {
 				f := s.call("web", pod)
 				f.SrcName, f.Port = []string{f.SrcName, "shop/noisy"}[min(1, pod%4)], uint16(pod)
-				want[Workload(f.SrcName)]++
+				want[workload.NameOf(f.SrcName)]++
 				s.Observe(f, 0)
 			}
 			s.pass(20 * time.Second)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 )
 
@@ -27,7 +28,7 @@ type Link struct {
 
 // Link returns the link of a flow.
 func (k *Key) Link() Link {
-	l := Link{From: Workload(k.SrcName), To: Workload(k.DstName), Protocol: k.Protocol, Port: k.Port}
+	l := Link{From: workload.NameOf(k.SrcName), To: workload.NameOf(k.DstName), Protocol: k.Protocol, Port: k.Port}
 	if l.From == "" {
 		l.Caller = k.SrcIdentity
 	}

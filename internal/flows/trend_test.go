@@ -10,17 +10,6 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-func TestWorkload(t *testing.T) {
-	for pod, want := range map[string]string{
-		"shop/web": "shop/web", "shop/web-7d4b9c6f5d-x2b5z": "shop/web", "shop/db-0": "shop/db",
-		"shop/front-end": "shop/front-end", "kube-system/cilium-b4k7q": "kube-system/cilium", "ops/backup-29012345-bcdfg": "ops/backup", "": "", "a/-1": "a/-1",
-	} {
-		if got := Workload(pod); got != want {
-			t.Errorf("%s: %s, want %s", pod, got, want)
-		}
-	}
-}
-
 // A link that was allowed before counts as broken since its first drop, and one that never
 // worked as refused. After a restart the result is the same.
 func TestOutages(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -98,19 +98,19 @@ var verdicts = map[flows.Verdict]flow.Verdict{
 type converter struct {
 	cluster, node string
 	view          fsm.View
-	names         *traffic.Names
+	names         *flows.Names
 	labels        map[uint32][]string
 	refreshedAt   time.Time
 	currentView   func() fsm.View
-	namesIn       func(fsm.View) (*traffic.Names, error)
+	namesIn       func(fsm.View) (*flows.Names, error)
 }
 
 // newConverter returns a converter for the flows from a time on.
 func newConverter(ctx context.Context, s *Service, fromNS int64) (*converter, error) {
 	t := &converter{cluster: s.Cluster, node: s.Node, currentView: s.View}
-	t.namesIn = func(view fsm.View) (*traffic.Names, error) {
+	t.namesIn = func(view fsm.View) (*flows.Names, error) {
 		if s.Names == nil {
-			return traffic.NewNames(s.Node, view), nil
+			return flows.NewNames(s.Node, view), nil
 		}
 		return s.Names(ctx, fromNS, view)
 	}
@@ -148,7 +148,7 @@ func (t *converter) labelsOf(identity uint32) []string {
 
 // namesOf returns the DNS names of one end of a flow that the other end has looked up.
 func (t *converter) namesOf(f *flows.Flow, destination bool) []string {
-	if _, to := t.names.At(f.LastNS).Ends(&f.Key); destination && to.Kind == traffic.Name {
+	if _, to := t.names.At(f.LastNS).Ends(&f.Key); destination && to.Kind == flows.PartyName {
 		return []string{to.Name}
 	}
 	return nil
@@ -202,7 +202,7 @@ func (t *converter) end(pod string, identity uint32) *flow.Endpoint {
 		return e
 	}
 	e.Namespace, e.PodName = namespace, name
-	_, workload, _ := strings.Cut(flows.Workload(pod), "/")
+	_, workload, _ := strings.Cut(workload.NameOf(pod), "/")
 	e.Workloads = []*flow.Workload{{Name: workload}}
 	if known, ok := t.view.Endpoint(fsm.EndpointRef{Namespace: namespace, Name: name}); ok {
 		e.ID = known.ID

@@ -14,6 +14,7 @@ import (
 
 	"github.com/varve-net/varve/api/hubble/flow"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/selector"
 	"github.com/varve-net/varve/policy"
 )
@@ -228,7 +229,7 @@ func (e *endFilter) terms() (m matcher, err error) {
 		}
 		m = append(m, func(_ *converter, f *flows.Flow) bool {
 			pod, _, _ := e.of(f)
-			_, name, _ := strings.Cut(flows.Workload(pod), "/")
+			_, name, _ := strings.Cut(workload.NameOf(pod), "/")
 			return slices.ContainsFunc(e.workloads, func(w *flow.Workload) bool { return w.Name == name })
 		})
 	}

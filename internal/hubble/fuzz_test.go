@@ -10,7 +10,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -50,7 +49,7 @@ func FuzzFilter(f *testing.F) {
 		if err != nil {
 			return
 		}
-		c := &converter{cluster: "c", node: "n1", view: view, names: traffic.NewNames("n1", view), labels: map[uint32][]string{}}
+		c := &converter{cluster: "c", node: "n1", view: view, names: flows.NewNames("n1", view), labels: map[uint32][]string{}}
 		for _, x := range []flows.Flow{{}, {Key: flows.Key{
 			Src: netip.MustParseAddr("10.0.0.1"), Dst: netip.MustParseAddr("10.0.0.2"), SrcName: "shop/web-0", DstName: "shop/db-0",
 			SrcIdentity: abi.IdentityWorldIPv4, Protocol: policy.ProtoTCP, Port: 80, Verdict: flows.Forwarded,

@@ -23,7 +23,6 @@ import (
 	"github.com/varve-net/varve/api/hubble/relay"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/log"
 )
 
@@ -39,7 +38,7 @@ type Config struct {
 	Log                    log.Reader
 	// Names, if set, returns the names for this node's flows from a time on. Without it a destination has its DNS name
 	// only while the View has it.
-	Names func(ctx context.Context, fromNS int64, view fsm.View) (*traffic.Names, error)
+	Names func(ctx context.Context, fromNS int64, view fsm.View) (*flows.Names, error)
 	// RemoteNodes returns the other nodes to ask for a call. It returns none if the call came from another node.
 	RemoteNodes func(context.Context) []RemoteNode
 	// CalledByNode, if set, reports whether a call came from another node.

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // Families says which kinds of addresses endpoints get.
@@ -25,7 +25,7 @@ func Gateways(view fsm.View) []netip.Addr {
 	var present, left []netip.Addr
 	for n := range view.Nodes() {
 		for _, r := range n.EndpointCIDRs {
-			switch gateway := endpoint.Gateway(r); {
+			switch gateway := workload.Gateway(r); {
 			case !slices.Contains(n.Addresses, gateway):
 			case n.Left:
 				left = append(left, gateway)

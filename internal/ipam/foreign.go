@@ -10,10 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -35,7 +36,7 @@ type Foreign struct {
 
 	starting startingPods
 	mu       sync.Mutex      // for remote and routed
-	routed   *endpoint.Local // adopted endpoints of other nodes
+	routed   *workload.Local // adopted endpoints of other nodes
 	remote   remotePods
 	conflict atomic.Pointer[error]
 }
@@ -60,7 +61,7 @@ func (f *Foreign) holders(ctx context.Context, ref fsm.EndpointRef) (map[netip.A
 	}
 	holders := f.remote.holders(f.Node)
 	if f.routed == nil {
-		f.routed = endpoint.NewSelection(func(e *fsm.Endpoint) bool {
+		f.routed = workload.NewSelection(func(e *fsm.Endpoint) bool {
 			isElsewhere := e.Node != f.Node && e.Cluster() == ""
 			return e.Adopted && e.Routed && isElsewhere
 		})
@@ -70,7 +71,7 @@ func (f *Foreign) holders(ctx context.Context, ref fsm.EndpointRef) (map[netip.A
 		holders[e.IPv6] = "endpoint " + e.Ref.String()
 	}
 	delete(holders, netip.Addr{})
-	peers, err := hostnet.PeerAddresses(ctx, endpoint.HostPrefix)
+	peers, err := hostnet.PeerAddresses(ctx, datapath.HostPrefix)
 	for a, link := range peers {
 		peers[a] = "the container behind " + link
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -97,7 +98,7 @@ func (n Ranges) Status(m *endpoint.Manager, foreign *Foreign) part.Part {
 
 func (n Ranges) left(view fsm.View, local []*fsm.Endpoint, firstRanges ...netip.Prefix) string {
 	for _, first := range firstRanges {
-		ranges := endpoint.Ranges(view, n.Author.Node, first)
+		ranges := workload.Ranges(view, n.Author.Node, first)
 		if len(ranges) == 0 || hasFreeAddress(ranges, local) {
 			continue
 		}

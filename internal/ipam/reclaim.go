@@ -9,6 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -68,7 +69,7 @@ func (r *Reclaimer) round(ctx context.Context, now time.Time) error {
 func (r *Reclaimer) detachOrphans(ctx context.Context, due func(*fsm.Endpoint) bool) error {
 	view, local, full := r.View(), r.Endpoints.Local(), false
 	for _, first := range r.Ranges {
-		full = full || (first.IsValid() && !hasFreeAddress(endpoint.Ranges(view, r.Node, first), local))
+		full = full || (first.IsValid() && !hasFreeAddress(workload.Ranges(view, r.Node, first), local))
 	}
 	if !full || r.Workload == nil {
 		return nil

@@ -14,7 +14,6 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/migrate"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -28,24 +27,34 @@ var inventoryKinds = map[string][]string{
 	"metallb.io":                {"IPAddressPool", "L2Advertisement", "BGPAdvertisement", "BGPPeer", "BFDProfile", "Community"},
 }
 
-// Inventory adds to an installation what a live cluster has: Cilium's Helm release and ConfigMap, and the objects that
-// ask something of the network. It only lists. Empty arguments mean what they mean to kubectl. It returns an error if
-// the cluster does not answer; kinds that it may not list are in [migrate.Installation.Unread].
-func Inventory(ctx context.Context, kubeconfig, kubeContext string, to *migrate.Installation) error {
+// Installed is what [Inventory] has found.
+type Installed struct {
+	Values    []input.File // the Secrets of Cilium's Helm release
+	Manifests []input.File
+	Unread    []Unread
+}
+
+// Unread is something that [Inventory] could not read.
+type Unread struct{ Subject, Why string }
+
+// Inventory returns what a live cluster has: Cilium's Helm release and ConfigMap, and the objects that ask something of
+// the network. It only lists. Empty arguments mean what they mean to kubectl. source is the name of each file. It returns
+// an error if the cluster does not answer; kinds that it may not list are in [Installed.Unread].
+func Inventory(ctx context.Context, kubeconfig, kubeContext, source string) (*Installed, error) {
 	config, err := loadKubeconfig(kubeconfig, kubeContext)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	config.Timeout = requestsWithin
 	c, err := NewClient(config, "")
 	if err != nil {
-		return fmt.Errorf("kubeconfig: %w", err)
+		return nil, fmt.Errorf("kubeconfig: %w", err)
 	}
 	d, err := c.discover(ctx)
 	if err != nil {
-		return fmt.Errorf("cluster %s: %w", config.Host, err)
+		return nil, fmt.Errorf("cluster %s: %w", config.Host, err)
 	}
-	v := inventory{client: c, to: to, discovery: d}
+	v := inventory{client: c, source: source, to: new(Installed), discovery: d}
 	v.settings(ctx)
 	for _, group := range slices.Sorted(maps.Keys(inventoryKinds)) {
 		v.kinds(ctx, group, inventoryKinds[group])
@@ -56,7 +65,7 @@ func Inventory(ctx context.Context, kubeconfig, kubeContext string, to *migrate.
 	for _, row := range input.Ignored() {
 		v.kinds(ctx, row.Group, row.Kinds)
 	}
-	return ctx.Err()
+	return v.to, ctx.Err()
 }
 
 var errNoCluster = errors.New("kubeconfig: no cluster")
@@ -82,7 +91,8 @@ func loadKubeconfig(path, kubeContext string) (*rest.Config, error) {
 
 type inventory struct {
 	client    *Client
-	to        *migrate.Installation
+	source    string
+	to        *Installed
 	discovery *discovery
 }
 
@@ -145,11 +155,11 @@ func (v inventory) files(objects []unstructured.Unstructured) (files []input.Fil
 			v.unread(o.GetKind()+" "+o.GetName(), err.Error())
 			continue
 		}
-		files = append(files, input.File{Name: migrate.Cluster, Text: text})
+		files = append(files, input.File{Name: v.source, Text: text})
 	}
 	return files
 }
 
 func (v inventory) unread(subject, why string) {
-	v.to.Unread = append(v.to.Unread, migrate.Line{Source: migrate.Cluster, Subject: subject, Verdict: migrate.Unknown, Note: why})
+	v.to.Unread = append(v.to.Unread, Unread{Subject: subject, Why: why})
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
 
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/login"
 )
 
@@ -29,40 +30,40 @@ const (
 // logins is the API server for the login server.
 type logins struct{ client *Client }
 
-// Logins implements [login.Provider]. Logins have their own limit of requests, so they do not delay the follower.
-func (c *Client) Logins() (login.Cluster, error) { return newLogins(c.config) }
+// Logins implements [orchestrator.LoginProvider]. Logins have their own limit of requests, so they do not delay the follower.
+func (c *Client) Logins() (orchestrator.LoginCluster, error) { return newLogins(c.config) }
 
-// Logins implements [login.Provider]. Only for logins does a recorder write.
-func (r *recorder) Logins() (login.Cluster, error) { return newLogins(r.writable) }
+// Logins implements [orchestrator.LoginProvider]. Only for logins does a recorder write.
+func (r *recorder) Logins() (orchestrator.LoginCluster, error) { return newLogins(r.writable) }
 
-func newLogins(config *rest.Config) (login.Cluster, error) {
+func newLogins(config *rest.Config) (orchestrator.LoginCluster, error) {
 	client, err := newClient(config, "", loginQPS, loginQPS)
 	return logins{client}, err
 }
 
-func (l logins) Take(ctx context.Context, name string) (login.User, error) {
+func (l logins) Take(ctx context.Context, name string) (orchestrator.User, error) {
 	var request struct {
 		Metadata metav1.ObjectMeta `json:"metadata"`
 		Spec     struct {
-			login.User
+			orchestrator.User
 			SignerName string `json:"signerName"`
 		} `json:"spec"`
 	}
 	err := callJSON(ctx, l.client.core.Get().AbsPath(signingRequestsPath, name), nil, &request)
 	if apierrors.IsNotFound(err) || (err == nil && request.Spec.SignerName != login.Signer) {
-		return login.User{}, login.ErrNoRequest
+		return orchestrator.User{}, login.ErrNoRequest
 	}
 	if err == nil {
 		options := metav1.NewPreconditionDeleteOptions(string(request.Metadata.UID))
 		err = callJSON(ctx, l.client.core.Delete().AbsPath(signingRequestsPath, name), options, nil)
 	}
 	if err != nil {
-		return login.User{}, fmt.Errorf("CertificateSigningRequest: %w", err)
+		return orchestrator.User{}, fmt.Errorf("CertificateSigningRequest: %w", err)
 	}
 	return request.Spec.User, nil
 }
 
-func (l logins) MayGet(ctx context.Context, u login.User, resource, namespace string) (bool, error) {
+func (l logins) MayGet(ctx context.Context, u orchestrator.User, resource, namespace string) (bool, error) {
 	spec := map[string]any{
 		"user": u.Name, "uid": u.UID, "groups": u.Groups, "extra": u.Extra,
 		"resourceAttributes": map[string]string{"verb": "get", "group": login.Group, "resource": resource, "namespace": namespace},

@@ -24,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/login"
 	"github.com/varve-net/varve/internal/testkit/testkube"
 )
@@ -137,7 +138,7 @@ func TestLoginAtAPIServer(t *testing.T) {
 	wantOnlyLoginsTaken(t.Context(), t, admin, cluster)
 }
 
-func wantOnlyLoginsTaken(ctx context.Context, t *testing.T, admin *Client, cluster login.Cluster) {
+func wantOnlyLoginsTaken(ctx context.Context, t *testing.T, admin *Client, cluster orchestrator.LoginCluster) {
 	t.Helper()
 	if err := (&Kubectl{client: admin}).Prove(ctx, "own"); err != nil {
 		t.Fatal(err)

@@ -6,7 +6,6 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/migrate"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -14,7 +13,7 @@ import (
 
 // Preview says what a [Follower] would do with an object in JSON. It returns nil if the object is no policy, no pool,
 // no object of L2 or BGP, and of no kind that the follower warns of.
-func Preview(manifest []byte, cluster string) *migrate.Outlook {
+func Preview(manifest []byte, cluster string) *Outlook {
 	o := &unstructured.Unstructured{}
 	if o.UnmarshalJSON(manifest) != nil {
 		return nil
@@ -22,16 +21,16 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 	kind := o.GroupVersionKind()
 	for _, row := range input.Ignored() {
 		if row.Group == kind.Group && slices.Contains(row.Kinds, kind.Kind) {
-			return &migrate.Outlook{Lacks: []string{row.Remedy}}
+			return &Outlook{Lacks: []string{row.Remedy}}
 		}
 	}
 	if k, ok := vip.FindKind(kind.Kind); ok && k.Name == kind.Kind {
 		_, warnings, lacksItem, err := edgeSetOf(o)
 		if err != nil {
-			return &migrate.Outlook{Invalid: err}
+			return &Outlook{Invalid: err}
 		}
 		_, value := VIPSettings{}.switchOf(k.Kind)
-		outlook := &migrate.Outlook{Warnings: warnings, Switch: value}
+		outlook := &Outlook{Warnings: warnings, Switch: value}
 		if lacksItem {
 			outlook.Lacks = warnings // Cilium does more with this object
 		}
@@ -42,10 +41,10 @@ func Preview(manifest []byte, cluster string) *migrate.Outlook {
 	}
 	parsed, err := policyOf(o, cluster)
 	if err != nil {
-		return &migrate.Outlook{Invalid: err}
+		return &Outlook{Invalid: err}
 	}
 	set := parsed.Policy.Set
-	outlook := &migrate.Outlook{
+	outlook := &Outlook{
 		Policy:       parsed.Policy,
 		Lacks:        parsed.Changes,
 		SelectsNodes: slices.ContainsFunc(set.GetSpecs(), (*eventpb.PolicySpec).GetSelectsNodes),
@@ -97,4 +96,22 @@ func namesIngress(p *policy.Policy) bool {
 
 func asksForIngress(r *eventpb.Requirement) bool {
 	return r.Key == policy.SourceReserved+":"+string(policy.EntityIngress) && r.Operator != eventpb.Requirement_DOES_NOT_EXIST
+}
+
+// Outlook is what the agent would do with a policy, a pool, an object of L2 or BGP, or one of a kind that it ignores.
+type Outlook struct {
+	Invalid  error
+	Policy   *policy.Policy // nil if the object is no valid policy
+	Lacks    []string
+	Warnings []string
+	// NeverMatches says why selectors match nothing, in Cilium too.
+	NeverMatches []string
+	// RareLabels says for each selected label that pods seldom have what to write instead.
+	RareLabels map[string]string
+	// NamesIngress says that a policy names the identity of Cilium's controller for Ingress and Gateway API, and
+	// SelectsIngress that it applies to that controller.
+	NamesIngress, SelectsIngress bool
+	SelectsNodes                 bool
+	// Switch is the value of the chart without which the agent does not read the object, or "".
+	Switch string
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/miekg/dns"
 	"k8s.io/client-go/rest"
 
-	"github.com/varve-net/varve/internal/kubernetes/apiroute"
+	"github.com/varve-net/varve/internal/kit/apiroute"
 )
 
 const (

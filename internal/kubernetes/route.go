@@ -14,7 +14,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
-	"github.com/varve-net/varve/internal/kubernetes/apiroute"
+	"github.com/varve-net/varve/internal/kit/apiroute"
 )
 
 // urlsVariable is the variable of the agent's flag --k8s-api-server-urls. Other commands in the chart's pods read it too.

@@ -1,7 +1,6 @@
 package login
 
 import (
-	"context"
 	"errors"
 	"time"
 
@@ -24,36 +23,13 @@ const (
 	Log   = "log"   // everything that a reader sees
 )
 
-// ErrNoRequest is returned by [Cluster.Take] if no request with that name and [Signer] exists.
+// ErrNoRequest is returned by [orchestrator.LoginCluster.Take] if no request with that name and [Signer] exists.
 var ErrNoRequest = errors.New("no CertificateSigningRequest of the signer " + Signer + " has this name")
-
-// User is a user as the API server has authenticated it.
-type User struct {
-	Name   string              `json:"username"`
-	UID    string              `json:"uid"`
-	Groups []string            `json:"groups"`
-	Extra  map[string][]string `json:"extra"`
-}
 
 // Rights are what a login gives.
 type Rights struct {
 	User  string
 	Limit *tenant.Limit
-}
-
-// Cluster is the API server, as the [Server] needs it. Its methods are called concurrently.
-type Cluster interface {
-	// Take deletes the CertificateSigningRequest with a name, and returns who has created it.
-	Take(ctx context.Context, name string) (User, error)
-	// MayGet reports whether a user may get a resource of [Group] in a namespace, or with "" in all.
-	MayGet(ctx context.Context, u User, resource, namespace string) (bool, error)
-	// Namespaces returns when each namespace was created, in Unix nanoseconds.
-	Namespaces(ctx context.Context) (map[string]int64, error)
-}
-
-// Provider is an orchestrator whose users can log in.
-type Provider interface {
-	Logins() (Cluster, error)
 }
 
 // Prefix begins the paths of the protocol. Each takes a POST with JSON, and answers an error with text.

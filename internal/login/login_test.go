@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 )
 
 // fakeCluster has the namespaces n0, n1, ..., where nI was created at the time I.
@@ -33,19 +35,19 @@ func (c *fakeCluster) change(f func()) {
 	f()
 }
 
-func (c *fakeCluster) Take(_ context.Context, name string) (User, error) {
+func (c *fakeCluster) Take(_ context.Context, name string) (orchestrator.User, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.takes++
 	user, ok := c.requests[name]
 	if !ok {
-		return User{}, ErrNoRequest
+		return orchestrator.User{}, ErrNoRequest
 	}
 	delete(c.requests, name)
-	return User{Name: user}, nil
+	return orchestrator.User{Name: user}, nil
 }
 
-func (c *fakeCluster) MayGet(_ context.Context, u User, resource, namespace string) (bool, error) {
+func (c *fakeCluster) MayGet(_ context.Context, u orchestrator.User, resource, namespace string) (bool, error) {
 	time.Sleep(c.latency)
 	c.mu.Lock()
 	defer c.mu.Unlock()

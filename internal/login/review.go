@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/tenant"
 )
 
@@ -31,7 +32,7 @@ var errNoRights = errors.New("may see no namespace; an admin can give you one: "
 
 // reviewer asks RBAC which namespaces users see.
 type reviewer struct {
-	cluster Cluster
+	cluster orchestrator.LoginCluster
 
 	mu    sync.Mutex
 	users map[string]*reviews
@@ -46,7 +47,7 @@ type reviews struct {
 }
 
 // limitOf returns what a user sees, and how many namespaces it had no time to review.
-func (r *reviewer) limitOf(ctx context.Context, u User, named []string) (_ *tenant.Limit, unreviewed int, _ error) {
+func (r *reviewer) limitOf(ctx context.Context, u orchestrator.User, named []string) (_ *tenant.Limit, unreviewed int, _ error) {
 	known := r.reviewsOf(u)
 	select {
 	case known.turn <- struct{}{}:
@@ -68,7 +69,7 @@ func (r *reviewer) limitOf(ctx context.Context, u User, named []string) (_ *tena
 	return r.namespacesOf(ctx, u, known, named[:min(len(named), fewNamespaces)])
 }
 
-func (r *reviewer) reviewsOf(u User) *reviews {
+func (r *reviewer) reviewsOf(u orchestrator.User) *reviews {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.DeleteFunc(r.users, func(_ string, old *reviews) bool { return time.Since(old.used) > deniedFor })
@@ -84,7 +85,7 @@ func (r *reviewer) reviewsOf(u User) *reviews {
 	return known
 }
 
-func (r *reviewer) namespacesOf(ctx context.Context, u User, known *reviews, named []string) (_ *tenant.Limit, unreviewed int, _ error) {
+func (r *reviewer) namespacesOf(ctx context.Context, u orchestrator.User, known *reviews, named []string) (_ *tenant.Limit, unreviewed int, _ error) {
 	before, err := r.cluster.Namespaces(ctx)
 	if err != nil {
 		return nil, 0, err
@@ -131,7 +132,7 @@ func (k *reviews) plan(all map[string]int64, named []string) (needed, further []
 }
 
 // ask returns for each reviewed namespace whether the user sees it.
-func (r *reviewer) ask(ctx context.Context, u User, needed, further []string) (map[string]bool, error) {
+func (r *reviewer) ask(ctx context.Context, u orchestrator.User, needed, further []string) (map[string]bool, error) {
 	began := time.Now()
 	var mu sync.Mutex
 	answers := map[string]bool{}

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 )
 
 const (
@@ -42,7 +44,7 @@ var (
 
 // Server answers the steps of logins, and keeps the sessions. It counts time on the monotonic clock.
 type Server struct {
-	cluster   Cluster
+	cluster   orchestrator.LoginCluster
 	reviewer  reviewer
 	key       []byte
 	started   time.Time
@@ -61,7 +63,7 @@ type session struct {
 }
 
 // NewServer returns a server without sessions.
-func NewServer(cluster Cluster) *Server {
+func NewServer(cluster orchestrator.LoginCluster) *Server {
 	return &Server{
 		cluster:   cluster,
 		reviewer:  reviewer{cluster: cluster, users: map[string]*reviews{}},

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/deploy/helm"
+	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -28,7 +29,7 @@ func FuzzCheck(f *testing.F) {
 		r := Installation{
 			Values:    []input.File{{Name: "values", Text: values}},
 			Manifests: []input.File{{Name: "manifests", Text: manifests}},
-			Preview:   func([]byte, string) *Outlook { return nil },
+			Preview:   func([]byte, string) *kubernetes.Outlook { return nil },
 		}.check(chart, known)
 		if _, err := json.Marshal(r); err != nil {
 			t.Error(err)

@@ -3,12 +3,13 @@
 package migrate
 
 import (
+	"context"
 	"fmt"
 	"io/fs"
 	"slices"
 
+	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
-	"github.com/varve-net/varve/policy"
 )
 
 // Verdict is what becomes of a setting or an object.
@@ -45,24 +46,6 @@ type Report struct {
 	Values map[string]any `json:"values"`
 }
 
-// Outlook is what the agent would do with a policy, a pool, an object of L2 or BGP, or one of a kind that it ignores.
-type Outlook struct {
-	Invalid  error
-	Policy   *policy.Policy // nil if the object is no valid policy
-	Lacks    []string
-	Warnings []string
-	// NeverMatches says why selectors match nothing, in Cilium too.
-	NeverMatches []string
-	// RareLabels says for each selected label that pods seldom have what to write instead.
-	RareLabels map[string]string
-	// NamesIngress says that a policy names the identity of Cilium's controller for Ingress and Gateway API, and
-	// SelectsIngress that it applies to that controller.
-	NamesIngress, SelectsIngress bool
-	SelectsNodes                 bool
-	// Switch is the value of the chart without which the agent does not read the object, or "".
-	Switch string
-}
-
 // Installation is what [Check] looks at.
 type Installation struct {
 	// Values are files of Cilium's values. Later ones win, as in Helm.
@@ -73,7 +56,21 @@ type Installation struct {
 	// Unread are lines about what could not be read.
 	Unread []Line
 	// Preview returns the outlook for an object in JSON, or nil if it has none for that kind.
-	Preview func(manifest []byte, cluster string) *Outlook
+	Preview func(manifest []byte, cluster string) *kubernetes.Outlook
+}
+
+// AddCluster adds what a live cluster has. The arguments are those of [kubernetes.Inventory].
+func (in *Installation) AddCluster(ctx context.Context, kubeconfig, kubeContext string) error {
+	found, err := kubernetes.Inventory(ctx, kubeconfig, kubeContext, Cluster)
+	if err != nil {
+		return err
+	}
+	in.Values = append(in.Values, found.Values...)
+	in.Manifests = append(in.Manifests, found.Manifests...)
+	for _, u := range found.Unread {
+		in.Unread = append(in.Unread, Line{Source: Cluster, Subject: u.Subject, Verdict: Unknown, Note: u.Why})
+	}
+	return nil
 }
 
 // Check judges an installation. chartFiles is helm.Files. Problems of the input are lines of the report.

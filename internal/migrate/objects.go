@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy/aliases"
@@ -21,7 +22,7 @@ type objectCheck struct {
 	report      *Report
 	translation *translation
 	usage       *usage
-	preview     func(manifest []byte, cluster string) *Outlook
+	preview     func(manifest []byte, cluster string) *kubernetes.Outlook
 }
 
 func nameOf(o input.Object) string {
@@ -136,7 +137,7 @@ func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
 }
 
 // selectors returns the lines for those selectors of a policy that may never match.
-func (c objectCheck) selectors(place Line, outlook *Outlook) (lines []Line) {
+func (c objectCheck) selectors(place Line, outlook *kubernetes.Outlook) (lines []Line) {
 	for _, why := range outlook.NeverMatches {
 		lines = append(lines, place.with(Invalid, why))
 	}

@@ -11,6 +11,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -144,7 +145,7 @@ func (t *translation) sharedVIPs() string {
 }
 
 // ingressEntity notes that a policy needs the setting ingressEntity, and returns its lines.
-func (c objectCheck) ingressEntity(place Line, outlook *Outlook) []Line {
+func (c objectCheck) ingressEntity(place Line, outlook *kubernetes.Outlook) []Line {
 	t := c.translation
 	ingressOff := t.found && !isOn(t.cilium["ingressController.enabled"]) && !isOn(t.cilium["gatewayAPI.enabled"])
 	if !outlook.NamesIngress || ingressOff {

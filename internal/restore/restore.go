@@ -135,11 +135,10 @@ func obstacle(now fsm.View, c Change) string {
 
 // Event returns the payload that makes the plan's changes. source is the state that the objects come from.
 func (p *Plan) Event(restore string, source fsm.View) *eventpb.ObjectsRestored {
-	chain, digest := source.Chain(), source.Digest()
 	r := &eventpb.ObjectsRestored{
 		Restore:  restore,
 		OtherLog: p.otherLog,
-		Source:   &eventpb.SnapshotSource{Revision: uint64(source.Revision()), TimeUnixNs: source.TimeNS(), Chain: chain[:], Digest: digest[:]},
+		Source:   source.SnapshotSource(),
 	}
 	for _, c := range p.Changes {
 		o := &eventpb.Object{

@@ -52,7 +52,7 @@ func TestHubbleKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.flows.Observe(k.expiredLookup(t, testNode), 0)
 	mux := http.NewServeMux()
-	k.server.wired().services.flow.Hubble().Handle(mux)
+	k.server.wired().services.hubble.Handle(mux)
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	var got []string

@@ -79,7 +79,7 @@ func (w *wiring) routes(streams context.Context, c Config) http.Handler {
 	w.services.fqdn.Handle(mux, opts)
 	middleware.HandleProfiles(mux)
 	if c.Flows != nil {
-		w.services.flow.Hubble().Handle(mux, opts)
+		w.services.hubble.Handle(mux, opts)
 	}
 
 	// For grpcurl and gRPC health probes. These calls also need authentication.

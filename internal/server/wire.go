@@ -1,22 +1,25 @@
 package server
 
 import (
+	"context"
 	"crypto/x509"
 	"net/http"
 	"os"
 	"time"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/encoded"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/access/certificateapi"
+	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/audit/auditapi"
 	"github.com/varve-net/varve/internal/audit/connections"
 	"github.com/varve-net/varve/internal/audit/outageapi"
 	"github.com/varve-net/varve/internal/audit/outages"
 	"github.com/varve-net/varve/internal/bgp/bgpapi"
+	"github.com/varve-net/varve/internal/bgp/plan"
 	"github.com/varve-net/varve/internal/clustermesh/meshapi"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/endpoint/endpointapi"
 	"github.com/varve-net/varve/internal/endpoint/workloadapi"
 	"github.com/varve-net/varve/internal/events/logapi"
@@ -26,6 +29,7 @@ import (
 	"github.com/varve-net/varve/internal/flows/gather"
 	"github.com/varve-net/varve/internal/flows/lookups"
 	"github.com/varve-net/varve/internal/gitops/objectapi"
+	"github.com/varve-net/varve/internal/hubble"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/changes"
 	"github.com/varve-net/varve/internal/kit/api/credential"
@@ -35,6 +39,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/staged"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/nodes/clusterapi"
 	"github.com/varve-net/varve/internal/nodes/peerapi"
 	"github.com/varve-net/varve/internal/nodes/workers"
@@ -50,9 +55,11 @@ import (
 	"github.com/varve-net/varve/internal/service/serviceapi"
 	"github.com/varve-net/varve/internal/sqltable/tableapi"
 	"github.com/varve-net/varve/internal/status/agentapi"
+	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/internal/traffic/trafficapi"
 	"github.com/varve-net/varve/internal/witnesses"
+	"github.com/varve-net/varve/log"
 )
 
 // shared has the parts that several services call.
@@ -60,7 +67,7 @@ type shared struct {
 	access    access.Authenticator
 	members   *membership.Node
 	auditor   *audit.Auditor
-	local     *endpoint.Local
+	local     *workload.Local
 	states    *states.Reader
 	writer    *changes.Writer
 	guard     *linearize.Guard
@@ -81,7 +88,7 @@ func newShared(c Config) *shared {
 		access:  localAccess(c),
 		members: (*membership.Node)(c.Members),
 		auditor: &audit.Auditor{Past: c.Past, DNSNameError: c.DNSNameError},
-		local:   endpoint.NewLocal(c.Node),
+		local:   workload.NewLocal(c.Node),
 	}
 	p.access.Voters = c.Voters
 	p.access.Worker = func() bool {
@@ -113,7 +120,7 @@ func newShared(c Config) *shared {
 		OfClusterArchive: c.Archive && c.OtherNodes != nil,
 		Past:             c.Past,
 		Flows:            c.Flows,
-		ArchivedFlows:    c.ArchivedFlows,
+		ArchivedFlows:    archive.FlowOpener(c.ArchivedFlows),
 		ArchivedFrom:     c.ArchivedFrom,
 	}
 	p.allNodes = &gather.Nodes{Node: c.Node, Log: c.Log, Members: p.members, OtherNodes: c.OtherNodes, Records: p.records}
@@ -141,12 +148,14 @@ func newShared(c Config) *shared {
 		Projector: c.Projector,
 		Kernel:    c.Kernel,
 		Endpoints: c.Endpoints,
-		Flows:     c.Flows,
 		Drift:     c.Drift,
 		Firewalls: c.Firewalls,
 		Overuses:  c.Overuses,
 		Further:   c.Checks,
 		Local:     p.local,
+	}
+	if c.Flows != nil {
+		p.checker.CheckFlows = c.Flows.Check
 	}
 	return p
 }
@@ -171,6 +180,7 @@ type services struct {
 	agent       *agentapi.Service
 	datapath    *datapathapi.Service
 	flow        *flowapi.Service
+	hubble      *hubble.Service
 	fqdn        *fqdnapi.Service
 	whatIf      *whatifapi.Service
 	audit       *auditapi.Service
@@ -235,6 +245,9 @@ func (s *services) wireLog(c Config, p *shared) {
 		Fit:       c.Fit,
 		Files:     p.files,
 		Staged:    p.staged(c),
+		Complete: func(ctx context.Context, r log.Record) (*varvev1.Record, error) {
+			return subscription.Complete(ctx, c.Past, r)
+		},
 	}
 }
 
@@ -330,15 +343,12 @@ func (s *services) wireWorkloads(c Config, p *shared) {
 	}
 	s.namespace = &endpointapi.Namespaces{States: p.states, Writer: p.writer}
 	s.identity = &endpointapi.Identities{States: p.states}
-	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer, Staged: p.staged(c)}
+	s.service = &serviceapi.Service{Log: c.Log, States: p.states, Writer: p.writer, Staged: p.staged(c), Advertisers: plan.Advertisers}
 }
 
 func (s *services) wireFlows(c Config, p *shared) {
 	s.flow = &flowapi.Service{
-		Cluster:    c.Cluster,
 		Node:       c.Node,
-		Version:    c.Info.Version,
-		Started:    time.Unix(0, c.Info.StartedUnixNS),
 		Archive:    c.Archive,
 		Log:        c.Log,
 		Flows:      c.Flows,
@@ -346,8 +356,12 @@ func (s *services) wireFlows(c Config, p *shared) {
 		Records:    p.records,
 		AllNodes:   p.allNodes,
 		Namer:      p.namer,
-		Requests:   p.requests,
+		ProxyLogs:  &requestlog.AllProxies{Own: p.requests, AllNodes: p.allNodes},
 	}
+	s.hubble = hubble.NewService(hubble.Config{
+		Cluster: c.Cluster, Node: c.Node, Version: c.Info.Version, Started: time.Unix(0, c.Info.StartedUnixNS),
+		Flows: c.Flows, View: c.Log.View, Log: c.Log,
+	}, p.namer, c.OtherNodes)
 	s.fqdn = &fqdnapi.Service{Node: c.Node, States: p.states, AllNodes: p.allNodes, Proxy: p.proxy, Requests: p.requests}
 	s.traffic = &trafficapi.Service{
 		Node:       c.Node,

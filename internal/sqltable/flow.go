@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -176,7 +177,7 @@ type party struct{ kind, namespace, workload, pod, ip, cidr string }
 
 func partyOf(name string, identity uint32, addr netip.Addr, all netip.Prefix, varies bool) party {
 	p := party{kind: partyKind(name, identity)}
-	p.namespace, p.workload, _ = strings.Cut(flows.Workload(name), "/")
+	p.namespace, p.workload, _ = strings.Cut(workload.NameOf(name), "/")
 	if name == "" && all.IsValid() {
 		p.cidr = all.String()
 	}

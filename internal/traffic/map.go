@@ -3,7 +3,6 @@ package traffic
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -13,44 +12,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 )
-
-// Edge is a connection from one party to another on one port.
-type Edge struct {
-	From, To Party
-	Protocol uint8
-	Port     uint16
-	// LastPort is not 0 if a summary has joined ports from Port up to it.
-	LastPort uint16
-}
-
-// portsOf returns the edge of a flow without its parties.
-func portsOf(f *flows.Flow) Edge {
-	first, _ := f.Ports()
-	return Edge{Protocol: f.Protocol, Port: first, LastPort: f.Spread.LastPort}
-}
-
-func (w Edge) hasPortsOf(f *flows.Flow) bool {
-	return portsOf(f) == Edge{Protocol: w.Protocol, Port: w.Port, LastPort: w.LastPort}
-}
-
-// PortText returns the port in the syntax of `varve audit why`: "5432/tcp". A range is "1-1024/tcp".
-func (w Edge) PortText() string {
-	if w.LastPort != 0 {
-		return fmt.Sprintf("%d-%s", w.Port, PortText(w.Protocol, w.LastPort))
-	}
-	return PortText(w.Protocol, w.Port)
-}
-
-// PortText returns a port in the syntax of the commands.
-func PortText(protocol uint8, port uint16) string {
-	if portless.Is(protocol) {
-		return portless.Text(protocol)
-	}
-	return fmt.Sprintf("%d/%s", port, strings.ToLower(policy.ProtocolName(protocol)))
-}
 
 // EdgeStats holds the counts of an Edge.
 type EdgeStats struct {
@@ -74,8 +36,8 @@ const countSlack = int64(10 * time.Second)
 
 // Map adds up the flows of a period. A flow between two nodes is in the records of both,
 // and counts on the node of its source. A dropped flow is in only one of the records.
-func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, fromNS, toNS int64) (map[Edge]*EdgeStats, error) {
-	lines := map[Edge]*EdgeStats{}
+func Map(ctx context.Context, record *flows.Store, names *flows.Names, view fsm.View, fromNS, toNS int64) (map[flows.Edge]*EdgeStats, error) {
+	lines := map[flows.Edge]*EdgeStats{}
 	type row struct {
 		flows.Key
 		flows.Spread
@@ -87,8 +49,8 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 		key.Row, key.Request = 0, flows.Request{}
 		line, known := ways[key]
 		if !known || f.DstName == "" { // an address may get another name
-			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.node) {
-				way := portsOf(f)
+			if f.Verdict == flows.Dropped || !onOtherNode(view, f.SrcName, names.Node()) {
+				way := flows.PortsOf(f)
 				way.From, way.To = names.RowEnds(f)
 				if line = lines[way]; line == nil {
 					line = new(EdgeStats)
@@ -115,7 +77,7 @@ func Map(ctx context.Context, record *flows.Store, names *Names, view fsm.View, 
 	if err != nil {
 		return nil, err
 	}
-	maps.DeleteFunc(lines, func(_ Edge, l *EdgeStats) bool { return l.Allowed+l.Refused+l.Failed().Count == 0 })
+	maps.DeleteFunc(lines, func(_ flows.Edge, l *EdgeStats) bool { return l.Allowed+l.Refused+l.Failed().Count == 0 })
 	type subject struct {
 		link    flows.Link
 		request string
@@ -168,18 +130,18 @@ func onOtherNode(view fsm.View, pod, node string) bool {
 
 // Sample returns the newest flow of a way in a period. It prefers a broken one, then any
 // dropped one, then one that its server has failed; these may be requests or DNS questions. It returns nil if there is none.
-func Sample(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
+func Sample(ctx context.Context, record *flows.Store, names *flows.Names, way flows.Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
 	const allowed, failed, untracked, refused, broken = 0, 1, 2, 3, 4
 	best := allowed
 	err = record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
 		fails := f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
-		if best == failed && f.Dst == found.Dst && f.Replies.Answered.LastNS > found.LastNS && way.hasPortsOf(f) && names.joins(f, way) {
+		if best == failed && f.Dst == found.Dst && f.Replies.Answered.LastNS > found.LastNS && way.HasPortsOf(f) && names.Joins(f, way) {
 			best = allowed
 		}
-		if !fails && (f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Count == 0) || !way.hasPortsOf(f) {
+		if !fails && (f.Request.Protocol != "" && f.Verdict != flows.Dropped || f.Count == 0) || !way.HasPortsOf(f) {
 			return nil
 		}
-		if !names.joins(f, way) {
+		if !names.Joins(f, way) {
 			return nil
 		}
 		rank := allowed
@@ -207,17 +169,17 @@ const maxKinds = 10_000
 // Requests returns the requests or DNS questions on a way in a period, if policy checks them.
 // Denied requests come first, then the most frequent ones. It returns at most limit
 // requests.
-func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, fromNS, toNS int64, limit int) ([]*flows.Flow, error) {
+func Requests(ctx context.Context, record *flows.Store, names *flows.Names, way flows.Edge, fromNS, toNS int64, limit int) ([]*flows.Flow, error) {
 	type kind struct {
 		flows.Request
 		flows.Verdict
 	}
 	kinds, count := map[kind]*flows.Flow{}, map[flows.Verdict]int{}
 	err := record.ReadFinest(ctx, fromNS, toNS, func(f *flows.Flow) error {
-		if f.Request.Protocol == "" || !way.hasPortsOf(f) {
+		if f.Request.Protocol == "" || !way.HasPortsOf(f) {
 			return nil
 		}
-		if !names.joins(f, way) {
+		if !names.Joins(f, way) {
 			return nil
 		}
 		key := kind{f.RequestPattern(), f.Verdict}
@@ -249,11 +211,4 @@ func Requests(ctx context.Context, record *flows.Store, names *Names, way Edge, 
 		return cmp.Or(cmp.Compare(denied(a), denied(b)), cmp.Compare(b.Count, a.Count), cmp.Compare(a.Request.String(), b.Request.String()))
 	})
 	return all[:min(len(all), limit)], err
-}
-
-// joins reports whether a flow is between the ends of a way. The timeline does not know the address of a caller that
-// is no workload, so the name that it gives such a caller matches too.
-func (n *Names) joins(f *flows.Flow, way Edge) bool {
-	from, to := n.RowEnds(f)
-	return to.Name == way.To.Name && (from.Name == way.From.Name || f.SrcName == "" && way.From.Name != "world" && n.outside(f.SrcIdentity).Name == way.From.Name)
 }

@@ -37,7 +37,7 @@ func TestMapSaysWhenItCountsALongerTime(t *testing.T) {
 		from, to int64
 		want     bool
 	}{{0, 900, false}, {65, 775, false}, {600, 900, true}, {0, 300, true}} {
-		lines, err := Map(t.Context(), record, NewNames("n1", view), view, at(c.from), at(c.to))
+		lines, err := Map(t.Context(), record, flows.NewNames("n1", view), view, at(c.from), at(c.to))
 		if err != nil || len(lines) != 1 {
 			t.Fatal(lines, err)
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/suggested"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/suggest"
 	"github.com/varve-net/varve/verdict"
@@ -197,7 +197,7 @@ var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
 func nameFor(a *verdict.Answer) string {
 	const maxPart = 40
 	short := func(text string) string {
-		text = notInNames.ReplaceAllString(strings.ToLower(path.Base(flows.Workload(text))), "-")
+		text = notInNames.ReplaceAllString(strings.ToLower(path.Base(workload.NameOf(text))), "-")
 		return strings.Trim(text[:min(len(text), maxPart)], "-")
 	}
 	to := a.To.String()

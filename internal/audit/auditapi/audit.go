@@ -10,6 +10,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/audit/answer"
 	"github.com/varve-net/varve/internal/audit/connections"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
@@ -73,7 +74,7 @@ func (s *Service) At(
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	resp.Notes = convert.Events(notes)
+	resp.Notes = answer.EventsProto(notes)
 	return connect.NewResponse(resp), nil
 }
 

@@ -13,8 +13,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/audit/answer"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/reconcile/maprows"
@@ -149,7 +149,7 @@ func (d *differ) event(e audit.Event) error {
 	if len(d.req.Kinds) > 0 && !slices.Contains(d.req.Kinds, e.Kind.String()) || !d.count(partEvents, e.Kind.String(), false, true) {
 		return nil
 	}
-	return d.stream.Send(&varvev1.AuditDiffResponse{Part: &varvev1.AuditDiffResponse_Event{Event: convert.Event(&e)}})
+	return d.stream.Send(&varvev1.AuditDiffResponse{Part: &varvev1.AuditDiffResponse_Event{Event: answer.EventProto(&e)}})
 }
 
 // state sends the rows of the state that differ. Notes and bookkeeping are sent only if the request names their kinds.

@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/audit/answer"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/hints"
@@ -54,7 +55,7 @@ func (s *Service) Provenance(
 		if err != nil {
 			return nil, apierr.FromPast(ctx, err)
 		}
-		resp.Events = append(resp.Events, convert.Event(&e))
+		resp.Events = append(resp.Events, answer.EventProto(&e))
 	}
 	return connect.NewResponse(resp), nil
 }

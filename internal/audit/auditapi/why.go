@@ -79,13 +79,13 @@ func (s *Service) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, 
 		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
 		err = fmt.Errorf("%w%s", err, hints.Party(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
 	}
-	if errors.Is(err, audit.ErrAbsent) {
+	if errors.Is(err, past.ErrAbsent) {
 		err = s.States.DoubtAbsence(ctx, err, moment, q.ends)
 	}
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
 	}
-	resp := convert.Investigation(view, why)
+	resp := answer.InvestigationProto(view, why)
 	answer.Qualify(resp, s.States.Qualify(ctx, view, why.Answer, moment.AskedNS, isPresent(at)))
 	if locked := s.States.Lockdown(view, why.Answer, moment.AskedNS); locked != nil && why.Answer.Allowed() {
 		// The flip is about what the log allows, and would name a wrong cause.
@@ -201,7 +201,7 @@ func (s *Service) Bisect(
 		if err != nil {
 			return nil, apierr.FromPast(ctx, err)
 		}
-		resp.Flips = append(resp.Flips, convert.Flip(&f, cause, trigger))
+		resp.Flips = append(resp.Flips, answer.FlipProto(&f, cause, trigger))
 	}
 	if err := addRevert(ctx, auditor, resp, q.Question); err != nil {
 		return nil, apierr.FromPast(ctx, err)
@@ -221,7 +221,7 @@ func addRevert(ctx context.Context, auditor *audit.Auditor, resp *varvev1.Bisect
 	}
 	last := resp.Flips[len(resp.Flips)-1]
 	if slices.ContainsFunc(why.Diagnosis.Causes, func(e audit.Event) bool { return uint64(e.Revision) == last.Event.Revision }) {
-		last.Revert = convert.Revert(why.Diagnosis)
+		last.Revert = answer.RevertCommand(why.Diagnosis)
 	}
 	return nil
 }
@@ -230,7 +230,7 @@ func addRevert(ctx context.Context, auditor *audit.Auditor, resp *varvev1.Bisect
 func (s *Service) addResult(ctx context.Context, auditor *audit.Auditor, resp *varvev1.BisectResponse, q question, present bool) error {
 	at := log.Revision(resp.At)
 	a, err := auditor.Answer(ctx, q.Question, at)
-	if errors.Is(err, audit.ErrAbsent) {
+	if errors.Is(err, past.ErrAbsent) {
 		view, viewErr := s.Past.View(ctx, at)
 		resp.Outcome, resp.Reason = audit.Absent.String(), audit.Absent.String()
 		resp.Explanation = err.Error() + hints.Party(view, nil, q.ends.From, q.ends.To)
@@ -302,11 +302,11 @@ func parseQuestion(req questionRequest) (q question, err error) {
 	}
 	q.ends.From, err = party.Parse(req.GetFrom())
 	if err != nil {
-		return q, apierr.Invalid("%v: from: %v", audit.ErrQuestion, err)
+		return q, apierr.Invalid("%v: from: %v", past.ErrQuestion, err)
 	}
 	q.ends.To, err = party.Parse(req.GetTo())
 	if err != nil {
-		return q, apierr.Invalid("%v: to: %v", audit.ErrQuestion, err)
+		return q, apierr.Invalid("%v: to: %v", past.ErrQuestion, err)
 	}
 	q.DNSName = req.GetRequest().GetDnsName()
 	q.Request, q.ServerName, err = convert.RequestAsked(req.GetRequest(), q.Port.Protocol)

@@ -9,7 +9,6 @@ import (
 	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/log"
 )
 
@@ -84,7 +83,7 @@ func responseOf(r *evidence.Record) *varvev1.ConnectionsResponse {
 		out.Faults = append(out.Faults, &varvev1.PathFault{Node: f.Node, Fault: f.Fault, Mtu: f.MTU})
 	}
 	for _, g := range r.Gaps {
-		out.Gaps = append(out.Gaps, convert.Gap(g))
+		out.Gaps = append(out.Gaps, flows.GapProto(g))
 	}
 	for _, g := range r.Groups {
 		out.Groups = append(out.Groups, &varvev1.ConnectionGroup{

@@ -10,15 +10,15 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
 // drop returns a flow that a default deny has dropped at its server.
 func drop(from, to string, number uint32, changes ...func(*varvev1.Flow)) *varvev1.Flow {
 	f := &varvev1.Flow{
-		Source:      &varvev1.FlowParty{Pod: from, MapName: flows.Workload(from)},
-		Destination: &varvev1.FlowParty{Pod: to, MapName: flows.Workload(to), Address: "10.0.0.1"},
+		Source:      &varvev1.FlowParty{Pod: from, MapName: workload.NameOf(from)},
+		Destination: &varvev1.FlowParty{Pod: to, MapName: workload.NameOf(to), Address: "10.0.0.1"},
 		Protocol:    "TCP", Port: number, Direction: "ingress", DropReason: "policy default deny", LastUnixNs: 1,
 	}
 	for _, change := range changes {

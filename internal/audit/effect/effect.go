@@ -14,7 +14,7 @@ import (
 
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -124,7 +124,7 @@ func (c *comparison) nameOf(p verdict.Party) string {
 	n, isNode := c.was.NodeWithAddress(p.Addr)
 	switch {
 	case p.Endpoint != nil:
-		return flows.Workload(p.Endpoint.Ref.String())
+		return workload.NameOf(p.Endpoint.Ref.String())
 	case p.Node != nil:
 		return "node " + p.Node.Name
 	case isNode:

@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -88,7 +88,7 @@ func (c *comparison) addWorkloads() {
 		if !ok {
 			continue
 		}
-		k := kind{workload: flows.Workload(was.Ref.String()), was: was.Identity, is: is.Identity}
+		k := kind{workload: workload.NameOf(was.Ref.String()), was: was.Identity, is: is.Identity}
 		k.peer = was.Identity != is.Identity || !slices.Equal(was.NamedPorts, is.NamedPorts)
 		k.subject = k.peer || was.AuditMode != is.AuditMode || c.nodeDiffers(was.Node)
 		if seen[k] {

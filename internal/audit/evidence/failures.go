@@ -173,7 +173,7 @@ func (s *Seen) isUnexpected(r row) bool {
 	checksRequests := func(a *verdict.Answer) bool {
 		return a.Egress.Requests != nil || a.Ingress.Requests != nil || a.Egress.DNSRules != nil
 	}
-	return s.isExact(r) && r.Dropped.LastNS > s.q.SinceNS+enforceTime && !slices.ContainsFunc(Backends(s.q.Answer), checksRequests)
+	return s.isExact(r) && r.Dropped.LastNS > s.q.SinceNS+enforceTime && !slices.ContainsFunc(verdict.Backends(s.q.Answer), checksRequests)
 }
 
 // isExact reports whether the verdict is about all connections of a row.
@@ -273,7 +273,7 @@ func (s *Seen) probeFault(a, b string) *finding.Finding {
 func (s *Seen) sendsLessThan(mtu uint32) bool {
 	isSmall := func(e *fsm.Endpoint) bool { return e != nil && e.MTU != 0 && uint32(e.MTU) < mtu }
 	isLarge := func(b *verdict.Answer) bool { return !isSmall(b.To.Endpoint) }
-	return isSmall(s.q.Answer.From.Endpoint) || !slices.ContainsFunc(Backends(s.q.Answer), isLarge)
+	return isSmall(s.q.Answer.From.Endpoint) || !slices.ContainsFunc(verdict.Backends(s.q.Answer), isLarge)
 }
 
 // isStranger reports whether a backend belongs to a workload that has never answered, beside one that has.

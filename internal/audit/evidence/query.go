@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // Query selects the connections of one client. [varvev1.ConnectionsRequest] explains the fields.
@@ -99,7 +100,7 @@ func NewCollector(q Query) *Collector {
 
 // MayBeClient reports whether the flows from a pod may matter. "" stands for all other sources.
 func (c *Collector) MayBeClient(pod string) bool {
-	return c.query.AllClients || flows.Workload(pod) == flows.Workload(c.query.Pod)
+	return c.query.AllClients || workload.NameOf(pod) == workload.NameOf(c.query.Pod)
 }
 
 // IsAsked reports whether a flow goes from the client to one of the listed servers. A query of all protocols is one for DNS.

@@ -12,6 +12,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -185,7 +186,7 @@ func (s *Seen) addCounts(r *Report, failures []failure) {
 		}
 		key := Key{Pod: x.Pod, Server: x.Server}
 		if x.Several {
-			key = Key{Pod: flows.Workload(x.Pod)}
+			key = Key{Pod: workload.NameOf(x.Pod)}
 		}
 		if byServer[key] == nil {
 			byServer[key] = s.newBackend(key, x, failures)
@@ -265,7 +266,7 @@ func (s *Seen) counts(sum *Group, worked flows.Tally, rows []row) []*finding.Fin
 	}
 	counts := &finding.Finding{Kind: finding.Counts, Reason: s.counted.text}
 	if s.q.ClientPods == nil && a.From.Endpoint != nil && slices.ContainsFunc(rows, func(x row) bool { return !x.Own }) {
-		counts.Subject = flows.Workload(a.From.String())
+		counts.Subject = workload.NameOf(a.From.String())
 	}
 	add := func(kind string, t flows.Tally) {
 		if t.Count > 0 {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -33,16 +33,8 @@ func serverOf(to verdict.Party, port uint16) server {
 
 // workload returns what the server has in common with the other pods of its workload.
 func (s server) workload() server {
-	s.pod = flows.Workload(s.pod)
+	s.pod = workload.NameOf(s.pod)
 	return s
-}
-
-// Backends returns the answer for each server that may get a connection.
-func Backends(a *verdict.Answer) []*verdict.Answer {
-	if a.Service != nil {
-		return a.Service.Backends
-	}
-	return []*verdict.Answer{a}
 }
 
 // servers are those that the client's new connections may go to.
@@ -60,7 +52,7 @@ type servers struct {
 func serversOf(q *Question) *servers {
 	a := q.Answer
 	all := &servers{endpoints: map[server]*fsm.Endpoint{}, workloads: map[server]bool{}, port: a.Port, dialled: q.Dialled}
-	for _, b := range Backends(a) {
+	for _, b := range verdict.Backends(a) {
 		all.add(b.To, b.Port)
 	}
 	for _, e := range q.ServerPods {

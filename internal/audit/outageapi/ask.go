@@ -8,9 +8,9 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -51,7 +51,7 @@ func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.F
 	if onlyProbesKnow && x.present && atNS == x.untilNS {
 		why, err = x.Why(ctx, req, 0)
 	}
-	if errors.Is(err, audit.ErrAbsent) {
+	if errors.Is(err, past.ErrAbsent) {
 		return nil, nil
 	}
 	if err != nil || (!isDenied(why) && !why.Evidence.GetFailing()) {
@@ -104,8 +104,8 @@ func (x *examiner) wasUninspected(ctx context.Context, b *broken, req *varvev1.W
 
 // missesSuccessor reports whether the workload that has lost an address has other pods, and the client reaches none of them.
 func (x *examiner) missesSuccessor(ctx context.Context, b *broken, req *varvev1.WhyRequest) bool {
-	workload := party.OfWorkload(fsm.ParseEndpointRef(flows.Workload(strings.TrimPrefix(b.cause.Stream, "endpoint/"))))
-	now, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: workload.String(), Port: req.Port}, b.askedNS)
+	owner := party.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(strings.TrimPrefix(b.cause.Stream, "endpoint/"))))
+	now, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: owner.String(), Port: req.Port}, b.askedNS)
 	return err == nil && now.Evidence.GetWorkedUnixNs() < b.LastUnixNs-minLength
 }
 

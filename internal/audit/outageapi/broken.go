@@ -9,7 +9,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/audit/evidence"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -29,12 +29,12 @@ type broken struct {
 func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRequest, why *varvev1.WhyResponse, atNS int64) *broken {
 	b := &broken{why: why, askedNS: atNS, used: why.Evidence}
 	b.BrokenLink = &varvev1.BrokenLink{
-		From:       flows.Workload(r.Client),
-		To:         cmp.Or(flows.Workload(r.Server), r.Address),
+		From:       workload.NameOf(r.Client),
+		To:         cmp.Or(workload.NameOf(r.Server), r.Address),
 		Port:       req.Port,
 		Refusal:    r.Refusal,
 		LastUnixNs: r.LastUnixNs,
-		Server:     flows.Workload(r.Server),
+		Server:     workload.NameOf(r.Server),
 	}
 	if why.From.GetEndpoint() == "" && why.From.GetNode() != "" {
 		b.From = "node:" + why.From.Node
@@ -144,14 +144,14 @@ func (b *broken) place() *finding.Finding {
 // causeKey is equal for the links that one cause has broken. suspects counts for each node the broken paths that end there.
 func (b *broken) causeKey(suspects map[string]int) string {
 	if pod, ok := strings.CutPrefix(b.cause.GetStream(), "endpoint/"); ok {
-		return fmt.Sprint("pods of ", flows.Workload(pod), b.Open)
+		return fmt.Sprint("pods of ", workload.NameOf(pod), b.Open)
 	}
 	if b.cause != nil {
 		return fmt.Sprint(b.cause.Revision)
 	}
 	place := b.place()
 	if len(place.Nodes) == 0 {
-		return fmt.Sprint("at ", cmp.Or(flows.Workload(cmp.Or(place.Server, place.Subject)), b.To), b.Open)
+		return fmt.Sprint("at ", cmp.Or(workload.NameOf(cmp.Or(place.Server, place.Subject)), b.To), b.Open)
 	}
 	node := slices.MaxFunc(place.Nodes, func(a, b string) int { return cmp.Or(cmp.Compare(suspects[a], suspects[b]), cmp.Compare(a, b)) })
 	return fmt.Sprint("node ", node, b.Open)

@@ -10,8 +10,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit/answer"
-	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/kit/api/convert"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -98,7 +98,7 @@ func (x *examiner) stalled(b *broken) (all []*varvev1.StalledLink) {
 		if backend.Answered == 0 || backend.Name == "" || b.used.WorkedUnixNs > sinceNS {
 			continue
 		}
-		l := &varvev1.StalledLink{To: flows.Workload(backend.Name)}
+		l := &varvev1.StalledLink{To: workload.NameOf(backend.Name)}
 		if at, err := netip.ParseAddrPort(backend.Address); err == nil {
 			l.Port = fmt.Sprint(at.Port(), "/", protocol)
 		}
@@ -108,7 +108,7 @@ func (x *examiner) stalled(b *broken) (all []*varvev1.StalledLink) {
 		for _, l := range x.all {
 			isSilent := l.LastAnsweredUnixNs != 0 && l.LastAnsweredUnixNs < sinceNS
 			if l.From == b.From && isSilent && strings.Contains(l.To, "/") {
-				all = append(all, &varvev1.StalledLink{To: l.To, Port: traffic.PortText(uint8(l.Protocol), uint16(l.Port))})
+				all = append(all, &varvev1.StalledLink{To: l.To, Port: convert.PortText(uint8(l.Protocol), uint16(l.Port))})
 			}
 		}
 	}

@@ -9,9 +9,9 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/party"
-	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -31,13 +31,13 @@ func (x *examiner) question(ctx context.Context, l *varvev1.LinkHistory, r *varv
 	req := &varvev1.WhyRequest{
 		From:    living(r.Client, l.From),
 		To:      living(cmp.Or(r.Server, r.Address), l.To),
-		Port:    traffic.PortText(uint8(l.Protocol), uint16(l.Port)),
+		Port:    convert.PortText(uint8(l.Protocol), uint16(l.Port)),
 		Request: r.Refusal.GetQuestion(),
 	}
 	// A flow has only the backend. If that is new to the client, or its port is, it is the Service that has worked before.
 	if addr, err := netip.ParseAddr(r.Address); err == nil && !hasWorked(l) {
 		if ref, port, ok := serviceOf(state.View, netip.AddrPortFrom(addr, uint16(l.Port)), uint8(l.Protocol)); ok {
-			req.To, req.Port = party.OfService(ref).String(), traffic.PortText(uint8(l.Protocol), port)
+			req.To, req.Port = party.OfService(ref).String(), convert.PortText(uint8(l.Protocol), port)
 		}
 	}
 	return req, nil

@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/internal/audit/outages"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/flowrecord"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -98,7 +97,7 @@ func (r *reader) addRun(f *flows.Flow, run *varvev1.FailureRun) {
 	}
 	request := ""
 	if f.Verdict == flows.Dropped && f.Request.Kind() != "" {
-		request, run.Refusal = neverWorked, convert.Refusal(&f.Request)
+		request, run.Refusal = neverWorked, outages.RefusalProto(&f.Request)
 		if r.store != nil && r.store.Broken(f) {
 			request = requestKey(&f.Request)
 		}

@@ -10,7 +10,8 @@ import (
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -26,7 +27,7 @@ type Finder struct {
 type Span struct {
 	FromNS, ToNS int64
 	View         fsm.View // state at toNS
-	Names        *traffic.Names
+	Names        *flows.Names
 }
 
 // Limits for the questions to the log about one line.
@@ -98,7 +99,7 @@ func (fi *Finder) endBySuccessor(ctx context.Context, o *outage, span *Span) (*a
 	q := o.why.Question
 	q.From, q.To, q.TimeNS = successor(span.View, q.From), successor(span.View, q.To), span.ToNS
 	now, err := fi.Auditor.Why(ctx, q, span.View.Revision())
-	switch absent := errors.Is(err, audit.ErrAbsent); {
+	switch absent := errors.Is(err, past.ErrAbsent); {
 	case err != nil && !absent:
 		return nil, err
 	case !absent && now.Answer.Refused():
@@ -121,7 +122,7 @@ func successor(view fsm.View, pod string) string {
 		return pod
 	}
 	for e := range view.Endpoints() {
-		if e.Ref.Namespace == namespace && flows.Workload(e.Ref.String()) == flows.Workload(pod) {
+		if e.Ref.Namespace == namespace && workload.NameOf(e.Ref.String()) == workload.NameOf(pod) {
 			return e.Ref.String()
 		}
 	}
@@ -198,7 +199,7 @@ func BeganNS(w *audit.Why) int64 {
 
 // StillRefused returns a dropped flow of a line that the log refuses at the end of a span, with another pod, address or
 // request than f. It returns nil if there is none. The error may be [ErrTooMany].
-func (fi *Finder) StillRefused(ctx context.Context, way traffic.Edge, f *flows.Flow, span *Span) (*flows.Flow, error) {
+func (fi *Finder) StillRefused(ctx context.Context, way flows.Edge, f *flows.Flow, span *Span) (*flows.Flow, error) {
 	type subject struct{ from, to, refused string }
 	subjectOf := func(g *flows.Flow) subject {
 		q := QuestionOf(g)
@@ -225,7 +226,7 @@ func (fi *Finder) StillRefused(ctx context.Context, way traffic.Edge, f *flows.F
 		q := QuestionOf(g)
 		q.TimeNS = span.ToNS
 		switch answer, err := fi.Auditor.Answer(ctx, q, span.View.Revision()); {
-		case errors.Is(err, audit.ErrAbsent):
+		case errors.Is(err, past.ErrAbsent):
 			return nil
 		case err != nil || !answer.Refused():
 			return err

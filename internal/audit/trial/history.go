@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -154,7 +154,7 @@ func (h *History) meet(e *fsm.Endpoint) (now, before *eventpb.EndpointUpdated) {
 		})
 	}
 	name := e.Ref.String()
-	workload, lineage := flows.Workload(name), Lineage(e.Ref)
+	workload, lineage := workload.NameOf(name), Lineage(e.Ref)
 	key := fmt.Sprint(lineage, now.Labels, e.ServiceAccount, e.NamedPorts)
 	before = h.last[name]
 	if before == nil && !h.known[key] {

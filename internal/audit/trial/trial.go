@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -56,13 +56,13 @@ type PodChange struct {
 // Numbered reports whether the name of an endpoint is that of its workload, with or without a number, as in a
 // StatefulSet. Such endpoints often have different roles.
 func Numbered(ref fsm.EndpointRef) bool {
-	return strings.Trim(strings.TrimPrefix(ref.String(), flows.Workload(ref.String())), "-0123456789") == ""
+	return strings.Trim(strings.TrimPrefix(ref.String(), workload.NameOf(ref.String())), "-0123456789") == ""
 }
 
 // Lineage is the same for pods that may replace each other. A DaemonSet's pod replaces none of a Deployment or a
 // StatefulSet. Neither does web-https, which only looks like one.
 func Lineage(ref fsm.EndpointRef) string {
-	workload := flows.Workload(ref.String())
+	workload := workload.NameOf(ref.String())
 	if len(ref.String()) == len(workload+"-xxxxx") {
 		return workload + "-*"
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/linearize"
 	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -117,7 +118,7 @@ func (s *Service) gateways(ep *varvev1.Endpoint) (out []string) {
 			continue // the endpoint has no address of this family
 		}
 		if i := slices.IndexFunc(node.EndpointCIDRs, func(r netip.Prefix) bool { return r.Addr().Is4() == addr.Is4() }); i >= 0 {
-			out = append(out, endpoint.Gateway(node.EndpointCIDRs[i]).String())
+			out = append(out, workload.Gateway(node.EndpointCIDRs[i]).String())
 		}
 	}
 	return out

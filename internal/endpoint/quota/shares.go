@@ -2,7 +2,6 @@
 package quota
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -14,7 +13,6 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/internal/endpoint"
-	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -43,8 +41,8 @@ type Config struct {
 		EnforceConntrackShares() ([]netfilter.Overuse, error)
 	}
 	Endpoints *endpoint.Manager
-	// Proxy is nil if the node has no DNS proxy.
-	Proxy   link.Proxy
+	// Proxy returns the overuses of the DNS proxy's shares. It is nil if the node has no DNS proxy.
+	Proxy   func(context.Context) ([]datapath.Overuse, error)
 	Publish func(datapath.Event)
 	Logger  *slog.Logger
 }
@@ -58,9 +56,9 @@ func New(c Config) *Watcher {
 // Watcher is the part that keeps the list of endpoints that have used up a share, and reports each new one to monitors.
 type Watcher struct {
 	kernel  interface{ Refusals() []dataplane.Refusal }
-	nameOf  func(id uint32) string // returns an endpoint's "namespace/name"; empty if it no longer exists
-	proxy   link.Proxy             // nil: no DNS proxy
-	beyond  *outsideShare          // overuse of connections to the outside
+	nameOf  func(id uint32) string                            // returns an endpoint's "namespace/name"; empty if it no longer exists
+	proxy   func(context.Context) ([]datapath.Overuse, error) // nil: no DNS proxy
+	beyond  *outsideShare                                     // overuse of connections to the outside
 	publish func(datapath.Event)
 	logger  *slog.Logger
 
@@ -97,10 +95,10 @@ func (o *Watcher) Run(ctx context.Context) error {
 	for timing.Tick(ctx, overuseInterval) {
 		if o.proxy != nil {
 			wait, cancel := context.WithTimeout(ctx, overuseInterval)
-			s, err := o.proxy.Status(wait)
+			now, err := o.proxy(wait)
 			cancel()
 			if err == nil {
-				names = ofProxy(s.Overuses)
+				names = now
 			}
 		}
 		o.take(slices.Concat(o.ofKernel(time.Now()), o.beyond.List(), names))
@@ -133,15 +131,6 @@ func (o *Watcher) ofKernel(now time.Time) (all []datapath.Overuse) {
 		}
 	}
 	return all
-}
-
-func ofProxy(all []link.Overuse) (out []datapath.Overuse) {
-	for _, x := range all {
-		out = append(out, datapath.Overuse{
-			Endpoint: x.Namespace + "/" + x.Name, Resource: cmp.Or(x.Of, "DNS names and addresses"), Uses: uint64(x.Addresses), Limit: uint64(x.Limit), Refused: x.Refused,
-		})
-	}
-	return out
 }
 
 // take replaces the list.

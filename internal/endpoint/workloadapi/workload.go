@@ -10,11 +10,10 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -68,12 +67,12 @@ func (g group) isSelectedBy(spec policy.Spec) bool { return spec.Selects(g.ident
 
 // groupsOf returns the groups of a workload, in the order of their first pods. A workload of another cluster has
 // none, since the policies of this cluster do not select it.
-func groupsOf(view fsm.View, namespace, workload string) []group {
+func groupsOf(view fsm.View, namespace, name string) []group {
 	var groups []group
 	for ep := range view.EndpointsIn(namespace) {
 		pod := ep.Ref.String()
 		identity, ok := view.Identity(ep.Identity)
-		if !ok || identity.Remote() || flows.Workload(pod) != workload {
+		if !ok || identity.Remote() || workload.NameOf(pod) != name {
 			continue
 		}
 		i := slices.IndexFunc(groups, func(g group) bool { return g.identity.ID == identity.ID })
@@ -88,9 +87,9 @@ func groupsOf(view fsm.View, namespace, workload string) []group {
 
 // sourceOf describes a policy. One that was appended without a text has no YAML.
 func sourceOf(view fsm.View, p *fsm.Policy) *varvev1.PolicySource {
-	source := traffic.SourceOf(view, p.Ref)
+	source := convert.SourceOf(view, p.Ref)
 	if source == nil {
-		source = &traffic.Source{Ref: p.Ref, Revision: p.Revision}
+		source = &convert.Source{Ref: p.Ref, Revision: p.Revision}
 	}
 	return convert.PolicySource(source)
 }

@@ -121,7 +121,7 @@ func newFlowFilter(view fsm.View, f *varvev1.FlowFilter) (flowFilter, error) {
 
 // match also keeps a row of a summary that may have a matching flow.
 func (f *flowFilter) match(flow *flows.Flow) bool {
-	if !convert.SeenBy(f.seenBy, flow) || !oneOf(f.verdicts, flow.Verdict) {
+	if !flows.SeenBy(f.seenBy, flow) || !oneOf(f.verdicts, flow.Verdict) {
 		return false
 	}
 	return f.matchPort(flow) && f.matchProtocol(flow) && f.matchReason(flow) && f.matchRequest(flow) && f.matchEnds(flow)
@@ -173,7 +173,7 @@ func oneOf[T comparable](list []T, v T) bool { return len(list) == 0 || slices.C
 // (if any are given).
 func (e *ends) match(have end) bool {
 	named := func(want workload.Name) bool {
-		sibling := have.varies && flows.Workload(want.Ref.String()) == flows.Workload(have.pod)
+		sibling := have.varies && workload.NameOf(want.Ref.String()) == workload.NameOf(have.pod)
 		if sibling || want.Matches(have.pod) {
 			return true
 		}

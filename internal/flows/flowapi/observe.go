@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"math"
-	"time"
 
 	"connectrpc.com/connect"
 
@@ -17,10 +16,8 @@ import (
 	"github.com/varve-net/varve/internal/flows/flowrecord"
 	"github.com/varve-net/varve/internal/flows/gather"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/exportfile"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
-	"github.com/varve-net/varve/internal/proxy/requestlog"
 	"github.com/varve-net/varve/log"
 )
 
@@ -33,12 +30,21 @@ type Log interface {
 	Subscribe(ctx context.Context, after log.Revision, fn func(log.Record) error) error
 }
 
+// ProxyLogs has the calls of FlowService that read the logs of all nodes' proxies.
+type ProxyLogs interface {
+	ReadAllRequests(
+		context.Context, *connect.Request[varvev1.ReadRequestsRequest], *connect.ServerStream[varvev1.ReadAllRequestsResponse],
+	) error
+	ReadAllQuestions(
+		context.Context, *connect.Request[varvev1.ReadQuestionsRequest], *connect.ServerStream[varvev1.ReadAllQuestionsResponse],
+	) error
+}
+
 // Service implements FlowService.
 type Service struct {
-	Cluster    string
+	ProxyLogs
+
 	Node       string
-	Version    string
-	Started    time.Time
 	Archive    bool // the server answers from an archive
 	Log        Log
 	Flows      *flows.Store // nil: flows are not recorded
@@ -46,7 +52,6 @@ type Service struct {
 	Records    *flowrecord.Records
 	AllNodes   *gather.Nodes
 	Namer      *flownames.Namer
-	Requests   *requestlog.Reader
 }
 
 // Observe implements FlowService.
@@ -147,7 +152,7 @@ func (o *flowSender) flow(f *flows.Flow) error {
 	if !ok {
 		return nil
 	}
-	told := convert.Flow(o.node, f)
+	told := flows.FlowProto(o.node, f)
 	told.Source.MapName, told.Destination.MapName = from, to
 	if f.Spread.Varies&(flows.VariesDst|flows.VariesPort) == 0 {
 		for _, of := range o.view().ServicesAt(f.Dst, f.Port, f.Protocol) {
@@ -182,7 +187,7 @@ func (o *flowSender) gap(g flows.Gap) error {
 }
 
 func gapResponse(g flows.Gap) *varvev1.ObserveResponse {
-	return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: convert.Gap(g)}}
+	return &varvev1.ObserveResponse{Response: &varvev1.ObserveResponse_Gap{Gap: flows.GapProto(g)}}
 }
 
 // flush sends the kept flows, and the gaps between and after them. Earlier gaps matter only if the limit is not reached.

@@ -9,7 +9,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 )
 
 var summaryRow = flows.Flow{
@@ -30,7 +29,7 @@ var summaryRow = flows.Flow{
 }
 
 func TestARowDoesNotShowItsExample(t *testing.T) {
-	got := convert.Flow("n1", &summaryRow)
+	got := flows.FlowProto("n1", &summaryRow)
 	shows := func(part string) bool { return strings.Contains(got.String(), part) }
 	if slices.ContainsFunc([]string{"10.0.0.1", "web-0", "2.77", "8085", "4711", "a.example"}, shows) {
 		t.Errorf("the example is in %v", got)

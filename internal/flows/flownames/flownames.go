@@ -7,11 +7,11 @@ import (
 	"log/slog"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/flowrecord"
 	"github.com/varve-net/varve/internal/flows/lookups"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/log"
 )
 
@@ -27,8 +27,8 @@ type Namer struct {
 }
 
 // Names returns the names for the flows of a node from a time on.
-func (n *Namer) Names(ctx context.Context, node string, fromNS int64, views ...fsm.View) (*traffic.Names, error) {
-	names := traffic.NewNames(node, views...)
+func (n *Namer) Names(ctx context.Context, node string, fromNS int64, views ...fsm.View) (*flows.Names, error) {
+	names := flows.NewNames(node, views...)
 	index := n.Lookups
 	if node != n.Node { // a record in the archive is seldom read, so its index is not kept
 		index = &lookups.Index{Past: n.Past, Node: node}

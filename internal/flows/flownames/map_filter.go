@@ -9,14 +9,14 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // Filter selects the flows of one node's record by the names that the page's map gives their ends.
 type Filter struct {
 	want  *varvev1.MapFilter
 	node  string
-	names *traffic.Names
+	names *flows.Names
 }
 
 // Filter returns the filter for a period of a node's record, or nil if want is nil. It has the names of the map.
@@ -73,7 +73,7 @@ func hasEnd(part, name string, addresses netip.Prefix, varies bool) bool {
 		return hasPart(part, func() string { return name + " " + addresses.Addr().String() })
 	}
 	addr, _ := netip.ParseAddr(strings.TrimSpace(part)) // no CIDR contains an invalid one
-	return addresses.Contains(addr) || hasPart(flows.Workload(part), func() string { return name + " " + addresses.String() })
+	return addresses.Contains(addr) || hasPart(workload.NameOf(part), func() string { return name + " " + addresses.String() })
 }
 
 // isParty reports whether want is empty, the name, or its namespace with a slash.

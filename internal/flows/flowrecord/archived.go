@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/flows"
 )
 
@@ -16,25 +16,24 @@ var ErrBeforePeriod = errors.New("the node left before the period")
 // Archived returns a period of what the archive has of a node, until the node left or else until now. Without
 // archived flows the record is one gap. The error may be [ErrBeforePeriod].
 func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, period *varvev1.FlowPeriod) (*Record, error) {
-	archived := new(archive.FlowRecord)
+	archived := flows.Archived{Recording: noFlows{}}
 	if rs.ArchivedFlows != nil {
 		var err error
-		archived, err = archive.OpenFlows(ctx, rs.ArchivedFlows, node)
+		archived, err = rs.ArchivedFlows(ctx, node, math.MaxInt64)
 		if err != nil {
 			return nil, err
 		}
 	}
-	span := archived.Span()
 	r := &Record{
 		Node:     node,
-		FromNS:   cmp.Or(period.GetFromUnixNs(), span.FromNS),
-		ToNS:     min(cmp.Or(period.GetToUnixNs(), rs.Now().UnixNano()), max(untilNS, span.ToNS)),
+		FromNS:   cmp.Or(period.GetFromUnixNs(), archived.FromNS),
+		ToNS:     min(cmp.Or(period.GetToUnixNs(), rs.Now().UnixNano()), max(untilNS, archived.ToNS)),
 		source:   archived,
-		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: span.FromNS, Archived: span.FromNS != 0, ReportsStops: true},
+		Coverage: &varvev1.NodeCoverage{Node: node, RecordedFromUnixNs: archived.FromNS, Archived: archived.FromNS != 0, ReportsStops: true},
 	}
-	r.Coverage.Copied = r.Coverage.Archived && archive.AreCopies(rs.ArchivedFlows)
-	if span.FromNS < r.ToNS {
-		r.Coverage.SummariesUntilUnixNs = min(span.ToNS, r.ToNS)
+	r.Coverage.Copied = r.Coverage.Archived && archived.Copied
+	if archived.FromNS < r.ToNS {
+		r.Coverage.SummariesUntilUnixNs = min(archived.ToNS, r.ToNS)
 	}
 	if r.FromNS == 0 && rs.Flows != nil {
 		beginsNS, _ := rs.Begins()
@@ -44,6 +43,14 @@ func (rs *Records) Archived(ctx context.Context, node string, untilNS int64, per
 		return nil, ErrBeforePeriod
 	}
 	return r, nil
+}
+
+// noFlows is a record that is one gap.
+type noFlows struct{}
+
+// Read implements [flows.Recording].
+func (noFlows) Read(_ context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
+	return flows.ReadSummaries(func(func(*flows.Summary, error) bool) {}, fromNS, toNS, flow, gap)
 }
 
 // ownFlows is this node's flow record, and before it what only the archive has under the node's name: flows that the
@@ -66,15 +73,14 @@ func (rs *Records) Begins() (recordNS, allNS int64) {
 	return recordNS, min(recordNS, cmp.Or(rs.ArchivedFrom(), recordNS))
 }
 
-// Read implements [audit.Recording].
+// Read implements [flows.Recording].
 func (s ownFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
 	if recordNS, allNS := s.Begins(); max(fromNS, allNS) < recordNS {
-		archived, err := archive.OpenFlows(ctx, s.ArchivedFlows, s.Node)
+		older, err := s.ArchivedFlows(ctx, s.Node, recordNS)
 		if err != nil {
 			return err
 		}
-		older := archived.Before(recordNS)
-		endNS := max(older.Span().ToNS, recordNS-1) // only the archive knows how an earlier machine has stopped
+		endNS := max(older.ToNS, recordNS-1) // only the archive knows how an earlier machine has stopped
 		if err := older.Read(ctx, fromNS, min(toNS, endNS), flow, gap); err != nil || toNS <= endNS {
 			return err
 		}

@@ -10,11 +10,8 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/past"
 )
 
@@ -24,9 +21,9 @@ type Records struct {
 	Archive          bool // the server answers from an archive
 	OfClusterArchive bool // all flows come from a cluster's archive
 	Past             *past.Past
-	Flows            *flows.Store      // nil: flows are not recorded
-	ArchivedFlows    archive.FlowStore // the archive, or the voters' copies; may be nil
-	ArchivedFrom     func() int64      // when the archived flows with this node's name begin, or 0
+	Flows            *flows.Store       // nil: flows are not recorded
+	ArchivedFlows    flows.OpenArchived // the archive, or the voters' copies; may be nil
+	ArchivedFrom     func() int64       // when the archived flows with this node's name begin, or 0
 }
 
 // Now returns the present time of the flow record. For files it is their end.
@@ -71,7 +68,7 @@ func (rs *Records) errEmptyPeriod(until string) error {
 type Record struct {
 	Node         string
 	FromNS, ToNS int64
-	source       audit.Recording
+	source       flows.Recording
 	// Coverage says when the record begins. After a Read it also has the gaps.
 	Coverage *varvev1.NodeCoverage
 	// Progress, if set, is told now and then how many more flows were read.
@@ -81,7 +78,7 @@ type Record struct {
 // progressFlows is the number of flows between two calls of [Record.Progress].
 const progressFlows = 1000
 
-var _ audit.Recording = (*Record)(nil)
+var _ flows.Recording = (*Record)(nil)
 
 // Own returns a period of this node's flow record. It reads summaries where that is faster.
 func (rs *Records) Own(period *varvev1.FlowPeriod) (*Record, error) { return rs.own(period, false) }
@@ -111,7 +108,7 @@ func (rs *Records) own(period *varvev1.FlowPeriod, finest bool) (*Record, error)
 	return r, nil
 }
 
-// Read implements [audit.Recording], and notes the gaps in the coverage. gap may be nil.
+// Read implements [flows.Recording], and notes the gaps in the coverage. gap may be nil.
 func (r *Record) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
 	r.Coverage.Gaps = nil
 	read := 0
@@ -123,7 +120,7 @@ func (r *Record) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.
 		return flow(f)
 	}
 	return r.source.Read(ctx, fromNS, toNS, counting, func(g flows.Gap) error {
-		r.Coverage.Gaps = append(r.Coverage.Gaps, convert.Gap(g))
+		r.Coverage.Gaps = append(r.Coverage.Gaps, flows.GapProto(g))
 		if gap == nil {
 			return nil
 		}

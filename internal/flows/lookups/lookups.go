@@ -17,8 +17,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -149,7 +149,7 @@ func (x *Index) event(e *eventpb.Event, ns int64) {
 
 // note records that an address was opened or closed.
 func (x *Index) note(pod, name string, addr netip.Addr, ns int64, open bool) {
-	k, name := key{flows.Workload(pod), addr}, strings.TrimSuffix(name, ".")
+	k, name := key{workload.NameOf(pod), addr}, strings.TrimSuffix(name, ".")
 	all := x.lookups[k]
 	for i := len(all) - 1; i >= 0; i-- {
 		l := &all[i]

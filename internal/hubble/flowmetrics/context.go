@@ -11,6 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/explain"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
@@ -60,7 +61,7 @@ func (s scope) of(pod string) string {
 	case namespaceScope:
 		return pod[:strings.IndexByte(pod, '/')+1]
 	case workloadScope:
-		return flows.Workload(pod)
+		return workload.NameOf(pod)
 	case podScope:
 		return pod
 	default:
@@ -77,9 +78,9 @@ type identifier struct {
 // identifiers are the values of sourceContext and destinationContext.
 var identifiers = map[string]identifier{
 	"namespace":         {namespaceScope, func(e *end) string { return strings.TrimSuffix(namespaceScope.of(e.pod), "/") }},
-	"workload":          {workloadScope, func(e *end) string { return flows.Workload(e.pod) }},
-	"pod-short":         {workloadScope, func(e *end) string { return flows.Workload(e.pod) }},
-	"workload-name":     {workloadScope, func(e *end) string { return withoutNamespace(flows.Workload(e.pod)) }},
+	"workload":          {workloadScope, func(e *end) string { return workload.NameOf(e.pod) }},
+	"pod-short":         {workloadScope, func(e *end) string { return workload.NameOf(e.pod) }},
+	"workload-name":     {workloadScope, func(e *end) string { return withoutNamespace(workload.NameOf(e.pod)) }},
 	"app":               {workloadScope, (*end).app},
 	"identity":          {workloadScope, func(e *end) string { return strings.Join(e.labels().Strings(), ",") }},
 	"pod":               {podScope, func(e *end) string { return e.pod }},

@@ -6,6 +6,5 @@
 // A unit is a folder with a kustomization, or the plain files of a folder. A unit with all that it leads to is a
 // root. A unit that another root includes, such as a base, is not read by itself.
 //
-// The package charts runs helm for it. When somebody applies a folder, applyplan compares it with the state, and
-// internal/kit/api/staged appends the change as for a restore (ADR 139).
+// The package charts runs helm for it.
 package filetree

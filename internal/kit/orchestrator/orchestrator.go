@@ -7,8 +7,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kubernetes/apiroute"
-	"github.com/varve-net/varve/internal/login"
+	"github.com/varve-net/varve/internal/kit/apiroute"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -21,7 +20,7 @@ type Orchestrator interface {
 	BackendSource
 	PodLocator
 	NetworkSource
-	login.Provider
+	LoginProvider
 
 	// Machine describes a machine. With ranged, it waits until the machine has address ranges for its
 	// endpoints.

@@ -7,13 +7,12 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/login"
 	"github.com/varve-net/varve/log"
 )
 
 // Recorder copies a cluster into a log, with its nodes and the addresses of its pods. It only reads there (ADR 137).
 type Recorder interface {
-	login.Provider
+	LoginProvider
 
 	// Name returns the cluster's server and context, for people.
 	Name() string

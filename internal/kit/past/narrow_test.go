@@ -2,7 +2,6 @@ package past
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
@@ -22,26 +20,15 @@ func pastOf(f *memlog.Log) *Past {
 	return New(Config{Log: notRunning{f}, Cluster: f.Cluster, Checkpoints: f})
 }
 
-// whyText returns all of an answer, or its error.
-func whyText(t *testing.T, p audit.Past, at log.Revision, from, to string) string {
-	t.Helper()
-	why, err := (&audit.Auditor{Past: p}).Why(t.Context(), audit.Question{From: from, To: to, Port: audit.Port{Protocol: 6, Number: 80}}, at)
-	if err != nil {
-		return err.Error()
-	}
-	why.Answer.Lookups = nil
-	text, err := json.Marshal(why) //nolint:staticcheck // only a request has a function, and the question has none
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
+// WhyText returns all of an audit's answer, or its error. p is a *Past or a *Narrow. The package audit imports this one,
+// so the external tests set the function.
+var WhyText func(t *testing.T, p any, at log.Revision, from, to string) string
 
 // askNarrow compares the answer of a Narrow with that of a whole Past. It reports whether a partial state has given it.
 func askNarrow(t *testing.T, f *memlog.Log, whole *Past, at log.Revision, from, to string) bool {
 	t.Helper()
 	n := pastOf(f).Narrow(at, fsm.ParseEndpointRef(from), fsm.ParseEndpointRef(to))
-	if got, want := whyText(t, n, at, from, to), whyText(t, whole, at, from, to); got != want {
+	if got, want := WhyText(t, n, at, from, to), WhyText(t, whole, at, from, to); got != want {
 		t.Fatalf("%s to %s at %d:\ngot  %s\nwant %s", from, to, at, got, want)
 	}
 	_, partial := n.known[at]
@@ -148,7 +135,7 @@ func TestNarrowChecksTheDigestOfAllRows(t *testing.T) {
 	const at, from, to = 1900, "team-0/web-0", "team-0/web-12"
 	f := churning(t, 2, 2000, 1000)
 	whole := pastOf(f)
-	whyText(t, whole, at, from, to)
+	WhyText(t, whole, at, from, to)
 	if !askNarrow(t, f, whole, at, from, to) {
 		t.Fatal("the answer did not come from a partial state")
 	}

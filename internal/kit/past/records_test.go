@@ -8,7 +8,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/log"
 )
 
@@ -37,11 +36,11 @@ func TestQuestionsReadEachEventOnce(t *testing.T) {
 		p := New(Config{Log: counted, Cluster: f.Cluster, Checkpoints: f})
 		for i := range 10 {
 			from, to := pods[i].Ref, pods[len(pods)-1-i].Ref
-			var asked audit.Past = p
+			var asked any = p
 			if narrow {
 				asked = p.Narrow(head, from, to)
 			}
-			whyText(t, asked, head, from.String(), to.String())
+			WhyText(t, asked, head, from.String(), to.String())
 		}
 		if len(counted.reads) < 1000 {
 			t.Fatalf("only %d events were read, so the test proves little", len(counted.reads))

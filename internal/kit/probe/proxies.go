@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
 )
@@ -201,16 +201,16 @@ func (p *Proxies) connect(ctx context.Context, targets []target) (err error) {
 	var want datapath.InterfaceSpec
 	for _, t := range targets {
 		if t.client().Is4() {
-			want.IPv4, want.Gateway4 = t.client(), endpoint.Gateway(t.family)
+			want.IPv4, want.Gateway4 = t.client(), workload.Gateway(t.family)
 		} else {
-			want.IPv6, want.Gateway6 = t.client(), endpoint.Gateway(t.family)
+			want.IPv6, want.Gateway6 = t.client(), workload.Gateway(t.family)
 		}
 	}
 	if want == p.connected {
 		return nil
 	}
 	if p.client == nil {
-		p.client, err = p.Kernel.OpenProbe(endpoint.HostPrefix)
+		p.client, err = p.Kernel.OpenProbe(datapath.HostPrefix)
 		if err != nil {
 			return err
 		}

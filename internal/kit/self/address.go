@@ -11,8 +11,8 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 const (
@@ -45,10 +45,10 @@ type Finder struct {
 
 // readHost returns the host's addresses, without the gateways of endpoints.
 func (n Finder) readHost(view fsm.View) (hostnet.Host, error) {
-	gateways := []netip.Addr{endpoint.Gateway(n.IPv4Range), endpoint.Gateway(n.IPv6Range)}
+	gateways := []netip.Addr{workload.Gateway(n.IPv4Range), workload.Gateway(n.IPv6Range)}
 	if self, ok := In(view, n.Identity); ok {
 		for _, r := range self.EndpointCIDRs {
-			gateways = append(gateways, endpoint.Gateway(r))
+			gateways = append(gateways, workload.Gateway(r))
 		}
 	}
 	return hostnet.Read(func(a netip.Addr) bool { return slices.Contains(gateways, a) })

@@ -13,14 +13,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -47,7 +47,7 @@ type Config struct {
 		Changed() <-chan struct{}
 	}
 	Facts *cluster.Facts
-	Keys  *signer.Keys
+	Keys  Keys
 	// BeforeAppend, if not nil, is called between describing the node and appending that description.
 	BeforeAppend func(context.Context)
 }
@@ -81,7 +81,7 @@ func (n *Announcer) Run(ctx context.Context) error {
 		tasks = append(tasks, n.announceEnforcement)
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return hostnet.Watch(ctx, endpoint.HostPrefix, changed) })
+	g.Go(func() error { return hostnet.Watch(ctx, datapath.HostPrefix, changed) })
 	for _, task := range tasks {
 		g.Go(func() error { task(ctx); return nil })
 	}
@@ -219,7 +219,7 @@ func (n *Announcer) describe(view fsm.View) (*eventpb.NodeJoined, error) {
 	for _, r := range []netip.Prefix{n.IPv4Range, n.IPv6Range} {
 		if r.IsValid() {
 			joined.EndpointCidrs = append(joined.EndpointCidrs, r.String())
-			addrs = append(addrs, endpoint.Gateway(r))
+			addrs = append(addrs, workload.Gateway(r))
 		}
 	}
 	if n.KeepsRanges {
@@ -285,4 +285,12 @@ func alreadyAnnounced(view fsm.View, j *eventpb.NodeJoined) bool {
 		slices.EqualFunc(n.Addresses, j.Addresses, sameAddress) &&
 		slices.EqualFunc(n.TunnelAddresses, j.TunnelAddresses, sameAddress) &&
 		slices.EqualFunc(n.EndpointCIDRs[:len(n.EndpointCIDRs)-n.AddedRanges], j.EndpointCidrs, sameRange)
+}
+
+// Keys has the keys with which the node signs heads of the log.
+type Keys interface {
+	// AddPublicKey adds the key in use to an event, or with nextKey the next one. It reports whether the log lacks that key.
+	AddPublicKey(view fsm.View, joined *eventpb.NodeJoined, nextKey bool) (isNew bool)
+	// PromoteNextKey starts to use the next key if the log has it.
+	PromoteNextKey(view fsm.View) error
 }

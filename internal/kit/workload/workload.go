@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
 )
 
 // Prefix marks the name of a workload. It is needed only if an endpoint has the same name.
@@ -42,7 +41,7 @@ func Has(workload, pod fsm.EndpointRef) bool {
 	if pod == workload || Generated(workload, pod) {
 		return true
 	}
-	return pod.Namespace == workload.Namespace && flows.Workload(pod.Name) == workload.Name
+	return pod.Namespace == workload.Namespace && NameOf(pod.Name) == workload.Name
 }
 
 // Generated reports whether a pod has the name of a workload with a random suffix. People choose no such names.

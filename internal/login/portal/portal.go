@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/serving"
+	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/login"
 	"github.com/varve-net/varve/internal/ui"
@@ -33,7 +34,7 @@ type Config struct {
 	// Address is the path of a unix socket, or a loopback address with a port.
 	Address string
 	// Provider checks who logs in. It is nil without Kubernetes.
-	Provider login.Provider
+	Provider orchestrator.LoginProvider
 	// API returns the API for a caller whose rights can change.
 	API    func(lookup func() (access.Actor, error)) http.Handler
 	Logger *slog.Logger

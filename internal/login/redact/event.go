@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -75,7 +75,7 @@ func foreignChange(e *varvev1.AuditEvent, named bool) (stream, text string) {
 		return "", e.Kind + ", outside your namespaces"
 	}
 	if kind == "endpoint" {
-		name = flows.Workload(name)
+		name = workload.NameOf(name)
 	}
 	verb := "changes"
 	if strings.HasSuffix(e.Kind, "-deleted") {

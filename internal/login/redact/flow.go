@@ -9,6 +9,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/tenant"
 	"github.com/varve-net/varve/internal/kit/unseen"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // narrowObserve lets the nodes skip foreign flows, so that those do not count towards the limit or match a filter.
@@ -94,7 +95,7 @@ func podOf(p *varvev1.FlowParty) string { return cmp.Or(p.GetPod(), p.GetWorkloa
 
 func (s sight) flowParty(p *varvev1.FlowParty) *varvev1.FlowParty {
 	if name := podOf(p); name != "" && !s.owns(name) {
-		return &varvev1.FlowParty{Workload: cmp.Or(p.Workload, flows.Workload(p.Pod)), MapName: p.MapName}
+		return &varvev1.FlowParty{Workload: cmp.Or(p.Workload, workload.NameOf(p.Pod)), MapName: p.MapName}
 	}
 	return &varvev1.FlowParty{
 		Address:  p.GetAddress(),

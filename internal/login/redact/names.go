@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/tenant"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -31,7 +31,7 @@ func (s sight) workload(pod string) string {
 	if s.owns(pod) {
 		return pod
 	}
-	return flows.Workload(pod)
+	return workload.NameOf(pod)
 }
 
 // policyOf returns the policy of a rule such as "cnp/shop/db ingress[0]". Built-in rules have none.

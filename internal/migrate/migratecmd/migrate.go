@@ -79,7 +79,7 @@ With -o values, standard output has only the values, and the report goes to stan
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			if live {
-				if err := kubernetes.Inventory(cmd.Context(), kubeconfig, kubeContext, &in); err != nil {
+				if err := in.AddCluster(cmd.Context(), kubeconfig, kubeContext); err != nil {
 					return err
 				}
 			}

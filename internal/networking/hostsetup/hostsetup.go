@@ -17,10 +17,10 @@ import (
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // Config has the settings that decide how the host is set up.
@@ -152,7 +152,7 @@ func (m *Host) Repair(ctx context.Context) ([]datapath.Drift, error) {
 // nodeSpec returns how the host itself has to be set up.
 func nodeSpec(cfg Config, view fsm.View) dataplane.NodeSpec {
 	s := dataplane.NodeSpec{
-		Gateway4: endpoint.Gateway(cfg.IPv4Range), Gateway6: endpoint.Gateway(cfg.IPv6Range), HostPrefix: endpoint.HostPrefix,
+		Gateway4: workload.Gateway(cfg.IPv4Range), Gateway6: workload.Gateway(cfg.IPv6Range), HostPrefix: datapath.HostPrefix,
 		DNSProxy: cfg.DNSProxy, LeaveHostFirewall: cfg.LeaveHostFirewall, ClusterPort: cfg.ClusterPort,
 	}
 	for _, f := range []struct {
@@ -162,7 +162,7 @@ func nodeSpec(cfg Config, view fsm.View) dataplane.NodeSpec {
 		if !f.own.IsValid() {
 			continue
 		}
-		ranges := endpoint.Ranges(view, cfg.Node, f.own)
+		ranges := workload.Ranges(view, cfg.Node, f.own)
 		for _, r := range self.RangesInUse(view, cfg.Node, []netip.Prefix{cfg.IPv4Range, cfg.IPv6Range}) {
 			if r.Addr().Is4() == f.own.Addr().Is4() {
 				ranges = append(ranges, r)

@@ -10,10 +10,11 @@ import (
 	"github.com/varve-net/varve/dataplane/netfilter"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 )
 
-// workloadPort is a port of all pods of a [flows.Workload].
+// workloadPort is a port of all pods of a [workload.OfPod].
 type workloadPort struct {
 	workload string
 	protocol uint8
@@ -34,7 +35,7 @@ func serversOf(view fsm.View) servers {
 		isPublished[x.Ref] = slices.ContainsFunc(view.Frontends(x), isExternal)
 	}
 	for e := range view.Endpoints() {
-		workload := flows.Workload(e.Ref.String())
+		workload := workload.NameOf(e.Ref.String())
 		s.workloads[workload] = true
 		for _, p := range e.HostPorts {
 			s.published[workloadPort{workload, p.Protocol, p.ContainerPort}] = true
@@ -57,7 +58,7 @@ func serversOf(view fsm.View) servers {
 func (s servers) isOfExternalClient(f *flows.Flow) bool {
 	passed := f.Verdict != flows.Dropped && f.Replies.Failed().Count < f.Count
 	comesIn := f.Direction == abi.Ingress && policy.EntityWorld.MatchesIdentity(f.SrcIdentity)
-	return passed && comesIn && s.workloads[flows.Workload(f.DstName)]
+	return passed && comesIn && s.workloads[workload.NameOf(f.DstName)]
 }
 
 // earlier returns the connections from before the agent's start that a limit would cut.
@@ -94,7 +95,7 @@ func (m *Host) recorded(ctx context.Context, limit netfilter.Limits, now time.Ti
 			c.Server = netip.AddrPortFrom(f.Dst, 0) // the record has the type there
 		}
 		seen := time.Unix(0, f.LastNS)
-		isPublished := known.published[workloadPort{flows.Workload(f.DstName), f.Protocol, f.Port}]
+		isPublished := known.published[workloadPort{workload.NameOf(f.DstName), f.Protocol, f.Port}]
 		switch {
 		case limit == netfilter.LimitOpenings && !isPublished:
 			found.note(sighting{Connection: c}, seen)

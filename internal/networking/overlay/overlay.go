@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // DefaultMTU is assumed while the MTU of the network between the nodes is not known.
@@ -59,7 +60,7 @@ type Overlay struct {
 	cfg    Config
 	routed *routedMap
 	native chan struct{}
-	local  *endpoint.Local
+	local  *workload.Local
 
 	mu      sync.Mutex
 	seen    fsm.View // the View from which want was computed
@@ -78,7 +79,7 @@ func Open(c Config, view fsm.View) (*Overlay, error) {
 		return nil, err
 	}
 	return &Overlay{
-		cfg: c, want: want, routed: newRoutedMap(c.Kernel.Routed()), native: make(chan struct{}), local: endpoint.NewLocal(c.Node),
+		cfg: c, want: want, routed: newRoutedMap(c.Kernel.Routed()), native: make(chan struct{}), local: workload.NewLocal(c.Node),
 	}, nil
 }
 
@@ -86,7 +87,7 @@ func Open(c Config, view fsm.View) (*Overlay, error) {
 func (o *Overlay) Run(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return hostnet.Watch(ctx, endpoint.HostPrefix, changed) })
+	g.Go(func() error { return hostnet.Watch(ctx, datapath.HostPrefix, changed) })
 	for {
 		select {
 		case <-ctx.Done():

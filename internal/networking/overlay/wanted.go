@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // wanted says how the tunnel of this node has to be set up. It looks only at the nodes that change.
@@ -24,7 +24,7 @@ type wanted struct {
 
 func newWanted(c Config) *wanted {
 	return &wanted{cfg: c, native: map[string]bool{}, outside: map[string][]netip.Prefix{}, Overlay: dataplane.Overlay{
-		Port: uint16(c.TunnelPort), Gateway4: endpoint.Gateway(c.IPv4Range), Gateway6: endpoint.Gateway(c.IPv6Range),
+		Port: uint16(c.TunnelPort), Gateway4: workload.Gateway(c.IPv4Range), Gateway6: workload.Gateway(c.IPv6Range),
 		Native: c.Native, Encrypted: c.Encrypted, Nodes: new(datapath.Peers),
 	}}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -44,7 +44,7 @@ type Config struct {
 }
 
 // New returns the part.
-func New(c Config) part.Part { return &sockOps{Config: c, local: endpoint.NewLocal(c.Node)} }
+func New(c Config) part.Part { return &sockOps{Config: c, local: workload.NewLocal(c.Node)} }
 
 var _ interface {
 	part.Follower
@@ -53,7 +53,7 @@ var _ interface {
 
 type sockOps struct {
 	Config
-	local *endpoint.Local
+	local *workload.Local
 
 	mu         sync.Mutex
 	namespaces []string // of the accelerated containers

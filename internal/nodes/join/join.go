@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
@@ -18,7 +19,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/backup"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
@@ -205,7 +205,7 @@ func (n Config) giveUp(ctx context.Context, own cluster.Identity, first func() e
 			return err
 		}
 		var release func() error
-		left, release, err = dataplane.Leftovers(ctx, n.Kernel, endpoint.HostPrefix)
+		left, release, err = dataplane.Leftovers(ctx, n.Kernel, datapath.HostPrefix)
 		if err != nil {
 			return err
 		}

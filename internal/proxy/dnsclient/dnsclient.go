@@ -11,8 +11,8 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/proxy/linkrpc"
 	"github.com/varve-net/varve/internal/reconcile"
@@ -60,7 +60,7 @@ func New(cfg Config) (*Client, error) {
 		path:     filepath.Join(dir, "rules"),
 		cluster:  cfg.Cluster,
 		node:     cfg.Node,
-		local:    endpoint.NewLocal(cfg.Node),
+		local:    workload.NewLocal(cfg.Node),
 		proxy:    client,
 		logger:   cfg.Logger,
 		patience: offload.Patience,

@@ -13,7 +13,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/projections"
@@ -30,7 +30,7 @@ type dnsRules struct {
 	path    string
 	cluster string
 	node    string
-	local   *endpoint.Local
+	local   *workload.Local
 	proxy   link.Proxy
 	logger  *slog.Logger
 	// patience is how long a change of policy waits for the disk; 0: for ever.

@@ -9,7 +9,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/testkit/gencluster"
 	"github.com/varve-net/varve/projections"
 )
@@ -22,7 +22,7 @@ func TestDNSRulesFollowTheTables(t *testing.T) {
 		g, change := gencluster.Small(t)
 		path := filepath.Join(dir, "rules")
 		d := &dnsRules{
-			path: path, cluster: "default", node: gencluster.Node, local: endpoint.NewLocal(gencluster.Node),
+			path: path, cluster: "default", node: gencluster.Node, local: workload.NewLocal(gencluster.Node),
 			proxy: &fakeProxy{rules: path}, logger: slog.New(slog.DiscardHandler),
 		}
 		p := projections.New(gencluster.Node)

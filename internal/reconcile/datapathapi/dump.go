@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/hints"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/proxy/dnsproxy"
 	"github.com/varve-net/varve/internal/reconcile/maprows"
 	"github.com/varve-net/varve/projections"
 )
@@ -44,7 +43,7 @@ type Service struct {
 	Kernel Kernel
 	Events Monitor
 	States *states.Reader
-	Proxy  *dnsproxy.Client
+	Proxy  Proxy
 }
 
 // Dump returns the rows in the kernel; only their names come from the projection. For a moment in the past,

@@ -2,6 +2,7 @@ package datapathapi
 
 import (
 	"context"
+	"net/netip"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
@@ -44,4 +45,10 @@ func (s *Service) learned(ctx context.Context, e *explain.Event) (learned []*var
 		return nil, false
 	}
 	return convert.Learned(a.Egress.Learned), true
+}
+
+// Proxy is the node's DNS proxy.
+type Proxy interface {
+	// Learned returns what an endpoint has learned about an address or a name. It returns nil if the proxy cannot tell.
+	Learned(ctx context.Context, e *fsm.Endpoint, addr netip.Addr, name string) []verdict.LearnedAddress
 }

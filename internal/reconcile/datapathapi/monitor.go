@@ -9,6 +9,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/explain"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
@@ -120,9 +121,9 @@ func eventProto(e *explain.Event) *varvev1.DatapathEvent {
 		}
 	}
 	if r := e.Request; r != nil && r.IsDNS() {
-		out.Dns = convert.DNSQuery(&r.Request, r.LatencyNS)
+		out.Dns = flows.DNSQueryProto(&r.Request, r.LatencyNS)
 	} else if r != nil {
-		out.Request = convert.Request(&r.Request, r.LatencyNS)
+		out.Request = flows.RequestProto(&r.Request, r.LatencyNS)
 		out.Request.Verdict = r.Verdict
 	}
 	if c := e.Cause; c != nil {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
@@ -52,7 +53,7 @@ func (f *Firewall) Enforce(ctx context.Context, view fsm.View, node string) erro
 	if err := f.Close(); err != nil {
 		return err
 	}
-	f.kernel, err = dataplane.LoadForHost(ctx, f.Kernel, endpoint.HostPrefix)
+	f.kernel, err = dataplane.LoadForHost(ctx, f.Kernel, datapath.HostPrefix)
 	if f.kernel == nil {
 		return err
 	}
@@ -60,7 +61,7 @@ func (f *Firewall) Enforce(ctx context.Context, view fsm.View, node string) erro
 	if err := f.write(ctx, view, node); err != nil {
 		return err
 	}
-	spec := dataplane.ServiceSpec{HostPrefix: endpoint.HostPrefix, Addresses: slices.Concat(self.TunnelAddresses, self.Addresses)}
+	spec := dataplane.ServiceSpec{HostPrefix: datapath.HostPrefix, Addresses: slices.Concat(self.TunnelAddresses, self.Addresses)}
 	if err = f.kernel.AttachHostPolicy(spec); err == nil {
 		f.Logger.Info("the stored policies of this host are in force", "revision", view.Revision())
 	}

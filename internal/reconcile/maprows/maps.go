@@ -7,7 +7,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/projections"
 )
@@ -88,7 +87,7 @@ func (m *nodeMap[K, V]) Diff(was, is *projections.Legend, fn func(was, is *proje
 		t := m.Text(l, row)
 		return &t
 	}
-	return audit.DiffTable(&before, &after, func(a, b *projections.Row[K, V]) error { return fn(text(was, a), text(is, b)) })
+	return projections.DiffTable(&before, &after, func(a, b *projections.Row[K, V]) error { return fn(text(was, a), text(is, b)) })
 }
 
 // RowChange converts a difference in a row. One of was and is may be nil.

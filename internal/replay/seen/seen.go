@@ -20,6 +20,7 @@ import (
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/audit/suggested"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/policy/suggest"
@@ -85,7 +86,7 @@ func Connections(
 
 // usefulFlows is a record without the flows that cannot add to a suggestion.
 type usefulFlows struct {
-	record    audit.Recording
+	record    flows.Recording
 	namespace string
 	lacks     *varvev1.FlowGap
 	fromNS    int64 // of the period; DNS queries are also read before it
@@ -103,7 +104,7 @@ func needsSeveralRules(f *flows.Flow) bool {
 	return f.Spread.Varies&named != 0 && (f.Verdict != flows.Dropped || f.SrcName != "")
 }
 
-// Read implements [audit.Recording].
+// Read implements [flows.Recording].
 func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
 	had := map[flows.Key]bool{}
 	return u.record.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
@@ -133,9 +134,9 @@ func (u usefulFlows) Read(ctx context.Context, fromNS, toNS int64, flow func(*fl
 			return flow(&c)
 		}
 		kind := c.Key
-		kind.Dst, kind.DstName = (netip.Addr{}), flows.Workload(f.DstName)
+		kind.Dst, kind.DstName = (netip.Addr{}), workload.NameOf(f.DstName)
 		if f.SrcName != "" {
-			kind.Src, kind.SrcName = netip.Addr{}, flows.Workload(f.SrcName)
+			kind.Src, kind.SrcName = netip.Addr{}, workload.NameOf(f.SrcName)
 		}
 		if had[kind] {
 			return nil

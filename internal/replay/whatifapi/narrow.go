@@ -20,11 +20,11 @@ func narrow(q *audit.NodeQuery, reader *tenant.Limit) {
 }
 
 type narrowRecord struct {
-	whole  audit.Recording
+	whole  flows.Recording
 	reader *tenant.Limit
 }
 
-// Read implements [audit.Recording].
+// Read implements [flows.Recording].
 func (r narrowRecord) Read(ctx context.Context, fromNS, toNS int64, flow func(*flows.Flow) error, gap func(flows.Gap) error) error {
 	return r.whole.Read(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		if !r.reader.SeesFlow(f.SrcName, f.DstName, false, f.FirstNS) {

@@ -14,14 +14,14 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/audit"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/flows"
 )
 
 // maxSamples limits how many flows of a group are listed.
 const maxSamples = 5
 
 // nodeResult converts a node's part to the API's message.
-func nodeResult(r *audit.NodeReplay, names *traffic.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
+func nodeResult(r *audit.NodeReplay, names *flows.Names, covered *varvev1.NodeCoverage) *varvev1.ReplayNodeResult {
 	out := &varvev1.ReplayNodeResult{Coverage: covered, Skipped: r.Skipped, Unexplained: r.Unexplained, TooOld: r.TooOld}
 	out.FindsUndecided, out.TakesObjects = true, true // without these, an agent of cbdaf750 doubts the part
 	for _, s := range r.Shares {
@@ -40,7 +40,7 @@ const undecided = "undecided"
 // anything stands for the parties and ports of flows that are not known.
 const anything = "any"
 
-func groupProto(g *audit.ReplayGroup, names *traffic.Names) *varvev1.AuditReplayGroup {
+func groupProto(g *audit.ReplayGroup, names *flows.Names) *varvev1.AuditReplayGroup {
 	out := &varvev1.AuditReplayGroup{
 		From: g.From, To: g.To, Port: anything,
 		Was: g.Was.String(), Is: g.Is.String(), Because: g.Reason,

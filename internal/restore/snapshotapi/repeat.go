@@ -15,7 +15,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/changes"
-	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 )
 
@@ -41,7 +40,7 @@ func (s *Service) repeated(ctx context.Context, a attempt) (*connect.Response[va
 	record, err := s.Past.Record(ctx, first)
 	var m *varvev1.Record
 	if err == nil {
-		m, err = subscription.Complete(ctx, s.Past, record)
+		m, err = s.Complete(ctx, record)
 	}
 	switch {
 	case errors.Is(err, log.ErrCompacted):

@@ -41,6 +41,8 @@ type Service struct {
 	Fit       *fit.Checker
 	Files     *exportfile.Writer
 	Staged    *staged.Appender
+	// Complete converts a record of Past, with all the changes that it has made.
+	Complete func(context.Context, log.Record) (*varvev1.Record, error)
 }
 
 // Save implements SnapshotService.

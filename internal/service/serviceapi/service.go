@@ -29,6 +29,8 @@ type Service struct {
 	States *states.Reader
 	Writer *changes.Writer
 	Staged *staged.Appender
+	// Advertisers returns the nodes that announce an address of a service by BGP, and by node why others do not.
+	Advertisers func(fsm.View, *fsm.Service, netip.Addr) (nodes []*fsm.Node, withheld map[string]string)
 }
 
 // Apply implements ServiceService.
@@ -125,7 +127,7 @@ func (s *Service) Get(
 		return nil, err
 	}
 	pb := serviceProto(c.View, x)
-	pb.Advertised = advertised(c.View, x)
+	pb.Advertised = s.advertised(c.View, x)
 	pb.Problems = problemsOf(c.View, pb)
 	return connect.NewResponse(&varvev1.GetServiceResponse{Service: pb, Revision: uint64(c.View.Revision()), At: c.At}), nil
 }

@@ -10,7 +10,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/bgp/plan"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/hints"
 	"github.com/varve-net/varve/internal/service/fitness"
@@ -55,9 +54,9 @@ func balancerAddresses(view fsm.View, x *fsm.Service) (out []*varvev1.BalancerAd
 }
 
 // advertised says which nodes announce the addresses of a service by BGP.
-func advertised(view fsm.View, x *fsm.Service) (out []*varvev1.AdvertisedAddress) {
+func (s *Service) advertised(view fsm.View, x *fsm.Service) (out []*varvev1.AdvertisedAddress) {
 	for _, a := range slices.Concat(x.LoadBalancerIPs, x.ExternalIPs, x.ClusterIPs) {
-		nodes, withheld := plan.Advertisers(view, x, a)
+		nodes, withheld := s.Advertisers(view, x, a)
 		if len(nodes)+len(withheld) == 0 {
 			continue
 		}

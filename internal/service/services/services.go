@@ -19,10 +19,10 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/probe"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
@@ -82,7 +82,7 @@ var _ interface {
 type Services struct {
 	Config
 	probe probe.Services
-	local *endpoint.Local
+	local *workload.Local
 
 	changed chan struct{}         // interfaces or addresses may have changed
 	moved   chan struct{}         // the frontends, the nodes or the announcements have changed
@@ -114,7 +114,7 @@ type Services struct {
 func New(c Config) *Services {
 	s := &Services{
 		Config:  c,
-		local:   endpoint.NewLocal(c.Node),
+		local:   workload.NewLocal(c.Node),
 		changed: make(chan struct{}, 1),
 		moved:   make(chan struct{}, 1),
 		swapped: make(chan struct{}, 1),
@@ -140,7 +140,7 @@ func (s *Services) Start(context.Context) (err error) {
 // Run implements [part.Part].
 func (s *Services) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return hostnet.Watch(ctx, endpoint.HostPrefix, s.changed) })
+	g.Go(func() error { return hostnet.Watch(ctx, datapath.HostPrefix, s.changed) })
 	if s.Spec != nil {
 		g.Go(func() error { s.probe.Run(ctx); return nil })
 	}
@@ -275,7 +275,7 @@ func (s *Services) guardHost() {
 
 // complete fills in addresses from the log and the node.
 func (s *Services) complete(spec *dataplane.ServiceSpec) {
-	spec.HostPrefix = endpoint.HostPrefix
+	spec.HostPrefix = datapath.HostPrefix
 	if self, ok := s.View().Node(s.Node); ok {
 		spec.Addresses = slices.Concat(self.TunnelAddresses, self.Addresses) // the first ones are the source at a link without an address
 	}

@@ -17,13 +17,13 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/health"
 	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -68,7 +68,7 @@ type Service struct {
 	Page       func(api http.Handler, allowChanges bool) string // makes a link to the web UI; may be nil
 	HandlerFor func(*access.Peer) http.Handler                  // serves the API with the rights of a client
 	Access     access.Authenticator
-	Local      *endpoint.Local
+	Local      *workload.Local
 	States     *states.Reader
 	Checker    *health.Checker
 }

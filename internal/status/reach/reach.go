@@ -16,9 +16,9 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/probe"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/echo"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -124,7 +124,7 @@ func (r *Prober) Run(ctx context.Context) error {
 	}
 	r.ping = socket.Ping
 	if r.cfg.Native && !r.cfg.IPVLAN {
-		tunnel, err := probe.OpenTunnel(endpoint.Gateway(r.cfg.IPv4Range), endpoint.Gateway(r.cfg.IPv6Range))
+		tunnel, err := probe.OpenTunnel(workload.Gateway(r.cfg.IPv4Range), workload.Gateway(r.cfg.IPv6Range))
 		if err != nil {
 			r.cfg.Logger.Warn("the tunnel cannot be probed", "error", err)
 		} else {

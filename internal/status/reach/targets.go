@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/probe"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 )
@@ -150,7 +150,7 @@ func (r *Prober) isProbable(w probeStats) bool {
 func (r *Prober) gatewayOf(n *fsm.Node) (to netip.Addr) {
 	for _, p := range n.EndpointCIDRs {
 		if (p.Addr().Is4() && r.cfg.EnableIPv4 && !to.Is4()) || (p.Addr().Is6() && r.cfg.EnableIPv6 && !to.IsValid()) {
-			to = endpoint.Gateway(p)
+			to = workload.Gateway(p)
 		}
 	}
 	return to

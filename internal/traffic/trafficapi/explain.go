@@ -82,21 +82,21 @@ func (s *Service) Explain(
 	return connect.NewResponse(found), nil
 }
 
-// parsePorts reads what [traffic.Edge.PortText] writes.
-func parsePorts(text string) (traffic.Edge, error) {
+// parsePorts reads what [flows.Edge.PortText] writes.
+func parsePorts(text string) (flows.Edge, error) {
 	before, after, isRange := strings.Cut(text, "-")
 	first, err := strconv.ParseUint(before, 10, 16)
 	if isRange && err == nil {
 		last, err := audit.ParsePort(after)
-		return traffic.Edge{Protocol: last.Protocol, Port: uint16(first), LastPort: last.Number}, err
+		return flows.Edge{Protocol: last.Protocol, Port: uint16(first), LastPort: last.Number}, err
 	}
 	port, err := audit.ParsePort(text)
-	return traffic.Edge{Protocol: port.Protocol, Port: port.Number}, err
+	return flows.Edge{Protocol: port.Protocol, Port: port.Number}, err
 }
 
 // explainLine explains a line with the flows of this node. It returns nil if there are none.
 func (s *Service) explainLine(
-	ctx context.Context, way traffic.Edge, refusalText string, span *outages.Span,
+	ctx context.Context, way flows.Edge, refusalText string, span *outages.Span,
 ) (*varvev1.ExplainTrafficResponse, error) {
 	flow, err := traffic.Sample(ctx, s.Flows, span.Names, way, span.FromNS, span.ToNS)
 	if flow == nil || err != nil {
@@ -120,9 +120,9 @@ func (s *Service) explainLine(
 	}
 	for _, r := range requests {
 		if r.Request.IsDNS() {
-			out.Questions = append(out.Questions, convert.Flow(s.Node, r))
+			out.Questions = append(out.Questions, flows.FlowProto(s.Node, r))
 		} else {
-			out.Requests = append(out.Requests, convert.Flow(s.Node, r))
+			out.Requests = append(out.Requests, flows.FlowProto(s.Node, r))
 		}
 	}
 	return out, nil
@@ -135,7 +135,7 @@ func (s *Service) explainExample(ctx context.Context, row *flows.Flow, span *out
 	first.Spread = flows.Spread{}
 	out, err := s.explainAt(ctx, &first, span)
 	if err == nil {
-		port := traffic.PortText(row.Protocol, row.Port)
+		port := convert.PortText(row.Protocol, row.Port)
 		answer.Explain(out, &finding.Finding{Kind: finding.OnlySummary, Client: out.From, Server: out.To, Port: port})
 	}
 	return out, err
@@ -149,7 +149,7 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 	q := outages.QuestionOf(f)
 	out := &varvev1.ExplainTrafficResponse{From: q.From, To: q.To, SeenUnixNs: f.LastNS, Node: s.Node}
 	if f.Verdict == flows.Dropped {
-		out.Refusal = convert.Refusal(&f.Request)
+		out.Refusal = outages.RefusalProto(&f.Request)
 	}
 	out.Failed = f.Replies.Failed().LastNS > f.Replies.Answered.LastNS
 	why, problem := s.Outages.Evaluate(ctx, f)
@@ -172,12 +172,12 @@ func (s *Service) explainAt(ctx context.Context, f *flows.Flow, span *outages.Sp
 		answer.Explain(out, outages.Failed(err))
 		return out, ctx.Err()
 	}
-	out.Why = convert.Why(view, why)
+	out.Why = answer.WhyProto(view, why)
 	if q := s.States.Qualify(ctx, view, why.Answer, f.LastNS, false); len(q.Doubts) > 0 { // the outcome stays, since the flow shows it
 		out.Why.Findings, out.Why.Doubts = append(q.Findings, out.Why.Findings...), q.Doubts
 		answer.Complete(out.Why)
 	}
-	out.Policies = sourceProtos(traffic.Deciding(view, why.Answer))
+	out.Policies = sourceProtos(convert.DecidingSources(view, why.Answer))
 	answer.Explain(out, enforcementNotes(why.Answer)...)
 	if why.FlipEvent != nil {
 		out.Before = s.previousPolicy(ctx, why)
@@ -230,14 +230,14 @@ func (s *Service) previousPolicy(ctx context.Context, why *audit.Why) *varvev1.P
 	if err != nil {
 		return nil
 	}
-	source := traffic.SourceOf(view, ref)
+	source := convert.SourceOf(view, ref)
 	if source == nil {
 		return nil
 	}
 	return convert.PolicySource(source)
 }
 
-func sourceProtos(all []*traffic.Source) (out []*varvev1.PolicySource) {
+func sourceProtos(all []*convert.Source) (out []*varvev1.PolicySource) {
 	for _, s := range all {
 		out = append(out, convert.PolicySource(s))
 	}
@@ -258,14 +258,14 @@ func (s *Service) addOutages(
 		if err != nil {
 			return nil, err
 		}
-		out.Ended = convert.Flip(ended, cause, trigger)
+		out.Ended = answer.FlipProto(ended, cause, trigger)
 	}
 	if why.Flip == nil {
 		return why, nil
 	}
 	earlier, err := s.Outages.Earlier(ctx, f, outages.BeganNS(why))
 	for _, e := range earlier {
-		flip := convert.Why(span.View, e).Flip
+		flip := answer.WhyProto(span.View, e).Flip
 		if flip != nil {
 			flip.Revert = "" // that outage is over
 		}
@@ -277,7 +277,7 @@ func (s *Service) addOutages(
 // stillRefused explains another pod, address or request of a line that the log still refuses. If there is none, it
 // returns ended, the explanation of f.
 func (s *Service) stillRefused(
-	ctx context.Context, way traffic.Edge, f *flows.Flow, span *outages.Span, ended *varvev1.ExplainTrafficResponse,
+	ctx context.Context, way flows.Edge, f *flows.Flow, span *outages.Span, ended *varvev1.ExplainTrafficResponse,
 ) (*varvev1.ExplainTrafficResponse, error) {
 	other, err := s.Outages.StillRefused(ctx, way, f, span)
 	switch {

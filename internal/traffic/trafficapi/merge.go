@@ -10,6 +10,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
+	"github.com/varve-net/varve/internal/audit/outages"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/traffic"
@@ -66,7 +68,7 @@ func newTrafficMap() *trafficMap {
 	return &trafficMap{out: new(varvev1.TrafficMapResponse), parties: map[string]uint32{}, lines: map[lineKey]*varvev1.TrafficLine{}}
 }
 
-func (s *trafficMap) index(p traffic.Party) uint32 {
+func (s *trafficMap) index(p flows.Party) uint32 {
 	i, ok := s.parties[p.Name]
 	if !ok {
 		i = uint32(len(s.out.Parties))
@@ -76,15 +78,15 @@ func (s *trafficMap) index(p traffic.Party) uint32 {
 	return i
 }
 
-func (s *trafficMap) party(p traffic.Party) *varvev1.TrafficParty { return s.out.Parties[s.index(p)] }
+func (s *trafficMap) party(p flows.Party) *varvev1.TrafficParty { return s.out.Parties[s.index(p)] }
 
-func (s *trafficMap) add(way traffic.Edge, l *traffic.EdgeStats) {
+func (s *trafficMap) add(way flows.Edge, l *traffic.EdgeStats) {
 	line := &varvev1.TrafficLine{
 		From: s.index(way.From), To: s.index(way.To), Port: way.PortText(), Allowed: l.Allowed, Refused: l.Refused, Audited: l.Audited,
 	}
 	if l.Refused > 0 {
 		line.Reason, line.RefusedBy, line.RefusedSinceUnixNs, line.WorkedUntilUnixNs = l.Reason.String(), convert.Direction(l.Side), l.SinceNS, l.WorkedNS
-		line.Refusal = convert.Refusal(&l.Request)
+		line.Refusal = outages.RefusalProto(&l.Request)
 	}
 	failed := l.Failed()
 	line.Failed, line.FailedUnixNs = failed.Count, failed.LastNS
@@ -119,7 +121,7 @@ func (s *trafficMap) merge(more *varvev1.TrafficMapResponse) {
 	s.out.CountsLongerTime = s.out.CountsLongerTime || more.CountsLongerTime
 	at := make([]uint32, len(more.Parties))
 	for i, p := range more.Parties {
-		at[i] = s.index(traffic.Party{Name: p.Name, Kind: traffic.Kind(p.Kind)})
+		at[i] = s.index(flows.Party{Name: p.Name, Kind: flows.PartyKind(p.Kind)})
 	}
 	for _, l := range more.Lines {
 		if int(l.From) < len(at) && int(l.To) < len(at) {

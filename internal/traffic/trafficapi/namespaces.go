@@ -65,7 +65,7 @@ func (s selection) parts(ctx context.Context, store *flows.Store, fromNS, toNS i
 	}
 	err := store.ReadFast(ctx, fromNS, toNS, func(f *flows.Flow) error {
 		countedAlready := f.Request.Protocol != "" && f.Verdict != flows.Dropped // with its connection
-		if countedAlready || !s.chosen.SeesFlow(f.SrcName, f.DstName, false, f.FirstNS) || !convert.SeenBy(s.reader, f) {
+		if countedAlready || !s.chosen.SeesFlow(f.SrcName, f.DstName, false, f.FirstNS) || !flows.SeenBy(s.reader, f) {
 			return nil
 		}
 		spread(out[index(f.FirstNS):index(f.LastNS)+1], f, broken[f.Link()])

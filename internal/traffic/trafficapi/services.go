@@ -6,7 +6,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/traffic"
+	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -38,12 +38,12 @@ func emptyService(view fsm.View, x *fsm.Service) *varvev1.EmptyService {
 	port := x.Set.Ports[0]
 	return &varvev1.EmptyService{
 		Name:     x.Ref.String(),
-		Port:     traffic.PortText(uint8(port.Protocol), uint16(port.Port)),
+		Port:     convert.PortText(uint8(port.Protocol), uint16(port.Port)),
 		Revision: uint64(revision),
 	}
 }
 
-// deletedServiceAt returns a function for [traffic.Names.Deleted]. If the log cannot be read, the address keeps the name
+// deletedServiceAt returns a function for [flows.Names.Deleted]. If the log cannot be read, the address keeps the name
 // "world", and the explanation of its line reports the error.
 func deletedServiceAt(lookups verdict.Lookups, view fsm.View) func(netip.Addr) (fsm.ServiceRef, bool) {
 	return func(addr netip.Addr) (fsm.ServiceRef, bool) {

@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/audit/answer"
 	"github.com/varve-net/varve/internal/audit/outages"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/flows/flownames"
@@ -27,6 +28,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/tenant"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/traffic"
 	"github.com/varve-net/varve/log"
 )
@@ -99,11 +101,11 @@ func (s *Service) Timeline(
 		out.Breaks = append(out.Breaks, &varvev1.TrafficBreak{
 			From:       a.Name,
 			To:         b.Name,
-			Port:       traffic.PortText(l.Protocol, l.Port),
+			Port:       convert.PortText(l.Protocol, l.Port),
 			FromUnixNs: outage.FromNS,
 			ToUnixNs:   outage.ToNS,
 			Drops:      outage.Drops,
-			Refusal:    convert.Refusal(&outage.Request),
+			Refusal:    outages.RefusalProto(&outage.Request),
 		})
 	})
 	out.Breaks = limitRequestBreaks(out.Breaks)
@@ -166,7 +168,7 @@ func (s *Service) changesIn(
 		if err != nil {
 			return nil, 0, apierr.FromPast(ctx, err)
 		}
-		events[i] = convert.Event(&e)
+		events[i] = answer.EventProto(&e)
 		events[i].Owner = found.Owner
 	}
 	return events, omitted, nil
@@ -196,7 +198,7 @@ func (s *Service) Map(
 	out.At = &varvev1.Moment{Revision: uint64(span.View.Revision()), TimeUnixNs: span.View.TimeNS()}
 	if !req.Msg.ThisNode {
 		for e := range span.View.Endpoints() {
-			sheet.party(traffic.Party{Name: flows.Workload(e.Ref.String()), Kind: traffic.Workload}).Pods++
+			sheet.party(flows.Party{Name: workload.NameOf(e.Ref.String()), Kind: flows.PartyWorkload}).Pods++
 		}
 		request := &varvev1.TrafficMapRequest{At: states.Stamp(span.ToNS), Seconds: secondsOf(span), ThisNode: true}
 		out.Silent = askTraffic(ctx, s.OtherNodes,

@@ -14,13 +14,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
 	"github.com/varve-net/varve/cmd/varve/internal/leftover"
 	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/cni"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
@@ -94,7 +94,7 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 		return err
 	}
 	kernel := dataplane.Config{PinDir: setting("bpf-root"), HostRecord: agent.HostRecord(dir)}
-	left, release, err := dataplane.Leftovers(ctx, kernel, endpoint.HostPrefix)
+	left, release, err := dataplane.Leftovers(ctx, kernel, datapath.HostPrefix)
 	if errors.Is(err, dataplane.ErrPinsBusy) {
 		return exit.Nof("%w", err)
 	}

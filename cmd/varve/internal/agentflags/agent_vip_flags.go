@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/apiroute"
 	"github.com/varve-net/varve/internal/kubernetes"
-	"github.com/varve-net/varve/internal/kubernetes/apiroute"
 )
 
 // Values of --default-lb-service-ipam, the same as in Cilium.

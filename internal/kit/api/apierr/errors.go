@@ -10,7 +10,6 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/api/findings"
 	"github.com/varve-net/varve/internal/kit/fit"
 	"github.com/varve-net/varve/internal/kit/past"
@@ -157,11 +156,11 @@ func FromPast(ctx context.Context, err error) error {
 		code = connect.CodeCanceled
 	case errors.Is(err, history.ErrNotFetched):
 		code = connect.CodeUnavailable
-	case errors.Is(err, past.ErrMoment), errors.Is(err, audit.ErrQuestion):
+	case errors.Is(err, past.ErrMoment), errors.Is(err, past.ErrQuestion):
 		code = connect.CodeInvalidArgument
 	case errors.Is(err, past.ErrFuture), errors.Is(err, past.ErrClock), errors.Is(err, log.ErrCompacted):
 		code = connect.CodeOutOfRange
-	case errors.Is(err, projections.ErrUnknownNode), errors.Is(err, audit.ErrAbsent), errors.Is(err, audit.ErrNoRow):
+	case errors.Is(err, projections.ErrUnknownNode), errors.Is(err, past.ErrAbsent), errors.Is(err, past.ErrNoRow):
 		code = connect.CodeNotFound
 	case errors.As(err, &corrupt):
 		code = connect.CodeDataLoss

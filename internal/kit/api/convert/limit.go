@@ -2,8 +2,6 @@ package convert
 
 import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/tenant"
 )
 
@@ -22,9 +20,4 @@ func LimitOf(pb *varvev1.ReaderLimit) *tenant.Limit {
 		l.SinceNS[name] = pb.SinceUnixNs[name]
 	}
 	return l
-}
-
-// SeenBy is [tenant.Limit.SeesFlow] for a flow of a node's record.
-func SeenBy(l *tenant.Limit, f *flows.Flow) bool {
-	return l.SeesFlow(f.SrcName, f.DstName, f.Request.Protocol != "" && f.Direction == abi.Egress, f.FirstNS)
 }

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/stored"
@@ -158,4 +160,21 @@ func Cause(c projections.Cause) (rules []string, revisions []uint64) {
 		revisions = append(revisions, uint64(e))
 	}
 	return rules, revisions
+}
+
+// Drift converts a change in the kernel that was found at a time.
+func Drift(d datapath.Drift, timeNS int64) *varvev1.Drift {
+	out := &varvev1.Drift{TimeUnixNs: timeNS, Kind: string(d.Kind), Object: d.Object, What: d.What}
+	if d.Err != nil {
+		out.Error = d.Err.Error()
+	}
+	return out
+}
+
+// Direction returns "egress" or "ingress".
+func Direction(d abi.Direction) string {
+	if d == abi.Egress {
+		return "egress"
+	}
+	return "ingress"
 }

@@ -2,15 +2,17 @@ package convert
 
 import (
 	"cmp"
+	"fmt"
 	"net/http"
 	"net/netip"
+	"strconv"
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
@@ -20,7 +22,10 @@ func ServiceVerdict(a *verdict.Answer) *varvev1.VerdictService {
 	if a.Service == nil {
 		return nil
 	}
-	out := &varvev1.VerdictService{Name: a.Service.Ref.String(), Port: audit.Port{Protocol: a.Protocol, Number: a.Service.Port}.String()}
+	out := &varvev1.VerdictService{Name: a.Service.Ref.String(), Port: PortText(a.Protocol, a.Service.Port)}
+	if a.Protocol == 0 {
+		out.Port = strconv.Itoa(int(a.Service.Port))
+	}
 	if a.Service.Judged.IsValid() {
 		out.Judged = a.Service.Judged.String()
 	}
@@ -168,10 +173,46 @@ func NameVerdict(a *verdict.Answer, nowNS int64) *varvev1.NameVerdict {
 		case f.ExpiresNS <= nowNS:
 			standing = string(verdict.Expired)
 		}
-		out.Addresses = append(out.Addresses, learnedProto(f, standing))
+		out.Addresses = append(out.Addresses, LearnedAddress(f, standing))
 	}
 	if a.Name.Judged.IsValid() {
 		out.Judged = a.Name.Judged.String()
 	}
 	return out
+}
+
+// PortText returns a port in the syntax of the commands.
+func PortText(protocol uint8, port uint16) string {
+	if portless.Is(protocol) {
+		return portless.Text(protocol)
+	}
+	return fmt.Sprintf("%d/%s", port, strings.ToLower(policy.ProtocolName(protocol)))
+}
+
+// LearnedAddress converts an address that an endpoint learned from DNS to the API's message.
+func LearnedAddress(f verdict.LearnedAddress, standing string) *varvev1.LearnedAddress {
+	return &varvev1.LearnedAddress{
+		Name:          f.Name,
+		Address:       f.Addr.String(),
+		Chain:         f.Chain,
+		ExpiresUnixNs: Expiry(f.ExpiresNS),
+		Revision:      uint64(f.Revision),
+		Standing:      standing,
+	}
+}
+
+// Learned converts several learned addresses, each with its effect on a connection.
+func Learned(learned []verdict.JudgedAddress) (out []*varvev1.LearnedAddress) {
+	for _, f := range learned {
+		out = append(out, LearnedAddress(f.LearnedAddress, string(f.Status)))
+	}
+	return out
+}
+
+// Expiry converts an expiry to the API's value: 0 if the address stays open until an event closes it.
+func Expiry(ns int64) int64 {
+	if ns == fsm.UntilClosed {
+		return 0
+	}
+	return ns
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -139,7 +138,7 @@ func Touching(ctx context.Context, p *past.Past, view fsm.View, a *verdict.Answe
 	if a.Service != nil {
 		ends = append(ends, recorded.End{Service: a.Service.Ref})
 	}
-	for _, b := range evidence.Backends(a) {
+	for _, b := range verdict.Backends(a) {
 		ends = append(ends, endOf(b.To))
 	}
 	for _, end := range ends {

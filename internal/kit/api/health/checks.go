@@ -172,18 +172,3 @@ func (ch *Checker) checkFirewalls(context.Context) (string, error) {
 	}
 	return "varve added rules that accept containers' packets in " + strings.Join(admitted, ", "), nil
 }
-
-func (ch *Checker) checkFlows(context.Context) (string, error) {
-	st := ch.Flows.Stats()
-	if st.Err != nil {
-		return "", fmt.Errorf("flows are not recorded: %w", st.Err)
-	}
-	if st.FromNS == 0 {
-		return "nothing recorded yet", nil
-	}
-	text := "recorded since " + time.Unix(0, st.FromNS).UTC().Format(time.RFC3339)
-	if st.SummaryFromNS != 0 && st.SummaryFromNS < st.FromNS {
-		text += "; summaries since " + time.Unix(0, st.SummaryFromNS).UTC().Format(time.RFC3339)
-	}
-	return text, nil
-}

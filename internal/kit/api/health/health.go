@@ -13,8 +13,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/endpoint"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/history"
@@ -51,17 +50,17 @@ type Endpoints interface {
 
 // Checker runs the health checks of a node, and keeps their last results.
 type Checker struct {
-	Archive   bool // the server answers from an archive
-	Log       Log
-	Projector Projector
-	Kernel    Kernel
-	Endpoints Endpoints
-	Flows     *flows.Store                          // nil: flows are not recorded
-	Drift     func() DriftReport                    // nil: not checked
-	Firewalls func() (admitted []string, err error) // nil: not checked
-	Overuses  func() []datapath.Overuse             // nil: not checked
-	Further   []Check                               // the checks of the agent's other parts
-	Local     *endpoint.Local
+	Archive    bool // the server answers from an archive
+	Log        Log
+	Projector  Projector
+	Kernel     Kernel
+	Endpoints  Endpoints
+	CheckFlows func(context.Context) (string, error) // nil: flows are not recorded
+	Drift      func() DriftReport                    // nil: not checked
+	Firewalls  func() (admitted []string, err error) // nil: not checked
+	Overuses   func() []datapath.Overuse             // nil: not checked
+	Further    []Check                               // the checks of the agent's other parts
+	Local      *workload.Local
 
 	last atomic.Pointer[results]
 }
@@ -94,8 +93,8 @@ func (ch *Checker) All(view fsm.View, tables *projections.Tables) []Check {
 	if ch.Firewalls != nil {
 		checks = append(checks, Check{"border", ch.checkFirewalls})
 	}
-	if ch.Flows != nil {
-		checks = append(checks, Check{"flows", ch.checkFlows})
+	if ch.CheckFlows != nil {
+		checks = append(checks, Check{"flows", ch.CheckFlows})
 	}
 	if ch.Drift != nil {
 		checks = append(checks, Check{"drift", checkDrift(ch.Drift())})

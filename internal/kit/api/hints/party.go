@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/tenant"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/nearest"
 	"github.com/varve-net/varve/verdict"
 )
@@ -27,7 +27,7 @@ func Party(view fsm.View, limit *tenant.Limit, parties ...party.Name) string {
 		var known []string
 		for e := range view.AllEndpoints() {
 			if limit == nil || limit.Owns(e.Ref.String(), math.MaxInt64) {
-				known = append(known, e.Ref.String(), flows.Workload(e.Ref.String()))
+				known = append(known, e.Ref.String(), workload.NameOf(e.Ref.String()))
 			}
 		}
 		for node := range view.Nodes() {

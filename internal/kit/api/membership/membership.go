@@ -18,7 +18,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/catchup/raftnode"
-	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 )
 
@@ -51,7 +50,7 @@ type Node struct {
 	Owners  AddressOwners // nil: this node announces no addresses
 	// UpgradeEndsNS returns when the leader finishes an upgrade, as in ReportResponse. It may be nil.
 	UpgradeEndsNS func() int64
-	OldFollowers  subscription.Followers
+	OldFollowers  Followers
 	// NeedsVote reports whether a node has a voter's rights only while it votes; nil: none does.
 	NeedsVote func(*fsm.Node) bool
 }

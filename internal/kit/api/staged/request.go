@@ -10,7 +10,6 @@ import (
 	"github.com/varve-net/varve/fsm/setname"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/changes"
-	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -44,8 +43,7 @@ func (a *Appender) Identify(ctx context.Context, try changes.Attempt, changed []
 	if err != nil {
 		return err
 	}
-	empty := new(restore.Plan).Event(name, have)
-	empty.Applied = &eventpb.Applied{Set: setname.Default}
+	empty := &eventpb.ObjectsRestored{Restore: name, Source: have.SnapshotSource(), Applied: &eventpb.Applied{Set: setname.Default}}
 	events := fsm.ObjectEvents(empty, PartBytes)
 	events[0].RequestId = try.ID
 	if _, err := a.Rehearse(actor, have, events); err != nil {

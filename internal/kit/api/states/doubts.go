@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/api/doubt"
 	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/log"
@@ -69,7 +68,7 @@ func (r *Reader) nodesBehind(ctx context.Context, a *verdict.Answer) []*finding.
 		return nil
 	}
 	var ends []string
-	for _, b := range append([]*verdict.Answer{a}, evidence.Backends(a)...) {
+	for _, b := range append([]*verdict.Answer{a}, verdict.Backends(a)...) {
 		ends = append(ends, nodeOf(b.From), nodeOf(b.To))
 	}
 	silent := r.OtherNodes.Unconfirmed(ctx, ends, a.Revision)

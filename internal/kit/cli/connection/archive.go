@@ -1,34 +1,32 @@
 package connection
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"runtime/debug"
 	"slices"
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/bugtool"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/nearest"
 	"github.com/varve-net/varve/log"
 )
 
-// ArchiveSource is what --log and its flags name. The Config of package offline explains the fields.
+// ArchiveSource is what --log and its flags name, and what the command needs of it.
 type ArchiveSource struct {
-	Path, Node, Flows string
-	WithoutFlows      bool
-	ArchivedLog       *archive.Reader
-	ArchivedFlows     *archive.FlowFolder
+	Path, Node, Flows string // the values of --log, --log-node and --log-flows
+	// WholeLog, WithFlows and OnlyLog are as in [Connection].
+	WholeLog, WithFlows, OnlyLog bool
+	// Warn prints the warnings that it has not printed before.
+	Warn func(warnings ...string)
+	// Busy shows a sign of life until the caller calls done.
+	Busy func(what string) (done func())
 }
 
-// ServeArchive opens an archive, and starts its server.
+// ServeArchive opens an archive, and starts its server. Its errors name the flag.
 type ServeArchive func(context.Context, ArchiveSource) (ArchiveServer, error)
 
 // ArchiveServer answers the API from an archive, within this process.
@@ -37,34 +35,24 @@ type ArchiveServer interface {
 	Log() *past.Archive
 	// FlowDamage names each damaged file of the flow record.
 	FlowDamage() []string
+	// Download returns nil unless the server has downloaded a cluster's archive.
+	Download() *Download
 	Close() error
 }
 
-// openClusterArchive opens the cluster's archive that --log names, and returns the node that wrote it last.
-func (c *Connection) openClusterArchive(ctx context.Context) (node string, err error) {
-	from, err := archive.Open(c.Archive)
-	if err != nil {
-		return "", exit.Usagef("--log: %w", err)
+// Download is what the download of a cluster's archive has found besides the log.
+type Download struct {
+	Heads     []string // the signed heads
+	Damage    []error
+	Abandoned []string // notes about records that the cluster has abandoned
+}
+
+// download returns nil unless Dial has downloaded a cluster's archive.
+func (c *Connection) download() *Download {
+	if c.offline == nil {
+		return nil
 	}
-	if !c.WholeLog {
-		c.archiveReader, err = from.OpenReader(ctx)
-		if err != nil {
-			return "", fmt.Errorf("--log: %w", err)
-		}
-		c.warnOfArchive(c.archiveReader.Warnings()...)
-		return c.archiveReader.Node, nil
-	}
-	done := c.out.Busy("downloading the archive")
-	c.downloaded, err = from.Download(ctx)
-	done()
-	if err != nil {
-		return "", fmt.Errorf("--log: %w", err)
-	}
-	for _, err := range c.downloaded.Damage {
-		c.warnOfArchive(err.Error())
-	}
-	c.warnOfArchive(c.downloaded.Notes...)
-	return c.downloaded.Node, nil
+	return c.offline.Download()
 }
 
 // warnOfArchive prints the warnings that it has not printed before.
@@ -77,19 +65,10 @@ func (c *Connection) warnOfArchive(warnings ...string) {
 	}
 }
 
-// archivedFlows returns the flows in the archive that --log names, or nil if the command needs none.
-func (c *Connection) archivedFlows() *archive.FlowFolder {
-	from, err := archive.Open(c.Archive)
-	if err != nil || !c.WithFlows { // openClusterArchive has reported the error
-		return nil
-	}
-	return from.Flows()
-}
-
 // lostEnd returns the first record that a history on disk has lost at its end, and says so; 0 and "" if there is no sign
 // of that. A checkpoint is written only after the records before it.
 func (c *Connection) lostEnd() (log.Revision, string) {
-	if c.offline == nil || c.offline.Log().History == nil || c.downloaded != nil {
+	if c.offline == nil || c.offline.Log().History == nil || c.download() != nil {
 		return 0, ""
 	}
 	all, last := c.offline.Log().History.Checkpoints(), c.offline.Log().Newest()
@@ -105,13 +84,13 @@ func (c *Connection) AddArchiveFindings(v *varvev1.VerifyResponse) {
 	if first, text := c.lostEnd(); text != "" && v.Problem == "" {
 		v.BadRevision, v.Problem = uint64(first), text
 	}
-	if c.downloaded == nil {
+	if c.download() == nil {
 		return
 	}
-	if first, ok := errors.AsType[*log.CorruptError](errors.Join(c.downloaded.Damage...)); ok {
+	if first, ok := errors.AsType[*log.CorruptError](errors.Join(c.download().Damage...)); ok {
 		v.BadRevision, v.Problem = uint64(first.Revision), first.What
 	}
-	for _, note := range c.downloaded.Abandoned {
+	for _, note := range c.download().Abandoned {
 		fmt.Fprintln(c.out.Stderr, note)
 	}
 }
@@ -121,38 +100,12 @@ func (c *Connection) dialArchive(ctx context.Context) (*api.Client, error) {
 	if c.Socket != "" || c.Server != "" || c.Context != "" {
 		return nil, exit.Usagef("--log: cannot be combined with --socket, --server or --context")
 	}
-	path, node, recorded := c.Archive, c.node, c.flows
-	var err error
-	var archivedFlows *archive.FlowFolder
-	if archive.Is(path) {
-		writer, err := c.openClusterArchive(ctx)
-		if err != nil {
-			return nil, err
-		}
-		node, archivedFlows = cmp.Or(node, writer), c.archivedFlows()
-		if c.downloaded != nil {
-			path = c.downloaded.Dir
-		}
-	} else if info, serr := os.Stat(path); serr == nil && info.Mode().IsRegular() {
-		c.bugtoolArchive, err = bugtool.Open(path)
-		if err != nil {
-			return nil, fmt.Errorf("--log: %w", err)
-		}
-		if c.bugtoolArchive != nil {
-			path, recorded = c.bugtoolArchive.Log, cmp.Or(recorded, c.bugtoolArchive.Flows)
-		}
-	}
-	// A replay keeps most of its memory until the end. With fewer garbage collections it takes a fifth less
-	// time.
-	debug.SetGCPercent(200)
-	done := c.out.Busy("opening the log")
-	server, err := c.serveArchive(context.Background(), ArchiveSource{
-		Path: path, Node: node, Flows: recorded, WithoutFlows: c.OnlyLog,
-		ArchivedLog: c.archiveReader, ArchivedFlows: archivedFlows,
+	server, err := c.serveArchive(ctx, ArchiveSource{
+		Path: c.Archive, Node: c.node, Flows: c.flows, WholeLog: c.WholeLog, WithFlows: c.WithFlows, OnlyLog: c.OnlyLog,
+		Warn: c.warnOfArchive, Busy: c.out.Busy,
 	})
-	done()
 	if err != nil {
-		return nil, fmt.Errorf("--log: %w", err)
+		return nil, err
 	}
 	c.offline = server
 	if h := server.Log().History; h != nil && h.Damage() != nil {
@@ -197,8 +150,8 @@ func (c *Connection) Past() *past.Past {
 
 // ArchivedHeads returns the signed heads of a cluster's archive, if Dial has downloaded one.
 func (c *Connection) ArchivedHeads() []string {
-	if c.downloaded == nil {
+	if c.download() == nil {
 		return nil
 	}
-	return c.downloaded.Heads
+	return c.download().Heads
 }

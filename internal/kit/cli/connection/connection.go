@@ -15,8 +15,6 @@ import (
 
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/bugtool"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/contexts"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
@@ -49,11 +47,8 @@ type Connection struct {
 	out             *output.Printer // for warnings
 	client          *api.Client
 	serveArchive    ServeArchive
-	offline         ArchiveServer    // answers client's calls if Archive is set
-	bugtoolArchive  *bugtool.Archive // the unpacked archive of `varve bugtool`, or nil
-	downloaded      *archive.Copy    // the whole log of a cluster's archive, or nil
-	archiveReader   *archive.Reader  // reads the parts of a cluster's archive that a question needs; or nil
-	archiveWarnings []string         // were printed
+	offline         ArchiveServer // answers client's calls if Archive is set
+	archiveWarnings []string      // were printed
 }
 
 // New returns a connection to the default agent. It prints its warnings with out.
@@ -114,16 +109,6 @@ func (c *Connection) Close() (err error) {
 	}
 	if c.offline != nil {
 		err = c.offline.Close()
-	}
-	if c.archiveReader != nil {
-		c.warnOfArchive(c.archiveReader.Warnings()...)
-		err = errors.Join(err, c.archiveReader.Close())
-	}
-	if c.downloaded != nil {
-		err = errors.Join(err, c.downloaded.Close())
-	}
-	if c.bugtoolArchive != nil {
-		err = errors.Join(err, c.bugtoolArchive.Close())
 	}
 	return err
 }

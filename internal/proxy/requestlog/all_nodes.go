@@ -1,4 +1,4 @@
-package flowapi
+package requestlog
 
 import (
 	"context"
@@ -9,20 +9,25 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/flows/gather"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
-	"github.com/varve-net/varve/internal/proxy/requestlog"
 	"github.com/varve-net/varve/internal/x/fanin"
 )
 
+// AllProxies answers the calls of FlowService that read the logs of all nodes' proxies.
+type AllProxies struct {
+	Own      *Reader
+	AllNodes *gather.Nodes
+}
+
 // newProxyLogStream returns the stream for the logs of all proxies. The caller sets Read and SendCoverage.
-func newProxyLogStream[T requestlog.Entry](sinceNS int64, last uint32, follow bool, send func(T) error) *gather.Stream[T] {
+func newProxyLogStream[T Entry](sinceNS int64, last uint32, follow bool, send func(T) error) *gather.Stream[T] {
 	return &gather.Stream[T]{
-		Merge:  fanin.Merge[T]{Span: requestlog.EntrySpan[T], Last: int(last), Follow: follow, Send: send},
+		Merge:  fanin.Merge[T]{Span: EntrySpan[T], Last: int(last), Follow: follow, Send: send},
 		Period: &varvev1.FlowPeriod{FromUnixNs: sinceNS},
 	}
 }
 
 // ReadAllRequests implements FlowService.
-func (s *Service) ReadAllRequests(
+func (s *AllProxies) ReadAllRequests(
 	ctx context.Context, req *connect.Request[varvev1.ReadRequestsRequest], stream *connect.ServerStream[varvev1.ReadAllRequestsResponse],
 ) error {
 	s.AllNodes.NameNode(stream.ResponseHeader())
@@ -33,9 +38,9 @@ func (s *Service) ReadAllRequests(
 		return stream.Send(&varvev1.ReadAllRequestsResponse{Response: &varvev1.ReadAllRequestsResponse_Coverage{Coverage: coverage}})
 	}
 	c.Read = func(ctx context.Context, other *fanout.Node, part fanin.Part, send func(*varvev1.HTTPRequest) error) error {
-		q := requestlog.Part(req.Msg, part)
+		q := Part(req.Msg, part)
 		if other == nil {
-			return s.Requests.Read(ctx, q, func(r *varvev1.HTTPRequest) error { r.Node = s.Node; return send(r) })
+			return s.Own.Read(ctx, q, func(r *varvev1.HTTPRequest) error { r.Node = s.Own.Node; return send(r) })
 		}
 		read := varvev1connect.NewHTTPServiceClient(other.HTTP, other.URL).ReadRequests
 		return fanin.Relay(ctx, read, q, func(r *varvev1.HTTPRequest) error { r.Node = other.Name; return send(r) })
@@ -44,7 +49,7 @@ func (s *Service) ReadAllRequests(
 }
 
 // ReadAllQuestions implements FlowService.
-func (s *Service) ReadAllQuestions(
+func (s *AllProxies) ReadAllQuestions(
 	ctx context.Context, req *connect.Request[varvev1.ReadQuestionsRequest], stream *connect.ServerStream[varvev1.ReadAllQuestionsResponse],
 ) error {
 	s.AllNodes.NameNode(stream.ResponseHeader())
@@ -55,9 +60,9 @@ func (s *Service) ReadAllQuestions(
 		return stream.Send(&varvev1.ReadAllQuestionsResponse{Response: &varvev1.ReadAllQuestionsResponse_Coverage{Coverage: coverage}})
 	}
 	c.Read = func(ctx context.Context, other *fanout.Node, part fanin.Part, send func(*varvev1.Question) error) error {
-		q := requestlog.QueriesPart(req.Msg, part)
+		q := QueriesPart(req.Msg, part)
 		if other == nil {
-			return s.Requests.ReadQueries(ctx, q, func(e *varvev1.Question) error { e.Node = s.Node; return send(e) })
+			return s.Own.ReadQueries(ctx, q, func(e *varvev1.Question) error { e.Node = s.Own.Node; return send(e) })
 		}
 		read := varvev1connect.NewFQDNServiceClient(other.HTTP, other.URL).ReadQuestions
 		return fanin.Relay(ctx, read, q, func(e *varvev1.Question) error { e.Node = other.Name; return send(e) })

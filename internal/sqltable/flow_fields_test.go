@@ -1,4 +1,4 @@
-package convert
+package sqltable
 
 import (
 	"errors"
@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/sqltable"
 )
 
 // These have the fields that are left out on purpose, by the reason.
@@ -43,8 +42,8 @@ func TestEachFieldOfAFlowIsInTheAPIAndInParquet(t *testing.T) {
 		for _, f := range []flows.Flow{packets, request, query} {
 			other := f
 			change(reflect.ValueOf(&other).Elem().FieldByIndex(index))
-			inAPI = inAPI || !proto.Equal(Flow("n1", &f), Flow("n1", &other))
-			inParquet = inParquet || !reflect.DeepEqual(rowsOf(t, &f), rowsOf(t, &other))
+			inAPI = inAPI || !proto.Equal(flows.FlowProto("n1", &f), flows.FlowProto("n1", &other))
+			inParquet = inParquet || !reflect.DeepEqual(parquetRowsOf(t, &f), parquetRowsOf(t, &other))
 		}
 		if !inAPI || !inParquet {
 			t.Errorf("%s: in the API %t, in Parquet %t; add it, or list it with a reason", name, inAPI, inParquet)
@@ -96,9 +95,9 @@ func change(v reflect.Value) {
 	}
 }
 
-func rowsOf(t *testing.T, f *flows.Flow) (rows []sqltable.Flow) {
+func parquetRowsOf(t *testing.T, f *flows.Flow) (rows []Flow) {
 	t.Helper()
-	h := sqltable.Hours{Emit: func(all []sqltable.Flow) error { rows = all; return nil }}
+	h := Hours{Emit: func(all []Flow) error { rows = all; return nil }}
 	if err := errors.Join(h.Add(f), h.Flush()); err != nil {
 		t.Fatal(err)
 	}

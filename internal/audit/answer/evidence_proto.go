@@ -1,4 +1,4 @@
-package convert
+package answer
 
 import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
@@ -7,8 +7,8 @@ import (
 	"github.com/varve-net/varve/internal/audit/effect"
 )
 
-// Investigation converts an answer with its evidence. The caller adds what the node knows, and calls [answer.Complete].
-func Investigation(view fsm.View, found *audit.Investigation) *varvev1.WhyResponse {
+// InvestigationProto converts an answer with its evidence. The caller adds what the node knows, and calls [Complete].
+func InvestigationProto(view fsm.View, found *audit.Investigation) *varvev1.WhyResponse {
 	out := unranked(view, found.Why)
 	out.Findings = found.All()
 	if found.Behind != nil {
@@ -23,7 +23,7 @@ func Investigation(view fsm.View, found *audit.Investigation) *varvev1.WhyRespon
 		ToUnixNs:           r.ToNS,
 		WorkedUnixNs:       r.Worked.LastNS,
 		WorkedRevision:     uint64(r.Worked.Revision),
-		Changes:            Events(found.Changes),
+		Changes:            EventsProto(found.Changes),
 		Incomplete:         r.Incomplete,
 		FailingSinceUnixNs: r.FailingSinceNS,
 	}
@@ -50,8 +50,8 @@ func Investigation(view fsm.View, found *audit.Investigation) *varvev1.WhyRespon
 func diagnosis(d *audit.Diagnosis) *varvev1.AuditDiagnosis {
 	out := &varvev1.AuditDiagnosis{
 		Finding:    string(d.Finding),
-		Causes:     Events(d.Causes),
-		AlsoUndone: Events(d.AlsoUndone),
+		Causes:     EventsProto(d.Causes),
+		AlsoUndone: EventsProto(d.AlsoUndone),
 		Commands:   d.Relabel,
 		Names:      d.Names,
 		Effect:     effectProto(d.Effect),

@@ -1,14 +1,14 @@
-package flows
+package workload
 
 import "strings"
 
-// Workload returns the name of the workload of a pod: the pod's name without the suffix
+// NameOf returns the name of the workload of a pod: the pod's name without the suffix
 // that a Deployment, a StatefulSet, a DaemonSet or a Job adds.
 //
 //	shop/web-7d4b9c6f5d-x2x1z -> shop/web      shop/db-0 -> shop/db      shop/web -> shop/web
 //
 // It uses names and not labels, because a workload keeps its name when its labels change.
-func Workload(pod string) string {
+func NameOf(pod string) string {
 	slash := strings.IndexByte(pod, '/')
 	name := pod[slash+1:]
 	cut := strings.LastIndexByte(name, '-')

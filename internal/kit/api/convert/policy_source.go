@@ -1,10 +1,11 @@
-package traffic
+package convert
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/x/yamltext"
 	"github.com/varve-net/varve/log"
@@ -43,9 +44,9 @@ func SourceOf(view fsm.View, ref policy.Ref) *Source {
 	return &Source{Ref: ref, Revision: p.Revision, YAML: string(text)}
 }
 
-// Deciding returns the policies behind an answer: those that refuse or, if none refuses,
+// DecidingSources returns the policies behind an answer: those that refuse or, if none refuses,
 // those that allow.
-func Deciding(view fsm.View, a *verdict.Answer) []*Source {
+func DecidingSources(view fsm.View, a *verdict.Answer) []*Source {
 	var all sources
 	for d, side := range [...]*verdict.Side{policy.Egress: &a.Egress, policy.Ingress: &a.Ingress} {
 		d := policy.Direction(d)
@@ -156,4 +157,13 @@ func specPath(view fsm.View, ref policy.Ref, spec int) []string {
 		spec--
 	}
 	return []string{"specs", fmt.Sprint(spec)}
+}
+
+// PolicySource converts the text of a policy, with its marks.
+func PolicySource(s *Source) *varvev1.PolicySource {
+	out := &varvev1.PolicySource{Ref: s.Ref.PB(), Name: s.Ref.String(), Revision: uint64(s.Revision), Yaml: s.YAML}
+	for _, m := range s.Marks {
+		out.Marks = append(out.Marks, &varvev1.PolicyMark{First: uint32(m.First), Last: uint32(m.Last), Allows: m.Allows, Text: m.Text})
+	}
+	return out
 }

@@ -1,6 +1,6 @@
 // Package traffic prepares the flow record of a node for people. It shows workloads instead
 // of pods, and names instead of addresses, and it says since when a connection is refused.
-package traffic
+package flows
 
 import (
 	"cmp"
@@ -10,26 +10,26 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
 )
 
-// Kind says what a Party is.
-type Kind uint8
+// PartyKind says what a Party is.
+type PartyKind uint8
 
 // The kinds have the same numbers as in the API.
 const (
-	Workload Kind = 1 // "shop/web"
-	Name     Kind = 2 // a DNS name that a workload asked for
-	Outside  Kind = 3 // any other party outside: "world"
-	Node     Kind = 4 // "node one"
-	service  Kind = 5 // "service shop/web"
+	PartyWorkload PartyKind = 1 // "shop/web"
+	PartyName     PartyKind = 2 // a DNS name that a workload asked for
+	PartyOutside  PartyKind = 3 // any other party outside: "world"
+	PartyNode     PartyKind = 4 // "node one"
+	partyService  PartyKind = 5 // "service shop/web"
 )
 
 // Party is the source or the destination of an Edge.
 type Party struct {
 	Name string
-	Kind Kind
+	Kind PartyKind
 }
 
 // Names resolves addresses with one or more Views.
@@ -63,7 +63,7 @@ func NewNames(node string, views ...fsm.View) *Names {
 			}
 		}
 		for name := range view.Names() {
-			from := flows.Workload(name.Endpoint.String())
+			from := workload.NameOf(name.Endpoint.String())
 			for _, a := range name.Addresses {
 				q, text := question{from, a.Addr}, strings.TrimSuffix(name.Name, ".")
 				// If an address has several names, always use the same one, whoever asked
@@ -85,71 +85,71 @@ func (n *Names) At(ns int64) *Names {
 }
 
 // Ends returns the parties of a flow.
-func (n *Names) Ends(k *flows.Key) (from, to Party) {
+func (n *Names) Ends(k *Key) (from, to Party) {
 	l := k.Link()
-	from, to = Party{l.From, Workload}, n.destination(l, k.SrcName)
+	from, to = Party{l.From, PartyWorkload}, n.destination(l, k.SrcName)
 	if l.From != "" {
 		return from, to
 	}
 	if node := n.nodes[k.Src]; node != "" {
-		return Party{"node " + node, Node}, to
+		return Party{"node " + node, PartyNode}, to
 	}
 	return n.outside(l.Caller), to
 }
 
 // RowEnds returns the parties of a flow at its time. A row of a summary does not get the name of one of its addresses.
-func (n *Names) RowEnds(f *flows.Flow) (from, to Party) {
+func (n *Names) RowEnds(f *Flow) (from, to Party) {
 	from, to = n.At(f.LastNS).Ends(&f.Key)
-	if f.SrcName == "" && f.Spread.Varies&flows.VariesSrc != 0 {
+	if f.SrcName == "" && f.Spread.Varies&VariesSrc != 0 {
 		from = n.outside(f.SrcIdentity)
 	}
-	if f.DstName != "" || f.Spread.Varies&(flows.VariesDst|flows.VariesNames) == 0 {
+	if f.DstName != "" || f.Spread.Varies&(VariesDst|VariesNames) == 0 {
 		return from, to
 	}
-	if len(f.DstNames) > 0 && f.Spread.Varies&flows.VariesNames == 0 {
-		return from, Party{strings.TrimSuffix(f.DstNames[0], "."), Name}
+	if len(f.DstNames) > 0 && f.Spread.Varies&VariesNames == 0 {
+		return from, Party{strings.TrimSuffix(f.DstNames[0], "."), PartyName}
 	}
 	return from, n.outside(f.DstIdentity)
 }
 
 // LinkEnds returns the parties of a link. The addresses of callers from outside are not
 // known, so they are all "world".
-func (n *Names) LinkEnds(l flows.Link) (from, to Party) {
+func (n *Names) LinkEnds(l Link) (from, to Party) {
 	if l.From == "" {
 		return n.outside(l.Caller), n.destination(l, "")
 	}
-	return Party{l.From, Workload}, n.destination(l, "")
+	return Party{l.From, PartyWorkload}, n.destination(l, "")
 }
 
 // destination names what the client of a link has dialled. pod is the client, if it is known.
-func (n *Names) destination(l flows.Link, pod string) Party {
+func (n *Names) destination(l Link, pod string) Party {
 	if l.To != "" {
-		return Party{l.To, Workload}
+		return Party{l.To, PartyWorkload}
 	}
 	if node := n.nodes[l.Peer]; node != "" {
-		return Party{"node " + node, Node}
+		return Party{"node " + node, PartyNode}
 	}
 	name := n.asked[question{l.From, l.Peer}]
 	if n.LookedUp != nil && n.atNS != 0 {
 		name = cmp.Or(n.LookedUp(l.From, pod, l.Peer, n.atNS), name)
 	}
 	if name != "" {
-		return Party{name, Name}
+		return Party{name, PartyName}
 	}
 	// A flow has the address of a service only if it got no backend.
 	for _, view := range n.views {
 		if x, _, ok := view.ServiceAt(l.Peer, l.Port, l.Protocol); ok {
-			return Party{"service " + x.Ref.String(), service}
+			return Party{"service " + x.Ref.String(), partyService}
 		}
 		for _, x := range view.ServicesWithAddress(l.Peer) { // it lacks the port
 			if !slices.Contains(x.ExternalIPs, l.Peer) {
-				return Party{"service " + x.Ref.String(), service}
+				return Party{"service " + x.Ref.String(), partyService}
 			}
 		}
 	}
 	if n.Deleted != nil {
 		if ref, ok := n.Deleted(l.Peer); ok {
-			return Party{"service " + ref.String(), service}
+			return Party{"service " + ref.String(), partyService}
 		}
 	}
 	return n.outside(l.Called)
@@ -160,10 +160,13 @@ func (n *Names) outside(identity uint32) Party {
 	labels := policy.ReservedLabels(identity)
 	switch {
 	case len(labels) == 0 || strings.HasPrefix(labels[0].Key, "world"):
-		return Party{"world", Outside}
+		return Party{"world", PartyOutside}
 	case labels[0].Key == "host" && n.node != recorded.Node:
-		return Party{"node " + n.node, Node}
+		return Party{"node " + n.node, PartyNode}
 	default:
-		return Party{labels[0].Key, Outside}
+		return Party{labels[0].Key, PartyOutside}
 	}
 }
+
+// Node returns the node of the flow record.
+func (n *Names) Node() string { return n.node }

@@ -1,4 +1,4 @@
-package convert
+package answer
 
 import (
 	"cmp"
@@ -8,22 +8,22 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit"
-	"github.com/varve-net/varve/internal/audit/answer"
 	"github.com/varve-net/varve/internal/audit/outages"
+	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
 
-// Why converts an answer to the API's message.
-func Why(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
+// WhyProto converts an answer to the API's message.
+func WhyProto(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 	out := unranked(view, w)
-	answer.Complete(out)
+	Complete(out)
 	return out
 }
 
-// unranked returns a message that lacks [answer.Complete].
+// unranked returns a message that lacks [Complete].
 func unranked(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 	port := audit.Port{Protocol: w.Answer.Protocol, Number: w.Answer.Port}
 	if w.Answer.Service != nil {
@@ -37,12 +37,12 @@ func unranked(view fsm.View, w *audit.Why) *varvev1.WhyResponse {
 		From: auditParty(view, w.From, w.Answer.From), To: auditParty(view, w.To, w.Answer.To),
 		Port: port.String(), HeldFrom: uint64(w.HeldFrom),
 		Sides:  []*varvev1.AuditSide{sideProto("egress", w.Answer.From, w.Answer.Egress), sideProto("ingress", w.Answer.To, w.Answer.Ingress)},
-		Events: Events(w.Events), Notes: Events(w.Notes),
-		Flip:     Flip(w.Flip, w.FlipEvent, w.Trigger),
+		Events: EventsProto(w.Events), Notes: EventsProto(w.Notes),
+		Flip:     FlipProto(w.Flip, w.FlipEvent, w.Trigger),
 		Reason:   string(w.Answer.Result),
 		Findings: w.All(),
-		Service:  ServiceVerdict(w.Answer),
-		Name:     NameVerdict(w.Answer, w.AskedNS),
+		Service:  convert.ServiceVerdict(w.Answer),
+		Name:     convert.NameVerdict(w.Answer, w.AskedNS),
 	}
 	if w.Diagnosis != nil {
 		addDiagnosis(out, w)
@@ -72,14 +72,14 @@ func addDiagnosis(out *varvev1.WhyResponse, w *audit.Why) {
 	if f == nil {
 		return
 	}
-	f.Revert = Revert(d)
+	f.Revert = RevertCommand(d)
 	if outages.BeganEarlier(w) {
 		f.Revision, f.TimeUnixNs, f.Before, f.ReasonBefore = f.Event.Revision, outages.BeganNS(w), audit.Allowed.String(), audit.Allowed.String()
 	}
 }
 
-// Revert returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.
-func Revert(d *audit.Diagnosis) string {
+// RevertCommand returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.
+func RevertCommand(d *audit.Diagnosis) string {
 	needsMore := func(e audit.Event) bool { return restore.WhyNot(e.Kind) != "" }
 	isBroken := d != nil && d.Finding == audit.FindingBroken
 	if !isBroken || len(d.Relabel) > 0 || slices.ContainsFunc(d.Causes, needsMore) {
@@ -88,11 +88,11 @@ func Revert(d *audit.Diagnosis) string {
 	return d.Revert
 }
 
-// Events converts several events to the API's messages.
-func Events(events []audit.Event) []*varvev1.AuditEvent {
+// EventsProto converts several events to the API's messages.
+func EventsProto(events []audit.Event) []*varvev1.AuditEvent {
 	out := make([]*varvev1.AuditEvent, len(events))
 	for i := range events {
-		out[i] = Event(&events[i])
+		out[i] = EventProto(&events[i])
 	}
 	return out
 }
@@ -101,7 +101,7 @@ func auditParty(view fsm.View, words string, p verdict.Party) *varvev1.AuditPart
 	if !p.Addr.IsValid() {
 		words = p.String()
 	}
-	v := VerdictParty(view, words, p)
+	v := convert.VerdictParty(view, words, p)
 	return &varvev1.AuditParty{Name: v.Name, Endpoint: v.Endpoint, Address: v.Address, Identity: v.Identity, Labels: v.Labels, Node: v.Node}
 }
 
@@ -115,7 +115,7 @@ func sideProto(direction string, subject verdict.Party, s verdict.Side) *varvev1
 		Class:     s.ClassName,
 		ByName:    s.ByName,
 	}
-	out.Facts = Learned(s.Learned)
+	out.Facts = convert.Learned(s.Learned)
 	for _, r := range s.Rules {
 		out.Rules = append(out.Rules, r.RuleRef.String())
 	}
@@ -141,8 +141,8 @@ func sideProto(direction string, subject verdict.Party, s verdict.Side) *varvev1
 	return out
 }
 
-// Event converts an event to the API's message. It returns nil for nil.
-func Event(e *audit.Event) *varvev1.AuditEvent {
+// EventProto converts an event to the API's message. It returns nil for nil.
+func EventProto(e *audit.Event) *varvev1.AuditEvent {
 	if e == nil {
 		return nil
 	}
@@ -166,8 +166,8 @@ func reasonWord(o audit.Outcome, r verdict.Result) string {
 	return cmp.Or(string(r), o.String())
 }
 
-// Flip converts a change of the outcome, with the event that has caused it and its trigger. It returns nil if f is nil.
-func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
+// FlipProto converts a change of the outcome, with the event that has caused it and its trigger. It returns nil if f is nil.
+func FlipProto(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 	if f == nil {
 		return nil
 	}
@@ -176,42 +176,14 @@ func Flip(f *audit.Flip, e, trigger *audit.Event) *varvev1.AuditFlip {
 		TimeUnixNs: f.TimeNS,
 		Before:     f.Before.String(),
 		After:      f.After.String(),
-		Event:      Event(e),
+		Event:      EventProto(e),
 	}
 	out.ReasonBefore = reasonWord(f.Before, f.ReasonBefore)
 	out.Reason = reasonWord(f.After, f.Reason)
 	out.Explanation = f.Text
-	out.Trigger = Event(trigger)
+	out.Trigger = EventProto(trigger)
 	for _, x := range f.Expired {
-		out.Expired = append(out.Expired, learnedProto(x, string(verdict.Expired)))
+		out.Expired = append(out.Expired, convert.LearnedAddress(x, string(verdict.Expired)))
 	}
 	return out
-}
-
-// learnedProto converts an address that an endpoint learned from DNS to the API's message.
-func learnedProto(f verdict.LearnedAddress, standing string) *varvev1.LearnedAddress {
-	return &varvev1.LearnedAddress{
-		Name:          f.Name,
-		Address:       f.Addr.String(),
-		Chain:         f.Chain,
-		ExpiresUnixNs: Expiry(f.ExpiresNS),
-		Revision:      uint64(f.Revision),
-		Standing:      standing,
-	}
-}
-
-// Learned converts several learned addresses, each with its effect on a connection.
-func Learned(learned []verdict.JudgedAddress) (out []*varvev1.LearnedAddress) {
-	for _, f := range learned {
-		out = append(out, learnedProto(f.LearnedAddress, string(f.Status)))
-	}
-	return out
-}
-
-// Expiry converts an expiry to the API's value: 0 if the address stays open until an event closes it.
-func Expiry(ns int64) int64 {
-	if ns == fsm.UntilClosed {
-		return 0
-	}
-	return ns
 }

@@ -1,4 +1,4 @@
-package subscription
+package membership
 
 import (
 	"slices"

@@ -1,4 +1,4 @@
-package convert
+package answer
 
 import (
 	"testing"
@@ -10,7 +10,7 @@ func TestAnEventSaysTheKindOfItsAuthor(t *testing.T) {
 	for actor, want := range map[string]string{
 		"kubernetes/user:anna": "user", "kubernetes:helm": "field-manager", "kubernetes/unknown": "unknown", "unix:uid=0": "",
 	} {
-		if got := Event(&audit.Event{Kept: true, Actor: actor}); got.AuthorKind != want || got.Actor != actor {
+		if got := EventProto(&audit.Event{Kept: true, Actor: actor}); got.AuthorKind != want || got.Actor != actor {
 			t.Errorf("%s: %v, want the kind %q", actor, got, want)
 		}
 	}

@@ -1,0 +1,28 @@
+package past_test
+
+import (
+	"encoding/json"
+	"testing"
+
+	"github.com/varve-net/varve/internal/audit"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/log"
+)
+
+func init() { past.WhyText = whyText }
+
+// whyText returns all of an answer, or its error.
+func whyText(t *testing.T, p any, at log.Revision, from, to string) string {
+	t.Helper()
+	auditor := &audit.Auditor{Past: p.(audit.Past)}
+	why, err := auditor.Why(t.Context(), audit.Question{From: from, To: to, Port: audit.Port{Protocol: 6, Number: 80}}, at)
+	if err != nil {
+		return err.Error()
+	}
+	why.Answer.Lookups = nil
+	text, err := json.Marshal(why) //nolint:staticcheck // only a request has a function, and the question has none
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
