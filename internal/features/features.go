@@ -39,13 +39,15 @@ import (
 	"github.com/varve-net/varve/internal/service/servicefeature"
 	"github.com/varve-net/varve/internal/sqltable/sqltablefeature"
 	"github.com/varve-net/varve/internal/status/statusfeature"
+	"github.com/varve-net/varve/internal/subscription/subscriptionfeature"
 	"github.com/varve-net/varve/internal/traffic/trafficfeature"
 	"github.com/varve-net/varve/internal/ui/uifeature"
 	"github.com/varve-net/varve/internal/upgrades/upgradesfeature"
 	"github.com/varve-net/varve/internal/witnesses/witnessesfeature"
 )
 
-// All returns the features in the order in which they register. Each comes after those whose values it uses.
+// All returns the features in the order in which they register. Each comes after those whose values it uses in Agent
+// or in Provide. For Routes and Commands the order does not matter.
 func All() []feature.Feature {
 	return []feature.Feature{
 		nodesfeature.Feature{},
@@ -80,6 +82,7 @@ func All() []feature.Feature {
 		gitopsfeature.Feature{},
 		replayfeature.Feature{},
 		restorefeature.Feature{},
+		subscriptionfeature.Feature{},
 		sqltablefeature.Feature{},
 		trafficfeature.Feature{},
 		bugtoolfeature.Feature{},

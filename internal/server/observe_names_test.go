@@ -13,8 +13,8 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowapi"
 	"github.com/varve-net/varve/internal/flows/flownames"
+	"github.com/varve-net/varve/internal/hubble"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/x/fanin"
 	"github.com/varve-net/varve/log"
@@ -54,7 +54,7 @@ func TestHubbleKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.flows.Observe(k.expiredLookup(t, testNode), 0)
 	mux := http.NewServeMux()
-	k.server.wired().api.Use[*flowapi.Service]().Hubble().Handle(mux)
+	k.server.wired().api.Use[*hubble.Service]().Handle(mux)
 	server := httptest.NewServer(mux)
 	defer server.Close()
 	var got []string

@@ -8,7 +8,6 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/varve-net/varve/fsm/encoded"
-	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/changes"
@@ -19,6 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/middleware"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/kit/workload"
 )
 
 // newAPI returns what the features build their handlers from.
@@ -60,12 +60,14 @@ func newAPI(c Config, handlerFor func(*access.Peer) http.Handler) *feature.API {
 		Projector: c.Projector,
 		Kernel:    c.Kernel,
 		Endpoints: endpoints,
-		Flows:     a.Use[*flows.Store](),
 		Drift:     c.Drift,
 		Firewalls: c.Firewalls,
 		Overuses:  c.Overuses,
 		Further:   c.Checks,
-		Local:     endpoint.NewLocal(c.Node),
+		Local:     workload.NewLocal(c.Node),
+	}
+	if store := a.Use[*flows.Store](); store != nil {
+		a.Checker.CheckFlows = store.Check
 	}
 	return a
 }

@@ -1,4 +1,16 @@
 package archivefeature
 
+import (
+	"github.com/varve-net/varve/internal/archive"
+	"github.com/varve-net/varve/internal/flows/flowrecord"
+	"github.com/varve-net/varve/internal/kit/feature"
+)
+
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Routes lets the handlers of flows read the archived flows too.
+func (Feature) Routes(a *feature.API) {
+	store, _ := a.Find[archive.FlowStore]()
+	a.Use[*flowrecord.Records]().ArchivedFlows = archive.FlowOpener(store)
+}

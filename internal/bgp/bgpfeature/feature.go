@@ -4,11 +4,18 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/bgp/bgpapi"
 	"github.com/varve-net/varve/internal/bgp/bgpcmd"
+	"github.com/varve-net/varve/internal/bgp/plan"
 	"github.com/varve-net/varve/internal/kit/feature"
+	"github.com/varve-net/varve/internal/service/serviceapi"
 )
 
 // Feature registers what this folder adds to varve.
 type Feature struct{}
+
+// Provide provides the function that says which nodes announce an address of a Service.
+func (Feature) Provide(a *feature.API) {
+	a.Provide(serviceapi.Advertisers(plan.Advertisers))
+}
 
 // Routes adds the service for sessions and routes. An archive and a recorder have no speaker.
 func (Feature) Routes(a *feature.API) {

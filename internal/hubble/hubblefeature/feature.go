@@ -1,10 +1,12 @@
 package hubblefeature
 
 import (
+	"time"
+
 	"github.com/varve-net/varve/api/hubble/observer/observerconnect"
 	"github.com/varve-net/varve/api/hubble/peer/peerconnect"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowapi"
+	"github.com/varve-net/varve/internal/flows/flownames"
 	"github.com/varve-net/varve/internal/hubble"
 	"github.com/varve-net/varve/internal/kit/feature"
 )
@@ -16,7 +18,20 @@ type Feature struct{}
 func (Feature) Routes(a *feature.API) {
 	a.List(observerconnect.ObserverName, peerconnect.PeerName)
 	a.HealthNames = append(a.HealthNames, hubble.HealthName)
-	if a.Use[*flows.Store]() != nil {
-		a.Use[*flowapi.Service]().Hubble().Handle(a.Mux, a.Options)
+	store := a.Use[*flows.Store]()
+	if store == nil {
+		return
 	}
+	config := hubble.Config{
+		Cluster: a.Cluster,
+		Node:    a.Node,
+		Version: a.Info.Version,
+		Started: time.Unix(0, a.Info.StartedUnixNS),
+		Flows:   store,
+		View:    a.Log.View,
+		Log:     a.Log,
+	}
+	s := hubble.NewService(config, a.Use[*flownames.Namer](), a.OtherNodes)
+	s.Handle(a.Mux, a.Options)
+	a.Provide(s)
 }

@@ -14,7 +14,7 @@ import (
 // Feature registers what this folder adds to varve.
 type Feature struct{}
 
-// Provide provides the client of the node's proxy, and the reader of its logs.
+// Provide provides the client of the node's proxy, and the readers of its logs and those of all nodes.
 func (Feature) Provide(a *feature.API) {
 	names, _ := a.Find[dnsproxy.Names]()
 	client := &dnsproxy.Client{
@@ -31,15 +31,17 @@ func (Feature) Provide(a *feature.API) {
 		Flows: a.Use[*flows.Store](),
 		Proxy: client,
 	}
-	a.Provide(client, requests)
+	a.Provide(client, requests, &requestlog.AllProxies{Own: requests}) // Routes completes the last one
 }
 
 // Routes adds the services for DNS names and HTTP requests.
 func (Feature) Routes(a *feature.API) {
+	allNodes := a.Use[*gather.Nodes]()
+	a.Use[*requestlog.AllProxies]().AllNodes = allNodes
 	s := &fqdnapi.Service{
 		Node:     a.Node,
 		States:   a.States,
-		AllNodes: a.Use[*gather.Nodes](),
+		AllNodes: allNodes,
 		Proxy:    a.Use[*dnsproxy.Client](),
 		Requests: a.Use[*requestlog.Reader](),
 	}

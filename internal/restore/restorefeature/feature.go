@@ -25,6 +25,7 @@ func (Feature) Routes(a *feature.API) {
 		Fit:       a.Fit,
 		Files:     a.Files,
 		Staged:    a.NewAppender(),
+		Complete:  a.Use[snapshotapi.CompleteRecord](),
 	}
 	a.Handle(varvev1connect.NewSnapshotServiceHandler(s, a.Options))
 	a.Provide(s)

@@ -41,7 +41,11 @@ type Service struct {
 	Fit       *fit.Checker
 	Files     *exportfile.Writer
 	Staged    *staged.Appender
+	Complete  CompleteRecord
 }
+
+// CompleteRecord converts a record of the log, with all the changes that it has made.
+type CompleteRecord func(context.Context, log.Record) (*varvev1.Record, error)
 
 // Save implements SnapshotService.
 func (s *Service) Save(

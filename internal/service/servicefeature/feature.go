@@ -12,7 +12,13 @@ type Feature struct{}
 
 // Routes adds the API of Services.
 func (Feature) Routes(a *feature.API) {
-	s := &serviceapi.Service{Log: a.Log, States: a.States, Writer: a.Writer, Staged: a.NewAppender()}
+	s := &serviceapi.Service{
+		Log:         a.Log,
+		States:      a.States,
+		Writer:      a.Writer,
+		Staged:      a.NewAppender(),
+		Advertisers: a.Use[serviceapi.Advertisers](),
+	}
 	a.Handle(varvev1connect.NewServiceServiceHandler(s, a.Options))
 }
 
