@@ -14,8 +14,9 @@ const secretInterval = 30 * time.Second
 // newBGP returns the part for BGP. serving returns why clients may not reach services, or nil.
 func (n node) newBGP(serving func() error) *bgp.BGP {
 	c := bgp.Config{
-		Node: n.Node, Folder: speakerlink.FolderOf(n.Socket), External: n.BGPSpeaker == BGPSpeakerExternal, Passwords: bgp.Files(n.BGPPasswordsDir),
-		Serving: serving, Logger: n.Logger,
+		Node: n.Node, Folder: speakerlink.FolderOf(n.Socket), External: n.BGPSpeaker == BGPSpeakerExternal,
+		Passwords: bgp.Files(n.BGPPasswordsDir),
+		Serving:   serving, Logger: n.Logger,
 		Masquerades: n.MasqueradesEverywhere(),
 	}
 	if o := n.Orchestrator; o != nil && n.BGPPasswordsDir == "" {

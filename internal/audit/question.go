@@ -122,7 +122,8 @@ func (q Question) parse() (_ Question, err error) {
 		return q, fmt.Errorf("%w: from: %w", past.ErrQuestion, err)
 	}
 	if q.from.Name != "" {
-		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address", past.ErrQuestion, q.From)
+		return q, fmt.Errorf("%w: from: %q is a DNS name, which cannot open a connection; give an endpoint or an address",
+			past.ErrQuestion, q.From)
 	}
 	if q.from.IsService() {
 		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", past.ErrQuestion, q.From)

@@ -37,7 +37,9 @@ type addresses struct {
 }
 
 func newAddresses(view func() fsm.View, node string, first ...netip.Prefix) *addresses {
-	return &addresses{view: view, node: node, local: workload.NewLocal(node), held: map[netip.Addr]bool{}, last: map[netip.Prefix]netip.Addr{}, first: first}
+	return &addresses{
+		view: view, node: node, local: workload.NewLocal(node), held: map[netip.Addr]bool{}, last: map[netip.Prefix]netip.Addr{}, first: first,
+	}
 }
 
 func (a *addresses) ranges() []netip.Prefix { return workload.Ranges(a.view(), a.node, a.first...) }

@@ -1,5 +1,3 @@
-// Package traffic prepares the flow record of a node for people. It shows workloads instead
-// of pods, and names instead of addresses, and it says since when a connection is refused.
 package flows
 
 import (

@@ -85,7 +85,9 @@ func (r *reviewer) reviewsOf(u orchestrator.User) *reviews {
 	return known
 }
 
-func (r *reviewer) namespacesOf(ctx context.Context, u orchestrator.User, known *reviews, named []string) (_ *tenant.Limit, unreviewed int, _ error) {
+func (r *reviewer) namespacesOf(
+	ctx context.Context, u orchestrator.User, known *reviews, named []string,
+) (_ *tenant.Limit, unreviewed int, _ error) {
 	before, err := r.cluster.Namespaces(ctx)
 	if err != nil {
 		return nil, 0, err

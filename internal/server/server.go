@@ -70,7 +70,8 @@ func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle(varvev1connect.NewJoinServiceHandler(s.wired().services.join, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
 	mux.Handle(varvev1connect.NewMeetServiceHandler(s.wired().services.mesh, connect.WithReadMaxBytes(middleware.MaxJoinBytes)))
-	mux.Handle("POST "+speakerlink.PathStale, http.MaxBytesHandler(http.HandlerFunc(s.wired().services.peer.AnswerSpeaker), middleware.MaxJoinBytes))
+	mux.Handle("POST "+speakerlink.PathStale,
+		http.MaxBytesHandler(http.HandlerFunc(s.wired().services.peer.AnswerSpeaker), middleware.MaxJoinBytes))
 	h := &http.Server{Handler: serving.LogPanics(mux, s.Logger), ReadHeaderTimeout: 10 * time.Second}
 	return serving.ServeHTTP(ctx, h, middleware.HideTLS(l))
 }

@@ -1,3 +1,5 @@
+// Package traffic prepares the flow record of a node for people. It shows workloads instead
+// of pods, and names instead of addresses, and it says since when a connection is refused.
 package traffic
 
 import (
@@ -36,7 +38,9 @@ const countSlack = int64(10 * time.Second)
 
 // Map adds up the flows of a period. A flow between two nodes is in the records of both,
 // and counts on the node of its source. A dropped flow is in only one of the records.
-func Map(ctx context.Context, record *flows.Store, names *flows.Names, view fsm.View, fromNS, toNS int64) (map[flows.Edge]*EdgeStats, error) {
+func Map(
+	ctx context.Context, record *flows.Store, names *flows.Names, view fsm.View, fromNS, toNS int64,
+) (map[flows.Edge]*EdgeStats, error) {
 	lines := map[flows.Edge]*EdgeStats{}
 	type row struct {
 		flows.Key
@@ -130,7 +134,9 @@ func onOtherNode(view fsm.View, pod, node string) bool {
 
 // Sample returns the newest flow of a way in a period. It prefers a broken one, then any
 // dropped one, then one that its server has failed; these may be requests or DNS questions. It returns nil if there is none.
-func Sample(ctx context.Context, record *flows.Store, names *flows.Names, way flows.Edge, fromNS, toNS int64) (found *flows.Flow, err error) {
+func Sample(
+	ctx context.Context, record *flows.Store, names *flows.Names, way flows.Edge, fromNS, toNS int64,
+) (found *flows.Flow, err error) {
 	const allowed, failed, untracked, refused, broken = 0, 1, 2, 3, 4
 	best := allowed
 	err = record.ReadReplies(ctx, flows.ReplyQuery{FromNS: fromNS, ToNS: toNS}, func(f *flows.Flow) error {
@@ -169,7 +175,9 @@ const maxKinds = 10_000
 // Requests returns the requests or DNS questions on a way in a period, if policy checks them.
 // Denied requests come first, then the most frequent ones. It returns at most limit
 // requests.
-func Requests(ctx context.Context, record *flows.Store, names *flows.Names, way flows.Edge, fromNS, toNS int64, limit int) ([]*flows.Flow, error) {
+func Requests(
+	ctx context.Context, record *flows.Store, names *flows.Names, way flows.Edge, fromNS, toNS int64, limit int,
+) ([]*flows.Flow, error) {
 	type kind struct {
 		flows.Request
 		flows.Verdict

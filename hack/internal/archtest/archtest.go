@@ -70,7 +70,9 @@ var Pure = []Purity{
 }
 
 // usedByPure are the packages of the module that pure ones may import, although [Pure] does not check them.
-var usedByPure = []string{"fsm/index", "fsm/recorded", "fsm/rowvisits", "internal/kit/speakerlink", "internal/x/input", "verdict/clusterport"}
+var usedByPure = []string{
+	"fsm/index", "fsm/recorded", "fsm/rowvisits", "internal/kit/speakerlink", "internal/x/input", "verdict/clusterport",
+}
 
 // Imports has the imports of all packages in a module, by the package's folder; "" is the root. Tests and
 // testdata are not included.

@@ -31,7 +31,7 @@ func isFeature(folder string) bool {
 }
 
 // CheckLayout returns the breaches of the three rules in ARCHITECTURE.md, sorted. An exception is a feature and a package that
-// it may import against the second rule, such as "internal/l2 internal/kit/speakerlink". One that nothing needs is a breach too.
+// it may import against the second rule, such as "internal/l2 internal/bgp/link". One that nothing needs is a breach too.
 func (im Imports) CheckLayout(exceptions []string) (breaches []string) {
 	unneeded := slices.Clone(exceptions)
 	uses := map[string][]string{} // between features

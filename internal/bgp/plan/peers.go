@@ -133,7 +133,9 @@ func (s *setup) addRanges(v fsm.View, old *setup, changes []fsm.Change) {
 }
 
 func (s *setup) addInstance(v fsm.View, in *eventpb.BgpInstance, override *eventpb.BgpInstanceOverride) {
-	router := speakerlink.Router{LocalASN: cmp.Or(override.GetLocalAsn(), in.LocalAsn), ListenPort: cmp.Or(override.GetLocalPort(), in.LocalPort)}
+	router := speakerlink.Router{
+		LocalASN: cmp.Or(override.GetLocalAsn(), in.LocalAsn), ListenPort: cmp.Or(override.GetLocalPort(), in.LocalPort),
+	}
 	router.RouterID, _ = netip.ParseAddr(override.GetRouterId()) // zero if it is empty
 	for _, a := range slices.Concat(s.self.TunnelAddresses, s.self.Addresses) {
 		if a.Is4() && !router.RouterID.IsValid() {

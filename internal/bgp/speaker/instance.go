@@ -56,7 +56,8 @@ func startInstance(r speakerlink.Router, logger *slog.Logger) (*instance, error)
 	ctx, cancel := context.WithCancel(context.Background())
 	in := &instance{
 		Router: r, server: server.NewBgpServer(server.LoggerOption(logger, new(slog.LevelVar))), cancel: cancel,
-		peers: map[speakerlink.PeerID]peer{}, histories: map[speakerlink.PeerID]*history{}, marks: map[class]uint32{}, paths: map[netip.Prefix][]uint32{},
+		peers: map[speakerlink.PeerID]peer{}, histories: map[speakerlink.PeerID]*history{},
+		marks: map[class]uint32{}, paths: map[netip.Prefix][]uint32{},
 	}
 	go in.server.Serve()
 	global := &api.Global{Asn: r.LocalASN, RouterId: r.RouterID.String(), ListenPort: int32(r.ListenPort)}

@@ -184,7 +184,9 @@ func (p *process) stop(restart bool) error {
 
 func (p *process) handler() http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle(speakerlink.PathStatus, handle(p, func(ctx context.Context, _ any) (speakerlink.Status, error) { return p.speaker.status(ctx) }))
+	mux.Handle(speakerlink.PathStatus, handle(p, func(ctx context.Context, _ any) (speakerlink.Status, error) {
+		return p.speaker.status(ctx)
+	}))
 	mux.Handle(speakerlink.PathSent, handle(p, func(ctx context.Context, _ any) ([]speakerlink.Key, error) { return p.speaker.sent(ctx) }))
 	mux.Handle(speakerlink.PathBeat, handle(p, p.beat))
 	mux.Handle(speakerlink.PathUpgrade, handle(p, p.upgrade))

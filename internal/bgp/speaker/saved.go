@@ -25,7 +25,9 @@ func bootID() (string, error) {
 }
 
 func (s *speaker) whole() saved {
-	return saved{Update: speakerlink.Update{Sessions: s.sessions, Passwords: s.passwords, Whole: true, Announce: s.table.Routes()}, Past: s.past}
+	return saved{
+		Update: speakerlink.Update{Sessions: s.sessions, Passwords: s.passwords, Whole: true, Announce: s.table.Routes()}, Past: s.past,
+	}
 }
 
 func save(f speakerlink.Folder, s saved) (err error) {

@@ -16,7 +16,9 @@ import (
 
 // status asks GoBGP for the state of all sessions.
 func (s *speaker) status(ctx context.Context) (speakerlink.Status, error) {
-	out := speakerlink.Status{PID: os.Getpid(), Version: version.String(), Updated: s.updated, Digest: s.table.Digest(), Lingering: len(s.lingering)}
+	out := speakerlink.Status{
+		PID: os.Getpid(), Version: version.String(), Updated: s.updated, Digest: s.table.Digest(), Lingering: len(s.lingering),
+	}
 	for _, session := range s.sessions {
 		state := speakerlink.SessionStatus{Session: session, State: speakerlink.NoSession}
 		if err := s.failed[session.PeerID]; err != nil {

@@ -42,5 +42,7 @@ func (o *Owners) AnswerSpeaker(q speakerlink.Question) (speakerlink.Answer, erro
 	}
 	o.speakers.Store(q.Node, word{log.Revision(q.Revision), q.NoSession, time.Now()})
 	found := view.Condition(q.Node)
-	return speakerlink.Answer{Revision: uint64(view.Revision()), Since: uint64(found.Revision), Stale: found.Stale, Reason: found.StaleReason}, nil
+	return speakerlink.Answer{
+		Revision: uint64(view.Revision()), Since: uint64(found.Revision), Stale: found.Stale, Reason: found.StaleReason,
+	}, nil
 }

@@ -28,7 +28,8 @@ spec: {template: {metadata: {labels: {app: web}}, spec: {serviceAccountName: a, 
 		var sources [2]*Source
 		for i := range sources {
 			var err error
-			sources[i], err = Read(t.Context(), input.StdinPath, Options{Cluster: "default", Options: filetree.Options{Stdin: bytes.NewReader(text)}})
+			sources[i], err = Read(t.Context(), input.StdinPath,
+				Options{Cluster: "default", Options: filetree.Options{Stdin: bytes.NewReader(text)}})
 			if err != nil {
 				return
 			}

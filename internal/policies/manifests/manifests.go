@@ -152,7 +152,8 @@ func (s *Side) addMaker(o input.Object) {
 	}
 	makesNoPods := o.Kind == "ApplicationSet" || o.Kind == "ExternalSecret" || o.Kind == "SealedSecret"
 	if labels := filetree.At(o.Node, "spec", "template", "metadata", "labels"); labels != nil && !makesNoPods {
-		s.opaque[filetree.NameOf(o)+filetree.Canonical(labels, false)] = filetree.NameOf(o) + ": it may make pods, and varve does not know its kind"
+		s.opaque[filetree.NameOf(o)+filetree.Canonical(labels, false)] = filetree.NameOf(o) +
+			": it may make pods, and varve does not know its kind"
 	}
 	if filetree.IsDeployer(o) || s.options.found.Covers(o) || !mentions(o.Node, "NetworkPolicy") {
 		return
