@@ -3,7 +3,6 @@ package reconcilefeature
 import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/kit/feature"
-	"github.com/varve-net/varve/internal/proxy/dnsproxy"
 	"github.com/varve-net/varve/internal/reconcile/bpfcmd"
 	"github.com/varve-net/varve/internal/reconcile/datapathapi"
 )
@@ -19,7 +18,7 @@ func (Feature) Routes(a *feature.API) {
 		Kernel: a.Kernel,
 		Events: events,
 		States: a.States,
-		Proxy:  a.Use[*dnsproxy.Client](),
+		Proxy:  a.Use[datapathapi.Proxy](),
 	}
 	a.Handle(varvev1connect.NewDatapathServiceHandler(s, a.Options))
 }
