@@ -9,9 +9,9 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/agent/apisocket"
-	"github.com/varve-net/varve/internal/agent/config"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
 	"github.com/varve-net/varve/internal/ipam"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/l2"
 	"github.com/varve-net/varve/internal/nodes/heal"
@@ -21,13 +21,8 @@ import (
 )
 
 // Run runs an agent until ctx ends or a part of it fails. Programs, maps and links stay pinned, so traffic
-// and policy go on after it.
-func Run(ctx context.Context, cfg Config) error {
-	return restartParts(ctx, config.Config(cfg))
-}
-
-// restartParts runs the parts of an agent, and starts them again when they ask for that.
-func restartParts(ctx context.Context, cfg config.Config) error {
+// and policy go on after it. cfg must come from [Register].
+func Run(ctx context.Context, cfg node.Config) error {
 	p := process{portOptional: cfg.PortIsOptional(), named: cfg.Node != "", waits: func() {}}
 	if cfg.Waits != nil {
 		p.waits = sync.OnceFunc(cfg.Waits)
@@ -45,7 +40,7 @@ func restartParts(ctx context.Context, cfg config.Config) error {
 	defer p.socket.Close()
 	defer context.AfterFunc(ctx, p.socket.Close)() // new clients must not wait for an agent that is stopping
 	// The parts start again when the node gets another role, another range or larger maps.
-	for p.mapSizes = config.MapSizes(&cfg); ; {
+	for p.mapSizes = node.MapSizes(&cfg); ; {
 		parts, restart := context.WithCancelCause(ctx)
 		err := run(parts, cfg, p, restart)
 		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))

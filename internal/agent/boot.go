@@ -7,24 +7,21 @@ import (
 	"fmt"
 	"maps"
 	"net"
-	"path/filepath"
 	"strconv"
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/agent/config"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/nodes/join"
-	"github.com/varve-net/varve/internal/nodes/nodemark"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/reconcile/early"
 )
 
 // enforceStored reads the state directory. After a boot, it puts the host's policies into the kernel.
-func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Config, *join.Stored, error) {
+func (s start) enforceStored(ctx context.Context, cfg node.Config) (join.Config, *join.Stored, error) {
 	firewall := newFirewall(cfg, s.mapSizes)
 	s.parts.OnClose(firewall.Close)
-	j := cfg.StartSettings(s.named)
+	j := startSettings(cfg, s.named)
 	j.Removed = s.removed
 	j.Change = s.change
 	j.NewRole = s.newRole
@@ -35,9 +32,9 @@ func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Confi
 		if !stored.Booted {
 			return nil
 		}
-		view, node, err := stored.HostFirewall()
+		view, name, err := stored.HostFirewall()
 		if err == nil {
-			err = firewall.Enforce(ctx, view, cmp.Or(node, cfg.Node))
+			err = firewall.Enforce(ctx, view, cmp.Or(name, cfg.Node))
 		}
 		if _, grows := errors.AsType[reconcile.Growth](err); grows || err == nil {
 			return err
@@ -62,12 +59,11 @@ func (s start) enforceStored(ctx context.Context, cfg config.Config) (join.Confi
 
 // EnforceStored puts the stored policies of the host into the kernel after a boot. It is for an agent that cannot
 // start because of its settings, and needs only StateDir, BPFRoot and Logger. It writes no file.
-func (c Config) EnforceStored(ctx context.Context) error {
-	if started, _ := dataplane.Pinned(c.BPFRoot); started {
+func EnforceStored(ctx context.Context, cfg node.Config) error {
+	if started, _ := dataplane.Pinned(cfg.BPFRoot); started {
 		return nil
 	}
-	cfg := config.Config(c)
-	err := enforceWithDefaults(ctx, cfg, cfg.StartSettings(false).Read(ctx))
+	err := enforceWithDefaults(ctx, cfg, startSettings(cfg, false).Read(ctx))
 	if err != nil {
 		return fmt.Errorf("the stored policies of this host are not in force: %w", err)
 	}
@@ -75,19 +71,19 @@ func (c Config) EnforceStored(ctx context.Context) error {
 }
 
 // enforceWithDefaults enforces the host's policies without the settings that can keep the programs from loading.
-func enforceWithDefaults(ctx context.Context, cfg config.Config, stored *join.Stored) error {
-	plain := config.Config{
+func enforceWithDefaults(ctx context.Context, cfg node.Config, stored *join.Stored) error {
+	plain := node.Config{
 		StateDir: cfg.StateDir, BPFRoot: cfg.BPFRoot, ClusterAddress: cfg.ClusterAddress, TunnelPort: cfg.TunnelPort,
 		EnableIPv4: true, EnableIPv6: true, Logger: cfg.Logger,
 	}
-	view, node, err := stored.HostFirewall()
+	view, name, err := stored.HostFirewall()
 	if err != nil {
 		return err
 	}
 	sizes := map[string]uint32{}
 	for {
 		firewall := newFirewall(plain, sizes)
-		err := firewall.Enforce(ctx, view, node)
+		err := firewall.Enforce(ctx, view, name)
 		closeErr := firewall.Close()
 		larger, grows := errors.AsType[reconcile.Growth](err)
 		if !grows || closeErr != nil {
@@ -97,23 +93,12 @@ func enforceWithDefaults(ctx context.Context, cfg config.Config, stored *join.St
 	}
 }
 
-// nodeMark returns the part that notes on the root file system that the machine is a node.
-func (n node) nodeMark() part.Part {
-	stateDir, _ := filepath.Abs(n.StateDir) // without it, the mark only says less
-	mark := nodemark.Mark{
-		Cluster: n.Cluster, Node: n.Node, ServerID: n.id.ServerID,
-		StateDir: stateDir, BPFRoot: filepath.Clean(n.BPFRoot), Machine: nodemark.ThisMachine(),
-	}
-	folder := n.Marks()
-	return part.If(folder != "", &nodemark.Keeper{Folder: folder, Mark: mark, View: n.log.View})
-}
-
-func newFirewall(cfg config.Config, mapSizes map[string]uint32) *early.Firewall {
+func newFirewall(cfg node.Config, mapSizes map[string]uint32) *early.Firewall {
 	_, number, _ := net.SplitHostPort(cfg.ClusterAddress) // empty if it is off
 	clusterPort, _ := strconv.ParseUint(number, 10, 16)   // then 0
 	return &early.Firewall{
 		Kernel:      cfg.KernelConfig(mapSizes),
-		Configured:  config.MapSizes(&cfg),
+		Configured:  node.MapSizes(&cfg),
 		ClusterPort: uint16(clusterPort),
 		TunnelPort:  uint16(cfg.TunnelPort),
 		Logger:      cfg.Logger,

@@ -9,43 +9,30 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/agent/config"
-	"github.com/varve-net/varve/internal/agent/status"
-	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/hostnet"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/l2"
-	"github.com/varve-net/varve/internal/networking/nat"
-	"github.com/varve-net/varve/internal/nodes/portguard"
 	"github.com/varve-net/varve/internal/proxy/dnsclient"
-	"github.com/varve-net/varve/internal/proxy/secrets"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/service/fallback"
-	"github.com/varve-net/varve/internal/service/health"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
 // enforcer has the loop from the log to the kernel, and what it works with.
 type enforcer struct {
-	portGuard *portguard.Guard
 	host
 	journal
 	dns       *dnsclient.Client // nil: there is no DNS proxy
 	state     logWithOverlay
 	fallback  *fallback.Fallback // nil until the node is a member
-	bgp       *bgp.BGP
-	secrets   *secrets.Keeper
 	digests   *reconcile.Digests
 	gaps      *reconcile.Gaps
 	loop      *reconcile.Loop
 	grower    *reconcile.Grower
 	endpoints *endpoint.Manager
 	foreign   *ipam.Foreign
-	l2        *l2.Announcer
-	nat       *nat.Collector
-	ports     *health.Ports
 	written   dataplane.Stats // what the first round wrote
 }
 
@@ -59,7 +46,7 @@ type logWithFacts struct {
 func (l logWithFacts) View() fsm.View { return l.facts.State() }
 
 // enforce starts the features of the host, and writes the tables of the newest revision to the kernel.
-func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error) {
+func (n agent) enforce(ctx context.Context, h host, j journal) (*enforcer, error) {
 	if err := n.stateChecked(); err != nil {
 		return nil, err
 	}
@@ -71,8 +58,10 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	if err != nil {
 		return nil, err
 	}
+	n.env.Loop, n.env.State, n.env.Containers = e.loop, e.state, e.endpoints.Local
+	n.env.Provide(e.endpoints, e.foreign, e.dns, h.mtu)
 	n.parts.Add(e.loop, e.grower, n.shipFacts(e))
-	if err := n.parts.Start(ctx, n.hostParts(e)...); err != nil {
+	if err := n.parts.Start(ctx, n.featureParts(hostStep)...); err != nil {
 		return nil, err
 	}
 	// Traffic goes on during the start. So find the interfaces first, then correct the rows, and remove
@@ -95,13 +84,13 @@ func (n node) enforce(ctx context.Context, h host, j journal) (*enforcer, error)
 	return e, nil
 }
 
-func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
+func (n agent) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	e = &enforcer{host: h, journal: j, state: n.openOverlay(j)}
 	var rules reconcile.Rules
-	if n.DNSProxy != DNSProxyOff {
+	if n.DNSProxy != node.DNSProxyOff {
 		e.dns, err = dnsclient.New(dnsclient.Config{
 			Cluster: n.Cluster, Node: n.Node, Version: n.Version, StateDir: n.StateDir, BPFRoot: n.BPFRoot, Socket: n.DNSSocket,
-			Child: n.DNSProxy == DNSProxyChild, Args: n.DNSProxyArgs, Log: n.log, Logger: n.Logger,
+			Child: n.DNSProxy == node.DNSProxyChild, Args: n.DNSProxyArgs, Log: n.log, Logger: n.Logger,
 			Behind: func() bool { waiting, _, _ := j.facts.Waiting(); return waiting > 0 }, // the error says why they wait
 		})
 		if err != nil {
@@ -119,7 +108,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	n.parts.OnClose(e.gaps.Close)
 	bindings := endpoint.NewBindings(n.Node)
 	e.grower = &reconcile.Grower{
-		Capacities: h.kernel.Capacities, Configured: config.MapSizes(&n.Config), HandOver: n.log.HandOver,
+		Capacities: h.kernel.Capacities, Configured: node.MapSizes(&n.Config), HandOver: n.log.HandOver,
 		ProxyFollows: func(ctx context.Context) error { return dnsclient.CheckFollowsMaps(ctx, n.DNSSocket) },
 	}
 	e.loop = reconcile.New(reconcile.Config{
@@ -165,7 +154,7 @@ func (n node) newEnforcer(h host, j journal) (e *enforcer, err error) {
 }
 
 // shipFacts returns the part that appends the events that wait for the log, and updates the kernel.
-func (n node) shipFacts(e *enforcer) part.Part {
+func (n agent) shipFacts(e *enforcer) part.Part {
 	resync := func(ctx context.Context) {
 		if err := e.loop.Resync(ctx); err != nil && ctx.Err() == nil {
 			n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)
@@ -183,5 +172,5 @@ func (n node) shipFacts(e *enforcer) part.Part {
 				resync(ctx)
 			}
 		}
-	}, part.Check{Name: "facts", Run: func(context.Context) (string, error) { return status.WaitingFacts(e.facts) }})
+	}, part.Check{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(e.facts) }})
 }

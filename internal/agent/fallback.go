@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/agent/status"
 	"github.com/varve-net/varve/internal/l2/owners"
+	"github.com/varve-net/varve/internal/nodes/nodesfeature"
 	"github.com/varve-net/varve/internal/service/fallback"
 	"github.com/varve-net/varve/verdict"
 )
@@ -19,17 +19,17 @@ type logWithOverlay struct {
 
 func (l logWithOverlay) View() fsm.View { return l.overlay.On(l.logWithFacts.View()) }
 
-func (n node) openOverlay(j journal) logWithOverlay {
+func (n agent) openOverlay(j journal) logWithOverlay {
 	overlay := fallback.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
 	n.parts.OnClose(overlay.Close)
 	return logWithOverlay{logWithFacts{n.log, j.facts}, overlay}
 }
 
 // backendFallback returns the part that keeps the backends right while the log does not.
-func (n node) backendFallback(e *enforcer, c *membership) *fallback.Fallback {
+func (n agent) backendFallback(e *enforcer) *fallback.Fallback {
 	config := fallback.Config{
 		Overlay: e.state.overlay, ShowsLife: owners.ShowsLife, View: n.log.View,
-		LogErr: func() error { return n.logErr(c) }, Unconfirmed: func() error { return nil },
+		LogErr: n.logErr, Unconfirmed: func() error { return nil },
 		Resync: e.loop.Resync, Append: n.author(n.log).AsNode, Logger: n.Logger,
 	}
 	if n.Orchestrator != nil {
@@ -42,16 +42,16 @@ func (n node) backendFallback(e *enforcer, c *membership) *fallback.Fallback {
 }
 
 // logErr says why this node gets no changes. A worker gets them without a disk.
-func (n node) logErr(c *membership) error {
+func (n agent) logErr() error {
 	if n.votes {
-		return cmp.Or(c.appendsErr(), n.checkDisk())
+		return cmp.Or(n.env.AppendsErr(), n.env.DiskErr())
 	}
-	_, silent := status.Follower(n.source.Health())
-	return cmp.Or(c.appendsErr(), silent)
+	_, silent := nodesfeature.CheckVoters(n.source.Health())
+	return cmp.Or(n.env.AppendsErr(), silent)
 }
 
 // notInForce says where the kernels may have differed from an answer, as far as the log does not have that yet.
-func (n node) notInForce(e *enforcer, c *membership) func(*verdict.Answer, int64) string {
+func (n agent) notInForce(e *enforcer, c *membership) func(*verdict.Answer, int64) string {
 	return func(a *verdict.Answer, askedNS int64) string {
 		if n.Orchestrator == nil { // a node without the log then knows no more about pods
 			return strings.TrimSpace(e.gaps.Caveat(a, askedNS) + " " + e.state.overlay.Period().Caveat(n.Node, a, askedNS))

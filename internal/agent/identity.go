@@ -9,9 +9,10 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/agent/config"
+	"github.com/varve-net/varve/internal/doctor/doctorfeature"
 	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/hostnet"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/nodes/join"
 	"github.com/varve-net/varve/log"
@@ -19,7 +20,7 @@ import (
 )
 
 // join finds out which node of which cluster this machine is.
-func (s start) join(ctx context.Context, cfg config.Config, j join.Config, stored *join.Stored) (m machine, err error) {
+func (s start) join(ctx context.Context, cfg node.Config, j join.Config, stored *join.Stored) (m machine, err error) {
 	if s.change != nil && s.change.Former {
 		if err := j.LeaveFormerCluster(ctx, stored.ID); err != nil {
 			return m, err
@@ -35,7 +36,7 @@ func (s start) join(ctx context.Context, cfg config.Config, j join.Config, store
 			return m, err
 		}
 	}
-	if err := m.CheckFirstStart(ctx); err != nil { // before the log has the pool, and before anything on the machine changes
+	if err := doctorfeature.CheckFirstStart(ctx, &m.Config); err != nil { // before the log has the pool, and before the machine changes
 		return m, err
 	}
 	j.Node = m.Node
@@ -55,7 +56,7 @@ func (s start) join(ctx context.Context, cfg config.Config, j join.Config, store
 		m.Logger.Info("the hostname has changed, and the node keeps its stored name", "hostname", m.Node, "node", m.id.Node)
 	}
 	m.Cluster, m.Node, m.votes = m.id.Cluster, m.id.Node, member.Votes(m.StateDir)
-	if m.Config, err = config.WithOldDefaults(m.Config); err != nil {
+	if m.Config, err = node.WithOldDefaults(m.Config); err != nil {
 		return m, err
 	}
 	m.epoch, err = epoch.Load(m.StateDir)

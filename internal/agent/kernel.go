@@ -11,17 +11,16 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/agent/config"
 	"github.com/varve-net/varve/internal/agent/gc"
 	"github.com/varve-net/varve/internal/backup"
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/networking/hostsetup"
 	"github.com/varve-net/varve/internal/networking/overlay"
 	"github.com/varve-net/varve/internal/nodes/join"
 	"github.com/varve-net/varve/internal/proxy/dnsclient"
 	"github.com/varve-net/varve/internal/reconcile"
-	"github.com/varve-net/varve/internal/upgrades/corrections"
 	"github.com/varve-net/varve/internal/witnesses/signer"
 )
 
@@ -43,12 +42,12 @@ func (m machine) loadKernel() func() (*dataplane.Dataplane, error) {
 }
 
 // withRoom loads the datapath again if the state needs larger maps. A first round that fails would cost a whole start for each map.
-func (n node) withRoom(loaded func() (*dataplane.Dataplane, error)) (*dataplane.Dataplane, error) {
+func (n agent) withRoom(loaded func() (*dataplane.Dataplane, error)) (*dataplane.Dataplane, error) {
 	kernel, err := loaded()
 	if err != nil || n.Services == nil {
 		return kernel, err
 	}
-	larger := reconcile.GrowthForState(n.log.View(), kernel.Capacities(), config.MapSizes(&n.Config))
+	larger := reconcile.GrowthForState(n.log.View(), kernel.Capacities(), node.MapSizes(&n.Config))
 	if len(larger) == 0 {
 		return kernel, nil
 	}
@@ -69,13 +68,13 @@ type host struct {
 }
 
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
-func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplane, error)) (h host, err error) {
+func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplane, error)) (h host, err error) {
 	n.met.NotReady("the datapath is being loaded")
 	h.kernel, err = n.withRoom(loaded)
 	if err != nil {
 		return h, err
 	}
-	proxy := dnsclient.Config{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == DNSProxyChild, Logger: n.Logger}
+	proxy := dnsclient.Config{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == node.DNSProxyChild, Logger: n.Logger}
 	if err := dnsclient.TakeOver(ctx, h.kernel, proxy); err != nil {
 		return h, err
 	}
@@ -109,14 +108,14 @@ func (n node) openKernel(ctx context.Context, loaded func() (*dataplane.Dataplan
 		IPv6Masquerade:    n.IPv6Masquerade,
 		IPv4NativeRouting: n.IPv4NativeRouting,
 		IPv6NativeRouting: n.IPv6NativeRouting,
-		DNSProxy:          n.DNSProxy != DNSProxyOff,
+		DNSProxy:          n.DNSProxy != node.DNSProxyOff,
 		LeaveHostFirewall: n.LeaveHostFirewall,
 		Encrypted:         n.Encryption != nil,
 		Translates:        n.Services != nil,
 		ClusterPort:       n.clusterPort(),
 		TunnelPort:        uint16(n.TunnelPort),
 		Kernel:            h.kernel,
-		HostRecord:        HostRecord(n.StateDir),
+		HostRecord:        node.HostRecord(n.StateDir),
 		TrialPath:         filepath.Join(n.StateDir, hostsetup.TrialFile),
 		Upgraded:          func() bool { return !upgrade.Of(n.log.View(), n.Version).Unfinished },
 		Logger:            n.Logger,
@@ -137,7 +136,7 @@ type journal struct {
 }
 
 // openJournal opens the journal for events about this node, and appends those that the log lacks.
-func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
+func (n agent) openJournal(ctx context.Context, h host) (j journal, err error) {
 	c := cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.id.ServerID}
 	j.facts, err = cluster.OpenFacts(c, filepath.Join(n.StateDir, "facts"), n.Logger)
 	if err != nil {
@@ -176,12 +175,8 @@ func (n node) openJournal(ctx context.Context, h host) (j journal, err error) {
 	if err := join.RestoreEndpoints(ctx, n.StateDir, n.epoch, j.facts, n.Logger); err != nil {
 		return j, err
 	}
-	return j, n.parts.Start(ctx, j.announcer, n.policySettings(), &corrections.Switch{
-		Author:           n.author(n.log),
-		Leads:            func() bool { return n.votes && n.leads() },
-		Next:             n.vocabularies.NextCorrections,
-		AnnounceGateways: j.announcer.AnnounceGateways,
-		Replay:           corrections.ReplayAt(n.Socket),
-		Logger:           n.Logger,
-	})
+	n.env.Kernel, n.env.Facts, n.env.Announcer = h.kernel, j.facts, j.announcer
+	n.env.Provide(j.keys)
+	n.parts.Add(j.announcer)
+	return j, n.parts.Start(ctx, n.featureParts(journalStep)...)
 }

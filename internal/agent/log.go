@@ -3,7 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"iter"
 	"path/filepath"
 	"sync/atomic"
@@ -14,11 +13,12 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
-	"github.com/varve-net/varve/internal/agent/config"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/nodes/boot"
 	"github.com/varve-net/varve/internal/past/keeper"
+	"github.com/varve-net/varve/internal/past/pastfeature"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -50,12 +50,12 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		m.Logger.Warn("during the next upgrade, this node may refuse events until the others have reported to it", "error", err)
 	}
 	m.met.NotReady("the log is being read")
-	if r.historyLimit, err = config.HistoryLimit(&m.Config); err != nil {
+	if r.historyLimit, err = pastfeature.HistoryLimit(&m.Config); err != nil {
 		return nil, err
 	}
 	if r.log, r.source, err = m.replicate(ctx, network, raftlog.Config{
 		Dir: filepath.Join(m.StateDir, "log"), Cluster: m.Cluster, Raft: m.Timers.RaftConfig(m.id),
-		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: config.SegmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
+		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: pastfeature.SegmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
 		Latest: &network.latest, Clock: r.clock.Now, ClockAhead: r.clock.Ahead, Admit: r.vocabularies.Admit,
 		Forward: member.NewForwarder(network.peers, m.Cluster, m.Node).Forward, TrailingLogs: m.TrailingLogs,
 		Newest: network.peers.Newest, Sources: m.otherVoters(network), KeepHistory: r.historyLimit == 0 && m.HistoryMaxAge == 0,
@@ -67,11 +67,11 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 	m.Logger.Info("log replayed", "revision", r.log.View().Revision(), "took", r.replayed)
 	m.met.Bootstrapped(phaseRestore, r.replayed)
 
-	if r.historyLimit, err = config.KeepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
+	if r.historyLimit, err = pastfeature.KeepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
 		return nil, err
 	}
 	r.past = past.New(past.Config{
-		Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger, MaxRows: reconcile.MaxRows(config.MapSizes(&m.Config)),
+		Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger, MaxRows: reconcile.MaxRows(node.MapSizes(&m.Config)),
 	})
 	keep := keeper.Config{
 		Log: r.log, Past: r.past, Events: log.Revision(m.CheckpointEvents), MaxAge: m.HistoryMaxAge, MaxBytes: r.historyLimit, Logger: m.Logger,
@@ -150,17 +150,11 @@ func (l openedLog) Close() error {
 // size.
 const raftTimeout = 10 * time.Second
 
-// leads reports whether this node is the leader, as far as it knows.
-func (n node) leads() bool {
-	leader, _ := n.log.Leader()
-	return leader == n.id.ServerID
-}
-
-// checkRaft is for a voter that has started without entries that it had.
-func (n node) checkRaft(context.Context) (string, error) {
-	if err := n.log.LostEntries(); err != nil {
-		return "", fmt.Errorf("%w, and votes only for a node that has them; start all voters. "+
-			"If they run and elect no leader, no copy is left: run `varve cluster recover` on the one with the highest revision", err)
+// holdHistory is for [node.Agent].
+func (r *replica) holdHistory(copied func() log.Revision) {
+	earlier := r.keeper.Archived
+	r.keeper.Archived = copied
+	if earlier != nil {
+		r.keeper.Archived = func() log.Revision { return min(earlier(), copied()) }
 	}
-	return "the entries that were lost through damage have come again", nil
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -18,10 +17,10 @@ import (
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/agent/status"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/l2/owners"
 	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes/nodesfeature"
 	"github.com/varve-net/varve/internal/nodes/reconnect"
 	"github.com/varve-net/varve/internal/nodes/twin"
 	"github.com/varve-net/varve/internal/server"
@@ -37,22 +36,13 @@ import (
 type membership struct {
 	*server.Membership
 	reporter *member.Reporter
-	owners   *owners.Owners
+	env      *node.Agent
 	standIn  atomic.Pointer[stream.Source] // where a voter got the log when its disk was last stuck; or nil
-}
-
-// leads reports whether this node is the leader, and ready to act as one.
-func (c *membership) leads() bool {
-	if c.Coordinator == nil {
-		return false
-	}
-	_, leads := c.Coordinator.Leads()
-	return leads
 }
 
 // isolated reports whether no leader accepts this node, or whether it leads and no node reports to it.
 func (c *membership) isolated() bool {
-	if c.leads() {
+	if c.env.Coordinates() {
 		return len(c.Coordinator.Missing()) >= c.Peers.CountOthers()
 	}
 	return c.reporter.Err() != nil
@@ -60,17 +50,14 @@ func (c *membership) isolated() bool {
 
 // leaderToken is for [join.Member].
 func (c *membership) leaderToken() string {
-	if !c.leads() || c.Admitter.CanIssue() != nil {
+	if !c.env.Coordinates() || c.Admitter.CanIssue() != nil {
 		return ""
 	}
 	return c.Admitter.Authority.NewToken().Line()
 }
 
-// appendsErr returns why the cluster takes no events of this node, or nil.
-func (c *membership) appendsErr() error { return cmp.Or(c.reporter.Err(), c.reporter.Refusal()) }
-
 // serveOthers adds the tasks that this node has towards other nodes, clusters and remote clients.
-func (n node) serveOthers(c *membership, api *server.Server) error {
+func (n agent) serveOthers(c *membership, api *server.Server) error {
 	if n.votes {
 		n.parts.Go(func(ctx context.Context) { n.log.AnswerWhileStalled(ctx, c.Coordinator.CheckQuorum) })
 	}
@@ -111,7 +98,7 @@ func (n node) serveOthers(c *membership, api *server.Server) error {
 }
 
 // serveAsVoter adds the tasks of a voter that has a port.
-func (n node) serveAsVoter(c *membership) error {
+func (n agent) serveAsVoter(c *membership) error {
 	n.parts.Go(c.Coordinator.Run)
 	n.parts.Go(func(ctx context.Context) { c.Coordinator.StepDownIfUnreachable(ctx, n.peers) })
 	n.parts.Go(func(ctx context.Context) { reconnect.CallMissing(ctx, n.port, n.log.View, c.Coordinator.Missing) })
@@ -140,7 +127,7 @@ func (n node) serveAsVoter(c *membership) error {
 }
 
 // openMembership makes the parts with which this node is a member of its cluster. rows has the sizes of its maps.
-func (n node) openMembership(o *observers, peerAddress string, rows map[string]int) (*membership, error) {
+func (n agent) openMembership(o *observers, peerAddress string, rows map[string]int) (*membership, error) {
 	heads, err := n.headsOfOthers(o.heads)
 	if err != nil {
 		return nil, err
@@ -155,7 +142,7 @@ func (n node) openMembership(o *observers, peerAddress string, rows map[string]i
 	if err != nil {
 		return nil, err
 	}
-	c := new(membership)
+	c := &membership{env: n.env}
 	c.reporter = &member.Reporter{Peers: n.peers, Admitter: gate, Coordinator: coordinator, Clock: &n.clock, Heads: heads, StateDir: n.StateDir, Timers: n.Timers, Logger: n.Logger}
 	if !n.Worker {
 		c.reporter.Names = n.CertificateNames
@@ -173,7 +160,7 @@ func (n node) openMembership(o *observers, peerAddress string, rows map[string]i
 	c.Membership = &server.Membership{
 		Root: n.credentials.Authority(), Self: n.id.ServerID, Address: peerAddress,
 		Rotator: &member.Rotator{Admitter: gate, Credentials: n.credentials, Peers: n.peers, Coordinator: coordinator, StateDir: n.StateDir, Logger: n.Logger},
-		Report:  func(health map[string]error) member.Report { return n.report(health, o.reach) },
+		Report:  n.report,
 		Peers:   n.peers, Admitter: gate, Coordinator: coordinator, Heads: heads, Mesh: clusters,
 		Commit: n.log.AppendEncoded, ProveLead: n.log.Linearize, Await: n.log.Wait, Changed: n.log.Changed, Current: n.connectedToLog,
 	}
@@ -183,13 +170,14 @@ func (n node) openMembership(o *observers, peerAddress string, rows map[string]i
 		Patience: max(minLeaderPatience, cmp.Or(n.Timers.SilentAfter, member.DefaultSilentAfter)*3/2),
 	}
 	c.LeaderLost = watch.Err
+	n.env.Members, n.env.Reporter = c.Membership, c.reporter
 	n.parts.Go(watch.Run)
 	n.parts.Add(part.Status("ca", c.Rotator.Check), part.Status(twin.CheckName, n.guard.Check))
 	return c, nil
 }
 
 // newAdmitter returns the part that lets machines join. coordinator is nil if this node does not vote.
-func (n node) newAdmitter(coordinator *member.Coordinator) (_ *member.Admitter, err error) {
+func (n agent) newAdmitter(coordinator *member.Coordinator) (_ *member.Admitter, err error) {
 	gate := &member.Admitter{Log: n.log, Clock: &n.clock, Cluster: n.Cluster, Node: n.Node, Record: n.past.Record, Logger: n.Logger}
 	key := filepath.Join(n.StateDir, member.AuthorityFile)
 	if coordinator == nil {
@@ -200,7 +188,7 @@ func (n node) newAdmitter(coordinator *member.Coordinator) (_ *member.Admitter, 
 	}
 	gate.AwaitSilence = coordinator.AwaitSilence
 	if n.Orchestrator != nil {
-		gate.Review, gate.Ranges = n.review, n.nodeRanges()
+		gate.Review, gate.Ranges = n.review, n.NodeRanges()
 	}
 	gate.Authority, err = trust.Load(key)
 	return gate, err
@@ -208,7 +196,7 @@ func (n node) newAdmitter(coordinator *member.Coordinator) (_ *member.Admitter, 
 
 // newMesh returns the part that follows other clusters while this node is the leader. They may use only a part
 // of the rows of each map.
-func (n node) newMesh(coordinator *member.Coordinator, rows map[string]int) *mesh.Mesh {
+func (n agent) newMesh(coordinator *member.Coordinator, rows map[string]int) *mesh.Mesh {
 	room := mesh.Weight{Addresses: rows["ipcache"] * 2 / 5, Backends: rows["backends"] * 2 / 5}
 	room.Bytes = (room.Addresses + room.Backends) * 512 // enough for rows of usual length
 	m := &mesh.Mesh{
@@ -222,9 +210,9 @@ func (n node) newMesh(coordinator *member.Coordinator, rows map[string]int) *mes
 }
 
 // connectedToLog returns an error if this node does not get new events of its cluster.
-func (n node) connectedToLog() error {
+func (n agent) connectedToLog() error {
 	if n.source != nil {
-		_, err := status.Follower(n.source.Health())
+		_, err := nodesfeature.CheckVoters(n.source.Health())
 		return err
 	}
 	if leader, _ := n.log.Leader(); leader == "" {
@@ -238,13 +226,13 @@ const minLeaderPatience = 6 * time.Second
 
 // hearsLeader returns an error if the events of a leader do not reach this node. A node that follows a voter must also
 // reach the leader, because that voter may be cut off.
-func (n node) hearsLeader(c *membership) error {
+func (n agent) hearsLeader(c *membership) error {
 	err := n.connectedToLog()
 	if n.source != nil {
 		return cmp.Or(err, c.reporter.Err())
 	}
 	if source := c.standIn.Load(); err != nil && source != nil {
-		if _, silent := status.Follower(source.Health()); silent == nil {
+		if _, silent := nodesfeature.CheckVoters(source.Health()); silent == nil {
 			return c.reporter.Err()
 		}
 	}
@@ -253,7 +241,7 @@ func (n node) hearsLeader(c *membership) error {
 
 // headsOfOthers returns the part that stores heads signed by other nodes, and compares this node's log with
 // them.
-func (n node) headsOfOthers(own *signer.Signer) (*member.Heads, error) {
+func (n agent) headsOfOthers(own *signer.Signer) (*member.Heads, error) {
 	kept, err := cluster.OpenWitnessFile(filepath.Join(n.StateDir, member.HeadsFile))
 	if err != nil {
 		return nil, err
@@ -269,47 +257,24 @@ func (n node) headsOfOthers(own *signer.Signer) (*member.Heads, error) {
 }
 
 // report describes this node for the leader. health has the results of its checks.
-func (n node) report(health map[string]error, prober *reach.Prober) member.Report {
+func (n agent) report(health map[string]error) member.Report {
 	view := n.log.View()
 	r := member.Report{
 		Revision: view.Revision(), Chain: view.Chain(), Digest: view.Digest(), First: n.log.First(), Time: time.Now(), Voter: n.votes,
-		UpgradeWait: n.upgradeWait(),
+		UpgradeWait: n.env.UpgradeWait,
 	}
-	health[member.CheckAppends] = n.checkDisk() // the check in health may be older, and also fails for faults of other nodes
-	if health[reach.CheckName] != nil {         // the leader knows by itself which nodes are dead
-		health[reach.CheckName] = prober.Faults(false)
+	health[member.CheckAppends] = n.env.DiskErr() // the check in health may be older, and also fails for faults of other nodes
+	if health[reach.CheckName] != nil {           // the leader knows by itself which nodes are dead
+		health[reach.CheckName] = n.env.Use[*reach.Prober]().Faults(false)
 	}
-	r.Problems = status.Problems(health)
+	r.Problems = problems(health)
 	return r
 }
 
 // otherNodes returns the nodes that can be asked for their recorded flows.
-func (n node) otherNodes() (all []server.OtherNode) {
+func (n agent) otherNodes() (all []server.OtherNode) {
 	for _, p := range n.peers.Others() {
 		all = append(all, server.OtherNode{Name: p.Name, HTTP: n.peers.HTTP(), URL: "https://" + p.ID})
 	}
 	return all
-}
-
-// checkAppends checks that the cluster takes events of this node.
-func (n node) checkAppends(c *membership) (string, error) {
-	if err := n.checkDisk(); err != nil {
-		return "", err
-	}
-	if err := c.appendsErr(); err != nil {
-		return "", fmt.Errorf("nothing can be appended; the last policies stay in force: %w", err)
-	}
-	return "accepted", nil
-}
-
-// checkDisk returns an error while this node cannot store events.
-func (n node) checkDisk() error {
-	err := n.log.CheckDisk()
-	switch {
-	case err == nil:
-		return nil
-	case len(n.peers.Voters()) > 1:
-		return fmt.Errorf("%s%w", member.CannotStore, err)
-	}
-	return fmt.Errorf("appends are refused: %w", err)
 }

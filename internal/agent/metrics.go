@@ -4,21 +4,17 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/agent/config"
-	"github.com/varve-net/varve/internal/bgp"
-	"github.com/varve-net/varve/internal/jetstream"
-	"github.com/varve-net/varve/internal/kit/apiroute"
+	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/metrics"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/networking/nat"
-	"github.com/varve-net/varve/internal/nodes/join"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/server"
-	"github.com/varve-net/varve/internal/status/reach"
 	"github.com/varve-net/varve/internal/x/version"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -34,12 +30,17 @@ const (
 )
 
 // openMetrics makes the metrics. If there is an address, it serves them until the parts close.
-func openMetrics(cfg config.Config, parts *part.Set) (*metrics.Metrics, error) {
+func openMetrics(cfg node.Config, parts *part.Set) (*metrics.Metrics, error) {
 	v := version.Get()
 	if cfg.Version != "" {
 		v.Version = cfg.Version
 	}
 	met := metrics.New(v, cfg.Logger)
+	for _, f := range cfg.Features {
+		if f.Metrics != nil {
+			f.Metrics(met)
+		}
+	}
 	if cfg.PrometheusServeAddr == "" {
 		return met, nil
 	}
@@ -51,59 +52,37 @@ func openMetrics(cfg config.Config, parts *part.Set) (*metrics.Metrics, error) {
 	return met, nil
 }
 
-// sources returns the parts of a running agent that a scrape reads.
-func (n node) sources(e *enforcer, o *observers, c *membership, api *server.Server) metrics.Sources {
-	s := metrics.Sources{
-		Node: n.Node, Voter: n.votes, Log: n.log, Datapath: e.kernel, Unready: e.endpoints.Unready, Overuses: o.shares.List,
-		Health: api.Health, AboutOthers: []string{reach.CheckName, self.CheckEnforcement, apiroute.CheckName}, HistoryMaxBytes: n.historyLimit, Reach: o.reach.Counts,
-		Local: []string{"health", "projection", "border", "host", "dns", "proxies", join.CheckOwner},
-		Announced: func() (int, int) {
-			_, own, ownerless := c.owners.Count()
-			return own, len(ownerless)
-		},
-		InForce: func() log.Revision {
-			if t := e.loop.Current(); t != nil {
-				return t.Revision
-			}
-			return 0
-		},
-	}
-	s.BGP, s.AboutOthers = e.bgp.Sessions, append(s.AboutOthers, bgp.CheckName)
-	s.NAT, s.AboutOthers = e.nat.Use, append(s.AboutOthers, nat.CheckName) // any client can cause pressure
-	s.Upgrade = func() (bool, int64, int) { return n.upgradeMetrics(c) }
-	s.Outages = n.outagesOfLeader(api)
-	o.addSources(&s)
-	if n.Archive != "" {
-		s.AboutOthers = append(s.AboutOthers, checkArchive, checkParquet)
-	}
-	if o.feed != nil {
-		s.AboutOthers = append(s.AboutOthers, jetstream.CheckName)
-	}
-	if f := n.Orchestrator; f != nil {
-		s.Findings = f.FindingCounts
+// sources returns what a scrape of an agent reads.
+func (n agent) sources(e *enforcer, api *server.Server) metrics.Sources {
+	s := n.logSources(api)
+	s.Datapath, s.Unready = e.kernel, e.endpoints.Unready
+	s.AboutOthers = slices.Concat(n.env.AboutOthers, []string{self.CheckEnforcement})
+	s.Local = slices.Concat(n.env.Local, []string{"health", "projection"})
+	s.InForce = func() log.Revision {
+		if t := e.loop.Current(); t != nil {
+			return t.Revision
+		}
+		return 0
 	}
 	return s
 }
 
-// outagesOfLeader returns [metrics.Sources.Outages].
-func (n node) outagesOfLeader(api *server.Server) func(context.Context) (map[[2]string]int, bool, error) {
-	return func(ctx context.Context) (map[[2]string]int, bool, error) {
-		if api.Flows == nil || !n.leads() {
-			return nil, false, nil
-		}
-		return api.OpenOutages(ctx)
-	}
-}
-
-func (o *observers) addSources(s *metrics.Sources) {
-	if o.archive != nil {
-		s.ArchiveBehind = o.archive.Behind
-	}
-	if o.feed != nil {
-		s.JetStreamBehind = o.feed.Behind
-	}
-	if o.flows != nil {
-		s.Flows = o.flows.Stats
+// logSources returns what a scrape of a recorder reads. A recorder is ready while it can answer, also about the past.
+func (n agent) logSources(api *server.Server) metrics.Sources {
+	return metrics.Sources{
+		Node:            n.Node,
+		Log:             n.log,
+		Health:          api.Health,
+		HistoryMaxBytes: n.historyLimit,
+		InForce:         func() log.Revision { return n.log.View().Revision() },
+		Unready:         func() map[fsm.EndpointRef]string { return nil },
+		Features: func(s metrics.Scrape) {
+			for _, f := range n.Features {
+				if f.Scrape != nil {
+					f.Scrape(n.env, s)
+				}
+			}
+		},
 	}
 }
 

@@ -23,6 +23,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
@@ -42,12 +44,15 @@ func TestMain(m *testing.M) {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), unix.SIGTERM)
 	defer stop()
-	err := Run(ctx, Config{
-		StateDir: filepath.Join(dir, "state"), Socket: filepath.Join(dir, "varve.sock"), BPFRoot: filepath.Join(dir, "bpf"),
-		Cluster: "test", Node: "n1", NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
-		EnableIPv4: true, EnableIPv6: true, ClusterAddress: ClusterAddressOff, PrometheusServeAddr: metricsAddress,
-		Logger: slog.New(slog.NewTextHandler(os.Stderr, nil)),
-	})
+	var c node.Config
+	Register(new(setting.List), &c)
+	c.StateDir, c.Socket, c.BPFRoot = filepath.Join(dir, "state"), filepath.Join(dir, "varve.sock"), filepath.Join(dir, "bpf")
+	c.Cluster, c.Node, c.NodeAddresses = "test", "n1", []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	c.ClusterAddress, c.PrometheusServeAddr, c.DNSProxy = node.ClusterAddressOff, metricsAddress, node.DNSProxyOff
+	c.Group, c.ReaderGroup, c.MasqFile = "", "", ""
+	c.IPv4Masquerade, c.IPv6Masquerade = false, false
+	c.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	err := Run(ctx, c)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

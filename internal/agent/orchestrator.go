@@ -12,27 +12,18 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/agent/config"
-	"github.com/varve-net/varve/internal/agent/status"
 	"github.com/varve-net/varve/internal/endpoint/workloads"
 	"github.com/varve-net/varve/internal/kit/catchup"
 	"github.com/varve-net/varve/internal/kit/catchup/raftnode"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
+	"github.com/varve-net/varve/internal/nodes/portguard"
 	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
 )
-
-// findingLines returns the line of `varve status` about the orchestrator's objects that do not do what they say. It is
-// no part of the node's health.
-func (n node) findingLines() []server.Check {
-	if n.Orchestrator == nil {
-		return nil
-	}
-	return []server.Check{{Name: "objects", Run: n.Orchestrator.CheckObjects}}
-}
 
 // description has those answers of the orchestrator that are no settings.
 type description struct {
@@ -44,11 +35,11 @@ type description struct {
 
 // askOrchestrator returns the settings with the orchestrator's answers. A new machine also asks how to join
 // the cluster.
-func (s start) askOrchestrator(ctx context.Context, c config.Config, isNew bool) (_ config.Config, d description, err error) {
+func (s start) askOrchestrator(ctx context.Context, c node.Config, isNew bool) (_ node.Config, d description, err error) {
 	s.met.NotReady("waiting for the orchestrator's description of this machine")
 	asking, cancel := ctx, context.CancelFunc(func() {})
 	if !isNew { // the log still has the earlier answer
-		asking, cancel = context.WithTimeout(ctx, orchestratorTimeout)
+		asking, cancel = context.WithTimeout(ctx, node.OrchestratorTimeout)
 	}
 	defer cancel()
 	m, err := c.Orchestrator.Machine(asking, c.Node, c.PodRanges)
@@ -77,7 +68,7 @@ func (s start) askOrchestrator(ctx context.Context, c config.Config, isNew bool)
 
 // review returns the machine to which the token of an Invitation belongs, and whether it may vote. The machine must
 // not decide that itself, because voters have the key of the cluster's authority.
-func (n node) review(ctx context.Context, token string) (node string, votes bool, err error) {
+func (n agent) review(ctx context.Context, token string) (node string, votes bool, err error) {
 	if node, err = n.Orchestrator.Review(ctx, token); err != nil {
 		return "", false, err
 	}
@@ -109,9 +100,6 @@ func (m machine) allowRaft(l *raftlog.Log, id string) error {
 	return nil
 }
 
-// orchestratorTimeout is how long a node that is already in the log waits for the orchestrator at its start.
-const orchestratorTimeout = 5 * time.Second
-
 // voterLog is the log of a voter, which can catch up with the leader.
 type voterLog struct {
 	*raftlog.Log
@@ -120,7 +108,7 @@ type voterLog struct {
 
 var _ catchup.Log = voterLog{}
 
-func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server) {
+func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server) {
 	if n.Orchestrator == nil {
 		return
 	}
@@ -131,7 +119,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 		})
 	})
 	n.parts.Go(func(ctx context.Context) {
-		n.Orchestrator.ReportStuck(ctx, orchestrator.FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, c.appendsErr)
+		n.Orchestrator.ReportStuck(ctx, orchestrator.FollowConfig{Log: n.log, Cluster: n.Cluster, Node: n.Node}, n.env.AppendsErr)
 	})
 	if authority := c.Admitter.Authority; n.votes && authority != nil {
 		follow := func(ctx context.Context) {
@@ -152,8 +140,8 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 					return err
 				},
 				Members: c.Coordinator.MemberNames,
-				Joining: e.portGuard.SetJoining,
-				Silent:  func(ctx context.Context) []string { return status.SilentNodes(ctx, c.Membership, api.Health()) },
+				Joining: n.env.Use[*portguard.Guard]().SetJoining,
+				Silent:  func(ctx context.Context) []string { return silentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())
 					slices.Sort(all)
@@ -166,7 +154,7 @@ func (n node) followOrchestrator(e *enforcer, c *membership, api *server.Server)
 }
 
 // workloads returns what finds out whether a container of the orchestrator may start.
-func (n node) workloads(e *enforcer) *workloads.Source {
+func (n agent) workloads(e *enforcer) *workloads.Source {
 	s := &workloads.Source{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Policies: n.Orchestrator, Logger: n.Logger}
 	s.Filter = func(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet {
 		if e.fallback.Needed() { // a label such as pod-template-hash would need a new identity

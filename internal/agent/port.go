@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/nodes/twin"
 	"github.com/varve-net/varve/log/raftlog"
@@ -55,7 +56,7 @@ func (m machine) openNetwork(ctx context.Context) (_ *network, err error) {
 // openPort returns nil if the node runs without a port.
 func (m machine) openPort(ctx context.Context, guard *twin.Guard) (*port.Port, error) {
 	alone := member.Alone(m.StateDir, m.id.ServerID)
-	if m.ClusterAddress == ClusterAddressOff {
+	if m.ClusterAddress == node.ClusterAddressOff {
 		if !alone {
 			return nil, fmt.Errorf("%w: cluster-address: is off, but this cluster has several nodes", ErrConfig)
 		}
@@ -106,26 +107,8 @@ func (n *network) clusterPort() uint16 {
 	return at.Port()
 }
 
-// lacksLeader reports whether a node with others hears no leader.
-func (n node) lacksLeader(c *membership) bool {
-	if c.reporter.Err() == nil {
-		return false
-	}
-	for other := range n.log.View().Nodes() {
-		if other.Name != n.Node && !other.Left {
-			return true
-		}
-	}
-	return false
-}
-
-// missesNode reports whether this node leads, and has not heard of another one for some seconds.
-func (c *membership) missesNode() bool {
-	return c.Coordinator != nil && len(c.Coordinator.Missing()) > 0
-}
-
 // staysOpen lists what policies for nodes never block.
-func (n node) staysOpen() []string {
+func (n agent) staysOpen() []string {
 	all := []string{"the node's DHCP client", "pings between nodes", fmt.Sprintf("UDP port %d between nodes", n.TunnelPort)}
 	if p := n.clusterPort(); p != 0 {
 		all = append(all, fmt.Sprintf("TCP port %d for nodes, and for others while a token or certificate is valid", p))

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/varve-net/varve/internal/ipam/ipamfeature"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes/nodesfeature"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -13,7 +15,7 @@ import (
 // readOwnRecord completes the settings from the log's record of this node. Its endpoints get addresses from the
 // configured ranges, or else from those that the cluster has given to this node. A node that the log does not
 // know, because it founds a cluster or was restored under a new name, takes the first free range of each pool.
-func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedReplica, watcher *join.Watcher) (none node, err error) {
+func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedReplica, watcher *join.Watcher) (none agent, err error) {
 	if err := m.configure(ctx, r.log); err != nil {
 		return none, err
 	}
@@ -21,16 +23,16 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	if err != nil {
 		return none, err
 	}
-	if m.JoinsWithoutToken() && !self.HasOthers(view, m.Node) {
+	if nodesfeature.JoinsWithoutToken(&m.Config) && !self.HasOthers(view, m.Node) {
 		return none, fmt.Errorf("%w: join: this machine is a cluster of its own, so it needs --token; "+
 			"`varve token create` on a node of the other cluster prints one", ErrConfig)
 	}
-	families, err := m.Families(ctx, view, m.podFamilies)
+	families, err := ipamfeature.ChooseFamilies(ctx, &m.Config, view, m.podFamilies)
 	if err != nil {
 		return none, err
 	}
 	m.EnableIPv4, m.EnableIPv6 = families.IPv4, families.IPv6
-	n := node{m, network, r, watcher}
+	n := agent{machine: m, network: network, trustedReplica: r, watcher: watcher}
 	if recorded, ok := self.In(view, m.id); ok {
 		n.TakeRecord(recorded, m.undescribed)
 	}
@@ -41,6 +43,7 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	if m.EnableIPv6 && !n.IPv6Range.IsValid() && err == nil {
 		n.IPv6Range, err = m.ranges(r.log).First(ctx, view.Settings().IPv6Pool)
 	}
+	n.env = n.forFeatures()
 	return n, err
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -14,20 +15,17 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/agent/apisocket"
-	"github.com/varve-net/varve/internal/agent/config"
 	"github.com/varve-net/varve/internal/agent/gc"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/kit/metrics"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/policies/policiesfeature"
 	"github.com/varve-net/varve/internal/recorder"
 	"github.com/varve-net/varve/internal/recorder/intake"
-	"github.com/varve-net/varve/internal/server"
-	"github.com/varve-net/varve/internal/upgrades/corrections"
 	"github.com/varve-net/varve/internal/witnesses/signer"
-	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -47,14 +45,10 @@ const (
 
 // Record runs a recorder until ctx ends: the log, its audits and the API of a cluster whose network is not varve
 // (ADR 137). It needs no rights on its machine. Of cfg, it uses what concerns the log, the flow record and the API.
-func Record(ctx context.Context, cfg Config, r Recording) error {
-	return runRecorder(ctx, config.Config(cfg), r)
-}
-
-func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error) {
+func Record(ctx context.Context, cfg node.Config, r Recording) (err error) {
 	cfg.Node, cfg.BPFRoot = recorded.Node, filepath.Join(cfg.StateDir, "no-pins")
 	cfg.EnableIPv4, cfg.EnableIPv6 = true, false
-	if err := errors.Join(cfg.Normalize(), cfg.CheckRecorder(r.Hubble, r.HubbleFiles)); err != nil {
+	if err := errors.Join(cfg.Normalize(), checkRecorder(&cfg, r.Hubble, r.HubbleFiles)); err != nil {
 		return err
 	}
 	follower := &recorder.Follower{Source: r.Source, StateDir: cfg.StateDir, Logger: cfg.Logger}
@@ -76,7 +70,7 @@ func runRecorder(ctx context.Context, cfg config.Config, r Recording) (err error
 		return err
 	}
 	follower.Log, follower.Cluster = n.log, n.Cluster
-	follower.Host(n.log, n.policySettings().Configure)
+	follower.Host(n.log, policiesfeature.SettingsKeeper(n.env).Configure)
 	if n.PolicySettings != nil {
 		n.parts.Add(part.Status("policy-settings", func(context.Context) (string, error) {
 			return n.log.View().PolicySettings().String(), nil
@@ -94,12 +88,12 @@ var errRecordersLog = fmt.Errorf("%w: state-dir, archive: this is the log of a r
 	ErrConfig)
 
 // openRecordersLog takes those steps of [run] that need no kernel.
-func (s start) openRecordersLog(ctx context.Context, cfg config.Config) (n node, err error) {
+func (s start) openRecordersLog(ctx context.Context, cfg node.Config) (n agent, err error) {
 	s.met, err = openMetrics(cfg, s.parts)
 	if err != nil {
 		return n, err
 	}
-	settings := cfg.StartSettings(true)
+	settings := startSettings(cfg, true)
 	settings.Release = func() error { return nil }
 	settings.Enforce = func(context.Context, *join.Stored) error { return nil }
 	n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx))
@@ -121,11 +115,12 @@ func (s start) openRecordersLog(ctx context.Context, cfg config.Config) (n node,
 	if err != nil {
 		return n, err
 	}
+	n.env = n.forFeatures()
 	return n, n.stateChecked()
 }
 
 // record adds the remaining parts of a recorder, and runs all.
-func (n node) record(ctx context.Context, listener net.Listener, follower *recorder.Follower, r Recording) error {
+func (n agent) record(ctx context.Context, listener net.Listener, follower *recorder.Follower, r Recording) error {
 	own, err := n.announceRecorder(ctx)
 	if err != nil {
 		return err
@@ -140,33 +135,22 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	if err != nil {
 		return err
 	}
-	if err := n.openArchive(o, written); err != nil {
+	if err := n.observeFeatures(ctx, o, written); err != nil {
 		return err
 	}
-	o.feed = n.openFeed()
 	c, err := n.openMembership(o, own.PeerAddress, nil)
 	if err != nil {
 		return err
 	}
-	n.parts.Add(n.followUpgrade(c))
-	n.parts.Add(&corrections.Switch{
-		Author:           n.author(n.log),
-		Leads:            n.leads,
-		Next:             n.vocabularies.NextCorrections,
-		AnnounceGateways: func(context.Context) error { return nil },
-		Logger:           n.Logger,
-	})
-	n.parts.Add(n.logParts(c)...)
-	cfg := n.serverConfig(listener, o, c)
-	cfg.Log, cfg.NotInForce = n.log, follower.Stale
-	cfg.StatusOnly = append(cfg.StatusOnly, server.Check{Name: "objects", Run: r.Source.CheckObjects})
-	api, err := n.newServer(ctx, cfg, o)
+	n.parts.Add(n.featureParts(memberStep)...)
+	n.env.Logins = r.Source
+	n.env.AddStatusLine("objects", r.Source.CheckObjects)
+	cfg, err := n.serverConfig(ctx, listener, o, c)
 	if err != nil {
 		return err
 	}
-	if err := n.openPortal(ctx, api, r.Source); err != nil {
-		return err
-	}
+	cfg.Log, cfg.NotInForce = n.log, follower.Stale
+	api := n.newServer(cfg)
 	n.parts.Add(part.Func(func(ctx context.Context) error {
 		patience := laterList
 		if seen, _ := follower.Current(); seen.IsZero() { // an answer would only say that a pod does not exist
@@ -175,7 +159,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 		wait, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		follower.AwaitCurrent(wait, false)
-		n.met.Ready(n.recordersSources(o, api))
+		n.met.Ready(n.logSources(api))
 		defer n.met.NotReady("the recorder is stopping")
 		api.RunChecks(ctx)
 		n.Logger.Info("recording", "revision", n.log.View().Revision(), "took", time.Since(n.began), "socket", n.Socket)
@@ -187,17 +171,7 @@ func (n node) record(ctx context.Context, listener net.Listener, follower *recor
 	return n.serve(ctx, c)
 }
 
-// recordersSources returns what a scrape reads. A recorder is ready while it can answer, also about the past.
-func (n node) recordersSources(o *observers, api *server.Server) metrics.Sources {
-	s := metrics.Sources{Node: n.Node, Voter: true, Log: n.log, Health: api.Health, HistoryMaxBytes: n.historyLimit}
-	s.InForce = func() log.Revision { return n.log.View().Revision() }
-	s.Unready = func() map[fsm.EndpointRef]string { return nil }
-	s.Outages = n.outagesOfLeader(api)
-	o.addSources(&s)
-	return s
-}
-
-func (n node) announceRecorder(ctx context.Context) (own recorder.Node, err error) {
+func (n agent) announceRecorder(ctx context.Context) (own recorder.Node, err error) {
 	own = recorder.Node{Author: n.author(n.log), Version: n.Version, PeerAddress: n.finderOf(n.machine).PeerAddress()}
 	if n.backup != nil {
 		config := cluster.FactsConfig{Log: n.log, View: n.log.View, Cluster: n.Cluster, Node: n.Node, Server: n.id.ServerID}
@@ -214,7 +188,7 @@ func (n node) announceRecorder(ctx context.Context) (own recorder.Node, err erro
 }
 
 // takeFlows opens the flow record, and adds the part that fills it. It closes written after the last flows are written.
-func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<- struct{}) (*flows.Store, error) {
+func (n agent) takeFlows(follower *recorder.Follower, r Recording, written chan<- struct{}) (*flows.Store, error) {
 	if n.FlowStoreMaxBytes == 0 {
 		return nil, nil
 	}
@@ -264,4 +238,27 @@ func (n node) takeFlows(follower *recorder.Follower, r Recording, written chan<-
 		return *files.Load(), nil
 	})))
 	return store, nil
+}
+
+// checkRecorder refuses settings with which a recorder cannot work. It gets flows from hubble, and from files.
+func checkRecorder(c *node.Config, hubble intake.Address, files []string) error {
+	err := hubble.Check()
+	for _, path := range files {
+		if info, failed := os.Stat(path); failed != nil || info.IsDir() {
+			err = errors.Join(err, fmt.Errorf("hubble-file: %s is no file; write one with `hubble observe -o jsonpb`", path))
+		}
+	}
+	if c.FlowStoreMaxBytes == 0 && (hubble.Server != "" || len(files) > 0) {
+		err = errors.Join(err, errors.New("flow-store-max-bytes: 0 records no flows; leave it out, or give no Hubble"))
+	}
+	if c.DropEvents != nil && hubble.Server == "" {
+		err = errors.Join(err, errors.New("hubble-drop-events: the recorder sees no drops; also give hubble"))
+	}
+	if id, failed := cluster.LoadIdentity(c.StateDir); failed == nil && id.Node != recorded.Node {
+		err = errors.Join(err, fmt.Errorf("state-dir: %s belongs to the agent of node %s; give another one", c.StateDir, id.Node))
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+	}
+	return nil
 }

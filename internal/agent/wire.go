@@ -11,10 +11,11 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/agent/config"
 	"github.com/varve-net/varve/internal/agent/gc"
+	"github.com/varve-net/varve/internal/ipam/ipamfeature"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/metrics"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/nodes/boot"
 	"github.com/varve-net/varve/internal/nodes/heal"
@@ -24,7 +25,7 @@ import (
 
 // run starts the parts of an agent, and runs them until ctx ends or one of them returns an error. Each step returns
 // what it makes. Where the order has another reason, a comment gives it. restart ends ctx.
-func run(ctx context.Context, cfg config.Config, p process, restart func(error)) (err error) {
+func run(ctx context.Context, cfg node.Config, p process, restart func(error)) (err error) {
 	s := start{process: p, parts: new(part.Set), began: time.Now(), listen: cfg.ListenOptions()}
 	defer func() { err = errors.Join(err, s.parts.Close()) }()
 	s.parts.Go(gc.Start())
@@ -49,7 +50,7 @@ func run(ctx context.Context, cfg config.Config, p process, restart func(error))
 		return err
 	}
 	var loadedKernel func() (*dataplane.Dataplane, error)
-	if !m.ChoosesFamilies(m.podFamilies) {
+	if !ipamfeature.ChoosesFamilies(&m.Config, m.podFamilies) {
 		loadedKernel = m.loadKernel() // it loads while the log is read
 	}
 	replica, err := m.openLog(ctx, network)
@@ -86,7 +87,7 @@ func run(ctx context.Context, cfg config.Config, p process, restart func(error))
 	if err != nil {
 		return err
 	}
-	o, err := n.observe(e)
+	o, err := n.observe(ctx, e)
 	if err != nil {
 		return err
 	}
@@ -94,7 +95,10 @@ func run(ctx context.Context, cfg config.Config, p process, restart func(error))
 	if err != nil {
 		return err
 	}
-	if err := s.parts.Start(ctx, n.clusterParts(e, c)...); err != nil {
+	e.fallback = n.backendFallback(e)
+	n.env.Provide(e.fallback)
+	s.parts.Add(e.fallback)
+	if err := s.parts.Start(ctx, n.featureParts(memberStep)...); err != nil {
 		return err
 	}
 	api, err := n.openServer(ctx, listener, e, o, c) // after all parts that have checks
@@ -119,7 +123,7 @@ type start struct {
 
 // machine is a host that knows its cluster. Its Config has the orchestrator's answers.
 type machine struct {
-	config.Config
+	node.Config
 	start
 	description
 	id       cluster.Identity
@@ -130,16 +134,17 @@ type machine struct {
 	chooser  *hostnet.Chooser
 }
 
-// node is a machine that has its log. Its Config is complete.
-type node struct {
+// agent is a machine that has its log. Its Config is complete.
+type agent struct {
 	machine
 	*network
 	trustedReplica
 	watcher *join.Watcher // nil without a registry
+	env     *node.Agent   // what features see of it
 }
 
 // serve runs the parts.
-func (n node) serve(ctx context.Context, c *membership) error {
+func (n agent) serve(ctx context.Context, c *membership) error {
 	// First another voter becomes the leader, while this node still answers. So appends on other nodes wait
 	// only for the election, not for the end of this agent.
 	working, stop := context.WithCancel(context.WithoutCancel(ctx))

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
@@ -170,26 +169,4 @@ func (b *BGP) MarkSent(ctx context.Context, routes []*varvev1.BGPRoute) error {
 		r.Sent = new(sent[[3]string{r.Instance, r.Peer, r.Prefix}])
 	}
 	return nil
-}
-
-// Sessions returns the sessions as they were at the last check. It returns at once.
-func (b *BGP) Sessions() (all []metrics.BGPSession) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, s := range b.states(b.status) {
-		pb := sessionPB(s)
-		m := metrics.BGPSession{
-			Instance:    s.Instance,
-			Peer:        s.Peer,
-			Address:     pb.Address,
-			Established: s.State == speakerlink.Established,
-			BFD:         s.BFD != speakerlink.BFD{},
-			BFDUp:       s.BFDState == "up",
-		}
-		for _, f := range pb.Families {
-			m.Families = append(m.Families, metrics.BGPFamily{Name: f.Family, Advertised: f.Advertised, Received: f.Received})
-		}
-		all = append(all, m)
-	}
-	return all
 }

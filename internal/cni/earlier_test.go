@@ -9,6 +9,8 @@ import (
 
 	"github.com/containernetworking/cni/libcni"
 	"github.com/containernetworking/cni/pkg/skel"
+
+	"github.com/varve-net/varve/internal/x/cniconf"
 )
 
 // libcni writes the record, as it does for containerd.
@@ -53,7 +55,7 @@ func TestDeleteCallsTheEarlierNetwork(t *testing.T) {
 }
 
 func TestChainingFindsARenamedNetwork(t *testing.T) {
-	p := &Installer{ConfDir: t.TempDir(), Chaining: ChainFlannel}
+	p := &Installer{ConfDir: t.TempDir(), Chaining: cniconf.ChainFlannel}
 	flannel := filepath.Join(p.ConfDir, "10-flannel.conflist")
 	if err := os.WriteFile(flannel+backupSuffix, []byte(`{"name": "cbr0", "plugins": [{"type": "flannel"}]}`), 0o600); err != nil {
 		t.Fatal(err)

@@ -52,23 +52,13 @@ type Installer struct {
 	Exclusive bool
 	// With Chaining, another plugin connects the containers, and varve only applies policy. The
 	// configurations of others then stay.
-	Chaining Chaining
+	Chaining cniconf.Chaining
 	// Routed says, for ChainVeth, that other nodes can reach the containers' own addresses.
 	Routed bool
 	Logger *slog.Logger
 
 	portmap os.FileInfo // file of the portmap plugin that was found to support Version, or nil
 }
-
-// Chaining is the kind of plugins that run before varve's. The values are the same as in Cilium.
-type Chaining string
-
-// Kinds of chaining.
-const (
-	ChainNone    Chaining = "none"
-	ChainVeth    Chaining = "generic-veth" // any plugin that makes a veth pair: the first configuration
-	ChainFlannel Chaining = "flannel"      // the first configuration that has flannel
-)
 
 // Run installs plugin and configuration when the node is ready for containers, and repairs them until ctx
 // ends. It does not remove them at the end. Otherwise the runtime would report the node as broken whenever
@@ -91,7 +81,7 @@ func (p *Installer) install() error {
 	if err := errors.Join(p.installPlugin(Plugin), p.installLoopback()); err != nil {
 		return fmt.Errorf("plugin: %w", err)
 	}
-	chained := p.Chaining != "" && p.Chaining != ChainNone
+	chained := p.Chaining != "" && p.Chaining != cniconf.ChainNone
 	write := p.conf
 	if chained {
 		write = p.chain
@@ -280,7 +270,7 @@ func (p *Installer) chain() ([]byte, error) {
 		}
 	}
 	what := "another network"
-	if p.Chaining == ChainFlannel {
+	if p.Chaining == cniconf.ChainFlannel {
 		what = "flannel"
 	}
 	return nil, fmt.Errorf("cni-chaining-mode %s: %s has no configuration of %s yet; the agent will look again", p.Chaining, p.ConfDir, what)
@@ -311,7 +301,7 @@ func (p *Installer) appendPlugin(text []byte) ([]byte, error) {
 		}
 		flannel = flannel || plugin.Type == "flannel"
 	}
-	if p.Chaining == ChainFlannel && !flannel || len(plugins) == 0 {
+	if p.Chaining == cniconf.ChainFlannel && !flannel || len(plugins) == 0 {
 		return nil, nil
 	}
 	own, err := json.Marshal(map[string]any{"type": Plugin, "socket": p.Socket, "routed": p.Routed || flannel})

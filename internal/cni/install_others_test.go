@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/varve-net/varve/internal/x/cniconf"
 )
 
 func newInstaller(t *testing.T, confs map[string]string) *Installer {
@@ -30,7 +32,7 @@ func TestFilesOfOthersStay(t *testing.T) {
 		"02-thin.conflist":    `{"plugins": [{"type": "multus", "delegates": [` + flannel + `]}]}`,
 		"10-flannel.conflist": flannel,
 	}
-	for chaining, last := range map[Chaining]string{ChainNone: "10-flannel.conflist.varve_bak", ChainVeth: "10-flannel.conflist"} {
+	for chaining, last := range map[cniconf.Chaining]string{cniconf.ChainNone: "10-flannel.conflist.varve_bak", cniconf.ChainVeth: "10-flannel.conflist"} {
 		p := newInstaller(t, confs)
 		p.Chaining = chaining
 		if err := p.install(); err != nil {

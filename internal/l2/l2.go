@@ -20,7 +20,6 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/rowvisits"
-	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/l2/placement"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -34,7 +33,7 @@ type Config struct {
 	Services, IPv4, IPv6 bool
 	Kernel               Kernel
 	Keys                 Keys
-	Metrics              *metrics.L2
+	Metrics              *Series
 	Logger               *slog.Logger
 }
 

@@ -138,7 +138,7 @@ func simulateAlone(t *testing.T, test func(*node)) {
 		n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: web}})
 		n.part = New(Config{
 			Cluster: "test", Node: "a", Services: true, IPv4: true, Kernel: n.host,
-			Keys: n.keys["a"], Metrics: metrics.New(version.Info{}, quiet).L2(), Logger: quiet,
+			Keys: n.keys["a"], Metrics: NewSeries(metrics.New(version.Info{}, quiet)), Logger: quiet,
 		})
 		n.part.open = func() (wire, error) { return n.host, nil }
 		n.part.LeaderErr = func() error { return map[bool]error{true: errors.New("no leader")}[n.isolated.Load()] }

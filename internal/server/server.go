@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/api/apilevel"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/audit/outageapi"
 	"github.com/varve-net/varve/internal/clustermesh/meshapi"
 	"github.com/varve-net/varve/internal/events/logapi"
 	"github.com/varve-net/varve/internal/events/natsapi"
@@ -56,10 +55,8 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// OpenOutages counts the present outages by namespace and kind. complete is false if flows are missing.
-func (s *Server) OpenOutages(ctx context.Context) (counts map[[2]string]int, complete bool, err error) {
-	return s.wired().api.Use[*outageapi.Service]().Open(ctx)
-}
+// Provided returns the values that the features have provided.
+func (s *Server) Provided() *feature.Shared { return s.wired().api.Shared }
 
 // ServeJoins answers machines that want to join, clusters that want to connect, and BGP speakers, until ctx ends. l must accept the
 // TLS connections that have negotiated the protocol port.Join.

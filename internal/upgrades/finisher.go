@@ -1,7 +1,6 @@
 package upgrades
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -92,15 +91,15 @@ func (f *Finisher) round(ctx context.Context) error {
 const forever = time.Duration(math.MaxInt64)
 
 // Wait returns how long the settings of a node keep its upgrade to a version unfinished. after and atVersion are
-// UpgradeFinishAfter and UpgradeFinish of agent.Config.
+// the values of --upgrade-finish-after and --upgrade-finish.
 func Wait(after time.Duration, atVersion, version string) time.Duration {
 	switch {
 	case atVersion != "" && atVersion == version:
 		return 0
-	case after < 0:
+	case after == 0:
 		return forever
 	}
-	return cmp.Or(after, upgrade.DefaultFinishAfter)
+	return after
 }
 
 // endOf returns the end of an upgrade whose last node was upgraded at a time. The longest wait counts, so that the end

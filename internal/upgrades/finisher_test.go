@@ -69,7 +69,7 @@ func (v *voter) nodes() (all []member.State) {
 	for n := range v.View().Nodes() {
 		wait, given := v.waits[n.Name]
 		if !given {
-			wait = Wait(0, "", "v2")
+			wait = Wait(upgrade.DefaultFinishAfter, "", "v2")
 		}
 		state := member.State{Node: n, Report: member.Report{UpgradeWait: wait}}
 		if n.Name != v.silent {
@@ -130,10 +130,10 @@ func TestTheDayOfTheFinish(t *testing.T) {
 		"a node describes itself": {func(v *voter) { v.join(12, "n2", "v2") }, 17},
 		"a node goes back":        {func(v *voter) { v.join(12, "n2", "v1") }, never},
 		"another setting":         {func(v *voter) { v.setAll(2*day, "") }, 12},
-		"never by itself":         {func(v *voter) { v.setAll(-1, "") }, never},
+		"never by itself":         {func(v *voter) { v.setAll(0, "") }, never},
 		"the longest setting":     {func(v *voter) { v.setAll(math.MaxInt64-1, "") }, never},
-		"at this version":         {func(v *voter) { v.setAll(0, "v2") }, 10},
-		"at the last version":     {func(v *voter) { v.setAll(0, "v1") }, 17},
+		"at this version":         {func(v *voter) { v.setAll(upgrade.DefaultFinishAfter, "v2") }, 10},
+		"at the last version":     {func(v *voter) { v.setAll(upgrade.DefaultFinishAfter, "v1") }, 17},
 		"no leader":               {func(v *voter) { v.follows = true }, never},
 		"a node is silent":        {func(v *voter) { v.silent = "n2" }, never},
 		"one node waits longer":   {func(v *voter) { v.waits = map[string]time.Duration{"n2": 9 * day} }, 19},

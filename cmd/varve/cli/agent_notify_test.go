@@ -8,13 +8,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/node"
 )
 
 func TestSystemdIsToldWhenPolicyHolds(t *testing.T) {
-	for name, report := range map[string]func(agent.Config){
-		"a node that is ready":          func(c agent.Config) { close(c.Ready) },
-		"a node that needs the network": func(c agent.Config) { c.Waits() },
+	for name, report := range map[string]func(node.Config){
+		"a node that is ready":          func(c node.Config) { close(c.Ready) },
+		"a node that needs the network": func(c node.Config) { c.Waits() },
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "n")
@@ -31,8 +31,8 @@ func TestSystemdIsToldWhenPolicyHolds(t *testing.T) {
 				return string(buf[:max(n, 0)])
 			}
 			var got string
-			defer func(run func(context.Context, agent.Config) error) { runAgent = run }(runAgent)
-			runAgent = func(_ context.Context, c agent.Config) error {
+			defer func(run func(context.Context, node.Config) error) { runAgent = run }(runAgent)
+			runAgent = func(_ context.Context, c node.Config) error {
 				if said := read(100 * time.Millisecond); said != "" {
 					t.Errorf("systemd got %q before the agent was ready", said)
 				}

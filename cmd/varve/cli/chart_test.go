@@ -20,10 +20,11 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/internal/agent"
-	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/proxy/process"
+	"github.com/varve-net/varve/internal/proxy/proxyfeature"
 )
 
 const chartDir = "../../../deploy/helm/varve"
@@ -137,24 +138,26 @@ func checkPod(t *testing.T, output string) (flags []string) {
 
 func proxyFlags() *pflag.FlagSet {
 	cmd := new(cobra.Command)
-	new(agentflags.Proxy).AddAll(cmd, new(process.Config), "")
+	new(proxyfeature.ProcessFlags).AddAll(cmd, new(process.Config), "")
 	return cmd.Flags()
 }
 
 func checkAgentArgs(t *testing.T, c chartContainer) {
 	t.Helper()
 	var f agentflags.Agent
-	var cfg agent.Config
+	var cfg node.Config
 	cmd := &cobra.Command{}
-	f.AddAll(cmd, &cfg, new(agentflags.Proxy), new(dns.Config), "")
+	f.AddAll(cmd, &cfg, "")
 	if err := cmd.ParseFlags(c.Args[1:]); err != nil {
 		t.Fatalf("%v: %v", c.Args, err)
 	}
-	// The last step of fill looks for the account of a pod.
-	if err := f.Fill(&cfg, io.Discard); err != nil && !strings.HasPrefix(err.Error(), "kubernetes: ") {
+	if err := f.Fill(&cfg, io.Discard); err != nil {
 		t.Fatalf("%v: %v", c.Args, err)
 	}
-	files := []string{cfg.MasqFile, cfg.GroupsFile, cfg.ClusterMeshConfig, cfg.CgroupRoot, f.UI.CertFile, f.UI.KeyFile}
+	files := []string{cfg.MasqFile, cfg.ClusterMeshConfig, cfg.CgroupRoot}
+	for _, name := range []string{"groups-file", "ui-tls-cert-file", "ui-tls-key-file"} {
+		files = append(files, cmd.Flags().Lookup(name).Value.String())
+	}
 	if cfg.Encryption != nil && cfg.Encryption.KeyFile != "" {
 		files = append(files, cfg.Encryption.KeyFile)
 		cfg.Encryption.KeyFile = writeConfig(t, "1 rfc4106(gcm(aes)) 0123456789abcdef0123456789abcdef01234567 128\n")
@@ -220,7 +223,7 @@ func TestChartDoesWhatItsValuesSay(t *testing.T) {
 	if len(untested) > 0 {
 		t.Errorf("%v have neither an example in agentflags nor a case in testdata/chart", slices.Sorted(maps.Keys(untested)))
 	}
-	for _, name := range slices.Concat(settings.Names(agentflags.Set("")), settings.Names(proxyFlags())) {
+	for _, name := range slices.Concat(setting.Names(agentflags.Set("")), setting.Names(proxyFlags())) {
 		if !slices.Contains(flags, name) {
 			t.Errorf("no value gives --%s; add helm or noValue to its entry in agentflags", name)
 		}

@@ -15,17 +15,17 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/node"
 )
 
 // runAgentWith returns the Config that the agent gets from a command line.
-func runAgentWith(t *testing.T, args ...string) (agent.Config, result) {
+func runAgentWith(t *testing.T, args ...string) (node.Config, result) {
 	t.Helper()
-	var cfg agent.Config
-	defer func(run func(context.Context, agent.Config) error) { runAgent = run }(runAgent)
-	runAgent = func(_ context.Context, c agent.Config) error {
+	var cfg node.Config
+	defer func(run func(context.Context, node.Config) error) { runAgent = run }(runAgent)
+	runAgent = func(_ context.Context, c node.Config) error {
 		cfg = c
 		return nil
 	}
@@ -42,18 +42,17 @@ func writeConfig(t *testing.T, text string) string {
 	return path
 }
 
-func defaultAgentConfig() agent.Config {
-	return agent.Config{
-		StateDir: agent.DefaultStateDir, Socket: agent.DefaultSocket, Group: agent.DefaultGroup, ReaderGroup: agent.DefaultReaderGroup, BPFRoot: agent.DefaultBPFRoot,
-		EnableIPv4: true, EnableIPv6: true, ClusterAddress: agent.DefaultClusterAddress, Voters: agent.DefaultVoters, TunnelPort: agent.DefaultTunnelPort,
-		ArchiveInterval: 10 * time.Second, ArchiveFlowsMaxAge: 720 * time.Hour, DriftInterval: agent.DefaultDriftInterval, SnapshotThreshold: agent.DefaultSnapshotThreshold, CheckpointEvents: agent.DefaultCheckpointEvents, HistoryMaxBytes: agent.DefaultHistoryMaxBytes,
-		DNSProxy: agent.DNSProxyChild, IPv4Masquerade: true, IPv6Masquerade: true, FlowStoreMaxBytes: flows.DefaultMaxBytes, FlowStoreMaxAge: flows.DefaultMaxAge,
+func defaultAgentConfig() node.Config {
+	return node.Config{
+		StateDir: node.DefaultStateDir, Socket: "/run/varve/varve.sock", Group: "varve", ReaderGroup: "varve-reader", BPFRoot: node.DefaultBPFRoot,
+		EnableIPv4: true, EnableIPv6: true, ClusterAddress: node.DefaultClusterAddress, Voters: 3, TunnelPort: node.DefaultTunnelPort,
+		ArchiveInterval: 10 * time.Second, DriftInterval: 2 * time.Second, SnapshotThreshold: 32768, CheckpointEvents: 65536, HistoryMaxBytes: -1,
+		DNSProxy: node.DNSProxyChild, IPv4Masquerade: true, IPv6Masquerade: true, FlowStoreMaxBytes: flows.DefaultMaxBytes, FlowStoreMaxAge: flows.DefaultMaxAge,
 		Services: &dataplane.ServiceSpec{Sockets: true}, ClusterMeshStaleness: mesh.DefaultStaleness, NodeLabels: map[string]string{}, DirectRoutes: true,
 		LBMode:             "snat",
 		PolicyDenyResponse: "none",
-		GroupsInterval:     5 * time.Minute,
 		Timers:             member.Timers{ReportEvery: 2 * time.Second, SilentAfter: 10 * time.Second},
-		Defaulted:          agent.Defaulted{IPv4Masquerade: true, IPv6Masquerade: true, LeaveHostFirewall: true, ClusterAddress: true, EnableIPv4: true, EnableIPv6: true},
+		Defaulted:          node.Defaulted{IPv4Masquerade: true, IPv6Masquerade: true, LeaveHostFirewall: true, ClusterAddress: true, EnableIPv4: true, EnableIPv6: true},
 	}
 }
 
@@ -69,51 +68,52 @@ bpf-ct-max: 1000
 		name string
 		env  map[string]string
 		args []string
-		want func(*agent.Config)
+		want func(*node.Config)
 	}{
-		{name: "defaults", want: func(*agent.Config) {}},
+		{name: "defaults", want: func(*node.Config) {}},
 		{
 			name: "flags", args: []string{"--ipv4-range", "10.1.0.0/16", "--enable-ipv6=false", "--node-ip", "::ffff:192.0.2.9", "--log-format", "json", "--kube-apiserver", "--prometheus-serve-addr", "127.0.0.1:9962"},
-			want: func(c *agent.Config) {
+			want: func(c *node.Config) {
 				c.IPv4Range, c.EnableIPv6, c.Defaulted.EnableIPv6 = netip.MustParsePrefix("10.1.0.0/16"), false, false
 				c.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.9")}
 				c.KubeAPIServer = true
 				c.PrometheusServeAddr = "127.0.0.1:9962"
+				c.Listeners = map[string]string{"prometheus-serve-addr": "127.0.0.1:9962"}
 				c.DNSProxyArgs = []string{"--log-format=json"}
 			},
 		},
 		{
 			name: "of the DNS proxy", env: map[string]string{"VARVE_TOFQDNS_MIN_TTL": "60"},
 			args: []string{"--dns-socket", "/dns.sock", "--tofqdns-dns-reject-response-code", "nameError", "--tofqdns-proxy-response-max-delay", "1s"},
-			want: func(c *agent.Config) {
+			want: func(c *node.Config) {
 				c.DNSSocket = "/dns.sock"
 				c.DNSProxyArgs = []string{"--tofqdns-min-ttl=60", "--tofqdns-dns-reject-response-code=nameError", "--tofqdns-proxy-response-max-delay=1s"}
 			},
 		},
 		{
 			name: "a file that agent and proxy share", args: []string{"--config", writeConfig(t, "dns-log-max-bytes: 1048576\n")},
-			want: func(c *agent.Config) { c.DNSProxyArgs = []string{"--dns-log-max-bytes=1048576"} },
+			want: func(c *node.Config) { c.DNSProxyArgs = []string{"--dns-log-max-bytes=1048576"} },
 		},
 		{
 			name: "lifetimes", args: []string{"--bpf-ct-timeout-regular-tcp=6h", "--bpf-ct-timeout-regular-tcp-syn=20s", "--bpf-ct-timeout-regular-tcp-fin=3s", "--bpf-ct-timeout-regular-any=5s"},
-			want: func(c *agent.Config) {
+			want: func(c *node.Config) {
 				c.Lifetimes.TCP, c.Lifetimes.TCPSyn, c.Lifetimes.TCPFin, c.Lifetimes.Any = 21600, 20, 3, 5
 			},
 		},
 		{
 			name: "the longer lifetime wins", args: []string{"--bpf-ct-timeout-service-tcp=1m", "--bpf-ct-timeout-service-any=2m", "--bpf-ct-timeout-service-tcp-grace=5s"},
-			want: func(c *agent.Config) { c.Lifetimes.TCP, c.Lifetimes.Any = 86400, 120 },
+			want: func(c *node.Config) { c.Lifetimes.TCP, c.Lifetimes.Any = 86400, 120 },
 		},
 		{
 			name: "map sizes", args: []string{"--bpf-ct-global-tcp-max", "1000", "--bpf-ct-global-any-max", "500", "--bpf-policy-map-max", "10", "--bpf-map-max", "classes=20,events=4096", "--bpf-fragments-map-max", "7"},
-			want: func(c *agent.Config) {
+			want: func(c *node.Config) {
 				c.ConntrackMax, c.PolicyMax, c.FragmentsMax = 1500, 10, 7
 				c.MapMax = map[string]uint32{"classes": 20, "events": 4096}
 			},
 		},
 		{
 			name: "file", args: []string{"--config", file},
-			want: func(c *agent.Config) {
+			want: func(c *node.Config) {
 				c.StateDir, c.MTU, c.EnableIPv6, c.ConntrackMax = "/from/file", 9000, false, 1000
 				c.Defaulted.EnableIPv6 = false
 				c.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")}
@@ -123,7 +123,7 @@ bpf-ct-max: 1000
 			name: "flag before environment before file",
 			env:  map[string]string{"VARVE_CONFIG": file, "VARVE_STATE_DIR": "/from/env", "VARVE_MTU": "1400", "VARVE_NODE_IP": "192.0.2.7", "VARVE_SOCKET": "/env.sock"},
 			args: []string{"--mtu", "1300"},
-			want: func(c *agent.Config) {
+			want: func(c *node.Config) {
 				c.StateDir, c.MTU, c.EnableIPv6, c.ConntrackMax, c.Socket = "/from/env", 1300, false, 1000, "/env.sock"
 				c.Defaulted.EnableIPv6 = false
 				c.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.7")}
@@ -131,7 +131,7 @@ bpf-ct-max: 1000
 		},
 		{
 			name: "empty and unknown environment", env: map[string]string{"VARVE_STATE_DIR": "", "VARVE_SOMETHING": "x"},
-			want: func(*agent.Config) {},
+			want: func(*node.Config) {},
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -147,8 +147,8 @@ bpf-ct-max: 1000
 			}
 			want := defaultAgentConfig()
 			tt.want(&want)
-			want.Defaulted.StateDir = want.StateDir == agent.DefaultStateDir
-			if diff := cmp.Diff(want, cfg, cmpopts.IgnoreFields(agent.Config{}, "Logger", "Version", "GivenKeys", "SettingsChanged"),
+			want.Defaulted.StateDir = want.StateDir == node.DefaultStateDir
+			if diff := cmp.Diff(want, cfg, cmpopts.IgnoreFields(node.Config{}, "Features", "Logger", "Version", "GivenKeys", "SettingsChanged"),
 				cmp.Comparer(func(x, y netip.Addr) bool { return x == y }), cmp.Comparer(func(x, y netip.Prefix) bool { return x == y })); diff != "" {
 				t.Errorf("config (-want +got):\n%s", diff)
 			}

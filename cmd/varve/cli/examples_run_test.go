@@ -21,6 +21,7 @@ import (
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/proxy/dns"
 	"github.com/varve-net/varve/internal/proxy/process"
 )
@@ -57,7 +58,7 @@ func newSandbox(t *testing.T) *sandbox {
 	t.Cleanup(runtime.SetDefaultGOMAXPROCS) // the proxy raises it
 	t.Cleanup(func() { runAgent, runDNSProxy = agent.Run, process.Run })
 	// Agent and proxy name all wrong settings at once. One wrong setting keeps them from starting.
-	runAgent = func(ctx context.Context, c agent.Config) error {
+	runAgent = func(ctx context.Context, c node.Config) error {
 		c.Socket = ""
 		if c.Encryption != nil {
 			c.Encryption.KeyFile = keys

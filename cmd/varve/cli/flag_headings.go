@@ -6,7 +6,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
+	"github.com/varve-net/varve/internal/kit/setting"
 )
 
 // flagSection has the flags below one heading.
@@ -22,7 +22,7 @@ func flagSections(cmd *cobra.Command) (sections []flagSection) {
 	}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		title := "Common flags" // for --help
-		if heading := f.Annotations[settings.Heading]; heading != nil {
+		if heading := f.Annotations[setting.HeadingKey]; heading != nil {
 			title = heading[0]
 		}
 		i := slices.IndexFunc(sections, func(s flagSection) bool { return s.title == title })

@@ -7,15 +7,22 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
+	"github.com/varve-net/varve/internal/kit/setting"
 )
 
 const labelled = "drop:labelsContext=source_pod,source_app"
 
 // The commas in an option do not separate the items of the list.
 func TestHubbleMetricsInTheFile(t *testing.T) {
-	cfg, got := runAgentWith(t, "--config", writeConfig(t, "prometheus-serve-addr: 127.0.0.1:9962\nhubble-metrics:\n- "+labelled+"\n- flow\n"))
-	if diff := cmp.Diff([]string{labelled, "flow"}, cfg.HubbleMetrics); diff != "" {
-		t.Errorf("%+v\n%s", got, diff)
+	flags := agentflags.Set(writeConfig(t, "hubble-metrics:\n- "+labelled+"\n- flow\n"))
+	if err := setting.Load(flags); err != nil {
+		t.Fatal(err)
+	}
+	got, err := flags.GetStringArray("hubble-metrics")
+	if diff := cmp.Diff([]string{labelled, "flow"}, got); diff != "" || err != nil {
+		t.Errorf("%v\n%s", err, diff)
 	}
 }
 

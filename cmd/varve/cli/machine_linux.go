@@ -16,7 +16,7 @@ import (
 var (
 	runAgent      = agent.Run
 	runDNSProxy   = process.Run
-	enforceStored = agent.Config.EnforceStored
+	enforceStored = agent.EnforceStored
 )
 
 func thisMachine(out *output.Printer, agentConfig string) machine {
@@ -33,7 +33,7 @@ func thisMachine(out *output.Printer, agentConfig string) machine {
 		recover:    agentcmd.Recover(out, agentConfig),
 
 		enforceStored: func(ctx context.Context, cmd *cobra.Command, args []string) error {
-			return enforceStored(agentcmd.SalvageConfig(cmd, args), ctx)
+			return enforceStored(ctx, agentcmd.SalvageConfig(cmd, args))
 		},
 		newKernelEngine: agentcmd.NewKernelEngine,
 		writeFindings: func(ctx context.Context, socket string, w io.Writer) error {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/node"
 )
 
 // TestMain removes settings from the environment, so that those of the user who runs the tests have no
@@ -19,8 +19,8 @@ func TestMain(m *testing.M) {
 			os.Unsetenv(name)
 		}
 	}
-	os.Setenv("XDG_CONFIG_HOME", "/nonexistent")                             // the user's contexts
-	debug.SetGCPercent(400)                                                  // thousands of commands each build the tree of all commands
-	enforceStored = func(agent.Config, context.Context) error { return nil } // it would read the state of this machine
+	os.Setenv("XDG_CONFIG_HOME", "/nonexistent")                            // the user's contexts
+	debug.SetGCPercent(400)                                                 // thousands of commands each build the tree of all commands
+	enforceStored = func(context.Context, node.Config) error { return nil } // it would read the state of this machine
 	os.Exit(m.Run())
 }

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -19,8 +19,8 @@ func TestDashIsStandardInput(t *testing.T) {
 	t.Setenv("VARVE_SOCKET", startFakeAgent(t).socket)
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
-	defer func(run func(context.Context, agent.Config) error) { runAgent = run }(runAgent)
-	runAgent = func(_ context.Context, c agent.Config) error { return errors.New("zone " + c.Zone) }
+	defer func(run func(context.Context, node.Config) error) { runAgent = run }(runAgent)
+	runAgent = func(_ context.Context, c node.Config) error { return errors.New("zone " + c.Zone) }
 	const once = "standard input can be read only once"
 	for _, tt := range []struct {
 		line, stdin string

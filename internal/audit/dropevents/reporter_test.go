@@ -23,10 +23,10 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/access"
+	"github.com/varve-net/varve/internal/kit/feature"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/tenant"
-	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
@@ -34,6 +34,9 @@ import (
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/policy"
 )
+
+// NewServer returns HandlerFor of a new server. An external test file sets it, because the server imports this package.
+var NewServer func(*flows.Store, feature.APIConfig) func(func() (access.Actor, error)) http.Handler
 
 // kit is a Reporter with a real log, flow record and API.
 type kit struct {
@@ -60,14 +63,14 @@ func newKit(t *testing.T) *kit {
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); k.record.Run(t.Context()) }()
 	t.Cleanup(func() { <-stopped; k.record.Close() })
-	api := server.New(server.Config{
-		Cluster: testlog.Cluster, Node: recorded.Node, Log: k.log, Flows: k.record, Logger: logger,
+	handlerFor := NewServer(k.record, feature.APIConfig{
+		Cluster: testlog.Cluster, Node: recorded.Node, Log: k.log, Logger: logger,
 		Past: past.New(past.Config{Log: k.log, Cluster: testlog.Cluster, Checkpoints: k.log.History()}),
 	})
 	k.Reporter = New(Config{Pods: k, View: k.log.View, Leads: func() bool { return true }, Logger: logger})
 	k.api = func(limit *tenant.Limit) http.Handler {
 		k.calls++
-		return api.HandlerFor(func() (server.Actor, error) { return access.Reader("test", limit), nil })
+		return handlerFor(func() (access.Actor, error) { return access.Reader("test", limit), nil })
 	}
 	return k
 }

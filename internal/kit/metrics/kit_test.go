@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/x/version"
 	"github.com/varve-net/varve/log"
@@ -93,26 +92,10 @@ func newKit(t *testing.T) *kit {
 
 func (k *kit) attach() {
 	k.Ready(Sources{
-		Node: testNode, Voter: true, Log: k.log, Datapath: k.kernel,
-		InForce:         func() log.Revision { return log.Revision(k.inForce.Load()) },
-		Unready:         func() map[fsm.EndpointRef]string { return k.unready },
-		Health:          func() map[string]error { return map[string]error{"projection": k.health, "log": nil} },
-		ArchiveBehind:   func() time.Duration { return 0 },
-		JetStreamBehind: func() time.Duration { return 0 },
-		Outages: func(context.Context) (map[[2]string]int, bool, error) {
-			return map[[2]string]int{{"shop", "policy"}: 1}, true, nil
-		},
-		Upgrade: func() (bool, int64, int) { return true, 1, 0 },
-		Overuses: func() []datapath.Overuse {
-			return []datapath.Overuse{{Endpoint: "default/web", Resource: "names", Uses: 6, Limit: 4}}
-		},
-		Reach:    func() map[string][3]int { return map[string][3]int{"node": {2, 1, 0}, "endpoint": {2, 0, 0}} },
-		NAT:      func() datapath.NATUse { return datapath.NATUse{} },
-		Findings: func() map[string]int { return map[string]int{"invalid_policy": 1} },
-		BGP:      func() []BGPSession { return []BGPSession{{BFD: true, Families: []BGPFamily{{Name: "ipv4"}}}} },
-		Flows: func() flows.Stats {
-			return flows.Stats{Bytes: 4096, FromNS: 1.5e9, Observed: 17, Lost: 2, Overflowed: 3}
-		},
+		Node: testNode, Log: k.log, Datapath: k.kernel,
+		InForce: func() log.Revision { return log.Revision(k.inForce.Load()) },
+		Unready: func() map[fsm.EndpointRef]string { return k.unready },
+		Health:  func() map[string]error { return map[string]error{"projection": k.health, "log": nil} },
 	})
 }
 

@@ -1,4 +1,5 @@
-// Package metrics has the agent's metrics for Prometheus. Names begin with varve_. If Cilium has a metric
+// Package metrics has the core's metrics for Prometheus, and lets features add theirs.
+// Names begin with varve_. If Cilium has a metric
 // with the same name after its prefix, both mean the same. docs/reference/metrics.md lists all metrics; a test checks
 // the list.
 //
@@ -74,29 +75,24 @@ var outcomes = map[log.Outcome]string{
 	log.OutcomeRepeat:   "repeat",
 }
 
-// Metrics has all metrics of an agent. It is safe for concurrent use.
+// Metrics has the metrics of an agent. It is safe for concurrent use.
 type Metrics struct {
 	registry *prometheus.Registry
 	logger   *slog.Logger
-	outages  outageCounts
+	declared []*Series
 
-	policyDelay       prometheus.Histogram
+	policyDelay       prometheus.Observer
 	regenerationTime  *prometheus.HistogramVec // scope, status
 	regenerations     *prometheus.CounterVec   // outcome
 	mapOps            *prometheus.CounterVec   // map_name, operation, outcome
 	bootstrap         *prometheus.HistogramVec // scope, outcome
-	commits           prometheus.Histogram
+	commits           prometheus.Observer
 	appends           *prometheus.CounterVec // outcome
 	digestMismatches  *prometheus.CounterVec // digest
 	mapDriftsRepaired *prometheus.CounterVec // map_name
 	nodeEvents        *prometheus.CounterVec // event_type, source
 	validations       prometheus.Counter
-	reach             *prometheus.HistogramVec
-	encryptedNodes    *prometheus.GaugeVec   // state
-	encryptionErrors  *prometheus.CounterVec // error
-	addressMoves      *prometheus.CounterVec // cause
 
-	l2     *L2
 	rounds rounds
 	rows   atomic.Pointer[writtenTables] // nil before the first round
 
@@ -110,48 +106,35 @@ type Metrics struct {
 // New makes the metrics of an agent that is starting.
 func New(v version.Info, logger *slog.Logger) *Metrics {
 	m := &Metrics{registry: prometheus.NewRegistry(), logger: logger, notReady: "the agent is starting"}
-	m.l2 = newL2(m.registry)
-	m.policyDelay = histogram("policy_implementation_delay",
-		"Seconds from the event of a policy change until it is in force on this node, by the wall clock. If the clock was set back meanwhile, the value is 0.", 0.0005, 18)
-	m.regenerationTime = histograms("endpoint_regeneration_time_stats_seconds",
+	m.policyDelay = m.Histograms("policy_implementation_delay",
+		"Seconds from the event of a policy change until it is in force on this node, by the wall clock. If the clock was set back meanwhile, the value is 0.", 0.0005, 18).WithLabelValues()
+	m.regenerationTime = m.Histograms("endpoint_regeneration_time_stats_seconds",
 		"Time to update all endpoints of this node to a new revision: policyCalculation computes the tables, mapSync writes the differences, total is both.",
 		0.0001, 18, "scope", "status")
-	m.regenerations = counters("endpoint_regenerations_total",
+	m.regenerations = m.Counters("endpoint_regenerations_total",
 		"Attempts to update all endpoints of this node to a new revision.", "outcome")
-	m.mapOps = counters("bpf_map_ops_total",
+	m.mapOps = m.Counters("bpf_map_ops_total",
 		"Rows written (update) and deleted (delete) in successful updates. fail: rows that did not fit into a map. Other failures are in endpoint_regenerations_total.", "map_name", "operation", "outcome")
-	m.bootstrap = histograms("agent_bootstrap_seconds",
+	m.bootstrap = m.Histograms("agent_bootstrap_seconds",
 		"Time from the agent's start to the end of a phase. restore: the log was replayed. bpfBase: programs and maps are loaded. mapsInit: the maps have all rows. overall: the API answers.", 0.01, 14, "scope", "outcome")
-	m.commits = histogram("log_commit_seconds",
-		"Time until a Raft entry is durable and applied. An entry has all events that were waiting.", 0.0001, 16)
-	m.appends = counters("log_append_total",
+	m.commits = m.Histograms("log_commit_seconds",
+		"Time until a Raft entry is durable and applied. An entry has all events that were waiting.", 0.0001, 16).WithLabelValues()
+	m.appends = m.Counters("log_append_total",
 		"Events proposed to the log: applied, rejected, conflict (the stream was not at the expected revision), repeat (a request id seen before), error (any other reason, such as a full disk).", "outcome")
-	m.digestMismatches = counters("digest_mismatch_total",
+	m.digestMismatches = m.Counters("digest_mismatch_total",
 		"How often two digests differed that should be equal. tables: the kernel's maps and the tables computed from the log, compared by varve status --verify. state: the state at the agent's start and the one computed from its history, compared after each start.", "digest")
-	m.mapDriftsRepaired = counters("map_drift_repaired_total",
+	m.mapDriftsRepaired = m.Counters("map_drift_repaired_total",
 		"Rows of BPF maps that somebody else had changed and that were repaired.", "map_name")
-	m.nodeEvents = counters("nodes_all_events_received_total",
+	m.nodeEvents = m.Counters("nodes_all_events_received_total",
 		"Events about nodes that this one has received: add, update, delete. source is log.", "event_type", "source")
-	m.validations = prometheus.NewCounter(prometheus.CounterOpts{
-		Namespace: namespace, Name: "nodes_all_datapath_validations_total",
-		Help: "How often the whole datapath of this node was checked; differences are repaired.",
-	})
-	m.reach = histograms("node_health_connectivity_latency_seconds",
-		"Time until another node (type node), or one of its endpoints (endpoint), answered a probe. Probes use the same path as containers' packets.", 0.0001, 14, "type", "address_type", "protocol")
-	m.encryptedNodes = prometheus.NewGaugeVec(prometheus.GaugeOpts{
-		Namespace: namespace, Name: "ipsec_peers",
-		Help: "Addresses of other nodes, by how packets to them are sent: encrypted, plain (clear text), or waiting (dropped until they can be encrypted again). 0 without --enable-ipsec.",
-	}, []string{"state"})
-	m.encryptionErrors = counters("ipsec_xfrm_error_total",
-		"Packets that the kernel's IPsec has dropped since the agent's start, by the kernel's name for the reason (/proc/net/xfrm_stat).", "error")
-	m.addressMoves = counters("l2_moves_total", "Addresses whose owner this node has changed as the leader: new, failure, planned, ineligible (no policy, backend or link), balance.", "cause")
+	m.validations = m.Counters("nodes_all_datapath_validations_total",
+		"How often the whole datapath of this node was checked; differences are repaired.").WithLabelValues()
 	m.initSeries()
 
-	m.registry.MustRegister(
-		m.policyDelay, m.regenerationTime, m.regenerations, m.mapOps, m.bootstrap, m.commits, m.appends,
-		m.digestMismatches, m.mapDriftsRepaired, m.nodeEvents, m.validations, m.reach, m.encryptedNodes, m.encryptionErrors, buildInfo(v), scrapeCollector{m},
-		m.addressMoves, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-	)
+	m.Gauges("build_info", "Always 1; the labels have the version of varve.", "version", "revision", "goversion", "goos", "goarch").
+		WithLabelValues(v.Version, v.Commit, v.Go, runtime.GOOS, runtime.GOARCH).Set(1)
+	m.Declare(scraped...)
+	m.registry.MustRegister(scrapeCollector{m}, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }
 
@@ -170,52 +153,11 @@ func (m *Metrics) initSeries() {
 	for _, kind := range []string{nodeAdd, nodeUpdate, nodeDelete} {
 		m.nodeEvents.WithLabelValues(kind, sourceLog)
 	}
-	for _, kind := range []string{"node", "endpoint"} {
-		m.reach.WithLabelValues(kind, "primary", "icmp")
-	}
-	for _, cause := range []string{"new", "failure", "planned", "ineligible", "balance"} {
-		m.addressMoves.WithLabelValues(cause)
-	}
-	for _, state := range []string{"encrypted", "plain", "waiting"} {
-		m.encryptedNodes.WithLabelValues(state)
-	}
-	for _, reason := range []string{"XfrmInNoStates", "XfrmInStateProtoError", "XfrmInTmplMismatch", "XfrmOutNoStates", "XfrmOutPolBlock"} {
-		m.encryptionErrors.WithLabelValues(reason)
-	}
 	m.digestMismatches.WithLabelValues(DigestTables)
 	m.digestMismatches.WithLabelValues(DigestState)
 	for _, o := range []string{success, fail} {
 		m.regenerations.WithLabelValues(o)
 	}
-}
-
-func buildInfo(v version.Info) prometheus.Collector {
-	g := prometheus.NewGauge(prometheus.GaugeOpts{
-		Namespace: namespace, Name: "build_info", Help: "Always 1; the labels have the version of varve.",
-		ConstLabels: prometheus.Labels{
-			"version": v.Version, "revision": v.Commit, "goversion": v.Go, "goos": runtime.GOOS, "goarch": runtime.GOARCH,
-		},
-	})
-	g.Set(1)
-	return g
-}
-
-// histogram makes a histogram with count buckets. The argument first is the upper bound of the first bucket, in
-// seconds; each next bound is twice as high.
-func histogram(name, help string, first float64, count int) prometheus.Histogram {
-	return prometheus.NewHistogram(prometheus.HistogramOpts{
-		Namespace: namespace, Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, count),
-	})
-}
-
-func histograms(name, help string, first float64, count int, labels ...string) *prometheus.HistogramVec {
-	return prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Namespace: namespace, Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(first, 2, count),
-	}, labels)
-}
-
-func counters(name, help string, labels ...string) *prometheus.CounterVec {
-	return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: namespace, Name: name, Help: help}, labels)
 }
 
 // ObserveCommit counts one Raft entry and its events. It is used as raftlog.Config.Observe.
@@ -311,27 +253,6 @@ func (m *Metrics) DigestMismatch(digest string) { m.digestMismatches.WithLabelVa
 func (m *Metrics) MapDriftRepaired(mapName string, rows int) {
 	m.mapDriftsRepaired.WithLabelValues(mapName).Add(float64(rows))
 }
-
-// ObserveReach records how long another node (kind "node"), or one of its endpoints ("endpoint"), took to
-// answer.
-func (m *Metrics) ObserveReach(kind string, latency time.Duration) {
-	m.reach.WithLabelValues(kind, "primary", "icmp").Observe(latency.Seconds())
-}
-
-// ObserveEncryption records how many addresses of other nodes are in each state (see package ipsec).
-func (m *Metrics) ObserveEncryption(states map[string]int) {
-	for state, n := range states {
-		m.encryptedNodes.WithLabelValues(state).Set(float64(n))
-	}
-}
-
-// EncryptionFailed counts packets that the kernel's IPsec has dropped.
-func (m *Metrics) EncryptionFailed(reason string, packets uint64) {
-	m.encryptionErrors.WithLabelValues(reason).Add(float64(packets))
-}
-
-// AddressMoved counts an announced address whose owner this node has changed.
-func (m *Metrics) AddressMoved(cause string) { m.addressMoves.WithLabelValues(cause).Inc() }
 
 // DatapathValidated counts a check of the whole datapath.
 func (m *Metrics) DatapathValidated() { m.validations.Inc() }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/prometheus/client_golang/prometheus/testutil"
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/varve-net/varve/bpf/abi"
@@ -228,34 +227,6 @@ func TestHooks(t *testing.T) {
 		"agent_bootstrap_seconds success overall": 1, "digest_mismatch_total tables": 1,
 		"map_drift_repaired_total policy": 3, "map_drift_repaired_total classes": 0,
 	})
-}
-
-func TestNames(t *testing.T) {
-	k := newKit(t)
-	k.attach()
-	k.mustAppend(joined())
-	k.round(dataplane.Stats{}, nil)
-	k.Bootstrapped("overall", time.Second)
-	var names []string
-	families, err := k.registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range families {
-		if strings.HasPrefix(f.GetName(), namespace+"_") {
-			names = append(names, f.GetName())
-		}
-	}
-	if len(names) < 20 {
-		t.Fatalf("only %d metrics", len(names))
-	}
-	problems, err := testutil.GatherAndLint(k.registry, names...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, p := range problems {
-		t.Errorf("%s: %s", p.Metric, p.Text)
-	}
 }
 
 func TestServer(t *testing.T) {

@@ -182,7 +182,7 @@ func leavesTheArchive(t *testing.T, c Config, waiting *archive.Writer) {
 			}
 			return err
 		})
-		g, may := &ArchiveGuard{StateDir: c.StateDir, Writer: waiting}, make(chan bool, 1)
+		g, may := &archive.Guard{StateDir: c.StateDir, Writer: waiting}, make(chan bool, 1)
 		go func() { may <- g.Await(ctx) }()
 		testwait.True(t, "the check says that the archive is in use", func() bool {
 			_, err := g.Before(func(context.Context) (string, error) { return "", nil })(ctx)
@@ -193,7 +193,7 @@ func leavesTheArchive(t *testing.T, c Config, waiting *archive.Writer) {
 		}
 		return nil
 	}))
-	if g := (&ArchiveGuard{StateDir: c.StateDir, Writer: waiting}); !g.Await(t.Context()) {
+	if g := (&archive.Guard{StateDir: c.StateDir, Writer: waiting}); !g.Await(t.Context()) {
 		t.Error("the copy may not write after the cluster has ended")
 	}
 }
@@ -220,7 +220,7 @@ func TestACopySharesTheArchiveWithItsOwnCluster(t *testing.T) {
 		defer func() { stop(); <-ended }()
 		go func() { defer close(ended); leader.Run(ctx) }()
 		testwait.True(t, "the leader has written", func() bool { return leader.Copied() > 0 })
-		if g := (&ArchiveGuard{StateDir: c.StateDir, Writer: writer("n1")}); !g.Await(ctx) {
+		if g := (&archive.Guard{StateDir: c.StateDir, Writer: writer("n1")}); !g.Await(ctx) {
 			t.Error("the node never writes to the archive of its own cluster")
 		}
 		return nil

@@ -14,6 +14,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/nodes/boot"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -64,7 +65,7 @@ func (s *start) create() error {
 			return err
 		}
 	}
-	_, err := cluster.LoadOrCreateIdentity(s.StateDir, cmp.Or(s.Cluster, DefaultCluster), s.Node)
+	_, err := cluster.LoadOrCreateIdentity(s.StateDir, cmp.Or(s.Cluster, node.DefaultCluster), s.Node)
 	return err
 }
 

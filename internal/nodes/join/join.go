@@ -27,9 +27,6 @@ import (
 	"github.com/varve-net/varve/internal/proxy/process"
 )
 
-// DefaultCluster is the name of a new cluster that was given none.
-const DefaultCluster = "default"
-
 // Config says how a machine finds its cluster.
 type Config struct {
 	StateDir, DNSSocket string

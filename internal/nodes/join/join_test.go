@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/internal/kit/node"
 )
 
 func TestAMachineKeepsItsIdentity(t *testing.T) {
 	c := machine(t, "n1")
 	first, err := identity(t, c)
-	if first.Cluster != DefaultCluster || first.ServerID == "" || err != nil {
+	if first.Cluster != node.DefaultCluster || first.ServerID == "" || err != nil {
 		t.Fatalf("%+v, %v", first, err)
 	}
 	c.Node = "n2"

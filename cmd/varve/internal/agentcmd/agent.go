@@ -10,21 +10,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/x/version"
 )
 
 // Agent returns `varve agent`. configFile is the default file with settings, and run runs the agent.
-func Agent(out *output.Printer, configFile string, run func(context.Context, agent.Config) error) *cobra.Command {
+func Agent(out *output.Printer, configFile string, run func(context.Context, node.Config) error) *cobra.Command {
 	var f agentflags.Agent
-	var df agentflags.Proxy
-	var proxy dns.Config
-	cfg := agent.Config{Version: version.String()}
+	cfg := node.Config{Version: version.String()}
 	cmd := &cobra.Command{
 		Use:   "agent",
 		Short: "Run the agent of this node",
@@ -45,11 +43,13 @@ keys are named as the flags are, and the default.`,
 			if err := loadSettings(cmd.Flags(), &cfg); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
-			if err := errors.Join(f.Fill(&cfg, out.Stderr), df.Check(&proxy)); err != nil {
+			if err := f.Fill(&cfg, out.Stderr); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
-			cfg.DNSProxyArgs, cfg.Defaulted = df.Args(cmd.Flags()), f.Defaulted(cmd)
-			cfg.GivenKeys = settings.Given(cmd.Flags())
+			if err := cfg.Connect(); err != nil {
+				return &exit.Error{Code: exit.Usage, Err: err}
+			}
+			cfg.GivenKeys = setting.Given(cmd.Flags())
 			notifySystemd(cmd.Context(), &cfg)
 			err := run(cmd.Context(), cfg)
 			if errors.Is(err, agent.ErrNewSettings) && cmd.Context().Err() == nil {
@@ -62,16 +62,16 @@ keys are named as the flags are, and the default.`,
 			return err
 		},
 	}
-	f.AddAll(cmd, &cfg, &df, &proxy, configFile)
+	f.AddAll(cmd, &cfg, configFile)
 	return cmd
 }
 
-// SalvageConfig returns what [agent.Config.EnforceStored] needs, from settings that `varve agent` has refused. cmd is
+// SalvageConfig returns what [agent.EnforceStored] needs, from settings that `varve agent` has refused. cmd is
 // that command, and args is its whole command line.
-func SalvageConfig(cmd *cobra.Command, args []string) agent.Config {
-	return agent.Config{
-		StateDir: settings.Salvage(cmd.Flags(), args, "state-dir"),
-		BPFRoot:  settings.Salvage(cmd.Flags(), args, "bpf-root"),
+func SalvageConfig(cmd *cobra.Command, args []string) node.Config {
+	return node.Config{
+		StateDir: setting.Salvage(cmd.Flags(), args, "state-dir"),
+		BPFRoot:  setting.Salvage(cmd.Flags(), args, "bpf-root"),
 		Logger:   slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
-	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/node"
 )
 
 // bootWait is how long the host's network may wait for the agent. After that the boot goes on, so that an agent
@@ -16,7 +16,7 @@ const bootWait = 3 * time.Minute
 
 // notifySystemd tells systemd when the node enforces policy, if systemd asks for that (Type=notify). The shipped
 // unit makes the network and the containers wait for it. It sets cfg.Ready and cfg.Waits.
-func notifySystemd(ctx context.Context, cfg *agent.Config) {
+func notifySystemd(ctx context.Context, cfg *node.Config) {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}

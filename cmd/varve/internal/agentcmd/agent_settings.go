@@ -8,19 +8,19 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/internal/agent"
+	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/kit/setting"
 )
 
-// loadSettings is [settings.Load]. It also tells cfg what the agent must know about its configuration file.
-func loadSettings(flags *pflag.FlagSet, cfg *agent.Config) error {
-	isGiven := func(name string) bool { return flags.Changed(name) || os.Getenv(settings.EnvName(name)) != "" }
-	onlyMachinesFile := !isGiven(settings.FileFlag) && !isGiven("bpf-root")
-	if err := settings.Load(flags); err != nil {
+// loadSettings is [setting.Load]. It also tells cfg what the agent must know about its configuration file.
+func loadSettings(flags *pflag.FlagSet, cfg *node.Config) error {
+	isGiven := func(name string) bool { return flags.Changed(name) || os.Getenv(setting.EnvName(name)) != "" }
+	onlyMachinesFile := !isGiven(setting.FileFlag) && !isGiven("bpf-root")
+	if err := setting.Load(flags); err != nil {
 		return err
 	}
 	cfg.OwnsMachine = onlyMachinesFile && flags.Changed("bpf-root")
-	path := flags.Lookup(settings.FileFlag).Value.String()
+	path := flags.Lookup(setting.FileFlag).Value.String()
 	loaded := regularContent(path)
 	cfg.SettingsChanged = func() bool {
 		now := regularContent(path)

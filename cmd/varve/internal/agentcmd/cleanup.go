@@ -17,14 +17,15 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
 	"github.com/varve-net/varve/cmd/varve/internal/leftover"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/cni"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
+	"github.com/varve-net/varve/internal/nodes/nodesfeature"
 	"github.com/varve-net/varve/internal/x/socket"
 )
 
@@ -64,7 +65,7 @@ with the same settings: flags, environment or configuration file.`,
 					return err
 				}
 			}
-			if err := settings.Load(agentFlags); err != nil {
+			if err := setting.Load(agentFlags); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			setting := func(name string) string { return agentFlags.Lookup(name).Value.String() }
@@ -80,7 +81,7 @@ with the same settings: flags, environment or configuration file.`,
 	flags.BoolVar(&dryRun, "dry-run", false, "only show what would be removed")
 	flags.BoolVar(&state, "delete-state", false, "delete the state directory too: the log, its history and the flow record are lost")
 	flags.BoolVar(&stay, "stay", false, "do not end after the cleanup; for a DaemonSet, whose pods must keep running")
-	for _, name := range []string{"state-dir", "bpf-root", "dns-socket", "cni-conf-dir", "cni-bin-dir", settings.FileFlag} {
+	for _, name := range []string{"state-dir", "bpf-root", "dns-socket", "cni-conf-dir", "cni-bin-dir", setting.FileFlag} {
 		flags.AddFlag(agentFlags.Lookup(name))
 	}
 	return out.WithFlag(cmd)
@@ -93,7 +94,7 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 	if err := refuseIfAgentRuns(ctx, socket); err != nil {
 		return err
 	}
-	kernel := dataplane.Config{PinDir: setting("bpf-root"), HostRecord: agent.HostRecord(dir)}
+	kernel := dataplane.Config{PinDir: setting("bpf-root"), HostRecord: node.HostRecord(dir)}
 	left, release, err := dataplane.Leftovers(ctx, kernel, datapath.HostPrefix)
 	if errors.Is(err, dataplane.ErrPinsBusy) {
 		return exit.Nof("%w", err)
@@ -104,10 +105,10 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 	defer func() { _ = release() }() // the lock ends with the process anyway
 	dnsSocket := setting("dns-socket")
 	if dnsSocket == "" {
-		dnsSocket = filepath.Join(filepath.Dir(socket), filepath.Base(agent.DefaultDNS))
+		dnsSocket = filepath.Join(filepath.Dir(socket), filepath.Base(node.DefaultDNS))
 	}
 	left = append(append(leftover.Proxy(ctx, dnsSocket), left...), leftover.Files(socket, dnsSocket, dir, state)...)
-	folder, remove := agent.Config{BPFRoot: kernel.PinDir}.NodeMark()
+	folder, remove := nodesfeature.ExistingMark(kernel.PinDir)
 	if folder != "" {
 		const what = "remove the mark that this machine is a node, and its last host firewall"
 		left = append(left, dataplane.Leftover{Kind: "file", Name: folder, What: what, Remove: remove})

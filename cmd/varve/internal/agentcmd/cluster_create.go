@@ -11,6 +11,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
@@ -43,7 +44,7 @@ runs, the cluster begins at its next start.`,
 		if err != nil {
 			return err
 		}
-		if err := given.cfg.AllowCreate(cmd.Context()); err != nil {
+		if err := agent.AllowCreate(cmd.Context(), given.cfg); err != nil {
 			return exit.Nof("no cluster was created: %w", err)
 		}
 		text := "the cluster begins when the agent starts"

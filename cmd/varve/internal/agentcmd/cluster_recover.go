@@ -16,11 +16,11 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -68,7 +68,7 @@ follower. Stop the agent first. The command says what it will do, and asks.`,
 				return exit.Usagef("--output %s: the command cannot ask for a confirmation; give --yes, or --dry-run to see what would be lost",
 					out.Format)
 			}
-			if err := settings.Load(agentFlags); err != nil {
+			if err := setting.Load(agentFlags); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			return recoverCluster(cmd.Context(), out, cmd.InOrStdin(), agentFlags.Lookup("state-dir").Value.String(), yes, dryRun)
@@ -77,7 +77,7 @@ follower. Stop the agent first. The command says what it will do, and asks.`,
 	flags := cmd.Flags()
 	flags.BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	flags.BoolVar(&dryRun, "dry-run", false, "only show what would be done and lost")
-	for _, name := range []string{"state-dir", settings.FileFlag} {
+	for _, name := range []string{"state-dir", setting.FileFlag} {
 		flags.AddFlag(agentFlags.Lookup(name))
 	}
 	return out.WithFlag(cmd)

@@ -10,18 +10,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/proxy/dns"
 	"github.com/varve-net/varve/internal/proxy/process"
+	"github.com/varve-net/varve/internal/proxy/proxyfeature"
 	"github.com/varve-net/varve/internal/x/version"
 )
 
 // DNSProxy returns `varve dns-proxy`. configFile is the default file with settings, and run runs the proxy.
 func DNSProxy(out *output.Printer, configFile string, run func(context.Context, process.Config) error) *cobra.Command {
-	var f agentflags.Proxy
+	var f proxyfeature.ProcessFlags
 	cfg := process.Config{}
 	cfg.Version = version.String()
 	cmd := &cobra.Command{
@@ -43,7 +44,7 @@ file, default. It ignores settings in the file that only the agent has.`,
 		Args: cmdline.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.Flags().SetOutput(out.Stderr) // for warnings about the file
-			if err := settings.Load(cmd.Flags(), settings.Names(agentflags.Set(configFile))...); err != nil {
+			if err := setting.Load(cmd.Flags(), setting.Names(agentflags.Set(configFile))...); err != nil {
 				return &exit.Error{Code: exit.Usage, Err: err}
 			}
 			if err := f.Fill(&cfg, out.Stderr); err != nil {

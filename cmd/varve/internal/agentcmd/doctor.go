@@ -15,6 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/node"
 )
 
 // Doctor returns `varve doctor`.
@@ -79,7 +80,7 @@ func WriteFindings(ctx context.Context, configFile string, socket string, w io.W
 func diagnose(ctx context.Context, given *agentSettings, needs doctor.Config) doctor.Report {
 	report := doctor.Run(ctx, needs)
 	report.Findings = append(report.Findings, given.unseen...)
-	start, err := given.cfg.PlanStart(ctx)
+	start, err := agent.PlanStart(ctx, given.cfg)
 	if err == nil {
 		report.Start, report.OK = &start, report.OK && !start.Blocked
 		return report
@@ -92,7 +93,7 @@ func diagnose(ctx context.Context, given *agentSettings, needs doctor.Config) do
 }
 
 // tryPrograms loads the programs that the settings need, with maps of their own, and releases them.
-func tryPrograms(cfg *agent.Config) error {
+func tryPrograms(cfg *node.Config) error {
 	objs, err := bpf.LoadUnpinned(map[string]uint32{"ct4": 1024, "ct6": 1024})
 	if err != nil {
 		return err

@@ -20,12 +20,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/doctor"
+	"github.com/varve-net/varve/internal/doctor/doctorfeature"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/proxy/dns"
+	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/system"
@@ -35,21 +35,21 @@ import (
 type agentSettings struct {
 	set   *pflag.FlagSet
 	flags agentflags.Agent
-	cfg   agent.Config
+	cfg   node.Config
 	// unseen has a warning for each input that a running agent has not given.
 	unseen []doctor.Finding
 }
 
 func addAgentSettings(configFile string, cmd *cobra.Command) *agentSettings {
 	s := &agentSettings{set: pflag.NewFlagSet("agent", pflag.ContinueOnError)}
-	s.flags.AddAll(cmd, &s.cfg, new(agentflags.Proxy), new(dns.Config), configFile)
+	s.flags.AddAll(cmd, &s.cfg, configFile)
 	s.set.AddFlagSet(cmd.Flags()) // without the flags that the command adds later
 	return s
 }
 
 // hide leaves the list of settings to `varve agent --help`.
 func (s *agentSettings) hide() {
-	s.set.VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != settings.FileFlag && f.Name != "socket" })
+	s.set.VisitAll(func(f *pflag.Flag) { f.Hidden = f.Name != setting.FileFlag && f.Name != "socket" })
 }
 
 // ofThisMachine is machineNeeds for a command that refuses to work on another machine.
@@ -72,8 +72,8 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 	path := s.cfg.Socket
 	if !s.set.Changed("socket") {
 		first := addAgentSettings(configFile, &cobra.Command{})
-		if s.set.Changed(settings.FileFlag) {
-			err = first.set.Set(settings.FileFlag, s.flags.Config)
+		if s.set.Changed(setting.FileFlag) {
+			err = first.set.Set(setting.FileFlag, s.flags.Config)
 		}
 		if err := errors.Join(err, first.load()); err != nil {
 			return needs, err
@@ -93,13 +93,11 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 	if err := errors.Join(err, s.load()); err != nil {
 		return needs, err
 	}
-	// After the logger, fill only makes the client for Kubernetes, which works only in a pod.
-	if err := s.flags.Fill(&s.cfg, io.Discard); err != nil && s.cfg.Logger == nil {
+	if err := s.flags.Fill(&s.cfg, io.Discard); err != nil {
 		return needs, err
 	}
-	s.cfg.Defaulted.ClusterAddress = !s.flags.Given("cluster-address")
-	s.cfg.Defaulted.StateDir = !s.flags.Given("state-dir")
-	needs = s.cfg.MachineNeeds()
+	_ = s.cfg.Connect() // the client for Kubernetes works only in a pod
+	needs = doctorfeature.MachineNeeds(&s.cfg)
 	needs.Running, needs.AgentPID = running, pid
 	if running {
 		ranges, several, err := clusterRanges(ctx, path)
@@ -114,7 +112,7 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 
 // load reads the environment and the file. Only root may read the package's file, since it can have a token.
 func (s *agentSettings) load() error {
-	err := settings.Load(s.set)
+	err := setting.Load(s.set)
 	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
 		s.noteUnseen("settings", "the agent's settings cannot be read: "+err.Error(), "run `sudo varve doctor`")
 		return nil
@@ -162,7 +160,7 @@ func (s *agentSettings) takeFrom(pid int) error {
 		if given[f.Name] {
 			return nil
 		}
-		if f.Name == settings.FileFlag && value == input.StdinPath {
+		if f.Name == setting.FileFlag && value == input.StdinPath {
 			return errors.New("it has read them from standard input; give the same file with --config")
 		}
 		return s.set.Set(f.Name, value)
@@ -170,9 +168,9 @@ func (s *agentSettings) takeFrom(pid int) error {
 	environment := read("environ")
 	s.set.VisitAll(func(f *pflag.Flag) {
 		for _, variable := range environment {
-			value, ok := strings.CutPrefix(variable, settings.EnvName(f.Name)+"=")
+			value, ok := strings.CutPrefix(variable, setting.EnvName(f.Name)+"=")
 			hasValue := ok && value != ""
-			if hasValue && !f.Changed && settings.IsSetting(f) {
+			if hasValue && !f.Changed && setting.IsSetting(f) {
 				err = errors.Join(err, s.set.Set(f.Name, value))
 			}
 		}
@@ -195,8 +193,8 @@ func clusterRanges(ctx context.Context, path string) (ranges []netip.Prefix, sev
 		return nil, false, err
 	}
 	nodes := slices.DeleteFunc(list.Msg.Nodes, (*varvev1.Node).GetLeft)
-	for _, node := range nodes {
-		for _, text := range node.EndpointCidrs {
+	for _, n := range nodes {
+		for _, text := range n.EndpointCidrs {
 			if r, err := netip.ParsePrefix(text); err == nil {
 				ranges = append(ranges, r)
 			}

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/bpf"
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/proxy/process"
 )
@@ -54,7 +54,7 @@ func Kubernetes(out *output.Printer) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error { return process.Started(cmd.Context(), args[0]) },
 	}, &cobra.Command{
 		Use: "mount-bpffs", Short: "Mount the BPF file system if it is missing", Args: cmdline.NoArgs, Hidden: true,
-		RunE: func(*cobra.Command, []string) error { return mountForPods(agent.DefaultBPFRoot) },
+		RunE: func(*cobra.Command, []string) error { return mountForPods(node.DefaultBPFRoot) },
 	})
 	return cmd
 }

@@ -6,11 +6,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/settings"
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/x/version"
 )
 
@@ -38,7 +38,7 @@ Each setting is taken from the flag, the environment, or the file given by --con
 			cmd.Flags().SetOutput(out.Stderr) // for warnings about the file
 			err := agentflags.UseContext(cmd.Flags())
 			if err == nil {
-				err = settings.Load(cmd.Flags())
+				err = setting.Load(cmd.Flags())
 			}
 			if err == nil {
 				err = f.Fill(out.Stderr)

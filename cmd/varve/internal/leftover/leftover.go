@@ -11,17 +11,18 @@ import (
 	"syscall"
 
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/bgp/dismiss"
+	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	dnslink "github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/proxy/process"
 	"github.com/varve-net/varve/internal/x/owned"
+	"github.com/varve-net/varve/internal/x/socket"
 )
 
 // Proxy finds a DNS proxy that still runs after its agent has ended.
-func Proxy(ctx context.Context, socket string) []dataplane.Leftover {
-	proxy, ok := process.Find(ctx, socket)
+func Proxy(ctx context.Context, apiSocket string) []dataplane.Leftover {
+	proxy, ok := process.Find(ctx, apiSocket)
 	if !ok {
 		return nil
 	}
@@ -42,7 +43,7 @@ func Speaker(f speakerlink.Folder) []dataplane.Leftover {
 }
 
 // Files finds the sockets and the files of the state directory. With state, that includes the log.
-func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {
+func Files(apiSocket, dnsSocket, stateDir string, state bool) (found []dataplane.Leftover) {
 	remove := func(path string) func() error {
 		return func() error {
 			if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -55,11 +56,11 @@ func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Le
 	if _, err := os.Lstat(secrets); !errors.Is(err, fs.ErrNotExist) {
 		found = append(found, dataplane.Leftover{Kind: "file", Name: secrets, What: "remove", Remove: remove(secrets)})
 	}
-	for _, path := range []string{socket, dnsSocket} {
+	for _, path := range []string{apiSocket, dnsSocket} {
 		if st, err := os.Lstat(path); err == nil && st.Mode()&fs.ModeSocket != 0 {
 			found = append(found, dataplane.Leftover{Kind: "socket", Name: path, What: "remove", Remove: func() error {
 				err := remove(path)()
-				if dir := filepath.Dir(path); dir == filepath.Dir(agent.DefaultSocket) {
+				if dir := filepath.Dir(path); dir == filepath.Dir(socket.Default) {
 					_ = os.Remove(dir) // the agent made the folder; Remove fails if others have files in it
 				}
 				return err
@@ -82,7 +83,7 @@ func Files(socket, dnsSocket, stateDir string, state bool) (found []dataplane.Le
 		}
 		return found
 	}
-	record := agent.HostRecord(stateDir)
+	record := node.HostRecord(stateDir)
 	if _, err := os.Stat(record); err == nil {
 		found = append(found, dataplane.Leftover{Kind: "file", Name: record, What: "remove", Remove: remove(record)})
 	}

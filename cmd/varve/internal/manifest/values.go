@@ -9,11 +9,12 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
+	"github.com/varve-net/varve/internal/kit/setting"
 )
 
 // value is a value of the chart, or a group of values. Only a group has no Default.
 type value struct {
-	agentflags.Setting
+	setting.Setting
 	section string // the heading that begins here, if any
 	key     string
 	below   []*value
@@ -41,11 +42,11 @@ func chartValues() (all []*value) {
 		}
 		place(v, byPath)
 	}
-	var heading string
+	var heading setting.Heading
 	for _, v := range byPath[""].below {
 		if v.Heading != heading {
 			heading = v.Heading
-			v.section = strings.TrimSuffix(v.Heading+"; "+v.HeadingNote, "; ")
+			v.section = strings.TrimSuffix(v.Heading.Title+"; "+v.Heading.Note, "; ")
 		}
 	}
 	return flatten(byPath[""].below)
@@ -56,7 +57,7 @@ func place(v *value, byPath map[string]*value) {
 	dot := strings.LastIndex(v.Path, ".")
 	path := v.Path[:max(dot, 0)]
 	if byPath[path] == nil {
-		byPath[path] = &value{Setting: agentflags.Setting{Heading: v.Heading, HeadingNote: v.HeadingNote, Path: path}}
+		byPath[path] = &value{Setting: setting.Setting{Heading: v.Heading, Path: path}}
 		place(byPath[path], byPath)
 	}
 	v.key = v.Path[dot+1:]
