@@ -108,7 +108,7 @@ linters:
         linters: [forbidigo]
         text: "net\\.IP|`IP`"
       # Users' kustomizations have the fields that kustomize has deprecated.
-      - path: ^internal/kit/filetree/
+      - path: ^internal/gitops/
         linters: [staticcheck]
         text: "SA1019: .*types\\.Kustomization\\)"
       # Errors of Close are checked only where data can be lost. Reviewers check that.

@@ -1,4 +1,10 @@
-// Package gitops is the feature with which users apply a folder of manifests as a whole. objectapi and objectcmd have the API and
-// the commands. internal/kit/filetree reads the folder, applyplan compares it with the state, and internal/kit/api/staged appends
-// the change as for a restore (ADR 139).
+// Package gitops reads files, folders and repositories as the tools that deploy them do: kustomize, Flux and Argo CD.
+// Without [Options.Helm] it fetches nothing and runs no program. What it cannot read is a [Part] with a [Gap].
+//
+//	arguments --walk--> units --stage, render--> builds --Flux, Argo CD--> more builds --variables--> parts
+//
+// A unit is a folder with a kustomization, or the plain files of a folder. A unit with all that it leads to is a
+// root. A unit that another root includes, such as a base, is not read by itself.
+//
+// The package charts runs helm for it.
 package gitops

@@ -32,7 +32,7 @@ var textReaders = map[string]string{
 	"internal/l2/placement.decide":   "it does not append the reason for a missing owner twice",
 	"internal/proxy/monitor.replyTo": "the proxy's log has the error of a dial only as text",
 	// These only reword an error for people. Nothing else depends on the text.
-	"internal/kit/filetree.tidy":                "kustomize has the cause and the paths only in its text",
+	"internal/gitops.tidy":                      "kustomize has the cause and the paths only in its text",
 	"internal/kit/cli/exit.explainCall":         "it leaves out the code that connect puts before a message",
 	"internal/kit/cli/cmdline.ValueError":       "it names a wrong value only once",
 	"internal/migrate.byKind":                   "it leaves out the separator before an empty remedy",

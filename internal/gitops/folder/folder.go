@@ -12,11 +12,11 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm/setname"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/filetree"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -75,8 +75,8 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 	}
 	options.Recursive = true
 	options.Complete = !f.prune // a prune has stricter checks
-	t, err := filetree.Find(cmd.Context(), paths, options)
-	if errors.Is(err, filetree.ErrNoFiles) {
+	t, err := gitops.Find(cmd.Context(), paths, options)
+	if errors.Is(err, gitops.ErrNoFiles) {
 		return nil, exit.Nof("%w; nothing was changed", err)
 	}
 	if err != nil {
@@ -130,7 +130,7 @@ func (f *Folder) AskReplay(req *varvev1.AuditReplayRequest) {
 }
 
 // take adds the files to the request, and returns the problems of the others.
-func (f *Folder) take(parts []filetree.Part) (problems []string) {
+func (f *Folder) take(parts []gitops.Part) (problems []string) {
 	size := 0
 	for _, p := range parts {
 		if p.Err != nil {

@@ -16,13 +16,13 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/varve-net/varve/deploy/helm"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/filetree"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/migrate"
 	"github.com/varve-net/varve/internal/x/input"
@@ -131,12 +131,12 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 	options.SkipCilium = true
 	forValues := options
 	forValues.Helm = nil
-	t, err := filetree.Find(cmd.Context(), values, forValues)
+	t, err := gitops.Find(cmd.Context(), values, forValues)
 	if err != nil {
 		return in, fmt.Errorf("--values: %w", err)
 	}
 	in.Values = t.Files(input.Policy)
-	t, err = filetree.Find(cmd.Context(), manifests, options)
+	t, err = gitops.Find(cmd.Context(), manifests, options)
 	if err != nil {
 		return in, err
 	}
@@ -150,7 +150,7 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 		// A file of values often lies among the manifests. Cilium's own chart is what the check is about.
 		info, err := os.Stat(p.Name)
 		isValues := err == nil && slices.ContainsFunc(given, func(other os.FileInfo) bool { return os.SameFile(info, other) })
-		isCiliumChart := p.Gap == filetree.Chart && (p.Named || p.OfCilium)
+		isCiliumChart := p.Gap == gitops.Chart && (p.Named || p.OfCilium)
 		if !isValues && (!isCiliumChart || p.Unrendered != "") {
 			in.Manifests = append(in.Manifests, p.File)
 		}

@@ -6,7 +6,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -16,7 +16,7 @@ func content(object *yaml.Node, unordered bool) string {
 	var parts []string
 	for key, value := range input.Fields(object) {
 		if key.Value != "metadata" && key.Value != "status" {
-			parts = append(parts, key.Value+":"+filetree.Canonical(value, unordered))
+			parts = append(parts, key.Value+":"+gitops.Canonical(value, unordered))
 		}
 	}
 	slices.Sort(parts)

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/policies/policydiff"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -43,7 +43,7 @@ type place struct {
 }
 
 func digestOf(o input.Object) [sha256.Size]byte {
-	return sha256.Sum256([]byte(content(o.Node, false) + filetree.Canonical(filetree.At(o.Node, "metadata", "labels"), false)))
+	return sha256.Sum256([]byte(content(o.Node, false) + gitops.Canonical(gitops.At(o.Node, "metadata", "labels"), false)))
 }
 
 // claim adds an object to the side of one file. There the later of two copies counts, but a change of either must be seen.
@@ -58,7 +58,7 @@ func (s *Side) claim(name string, p place) {
 }
 
 // addPart adds the side of one file to that of its root.
-func (s *Side) addPart(p filetree.Part, own *Side) {
+func (s *Side) addPart(p gitops.Part, own *Side) {
 	for _, copies := range own.places {
 		copies[0].root = p.Root
 		copies[0].path = p.Paths[0]

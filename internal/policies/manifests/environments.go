@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/policies/policydiff"
 	"github.com/varve-net/varve/internal/x/phrase"
 )
@@ -55,7 +55,7 @@ func (l *layout) sides(group []*unit) (sides [2]*Side) {
 	for _, u := range slices.Backward(group) {
 		roots = append(roots, u.roots...)
 	}
-	mayHavePolicies := func(g gap) bool { return g.Gap != filetree.Unlisted && g.Gap != filetree.Setting }
+	mayHavePolicies := func(g gap) bool { return g.Gap != gitops.Unlisted && g.Gap != gitops.Setting }
 	for i, source := range l.sources {
 		sides[i] = newSide(source.options)
 		sides[i].incomplete = l.incomplete || slices.ContainsFunc(source.gaps, mayHavePolicies)

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -29,7 +29,7 @@ spec: {template: {metadata: {labels: {app: web}}, spec: {serviceAccountName: a, 
 		for i := range sources {
 			var err error
 			sources[i], err = Read(t.Context(), input.StdinPath,
-				Options{Cluster: "default", Options: filetree.Options{Stdin: bytes.NewReader(text)}})
+				Options{Cluster: "default", Options: gitops.Options{Stdin: bytes.NewReader(text)}})
 			if err != nil {
 				return
 			}

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/phrase"
 )
 
@@ -32,20 +32,20 @@ func (s *Source) keyed() map[string]gap {
 	return all
 }
 
-var gapNames = map[filetree.Gap]string{
-	filetree.Chart: "charts", filetree.Remote: "remote sources, plugins and generators", filetree.Encrypted: "encrypted files",
-	filetree.Broken: "invalid files and objects", filetree.Aside: "files that nothing deploys",
-	filetree.Paused: "objects that Flux or Argo CD skip",
+var gapNames = map[gitops.Gap]string{
+	gitops.Chart: "charts", gitops.Remote: "remote sources, plugins and generators", gitops.Encrypted: "encrypted files",
+	gitops.Broken: "invalid files and objects", gitops.Aside: "files that nothing deploys",
+	gitops.Paused: "objects that Flux or Argo CD skip",
 }
 
 // compareGaps returns the gaps that change, and warnings about the others.
 func compareGaps(sources [2]*Source) (changed, warnings []string) {
 	gaps := [2]map[string]gap{sources[0].keyed(), sources[1].keyed()}
-	listed, same := map[string]bool{}, map[filetree.Gap][]string{}
+	listed, same := map[string]bool{}, map[gitops.Gap][]string{}
 	settings := map[string][2]map[string]bool{}
 	for side, s := range sources {
 		for _, g := range s.gaps {
-			if g.Gap != filetree.Setting {
+			if g.Gap != gitops.Setting {
 				continue
 			}
 			if settings[g.Subject][0] == nil {
@@ -58,19 +58,19 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 		var subjects []string
 		for key, g := range gaps[side] {
 			switch _, both := gaps[1-side][key]; {
-			case g.Gap == filetree.Setting:
+			case g.Gap == gitops.Setting:
 				if values := settings[g.Subject]; side == 1 && len(values[0]) > 0 && !maps.Equal(values[0], values[1]) {
 					changed = append(changed, g.Err.Error())
 				}
-			case both && g.Gap != filetree.Missing:
-				if side == 1 && g.Gap != filetree.Unlisted {
+			case both && g.Gap != gitops.Missing:
+				if side == 1 && g.Gap != gitops.Unlisted {
 					same[g.Gap] = append(same[g.Gap], g.Subject)
 				}
 				if side == 1 && g.Unrendered != "" {
 					warnings = append(warnings, g.Err.Error())
 				}
 			case listed[g.Subject]:
-			case g.Gap == filetree.Unlisted:
+			case g.Gap == gitops.Unlisted:
 				warnings, subjects = append(warnings, g.Err.Error()), append(subjects, g.Subject)
 			default:
 				changed, subjects = append(changed, g.Err.Error()), append(subjects, g.Subject)
@@ -83,7 +83,7 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 	for kind, subjects := range same {
 		slices.Sort(subjects)
 		warning := fmt.Sprintf("not read, and the same on both sides: %s (%s)", gapNames[kind], phrase.List(slices.Compact(subjects), 3))
-		if kind == filetree.Chart && sources[1].options.Helm == nil {
+		if kind == gitops.Chart && sources[1].options.Helm == nil {
 			warning += "; --helm renders them"
 		}
 		warnings = append(warnings, warning)
@@ -97,7 +97,7 @@ func compareGaps(sources [2]*Source) (changed, warnings []string) {
 	unknown := maps.Clone(sources[0].unknown)
 	maps.Copy(unknown, sources[1].unknown)
 	if names := slices.Sorted(maps.Keys(unknown)); len(names) > 0 {
-		problem, remedy := filetree.Lacking(names)
+		problem, remedy := gitops.Lacking(names)
 		warnings = append(warnings, fmt.Sprintf("%s; %s stands for one in names, and rules with one in a range or port are left out; %s",
 			problem, standIn(names[0]), remedy))
 	}

@@ -16,7 +16,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -119,7 +119,7 @@ func (c *checkout) list(ctx context.Context, id, within string) (blobs []blob, e
 			blobs, names = append(blobs, blob{fields[2], name, fields[0] == modeLink, size}), append(names, name)
 		}
 	}
-	needed := filetree.Needed(names)
+	needed := gitops.Needed(names)
 	blobs = slices.DeleteFunc(blobs, func(b blob) bool { return !b.link && b.path != within && !needed[b.path] })
 	for _, b := range blobs {
 		total += b.size

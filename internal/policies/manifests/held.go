@@ -4,17 +4,17 @@ import (
 	"context"
 	"strings"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 )
 
 // addHeldBack adds the gaps for changes that Flux or Argo CD deploy at another time.
 func (s *Source) addHeldBack(old *Source) {
-	for _, p := range filetree.HeldBack(old.tree, s.tree) {
+	for _, p := range gitops.HeldBack(old.tree, s.tree) {
 		s.gaps = append(s.gaps, gap{Part: p})
 	}
 }
 
-// unreleasedIn returns [filetree.Checkout.Unreleased] for a revision. If git fails, the chart may have changed.
+// unreleasedIn returns [gitops.Checkout.Unreleased] for a revision. If git fails, the chart may have changed.
 func unreleasedIn(ctx context.Context, revision string) func(string, []string) bool {
 	const fromTop = ":(top,literal)"
 	return func(chartFile string, paths []string) bool {

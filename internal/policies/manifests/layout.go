@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -35,7 +35,7 @@ type layout struct {
 type unit struct {
 	roots     []string
 	folder    []string // the names in the path of the first root
-	target    filetree.Target
+	target    gitops.Target
 	changed   bool
 	size      int
 	distances map[*unit]distance // without those that are together
@@ -87,9 +87,9 @@ func unitsOf(sources [2]*Source) []*unit {
 	})
 }
 
-func isNamed(t filetree.Target) bool { return t.Cluster != "" && t.Cluster != filetree.EachCluster }
+func isNamed(t gitops.Target) bool { return t.Cluster != "" && t.Cluster != gitops.EachCluster }
 
-func folderOf(root string, t filetree.Target) string {
+func folderOf(root string, t gitops.Target) string {
 	return strings.TrimSuffix(root, " ("+t.Cluster+")")
 }
 
@@ -135,7 +135,7 @@ func (l *layout) measure(s *Source, touched map[string]bool) {
 	}
 	hasGap := map[string]bool{}
 	for _, g := range s.gaps {
-		hasGap[g.Root] = hasGap[g.Root] || g.Gap < filetree.Aside
+		hasGap[g.Root] = hasGap[g.Root] || g.Gap < gitops.Aside
 	}
 	var present []*unit
 	sizes, owners, overlaps := map[*unit]int{}, map[string][]owner{}, map[pair]overlap{}
@@ -220,9 +220,9 @@ func (s *Source) byDeployers(a, b *unit) (d distance, known bool) {
 	if !isNamed(a.target) && !isNamed(b.target) {
 		return s.byFolders(a, b)
 	}
-	isName := func(t filetree.Target) bool { return t.Cluster != "" && !strings.Contains(t.Cluster, "://") }
+	isName := func(t gitops.Target) bool { return t.Cluster != "" && !strings.Contains(t.Cluster, "://") }
 	switch {
-	case a.target.Cluster == filetree.EachCluster || b.target.Cluster == filetree.EachCluster:
+	case a.target.Cluster == gitops.EachCluster || b.target.Cluster == gitops.EachCluster:
 		return together, false
 	case isName(a.target) != isName(b.target): // the name may stand for that server
 		return likelyApart, true
@@ -245,13 +245,13 @@ func (s *Source) byFolders(a, b *unit) (d distance, known bool) {
 }
 
 // noteDeployer notes the paths that an object of Flux or Argo CD deploys. One cluster cannot have it with two lists of paths.
-func (s *Source) noteDeployer(p filetree.Part, o input.Object) {
-	if !filetree.IsDeployer(o) || p.Target.Cluster != "" {
+func (s *Source) noteDeployer(p gitops.Part, o input.Object) {
+	if !gitops.IsDeployer(o) || p.Target.Cluster != "" {
 		return
 	}
-	paths := []string{filetree.Text(o.Node, "spec", "path"), filetree.Text(o.Node, "spec", "source", "path")}
-	for _, source := range filetree.Items(o.Node, "spec", "sources") {
-		paths = append(paths, filetree.Text(source, "path"))
+	paths := []string{gitops.Text(o.Node, "spec", "path"), gitops.Text(o.Node, "spec", "source", "path")}
+	for _, source := range gitops.Items(o.Node, "spec", "sources") {
+		paths = append(paths, gitops.Text(source, "path"))
 	}
 	for i, path := range paths {
 		paths[i] = filepath.Clean(path)
@@ -260,7 +260,7 @@ func (s *Source) noteDeployer(p filetree.Part, o input.Object) {
 	if s.deployers[folder] == nil {
 		s.deployers[folder] = map[string]string{}
 	}
-	s.deployers[folder][filetree.NameOf(o)] = strings.Join(paths, "\n")
+	s.deployers[folder][gitops.NameOf(o)] = strings.Join(paths, "\n")
 }
 
 // cluster returns NAME if the unit is in a folder clusters/NAME, and else "".

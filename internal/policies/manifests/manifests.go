@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/policies/policydiff"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/input"
@@ -27,9 +27,9 @@ import (
 // Options of [Read].
 type Options struct {
 	Cluster string // name of the local cluster
-	filetree.Options
+	gitops.Options
 
-	found *filetree.Tree // what Read has found
+	found *gitops.Tree // what Read has found
 }
 
 // Side has the objects of one side of a change.
@@ -45,8 +45,8 @@ type Side struct {
 	backends        map[string]*eventpb.BackendsChanged
 	// opaque has the names of objects whose effect is not known in full, by their content.
 	opaque     map[string]string
-	stray      bool            // it is a root that is not known to be deployed
-	target     filetree.Target // of a root
+	stray      bool          // it is a root that is not known to be deployed
+	target     gitops.Target // of a root
 	unread     []policydiff.Unread
 	vague      []vague
 	incomplete bool               // a gap may have policies
@@ -90,7 +90,7 @@ func (s *Side) add(file string, o input.Object) (err error) {
 		s.passed.Add(o, input.Policy)
 	case o.Class == input.Foreign, !o.IsTwo() &&
 		slices.ContainsFunc(input.Ignored(), func(k input.IgnoredKinds) bool { return slices.Contains(k.Kinds, o.Kind) }):
-		s.warnf("%s: varve does not enforce it, so it is left out", filetree.NameOf(o))
+		s.warnf("%s: varve does not enforce it, so it is left out", gitops.NameOf(o))
 		s.addOpaque(o, false)
 	case o.Kind == "" && o.APIVersion == "" && !hasSpec(o):
 		s.passed.Add(input.Object{Kind: "without a kind", Class: input.Other}, input.Policy) // such as Helm's values
@@ -106,7 +106,7 @@ func (s *Side) add(file string, o input.Object) (err error) {
 func (s *Side) addNode(file string, o input.Object) error {
 	labels, err := labelsOf(o.Node)
 	name := o.Name
-	s.claim(filetree.NameOf(o), place{file: file, digest: digestOf(o), put: func(s *Side) { s.nodes[name] = labels }})
+	s.claim(gitops.NameOf(o), place{file: file, digest: digestOf(o), put: func(s *Side) { s.nodes[name] = labels }})
 	return err
 }
 
@@ -133,7 +133,7 @@ func (s *Side) addNamespace(file string, o input.Object) error {
 
 // addOpaque notes an object whose effect is not known in full. With unordered, the order of its lists has no meaning.
 func (s *Side) addOpaque(o input.Object, unordered bool) {
-	s.opaque[o.Kind+o.Namespace+content(o.Node, unordered)] = filetree.NameOf(o)
+	s.opaque[o.Kind+o.Namespace+content(o.Node, unordered)] = gitops.NameOf(o)
 }
 
 // embeddedPolicy matches a policy in the text of another object.
@@ -144,22 +144,22 @@ func (s *Side) addMaker(o input.Object) {
 	if o.Kind == "CustomResourceDefinition" {
 		return
 	}
-	for key, value := range input.Fields(filetree.At(o.Node, "data")) {
+	for key, value := range input.Fields(gitops.At(o.Node, "data")) {
 		affectsPolicies := strings.Contains(key.Value, "policy") || key.Value == "enable-host-firewall"
 		if o.Kind == "ConfigMap" && o.Name == "cilium-config" && affectsPolicies {
-			s.opaque[key.Value+"="+value.Value] = filetree.NameOf(o) + ": " + key.Value + " may change what policies mean"
+			s.opaque[key.Value+"="+value.Value] = gitops.NameOf(o) + ": " + key.Value + " may change what policies mean"
 		}
 	}
 	makesNoPods := o.Kind == "ApplicationSet" || o.Kind == "ExternalSecret" || o.Kind == "SealedSecret"
-	if labels := filetree.At(o.Node, "spec", "template", "metadata", "labels"); labels != nil && !makesNoPods {
-		s.opaque[filetree.NameOf(o)+filetree.Canonical(labels, false)] = filetree.NameOf(o) +
+	if labels := gitops.At(o.Node, "spec", "template", "metadata", "labels"); labels != nil && !makesNoPods {
+		s.opaque[gitops.NameOf(o)+gitops.Canonical(labels, false)] = gitops.NameOf(o) +
 			": it may make pods, and varve does not know its kind"
 	}
-	if filetree.IsDeployer(o) || s.options.found.Covers(o) || !mentions(o.Node, "NetworkPolicy") {
+	if gitops.IsDeployer(o) || s.options.found.Covers(o) || !mentions(o.Node, "NetworkPolicy") {
 		return
 	}
 	if text := content(o.Node, false); embeddedPolicy.MatchString(text) {
-		s.opaque[o.Kind+o.Namespace+text] = filetree.NameOf(o) + ": it may make policies, and varve does not know its kind"
+		s.opaque[o.Kind+o.Namespace+text] = gitops.NameOf(o) + ": it may make policies, and varve does not know its kind"
 	}
 }
 
@@ -220,10 +220,10 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 	var parsed service.Manifests
 	text, err := jsonOf(o)
 	if err == nil {
-		parsed, err = service.Parse(filetree.NameOf(o), text)
+		parsed, err = service.Parse(gitops.NameOf(o), text)
 	}
 	if err != nil {
-		s.warnf("%s is left out: %v", filetree.NameOf(o), err)
+		s.warnf("%s is left out: %v", gitops.NameOf(o), err)
 		s.addOpaque(o, true)
 	}
 	claim(func(s *Side) {

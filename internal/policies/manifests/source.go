@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy"
 )
@@ -17,7 +17,7 @@ import (
 // Source is what one argument has.
 type Source struct {
 	options Options
-	tree    *filetree.Tree
+	tree    *gitops.Tree
 	roots   []string
 	sides   map[string]*Side // by root
 	// deployers has the paths that the objects of Flux and Argo CD deploy, by the folder of their root and their name.
@@ -30,7 +30,7 @@ type Source struct {
 
 // gap is something that is not compared.
 type gap struct {
-	filetree.Part
+	gitops.Part
 	invalid  error // if it is a policy with a mistake
 	noPolicy bool  // it is one object of another kind
 }
@@ -45,7 +45,7 @@ func Read(ctx context.Context, name string, options Options) (*Source, error) {
 			return nil, err
 		}
 		defer c.remove()
-		path, options.Checkout = c.path, &filetree.Checkout{Top: c.root, Revision: c.revision, Remotes: c.remotes}
+		path, options.Checkout = c.path, &gitops.Checkout{Top: c.root, Revision: c.revision, Remotes: c.remotes}
 		options.Checkout.Unreleased = unreleasedIn(ctx, c.revision)
 		for _, module := range slices.Sorted(maps.Keys(c.submodules)) {
 			problem := &input.Error{
@@ -54,12 +54,12 @@ func Read(ctx context.Context, name string, options Options) (*Source, error) {
 				Remedy:  "compare its commits in its own folder",
 			}
 			s.gaps = append(s.gaps, gap{
-				Part: filetree.Part{File: input.File{Err: problem}, Gap: filetree.Remote, Subject: module, Digest: c.submodules[module]},
+				Part: gitops.Part{File: input.File{Err: problem}, Gap: gitops.Remote, Subject: module, Digest: c.submodules[module]},
 			})
 		}
 	}
 	options.Aside = true
-	t, err := filetree.Find(ctx, []string{path}, options.Options)
+	t, err := gitops.Find(ctx, []string{path}, options.Options)
 	if err != nil {
 		return nil, err
 	}
@@ -99,13 +99,13 @@ func Parse(sources [2]*Source) error {
 func (s *Source) keepHidden(old *Source) {
 	before, hidden := old.keyed(), map[[2]string]bool{}
 	for key, g := range s.keyed() {
-		if _, same := before[key]; !same && (g.Gap == filetree.Broken || g.Gap == filetree.Encrypted) {
+		if _, same := before[key]; !same && (g.Gap == gitops.Broken || g.Gap == gitops.Encrypted) {
 			for _, path := range g.Paths {
 				hidden[[2]string{g.Root, path}] = true
 			}
 		}
 	}
-	s.take(old, func(p filetree.Part) bool { return hidden[[2]string{p.Root, p.Paths[0]}] })
+	s.take(old, func(p gitops.Part) bool { return hidden[[2]string{p.Root, p.Paths[0]}] })
 }
 
 // keepUnrendered takes the objects of the releases that Helm has rendered only for the other side. They are undecided,
@@ -117,20 +117,20 @@ func (s *Source) keepUnrendered(other *Source) {
 			failed[g.Root] = append(failed[g.Root], g.Unrendered)
 		}
 	}
-	s.take(other, func(p filetree.Part) bool {
+	s.take(other, func(p gitops.Part) bool {
 		return slices.ContainsFunc(p.Releases, func(release string) bool { return slices.Contains(failed[p.Root], release) })
 	})
 }
 
 // take adds the objects that s lacks from some parts of the other side.
-func (s *Source) take(other *Source, wanted func(filetree.Part) bool) {
+func (s *Source) take(other *Source, wanted func(gitops.Part) bool) {
 	for _, p := range other.tree.Parts {
-		if p.Gap != filetree.None || !wanted(p) {
+		if p.Gap != gitops.None || !wanted(p) {
 			continue
 		}
 		root, own := s.side(p), newSide(s.options)
 		for o, err := range p.Objects() {
-			if err == nil && !root.names[filetree.NameOf(o)] && !own.addWithVariables(p, o, s.unknown) {
+			if err == nil && !root.names[gitops.NameOf(o)] && !own.addWithVariables(p, o, s.unknown) {
 				_ = own.add(p.Name, o) // the other side has reported it
 			}
 		}
@@ -138,7 +138,7 @@ func (s *Source) take(other *Source, wanted func(filetree.Part) bool) {
 	}
 }
 
-func (s *Source) side(p filetree.Part) *Side {
+func (s *Source) side(p gitops.Part) *Side {
 	if s.sides[p.Root] == nil {
 		s.sides[p.Root], s.roots = newSide(s.options), append(s.roots, p.Root)
 		s.sides[p.Root].stray = p.Stray != ""
@@ -150,13 +150,13 @@ func (s *Source) side(p filetree.Part) *Side {
 }
 
 // add returns the problems of a part. Each is also a gap.
-func (s *Source) add(p filetree.Part) (problems []error) {
-	if p.Gap != filetree.None {
+func (s *Source) add(p gitops.Part) (problems []error) {
+	if p.Gap != gitops.None {
 		s.gaps = append(s.gaps, gap{Part: p})
-		if p.Gap < filetree.Aside {
+		if p.Gap < gitops.Aside {
 			s.side(p) // it may be all that a cluster has
 		}
-		if p.Gap == filetree.Broken {
+		if p.Gap == gitops.Broken {
 			return []error{p.Err}
 		}
 		return nil
@@ -164,8 +164,8 @@ func (s *Source) add(p filetree.Part) (problems []error) {
 	root, side := s.side(p), newSide(s.options)
 	defer root.addPart(p, side)
 	for o, err := range p.Objects() {
-		g := gap{Part: filetree.Part{
-			Gap:     filetree.Broken,
+		g := gap{Part: gitops.Part{
+			Gap:     gitops.Broken,
 			Root:    p.Root,
 			Stray:   p.Stray,
 			Paths:   p.Paths,
@@ -180,15 +180,15 @@ func (s *Source) add(p filetree.Part) (problems []error) {
 			}
 			if err == nil {
 				s.noteDeployer(p, o)
-				root.names[filetree.NameOf(o)] = true
+				root.names[gitops.NameOf(o)] = true
 				if (p.Kept || input.IsProtected(o)) && o.Class == input.Policy {
-					s.kept = append(s.kept, [2]string{p.Root, filetree.NameOf(o)})
+					s.kept = append(s.kept, [2]string{p.Root, gitops.NameOf(o)})
 				}
 				continue
 			}
 			g.Target.Namespace = o.Namespace
 			g.noPolicy = o.Class != input.Policy
-			g.Digest = filetree.Canonical(o.Node, false)
+			g.Digest = gitops.Canonical(o.Node, false)
 			if o.Class == input.Policy {
 				g.invalid = err
 			}

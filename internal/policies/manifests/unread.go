@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/policies/policydiff"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy"
@@ -18,7 +18,7 @@ func unreadIn(sources [2]*Source, roots []string) (all []policydiff.Unread) {
 		for key, g := range s.keyed() {
 			_, unchanged := other[key]
 			switch {
-			case g.Gap >= filetree.Aside, g.noPolicy:
+			case g.Gap >= gitops.Aside, g.noPolicy:
 			case g.Root != "" && !slices.Contains(roots, g.Root):
 			case managed && g.Stray != "" && g.Target.Namespace == "": // such as a template, or the folder of a chart
 			case g.Target.Rendered && unchanged:
@@ -32,7 +32,7 @@ func unreadIn(sources [2]*Source, roots []string) (all []policydiff.Unread) {
 
 // addUnread notes a policy of which rules are left out. placed says that its namespace depends on no variable.
 func (s *Side) addUnread(o input.Object, placed bool) {
-	part := policydiff.Unread{Name: filetree.NameOf(o)}
+	part := policydiff.Unread{Name: gitops.NameOf(o)}
 	if placed && !o.IsClusterWidePolicy() {
 		part.Namespace = cmp.Or(o.Namespace, policy.DefaultName)
 	}

@@ -6,7 +6,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -18,7 +18,7 @@ type vague struct {
 
 // addWithVariables adds an object that depends on variables without a value, and reports whether it is one. Only the
 // parts with such variables are opaque: the rules of a policy, or what policies see of another object.
-func (s *Side) addWithVariables(p filetree.Part, o input.Object, all map[string]bool) bool {
+func (s *Side) addWithVariables(p gitops.Part, o input.Object, all map[string]bool) bool {
 	if len(p.Variables) == 0 {
 		return false
 	}
@@ -28,8 +28,8 @@ func (s *Side) addWithVariables(p filetree.Part, o input.Object, all map[string]
 			all[name] = true
 		}
 		if names != nil {
-			problem, remedy := filetree.Lacking(names)
-			s.opaque[o.Kind+context+filetree.Canonical(n, true)+p.Variables.Versions(names)] = filetree.NameOf(o) + ": " + problem + "; " + remedy
+			problem, remedy := gitops.Lacking(names)
+			s.opaque[o.Kind+context+gitops.Canonical(n, true)+p.Variables.Versions(names)] = gitops.NameOf(o) + ": " + problem + "; " + remedy
 		}
 		return names != nil
 	}
@@ -48,23 +48,23 @@ func (s *Side) addWithVariables(p filetree.Part, o input.Object, all map[string]
 	}
 	s.addVague(o.Node, p.Variables)
 	rest := mapRules(o.Node, func(rule *yaml.Node, context string) bool { return !note(rule, o.Namespace+context) })
-	elsewhere, _ := p.Variables.In(filetree.With(rest, nil, "metadata", "name")) // all rules depend on these
+	elsewhere, _ := p.Variables.In(gitops.With(rest, nil, "metadata", "name")) // all rules depend on these
 	whole := filled(o.Node)
 	if !whole {
 		s.addUnread(o, elsewhere == nil)
 	}
 	if (!whole && !filled(rest)) || elsewhere != nil {
-		note(filetree.With(o.Node, nil, "metadata", "annotations"), "")
+		note(gitops.With(o.Node, nil, "metadata", "annotations"), "")
 	}
 	return true
 }
 
 // fill replaces the variables without a value by their stand-ins.
-func fill(n *yaml.Node, unknown filetree.Unknown) *yaml.Node {
-	return filetree.MapScalars(n, "${", func(n *yaml.Node) *yaml.Node {
+func fill(n *yaml.Node, unknown gitops.Unknown) *yaml.Node {
+	return gitops.MapScalars(n, "${", func(n *yaml.Node) *yaml.Node {
 		out := *n
-		out.Value = filetree.Reference.ReplaceAllStringFunc(n.Value, func(whole string) string {
-			if name := filetree.Reference.FindStringSubmatch(whole)[1]; unknown.Has(name) {
+		out.Value = gitops.Reference.ReplaceAllStringFunc(n.Value, func(whole string) string {
+			if name := gitops.Reference.FindStringSubmatch(whole)[1]; unknown.Has(name) {
 				return standIn(name)
 			}
 			return whole
@@ -75,7 +75,7 @@ func fill(n *yaml.Node, unknown filetree.Unknown) *yaml.Node {
 
 // seenByPolicies returns the parts of an object that a comparison reads, or nil.
 func seenByPolicies(o input.Object) *yaml.Node {
-	at := func(keys ...string) *yaml.Node { return filetree.At(o.Node, keys...) }
+	at := func(keys ...string) *yaml.Node { return gitops.At(o.Node, keys...) }
 	parts := []*yaml.Node{at("metadata", "name"), at("metadata", "namespace")}
 	switch {
 	case o.Class == input.Policy, o.Kind == "EndpointSlice", o.Kind == "Endpoints":
@@ -85,12 +85,12 @@ func seenByPolicies(o input.Object) *yaml.Node {
 	case o.APIVersion == "v1" && (o.Kind == "Namespace" || o.Kind == "Node"):
 		parts = append(parts, at("metadata", "labels"))
 	case o.IsWorkload():
-		spec := filetree.At(o.PodTemplate(), "spec")
-		parts = append(parts, filetree.At(o.PodTemplate(), "metadata", "labels"),
-			filetree.At(spec, "serviceAccountName"), filetree.At(spec, "serviceAccount"), filetree.At(spec, "hostNetwork"))
-		for _, container := range slices.Concat(filetree.Items(spec, "initContainers"), filetree.Items(spec, "containers")) {
-			parts = append(parts, slices.DeleteFunc(slices.Clone(filetree.Items(container, "ports")), func(port *yaml.Node) bool {
-				return filetree.Text(port, "name") == ""
+		spec := gitops.At(o.PodTemplate(), "spec")
+		parts = append(parts, gitops.At(o.PodTemplate(), "metadata", "labels"),
+			gitops.At(spec, "serviceAccountName"), gitops.At(spec, "serviceAccount"), gitops.At(spec, "hostNetwork"))
+		for _, container := range slices.Concat(gitops.Items(spec, "initContainers"), gitops.Items(spec, "containers")) {
+			parts = append(parts, slices.DeleteFunc(slices.Clone(gitops.Items(container, "ports")), func(port *yaml.Node) bool {
+				return gitops.Text(port, "name") == ""
 			})...)
 		}
 	default:
@@ -104,49 +104,49 @@ var ruleLists = []string{"ingress", "egress", "ingressDeny", "egressDeny"}
 // mapRules returns a policy with only the rules for which keep is true. It isolates what the policy isolates. context
 // has all else on which the meaning of a rule depends.
 func mapRules(policy *yaml.Node, keep func(rule *yaml.Node, context string) bool) *yaml.Node {
-	kind := filetree.Text(policy, "kind")
+	kind := gitops.Text(policy, "kind")
 	inSpec := func(spec *yaml.Node) *yaml.Node {
-		subject := filetree.With(spec, nil, "description")
+		subject := gitops.With(spec, nil, "description")
 		for _, key := range ruleLists {
-			subject = filetree.With(subject, nil, key)
+			subject = gitops.With(subject, nil, key)
 		}
 		for _, key := range ruleLists {
-			rules, context := filetree.Items(spec, key), key+filetree.Canonical(subject, true)
+			rules, context := gitops.Items(spec, key), key+gitops.Canonical(subject, true)
 			if !strings.HasPrefix(kind, "Cilium") && kind != "NetworkPolicy" { // in a tier, the order decides
-				context += filetree.Canonical(filetree.At(spec, key), false)
+				context += gitops.Canonical(gitops.At(spec, key), false)
 			}
 			kept := slices.DeleteFunc(slices.Clone(rules), func(rule *yaml.Node) bool { return !keep(rule, context) })
-			impliesEgress := kind == "NetworkPolicy" && key == "egress" && filetree.At(spec, "policyTypes") == nil
+			impliesEgress := kind == "NetworkPolicy" && key == "egress" && gitops.At(spec, "policyTypes") == nil
 			switch {
 			case len(kept) == len(rules):
 				continue
 			case len(kept) == 0 && strings.HasPrefix(kind, "Cilium"):
 				kept = []*yaml.Node{{Kind: yaml.MappingNode}}
 			case len(kept) == 0 && impliesEgress:
-				spec = filetree.With(spec, &yaml.Node{
+				spec = gitops.With(spec, &yaml.Node{
 					Kind:    yaml.SequenceNode,
 					Content: []*yaml.Node{{Kind: yaml.ScalarNode, Value: "Ingress"}, {Kind: yaml.ScalarNode, Value: "Egress"}},
 				}, "policyTypes")
 			}
-			spec = filetree.With(spec, &yaml.Node{Kind: yaml.SequenceNode, Content: kept}, key)
+			spec = gitops.With(spec, &yaml.Node{Kind: yaml.SequenceNode, Content: kept}, key)
 		}
 		return spec
 	}
-	if spec := filetree.At(policy, "spec"); spec != nil {
-		policy = filetree.With(policy, inSpec(spec), "spec")
+	if spec := gitops.At(policy, "spec"); spec != nil {
+		policy = gitops.With(policy, inSpec(spec), "spec")
 	}
-	if specs := slices.Clone(filetree.Items(policy, "specs")); specs != nil {
+	if specs := slices.Clone(gitops.Items(policy, "specs")); specs != nil {
 		for i := range specs {
 			specs[i] = inSpec(specs[i])
 		}
-		policy = filetree.With(policy, &yaml.Node{Kind: yaml.SequenceNode, Content: specs}, "specs")
+		policy = gitops.With(policy, &yaml.Node{Kind: yaml.SequenceNode, Content: specs}, "specs")
 	}
 	return policy
 }
 
 // addVague notes the labels of the selectors that have a variable. A stand-in may not match what the value would.
-func (s *Side) addVague(n *yaml.Node, unknown filetree.Unknown) {
-	labels, expressions := filetree.At(n, "matchLabels"), filetree.Items(n, "matchExpressions")
+func (s *Side) addVague(n *yaml.Node, unknown gitops.Unknown) {
+	labels, expressions := gitops.At(n, "matchLabels"), gitops.Items(n, "matchExpressions")
 	if labels == nil && expressions == nil {
 		for _, child := range n.Content {
 			s.addVague(child, unknown)
@@ -158,7 +158,7 @@ func (s *Side) addVague(n *yaml.Node, unknown filetree.Unknown) {
 			s.vague = append(s.vague, vague{key.Value, names})
 		}
 		for _, expression := range expressions {
-			s.vague = append(s.vague, vague{filetree.Text(expression, "key"), names})
+			s.vague = append(s.vague, vague{gitops.Text(expression, "key"), names})
 		}
 	}
 }
@@ -170,7 +170,7 @@ func relabelled(sides [2]*Side) (out []string) {
 			for _, labels := range []map[string]string{before, after} {
 				for key := range labels {
 					if before[key] != after[key] && strings.HasSuffix(v.label, key) {
-						problem, remedy := filetree.Lacking(v.names)
+						problem, remedy := gitops.Lacking(v.names)
 						out = append(out, name+": a policy selects by its label "+key+", and "+problem+"; "+remedy)
 						return
 					}

@@ -10,7 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/filetree"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/policy"
 )
@@ -30,16 +30,16 @@ var protocols = map[string]uint8{"": policy.ProtoTCP, "TCP": policy.ProtoTCP, "U
 
 func (s *Side) addWorkload(file string, o input.Object) (err error) {
 	metadata, template := input.Field(o.Node, "metadata"), o.PodTemplate()
-	key := workloadKey{cmp.Or(o.Namespace, policy.DefaultName), cmp.Or(o.Name, filetree.Text(metadata, "generateName")), o.Kind}
+	key := workloadKey{cmp.Or(o.Namespace, policy.DefaultName), cmp.Or(o.Name, gitops.Text(metadata, "generateName")), o.Kind}
 	if key.name == "" || template == nil {
 		return &input.Error{
 			Line:    o.Line,
-			Problem: filetree.NameOf(o) + ": lacks its name or the template of its pods",
+			Problem: gitops.NameOf(o) + ": lacks its name or the template of its pods",
 			Remedy:  "give whole objects, not patches",
 		}
 	}
 	spec := input.Field(template, "spec")
-	w := &workload{account: cmp.Or(filetree.Text(spec, "serviceAccountName"), filetree.Text(spec, "serviceAccount"))}
+	w := &workload{account: cmp.Or(gitops.Text(spec, "serviceAccountName"), gitops.Text(spec, "serviceAccount"))}
 	w.labels, err = labelsOf(template)
 	if err != nil {
 		return err
@@ -54,8 +54,8 @@ func (s *Side) addWorkload(file string, o input.Object) (err error) {
 	if o.Kind == "Job" { // Kubernetes adds these
 		w.labels["job-name"], w.labels["batch.kubernetes.io/job-name"] = key.name, key.name
 	}
-	for _, owner := range filetree.Items(metadata, "ownerReferences") {
-		w.owners = append(w.owners, workloadKey{key.namespace, filetree.Text(owner, "name"), filetree.Text(owner, "kind")})
+	for _, owner := range gitops.Items(metadata, "ownerReferences") {
+		w.owners = append(w.owners, workloadKey{key.namespace, gitops.Text(owner, "name"), gitops.Text(owner, "kind")})
 	}
 	s.claim(fmt.Sprintf("%s %s/%s", key.kind, key.namespace, key.name), place{
 		file:      file,
@@ -69,9 +69,9 @@ func (s *Side) addWorkload(file string, o input.Object) (err error) {
 
 // namedPorts returns the ports of a pod, sorted. If two containers use one name, the first one counts.
 func namedPorts(spec *yaml.Node) (ports []fsm.NamedPort, err error) {
-	for _, container := range slices.Concat(filetree.Items(spec, "initContainers"), filetree.Items(spec, "containers")) {
-		for _, n := range filetree.Items(container, "ports") {
-			p := fsm.NamedPort{Name: strings.ToLower(filetree.Text(n, "name")), Protocol: protocols[strings.ToUpper(filetree.Text(n, "protocol"))]}
+	for _, container := range slices.Concat(gitops.Items(spec, "initContainers"), gitops.Items(spec, "containers")) {
+		for _, n := range gitops.Items(container, "ports") {
+			p := fsm.NamedPort{Name: strings.ToLower(gitops.Text(n, "name")), Protocol: protocols[strings.ToUpper(gitops.Text(n, "protocol"))]}
 			if p.Name == "" {
 				continue
 			}
@@ -79,7 +79,7 @@ func namedPorts(spec *yaml.Node) (ports []fsm.NamedPort, err error) {
 				return nil, &input.Error{
 					Line: n.Line,
 					Problem: fmt.Sprintf("port %.64q: %.64q of %.64q is no port",
-						p.Name, filetree.Text(n, "containerPort"), cmp.Or(filetree.Text(n, "protocol"), "TCP")),
+						p.Name, gitops.Text(n, "containerPort"), cmp.Or(gitops.Text(n, "protocol"), "TCP")),
 					Remedy: "give a containerPort from 1 to 65535, of TCP, UDP or SCTP",
 				}
 			}

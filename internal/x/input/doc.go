@@ -4,7 +4,7 @@
 //	files --Text--> UTF-8 --Documents--> trees --> objects
 //	                      --Settings---> one tree --Decode--> a Go value
 //
-// The commands get the files of folders and repositories from internal/kit/filetree. To read the objects of one:
+// The commands get the files of folders and repositories from internal/gitops. To read the objects of one:
 //
 //	for o, err := range f.Objects() { ... f.Name, o.Line, o.Kind, o.Class, o.Node ... }
 //

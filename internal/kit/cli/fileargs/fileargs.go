@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/pflag"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/gitops"
+	"github.com/varve-net/varve/internal/gitops/charts"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/kit/filetree"
-	"github.com/varve-net/varve/internal/kit/filetree/charts"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -58,8 +58,8 @@ func WithVariables(cmd *cobra.Command) *cobra.Command {
 var assignment = regexp.MustCompile(`(?s)^([A-Za-z_][A-Za-z0-9_]*)=(.*)$`)
 
 // Options returns what the flags of a command say about reading. It need not have all of them.
-func Options(cmd *cobra.Command, chartsFlag string) (filetree.Options, error) {
-	options := filetree.Options{Stdin: cmd.InOrStdin(), Variables: map[string]string{}}
+func Options(cmd *cobra.Command, chartsFlag string) (gitops.Options, error) {
+	options := gitops.Options{Stdin: cmd.InOrStdin(), Variables: map[string]string{}}
 	options.Recursive, _ = cmd.Flags().GetBool("recursive")
 	options.Charts, _ = cmd.Flags().GetString(chartsFlag)
 	if info, err := os.Stat(options.Charts); options.Charts != "" && (err != nil || !info.IsDir()) {
@@ -95,7 +95,7 @@ func Find(out *output.Printer, cmd *cobra.Command, paths []string, wanted input.
 		return nil, err
 	}
 	options.Complete = options.Recursive || !cmd.Flags().Changed("recursive")
-	t, err := filetree.Find(cmd.Context(), paths, options)
+	t, err := gitops.Find(cmd.Context(), paths, options)
 	if err != nil {
 		return nil, &exit.Error{Code: exit.Usage, Err: err}
 	}
