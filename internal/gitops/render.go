@@ -45,14 +45,14 @@ var (
 	loadSchema = sync.OnceValue(openapi.Schema)
 )
 
-type output struct {
+type buildResult struct {
 	objects []rendered
 	err     error
 }
 
 // run is the work of kustomize on one input.
 type run struct {
-	output
+	buildResult
 	top  string // of the reader that has started it, for the paths in its error
 	done chan struct{}
 }
@@ -158,10 +158,10 @@ func watch(ctx context.Context, f func() ([]rendered, error)) ([]rendered, error
 		metrics.Read(sample)
 		return sample[0].Value.Uint64()
 	}
-	done, start, tick := make(chan output, 1), heap(), time.NewTicker(20*time.Millisecond)
+	done, start, tick := make(chan buildResult, 1), heap(), time.NewTicker(20*time.Millisecond)
 	defer tick.Stop()
 	go func() {
-		var out output
+		var out buildResult
 		defer func() {
 			if p := recover(); p != nil {
 				out.err = fmt.Errorf("%v", p)

@@ -6,7 +6,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/internal/features"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/feature"
 )
@@ -28,6 +30,7 @@ var sections = []struct {
 // addCommands adds the commands of all features to the root, and those that belong to none.
 func addCommands(root *cobra.Command, conn *connection.Connection, out *output.Printer, m machine) {
 	c := &feature.CLI{Conn: conn, Out: out, NewKernelEngine: m.newKernelEngine, WriteFindings: m.writeFindings}
+	c.Manifests = fileargs.Manifests{WithFlags: gitops.WithTree, Read: gitops.ReadManifests}
 	c.Add(feature.SectionRun, m.recorder, m.agent, m.dnsProxy, m.demo, m.doctor, m.cni, m.cleanup)
 	c.Add(feature.SectionOther, versionCommand(out), m.kubernetes, manCommand())
 	c.AddBelow("cluster", m.create, m.recover)

@@ -18,9 +18,7 @@ func TestRepository(t *testing.T) {
 			t.Errorf("pure package %s is not there: the rule would hold for nothing", p.Package)
 		}
 	}
-	exceptions := strings.Split(strings.TrimSpace(textOf(t, "hack/internal/archtest/testdata/feature_imports.txt")), "\n")
-	exceptions = slices.DeleteFunc(exceptions, func(line string) bool { return line == "" || line[0] == '#' })
-	for _, breach := range append(imports.CheckPurity(Pure), imports.CheckLayout(exceptions)...) {
+	for _, breach := range append(imports.CheckPurity(Pure), imports.CheckLayout()...) {
 		t.Error(breach)
 	}
 }
@@ -52,6 +50,7 @@ func TestCheckFindsBreaches(t *testing.T) {
 		{"helper to core", fstest.MapFS{"internal/x/a/a.go": file(Module + "/log")}, "helpers import only each other"},
 		{"a root and the kit", fstest.MapFS{"internal/a/b/a.go": file(Module+"/internal/c", Module+"/internal/kit/part")}, ""},
 		{"below a root", fstest.MapFS{"internal/a/a.go": file(Module + "/internal/c/d")}, "only through its root package"},
+		{"kit to feature", fstest.MapFS{"internal/kit/a/a.go": file(Module + "/internal/c")}, "the kit imports no feature"},
 		{"wiring goes below a root", fstest.MapFS{"internal/agent/a.go": file(Module + "/internal/c/d")}, ""},
 		{
 			"a cycle through subpackages",
@@ -68,7 +67,7 @@ func TestCheckFindsBreaches(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := append(imports.CheckPurity(Pure), imports.CheckLayout(nil)...)
+			got := append(imports.CheckPurity(Pure), imports.CheckLayout()...)
 			switch {
 			case tt.want == "" && len(got) > 0:
 				t.Errorf("breaches %q, want none", got)
@@ -76,16 +75,6 @@ func TestCheckFindsBreaches(t *testing.T) {
 				t.Errorf("breaches %q, want one with %q", got, tt.want)
 			}
 		})
-	}
-}
-
-func TestAnExceptionEndsWithItsImport(t *testing.T) {
-	exceptions := []string{"internal/a internal/c/d"}
-	if got := (Imports{"internal/a": {{Path: Module + "/internal/c/d"}}}).CheckLayout(exceptions); len(got) > 0 {
-		t.Errorf("with the import: %q", got)
-	}
-	if got := (Imports{"internal/a": nil}).CheckLayout(exceptions); len(got) != 1 {
-		t.Errorf("without the import: %q, want one breach", got)
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // The folders that are no features. Each other folder in internal is one, and internal/kit counts as one.
 var (
 	Core    = []string{"api", "bpf", "cluster", "dataplane", "fsm", "log", "policy", "projections", "verdict"}
-	Wiring  = []string{"cmd", "internal/agent", "internal/server"}
+	Wiring  = []string{"cmd", "internal/agent", "internal/features", "internal/server"}
 	Helpers = []string{"internal/x"}
 	// Others are not a part of the binaries, or have only files for them.
 	Others = []string{"deploy", "examples", "hack", "internal/testkit", "test"}
@@ -30,10 +30,8 @@ func isFeature(folder string) bool {
 	return strings.HasPrefix(folder, "internal/") && !slices.Contains(slices.Concat(Wiring, Helpers, Others), folder)
 }
 
-// CheckLayout returns the breaches of the three rules in ARCHITECTURE.md, sorted. An exception is a feature and a package that
-// it may import against the second rule, such as "internal/l2 internal/bgp/link". One that nothing needs is a breach too.
-func (im Imports) CheckLayout(exceptions []string) (breaches []string) {
-	unneeded := slices.Clone(exceptions)
+// CheckLayout returns the breaches of the three rules in ARCHITECTURE.md, sorted.
+func (im Imports) CheckLayout() (breaches []string) {
 	uses := map[string][]string{} // between features
 	for pkg, imports := range im {
 		from := folderOf(pkg)
@@ -46,10 +44,6 @@ func (im Imports) CheckLayout(exceptions []string) (breaches []string) {
 			if !inside || to == from {
 				continue
 			}
-			if use := from + " " + imported; isFeature(from) && isFeature(to) && slices.Contains(exceptions, use) {
-				unneeded = slices.DeleteFunc(unneeded, func(other string) bool { return other == use })
-				continue
-			}
 			if rule := brokenRule(from, imported); rule != "" {
 				breaches = append(breaches, fmt.Sprintf("%s: imports %s: %s", i.File, imported, rule))
 			}
@@ -60,9 +54,6 @@ func (im Imports) CheckLayout(exceptions []string) (breaches []string) {
 	}
 	if circle := findCircle(uses); circle != nil {
 		breaches = append(breaches, strings.Join(circle, " -> ")+": features must not form a cycle")
-	}
-	for _, use := range unneeded {
-		breaches = append(breaches, fmt.Sprintf("%s: nothing needs this exception; delete it", use))
 	}
 	slices.Sort(breaches)
 	return breaches
@@ -79,6 +70,8 @@ func brokenRule(from, imported string) string {
 		return "the core imports no feature"
 	case slices.Contains(Wiring, to) && !slices.Contains(Wiring, from) && from != "test":
 		return "nothing imports the wiring"
+	case from == "internal/kit" && isFeature(to):
+		return "the kit imports no feature"
 	case isFeature(from) && isFeature(to) && belowRoot:
 		return "a feature uses another one only through its root package"
 	}

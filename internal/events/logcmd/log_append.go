@@ -12,11 +12,11 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
@@ -46,7 +46,7 @@ The exit code is 1 if an event was rejected or in conflict.`,
 			if len(args) == 0 {
 				args = []string{input.StdinPath}
 			}
-			files, err := fileargs.Find(out, cmd, args, input.Unknown)
+			files, err := gitops.FindFiles(out, cmd, args, input.Unknown)
 			if err != nil {
 				return err
 			}
@@ -65,7 +65,7 @@ The exit code is 1 if an event was rejected or in conflict.`,
 		},
 	}
 	cmd.AddCommand(logAppendNote(conn, out))
-	return fileargs.WithRecursive(out.WithFlag(cmd))
+	return gitops.WithRecursive(out.WithFlag(cmd))
 }
 
 func logAppendNote(conn *connection.Connection, out *output.Printer) *cobra.Command {

@@ -14,7 +14,6 @@ import (
 	"github.com/varve-net/varve/fsm/setname"
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/x/input"
@@ -44,7 +43,7 @@ func (f *Flags) AddTo(cmd *cobra.Command) {
 	for _, name := range []string{"set", "namespace"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}
-	fileargs.WithTree(cmd)
+	gitops.WithTree(cmd)
 	_ = flags.MarkHidden("recursive") // subfolders are always read; people type it out of habit
 }
 
@@ -66,7 +65,7 @@ func (f *Flags) Read(out *output.Printer, cmd *cobra.Command, args []string) (*F
 	if err := setname.Check(f.set); err != nil && cmd.Flags().Changed("set") {
 		return nil, exit.Usagef("--set: %w", err)
 	}
-	options, err := fileargs.Options(cmd, fileargs.ChartsFlag)
+	options, err := gitops.OptionsOf(cmd, gitops.ChartsFlag)
 	if err != nil {
 		return nil, err
 	}

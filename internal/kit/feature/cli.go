@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/internal/kit/cli/connection"
+	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/policy/policytest"
 )
@@ -37,6 +38,8 @@ const (
 type CLI struct {
 	Conn *connection.Connection
 	Out  *output.Printer
+	// Manifests reads what the arguments of a command name.
+	Manifests fileargs.Manifests
 	// NewKernelEngine makes the engine "bpf" of `policy test`.
 	NewKernelEngine func() (policytest.Engine, error)
 	// WriteFindings writes what the doctor finds on this machine. It is nil if there is no doctor.

@@ -21,7 +21,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/migrate"
@@ -109,7 +108,7 @@ With -o values, standard output has only the values, and the report goes to stan
 	flags.Var(cmdline.TimeFlag(out, &since, ""), "since", "with --recorder: only flows since this `time`: "+cmdline.TimeHelp+" (default: all)")
 	_ = cmd.MarkFlagFilename("values", "yaml", "yml", "json")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return fileargs.WithCharts(fileargs.WithHelm(fileargs.WithVariables(out.WithFlag(cmd, formatValues))), fileargs.ChartsFlag, "")
+	return gitops.WithCharts(gitops.WithHelm(gitops.WithVariables(out.WithFlag(cmd, formatValues))), gitops.ChartsFlag, "")
 }
 
 func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrate.Installation, err error) {
@@ -123,7 +122,7 @@ func readInstallation(cmd *cobra.Command, values, manifests []string) (in migrat
 			given = append(given, info)
 		}
 	}
-	options, err := fileargs.Options(cmd, fileargs.ChartsFlag)
+	options, err := gitops.OptionsOf(cmd, gitops.ChartsFlag)
 	if err != nil {
 		return in, err
 	}

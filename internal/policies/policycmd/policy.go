@@ -12,6 +12,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
@@ -177,7 +178,7 @@ func policyDelete(conn *connection.Connection, out *output.Printer) *cobra.Comma
 	cmdline.AddWriteFlags(flags, &requestID, &expected)
 	cmdline.AddIgnoreNotFound(flags, &ignore)
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return namespaced.WithFlag(conn, out, fileargs.WithTree(out.WithFlag(cmd)), namespaced.Default)
+	return namespaced.WithFlag(conn, out, gitops.WithTree(out.WithFlag(cmd)), namespaced.Default)
 }
 
 // groupsLast puts CIDR groups behind the policies, whose deny rules may need them.
@@ -208,7 +209,7 @@ func policiesToDelete(
 	if len(args) > 0 {
 		return nil, exit.Usagef("give either names or -f, not both")
 	}
-	manifests, err := fileargs.Find(out, cmd, files, input.Unknown) // only the names count
+	manifests, err := gitops.FindFiles(out, cmd, files, input.Unknown) // only the names count
 	if err != nil {
 		return nil, err
 	}

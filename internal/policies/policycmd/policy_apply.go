@@ -10,6 +10,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
@@ -44,7 +45,7 @@ With --dry-run the agent checks everything and says what it would do.`,
   varve policy apply --dry-run policies/
   sed s/80/8080/ web.yaml | varve policy apply -`,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			manifests, err := fileargs.ReadManifests(out, cmd, append(files, args...), input.Policy, exit.No)
+			manifests, err := gitops.ReadManifests(out, cmd, append(files, args...), input.Policy, exit.No)
 			if err != nil {
 				return err
 			}
@@ -96,7 +97,7 @@ With --dry-run the agent checks everything and says what it would do.`,
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "expected-revision")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "wait")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return fileargs.WithTree(out.WithFlag(cmd))
+	return gitops.WithTree(out.WithFlag(cmd))
 }
 
 // applyError adds the manifest's name to an error, unless its details already have it.

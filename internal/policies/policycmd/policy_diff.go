@@ -18,12 +18,12 @@ import (
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/kit/cli/fileargs"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/past"
@@ -84,7 +84,7 @@ Exit codes: 0 no connection of TCP, UDP, SCTP or ICMP changes, 1 one does or may
 			o.useCluster = o.useCluster || o.at+conn.Archive+conn.Socket+conn.Server+conn.Context != ""
 			for i, flag := range chartFlags {
 				var err error
-				o.sides[i].Options, err = fileargs.Options(cmd, flag)
+				o.sides[i].Options, err = gitops.OptionsOf(cmd, flag)
 				if err != nil {
 					return err
 				}
@@ -125,7 +125,7 @@ Exit codes: 0 no connection of TCP, UDP, SCTP or ICMP changes, 1 one does or may
 	for _, name := range []string{"since", "cluster-name", "enable-policy"} {
 		_ = cmd.RegisterFlagCompletionFunc(name, cobra.NoFileCompletions)
 	}
-	fileargs.WithCharts(fileargs.WithCharts(fileargs.WithHelm(fileargs.WithVariables(cmd)), chartFlags[0], " of OLD"),
+	gitops.WithCharts(gitops.WithCharts(gitops.WithHelm(gitops.WithVariables(cmd)), chartFlags[0], " of OLD"),
 		chartFlags[1], " of NEW")
 	return cmdline.WithAt(out, out.WithFlag(cmd, formatMarkdown), &o.at)
 }

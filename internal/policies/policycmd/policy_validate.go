@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/api/findings"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
@@ -39,7 +40,7 @@ nothing now, and of rules without effect because a deny rule covers them. --offl
 no agent.`,
 		Example: "  varve policy validate web.yaml\n  varve policy validate policies/ -o json\n  varve policy validate --offline policies/",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			manifests, err := fileargs.FindManifests(out, cmd, append(files, args...), input.Policy)
+			manifests, err := gitops.FindManifests(out, cmd, append(files, args...), input.Policy)
 			if err != nil {
 				return err
 			}
@@ -73,7 +74,7 @@ no agent.`,
 	cmd.Flags().StringVar(&cluster, "cluster-name", "default", "name of the local cluster, for selectors that name one")
 	cmd.Flags().BoolVar(&without, "offline", false, "do not ask the agent")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return fileargs.WithTree(out.WithFlag(cmd))
+	return gitops.WithTree(out.WithFlag(cmd))
 }
 
 // validateOnAgent lets the agent check the manifests. It returns nil if no agent answers.

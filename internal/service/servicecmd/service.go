@@ -31,7 +31,7 @@ import (
 )
 
 // Service returns `varve service`.
-func Service(conn *connection.Connection, out *output.Printer) *cobra.Command {
+func Service(conn *connection.Connection, out *output.Printer, reader fileargs.Manifests) *cobra.Command {
 	cmd := cmdline.Group("service", "Load-balance one VIP over several backends", `
 A service is a VIP and ports that stand for many backends. Write it as Kubernetes
 does: a Service whose selector finds endpoints of its namespace, or one without selector
@@ -41,13 +41,13 @@ and an EndpointSlice that lists addresses.`, `
   varve service get web
   varve service get 10.96.3.7 --at -1d`)
 	cmd.Aliases = []string{"services", "svc"}
-	cmd.AddCommand(serviceApply(conn, out), serviceList(conn, out), serviceGet(conn, out),
+	cmd.AddCommand(serviceApply(conn, out, reader), serviceList(conn, out), serviceGet(conn, out),
 		serviceDelete(conn, out), serviceEdge(conn, out), serviceSpread(conn, out),
 		serviceExport(conn, out), serviceExports(conn, out))
 	return cmd
 }
 
-func serviceApply(conn *connection.Connection, out *output.Printer) *cobra.Command {
+func serviceApply(conn *connection.Connection, out *output.Printer, reader fileargs.Manifests) *cobra.Command {
 	var files []string
 	var requestID string
 	var dryRun bool
@@ -65,7 +65,7 @@ It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.`,
   varve service apply -f web.yaml
   kubectl get service,endpointslice -o yaml | varve service apply -`,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
-			manifests, err := fileargs.ReadManifests(out, cmd, append(files, args...), input.Service, exit.Usage)
+			manifests, err := reader.Read(out, cmd, append(files, args...), input.Service, exit.Usage)
 			if err != nil {
 				return err
 			}
@@ -100,7 +100,7 @@ It also applies Cilium's CRDs for LB-IPAM pools, L2 announcements and BGP.`,
 	flags.BoolVar(&dryRun, "dry-run", false, "only show what would change")
 	flags.StringVar(&requestID, "request-id", "", "a retry with the same id changes nothing again")
 	_ = cmd.MarkFlagFilename("filename", "yaml", "yml", "json")
-	return fileargs.WithTree(out.WithFlag(cmd))
+	return reader.WithFlags(out.WithFlag(cmd))
 }
 
 func printServicesApplied(out *output.Printer, resp *varvev1.ApplyServicesResponse, dryRun bool) {

@@ -24,5 +24,5 @@ func (Feature) Routes(a *feature.API) {
 
 // Commands adds `varve service`.
 func (Feature) Commands(c *feature.CLI) {
-	c.Add(feature.SectionChange, servicecmd.Service(c.Conn, c.Out))
+	c.Add(feature.SectionChange, servicecmd.Service(c.Conn, c.Out, c.Manifests))
 }

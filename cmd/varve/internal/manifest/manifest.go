@@ -1,4 +1,4 @@
-// Package manifest generates the files of the Helm chart that follow from package agentflags, and
+// Package manifest generates the files of the Helm chart that follow from the settings, and
 // deploy/kubernetes/varve.yaml for users without Helm. It needs the program helm.
 //
 // `make manifest` runs it through its test: `go install ./cmd/...` would install a program here.

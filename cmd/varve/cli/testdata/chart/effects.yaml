@@ -1,4 +1,4 @@
-# Each value of the chart that has no example in package agentflags. Those examples join the first case.
+# Each value of the chart that has no example in its setting. Those examples join the first case.
 # A case is rendered with the values of `with`, and then also with those of `set`.
 # After each value stands a text that the second output has more often; less often if it begins with "!".
 - set:
