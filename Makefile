@@ -222,7 +222,7 @@ test-unit: deps-go $(HELM)/helm ## Run the tests that need neither root nor the 
 check: check-format check-modules vet check-api $(HELM)/helm ## Find slips before a commit: format, go.mod, vet, the API, archtest and golden files
 	$(FAST) $(GO) test -vet=off -count=1 ./hack/internal/archtest
 	PATH=$(HELM):$$PATH $(FAST) $(GO) test -vet=off -count=1 -run '^Test(Golden|Manifest|Reference|Transcripts)' \
-	  ./internal/hubble/flowmetrics ./cmd/varve/cli ./internal/proxy/dns ./fsm ./cmd/varve/internal/manifest ./hack/monitoring ./internal/proxy/l7 ./log ./log/raftlog ./internal/features ./policy ./projections
+	  ./internal/hubble ./cmd/varve/cli ./internal/proxy/dns ./fsm ./cmd/varve/internal/manifest ./hack/monitoring ./internal/proxy/l7 ./log ./log/raftlog ./internal/features ./policy ./projections
 
 .PHONY: check-darwin
 check-darwin: deps-go ## Check the types of varve for macOS, where it has the commands that need no kernel
@@ -321,7 +321,7 @@ manifest: deps-go $(HELM)/helm ## Write values, schema and flags of the Helm cha
 .PHONY: reference
 reference: deps-go ## Write the generated pages in docs/reference from the code
 	WRITE_REFERENCE=1 $(FAST) $(GO) test -vet=off -count=1 -p 1 -run '^TestReference' \
-	  ./internal/hubble/flowmetrics ./cmd/varve/cli ./internal/proxy/dns ./cmd/varve/internal/manifest ./internal/proxy/l7 ./log ./internal/features
+	  ./internal/hubble ./cmd/varve/cli ./internal/proxy/dns ./cmd/varve/internal/manifest ./internal/proxy/l7 ./log ./internal/features
 
 .PHONY: generate
 generate: proto bpf ## Regenerate protobuf code and BPF objects

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/policy/portless"
+	"github.com/varve-net/varve/policy"
 )
 
 const vrrp = 112
@@ -124,7 +124,7 @@ func TestPortlessAtNodes(t *testing.T) {
 	w.from(w.a, linkLocal).refused(t, abi.PortlessNode, abi.Egress)
 }
 
-// TestPortlessNumbers: the programs and package portless agree on each protocol.
+// TestPortlessNumbers: the programs and package policy agree on each protocol.
 func TestPortlessNumbers(t *testing.T) {
 	w := newTestbed(t, smallSizes())
 	w.flag(&w.a, 0)
@@ -135,8 +135,8 @@ func TestPortlessNumbers(t *testing.T) {
 			if hasPorts || protocol == v.icmp {
 				continue
 			}
-			header := v.host.Is6() && portless.IsRefusedHeader(protocol)
-			want := portless.Is(protocol) && !header && !portless.CarriesPackets(protocol)
+			header := v.host.Is6() && policy.IsRefusedHeader(protocol)
+			want := policy.IsPortless(protocol) && !header && !policy.CarriesPackets(protocol)
 			got, _ := w.send(w.o.FromContainer, w.a, v.out(w.a, v.host, protocol, 0, 0, 0), nil)
 			if (got == passed) != want {
 				t.Errorf("protocol %d to the host: verdict %d, want that it passes: %t", protocol, got, want)

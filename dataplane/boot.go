@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/bpf/pins"
-	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
 )
 
@@ -29,7 +28,7 @@ func LoadForHost(ctx context.Context, c Config, hostPrefix string) (*Dataplane, 
 	}
 	d.node.HostRecord = ""
 	// for the rules that keep new interfaces closed
-	d.firewall = firewall.New(d.node, NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true})
+	d.firewall = newNodeFirewall(d.node, NodeSpec{HostPrefix: hostPrefix, LeaveHostFirewall: true})
 	d.firewall.KeepTransit(hostnet.RecordedTransit(d.node.Namespace, c.HostRecord))
 	used, err := d.hasContainers(ctx)
 	if err == nil && !used {

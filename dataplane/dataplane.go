@@ -17,7 +17,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/conntrack"
-	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/dataplane/internal/iface"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
@@ -83,7 +82,7 @@ type Dataplane struct {
 	head    *ebpf.Map
 
 	host       *hostnet.Host
-	firewall   *firewall.Firewall
+	firewall   *nodeFirewall
 	interfaces *iface.Set
 	uplinks    *uplink.Set
 	tunnel     *overlay.Tunnel
@@ -136,7 +135,7 @@ func (d *Dataplane) wire(ns *netspace.Namespace) {
 		Log: cmp.Or(c.Logger, slog.New(slog.DiscardHandler)),
 	}
 	d.host = hostnet.New(d.node, c.host())
-	d.firewall = firewall.New(d.node, NodeSpec{})
+	d.firewall = newNodeFirewall(d.node, NodeSpec{})
 	d.flows = conntrack.New(d.node, d.settings, d.report)
 	d.node.CopyConnections = d.flows.CopyResized
 	d.sockmap = sockmap.New(d.node)

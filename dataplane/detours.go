@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/dataplane/internal/conntrack"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
-	"github.com/varve-net/varve/dataplane/internal/tracked"
 	"github.com/varve-net/varve/dataplane/netfilter"
 )
 
@@ -21,7 +21,7 @@ import (
 // backend if it has lost its own, or if it is older than its service (ADR 148).
 
 // detours has the backend for the datagrams of some sockets. It is not valid if there is none.
-type detours map[tracked.Datagrams]netip.AddrPort
+type detours map[conntrack.NetfilterDatagrams]netip.AddrPort
 
 // detourState is what this run has written.
 type detourState struct {
@@ -55,7 +55,7 @@ func (d *Dataplane) setDetours(services *socketServices) error {
 		return err
 	}
 	var list []netfilter.Detour
-	changed := map[tracked.Datagrams]bool{}
+	changed := map[conntrack.NetfilterDatagrams]bool{}
 	for flow, backend := range want {
 		list = append(list, netfilter.Detour{Port: flow.FromPort, Peer: flow.To, Backend: backend})
 		before, existed := had[flow]
@@ -77,7 +77,7 @@ func (d *Dataplane) setDetours(services *socketServices) error {
 	if err := hostnet.RouteDetours(context.Background(), d.node.Namespace, d.firewall.Spec(), list); err != nil {
 		return err
 	}
-	if err := d.node.Do(func() error { return tracked.DeleteDatagrams(changed) }); err != nil {
+	if err := d.node.Do(func() error { return conntrack.DeleteDatagrams(changed) }); err != nil {
 		return err
 	}
 	d.detours.backends = want
@@ -90,7 +90,7 @@ func (s *socketServices) detours(had detours, room int) (detours, error) {
 	sockets, err := s.clients(unix.IPPROTO_UDP)
 	want := detours{}
 	for _, socket := range sockets {
-		service, flow := cmp.Or(socket.Service, socket.Remote), tracked.Datagrams{FromPort: socket.Local.Port(), To: socket.Remote}
+		service, flow := cmp.Or(socket.Service, socket.Remote), conntrack.NetfilterDatagrams{FromPort: socket.Local.Port(), To: socket.Remote}
 		isEarly := !socket.Service.IsValid()
 		mark := socket.Mark() & abi.MarkMask
 		if mark == abi.MarkProbe || mark == abi.MarkFromProxy { // these live only for seconds

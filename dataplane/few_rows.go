@@ -6,7 +6,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
-	"github.com/varve-net/varve/dataplane/internal/rowcount"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 )
 
 // bucketsPerLookup is how many empty buckets a batch passes in the time of one look-up.
@@ -31,7 +31,7 @@ func (c *scanCursor) lookUpAgain(m *ebpf.Map) bool {
 	if c.rows*bucketsPerLookup > int(m.MaxEntries()) {
 		return false
 	}
-	if rows, ok := rowcount.Of(m); !ok || rows != c.rows {
+	if rows, ok := bpfmap.CountRows(m); !ok || rows != c.rows {
 		return false
 	}
 	keys, values := reflect.ValueOf(c.keys), reflect.ValueOf(c.values)

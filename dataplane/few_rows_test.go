@@ -8,7 +8,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/dataplane/internal/rowcount"
+	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 )
 
 // Whatever changes between two scans, the second one has the same rows as a plain reading.
@@ -32,7 +32,7 @@ func TestRepeatedScansSeeEveryChange(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rows, ok := rowcount.Of(m)
+		rows, ok := bpfmap.CountRows(m)
 		miscounts := ok && rows != len(want)
 		if (counts && !ok) || miscounts {
 			t.Fatalf("round %d: the kernel counts %d rows (%t), want %d", round, rows, ok, len(want))

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
+	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
 )
 
@@ -144,7 +144,7 @@ func TestRuleAndRouteOfCiliumStay(t *testing.T) {
 	}
 	node := w.openNS(w.node)
 	defer node.Close()
-	left, err := hostnet.LeftRoutes(t.Context(), node, hostnet.Record{}, func(int) []iprule.Rule { return nil })
+	left, err := hostnet.LeftRoutes(t.Context(), node, hostnet.Record{}, func(int) []netspace.IPRule { return nil })
 	w.check(err)
 	for _, l := range left {
 		w.check(l.Remove())

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/dataplane/netfilter"
 )
@@ -38,7 +37,7 @@ func (d *Dataplane) setupFirewall(ctx context.Context, s NodeSpec) error {
 
 // transit returns what the host forwards only because of varve.
 func (d *Dataplane) transit(ctx context.Context, s NodeSpec) (netfilter.Transit, error) {
-	return d.host.Transit(ctx, s, d.firewall.Rules, firewall.TableOf(d.node.PinDir))
+	return d.host.Transit(ctx, s, d.firewall.Rules, TableOf(d.node.PinDir))
 }
 
 // ensureFirewall adds the missing rules and returns them. It also tells the programs whether the host has rules of its own.

@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/dataplane/internal/cgroups"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
 )
@@ -13,11 +13,11 @@ import (
 // CheckCgroup returns an error if the network namespaces at paths have TCP sockets, and programs that are attached to
 // root see none of them. root is as in ServiceSpec.CgroupRoot. It ignores namespaces that it cannot read.
 func (*Dataplane) CheckCgroup(root string, paths []string) error {
-	root, err := cgroups.Root(root)
-	if err != nil || cgroups.IsTop(root) {
+	root, err := kernel.CgroupRoot(root)
+	if err != nil || kernel.IsTop(root) {
 		return err
 	}
-	inside, outside := cgroups.IDs(root), false
+	inside, outside := kernel.IDs(root), false
 	for _, path := range paths {
 		for _, id := range socketCgroups(path) {
 			if inside[id] {

@@ -13,10 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf"
-	"github.com/varve-net/varve/dataplane/internal/firewall"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
 	"github.com/varve-net/varve/dataplane/internal/iface"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/overlay"
@@ -46,8 +44,8 @@ func Leftovers(ctx context.Context, c Config, hostPrefix string) (found []Leftov
 		}
 		release = func() error { return errors.Join(lock.Close(), node.Close()) }
 	}
-	rules := netfilter.Config{Table: firewall.TableOf(c.PinDir), Interfaces: hostPrefix}
-	otherRules := func(family int) []iprule.Rule { return append(overlay.Rules(family), iface.NodeSlaveRule) }
+	rules := netfilter.Config{Table: TableOf(c.PinDir), Interfaces: hostPrefix}
+	otherRules := func(family int) []netspace.IPRule { return append(overlay.Rules(family), iface.NodeSlaveRule) }
 	record, err := hostnet.ReadRecord(c.HostRecord)
 	if err == nil {
 		rules.Transit, err = hostnet.LastingTransit(node, record)
@@ -60,7 +58,7 @@ func Leftovers(ctx context.Context, c Config, hostPrefix string) (found []Leftov
 		func() ([]Leftover, error) { return leftGroups(ctx, node) },
 		func() ([]Leftover, error) { return iface.LeftPorts(ctx, node) },
 		func() ([]Leftover, error) { return hostnet.LeftSysctls(node, rules, record) },
-		func() ([]Leftover, error) { return firewall.Leftovers(node, rules) }, // after forwarding is off
+		func() ([]Leftover, error) { return firewallLeftovers(node, rules) }, // after forwarding is off
 		func() ([]Leftover, error) { return leftPins(ctx, node, c.PinDir, kernel.PinRecord(c.HostRecord)), nil },
 	} {
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane/internal/firewall"
 )
 
 func TestMasqueradeHasTheHostsSource(t *testing.T) {
@@ -15,7 +14,7 @@ func TestMasqueradeHasTheHostsSource(t *testing.T) {
 	w := newNode(t, nil)
 	w.wire(newNS(t, "outside"), "uplink", outsideNet)
 	w.wire(newNS(t, "backup"), "backup", netip.MustParsePrefix("172.16.0.0/24"))
-	w.firewall = firewall.New(w.Dataplane.node, gateways)
+	w.firewall = newNodeFirewall(w.Dataplane.node, gateways)
 	for _, step := range []struct{ name, commands, link, ipv4, ipv6 string }{
 		{"one prefix", `address add 2001:db8:100::2/64 dev uplink nodad
 			route add default via 192.0.2.2

@@ -13,8 +13,8 @@ import (
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
-	"github.com/varve-net/varve/dataplane/internal/cgroups"
 	"github.com/varve-net/varve/dataplane/internal/hostnet"
+	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/uplink"
 	"github.com/varve-net/varve/fsm"
 )
@@ -166,7 +166,7 @@ func (d *Dataplane) attachSockets(s ServiceSpec) (err error) {
 	if !s.Sockets {
 		return d.objs.DetachSockets()
 	}
-	root, err := cgroups.Root(s.CgroupRoot)
+	root, err := kernel.CgroupRoot(s.CgroupRoot)
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (d *Dataplane) attachSockets(s ServiceSpec) (err error) {
 	if err := x.sockets.Attach(root); err != nil {
 		return fmt.Errorf("the programs at the socket cannot be attached; `bpftool cgroup show %s` lists those of others: %w", root, err)
 	}
-	x.cgroup, x.inside = root, cgroups.HasSelf(root)
+	x.cgroup, x.inside = root, kernel.HasSelf(root)
 	return nil
 }
 

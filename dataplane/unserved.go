@@ -14,8 +14,8 @@ import (
 	"github.com/cilium/ebpf"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
+	"github.com/varve-net/varve/dataplane/internal/conntrack"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
-	"github.com/varve-net/varve/dataplane/internal/tracked"
 )
 
 // unservedState is what this run has written for bpf/include/uplink/unserved.h.
@@ -178,7 +178,7 @@ func (d *Dataplane) forgetStaleAddresses() error {
 func (d *Dataplane) hostFlows() (map[abi.NATKey]bool, error) {
 	flows := map[abi.NATKey]bool{}
 	err := d.node.Do(func() error {
-		return tracked.EachDNAT(func(protocol uint8, from, to netip.AddrPort) {
+		return conntrack.EachDNAT(func(protocol uint8, from, to netip.AddrPort) {
 			k := abi.NATKey{Src: abi.AddrFrom(from.Addr()), Dst: abi.AddrFrom(to.Addr()), Protocol: protocol}
 			k.SrcPortBE, k.DstPortBE = portBE(from), portBE(to)
 			flows[k] = true

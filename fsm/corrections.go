@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/policy/isolation"
+	"github.com/varve-net/varve/policy"
 )
 
 // Correction is a corrected rule by which the state or the tables follow from the events. It
@@ -178,8 +178,8 @@ func (s *State) correctionsEnabled(c *change, p *eventpb.CorrectionsEnabled) err
 func (t *tables) mayWiden(x Correction) bool {
 	for p := range all(t.policies) {
 		switch {
-		case x == CorrectionExactPeers && isolation.NeedsOldPeers(p.Policy),
-			x == CorrectionL7WithoutIsolation && isolation.Widens(p.Policy),
+		case x == CorrectionExactPeers && policy.NeedsOldPeers(p.Policy),
+			x == CorrectionL7WithoutIsolation && policy.IsolationWidens(p.Policy),
 			x == CorrectionFloatingHostPorts && tree(t.hostPorts).Len() > 0:
 			return true
 		}

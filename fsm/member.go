@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/fsm/setname"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -52,7 +51,7 @@ func (l *loader) member(pb *eventpb.SnapshotMember) error {
 	if pb.GetStream() == "" || len(pb.GetSets()) == 0 {
 		return errors.New("it needs a stream and a set")
 	}
-	if err := setname.CheckAll(pb.Sets); err != nil {
+	if err := CheckAll(pb.Sets); err != nil {
 		return err
 	}
 	if err := l.next(sectionMembers, pb.Stream); err != nil {
@@ -112,7 +111,7 @@ func checkSets(o *eventpb.Object) error {
 	if o.Value == nil && len(o.Sets) > 0 {
 		return errors.New("sets: a deleted object is in no set")
 	}
-	if err := setname.CheckAll(o.Sets); err != nil {
+	if err := CheckAll(o.Sets); err != nil {
 		return fmt.Errorf("sets: %w", err)
 	}
 	return nil

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/fsm/setname"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -130,7 +129,7 @@ func (s *State) objectsRestored(c *change, r *eventpb.ObjectsRestored) error {
 	}
 	c.applying = r.Applied != nil
 	if c.applying {
-		if err := cmp.Or(setname.Check(r.Applied.Set), setname.CheckCommit(r.Applied.Commit)); err != nil {
+		if err := cmp.Or(CheckSetName(r.Applied.Set), CheckCommit(r.Applied.Commit)); err != nil {
 			return fmt.Errorf("applied: %w", err)
 		}
 		if len(r.Applied.Replaces) > 0 && !c.folded && !bytes.Equal(r.Applied.Replaces, s.setDigest(r.Applied.Set)) {

@@ -10,7 +10,6 @@ import (
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/policytext"
 )
 
 // The functions of this file sum a row up in one line, for Row.Text.
@@ -87,7 +86,7 @@ func workloadText(w *Workload, _ formatTime) string {
 }
 
 func policyText(p *Policy, _ formatTime) string {
-	return fmt.Sprintf("%s, set at revision %d", policytext.Rules(p.Set), p.Revision)
+	return fmt.Sprintf("%s, set at revision %d", policy.SummarizeRules(p.Set), p.Revision)
 }
 
 func nameText(n *Name, format formatTime) string {

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/x/input"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 )
 
 // maxErrors is how many problems Parse reports at most.
@@ -117,7 +117,7 @@ func (s schema) suggest(key string) (remedy string, code Code) {
 	}
 	best, bestDistance := "", 3
 	for _, name := range s.fields {
-		d := nearest.Distance(strings.ToLower(key), strings.ToLower(name))
+		d := phrase.Distance(strings.ToLower(key), strings.ToLower(name))
 		if d < bestDistance {
 			best, bestDistance = name, d
 		}

@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/labelindex"
 )
 
 // item is something by which a scope distinguishes peers: a selector of endpoints or nodes, a CIDR with its
@@ -82,7 +81,7 @@ func (u *universe) groupsOf(it item) iter.Seq[int] {
 		for i, g := range u.groups {
 			sets[i] = g.labels
 		}
-		u.byLabels = labelindex.New(sets)
+		u.byLabels = policy.NewLabelIndex(sets)
 	}
 	if it.peer == nil {
 		return u.byLabels.Matching(new(policy.Selector)) // it matches all

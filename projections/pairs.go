@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 )
 
 // Pairs builds small tables that decide between one subject and one peer, and keeps them while the View changes. All
@@ -305,7 +304,7 @@ func (p *Pairs) groupOf(d policy.Direction, subject *fsm.Endpoint, node *fsm.Nod
 	var selected []selection
 	var name []byte
 	for _, x := range by.policies {
-		if isolation.Concerns(x.Policy, d) {
+		if policy.IsolationConcerns(x.Policy, d) {
 			selected = selectionsOf(selected, x, by.identity.Labels)
 		}
 	}

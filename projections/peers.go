@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/labelindex"
 )
 
 // Base classes have small numbers, so that a baseSet has one bit for each.
@@ -110,7 +109,7 @@ type universe struct {
 	marked map[string][]match // the peers that have a mark
 	exact  exactPeers
 
-	byLabels *labelindex.Index // of groups; nil until [universe.groupsOf] is called
+	byLabels *policy.LabelIndex // of groups; nil until [universe.groupsOf] is called
 
 	local      []netip.Addr // of this node; none for ingress
 	firstLocal int          // position of the first one in peers

@@ -7,7 +7,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 )
 
 // allowLocalhost is the name of the implicit rule that allows the local host to reach every
@@ -103,7 +102,7 @@ func (e env) rulesOf(d policy.Direction, selected []selection, ports []fsm.Named
 				out := e.rule(s, r, RefOf(p.Policy, x.spec, r), p.Revision, ports)
 				out.audit, s.tiered = spec.Audit, s.tiered || out.tiered()
 				s.rules = append(s.rules, out)
-				if e.l7NeedsIsolation && isolation.Yields(spec, r) {
+				if e.l7NeedsIsolation && policy.YieldsToIsolation(spec, r) {
 					yielding = append(yielding, out)
 				}
 			}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 )
 
 // yield makes rules refuse no request and no DNS name, because their subject is not isolated. The traffic still passes
@@ -17,9 +16,9 @@ func (s *ruleSet) yield(rules []*rule) {
 		every = &policy.L7Rules{HTTP: []policy.HTTPRule{{}}}
 	}
 	for _, r := range rules {
-		r.ports, r.yields, r.onlyReports = isolation.EveryName(r.ports), every.Text(), s.audited
+		r.ports, r.yields, r.onlyReports = policy.EveryName(r.ports), every.Text(), s.audited
 		for i, p := range r.ports {
-			if isolation.HasHTTP(p) && !r.onlyReports {
+			if policy.HasHTTP(p) && !r.onlyReports {
 				r.ports[i].L7 = policy.MergeL7(p.L7, every)
 			}
 		}

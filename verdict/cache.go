@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -135,7 +134,7 @@ func (c *Cache) side(d policy.Direction, q *Question) (*Side, error) {
 		return &sideElsewhere, nil
 	case subject.Endpoint != nil && isMulticast(other.Addr):
 		return &Side{Reason: multicast}, nil
-	case subject.Endpoint != nil && portless.Is(q.Protocol):
+	case subject.Endpoint != nil && policy.IsPortless(q.Protocol):
 		return new(portlessSide(c.view, d, e, other, other.Addr, q.Protocol)), nil
 	}
 	pair, peer, err := c.pairs.Of(d, e, other.Endpoint, other.Addr)

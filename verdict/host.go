@@ -10,9 +10,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
-	"github.com/varve-net/varve/verdict/clusterport"
 )
 
 // defaultTunnelPort is the port of the tunnel if a [Question] names none.
@@ -63,7 +61,7 @@ func isPeerNode(view fsm.View, node string, other Party, addr netip.Addr) bool {
 	if !addr.IsValid() {
 		return other.Identity == abi.IdentityRemoteNode
 	}
-	return other.Endpoint == nil && clusterport.IsNode(view, node, addr)
+	return other.Endpoint == nil && IsNode(view, node, addr)
 }
 
 // isAlwaysOpen reports whether no policy of a node can close a connection with other, as is_always_open() in
@@ -75,9 +73,9 @@ func isAlwaysOpen(view fsm.View, node string, d policy.Direction, other Party, a
 		return false
 	}
 	switch q.Protocol {
-	case portless.IGMP:
+	case policy.IGMP:
 		return true
-	case portless.ESP:
+	case policy.ESP:
 		n, ok := view.Node(node)
 		encrypts := ok && n.Encryption != nil
 		return encrypts && other.Endpoint == nil && isOtherNode(view, other, other.Addr)
@@ -91,7 +89,7 @@ func isAlwaysOpen(view fsm.View, node string, d policy.Direction, other Party, a
 		if !ok || !strings.HasSuffix(n.PeerAddress, ":"+strconv.Itoa(int(q.Port))) {
 			return false
 		}
-		admitsAnybody := d == policy.Ingress && clusterport.OpenFor(view, cmp.Or(q.TimeNS, view.TimeNS())) != ""
+		admitsAnybody := d == policy.Ingress && OpenFor(view, cmp.Or(q.TimeNS, view.TimeNS())) != ""
 		return !strict || admitsAnybody || isPeerNode(view, node, other, addr)
 	case policy.ProtoICMP, policy.ProtoICMPv6:
 		neighbourDiscoveryAndMLD := []uint16{130, 131, 132, 133, 134, 135, 136, 137, 143}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -69,7 +69,7 @@ func TestLimitsOfServices(t *testing.T) {
 		}
 		w.Node("n1", testevent.Endpoint("n1", "web", 1))
 		w.Node("n2", testevent.Endpoint("n2", "client", 2))
-		m, err := service.Parse("test", fmt.Appendf(nil, manifest, c.annotations, c.spec))
+		m, err := servicespec.Parse("test", fmt.Appendf(nil, manifest, c.annotations, c.spec))
 		if err != nil {
 			t.Fatal(err)
 		}

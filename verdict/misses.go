@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
@@ -213,7 +213,7 @@ func looksAlike(a, b string) bool {
 }
 
 func isTypo(a, b string) bool {
-	return nearest.Distance(strings.ToLower(a), strings.ToLower(b)) <= min(2, len(a)/3)
+	return phrase.Distance(strings.ToLower(a), strings.ToLower(b)) <= min(2, len(a)/3)
 }
 
 // portMisses compares the port of the connection with those of a rule.

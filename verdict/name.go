@@ -12,7 +12,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -123,7 +122,7 @@ func egressRules(view fsm.View, e *fsm.Endpoint) iter.Seq2[Rule, *policy.Rule] {
 				for j := range spec.Rules {
 					r := &spec.Rules[j]
 					if open {
-						r = isolation.EgressRule(spec, r)
+						r = policy.EgressRule(spec, r)
 					}
 					if r.Section.Direction() == policy.Egress && !yield(Rule{projections.RefOf(p.Policy, i, r), p.Revision}, r) {
 						return

@@ -10,7 +10,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 )
 
 // Party is one end of a connection. At most one of Endpoint, Node, Identity and Name is set. Addr
@@ -205,7 +204,7 @@ func addressOfNode(n *fsm.Node, v6 bool) (gateway netip.Addr) {
 // ParsePort parses "NUMBER/PROTOCOL", such as "80/tcp". For ICMP and ICMPv6, the number is
 // a type. A protocol without ports is a name such as "gre", or a number such as "47/ip"; its port is 0.
 func ParsePort(s string) (protocol uint8, port uint16, err error) {
-	if protocol, ok := portless.Parse(s); ok {
+	if protocol, ok := policy.ParsePortless(s); ok {
 		return protocol, 0, nil
 	}
 	digits, name, _ := strings.Cut(s, "/")

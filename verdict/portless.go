@@ -7,7 +7,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -40,7 +39,7 @@ func (r Reason) closesProtocol() bool {
 // portlessSide returns the verdict of a container's hook on a protocol without ports, as judge_portless() in
 // bpf/include/policy/policy.h does. No table has rows for it. addr is the other party's address, if it has one.
 func portlessSide(view fsm.View, d policy.Direction, e *fsm.Endpoint, other Party, addr netip.Addr, protocol uint8) Side {
-	if addr.Is6() && portless.IsRefusedHeader(protocol) {
+	if addr.Is6() && policy.IsRefusedHeader(protocol) {
 		return Side{Reason: ProtocolHeader}
 	}
 	if !view.Corrected(fsm.CorrectionOtherProtocols) {
@@ -51,7 +50,7 @@ func portlessSide(view fsm.View, d policy.Direction, e *fsm.Endpoint, other Part
 		return s
 	}
 	if isOwnNode(view, e, other, addr) {
-		if d == policy.Egress && portless.CarriesPackets(protocol) {
+		if d == policy.Egress && policy.CarriesPackets(protocol) {
 			return Side{Reason: ProtocolOwnNode}
 		}
 		return s
@@ -133,7 +132,7 @@ func isOtherNode(view fsm.View, other Party, addr netip.Addr) bool {
 // assumePortless says what the log cannot know about an allowed protocol without ports that leaves the cluster.
 func (r resolver) assumePortless(a *Answer) {
 	from := a.From.Endpoint
-	if !portless.Is(a.Protocol) || !a.Allowed() {
+	if !policy.IsPortless(a.Protocol) || !a.Allowed() {
 		return
 	}
 	if from == nil || a.To.Endpoint != nil || isOwnNode(r.view, from, a.To, a.To.Addr) {

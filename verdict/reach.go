@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -433,7 +432,7 @@ func (r resolver) noService(q Question) (*Answer, error) {
 }
 
 func hasPorts(protocol uint8) bool {
-	return protocol != policy.ProtoICMP && protocol != policy.ProtoICMPv6 && !portless.Is(protocol)
+	return protocol != policy.ProtoICMP && protocol != policy.ProtoICMPv6 && !policy.IsPortless(protocol)
 }
 
 // unspecified returns the address of node ports in the family of a.

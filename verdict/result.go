@@ -9,7 +9,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -210,8 +209,8 @@ func (s *Side) Denial() *findingpb.Finding {
 
 // portText returns a port as people write it: "80/TCP".
 func portText(port uint16, protocol uint8) string {
-	if portless.Is(protocol) {
-		return strings.ToUpper(portless.Text(protocol))
+	if policy.IsPortless(protocol) {
+		return strings.ToUpper(policy.PortlessText(protocol))
 	}
 	return fmt.Sprintf("%d/%s", port, policy.ProtocolName(protocol))
 }

@@ -14,7 +14,6 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict/finding"
-	"github.com/varve-net/varve/verdict/targetport"
 )
 
 // Service is the part of an answer that is about the service which the client dials.
@@ -265,7 +264,7 @@ func (a *Answer) checkTargetPort(x *fsm.Service) {
 		backends = append(backends, b.To.Endpoint)
 	}
 	port := &eventpb.ServicePort{Protocol: uint32(a.Protocol), TargetPort: uint32(a.Port)}
-	if warning := targetport.Warning(x.Ref, port, backends); warning != "" {
+	if warning := TargetPortWarning(x.Ref, port, backends); warning != "" {
 		a.assume(&finding.Finding{Kind: finding.Undeclared, Service: x.Ref.String(), Server: a.To.String(), Detail: warning})
 	}
 }

@@ -27,7 +27,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -259,7 +258,7 @@ func side(view fsm.View, tables TablesOf, d policy.Direction, subject, other Par
 	if subject.Endpoint != nil && isMulticast(addr) {
 		return Side{Reason: multicast}, nil
 	}
-	if subject.Endpoint != nil && portless.Is(q.Protocol) {
+	if subject.Endpoint != nil && policy.IsPortless(q.Protocol) {
 		return portlessSide(view, d, e, other, addr, q.Protocol), nil
 	}
 	t, err := tables(e)
@@ -296,7 +295,7 @@ func (by decider) decide(e *fsm.Endpoint, asked projections.Question, other Part
 		return Side{}, fmt.Errorf("%s of %s: %w", d, e.Ref, err)
 	}
 	hasRules := got.Table != 0 || got.Ref.Flags&abi.PolicyEnforced != 0
-	if hasRules && addr.Is6() && portless.IsRefusedHeader(q.Protocol) { // only a node gets here with these
+	if hasRules && addr.Is6() && policy.IsRefusedHeader(q.Protocol) { // only a node gets here with these
 		return Side{Allowed: got.AuditMode, Audited: got.AuditMode, Reason: ProtocolHeader}, nil
 	}
 	s := Side{ByName: got.ByName}

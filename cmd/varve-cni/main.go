@@ -8,12 +8,12 @@ import (
 	"os/signal"
 	"syscall"
 
-	"github.com/varve-net/varve/internal/cni"
+	"github.com/varve-net/varve/internal/cni/plugin"
 	"github.com/varve-net/varve/internal/x/version"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second signal kills the process if the first did not end it
-	os.Exit(cni.Run(ctx, "varve "+version.String()))
+	os.Exit(plugin.Run(ctx, "varve "+version.String()))
 }

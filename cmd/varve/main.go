@@ -11,14 +11,13 @@ import (
 	_ "golang.org/x/crypto/x509roots/fallback" // the container image has no certificate authorities, which AWS needs
 
 	"github.com/varve-net/varve/cmd/varve/cli"
-	"github.com/varve-net/varve/internal/x/argv"
 )
 
 // plugins are the functions that run instead of the command line, by the name with which the program was started.
 var plugins map[string]func(context.Context) int
 
 func main() {
-	argv.Hide()
+	Hide()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	// A second signal kills the process if the first did not end it.
 	context.AfterFunc(ctx, stop)

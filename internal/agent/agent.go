@@ -9,13 +9,12 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/agent/apisocket"
-	"github.com/varve-net/varve/internal/bgp/dismiss"
+	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/l2"
-	"github.com/varve-net/varve/internal/nodes/heal"
-	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/log"
 )
@@ -43,22 +42,22 @@ func Run(ctx context.Context, cfg node.Config) error {
 	for p.mapSizes = node.MapSizes(&cfg); ; {
 		parts, restart := context.WithCancelCause(ctx)
 		err := run(parts, cfg, p, restart)
-		p.change, _ = errors.AsType[*heal.Change](context.Cause(parts))
+		p.change, _ = errors.AsType[*nodes.EndpointChange](context.Cause(parts))
 		restart(nil)
 		p.newRole = errors.Is(err, member.ErrNewRole)
-		p.needsSpace = cfg.HasRun() && join.DiskCaused(cfg.StateDir, err)
+		p.needsSpace = cfg.HasRun() && nodes.DiskCaused(cfg.StateDir, err)
 		if p.needsSpace && ctx.Err() == nil {
 			cfg.Logger.Error("the agent cannot write to its state directory, and waits for the disk", "error", err)
 			continue
 		}
 		if errors.Is(err, member.ErrRemoved) { // the node's own log may not say so
-			err = errors.Join(err, l2.Silence(cfg.BPFRoot), dismiss.Speaker(speakerlink.FolderOf(cfg.Socket)))
+			err = errors.Join(err, l2.Silence(cfg.BPFRoot), bgp.DismissSpeaker(speakerlink.FolderOf(cfg.Socket)))
 		}
 		justRemoved := p.change == nil && errors.Is(err, member.ErrRemoved) && !p.removed
 		canRejoin := cfg.Token != "" || cfg.Orchestrator != nil
 		p.removed = justRemoved && canRejoin
 		if errors.Is(err, log.ErrCorrupt) && p.change == nil {
-			left, failed := join.Config{StateDir: cfg.StateDir, Logger: cfg.Logger}.LeaveOldEpoch(ctx)
+			left, failed := nodes.JoinConfig{StateDir: cfg.StateDir, Logger: cfg.Logger}.LeaveOldEpoch(ctx)
 			if left && failed == nil {
 				continue
 			}
@@ -81,9 +80,9 @@ type process struct {
 	portOptional        bool   // see Config.PortIsOptional
 	waits               func() // see Config.Waits
 	named               bool   // a setting has given the node's name
-	newRole, needsSpace bool   // see join.Config
+	newRole, needsSpace bool   // see nodes.JoinConfig
 	mapSizes            map[string]uint32
-	fixedRanges         []netip.Prefix // those of the settings, not of the orchestrator
-	removed             bool           // the cluster has removed this node
-	change              *heal.Change   // the epoch that the node enters; nil: it stays in its own
+	fixedRanges         []netip.Prefix        // those of the settings, not of the orchestrator
+	removed             bool                  // the cluster has removed this node
+	change              *nodes.EndpointChange // the epoch that the node enters; nil: it stays in its own
 }

@@ -12,13 +12,12 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/reconcile"
-	"github.com/varve-net/varve/internal/reconcile/early"
 )
 
 // enforceStored reads the state directory. After a boot, it puts the host's policies into the kernel.
-func (s start) enforceStored(ctx context.Context, cfg node.Config) (join.Config, *join.Stored, error) {
+func (s start) enforceStored(ctx context.Context, cfg node.Config) (nodes.JoinConfig, *nodes.Stored, error) {
 	firewall := newFirewall(cfg, s.mapSizes)
 	s.parts.OnClose(firewall.Close)
 	j := startSettings(cfg, s.named)
@@ -28,7 +27,7 @@ func (s start) enforceStored(ctx context.Context, cfg node.Config) (join.Config,
 	j.NeedsSpace = s.needsSpace
 	j.Thorough = s.newRole // a machine that gives way to its duplicate needs the state
 	j.Release, j.OnNetwork = firewall.Close, s.waits
-	j.Enforce = func(ctx context.Context, stored *join.Stored) error {
+	j.Enforce = func(ctx context.Context, stored *nodes.Stored) error {
 		if !stored.Booted {
 			return nil
 		}
@@ -71,7 +70,7 @@ func EnforceStored(ctx context.Context, cfg node.Config) error {
 }
 
 // enforceWithDefaults enforces the host's policies without the settings that can keep the programs from loading.
-func enforceWithDefaults(ctx context.Context, cfg node.Config, stored *join.Stored) error {
+func enforceWithDefaults(ctx context.Context, cfg node.Config, stored *nodes.Stored) error {
 	plain := node.Config{
 		StateDir: cfg.StateDir, BPFRoot: cfg.BPFRoot, ClusterAddress: cfg.ClusterAddress, TunnelPort: cfg.TunnelPort,
 		EnableIPv4: true, EnableIPv6: true, Logger: cfg.Logger,
@@ -93,10 +92,10 @@ func enforceWithDefaults(ctx context.Context, cfg node.Config, stored *join.Stor
 	}
 }
 
-func newFirewall(cfg node.Config, mapSizes map[string]uint32) *early.Firewall {
+func newFirewall(cfg node.Config, mapSizes map[string]uint32) *reconcile.EarlyFirewall {
 	_, number, _ := net.SplitHostPort(cfg.ClusterAddress) // empty if it is off
 	clusterPort, _ := strconv.ParseUint(number, 10, 16)   // then 0
-	return &early.Firewall{
+	return &reconcile.EarlyFirewall{
 		Kernel:      cfg.KernelConfig(mapSizes),
 		Configured:  node.MapSizes(&cfg),
 		ClusterPort: uint16(clusterPort),

@@ -14,9 +14,9 @@ import (
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/proxy/dnsclient"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/reconcile"
-	"github.com/varve-net/varve/internal/service/fallback"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -24,9 +24,9 @@ import (
 type enforcer struct {
 	host
 	journal
-	dns       *dnsclient.Client // nil: there is no DNS proxy
+	dns       *proxy.Client // nil: there is no DNS proxy
 	state     logWithOverlay
-	fallback  *fallback.Fallback // nil until the node is a member
+	fallback  *service.Fallback // nil until the node is a member
 	digests   *reconcile.Digests
 	gaps      *reconcile.Gaps
 	loop      *reconcile.Loop
@@ -88,7 +88,7 @@ func (n agent) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	e = &enforcer{host: h, journal: j, state: n.openOverlay(j)}
 	var rules reconcile.Rules
 	if n.DNSProxy != node.DNSProxyOff {
-		e.dns, err = dnsclient.New(dnsclient.Config{
+		e.dns, err = proxy.NewClient(proxy.ClientConfig{
 			Cluster: n.Cluster, Node: n.Node, Version: n.Version, StateDir: n.StateDir, BPFRoot: n.BPFRoot, Socket: n.DNSSocket,
 			Child: n.DNSProxy == node.DNSProxyChild, Args: n.DNSProxyArgs, Log: n.log, Logger: n.Logger,
 			Behind: func() bool { waiting, _, _ := j.facts.Waiting(); return waiting > 0 }, // the error says why they wait
@@ -109,7 +109,7 @@ func (n agent) newEnforcer(h host, j journal) (e *enforcer, err error) {
 	bindings := endpoint.NewBindings(n.Node)
 	e.grower = &reconcile.Grower{
 		Capacities: h.kernel.Capacities, Configured: node.MapSizes(&n.Config), HandOver: n.log.HandOver,
-		ProxyFollows: func(ctx context.Context) error { return dnsclient.CheckFollowsMaps(ctx, n.DNSSocket) },
+		ProxyFollows: func(ctx context.Context) error { return proxy.CheckFollowsMaps(ctx, n.DNSSocket) },
 	}
 	e.loop = reconcile.New(reconcile.Config{
 		Node: n.Node, Log: e.state, Kernel: h.kernel, Interfaces: bindings.Of, Rules: rules, Parts: n.parts,

@@ -2,11 +2,11 @@ package agent
 
 import (
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes"
 )
 
 // ErrConfig is returned by Run for an invalid setting. The message names the setting.
 var ErrConfig = part.ErrConfig
 
 // ErrNewSettings is returned by Run if the agent must be started again, with the settings that its file has now.
-var ErrNewSettings = join.ErrNewSettings
+var ErrNewSettings = nodes.ErrNewSettings

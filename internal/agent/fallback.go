@@ -6,28 +6,28 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/l2/owners"
-	"github.com/varve-net/varve/internal/nodes/nodesfeature"
-	"github.com/varve-net/varve/internal/service/fallback"
+	"github.com/varve-net/varve/internal/nodes"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/verdict"
 )
 
 // logWithOverlay is the state from which the node builds its tables.
 type logWithOverlay struct {
 	logWithFacts
-	overlay *fallback.Overlay
+	overlay *service.FallbackOverlay
 }
 
 func (l logWithOverlay) View() fsm.View { return l.overlay.On(l.logWithFacts.View()) }
 
 func (n agent) openOverlay(j journal) logWithOverlay {
-	overlay := fallback.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
+	overlay := service.OpenOverlay(n.StateDir, n.Node, n.log.View(), n.Logger)
 	n.parts.OnClose(overlay.Close)
 	return logWithOverlay{logWithFacts{n.log, j.facts}, overlay}
 }
 
 // backendFallback returns the part that keeps the backends right while the log does not.
-func (n agent) backendFallback(e *enforcer) *fallback.Fallback {
-	config := fallback.Config{
+func (n agent) backendFallback(e *enforcer) *service.Fallback {
+	config := service.FallbackConfig{
 		Overlay: e.state.overlay, ShowsLife: owners.ShowsLife, View: n.log.View,
 		LogErr: n.logErr, Unconfirmed: func() error { return nil },
 		Resync: e.loop.Resync, Append: n.author(n.log).AsNode, Logger: n.Logger,
@@ -38,7 +38,7 @@ func (n agent) backendFallback(e *enforcer) *fallback.Fallback {
 	if n.watcher != nil {
 		config.Unconfirmed = n.watcher.Unconfirmed
 	}
-	return fallback.New(config)
+	return service.NewFallback(config)
 }
 
 // logErr says why this node gets no changes. A worker gets them without a disk.
@@ -46,7 +46,7 @@ func (n agent) logErr() error {
 	if n.votes {
 		return cmp.Or(n.env.AppendsErr(), n.env.DiskErr())
 	}
-	_, silent := nodesfeature.CheckVoters(n.source.Health())
+	_, silent := nodes.CheckVoters(n.source.Health())
 	return cmp.Or(n.env.AppendsErr(), silent)
 }
 

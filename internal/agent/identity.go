@@ -9,18 +9,18 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/doctor/doctorfeature"
+	"github.com/varve-net/varve/internal/doctor"
 	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
 // join finds out which node of which cluster this machine is.
-func (s start) join(ctx context.Context, cfg node.Config, j join.Config, stored *join.Stored) (m machine, err error) {
+func (s start) join(ctx context.Context, cfg node.Config, j nodes.JoinConfig, stored *nodes.Stored) (m machine, err error) {
 	if s.change != nil && s.change.Former {
 		if err := j.LeaveFormerCluster(ctx, stored.ID); err != nil {
 			return m, err
@@ -36,16 +36,16 @@ func (s start) join(ctx context.Context, cfg node.Config, j join.Config, stored 
 			return m, err
 		}
 	}
-	if err := doctorfeature.CheckFirstStart(ctx, &m.Config); err != nil { // before the log has the pool, and before the machine changes
+	if err := doctor.CheckFirstStart(ctx, &m.Config); err != nil { // before the log has the pool, and before the machine changes
 		return m, err
 	}
 	j.Node = m.Node
 	j.Worker = m.Worker
 	j.Registry = m.Registry()
-	j.Invitation = (*join.Invitation)(m.invitation)
+	j.Invitation = (*nodes.Invitation)(m.invitation)
 	j.Request = func() member.JoinRequest { return m.joinRequest(m.finder()) }
 	j.AwaitOperator, j.OnWait = m.awaitOperator, s.met.NotReady
-	m.id, m.decision, err = join.Identity(ctx, j, stored)
+	m.id, m.decision, err = nodes.Identity(ctx, j, stored)
 	if err = errors.Join(err, j.Release()); err != nil {
 		return m, err
 	}
@@ -91,12 +91,12 @@ func (m machine) joinRequest(addresses self.Finder) member.JoinRequest {
 }
 
 // watchEpoch starts to watch for a lost quorum. It returns nil if the orchestrator cannot prove that a machine is gone.
-func (m machine) watchEpoch(ctx context.Context, network *network, restart func(error)) (*join.Watcher, error) {
+func (m machine) watchEpoch(ctx context.Context, network *network, restart func(error)) (*nodes.JoinWatcher, error) {
 	registry := m.Registry()
 	if registry == nil {
 		return nil, nil
 	}
-	w, err := join.Watch(ctx, join.WatchConfig{
+	w, err := nodes.Watch(ctx, nodes.WatchConfig{
 		Identity: m.id, StateDir: m.StateDir, Registry: registry, Authority: network.credentials.Authorities,
 		Epoch: m.epoch.Epoch, MayVote: !m.Worker, Votes: m.votes, Request: m.joinRequest(network.finderOf(m)),
 		Latest: &network.latest, Voters: network.peers.Voters, Restart: restart, Logger: m.Logger,

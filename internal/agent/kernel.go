@@ -16,12 +16,11 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/networking/hostsetup"
-	"github.com/varve-net/varve/internal/networking/overlay"
-	"github.com/varve-net/varve/internal/nodes/join"
-	"github.com/varve-net/varve/internal/proxy/dnsclient"
+	"github.com/varve-net/varve/internal/networking"
+	"github.com/varve-net/varve/internal/nodes"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/reconcile"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 )
 
 // loadKernel starts to load the datapath. The result waits for it.
@@ -63,8 +62,8 @@ func (n agent) withRoom(loaded func() (*dataplane.Dataplane, error)) (*dataplane
 type host struct {
 	kernel *dataplane.Dataplane
 	mtu    *endpoint.MTU // of containers
-	tunnel *overlay.Overlay
-	setup  *hostsetup.Host
+	tunnel *networking.Overlay
+	setup  *networking.Host
 }
 
 // openKernel takes the kernel over from an earlier agent, and sets up the host.
@@ -74,8 +73,8 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 	if err != nil {
 		return h, err
 	}
-	proxy := dnsclient.Config{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == node.DNSProxyChild, Logger: n.Logger}
-	if err := dnsclient.TakeOver(ctx, h.kernel, proxy); err != nil {
+	prx := proxy.ClientConfig{StateDir: n.StateDir, Socket: n.DNSSocket, Child: n.DNSProxy == node.DNSProxyChild, Logger: n.Logger}
+	if err := proxy.TakeOver(ctx, h.kernel, prx); err != nil {
 		return h, err
 	}
 	n.parts.OnClose(func() error { n.met.NotReady("the agent is stopping"); return nil }) // runs before the scraped parts close
@@ -91,7 +90,7 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 	if n.FindMTU {
 		wantMTU = 0
 	}
-	h.tunnel, err = overlay.Open(overlay.Config{ // before the host's rules change
+	h.tunnel, err = networking.OpenOverlay(networking.OverlayConfig{ // before the host's rules change
 		Node: n.Node, TunnelPort: n.TunnelPort, IPv4Range: n.IPv4Range, IPv6Range: n.IPv6Range,
 		Native: n.Native, DirectRoutes: n.DirectRoutes, IPv4NativeRouting: n.IPv4NativeRouting, IPv6NativeRouting: n.IPv6NativeRouting,
 		Encrypted: n.Encryption != nil, IPVLAN: n.IPVLANMaster != "",
@@ -100,7 +99,7 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 	if err != nil {
 		return h, err
 	}
-	h.setup, err = hostsetup.Open(ctx, hostsetup.Config{
+	h.setup, err = networking.OpenHost(ctx, networking.HostConfig{
 		Node:              n.Node,
 		IPv4Range:         n.IPv4Range,
 		IPv6Range:         n.IPv6Range,
@@ -116,7 +115,7 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 		TunnelPort:        uint16(n.TunnelPort),
 		Kernel:            h.kernel,
 		HostRecord:        node.HostRecord(n.StateDir),
-		TrialPath:         filepath.Join(n.StateDir, hostsetup.TrialFile),
+		TrialPath:         filepath.Join(n.StateDir, networking.TrialFile),
 		Upgraded:          func() bool { return !upgrade.Of(n.log.View(), n.Version).Unfinished },
 		Logger:            n.Logger,
 	}, n.log.View())
@@ -131,7 +130,7 @@ func (n agent) openKernel(ctx context.Context, loaded func() (*dataplane.Datapla
 // journal has what appends the events that only this node can know.
 type journal struct {
 	facts     *cluster.Facts
-	keys      *signer.Keys
+	keys      *witnesses.SigningKeys
 	announcer *self.Announcer
 }
 
@@ -148,7 +147,7 @@ func (n agent) openJournal(ctx context.Context, h host) (j journal, err error) {
 			return j, err
 		}
 	}
-	j.keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
+	j.keys = witnesses.OpenKeys(n.StateDir, n.id, n.Logger)
 	j.announcer, err = self.Announce(ctx, self.Config{
 		Finder:          n.finderOf(n.machine),
 		Version:         n.Version,
@@ -172,7 +171,7 @@ func (n agent) openJournal(ctx context.Context, h host) (j journal, err error) {
 		return j, err
 	}
 	backup.AbandonRestore(ctx, n.id, n.log, n.Logger)
-	if err := join.RestoreEndpoints(ctx, n.StateDir, n.epoch, j.facts, n.Logger); err != nil {
+	if err := nodes.RestoreEndpointsAfterJoin(ctx, n.StateDir, n.epoch, j.facts, n.Logger); err != nil {
 		return j, err
 	}
 	n.env.Kernel, n.env.Facts, n.env.Announcer = h.kernel, j.facts, j.announcer

@@ -16,9 +16,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/nodes/boot"
-	"github.com/varve-net/varve/internal/past/keeper"
-	"github.com/varve-net/varve/internal/past/pastfeature"
+	"github.com/varve-net/varve/internal/nodes"
+	pastfeature "github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -37,7 +36,7 @@ type replica struct {
 	clock        member.Clock
 	vocabularies *member.Vocabularies
 	past         *past.Past
-	keeper       *keeper.Keeper
+	keeper       *pastfeature.Keeper
 	historyLimit int64         // bytes; 0: none
 	replayed     time.Duration // how long it took until the log was replayed
 }
@@ -73,13 +72,13 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 	r.past = past.New(past.Config{
 		Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger, MaxRows: reconcile.MaxRows(node.MapSizes(&m.Config)),
 	})
-	keep := keeper.Config{
+	keep := pastfeature.KeeperConfig{
 		Log: r.log, Past: r.past, Events: log.Revision(m.CheckpointEvents), MaxAge: m.HistoryMaxAge, MaxBytes: r.historyLimit, Logger: m.Logger,
 	}
 	if r.source != nil {
 		keep.MostRows = smallState
 	}
-	r.keeper = keeper.New(keep)
+	r.keeper = pastfeature.NewKeeper(keep)
 	m.parts.Add(part.Task(r.keeper.Run, part.Check{Name: "retention", Run: func(ctx context.Context) (string, error) {
 		o, err := r.keeper.Forecast(ctx)
 		return o.String(), err
@@ -105,7 +104,7 @@ func (m machine) replicate(ctx context.Context, network *network, c raftlog.Conf
 	if !m.votes {
 		source = stream.NewSource(stream.Config{Dial: network.peers.DialLog, Own: &network.latest, Logger: m.Logger})
 		m.parts.OnClose(func() error { source.Close(); return nil })
-		if m.decision.Step == boot.Fetch {
+		if m.decision.Step == nodes.Fetch {
 			defer m.answerMeanwhile(ctx, m.decision.Reason)()
 		}
 		l, err = raftlog.Follow(ctx, c, source)

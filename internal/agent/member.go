@@ -19,14 +19,11 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/nodes/join"
-	"github.com/varve-net/varve/internal/nodes/nodesfeature"
-	"github.com/varve-net/varve/internal/nodes/reconnect"
-	"github.com/varve-net/varve/internal/nodes/twin"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/server"
-	"github.com/varve-net/varve/internal/status/reach"
+	"github.com/varve-net/varve/internal/status"
 	"github.com/varve-net/varve/internal/subscription"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 	"github.com/varve-net/varve/log/witness"
@@ -48,7 +45,7 @@ func (c *membership) isolated() bool {
 	return c.reporter.Err() != nil
 }
 
-// leaderToken is for [join.Member].
+// leaderToken is for [nodes.Member].
 func (c *membership) leaderToken() string {
 	if !c.env.Coordinates() || c.Admitter.CanIssue() != nil {
 		return ""
@@ -67,11 +64,11 @@ func (n agent) serveOthers(c *membership, api *server.Server) error {
 	}
 	n.parts.Go(func(ctx context.Context) { c.Rotator.Run(ctx, n.log.Changed, n.port.DropUntrusted) })
 	places := []func() string{n.peers.MovedLeader}
-	for _, address := range join.Addresses(n.Join) {
+	for _, address := range nodes.Addresses(n.Join) {
 		places = append(places, func() string { return address })
 	}
 	for _, address := range places {
-		n.parts.Go(func(ctx context.Context) { reconnect.Locate(ctx, n.port, address, c.reporter.Err, n.Logger) })
+		n.parts.Go(func(ctx context.Context) { nodes.LocateVoters(ctx, n.port, address, c.reporter.Err, n.Logger) })
 	}
 	n.parts.Go(func(ctx context.Context) { member.DropRemoved(ctx, n.log, n.port.Drop) })
 	clusters := n.port.Clusters(api.CheckCluster)
@@ -101,7 +98,7 @@ func (n agent) serveOthers(c *membership, api *server.Server) error {
 func (n agent) serveAsVoter(c *membership) error {
 	n.parts.Go(c.Coordinator.Run)
 	n.parts.Go(func(ctx context.Context) { c.Coordinator.StepDownIfUnreachable(ctx, n.peers) })
-	n.parts.Go(func(ctx context.Context) { reconnect.CallMissing(ctx, n.port, n.log.View, c.Coordinator.Missing) })
+	n.parts.Go(func(ctx context.Context) { nodes.CallMissing(ctx, n.port, n.log.View, c.Coordinator.Missing) })
 	n.parts.Go(func(ctx context.Context) { n.guard.CallVoters(ctx, n.peers.Voters) })
 	n.parts.Go(c.Mesh.Run)
 	n.parts.Go(c.Rotator.Share)
@@ -172,7 +169,7 @@ func (n agent) openMembership(o *observers, peerAddress string, rows map[string]
 	c.LeaderLost = watch.Err
 	n.env.Members, n.env.Reporter = c.Membership, c.reporter
 	n.parts.Go(watch.Run)
-	n.parts.Add(part.Status("ca", c.Rotator.Check), part.Status(twin.CheckName, n.guard.Check))
+	n.parts.Add(part.Status("ca", c.Rotator.Check), part.Status(nodes.CheckName, n.guard.Check))
 	return c, nil
 }
 
@@ -212,7 +209,7 @@ func (n agent) newMesh(coordinator *member.Coordinator, rows map[string]int) *me
 // connectedToLog returns an error if this node does not get new events of its cluster.
 func (n agent) connectedToLog() error {
 	if n.source != nil {
-		_, err := nodesfeature.CheckVoters(n.source.Health())
+		_, err := nodes.CheckVoters(n.source.Health())
 		return err
 	}
 	if leader, _ := n.log.Leader(); leader == "" {
@@ -232,7 +229,7 @@ func (n agent) hearsLeader(c *membership) error {
 		return cmp.Or(err, c.reporter.Err())
 	}
 	if source := c.standIn.Load(); err != nil && source != nil {
-		if _, silent := nodesfeature.CheckVoters(source.Health()); silent == nil {
+		if _, silent := nodes.CheckVoters(source.Health()); silent == nil {
 			return c.reporter.Err()
 		}
 	}
@@ -241,7 +238,7 @@ func (n agent) hearsLeader(c *membership) error {
 
 // headsOfOthers returns the part that stores heads signed by other nodes, and compares this node's log with
 // them.
-func (n agent) headsOfOthers(own *signer.Signer) (*member.Heads, error) {
+func (n agent) headsOfOthers(own *witnesses.Signer) (*member.Heads, error) {
 	kept, err := cluster.OpenWitnessFile(filepath.Join(n.StateDir, member.HeadsFile))
 	if err != nil {
 		return nil, err
@@ -251,7 +248,7 @@ func (n agent) headsOfOthers(own *signer.Signer) (*member.Heads, error) {
 		LastRevision: func() log.Revision { return n.log.View().Revision() },
 		Member:       func(server string) bool { _, ok := n.log.View().NodeByServer(server); return ok },
 		Compare: func(ctx context.Context, h *witness.Head) (server string, err error) {
-			return signer.CompareHead(ctx, n.past, n.log.View(), h)
+			return witnesses.CompareHead(ctx, n.past, n.log.View(), h)
 		},
 	}, nil
 }
@@ -264,8 +261,8 @@ func (n agent) report(health map[string]error) member.Report {
 		UpgradeWait: n.env.UpgradeWait,
 	}
 	health[member.CheckAppends] = n.env.DiskErr() // the check in health may be older, and also fails for faults of other nodes
-	if health[reach.CheckName] != nil {           // the leader knows by itself which nodes are dead
-		health[reach.CheckName] = n.env.Use[*reach.Prober]().Faults(false)
+	if health[status.CheckName] != nil {          // the leader knows by itself which nodes are dead
+		health[status.CheckName] = n.env.Use[*status.Prober]().Faults(false)
 	}
 	r.Problems = problems(health)
 	return r

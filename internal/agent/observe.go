@@ -7,26 +7,23 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/archive/flowarchive"
-	"github.com/varve-net/varve/internal/endpoint/quota"
+	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
-	"github.com/varve-net/varve/internal/nodes/portguard"
-	"github.com/varve-net/varve/internal/proxy/dnsclient"
+	"github.com/varve-net/varve/internal/nodes"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/proxy/link"
-	"github.com/varve-net/varve/internal/proxy/monitor"
-	"github.com/varve-net/varve/internal/reconcile/drift"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/reconcile"
+	"github.com/varve-net/varve/internal/witnesses"
 )
 
 // observers has the parts that watch a node, and that its API reads.
 type observers struct {
 	flows  *flows.Store // nil: no flows are recorded
-	events *monitor.Events
-	names  *dnsclient.Names // nil: there is no DNS proxy
-	shares *quota.Watcher
-	drift  *drift.Watcher
-	heads  *signer.Signer
+	events *proxy.MonitorEvents
+	names  *proxy.ClientNames // nil: there is no DNS proxy
+	shares *endpoint.QuotaWatcher
+	drift  *reconcile.DriftWatcher
+	heads  *witnesses.Signer
 }
 
 // observe makes the observers of a node that enforces policy.
@@ -38,17 +35,17 @@ func (n agent) observe(ctx context.Context, e *enforcer) (_ *observers, err erro
 		return nil, err
 	}
 	e.setup.Flows = o.flows
-	var proxy link.Proxy
+	var prx link.Proxy
 	var proxyDir string
 	var repairNames func(context.Context) (int, []datapath.Difference, error)
 	if e.dns != nil {
 		o.names = e.dns.Names(e.loop.Current)
-		proxy, proxyDir, repairNames = e.dns.Proxy(), dnsclient.Dir(n.StateDir), o.names.Repair
+		prx, proxyDir, repairNames = e.dns.Proxy(), proxy.ClientDir(n.StateDir), o.names.Repair
 	}
-	o.events = monitor.New(monitor.Config{
+	o.events = proxy.NewMonitor(proxy.MonitorConfig{
 		Node:     n.Node,
 		Kernel:   e.kernel.Events,
-		Notice:   n.env.Use[*portguard.Guard]().Notice,
+		Notice:   n.env.Use[*nodes.PortGuard]().Notice,
 		Reply:    e.kernel.Reply,
 		ProxyDir: proxyDir,
 		InForce:  e.loop.InForce,
@@ -57,19 +54,19 @@ func (n agent) observe(ctx context.Context, e *enforcer) (_ *observers, err erro
 		Recorded: o.flows,
 		Logger:   n.Logger,
 	})
-	o.shares = quota.New(quota.Config{
-		Kernel: e.kernel, Endpoints: e.endpoints, Proxy: dnsclient.Overuses(proxy), Publish: o.events.Publish, Logger: n.Logger,
+	o.shares = endpoint.NewQuotaWatcher(endpoint.QuotaConfig{
+		Kernel: e.kernel, Endpoints: e.endpoints, Proxy: proxy.Overuses(prx), Publish: o.events.Publish, Logger: n.Logger,
 	})
-	o.drift = &drift.Watcher{
+	o.drift = &reconcile.DriftWatcher{
 		Kernel: e.kernel, Endpoints: e.endpoints, Parts: n.parts, Every: n.DriftInterval, Current: e.loop.Current, Names: repairNames,
 		Publish: o.events.Publish, Repaired: n.met.MapDriftRepaired, Validated: n.met.DatapathValidated, Logger: n.Logger,
 	}
-	o.heads = &signer.Signer{
-		Keys:      e.keys,
-		Hold:      e.loop.Hold,
-		Sync:      n.log.History().SyncTo,
-		Witnesses: n.witnesses,
-		Announce:  e.announcer.Announce,
+	o.heads = &witnesses.Signer{
+		SigningKeys: e.keys,
+		Hold:        e.loop.Hold,
+		Sync:        n.log.History().SyncTo,
+		Witnesses:   n.witnesses,
+		Announce:    e.announcer.Announce,
 	}
 	n.parts.Add(o.events, o.shares, o.drift, o.heads)
 	n.env.Provide(o.events, o.shares)
@@ -93,7 +90,7 @@ func (n agent) openFlows(kernel *dataplane.Dataplane, recorded chan<- struct{}) 
 	}
 	config := n.flowsConfig()
 	config.Lost = func() (uint64, error) { _, lost, err := kernel.Counters(); return lost, err }
-	config.AddNames = func(all []flows.Flow) { flowcontext.AddNames(context.Background(), n.past, n.Node, all) }
+	config.AddNames = func(all []flows.Flow) { flows.AddNames(context.Background(), n.past, n.Node, all) }
 	store, err := flows.Open(config)
 	if err != nil {
 		return nil, err
@@ -107,6 +104,6 @@ func (n agent) flowsConfig() flows.Config {
 	return flows.Config{
 		Dir: filepath.Join(n.StateDir, "flows"), MaxBytes: n.FlowStoreMaxBytes, MaxAge: n.FlowStoreMaxAge, Logger: n.Logger,
 		SummaryEvery: archive.SummaryEvery(n.ArchiveInterval),
-		Changed:      flowarchive.PolicyChanged(n.past.Log),
+		Changed:      archive.PolicyChanged(n.past.Log),
 	}
 }

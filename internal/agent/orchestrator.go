@@ -12,12 +12,11 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint/workloads"
+	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/catchup"
-	"github.com/varve-net/varve/internal/kit/catchup/raftnode"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/nodes/portguard"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -103,7 +102,7 @@ func (m machine) allowRaft(l *raftlog.Log, id string) error {
 // voterLog is the log of a voter, which can catch up with the leader.
 type voterLog struct {
 	*raftlog.Log
-	raftnode.Node
+	catchup.RaftNode
 }
 
 var _ catchup.Log = voterLog{}
@@ -127,7 +126,7 @@ func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server
 			if n.watcher != nil {
 				token = "" // the leader publishes it
 			}
-			followed := voterLog{n.log, raftnode.Node{
+			followed := voterLog{n.log, catchup.RaftNode{
 				Self: c.Self, Voter: n.log, ProveLead: c.ProveLead, CheckQuorum: c.Coordinator.CheckQuorum, Newest: c.Peers.Newest, Await: c.Await,
 			}}
 			n.Orchestrator.Follow(ctx, orchestrator.FollowConfig{
@@ -140,7 +139,7 @@ func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server
 					return err
 				},
 				Members: c.Coordinator.MemberNames,
-				Joining: n.env.Use[*portguard.Guard]().SetJoining,
+				Joining: n.env.Use[*nodes.PortGuard]().SetJoining,
 				Silent:  func(ctx context.Context) []string { return silentNodes(ctx, c.Membership, api.Health()) },
 				Addresses: func() []string {
 					all := append(slices.Clone(n.peers.Addresses()), e.announcer.PeerAddress())
@@ -154,8 +153,8 @@ func (n agent) followOrchestrator(e *enforcer, c *membership, api *server.Server
 }
 
 // workloads returns what finds out whether a container of the orchestrator may start.
-func (n agent) workloads(e *enforcer) *workloads.Source {
-	s := &workloads.Source{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Policies: n.Orchestrator, Logger: n.Logger}
+func (n agent) workloads(e *enforcer) *endpoint.WorkloadSource {
+	s := &endpoint.WorkloadSource{Log: n.log, Cluster: n.Cluster, Ask: n.Orchestrator.Workload, Policies: n.Orchestrator, Logger: n.Logger}
 	s.Filter = func(view fsm.View, w *eventpb.WorkloadSet) *eventpb.WorkloadSet {
 		if e.fallback.Needed() { // a label such as pod-template-hash would need a new identity
 			return n.Orchestrator.FilterLabels(view, w)

@@ -10,10 +10,9 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/backup"
-	"github.com/varve-net/varve/internal/nodes/boot"
-	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/server"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 )
 
 // trustedReplica is a replica that agrees with what the kernel and the witnesses remember, or a confirmed backup.
@@ -28,7 +27,7 @@ type trustedReplica struct {
 // checkPast waits until the log can be trusted, and then lets the node vote.
 func (m machine) checkPast(ctx context.Context, r *replica) (t trustedReplica, err error) {
 	t = trustedReplica{replica: r, stateChecked: m.compareState(ctx, r)}
-	t.witnesses, err = signer.OpenWitnesses(m.StateDir, m.WitnessFile)
+	t.witnesses, err = witnesses.OpenWitnesses(m.StateDir, m.WitnessFile)
 	if err != nil {
 		return t, err
 	}
@@ -52,7 +51,7 @@ func (m machine) checkPast(ctx context.Context, r *replica) (t trustedReplica, e
 			return t, err
 		}
 	}
-	return t, join.RecordEpoch(ctx, m.StateDir, m.id, r.log, m.Logger)
+	return t, nodes.RecordEpoch(ctx, m.StateDir, m.id, r.log, m.Logger)
 }
 
 // awaitEnforced waits for the events that were in force before the boot, unless the cluster has lost them too.
@@ -61,7 +60,7 @@ func (m machine) awaitEnforced(ctx context.Context, r *replica) error {
 	if first.Revision() >= m.enforced || member.Alone(m.StateDir, m.id.ServerID) {
 		return nil
 	}
-	defer m.answerMeanwhile(ctx, boot.Behind(m.StateDir, uint64(first.Revision()), uint64(m.enforced)))()
+	defer m.answerMeanwhile(ctx, nodes.BootBehind(m.StateDir, uint64(first.Revision()), uint64(m.enforced)))()
 	return backup.AwaitRevision(ctx, r.log, r.source, first, m.enforced)
 }
 
@@ -69,7 +68,7 @@ func (m machine) awaitEnforced(ctx context.Context, r *replica) error {
 func (m machine) answerMeanwhile(ctx context.Context, reason string) (stop func()) {
 	m.Logger.Warn("the node waits for its voters", "reason", reason)
 	m.met.NotReady(reason)
-	return join.Config{AwaitOperator: m.awaitOperator, Logger: m.Logger}.AnswerWith(ctx, errors.New(reason), 0)
+	return nodes.JoinConfig{AwaitOperator: m.awaitOperator, Logger: m.Logger}.AnswerWith(ctx, errors.New(reason), 0)
 }
 
 // beginDueEpoch calls [backup.BeginDueEpoch]. One of several voters starts meanwhile, because it may have no quorum.

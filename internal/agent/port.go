@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/nodes/twin"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
@@ -24,7 +24,7 @@ import (
 type network struct {
 	credentials *trust.Credentials
 	port        *port.Port // nil: no other node can reach this one
-	guard       *twin.Guard
+	guard       *nodes.TwinGuard
 	peers       *member.Peers
 	latest      raftlog.Latest // the log's state, for the parts that the log needs
 }
@@ -35,7 +35,7 @@ func (m machine) openNetwork(ctx context.Context) (_ *network, err error) {
 	if n.credentials, err = m.ownCredentials(); err != nil {
 		return nil, err
 	}
-	n.guard = twin.NewGuard(twin.Config{Identity: m.id, StateDir: m.StateDir, Credentials: n.credentials, View: n.latest.View})
+	n.guard = nodes.NewGuard(nodes.TwinConfig{Identity: m.id, StateDir: m.StateDir, Credentials: n.credentials, View: n.latest.View})
 	if n.port, err = m.openPort(ctx, n.guard); err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (m machine) openNetwork(ctx context.Context) (_ *network, err error) {
 }
 
 // openPort returns nil if the node runs without a port.
-func (m machine) openPort(ctx context.Context, guard *twin.Guard) (*port.Port, error) {
+func (m machine) openPort(ctx context.Context, guard *nodes.TwinGuard) (*port.Port, error) {
 	alone := member.Alone(m.StateDir, m.id.ServerID)
 	if m.ClusterAddress == node.ClusterAddressOff {
 		if !alone {

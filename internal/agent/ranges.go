@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/endpoint/adopt"
+	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/x/cniconf"
 )
@@ -27,7 +27,7 @@ func (n agent) foreignAddresses(e *enforcer) *ipam.Foreign {
 	if n.Orchestrator != nil && n.CNI != nil {
 		others, _ := cniconf.Others(n.CNI.ConfDir) // the installer reports the error
 		if len(others) > 0 {
-			f.Namespaces = adopt.PodNamespaces
+			f.Namespaces = endpoint.PodNamespaces
 		}
 	}
 	return f

@@ -4,10 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/varve-net/varve/internal/ipam/ipamfeature"
+	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/nodes/join"
-	"github.com/varve-net/varve/internal/nodes/nodesfeature"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -15,7 +14,8 @@ import (
 // readOwnRecord completes the settings from the log's record of this node. Its endpoints get addresses from the
 // configured ranges, or else from those that the cluster has given to this node. A node that the log does not
 // know, because it founds a cluster or was restored under a new name, takes the first free range of each pool.
-func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedReplica, watcher *join.Watcher) (none agent, err error) {
+func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedReplica, watcher *nodes.JoinWatcher) (none agent,
+	err error) {
 	if err := m.configure(ctx, r.log); err != nil {
 		return none, err
 	}
@@ -23,11 +23,11 @@ func (m machine) readOwnRecord(ctx context.Context, network *network, r trustedR
 	if err != nil {
 		return none, err
 	}
-	if nodesfeature.JoinsWithoutToken(&m.Config) && !self.HasOthers(view, m.Node) {
+	if nodes.JoinsWithoutToken(&m.Config) && !self.HasOthers(view, m.Node) {
 		return none, fmt.Errorf("%w: join: this machine is a cluster of its own, so it needs --token; "+
 			"`varve token create` on a node of the other cluster prints one", ErrConfig)
 	}
-	families, err := ipamfeature.ChooseFamilies(ctx, &m.Config, view, m.podFamilies)
+	families, err := ipam.ChooseFamilies(ctx, &m.Config, view, m.podFamilies)
 	if err != nil {
 		return none, err
 	}

@@ -21,11 +21,11 @@ import (
 	"github.com/varve-net/varve/internal/kit/orchestrator"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/nodes/join"
-	"github.com/varve-net/varve/internal/policies/policiesfeature"
+	"github.com/varve-net/varve/internal/nodes"
+	"github.com/varve-net/varve/internal/policies"
 	"github.com/varve-net/varve/internal/recorder"
 	"github.com/varve-net/varve/internal/recorder/intake"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -70,7 +70,7 @@ func Record(ctx context.Context, cfg node.Config, r Recording) (err error) {
 		return err
 	}
 	follower.Log, follower.Cluster = n.log, n.Cluster
-	follower.Host(n.log, policiesfeature.SettingsKeeper(n.env).Configure)
+	follower.Host(n.log, policies.SettingsKeeper(n.env).Configure)
 	if n.PolicySettings != nil {
 		n.parts.Add(part.Status("policy-settings", func(context.Context) (string, error) {
 			return n.log.View().PolicySettings().String(), nil
@@ -95,7 +95,7 @@ func (s start) openRecordersLog(ctx context.Context, cfg node.Config) (n agent, 
 	}
 	settings := startSettings(cfg, true)
 	settings.Release = func() error { return nil }
-	settings.Enforce = func(context.Context, *join.Stored) error { return nil }
+	settings.Enforce = func(context.Context, *nodes.Stored) error { return nil }
 	n.machine, err = s.join(ctx, cfg, settings, settings.Read(ctx))
 	if err != nil {
 		return n, err
@@ -125,7 +125,8 @@ func (n agent) record(ctx context.Context, listener net.Listener, follower *reco
 	if err != nil {
 		return err
 	}
-	o := &observers{heads: &signer.Signer{Keys: own.Keys, Sync: n.log.History().SyncTo, Witnesses: n.witnesses, Announce: own.Announce}}
+	o := &observers{heads: &witnesses.Signer{SigningKeys: own.Keys, Sync: n.log.History().SyncTo, Witnesses: n.witnesses,
+		Announce: own.Announce}}
 	o.heads.Hold = func(_ context.Context, fn func(fsm.View, *projections.Tables) error) error {
 		return fn(n.log.View(), nil)
 	}
@@ -183,7 +184,7 @@ func (n agent) announceRecorder(ctx context.Context) (own recorder.Node, err err
 			return own, err
 		}
 	}
-	own.Keys = signer.OpenKeys(n.StateDir, n.id, n.Logger)
+	own.Keys = witnesses.OpenKeys(n.StateDir, n.id, n.Logger)
 	return own, own.Announce(ctx)
 }
 

@@ -12,14 +12,12 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/agent/gc"
-	"github.com/varve-net/varve/internal/ipam/ipamfeature"
+	"github.com/varve-net/varve/internal/ipam"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/part"
-	"github.com/varve-net/varve/internal/nodes/boot"
-	"github.com/varve-net/varve/internal/nodes/heal"
-	"github.com/varve-net/varve/internal/nodes/join"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 )
 
@@ -50,7 +48,7 @@ func run(ctx context.Context, cfg node.Config, p process, restart func(error)) (
 		return err
 	}
 	var loadedKernel func() (*dataplane.Dataplane, error)
-	if !ipamfeature.ChoosesFamilies(&m.Config, m.podFamilies) {
+	if !ipam.ChoosesFamilies(&m.Config, m.podFamilies) {
 		loadedKernel = m.loadKernel() // it loads while the log is read
 	}
 	replica, err := m.openLog(ctx, network)
@@ -129,8 +127,8 @@ type machine struct {
 	id       cluster.Identity
 	votes    bool // this node replicates the log with Raft; if false, it follows the voters
 	epoch    epoch.File
-	decision boot.Decision
-	enforced log.Revision // see [boot.Directory.Enforced]
+	decision nodes.BootDecision
+	enforced log.Revision // see [nodes.BootDirectory.Enforced]
 	chooser  *hostnet.Chooser
 }
 
@@ -139,8 +137,8 @@ type agent struct {
 	machine
 	*network
 	trustedReplica
-	watcher *join.Watcher // nil without a registry
-	env     *node.Agent   // what features see of it
+	watcher *nodes.JoinWatcher // nil without a registry
+	env     *node.Agent        // what features see of it
 }
 
 // serve runs the parts.
@@ -150,7 +148,7 @@ func (n agent) serve(ctx context.Context, c *membership) error {
 	working, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
 	defer context.AfterFunc(ctx, func() {
-		if _, restarts := errors.AsType[*heal.Change](context.Cause(ctx)); !restarts {
+		if _, restarts := errors.AsType[*nodes.EndpointChange](context.Cause(ctx)); !restarts {
 			n.parts.Finish(working)
 		}
 		n.log.HandOver()
@@ -158,7 +156,7 @@ func (n agent) serve(ctx context.Context, c *membership) error {
 	})()
 	return n.parts.Run(working, func() {
 		if n.watcher != nil {
-			n.watcher.Started(join.Member{Author: n.author(n.log), LeaderErr: c.reporter.Err, Token: c.leaderToken})
+			n.watcher.Started(nodes.Member{Author: n.author(n.log), LeaderErr: c.reporter.Err, Token: c.leaderToken})
 		}
 		n.ready()
 	})

@@ -134,9 +134,9 @@ func (a *Archive) listChecked(ctx context.Context) (*catalogue, error) {
 }
 
 // written returns nil if the sign does not say how far the archive is.
-func (sign alive) written() *part {
+func (sign alive) written() *archivePart {
 	if b, ok := parseBranch(sign.Branch); ok {
-		return &part{b, sign.Revision}
+		return &archivePart{b, sign.Revision}
 	}
 	return nil
 }

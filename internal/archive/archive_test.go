@@ -88,13 +88,13 @@ func TestAYearHasFewObjects(t *testing.T) {
 
 func TestForks(t *testing.T) {
 	t.Parallel()
-	for name, fork := range map[string]func(old *node) *node{
-		"at the end":          func(old *node) *node { return old.upTo(11).recover(1) },
-		"in the first object": func(old *node) *node { return old.upTo(3).recover(1) },
-		"between objects":     func(old *node) *node { return old.upTo(6).recover(1) },
-		"from a checkpoint":   func(old *node) *node { n := old.upTo(8); n.dropUpTo(8); return n.recover(7) },
-		"a new log":           func(old *node) *node { return emptyNode(old.t).recover(1).join() },
-		"a restored backup": func(old *node) *node {
+	for name, fork := range map[string]func(old *testNode) *testNode{
+		"at the end":          func(old *testNode) *testNode { return old.upTo(11).recover(1) },
+		"in the first object": func(old *testNode) *testNode { return old.upTo(3).recover(1) },
+		"between objects":     func(old *testNode) *testNode { return old.upTo(6).recover(1) },
+		"from a checkpoint":   func(old *testNode) *testNode { n := old.upTo(8); n.dropUpTo(8); return n.recover(7) },
+		"a new log":           func(old *testNode) *testNode { return emptyNode(old.t).recover(1).join() },
+		"a restored backup": func(old *testNode) *testNode {
 			n := old.upTo(8)
 			chain := n.View().Chain()
 			b := &eventpb.BackupRestored{Node: "n1", Revision: 8, Chain: chain[:], Known: 11}
@@ -143,7 +143,7 @@ func TestOtherLogsAreRefused(t *testing.T) {
 	trimmed := newNode(t).grow(12)
 	trimmed.dropUpTo(10)
 	before := files(t, dir, "*")
-	for remedy, others := range map[string][]*node{
+	for remedy, others := range map[string][]*testNode{
 		"another cluster": {newNode(t), newNode(t).grow(9), newNode(t).recover(3), trimmed},
 		"old backup":      {owner.upTo(3).grow(1), owner.upTo(3).grow(9)},
 	} {

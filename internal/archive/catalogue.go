@@ -24,7 +24,7 @@ type catalogue struct {
 	incomplete []object          // their size is not that in their name
 	foreign    []string          // keys that varve has not made
 	bad        map[object]error  // objects that were fetched, and were damaged or gone
-	written    *part             // how far the last leader has said that it got; or nil
+	written    *archivePart      // how far the last leader has said that it got; or nil
 }
 
 var errIncomplete = errors.New("its size is not that in its name")
@@ -93,20 +93,20 @@ func (c *catalogue) drop(o object, why error) {
 	}
 }
 
-// part is a branch, as far as it belongs to the log of the tip.
-type part struct {
+// archivePart is a branch, as far as it belongs to the log of the tip.
+type archivePart struct {
 	*branch
 	until log.Revision
 }
 
 // lineage returns the tip and the branches that it continues, the oldest first.
-func (c *catalogue) lineage() (out []part) {
+func (c *catalogue) lineage() (out []archivePart) {
 	byID := map[uint64]*branch{}
 	for _, b := range c.branches {
 		byID[b.id] = b
 	}
 	for b, until := c.tip, c.tip.last(); b != nil; {
-		out = append(out, part{b, until})
+		out = append(out, archivePart{b, until})
 		parent := byID[b.parent]
 		if parent == nil || parent.compare(b.rank) >= 0 {
 			break

@@ -69,7 +69,7 @@ func (to *Copy) fill(ctx context.Context, c *catalogue) error {
 	}
 	damaged := map[log.Revision]error{} // another object may have the same checkpoint
 	for _, o := range c.incomplete {
-		inLineage := func(p part) bool { return p.name() == o.branch && o.last <= p.until }
+		inLineage := func(p archivePart) bool { return p.name() == o.branch && o.last <= p.until }
 		if o.kind == kindCheckpoint && slices.ContainsFunc(c.lineage(), inLineage) {
 			damaged[o.last] = c.damaged(o, errIncomplete)
 		}

@@ -20,25 +20,25 @@ import (
 	"github.com/varve-net/varve/log/witness"
 )
 
-// node has a log in memory.
-type node struct {
+// testNode has a log in memory.
+type testNode struct {
 	*memlog.Log
 	t   *testing.T
 	key ed25519.PrivateKey
 }
 
-func emptyNode(t *testing.T) *node {
+func emptyNode(t *testing.T) *testNode {
 	_, key, _ := ed25519.GenerateKey(nil)
-	return &node{Log: memlog.New(t, "test"), t: t, key: key}
+	return &testNode{Log: memlog.New(t, "test"), t: t, key: key}
 }
 
-func newNode(t *testing.T) *node { return emptyNode(t).join() }
+func newNode(t *testing.T) *testNode { return emptyNode(t).join() }
 
-func (n *node) join() *node {
+func (n *testNode) join() *testNode {
 	return n.append(eventpb.Role_ROLE_NODE, testevent.Node("n1", func(j *eventpb.NodeJoined) { j.Key = n.key.Public().(ed25519.PublicKey) }))
 }
 
-func (n *node) append(role eventpb.Role, e *eventpb.Event) *node {
+func (n *testNode) append(role eventpb.Role, e *eventpb.Event) *testNode {
 	n.t.Helper()
 	e.TimeUnixNs = time.Now().UnixNano()
 	n.Must(role, "n1", e)
@@ -46,7 +46,7 @@ func (n *node) append(role eventpb.Role, e *eventpb.Event) *node {
 }
 
 // grow appends events that no other log has.
-func (n *node) grow(events int) *node {
+func (n *testNode) grow(events int) *testNode {
 	for range events {
 		set := &eventpb.NamespaceSet{Name: "shop", Labels: map[string]string{"random": rand.Text()}}
 		n.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_NamespaceSet{NamespaceSet: set}})
@@ -54,23 +54,23 @@ func (n *node) grow(events int) *node {
 	return n
 }
 
-func (n *node) recover(epoch uint64) *node {
+func (n *testNode) recover(epoch uint64) *testNode {
 	e := &eventpb.ClusterRecovered{Epoch: epoch, Node: "n1", Revision: uint64(n.View().Revision())}
 	return n.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_ClusterRecovered{ClusterRecovered: e}})
 }
 
 // upTo returns another node, which has the log up to a revision.
-func (n *node) upTo(revision log.Revision) *node {
-	return &node{Log: n.UpTo(revision), t: n.t, key: n.key}
+func (n *testNode) upTo(revision log.Revision) *testNode {
+	return &testNode{Log: n.UpTo(revision), t: n.t, key: n.key}
 }
 
-func (n *node) dropUpTo(revision log.Revision) {
+func (n *testNode) dropUpTo(revision log.Revision) {
 	clear(n.Snapshots)
 	n.Checkpoint(n.Views[revision])
 	n.DropUpTo(revision)
 }
 
-func (n *node) writer(a *Archive) *Writer {
+func (n *testNode) writer(a *Archive) *Writer {
 	return &Writer{
 		Archive: a, Node: "n1", Past: past.New(past.Config{Log: n, Cluster: "test", Checkpoints: n}), View: n.View,
 		Leads: func() bool { return true }, Interval: DefaultInterval, Logger: slog.New(slog.DiscardHandler),
@@ -83,12 +83,12 @@ func (n *node) writer(a *Archive) *Writer {
 }
 
 // write is one round of a node that has just become the leader.
-func (n *node) write(a *Archive) error {
+func (n *testNode) write(a *Archive) error {
 	_, err := n.writer(a).Round(n.t.Context(), true)
 	return err
 }
 
-func (n *node) mustWrite(a *Archive) *node {
+func (n *testNode) mustWrite(a *Archive) *testNode {
 	n.t.Helper()
 	must(n.t, n.write(a))
 	return n
@@ -108,7 +108,7 @@ func round(t *testing.T, w *Writer) string {
 }
 
 // isIn checks that readers and a new cluster get this log from an archive.
-func (n *node) isIn(a *Archive) *Copy {
+func (n *testNode) isIn(a *Archive) *Copy {
 	t := n.t
 	t.Helper()
 	c, p := download(t, a)

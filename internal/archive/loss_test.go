@@ -119,7 +119,7 @@ func TestOnlyTheSameLogContinuesAnEpoch(t *testing.T) {
 	a := open(t, t.TempDir())
 	old := newNode(t).grow(3).mustWrite(a)
 	own, rival := old.upTo(2).recover(1), old.upTo(3).recover(1)
-	continues := func(n *node) bool { return n.writer(a).Continues(t.Context(), 1) }
+	continues := func(n *testNode) bool { return n.writer(a).Continues(t.Context(), 1) }
 	if continues(own) || continues(old) {
 		t.Error("a node continues an epoch that the archive lacks")
 	}

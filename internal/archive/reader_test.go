@@ -19,7 +19,7 @@ func openReader(t *testing.T, a *Archive) *Reader {
 }
 
 // unmerged writes a log with an object for each 10 revisions, and a checkpoint for each 50.
-func unmerged(t *testing.T, a *Archive, revisions int) *node {
+func unmerged(t *testing.T, a *Archive, revisions int) *testNode {
 	n := newNode(t).grow(9)
 	w := n.writer(a)
 	round(t, w)

@@ -12,7 +12,7 @@ import (
 )
 
 // starts checks that a new cluster gets the node's state from an archive.
-func (n *node) starts(a *Archive) {
+func (n *testNode) starts(a *Archive) {
 	n.t.Helper()
 	newest, err := a.Newest(n.t.Context())
 	if must(n.t, err); newest.State == nil || newest.State.View().Chain() != n.View().Chain() ||

@@ -23,7 +23,7 @@ import (
 type tableKit struct {
 	t      *testing.T
 	a      *Archive
-	n      *node
+	n      *testNode
 	begin  time.Time
 	clock  time.Time
 	chains map[string]int64 // 1 for each archived event
@@ -44,7 +44,7 @@ func inFolder(t *testing.T) *tableKit {
 
 func (k *tableKit) minute(n int) time.Time { return k.begin.Add(time.Duration(n) * time.Minute) }
 
-func (k *tableKit) archive(n *node) {
+func (k *tableKit) archive(n *testNode) {
 	k.n = n.mustWrite(k.a)
 	for _, r := range n.Records {
 		k.chains[r.Chain.String()] = 1
@@ -241,7 +241,7 @@ func TestTablesFollowEpochs(t *testing.T) {
 	k := inFolder(t)
 	original := k.n
 	must(t, k.work(k.leader(nil)))
-	for _, n := range []*node{
+	for _, n := range []*testNode{
 		original.upTo(2).recover(1).grow(3),
 		original.upTo(3).recover(2), // it brings back an abandoned event
 	} {

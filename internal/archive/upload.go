@@ -57,7 +57,7 @@ func (w *Writer) copyHistory(ctx context.Context, c *catalogue) (more bool, err 
 	parts := c.lineage()
 	if oldest, first := parts[0], w.Past.Oldest()+1; oldest.parent != 0 && first < oldest.first && c.after == "" {
 		// The branch before it was deleted as a whole, and only its ID is known. It gets the lowest rank.
-		parts = slices.Insert(parts, 0, part{&branch{first: first, id: oldest.parent}, oldest.first - 1})
+		parts = slices.Insert(parts, 0, archivePart{&branch{first: first, id: oldest.parent}, oldest.first - 1})
 	}
 	for _, p := range slices.Backward(parts) {
 		if p.branch != c.tip {
@@ -129,7 +129,7 @@ func (w *Writer) writeRecords(ctx context.Context, b *branch, s span, head *witn
 
 // copyCheckpoint copies the node's oldest checkpoint for which a branch has neither that one, nor one before the node's
 // next. Nodes have their checkpoints at different revisions. It also writes damaged checkpoints again.
-func (w *Writer) copyCheckpoint(ctx context.Context, c *catalogue, p part) (more bool, err error) {
+func (w *Writer) copyCheckpoint(ctx context.Context, c *catalogue, p archivePart) (more bool, err error) {
 	from, oldest := max(p.first-1, p.listedFrom), w.Past.Oldest()
 	own := slices.DeleteFunc(w.Past.Checkpoints.Checkpoints(), func(at log.Revision) bool { return at < max(from, oldest) || at > p.until })
 	var due []log.Revision

@@ -7,7 +7,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/restore"
-	"github.com/varve-net/varve/internal/restore/manifest"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -20,7 +20,7 @@ func (e *Event) addLines(changes []*trial.Change) {
 			continue
 		}
 		for _, x := range c.Objects { // they lead back
-			diff.WriteString(manifest.DiffObject(x.Object().Stream, x.To, x.From))
+			diff.WriteString(restore.DiffObject(x.Object().Stream, x.To, x.From))
 			if x.To == nil && x.Object().Stream == e.Stream {
 				act := finding.Act(e.Kind.String(), e.Stream)
 				act.Kind = finding.Added
@@ -28,13 +28,13 @@ func (e *Event) addLines(changes []*trial.Change) {
 			}
 		}
 		if c.Pod != nil {
-			diff.WriteString(manifest.DiffFields(endpointStreams+c.Pod.Ref.String(), c.Pod.Before, c.Pod.After))
+			diff.WriteString(restore.DiffFields(endpointStreams+c.Pod.Ref.String(), c.Pod.Before, c.Pod.After))
 		}
 		if c.Node != nil {
-			diff.WriteString(manifest.DiffFields("node/"+c.Node.Name, c.Node.Before, c.Node.After))
+			diff.WriteString(restore.DiffFields("node/"+c.Node.Name, c.Node.Before, c.Node.After))
 		}
 		if c.Settings != nil {
-			diff.WriteString(manifest.DiffFields("cluster/policy", c.Settings.Before, c.Settings.After))
+			diff.WriteString(restore.DiffFields("cluster/policy", c.Settings.Before, c.Settings.After))
 		}
 	}
 	e.Diff = diff.String()
@@ -53,7 +53,7 @@ func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error
 	}
 	changesPod := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet
 	relabels := changesPod || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
-	if !e.Kept || (!relabels && restore.WhyNot(e.Kind) != "") {
+	if !e.Kept || (!relabels && restoreplan.WhyNot(e.Kind) != "") {
 		return nil
 	}
 	d, err := a.newDiagnoser(ctx, w.Question, view, w.Flip)

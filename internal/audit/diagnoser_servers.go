@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -19,7 +18,7 @@ func (d *diagnoser) mayListen(a *verdict.Answer) bool {
 	if d.avoidsServers {
 		in := d.q.inquiry
 		return !slices.ContainsFunc(backends, in.report.IsWrongServer) && slices.ContainsFunc(backends, func(b *verdict.Answer) bool {
-			return in.seen.LastResult(b) == evidence.Answered
+			return in.seen.LastResult(b) == Answered
 		})
 	}
 	return !slices.ContainsFunc(backends, d.hasGivenUp)
@@ -52,7 +51,7 @@ func (d *diagnoser) listenNotes(a *verdict.Answer) []*finding.Finding {
 		return nil
 	}
 	for _, b := range verdict.Backends(a) {
-		if d.q.inquiry.seen.LastResult(b) == evidence.Refused {
+		if d.q.inquiry.seen.LastResult(b) == Refused {
 			return finding.Of(aboutServer(finding.AssumesRefuser, b))
 		}
 		if d.isMoved(b) && d.q.workedAt() != 0 && b.To.Endpoint.Created > d.q.workedAt() {

@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/audit/effect"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -53,7 +52,7 @@ type Diagnosis struct {
 	// Names are those by which the client's workload has known the destination. They are set with Causes.
 	Names []string
 	// Effect says what else the undoing does. Only [Auditor.Investigate] sets it and Allow, and only for the present.
-	Effect *effect.Effect
+	Effect *Effect
 	Allow  *Allow
 
 	// matched are the rules that allow the connection without the causes.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/testkit/memlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -39,7 +39,7 @@ func (m *memory) together(fn ...func()) {
 func (m *memory) run(t *testing.T, d *Diagnosis) {
 	t.Helper()
 	if words, ok := strings.CutPrefix(d.Revert, "varve log revert "); ok {
-		req := restore.Request{Alone: strings.Contains(words, "--alone"), KeepLater: strings.Contains(words, "--keep-later")}
+		req := restoreplan.Request{Alone: strings.Contains(words, "--alone"), KeepLater: strings.Contains(words, "--keep-later")}
 		for word := range strings.FieldsSeq(words) {
 			if n, err := strconv.Atoi(word); err == nil {
 				req.Revisions = append(req.Revisions, log.Revision(n))
@@ -48,12 +48,12 @@ func (m *memory) run(t *testing.T, d *Diagnosis) {
 			}
 		}
 		now := m.Log.View()
-		r, err := restore.NewRevert(t.Context(), m, now, req)
+		r, err := restoreplan.NewRevert(t.Context(), m, now, req)
 		if err != nil {
 			t.Fatalf("%s: %v", d.Revert, err)
 		}
 		m.must(m.append(eventpb.Role_ROLE_RESTORER, "one",
-			fsm.ObjectEvents(restore.NewPlan(now, r.Changes, restore.Options{}).Event("r", r.Before), 1<<20)[0]))
+			fsm.ObjectEvents(restoreplan.NewPlan(now, r.Changes, restoreplan.Options{}).Event("r", r.Before), 1<<20)[0]))
 	}
 	for _, command := range d.Relabel {
 		args := strings.Fields(command)[3:]

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -17,7 +17,7 @@ import (
 // serve applies the objects of a manifest for services, and returns the last revision.
 func (m *memory) serve(manifest string) (last log.Revision) {
 	m.t.Helper()
-	read, err := service.Parse("test", []byte(manifest))
+	read, err := servicespec.Parse("test", []byte(manifest))
 	if err != nil {
 		m.t.Fatal(err)
 	}

@@ -13,14 +13,12 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/fsm/setname"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/policytext"
 	"github.com/varve-net/varve/verdict/finding"
 )
 
@@ -160,7 +158,7 @@ func describe(e *eventpb.Event, kind log.Kind) string {
 	name := subjectOf(e.Stream)
 	switch p := e.Payload.(type) {
 	case *eventpb.Event_PolicySet:
-		return fmt.Sprintf("sets policy %s: %s", name, policytext.Rules(p.PolicySet))
+		return fmt.Sprintf("sets policy %s: %s", name, policy.SummarizeRules(p.PolicySet))
 	case *eventpb.Event_PolicyDeleted:
 		return "deletes policy " + name
 	case *eventpb.Event_NamespaceSet:
@@ -478,11 +476,11 @@ func restoredText(r *eventpb.ObjectsRestored) string {
 	switch {
 	case r.Applied != nil:
 		return "applies " + appliedText(r.Applied) + ": " + what
-	case r.Reverts == from+1 && strings.HasPrefix(r.Restore, restore.PartialPrefix):
+	case r.Reverts == from+1 && strings.HasPrefix(r.Restore, restoreplan.PartialPrefix):
 		return fmt.Sprintf("reverts a part of revision %d: %s", r.Reverts, what)
 	case r.Reverts == from+1:
 		return fmt.Sprintf("reverts revision %d: %s", r.Reverts, what)
-	case r.Reverts != 0 && strings.HasPrefix(r.Restore, restore.PartialPrefix):
+	case r.Reverts != 0 && strings.HasPrefix(r.Restore, restoreplan.PartialPrefix):
 		return fmt.Sprintf("reverts a part of revisions %d to %d: %s", from+1, r.Reverts, what)
 	case r.Reverts != 0:
 		return fmt.Sprintf("reverts revisions %d to %d: %s", from+1, r.Reverts, what)
@@ -512,7 +510,7 @@ func keepsValue(o *eventpb.Object, set string) bool {
 	had := func(sets []string) bool {
 		return bytes.Equal(o.Replaces, fsm.ObjectDigest(&eventpb.Object{Value: o.Value, Sets: sets}))
 	}
-	return had(before) || had([]string{setname.Default})
+	return had(before) || had([]string{fsm.DefaultSet})
 }
 
 // objectsText describes the objects of a restore, or of an apply of a set.

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -18,12 +17,12 @@ import (
 	"github.com/varve-net/varve/verdict/finding"
 )
 
-func networkPolicy(name, spec string) string {
+func testNetworkPolicy(name, spec string) string {
 	return fmt.Sprintf("{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %s}, spec: {%s}}", name, spec)
 }
 
 func admits(rules string) string {
-	return networkPolicy("api", "podSelector: {matchLabels: {app: api}}, ingress: ["+rules+"]")
+	return testNetworkPolicy("api", "podSelector: {matchLabels: {app: api}}, ingress: ["+rules+"]")
 }
 
 // brief returns the sentences that the short answer has in some parts.
@@ -63,9 +62,9 @@ func TestTheNearestMiss(t *testing.T) {
 			"Policy default/api wants a client in 0.0.0.0/0. The client has such an address, but is a pod, which no CIDR matches."},
 		"an exception": {admits("{from: [{ipBlock: {cidr: 0.0.0.0/0, except: [192.0.2.0/24]}}]}"), "192.0.2.7 " + api1 + " 8080",
 			"Policy default/api wants a client outside 192.0.2.0/24. The client is 192.0.2.7."},
-		"the policy's own selector": {closed + networkPolicy("api", "podSelector: {matchLabels: {app: apii}}, ingress: [{}]"), clientToAPI,
+		"the policy's own selector": {closed + testNetworkPolicy("api", "podSelector: {matchLabels: {app: apii}}, ingress: [{}]"), clientToAPI,
 			"Policy default/api would allow it, but selects a server with app=apii. The server has app=api."},
-		"the policy of another server": {closed + networkPolicy("db", "podSelector: {matchLabels: {app: db}}, ingress: [{}]"), clientToAPI,
+		"the policy of another server": {closed + testNetworkPolicy("db", "podSelector: {matchLabels: {app: db}}, ingress: [{}]"), clientToAPI,
 			fmt.Sprintf(isolated, "closed")},
 		"a rule for something else": {admits("{from: [{podSelector: {matchLabels: {app: cron}}}], ports: [{port: 22}]}"), clientToAPI,
 			fmt.Sprintf(isolated, "api")},
@@ -76,7 +75,7 @@ func TestTheNearestMiss(t *testing.T) {
 			r.must(r.pod("one", "edge", "proxy", 30, app("proxy")))
 			r.apply(c.policy)
 			r.flows = nil
-			if got := brief(r.expect(c.question, evidence.None, false), finding.Verdict, finding.Rule); got != c.want {
+			if got := brief(r.expect(c.question, None, false), finding.Verdict, finding.Rule); got != c.want {
 				t.Errorf("got  %s\nwant %s", got, c.want)
 			}
 		})
@@ -87,7 +86,7 @@ func TestTheRuleThatOnceMatchedIsNearest(t *testing.T) {
 	r := workingAPI(t)
 	r.apply(admits("{from: [{podSelector: {matchLabels: {app: crons}}}]}, {from: [{podSelector: {matchLabels: {app: client}}}]}"))
 	r.must(r.relabel("default", client, app("cron")))
-	if got := brief(r.expect(clientToAPI, evidence.Answered, false), finding.Rule); !strings.Contains(got, "with app=client.") {
+	if got := brief(r.expect(clientToAPI, Answered, false), finding.Rule); !strings.Contains(got, "with app=client.") {
 		t.Error(got)
 	}
 }
@@ -96,16 +95,16 @@ func TestASelectorThatMissesItsPods(t *testing.T) {
 	r := workingAPI(t)
 	r.serve(strings.Replace(serviceAt("10.96.0.60", 8080), "app: api", "app: backend", 1))
 	want := "It wants app=backend; default/" + api1 + " has app=api."
-	if got := brief(r.expect(clientToAPI, evidence.Answered, false), finding.Rule); got != want {
+	if got := brief(r.expect(clientToAPI, Answered, false), finding.Rule); got != want {
 		t.Error(got)
 	}
 }
 
 func TestOnlySmallPacketsPass(t *testing.T) {
 	r := workingAPI(t)
-	probesFind(evidence.TooLarge)(r)
-	r.expect(clientToAPI, evidence.MTU, true, "Packets of 1450 bytes get lost between the nodes one and two")
-	r.expect(client+" "+api1+" 8080", evidence.Answered, false)
+	probesFind(TooLarge)(r)
+	r.expect(clientToAPI, MTU, true, "Packets of 1450 bytes get lost between the nodes one and two")
+	r.expect(client+" "+api1+" 8080", Answered, false)
 }
 
 func TestADropUnderTheAddressOfANode(t *testing.T) {
@@ -115,21 +114,21 @@ func TestADropUnderTheAddressOfANode(t *testing.T) {
 	drop.Src, drop.SrcName = netip.MustParseAddr("192.0.2.7"), ""
 	drop.Verdict, drop.Reason = flows.Dropped, abi.PolicyDefaultDeny
 	r.flows["two"] = append(r.flows["two"], drop)
-	r.expect(clientToAPI, evidence.Unanswered, true)
+	r.expect(clientToAPI, Unanswered, true)
 	drop.Src = netip.MustParseAddr("10.0.0.1")
 	r.flows["two"] = append(r.flows["two"], drop)
-	r.expect(clientToAPI, evidence.Dropped, true, "Node two has dropped", "the address of node one")
+	r.expect(clientToAPI, Dropped, true, "Node two has dropped", "the address of node one")
 }
 
 func TestAFormerAddressOfAPod(t *testing.T) {
 	r := workingAPI(t)
 	r.connect(client, "10.0.0.99", 8080, unanswered)
-	r.expect(client+" workload:api 8080", evidence.Answered, false)
+	r.expect(client+" workload:api 8080", Answered, false)
 	deleted := r.must(r.remove("default", api2))
 	r.must(r.pod("two", "default", "api-7d9f8b6c5d-ddddd", 23, app("api")))
 	r.connect(client, "10.0.0.22", 8080, unanswered)
 	for _, question := range []string{client + " workload:api 8080", clientToAPI} {
-		found := r.expect(question, evidence.OldAddress, true, "still dials 10.0.0.22, which default/"+api2+" has lost")
+		found := r.expect(question, OldAddress, true, "still dials 10.0.0.22, which default/"+api2+" has lost")
 		if !slices.Equal(revisionsIn(found.Changes), []log.Revision{deleted}) {
 			t.Errorf("the changes are %+v", found.Changes)
 		}
@@ -141,15 +140,15 @@ func TestAFormerAddressWithANewOwner(t *testing.T) {
 	r.must(r.remove("default", api2))
 	r.must(r.pod("two", "default", "other", 22, app("other")))
 	r.connect(client, "other", 8080, refused)
-	r.expect(clientToAPI, evidence.OldAddress, true)
+	r.expect(clientToAPI, OldAddress, true)
 	r.connect(client, api1, 8080, answered)
 	r.connect(client, "other", 8080, refused)
-	r.expect(clientToAPI, evidence.Answered, false)
+	r.expect(clientToAPI, Answered, false)
 }
 
 func TestThePortOfAServiceWithTheNameOfItsPods(t *testing.T) {
 	r := workingAPI(t)
-	if got := brief(r.expect(client+" workload:api 80", evidence.None, false), finding.Caveat); !strings.Contains(got, "service:default/api") {
+	if got := brief(r.expect(client+" workload:api 80", None, false), finding.Caveat); !strings.Contains(got, "service:default/api") {
 		t.Errorf("it says %q", got)
 	}
 }
@@ -161,7 +160,7 @@ func TestFailingSinceTheFirstFailure(t *testing.T) {
 	r.connect(client, api2, 8080, refused)
 	first := r.now
 	r.connect(client, api2, 8080, refused)
-	if got := r.expect(clientToAPI, evidence.Refused, true).Evidence.FailingSinceNS; got != first {
+	if got := r.expect(clientToAPI, Refused, true).Evidence.FailingSinceNS; got != first {
 		t.Errorf("it is %s off", time.Duration(got-first))
 	}
 }
@@ -179,44 +178,44 @@ func TestTheClientOfAServiceNeedsDNS(t *testing.T) {
 	const byName = client + " api.default.svc.cluster.local 80"
 	t.Run("both are denied", func(t *testing.T) {
 		r := withKubeDNS(t)
-		r.apply(networkPolicy("closed", "podSelector: {}, policyTypes: [Ingress, Egress]"))
-		found := r.expect(clientToAPI, evidence.Answered, false)
+		r.apply(testNetworkPolicy("closed", "podSelector: {}, policyTypes: [Ingress, Egress]"))
+		found := r.expect(clientToAPI, Answered, false)
 		if got := brief(found, finding.Lookup); !strings.Contains(got, "service kube-system/kube-dns does not get the query") {
 			t.Errorf("it says %q", got)
 		}
 		r.apply(found.Diagnosis.Allow.Manifest)
 		expectAnswer(t, r.memory, dialled(t, byName), verdict.ResultAllowed, "")
 	})
-	onlyToAPI := networkPolicy("client",
+	onlyToAPI := testNetworkPolicy("client",
 		"podSelector: {matchLabels: {app: client}}, policyTypes: [Egress], egress: [{to: [{podSelector: {}}]}]")
 	t.Run("only the query is denied", func(t *testing.T) {
 		r := withKubeDNS(t)
 		cause := r.apply(onlyToAPI)
-		if brief(r.expect(clientToAPI, evidence.Answered, false), finding.Lookup) == "" {
+		if brief(r.expect(clientToAPI, Answered, false), finding.Lookup) == "" {
 			t.Error("it says nothing of DNS")
 		}
 		r.connect(client, "kube-system/coredns", 53, dropped)
-		wantCauses(t, r.expect(clientToAPI, evidence.DNS, true).Behind, cause)
+		wantCauses(t, r.expect(clientToAPI, DNS, true).Behind, cause)
 	})
 	t.Run("its service has no backend, so no query is seen", func(t *testing.T) {
 		r := withKubeDNS(t)
 		r.connect("web", api1, 8080, answered)
 		cause := r.serve(strings.Replace(kubeDNSService, "k8s-app: kube-dns", "k8s-app: other", 1))
-		wantCauses(t, r.expect(clientToAPI, evidence.DNS, true, "it has last asked").Behind, cause)
-		r.expect("web service:api 80", evidence.Answered, false) // it has never sent a query
+		wantCauses(t, r.expect(clientToAPI, DNS, true, "it has last asked").Behind, cause)
+		r.expect("web service:api 80", Answered, false) // it has never sent a query
 		r.connect(client, api1, 8080, answered)
-		r.expect(clientToAPI, evidence.Answered, false)
+		r.expect(clientToAPI, Answered, false)
 	})
 	t.Run("the client dials the address", func(t *testing.T) {
 		r := withKubeDNS(t)
 		r.apply(onlyToAPI)
 		r.connect(client, "kube-system/coredns", 53, dropped)
 		r.connect(client, api1, 8080, answered)
-		if got := brief(r.expect(clientToAPI, evidence.Answered, false), finding.Lookup); got != "" {
+		if got := brief(r.expect(clientToAPI, Answered, false), finding.Lookup); got != "" {
 			t.Error(got)
 		}
 		r.connect(client, "kube-system/coredns", 53, dropped)
-		if brief(r.expect(clientToAPI, evidence.Answered, false), finding.Lookup) == "" {
+		if brief(r.expect(clientToAPI, Answered, false), finding.Lookup) == "" {
 			t.Error("one connection hides the queries that fail after it")
 		}
 	})
@@ -224,7 +223,7 @@ func TestTheClientOfAServiceNeedsDNS(t *testing.T) {
 
 func TestTheRemedyIsANetworkPolicyIfThatIsEnough(t *testing.T) {
 	r := withKubeDNS(t)
-	r.apply(networkPolicy("closed", "podSelector: {}, policyTypes: [Ingress, Egress]"))
+	r.apply(testNetworkPolicy("closed", "podSelector: {}, policyTypes: [Ingress, Egress]"))
 	r.flows = nil
 	for question, want := range map[string]policy.Kind{
 		clientToAPI:                      policy.KindNetworkPolicy,
@@ -233,7 +232,7 @@ func TestTheRemedyIsANetworkPolicyIfThatIsEnough(t *testing.T) {
 		client + " shop.example.com 443": policy.KindCiliumNetworkPolicy,
 		client + " " + api1 + " 8/icmp":  policy.KindCiliumNetworkPolicy,
 	} {
-		allow := r.expect(question, evidence.None, false).Diagnosis.Allow
+		allow := r.expect(question, None, false).Diagnosis.Allow
 		if allow == nil {
 			t.Fatalf("%s: no policy", question)
 		}
@@ -251,7 +250,7 @@ func TestAnUndoTakesBackTheGuiltyPart(t *testing.T) {
 		r.apply(admits(fmt.Sprintf(fromClient, 8080)))
 		guilty := r.apply(admits(fmt.Sprintf(fromClient, 8081)))
 		r.apply(admits(fmt.Sprintf(fromClient, 8081) + ", {ports: [{port: 22}]}"))
-		d := r.expect(clientToAPI, evidence.Answered, false).Diagnosis
+		d := r.expect(clientToAPI, Answered, false).Diagnosis
 		if d.Revert != fmt.Sprint("varve log revert ", guilty, " --keep-later") || len(d.AlsoUndone) > 0 || d.Effect.Opens > 0 {
 			t.Fatalf("got %+v", d)
 		}
@@ -265,7 +264,7 @@ func TestAnUndoTakesBackTheGuiltyPart(t *testing.T) {
 		const next = "client-5b8f6c9-ccccc"
 		labels := map[string]string{"app": "typo", "version": "2"}
 		r.must(r.pod("one", "default", next, 24, labels, &eventpb.NamedPort{Name: "metrics", Protocol: 6, Port: 9090}))
-		d := r.expect(next+" service:api 80", evidence.Answered, false).Diagnosis
+		d := r.expect(next+" service:api 80", Answered, false).Diagnosis
 		if want := []string{"varve endpoint label default/" + next + " app=client"}; !slices.Equal(d.Relabel, want) {
 			t.Errorf("got %+v", d)
 		}

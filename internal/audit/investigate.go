@@ -8,7 +8,6 @@ import (
 
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -17,7 +16,7 @@ import (
 
 // Sources has what [Auditor.Investigate] needs beside the log.
 type Sources struct {
-	Flows evidence.Source
+	Flows EvidenceSource
 	// UntilNS is the end of the flows that count. Present says that it is now, and that the revision is the newest.
 	UntilNS int64
 	Present bool
@@ -28,7 +27,7 @@ type Sources struct {
 // Investigation is a [Why] with the evidence of the flow records (ADR 136).
 type Investigation struct {
 	*Why
-	Evidence *evidence.Report
+	Evidence *EvidenceReport
 	// Changes may be behind a failure, but could not be tried.
 	Changes []Event
 	// Behind is set if no rule denies the connection, and a change makes it fail.
@@ -47,9 +46,9 @@ func (i *Investigation) All() []*findingpb.Finding {
 // inquiry is the state of one investigation.
 type inquiry struct {
 	Sources
-	question evidence.Question
-	seen     *evidence.Seen
-	report   *evidence.Report
+	question EvidenceQuestion
+	seen     *SeenEvidence
+	report   *EvidenceReport
 	// For a service that is given by its name: the log denies the look-up that its client needs, and the client's queries fail.
 	lookupDenied, queriesFail bool
 }
@@ -113,7 +112,7 @@ func (i *Investigation) about(kind string) *finding.Finding {
 }
 
 // adopt makes the failure of another connection the problem of this one.
-func (i *Investigation) adopt(other *Investigation, what evidence.Finding, why ...*finding.Finding) {
+func (i *Investigation) adopt(other *Investigation, what EvidenceFinding, why ...*finding.Finding) {
 	sinceNS := other.Evidence.FailingSinceNS
 	if other.Answer.Refused() && other.Flip != nil {
 		sinceNS = other.Flip.TimeNS
@@ -128,14 +127,14 @@ func (i *Investigation) adopt(other *Investigation, what evidence.Finding, why .
 
 // gather reads the evidence for an answer that has its verdict and its flip.
 func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View) (err error) {
-	in.question = evidence.Question{
+	in.question = EvidenceQuestion{
 		View:       view,
 		Answer:     w.Answer,
 		ClientPods: w.workloads.From.Pods(view),
 		ServerPods: w.workloads.To.Pods(view),
 		UntilNS:    in.UntilNS,
 		Present:    in.Present,
-		WereBackends: func(groups []*evidence.Group) (map[*evidence.Group]log.Revision, error) {
+		WereBackends: func(groups []*EvidenceGroup) (map[*EvidenceGroup]log.Revision, error) {
 			return a.wereBackends(ctx, w.Answer, groups)
 		},
 	}
@@ -152,7 +151,7 @@ func (in *inquiry) gather(ctx context.Context, a *Auditor, w *Why, view fsm.View
 	if w.Flip != nil {
 		in.question.Since, in.question.SinceNS = w.Flip.Revision, w.Flip.TimeNS
 	}
-	in.seen, err = evidence.Gather(ctx, in.Flows, in.question)
+	in.seen, err = GatherEvidence(ctx, in.Flows, in.question)
 	if err != nil {
 		return fmt.Errorf("evidence: %w", err)
 	}
@@ -179,12 +178,12 @@ func (a *Auditor) changesSinceWorked(ctx context.Context, in *inquiry) (all []Ev
 	if worked < a.Past.Oldest() || worked == 0 {
 		return nil, nil
 	}
-	if in.report.Finding != evidence.Refused && in.report.Finding != evidence.Stranger {
+	if in.report.Finding != Refused && in.report.Finding != Stranger {
 		all, err = a.nodeEvents(ctx, in.seen.Nodes(), max(worked-1, a.Past.Oldest()), view.Revision()) // the log has a setting before the kernel
 	}
 	added := newBackends(view, in.question.Answer, worked, in.report)
 	notTheServer := finding.First(in.report.Findings, finding.Lost) != nil ||
-		slices.Contains([]evidence.Finding{evidence.Unreachable, evidence.MTU, evidence.Dropped}, in.report.Finding)
+		slices.Contains([]EvidenceFinding{Unreachable, MTU, Dropped}, in.report.Finding)
 	if notTheServer || len(added) == 0 || err != nil {
 		return all[max(0, len(all)-maxChanges):], err
 	}

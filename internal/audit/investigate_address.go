@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
@@ -44,20 +43,20 @@ func (in *inquiry) blameOldAddress(ctx context.Context, out *Investigation) erro
 			continue
 		}
 		e, err := in.Whole.event(ctx, old.revision)
-		out.Evidence.Fail(evidence.OldAddress, max(g.FailingSinceNS, e.TimeNS), oldAddress(old.pod.String(), g))
+		out.Evidence.Fail(OldAddress, max(g.FailingSinceNS, e.TimeNS), oldAddress(old.pod.String(), g))
 		out.Changes = []Event{e}
 		return err
 	}
 	return nil
 }
 
-func oldAddress(owner string, g *evidence.Group) *finding.Finding {
+func oldAddress(owner string, g *EvidenceGroup) *finding.Finding {
 	failures := max(g.Refused.Count+g.Unanswered.Count, g.Dropped.Count)
 	return &finding.Finding{Kind: finding.OldAddress, Subject: owner, Found: finding.Strings(g.Server.Addr()), Count: failures}
 }
 
 // blameOldFrontend reports whether a group's address was the service's.
-func (in *inquiry) blameOldFrontend(ctx context.Context, out *Investigation, g *evidence.Group) (bool, error) {
+func (in *inquiry) blameOldFrontend(ctx context.Context, out *Investigation, g *EvidenceGroup) (bool, error) {
 	service := out.Answer.Service
 	if g.Pod != "" {
 		return false, nil
@@ -68,7 +67,7 @@ func (in *inquiry) blameOldFrontend(ctx context.Context, out *Investigation, g *
 	}
 	old, err := in.ask(ctx, out.client(), party.OfAddress(g.Server.Addr()), Port{Protocol: out.Answer.Protocol, Number: service.Port})
 	if old != nil && old.Answer.Refused() {
-		out.adopt(old, evidence.OldAddress, oldAddress(party.OfService(service.Ref).String(), g))
+		out.adopt(old, OldAddress, oldAddress(party.OfService(service.Ref).String(), g))
 	}
 	return true, err
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
@@ -45,10 +44,10 @@ func backendsOf(view fsm.View, ref fsm.ServiceRef, protocol uint8, port uint16) 
 // eventLag is how many revisions may come into force until a node has read the event of a packet.
 const eventLag = 16
 
-// wereBackends implements [evidence.Question.WereBackends].
+// wereBackends implements [EvidenceQuestion.WereBackends].
 func (a *Auditor) wereBackends(
-	ctx context.Context, answer *verdict.Answer, groups []*evidence.Group,
-) (map[*evidence.Group]log.Revision, error) {
+	ctx context.Context, answer *verdict.Answer, groups []*EvidenceGroup,
+) (map[*EvidenceGroup]log.Revision, error) {
 	after := answer.Revision
 	for _, g := range groups {
 		after = min(after, g.Answered.Revision-min(g.Answered.Revision, eventLag))
@@ -61,7 +60,7 @@ func (a *Auditor) wereBackends(
 	keep := newRecordFilter(nil)
 	keep.addService(answer.Service.Ref)
 	state := keep.excerpt(view)
-	until := map[*evidence.Group]log.Revision{}
+	until := map[*EvidenceGroup]log.Revision{}
 	note := func(last log.Revision) {
 		view := state.View()
 		backends := backendsOf(view, answer.Service.Ref, answer.Protocol, answer.Service.Port)
@@ -94,7 +93,7 @@ func ignoreDamage(ctx context.Context, err error) error {
 }
 
 // newBackends returns the revisions after another one that have brought the servers which fail or are denied.
-func newBackends(view fsm.View, answer *verdict.Answer, after log.Revision, report *evidence.Report) (added []log.Revision) {
+func newBackends(view fsm.View, answer *verdict.Answer, after log.Revision, report *EvidenceReport) (added []log.Revision) {
 	var listed map[netip.AddrPort]log.Revision
 	if answer.Service != nil {
 		listed = backendsOf(view, answer.Service.Ref, answer.Protocol, answer.Service.Port)
@@ -127,7 +126,7 @@ func (a *Auditor) diagnoseServer(ctx context.Context, q Question, view fsm.View)
 	first := slices.Min(append(newBackends(view, answer, 0, in.report), q.workedAt()))
 	d.avoidsServers, d.oldest = true, max(d.oldest, first-min(first, d.firstSpan()))
 	out := d.diagnose()
-	if out.Finding != FindingBroken && in.report.Finding == evidence.Stranger {
+	if out.Finding != FindingBroken && in.report.Finding == Stranger {
 		out = d.removeStrangers(answer)
 	}
 	if d.err != nil || out == nil || out.Finding != FindingBroken {

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
@@ -17,7 +16,7 @@ import (
 func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 	client := out.Answer.From.Endpoint
 	name := out.neededName()
-	lookups := evidence.LookupsOf(ctx, in.Flows, in.question, client, name)
+	lookups := LookupsOf(ctx, in.Flows, in.question, client, name)
 	servers := lookups.Servers
 	if len(servers) == 0 {
 		return nil
@@ -26,7 +25,7 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 	var upstream, own *Investigation
 	var err error
 	if server := in.podOfDNS(servers[0]); server != nil && out.Answer.Service == nil {
-		upstream, err = in.failingDNS(ctx, asWorkload(server.Ref.String()), evidence.LookupsOf(ctx, in.Flows, in.question, server, name).Servers)
+		upstream, err = in.failingDNS(ctx, asWorkload(server.Ref.String()), LookupsOf(ctx, in.Flows, in.question, server, name).Servers)
 	}
 	if err == nil && !out.Answer.Refused() {
 		own, err = in.failingDNS(ctx, out.client(), servers)
@@ -46,13 +45,13 @@ func (in *inquiry) blameDNS(ctx context.Context, out *Investigation) error {
 	case own != nil && (upstream == nil || own.Answer.Refused()): // a denied query never gets to the upstream
 		asked := own.about(finding.LookupFails)
 		asked.Name = cannot.Name
-		out.adopt(own, evidence.DNS, asked)
+		out.adopt(own, DNS, asked)
 		blocked(out.Behind)
 	case upstream != nil:
-		out.adopt(upstream, evidence.DNS, cannot)
+		out.adopt(upstream, DNS, cannot)
 	case lookups.Error != "":
 		cannot.Kind, cannot.Reason = finding.LookupError, lookups.Error
-		out.Evidence.Fail(evidence.DNS, 0, cannot)
+		out.Evidence.Fail(DNS, 0, cannot)
 		out.Diagnosis = nil
 	}
 	return err
@@ -74,7 +73,7 @@ func (d *Diagnosis) addObstacle(problem *finding.Finding, other *Diagnosis) {
 }
 
 // podOfDNS returns the endpoint of a DNS server, or a successor; nil if it is outside the cluster.
-func (in *inquiry) podOfDNS(s evidence.DNSServer) *fsm.Endpoint {
+func (in *inquiry) podOfDNS(s DNSServer) *fsm.Endpoint {
 	view := in.question.View
 	if e, ok := view.Endpoint(fsm.ParseEndpointRef(s.Pod)); ok {
 		return e
@@ -93,9 +92,9 @@ func (in *inquiry) podOfDNS(s evidence.DNSServer) *fsm.Endpoint {
 }
 
 // failingDNS investigates the last server that a client has asked, if the log denies all its servers, or they all fail.
-func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []evidence.DNSServer) (*Investigation, error) {
+func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []DNSServer) (*Investigation, error) {
 	failed := map[party.Name]bool{} // a failure at a service is newer than the answers of its backends
-	works := func(s evidence.DNSServer) bool {
+	works := func(s DNSServer) bool {
 		to, port := in.dialledFor(ctx, s)
 		if s.Fails || failed[to] {
 			failed[to] = true
@@ -116,7 +115,7 @@ func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []
 }
 
 // dialledFor returns what the client dials to reach a DNS server: its service, an address that this has lost, or the server.
-func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (party.Name, Port) {
+func (in *inquiry) dialledFor(ctx context.Context, s DNSServer) (party.Name, Port) {
 	now := in.question.View
 	x := s.ServiceIn(now)
 	podAnswered := s.Pod != "" && s.Answered != 0
@@ -143,7 +142,7 @@ func (in *inquiry) dialledFor(ctx context.Context, s evidence.DNSServer) (party.
 }
 
 // earlierService returns the service of a DNS server at a revision; nil if it had none, or the log has lost that state.
-func (in *inquiry) earlierService(ctx context.Context, s evidence.DNSServer, at log.Revision) *fsm.Service {
+func (in *inquiry) earlierService(ctx context.Context, s DNSServer, at log.Revision) *fsm.Service {
 	view, err := in.Whole.Past.View(ctx, min(at, in.question.View.Revision()))
 	if err != nil {
 		return nil
@@ -152,7 +151,7 @@ func (in *inquiry) earlierService(ctx context.Context, s evidence.DNSServer, at 
 }
 
 // isCurrent is false for a DNS server that was a pod or a port of one, and is none now.
-func (in *inquiry) isCurrent(s evidence.DNSServer) bool {
+func (in *inquiry) isCurrent(s DNSServer) bool {
 	view := in.question.View
 	if _, lives := view.Endpoint(fsm.ParseEndpointRef(s.Pod)); s.Pod != "" && !lives {
 		return false

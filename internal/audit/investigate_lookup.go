@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -55,7 +54,7 @@ func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 		return nil
 	}
 	worked := in.report.Worked
-	servers := evidence.LookupsOf(ctx, in.Flows, in.question, client, w.neededName()).Servers
+	servers := LookupsOf(ctx, in.Flows, in.question, client, w.neededName()).Servers
 	in.queriesFail = len(servers) > 0 && servers[0].FailingSinceNS > worked.LastNS
 	why, err := in.whyNoLookup(ctx, w.byDNSName(), w.Revision)
 	if why == nil {
@@ -86,7 +85,7 @@ func (in *inquiry) checkLookup(ctx context.Context, w *Why) error {
 func (in *inquiry) checkNamesake(w *Why) {
 	asked := cmp.Or(w.workloads.To, w.to)
 	x, exists := in.question.View.Service(fsm.ServiceRef(asked.Ref))
-	if !exists || in.report.Finding != evidence.None {
+	if !exists || in.report.Finding != None {
 		return
 	}
 	leadsElsewhere := func(p *eventpb.ServicePort) bool {

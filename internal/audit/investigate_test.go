@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -24,7 +23,7 @@ type withFlows struct {
 	flows     map[string][]flows.Flow
 	silent    string
 	unreached map[string][]string
-	faults    []evidence.PathFault // that node one finds
+	faults    []PathFault // that node one finds
 }
 
 func newRecorded(t *testing.T) *withFlows {
@@ -78,9 +77,9 @@ func (r *withFlows) connect(from, to string, port uint16, result string) {
 	}
 }
 
-func (r *withFlows) source(_ context.Context, q evidence.Query) (all []*evidence.Record) {
+func (r *withFlows) source(_ context.Context, q EvidenceQuery) (all []*EvidenceRecord) {
 	for _, node := range []string{"one", "two"} {
-		c := evidence.NewCollector(q)
+		c := NewCollector(q)
 		c.Record.Node, c.Record.Unreached = node, r.unreached[node]
 		if node == "one" && slices.Contains(q.Probe, node) {
 			c.Record.Faults = r.faults
@@ -100,7 +99,7 @@ func (r *withFlows) source(_ context.Context, q evidence.Query) (all []*evidence
 }
 
 // expect asks about the present. The evidence must have a finding and some texts.
-func (r *withFlows) expect(question string, finding evidence.Finding, failing bool, texts ...string) *Investigation {
+func (r *withFlows) expect(question string, finding EvidenceFinding, failing bool, texts ...string) *Investigation {
 	r.t.Helper()
 	a := &Auditor{Past: r.memory}
 	found, err := a.Investigate(r.t.Context(), dialled(r.t.(*testing.T), question),
@@ -157,7 +156,7 @@ func workingAPI(t *testing.T) *withFlows {
 	r.must(r.pod("one", "default", api1, 21, app("api")))
 	r.must(r.pod("two", "default", api2, 22, app("api")))
 	r.serve(serviceAt("10.96.0.60", 8080))
-	r.expect(clientToAPI, evidence.None, false, "There is no evidence")
+	r.expect(clientToAPI, None, false, "There is no evidence")
 	r.connect(client, api1, 8080, answered)
 	r.connect(client, api2, 8080, answered)
 	return r
@@ -169,34 +168,34 @@ func TestEvidenceCountsEachConnectionOnce(t *testing.T) {
 	r.connect(client, api2, 8080, answered)
 	r.connect(client, api2, 9000, refused)
 	r.connect("web", api2, 8080, refused)
-	found := r.expect(clientToAPI, evidence.Answered, false, "Last 5 minutes: 3 answered, 1 refused by the server. The last one was answered.")
+	found := r.expect(clientToAPI, Answered, false, "Last 5 minutes: 3 answered, 1 refused by the server. The last one was answered.")
 	b := found.Evidence.Backends
 	countsSecond := len(b) == 2 && b[1].Name == "default/"+api2 && b[1].Answered.Count == 2
 	if !countsSecond || found.Behind != nil {
 		t.Errorf("got the backends %+v and %+v", b, found.Behind)
 	}
 	r.now += int64(3 * time.Hour)
-	r.expect(clientToAPI, evidence.Answered, false, "Last day: 3 answered")
+	r.expect(clientToAPI, Answered, false, "Last day: 3 answered")
 }
 
 func probesFind(fault string) func(*withFlows) {
-	return func(r *withFlows) { r.faults = []evidence.PathFault{{Node: "two", Fault: fault, MTU: 1450}} }
+	return func(r *withFlows) { r.faults = []PathFault{{Node: "two", Fault: fault, MTU: 1450}} }
 }
 
 func TestWhereAnAllowedConnectionEnds(t *testing.T) {
 	for name, c := range map[string]struct {
 		server, result string
 		prepare        func(*withFlows)
-		finding        evidence.Finding
+		finding        EvidenceFinding
 		text           string
 	}{
-		"no listener":      {api2, refused, nil, evidence.Refused, "nothing listens on port 8080 of default/" + api2},
-		"a mute server":    {api2, unanswered, nil, evidence.Unanswered, "has arrived at its node"},
-		"a dead link":      {api2, lost, probesFind(evidence.Silent), evidence.Unreachable, "The nodes one and two do not reach each other"},
-		"a firewall":       {api2, lost, probesFind(evidence.Blocked), evidence.Unreachable, "Probably a firewall drops the tunnel"},
-		"a missing record": {api2, lost, nil, evidence.Unanswered, "It is not known whether it has arrived at node two"},
-		"a silent node":    {api2, lost, func(r *withFlows) { r.silent = "two" }, evidence.Unanswered, "The flows of node two are missing"},
-		"a stale node":     {api2, dropped, nil, evidence.Dropped, "The packets disagree with the verdict: node two"},
+		"no listener":      {api2, refused, nil, Refused, "nothing listens on port 8080 of default/" + api2},
+		"a mute server":    {api2, unanswered, nil, Unanswered, "has arrived at its node"},
+		"a dead link":      {api2, lost, probesFind(Silent), Unreachable, "The nodes one and two do not reach each other"},
+		"a firewall":       {api2, lost, probesFind(Blocked), Unreachable, "Probably a firewall drops the tunnel"},
+		"a missing record": {api2, lost, nil, Unanswered, "It is not known whether it has arrived at node two"},
+		"a silent node":    {api2, lost, func(r *withFlows) { r.silent = "two" }, Unanswered, "The flows of node two are missing"},
+		"a stale node":     {api2, dropped, nil, Dropped, "The packets disagree with the verdict: node two"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := workingAPI(t)
@@ -211,7 +210,7 @@ func TestWhereAnAllowedConnectionEnds(t *testing.T) {
 			}
 			r.silent, r.faults = "", nil
 			r.connect(client, c.server, 8080, answered)
-			r.expect(clientToAPI, evidence.Answered, false)
+			r.expect(clientToAPI, Answered, false)
 		})
 	}
 }
@@ -219,10 +218,10 @@ func TestWhereAnAllowedConnectionEnds(t *testing.T) {
 func TestLostProbesCountWithoutConnections(t *testing.T) {
 	r := workingAPI(t)
 	r.unreached = map[string][]string{"one": {"two"}}
-	r.expect(clientToAPI, evidence.Answered, false)
+	r.expect(clientToAPI, Answered, false)
 	r.now += int64(10 * time.Second)
-	r.expect(clientToAPI, evidence.Unreachable, true, "their probes are lost")
-	r.expect(client+" "+api1+" 8080", evidence.Answered, false)
+	r.expect(clientToAPI, Unreachable, true, "their probes are lost")
+	r.expect(client+" "+api1+" 8080", Answered, false)
 }
 
 func TestTheChangeBehindAFailingServer(t *testing.T) {
@@ -230,27 +229,27 @@ func TestTheChangeBehindAFailingServer(t *testing.T) {
 		r := workingAPI(t)
 		moved := r.serve(serviceAt("10.96.0.60", 8081))
 		r.connect(client, api2, 8081, refused)
-		wantCauses(t, r.expect(client+" "+api2+" 8081", evidence.Refused, true, "Service default/api leads there").Behind, moved)
-		found := r.expect(clientToAPI, evidence.Refused, true, "One last worked")
+		wantCauses(t, r.expect(client+" "+api2+" 8081", Refused, true, "Service default/api leads there").Behind, moved)
+		found := r.expect(clientToAPI, Refused, true, "One last worked")
 		wantCauses(t, found.Behind, moved)
 		r.run(t, found.Behind)
-		r.expect(clientToAPI, evidence.Answered, false)
+		r.expect(clientToAPI, Answered, false)
 	})
 	t.Run("a relabelled stranger", func(t *testing.T) {
 		r := workingAPI(t)
 		r.must(r.pod("two", "default", "debug", 23, map[string]string{"role": "debug"}))
 		caught := r.must(r.relabel("default", "debug", map[string]string{"app": "api", "role": "debug"}))
 		r.connect(client, "debug", 8080, refused)
-		wantCauses(t, r.expect(clientToAPI, evidence.Stranger, true, "default/debug").Behind, caught)
+		wantCauses(t, r.expect(clientToAPI, Stranger, true, "default/debug").Behind, caught)
 	})
 	t.Run("a new stranger", func(t *testing.T) {
 		r := workingAPI(t)
 		created := r.must(r.pod("two", "default", "debug", 23, map[string]string{"app": "api", "role": "debug"}))
 		r.connect(client, "debug", 8080, refused)
-		found := r.expect(clientToAPI, evidence.Stranger, true)
+		found := r.expect(clientToAPI, Stranger, true)
 		wantCauses(t, found.Behind, created)
 		r.run(t, found.Behind)
-		r.expect(clientToAPI, evidence.Answered, false)
+		r.expect(clientToAPI, Answered, false)
 	})
 	t.Run("a replaced stranger", func(t *testing.T) {
 		r := workingAPI(t)
@@ -259,13 +258,13 @@ func TestTheChangeBehindAFailingServer(t *testing.T) {
 		r.must(r.remove("default", "debug-7d9f8b6c5d-bbbbb"))
 		r.must(r.pod("two", "default", "debug-7d9f8b6c5d-ccccc", 24, labels))
 		r.connect(client, "debug-7d9f8b6c5d-ccccc", 8080, refused)
-		wantCauses(t, r.expect(clientToAPI, evidence.Stranger, true).Behind, created)
+		wantCauses(t, r.expect(clientToAPI, Stranger, true).Behind, created)
 	})
 	t.Run("a new replica is no stranger", func(t *testing.T) {
 		r := workingAPI(t)
 		created := r.must(r.pod("two", "default", "api-7d9f8b6c5d-ddddd", 23, app("api")))
 		r.connect(client, "api-7d9f8b6c5d-ddddd", 8080, refused)
-		found := r.expect(clientToAPI, evidence.Refused, true)
+		found := r.expect(clientToAPI, Refused, true)
 		if found.Behind != nil || !slices.Equal(revisionsIn(found.Changes), []log.Revision{created}) {
 			t.Errorf("got %+v and %+v, want only revision %d as a hint", found.Behind, found.Changes, created)
 		}
@@ -274,7 +273,7 @@ func TestTheChangeBehindAFailingServer(t *testing.T) {
 		r := workingAPI(t)
 		moved := r.serve(serviceAt("10.96.0.61", 8080))
 		r.connect(client, "10.96.0.60", 80, unanswered)
-		wantCauses(t, r.expect(clientToAPI, evidence.OldAddress, true, "still dials 10.96.0.60").Behind, moved)
+		wantCauses(t, r.expect(clientToAPI, OldAddress, true, "still dials 10.96.0.60").Behind, moved)
 	})
 }
 
@@ -283,9 +282,9 @@ func TestDNSLosesItsUpstream(t *testing.T) {
 	r.must(r.pod("two", "default", "dns", 23, app("dns")))
 	r.connect(client, "dns", 53, answered)
 	r.connect("dns", "198.51.100.1", 53, answered)
-	r.expect(client+" shop.example.com 443", evidence.None, false)
+	r.expect(client+" shop.example.com 443", None, false)
 	closed := r.apply(strings.ReplaceAll(apiIngress("egress: [{toEntities: [cluster]}]"), "api}", "dns}"))
-	found := r.expect(client+" shop.example.com 443", evidence.DNS, true,
+	found := r.expect(client+" shop.example.com 443", DNS, true,
 		"Its DNS server default/dns does not reach its own upstream 198.51.100.1")
 	wantCauses(t, found.Behind, closed)
 	if found.Behind.Allow == nil || !strings.Contains(found.Behind.Allow.Manifest, "198.51.100.1/32") {
@@ -294,7 +293,7 @@ func TestDNSLosesItsUpstream(t *testing.T) {
 
 	denied := r.apply(strings.NewReplacer("name: api", "name: client", "api}",
 		"client}").Replace(apiIngress("egress: [{toEntities: [cluster]}]")))
-	d := r.expect(client+" shop.example.com 443", evidence.None, false).Diagnosis
+	d := r.expect(client+" shop.example.com 443", None, false).Diagnosis
 	wantCauses(t, d, denied)
 	if d.Revert != "" || !strings.Contains(d.Text, "That is not enough") || !strings.Contains(d.Text, fmt.Sprint("revert ", closed)) {
 		t.Errorf("a repair of the client alone is offered: %+v", d)
@@ -305,16 +304,16 @@ func TestAVerdictThatPacketsContradict(t *testing.T) {
 	r := workingAPI(t)
 	r.apply(apiIngress("ingress: [{}]"))
 	r.connect(client, api2, 8080, dropped)
-	if r.expect(clientToAPI, evidence.Dropped, false, "2 answered, then 1 packet dropped").Evidence.Disagrees {
+	if r.expect(clientToAPI, Dropped, false, "2 answered, then 1 packet dropped").Evidence.Disagrees {
 		t.Error("a drop contradicts a denial")
 	}
 	r.connect(client, api2, 8080, answered)
-	if !r.expect(clientToAPI, evidence.Answered, false, "The packets disagree with the verdict").Evidence.Disagrees {
+	if !r.expect(clientToAPI, Answered, false, "The packets disagree with the verdict").Evidence.Disagrees {
 		t.Error("an answer does not contradict a denial")
 	}
 	r.connect(client, api2, 8080, dropped)
 	r.apply(apiIngress("ingress: [{fromEntities: [all]}]"))
-	r.expect(clientToAPI, evidence.Dropped, false) // the drop is older than the repair
+	r.expect(clientToAPI, Dropped, false) // the drop is older than the repair
 }
 
 func TestAPolicyOlderThanItsClientIsNotBlamed(t *testing.T) {
@@ -338,7 +337,7 @@ func TestAPolicyOlderThanItsClientIsNotBlamed(t *testing.T) {
 	const next = "client-7d9f8b6c5d-ccccc"
 	r.must(r.remove("default", client))
 	r.must(r.pod("two", "default", next, 21, app("client")))
-	found := r.expect(next+" 10.96.0.1 443", evidence.Answered, false, "for the workload default/client")
+	found := r.expect(next+" 10.96.0.1 443", Answered, false, "for the workload default/client")
 	d := found.Diagnosis
 	onlyOffersAllow := d.Revert == "" && d.Allow != nil
 	if d.Finding != FindingFact || !onlyOffersAllow || found.FlipEvent.Revision != moved {
@@ -376,7 +375,7 @@ func TestSettingsOfANodeAreChanges(t *testing.T) {
 	r.connect(client, api2, 8080, answered)
 	r.setNode("two", func(j *eventpb.NodeJoined) { j.Settings = []string{"tunnel-port=8473"} })
 	r.connect(client, api2, 8080, lost)
-	changes := r.expect(clientToAPI, evidence.Unanswered, true).Changes
+	changes := r.expect(clientToAPI, Unanswered, true).Changes
 	if len(changes) != 1 || changes[0].Text != "node two changes tunnel-port=8472 to tunnel-port=8473" {
 		t.Errorf("the changes are %+v", changes)
 	}

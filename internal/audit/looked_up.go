@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/workload"
@@ -109,10 +109,10 @@ func newNameFinder(q Question, now, earlier fsm.View, each func(log.Revision, lo
 	if f.to.Name != "" {
 		f.term = []byte(strings.TrimSuffix(f.to.Name, "."))
 	}
-	var all []flowcontext.Opening
+	var all []flows.Opening
 	for n := range earlier.Names() {
 		for _, a := range n.Addresses {
-			all = append(all, flowcontext.Opening{
+			all = append(all, flows.Opening{
 				Endpoint: n.Endpoint.String(),
 				Learned:  verdict.LearnedAddress{Name: n.Name, Addr: a.Addr, Chain: n.Chain},
 			})
@@ -130,11 +130,11 @@ func (f *nameFinder) add(r *log.Record) error {
 		return nil
 	}
 	e, err := log.Unmarshal(r.Event)
-	f.note(r.Revision, flowcontext.Openings(e, r.Revision))
+	f.note(r.Revision, flows.Openings(e, r.Revision))
 	return err
 }
 
-func (f *nameFinder) note(at log.Revision, all []flowcontext.Opening) {
+func (f *nameFinder) note(at log.Revision, all []flows.Opening) {
 	newer := lookedUp{}
 	for _, o := range all {
 		a := o.Learned

@@ -8,13 +8,12 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
-	"github.com/varve-net/varve/verdict/clusterport"
 )
 
 // filterFor returns the filter for a question in a span of revisions. For that it finds all that may be a party at
@@ -29,7 +28,7 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 			return nil, err
 		}
 	}
-	p.credentials = q.Port.Protocol == policy.ProtoTCP && clusterport.Is(view, q.Port.Number)
+	p.credentials = q.Port.Protocol == policy.ProtoTCP && verdict.ClusterPortIs(view, q.Port.Number)
 	to := q.to.Party // an endpoint or a node is the zero Party
 	if to.Addr.IsValid() {
 		p.addrs[to.Addr] = true
@@ -159,7 +158,7 @@ func (p partyFinder) findLearned(ctx context.Context) error {
 		}
 	}
 	return p.each(ctx, dnsStreams, p.namesAsBytes(), func(e *eventpb.Event) {
-		for _, o := range flowcontext.Openings(e, 0) {
+		for _, o := range flows.Openings(e, 0) {
 			if slices.Contains(p.names, o.Learned.Name) {
 				p.addrs[o.Learned.Addr] = true
 			}

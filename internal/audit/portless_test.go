@@ -52,14 +52,14 @@ func TestReplayOfAProtocolWithoutPorts(t *testing.T) {
 		podPolicy("client", "client", "ingress: [{fromEntities: [all]}]"): "0 denied",
 		podPolicy("other", "other", allEgress):                            "",
 	} {
-		if got := findings(t, m, recordOf(f), manifest); got != want {
+		if got := findings(t, m, testRecordOf(f), manifest); got != want {
 			t.Errorf("%s: the replay finds %q, want %q", manifest, got, want)
 		}
 	}
 
 	f = m.flow(m.apply(podPolicy("client", "client", allEgress)), clientAddr, serverAddr, 0, false)
 	f.Protocol, f.Verdict, f.Reason = 47, flows.Dropped, abi.PortlessPolicy
-	if got := findings(t, m, recordOf(f), podPolicy("client", "other", allEgress)); got != "0 allowed" {
+	if got := findings(t, m, testRecordOf(f), podPolicy("client", "other", allEgress)); got != "0 allowed" {
 		t.Errorf("without a policy for the client, the replay finds %q", got)
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
@@ -63,7 +62,7 @@ func ParsePort(s string) (Port, error) {
 	}
 	number, err := port(s)
 	if err == nil {
-		if portless.Is(number.Protocol) && !given {
+		if policy.IsPortless(number.Protocol) && !given {
 			number.Name = strings.ToLower(name)
 		}
 		return number, nil
@@ -89,8 +88,8 @@ func port(s string) (Port, error) {
 
 // String returns the port in the syntax of ParsePort.
 func (p Port) String() string {
-	if portless.Is(p.Protocol) {
-		return portless.Text(p.Protocol)
+	if policy.IsPortless(p.Protocol) {
+		return policy.PortlessText(p.Protocol)
 	}
 	name := p.Name
 	if name == "" {
@@ -157,7 +156,7 @@ func (q Question) resolve(view fsm.View) (verdict.Question, error) {
 	if q.Port.Name == "" {
 		return out, nil
 	}
-	if portless.Is(q.Port.Protocol) {
+	if policy.IsPortless(q.Port.Protocol) {
 		q.Port.Protocol = 0
 		if named, err := q.resolve(view); err == nil {
 			return named, nil

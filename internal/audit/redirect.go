@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/log"
 )
 
-// Redirects returns the local redirects of a recorder's View. Package doubt reports those that cannot be read.
+// Redirects returns the local redirects of a recorder's View. Package states reports those that cannot be read.
 func (l lookups) Redirects(view fsm.View) (all []*recorded.Redirect) {
 	for _, n := range recorded.RedirectNotes(view) {
 		_ = l.Past.Read(l.ctx, n.Revision, n.Revision, func(r log.Record) error { // see above

@@ -8,14 +8,11 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/audit/allow"
-	"github.com/varve-net/varve/internal/audit/effect"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/nodeblocks"
+	"github.com/varve-net/varve/policy/advise"
 	"github.com/varve-net/varve/policy/suggest"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -25,7 +22,7 @@ import (
 type Allow struct {
 	Manifest string
 	Command  string // applies it
-	Effect   *effect.Effect
+	Effect   *Effect
 	// Kind is NetworkPolicy if that is enough, since a team may not be allowed to create other kinds.
 	Kind string
 }
@@ -48,10 +45,10 @@ func (d *diagnoser) addRemedies(out *Diagnosis) {
 		return
 	}
 	// A NetworkPolicy isolates all that it selects, which may be more than is isolated now.
-	out.Allow = d.narrowest(whole, allow.NetworkPolicy)
+	out.Allow = d.narrowest(whole, NetworkPolicy)
 	isolatesMore := out.Allow != nil && (out.Allow.Effect == nil || out.Allow.Effect.Closes > 0)
 	if (out.Allow == nil || isolatesMore) && !lacksCilium(whole) {
-		out.Allow = cmp.Or(d.narrowest(whole, allow.CiliumNetworkPolicy), out.Allow)
+		out.Allow = cmp.Or(d.narrowest(whole, CiliumNetworkPolicy), out.Allow)
 	}
 	if b := d.untriedBackend(); b != nil && out.Allow != nil {
 		out.Allow = nil
@@ -69,7 +66,7 @@ func (d *diagnoser) addSetting(out *Diagnosis) {
 	if d.works(state, d.q, d.keep) || state.MatchNodes() != nil || !d.works(state, d.q, d.keep) {
 		return
 	}
-	out.add(&finding.Finding{Kind: finding.MatchNodes, Reason: nodeblocks.Remedy})
+	out.add(&finding.Finding{Kind: finding.MatchNodes, Reason: advise.NodeBlockRemedy})
 }
 
 // lacksCilium reports whether a recorder's cluster may not enforce a CiliumNetworkPolicy, since it has none.
@@ -93,7 +90,7 @@ func (d *diagnoser) untriedBackend() *verdict.Answer {
 	}
 	for _, b := range in.question.Answer.Service.Backends {
 		podOrChanged := b.To.Endpoint != nil || len(d.undone) > 0
-		if !b.Allowed() && podOrChanged && in.seen.LastResult(b) != evidence.Answered {
+		if !b.Allowed() && podOrChanged && in.seen.LastResult(b) != Answered {
 			return b
 		}
 	}
@@ -101,7 +98,7 @@ func (d *diagnoser) untriedBackend() *verdict.Answer {
 }
 
 // effectOf returns what a change of the whole state does to other connections; nil if the log would refuse it.
-func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *effect.Effect {
+func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *Effect {
 	state := trial.New(whole)
 	if change(state) != nil {
 		return nil
@@ -114,7 +111,7 @@ func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *e
 	if repaired, err := d.ask(after)(d.q); err == nil {
 		asked = append(asked, repaired)
 	}
-	found, err := effect.Compare(d.ctx, whole, after, asked...)
+	found, err := CompareEffects(d.ctx, whole, after, asked...)
 	d.err = cmp.Or(d.err, err)
 	return found
 }
@@ -123,7 +120,7 @@ func (d *diagnoser) effectOf(whole fsm.View, change func(*trial.State) error) *e
 const maxRounds = 5
 
 // narrowest returns nil if no rule that allows helps.
-func (d *diagnoser) narrowest(whole fsm.View, kind allow.Kind) *Allow {
+func (d *diagnoser) narrowest(whole fsm.View, kind AllowKind) *Allow {
 	q := d.q
 	if q.workloads.HasWorkload() {
 		d.addPods()
@@ -133,7 +130,7 @@ func (d *diagnoser) narrowest(whole fsm.View, kind allow.Kind) *Allow {
 	if lookup, needed := q.lookup(); needed {
 		questions = append(questions, lookup)
 	}
-	rules := &allow.Rules{View: whole, Kind: kind}
+	rules := &AllowRules{View: whole, Kind: kind}
 	state := trial.New(d.now)
 	for range maxRounds {
 		had := rules.Len()
@@ -163,7 +160,7 @@ func (d *diagnoser) narrowest(whole fsm.View, kind allow.Kind) *Allow {
 }
 
 // addRules adds a rule for what denies a question now.
-func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
+func (d *diagnoser) addRules(rules *AllowRules, q Question, ask asker) {
 	a, err := ask(q) // no rule is offered without an answer
 	if err != nil {
 		return
@@ -184,7 +181,7 @@ func (d *diagnoser) addRules(rules *allow.Rules, q Question, ask asker) {
 }
 
 // addDNSRules lets the client of an answer look up its name at the cluster's DNS service. A long response needs TCP.
-func addDNSRules(rules *allow.Rules, q Question, a *verdict.Answer, ask asker) {
+func addDNSRules(rules *AllowRules, q Question, a *verdict.Answer, ask asker) {
 	for _, protocol := range []uint8{policy.ProtoUDP, policy.ProtoTCP} {
 		lookup := Question{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
 		query, err := ask(lookup.Between(q.from, party.OfService(dnsServiceOf(a)))) // no rule is offered without an answer

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/evidence"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -40,7 +39,7 @@ func TestARevertToAPortThatWasGivenUpIsNoRemedy(t *testing.T) {
 	target := r.serve(serviceAt("10.96.0.60", 9090))
 	rollout := r.must(r.pod("one", "default", api2, 22, app("api"), http(9090)))
 	r.must(r.remove("default", api1))
-	d := r.expect("web service:api 80", evidence.None, false).Diagnosis
+	d := r.expect("web service:api 80", None, false).Diagnosis
 	if wantCauses(t, d, target, rollout); d.Revert != "" || d.Allow == nil || !strings.Contains(d.Allow.Manifest, "port: 9090") {
 		t.Errorf("got %+v with %+v", d, d.Allow)
 	}
@@ -54,7 +53,7 @@ func TestRemediesSayWhatElseTheyDo(t *testing.T) {
 	}
 	r.apply(from("client, db"))
 	r.apply(from("web"))
-	d := r.expect(clientToAPI, evidence.Answered, false).Diagnosis
+	d := r.expect(clientToAPI, Answered, false).Diagnosis
 	want := []string{"closes default/web -> default/api: 8080/tcp", "opens default/db -> default/api: 8080/tcp"}
 	e := d.Effect
 	exactlyOneEach := e.Opens == 1 && e.Closes == 1 && !e.AtLeast
@@ -70,7 +69,7 @@ func TestRemediesSayWhatElseTheyDo(t *testing.T) {
 	expectAnswer(t, r.memory, dialled(t, "db-1 "+api1+" 8080"), verdict.ResultPolicy, "")
 
 	r.apply(apiIngress("ingressDeny: [{fromEntities: [all]}]"))
-	if d := r.expect(clientToAPI, evidence.Answered, false).Diagnosis; d.Allow != nil {
+	if d := r.expect(clientToAPI, Answered, false).Diagnosis; d.Allow != nil {
 		t.Errorf("this is offered against a deny rule: %s", d.Allow.Manifest)
 	}
 }
@@ -83,7 +82,7 @@ func TestTheNarrowestPolicyForANameHasItsDNSRule(t *testing.T) {
 	r.must(r.pod("two", "kube-system", "coredns", 23, map[string]string{"k8s-app": "kube-dns"}))
 	r.serve(kubeDNSService)
 	r.apply(strings.ReplaceAll(apiIngress("egress: [{toCIDR: [198.51.100.0/24]}]"), "api}", "client}"))
-	d := r.expect(client+" shop.example.com 443", evidence.None, false).Diagnosis
+	d := r.expect(client+" shop.example.com 443", None, false).Diagnosis
 	if d.Allow == nil {
 		t.Fatalf("no policy: %+v", d)
 	}
@@ -97,12 +96,12 @@ func TestOtherClientsShowThatAServerListens(t *testing.T) {
 	r.must(r.pod("two", "default", "canary", 23, map[string]string{"app": "api", "track": "canary"}))
 	r.connect(client, "canary", 8080, refused)
 	r.connect("web", "canary", 8080, answered)
-	r.expect(clientToAPI, evidence.Refused, false)
+	r.expect(clientToAPI, Refused, false)
 
 	r.serve(serviceAt("10.96.0.60", 8081))
 	r.connect("web", api2, 8081, answered)
 	r.connect(client, api2, 8081, refused)
-	if d := r.expect(clientToAPI, evidence.Refused, true).Behind; d != nil {
+	if d := r.expect(clientToAPI, Refused, true).Behind; d != nil {
 		t.Errorf("the port has worked, but it blames %+v", d)
 	}
 }
@@ -112,7 +111,7 @@ func TestAPortThatHadFailedIsNoRemedy(t *testing.T) {
 	r.connect(client, api2, 8080, refused)
 	r.serve(serviceAt("10.96.0.60", 8081))
 	r.connect(client, api2, 8081, refused)
-	if d := r.expect(clientToAPI, evidence.Refused, true).Behind; d != nil {
+	if d := r.expect(clientToAPI, Refused, true).Behind; d != nil {
 		t.Errorf("it offers %+v", d)
 	}
 }
@@ -121,7 +120,7 @@ func TestARevertOfAServiceSaysWhoGetsOtherPorts(t *testing.T) {
 	r := workingAPI(t)
 	r.serve(serviceAt("10.96.0.60", 8081))
 	r.connect(client, api2, 8081, refused)
-	e := r.expect(clientToAPI, evidence.Refused, true).Behind.Effect
+	e := r.expect(clientToAPI, Refused, true).Behind.Effect
 	if e.OtherServers == 0 || e.Opens+e.Closes != 0 || strings.Contains(fmt.Sprint(e.Examples), "default/client") {
 		t.Errorf("got %+v", e)
 	}
@@ -133,7 +132,7 @@ func TestANewDNSRuleOpensTheNamesOfOtherRules(t *testing.T) {
 	r.serve(kubeDNSService)
 	r.apply(strings.ReplaceAll(apiIngress("egress: [{toEntities: [cluster]}, "+
 		"{toFQDNs: [{matchName: a.example.com}, {matchName: b.example.com}]}]"), "api}", "client}"))
-	allow := r.expect(client+" a.example.com 443", evidence.None, false).Diagnosis.Allow
+	allow := r.expect(client+" a.example.com 443", None, false).Diagnosis.Allow
 	if allow == nil || allow.Effect.Opens != 2 || !strings.Contains(allow.Effect.Examples[1], "b.example.com") {
 		t.Errorf("got %+v", allow)
 	}
@@ -147,9 +146,9 @@ func TestTheServiceOfTheDNSServerBreaks(t *testing.T) {
 		r.must(r.pod("two", "default", "dns", 23, app("dns")))
 		r.serve(service)
 		r.connect(client, "dns", 53, answered)
-		r.expect(client+" shop.example.com 443", evidence.None, false)
+		r.expect(client+" shop.example.com 443", None, false)
 		broken := r.serve(strings.Replace(service, old, changed, 1))
-		wantCauses(t, r.expect(client+" shop.example.com 443", evidence.DNS, true, "it has last asked").Behind, broken)
+		wantCauses(t, r.expect(client+" shop.example.com 443", DNS, true, "it has last asked").Behind, broken)
 	}
 }
 
@@ -159,12 +158,12 @@ func TestNoRuleIsOfferedForAPortThatNeverAnswered(t *testing.T) {
 	r.connect(client, api2, 8080, answered)
 	moved := r.serve(serviceAt("10.96.0.60", 8081))
 	r.connect(client, api2, 8081, dropped)
-	d := r.expect(clientToAPI, evidence.Dropped, false).Diagnosis
+	d := r.expect(clientToAPI, Dropped, false).Diagnosis
 	wantCauses(t, d, moved)
 	if d.Allow != nil || !strings.Contains(d.Text, "has never answered on port 8081") {
 		t.Errorf("got %+v", d)
 	}
-	if d := r.expect(client+" "+api2+" 8081", evidence.Dropped, false).Diagnosis; d.Allow == nil {
+	if d := r.expect(client+" "+api2+" 8081", Dropped, false).Diagnosis; d.Allow == nil {
 		t.Errorf("no rule for the backend itself: %+v", d)
 	}
 }
@@ -179,7 +178,7 @@ func TestARemedyHasTheNodesOfAllReplicas(t *testing.T) {
 	setAuditMode(true)
 	r.apply(apiIngress("ingress: [{}]"))
 	setAuditMode(false)
-	d := r.expect(client+" "+api2+" 8080", evidence.Answered, false).Diagnosis
+	d := r.expect(client+" "+api2+" 8080", Answered, false).Diagnosis
 	resetsBothNodes := strings.Count(d.Text, "--policy-audit-mode=true") == 2 && !strings.Contains(d.Text, "stays denied")
 	if len(d.Causes) != 1 || len(d.AlsoUndone) != 1 || !resetsBothNodes {
 		t.Errorf("got %+v", d)

@@ -11,11 +11,9 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -366,9 +364,9 @@ func (w *replayState) refresh() {
 func (o PolicyOverride) concerns(view fsm.View, d policy.Direction) bool {
 	replaces := func(ref policy.Ref) bool {
 		old, ok := view.Policy(ref)
-		return ok && isolation.Concerns(old.Policy, d)
+		return ok && policy.IsolationConcerns(old.Policy, d)
 	}
-	return slices.ContainsFunc(o.Delete, replaces) || slices.ContainsFunc(o.Set, func(p *policy.Policy) bool { return isolation.Concerns(p, d) || replaces(p.Ref) })
+	return slices.ContainsFunc(o.Delete, replaces) || slices.ContainsFunc(o.Set, func(p *policy.Policy) bool { return policy.IsolationConcerns(p, d) || replaces(p.Ref) })
 }
 
 // endpoint returns the endpoint that a flow names.
@@ -479,7 +477,7 @@ func (r *replayRun) keepSenders(ctx context.Context, keep *recordFilter, first f
 // a workload, it is the node or the world.
 func (w *replayState) workload(p verdict.Party) string {
 	if p.Endpoint != nil {
-		for _, key := range flowcontext.WorkloadLabels {
+		for _, key := range flows.WorkloadLabels {
 			if v := p.Endpoint.Labels[key]; v != "" {
 				return p.Endpoint.Ref.Namespace + "/" + key[strings.LastIndex(key, "/")+1:] + "=" + v
 			}

@@ -11,17 +11,15 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 	"github.com/varve-net/varve/verdict"
 )
 
 const (
 	// dnsLookBack is how long before the period the record is searched for the queries behind learned addresses.
 	dnsLookBack = time.Hour
-	logDelay    = flowcontext.LogDelay
+	logDelay    = flows.LogDelay
 	// usualLogDelay is the longest delay for an endpoint that keeps to its share of the log.
 	usualLogDelay = 11 * time.Second
 	// maxProxyCalls limits for how many addresses the proxy is asked.
@@ -187,7 +185,7 @@ func (r *replayRun) readLearned(ctx context.Context, keep *recordFilter, start l
 		if err != nil {
 			return err
 		}
-		for _, o := range flowcontext.Openings(e, rec.Revision) {
+		for _, o := range flows.Openings(e, rec.Revision) {
 			if c := r.dns.clients[o.Endpoint]; c != nil && c.names[o.Learned.Name] != nil {
 				c.names[o.Learned.Name].logged = true
 			}
@@ -328,7 +326,7 @@ func (r *replayRun) dnsRulesOf(w *replayState, e *fsm.Endpoint, name string) (ou
 	open := w.allowsEveryName(e)
 	for spec, rule := range w.egressRules(e) {
 		if open {
-			rule = isolation.EgressRule(spec, rule)
+			rule = policy.EgressRule(spec, rule)
 		}
 		peers := []string{"any"}
 		if !rule.AnyPeer {
@@ -403,7 +401,7 @@ func (w *replayState) allowsEveryName(e *fsm.Endpoint) bool {
 	labels := w.labelsOf(e)
 	for p := range w.view.Policies() {
 		for i := range p.Policy.Specs {
-			if spec := &p.Policy.Specs[i]; isolation.Isolates(spec, policy.Egress) && spec.Selects(labels) {
+			if spec := &p.Policy.Specs[i]; policy.Isolates(spec, policy.Egress) && spec.Selects(labels) {
 				return false
 			}
 		}

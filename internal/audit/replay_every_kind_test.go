@@ -25,7 +25,7 @@ func TestReplayOfACIDRGroup(t *testing.T) {
 	user := podPolicy("out", "client", "egress: [{toCIDRSet: [{cidrGroupRef: g}]}]")
 	m := twoPods(t)
 	m.apply(group(apiAddr+"/32") + "---\n" + user)
-	q := recordOf(m.flow(m.Newest(), clientAddr, apiAddr, 80, true))
+	q := testRecordOf(m.flow(m.Newest(), clientAddr, apiAddr, 80, true))
 	for manifest, want := range map[string]string{
 		group("10.9.0.0/24"):                  "80 denied",
 		user + "---\n" + group("10.9.0.0/24"): "80 denied",

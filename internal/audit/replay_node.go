@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -232,7 +231,7 @@ func (w *replayState) ask(q *verdict.Question, src, dst flowEnd) (s sides, ok bo
 	}
 	for d := range s {
 		verdicts := w.verdicts
-		if w.asBase[d] && !portless.Is(q.Protocol) { // a policy closes these in both directions
+		if w.asBase[d] && !policy.IsPortless(q.Protocol) { // a policy closes these in both directions
 			verdicts = w.base.verdicts
 		}
 		s[d], err = verdicts.Side(policy.Direction(d), q)

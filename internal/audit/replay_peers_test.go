@@ -42,7 +42,7 @@ func TestReplayAndReachAgreeOnWhoDialsANode(t *testing.T) {
 				want, result = "", verdict.ResultAllowed
 			}
 			manifest := forNodes("ingress: [{" + peer + "}]")
-			if got := findings(t, m, recordOf(m.flow(m.Newest(), clientAddr, "192.0.2.2", 9100, true)), manifest); got != want {
+			if got := findings(t, m, testRecordOf(m.flow(m.Newest(), clientAddr, "192.0.2.2", 9100, true)), manifest); got != want {
 				t.Errorf("exact peers %t, %s: the replay finds %q, want %q", exact, peer, got, want)
 			}
 			m.apply(manifest)
@@ -66,7 +66,7 @@ func TestReplayOfAClientBehindANodesAddress(t *testing.T) {
 		f := m.flow(m.Newest(), "192.0.2.1", serverAddr, 80, true)
 		f.Direction, f.SrcIdentity = abi.Ingress, identity
 		for allowed, peer := range peers {
-			got := findings(t, m, recordOf(f), podPolicy("server", "server", "ingress: [{"+peer+"}]"))
+			got := findings(t, m, testRecordOf(f), podPolicy("server", "server", "ingress: [{"+peer+"}]"))
 			if (got == "") != (allowed == identity) || strings.Contains(got, "?") {
 				t.Errorf("identity %d under %s: the replay finds %q", identity, peer, got)
 			}

@@ -71,7 +71,7 @@ func TestReplayJudgesInTheNewestStateToo(t *testing.T) {
 		if c.to == "" {
 			c.to = serverAddr
 		}
-		q := recordOf(m.flow(m.Newest(), clientAddr, c.to, 80, true))
+		q := testRecordOf(m.flow(m.Newest(), clientAddr, c.to, 80, true))
 		c.since(m)
 		if got := findings(t, m, q, c.other); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
@@ -147,10 +147,10 @@ func TestReplayJudgesHealthChecks(t *testing.T) {
 	} {
 		manifest := fmt.Sprintf("{apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, "+
 			"metadata: {name: db}, spec: {endpointSelector: {matchLabels: {app: db}}, %s}}", rules)
-		if got := findings(t, m, recordOf(), manifest); got != want {
+		if got := findings(t, m, testRecordOf(), manifest); got != want {
 			t.Errorf("%s: got %q, want %q", rules, got, want)
 		}
-		if got := findings(t, m, recordOf(), strings.Replace(manifest, "app: db", "far: 'yes'", 1)); got != "" {
+		if got := findings(t, m, testRecordOf(), strings.Replace(manifest, "app: db", "far: 'yes'", 1)); got != "" {
 			t.Errorf("%s: node one reports %q for a backend that node two checks", rules, got)
 		}
 	}
@@ -180,7 +180,7 @@ func TestReplayOfEndpointsInAuditMode(t *testing.T) {
 		if audit(true); c.real != "" {
 			m.apply(c.real)
 		}
-		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true))
+		q := testRecordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true))
 		if c.ended {
 			audit(false)
 		}
@@ -195,7 +195,7 @@ func TestReplayJudgesOpenConnectionsOnce(t *testing.T) {
 	m := twoPods(t)
 	f := m.flow(m.Newest(), clientAddr, serverAddr, 80, true)
 	for _, record := range [][]flows.Flow{nil, {f}} {
-		q := recordOf(record...)
+		q := testRecordOf(record...)
 		q.Open = []flows.Key{f.Key, f.Key}
 		if got := findings(t, m, q, podPolicy("other", "client", "ingress: [{}]")); got != "" {
 			t.Errorf("a harmless change gives %q", got)
@@ -214,7 +214,7 @@ func TestReplayOfAnOpenConnectionWhoseClientIsUnknown(t *testing.T) {
 	m := twoPods(t)
 	now := podPolicy("server", "server", "ingress: [{fromEntities: [all]}]")
 	m.apply(now)
-	q := recordOf()
+	q := testRecordOf()
 	q.Open = []flows.Key{m.flow(m.Newest(), "0.0.0.0", serverAddr, 80, true).Key}
 	for manifest, want := range map[string]string{
 		now: "",
@@ -254,7 +254,7 @@ func TestReplayOfOnlyTheChange(t *testing.T) {
 		for _, p := range c.before {
 			m.apply(p)
 		}
-		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, !slices.Contains(c.before, isolate)))
+		q := testRecordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, !slices.Contains(c.before, isolate)))
 		for _, p := range c.since {
 			m.apply(p)
 		}

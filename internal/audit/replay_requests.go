@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -224,7 +223,7 @@ func cutOff(request *flows.Request, rules []policy.HTTPRule) (missing []string) 
 		"path":   looksAtPath,
 		"host":   func(r policy.HTTPRule) bool { return r.Host != "" || looksAtPath(r) },
 	}
-	for _, field := range flowcontext.CutFields(request) {
+	for _, field := range flows.CutFields(request) {
 		if slices.ContainsFunc(rules, looksAt[field]) {
 			missing = append(missing, missingEnd+field)
 		}

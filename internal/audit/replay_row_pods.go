@@ -8,7 +8,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 )
@@ -61,7 +60,7 @@ func (r *replayRun) siblings(pod string) []sibling {
 		for e := range r.now.view.AllEndpoints() {
 			name := workload.NameOf(e.Ref.String())
 			if pods, wanted := r.now.workloads[name]; wanted {
-				kind := podKind{e.Identity, flowcontext.Traits(r.now.view, e), e.Node == r.node}
+				kind := podKind{e.Identity, flows.ContextTraits(r.now.view, e), e.Node == r.node}
 				numbered := strings.HasSuffix(strings.TrimRight(e.Ref.Name, "0123456789"), "-")
 				r.now.workloads[name] = append(pods, sibling{e, kind, numbered})
 			}

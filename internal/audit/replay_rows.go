@@ -9,7 +9,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -137,7 +136,7 @@ func (r *replayRun) rulesOf(p verdict.Party, d policy.Direction) (out sideRules)
 		for x := range w.view.Policies() {
 			for i := range x.Specs {
 				spec := &x.Specs[i]
-				if selectsParty(spec, p.Endpoint, labels) && isolation.Concerns(x.Policy, d) {
+				if selectsParty(spec, p.Endpoint, labels) && policy.IsolationConcerns(x.Policy, d) {
 					if !out.changed {
 						out.changed = slices.Contains(r.changed, x.Policy.Ref) || (groupChanges && x.RefersTo(usesGroup))
 					}

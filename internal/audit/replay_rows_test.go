@@ -18,7 +18,6 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -31,14 +30,14 @@ var summarySeeds = flag.Uint64("summary-seeds", 6, "histories that TestSummaries
 type busyNode struct {
 	*memory
 	random   *rand.Rand
-	contexts *flowcontext.Tracker
+	contexts *flows.ContextTracker
 	verdicts *verdict.Cache
 	details  []flows.Flow
 	pods     int
 }
 
 func newBusyNode(t *testing.T, seed uint64) *busyNode {
-	n := &busyNode{memory: newMemory(t), random: rand.New(rand.NewPCG(seed, 98)), contexts: flowcontext.New("one")}
+	n := &busyNode{memory: newMemory(t), random: rand.New(rand.NewPCG(seed, 98)), contexts: flows.NewContextTracker("one")}
 	n.verdicts = verdict.NewCache()
 	for i, node := range []string{"one", "two", "three"} {
 		n.must(n.join(node, byte(1+i)))
@@ -125,7 +124,7 @@ func (n *busyNode) summaries() (rows []flows.Flow) {
 	changed := func(_, _ log.Revision) bool { return true }
 	store, err := flows.Open(flows.Config{
 		Dir: dir, MaxAge: math.MaxInt64, Logger: slog.New(slog.DiscardHandler), Changed: changed,
-		AddNames: func(all []flows.Flow) { flowcontext.AddNames(n.t.Context(), n, "one", all) },
+		AddNames: func(all []flows.Flow) { flows.AddNames(n.t.Context(), n, "one", all) },
 	})
 	check(err)
 	stopped, stop := context.WithCancel(n.t.Context())
@@ -321,7 +320,7 @@ func TestReplayOfCoarseRows(t *testing.T) {
 		n.send(client, server, 80, get(fmt.Sprint("/orders/", i)))
 		n.send(client, resolver, 53, query(fmt.Sprintf("n%d.good.test", i)))
 	}
-	q := recordOf(n.summaries()...)
+	q := testRecordOf(n.summaries()...)
 	deny := func(cidr string) string { return podPolicy("deny", "server", "ingressDeny: [{fromCIDR: ["+cidr+"]}]") }
 	for manifest, want := range map[string]string{
 		serverHTTP("{path: /a}, {path: '/orders/.*'}"):                            "",
@@ -347,7 +346,7 @@ func TestReplayOfARowWhosePodsHaveDiverged(t *testing.T) {
 	for range 3 {
 		n.send(n.start("two", "client", 80), server, 80, flows.Request{})
 	}
-	q := recordOf(n.summaries()...)
+	q := testRecordOf(n.summaries()...)
 	q.Node = "one"
 	manifest := podPolicy("deny", "server",
 		"enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEndpoints: [{matchLabels: {tier: gold}}]}]")
@@ -372,8 +371,8 @@ func TestASummaryKeepsEachNameOfAnAddress(t *testing.T) {
 		n.now += 70e9
 		n.must(n.forget("shop", "client-bbbbc", name+".", apiAddr))
 	}
-	want := findings(t, n.memory, recordOf(n.details...), egressRules("*", toAPI))
-	if got := findings(t, n.memory, recordOf(n.summaries()...), egressRules("*", toAPI)); got != want || want == "" {
+	want := findings(t, n.memory, testRecordOf(n.details...), egressRules("*", toAPI))
+	if got := findings(t, n.memory, testRecordOf(n.summaries()...), egressRules("*", toAPI)); got != want || want == "" {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

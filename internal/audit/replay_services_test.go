@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -16,7 +16,7 @@ func shopService(spec string) string {
 
 func serviceObject(t *testing.T, manifest string) []*eventpb.Object {
 	t.Helper()
-	read, err := service.Parse("", []byte(manifest))
+	read, err := servicespec.Parse("", []byte(manifest))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func TestReplayDialsTheServiceAgain(t *testing.T) {
 		m := twoPods(t)
 		m.must(m.pod("two", "shop", "canary", 7, map[string]string{"app": "canary"}, &eventpb.NamedPort{Name: "http", Protocol: 6, Port: 80}))
 		m.serve(shopService(toServer))
-		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true), m.flow(m.Newest(), clientAddr, apiAddr, 8, true))
+		q := testRecordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true), m.flow(m.Newest(), clientAddr, apiAddr, 8, true))
 		if c.since != nil {
 			c.since(m)
 		}
@@ -126,7 +126,7 @@ func TestReplayOfNowKnowsAClientThatKeepsAddresses(t *testing.T) {
 		m.must(m.observe("shop", "client", "api.example.com.", m.now+3*int64(time.Second), apiAddr))
 		ask := func() string {
 			record = append(record, m.flow(m.Newest(), clientAddr, apiAddr, 443, true))
-			q := recordOf(record...)
+			q := testRecordOf(record...)
 			q.Now = true
 			return findings(t, m, q, byName)
 		}

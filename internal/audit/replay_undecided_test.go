@@ -65,7 +65,7 @@ func findings(t *testing.T, m *memory, q NodeQuery, manifest string) string {
 	return strings.Join(slices.Compact(all), "; ")
 }
 
-func recordOf(all ...flows.Flow) NodeQuery { return NodeQuery{Record: &recording{flows: all}} }
+func testRecordOf(all ...flows.Flow) NodeQuery { return NodeQuery{Record: &recording{flows: all}} }
 
 func TestReplayOfAConnectionUnderRulesForItsContent(t *testing.T) {
 	t.Parallel()
@@ -99,7 +99,7 @@ func TestReplayOfAConnectionUnderRulesForItsContent(t *testing.T) {
 		if c.real != "" {
 			m.apply(c.real)
 		}
-		q := recordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true))
+		q := testRecordOf(m.flow(m.Newest(), clientAddr, serverAddr, 80, true))
 		q.Alone = c.alone
 		if findings(t, m, q, c.other) != c.want {
 			t.Errorf("%s: got %q, want %q", name, findings(t, m, q, c.other), c.want)
@@ -146,7 +146,7 @@ func TestReplayOfARequest(t *testing.T) {
 		f := m.flow(m.apply(serverHTTP(c.real)), clientAddr, serverAddr, 80, !c.denied)
 		f.Direction = abi.Ingress
 		f.Request = flows.Request{Protocol: "http/1.1", Method: "GET", Path: cmp.Or(c.path, "/a"), Host: "server", Rule: c.rule, Query: c.query}
-		if got := findings(t, m, recordOf(f), serverHTTP(c.other)); got != c.want {
+		if got := findings(t, m, testRecordOf(f), serverHTTP(c.other)); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -164,7 +164,7 @@ func TestReplayOfTLS(t *testing.T) {
 		serverHTTP("{}"):                         "80 denied",
 		serverPort(""):                           "80 allowed",
 	} {
-		if got := findings(t, m, recordOf(named, nameless), other); got != want {
+		if got := findings(t, m, testRecordOf(named, nameless), other); got != want {
 			t.Errorf("%s: got %q, want %q", other, got, want)
 		}
 	}
@@ -249,7 +249,7 @@ func TestReplayLearnsAddressesAsTheOtherPoliciesWould(t *testing.T) {
 		if c.late {
 			learn()
 		}
-		if got := findings(t, m, recordOf(record...), c.other); got != c.want {
+		if got := findings(t, m, testRecordOf(record...), c.other); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -259,7 +259,7 @@ func TestReplayLearnsAddressesAsTheOtherPoliciesWould(t *testing.T) {
 func TestReplayAsksTheProxyForNewAddresses(t *testing.T) {
 	t.Parallel()
 	m := twoPods(t)
-	q := recordOf(m.flow(m.apply(egressRules("*", toAPI)), clientAddr, apiAddr, 443, true))
+	q := testRecordOf(m.flow(m.apply(egressRules("*", toAPI)), clientAddr, apiAddr, 443, true))
 	if got, want := findings(t, m, q, egressRules("*", toAPI)), "unexplained"; !strings.Contains(got, want) {
 		t.Errorf("without the proxy: got %q, want %q", got, want)
 	}
@@ -284,7 +284,7 @@ func TestReplayKnowsWhenAnAddressWasLearned(t *testing.T) {
 	for want, connections := range map[string][]flows.Flow{
 		"443 denied": {before}, "": {during}, "443 ? ends of earlier connections": {during, after},
 	} {
-		if got := findings(t, m, recordOf(slices.Concat(record, connections)...), egressRules("*", toAPI)); got != want {
+		if got := findings(t, m, testRecordOf(slices.Concat(record, connections)...), egressRules("*", toAPI)); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -302,31 +302,31 @@ func TestReplayOfWhatIsNotInTheRecord(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
-	check(recordOf(), fmt.Sprintf(nodes, "cluster"), "0 ? connections of the node")
+	check(testRecordOf(), fmt.Sprintf(nodes, "cluster"), "0 ? connections of the node")
 	check(NodeQuery{Record: &recording{gaps: []flows.Gap{{FromNS: 1, ToNS: 2}}}}, closed, "")
 	check(NodeQuery{Record: &recording{gaps: []flows.Gap{{FromNS: 1, ToNS: 2, Overflowed: 3}}}}, closed, "0 ? events that were lost")
 
 	// A summary has joined the connections before and after a second policy stopped allowing them.
 	m.apply(open)
 	joined := m.flow(m.apply(strings.Replace(open, "name: a", "name: b", 1)), clientAddr, serverAddr, 80, true)
-	check(recordOf(joined), closed, "")
+	check(testRecordOf(joined), closed, "")
 	joined.LastRevision = m.apply(strings.Replace(closed, "name: a", "name: b", 1))
-	check(recordOf(joined), closed, "80 ? time of each connection")
+	check(testRecordOf(joined), closed, "80 ? time of each connection")
 
 	// The kernel was a revision behind.
 	early := m.flow(m.apply(closed), clientAddr, serverAddr, 80, true)
 	early.Direction = abi.Ingress
-	check(recordOf(early), closed, "80 ? state at that time; unexplained")
-	check(recordOf(early), egressRules("", toWorld), "80 ? state at that time; unexplained")
-	check(recordOf(early), podPolicy("c", "nobody", "ingress: [{}]"), "unexplained")
+	check(testRecordOf(early), closed, "80 ? state at that time; unexplained")
+	check(testRecordOf(early), egressRules("", toWorld), "80 ? state at that time; unexplained")
+	check(testRecordOf(early), podPolicy("c", "nobody", "ingress: [{}]"), "unexplained")
 
 	reply := m.flow(m.Newest(), serverAddr, clientAddr, 40000, false)
 	reply.Reason = abi.PolicyRevoked
-	check(recordOf(reply), open, "")
+	check(testRecordOf(reply), open, "")
 
 	m.apply(fmt.Sprintf(nodes, "all"))
-	check(recordOf(), fmt.Sprintf(nodes, "cluster"), "")
+	check(testRecordOf(), fmt.Sprintf(nodes, "cluster"), "")
 
 	m.DropUpTo(m.Newest())
-	check(recordOf(joined), closed, "80 ? state at that time")
+	check(testRecordOf(joined), closed, "80 ? state at that time")
 }

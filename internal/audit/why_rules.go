@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -118,7 +118,7 @@ func nearestBackend(view fsm.View, ref fsm.ServiceRef) []*finding.Finding {
 		}
 		key, wanted := keys[0], x.Set.Selector[keys[0]]
 		found := keyInPlaceOf(e.Labels, key, wanted)
-		distance := nearest.Distance(wanted, e.Labels[found])
+		distance := phrase.Distance(wanted, e.Labels[found])
 		isNamesake := workload.NameOf(e.Ref.Name) == ref.Name
 		if isNamesake {
 			distance = 0

@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -99,7 +99,7 @@ func TestRoutesComeAfterTheKernelAndGoBeforeIt(t *testing.T) {
 	// round gives the service some addresses, and says what the speaker must have before and after the kernel changes.
 	round := func(addresses, before, after string) {
 		t.Helper()
-		m, err := service.Parse("test", fmt.Appendf(nil, peering, addresses))
+		m, err := servicespec.Parse("test", fmt.Appendf(nil, peering, addresses))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -19,7 +19,7 @@ import (
 type story struct{ testevent.Writer }
 
 func (s story) apply(text string) {
-	m, err := service.Parse("test", []byte(text))
+	m, err := servicespec.Parse("test", []byte(text))
 	if err != nil {
 		s.T.Fatal(err)
 	}

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/internal/bgp/dismiss"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/child"
@@ -30,7 +29,7 @@ func (b *BGP) Run(ctx context.Context) error {
 			b.speak(ctx)
 			continue
 		}
-		if err := dismiss.Speaker(b.Folder); err != nil {
+		if err := DismissSpeaker(b.Folder); err != nil {
 			b.Logger.Error("the BGP speaker could not be ended", "error", err)
 		}
 		b.locked(func() { b.seen, b.whole, b.resolved, b.unusable, b.passwords = seen{}, true, false, nil, nil })

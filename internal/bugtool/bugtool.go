@@ -22,7 +22,6 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/bugtool/mask"
 	"github.com/varve-net/varve/internal/x/pbjson"
 )
 
@@ -69,7 +68,7 @@ func Write(ctx context.Context, w io.Writer, c *api.Client, opts Options) (missi
 		return err
 	}
 	var problems strings.Builder
-	masker := new(mask.Masker)
+	masker := new(Masker)
 	parts := append(fromAgent(c, opts, masker), fromMachine()...)
 	if opts.Doctor != nil {
 		parts = append(parts, part{"machine/doctor.json", opts.Doctor})
@@ -136,7 +135,7 @@ func answerPart[Q, A any](name string, call func(context.Context, *connect.Reque
 
 // fromAgent returns the files that are made from the agent's answers. Those with policies come first, so that the masker
 // knows their values for all later files.
-func fromAgent(c *api.Client, opts Options, masker *mask.Masker) []part {
+func fromAgent(c *api.Client, opts Options, masker *Masker) []part {
 	listPolicies := func(ctx context.Context, req *connect.Request[varvev1.ListPoliciesRequest]) (*connect.Response[varvev1.ListPoliciesResponse], error) {
 		resp, err := c.Policies.List(ctx, req)
 		if err == nil {
@@ -162,7 +161,7 @@ func fromAgent(c *api.Client, opts Options, masker *mask.Masker) []part {
 		answerPart("agent/bgp-routes.json", c.BGP.ListRoutes, &varvev1.ListBGPRoutesRequest{}),
 		{flowsFile, func(ctx context.Context, w io.Writer) error {
 			exported, err := collect(c.Flows.Export(ctx, connect.NewRequest(&varvev1.ExportFlowsRequest{Since: opts.Flows.String()})))
-			return errors.Join(err, mask.Flows(context.WithoutCancel(ctx), w, exported))
+			return errors.Join(err, MaskFlows(context.WithoutCancel(ctx), w, exported))
 		}},
 	}
 	for _, name := range slices.Sorted(maps.Keys(opts.Maps)) {

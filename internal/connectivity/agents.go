@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/connectivity/probe"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/phrase"
 )
@@ -119,10 +118,10 @@ func (r *run) nodesThatAdopt(ctx context.Context) (map[string]bool, error) {
 // explain returns the question to `audit why` about a connection, and the lines of its answer.
 func (r *run) explain(ctx context.Context, c connection) []string {
 	to, protocol := c.To, "tcp"
-	if c.Kind == probe.UDP || c.Kind == probe.DNS {
+	if c.Kind == UDP || c.Kind == DNS {
 		protocol = "udp"
 	}
-	if c.Kind == probe.DNS {
+	if c.Kind == DNS {
 		to = cmp.Or(to, net.JoinHostPort(r.dns.Spec.ClusterIP, "53"))
 	}
 	host, port, err := net.SplitHostPort(to)

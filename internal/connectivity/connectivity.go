@@ -15,7 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/internal/connectivity/probe"
 	"github.com/varve-net/varve/internal/kubernetes"
 )
 
@@ -46,8 +45,8 @@ type Test struct {
 	Filter Filter
 	// ConnectTimeout is how long a connection may take to answer, and Timeout how long the test may take before it cleans up.
 	ConnectTimeout, Timeout time.Duration
-	// ProbeHere tries connections from this machine. It is [probe.Run].
-	ProbeHere func(context.Context, probe.Request) []probe.Outcome
+	// ProbeHere tries connections from this machine. It is [RunProbe].
+	ProbeHere func(context.Context, ProbeRequest) []ProbeOutcome
 
 	// Began is called before the test makes anything, Report for each finished check, and Warn for a problem that changes no result.
 	Began  func(namespace string, nodes []string)

@@ -13,7 +13,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/varve-net/varve/internal/connectivity/probe"
 	"github.com/varve-net/varve/internal/testkit/testleak"
 )
 
@@ -178,7 +177,7 @@ func TestEachFaultHasItsLine(t *testing.T) {
 		},
 		{
 			name:  "it reaches the nodes, but no NodePort",
-			stage: func(x *trial) { x.loses = func(p packet) bool { return p.from == "" && p.Kind == probe.TCP } },
+			stage: func(x *trial) { x.loses = func(p packet) bool { return p.from == "" && p.Kind == TCP } },
 			want:  lines{"external-client": "failed this machine -> server", "policy-external-client": "skipped is not known"},
 		},
 		{

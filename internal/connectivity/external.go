@@ -11,8 +11,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/varve-net/varve/internal/connectivity/probe"
 )
 
 // externalClient says how this machine reaches the node of each server. It is the only client outside the cluster
@@ -131,7 +129,7 @@ func (r *run) dialLocalService(ctx context.Context, s *pod, addresses []netip.Ad
 func (r *run) findKubelet(ctx context.Context, n *corev1.Node, addresses []netip.Addr, family netip.Addr) netip.Addr {
 	for _, a := range addresses {
 		kubelet := netip.AddrPortFrom(a, uint16(n.Status.DaemonEndpoints.KubeletEndpoint.Port))
-		request := probe.Request{Probes: []probe.Probe{{Kind: probe.Connect, To: kubelet.String()}}, Timeout: r.ConnectTimeout}
+		request := ProbeRequest{Probes: []Probe{{Kind: Connect, To: kubelet.String()}}, Timeout: r.ConnectTimeout}
 		if sameFamily(family)(a) && r.ProbeHere(ctx, request)[0].Problem == "" {
 			return a
 		}
@@ -154,7 +152,7 @@ func (r *run) whyNotExternal(ctx context.Context, seen netip.Addr) string {
 
 func fromOutside(node netip.Addr, to *pod, through corev1.Service) connection {
 	at := netip.AddrPortFrom(node, nodePortOf(through))
-	return connection{to: to, Probe: probe.Probe{Kind: probe.TCP, To: at.String(), Want: to.name}}
+	return connection{to: to, Probe: Probe{Kind: TCP, To: at.String(), Want: to.name}}
 }
 
 // externalChecks returns the checks of this machine as a client, without policies and with them.

@@ -17,7 +17,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/varve-net/varve/internal/connectivity/probe"
 	"github.com/varve-net/varve/internal/kubernetes"
 )
 
@@ -46,7 +45,7 @@ type fakeCluster struct {
 type packet struct {
 	from, to string
 	guarded  bool // the policies exist
-	probe.Probe
+	Probe
 }
 
 func (p packet) crosses() bool {
@@ -189,7 +188,7 @@ func (f *fakeCluster) Exec(_ context.Context, in kubernetes.Pod, args []string, 
 		fmt.Fprintf(stdout, "%s knows %d policies\n", in.Name, len(f.made["networkpolicies"]))
 		return 1, nil
 	default:
-		var request probe.Request
+		var request ProbeRequest
 		if err := json.Unmarshal([]byte(args[2]), &request); err != nil {
 			return 0, err
 		}
@@ -198,16 +197,16 @@ func (f *fakeCluster) Exec(_ context.Context, in kubernetes.Pod, args []string, 
 	return 0, nil
 }
 
-func (f *fakeCluster) probeHere(_ context.Context, request probe.Request) []probe.Outcome {
+func (f *fakeCluster) probeHere(_ context.Context, request ProbeRequest) []ProbeOutcome {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.send("", request)
 }
 
-func (f *fakeCluster) send(from string, request probe.Request) (outcomes []probe.Outcome) {
+func (f *fakeCluster) send(from string, request ProbeRequest) (outcomes []ProbeOutcome) {
 	for _, one := range request.Probes {
 		p := packet{from: from, guarded: len(f.made["networkpolicies"]) > 0, Probe: one}
-		if one.Kind == probe.TCP || one.Kind == probe.UDP {
+		if one.Kind == TCP || one.Kind == UDP {
 			p.to = one.Want
 		}
 		seen := netip.MustParseAddr("2001:db8:7::7")
@@ -217,9 +216,9 @@ func (f *fakeCluster) send(from string, request probe.Request) (outcomes []probe
 		passes := !f.loses(p) && (f.allows(p, seen) || f.leaks(p))
 		switch {
 		case passes == request.Denied:
-			outcomes = append(outcomes, probe.Outcome{Problem: fmt.Sprint("passes=", passes)})
+			outcomes = append(outcomes, ProbeOutcome{Problem: fmt.Sprint("passes=", passes)})
 		default:
-			outcomes = append(outcomes, probe.Outcome{Seen: seen})
+			outcomes = append(outcomes, ProbeOutcome{Seen: seen})
 		}
 	}
 	return outcomes
@@ -232,7 +231,7 @@ func (f *fakeCluster) allows(p packet, external netip.Addr) bool {
 		return p.guarded && i >= 0 && slices.ContainsFunc(f.agents, func(a corev1.Pod) bool { return a.Spec.NodeName == f.pods[i].Spec.NodeName })
 	}
 	inPolicies := func(text string) bool { return strings.Contains(strings.Join(f.made["networkpolicies"], ""), text) }
-	mayLeave := strings.HasPrefix(p.to, "server") || (p.Kind == probe.DNS && inPolicies("kube-dns"))
+	mayLeave := strings.HasPrefix(p.to, "server") || (p.Kind == DNS && inPolicies("kube-dns"))
 	mayEnter := strings.HasPrefix(p.from, "client") || (p.from == "" && inPolicies(`"cidr":"`+external.String()+"/"))
 	leaves, enters := mayLeave || !isolated(p.from, client), mayEnter || !isolated(p.to, server)
 	return leaves && enters

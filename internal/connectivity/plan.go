@@ -6,15 +6,13 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/varve-net/varve/internal/connectivity/probe"
 )
 
 // connection is a probe with its two ends.
 type connection struct {
 	from *pod // nil means this machine
 	to   *pod // nil if the server is no pod of the test
-	probe.Probe
+	Probe
 }
 
 // check is one line of the report.
@@ -109,19 +107,19 @@ func (r *run) spans(within, between *check) []check {
 }
 
 func toPod(from, to *pod) []connection {
-	return connect(from, to, to.addresses, probe.Port, probe.TCP, probe.UDP)
+	return connect(from, to, to.addresses, ProbePort, TCP, UDP)
 }
 
 func toClusterIP(from, to *pod) []connection {
-	return connect(from, to, parseAddresses(to.service.Spec.ClusterIPs...), servicePort, probe.TCP, probe.UDP)
+	return connect(from, to, parseAddresses(to.service.Spec.ClusterIPs...), servicePort, TCP, UDP)
 }
 
 func toNodePort(from, to *pod) []connection {
-	return connect(from, to, served(to, addressesOf(to.node, corev1.NodeInternalIP)), nodePortOf(to.service), probe.TCP)
+	return connect(from, to, served(to, addressesOf(to.node, corev1.NodeInternalIP)), nodePortOf(to.service), TCP)
 }
 
 // connect returns a connection of each kind, for each IP family that both pods have. It takes the first address of a family.
-func connect(from, to *pod, addresses []netip.Addr, port uint16, kinds ...probe.Kind) (all []connection) {
+func connect(from, to *pod, addresses []netip.Addr, port uint16, kinds ...ProbeKind) (all []connection) {
 	for _, own := range from.addresses {
 		i := slices.IndexFunc(addresses, sameFamily(own))
 		if i < 0 || !slices.ContainsFunc(to.addresses, sameFamily(own)) {
@@ -129,7 +127,7 @@ func connect(from, to *pod, addresses []netip.Addr, port uint16, kinds ...probe.
 		}
 		for _, kind := range kinds {
 			at := netip.AddrPortFrom(addresses[i], port)
-			all = append(all, connection{from, to, probe.Probe{Kind: kind, To: at.String(), Want: to.name}})
+			all = append(all, connection{from, to, Probe{Kind: kind, To: at.String(), Want: to.name}})
 		}
 	}
 	return all
@@ -169,13 +167,13 @@ func parseAddresses(texts ...string) (all []netip.Addr) {
 	return all
 }
 
-// resolving returns a check in which each client looks up a Service of the test. dnsServer is that of [probe.Probe].
+// resolving returns a check in which each client looks up a Service of the test. dnsServer is that of [Probe].
 func (r *run) resolving(name, claim, dnsServer string) check {
 	if r.dns == nil {
 		return check{name: name, gaps: []string{noDNS}}
 	}
 	service := r.podsOf(server)[0].service
-	return r.fromClients(name, claim, probe.Probe{Kind: probe.DNS, To: dnsServer, Name: service.Name, Want: service.Spec.ClusterIP})
+	return r.fromClients(name, claim, Probe{Kind: DNS, To: dnsServer, Name: service.Name, Want: service.Spec.ClusterIP})
 }
 
 func (r *run) leaving() check {
@@ -186,10 +184,10 @@ func (r *run) leaving() check {
 	case r.ExternalTarget == "":
 		claim = "pods reach the API server at " + r.outside + "; --external-target tests another host"
 	}
-	return r.fromClients(outsideCheck, claim, probe.Probe{Kind: probe.Connect, To: r.outside})
+	return r.fromClients(outsideCheck, claim, Probe{Kind: Connect, To: r.outside})
 }
 
-func (r *run) fromClients(name, claim string, p probe.Probe) check {
+func (r *run) fromClients(name, claim string, p Probe) check {
 	c := check{name: name, claim: claim}
 	for _, source := range r.podsOf(client) {
 		c.connections = append(c.connections, connection{from: source, Probe: p})

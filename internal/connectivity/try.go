@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/varve-net/varve/internal/connectivity/probe"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -42,8 +41,8 @@ const (
 // patienceFactor gives the time that a new Service or policy may take to act, in connect timeouts.
 const patienceFactor = 10
 
-func (r *run) request(want expectation, probes ...probe.Probe) probe.Request {
-	return probe.Request{Probes: probes, Denied: want == mustBeDenied, Timeout: r.ConnectTimeout, Patience: patienceFactor * r.ConnectTimeout}
+func (r *run) request(want expectation, probes ...Probe) ProbeRequest {
+	return ProbeRequest{Probes: probes, Denied: want == mustBeDenied, Timeout: r.ConnectTimeout, Patience: patienceFactor * r.ConnectTimeout}
 }
 
 // try tries all connections at once, with one process in each client's pod.
@@ -80,7 +79,7 @@ func (r *run) try(ctx context.Context, connections []connection, want expectatio
 	return all
 }
 
-func (r *run) probeFrom(ctx context.Context, from *pod, request probe.Request) ([]probe.Outcome, error) {
+func (r *run) probeFrom(ctx context.Context, from *pod, request ProbeRequest) ([]ProbeOutcome, error) {
 	if from == nil {
 		return r.ProbeHere(ctx, request), nil
 	}
@@ -93,7 +92,7 @@ func (r *run) probeFrom(ctx context.Context, from *pod, request probe.Request) (
 	if err != nil {
 		return nil, err
 	}
-	var found []probe.Outcome
+	var found []ProbeOutcome
 	err = json.Unmarshal(answer, &found)
 	if err != nil || len(found) != len(request.Probes) {
 		return nil, fmt.Errorf("pod %s answers %.80q; give --image with this release of varve", from.name, answer)
@@ -168,7 +167,7 @@ func (c connection) String() string {
 		from = c.from.String()
 	}
 	switch {
-	case c.Kind == probe.DNS:
+	case c.Kind == DNS:
 		to = "the DNS Service"
 	case c.to != nil:
 		to = fmt.Sprintf("%s at %s/%s", c.to, c.To, c.Kind)

@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -25,7 +24,7 @@ func (s *run) showCluster(ctx context.Context) (err error) {
 		}
 	}()
 	s.out.printf("%s  %s\n", s.out.paint(bold, "varve demo cluster"), s.out.paint(faint, "five machines, one log, and its leader gets killed"))
-	c, err := lan.New(s.self, s.dir, s.id)
+	c, err := NewLAN(s.self, s.dir, s.id)
 	if err != nil {
 		return err
 	}
@@ -44,8 +43,8 @@ func (s *run) showCluster(ctx context.Context) (err error) {
 // clusterDemo has the machines of the demo.
 type clusterDemo struct {
 	*run
-	cluster  *lan.Cluster
-	machines []*lan.Machine
+	cluster  *LANCluster
+	machines []*LANMachine
 }
 
 const machineCount = 5
@@ -65,7 +64,7 @@ func (t *clusterDemo) stepStart(ctx context.Context) error {
 }
 
 // machine makes a machine and starts its agent.
-func (t *clusterDemo) machine(ctx context.Context, name string, args ...string) (*lan.Machine, error) {
+func (t *clusterDemo) machine(ctx context.Context, name string, args ...string) (*LANMachine, error) {
 	m, err := t.cluster.Add(name)
 	if err != nil {
 		return nil, err
@@ -78,13 +77,13 @@ func (t *clusterDemo) machine(ctx context.Context, name string, args ...string) 
 	return m, err
 }
 
-func (t *clusterDemo) ready(ctx context.Context, m *lan.Machine) (*varvev1.StatusResponse, error) {
+func (t *clusterDemo) ready(ctx context.Context, m *LANMachine) (*varvev1.StatusResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	return m.Ready(ctx)
 }
 
-func (t *clusterDemo) status(ctx context.Context, m *lan.Machine) (*varvev1.ClusterStatusResponse, error) {
+func (t *clusterDemo) status(ctx context.Context, m *LANMachine) (*varvev1.ClusterStatusResponse, error) {
 	r, err := m.Client.Cluster.Status(ctx, connect.NewRequest(&varvev1.ClusterStatusRequest{}))
 	if err != nil {
 		return nil, err
@@ -143,7 +142,7 @@ func (t *clusterDemo) await(ctx context.Context, well func(*varvev1.ClusterStatu
 }
 
 // running returns the machines whose agent runs.
-func (t *clusterDemo) running() (all []*lan.Machine) {
+func (t *clusterDemo) running() (all []*LANMachine) {
 	for _, m := range t.machines {
 		select {
 		case <-m.Agent.Ended:
@@ -309,7 +308,7 @@ func (t *clusterDemo) stepLeaderDies(ctx context.Context) error {
 }
 
 // find returns the machine with this name, and any other one.
-func (t *clusterDemo) find(name string) (m, other *lan.Machine) {
+func (t *clusterDemo) find(name string) (m, other *LANMachine) {
 	for _, x := range t.machines {
 		if x.Name == name {
 			m = x
@@ -321,7 +320,7 @@ func (t *clusterDemo) find(name string) (m, other *lan.Machine) {
 }
 
 // checkAppended checks that the log has all acknowledged events, each once and in order.
-func (t *clusterDemo) checkAppended(ctx context.Context, m *lan.Machine, acknowledged int64) error {
+func (t *clusterDemo) checkAppended(ctx context.Context, m *LANMachine, acknowledged int64) error {
 	stream, err := m.Client.Log.Read(ctx, connect.NewRequest(&varvev1.ReadRequest{Filter: &varvev1.Filter{StreamPrefixes: []string{"note/" + streamOfWriter}}}))
 	if err != nil {
 		return err

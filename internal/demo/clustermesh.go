@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/demo/lan"
 	"github.com/varve-net/varve/internal/x/netns"
 )
 
@@ -26,7 +25,7 @@ func (s *run) showMesh(ctx context.Context) (err error) {
 		}
 	}()
 	s.out.printf("%s  %s\n", s.out.paint(bold, "varve demo clustermesh"), s.out.paint(faint, "two clusters, one service, one power cut"))
-	c, err := lan.New(s.self, s.dir, s.id)
+	c, err := NewLAN(s.self, s.dir, s.id)
 	if err != nil {
 		return err
 	}
@@ -44,7 +43,7 @@ func (s *run) showMesh(ctx context.Context) (err error) {
 // meshDemo has the clusters of the demo.
 type meshDemo struct {
 	*clusterDemo
-	west, east *lan.Machine
+	west, east *LANMachine
 	db, client *netns.NS
 	dbAddrs    []netip.Addr
 	service    netip.Addr
@@ -52,7 +51,7 @@ type meshDemo struct {
 
 func (m *meshDemo) stepStart(ctx context.Context) (err error) {
 	m.out.section("Two clusters, each with its own addresses")
-	found := func(name string, part int) (*lan.Machine, error) {
+	found := func(name string, part int) (*LANMachine, error) {
 		return m.machine(ctx, name, "--cluster-name", name, "--clustermesh-staleness", meshStaleness.String(), "--bpf-lb-sock=false",
 			"--cluster-pool-ipv4-cidr", fmt.Sprintf("10.%d.0.0/16", part), "--cluster-pool-ipv6-cidr", fmt.Sprintf("fd00:%d::/48", part))
 	}
@@ -73,7 +72,7 @@ func (m *meshDemo) stepStart(ctx context.Context) (err error) {
 }
 
 // startContainer starts a container with a server, and connects it.
-func (m *meshDemo) startContainer(ctx context.Context, on *lan.Machine, name, app string) (*netns.NS, []netip.Addr, error) {
+func (m *meshDemo) startContainer(ctx context.Context, on *LANMachine, name, app string) (*netns.NS, []netip.Addr, error) {
 	ns, err := m.makeNamespace(on.Name + name)
 	if err != nil {
 		return nil, nil, err
@@ -108,7 +107,7 @@ func (m *meshDemo) stepConnect(ctx context.Context) error {
 	return nil
 }
 
-func (m *meshDemo) apply(ctx context.Context, on *lan.Machine, kind, text string) error {
+func (m *meshDemo) apply(ctx context.Context, on *LANMachine, kind, text string) error {
 	file := filepath.Join(m.dir, "mesh.yaml")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		return err
@@ -139,7 +138,7 @@ const meshService = `{apiVersion: v1, kind: Service, metadata: {name: db, annota
 
 func (m *meshDemo) stepService(ctx context.Context) error {
 	m.out.section("A service with backends in both clusters")
-	for _, on := range []*lan.Machine{m.west, m.east} {
+	for _, on := range []*LANMachine{m.west, m.east} {
 		if err := m.apply(ctx, on, "service", meshService); err != nil {
 			return err
 		}

@@ -7,20 +7,18 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/varve-net/varve/internal/doctor/firewall"
 )
 
 // outsidePackets returns a packet for each interface by which other nodes may come. They use IPv6 only if the machine
 // has no IPv4.
-func outsidePackets(protocol uint8, port uint16, routes []route) (packets []firewall.Packet) {
+func outsidePackets(protocol uint8, port uint16, routes []route) (packets []FirewallPacket) {
 	routes = slices.DeleteFunc(slices.Clone(routes), func(r route) bool {
 		// A bridge without a gateway leads to local containers or virtual machines, not to other nodes.
 		return r.to.Addr().IsLinkLocalUnicast() || (r.link.Type() == "bridge" && !r.gateway.IsValid())
 	})
 	ipv6 := !slices.ContainsFunc(routes, func(r route) bool { return r.to.Addr().Is4() })
 	for _, r := range routes {
-		p := firewall.Packet{Interface: r.link.Attrs().Name, Index: r.link.Attrs().Index, IPv6: ipv6, Protocol: protocol, Port: port}
+		p := FirewallPacket{Interface: r.link.Attrs().Name, Index: r.link.Attrs().Index, IPv6: ipv6, Protocol: protocol, Port: port}
 		if r.to.Addr().Is6() == ipv6 && !slices.Contains(packets, p) {
 			packets = append(packets, p)
 		}
@@ -29,10 +27,10 @@ func outsidePackets(protocol uint8, port uint16, routes []route) (packets []fire
 }
 
 func (c Config) checkFirewall(ctx context.Context) (found []Finding, err error) {
-	chains, err := firewall.Legacy(ctx)
+	chains, err := LegacyChains(ctx)
 	// A question would make the kernel load the module.
 	if k := c.kernelFiles(); k.isLoaded(nfTables) {
-		more, failed := firewall.Nftables()
+		more, failed := NftablesChains()
 		chains, err = append(chains, more...), errors.Join(err, failed)
 	}
 	if len(chains) == 0 {
@@ -40,7 +38,7 @@ func (c Config) checkFirewall(ctx context.Context) (found []Finding, err error) 
 	}
 	routes, failed := hostRoutes()
 	err = errors.Join(err, failed)
-	look := func(f Finding, what string, packets ...firewall.Packet) {
+	look := func(f Finding, what string, packets ...FirewallPacket) {
 		for _, chain := range chains {
 			drops, failed := chain.DropsAll(packets)
 			if err = errors.Join(err, failed); drops {
@@ -57,7 +55,7 @@ func (c Config) checkFirewall(ctx context.Context) (found []Finding, err error) 
 	}
 	if willOpen := c.OpensFirewall && !c.Running; c.DNSProxy && !willOpen {
 		look(Finding{Severity: Warning, Breaks: "containers with rules for DNS names or HTTP requests get no answers"},
-			"packets from containers to varve's proxy", firewall.Packet{Interface: containerDevice, Index: -1, Protocol: unix.IPPROTO_UDP, Port: 53})
+			"packets from containers to varve's proxy", FirewallPacket{Interface: containerDevice, Index: -1, Protocol: unix.IPPROTO_UDP, Port: 53})
 	}
 	return found, err
 }

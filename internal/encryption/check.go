@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/encryption/coverage"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/internal/x/system"
@@ -67,7 +66,7 @@ func (e *encryption) check(context.Context) (string, error) {
 		foreign = append(foreign, x.Ref.String())
 	}
 	if len(foreign) > 0 {
-		err = errors.Join(err, errors.New(coverage.ForeignText(foreign)))
+		err = errors.Join(err, errors.New(ForeignText(foreign)))
 	}
 	if len(waiting) > 0 {
 		err = errors.Join(err, fmt.Errorf("nothing is sent to %s until it can receive encrypted packets again", strings.Join(waiting, ", ")))

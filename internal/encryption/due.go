@@ -8,7 +8,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/encryption/coverage"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -65,7 +64,7 @@ func (s *schedule) stepped(view fsm.View, in inputs, peers int, now time.Time) {
 // isRoutine reports whether another node has only confirmed the keys of third ones. All nodes do that after each new key.
 func isRoutine(me, was, is *fsm.Node) bool {
 	for _, n := range []*fsm.Node{me, was, is} {
-		if n == nil || coverage.Said(n) == nil {
+		if n == nil || AnnouncedCoverage(n) == nil {
 			return false
 		}
 	}

@@ -14,7 +14,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/encryption/coverage"
 	"github.com/varve-net/varve/internal/x/netdump"
 	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/log"
@@ -30,8 +29,8 @@ const (
 
 // ParsePorts reads the ports of --encrypt-node-exempt-ports. Its errors name the setting.
 func ParsePorts(texts []string) (tcp, udp []uint32, err error) {
-	if len(texts) > coverage.MaxExtraPorts {
-		return nil, nil, fmt.Errorf("encrypt-node-exempt-ports: %d ports; give at most %d", len(texts), coverage.MaxExtraPorts)
+	if len(texts) > MaxExtraPorts {
+		return nil, nil, fmt.Errorf("encrypt-node-exempt-ports: %d ports; give at most %d", len(texts), MaxExtraPorts)
 	}
 	for _, text := range texts {
 		number, protocol, named := strings.Cut(strings.ToLower(strings.TrimSpace(text)), "/")
@@ -53,9 +52,9 @@ func ParsePorts(texts []string) (tcp, udp []uint32, err error) {
 func (e *encryption) scope(v fsm.View) *eventpb.EncryptionScope {
 	tcp := e.exemptTCP
 	if me, ok := v.Node(e.Node); ok {
-		tcp = append(coverage.NeededPorts(v, me), tcp...)
+		tcp = append(NeededPorts(v, me), tcp...)
 	}
-	s := &eventpb.EncryptionScope{Nodes: e.Nodes, Strict: e.Settings.Strict, Exempt: coverage.Ports(tcp, e.exemptUDP)}
+	s := &eventpb.EncryptionScope{Nodes: e.Nodes, Strict: e.Settings.Strict, Exempt: ExemptPorts(tcp, e.exemptUDP)}
 	s.Distrusted = slices.Sorted(maps.Keys(e.keyring.distrusted))
 	s.Distrusted = s.Distrusted[:min(len(s.Distrusted), maxDistrusted)]
 	return s
@@ -68,7 +67,7 @@ func (e *encryption) announceWith(ctx context.Context, keys *eventpb.NodeEncrypt
 	if !ok || me.Left {
 		return nil
 	}
-	said := coverage.Said(me)
+	said := AnnouncedCoverage(me)
 	if said == nil && system.SinceBoot() < e.scopeDue {
 		scope = nil
 	}

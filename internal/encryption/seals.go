@@ -15,7 +15,6 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/encryption/coverage"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/projections/ipsec"
@@ -94,9 +93,9 @@ func sealsOf(v fsm.View, me *fsm.Node, scope *eventpb.EncryptionScope, peers []i
 		if reachable {
 			row.End = abi.AddrFrom(way.Dst)
 		}
-		sealed := scope.Nodes || coverage.Said(n).GetNodes()
+		sealed := scope.Nodes || AnnouncedCoverage(n).GetNodes()
 		// Only then does the other node encrypt to every address of this one.
-		sealsAll := scope.Nodes && coverage.Said(n).GetNodes() && n.Cluster() == ""
+		sealsAll := scope.Nodes && AnnouncedCoverage(n).GetNodes() && n.Cluster() == ""
 		required := way.Required && n.Encryption != nil // peers may be older than the View
 		if (sealed && scope.Strict) || (sealsAll && required) {
 			row.Flags |= datapath.SealRequire
@@ -108,7 +107,7 @@ func sealsOf(v fsm.View, me *fsm.Node, scope *eventpb.EncryptionScope, peers []i
 		if required {
 			row.Flags |= datapath.SealFramesIn
 		}
-		row.Exempt = exemptPorts(coverage.Scope(v, n))
+		row.Exempt = exemptPorts(CoverageScope(v, n))
 		for _, a := range addressesOf(n) {
 			if n.Worker && !scope.Nodes && !slices.Contains(n.TunnelAddresses, a) {
 				continue // it may have claimed the address of a machine outside, and would get the packets for it
@@ -145,7 +144,7 @@ func addressFlags(n *fsm.Node, sealed, strict, reachable bool, state ipsec.PeerS
 	switch {
 	case sealed:
 		return flags
-	case n.Encryption != nil && coverage.Said(n) == nil: // an older node would not let packets arrive at their interface
+	case n.Encryption != nil && AnnouncedCoverage(n) == nil: // an older node would not let packets arrive at their interface
 		return flags &^ datapath.SealSend
 	}
 	return flags | datapath.SealContainers

@@ -13,7 +13,6 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/encryption/coverage"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -181,7 +180,7 @@ func TestWhatIsExempt(t *testing.T) {
 	e.exemptTCP, e.exemptUDP, _ = ParsePorts([]string{"22", " 53/UDP", "22/tcp"})
 	exempt := func() string {
 		me, _ := c.state.View().Node("n1")
-		return strings.Join(coverage.Exempt(c.state.View(), me), "\n")
+		return strings.Join(Exempt(c.state.View(), me), "\n")
 	}
 	c.encrypts("n1", e.scope(c.state.View()))
 	c.encrypts("n2", nil)
@@ -196,7 +195,7 @@ func TestWhatIsExempt(t *testing.T) {
 	if got := exempt(); !strings.HasPrefix(got, want) {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
-	for _, wrong := range [][]string{{"0"}, {"65536"}, {"ssh"}, {"53/sctp"}, {"22/"}, make([]string, coverage.MaxExtraPorts+1)} {
+	for _, wrong := range [][]string{{"0"}, {"65536"}, {"ssh"}, {"53/sctp"}, {"22/"}, make([]string, MaxExtraPorts+1)} {
 		if _, _, err := ParsePorts(wrong); err == nil || !strings.HasPrefix(err.Error(), "encrypt-node-exempt-ports: ") {
 			t.Errorf("%q: %v", wrong, err)
 		}

@@ -6,7 +6,7 @@ import (
 	"maps"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -34,8 +34,8 @@ func (m *Manager) change(ctx context.Context, actor string, ref fsm.EndpointRef,
 	defer m.lock(ref)()
 	old, ok := m.View().Endpoint(ref)
 	if !ok {
-		names := nearest.Names(m.View().Endpoints(), func(e *fsm.Endpoint) string { return e.Ref.String() })
-		return withKind(ErrNotFound, fmt.Errorf("endpoint %s does not exist; see `varve endpoint list`%s", ref, nearest.Hint(ref.String(), names)))
+		names := phrase.Names(m.View().Endpoints(), func(e *fsm.Endpoint) string { return e.Ref.String() })
+		return withKind(ErrNotFound, fmt.Errorf("endpoint %s does not exist; see `varve endpoint list`%s", ref, phrase.Hint(ref.String(), names)))
 	}
 	if old.Node != m.Node {
 		return withKind(ErrRefused, fmt.Errorf("endpoint %s: is on node %s; change it there", ref, old.Node))

@@ -115,24 +115,24 @@ func (l *links) RepairInterface(context.Context, datapath.Bound) ([]datapath.Dri
 	return nil, nil
 }
 
-// node is a node without a kernel. It has a real log, and its interfaces are links.
-type node struct {
+// testNode is a node without a kernel. It has a real log, and its interfaces are links.
+type testNode struct {
 	log   *raftlog.Log
 	facts *cluster.Facts
 	links *links
 	eps   *Manager
 }
 
-func newNode(t *testing.T) *node {
+func newNode(t *testing.T) *testNode {
 	t.Helper()
-	n := &node{links: newLinks()}
+	n := &testNode{links: newLinks()}
 	n.log, n.facts = testlog.Open(t)
 	n.restart()
 	return n
 }
 
 // restart forgets everything that is not in the log or on the machine.
-func (n *node) restart() {
+func (n *testNode) restart() {
 	n.eps = New(Config{
 		Cluster: testlog.Cluster, Node: testlog.Node, MTU: NewMTU(1500),
 		IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), IPv6Range: netip.MustParsePrefix("fd00:9::/64"),

@@ -32,7 +32,7 @@ func addrs(texts ...string) (out []netip.Addr) {
 	return out
 }
 
-func (n *node) add(t *testing.T, req Spec) (*fsm.Endpoint, bool) {
+func (n *testNode) add(t *testing.T, req Spec) (*fsm.Endpoint, bool) {
 	t.Helper()
 	ref, created, err := n.eps.Add(t.Context(), testlog.Actor, req)
 	if err != nil {

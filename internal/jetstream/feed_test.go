@@ -68,7 +68,7 @@ func TestSharedStreamAndBrokenLinks(t *testing.T) {
 			b.create(func(c *js.StreamConfig) { c.AllowAtomicPublish = atomic })
 			links[0].cutAfter.Store(40_000)
 			one, two := newLog(t, "one", 0), newLog(t, "two", 0)
-			var nodes []*node
+			var nodes []*testNode
 			for _, l := range []*memoryLog{one, one, two, two} {
 				nodes = append(nodes, start(t, l, urlsOf(links), true))
 			}
@@ -103,7 +103,7 @@ func TestRestoreRewinds(t *testing.T) {
 	old := start(t, first, url, true)
 	old.catchesUp()
 	want := first.all()
-	feeds := func(l *memoryLog, epoch int, next log.Revision) *node {
+	feeds := func(l *memoryLog, epoch int, next log.Revision) *testNode {
 		t.Helper()
 		n := start(t, l, url, true)
 		n.catchesUp()

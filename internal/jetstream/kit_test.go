@@ -84,16 +84,16 @@ func (l *memoryLog) lines(epoch uint64, first, last log.Revision) (lines []strin
 
 func (l *memoryLog) all() []string { return l.lines(0, 1, l.View().Revision()) }
 
-// node runs a feed.
-type node struct {
+// testNode runs a feed.
+type testNode struct {
 	*Feed
 	t     *testing.T
 	leads atomic.Bool
 	stop  func()
 }
 
-func start(t *testing.T, l *memoryLog, urls string, leads bool, changes ...func(*Config)) *node {
-	n := &node{t: t}
+func start(t *testing.T, l *memoryLog, urls string, leads bool, changes ...func(*Config)) *testNode {
+	n := &testNode{t: t}
 	n.leads.Store(leads)
 	c := Config{
 		URLs: urls, Cluster: l.Cluster, Node: "n1", File: filepath.Join(t.TempDir(), "position"), Log: l, Past: past.New(past.Config{Log: l}),
@@ -112,7 +112,7 @@ func start(t *testing.T, l *memoryLog, urls string, leads bool, changes ...func(
 }
 
 // says waits until the check has a text, and fails or not.
-func (n *node) says(fails bool, want string) {
+func (n *testNode) says(fails bool, want string) {
 	n.t.Helper()
 	testwait.Until(n.t, "the check says "+want, func(ctx context.Context) error {
 		text, err := n.check(ctx)
@@ -124,7 +124,7 @@ func (n *node) says(fails bool, want string) {
 	})
 }
 
-func (n *node) reaches(revision log.Revision) {
+func (n *testNode) reaches(revision log.Revision) {
 	n.t.Helper()
 	testwait.Until(n.t, fmt.Sprint("the stream has revision ", revision), func(ctx context.Context) error {
 		if text, err := n.check(ctx); n.Fed() < revision {
@@ -134,7 +134,7 @@ func (n *node) reaches(revision log.Revision) {
 	})
 }
 
-func (n *node) catchesUp() { n.t.Helper(); n.reaches(n.Log.View().Revision()) }
+func (n *testNode) catchesUp() { n.t.Helper(); n.reaches(n.Log.View().Revision()) }
 
 // broker is the user's NATS, with a stock client.
 type broker struct {

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm/index"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/nodeblocks"
+	"github.com/varve-net/varve/policy/advise"
 )
 
 // blockHost is the prefix of labels with which an ipBlock selects pods. Users cannot give such a label to a
@@ -130,14 +130,14 @@ func (f *Follower) withBlockLabels(w *desired) *eventpb.Event {
 }
 
 // blockFindings returns a finding if the log has a policy with a CIDR that was evidently meant for nodes.
-func blockFindings(view fsm.View, finder *nodeblocks.Finder, w *desired) []finding {
+func blockFindings(view fsm.View, finder *advise.NodeBlockFinder, w *desired) []finding {
 	p, ok := storedPolicy(view, w)
 	if !ok {
 		return nil
 	}
 	var lines []string
 	for _, b := range finder.In(p.Policy) {
-		lines = append(lines, b.Path+": "+b.Problem+"; "+nodeblocks.Remedy)
+		lines = append(lines, b.Path+": "+b.Problem+"; "+advise.NodeBlockRemedy)
 	}
 	if len(lines) == 0 {
 		return nil

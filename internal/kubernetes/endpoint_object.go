@@ -12,7 +12,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/isolation"
 )
 
 const (
@@ -79,7 +78,7 @@ func (known isolatedIdentities) of(view fsm.View, identity uint32) [2]bool {
 		for i := range p.Policy.Specs {
 			if spec := &p.Policy.Specs[i]; spec.Selects(id.Labels) {
 				for d := range isolated {
-					isolated[d] = isolated[d] || isolation.Isolates(spec, policy.Direction(d))
+					isolated[d] = isolated[d] || policy.Isolates(spec, policy.Direction(d))
 				}
 			}
 		}

@@ -29,7 +29,6 @@ import (
 	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/stored"
 )
 
 // Log has the methods of the log that a Follower needs.
@@ -538,7 +537,7 @@ func (f *Follower) policies(p policyKind, reports *reporter) kind {
 			if admitted != w.event.GetPolicySet() {
 				f.reduced.Store(ref, nil)
 			}
-			if set := stored.Policy(f.withOuterNodes(admitted)); !ok || !proto.Equal(old.Set, set) {
+			if set := policy.StoredPolicy(f.withOuterNodes(admitted)); !ok || !proto.Equal(old.Set, set) {
 				return &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: set}}
 			}
 			return nil

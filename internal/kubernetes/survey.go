@@ -16,8 +16,7 @@ import (
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/policy/aliases"
-	"github.com/varve-net/varve/policy/nodeblocks"
+	"github.com/varve-net/varve/policy/advise"
 )
 
 const (
@@ -39,7 +38,7 @@ type survey struct {
 	sources []*source
 	reports *reporter
 
-	blocks    *nodeblocks.Finder
+	blocks    *advise.NodeBlockFinder
 	blocksDue time.Time // when blocks is made anew
 
 	foreign   []finding
@@ -138,9 +137,9 @@ func (s *survey) watched(now time.Time) (found []finding) {
 	var policies []*desired
 	view := s.Log.View()
 	if s.blocks == nil || !now.Before(s.blocksDue) {
-		s.blocks, s.blocksDue = nodeblocks.New(view), now.Add(timing.Paced(0, recorded.Present.Len(view))-surveyEvery)
+		s.blocks, s.blocksDue = advise.NewNodeBlockFinder(view), now.Add(timing.Paced(0, recorded.Present.Len(view))-surveyEvery)
 	}
-	externalNames := aliases.From(externalNameServices.In(view))
+	externalNames := advise.AliasFrom(externalNameServices.In(view))
 	for _, source := range s.sources {
 		if err := source.forbidden.Load(); err != nil {
 			found = append(found, finding{problemUnchecked, corev1.ObjectReference{Kind: source.name}, (*err).Error()})
@@ -182,7 +181,7 @@ func (s *survey) findingsOf(view fsm.View, kind, name string, w *desired) (found
 }
 
 // findingsOfReported returns the further findings of an object that has a [reportTarget].
-func (s *survey) findingsOfReported(view fsm.View, w *desired, externalNames []aliases.Service, now time.Time) []finding {
+func (s *survey) findingsOfReported(view fsm.View, w *desired, externalNames []advise.AliasService, now time.Time) []finding {
 	found := slices.Concat(limitFindings(view, w), blockFindings(view, s.blocks, w), aliasFindings(view, externalNames, w))
 	found = append(found, missingGroupFindings(view, w)...)
 	if f := w.object.finding.Load(); f != nil {

@@ -17,7 +17,7 @@ import (
 )
 
 // join adds a node with a new key, and returns its number.
-func (n *node) join(name string) uint64 {
+func (n *testNode) join(name string) uint64 {
 	key, _, err := ed25519.GenerateKey(nil)
 	if err != nil {
 		n.Fatal(err)
@@ -26,13 +26,13 @@ func (n *node) join(name string) uint64 {
 	return le.Uint64(key)
 }
 
-func (n *node) leave(name string) {
+func (n *testNode) leave(name string) {
 	n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_NodeLeft{NodeLeft: &eventpb.NodeLeft{Name: name}}})
 }
 
 func TestCostFollowsTheChange(t *testing.T) {
 	testcost.Flat(t, func(rows int, count func(func())) {
-		simulateAlone(t, func(n *node) {
+		simulateAlone(t, func(n *testNode) {
 			for i := range rows {
 				n.join(fmt.Sprint("n", i))
 			}
@@ -60,7 +60,7 @@ func TestCostFollowsTheChange(t *testing.T) {
 }
 
 func TestSecretsFollowTheNodes(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		n.policy(&eventpb.L2Policy{})
 		before := n.current().Secrets
 		number := n.join("d")

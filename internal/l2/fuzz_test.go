@@ -17,7 +17,7 @@ func FuzzReceive(f *testing.F) {
 	}
 	f.Add([]byte("short"))
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		simulate(t, func(n *node) {
+		simulate(t, func(n *testNode) {
 			n.policy(&eventpb.L2Policy{})
 			n.move("a", 0, 2)
 			n.expect("at first", time.Minute+moment, "*")

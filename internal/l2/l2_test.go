@@ -27,7 +27,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/testkit/testevent"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/internal/x/version"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -93,35 +93,35 @@ func (h *host) Send(f frame) error {
 	return nil
 }
 
-// node is the node "a" of a cluster with "b" and "c". Its service has the addresses vip(0) to vip(39).
-type node struct {
+// testNode is the node "a" of a cluster with "b" and "c". Its service has the addresses vip(0) to vip(39).
+type testNode struct {
 	*testing.T
 	*host
 	part     *Announcer
 	state    *fsm.State
 	log      testevent.Writer
-	keys     map[string]*signer.Keys
+	keys     map[string]*witnesses.SigningKeys
 	isolated atomic.Bool
 	quiet    bool // expect does not count hellos
 }
 
 func vip(i int) netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}) }
 
-func simulate(t *testing.T, test func(*node)) {
+func simulate(t *testing.T, test func(*testNode)) {
 	t.Parallel()
 	simulateAlone(t, test)
 }
 
-func simulateAlone(t *testing.T, test func(*node)) {
+func simulateAlone(t *testing.T, test func(*testNode)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &node{T: t, state: fsm.New("test"), keys: map[string]*signer.Keys{}, host: &host{
+		n := &testNode{T: t, state: fsm.New("test"), keys: map[string]*witnesses.SigningKeys{}, host: &host{
 			silenced: dataplane.NewMemoryMap[abi.Addr, uint64]("silenced", 99),
 			previous: dataplane.NewMemoryMap[abi.Addr, abi.L2Previous]("previous", 99),
 			frames:   make(chan frame),
 		}}
 		n.log = testevent.Writer{T: t, Cluster: "test", State: n.state}
 		for _, name := range []string{"a", "b", "c"} {
-			keys := signer.OpenKeys(t.TempDir(), cluster.Identity{Cluster: "test", Node: name}, quiet)
+			keys := witnesses.OpenKeys(t.TempDir(), cluster.Identity{Cluster: "test", Node: name}, quiet)
 			n.log.Node(name, testevent.Node(name, func(j *eventpb.NodeJoined) { keys.AddPublicKey(n.state.View(), j, false) }))
 			n.keys[name] = keys
 			if keys.PromoteNextKey(n.state.View()) != nil {
@@ -148,7 +148,7 @@ func simulateAlone(t *testing.T, test func(*node)) {
 	})
 }
 
-func (n *node) follow() uint64 {
+func (n *testNode) follow() uint64 {
 	tables, err := projections.Build(n.state.View(), "a")
 	if err != nil {
 		n.Fatal(err)
@@ -158,7 +158,7 @@ func (n *node) follow() uint64 {
 	return uint64(tables.Revision)
 }
 
-func (n *node) policy(p *eventpb.L2Policy) {
+func (n *testNode) policy(p *eventpb.L2Policy) {
 	p.ExternalIps = true
 	n.log.Admin(&eventpb.Event{Payload: &eventpb.Event_EdgeSet{
 		EdgeSet: &eventpb.EdgeSet{Ref: &eventpb.EdgeRef{Kind: eventpb.EdgeKind_L2_POLICY, Name: "lan"}, L2Policy: p},
@@ -167,7 +167,7 @@ func (n *node) policy(p *eventpb.L2Policy) {
 }
 
 // move gives the addresses from vip(first) up to before vip(end) to a node, and returns the revision.
-func (n *node) move(to string, first, end int) uint64 {
+func (n *testNode) move(to string, first, end int) uint64 {
 	m := &eventpb.AddressMove{Node: to}
 	for i := first; i < end; i++ {
 		m.Addresses = append(m.Addresses, vip(i).AsSlice())
@@ -179,7 +179,7 @@ func (n *node) move(to string, first, end int) uint64 {
 }
 
 // secret returns the key that another node derives for "a".
-func (n *node) secret(of string) *abi.L2Secret {
+func (n *testNode) secret(of string) *abi.L2Secret {
 	secret, err := derive(n.keys[of], n.keys["a"].Public())
 	if err != nil {
 		n.Fatal(err)
@@ -187,7 +187,7 @@ func (n *node) secret(of string) *abi.L2Secret {
 	return secret
 }
 
-func (n *node) hear(from string, m abi.L2Message, secret *abi.L2Secret) {
+func (n *testNode) hear(from string, m abi.L2Message, secret *abi.L2Secret) {
 	other := &Announcer{
 		plan: plan{spec: dataplane.L2Spec{Config: abi.L2Config{Cluster: n.current().Config.Cluster, Node: le.Uint64(n.keys[from].Public())}}},
 	}
@@ -196,7 +196,7 @@ func (n *node) hear(from string, m abi.L2Message, secret *abi.L2Secret) {
 }
 
 // expect lets some time pass, and compares what was sent since the last call. It returns those frames.
-func (n *node) expect(what string, wait time.Duration, want string) []frame {
+func (n *testNode) expect(what string, wait time.Duration, want string) []frame {
 	n.Helper()
 	time.Sleep(wait)
 	synctest.Wait()
@@ -225,14 +225,14 @@ func (n *node) expect(what string, wait time.Duration, want string) []frame {
 	return sent
 }
 
-func (n *node) says(text string) {
+func (n *testNode) says(text string) {
 	n.Helper()
 	if message, err := n.part.Checks()[0].Run(n.Context()); !strings.Contains(fmt.Sprint(message, " ", err), text) {
 		n.Errorf("the check says %q and %v, want %q", message, err, text)
 	}
 }
 
-func rowsOf[V comparable](n *node, m *dataplane.MemoryMap[abi.Addr, V]) map[abi.Addr]V {
+func rowsOf[V comparable](n *testNode, m *dataplane.MemoryMap[abi.Addr, V]) map[abi.Addr]V {
 	n.part.mu.Lock()
 	defer n.part.mu.Unlock()
 	rows, _ := m.Rows(n.Context())
@@ -242,7 +242,7 @@ func rowsOf[V comparable](n *node, m *dataplane.MemoryMap[abi.Addr, V]) map[abi.
 const moment = 10 * time.Millisecond
 
 func TestWhatAnOwnerSends(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		if n.expect("without a policy", time.Minute, ""); n.calls.Load() > 0 {
 			n.Error("the kernel was changed without a policy")
 		}
@@ -289,7 +289,7 @@ func TestWhatAnOwnerSends(t *testing.T) {
 }
 
 func TestClaimsAreRepeatedUntilConfirmed(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		n.policy(&eventpb.L2Policy{})
 		n.quiet = true
 		stale := n.move("b", 0, 40)
@@ -333,7 +333,7 @@ func TestClaimsAreRepeatedUntilConfirmed(t *testing.T) {
 }
 
 func TestTheLogHasTheLastWord(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		silence := func(revision uint64) {
 			n.part.mu.Lock()
 			defer n.part.mu.Unlock()
@@ -362,7 +362,7 @@ func TestTheLogHasTheLastWord(t *testing.T) {
 }
 
 func TestUnable(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		n.policy(&eventpb.L2Policy{Interfaces: []string{"^en", "1$"}})
 		if why := n.part.Unable()["lan"]; !strings.Contains(why, "matches no interface") {
 			n.Errorf("without a matching interface: %q", why)
@@ -377,7 +377,7 @@ func TestUnable(t *testing.T) {
 }
 
 func TestUnusableKey(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		if _, err := derive(n.keys["a"], make(ed25519.PublicKey, ed25519.PublicKeySize)); err == nil {
 			n.Error("a point of small order gives a secret, which anybody could compute")
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestRemovedNodeIsSilencedAndSilencesNobody(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		n.quiet = true
 		n.policy(&eventpb.L2Policy{})
 		stale := n.move("b", 0, 2)
@@ -31,7 +31,7 @@ func TestRemovedNodeIsSilencedAndSilencesNobody(t *testing.T) {
 }
 
 func TestKernels(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		n.policy(&eventpb.L2Policy{})
 		revision := n.move("b", 0, 1)
 		got := make(chan map[string]uint64)
@@ -45,7 +45,7 @@ func TestKernels(t *testing.T) {
 }
 
 func TestAddressThatIsGoneIsClaimed(t *testing.T) {
-	simulate(t, func(n *node) {
+	simulate(t, func(n *testNode) {
 		n.policy(&eventpb.L2Policy{})
 		stale := n.move("b", 0, 1)
 		n.log.Admin(&eventpb.Event{

@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/internal/kubernetes"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
-	"github.com/varve-net/varve/policy/aliases"
+	"github.com/varve-net/varve/policy/advise"
 )
 
 // objectCheck adds the verdicts on objects to a report.
@@ -126,7 +126,7 @@ func (c objectCheck) previewed(place Line, o input.Object) (lines []Line) {
 		lines = append(lines, place.with(Tuning, "it does nothing while "+outlook.Switch+" is off"))
 	}
 	if outlook.Policy != nil { // in Cilium, such an entry does nothing either
-		for _, w := range aliases.Warnings(outlook.Policy, c.usage.externalNames) {
+		for _, w := range advise.AliasWarnings(outlook.Policy, c.usage.externalNames) {
 			outlook.Warnings = append(outlook.Warnings, w.String())
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/internal/x/input"
-	"github.com/varve-net/varve/policy/aliases"
+	"github.com/varve-net/varve/policy/advise"
 )
 
 // usage knows what the objects of an installation ask of Cilium.
@@ -21,7 +21,7 @@ type usage struct {
 	podLabels     map[string]bool
 	proxies       map[controller]bool
 	vips          map[string]string // of Cilium's Services for Ingresses and Gateways, by namespace and name
-	externalNames []aliases.Service
+	externalNames []advise.AliasService
 	needsEntity   bool // a policy names the entity ingress
 }
 
@@ -48,8 +48,8 @@ func (u *usage) declare(o input.Object) {
 	}
 }
 
-func externalNameOf(o input.Object) aliases.Service {
-	s := aliases.Service{Namespace: cmp.Or(o.Namespace, "default"), Name: o.Name, Labels: map[string]string{}}
+func externalNameOf(o input.Object) advise.AliasService {
+	s := advise.AliasService{Namespace: cmp.Or(o.Namespace, "default"), Name: o.Name, Labels: map[string]string{}}
 	s.ExternalName = textAt(o.Node, "spec", "externalName")
 	for key, value := range input.Fields(at(o.Node, "metadata", "labels")) {
 		s.Labels[key.Value] = value.Value

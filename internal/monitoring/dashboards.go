@@ -31,7 +31,9 @@ func sparseQuantile(q float64, metric, where, legend string) Query {
 }
 
 // Dashboards returns all dashboards.
-func Dashboards() []Dashboard { return []Dashboard{cluster(), node(), dns(), policies(), flows()} }
+func Dashboards() []Dashboard {
+	return []Dashboard{cluster(), monitoringNode(), dns(), policies(), flows()}
+}
 
 func cluster() Dashboard {
 	number := func(title, help, expr string) Panel {
@@ -58,7 +60,7 @@ func cluster() Dashboard {
 	}}
 }
 
-func node() Dashboard {
+func monitoringNode() Dashboard {
 	return Dashboard{UID: "varve-node", Title: "varve / node", Served: "varve_build_info", Rows: []Row{
 		{"Health", []Panel{
 			{Title: "Checks", Help: "1: holds, 0: fails", Queries: []Query{{"min by (check) (varve_health{" + instanceFilter + "})", "{{check}}"}}},

@@ -1,7 +1,7 @@
 // Package nodes is the feature that makes a machine a node of a cluster, and keeps it one. clusterapi and clustercmd serve users, and
 // peerapi serves other nodes.
 //
-// When a node starts, join reads its directory, internal/reconcile/early enforces the host's policies, and boot decides what join does
+// When a node starts, join reads its directory, internal/reconcile enforces the host's policies, and boot decides what join does
 // next (ADR 125).
 //
 // When a node dies, its containers are gone, and traffic between all others continues. The nodes report to the leader every two seconds

@@ -5,11 +5,11 @@
 //
 // dns/relay/worker.go has sent a container's query to the server, and gets the response, which dns/wire reads. dns/batch.go writes its
 // addresses to the BPF map fqdn, and to a backlog for the proxy's journal (ADR 120). Only then the container gets the response
-// (dns/relay/held.go), so its first packet finds an open address. The agent follows the proxy (dnsclient/facts.go), and appends the
-// event dns-changed.
+// (dns/relay/held.go), so its first packet finds an open address. The agent follows the proxy (internal/proxy/dnsclient_facts.go), and
+// appends the event dns-changed.
 //
 // # Secrets
 //
-// If an HTTP rule names a secret, the package secrets reads it for the proxy. policy/http_mask.go keeps values out of flows, and
-// internal/bugtool/mask out of the bugtool's archive (ADR 162).
+// If an HTTP rule names a secret, the secrets.go reads it for the proxy. policy/http_mask.go keeps values out of flows, and
+// internal/bugtool out of the bugtool's archive (ADR 162).
 package proxy

@@ -6,7 +6,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/internal/kit/self"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -14,7 +14,7 @@ import (
 // Node describes the recorder itself in the log. It has no addresses, since it may run on a node of the cluster.
 type Node struct {
 	self.Author
-	Keys                 *signer.Keys
+	Keys                 *witnesses.SigningKeys
 	Version, PeerAddress string
 }
 

@@ -7,7 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/gitops/applyplan"
+	"github.com/varve-net/varve/internal/gitops"
 )
 
 // largeFolder has one file for each object: Namespaces, and 40 Services and 59 policies in each. All differ by version.
@@ -40,7 +40,7 @@ func BenchmarkApplyFolder(b *testing.B) {
 		b.Run(fmt.Sprintf("parse/%d", objects), func(b *testing.B) {
 			files := largeFolder(objects, 0).Files
 			for b.Loop() {
-				if _, err := applyplan.Read(files, applyplan.Defaults{}); err != nil {
+				if _, err := gitops.ReadApplyInput(files, gitops.ApplyDefaults{}); err != nil {
 					b.Fatal(err)
 				}
 			}

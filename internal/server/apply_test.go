@@ -13,7 +13,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -152,7 +152,7 @@ func TestARepeatedApplyEndsItsOwnParts(t *testing.T) {
 		t.Errorf("a plan meanwhile: %v", err)
 	}
 	applyWith(t, k.Client, req)
-	if got := len(restore.Changes(fsm.View{}, k.log.View())); got != len(req.Files) {
+	if got := len(restoreplan.Changes(fsm.View{}, k.log.View())); got != len(req.Files) {
 		t.Errorf("%d objects, want %d", got, len(req.Files))
 	}
 }
@@ -221,7 +221,7 @@ func TestARepeatedRestoreKeepsLaterChanges(t *testing.T) {
 		applyWith(t, k.Client, folderOf(guardIn("shop"), guardIn(namespace)))
 		restoredIs(t, restoredText(k.Snapshots.RestoreAt(t.Context(), connect.NewRequest(req))), "deleted policy/cnp/bank/guard")
 	}
-	if restore.ObjectOf(k.log.View(), "policy/cnp/later/guard") == nil {
+	if restoreplan.ObjectOf(k.log.View(), "policy/cnp/later/guard") == nil {
 		t.Error("the repeat has restored again")
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/nodes/workers"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -49,7 +49,7 @@ func TestWorkersTakeNothingFromOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = new(workers.Guard).Permit(t.Context(), k.log.View(), worker, b)
+		err = new(nodes.WorkerGuard).Permit(t.Context(), k.log.View(), worker, b)
 		if (err == nil) != (c.want == "") || err != nil && (!errors.Is(err, log.ErrForbidden) || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/varve-net/varve/internal/archive"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/explain"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/health"
@@ -74,7 +73,7 @@ type Names interface {
 type Monitor interface {
 	// Subscribe calls fn for each event until ctx ends or fn returns an error. lost is how many events were
 	// lost since the last call, because fn was too slow.
-	Subscribe(ctx context.Context, fn func(e *explain.Event, lost uint64) error) error
+	Subscribe(ctx context.Context, fn func(e *flows.ExplainedEvent, lost uint64) error) error
 }
 
 type (

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/events/logapi"
-	"github.com/varve-net/varve/internal/nodes/peerapi"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -91,7 +91,7 @@ func TestWhoMayContinueANode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := k.server.wired().api.Use[*peerapi.Joiner]().Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{
+		got, err := k.server.wired().api.Use[*nodes.Joiner]().Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{
 			Token: tc.token, Node: tc.node, ServerId: tc.id, PublicKey: key.Public(),
 			PeerAddress: "127.0.0.1:1", TimeUnixNs: time.Now().Add(tc.ahead).UnixNano(),
 		}))

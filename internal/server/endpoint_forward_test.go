@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
-	"github.com/varve-net/varve/internal/endpoint/endpointapi"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/x/socket"
@@ -73,7 +72,7 @@ func TestEndpointChangesAtAnotherNode(t *testing.T) {
 	at := func(node string, others ...OtherNode) varvev1connect.EndpointServiceHandler {
 		c := k.server.Config
 		c.Node, c.Endpoints, c.OtherNodes = node, endpoints{}, func() []OtherNode { return others }
-		return New(c).wired().api.Use[*endpointapi.Service]()
+		return New(c).wired().api.Use[*endpoint.Service]()
 	}
 	wantRefusal := func(service varvev1connect.EndpointServiceHandler, code connect.Code, text string) *connect.Error {
 		t.Helper()

@@ -9,7 +9,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
-	"github.com/varve-net/varve/internal/endpoint/endpointapi"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -29,7 +28,7 @@ func (r relabels) Add(_ context.Context, _ string, req endpoint.Spec) (fsm.Endpo
 func TestAddTellsOfChanges(t *testing.T) {
 	k := newKit(t)
 	k.endpoint(t, "w", "web", "10.1.0.2", 2)
-	s := k.server.wired().api.Use[*endpointapi.Service]()
+	s := k.server.wired().api.Use[*endpoint.Service]()
 	s.Endpoints = relabels{update: func(labels map[string]string) {
 		k.node(t, &eventpb.Event{Payload: &eventpb.Event_EndpointUpdated{EndpointUpdated: &eventpb.EndpointUpdated{
 			Ref: &eventpb.EndpointRef{Namespace: "default", Name: "w"}, Incarnation: 1, Labels: labels,

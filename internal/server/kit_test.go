@@ -17,7 +17,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/explain"
 	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/fit"
 	"github.com/varve-net/varve/internal/kit/past"
@@ -221,7 +220,7 @@ func (kernel) Names(context.Context) ([]datapath.NameRow, error) { return nil, n
 
 type monitor struct{}
 
-func (monitor) Subscribe(ctx context.Context, _ func(*explain.Event, uint64) error) error {
+func (monitor) Subscribe(ctx context.Context, _ func(*flows.ExplainedEvent, uint64) error) error {
 	<-ctx.Done()
 	return ctx.Err()
 }

@@ -13,7 +13,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flownames"
 	"github.com/varve-net/varve/internal/hubble"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/x/fanin"
@@ -74,7 +73,7 @@ func TestArchivedFlowKeepsANameAfterItsTTL(t *testing.T) {
 	k := newKit(t)
 	k.elsewhere(t, testevent.Node("n2"))
 	f := k.expiredLookup(t, "n2")
-	onMap, err := k.server.wired().api.Use[*flownames.Namer]().Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
+	onMap, err := k.server.wired().api.Use[*flows.Namer]().Filter(t.Context(), &varvev1.MapFilter{}, "n2", f.FirstNS, f.LastNS)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/membership"
-	"github.com/varve-net/varve/internal/nodes/peerapi"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -69,7 +69,7 @@ func (k workerKit) commit(each bool, events ...*eventpb.Event) ([]*varvev1.Appen
 		}
 		req.Events = append(req.Events, b)
 	}
-	leader := *k.server.wired().api.Use[*peerapi.Service]()
+	leader := *k.server.wired().api.Use[*nodes.PeerService]()
 	leader.Members = &membership.Node{Commit: k.log.AppendEncoded, ProveLead: k.log.Linearize}
 	ctx := access.WithPeer(k.t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_NODE, ID: "sw"}})
 	resp, err := leader.Commit(ctx, connect.NewRequest(req))

@@ -7,7 +7,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/clustermesh/meshapi"
+	"github.com/varve-net/varve/internal/clustermesh"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -21,7 +21,7 @@ func TestOnlyAnOverlapOfClustersHasItsRemedy(t *testing.T) {
 		other := &varvev1.ClusterDescription{
 			Name: name, Authority: []byte(authority), Addresses: []string{"192.0.2.1:4747"}, Ranges: []string{cidr},
 		}
-		mesh := k.server.wired().api.Use[*meshapi.Service]()
+		mesh := k.server.wired().api.Use[*clustermesh.MeshService]()
 		_, err := mesh.Connect(admin, connect.NewRequest(&varvev1.ConnectClusterRequest{Facts: other}))
 		return err
 	}

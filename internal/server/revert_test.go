@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/restore"
-	"github.com/varve-net/varve/internal/restore/snapshotapi"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -81,7 +81,7 @@ func restoredIs(t *testing.T, got, want string) {
 
 func (k *kit) hasObjectsOf(t *testing.T, want fsm.View) {
 	t.Helper()
-	if changes := restore.Changes(k.log.View(), want); len(changes) > 0 {
+	if changes := restoreplan.Changes(k.log.View(), want); len(changes) > 0 {
 		t.Fatalf("these differ: %v", changes)
 	}
 }
@@ -100,7 +100,7 @@ func TestRevertSeveral(t *testing.T) {
 	restoredIs(t, revert([]string{"policy/cnp/default/typo"}, created), "...have not changed")
 	restoredIs(t, revert([]string{"policy/cnp/default/p", "policy/cnp/default/q"}, second, other, first, created, first),
 		"set policy/cnp/default/p, deleted policy/cnp/default/q")
-	if left := restore.Changes(k.log.View(), was); len(left) != 1 || left[0].Object().GetEdge() == nil {
+	if left := restoreplan.Changes(k.log.View(), was); len(left) != 1 || left[0].Object().GetEdge() == nil {
 		t.Errorf("these differ, want only the pool: %v", left)
 	}
 }
@@ -173,11 +173,12 @@ func TestRestoreScopes(t *testing.T) {
 
 	// An admin may revert a revert, but only a restorer may revert a restore.
 	admin := access.WithPeer(t.Context(), &access.Peer{Actor: Actor{Role: eventpb.Role_ROLE_ADMIN, Name: "anna"}})
-	_, err := k.server.wired().api.Use[*snapshotapi.Service]().Revert(admin, connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
+	_, err := k.server.wired().api.Use[*restore.SnapshotService]().Revert(admin,
+		connect.NewRequest(&varvev1.RevertRequest{Revision: head + 1}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	_, err = k.server.wired().api.Use[*snapshotapi.Service]().RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
+	_, err = k.server.wired().api.Use[*restore.SnapshotService]().RestoreAt(admin, connect.NewRequest(&varvev1.RestoreAtRequest{At: at}))
 	codeIs(t, err, connect.CodePermissionDenied)
-	restoredIs(t, restoredText(k.server.wired().api.Use[*snapshotapi.Service]().Revert(admin,
+	restoredIs(t, restoredText(k.server.wired().api.Use[*restore.SnapshotService]().Revert(admin,
 		connect.NewRequest(&varvev1.RevertRequest{Revision: head + 3}))), "...set service/new/web")
 }
 
@@ -198,8 +199,8 @@ func TestRestoreFromAnotherLog(t *testing.T) {
 	restoredIs(t, restoreOld(true, &varvev1.RestoreScope{Only: []string{"service", "settings"}}),
 		"...no pool gives it its address 198.51.100.200")
 	restoredIs(t, restoreOld(true, &varvev1.RestoreScope{All: true}), "...deleted policy/cnp/default/q")
-	for _, c := range restore.Changes(k.log.View(), old.log.View()) {
-		if !restore.Same(c.From, c.To) { // ages are revisions of the other log
+	for _, c := range restoreplan.Changes(k.log.View(), old.log.View()) {
+		if !restoreplan.Same(c.From, c.To) { // ages are revisions of the other log
 			t.Errorf("%s differs", c.Object().Stream)
 		}
 	}

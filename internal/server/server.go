@@ -11,15 +11,14 @@ import (
 	"github.com/varve-net/varve/api/apilevel"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/clustermesh/meshapi"
+	"github.com/varve-net/varve/internal/clustermesh"
+	"github.com/varve-net/varve/internal/events"
 	"github.com/varve-net/varve/internal/events/logapi"
-	"github.com/varve-net/varve/internal/events/natsapi"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/middleware"
 	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/feature"
-	"github.com/varve-net/varve/internal/server/nokernel"
 )
 
 // Server answers the API.
@@ -41,8 +40,8 @@ type wiring struct {
 func New(cfg Config) *Server {
 	if cfg.Node == recorded.Node && !cfg.Archive {
 		err := apierr.FailedPrecondition("%s", middleware.NoDatapath)
-		cfg.Projector, cfg.Endpoints = nokernel.Projector{View: cfg.Log.View}, nokernel.Endpoints{Err: err}
-		cfg.Kernel, cfg.Monitor = nokernel.Kernel{Err: err}, nokernel.Kernel{Err: err}
+		cfg.Projector, cfg.Endpoints = NoProjector{View: cfg.Log.View}, NoEndpoints{Err: err}
+		cfg.Kernel, cfg.Monitor = NoKernel{Err: err}, NoKernel{Err: err}
 	}
 	s := &Server{Config: cfg}
 	s.wired = sync.OnceValue(func() *wiring {
@@ -68,9 +67,9 @@ func (s *Server) ServeJoins(ctx context.Context, l net.Listener) error {
 // ServeNATS answers NATS clients until ctx ends. l is the port's listener for them. Each request becomes a call in
 // plain JSON with a reader's rights, so the API alone decides what a client sees (ADR 99).
 func (s *Server) ServeNATS(ctx context.Context, l net.Listener) error {
-	return natsapi.Serve(ctx, l, serving.ErrStopping, func(c net.Conn) natsapi.Client {
+	return events.ServeNATS(ctx, l, serving.ErrStopping, func(c net.Conn) events.NATSClient {
 		p := &access.Peer{Certificate: access.CertificateOf(c), ReadOnly: true}
-		return natsapi.HTTPClient(p, s.wired().api.Access, s.handlerFor(p))
+		return events.HTTPClient(p, s.wired().api.Access, s.handlerFor(p))
 	})
 }
 
@@ -114,12 +113,12 @@ func (s *Server) ServeRemote(ctx context.Context, l net.Listener) error {
 // ServeClusters answers nodes of other clusters, until ctx ends. l must accept the TLS connections that have
 // negotiated the protocol port.Mesh.
 func (s *Server) ServeClusters(ctx context.Context, l net.Listener) error {
-	return s.wired().api.Use[*meshapi.Exporter]().Serve(ctx, l)
+	return s.wired().api.Use[*clustermesh.Exporter]().Serve(ctx, l)
 }
 
 // CheckCluster returns nil if the certificates belong to a node of a connected cluster.
 func (s *Server) CheckCluster(shown []*x509.Certificate) error {
-	return s.wired().api.Use[*meshapi.Exporter]().CheckCluster(shown)
+	return s.wired().api.Use[*clustermesh.Exporter]().CheckCluster(shown)
 }
 
 // RunChecks runs all checks, and stores the results for Health.

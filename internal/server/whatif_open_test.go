@@ -15,7 +15,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/internal/flows/flowrecord"
+	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -206,7 +206,7 @@ func TestReplayTestsWhatApplyWouldDo(t *testing.T) {
 func TestSinceAfterTheEnd(t *testing.T) {
 	t.Parallel()
 	since := time.Now().Add(time.Hour).Format(time.RFC3339)
-	s := newKit(t).server.wired().api.Use[*flowrecord.Records]()
+	s := newKit(t).server.wired().api.Use[*flows.ClusterRecords]()
 	if _, err := s.Period(since, ""); err == nil || !strings.Contains(err.Error(), "since: is in the future") {
 		t.Errorf("an agent: %v", err)
 	}

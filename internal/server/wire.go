@@ -11,11 +11,10 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/changes"
-	"github.com/varve-net/varve/internal/kit/api/credential"
-	"github.com/varve-net/varve/internal/kit/api/exportfile"
 	"github.com/varve-net/varve/internal/kit/api/health"
-	"github.com/varve-net/varve/internal/kit/api/linearize"
+	"github.com/varve-net/varve/internal/kit/api/membership"
 	"github.com/varve-net/varve/internal/kit/api/middleware"
+	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/feature"
 	"github.com/varve-net/varve/internal/kit/workload"
@@ -44,9 +43,9 @@ func newAPI(c Config, handlerFor func(*access.Peer) http.Handler) *feature.API {
 		OtherNodes: c.OtherNodes,
 	}
 	a.Writer = &changes.Writer{Cluster: c.Cluster, Node: c.Node, Log: c.Log, Past: c.Past, Projector: c.Projector}
-	a.Guard = &linearize.Guard{Node: c.Node, Log: c.Log, Members: c.Members}
-	a.Issuer = &credential.Issuer{Log: c.Log, Authority: c.Authority, Members: c.Members, Access: a.Access, Writer: a.Writer}
-	a.Files = &exportfile.Writer{
+	a.Guard = &middleware.Linearizer{Node: c.Node, Log: c.Log, Members: c.Members}
+	a.Issuer = &membership.CredentialIssuer{Log: c.Log, Authority: c.Authority, Members: c.Members, Access: a.Access, Writer: a.Writer}
+	a.Files = &serving.Writer{
 		Node:    c.Node,
 		Version: c.Info.Version,
 		Signer:  c.Signer,

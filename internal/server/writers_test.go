@@ -19,18 +19,18 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
-	"github.com/varve-net/varve/internal/clustermesh/meshapi"
+	"github.com/varve-net/varve/internal/clustermesh"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/linearize"
-	"github.com/varve-net/varve/internal/nodes/peerapi"
+	"github.com/varve-net/varve/internal/kit/api/middleware"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/log/raftlog"
 )
 
 func TestEveryWriterIsClassified(t *testing.T) {
-	left := maps.Clone(linearize.Writers)
+	left := maps.Clone(middleware.Writers)
 	for _, name := range newKit(t).server.wired().api.ServiceNames {
 		d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 		service, ok := d.(protoreflect.ServiceDescriptor)
@@ -42,7 +42,7 @@ func TestEveryWriterIsClassified(t *testing.T) {
 			if access.ReadsOnly(procedure) || strings.HasPrefix(procedure, access.PeerService) {
 				continue
 			}
-			if linearize.Writers[procedure] == 0 {
+			if middleware.Writers[procedure] == 0 {
 				t.Errorf("%s has side effects; add it to writers", procedure)
 			}
 			delete(left, procedure)
@@ -141,9 +141,9 @@ func TestAnUnknownTokenIsNotRefusedWithoutALeader(t *testing.T) {
 		k := newKit(t, func(c *Config) {
 			c.Members = &Membership{Admitter: new(member.Admitter), Current: func() error { return behind }}
 		})
-		_, err := k.server.wired().api.Use[*peerapi.Joiner]().Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
+		_, err := k.server.wired().api.Use[*nodes.Joiner]().Join(t.Context(), connect.NewRequest(&varvev1.JoinRequest{Token: "new"}))
 		codeIs(t, err, want)
-		_, err = k.server.wired().api.Use[*meshapi.Service]().Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
+		_, err = k.server.wired().api.Use[*clustermesh.MeshService]().Meet(t.Context(), connect.NewRequest(&varvev1.MeetRequest{Token: "new"}))
 		codeIs(t, err, want)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -50,8 +50,8 @@ func checkRestore(t *testing.T, r log.Record, before, after fsm.View, states all
 		f, _ := NewFilter(&varvev1.Filter{StreamPrefixes: []string{o.Stream}})
 		f.States = states
 		m, err := f.Keep(t.Context(), r)
-		was, is := valueOf(restore.ObjectOf(before, o.Stream)), valueOf(restore.ObjectOf(after, o.Stream))
-		hasChanged := !restore.Same(was, is)
+		was, is := valueOf(restoreplan.ObjectOf(before, o.Stream)), valueOf(restoreplan.ObjectOf(after, o.Stream))
+		hasChanged := !restoreplan.Same(was, is)
 		switch {
 		case err != nil:
 			t.Fatal(err)
@@ -60,7 +60,7 @@ func checkRestore(t *testing.T, r log.Record, before, after fsm.View, states all
 		case m == nil:
 		case len(m.Changes) != 1 || !slices.Contains(f.Streams(), restoreFolder):
 			t.Fatalf("revision %d in %s: %v, from %v", r.Revision, o.Stream, m.Changes, f.Streams())
-		case m.Changes[0].Deleted != (is == nil), o.GetPolicy() != nil && !restore.Same(m.Changes[0].Object, is):
+		case m.Changes[0].Deleted != (is == nil), o.GetPolicy() != nil && !restoreplan.Same(m.Changes[0].Object, is):
 			t.Fatalf("revision %d: the stream has %v, and the state %v", r.Revision, m.Changes[0], is)
 		case o.GetPolicy() != nil && is != nil && after.StreamRevision(o.Stream) != r.Revision:
 			t.Fatalf("revision %d is the last of %s, but would fail as its expected revision", r.Revision, o.Stream)

@@ -17,8 +17,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/varve-net/varve/internal/ui/layout"
 )
 
 //go:embed dist
@@ -101,7 +99,7 @@ func (s *Server) Handler() http.Handler {
 			_ = json.NewEncoder(w).Encode(map[string]bool{"changes": r.Changes})
 		})
 	}))
-	mux.Handle("POST /api/layout", s.withSession(func(Rights) http.Handler { return http.HandlerFunc(layout.Serve) }))
+	mux.Handle("POST /api/layout", s.withSession(func(Rights) http.Handler { return http.HandlerFunc(ServeLayout) }))
 	for _, call := range readMethods {
 		mux.Handle("POST /api/varve.v1."+call, http.StripPrefix("/api", s.withSession(func(r Rights) http.Handler { return r.API })))
 	}

@@ -10,8 +10,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/aliases"
-	"github.com/varve-net/varve/policy/labelindex"
 )
 
 // Warning is about one of the given policies.
@@ -39,10 +37,10 @@ func Warnings(view fsm.View, given []*policy.Policy) []Warning {
 			others = append(others, p.Policy)
 		}
 	}
-	externalNames := aliases.Of(view)
+	externalNames := AliasesOf(view)
 	for _, p := range given {
 		a.checkPolicy(p.With(policy.Settings{Ingress: view.PolicySettings().Ingress}))
-		for _, w := range aliases.Warnings(p, externalNames) {
+		for _, w := range AliasWarnings(p, externalNames) {
 			a.warn(p.Ref, w.Path, w.Problem, w.Remedy)
 		}
 	}
@@ -61,7 +59,7 @@ func labelsOf(view fsm.View) (l knownLabels) {
 			l.endpoints = append(l.endpoints, id.Labels)
 		}
 	}
-	l.index = labelindex.New(l.endpoints)
+	l.index = policy.NewLabelIndex(l.endpoints)
 	for id := uint32(1); policy.ReservedLabels(id) != nil; id++ {
 		l.reserved = append(l.reserved, policy.ReservedLabels(id))
 		for n := range view.Nodes() {
@@ -75,7 +73,7 @@ func labelsOf(view fsm.View) (l knownLabels) {
 
 type knownLabels struct {
 	endpoints, reserved, nodes []policy.Labels
-	index                      *labelindex.Index // of endpoints
+	index                      *policy.LabelIndex // of endpoints
 }
 
 // hasEndpoint reports whether an endpoint matches a selector, and a further test.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -92,12 +92,12 @@ func (r *reducer) isValidRule(head object, section string, rule object) bool {
 func meantToIsolate(spec object) map[string]bool {
 	const typos = 2
 	resembles := func(key, field string) bool {
-		return nearest.Distance(strings.ToLower(key), strings.ToLower(field)) <= typos
+		return phrase.Distance(strings.ToLower(key), strings.ToLower(field)) <= typos
 	}
 	meant, exempt := map[string]bool{"ingress": false, "egress": false}, object{}
 	for _, key := range slices.Sorted(maps.Keys(spec)) {
 		// The two directions resemble each other, too.
-		section := slices.MinFunc(sections, func(a, b string) int { return nearest.Distance(key, a) - nearest.Distance(key, b) })
+		section := slices.MinFunc(sections, func(a, b string) int { return phrase.Distance(key, a) - phrase.Distance(key, b) })
 		if resembles(key, section) {
 			meant[strings.TrimSuffix(section, "Deny")] = true
 		}

@@ -15,7 +15,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/proxy/linkrpc"
+	"github.com/varve-net/varve/internal/proxy"
 )
 
 var dnsSection = section{
@@ -287,7 +287,7 @@ func (p *plan) startDNSAgent(ctx context.Context, s *dnsSubject) (down func() er
 		return s.shell(ctx, fmt.Sprintf("for i in $(seq %d); do n=$A-$i; %s; done", dnsEndpoints-1, script))
 	}
 	var a *agent
-	proxy := linkrpc.NewClient(filepath.Join(dir, "d"))
+	proxy := proxy.NewLinkClient(filepath.Join(dir, "d"))
 	down = func() error {
 		errs := []error{stopUpstream()}
 		if a != nil {

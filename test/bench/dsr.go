@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/x/netns"
 )
@@ -107,7 +107,7 @@ func (f *forwarding) start(ctx context.Context, mode string) error {
 	return f.path.shell(ctx, fmt.Sprintf(`
 nsenter --net=%[1]s ip link add client master %[2]s up type veth peer name eth0 netns $A
 ip -n $A link set eth0 up; ip -n $A addr add 192.0.2.100/24 dev eth0; ip -n $A route add default via %[3]s`,
-		f.Switch().Path(), lan.Bridge, f.nodes[3].Addr))
+		f.Switch().Path(), demo.LANBridge, f.nodes[3].Addr))
 }
 
 // survive returns the share of n connections to two backends that still work after the client has had to turn from

@@ -19,7 +19,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/proxy/linkrpc"
+	"github.com/varve-net/varve/internal/proxy"
 )
 
 var httpSection = section{
@@ -336,7 +336,7 @@ spec:
 // startHTTPAgent starts an agent with its proxy. Client and server are its endpoints.
 func (p *plan) startHTTPAgent(ctx context.Context, s *httpSubject) (down func() error, err error) {
 	socket := filepath.Join(p.dir, s.name, "d")
-	proxy := linkrpc.NewClient(socket)
+	proxy := proxy.NewLinkClient(socket)
 	stopAgent := func() error { return nil }
 	stopPages := stopAgent
 	down = func() error {

@@ -12,7 +12,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
@@ -42,7 +41,7 @@ type weekModel struct {
 	state       *fsm.State
 	events      [][]byte
 	pods        [weekPods + 1]*fsm.Endpoint // the last one is a job without traffic
-	contexts    *flowcontext.Tracker
+	contexts    *flows.ContextTracker
 	random      *rand.Rand
 	file        bytes.Buffer
 	writer      *flows.Writer
@@ -169,7 +168,7 @@ func (m *weekModel) finishFile() {
 // live makes the time from m.now to end. Before recent, a block of details has half an hour: that gives the same
 // summaries, and saves writing 20 GiB.
 func (m *weekModel) live(recent, end time.Time) error {
-	m.state, m.contexts = fsm.New(weekCluster), flowcontext.New(genhistory.Node(0))
+	m.state, m.contexts = fsm.New(weekCluster), flows.NewContextTracker(genhistory.Node(0))
 	m.random = rand.New(rand.NewPCG(1, 2))
 	for i := range weekNodes {
 		m.append(eventpb.Role_ROLE_NODE, genhistory.Node(i), testevent.Node(genhistory.Node(i)))

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
 
-// These tests check what docs/networking/istio.md says. internal/cni has the test for cni.exclusive.
+// These tests check what docs/networking/istio.md says. internal/cni/plugin has the test for cni.exclusive.
 
 var istioModes = map[string]bool{"sidecar": false, "ambient": true}
 
@@ -117,9 +117,9 @@ func TestIstioProbeSourceIsTheNodes(t *testing.T) {
 	withIstio(t, true, "", func(m *istio) {
 		web, other := m.pod("web", 2), m.pod("other", 3)
 		m.allow(`{"fromEntities": ["all"]}`)
-		m.in(m.node.NS, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf."+lan.Uplink+".rp_filter=0",
-			"ip address add 2001:db8::1/64 nodad dev "+lan.Uplink)
-		m.in(m.world.NS, "ip address add 2001:db8::2/64 nodad dev "+lan.Uplink,
+		m.in(m.node.NS, "sysctl -w net.ipv4.conf.all.rp_filter=0 net.ipv4.conf."+demo.LANUplink+".rp_filter=0",
+			"ip address add 2001:db8::1/64 nodad dev "+demo.LANUplink)
+		m.in(m.world.NS, "ip address add 2001:db8::2/64 nodad dev "+demo.LANUplink,
 			"ip route add 10.244.0.0/24 via "+m.node.Addr.String(), "ip route add fd00:10:244::/64 via 2001:db8::1")
 		var server net.PacketConn
 		m.Must(web.Do(func() (err error) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service/fitness"
 )
 
 // late makes a change that the agent of a node sees some time after the others.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/kit/fitness"
 )
 
 // observed is how long an event watches for something that must not happen.

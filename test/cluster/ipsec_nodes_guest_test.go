@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -83,7 +83,7 @@ func TestIPsecCoversNodes(t *testing.T) {
 		n2: {netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:5::2")},
 	}
 	for m, more := range own {
-		w.bringUp(m.NS, lan.Uplink, more)
+		w.bringUp(m.NS, demo.LANUplink, more)
 		own[m] = append(more, m.Addr)
 	}
 	e := w.eavesdrop(n1)

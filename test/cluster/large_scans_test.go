@@ -12,7 +12,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
-	manifest "github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -38,17 +38,17 @@ func allowance(caller string) int {
 	seconds := int(largeIdle.Seconds()) + 30
 	for name, rows := range map[string]int{
 		// These read a fixed number of rows in a second, and need longer for a larger table.
-		"reach.(*Prober).findEndpoints":        200 * seconds,
-		"services.(*Services).setAllAddresses": 100 * seconds,
+		"status.(*Prober).findEndpoints":      200 * seconds,
+		"service.(*Balancer).setAllAddresses": 100 * seconds,
 		// This one reads at most 513 nodes for an event.
-		"services.entryNodes": 513 * 20,
+		"service.entryNodes": 513 * 20,
 		// These pause for 10 ms a row; at this size they come once or twice. One more for each event about a node would be too many.
 		"config.(*Config).RunningNeeds":  3 * 760,
 		"fsm.View.CheckPools":            3 * 760,
 		"overlay.(*Tunnel).followNodes":  2 * 760,
 		"overlay.(*Tunnel).routeOverlay": 2 * 2 * 760,
 		// Each of the two scrapes asks all nodes for their outages.
-		"outageapi.(*Service).List": 2 * 760,
+		"audit.(*OutageService).List": 2 * 760,
 		// Each scrape may replay the first node that leaves.
 		"fsm.(*State).recountEndpoints": 3 * 751 * podsOfApp,
 	} {
@@ -73,7 +73,7 @@ const largeEdge = `
 func (size large) visitedRows(t *testing.T) map[string]int {
 	w := newTestCluster(t)
 	voter := w.machine("n1")
-	manifests, err := manifest.Parse("default", []byte(largeEdge))
+	manifests, err := servicespec.Parse("default", []byte(largeEdge))
 	w.Must(err)
 	w.Must(size.write(t.Context(), voter.State(), manifests.Edge...))
 	w.Start(voter, "--bpf-lb-sock=false", "--prometheus-serve-addr", metricsAt)

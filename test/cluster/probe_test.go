@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/proxy/linkrpc"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -192,7 +192,7 @@ func TestStatusFindsDeadProxy(t *testing.T) {
 }
 
 func stopProxy(w *testCluster, m *testcluster.Machine) (resume func()) {
-	proxy := linkrpc.NewClient(filepath.Join(m.Dir, "dns.sock"))
+	proxy := proxy.NewLinkClient(filepath.Join(m.Dir, "dns.sock"))
 	defer proxy.Close()
 	s, err := proxy.Status(w.Context())
 	if err != nil || s.PID <= 0 {

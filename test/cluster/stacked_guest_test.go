@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 )
 
 // n1 has its address on a bond, and n2 on a VLAN. The kernel blinds the constants of all programs, which makes them
@@ -24,8 +24,8 @@ func TestBondAndVLANWithHardenedJIT(t *testing.T) {
 
 	n1, n2, client := w.machine("n1"), w.machine("n2"), w.AddMachine("client")
 	w.Wire(n1.NS, "eth1", w.Switch(), "spare")
-	w.IPBatch(w.Switch(), "link set spare up master "+lan.Bridge, "link set "+n2.Port()+" nomaster",
-		"link add tagged link "+n2.Port()+" type vlan id 7", "link set tagged up master "+lan.Bridge)
+	w.IPBatch(w.Switch(), "link set spare up master "+demo.LANBridge, "link set "+n2.Port()+" nomaster",
+		"link add tagged link "+n2.Port()+" type vlan id 7", "link set tagged up master "+demo.LANBridge)
 	w.IPBatch(n1.NS, "link add top type bond mode active-backup miimon 100",
 		"link set eth0 down", "link set eth0 master top", "link set eth1 master top")
 	w.IPBatch(n2.NS, "link add top link eth0 type vlan id 7")

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -50,7 +50,7 @@ func newRack(t *testing.T, flags ...string) *rack {
 	r.Wire(r.n1.NS, "eth2", r.router, "to2")
 	r.Wire(r.router, "second", r.Switch(), "second")
 	r.Wire(r.router, "out", r.client, "eth0")
-	r.IP(r.Switch(), "link set second up master "+lan.Bridge)
+	r.IP(r.Switch(), "link set second up master "+demo.LANBridge)
 	r.address(r.router, map[string]string{"to1": "1.1", "to2": "2.1", "eth0": "3.1", "second": "3.3", "out": "4.1"})
 	r.address(r.n1.NS, map[string]string{"eth1": "1.2", "eth2": "2.2"})
 	r.address(r.n2.NS, map[string]string{"eth0": "3.2"})

@@ -20,7 +20,7 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/proxy/linkrpc"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
@@ -72,7 +72,7 @@ type stage struct {
 	node, outside *testns.NS
 	agent         *testbin.Process
 	client        *api.Client
-	proxy         *linkrpc.Client
+	proxy         *proxy.LinkClient
 }
 
 func newStage(t *testing.T, args ...string) *stage {
@@ -86,7 +86,7 @@ func newStage(t *testing.T, args ...string) *stage {
 	s.client, err = api.New(filepath.Join(s.dir, "varve.sock"))
 	s.Must(err)
 	t.Cleanup(s.client.Close)
-	s.proxy = linkrpc.NewClient(filepath.Join(s.dir, "dns.sock"))
+	s.proxy = proxy.NewLinkClient(filepath.Join(s.dir, "dns.sock"))
 	t.Cleanup(s.proxy.Close)
 	s.Wire(s.node, "uplink", s.outside, "eth0")
 	err = errors.Join(s.node.Do(func() error { return testns.SkipDAD("uplink") }), s.outside.Do(func() error { return testns.SkipDAD("eth0") }))

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/proxy/linkrpc"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/testkit/testns"
 	"github.com/varve-net/varve/internal/testkit/testwait"
 )
@@ -112,7 +112,7 @@ func TestLosses(t *testing.T) {
 			return err
 		},
 		"the sockets": func() error {
-			proxy := linkrpc.NewClient(filepath.Join(w.dir, "dns.sock"))
+			proxy := proxy.NewLinkClient(filepath.Join(w.dir, "dns.sock"))
 			defer proxy.Close()
 			_, err := proxy.Status(t.Context())
 			return errors.Join(err,

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -178,7 +178,7 @@ func TestOldOwnerFallsSilent(t *testing.T) {
 		s.remember(cutOff, mac2)
 	}
 	heal := func() {
-		connect(lan.Bridge)
+		connect(demo.LANBridge)
 		s.learns(cutOff, mac1)
 		s.answeredBy(cutOff, mac1)
 	}

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/varve-net/varve/internal/proxy/linkrpc"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/testkit/testcluster"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
@@ -22,7 +22,7 @@ const maxTrafficMiB = 256
 type trafficDrill struct {
 	drill
 	outside     *testcluster.Machine
-	proxy       *linkrpc.Client
+	proxy       *proxy.LinkClient
 	proxyPID    int
 	maxProxyMiB int
 }
@@ -38,7 +38,7 @@ func newTrafficDrill(t *testing.T, prepare ...func(*testcluster.Machine) error) 
 		k.Must(p(d.m))
 	}
 	k.Start(d.m, "--bpf-lb-sock=false", "--tofqdns-proxy-response-max-delay=10s") // the machine may be busy
-	d.proxy = linkrpc.NewClient(filepath.Join(d.m.Dir, "dns.sock"))
+	d.proxy = proxy.NewLinkClient(filepath.Join(d.m.Dir, "dns.sock"))
 	t.Cleanup(d.proxy.Close)
 	k.Eventually("the proxy runs", func(ctx context.Context) error {
 		status, err := d.proxy.Status(ctx)

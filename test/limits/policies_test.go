@@ -9,14 +9,13 @@ import (
 
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/stored"
 )
 
 func (c *cluster) applyPolicies(text string) error {
 	policies, _, err := policy.Parse("", []byte(text), policy.Options{})
 	for _, p := range policies {
 		if err == nil {
-			err = c.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: stored.Policy(p.Set)}})
+			err = c.append(eventpb.Role_ROLE_ADMIN, &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: policy.StoredPolicy(p.Set)}})
 		}
 	}
 	return err

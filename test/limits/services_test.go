@@ -5,12 +5,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
 func (c *cluster) applyServices(text string) error {
-	m, err := service.Parse("", []byte(text))
+	m, err := servicespec.Parse("", []byte(text))
 	if err == nil {
 		err = c.state.View().CheckVIPConfigs(m.Edge)
 	}

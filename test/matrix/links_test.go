@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
@@ -54,15 +54,15 @@ func (w *topology) connectNodes() {
 	}
 	for _, n := range w.nodes() {
 		gateway := routerAddrs
-		n.uplinks = []string{lan.Uplink}
+		n.uplinks = []string{demo.LANUplink}
 		if w.network == mixedMTUs && n == w.there {
-			w.ip(n.NS, "link delete %s", lan.Uplink)
-			gateway, n.addrs = w.link(w.router, n.Name, n.NS, lan.Uplink, 1)
+			w.ip(n.NS, "link delete %s", demo.LANUplink)
+			gateway, n.addrs = w.link(w.router, n.Name, n.NS, demo.LANUplink, 1)
 			n.Addr = n.addrs[0]
 		} else {
-			w.ip(n.NS, "link set %s mtu %d", lan.Uplink, w.linkMTU(n))
+			w.ip(n.NS, "link set %s mtu %d", demo.LANUplink, w.linkMTU(n))
 			w.ip(w.Switch(), "link set %s mtu %d", n.Port(), w.linkMTU(n))
-			w.addAddresses(n.NS, lan.Uplink, n.addrs)
+			w.addAddresses(n.NS, demo.LANUplink, n.addrs)
 		}
 		w.route(n.NS, "0.0.0.0/0", "::/0", gateway)
 		n.hops = []hop{{w.router, []dual{n.addrs}}}
@@ -86,7 +86,7 @@ func (w *topology) connectByLeaves() {
 	var leaves []dual
 	gateways := map[*node][]dual{}
 	for _, n := range w.nodes() {
-		w.ip(n.NS, "link delete %s; link set lo up; address add %s dev lo; address add %s dev lo", lan.Uplink, n.addrs[0], n.addrs[1])
+		w.ip(n.NS, "link delete %s; link set lo up; address add %s dev lo; address add %s dev lo", demo.LANUplink, n.addrs[0], n.addrs[1])
 	}
 	for i := range 2 {
 		name, uplink := fmt.Sprint("leaf", i+1), fmt.Sprint("eth", i)

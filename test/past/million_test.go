@@ -22,7 +22,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/internal/testkit/testseed"
 	"github.com/varve-net/varve/log"
@@ -136,7 +136,7 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 	}
 	next, stop := iter.Pull2(m.From(0))
 	defer stop()
-	last, group := log.Revision(0), restore.Group{}
+	last, group := log.Revision(0), restoreplan.Group{}
 	err := archive.History.Read(t.Context(), 1, w.head, func(r log.Record) error {
 		e, err := eventOf(&r, next)
 		if err != nil {
@@ -151,7 +151,7 @@ func walkAll(t *testing.T, archive *past.Archive, m genhistory.Mix, questions []
 		if err := simple.apply(r.Revision, e); err != nil {
 			return err
 		}
-		if now := restore.GroupOf(&r); !now.Same(group) {
+		if now := restoreplan.GroupOf(&r); !now.Same(group) {
 			group, w.groupBegan = now, r.Revision
 		}
 		for i, q := range questions {

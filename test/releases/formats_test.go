@@ -100,7 +100,7 @@ var stores = []store{
 	{name: "gaps", path: `gaps\.json`, read: (*reader).json, goType: "internal/reconcile.gap", rare: true},
 	{name: "jetstream", path: `jetstream\.json`, read: (*reader).json, goType: "internal/jetstream.memory", rare: true},
 	{name: "upgrade", path: `upgrade\.json`, read: (*reader).upgradeMark, goType: "internal/upgrades.mark", rare: true},
-	{name: "fallback", path: `fallback\.json`, read: (*reader).json, goType: "internal/service/fallback.stored", rare: true},
+	{name: "fallback", path: `fallback\.json`, read: (*reader).json, goType: "internal/service.stored", rare: true},
 	{name: "API servers", path: `apiservers\.json`, read: (*reader).json, rare: true},
 	{name: "archive alive", path: `archive/varve-archive-1/alive`, read: (*reader).json, goType: "internal/archive.alive"},
 	{name: "archive log", path: logObject + `\.records`, read: compressed((*reader).archived), goType: "internal/archive.header"},

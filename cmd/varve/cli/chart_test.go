@@ -23,8 +23,7 @@ import (
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/setting"
-	"github.com/varve-net/varve/internal/proxy/process"
-	"github.com/varve-net/varve/internal/proxy/proxyfeature"
+	"github.com/varve-net/varve/internal/proxy"
 )
 
 const chartDir = "../../../deploy/helm/varve"
@@ -138,7 +137,7 @@ func checkPod(t *testing.T, output string) (flags []string) {
 
 func proxyFlags() *pflag.FlagSet {
 	cmd := new(cobra.Command)
-	new(proxyfeature.ProcessFlags).AddAll(cmd, new(process.Config), "")
+	new(proxy.ProcessFlags).AddAll(cmd, new(proxy.ProcessConfig), "")
 	return cmd.Flags()
 }
 

@@ -17,7 +17,7 @@ import (
 	v1c "github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/kit/cli/contexts"
+	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -106,8 +106,8 @@ func TestContexts(t *testing.T) {
 	says(t, exit.Yes, "context prod deleted", "", "context", "delete", "prod")
 	says(t, exit.Yes, "*   local", "", "context", "list")
 
-	t.Setenv(contexts.ServerEnv, address)
-	t.Setenv(contexts.CredentialEnv, credential)
+	t.Setenv(connection.ServerEnv, address)
+	t.Setenv(connection.CredentialEnv, credential)
 	says(t, exit.Yes, "lockdown", "", "policy", "list")
 }
 
@@ -125,7 +125,7 @@ func TestWrongServerIsNamed(t *testing.T) {
 	if err := trust.Save(credential, bundle(t, home, "anna")); err != nil {
 		t.Fatal(err)
 	}
-	t.Setenv(contexts.CredentialEnv, credential)
+	t.Setenv(connection.CredentialEnv, credential)
 	address := f.listen(t, abroad)
 	says(t, exit.Failure, address+": its certificate was not issued by this cluster's authority", "", "policy", "list", "--server", address)
 	says(t, exit.Failure, "ask an admin for a new certificate", "", "policy", "list", "--server", address)
@@ -211,7 +211,7 @@ func TestOpenContextFollowsItsFile(t *testing.T) {
 	}
 	add("old")
 	warnings := 0
-	_, credentials, err := contexts.Open("prod", "", func(error) { warnings++ })
+	_, credentials, err := connection.OpenContexts("prod", "", func(error) { warnings++ })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/proxy/dns/wire"
-	"github.com/varve-net/varve/internal/proxy/process"
 )
 
-func runDNSProxyWith(t *testing.T, args ...string) (process.Config, result) {
+func runDNSProxyWith(t *testing.T, args ...string) (proxy.ProcessConfig, result) {
 	t.Helper()
-	var cfg process.Config
-	defer func(run func(context.Context, process.Config) error) { runDNSProxy = run }(runDNSProxy)
-	runDNSProxy = func(_ context.Context, c process.Config) error {
+	var cfg proxy.ProcessConfig
+	defer func(run func(context.Context, proxy.ProcessConfig) error) { runDNSProxy = run }(runDNSProxy)
+	runDNSProxy = func(_ context.Context, c proxy.ProcessConfig) error {
 		cfg = c
 		return nil
 	}

@@ -22,8 +22,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/node"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/proxy/dns"
-	"github.com/varve-net/varve/internal/proxy/process"
 )
 
 // sandbox runs examples without an effect. Commands run with --log, so the API's real handlers answer within this
@@ -39,7 +39,7 @@ type sandbox struct {
 }
 
 func newSandbox(t *testing.T) *sandbox {
-	flows, err := filepath.Abs("../../../internal/ui/uicmd/incident/flows")
+	flows, err := filepath.Abs("../../../internal/ui/incident/flows")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func newSandbox(t *testing.T) *sandbox {
 	t.Setenv("NOTIFY_SOCKET", "")
 	keys := tempFile(t, "1 rfc4106(gcm(aes)) 0123456789abcdef0123456789abcdef01234567 128\n")
 	t.Cleanup(runtime.SetDefaultGOMAXPROCS) // the proxy raises it
-	t.Cleanup(func() { runAgent, runDNSProxy = agent.Run, process.Run })
+	t.Cleanup(func() { runAgent, runDNSProxy = agent.Run, proxy.RunProcess })
 	// Agent and proxy name all wrong settings at once. One wrong setting keeps them from starting.
 	runAgent = func(ctx context.Context, c node.Config) error {
 		c.Socket = ""
@@ -65,7 +65,7 @@ func newSandbox(t *testing.T) *sandbox {
 		}
 		return otherSettings(agent.Run(ctx, c), "socket")
 	}
-	runDNSProxy = func(ctx context.Context, c process.Config) error {
+	runDNSProxy = func(ctx context.Context, c proxy.ProcessConfig) error {
 		c.StateDir = ""
 		_, err := dns.Open(ctx, c.Config, nil)
 		return otherSettings(err, "state-dir")

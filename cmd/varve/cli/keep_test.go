@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/cmd/varve/internal/leftover"
+	"github.com/varve-net/varve/cmd/varve/internal/agentcmd"
 	"github.com/varve-net/varve/internal/kit/api/serving"
 )
 
@@ -179,7 +179,7 @@ func TestDeleteStateKeepsFilesOfUsers(t *testing.T) {
 	s := grownLog(t)
 	check := plant(t, s.path, "notes", "log/syslog", "dns/zones/example")
 	stay := 0
-	for _, l := range leftover.Files("", "", s.path, true) {
+	for _, l := range agentcmd.LeftoverFiles("", "", s.path, true) {
 		if l.Remove == nil {
 			stay++
 			continue

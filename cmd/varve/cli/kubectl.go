@@ -12,11 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/varve-net/varve/internal/bugtool/bugtoolcmd"
+	"github.com/varve-net/varve/internal/bugtool"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/namespaced"
 	"github.com/varve-net/varve/internal/kubernetes"
-	"github.com/varve-net/varve/internal/kubernetes/kubectl"
 	"github.com/varve-net/varve/internal/x/input"
 )
 
@@ -33,8 +32,8 @@ func RunKubectl(ctx context.Context, args []string, stdin io.Reader, stdout, std
 type plugin struct {
 	*app
 	stdin io.Reader
-	line  kubectl.Line
-	route kubectl.Route
+	line  kubernetes.KubectlLine
+	route kubernetes.KubectlRoute
 	// noCluster is the error of the kubeconfig. It matters only to commands that need the cluster.
 	noCluster error
 }
@@ -67,7 +66,7 @@ func (p *plugin) runLine(ctx context.Context, root *cobra.Command, args []string
 	if err := p.line.Parse(root, words); err != nil {
 		return exit.Usagef("%w", err)
 	}
-	p.route = kubectl.Route{Line: &p.line, Home: os.Getenv("VARVE_NAMESPACE"), Warn: p.out.Warn}
+	p.route = kubernetes.KubectlRoute{Line: &p.line, Home: os.Getenv("VARVE_NAMESPACE"), Warn: p.out.Warn}
 	defer p.route.Close()
 	namespace := namespaced.Default
 	p.route.Cluster, p.noCluster = kubernetes.NewKubectl(p.line.Flags)
@@ -114,7 +113,7 @@ func (p *plugin) runInPod(ctx context.Context, args []string, stdout io.Writer) 
 
 // bugtool collects in the pod, so that the archive is about the node, and writes it here.
 func (p *plugin) bugtool(ctx context.Context, args []string) error {
-	file := cmp.Or(p.line.Value("file"), bugtoolcmd.BugtoolFile(p.out.Now()))
+	file := cmp.Or(p.line.Value("file"), bugtool.BugtoolFile(p.out.Now()))
 	force := p.line.Value("force") == "true"
 	err := p.out.WriteFile(file, force, func(w io.Writer) error { return p.runInPod(ctx, append(args, "--file=-"), w) })
 	if err == nil && file != input.StdinPath {

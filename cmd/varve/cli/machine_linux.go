@@ -9,13 +9,13 @@ import (
 	"github.com/varve-net/varve/cmd/varve/internal/agentcmd"
 	"github.com/varve-net/varve/internal/agent"
 	"github.com/varve-net/varve/internal/kit/cli/output"
-	"github.com/varve-net/varve/internal/proxy/process"
+	"github.com/varve-net/varve/internal/proxy"
 )
 
 // Functions that run the agent and the DNS proxy. Tests replace them.
 var (
 	runAgent      = agent.Run
-	runDNSProxy   = process.Run
+	runDNSProxy   = proxy.RunProcess
 	enforceStored = agent.EnforceStored
 )
 

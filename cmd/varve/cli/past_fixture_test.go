@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -120,7 +120,7 @@ func storePast(t *testing.T) (p storedPast) {
 			Id: "123456", Kind: eventpb.CredentialKind_CERTIFICATE, Role: admin, Name: "anna", ExpiresUnixNs: expires,
 		}}},
 	)
-	parsed, err := service.Parse("test", []byte(storedServices))
+	parsed, err := servicespec.Parse("test", []byte(storedServices))
 	if err != nil {
 		t.Fatal(err)
 	}

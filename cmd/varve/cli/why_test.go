@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -60,7 +60,7 @@ func (s *story) allow(policy, app string, ports ...int) {
 func (s *story) serve(name string) {
 	const manifest = `{apiVersion: v1, kind: Service, metadata: {name: %s},
   spec: {clusterIP: 10.96.0.31, selector: {app: db}, ports: [{port: 80}]}}`
-	parsed, err := service.Parse("test", fmt.Appendf(nil, manifest, name))
+	parsed, err := servicespec.Parse("test", fmt.Appendf(nil, manifest, name))
 	if err != nil {
 		s.t.Fatal(err)
 	}

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/dataplane/internal/rowcount"
 )
 
 // BatchRows is the number of rows that one system call reads or writes. It is large enough
@@ -134,16 +133,16 @@ func DeleteWhere[K comparable, V any](all map[string]*ebpf.Map, name string, mat
 // Sync gives a small map exactly these rows, and reports whether it had to change
 // something. If a row cannot be written, the old rows stay.
 func Sync[K, V comparable](name string, m *ebpf.Map, want map[K]V) (wrote bool, err error) {
-	return sync(name, m, want, false)
+	return bpfmapSync(name, m, want, false)
 }
 
 // SyncPartly is like Sync, but also removes the old rows if the new ones cannot be written. So the next call finds
 // room in a map that was full.
 func SyncPartly[K, V comparable](name string, m *ebpf.Map, want map[K]V) (wrote bool, err error) {
-	return sync(name, m, want, true)
+	return bpfmapSync(name, m, want, true)
 }
 
-func sync[K, V comparable](name string, m *ebpf.Map, want map[K]V, partly bool) (wrote bool, err error) {
+func bpfmapSync[K, V comparable](name string, m *ebpf.Map, want map[K]V, partly bool) (wrote bool, err error) {
 	have, err := Rows[K, V](context.Background(), name, m)
 	if err != nil {
 		return false, err
@@ -166,6 +165,6 @@ func sync[K, V comparable](name string, m *ebpf.Map, want map[K]V, partly bool) 
 // CountedEmpty reports whether the kernel says that a map has no rows. It sums a counter of each CPU, so it can
 // be wrong for a moment while rows come and go. Use it only for work that is repeated.
 func CountedEmpty(m *ebpf.Map) bool {
-	rows, ok := rowcount.Of(m)
+	rows, ok := CountRows(m)
 	return ok && rows == 0
 }

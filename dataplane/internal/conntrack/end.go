@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/bpf/record"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
 	"github.com/varve-net/varve/dataplane/internal/sockdiag"
-	"github.com/varve-net/varve/dataplane/internal/tracked"
 )
 
 // End removes all that the node remembers about the traffic of some addresses: the connections of the proxies,
@@ -36,7 +35,7 @@ func (t *Table) End(last map[abi.Addr]uint32) error {
 		bpfmap.DeleteWhere(all, "origins", func(k *abi.OriginKey, v *abi.OriginValue) bool {
 			return addrs[k.Src] || addrs[k.Dst] || addrs[v.Addr]
 		}),
-		t.node.Do(func() error { return tracked.Delete(translated) }),
+		t.node.Do(func() error { return DeleteFromNetfilter(translated) }),
 		bpfmap.DeleteWhere(all, "ct4", ct4), bpfmap.DeleteWhere(all, "ct6", ct6), // their links lead nowhere until they are collected
 	)
 }

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/netfilter"
@@ -22,7 +21,7 @@ import (
 // LeftRoutes finds the agent's routing rules and routes, which it recognises by their form,
 // and the gateway addresses, which are in the record. others returns further rules of a family.
 func LeftRoutes(
-	ctx context.Context, node *netspace.Namespace, record Record, others func(family int) []iprule.Rule,
+	ctx context.Context, node *netspace.Namespace, record Record, others func(family int) []netspace.IPRule,
 ) (found []kernel.Leftover, err error) {
 	lo, err := node.Link("lo")
 	if err != nil || lo == nil {

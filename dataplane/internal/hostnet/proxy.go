@@ -10,7 +10,6 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 )
 
@@ -109,7 +108,7 @@ func (host *Host) RepairProxyRules(ctx context.Context, s Spec) (out []datapath.
 const MarkNotLooped = 0x8
 
 // ProxyRules send packets with the proxy's mark to the table that contains ProxyRoute.
-func ProxyRules(family int) []iprule.Rule {
-	lookup := iprule.Rule{Step: iprule.Lookup, Mark: abi.MarkToProxy, Mask: abi.MarkMask, Table: abi.ProxyTable}
-	return append(iprule.SkipSourceCheck(family, abi.MarkToProxy|MarkNotLooped, "lo"), lookup)
+func ProxyRules(family int) []netspace.IPRule {
+	lookup := netspace.IPRule{Step: netspace.Lookup, Mark: abi.MarkToProxy, Mask: abi.MarkMask, Table: abi.ProxyTable}
+	return append(netspace.SkipSourceCheck(family, abi.MarkToProxy|MarkNotLooped, "lo"), lookup)
 }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 )
@@ -151,4 +150,4 @@ func (x *ipvlanSlaves) claim(ctx context.Context) error {
 
 // NodeSlaveRule sends the node's own packets to its containers through its slave. It must not match other
 // packets: on the way from one namespace to another, the kernel forgets who sent them.
-var NodeSlaveRule = iprule.Rule{Step: iprule.Last, From: "lo", Table: abi.SlaveTable}
+var NodeSlaveRule = netspace.IPRule{Step: netspace.Last, From: "lo", Table: abi.SlaveTable}

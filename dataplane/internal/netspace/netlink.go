@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/internal/x/netdump"
 )
 
@@ -112,12 +111,12 @@ func (n *Namespace) Routes(ctx context.Context, family int, filter *netlink.Rout
 }
 
 // Rules returns the routing rules of a family.
-func (n *Namespace) Rules(family int) iprule.Table {
-	return iprule.Table{Handle: n.Handle, Family: family}
+func (n *Namespace) Rules(family int) IPRuleTable {
+	return IPRuleTable{Handle: n.Handle, Family: family}
 }
 
 // EnsureRules repairs routing rules, and returns what was wrong with them.
-func (n *Namespace) EnsureRules(ctx context.Context, family int, object string, rules ...iprule.Rule) (found []datapath.Drift, err error) {
+func (n *Namespace) EnsureRules(ctx context.Context, family int, object string, rules ...IPRule) (found []datapath.Drift, err error) {
 	changed, blocked, err := n.Rules(family).Ensure(ctx, rules...)
 	if changed {
 		found = append(found, datapath.Drift{Kind: datapath.DriftRoute, Object: object, What: "was missing, or behind a rule of another program"})

@@ -16,7 +16,6 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/dataplane/internal/iprule"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/fsm/rowvisits"
@@ -331,11 +330,11 @@ func (t *Tunnel) routeMarked(ctx context.Context, device netlink.Link, o Spec) (
 
 // Rules send packets with the tunnel's mark through the tunnel, whatever other routes there are. They do
 // the same for answers of the proxy to clients that came through the tunnel with a node's address.
-func Rules(family int) []iprule.Rule {
-	return append(iprule.SkipSourceCheck(family, abi.MarkByTunnel, datapath.OverlayDevice),
-		iprule.Rule{Step: iprule.Lookup, Mark: abi.MarkByTunnel, Mask: abi.MarkMask, Table: abi.TunnelTable},
-		iprule.Rule{
-			Step:  iprule.Lookup,
+func Rules(family int) []netspace.IPRule {
+	return append(netspace.SkipSourceCheck(family, abi.MarkByTunnel, datapath.OverlayDevice),
+		netspace.IPRule{Step: netspace.Lookup, Mark: abi.MarkByTunnel, Mask: abi.MarkMask, Table: abi.TunnelTable},
+		netspace.IPRule{
+			Step:  netspace.Lookup,
 			Mark:  abi.MarkFromProxy | abi.MarkTunnelled,
 			Mask:  abi.MarkMask | abi.MarkTunnelled,
 			Table: abi.TunnelTable,

@@ -13,7 +13,6 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane/internal/bpfmap"
-	"github.com/varve-net/varve/dataplane/internal/cgroups"
 	"github.com/varve-net/varve/dataplane/internal/kernel"
 	"github.com/varve-net/varve/dataplane/internal/netspace"
 	"github.com/varve-net/varve/dataplane/internal/sockprobe"
@@ -104,7 +103,7 @@ func (x *Accelerator) Set(containers []Container, root string) error {
 		return err
 	}
 	if x.programs == nil {
-		root, err := cgroups.Root(root)
+		root, err := kernel.CgroupRoot(root)
 		if err != nil {
 			return err
 		}

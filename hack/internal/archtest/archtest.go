@@ -50,28 +50,20 @@ var Pure = []Purity{
 	{"verdict", noWorld},
 	{"internal/l2/placement", noWorld},
 	{"bpf/abi", noWorld},
-	{"internal/x/nearest", noWorld},
-	{"internal/x/openapi", noWorld},
 	{"internal/x/phrase", noWorld},
+	{"internal/x/openapi", noWorld},
 	{"internal/x/selector", noWorld},
 	{"fsm/vip", noWorld},
 	{"api/findingpb", noWorld},
 	{"verdict/finding", onlyFormatsTimes()},
-	{"policy/isolation", noWorld},
-	{"policy/labelindex", noWorld},
 	{"dataplane/mtu", noWorld},
-	{"policy/policytext", noWorld},
-	{"policy/portless", noWorld},
-	{"fsm/setname", noWorld},
-	{"policy/stored", noWorld},
-	{"verdict/targetport", noWorld},
 	{"internal/bgp/plan", noWorld},
-	{"internal/service/fitness", noWorld},
+	{"internal/kit/fitness", noWorld},
 }
 
 // usedByPure are the packages of the module that pure ones may import, although [Pure] does not check them.
 var usedByPure = []string{
-	"fsm/index", "fsm/recorded", "fsm/rowvisits", "internal/kit/speakerlink", "internal/x/input", "verdict/clusterport",
+	"fsm/index", "fsm/recorded", "fsm/rowvisits", "internal/kit/speakerlink", "internal/x/input",
 }
 
 // Imports has the imports of all packages in a module, by the package's folder; "" is the root. Tests and

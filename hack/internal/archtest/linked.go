@@ -28,7 +28,7 @@ var Banned = []Ban{
 	{
 		Prefixes: []string{Module + "/internal/testkit/", "net/http/httptest", "pgregory.net/rapid", "github.com/google/go-cmp", "testing/"},
 		Reason: "users must not get test code or ways to inject faults; " +
-			"what the demo shares with tests is in internal/x/netns and internal/demo/lan",
+			"what the demo shares with tests is in internal/x/netns and internal/demo",
 	},
 	{
 		Prefixes: []string{"testing"},

@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/cli/bpfmaps"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
@@ -79,15 +78,15 @@ func showAt(out *output.Printer, r *varvev1.AuditAtResponse, summary bool) {
 			name string
 			show func(*output.Printer, *varvev1.DumpResponse)
 		}{
-			{"Endpoints", bpfmaps.ShowEndpointMap}, {"IP cache", bpfmaps.ShowIPCache},
-			{"Classes", bpfmaps.ShowClasses}, {"Policy", bpfmaps.ShowPolicyMap}, {"Names", bpfmaps.ShowFQDNMap},
+			{"Endpoints", render.ShowEndpointMap}, {"IP cache", render.ShowIPCache},
+			{"Classes", render.ShowClasses}, {"Policy", render.ShowPolicyMap}, {"Names", render.ShowFQDNMap},
 		} {
 			heading(out, show.name)
 			show.show(out, r.Rows)
 		}
 		for _, t := range r.Rows.GetTables() {
 			heading(out, t.Title)
-			bpfmaps.ShowTable(out, t)
+			render.ShowTable(out, t)
 		}
 		return
 	}

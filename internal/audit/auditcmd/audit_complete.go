@@ -8,9 +8,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/api"
-	"github.com/varve-net/varve/internal/kit/cli/bpfmaps"
 	"github.com/varve-net/varve/internal/kit/cli/complete"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
+	"github.com/varve-net/varve/internal/kit/cli/render"
 )
 
 // completeRow completes the name of a map, and then a key in that map.
@@ -18,7 +18,7 @@ func completeRow(conn *connection.Connection) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 		switch len(args) {
 		case 0:
-			return bpfmaps.Logged, cobra.ShellCompDirectiveNoFileComp
+			return render.LoggedBPFMaps, cobra.ShellCompDirectiveNoFileComp
 		case 1:
 			return complete.Values(conn, cmd, prefix, rowKeys(args[0]))
 		}
@@ -29,14 +29,14 @@ func completeRow(conn *connection.Connection) cobra.CompletionFunc {
 // rowKeys returns the keys of a map's rows that are a single word, each with a description.
 func rowKeys(table string) complete.Source {
 	return func(ctx context.Context, c *api.Client, _ *cobra.Command) ([]string, error) {
-		i := slices.IndexFunc(bpfmaps.All, func(m *bpfmaps.Map) bool { return m.Name == table && m.Keys != nil })
+		i := slices.IndexFunc(render.BPFMaps, func(m *render.BPFMap) bool { return m.Name == table && m.Keys != nil })
 		if i < 0 {
 			return nil, nil
 		}
-		resp, err := c.Datapath.Dump(ctx, connect.NewRequest(bpfmaps.All[i].Request()))
+		resp, err := c.Datapath.Dump(ctx, connect.NewRequest(render.BPFMaps[i].Request()))
 		if err != nil {
 			return nil, err
 		}
-		return bpfmaps.All[i].Keys(resp.Msg), nil
+		return render.BPFMaps[i].Keys(resp.Msg), nil
 	}
 }

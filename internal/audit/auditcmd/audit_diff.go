@@ -10,15 +10,14 @@ import (
 
 	"github.com/varve-net/varve/api"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/cli/bpfmaps"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/human"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
-	"github.com/varve-net/varve/internal/restore/stateapi"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/x/phrase"
 )
 
 // diffLimit is how many rows of each kind a table shows if --limit is not given.
@@ -83,15 +82,15 @@ ids, is shown only if --kind names it. Moments are
 	flags := cmd.Flags()
 	flags.StringSliceVar(&req.Parts, "part", nil, "only these parts: events, state, tables")
 	flags.StringSliceVar(&req.Kinds, "kind", nil, "only these kinds of events, such as policy-set, and of rows of the state, such as policy")
-	flags.StringSliceVar(&req.Maps, "map", nil, "only these maps: "+strings.Join(bpfmaps.Logged, ", "))
+	flags.StringSliceVar(&req.Maps, "map", nil, "only these maps: "+strings.Join(render.LoggedBPFMaps, ", "))
 	flags.StringVar(&req.Node, "node", "", "show the tables of this node (default the one that answers)")
 	flags.Uint64Var(&req.Limit, "limit", 0, fmt.Sprintf("show at most this many rows of each kind (default all; in a table %d)", diffLimit))
 	fixed := func(flag string, values []string) {
 		_ = cmd.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
 	}
 	fixed("part", []string{"events", "state", "tables"})
-	fixed("kind", append(render.KindNames(), stateapi.Kinds()...))
-	fixed("map", bpfmaps.Logged)
+	fixed("kind", append(render.KindNames(), restore.StateKinds()...))
+	fixed("map", render.LoggedBPFMaps)
 	return out.WithFlag(cmd)
 }
 
@@ -267,9 +266,9 @@ revision. Maps and keys are as "varve bpf MAP list" prints them:
 		ValidArgsFunction: completeRow(conn),
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
 			req.Map, req.Key = args[0], args[1:]
-			if !slices.Contains(bpfmaps.Logged, req.Map) {
+			if !slices.Contains(render.LoggedBPFMaps, req.Map) {
 				return exit.Usagef("map %q: give one of %s%s",
-					req.Map, strings.Join(bpfmaps.Logged, ", "), nearest.Hint(req.Map, slices.Values(bpfmaps.Logged)))
+					req.Map, strings.Join(render.LoggedBPFMaps, ", "), phrase.Hint(req.Map, slices.Values(render.LoggedBPFMaps)))
 			}
 			resp, err := c.Audit.Provenance(cmd.Context(), connect.NewRequest(&req))
 			if err != nil {

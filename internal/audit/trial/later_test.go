@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -40,7 +40,7 @@ func TestUndoKeepingLaterIsTheCommand(t *testing.T) {
 	}
 	now, accepted := state.View(), 0
 	for chosen := 1; chosen < 1<<len(history.Changes); chosen++ {
-		req := restore.Request{Alone: true, KeepLater: true}
+		req := restoreplan.Request{Alone: true, KeepLater: true}
 		var changes []*Change
 		for i := len(history.Changes) - 1; i >= 0; i-- {
 			if c := history.Changes[i]; chosen>>i&1 == 1 {
@@ -49,8 +49,8 @@ func TestUndoKeepingLaterIsTheCommand(t *testing.T) {
 		}
 		s := New(now)
 		err := s.UndoKeepingLater(changes)
-		revert, refusal := restore.NewRevert(t.Context(), p, now, req)
-		if errors.Is(err, restore.ErrRefused) && errors.Is(refusal, restore.ErrRefused) {
+		revert, refusal := restoreplan.NewRevert(t.Context(), p, now, req)
+		if errors.Is(err, restoreplan.ErrRefused) && errors.Is(refusal, restoreplan.ErrRefused) {
 			continue
 		}
 		if err != nil || refusal != nil {
@@ -58,7 +58,7 @@ func TestUndoKeepingLaterIsTheCommand(t *testing.T) {
 		}
 		accepted++
 		want := revert.Changes[0]
-		if got := restore.ObjectOf(s.View(), want.Object().Stream); !restore.Same(got, want.To) {
+		if got := restoreplan.ObjectOf(s.View(), want.Object().Stream); !restoreplan.Same(got, want.To) {
 			t.Errorf("%v: got %v, want %v", req.Revisions, got, want.To)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

@@ -11,9 +11,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testcost"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/log/eventpb"
@@ -42,7 +42,7 @@ func newCluster(t interface{ Fatal(...any) }, manifests ...string) cluster {
 
 func (c cluster) apply(manifests ...string) {
 	for _, text := range manifests {
-		m, err := service.Parse("test", []byte(text))
+		m, err := servicespec.Parse("test", []byte(text))
 		if err != nil {
 			c.T.Fatal(err)
 		}

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service/fitness"
 )
 
 // Moment has what decides which nodes of a configuration announce an address.

@@ -11,7 +11,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/exportfile"
+	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/subscription"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -48,7 +48,7 @@ func (s *Service) Export(
 	}); err != nil {
 		return err
 	}
-	out := &exportfile.Chunks{Send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}
+	out := &serving.Chunks{Send: func(b []byte) error { return stream.Send(&varvev1.ExportChunk{Data: b}) }}
 	if err := s.export(ctx, out, before, last, keep); err != nil {
 		if apierr.As(err) != nil {
 			return err

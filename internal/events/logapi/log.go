@@ -16,12 +16,12 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/backup/lastbackup"
+	"github.com/varve-net/varve/internal/backup"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/changes"
 	"github.com/varve-net/varve/internal/kit/api/convert"
-	"github.com/varve-net/varve/internal/kit/api/exportfile"
 	"github.com/varve-net/varve/internal/kit/api/membership"
+	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/api/states"
 	"github.com/varve-net/varve/internal/kit/fit"
 	"github.com/varve-net/varve/internal/kit/past"
@@ -65,8 +65,8 @@ type Service struct {
 	Writer        *changes.Writer
 	Fit           *fit.Checker
 	Witnesses     *witnesses.Checker
-	Files         *exportfile.Writer
-	Backups       lastbackup.Folder // empty: the server records none
+	Files         *serving.Writer
+	Backups       backup.LastBackupFolder // empty: the server records none
 	Logger        *slog.Logger
 
 	lost            lostPositions

@@ -9,7 +9,7 @@ import (
 	"connectrpc.com/connect"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/backup/lastbackup"
+	"github.com/varve-net/varve/internal/backup"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/log"
 )
@@ -29,7 +29,7 @@ func (s *Service) RecordBackup(
 	}
 	s.recordingBackup.Lock()
 	defer s.recordingBackup.Unlock()
-	made := lastbackup.Backup{Time: time.Now(), Revision: log.Revision(req.Msg.Revision), Place: req.Msg.Place, Keys: req.Msg.Keys}
+	made := backup.Last{Time: time.Now(), Revision: log.Revision(req.Msg.Revision), Place: req.Msg.Place, Keys: req.Msg.Keys}
 	if err := s.Backups.Save(made); err != nil {
 		return nil, connect.NewError(connect.CodeInternal, err)
 	}

@@ -8,11 +8,10 @@ import (
 
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/changes"
-	"github.com/varve-net/varve/internal/kit/api/credential"
-	"github.com/varve-net/varve/internal/kit/api/exportfile"
 	"github.com/varve-net/varve/internal/kit/api/health"
-	"github.com/varve-net/varve/internal/kit/api/linearize"
-	"github.com/varve-net/varve/internal/kit/api/staged"
+	"github.com/varve-net/varve/internal/kit/api/membership"
+	"github.com/varve-net/varve/internal/kit/api/middleware"
+	"github.com/varve-net/varve/internal/kit/api/serving"
 	"github.com/varve-net/varve/internal/kit/api/states"
 )
 
@@ -35,9 +34,9 @@ type API struct {
 	Access  access.Authenticator
 	States  *states.Reader
 	Writer  *changes.Writer
-	Guard   *linearize.Guard
-	Issuer  *credential.Issuer
-	Files   *exportfile.Writer
+	Guard   *middleware.Linearizer
+	Issuer  *membership.CredentialIssuer
+	Files   *serving.Writer
 	Checker *health.Checker
 	// HandlerFor returns the whole API with the rights of a peer. Only a running handler may call it.
 	HandlerFor func(*access.Peer) http.Handler
@@ -71,6 +70,6 @@ func (a *API) Handle(path string, h http.Handler) {
 func (a *API) List(names ...string) { a.ServiceNames = append(a.ServiceNames, names...) }
 
 // NewAppender returns an appender of staged changes, for one service.
-func (a *API) NewAppender() *staged.Appender {
-	return &staged.Appender{Writer: a.Writer, Admit: a.Admit, Logger: a.Logger}
+func (a *API) NewAppender() *changes.StagedAppender {
+	return &changes.StagedAppender{Writer: a.Writer, Admit: a.Admit, Logger: a.Logger}
 }

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/varve-net/varve/internal/kit/hostnet"
-	"github.com/varve-net/varve/internal/x/dnsprobe"
+	"github.com/varve-net/varve/internal/x/mark"
 )
 
 const (
@@ -34,11 +34,11 @@ type Namespace interface{ Do(func() error) error }
 // askDNS probes the DNS proxy over TCP and UDP.
 func askDNS(ctx context.Context, from Namespace, server netip.Addr) error {
 	to := netip.AddrPortFrom(server, dnsPort)
-	err := exchange(ctx, from, "tcp", to, append([]byte{0, byte(len(dnsprobe.Query))}, dnsprobe.Query...))
+	err := exchange(ctx, from, "tcp", to, append([]byte{0, byte(len(mark.DNSProbeQuery))}, mark.DNSProbeQuery...))
 	if err != nil {
 		return err
 	}
-	if err := exchange(ctx, from, "udp", to, []byte(dnsprobe.Query)); err != nil {
+	if err := exchange(ctx, from, "udp", to, []byte(mark.DNSProbeQuery)); err != nil {
 		return fmt.Errorf("%w over UDP", errNoWay) // the proxy has just answered
 	}
 	return nil

@@ -1,4 +1,4 @@
-package self
+package self_test
 
 import (
 	"context"
@@ -7,8 +7,9 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/cluster"
+	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/testkit/testlog"
-	"github.com/varve-net/varve/internal/witnesses/signer"
+	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -16,10 +17,11 @@ import (
 func TestAnnounceIsSilentWhenNothingChanged(t *testing.T) {
 	l, facts := testlog.Open(t)
 	id, logger := cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, slog.New(slog.DiscardHandler)
-	n, err := Announce(t.Context(), Config{Log: l, Facts: facts, Keys: signer.OpenKeys(t.TempDir(), id, logger), Finder: Finder{
-		Identity: id, NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
-		IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), IPv6Range: netip.MustParsePrefix("fd00:9::/64"), Logger: logger,
-	}})
+	n, err := self.Announce(t.Context(),
+		self.Config{Log: l, Facts: facts, Keys: witnesses.OpenKeys(t.TempDir(), id, logger), Finder: self.Finder{
+			Identity: id, NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
+			IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), IPv6Range: netip.MustParsePrefix("fd00:9::/64"), Logger: logger,
+		}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +50,7 @@ func TestAnotherMachineHadTheName(t *testing.T) {
 		t.Fatal(err)
 	}
 	for server, want := range map[string]bool{"before": true, "now": false} {
-		if _, ok := In(l.View(), cluster.Identity{Node: testlog.Node, ServerID: server}); ok != want {
+		if _, ok := self.In(l.View(), cluster.Identity{Node: testlog.Node, ServerID: server}); ok != want {
 			t.Errorf("server %q is the node: %t, want %t", server, ok, want)
 		}
 	}
@@ -68,21 +70,21 @@ func TestStartNeedsNeitherSpaceNorAKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	id, logger := cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, slog.New(slog.DiscardHandler)
-	c := Config{Log: l, Facts: facts, Keys: signer.OpenKeys(t.TempDir(), id, logger), Finder: Finder{
+	c := self.Config{Log: l, Facts: facts, Keys: witnesses.OpenKeys(t.TempDir(), id, logger), Finder: self.Finder{
 		Identity: id, NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
 		IPv4Range: netip.MustParsePrefix("10.9.0.0/24"), Logger: logger,
 	}}
-	if _, err := Announce(t.Context(), c); err != nil {
+	if _, err := self.Announce(t.Context(), c); err != nil {
 		t.Fatal(err)
 	}
-	c.Keys = signer.OpenKeys(t.TempDir(), id, logger)
+	c.Keys = witnesses.OpenKeys(t.TempDir(), id, logger)
 	facts.Log = refusingLog{log.ErrNotLeader}
-	if _, err := Announce(t.Context(), c); err != nil {
+	if _, err := self.Announce(t.Context(), c); err != nil {
 		t.Errorf("with a lost key and no leader: %v", err)
 	}
 	c.Zone = "new"
 	facts.Log = refusingLog{log.ErrNoSpace}
-	n, err := Announce(t.Context(), c)
+	n, err := self.Announce(t.Context(), c)
 	if err != nil {
 		t.Errorf("with a full disk: %v", err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/varve-net/varve/internal/x/input"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 )
 
 // Salvage returns the value of a setting that takes a path, after the command line or [Load] has failed. args is the
@@ -40,7 +40,7 @@ func find(flags *pflag.FlagSet, entries []entry, name string) string {
 		if e.name == name && e.value != "" {
 			return e.value
 		}
-		if flags.Lookup(e.name) == nil && nearest.Distance(strings.ToLower(e.name), name) <= maxMistakes {
+		if flags.Lookup(e.name) == nil && phrase.Distance(strings.ToLower(e.name), name) <= maxMistakes {
 			mistyped = cmp.Or(mistyped, e.value)
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/service"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -34,7 +34,7 @@ func (s *sim) usable(want string) {
 
 // bgp lets all nodes announce external addresses.
 func (s *sim) bgp() {
-	m, err := service.Parse("test", []byte(`
+	m, err := servicespec.Parse("test", []byte(`
 {apiVersion: cilium.io/v2, kind: CiliumBGPClusterConfig, metadata: {name: all},
  spec: {bgpInstances: [{name: i, localASN: 1, peers: [{name: p, peerAddress: 192.0.2.9, peerConfigRef: {name: c}}]}]}}
 ---

@@ -20,7 +20,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -196,7 +196,7 @@ func (s *sim) admin(e *eventpb.Event) { s.Helper(); s.event(eventpb.Role_ROLE_AD
 // policy sets the L2 policy "lan", with further fields of its spec.
 func (s *sim) policy(more string) {
 	s.Helper()
-	m, err := service.Parse("test",
+	m, err := servicespec.Parse("test",
 		[]byte("{apiVersion: cilium.io/v2alpha1, kind: CiliumL2AnnouncementPolicy, metadata: {name: lan}, spec: {externalIPs: true, "+more+"}}"))
 	if err != nil {
 		s.Fatal(err)

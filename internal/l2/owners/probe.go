@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/service/health"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/echo"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -137,5 +137,5 @@ func (k knock) close() {
 
 // probeBackend reports whether a backend accepts a connection.
 func probeBackend(ctx context.Context, backend netip.AddrPort) bool {
-	return health.Probe(ctx, health.Target{Addr: backend}) == nil
+	return service.HealthProbe(ctx, service.HealthTarget{Addr: backend}) == nil
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/bgp/plan"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"

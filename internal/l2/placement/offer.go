@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/rowvisits"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/kit/fitness"
 )
 
 // offer has the nodes that some policies give to their addresses.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/log/eventpb"
 )
 

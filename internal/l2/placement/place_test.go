@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service/fitness"
+	"github.com/varve-net/varve/internal/kit/fitness"
 )
 
 func address(i int, owner string, candidates []Candidate) Address {

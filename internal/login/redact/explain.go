@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/audit/answer"
+	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/tenant"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict/finding"
@@ -51,7 +51,7 @@ func explainReply(
 	if out.Why == nil && len(finding.In(findings, finding.Failure)) == 0 {
 		findings = append(findings, &finding.Finding{Kind: finding.NoAnswer})
 	}
-	answer.Explain(out, findings...)
+	audit.ExplainAnswer(out, findings...)
 	if out.Why == nil {
 		return out, nil
 	}

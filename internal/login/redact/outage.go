@@ -3,7 +3,7 @@ package redact
 import (
 	"cmp"
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/audit/answer"
+	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/tenant"
 	"slices"
 )
@@ -34,7 +34,7 @@ func outage(l *tenant.Limit, o *varvev1.Outage) *varvev1.Outage {
 			out.Cause = cmp.Or(out.Cause, e)
 		}
 	}
-	answer.Outage(out)
+	audit.OutageAnswer(out)
 	return out
 }
 

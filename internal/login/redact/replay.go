@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/gitops/applyplan"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
@@ -25,7 +25,7 @@ func checkReplay(l *tenant.Limit, req *varvev1.AuditReplayRequest) error {
 	if req.Correction != "" {
 		return access.Denied("correction: only a reader of the whole cluster may test one")
 	}
-	if err := s.checkFiles(applyplan.OfReplay(req)); err != nil {
+	if err := s.checkFiles(gitops.OfReplay(req)); err != nil {
 		return err
 	}
 	for i, pb := range req.Delete {
@@ -46,7 +46,7 @@ func (s sight) checkFiles(apply *varvev1.ApplyObjectsRequest) error {
 	if apply.Prune {
 		return access.Denied("prune: only a reader of the whole cluster may test that; name the policies with --delete")
 	}
-	folder, err := applyplan.Read(apply.Files, applyplan.Defaults{Namespace: apply.Namespace})
+	folder, err := gitops.ReadApplyInput(apply.Files, gitops.ApplyDefaults{Namespace: apply.Namespace})
 	if err != nil {
 		return apierr.FromFiles(err)
 	}
@@ -177,7 +177,7 @@ func missing(req *varvev1.AuditReplayRequest, what string) string {
 	inManifest := func(m *varvev1.ManifestFile) bool {
 		return strings.Contains(strings.ToLower(m.Text), strings.ToLower(header))
 	}
-	if isHeader && !slices.ContainsFunc(applyplan.OfReplay(req).Files, inManifest) {
+	if isHeader && !slices.ContainsFunc(gitops.OfReplay(req).Files, inManifest) {
 		return "a header"
 	}
 	return what

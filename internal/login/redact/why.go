@@ -6,7 +6,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/audit/answer"
+	"github.com/varve-net/varve/internal/audit"
 	"github.com/varve-net/varve/internal/kit/tenant"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/policy"
@@ -94,7 +94,7 @@ func why(l *tenant.Limit, w *varvev1.WhyResponse) *varvev1.WhyResponse {
 	if w.Name != nil && ownClient {
 		out.Name = s.name(w.Name)
 	}
-	answer.Complete(out)
+	audit.CompleteAnswer(out)
 	return out
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/gitops/folder"
+	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/conclude"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
@@ -40,7 +40,7 @@ type folderDiff struct {
 
 // Diff returns `varve diff`.
 func Diff(conn *connection.Connection, out *output.Printer) *cobra.Command {
-	var files folder.Flags
+	var files gitops.FolderFlags
 	var o diffOptions
 	cmd := &cobra.Command{
 		Use:   "diff DIR...",
@@ -92,7 +92,7 @@ func (d *folderDiff) answer() conclude.Answer {
 	return conclude.Answer{Final: true, Doubts: doubts}
 }
 
-func diffFolder(ctx context.Context, conn *connection.Connection, f *folder.Folder, o diffOptions) (*folderDiff, error) {
+func diffFolder(ctx context.Context, conn *connection.Connection, f *gitops.Folder, o diffOptions) (*folderDiff, error) {
 	c, err := conn.Dial(ctx)
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *folder.Fold
 		return nil, err
 	}
 	d := &folderDiff{plan: resp.Msg}
-	changed := slices.DeleteFunc(slices.Clone(d.plan.Objects), func(o *varvev1.AppliedObject) bool { return !folder.Changes(o) })
+	changed := slices.DeleteFunc(slices.Clone(d.plan.Objects), func(o *varvev1.AppliedObject) bool { return !gitops.FolderChanges(o) })
 	if len(changed) == 0 {
 		return d, nil
 	}
@@ -119,7 +119,7 @@ func diffFolder(ctx context.Context, conn *connection.Connection, f *folder.Fold
 		return nil, err
 	}
 	change.KnownOnly = o.knownOnly
-	change.Warnings = append(folder.Warnings(d.plan), change.Warnings...)
+	change.Warnings = append(gitops.FolderWarnings(d.plan), change.Warnings...)
 	change.Doubts = append(change.Doubts, beyondPolicy(changed)...)
 	d.connections = &diffReport{change: change}
 	d.connections.Result, err = policydiff.Compare(change.Input)
@@ -149,14 +149,14 @@ func beyondPolicy(changed []*varvev1.AppliedObject) []*finding.Finding {
 
 func (d *folderDiff) print(out *output.Printer) error {
 	if d.connections == nil {
-		folder.Warn(out, d.plan)
+		gitops.WarnOfFolder(out, d.plan)
 	}
 	switch out.Format {
 	case output.Table:
 		for _, line := range d.objectLines() {
 			fmt.Fprintln(out.Stdout, line)
 		}
-		fmt.Fprintf(out.Stdout, "Set %s: %s.\n", d.plan.Set, folder.Counts(d.plan.Objects))
+		fmt.Fprintf(out.Stdout, "Set %s: %s.\n", d.plan.Set, gitops.FolderCounts(d.plan.Objects))
 		if len(d.plan.Unmanaged) > 0 {
 			fmt.Fprintf(out.Stdout, "In no set, so no apply changes them: %s.\n", phrase.List(d.plan.Unmanaged, maxUnmanaged))
 		}
@@ -179,10 +179,10 @@ func (d *folderDiff) print(out *output.Printer) error {
 // objectLines has a line for each object that is not unchanged, and its diff.
 func (d *folderDiff) objectLines() (lines []string) {
 	for _, o := range d.plan.Objects {
-		if !folder.Changes(o) && o.Reason == "" {
+		if !gitops.FolderChanges(o) && o.Reason == "" {
 			continue
 		}
-		lines = append(lines, "# "+folder.Line(o))
+		lines = append(lines, "# "+gitops.FolderLine(o))
 		for line := range strings.Lines(o.Diff) {
 			lines = append(lines, human.Printable(strings.TrimSuffix(line, "\n")))
 		}
@@ -193,7 +193,7 @@ func (d *folderDiff) objectLines() (lines []string) {
 // objectsMarkdown lists the objects, those that are deleted first. The diffs follow if they all fit.
 func (d *folderDiff) objectsMarkdown() string {
 	var b markdown
-	fmt.Fprintf(&b, "### Objects of the set %s\n\n%s.\n\n", b.codeSpan(d.plan.Set), folder.Counts(d.plan.Objects))
+	fmt.Fprintf(&b, "### Objects of the set %s\n\n%s.\n\n", b.codeSpan(d.plan.Set), gitops.FolderCounts(d.plan.Objects))
 	if len(d.plan.Unmanaged) > 0 {
 		fmt.Fprintf(&b, "In no set, so no apply changes them: %s.\n\n", b.codeSpan(phrase.List(d.plan.Unmanaged, maxUnmanaged)))
 	}
@@ -205,7 +205,7 @@ func (d *folderDiff) objectsMarkdown() string {
 			case b.Len() > maxObjectsComment/2:
 				omitted++
 			default:
-				b.WriteString("- " + b.codeSpan(folder.Line(o)) + "\n")
+				b.WriteString("- " + b.codeSpan(gitops.FolderLine(o)) + "\n")
 			}
 		}
 	}

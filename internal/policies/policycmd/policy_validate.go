@@ -12,7 +12,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/gitops"
-	"github.com/varve-net/varve/internal/kit/api/findings"
+	"github.com/varve-net/varve/internal/kit/api/advice"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/fileargs"
@@ -104,7 +104,7 @@ func addTies(resp *varvev1.ValidatePolicyResponse, manifests []input.File, clust
 	var earlier []*policy.Policy
 	for _, m := range manifests {
 		policies, _, _ := policy.Parse(m.Name, m.Text, policy.Options{Cluster: cluster}) // resp has its problems
-		for _, w := range findings.Advice(m.Name, advise.Ties(policies, earlier)) {
+		for _, w := range advice.AdviceMessages(m.Name, advise.Ties(policies, earlier)) {
 			if !slices.ContainsFunc(resp.Warnings, func(have *varvev1.PolicyWarning) bool { return proto.Equal(have, w) }) {
 				resp.Warnings = append(resp.Warnings, w)
 			}
@@ -156,7 +156,7 @@ func validateOffline(manifests []input.File, cluster string) (*varvev1.ValidateP
 	return validateEach(manifests, func(m input.File) (*varvev1.ValidatePolicyResponse, error) {
 		policies, warnings, err := policy.Parse(m.Name, m.Text, policy.Options{Cluster: cluster})
 		resp := &varvev1.ValidatePolicyResponse{
-			Errors: append(findings.Errors(err), findings.TooLarge(m.Name, policies)...), Warnings: findings.Warnings(warnings),
+			Errors: append(advice.ErrorMessages(err), advice.TooLarge(m.Name, policies)...), Warnings: advice.WarningMessages(warnings),
 		}
 		if len(resp.Errors) > 0 {
 			slices.SortStableFunc(resp.Errors, func(x, y *varvev1.PolicyError) int { return cmp.Compare(x.Line, y.Line) })

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/cli/render"
-	"github.com/varve-net/varve/policy/portless"
+	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 )
 
@@ -54,7 +54,7 @@ denied if it reaches no backend, or if the DNS query for a name is refused.`,
   varve policy verdict --log incident.varve --from shop/web --to shop/db --port 5432 --at 4711`,
 		Args: cmdline.NoArgs,
 		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
-			_, isProtocol := portless.Parse(req.Port)
+			_, isProtocol := policy.ParsePortless(req.Port)
 			if !isProtocol && !strings.Contains(req.Port, "/") {
 				req.Port += "/tcp"
 			}

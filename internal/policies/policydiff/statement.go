@@ -70,7 +70,7 @@ type action struct {
 	tier            policy.Tier
 	section         policy.Section
 	isolates, audit bool
-	yields          bool // see package isolation
+	yields          bool // see package policy
 	port            string
 }
 

@@ -14,7 +14,6 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/proxy/dns/backlog"
 	"github.com/varve-net/varve/internal/proxy/dns/relay"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/journal"
@@ -26,7 +25,7 @@ type keeper struct {
 	cfg     *Config
 	maps    *bpf.Objects
 	journal *journal.Journal // gets its records from backlog; it holds its lock across syncs
-	backlog *backlog.Backlog
+	backlog *Backlog
 	rules   *atomic.Pointer[rules]
 	flush   func() // sends the answers that were released
 	metrics *Metrics

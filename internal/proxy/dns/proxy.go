@@ -18,7 +18,6 @@ import (
 
 	"github.com/varve-net/varve/bpf"
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/proxy/dns/backlog"
 	"github.com/varve-net/varve/internal/proxy/dns/relay"
 	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -105,7 +104,7 @@ func Open(ctx context.Context, cfg Config, metrics prometheus.Registerer) (_ *Pr
 	p.keeper.journal = p.journal
 	// The folder of the layout is removed together with the map `fqdn`.
 	pin := filepath.Join(cfg.PinDir, fmt.Sprintf("v%d", abi.Layout), "dns_backlog")
-	if p.keeper.backlog, err = backlog.Open(p.journal, pin, p.damaged, cfg.Logger); err != nil {
+	if p.keeper.backlog, err = OpenBacklog(p.journal, pin, p.damaged, cfg.Logger); err != nil {
 		return nil, err
 	}
 	if p.log, err = OpenLog(filepath.Join(cfg.StateDir, "log"), cfg.LogBytes); err != nil {

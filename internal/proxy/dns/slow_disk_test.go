@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/proxy/dns/backlog"
 	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/log/journal"
 )
@@ -45,7 +44,7 @@ func (n *node) hang() *hungDisk {
 	d := &hungDisk{Journal: n.journal, writing: make(chan struct{}), ended: make(chan struct{})}
 	d.begin, d.end = sync.OnceFunc(func() { close(d.writing) }), sync.OnceFunc(func() { close(d.ended) })
 	n.put(errors.Join(n.keeper.backlog.Flush(), n.keeper.backlog.Close()))
-	b, err := backlog.Open(d, n.backlogPin(), false, n.cfg.Logger)
+	b, err := OpenBacklog(d, n.backlogPin(), false, n.cfg.Logger)
 	n.put(err)
 	n.keeper.backlog = b
 	b.Resume()

@@ -113,7 +113,7 @@ func (s *stream) fill(limit int) error {
 
 var errTooLong = errors.New("too long")
 
-// headTooLong is the problem of a request whose head is larger than http1.MaxHead.
+// headTooLong is the problem of a request whose head is larger than MaxHead.
 const headTooLong = "the head is too long: over 64 KiB"
 
 // responseHeadTooLong is the same for the head of a response.

@@ -12,7 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -69,7 +68,7 @@ func (c *conn) serveHTTP1(ctx context.Context) {
 			s.record(x, 0)
 		}
 	}()
-	var head http1.Head
+	var head Head
 	s.header = head.Values
 	for {
 		err := s.request(ctx, &head)
@@ -106,7 +105,7 @@ var (
 
 // request reads, judges and forwards the next request, but not its response. It returns io.EOF if there is
 // none.
-func (s *session) request(ctx context.Context, h *http1.Head) error {
+func (s *session) request(ctx context.Context, h *Head) error {
 	if err := s.waitForRoom(); err != nil {
 		return err
 	}
@@ -128,7 +127,7 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 		if s.server == nil && ruling.audited() {
 			return s.tunnelUnparsed(ctx, &Entry{Time: start, Problem: err.Error()})
 		}
-		if malformed, ok := errors.AsType[http1.MalformedError](err); ok {
+		if malformed, ok := errors.AsType[MalformedError](err); ok {
 			return s.refuse(&Entry{Problem: malformed.Problem}, 400)
 		}
 		return s.refuse(&Entry{Problem: err.Error()}, 400)
@@ -216,10 +215,10 @@ func (s *session) request(ctx context.Context, h *http1.Head) error {
 
 // parseRequest parses a head into h, and returns the request without its headers. If it had to repair the head, the
 // server must get h instead of raw.
-func parseRequest(raw []byte, h *http1.Head) (asked policy.HTTPRequest, repaired bool, err error) {
-	if err = http1.ParseRequest(raw, h); err != nil {
+func parseRequest(raw []byte, h *Head) (asked policy.HTTPRequest, repaired bool, err error) {
+	if err = ParseRequest(raw, h); err != nil {
 		if raw = repairRequest(raw); raw != nil {
-			repaired, err = true, http1.ParseRequest(raw, h)
+			repaired, err = true, ParseRequest(raw, h)
 		}
 		if err != nil {
 			return asked, false, err
@@ -235,7 +234,7 @@ func parseRequest(raw []byte, h *http1.Head) (asked policy.HTTPRequest, repaired
 
 // wantsClose returns whether the client expects the connection to end after the response (RFC 9112, 9.3). The proxy's
 // own responses do not offer keep-alive to HTTP/1.0.
-func wantsClose(h *http1.Head) bool {
+func wantsClose(h *Head) bool {
 	return h.HTTP10 || strings.Contains(strings.ToLower(strings.Join(h.Values("connection"), ",")), "close")
 }
 
@@ -251,7 +250,7 @@ func (s *session) await() error {
 	}
 	idle(s.done != nil) // a new connection gets at least one request
 	defer idle(false)
-	return s.client.fill(http1.MaxHead)
+	return s.client.fill(MaxHead)
 }
 
 // waitForRoom waits until the client may send another request. It returns errLast if the server has ended.
@@ -286,7 +285,7 @@ func (s *session) tunnelUnparsed(ctx context.Context, e *Entry) error {
 }
 
 // cloneRequest copies a request, so that it stays valid when the memory of its head is used again.
-func cloneRequest(r policy.HTTPRequest, h *http1.Head) policy.HTTPRequest {
+func cloneRequest(r policy.HTTPRequest, h *Head) policy.HTTPRequest {
 	values := map[string][]string{}
 	for i := range h.Fields {
 		name := strings.ToLower(string(h.Fields[i].Name))
@@ -314,11 +313,11 @@ func (s *session) readHead(from *stream) (int, error) {
 		if n := headSize(rest[searched:]); n > 0 {
 			return searched + n, nil
 		}
-		if len(rest) >= http1.MaxHead {
+		if len(rest) >= MaxHead {
 			return 0, errTooLong
 		}
 		searched = max(0, len(rest)-3)
-		if err := from.fill(http1.MaxHead); err != nil {
+		if err := from.fill(MaxHead); err != nil {
 			if errors.Is(err, io.EOF) && len(rest) > 0 {
 				err = io.ErrUnexpectedEOF
 			}
@@ -328,13 +327,13 @@ func (s *session) readHead(from *stream) (int, error) {
 }
 
 // body passes on the body of a request. If to is nil, it reads the body and drops it.
-func (s *session) body(to *stream, h *http1.Head, head []byte) error {
+func (s *session) body(to *stream, h *Head, head []byte) error {
 	return s.pass(to, s.client, h, 0, head, false)
 }
 
 // pass passes on a message: its head and its body. head is a changed head; nil: the next size bytes of from.
 // toEnd says that a body without a length ends with the connection.
-func (s *session) pass(to, from *stream, h *http1.Head, size int, head []byte, toEnd bool) error {
+func (s *session) pass(to, from *stream, h *Head, size int, head []byte, toEnd bool) error {
 	write := func(b []byte) error {
 		if to == nil || len(b) == 0 {
 			return nil
@@ -351,7 +350,7 @@ func (s *session) pass(to, from *stream, h *http1.Head, size int, head []byte, t
 		return s.passChunks(write, from, size)
 	}
 	left := max(0, h.Length)
-	if h.Length == http1.NoLength && toEnd {
+	if h.Length == NoLength && toEnd {
 		if err := write(from.rest()); err != nil {
 			return err
 		}
@@ -384,7 +383,7 @@ func (s *session) pass(to, from *stream, h *http1.Head, size int, head []byte, t
 }
 
 func (s *session) passChunks(write func([]byte) error, from *stream, size int) error {
-	chunks := http1.Chunks{Lenient: from != s.client}
+	chunks := Chunks{Lenient: from != s.client}
 	for {
 		rest := from.rest()
 		n, done, err := chunks.Next(rest[size:])

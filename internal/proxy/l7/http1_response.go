@@ -6,7 +6,6 @@ import (
 	"io"
 	"time"
 
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/policy"
 )
@@ -69,7 +68,7 @@ const lingerTime = time.Second
 // readServer passes on responses until the server ends.
 func (s *session) readServer() {
 	defer close(s.done)
-	var head http1.Head
+	var head Head
 	for {
 		switch err := s.response(&head); {
 		case err == nil:
@@ -87,7 +86,7 @@ func (s *session) readServer() {
 }
 
 // response passes on the next response. It returns errLast if the server has closed the connection normally.
-func (s *session) response(h *http1.Head) error {
+func (s *session) response(h *Head) error {
 	size, err := s.readHead(s.server)
 	switch {
 	case errors.Is(err, io.EOF):
@@ -99,10 +98,10 @@ func (s *session) response(h *http1.Head) error {
 	}
 	var head []byte // nil: unchanged
 	var drop, more []string
-	if raw := s.server.rest()[:size]; http1.ParseResponse(raw, h) != nil {
+	if raw := s.server.rest()[:size]; ParseResponse(raw, h) != nil {
 		var codings string
 		head, codings = repairResponse(raw)
-		if err := http1.ParseResponse(head, h); err != nil {
+		if err := ParseResponse(head, h); err != nil {
 			return s.badResponse(err)
 		}
 		if codings != "" {
@@ -132,7 +131,7 @@ func (s *session) response(h *http1.Head) error {
 	if !h.HasBody(x.method) {
 		h.Chunked, h.Length = false, 0
 	}
-	toEnd := h.Length == http1.NoLength && !h.Chunked
+	toEnd := h.Length == NoLength && !h.Chunked
 	if x.entry != nil {
 		x.entry.LatencyNS = time.Since(x.start).Nanoseconds()
 	}
@@ -247,7 +246,7 @@ func denial(method string, last bool) []byte {
 		reply = deniedLast
 	}
 	if method == "HEAD" {
-		return reply[:http1.Size(reply)]
+		return reply[:Size(reply)]
 	}
 	return reply
 }

@@ -13,8 +13,6 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
-
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 )
 
 // preface is the beginning of an HTTP/2 connection.
@@ -62,7 +60,7 @@ func newH2Conn(s *stream) *h2Conn {
 	h := &h2Conn{in: source{Reader: io.MultiReader(bytes.NewReader(bytes.Clone(s.rest())), s)}, out: bufio.NewWriterSize(s, bufferSize)}
 	s.use(len(s.rest()))
 	h.Framer = http2.NewFramer(h.out, bufio.NewReaderSize(&h.in, bufferSize))
-	h.ReadMetaHeaders, h.MaxHeaderListSize = hpack.NewDecoder(4096, nil), http1.MaxHead
+	h.ReadMetaHeaders, h.MaxHeaderListSize = hpack.NewDecoder(4096, nil), MaxHead
 	h.SetMaxReadFrameSize(largestFrame)
 	h.SetReuseFrames()
 	h.enc = hpack.NewEncoder(&h.block)
@@ -105,13 +103,13 @@ type call struct {
 	exchange
 	status                   int
 	clientEnded, serverEnded bool
-	left                     int64 // remaining bytes of the body; http1.NoLength: unknown
+	left                     int64 // remaining bytes of the body; NoLength: unknown
 }
 
 // take counts bytes of the body. It returns false if the body is not as long as the request says. A later
 // proxy that converts it to HTTP/1 could otherwise send the rest as another request.
 func (x *call) take(n int, end bool) bool {
-	if x.left == http1.NoLength {
+	if x.left == NoLength {
 		return true
 	}
 	x.left -= int64(n)

@@ -8,7 +8,6 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 	"github.com/varve-net/varve/policy"
 )
 
@@ -115,16 +114,16 @@ func (s *h2Session) deny(f *http2.MetaHeadersFrame) error {
 }
 
 // lengthOf returns the length of the body according to the request's headers. It returns less than
-// http1.NoLength if they are invalid.
+// NoLength if they are invalid.
 func lengthOf(f *http2.MetaHeadersFrame) int64 {
-	length := int64(http1.NoLength)
+	length := int64(NoLength)
 	for _, x := range f.RegularFields() {
 		if x.Name != "content-length" {
 			continue
 		}
 		n, err := strconv.ParseUint(x.Value, 10, 62)
-		if err != nil || length != http1.NoLength {
-			return http1.NoLength - 1
+		if err != nil || length != NoLength {
+			return NoLength - 1
 		}
 		length = int64(n)
 	}

@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 )
 
 func TestLimitsOfAHead(t *testing.T) {
@@ -19,7 +17,7 @@ func TestLimitsOfAHead(t *testing.T) {
 	}
 	ofFields := func(n int) string { return start + strings.Repeat("a: b\r\n", n-1) + "\r\n" }
 	for _, c := range []struct{ head, want string }{
-		{ofSize(http1.MaxHead), "200"}, {ofSize(http1.MaxHead + 1), "431"}, {ofFields(1000), "200"}, {ofFields(1001), "400"},
+		{ofSize(MaxHead), "200"}, {ofSize(MaxHead + 1), "431"}, {ofFields(1000), "200"}, {ofFields(1001), "400"},
 	} {
 		if got := k.raw(c.head); !strings.HasPrefix(got, "HTTP/1.1 "+c.want) {
 			t.Errorf("a head of %d bytes gets %.100q, want %s", len(c.head), got, c.want)

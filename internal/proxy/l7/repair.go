@@ -7,8 +7,6 @@ import (
 	"bytes"
 	"slices"
 	"strings"
-
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 )
 
 // headSize returns the length of the head at the beginning of b, or 0 if it is incomplete. Lines may end in LF alone.
@@ -56,7 +54,7 @@ func repairResponse(head []byte) (repaired []byte, codings string) {
 	for _, line := range lines[1:] {
 		name, value, ok := strings.Cut(line, ":")
 		name = strings.TrimRight(name, " ")
-		if !ok || !http1.IsToken([]byte(name)) {
+		if !ok || !IsToken([]byte(name)) {
 			continue
 		}
 		switch strings.ToLower(name) {

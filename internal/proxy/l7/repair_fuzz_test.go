@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-
-	"github.com/varve-net/varve/internal/proxy/l7/http1"
 )
 
 // A repaired head that the strict parser accepts is one head. net/http finds the same status and the same end of the body in it.
@@ -24,8 +22,8 @@ func FuzzRepairResponse(f *testing.F) {
 		if strings.ContainsAny(strings.TrimSuffix(codings, "\r\n"), "\r\n") {
 			t.Errorf("the codings %q are more than one line", codings)
 		}
-		var h http1.Head
-		if http1.ParseResponse(repaired, &h) != nil {
+		var h Head
+		if ParseResponse(repaired, &h) != nil {
 			return
 		}
 		if size := headSize(repaired); size != len(repaired) {

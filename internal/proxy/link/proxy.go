@@ -13,7 +13,7 @@ import (
 // ErrOtherNode says that the proxy belongs to another node or another cluster.
 var ErrOtherNode = errors.New("the DNS proxy is of another node")
 
-// Proxy has the calls from the agent to the proxy. Package dns implements it, and package internal/proxy/linkrpc carries
+// Proxy has the calls from the agent to the proxy. Package dns implements it, and package internal/proxy carries
 // the calls over the proxy's unix socket. It is safe for concurrent use.
 type Proxy interface {
 	// Status returns the proxy's state. It can be called at any time, and returns at once.

@@ -19,7 +19,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/flows/flowcontext"
 )
 
 // podWithin is how long after its first packets Kubernetes may report the address of a pod.
@@ -38,14 +37,14 @@ type intake struct {
 	guessedName string
 	otherDrops  map[flow.DropReason]uint64 // counts the drops that the record lacks
 
-	tracker     *flowcontext.Tracker
+	tracker     *flows.ContextTracker
 	connections connections
 	unnamed     []waiter // their pods are not in the log yet
 	refused     map[tuple]bool
 }
 
 func newIntake(observe func(flows.Flow, int), viewsAt func(context.Context, int64) []fsm.View, names *names) *intake {
-	in := &intake{observe: observe, viewsAt: viewsAt, names: names, tracker: flowcontext.New(recorded.Node)}
+	in := &intake{observe: observe, viewsAt: viewsAt, names: names, tracker: flows.NewContextTracker(recorded.Node)}
 	in.refused, in.otherDrops = map[tuple]bool{}, map[flow.DropReason]uint64{}
 	return in
 }

@@ -24,7 +24,6 @@ import (
 	"github.com/varve-net/varve/internal/flows"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/server"
-	"github.com/varve-net/varve/internal/server/nokernel"
 	"github.com/varve-net/varve/internal/x/socket"
 	"github.com/varve-net/varve/internal/x/version"
 	"github.com/varve-net/varve/log"
@@ -93,8 +92,8 @@ func Serve(ctx context.Context, c Config) (*Server, error) {
 	}
 	own := server.Config{
 		Listener: s.pairs, Cluster: archive.Cluster, Node: node, Info: info,
-		Log: archivedLog{archive, view}, Projector: projector{archive, view, node}, Endpoints: nokernel.Endpoints{Err: errArchive},
-		Kernel: nokernel.Kernel{Err: errNoKernel}, Monitor: nokernel.Kernel{Err: errNoKernel}, Past: archive.Past, Flows: recorded, Archive: true, Logger: c.Logger,
+		Log: archivedLog{archive, view}, Projector: projector{archive, view, node}, Endpoints: server.NoEndpoints{Err: errArchive},
+		Kernel: server.NoKernel{Err: errNoKernel}, Monitor: server.NoKernel{Err: errNoKernel}, Past: archive.Past, Flows: recorded, Archive: true, Logger: c.Logger,
 	}
 	if nodes != nil {
 		own.OtherNodes = nodes.others(serving, own)

@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/stored"
 )
 
 // Node is the node whose tables benchmarks use.
@@ -134,7 +133,7 @@ func (g *Cluster) SetPolicies(yaml string) error {
 // SetParsed applies policies.
 func (g *Cluster) SetParsed(policies []*policy.Policy) error {
 	for _, p := range policies {
-		if err := g.admin(&eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: stored.Policy(p.Set)}}); err != nil {
+		if err := g.admin(&eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: policy.StoredPolicy(p.Set)}}); err != nil {
 			return err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -115,7 +115,7 @@ func (w *kindsWriter) restore() { w.restorer(w.stage()) }
 // restoreObjects restores all objects of an earlier state, in parts or in one event.
 func (w *kindsWriter) restoreObjects() {
 	source := pick(w, w.Views[max(1, len(w.Views)-40):]...)
-	plan := restore.NewPlan(w.view(), restore.Changes(w.view(), source), restore.Options{})
+	plan := restoreplan.NewPlan(w.view(), restoreplan.Changes(w.view(), source), restoreplan.Options{})
 	for _, e := range fsm.ObjectEvents(plan.Event(fmt.Sprintf("%032x", len(w.Views)), source), pick(w, 2000, 100_000)) {
 		w.restorer(e)
 	}
@@ -123,11 +123,11 @@ func (w *kindsWriter) restoreObjects() {
 
 // applyObjects puts some objects into a set, as an apply does with those that it finds unchanged.
 func (w *kindsWriter) applyObjects() {
-	var plan restore.Plan
+	var plan restoreplan.Plan
 	set := pick(w, "default", "shop")
 	for o := range w.view().Objects() {
 		if pick(w, true, false, false) && !slices.Equal(o.Sets, []string{set}) {
-			plan.Changes = append(plan.Changes, restore.Change{
+			plan.Changes = append(plan.Changes, restoreplan.Change{
 				From: o,
 				To:   &eventpb.Object{Kind: o.Kind, Stream: o.Stream, Value: o.Value, Sets: []string{set}},
 			})

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service"
+	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -26,7 +26,7 @@ func (w *kindsWriter) setService(i int) {
 		port += ", targetPort: " + pick(w, "80", "80", "8080", "http")
 	}
 	if !w.oneIn(3) {
-		annotations += ", " + service.AnnotationHealthCheck + ": tcp"
+		annotations += ", " + servicespec.AnnotationHealthCheck + ": tcp"
 	}
 	clusterIP := pick(w, fmt.Sprintf("clusterIP: 10.96.0.%d, ", 100+i),
 		fmt.Sprintf("clusterIP: 10.96.0.%d, ", 100+i), "ipFamilyPolicy: PreferDualStack, ")
@@ -52,9 +52,9 @@ func (w *kindsWriter) setService(i int) {
 	}
 }
 
-func (w *kindsWriter) parse(manifest string) service.Manifests {
+func (w *kindsWriter) parse(manifest string) servicespec.Manifests {
 	manifest = w.expand(manifest)
-	read, err := service.Parse(manifest, []byte(manifest))
+	read, err := servicespec.Parse(manifest, []byte(manifest))
 	w.failed(err)
 	return read
 }

@@ -5,7 +5,7 @@ package testcluster
 import (
 	"errors"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 )
 
 // BusyMachine are Settings for tests that run beside others. Nodes get their votes sooner, and a leader stays the
@@ -14,7 +14,7 @@ const BusyMachine = "node-report-interval: 500ms\nleader-timeout: 1500ms\n"
 
 // Cluster has a switch and the machines connected to it.
 type Cluster struct {
-	*lan.Cluster
+	*demo.LANCluster
 
 	machines []*Machine
 	wires    bool // see [Kit]
@@ -22,7 +22,7 @@ type Cluster struct {
 
 // Machine is a machine on which an agent can run, and which can have faults.
 type Machine struct {
-	*lan.Machine
+	*demo.LANMachine
 
 	cluster *Cluster
 	number  int  // the first machine has 1
@@ -32,20 +32,20 @@ type Machine struct {
 
 // New makes a switch without machines. dir is for the files of all machines.
 func New(binary, dir, id string) (*Cluster, error) {
-	c, err := lan.New(binary, dir, id)
+	c, err := demo.NewLAN(binary, dir, id)
 	if err != nil {
 		return nil, err
 	}
-	return &Cluster{Cluster: c}, nil
+	return &Cluster{LANCluster: c}, nil
 }
 
 // Add makes a machine and connects it to the switch.
 func (c *Cluster) Add(name string) (*Machine, error) {
-	plain, err := c.Cluster.Add(name)
+	plain, err := c.LANCluster.Add(name)
 	if err != nil {
 		return nil, err
 	}
-	m := &Machine{Machine: plain, cluster: c, number: len(c.machines) + 1}
+	m := &Machine{LANMachine: plain, cluster: c, number: len(c.machines) + 1}
 	c.machines = append(c.machines, m)
 	return m, m.wire()
 }
@@ -55,7 +55,7 @@ func (c *Cluster) Close() error {
 	for _, m := range c.machines {
 		m.thaw()
 	}
-	err := c.Cluster.Close()
+	err := c.LANCluster.Close()
 	for _, m := range c.machines {
 		err = errors.Join(err, m.removeDisk())
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testbin"
 )
 
@@ -63,7 +63,7 @@ func (k *Kit) AddMachine(name string) *Machine {
 func (k *Kit) AddUnwired(name string) *Machine {
 	k.Helper()
 	m := k.AddMachine(name)
-	k.IP(m.NS, "link delete "+lan.Uplink)
+	k.IP(m.NS, "link delete "+demo.LANUplink)
 	return m
 }
 

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/varve-net/varve/internal/demo/lan"
+	"github.com/varve-net/varve/internal/demo"
 	"github.com/varve-net/varve/internal/testkit/testns"
 )
 
@@ -17,12 +17,12 @@ func (m *Machine) wire() error {
 	if !m.cluster.wires {
 		return nil
 	}
-	return errors.Join(testns.LikeNIC(m.NS, lan.Uplink), testns.NoOffload(m.cluster.Switch(), m.Port()))
+	return errors.Join(testns.LikeNIC(m.NS, demo.LANUplink), testns.NoOffload(m.cluster.Switch(), m.Port()))
 }
 
-// Reboot is [lan.Machine.Reboot] for a machine at a wire.
+// Reboot is [demo.LANMachine.Reboot] for a machine at a wire.
 func (m *Machine) Reboot() error {
-	if err := m.Machine.Reboot(); err != nil {
+	if err := m.LANMachine.Reboot(); err != nil {
 		return err
 	}
 	return m.wire()
@@ -39,16 +39,16 @@ func (t Test) Wire(a *testns.NS, aLink string, b *testns.NS, bLink string) {
 func (m *Machine) Cable(ctx context.Context, to *Machine) error {
 	ends := []*Machine{m, to}
 	for _, end := range ends {
-		if _, err := end.NS.Output(ctx, "ip", "link", "delete", lan.Uplink); err != nil {
+		if _, err := end.NS.Output(ctx, "ip", "link", "delete", demo.LANUplink); err != nil {
 			return err
 		}
 	}
-	_, err := m.NS.Output(ctx, "ip", "link", "add", lan.Uplink, "type", "veth", "peer", "name", lan.Uplink, "netns", to.NS.Path())
+	_, err := m.NS.Output(ctx, "ip", "link", "add", demo.LANUplink, "type", "veth", "peer", "name", demo.LANUplink, "netns", to.NS.Path())
 	if err != nil {
 		return err
 	}
 	for _, end := range ends {
-		for _, args := range []string{"address add " + end.Addr.String() + "/24 dev " + lan.Uplink, "link set " + lan.Uplink + " up"} {
+		for _, args := range []string{"address add " + end.Addr.String() + "/24 dev " + demo.LANUplink, "link set " + demo.LANUplink + " up"} {
 			if _, err := end.NS.Output(ctx, "ip", strings.Fields(args)...); err != nil {
 				return err
 			}
@@ -80,12 +80,12 @@ func (m *Machine) Route(ctx context.Context, mtu int) error {
 		args string
 	}
 	steps := []step{
-		{m.cluster.Switch(), "address replace " + switched + " dev " + lan.Bridge},
+		{m.cluster.Switch(), "address replace " + switched + " dev " + demo.LANBridge},
 		{m.cluster.Switch(), "link set " + m.Port() + " nomaster mtu " + strconv.Itoa(mtu)},
-		{m.NS, "link set " + lan.Uplink + " mtu " + strconv.Itoa(mtu)},
+		{m.NS, "link set " + demo.LANUplink + " mtu " + strconv.Itoa(mtu)},
 		{m.cluster.Switch(), "address add " + own(1).String() + " dev " + m.Port()},
-		{m.NS, "address delete " + before.String() + " dev " + lan.Uplink},
-		{m.NS, "address add " + own(2).String() + " dev " + lan.Uplink},
+		{m.NS, "address delete " + before.String() + " dev " + demo.LANUplink},
+		{m.NS, "address add " + own(2).String() + " dev " + demo.LANUplink},
 		{m.NS, "route add default via " + own(1).Addr().String()},
 	}
 	for _, other := range m.cluster.machines {
@@ -106,7 +106,8 @@ func (m *Machine) OnlyIPv6(ctx context.Context) error {
 	before := m.Addr
 	m.Addr = netip.AddrFrom16([16]byte{0: 0x20, 1: 0x01, 2: 0x0d, 3: 0xb8, 15: byte(m.number)})
 	for _, args := range []string{
-		"address delete " + before.String() + "/24 dev " + lan.Uplink, "address add " + m.Addr.String() + "/64 dev " + lan.Uplink + " nodad",
+		"address delete " + before.String() + "/24 dev " + demo.LANUplink,
+		"address add " + m.Addr.String() + "/64 dev " + demo.LANUplink + " nodad",
 	} {
 		if _, err := m.NS.Output(ctx, "ip", strings.Fields(args)...); err != nil {
 			return err

@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/stored"
 )
 
 // Node returns the event for a node that joins.
@@ -42,7 +41,7 @@ func Policies(t testing.TB, manifests string) []*eventpb.Event {
 	}
 	out := make([]*eventpb.Event, len(policies))
 	for i, p := range policies {
-		out[i] = &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: stored.Policy(p.Set)}}
+		out[i] = &eventpb.Event{Payload: &eventpb.Event_PolicySet{PolicySet: policy.StoredPolicy(p.Set)}}
 	}
 	return out
 }

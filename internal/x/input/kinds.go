@@ -16,7 +16,7 @@ const (
 	Unknown Class = iota
 	// Policy is for policy.Parse, which may still refuse its version.
 	Policy
-	// Service is for service.Parse, which may still refuse it.
+	// Service is for servicespec.Parse, which may still refuse it.
 	Service
 	// Foreign is a policy or setting of another network, such as Calico.
 	Foreign

@@ -1,4 +1,4 @@
-// Package mark marks the packets with which an agent probes containers and backends. Package ownprobe recognises them.
+// Package mark marks the packets with which an agent probes containers and backends. Package flows recognises them.
 package mark
 
 import (

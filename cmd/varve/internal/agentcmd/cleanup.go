@@ -16,16 +16,15 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
-	"github.com/varve-net/varve/cmd/varve/internal/leftover"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/cni"
+	"github.com/varve-net/varve/internal/cni/plugin"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
-	"github.com/varve-net/varve/internal/nodes/nodesfeature"
+	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/x/socket"
 )
 
@@ -107,19 +106,19 @@ func cleanup(ctx context.Context, out *output.Printer, stdin io.Reader, setting 
 	if dnsSocket == "" {
 		dnsSocket = filepath.Join(filepath.Dir(socket), filepath.Base(node.DefaultDNS))
 	}
-	left = append(append(leftover.Proxy(ctx, dnsSocket), left...), leftover.Files(socket, dnsSocket, dir, state)...)
-	folder, remove := nodesfeature.ExistingMark(kernel.PinDir)
+	left = append(append(LeftoverProxy(ctx, dnsSocket), left...), LeftoverFiles(socket, dnsSocket, dir, state)...)
+	folder, remove := nodes.ExistingMark(kernel.PinDir)
 	if folder != "" {
 		const what = "remove the mark that this machine is a node, and its last host firewall"
 		left = append(left, dataplane.Leftover{Kind: "file", Name: folder, What: what, Remove: remove})
 	}
-	left = append(left, leftover.Speaker(speakerlink.FolderOf(socket))...)
+	left = append(left, LeftoverSpeaker(speakerlink.FolderOf(socket))...)
 	// The order matters. Withdraw all routes before anything else. Then remove the interfaces of varve's containers,
 	// so that none has an interface without policy. Containers that another network connected keep running:
 	// remove the BPF programs that send their packets to the proxy, then end the proxy, then remove the rest.
 	order := map[string]int{"BGP": -4, "interface": -3, "pins": -2, "process": -1}
 	slices.SortStableFunc(left, func(a, b dataplane.Leftover) int { return cmp.Compare(order[a.Kind], order[b.Kind]) })
-	files, err := cni.Leftovers(setting("cni-conf-dir"), setting("cni-bin-dir"), cni.DefaultCacheDir, socket)
+	files, err := plugin.Leftovers(setting("cni-conf-dir"), setting("cni-bin-dir"), plugin.DefaultCacheDir, socket)
 	if err != nil {
 		return err
 	}

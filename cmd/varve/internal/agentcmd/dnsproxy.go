@@ -14,16 +14,15 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/setting"
+	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/proxy/dns"
-	"github.com/varve-net/varve/internal/proxy/process"
-	"github.com/varve-net/varve/internal/proxy/proxyfeature"
 	"github.com/varve-net/varve/internal/x/version"
 )
 
 // DNSProxy returns `varve dns-proxy`. configFile is the default file with settings, and run runs the proxy.
-func DNSProxy(out *output.Printer, configFile string, run func(context.Context, process.Config) error) *cobra.Command {
-	var f proxyfeature.ProcessFlags
-	cfg := process.Config{}
+func DNSProxy(out *output.Printer, configFile string, run func(context.Context, proxy.ProcessConfig) error) *cobra.Command {
+	var f proxy.ProcessFlags
+	cfg := proxy.ProcessConfig{}
 	cfg.Version = version.String()
 	cmd := &cobra.Command{
 		Use:   "dns-proxy",

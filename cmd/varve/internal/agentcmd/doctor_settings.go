@@ -21,7 +21,6 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/cmd/varve/internal/agentflags"
 	"github.com/varve-net/varve/internal/doctor"
-	"github.com/varve-net/varve/internal/doctor/doctorfeature"
 	"github.com/varve-net/varve/internal/kit/cli/calls"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/node"
@@ -97,7 +96,7 @@ func machineNeeds(ctx context.Context, configFile string, s *agentSettings) (nee
 		return needs, err
 	}
 	_ = s.cfg.Connect() // the client for Kubernetes works only in a pod
-	needs = doctorfeature.MachineNeeds(&s.cfg)
+	needs = doctor.MachineNeeds(&s.cfg)
 	needs.Running, needs.AgentPID = running, pid
 	if running {
 		ranges, several, err := clusterRanges(ctx, path)

@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kubernetes"
-	"github.com/varve-net/varve/internal/proxy/process"
+	"github.com/varve-net/varve/internal/proxy"
 )
 
 // uninstallTimeout is shorter than Helm's time for a hook, so that the reason is in the Job's log.
@@ -51,7 +51,7 @@ func Kubernetes(out *output.Printer) *cobra.Command {
 	cmd := &cobra.Command{Use: "kubernetes", Short: "Steps of the Helm chart", Hidden: true}
 	cmd.AddCommand(finish, relayCommand(out), &cobra.Command{
 		Use: "proxy-started SOCKET", Short: "Check that the DNS proxy of this pod has started", Args: cobra.ExactArgs(1), Hidden: true,
-		RunE: func(cmd *cobra.Command, args []string) error { return process.Started(cmd.Context(), args[0]) },
+		RunE: func(cmd *cobra.Command, args []string) error { return proxy.ProcessStarted(cmd.Context(), args[0]) },
 	}, &cobra.Command{
 		Use: "mount-bpffs", Short: "Mount the BPF file system if it is missing", Args: cmdline.NoArgs, Hidden: true,
 		RunE: func(*cobra.Command, []string) error { return mountForPods(node.DefaultBPFRoot) },

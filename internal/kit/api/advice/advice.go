@@ -8,18 +8,16 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/api/findings"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/advise"
-	"github.com/varve-net/varve/policy/nodeblocks"
 )
 
 // Policies returns warnings about new policies. noProxies says why this node has no proxies; "" if it has them.
 func Policies(view fsm.View, source string, policies []*policy.Policy, noProxies string) []*varvev1.PolicyWarning {
-	out := findings.Advice(source, advise.Warnings(view, policies))
-	out = append(out, findings.Advice(source, blocksOfNodes(view, policies))...)
-	out = append(out, findings.Advice(source, lockedOutContainers(view, policies))...)
+	out := AdviceMessages(source, advise.Warnings(view, policies))
+	out = append(out, AdviceMessages(source, blocksOfNodes(view, policies))...)
+	out = append(out, AdviceMessages(source, lockedOutContainers(view, policies))...)
 	out = append(out, unenforcedWarning(view, source)...)
 	if noProxies == "" {
 		return out
@@ -40,10 +38,10 @@ func Policies(view fsm.View, source string, policies []*policy.Policy, noProxies
 }
 
 func blocksOfNodes(view fsm.View, policies []*policy.Policy) (warnings []advise.Warning) {
-	finder := nodeblocks.New(view)
+	finder := advise.NewNodeBlockFinder(view)
 	for _, p := range policies {
 		for _, b := range finder.In(p) {
-			warnings = append(warnings, advise.Warning{Ref: p.Ref, Path: b.Path, Problem: b.Problem, Remedy: nodeblocks.Remedy})
+			warnings = append(warnings, advise.Warning{Ref: p.Ref, Path: b.Path, Problem: b.Problem, Remedy: advise.NodeBlockRemedy})
 		}
 	}
 	return warnings

@@ -10,7 +10,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/internal/kit/api/findings"
+	"github.com/varve-net/varve/internal/kit/api/advice"
 	"github.com/varve-net/varve/internal/kit/fit"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/input"
@@ -75,7 +75,7 @@ func Internal(err error) error {
 }
 
 // FromPolicy converts an error of policy.Parse, and adds each finding as a detail.
-func FromPolicy(err error) error { return withDetails(err, findings.Errors(err)) }
+func FromPolicy(err error) error { return withDetails(err, advice.ErrorMessages(err)) }
 
 // FromFiles is [FromPolicy] for the joined errors of files with objects of all kinds.
 func FromFiles(err error) error { return withDetails(err, problemsIn(err)) }
@@ -87,7 +87,7 @@ func problemsIn(err error) (all []*varvev1.PolicyError) {
 		}
 		return all
 	}
-	if inPolicy := findings.Errors(err); inPolicy != nil {
+	if inPolicy := advice.ErrorMessages(err); inPolicy != nil {
 		return inPolicy
 	}
 	e := input.AsError(err)

@@ -9,7 +9,6 @@ import (
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/stored"
 )
 
 // FillPolicy compiles the rules of a policy from its manifest. If the client has also sent rules, they must
@@ -28,7 +27,7 @@ func (wr *Writer) FillPolicy(set *eventpb.PolicySet) error {
 	if len(policies) != 1 {
 		return apierr.Invalid("policy_set.manifest: %d documents; append one event for each", len(policies))
 	}
-	written := stored.Policy(policies[0].Set)
+	written := policy.StoredPolicy(policies[0].Set)
 	if set.Ref != nil && !proto.Equal(set.Ref, written.Ref) {
 		return apierr.Invalid("policy_set.ref: differs from the manifest's kind, namespace and name; leave it out")
 	}

@@ -11,7 +11,6 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/stored"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -106,7 +105,7 @@ func Nodes(view fsm.View) []*varvev1.Node {
 // Policy describes a policy. It counts all endpoints that it selects, and names those on a node; "" for all nodes.
 func Policy(view fsm.View, p *fsm.Policy, node string) *varvev1.Policy {
 	out := &varvev1.Policy{
-		Ref: p.Set.Ref, Manifest: stored.Manifest(p.Set), Specs: p.Set.Specs,
+		Ref: p.Set.Ref, Manifest: policy.StoredManifest(p.Set), Specs: p.Set.Specs,
 		CreatedRevision: uint64(p.Created), Revision: uint64(p.Revision),
 	}
 	candidates := view.Endpoints()

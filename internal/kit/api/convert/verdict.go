@@ -12,7 +12,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/policy"
-	"github.com/varve-net/varve/policy/portless"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
 )
@@ -183,8 +182,8 @@ func NameVerdict(a *verdict.Answer, nowNS int64) *varvev1.NameVerdict {
 
 // PortText returns a port in the syntax of the commands.
 func PortText(protocol uint8, port uint16) string {
-	if portless.Is(protocol) {
-		return portless.Text(protocol)
+	if policy.IsPortless(protocol) {
+		return policy.PortlessText(protocol)
 	}
 	return fmt.Sprintf("%d/%s", port, strings.ToLower(policy.ProtocolName(protocol)))
 }

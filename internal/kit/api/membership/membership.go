@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/catchup/raftnode"
+	"github.com/varve-net/varve/internal/kit/catchup"
 	"github.com/varve-net/varve/log"
 )
 
@@ -125,8 +125,8 @@ func (m *Node) CheckOwners(node string) error {
 func (m *Node) CatchUp(ctx context.Context) error { return m.Raft().CatchUp(ctx) }
 
 // Raft returns what catching up needs of this node.
-func (m *Node) Raft() raftnode.Node {
-	n := raftnode.Node{Self: m.Self, ProveLead: m.ProveLead, Newest: m.Peers.Newest, Await: m.Await}
+func (m *Node) Raft() catchup.RaftNode {
+	n := catchup.RaftNode{Self: m.Self, ProveLead: m.ProveLead, Newest: m.Peers.Newest, Await: m.Await}
 	if m.Coordinator != nil {
 		n.Voter, n.CheckQuorum = m.Coordinator.Log, m.Coordinator.CheckQuorum
 	}

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/api/doubt"
 	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -28,11 +27,11 @@ func (r *Reader) Qualify(ctx context.Context, view fsm.View, a *verdict.Answer, 
 	all := finding.Of(r.notInForce(a, askedNS))
 	switch {
 	case r.isRecorder() && all[0] == nil:
-		all = append(doubt.About(ctx, r.Past, a, askedNS), &finding.Finding{Kind: finding.Recorder})
+		all = append(GapsAbout(ctx, r.Past, a, askedNS), &finding.Finding{Kind: finding.Recorder})
 	case r.isRecorder():
 		all = append(all, &finding.Finding{Kind: finding.Recorder})
 	default:
-		all = append(all, nodesWords(fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)), doubt.Touching(ctx, r.Past, view, a))
+		all = append(all, nodesWords(fallbacknote.Caveat(ctx, r.Past, r.Log.View, a, askedNS)), GapsTouching(ctx, r.Past, view, a))
 	}
 	if isPresent && !slices.ContainsFunc(all, func(f *finding.Finding) bool { return f != nil }) {
 		all = r.nodesBehind(ctx, a)

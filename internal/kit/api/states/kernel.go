@@ -8,7 +8,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/access"
-	"github.com/varve-net/varve/internal/kit/api/doubt"
 	"github.com/varve-net/varve/internal/kit/fallbacknote"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
@@ -38,10 +37,10 @@ func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
 func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment, ends party.Pair) error {
 	why := nodesWords(fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS))
 	if r.isRecorder() {
-		why = doubt.Missed(ctx, r.Past, at.Revision, at.AskedNS)
+		why = MissedObjects(ctx, r.Past, at.Revision, at.AskedNS)
 	}
 	if view, err := r.Past.View(ctx, at.Revision); err == nil { // the question has read it before
-		why = cmp.Or(why, doubt.Lacking(ctx, r.Past, view, ends.From.Ref, ends.To.Ref, fsm.EndpointRef(ends.To.Service)))
+		why = cmp.Or(why, LackingObjects(ctx, r.Past, view, ends.From.Ref, ends.To.Ref, fsm.EndpointRef(ends.To.Service)))
 	}
 	if why == nil { // the log may not have this node's note yet
 		here := verdict.Question{From: verdict.Party{Node: &fsm.Node{Name: r.Node}}}

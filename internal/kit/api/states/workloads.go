@@ -7,7 +7,6 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/api/hints"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
@@ -83,7 +82,7 @@ func (c *State) EndpointFilter(name string) (Only, error) {
 	only := wanted.Endpoints(c.View)
 	if len(only) == 0 {
 		return nil, apierr.NotFound("endpoint %s does not exist%s; `varve endpoint list` shows what does%s",
-			wanted.Ref, c.AtSuffix(), hints.Endpoints(c.View, wanted.Ref))
+			wanted.Ref, c.AtSuffix(), apierr.EndpointHint(c.View, wanted.Ref))
 	}
 	return only, nil
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 )
 
 // Group makes a command that only has subcommands.
@@ -39,7 +39,7 @@ func UnknownCommand(cmd *cobra.Command) error {
 	if near := cmd.SuggestionsFor(name); len(near) > 0 {
 		hint = fmt.Sprintf("; did you mean %q?", strings.Join(near, " or "))
 	} else {
-		hint = nearest.Hint(name, nearest.Names(slices.Values(cmd.Commands()), (*cobra.Command).Name))
+		hint = phrase.Hint(name, phrase.Names(slices.Values(cmd.Commands()), (*cobra.Command).Name))
 	}
 	return fmt.Errorf("unknown command %q for %q%s", name, cmd.CommandPath(), hint)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
 )
 
@@ -135,8 +135,8 @@ func (c *Connection) suggestLogNode(ctx context.Context, p *past.Past) {
 		return
 	}
 	if _, ok := view.Node(c.node); !ok {
-		names := nearest.Names(view.Nodes(), func(n *fsm.Node) string { return n.Name })
-		c.out.Warn("--log-node: the newest state has no node " + c.node + nearest.Hint(c.node, names))
+		names := phrase.Names(view.Nodes(), func(n *fsm.Node) string { return n.Name })
+		c.out.Warn("--log-node: the newest state has no node " + c.node + phrase.Hint(c.node, names))
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 	"github.com/varve-net/varve/api"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
-	"github.com/varve-net/varve/internal/kit/cli/contexts"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/x/socket"
@@ -64,13 +63,13 @@ func (c *Connection) AddFlags(root *cobra.Command) {
 	flags := root.PersistentFlags()
 	flags.StringVar(&c.Socket, "socket", "", "the agent's unix socket (default $"+api.SocketEnv+" or "+api.DefaultSocket+")")
 	flags.Var((*serverList)(&c.Server), "server",
-		"connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+contexts.CredentialEnv+
-			"; with commas or repeated, to the first node that works (default $"+contexts.ServerEnv+")")
+		"connect to a node over mTLS, HOST[:PORT], with the credential of the context or of $"+CredentialEnv+
+			"; with commas or repeated, to the first node that works (default $"+ServerEnv+")")
 	if c.Kubernetes == nil {
 		flags.StringVar(&c.Context, "context", "", "connect to the server of a context, see 'varve context' (default $"+
-			contexts.ContextEnv+", then the one chosen with 'varve context use')")
+			ContextEnv+", then the one chosen with 'varve context use')")
 		_ = root.RegisterFlagCompletionFunc("context", func(_ *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
-			return contexts.Names(prefix), cobra.ShellCompDirectiveNoFileComp
+			return ContextNames(prefix), cobra.ShellCompDirectiveNoFileComp
 		})
 	}
 	flags.StringVar(&c.Archive, "log", "", "answer from an exported log (- is standard input), a state directory, "+
@@ -193,10 +192,10 @@ func (c *Connection) target() (address string, credentials *trust.Credentials, e
 		if c.Socket != "" || c.Kubernetes != nil {
 			return c.Socket, nil, nil
 		}
-		server, name = os.Getenv(contexts.ServerEnv), os.Getenv(contexts.ContextEnv)
+		server, name = os.Getenv(ServerEnv), os.Getenv(ContextEnv)
 		if server == "" && name == "" && os.Getenv(api.SocketEnv) != "" {
 			return "", nil, nil
 		}
 	}
-	return contexts.Open(name, server, func(err error) { c.out.Warn(err.Error()) })
+	return OpenContexts(name, server, func(err error) { c.out.Warn(err.Error()) })
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/exit"
 	"github.com/varve-net/varve/internal/kit/cli/output"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 )
 
 // Default is the namespace of an object that names none.
@@ -88,8 +88,8 @@ func suggestNamespace(conn *connection.Connection, out *output.Printer, cmd *cob
 	if err != nil {
 		return
 	}
-	names := slices.Collect(nearest.Names(slices.Values(resp.Msg.Namespaces), (*varvev1.Namespace).GetName))
-	if hint := nearest.Hint(name, slices.Values(names)); hint != "" && !slices.Contains(names, name) {
+	names := slices.Collect(phrase.Names(slices.Values(resp.Msg.Namespaces), (*varvev1.Namespace).GetName))
+	if hint := phrase.Hint(name, slices.Values(names)); hint != "" && !slices.Contains(names, name) {
 		out.Warn("namespace " + name + " has no endpoints and no labels" + hint)
 	}
 }

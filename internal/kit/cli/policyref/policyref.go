@@ -18,7 +18,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/cli/cmdline"
 	"github.com/varve-net/varve/internal/kit/cli/connection"
 	"github.com/varve-net/varve/internal/kit/cli/exit"
-	"github.com/varve-net/varve/internal/x/nearest"
+	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -130,8 +130,8 @@ func Find(
 			if at != "" {
 				then = " at " + at
 			}
-			hint := nearest.Hint(want.Namespace+"/"+want.Name,
-				nearest.Names(slices.Values(all), func(p *varvev1.Policy) string { return Arg(p.Ref) }))
+			hint := phrase.Hint(want.Namespace+"/"+want.Name,
+				phrase.Names(slices.Values(all), func(p *varvev1.Policy) string { return Arg(p.Ref) }))
 			absent = append(absent, exit.Nof("policy %s %w%s; `varve policy list` shows what does%s", arg, cmdline.ErrNotFound, then, hint))
 		case 1:
 			refs = append(refs, found[0])

@@ -7,7 +7,6 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 	"github.com/varve-net/varve/internal/proxy/dns/wire"
 )
 
@@ -20,7 +19,7 @@ func (knows) Learn(*Exchange, Waiter) {}
 // onWay has a relay's worker, a question and its answer. No DNS server is needed.
 type onWay struct {
 	b        *bench
-	datagram sock.Datagram
+	datagram Datagram
 	query    []byte // the question, with the client's id
 	reply    []byte
 }
@@ -39,7 +38,7 @@ func newOnWay(t testing.TB) *onWay {
 	q := ask("www.domain.com.", dns.TypeA).SetEdns0(1232, false)
 	w.query = pack(t, q)
 	w.reply = reply(q, "www.domain.com. 30 CNAME web.domain.com.", "web.domain.com. 30 A 192.0.2.1")
-	w.datagram = sock.Datagram{
+	w.datagram = Datagram{
 		Data: make([]byte, len(w.query)), From: w.b.clientAddr(), To: netip.AddrPortFrom(server.Addr().Unmap(), server.Port()), Whole: true, Usable: true,
 	}
 	return w
@@ -60,7 +59,7 @@ func (w *onWay) once(buf []byte) {
 func TestNoAllocation(t *testing.T) {
 	w := newOnWay(t)
 	buf := make([]byte, 0, 1024)
-	for range 4 * sock.BatchSize * socketUses { // until all buffers are allocated
+	for range 4 * BatchSize * socketUses { // until all buffers are allocated
 		w.once(buf)
 	}
 	// A new socket needs memory, but it is used for many questions.

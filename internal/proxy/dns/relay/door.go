@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/varve-net/varve/bpf/abi"
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 )
 
 // socketSet is the set of sockets that receive the questions of one endpoint, or of all endpoints without sockets of their
@@ -51,7 +50,7 @@ func openSocketSet(ctx context.Context, endpoint uint32, port uint16, mark uint3
 	at = port
 	for _, v6 := range []bool{false, true} {
 		addr := abi.ProxyAddress(endpoint, v6)
-		fd, err := sock.ListenUDP(addr, at, mark)
+		fd, err := ListenUDP(addr, at, mark)
 		if errors.Is(err, unix.EAFNOSUPPORT) {
 			continue
 		}
@@ -59,10 +58,10 @@ func openSocketSet(ctx context.Context, endpoint uint32, port uint16, mark uint3
 			return nil, 0, err
 		}
 		d.udp = append(d.udp, fd)
-		if at, err = sock.Port(fd); err != nil {
+		if at, err = SocketPort(fd); err != nil {
 			return nil, 0, err
 		}
-		l, err := sock.ListenTCP(ctx, addr, at, mark)
+		l, err := ListenTCP(ctx, addr, at, mark)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -145,7 +144,7 @@ func (r *Relay) startReading(d *socketSet) error {
 
 // receive reads the datagrams that wait on a socket reported by epoll, and returns their number. The door may
 // have been closed meanwhile, and another socket may have its descriptor.
-func (r *Relay) receive(b *sock.Batch, endpoint uint32, fd int) int {
+func (r *Relay) receive(b *Batch, endpoint uint32, fd int) int {
 	r.socketSetsMu.RLock()
 	defer r.socketSetsMu.RUnlock()
 	d := r.socketSets[endpoint]
@@ -167,7 +166,7 @@ func (r *Relay) Overflowed(fn func(endpoint uint32)) {
 	for id, d := range r.socketSets {
 		drops := uint32(0)
 		count := func(fd uintptr) {
-			n, err := sock.Drops(int(fd))
+			n, err := Drops(int(fd))
 			if err == nil {
 				drops += n
 			}

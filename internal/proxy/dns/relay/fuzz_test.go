@@ -11,7 +11,6 @@ import (
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 	"github.com/varve-net/varve/internal/proxy/dns/wire"
 )
 
@@ -73,7 +72,7 @@ func FuzzRelay(f *testing.F) {
 		var q wire.Query
 		perr := q.Parse(query)
 		b.ask(query, server)
-		forwarded := admitted(query) && len(query) <= sock.QuestionSize
+		forwarded := admitted(query) && len(query) <= QuestionSize
 		if !forwarded && waits(t, l) {
 			t.Fatalf("%x (%v) reached the server", query, perr)
 		}

@@ -14,7 +14,6 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/varve-net/varve/internal/proxy/dns/match"
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 	"github.com/varve-net/varve/internal/proxy/dns/wire"
 	"github.com/varve-net/varve/policy"
 )
@@ -235,7 +234,7 @@ func (b *bench) clientAddr() netip.AddrPort {
 
 // ask gives the relay a datagram of the client, as the kernel would.
 func (b *bench) ask(msg []byte, to netip.AddrPort) {
-	b.w.question(&sock.Datagram{Data: slices.Clone(msg), From: b.clientAddr(), To: to, Whole: true, Usable: true})
+	b.w.question(&Datagram{Data: slices.Clone(msg), From: b.clientAddr(), To: to, Whole: true, Usable: true})
 	b.w.answers.Flush()
 }
 

@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -23,7 +22,7 @@ type Relay struct {
 	cfg Config
 	// late sends the answers that a Learner releases.
 	lateMu sync.Mutex
-	late   *sock.AnswerSender
+	late   *AnswerSender
 
 	sessions      sessions
 	waiting       atomic.Int64 // forwarded questions without an answer
@@ -63,7 +62,7 @@ func New(ctx context.Context, cfg Config) (_ *Relay, err error) {
 			r.close()
 		}
 	}()
-	if r.late, err = sock.NewAnswerSender(cfg.Mark); err != nil {
+	if r.late, err = NewAnswerSender(cfg.Mark); err != nil {
 		return nil, err
 	}
 	common, port, err := openWithPortRetry(ctx, 0, cfg.Port, cfg.Mark)

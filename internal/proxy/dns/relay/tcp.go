@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/proxy/dns/wire"
 	"github.com/varve-net/varve/internal/proxy/proxydial"
 	"github.com/varve-net/varve/internal/x/clients"
-	"github.com/varve-net/varve/internal/x/dnsprobe"
+	"github.com/varve-net/varve/internal/x/mark"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -229,7 +229,7 @@ func (s *session) question(msg []byte) bool {
 	}
 	ruling := s.r.cfg.Policy.Rule(s.client.Addr(), s.server, TCP)
 	if ruling == nil {
-		if string(msg) == dnsprobe.Query {
+		if string(msg) == mark.DNSProbeQuery {
 			s.send(q.query.AppendError(nil, msg, wire.Refused, wire.NoExtended, ""))
 		}
 		return false

@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 )
 
 // To forge an answer, an attacker must guess the port and the id. So each socket, with a random port from the
@@ -123,7 +121,7 @@ func (w *worker) dial(p *pool) (*upstream, error) {
 	if err != nil {
 		return nil, err
 	}
-	fd, err := sock.DialUDP(p.key.from, p.key.server, mark)
+	fd, err := DialUDP(p.key.from, p.key.server, mark)
 	if err != nil {
 		return nil, err
 	}

@@ -11,9 +11,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/varve-net/varve/internal/proxy/dns/sock"
 	"github.com/varve-net/varve/internal/proxy/dns/wire"
-	"github.com/varve-net/varve/internal/x/dnsprobe"
+	"github.com/varve-net/varve/internal/x/mark"
 )
 
 // worker is one thread for UDP. It shares only the listening sockets with others.
@@ -21,11 +20,11 @@ type worker struct {
 	r       *Relay
 	epoll   int
 	stop    int // an eventfd
-	batch   *sock.Batch
-	answers *sock.AnswerSender
+	batch   *Batch
+	answers *AnswerSender
 	query   wire.Query
 	answer  wire.Answer
-	inbox   *sock.Inbox
+	inbox   *Inbox
 	out     []byte // memory for the proxy's own answers
 	// The current question or answer. It is a field so that passing it on allocates nothing.
 	exchange Exchange
@@ -54,7 +53,7 @@ func newWorker(r *Relay) (_ *worker, err error) {
 	var seed [32]byte
 	crand.Read(seed[:])
 	w := &worker{
-		r: r, epoll: -1, stop: -1, batch: sock.NewBatch(), inbox: sock.NewInbox(), random: rand.NewChaCha8(seed),
+		r: r, epoll: -1, stop: -1, batch: NewBatch(), inbox: NewInbox(), random: rand.NewChaCha8(seed),
 		pools: map[poolKey]*pool{}, clients: map[netip.Addr]*client{}, now: time.Now(),
 	}
 	w.batcher, _ = r.cfg.Learner.(batcher)
@@ -69,7 +68,7 @@ func newWorker(r *Relay) (_ *worker, err error) {
 	if w.stop, err = eventFD(); err != nil {
 		return nil, err
 	}
-	if w.answers, err = sock.NewAnswerSender(r.cfg.Mark); err != nil {
+	if w.answers, err = NewAnswerSender(r.cfg.Mark); err != nil {
 		return nil, err
 	}
 	if err := w.watch(w.stop, unix.EPOLLIN, 0); err != nil {
@@ -202,14 +201,14 @@ func (w *worker) questions(endpoint uint32, fd int) {
 	}
 }
 
-func (w *worker) question(d *sock.Datagram) {
+func (w *worker) question(d *Datagram) {
 	err := w.query.Parse(d.Data)
 	if errors.Is(err, wire.ErrIgnore) {
 		return
 	}
 	ruling := w.r.cfg.Policy.Rule(d.From.Addr(), d.To, UDP)
 	if ruling == nil {
-		if string(d.Data) == dnsprobe.Query {
+		if string(d.Data) == mark.DNSProbeQuery {
 			w.out = w.query.AppendError(w.out[:0], d.Data, wire.Refused, wire.NoExtended, "")
 			w.answers.Add(d.To, d.From, w.out)
 		}
@@ -230,7 +229,7 @@ func (w *worker) question(d *sock.Datagram) {
 }
 
 // forward sends the question to the server.
-func (w *worker) forward(d *sock.Datagram, e *Exchange) {
+func (w *worker) forward(d *Datagram, e *Exchange) {
 	w.r.waiting.Add(1)
 	q := w.newQuestion()
 	q.query, w.query = w.query, q.query

@@ -1,0 +1,310 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/api/access"
+	"github.com/varve-net/varve/internal/kit/api/apierr"
+	"github.com/varve-net/varve/internal/kit/api/convert"
+	"github.com/varve-net/varve/internal/kit/api/states"
+	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/log"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+func isPresent(at string) bool { return at == "" || at == "now" }
+
+// Why implements AuditService.
+func (s *AuditService) Why(ctx context.Context, req *connect.Request[varvev1.WhyRequest]) (*connect.Response[varvev1.WhyResponse], error) {
+	resp, err := s.WhyAt(ctx, req.Msg, 0)
+	if err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// WhyAt is Why for a time, unless that is 0. In files, the time may be after the last event.
+func (s *AuditService) WhyAt(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
+	return s.why(ctx, req, atNS, s.Evidence.Source())
+}
+
+// WhyByLog is [AuditService.WhyAt] without evidence, which takes most of the time.
+func (s *AuditService) WhyByLog(ctx context.Context, req *varvev1.WhyRequest, atNS int64) (*varvev1.WhyResponse, error) {
+	return s.why(ctx, req, atNS, func(context.Context, EvidenceQuery) []*EvidenceRecord { return nil })
+}
+
+func (s *AuditService) why(ctx context.Context, req *varvev1.WhyRequest, atNS int64, flows EvidenceSource) (*varvev1.WhyResponse, error) {
+	q, err := parseQuestion(req)
+	if err != nil {
+		return nil, err
+	}
+	at := req.At
+	if atNS != 0 {
+		at = states.Stamp(min(atNS, s.Past.Now().UnixNano()))
+	}
+	moment, err := s.States.Moment(ctx, "at", cmp.Or(at, "now"))
+	if err != nil {
+		return nil, err
+	}
+	auditor, err := s.prepare(ctx, &q, moment.Revision)
+	if err != nil {
+		return nil, err
+	}
+	view, err := auditor.Past.View(ctx, moment.Revision)
+	if err != nil {
+		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
+	}
+	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
+	sources := s.sources(ctx, at, moment)
+	sources.Flows, sources.UntilNS = flows, max(sources.UntilNS, atNS)
+	why, err := auditor.Investigate(ctx, q.Question, moment.Revision, sources)
+	if absent, ok := errors.AsType[*AbsentError](err); ok && absent.LastSeen == 0 {
+		whole, _ := s.Past.View(ctx, moment.Revision) // without it there is no hint
+		err = fmt.Errorf("%w%s", err, apierr.PartyHint(whole, access.LimitFrom(ctx), q.ends.From, q.ends.To))
+	}
+	if errors.Is(err, past.ErrAbsent) {
+		err = s.States.DoubtAbsence(ctx, err, moment, q.ends)
+	}
+	if err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
+	resp := InvestigationProto(view, why)
+	QualifyAnswer(resp, s.States.Qualify(ctx, view, why.Answer, moment.AskedNS, isPresent(at)))
+	if locked := s.States.Lockdown(view, why.Answer, moment.AskedNS); locked != nil && why.Answer.Allowed() {
+		// The flip is about what the log allows, and would name a wrong cause.
+		resp.Outcome, resp.Reason = Denied.String(), string(verdict.ResultLockdown)
+		resp.Flip = nil
+		resp.Evidence.Failing, resp.Evidence.Disagrees = false, false
+		resp.Findings = append(finding.Without(resp.Findings, finding.Verdict, finding.Rule, finding.Failure), locked)
+	}
+	CompleteAnswer(resp)
+	return resp, nil
+}
+
+// sources says which flows count for a moment. For a revision, they are those until the next one.
+func (s *AuditService) sources(ctx context.Context, at string, moment past.Moment) Sources {
+	from := Sources{Whole: s.Auditor, UntilNS: moment.AskedNS}
+	_, err := strconv.ParseUint(strings.TrimSpace(at), 10, 64)
+	isRevision := err == nil
+	isNewest := isRevision && moment.Revision == s.Past.Newest()
+	if isPresent(at) || isNewest {
+		from.Present, from.UntilNS = true, max(from.UntilNS, s.Evidence.Records.Now().UnixNano())
+		return from
+	}
+	if !isRevision {
+		return from
+	}
+	if next, err := s.Past.Record(ctx, moment.Revision+1); err == nil {
+		from.UntilNS = next.TimeNS
+	}
+	return from
+}
+
+// Connections implements AuditService.
+func (s *AuditService) Connections(
+	ctx context.Context, req *connect.Request[varvev1.ConnectionsRequest],
+) (*connect.Response[varvev1.ConnectionsResponse], error) {
+	resp, err := s.Evidence.Answer(ctx, req.Msg)
+	if err != nil {
+		return nil, err
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// prepare marks the workloads in a question, and returns its Auditor.
+func (s *AuditService) prepare(ctx context.Context, q *question, at log.Revision) (*Auditor, error) {
+	auditor := s.auditorFor(q.ends, at)
+	view, err := auditor.Past.View(ctx, at)
+	if err != nil {
+		return nil, apierr.FromPast(ctx, fmt.Errorf("at: %w", err))
+	}
+	marked, err := s.States.MarkWorkloads(ctx, view, q.ends)
+	if err != nil {
+		return nil, err
+	}
+	if marked != q.ends {
+		auditor = s.auditorFor(marked, at)
+	}
+	q.ends, q.Question = marked, q.Between(marked.From, marked.To)
+	return auditor, nil
+}
+
+// auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
+// the states of their namespaces. An address, a name or a service may lead to any namespace, and so may deploy/NAME.
+func (s *AuditService) auditorFor(ends party.Pair, at log.Revision) *Auditor {
+	for _, n := range []party.Name{ends.From, ends.To} {
+		isQualified := n.Kind == party.Pod && n.Ref.String() == n.String()
+		if !isQualified || policy.CheckNamespace(n.Ref.Namespace) != nil || workload.KindOf(n.Ref.Namespace) != workload.NoKind {
+			return s.Auditor
+		}
+	}
+	past := s.Past.Narrow(at, ends.From.Ref, ends.To.Ref)
+	return &Auditor{Past: past, KubeProxyNode: s.Auditor.KubeProxyNode, DNSNameError: s.Auditor.DNSNameError}
+}
+
+// Bisect implements AuditService.
+func (s *AuditService) Bisect(
+	ctx context.Context, req *connect.Request[varvev1.BisectRequest],
+) (*connect.Response[varvev1.BisectResponse], error) {
+	q, err := parseQuestion(req.Msg)
+	if err != nil {
+		return nil, err
+	}
+	moment, err := s.States.Moment(ctx, "at", cmp.Or(req.Msg.At, "now"))
+	if err != nil {
+		return nil, err
+	}
+	at := moment.Revision
+	q.TimeNS, q.TunnelPort = moment.AskedNS, uint16(s.TunnelPort)
+	since := s.Past.Oldest()
+	if req.Msg.Since != "" {
+		moment, err := s.States.Moment(ctx, "since", req.Msg.Since)
+		if err != nil {
+			return nil, err
+		}
+		since, q.SinceNS = moment.Revision, moment.AskedNS
+	}
+	if since > at {
+		return nil, apierr.Invalid("since: revision %d is after revision %d of at", since, at)
+	}
+	auditor, err := s.prepare(ctx, &q, at)
+	if err != nil {
+		return nil, err
+	}
+	flips, err := flipsOf(ctx, auditor, req.Msg, q.Question, since, at)
+	if err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
+	resp := &varvev1.BisectResponse{Since: uint64(since), At: uint64(at)}
+	if err := s.addResult(ctx, auditor, resp, q, isPresent(req.Msg.At)); err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
+	for _, f := range flips {
+		cause, trigger, err := auditor.FlipEvents(ctx, &f)
+		if err != nil {
+			return nil, apierr.FromPast(ctx, err)
+		}
+		resp.Flips = append(resp.Flips, FlipProto(&f, cause, trigger))
+	}
+	if err := addRevert(ctx, auditor, resp, q.Question); err != nil {
+		return nil, apierr.FromPast(ctx, err)
+	}
+	return connect.NewResponse(resp), nil
+}
+
+// addRevert gives the last flip its command, if the connection is still denied, and the flip's event is a cause of that.
+func addRevert(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q Question) error {
+	if resp.Outcome != Denied.String() || len(resp.Flips) == 0 {
+		return nil
+	}
+	q.SinceNS = 0
+	why, err := auditor.Why(ctx, q, log.Revision(resp.At))
+	if err != nil || why.Diagnosis == nil {
+		return err
+	}
+	last := resp.Flips[len(resp.Flips)-1]
+	if slices.ContainsFunc(why.Diagnosis.Causes, func(e Event) bool { return uint64(e.Revision) == last.Event.Revision }) {
+		last.Revert = RevertCommand(why.Diagnosis)
+	}
+	return nil
+}
+
+// addResult adds the result at the end of a search to the response.
+func (s *AuditService) addResult(ctx context.Context, auditor *Auditor, resp *varvev1.BisectResponse, q question, present bool) error {
+	at := log.Revision(resp.At)
+	a, err := auditor.Answer(ctx, q.Question, at)
+	if errors.Is(err, past.ErrAbsent) {
+		view, viewErr := s.Past.View(ctx, at)
+		resp.Outcome, resp.Reason = Absent.String(), Absent.String()
+		resp.Explanation = err.Error() + apierr.PartyHint(view, nil, q.ends.From, q.ends.To)
+		return viewErr
+	}
+	if err != nil {
+		return err
+	}
+	view, err := auditor.Past.View(ctx, at)
+	if err != nil {
+		return err
+	}
+	qualified := s.States.Qualify(ctx, view, a, q.TimeNS, present)
+	resp.Outcome, resp.Reason, resp.Explanation = Denied.String(), string(a.Result), a.Text
+	resp.Doubts = qualified.Doubts
+	switch locked := s.States.Lockdown(view, a, q.TimeNS); {
+	case len(resp.Doubts) > 0:
+		resp.Outcome, resp.Explanation = UndecidedAnswer, a.Text+" "+finding.Text(resp.Doubts...)
+	case a.Allowed() && locked != nil:
+		resp.Reason, resp.Explanation = string(verdict.ResultLockdown), finding.Text(locked)
+	case a.Allowed():
+		resp.Outcome = Allowed.String()
+	}
+	return nil
+}
+
+// flipsOf returns the changes of the outcome that a request asks for: all, the first or the last.
+func flipsOf(
+	ctx context.Context, auditor *Auditor, req *varvev1.BisectRequest, q Question, since, at log.Revision,
+) ([]Flip, error) {
+	var flips []Flip
+	if req.All {
+		return flips, auditor.Flips(ctx, q, since, at, func(f Flip) error { flips = append(flips, f); return nil })
+	}
+	var one *Flip
+	var err error
+	if req.Since == "" {
+		one, err = auditor.LastFlip(ctx, q, at)
+	} else {
+		one, err = auditor.NextFlip(ctx, q, since, at)
+	}
+	if one != nil {
+		flips = append(flips, *one)
+	}
+	return flips, err
+}
+
+// question is a request with its words parsed.
+type question struct {
+	Question
+	ends party.Pair
+}
+
+// questionRequest is the request of Why or Bisect.
+type questionRequest interface {
+	GetFrom() string
+	GetTo() string
+	GetPort() string
+	GetRequest() *varvev1.RequestQuestion
+}
+
+func parseQuestion(req questionRequest) (q question, err error) {
+	if req.GetPort() == "" {
+		return q, apierr.Invalid("port: empty; give e.g. 80, 53/udp, http or 8/icmp")
+	}
+	q.Port, err = ParsePort(req.GetPort())
+	if err != nil {
+		return q, apierr.Invalid("%v", err)
+	}
+	q.ends.From, err = party.Parse(req.GetFrom())
+	if err != nil {
+		return q, apierr.Invalid("%v: from: %v", past.ErrQuestion, err)
+	}
+	q.ends.To, err = party.Parse(req.GetTo())
+	if err != nil {
+		return q, apierr.Invalid("%v: to: %v", past.ErrQuestion, err)
+	}
+	q.DNSName = req.GetRequest().GetDnsName()
+	q.Request, q.ServerName, err = convert.RequestAsked(req.GetRequest(), q.Port.Protocol)
+	return q, err
+}

@@ -1,0 +1,291 @@
+package audit
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/varve-net/varve/bpf/abi"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/policy"
+	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+const (
+	// enforceTime is how long all nodes may need to enforce a change.
+	enforceTime = int64(time.Second)
+	// clockSlack is how far the clocks of two nodes are assumed to differ.
+	clockSlack = int64(100 * time.Millisecond)
+	// probeTime is how long a node needs at least to lose two probes.
+	probeTime = int64(4 * time.Second)
+)
+
+// failure is what has happened to the last connection to a server, although the verdict allows it.
+type failure struct {
+	server   server
+	at       netip.AddrPort
+	endpoint *fsm.Endpoint // nil: the server is none
+	finding  EvidenceFinding
+	last     flows.Tally
+	node     string     // that has recorded it
+	reason   abi.Reason // of a drop
+	sinceNS  int64      // the first failure after the last success
+	arrived  bool       // the server's node has seen it fail too
+}
+
+// ofClient returns the rows of the client. Those of the other pods of its workload count if it has not tried the present servers.
+func (s *SeenEvidence) ofClient() []row {
+	own := s.q.ClientPods == nil && slices.ContainsFunc(s.rows, func(r row) bool { return r.Own && r.counted && r.role == roleCurrent })
+	return slices.DeleteFunc(slices.Clone(s.rows), func(r row) bool { return r.role == roleOther || (own && !r.Own) })
+}
+
+// failures returns one failure for each server that has one, the newest first.
+func (s *SeenEvidence) failures() (all []failure) {
+	if !s.q.Answer.Allowed() {
+		return nil
+	}
+	byServer := map[netip.AddrPort][]row{}
+	for _, r := range s.ofClient() {
+		if r.role == roleCurrent {
+			byServer[r.Server] = append(byServer[r.Server], r)
+		}
+	}
+	for _, rows := range byServer {
+		if f := s.failureOf(rows); f.finding != "" {
+			all = append(all, f)
+		}
+	}
+	slices.SortFunc(all, func(a, b failure) int { return cmp.Or(cmp.Compare(b.last.LastNS, a.last.LastNS), a.at.Compare(b.at)) })
+	return all
+}
+
+// history has the last connections to one server.
+type history struct {
+	worked   int64            // as the clients saw it
+	workedOn map[string]int64 // by the client's node
+	arrived  EvidenceGroup    // as the server's node saw it
+	dropped  row
+}
+
+// historyOf takes the rows of a server on a node.
+func historyOf(rows []row, node string) history {
+	h := history{workedOn: map[string]int64{}, dropped: rows[0]}
+	for _, r := range rows {
+		if r.Dropped.LastNS > h.dropped.Dropped.LastNS {
+			h.dropped = r
+		}
+		if r.AtServer || r.node == node {
+			h.arrived.Answered.Add(r.Answered)
+			h.arrived.Refused.Add(r.Refused)
+			h.arrived.Unanswered.Add(r.Unanswered)
+		}
+		if r.AtServer {
+			continue
+		}
+		h.worked = max(h.worked, r.Answered.LastNS)
+		h.workedOn[r.node] = max(h.workedOn[r.node], r.Answered.LastNS)
+	}
+	return h
+}
+
+// failureOf looks at the rows of one server. The finding is empty if nothing fails.
+func (s *SeenEvidence) failureOf(rows []row) failure {
+	f := failure{server: serverAt(rows[0].Pod, rows[0].Server), at: rows[0].Server}
+	f.endpoint = s.servers.endpoints[f.server]
+	since := s.q.Since
+	if f.endpoint != nil {
+		since = max(since, f.endpoint.Created)
+	}
+	consider := func(finding EvidenceFinding, t flows.Tally, workedNS int64, node string) {
+		if t.LastNS > max(workedNS, f.last.LastNS) && t.Revision >= since {
+			f.finding, f.last, f.node = finding, t, node
+		}
+	}
+	h := historyOf(rows, cmp.Or(f.endpoint, new(fsm.Endpoint)).Node)
+	for _, r := range rows {
+		if r.AtServer {
+			continue
+		}
+		consider(Refused, r.Refused, max(h.worked, s.lastAnswer(r.Server)-clockSlack), r.node)
+		if s.expectsReply(r) && s.hasClient(r.node) {
+			consider(Unanswered, r.Unanswered, s.workedFor(r, &h), r.node)
+		}
+	}
+	failedThere := max(h.arrived.Unanswered.LastNS, h.arrived.Refused.LastNS)
+	f.arrived = failedThere > h.arrived.Answered.LastNS || (f.finding != "" && failedThere > f.last.LastNS-clockSlack)
+	if f.finding == "" && f.arrived { // a proxy at the server's node has answered the client, or the client's node is silent
+		consider(Refused, h.arrived.Refused, max(h.arrived.Answered.LastNS, s.lastAnswer(f.at)-clockSlack), "")
+	}
+	drops := h.dropped.Dropped
+	if f.finding == Unanswered && drops.LastNS > f.last.LastNS-clockSlack {
+		f.finding, f.last = "", flows.Tally{} // the drop explains it
+		h.worked = 0
+	}
+	if s.isUnexpected(h.dropped) {
+		consider(Dropped, drops, h.worked, h.dropped.node)
+		f.reason = h.dropped.Reason
+	}
+	f.sinceNS = f.last.LastNS
+	for _, r := range rows {
+		if r.FailingSinceNS > max(h.worked, s.q.SinceNS) {
+			f.sinceNS = min(f.sinceNS, r.FailingSinceNS)
+		}
+	}
+	return f
+}
+
+// workedFor returns when the path of a row last worked. A node that forwards a client outside knows only of failures.
+func (s *SeenEvidence) workedFor(r row, h *history) int64 {
+	if s.q.Answer.From.Endpoint == nil {
+		return h.worked
+	}
+	return h.workedOn[r.node]
+}
+
+// lastAnswer returns when a server last answered any client.
+func (s *SeenEvidence) lastAnswer(at netip.AddrPort) (ns int64) {
+	for _, r := range s.rows {
+		if r.Server == at {
+			ns = max(ns, r.Answered.LastNS)
+		}
+	}
+	return ns
+}
+
+// expectsReply is false for datagrams that may need none.
+func (s *SeenEvidence) expectsReply(r row) bool {
+	return r.Protocol != policy.ProtoUDP || r.Server.Port() == lookupPort || s.Worked().Count > 0
+}
+
+func (s *SeenEvidence) hasClient(node string) bool {
+	nodes := s.clientNodes()
+	return len(nodes) == 0 || slices.Contains(nodes, node)
+}
+
+// isUnexpected reports whether the verdict, which allows the connection, does not explain the last drop of a row.
+func (s *SeenEvidence) isUnexpected(r row) bool {
+	if !r.Reason.ByPolicy() {
+		return true
+	}
+	checksRequests := func(a *verdict.Answer) bool {
+		return a.Egress.Requests != nil || a.Ingress.Requests != nil || a.Egress.DNSRules != nil
+	}
+	return s.isExact(r) && r.Dropped.LastNS > s.q.SinceNS+enforceTime && !slices.ContainsFunc(verdict.Backends(s.q.Answer), checksRequests)
+}
+
+// isExact reports whether the verdict is about all connections of a row.
+func (s *SeenEvidence) isExact(r row) bool {
+	a := s.q.Answer
+	byName := (a.Name != nil && a.Service == nil) || a.Egress.ByName
+	ofClient := r.Own || (s.q.ClientPods != nil && a.Allowed())
+	namesIdentity := a.From.Identity != 0 || a.To.Identity != 0
+	return ofClient && !byName && !namesIdentity
+}
+
+// passedAnyway returns a row with a connection that was answered while policy denied it.
+func (s *SeenEvidence) passedAnyway() (row, bool) {
+	a := s.q.Answer
+	for _, r := range s.rows {
+		denied := a.Service != nil || serverAt(r.Pod, r.Server) == serverOf(a.To, a.Port)
+		later := r.Answered.Revision >= s.q.Since && r.Answered.LastNS > s.q.SinceNS+enforceTime
+		if a.Result != verdict.ResultPolicy || r.role != roleCurrent {
+			continue
+		}
+		if denied && later && s.isExact(r) {
+			return r, true
+		}
+	}
+	return row{}, false
+}
+
+// isLost reports whether only the client's node has seen a connection between two nodes fail.
+func (s *SeenEvidence) isLost(f failure) bool {
+	toOwnCluster := f.endpoint != nil && f.endpoint.Cluster() == ""
+	crosses := toOwnCluster && f.node != "" && f.node != f.endpoint.Node
+	// An ICMP error for a datagram may come from a router.
+	noReply := f.finding == Unanswered || (f.finding == Refused && s.q.Answer.Protocol == policy.ProtoUDP)
+	return crosses && noReply && !f.arrived
+}
+
+// brokenPath returns what the probes say of a path between a client's node and a server's node, or nil. Small packets
+// may pass. If others are lost, the path counts only when no connection still passes.
+func (s *SeenEvidence) brokenPath() *finding.Finding {
+	for _, from := range s.clientNodes() {
+		for _, to := range s.Nodes() {
+			between := func(r row) bool {
+				e := s.servers.endpoints[serverAt(r.Pod, r.Server)]
+				return r.node == from && e != nil && e.Node == to
+			}
+			fault := s.probeFault(from, to)
+			if fault == nil || !s.hasServer(to) {
+				continue
+			}
+			if fault.Kind == finding.MTU || s.answered(between).LastNS < s.q.UntilNS-probeTime {
+				return fault
+			}
+		}
+	}
+	return nil
+}
+
+func (s *SeenEvidence) hasServer(node string) bool {
+	for _, e := range s.servers.endpoints {
+		if e != nil && e.Node == node {
+			return true
+		}
+	}
+	return false
+}
+
+// Faults of a path, as in [varvev1.PathFault].
+const (
+	Silent   = "silent"
+	Blocked  = "blocked"
+	TooLarge = "too-large"
+)
+
+var faultKinds = map[string]string{Silent: finding.NodesApart, Blocked: finding.TunnelBlocked, TooLarge: finding.MTU}
+
+// probeFault returns what the probes of two nodes say of the path between them now; nil if they pass.
+func (s *SeenEvidence) probeFault(a, b string) *finding.Finding {
+	if !s.q.Present {
+		return nil
+	}
+	for _, ends := range [][2]string{{a, b}, {b, a}} {
+		r := cmp.Or(s.probes[ends[0]], new(EvidenceRecord))
+		for _, fault := range r.Faults {
+			spared := fault.Fault == TooLarge && s.sendsLessThan(fault.MTU)
+			if kind := faultKinds[fault.Fault]; kind != "" && fault.Node == ends[1] && !spared {
+				return &finding.Finding{Kind: kind, Nodes: []string{a, b}, Count: uint64(fault.MTU)}
+			}
+		}
+		if slices.Contains(r.Unreached, ends[1]) {
+			return &finding.Finding{Kind: finding.NodesApart, Nodes: []string{a, b}}
+		}
+	}
+	return nil
+}
+
+// sendsLessThan reports whether the client, or each server, has an MTU of its own that is smaller than the probes.
+func (s *SeenEvidence) sendsLessThan(mtu uint32) bool {
+	isSmall := func(e *fsm.Endpoint) bool { return e != nil && e.MTU != 0 && uint32(e.MTU) < mtu }
+	isLarge := func(b *verdict.Answer) bool { return !isSmall(b.To.Endpoint) }
+	return isSmall(s.q.Answer.From.Endpoint) || !slices.ContainsFunc(verdict.Backends(s.q.Answer), isLarge)
+}
+
+// isStranger reports whether a backend belongs to a workload that has never answered, beside one that has.
+func (s *SeenEvidence) isStranger(f failure) bool {
+	if s.q.Answer.Service == nil || f.endpoint == nil || s.hasAnswered(f.server) {
+		return false
+	}
+	for other, e := range s.servers.endpoints {
+		otherWorkload := e != nil && e.Identity != f.endpoint.Identity && other.workload().pod != f.server.workload().pod
+		if otherWorkload && s.hasAnswered(other) {
+			return true
+		}
+	}
+	return false
+}

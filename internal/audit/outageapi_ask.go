@@ -1,0 +1,136 @@
+package audit
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+// explain asks whether the failures of a run go on, and else what was behind them. It returns nil if there is no reason to fail.
+func (x *examiner) explain(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun) (*broken, error) {
+	if !x.mayBeOutage(l, r) {
+		return nil, nil
+	}
+	if r == l.Runs[len(l.Runs)-1] {
+		b, err := x.ask(ctx, l, r, x.untilNS)
+		if err != nil {
+			return nil, err
+		}
+		// A port that never worked may have been that of a service until a repair.
+		if b != nil && (b.workedBefore(l, l.Runs[0]) || b.why.Revision == r.Revision) {
+			b.Open = true
+			return b, nil
+		}
+	}
+	if r.ByLog { // the log may have had the repair a moment before the last drop
+		return x.ask(ctx, l, r, max(r.FromUnixNs, r.LastUnixNs-outageClockSlack))
+	}
+	return x.ask(ctx, l, r, r.LastUnixNs)
+}
+
+// ask returns nil unless the link fails at a time, and has done so since the end of a run or longer.
+func (x *examiner) ask(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun, atNS int64) (*broken, error) {
+	req, err := x.question(ctx, l, r, atNS)
+	if err != nil {
+		return nil, err
+	}
+	if b := x.follow(ctx, l, r, req, atNS); b != nil {
+		return b, nil
+	}
+	why, err := x.Why(ctx, req, atNS)
+	onlyProbesKnow := err == nil && finding.First(why.Findings, finding.Lost) != nil
+	if onlyProbesKnow && x.present && atNS == x.untilNS {
+		why, err = x.Why(ctx, req, 0)
+	}
+	if errors.Is(err, past.ErrAbsent) {
+		return nil, nil
+	}
+	if err != nil || (!isDenied(why) && !why.Evidence.GetFailing()) {
+		return nil, err
+	}
+	b := newBroken(l, r, req, why, atNS)
+	if b.SinceUnixNs > r.LastUnixNs+outageClockSlack {
+		return nil, nil
+	}
+	switch {
+	case b.cause == nil:
+	case l.Request == neverWorked:
+		b.uninspected = x.wasUninspected(ctx, b, req)
+	case why.Reason == string(verdict.ResultNoEndpoint):
+		b.replaced = x.missesSuccessor(ctx, b, req)
+	default:
+		x.lookBack(ctx, b, req)
+	}
+	return b, ctx.Err()
+}
+
+// follow returns a link that the log alone shows to have a known cause, or nil. So a large outage takes little time.
+func (x *examiner) follow(ctx context.Context, l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRequest, atNS int64) *broken {
+	x.mu.Lock()
+	known := x.found[:len(x.found):len(x.found)]
+	x.mu.Unlock()
+	if len(known) == 0 || !r.ByLog || !hasWorked(l) {
+		return nil
+	}
+	why, err := x.WhyByLog(ctx, req, atNS)
+	if err != nil || !isDenied(why) { // the whole question meets the same error
+		return nil
+	}
+	b := newBroken(l, r, req, why, atNS)
+	b.follows = slices.ContainsFunc(known, func(other *broken) bool {
+		return other.cause != nil && other.cause.Revision == b.cause.GetRevision()
+	})
+	if !b.follows || b.SinceUnixNs > r.LastUnixNs+outageClockSlack || !b.workedBefore(l, r) {
+		return nil
+	}
+	return b
+}
+
+// wasUninspected reports whether the connection of a request worked before the break, and no rule looked at its requests.
+func (x *examiner) wasUninspected(ctx context.Context, b *broken, req *varvev1.WhyRequest) bool {
+	before, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: req.To, Port: req.Port}, b.SinceUnixNs-1)
+	inspects := func(side *varvev1.AuditSide) bool { return side.Requests != "" }
+	return err == nil && before.Evidence.GetWorkedUnixNs() != 0 && !slices.ContainsFunc(before.Sides, inspects)
+}
+
+// missesSuccessor reports whether the workload that has lost an address has other pods, and the client reaches none of them.
+func (x *examiner) missesSuccessor(ctx context.Context, b *broken, req *varvev1.WhyRequest) bool {
+	owner := party.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(strings.TrimPrefix(b.cause.Stream, "endpoint/"))))
+	now, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: owner.String(), Port: req.Port}, b.askedNS)
+	return err == nil && now.Evidence.GetWorkedUnixNs() < b.LastUnixNs-minLength
+}
+
+// lookBack finds the earlier use of a service, where the answer lacks it: the service has lost the address, or the client is
+// one of many outside.
+func (x *examiner) lookBack(ctx context.Context, b *broken, req *varvev1.WhyRequest) {
+	isOutside := b.why.From.GetEndpoint()+b.why.From.GetNode() == ""
+	lostAddress := b.why.Reason == string(verdict.ResultNoService) && b.why.Service == nil
+	isNewClient := isOutside && b.why.Service != nil && b.used.GetWorkedUnixNs() == 0
+	if !lostAddress && !isNewClient {
+		return
+	}
+	earlier := &varvev1.WhyRequest{From: req.From, To: req.To, Port: req.Port}
+	before, err := x.Why(ctx, earlier, b.SinceUnixNs-1)
+	if err == nil && isOutside && !isDenied(before) {
+		earlier.From = "reserved:world"
+		before, err = x.Why(ctx, earlier, b.SinceUnixNs-1)
+	}
+	if err == nil && before.Service != nil { // else nothing is known to have worked
+		b.To, b.used = "service:"+before.Service.Name, before.Evidence
+	}
+}
+
+// isDenied also looks behind the outcome "undecided".
+func isDenied(w *varvev1.WhyResponse) bool {
+	passing := []verdict.Result{verdict.ResultAllowed, verdict.ResultAudited, verdict.ResultSomeRequests}
+	return !slices.Contains(passing, verdict.Result(w.Reason))
+}

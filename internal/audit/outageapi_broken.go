@@ -1,0 +1,156 @@
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/verdict"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+// broken is a link that fails, with the answer that says why.
+type broken struct {
+	*varvev1.BrokenLink
+	why         *varvev1.WhyResponse
+	askedNS     int64
+	cause       *varvev1.AuditEvent    // nil: no change is known to be behind it
+	used        *varvev1.AuditEvidence // says whether the client has used the link
+	follows     bool                   // why lacks evidence; another link with the same cause has it
+	uninspected bool                   // see [examiner.wasUninspected]
+	replaced    bool                   // see [examiner.missesSuccessor]
+}
+
+func newBroken(l *varvev1.LinkHistory, r *varvev1.FailureRun, req *varvev1.WhyRequest, why *varvev1.WhyResponse, atNS int64) *broken {
+	b := &broken{why: why, askedNS: atNS, used: why.Evidence}
+	b.BrokenLink = &varvev1.BrokenLink{
+		From:       workload.NameOf(r.Client),
+		To:         cmp.Or(workload.NameOf(r.Server), r.Address),
+		Port:       req.Port,
+		Refusal:    r.Refusal,
+		LastUnixNs: r.LastUnixNs,
+		Server:     workload.NameOf(r.Server),
+	}
+	if why.From.GetEndpoint() == "" && why.From.GetNode() != "" {
+		b.From = "node:" + why.From.Node
+	}
+	switch {
+	case why.Service != nil:
+		b.To = "service:" + why.Service.Name
+	case r.Server == "" && why.To.GetEndpoint() == "" && why.To.GetNode() != "":
+		b.To = "node:" + why.To.Node
+	case r.Server == "" && r.Name != "":
+		b.To = r.Name
+	}
+	if causes := why.Diagnosis.GetCauses(); len(causes) > 0 && why.Diagnosis.Finding == string(FindingBroken) {
+		b.cause = causes[0]
+	} else if isDenied(why) {
+		b.cause = why.Flip.GetEvent()
+	}
+	b.SinceUnixNs = cmp.Or(b.since(), l.Runs[0].FromUnixNs)
+	return b
+}
+
+// since returns when the link broke; 0 if the answer does not know.
+func (b *broken) since() int64 {
+	flip := b.why.Flip
+	switch {
+	case isDenied(b.why) && flip.GetBefore() == Allowed.String():
+		return flip.TimeUnixNs
+	case b.cause != nil: // the flip of a new pod is later
+		return b.cause.TimeUnixNs
+	}
+	return b.why.Evidence.GetFailingSinceUnixNs()
+}
+
+// workedBefore reports whether this client has used the link before it broke. first is the first run since then.
+func (b *broken) workedBefore(l *varvev1.LinkHistory, first *varvev1.FailureRun) bool {
+	answered := l.FirstAnsweredUnixNs != 0 && l.FirstAnsweredUnixNs < b.LastUnixNs
+	onlyLogKnows := b.used.GetWorkedUnixNs() == 0 || b.Refusal != nil // evidence is about all requests
+	if l.Request == neverWorked {
+		return b.uninspected
+	}
+	if !isDenied(b.why) {
+		return !onlyLogKnows || answered || b.cause != nil
+	}
+	if !onlyLogKnows {
+		return true
+	}
+	// Clients outside share a link, and records of Hubble or of datagrams have no replies.
+	wasAllowed := b.why.Diagnosis.GetFinding() == string(FindingBroken) || b.why.Flip.GetBefore() == Allowed.String()
+	passed := l.AllowedUnixNs != 0 && l.AllowedUnixNs < b.SinceUnixNs && first.FromUnixNs >= b.SinceUnixNs-outageClockSlack
+	hasName := len(b.why.Diagnosis.GetNames()) > 0 // the client has known other addresses by it
+	return wasAllowed && slices.Contains([]bool{answered, passed, hasName}, true)
+}
+
+// lasts reports whether the failures are more than pods cause that come and go.
+func (b *broken) lasts(l *varvev1.LinkHistory, untilNS int64) bool {
+	topic, _, _ := strings.Cut(b.cause.GetStream(), "/")
+	isFact := slices.Contains([]string{"", "endpoint", "backends", "dns"}, topic)
+	length := b.LastUnixNs - b.SinceUnixNs
+	switch {
+	case b.kind() == "address": // a monitor needs some time to learn that a pod is gone
+		least := monitorLag
+		if b.replaced || !isDenied(b.why) {
+			least = 2 * minLength
+		}
+		return b.Attempts > minAttempts && length >= least
+	case !isFact, topic == "endpoint" && b.kind() == "policy":
+		return true
+	case b.Open && l.LastAnsweredUnixNs < b.LastUnixNs:
+		length = untilNS - b.SinceUnixNs
+	}
+	return length >= minLength && (b.Attempts >= minAttempts || isDenied(b.why))
+}
+
+// kind returns [varvev1.Outage.Kind].
+func (b *broken) kind() string {
+	switch verdict.Result(b.why.Reason) {
+	case verdict.ResultNoEndpoint:
+		return "address"
+	case verdict.ResultNoService, verdict.ResultNoPort, verdict.ResultNoBackend, verdict.ResultNoLocalBackend,
+		verdict.ResultSourceRange, verdict.ResultNotAnnounced:
+		return "service"
+	case verdict.ResultLockdown, verdict.ResultNotEncrypted:
+		return "node"
+	}
+	switch found := EvidenceFinding(b.why.Evidence.GetFinding()); {
+	case isDenied(b.why):
+		return "policy"
+	case found == DNS:
+		return "dns"
+	case found == OldAddress:
+		return "address"
+	case found == Dropped:
+		return "node"
+	case found == Stranger, b.cause != nil:
+		return "service"
+	case len(b.place().Nodes) > 1:
+		return "network"
+	}
+	return "server"
+}
+
+// place returns where an allowed connection ends.
+func (b *broken) place() *finding.Finding {
+	return append(finding.In(b.why.Findings, finding.Failure), new(finding.Finding))[0]
+}
+
+// causeKey is equal for the links that one cause has broken. suspects counts for each node the broken paths that end there.
+func (b *broken) causeKey(suspects map[string]int) string {
+	if pod, ok := strings.CutPrefix(b.cause.GetStream(), "endpoint/"); ok {
+		return fmt.Sprint("pods of ", workload.NameOf(pod), b.Open)
+	}
+	if b.cause != nil {
+		return fmt.Sprint(b.cause.Revision)
+	}
+	place := b.place()
+	if len(place.Nodes) == 0 {
+		return fmt.Sprint("at ", cmp.Or(workload.NameOf(cmp.Or(place.Server, place.Subject)), b.To), b.Open)
+	}
+	node := slices.MaxFunc(place.Nodes, func(a, b string) int { return cmp.Or(cmp.Compare(suspects[a], suspects[b]), cmp.Compare(a, b)) })
+	return fmt.Sprint("node ", node, b.Open)
+}

@@ -1,0 +1,112 @@
+package audit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+const (
+	// Pods that come and go make a few connections fail. Such failures are an outage only if they last minLength.
+	minLength   = int64(10 * time.Second)
+	minAttempts = 2
+	monitorLag  = int64(2 * time.Minute)
+	// outageClockSlack is how far the time of a flow may be from that of the event behind it.
+	outageClockSlack = int64(time.Second)
+	// maxExamined limits the links of one answer, and maxGuessed those of one client that have only failed in the period.
+	maxExamined = 1024
+	maxGuessed  = 16
+	atOnce      = 4
+)
+
+// examiner decides which failures are outages.
+type examiner struct {
+	*OutageService
+	all        links
+	untilNS    int64
+	present    bool  // untilNS is now
+	newSinceNS int64 // what broke earlier is left out
+
+	mu          sync.Mutex
+	found       []*broken
+	neverWorked uint64
+	unexamined  *finding.Finding
+}
+
+// examineAll takes links in the order of [links.failing]. The error is that of ctx.
+func (x *examiner) examineAll(ctx context.Context, failing []*varvev1.LinkHistory) error {
+	var running errgroup.Group
+	running.SetLimit(atOnce)
+	guessed, examined := map[string]int{}, 0
+	for _, l := range failing {
+		if !hasWorked(l) {
+			guessed[l.From]++
+		}
+		tooMany := !hasWorked(l) && guessed[l.From] > maxGuessed
+		switch {
+		case tooMany:
+			x.note(nil, false, nil)
+		case !slices.ContainsFunc(l.Runs, func(r *varvev1.FailureRun) bool { return x.mayBeOutage(l, r) }):
+			x.note(nil, hasWorked(l), nil)
+		case examined == maxExamined:
+			x.note(nil, true, errors.New("there are too many; choose a namespace or a shorter period"))
+		default:
+			examined++
+			running.Go(func() error { x.note(x.examine(ctx, l)); return ctx.Err() })
+		}
+	}
+	return running.Wait()
+}
+
+// note takes the result for a link.
+func (x *examiner) note(found []*broken, worked bool, err error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.found = append(x.found, found...)
+	switch {
+	case err != nil:
+		x.unexamined = cmp.Or(x.unexamined, &finding.Finding{Kind: finding.Unexamined, Detail: err.Error()})
+		x.unexamined.Count++
+	case !worked:
+		x.neverWorked++
+	}
+}
+
+// mayBeOutage saves the question about the few failures that a rollout causes.
+func (x *examiner) mayBeOutage(l *varvev1.LinkHistory, r *varvev1.FailureRun) bool {
+	first := slices.IndexFunc(l.Runs, func(other *varvev1.FailureRun) bool { return other.Server == r.Server })
+	isLast := r == l.Runs[len(l.Runs)-1] && l.LastAnsweredUnixNs < r.LastUnixNs
+	return r.ByLog || isLast || r.LastUnixNs-l.Runs[first].FromUnixNs >= minLength
+}
+
+// examine returns the outages of a link, the newest first. worked says whether it has ever been known to work.
+func (x *examiner) examine(ctx context.Context, l *varvev1.LinkHistory) (found []*broken, worked bool, _ error) {
+	worked = hasWorked(l)
+	for runs := l.Runs; len(runs) > 0 && runs[len(runs)-1].LastUnixNs >= x.newSinceNS; {
+		last := len(runs) - 1
+		b, err := x.explain(ctx, l, runs[last])
+		if err != nil {
+			return found, worked, err
+		}
+		if b == nil {
+			runs = runs[:last]
+			continue
+		}
+		first := slices.IndexFunc(runs, func(r *varvev1.FailureRun) bool { return r.LastUnixNs >= b.SinceUnixNs-outageClockSlack })
+		b.Attempts = attemptsOf(runs[first:])
+		worked = worked || (b.used.GetWorkedUnixNs() != 0 && l.Request == "")
+		if b.workedBefore(l, runs[first]) && b.lasts(l, x.untilNS) && b.SinceUnixNs >= x.newSinceNS {
+			found, worked = append(found, b), true
+		}
+		runs = runs[:first]
+	}
+	return found, worked, nil
+}

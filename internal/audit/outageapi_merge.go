@@ -1,0 +1,119 @@
+package audit
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/internal/kit/api/convert"
+	"github.com/varve-net/varve/internal/kit/workload"
+	"github.com/varve-net/varve/verdict/finding"
+)
+
+// outages merges the broken links by their causes.
+func (x *examiner) outages() []*varvev1.Outage {
+	slices.SortFunc(x.found, func(a, b *broken) int {
+		return cmp.Or(trueFirst(a.Open, b.Open), trueFirst(b.follows, a.follows), cmp.Compare(b.Attempts, a.Attempts),
+			cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To), cmp.Compare(a.Port, b.Port), cmp.Compare(a.SinceUnixNs, b.SinceUnixNs))
+	})
+	suspects := map[string]int{}
+	for _, b := range x.found {
+		for _, node := range b.place().Nodes {
+			suspects[node]++
+		}
+	}
+	byCause := map[string]*varvev1.Outage{}
+	for _, b := range x.found {
+		key := b.causeKey(suspects)
+		if byCause[key] == nil {
+			byCause[key] = x.newOutage(b)
+		}
+		if b.Open && b.Refusal == nil {
+			b.Stalled = x.stalled(b)
+		}
+		add(byCause[key], b.BrokenLink)
+		if b.Open && x.present {
+			addCommands(byCause[key].Why, b.why.Diagnosis.GetCommands())
+		}
+	}
+	for _, o := range byCause {
+		OutageAnswer(o)
+	}
+	return slices.SortedFunc(maps.Values(byCause), func(a, b *varvev1.Outage) int {
+		return cmp.Or(trueFirst(a.Open, b.Open), cmp.Compare(len(b.Links), len(a.Links)), cmp.Compare(b.Attempts, a.Attempts),
+			cmp.Compare(a.Command, b.Command))
+	})
+}
+
+// newOutage returns an outage with the answer for its first link.
+func (x *examiner) newOutage(b *broken) *varvev1.Outage {
+	o := &varvev1.Outage{Kind: b.kind(), Open: b.Open, SinceUnixNs: b.SinceUnixNs, Why: b.why, Cause: b.cause}
+	atNS := int64(0)
+	if !b.Open || !x.present {
+		atNS = b.askedNS
+		b.why.Findings = finding.Without(b.why.Findings, finding.Remedy) // it may not fit the present
+		if d := b.why.Diagnosis; d != nil {
+			d.Commands = nil
+		}
+	}
+	o.Command = WhyCommand(b.BrokenLink, atNS)
+	return o
+}
+
+// addCommands completes the undo. That of one link takes back only the objects that it needs.
+func addCommands(w *varvev1.WhyResponse, commands []string) {
+	for _, command := range commands {
+		if d := w.Diagnosis; d != nil && !slices.Contains(d.Commands, command) {
+			d.Commands, d.Effect = append(d.Commands, command), nil
+			CompleteAnswer(w)
+		}
+	}
+}
+
+// add adds a link. Several addresses of one name, or several backends of one service, become one.
+func add(o *varvev1.Outage, l *varvev1.BrokenLink) {
+	o.SinceUnixNs, o.LastUnixNs = min(o.SinceUnixNs, l.SinceUnixNs), max(o.LastUnixNs, l.LastUnixNs)
+	o.Attempts += l.Attempts
+	for _, same := range o.Links {
+		sameEnds := same.From == l.From && same.To == l.To
+		if sameEnds && same.Port == l.Port && same.Refusal.GetText() == l.Refusal.GetText() {
+			same.SinceUnixNs, same.LastUnixNs = min(same.SinceUnixNs, l.SinceUnixNs), max(same.LastUnixNs, l.LastUnixNs)
+			same.Attempts += l.Attempts
+			return
+		}
+	}
+	o.Links = append(o.Links, l)
+}
+
+// stalled returns [varvev1.BrokenLink.Stalled].
+func (x *examiner) stalled(b *broken) (all []*varvev1.StalledLink) {
+	sinceNS := b.SinceUnixNs + outageClockSlack
+	_, protocol, _ := strings.Cut(b.Port, "/")
+	for _, backend := range b.used.GetBackends() {
+		if backend.Answered == 0 || backend.Name == "" || b.used.WorkedUnixNs > sinceNS {
+			continue
+		}
+		l := &varvev1.StalledLink{To: workload.NameOf(backend.Name)}
+		if at, err := netip.ParseAddrPort(backend.Address); err == nil {
+			l.Port = fmt.Sprint(at.Port(), "/", protocol)
+		}
+		all = append(all, l)
+	}
+	if strings.HasPrefix(b.Port, "53/") {
+		for _, l := range x.all {
+			isSilent := l.LastAnsweredUnixNs != 0 && l.LastAnsweredUnixNs < sinceNS
+			if l.From == b.From && isSilent && strings.Contains(l.To, "/") {
+				all = append(all, &varvev1.StalledLink{To: l.To, Port: convert.PortText(uint8(l.Protocol), uint16(l.Port))})
+			}
+		}
+	}
+	order := func(a, b *varvev1.StalledLink) int {
+		return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Port, b.Port))
+	}
+	slices.SortFunc(all, order)
+	return slices.CompactFunc(all, func(a, b *varvev1.StalledLink) bool { return order(a, b) == 0 })
+}

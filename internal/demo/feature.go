@@ -1,0 +1,4 @@
+package demo
+
+// Feature registers what this folder adds to varve.
+type Feature struct{}

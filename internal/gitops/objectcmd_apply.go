@@ -1,0 +1,137 @@
+package gitops
+
+import (
+	"bufio"
+	"fmt"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/cli/conclude"
+	"github.com/varve-net/varve/internal/kit/cli/connection"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/human"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+)
+
+// The code in objectcmd*.go has the commands for objects of all kinds: `varve apply` and `varve get`.
+
+// applyOptions are the flags that `varve diff` lacks.
+type applyOptions struct {
+	commit, requestID string
+	dryRun, wait      bool
+}
+
+// ApplyCommand returns `varve apply`.
+func ApplyCommand(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var files FolderFlags
+	var o applyOptions
+	cmd := &cobra.Command{
+		Use:   "apply DIR...",
+		Short: "Apply a folder of manifests as one change",
+		Long: `
+Apply policies, Namespaces, Services, EndpointSlices, ServiceExports, the labels of Nodes,
+IP pools, and the objects of L2 announcements and BGP. One event makes all changes and
+names the git commit, so one 'varve log revert' undoes them. If a file is invalid, or a
+part of the folder cannot be read, nothing changes. Objects of other kinds are skipped.
+
+The objects join a set, which is named after the folder and its git repository. --prune
+deletes those of the set that the files no longer have, unless another set has them too.
+With standard input or several paths, --prune needs --set.
+
+The command returns once the kernel of this node enforces the change, and names the nodes
+that have not confirmed it three seconds later. With --wait, the exit code is 4 if a node
+does not confirm it.`,
+		Example: `
+  varve apply cluster/
+  varve apply --prune --wait cluster/
+  varve apply --prune --set shop teams/shop/`,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, args []string) error {
+			if err := fsm.CheckCommit(o.commit); err != nil {
+				return exit.Usagef("--commit: %w", err)
+			}
+			f, err := files.Read(out, cmd, args)
+			if err != nil {
+				return err
+			}
+			req := f.Request
+			req.Commit = o.commit
+			req.RequestId = o.requestID
+			req.Wait = o.wait
+			if !cmd.Flags().Changed("commit") {
+				if err := f.NameCommit(cmd.Context()); err != nil {
+					out.Warn(human.Printable(err.Error()) + "; the event names no commit, unless you give --commit")
+				}
+			}
+			call := c.Objects.Apply
+			if o.dryRun {
+				call = c.Objects.Plan
+			}
+			resp, err := call(cmd.Context(), connect.NewRequest(req))
+			if err != nil {
+				return err
+			}
+			answer := conclude.Answer{Doubts: resp.Msg.Doubts}
+			return answer.Print(out, resp.Msg, func() { printApplied(out, req, resp.Msg, o.dryRun) })
+		}),
+	}
+	files.AddTo(cmd)
+	flags := cmd.Flags()
+	flags.StringVar(&o.commit, "commit", "", "id of the git commit that the event names (default: HEAD of the folder's repository)")
+	flags.StringVar(&o.requestID, "request-id", "", "idempotency key: a retry with the same key changes nothing again")
+	flags.BoolVar(&o.dryRun, "dry-run", false, "only list what would change; 'varve diff' shows more")
+	flags.BoolVar(&o.wait, "wait", false, "wait until the change is in force on all nodes that can be reached, and name the others")
+	cmd.MarkFlagsMutuallyExclusive("dry-run", "wait")
+	return out.WithFlag(cmd)
+}
+
+func printApplied(out *output.Printer, req *varvev1.ApplyObjectsRequest, resp *varvev1.ApplyObjectsResponse, dryRun bool) {
+	WarnOfFolder(out, resp)
+	w := bufio.NewWriter(out.Stdout)
+	for _, o := range resp.Objects {
+		fmt.Fprintln(w, FolderLine(o))
+	}
+	of := "set " + resp.Set
+	if req.Commit != "" {
+		of += fmt.Sprintf(", commit %.12s", req.Commit)
+	}
+	if req.Uncommitted {
+		of += " with uncommitted changes"
+	}
+	fmt.Fprintf(w, "%s: %s; %s\n", of, FolderCounts(resp.Objects), recordedCommit(req, resp, dryRun))
+	if len(resp.StaysOpen) > 0 {
+		fmt.Fprintf(w, "stays open on nodes: %s\n", strings.Join(resp.StaysOpen, "; "))
+	}
+	if resp.Nodes > 0 {
+		fmt.Fprintf(w, "in force on %s\n", human.Plural(int(resp.Nodes), "node"))
+	}
+	_ = w.Flush() // like the prints of other commands
+	if req.Wait { // the doubts name the nodes that are behind
+		return
+	}
+	for _, b := range resp.Behind {
+		out.Warn(fmt.Sprintf("node %s: may not enforce it yet: %s", b.Node, b.Reason))
+	}
+}
+
+// recordedCommit says what the log has got.
+func recordedCommit(req *varvev1.ApplyObjectsRequest, resp *varvev1.ApplyObjectsResponse, dryRun bool) string {
+	kept := "which objects the set has"
+	if req.RequestId != "" {
+		kept = "the request id, and " + kept
+	}
+	switch {
+	case dryRun:
+		return "a dry run, nothing was recorded"
+	case resp.Revision == 0:
+		return "nothing was recorded"
+	case !slices.ContainsFunc(resp.Objects, FolderChanges):
+		return fmt.Sprintf("revision %d records only %s", resp.Revision, kept)
+	}
+	return fmt.Sprintf("recorded at revision %d, which `varve log revert %[1]d` undoes", resp.Revision)
+}

@@ -1,4 +1,0 @@
-package kubernetesfeature
-
-// Feature registers what this folder adds to varve.
-type Feature struct{}

@@ -1,0 +1,4 @@
+package l2
+
+// Feature registers what this folder adds to varve.
+type Feature struct{}

@@ -1,4 +1,0 @@
-package l2feature
-
-// Feature registers what this folder adds to varve.
-type Feature struct{}

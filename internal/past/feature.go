@@ -1,0 +1,4 @@
+package past
+
+// Feature registers what this folder adds to varve.
+type Feature struct{}

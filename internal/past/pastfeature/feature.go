@@ -1,4 +1,0 @@
-package pastfeature
-
-// Feature registers what this folder adds to varve.
-type Feature struct{}

@@ -1,4 +1,0 @@
-package recorderfeature
-
-// Feature registers what this folder adds to varve.
-type Feature struct{}

@@ -1,0 +1,310 @@
+package status
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"github.com/spf13/cobra"
+
+	"github.com/varve-net/varve/api"
+	varvev1 "github.com/varve-net/varve/api/varve/v1"
+	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/cli/calls"
+	"github.com/varve-net/varve/internal/kit/cli/cmdline"
+	"github.com/varve-net/varve/internal/kit/cli/connection"
+	"github.com/varve-net/varve/internal/kit/cli/exit"
+	"github.com/varve-net/varve/internal/kit/cli/human"
+	"github.com/varve-net/varve/internal/kit/cli/output"
+	"github.com/varve-net/varve/internal/kit/cli/render"
+)
+
+// The code in cmd*.go has the commands that report on an installation: status and version.
+
+// waitInterval is how often `varve status --wait` asks the agent.
+const waitInterval = 100 * time.Millisecond
+
+// commandLine begins each command at the end of a check's message.
+const commandLine = "\n    "
+
+// Command returns `varve status`.
+func Command(conn *connection.Connection, out *output.Printer) *cobra.Command {
+	var req varvev1.StatusRequest
+	var wait time.Duration
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the health of the agent and its tables",
+		Long: `
+Show the agent's checks, its log, and its tables in the kernel. The exit code is 1 if a
+check fails or a map differs. A reader who sees only some namespaces gets their names, and
+the exit code 4.
+
+--verify reads every BPF map back and compares it with what the log asks for. --wait waits
+until all checks pass. --verbose shows which nodes reach which others, and one endpoint on
+each: the latency of the last answer, and how many of the last ten probes were lost.`,
+		Example: "  varve status\n  varve status --verify\n  varve status --verbose\n  varve status --wait=30s",
+		Args:    cmdline.NoArgs,
+		RunE: conn.WithClient(func(c *api.Client, cmd *cobra.Command, _ []string) error {
+			ctx := cmd.Context()
+			if wait > 0 { // also for an agent that does not answer at all
+				var cancel context.CancelFunc
+				ctx, cancel = context.WithTimeout(ctx, wait+calls.LastAnswerTimeout)
+				defer cancel()
+			}
+			ask := func() (*connect.Response[varvev1.StatusResponse], error) {
+				return c.Agent.Status(ctx, connect.NewRequest(&req))
+			}
+			resp, err := ask()
+			warned := false
+			for end := time.After(wait); wait > 0 && (err != nil || !healthy(resp.Msg, req.Verify)); resp, err = ask() {
+				if old, ok := errors.AsType[*api.OldAgentError](err); ok && !warned {
+					out.Warn("waiting for a newer agent: " + old.Error())
+					warned = true
+				}
+				select {
+				case <-end:
+					wait = 0
+				case <-cmd.Context().Done():
+					return cmd.Context().Err()
+				case <-time.After(waitInterval):
+				}
+			}
+			if err != nil {
+				return err
+			}
+			if resp.Msg.Limit != nil {
+				return showLimit(out, resp.Msg)
+			}
+			if err := out.Print(resp.Msg, func() { showStatus(conn, out, resp.Msg, req.Verify) }); err != nil {
+				return err
+			}
+			if !healthy(resp.Msg, req.Verify) {
+				return exit.ErrNo
+			}
+			return nil
+		}),
+	}
+	cmd.Flags().BoolVar(&req.Verify, "verify", false, "compare all BPF maps with the tables computed from the log")
+	cmd.Flags().BoolVar(&req.Reach, "verbose", false, "show which nodes reach each other, with latency and loss")
+	cmd.Flags().Var(cmdline.Duration(&wait, 0), "wait",
+		"wait until the agent answers and is healthy, at most this long")
+	cmd.Flags().Lookup("wait").NoOptDefVal = "5m"
+	return out.WithFlag(cmd)
+}
+
+func healthy(s *varvev1.StatusResponse, verify bool) bool {
+	for _, c := range s.Checks {
+		if !c.Ok {
+			return false
+		}
+	}
+	return !verify || (len(s.Differences) == 0 && bytes.Equal(s.TablesDigest, s.KernelDigest))
+}
+
+func showStatus(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse, verify bool) {
+	showStatusHead(conn, out, s)
+	g := output.NewGrid("CHECK", "STATE", "TOOK", "MESSAGE").Optional("TOOK")
+	var remedies strings.Builder
+	for _, c := range s.Checks {
+		message, commands, hasCommands := strings.Cut(c.Message, commandLine)
+		if hasCommands { // below the table, which would break their lines
+			fmt.Fprintf(&remedies, "\nCommands for %s, as root on node %s:%s%s\n", c.Name, s.Node, commandLine, commands)
+		}
+		state := out.Colors.Good.Sprint("ok")
+		if !c.Ok {
+			state = out.Colors.Bad.Sprint("FAILED")
+		}
+		g.Add(c.Name, state, human.Duration(time.Duration(c.Nanoseconds)), human.OrDash(message))
+	}
+	if len(g.Rows) > 0 {
+		fmt.Fprintln(out.Stdout)
+		out.PrintGrid(g, "")
+	}
+	fmt.Fprint(out.Stdout, remedies.String())
+	showReach(out, s.Reach)
+	showStatusTables(out, s, verify)
+	showStatusDigests(out, s, verify)
+	showDifferences(out, s.Differences)
+}
+
+func showStatusHead(conn *connection.Connection, out *output.Printer, s *varvev1.StatusResponse) {
+	up := out.Now().Sub(time.Unix(0, s.StartedUnixNs)).Truncate(time.Second)
+	enforced := out.Colors.Good.Sprint("enforces revision " + human.Number(s.AppliedRevision))
+	if s.AppliedRevision < s.Revision {
+		enforced = out.Colors.Warn.Sprintf("enforces revision %d, %d behind the log", s.AppliedRevision, s.Revision-s.AppliedRevision)
+	}
+	g := output.NewGrid()
+	running := conn.Archive == ""
+	process := fmt.Sprintf("%s, pid %d, up %s", s.Version, s.Pid, up)
+	switch {
+	case running && s.Node == recorded.Node:
+		g.Add("Recorder", process+"; it has no datapath")
+		running = false
+	case running:
+		g.Add("Agent", process)
+	default:
+		g.Add("Archive", conn.Archive+"; only a running agent knows its kernel and its health")
+	}
+	g.Add("Node", fmt.Sprintf("%s of cluster %s", s.Node, s.Cluster))
+	g.Add("Log", fmt.Sprintf("revision %d, chain %s", s.Revision, human.ShortHash(s.Chain)))
+	if running {
+		g.Add("Kernel", enforced)
+	}
+	g.Add("Holds", strings.Join([]string{
+		human.Plural(int(s.Endpoints), "endpoint"), human.Plural(int(s.Identities), "identity"), human.Plural(int(s.Policies), "policy"),
+	}, ", "))
+	if running {
+		g.Add("Start", fmt.Sprintf("replayed %s in %s, enforcing after %s, %s written",
+			human.Plural(int(s.ReplayedEvents), "event"), human.Duration(time.Duration(s.ReplayNanoseconds)),
+			human.Duration(time.Duration(s.BootstrapNanoseconds)), human.Plural(int(s.BootstrapRowsWritten), "row")))
+	}
+	if s.Drift != nil {
+		g.Add("Drift", drift(out, s.Drift))
+	}
+	if s.Flows != nil {
+		g.Add("Flows", flowStore(out, s.Flows))
+	}
+	out.PrintGrid(g, "")
+}
+
+// drift describes in one line what others changed in the kernel.
+func drift(out *output.Printer, d *varvev1.DriftStatus) string {
+	if d.Last == nil {
+		return "nothing changed by others since the start"
+	}
+	ago := out.Now().Sub(time.Unix(0, d.Last.TimeUnixNs)).Truncate(time.Second)
+	return out.Colors.Warn.Sprintf("%d found, %d repaired", d.Found, d.Repaired) +
+		fmt.Sprintf("; last %s ago: %s %s: %s", ago, d.Last.Kind, strings.TrimPrefix(d.Last.Object, d.Last.Kind+" "), d.Last.What)
+}
+
+// flowStore describes in one line the time and size of the flow record.
+func flowStore(out *output.Printer, f *varvev1.FlowStoreStatus) string {
+	size := byteSize(f.Bytes)
+	if f.MaxBytes > 0 { // an archive has no limit
+		size += " of " + byteSize(f.MaxBytes)
+	}
+	text := "nothing recorded yet"
+	if f.FromUnixNs != 0 {
+		text = fmt.Sprintf("recorded for %s, %s", human.Duration(time.Duration(f.ToUnixNs-f.FromUnixNs)), size)
+	}
+	if n := f.Lost + f.Overflowed; n > 0 {
+		text += out.Colors.Warn.Sprintf(", %s missing in the details", human.Plural(int(n), "event"))
+	}
+	if f.Error != "" {
+		text += "; " + out.Colors.Bad.Sprint("not recording: "+f.Error)
+	}
+	return text
+}
+
+// byteSize is n with a binary unit.
+func byteSize(n uint64) string {
+	for _, unit := range []struct {
+		size uint64
+		name string
+	}{{1 << 30, "GiB"}, {1 << 20, "MiB"}, {1 << 10, "KiB"}} {
+		if n >= unit.size {
+			return fmt.Sprintf("%.1f %s", float64(n)/float64(unit.size), unit.name)
+		}
+	}
+	return fmt.Sprintf("%d B", n)
+}
+
+func showStatusTables(out *output.Printer, s *varvev1.StatusResponse, verify bool) {
+	if len(s.Tables) == 0 {
+		return
+	}
+	header := []string{"TABLE", "ROWS", "CAPACITY", "USED", "DIGEST"}
+	if verify {
+		header = append(header, "KERNEL")
+	}
+	g := output.NewGrid(header...)
+	for _, t := range s.Tables {
+		capacity, used := "-", "-"
+		if t.Capacity > 0 {
+			capacity, used = human.Number(t.Capacity), fmt.Sprintf("%d%%", t.Rows*100/t.Capacity)
+		}
+		cells := []string{t.Name, human.Number(t.Rows), capacity, used, human.ShortHash(t.Digest)}
+		if verify {
+			cells = append(cells, digestMatchText(out, t.Digest, t.KernelDigest))
+		}
+		g.Add(cells...)
+	}
+	fmt.Fprintln(out.Stdout)
+	out.PrintGrid(g, "")
+}
+
+// digestMatchText returns a word for whether a digest is the expected one.
+func digestMatchText(out *output.Printer, want, have []byte) string {
+	if bytes.Equal(want, have) {
+		return render.MatchText(out, want, have)
+	}
+	return human.ShortHash(have) + " " + render.MatchText(out, want, have)
+}
+
+func showStatusDigests(out *output.Printer, s *varvev1.StatusResponse, verify bool) {
+	g := output.NewGrid()
+	g.Add("State digest", human.OrDash(hex.EncodeToString(s.StateDigest)))
+	g.Add("Tables digest", human.OrDash(hex.EncodeToString(s.TablesDigest)))
+	if verify {
+		g.Add("Kernel digest", human.OrDash(hex.EncodeToString(s.KernelDigest))+" "+render.MatchText(out, s.TablesDigest, s.KernelDigest))
+	}
+	fmt.Fprintln(out.Stdout)
+	out.PrintGrid(g, "")
+}
+
+// showReach prints a line for each pair of nodes.
+func showReach(out *output.Printer, r *varvev1.ReachResponse) {
+	if r == nil {
+		return
+	}
+	g := output.NewGrid("FROM", "TO", "NODE", "LOST", "ENDPOINT", "LOST", "ASKED")
+	for _, from := range r.Nodes {
+		for _, to := range from.To {
+			endpoint := "-"
+			if to.Endpoint != nil {
+				endpoint = to.Endpoint.Endpoint
+			}
+			g.Add(from.Node, to.Node, latency(out, to.Host), loss(to.Host), latency(out, to.Endpoint), loss(to.Endpoint), endpoint)
+		}
+	}
+	fmt.Fprintln(out.Stdout)
+	out.PrintGrid(g, "there is no other node")
+	for _, name := range r.Silent {
+		fmt.Fprintf(out.Stdout, "node %s does not report which nodes it reaches\n", name)
+	}
+}
+
+// latency formats the latency of the last answer.
+func latency(out *output.Printer, p *varvev1.Path) string {
+	switch {
+	case p == nil || (p.Sent < 2 && !p.Reached):
+		return "-"
+	case !p.Reached:
+		return out.Colors.Bad.Sprint("no answer")
+	}
+	return human.Duration(time.Duration(p.LatencyNs))
+}
+
+func loss(p *varvev1.Path) string {
+	if p == nil || p.Sent == 0 {
+		return "-"
+	}
+	return fmt.Sprintf("%d%%", 100*p.Lost/p.Sent)
+}
+
+func showDifferences(out *output.Printer, ds []*varvev1.Difference) {
+	if len(ds) == 0 {
+		return
+	}
+	g := output.NewGrid("TABLE", "ROW", "KEY", "WANT", "HAVE")
+	for _, d := range ds {
+		g.Add(d.Table, out.Colors.Bad.Sprint(d.Kind), d.Key, human.OrDash(d.Want), human.OrDash(d.Have))
+	}
+	fmt.Fprintf(out.Stdout, "\n%s\n", out.Colors.Bad.Sprint(human.Plural(len(ds), "difference")+" between the kernel and the log"))
+	out.PrintGrid(g, "")
+}

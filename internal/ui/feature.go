@@ -1,0 +1,13 @@
+package ui
+
+import (
+	"github.com/varve-net/varve/internal/kit/feature"
+)
+
+// Feature registers what this folder adds to varve.
+type Feature struct{}
+
+// Commands adds `varve ui`.
+func (Feature) Commands(c *feature.CLI) {
+	c.Add(feature.SectionLook, Command(c.Conn, c.Out))
+}
