@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/nodes"
-	pastfeature "github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -36,7 +36,7 @@ type replica struct {
 	clock        member.Clock
 	vocabularies *member.Vocabularies
 	past         *past.Past
-	keeper       *pastfeature.Keeper
+	keeper       *retention.Keeper
 	historyLimit int64         // bytes; 0: none
 	replayed     time.Duration // how long it took until the log was replayed
 }
@@ -49,12 +49,12 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		m.Logger.Warn("during the next upgrade, this node may refuse events until the others have reported to it", "error", err)
 	}
 	m.met.NotReady("the log is being read")
-	if r.historyLimit, err = pastfeature.HistoryLimit(&m.Config); err != nil {
+	if r.historyLimit, err = retention.HistoryLimit(&m.Config); err != nil {
 		return nil, err
 	}
 	if r.log, r.source, err = m.replicate(ctx, network, raftlog.Config{
 		Dir: filepath.Join(m.StateDir, "log"), Cluster: m.Cluster, Raft: m.Timers.RaftConfig(m.id),
-		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: pastfeature.SegmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
+		Logger: m.Logger, SnapshotThreshold: m.SnapshotThreshold, SegmentBytes: retention.SegmentSize(r.historyLimit), Observe: m.met.ObserveCommit,
 		Latest: &network.latest, Clock: r.clock.Now, ClockAhead: r.clock.Ahead, Admit: r.vocabularies.Admit,
 		Forward: member.NewForwarder(network.peers, m.Cluster, m.Node).Forward, TrailingLogs: m.TrailingLogs,
 		Newest: network.peers.Newest, Sources: m.otherVoters(network), KeepHistory: r.historyLimit == 0 && m.HistoryMaxAge == 0,
@@ -66,19 +66,19 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 	m.Logger.Info("log replayed", "revision", r.log.View().Revision(), "took", r.replayed)
 	m.met.Bootstrapped(phaseRestore, r.replayed)
 
-	if r.historyLimit, err = pastfeature.KeepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
+	if r.historyLimit, err = retention.KeepOldHistory(&m.Config, r.log.History(), r.historyLimit); err != nil {
 		return nil, err
 	}
 	r.past = past.New(past.Config{
 		Log: r.log, Cluster: m.Cluster, Checkpoints: r.log.History(), Logger: m.Logger, MaxRows: reconcile.MaxRows(node.MapSizes(&m.Config)),
 	})
-	keep := pastfeature.KeeperConfig{
+	keep := retention.KeeperConfig{
 		Log: r.log, Past: r.past, Events: log.Revision(m.CheckpointEvents), MaxAge: m.HistoryMaxAge, MaxBytes: r.historyLimit, Logger: m.Logger,
 	}
 	if r.source != nil {
 		keep.MostRows = smallState
 	}
-	r.keeper = pastfeature.NewKeeper(keep)
+	r.keeper = retention.NewKeeper(keep)
 	m.parts.Add(part.Task(r.keeper.Run, part.Check{Name: "retention", Run: func(ctx context.Context) (string, error) {
 		o, err := r.keeper.Forecast(ctx)
 		return o.String(), err

@@ -8,7 +8,7 @@ import (
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/convert"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log/author"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -78,7 +78,7 @@ func addDiagnosis(out *varvev1.WhyResponse, w *Why) {
 
 // RevertCommand returns the command that repairs a broken connection by itself; "" if there is none. d may be nil.
 func RevertCommand(d *Diagnosis) string {
-	needsMore := func(e Event) bool { return restoreplan.WhyNot(e.Kind) != "" }
+	needsMore := func(e Event) bool { return restore.WhyNot(e.Kind) != "" }
 	isBroken := d != nil && d.Finding == FindingBroken
 	if !isBroken || len(d.Relabel) > 0 || slices.ContainsFunc(d.Causes, needsMore) {
 		return ""

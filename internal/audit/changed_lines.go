@@ -7,7 +7,6 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/restore"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -53,7 +52,7 @@ func (a *Auditor) addFlipLines(ctx context.Context, w *Why, view fsm.View) error
 	}
 	changesPod := e.Kind == log.KindEndpointUpdated || e.Kind == log.KindWorkloadSet
 	relabels := changesPod || e.Kind == log.KindPolicyConfigured || changesNode(e.Kind)
-	if !e.Kept || (!relabels && restoreplan.WhyNot(e.Kind) != "") {
+	if !e.Kept || (!relabels && restore.WhyNot(e.Kind) != "") {
 		return nil
 	}
 	d, err := a.newDiagnoser(ctx, w.Question, view, w.Flip)

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
@@ -231,7 +231,7 @@ func (d *diagnoser) tryAlone(word Finding, otherwise *finding.Finding) ([]*trial
 // mayMatter is false if an undoing has changed only policies that select no party.
 func (d *diagnoser) mayMatter(c *trial.Change, was, is fsm.View) bool {
 	beyondObjects := c.Pod != nil || c.Node != nil || c.Settings != nil
-	return beyondObjects || slices.ContainsFunc(c.Objects, func(x restoreplan.Change) bool {
+	return beyondObjects || slices.ContainsFunc(c.Objects, func(x restore.Change) bool {
 		ref, err := policy.ParseStream(x.Object().Stream)
 		return err != nil || d.keep.selects(was, ref) || d.keep.selects(is, ref)
 	})
@@ -266,7 +266,7 @@ func (d *diagnoser) read(after, until log.Revision) {
 	}
 	// Without the DNS service, no query is denied. But that repairs nothing.
 	h.Changes = slices.DeleteFunc(h.Changes, func(c *trial.Change) bool {
-		addsDNS := func(x restoreplan.Change) bool {
+		addsDNS := func(x restore.Change) bool {
 			return x.To == nil && x.Object().Stream == "service/"+kubeDNS.String()
 		}
 		return slices.ContainsFunc(c.Objects, addsDNS)

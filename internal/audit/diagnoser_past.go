@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/internal/audit/trial"
 	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 )
 
@@ -94,7 +94,7 @@ const reactionTime = 2 * time.Minute
 // reactsTo reports whether the flip is a failed health check or a lost owner, just after a change of the check or of an L2 policy.
 func (d *diagnoser) reactsTo(c *trial.Change) bool {
 	kind := d.eventAt(d.flip.Revision).Kind
-	return d.flip.TimeNS-c.TimeNS < int64(reactionTime) && slices.ContainsFunc(c.Objects, func(x restoreplan.Change) bool {
+	return d.flip.TimeNS-c.TimeNS < int64(reactionTime) && slices.ContainsFunc(c.Objects, func(x restore.Change) bool {
 		checkFailed := kind == log.KindBackendsChecked && x.Object().GetService() != nil
 		ownerLost := kind == log.KindAddressesMoved && x.Object().GetEdge() != nil
 		return checkFailed || ownerLost

@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -476,11 +476,11 @@ func restoredText(r *eventpb.ObjectsRestored) string {
 	switch {
 	case r.Applied != nil:
 		return "applies " + appliedText(r.Applied) + ": " + what
-	case r.Reverts == from+1 && strings.HasPrefix(r.Restore, restoreplan.PartialPrefix):
+	case r.Reverts == from+1 && strings.HasPrefix(r.Restore, restore.PartialPrefix):
 		return fmt.Sprintf("reverts a part of revision %d: %s", r.Reverts, what)
 	case r.Reverts == from+1:
 		return fmt.Sprintf("reverts revision %d: %s", r.Reverts, what)
-	case r.Reverts != 0 && strings.HasPrefix(r.Restore, restoreplan.PartialPrefix):
+	case r.Reverts != 0 && strings.HasPrefix(r.Restore, restore.PartialPrefix):
 		return fmt.Sprintf("reverts a part of revisions %d to %d: %s", from+1, r.Reverts, what)
 	case r.Reverts != 0:
 		return fmt.Sprintf("reverts revisions %d to %d: %s", from+1, r.Reverts, what)

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -178,11 +178,11 @@ func (l lookups) Released(view fsm.View, addr netip.Addr) (out []verdict.Release
 }
 
 func (lookups) Advertisers(view fsm.View, x *fsm.Service, addr netip.Addr) []*fsm.Node {
-	nodes, _ := plan.Advertisers(view, x, addr)
+	nodes, _ := bgp.Advertisers(view, x, addr)
 	return nodes
 }
 
 func (lookups) Withheld(view fsm.View, x *fsm.Service, addr netip.Addr) map[string]string {
-	_, withheld := plan.Advertisers(view, x, addr)
+	_, withheld := bgp.Advertisers(view, x, addr)
 	return withheld
 }

@@ -3,7 +3,7 @@ package audit
 import (
 	"context"
 
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 )
 
@@ -18,9 +18,9 @@ func (a *Auditor) endOfGroup(ctx context.Context, revision, limit log.Revision) 
 		if limit < revision {
 			first, last = revision-min(step, revision-limit), revision
 		}
-		var groups []restoreplan.Group
+		var groups []restore.Group
 		err := a.Past.Read(ctx, first, last, func(r log.Record) error {
-			groups = append(groups, restoreplan.GroupOf(&r))
+			groups = append(groups, restore.GroupOf(&r))
 			return nil
 		})
 		if err != nil {

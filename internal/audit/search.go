@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 )
@@ -64,7 +64,7 @@ type flipSearch struct {
 	fn       func(Flip) error
 	// pending is the flip of a group that may go on.
 	pending *Flip
-	group   restoreplan.Group
+	group   restore.Group
 	listing recorded.Listing // of that group
 }
 
@@ -76,7 +76,7 @@ func (t *flipSearch) follow() {
 // record applies the next record.
 func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
 	inListing := t.listing != recorded.NotListed && continuesListing(r, t.listing)
-	if t.pending != nil && !inListing && !t.group.Same(restoreplan.GroupOf(r)) {
+	if t.pending != nil && !inListing && !t.group.Same(restore.GroupOf(r)) {
 		if err := t.flush(); err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ func (t *flipSearch) record(ctx context.Context, r *log.Record) error {
 	}
 	err := t.judge(ctx, Flip{Revision: r.Revision, TimeNS: r.TimeNS}, t.keep.mayAddAddress(r.Event))
 	if t.pending != nil {
-		t.group, t.listing = restoreplan.GroupOf(r), recorded.ListingOf(r.Event)
+		t.group, t.listing = restore.GroupOf(r), recorded.ListingOf(r.Event)
 	}
 	return err
 }

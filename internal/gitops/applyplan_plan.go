@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/cluster/clusterset"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/log/eventpb"
@@ -46,7 +46,7 @@ type ApplyOptions struct {
 // ApplyPlan says what an apply does.
 type ApplyPlan struct {
 	// Plan has the changes, also those that change only the sets of an object.
-	restoreplan.Plan
+	restore.Plan
 	// Objects has those of the folder and of the set, sorted by stream.
 	Objects  []*varvev1.AppliedObject
 	Warnings []*varvev1.PolicyWarning
@@ -101,7 +101,7 @@ func (p *ApplyPlan) apply(w *WrittenObject) error {
 	if next != nil {
 		next.Sets = p.joined(w, have.GetSets())
 	}
-	change := restoreplan.Change{From: have, To: next}
+	change := restore.Change{From: have, To: next}
 	if err := p.refusal(change); err != nil {
 		if have == nil && len(w.GetNamespace().GetLabels()) == 1 { // each namespace has its name as a label anyway
 			return nil
@@ -125,7 +125,7 @@ func (p *ApplyPlan) adopt(w *WrittenObject, have *eventpb.Object) {
 	if have == nil {
 		return
 	}
-	change := restoreplan.Change{From: have, To: withSets(have, p.joined(w, have.Sets))}
+	change := restore.Change{From: have, To: withSets(have, p.joined(w, have.Sets))}
 	if !slices.Equal(have.Sets, change.To.Sets) && p.refusal(change) == nil {
 		p.Changes = append(p.Changes, change)
 	}
@@ -136,7 +136,7 @@ func (p *ApplyPlan) prune(have *eventpb.Object) error {
 	result := &varvev1.AppliedObject{Stream: have.Stream, Action: Kept}
 	p.Objects = append(p.Objects, result)
 	others := p.otherSets(have.Sets)
-	change := restoreplan.Change{From: have, To: withSets(have, others)}
+	change := restore.Change{From: have, To: withSets(have, others)}
 	switch {
 	case !p.options.Prune:
 		result.Reason = "the files do not have it; --prune deletes it"
@@ -156,7 +156,7 @@ func (p *ApplyPlan) prune(have *eventpb.Object) error {
 	return nil
 }
 
-func (p *ApplyPlan) refusal(c restoreplan.Change) error {
+func (p *ApplyPlan) refusal(c restore.Change) error {
 	if p.isOfKubernetes(c.From) || p.isOfKubernetes(c.To) {
 		return fmt.Errorf("%s: Kubernetes manages it in this cluster; apply it with kubectl, and take it out of this folder", c.Object().Stream)
 	}
@@ -168,12 +168,12 @@ func (p *ApplyPlan) refusal(c restoreplan.Change) error {
 	return p.permit(c)
 }
 
-func (p *ApplyPlan) permit(c restoreplan.Change) error {
+func (p *ApplyPlan) permit(c restore.Change) error {
 	return p.options.Permit(&eventpb.Object{Kind: c.Object().Kind, Stream: c.Object().Stream, Value: c.To.GetValue()})
 }
 
 func (p *ApplyPlan) isOfKubernetes(o *eventpb.Object) bool {
-	return p.options.Kubernetes && restoreplan.OfKubernetes(p.have, o)
+	return p.options.Kubernetes && restore.OfKubernetes(p.have, o)
 }
 
 // joined returns the sets of an object of the folder.
@@ -232,7 +232,7 @@ func (p *ApplyPlan) Unmanaged() (streams []string) {
 		isManaged := len(o.Sets) > 0 || p.folder.Objects[o.Stream] != nil || p.isOfKubernetes(o)
 		// No manifest gives these, and each namespace has its name as a label anyway.
 		isGiven := o.GetSettings() != nil || o.GetCluster() != nil || len(o.GetNamespace().GetLabels()) == 1
-		if !isManaged && !isGiven && p.permit(restoreplan.Change{From: o}) == nil {
+		if !isManaged && !isGiven && p.permit(restore.Change{From: o}) == nil {
 			streams = append(streams, o.Stream)
 		}
 	}
@@ -246,7 +246,7 @@ func (p *ApplyPlan) Set() string { return p.options.Set }
 // Values returns the objects that get another value, and without a value those that are deleted. They are sorted by stream.
 // withUnchanged adds the other policies of the folder.
 func (p *ApplyPlan) Values(withUnchanged bool) (all []*eventpb.Object) {
-	changes := map[string]restoreplan.Change{}
+	changes := map[string]restore.Change{}
 	for _, c := range p.Changes {
 		changes[c.Object().Stream] = c
 	}

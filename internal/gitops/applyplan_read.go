@@ -15,7 +15,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/api/advice"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -276,7 +276,7 @@ func (r *applyReader) policy(o input.Object) error {
 }
 
 func (r *applyReader) service(o input.Object) error {
-	m, err := servicespec.ParseObject(r.source, o)
+	m, err := service.ParseObject(r.source, o)
 	for _, text := range m.Warnings {
 		r.warnings = append(r.warnings, &varvev1.PolicyWarning{Problem: text})
 	}
@@ -299,11 +299,11 @@ func (r *applyReader) service(o input.Object) error {
 // metadataOnly reads a Namespace, a Node or a ServiceExport. Only their names and labels count.
 func (r *applyReader) metadataOnly(o input.Object) error {
 	var object struct {
-		APIVersion string               `yaml:"apiVersion"`
-		Kind       string               `yaml:"kind"`
-		Metadata   servicespec.Metadata `yaml:"metadata"`
-		Spec       map[string]any       `yaml:"spec"`
-		Status     map[string]any       `yaml:"status"`
+		APIVersion string           `yaml:"apiVersion"`
+		Kind       string           `yaml:"kind"`
+		Metadata   service.Metadata `yaml:"metadata"`
+		Spec       map[string]any   `yaml:"spec"`
+		Status     map[string]any   `yaml:"status"`
 	}
 	var errs []error
 	for _, problem := range input.Decode(o.Node, &object) {

@@ -23,7 +23,6 @@ import (
 	"github.com/varve-net/varve/internal/kit/fit"
 	"github.com/varve-net/varve/internal/kit/unseen"
 	"github.com/varve-net/varve/internal/restore"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -85,8 +84,8 @@ func (s *ObjectService) Plan(
 	}
 	for _, result := range o.response.Objects {
 		if result.Action != Unchanged && result.Action != Kept {
-			result.Before = restoreplan.ObjectOf(have, result.Stream)
-			result.After = restoreplan.ObjectOf(o.after, result.Stream)
+			result.Before = restore.ObjectOf(have, result.Stream)
+			result.After = restore.ObjectOf(o.after, result.Stream)
 			result.Diff = restore.DiffObject(result.Stream, result.Before, result.After)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 )
 
 // List implements ObjectService.
@@ -20,7 +20,7 @@ func (s *ObjectService) List(
 	if err != nil {
 		return nil, err
 	}
-	scope, err := restoreplan.NewScope(len(req.Msg.Only) == 0, req.Msg.Only, nil)
+	scope, err := restore.NewScope(len(req.Msg.Only) == 0, req.Msg.Only, nil)
 	if err != nil {
 		return nil, apierr.Invalid("%v", err)
 	}
@@ -29,7 +29,7 @@ func (s *ObjectService) List(
 		switch {
 		case o.GetSettings() != nil, o.GetCluster() != nil: // no manifest sets these
 		case scope.Excludes(o) != "", req.Msg.Set != "" && !slices.Contains(o.Sets, req.Msg.Set):
-		case s.followsKubernetes(c.View) && restoreplan.OfKubernetes(c.View, o):
+		case s.followsKubernetes(c.View) && restore.OfKubernetes(c.View, o):
 			resp.OfKubernetes++
 		default:
 			resp.Objects = append(resp.Objects, ListedObjects(c.View, o))

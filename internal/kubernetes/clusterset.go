@@ -21,7 +21,7 @@ import (
 	"github.com/varve-net/varve/cluster/clusterset"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -284,7 +284,7 @@ func (w *writer) imported(view fsm.View, i *clusterset.Import, wanted map[object
 			to["sessionAffinityConfig"] = map[string]any{"clientIP": map[string]any{"timeoutSeconds": set.AffinitySeconds}}
 		}
 	}
-	as := servicespec.ToKubernetes(set)
+	as := service.ToKubernetes(set)
 	if as.Spec.InternalTrafficPolicy != "" {
 		spec["internalTrafficPolicy"] = as.Spec.InternalTrafficPolicy
 	}
@@ -325,7 +325,7 @@ func (w *writer) imported(view fsm.View, i *clusterset.Import, wanted map[object
 func ports(of []*eventpb.ServicePort, targets bool) []any {
 	out := []any{}
 	for _, p := range of {
-		port := map[string]any{"port": p.Port, "protocol": servicespec.ProtocolName(p.Protocol)}
+		port := map[string]any{"port": p.Port, "protocol": service.ProtocolName(p.Protocol)}
 		if p.Name != "" {
 			port["name"] = p.Name
 		}
@@ -411,7 +411,7 @@ func (w *writer) slices(view fsm.View, x *fsm.Service, wanted map[object]map[str
 		}
 		var ports []any
 		for _, p := range l.Ports {
-			ports = append(ports, map[string]any{"name": p.Name, "protocol": servicespec.ProtocolName(uint32(p.Protocol)), "port": p.Port})
+			ports = append(ports, map[string]any{"name": p.Name, "protocol": service.ProtocolName(uint32(p.Protocol)), "port": p.Port})
 		}
 		for family, endpoints := range byFamily {
 			for n := 0; len(endpoints) > 0; n++ {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -37,7 +37,7 @@ func objectOf[T any](o *unstructured.Unstructured) (*T, error) {
 }
 
 // serviceAddresses returns the addresses of a Service, also if varve cannot convert it.
-func serviceAddresses(s *servicespec.Service) (all []netip.Addr) {
+func serviceAddresses(s *service.Service) (all []netip.Addr) {
 	for _, text := range slices.Concat(s.Spec.ClusterIPs, s.Spec.ExternalIPs) {
 		all = appendIP(all, text)
 	}
@@ -64,11 +64,11 @@ func (f *Follower) services(reports *reporter) kind {
 			w.service = ref
 			w.object.inLog = func() bool { _, ok := f.Log.View().Service(ref); return ok }
 			w.object.withoutAddress, w.closesAll = withoutAddressSince(o), closesAll(o.GetAnnotations())
-			s, err := objectOf[servicespec.Service](o)
+			s, err := objectOf[service.Service](o)
 			if err == nil {
 				w.families, w.addresses = s.Spec.IPFamilies, serviceAddresses(s)
 				var set *eventpb.ServiceSet
-				set, err = servicespec.FromKubernetes(s)
+				set, err = service.FromKubernetes(s)
 				w.event = &eventpb.Event{Payload: &eventpb.Event_ServiceSet{ServiceSet: set}}
 			}
 			if err != nil {
@@ -115,9 +115,9 @@ func (f *Follower) slices(reports *reporter) kind {
 			}
 			of := fsm.ServiceRef{Namespace: o.GetNamespace(), Name: o.GetLabels()["kubernetes.io/service-name"]}
 			var list *eventpb.BackendsChanged
-			s, err := objectOf[servicespec.EndpointSlice](o)
+			s, err := objectOf[service.EndpointSlice](o)
 			if err == nil {
-				list, err = servicespec.SliceFromKubernetes(s)
+				list, err = service.SliceFromKubernetes(s)
 			}
 			if err != nil {
 				w := &desired{object: reports.object(slicesResource, o), service: of}

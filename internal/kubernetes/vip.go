@@ -16,7 +16,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -161,11 +161,11 @@ func edgeSetOf(o *unstructured.Unstructured) (set *eventpb.EdgeSet, warnings []s
 	if err != nil {
 		return nil, nil, false, err
 	}
-	set, err = servicespec.VIPConfigFromKubernetes(text)
+	set, err = service.VIPConfigFromKubernetes(text)
 	if err != nil {
 		return nil, nil, false, err
 	}
-	warnings, lacksItem = servicespec.VIPConfigWarnings(text)
+	warnings, lacksItem = service.VIPConfigWarnings(text)
 	return set, append(warnings, vip.Doubts(set)...), lacksItem, nil
 }
 

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -68,7 +68,7 @@ func edgeDefinition(k vip.Kind) *unstructured.Unstructured {
 			},
 		},
 	}}
-	return withSchema(crd, map[string]any{"spec": servicespec.VIPConfigOpenAPI(k.Kind)})
+	return withSchema(crd, map[string]any{"spec": service.VIPConfigOpenAPI(k.Kind)})
 }
 
 // completeDefinitions installs the definitions of pools, L2 and BGP that do not exist, and updates the older schemas

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/yamltext"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -35,7 +35,7 @@ func applied(m proto.Message) any {
 			return text
 		}
 	case *eventpb.SnapshotService:
-		return servicespec.ToKubernetes(m.Set)
+		return service.ToKubernetes(m.Set)
 	case *eventpb.SnapshotEdge:
 		return edgeObject(m.Set)
 	}

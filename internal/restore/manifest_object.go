@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
 )
@@ -39,8 +39,8 @@ func OfObject(o *eventpb.Object) string {
 	return text
 }
 
-func serviceObject(set *eventpb.ServiceSet) *servicespec.Service {
-	s := servicespec.ToKubernetes(set)
+func serviceObject(set *eventpb.ServiceSet) *service.Service {
+	s := service.ToKubernetes(set)
 	lacksNodePort := slices.ContainsFunc(set.Ports, func(p *eventpb.ServicePort) bool { return p.NodePort == 0 })
 	if set.Type == eventpb.ServiceType_LOAD_BALANCER && lacksNodePort {
 		s.Spec.AllocateLoadBalancerNodePorts = new(false)
@@ -72,7 +72,7 @@ func sliceObject(list *eventpb.BackendsChanged) object {
 		"addressType": family,
 		"endpoints":   endpoints,
 		"ports": each(list.Ports.GetPorts(), func(p *eventpb.BackendPort) object {
-			return object{"name": p.Name, "protocol": servicespec.ProtocolName(p.Protocol), "port": p.Port}.short()
+			return object{"name": p.Name, "protocol": service.ProtocolName(p.Protocol), "port": p.Port}.short()
 		}),
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -111,7 +111,7 @@ func wholeChanges(
 	if err != nil {
 		return nil, err
 	}
-	for _, c := range restoreplan.Changes(before, after) {
+	for _, c := range restore.Changes(before, after) {
 		if o := c.Object(); !c.OnlySets() && !unwanted(o) {
 			all = append(all, &eventpb.Object{Kind: o.Kind, Stream: o.Stream, Value: c.To.GetValue()})
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/past"
-	pastfeature "github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -60,7 +60,7 @@ func makeHistory(ctx context.Context, h *history.History, m genhistory.Mix, visi
 func writeHistory(ctx context.Context, h *history.History, m genhistory.Mix, events iter.Seq2[[]byte, error], visits map[log.Revision]func(fsm.View)) (*madeHistory, error) {
 	r := &madeHistory{state: fsm.New(m.Cluster)}
 	log0 := keptLog{&kept{History: h}}
-	k := pastfeature.NewKeeper(pastfeature.KeeperConfig{
+	k := retention.NewKeeper(retention.KeeperConfig{
 		Log: log0, Past: past.New(past.Config{Log: past.HistoryLog{History: h}, Cluster: m.Cluster, Checkpoints: h}), Logger: slog.New(slog.DiscardHandler),
 	})
 	var batch []log.Record

@@ -18,7 +18,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/kit/past"
-	pastfeature "github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -65,9 +65,9 @@ func logConfig(dir string, m genhistory.Mix) raftlog.Config {
 // segmentBytes is about a fiftieth of the history's size.
 func segmentBytes(m genhistory.Mix) int64 { return max(64<<10, int64(m.Events)*300/50) }
 
-func keeperOf(l *raftlog.Log, m genhistory.Mix, maxBytes int64) *pastfeature.Keeper {
+func keeperOf(l *raftlog.Log, m genhistory.Mix, maxBytes int64) *retention.Keeper {
 	p := past.New(past.Config{Log: l, Cluster: m.Cluster, Checkpoints: l.History()})
-	return pastfeature.NewKeeper(pastfeature.KeeperConfig{
+	return retention.NewKeeper(retention.KeeperConfig{
 		Log: l, Past: p, Events: log.Revision(max(500, min(m.Events/20, 65536))), Bytes: math.MaxInt64,
 		MaxBytes: maxBytes, Logger: slog.New(slog.DiscardHandler),
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -69,22 +69,22 @@ func (h *History) Add(r *log.Record) error {
 		c.Node = nodeChange(was, h.view, name)
 	case log.PeekKind(r.Event) == log.KindPolicyConfigured:
 		c.Settings = settingsChange(was, h.view)
-	case restoreplan.WhyNot(log.PeekKind(r.Event)) != "":
+	case restore.WhyNot(log.PeekKind(r.Event)) != "":
 	case kind == "edge": // a pool changes services, too
-		c.Objects = restoreplan.Changes(h.view, was)
+		c.Objects = restore.Changes(h.view, was)
 	case kind == "restore":
 		many := objectsOf(r) != 1
-		for _, x := range restoreplan.Changes(h.view, was) {
+		for _, x := range restore.Changes(h.view, was) {
 			if !x.OnlySets() && h.matters(was, x.Object()) {
 				one := *c
-				one.Objects, one.OfRestore = []restoreplan.Change{x}, many
+				one.Objects, one.OfRestore = []restore.Change{x}, many
 				h.add(&one)
 			}
 		}
 	default:
-		x := restoreplan.Change{From: restoreplan.ObjectOf(h.view, stream), To: restoreplan.ObjectOf(was, stream)}
-		if !restoreplan.Same(x.From, x.To) && h.matters(was, x.Object()) {
-			c.Objects = []restoreplan.Change{x}
+		x := restore.Change{From: restore.ObjectOf(h.view, stream), To: restore.ObjectOf(was, stream)}
+		if !restore.Same(x.From, x.To) && h.matters(was, x.Object()) {
+			c.Objects = []restore.Change{x}
 		}
 	}
 	beyondObjects := c.Pod != nil || c.Node != nil || c.Settings != nil

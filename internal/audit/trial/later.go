@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 )
 
 // UndoKeepingLater takes changes back, the newest first. It gives the objects the values that
@@ -13,7 +13,7 @@ import (
 // would refuse; the State is then of no more use. A State does not notice that another service has an address by now.
 func (s *State) UndoKeepingLater(changes []*Change) error {
 	view := s.View()
-	byStream := map[string]restoreplan.Change{}
+	byStream := map[string]restore.Change{}
 	for _, c := range changes {
 		if len(c.Objects) == 0 {
 			if err := s.Undo(c); err != nil {
@@ -25,16 +25,16 @@ func (s *State) UndoKeepingLater(changes []*Change) error {
 			sum, again := byStream[o.Stream]
 			if !again {
 				now := view.Object(o.Kind, o.Stream)
-				sum = restoreplan.Change{From: now, To: now}
+				sum = restore.Change{From: now, To: now}
 			}
 			to, err := x.KeepingLater(sum.To, view.Cluster())
 			if err != nil {
-				return fmt.Errorf("%w: revision %d: %s: %w", restoreplan.ErrRefused, c.Revision, o.Stream, err)
+				return fmt.Errorf("%w: revision %d: %s: %w", restore.ErrRefused, c.Revision, o.Stream, err)
 			}
-			byStream[o.Stream] = restoreplan.Change{From: sum.From, To: to}
+			byStream[o.Stream] = restore.Change{From: sum.From, To: to}
 		}
 	}
 	// One event sets all objects, as in the command.
-	all := slices.DeleteFunc(slices.Collect(maps.Values(byStream)), func(x restoreplan.Change) bool { return restoreplan.Same(x.From, x.To) })
-	return s.restore(restoreplan.NewPlan(view, all, restoreplan.Options{}).Event("trial", s.start).Objects)
+	all := slices.DeleteFunc(slices.Collect(maps.Values(byStream)), func(x restore.Change) bool { return restore.Same(x.From, x.To) })
+	return s.restore(restore.NewPlan(view, all, restore.Options{}).Event("trial", s.start).Objects)
 }

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -16,19 +16,19 @@ const partBytes = 64 << 10
 // Refusal returns why the log would refuse to revert some changes, the newest first; "" if it would not. A State only
 // folds, so it does not notice that somebody else has a service's address or node port by now.
 func Refusal(whole fsm.View, changes []*Change) (string, error) {
-	byStream := map[string]restoreplan.Change{}
+	byStream := map[string]restore.Change{}
 	for _, c := range changes {
 		for _, x := range c.Objects {
 			o := x.Object()
-			byStream[o.Stream] = restoreplan.Change{From: whole.Object(o.Kind, o.Stream), To: x.To}
+			byStream[o.Stream] = restore.Change{From: whole.Object(o.Kind, o.Stream), To: x.To}
 		}
 	}
-	all := slices.DeleteFunc(slices.Collect(maps.Values(byStream)), func(x restoreplan.Change) bool { return restoreplan.Same(x.From, x.To) })
-	if !slices.ContainsFunc(all, func(x restoreplan.Change) bool { return x.To.GetService() != nil }) {
+	all := slices.DeleteFunc(slices.Collect(maps.Values(byStream)), func(x restore.Change) bool { return restore.Same(x.From, x.To) })
+	if !slices.ContainsFunc(all, func(x restore.Change) bool { return x.To.GetService() != nil }) {
 		return "", nil
 	}
 	state := fsm.Resume(whole)
-	for _, e := range fsm.ObjectEvents(restoreplan.NewPlan(whole, all, restoreplan.Options{}).Event("trial", whole), partBytes) {
+	for _, e := range fsm.ObjectEvents(restore.NewPlan(whole, all, restore.Options{}).Event("trial", whole), partBytes) {
 		event, err := encode(whole, eventpb.Role_ROLE_RESTORER, "", e)
 		if err != nil {
 			return "", err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/internal/x/selector"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -103,11 +103,11 @@ func lacksPort(view fsm.View, x *fsm.Service, p *eventpb.ServicePort) bool {
 // selecting returns the objects with which a service selects its backends by itself.
 func selecting(view fsm.View, x *fsm.Service) (objects []*eventpb.Object) {
 	for l := range view.BackendListsOf(x.Ref) {
-		if o := restoreplan.ObjectOf(view, "backends/"+fsm.EndpointRef(l.Ref).String()); o != nil {
+		if o := restore.ObjectOf(view, "backends/"+fsm.EndpointRef(l.Ref).String()); o != nil {
 			objects = append(objects, &eventpb.Object{Kind: o.Kind, Stream: o.Stream})
 		}
 	}
-	o := proto.CloneOf(restoreplan.ObjectOf(view, "service/"+x.Ref.String()))
+	o := proto.CloneOf(restore.ObjectOf(view, "service/"+x.Ref.String()))
 	o.GetService().Set.SelectEndpoints = true
 	return append(objects, o)
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/workload"
-	"github.com/varve-net/varve/internal/restore/restoreplan"
+	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -22,7 +22,7 @@ type Change struct {
 	Revision log.Revision
 	TimeNS   int64
 	// Objects lead from the values that the event has left to the earlier ones.
-	Objects []restoreplan.Change
+	Objects []restore.Change
 	// OfRestore says that the event is a restore or a revert of several objects. Each has a Change of its own.
 	OfRestore bool
 	// Was and Is are the excerpts before and after the event. Only the newest changes of a History have them.
@@ -108,10 +108,10 @@ func (s *State) Undo(c *Change) error {
 		switch now := view.Object(o.Kind, o.Stream); {
 		case x.To == nil:
 			objects = append(objects, &eventpb.Object{Kind: o.Kind, Stream: o.Stream})
-		case restoreplan.Same(now, x.From):
+		case restore.Same(now, x.From):
 			objects = append(objects, x.To)
 		case now != nil && x.From != nil:
-			objects = append(objects, restoreplan.Without(now, x.From, x.To))
+			objects = append(objects, restore.Without(now, x.From, x.To))
 		}
 	}
 	return s.restore(objects)
@@ -150,7 +150,7 @@ func (s *State) earlierPolicy(c *Change, pending map[string]*eventpb.Object) *ev
 	if now == nil {
 		now = s.View().Object(x.To.Kind, x.To.Stream)
 	}
-	if now != x.From && !restoreplan.Same(now, x.From) {
+	if now != x.From && !restore.Same(now, x.From) {
 		return nil
 	}
 	return x.To
@@ -175,7 +175,7 @@ func (s *State) undoPod(view fsm.View, c *Change) error {
 			continue
 		}
 		now := Traits(e)
-		if next := restoreplan.Without(now, c.Pod.After, c.Pod.Before); !proto.Equal(now, next) {
+		if next := restore.Without(now, c.Pod.After, c.Pod.Before); !proto.Equal(now, next) {
 			if err := s.setTraits(view, e, next); err != nil {
 				return err
 			}
@@ -224,7 +224,7 @@ func (s *State) restore(objects []*eventpb.Object) error {
 		return nil
 	}
 	slices.SortFunc(objects, func(a, b *eventpb.Object) int { return cmp.Compare(a.Stream, b.Stream) })
-	r := new(restoreplan.Plan).Event("trial", s.start)
+	r := new(restore.Plan).Event("trial", s.start)
 	r.Objects = objects
 	const oneEvent = 1 << 30
 	return s.fold(eventpb.Role_ROLE_RESTORER, "", fsm.ObjectEvents(r, oneEvent)[0])

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -76,7 +76,7 @@ func (o *Owners) Finish(ctx context.Context) {
 // Relieve moves this node's addresses, and withdraws the routes to services that other nodes can serve. It returns how
 // many of both those are. The node gets neither until its agent starts again.
 func (o *Owners) Relieve(ctx context.Context) (moved, withdrawn int, err error) {
-	before := plan.Of(o.cfg.Log.View(), o.cfg.Node).ServicePrefixes()
+	before := bgp.PlanOf(o.cfg.Log.View(), o.cfg.Node).ServicePrefixes()
 	o.handingOver.Store(true)
 	ctx, cancel := withHandOverLimit(ctx)
 	defer cancel()
@@ -88,7 +88,7 @@ func (o *Owners) Relieve(ctx context.Context) (moved, withdrawn int, err error) 
 		found := o.cfg.Log.View().Condition(o.cfg.Node)
 		return found.Leaving && o.cfg.InForce(ctx, found.Revision) >= found.Revision && !o.cfg.Lingers()
 	})
-	left := plan.Of(o.cfg.Log.View(), o.cfg.Node).ServicePrefixes()
+	left := bgp.PlanOf(o.cfg.Log.View(), o.cfg.Node).ServicePrefixes()
 	if why != nil || left > 0 {
 		why = cmp.Or(why, errors.New("no other node with a session can serve them"))
 		err = errors.Join(err, fmt.Errorf("node %s still announces %d prefixes by BGP: %w", o.cfg.Node, left, why))

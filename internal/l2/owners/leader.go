@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/l2/placement"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -37,7 +37,7 @@ func (o *Owners) Run(ctx context.Context) error {
 		switch view := o.cfg.Log.View(); {
 		case !o.cfg.Leads():
 			changed, missing = nil, false
-		case missing || placement.InUse(view) || plan.InUse(view) || hasConditions(view):
+		case missing || placement.InUse(view) || bgp.InUse(view) || hasConditions(view):
 			o.lead(ctx, leaderChanged)
 			continue
 		case o.hasOthers(view):

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/internal/kit/fitness"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -75,7 +75,7 @@ func (t *term) checkTables(ctx context.Context, view fsm.View, w *watch, well []
 			then := t.stateOf(ctx, view, seen.confirmed, w)
 			x.outdated, x.gone = outdatedOf(then, view, w.name)
 			if asks {
-				x.stale, x.reason, x.wrong = plan.Stale(then, view, w.name, well)
+				x.stale, x.reason, x.wrong = bgp.PlanIsStale(then, view, w.name, well)
 			}
 		}
 	}

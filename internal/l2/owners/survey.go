@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/rowvisits"
-	"github.com/varve-net/varve/internal/bgp/plan"
+	"github.com/varve-net/varve/internal/bgp"
 	"github.com/varve-net/varve/internal/l2/placement"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -93,7 +93,7 @@ func (t *term) review(ctx context.Context, view fsm.View, name string) bool {
 	if !ok {
 		n = &fsm.Node{Left: true}
 	}
-	offered, speaks := t.found.Offers(name), plan.Speaks(view, n)
+	offered, speaks := t.found.Offers(name), bgp.Speaks(view, n)
 	troubled := slices.Contains(t.missing, name) || view.Condition(name).Node != ""
 	onlyDescribed := (n.ServerID == "" || n.PeerAddress == "") && name != t.cfg.Node // nobody can ask it
 	concerned := !n.Left && !onlyDescribed && (speaks || troubled)

@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/gitops"
 	"github.com/varve-net/varve/internal/policies/policydiff"
-	"github.com/varve-net/varve/internal/service/servicespec"
+	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -217,10 +217,10 @@ func (s *Side) addService(file string, o input.Object) (err error) {
 		claim(func(s *Side) { s.services[key] = set })
 		return err
 	}
-	var parsed servicespec.Manifests
+	var parsed service.Manifests
 	text, err := jsonOf(o)
 	if err == nil {
-		parsed, err = servicespec.Parse(gitops.NameOf(o), text)
+		parsed, err = service.Parse(gitops.NameOf(o), text)
 	}
 	if err != nil {
 		s.warnf("%s is left out: %v", gitops.NameOf(o), err)
