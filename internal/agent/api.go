@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/upgrade"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/feature"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/server"
 )
 
@@ -43,7 +43,7 @@ func (n agent) openServer(ctx context.Context, listener net.Listener, e *enforce
 		cfg.Names = o.names
 	}
 	api := n.newServer(cfg)
-	n.parts.Add(part.Func(api.Serve))
+	n.parts.Add(component.Func(api.Serve))
 	n.met.Bootstrapped(phaseOverall, time.Since(n.began))
 	api.RunChecks(ctx)
 	n.met.Ready(n.sources(e, api))

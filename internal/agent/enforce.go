@@ -11,9 +11,9 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/ipam"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/service"
@@ -154,13 +154,13 @@ func (n agent) newEnforcer(h host, j journal) (e *enforcer, err error) {
 }
 
 // shipFacts returns the part that appends the events that wait for the log, and updates the kernel.
-func (n agent) shipFacts(e *enforcer) part.Part {
+func (n agent) shipFacts(e *enforcer) component.Part {
 	resync := func(ctx context.Context) {
 		if err := e.loop.Resync(ctx); err != nil && ctx.Err() == nil {
 			n.Logger.Warn("the tables do not follow the log yet; it is tried again", "error", err)
 		}
 	}
-	return part.Task(func(ctx context.Context) {
+	return component.Task(func(ctx context.Context) {
 		var shipping sync.WaitGroup
 		defer shipping.Wait()
 		shipping.Go(func() { e.facts.Ship(ctx, e.endpoints.UndoRefused, resync) })
@@ -172,5 +172,5 @@ func (n agent) shipFacts(e *enforcer) part.Part {
 				resync(ctx)
 			}
 		}
-	}, part.Check{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(e.facts) }})
+	}, component.Check{Name: "facts", Run: func(context.Context) (string, error) { return waitingFacts(e.facts) }})
 }

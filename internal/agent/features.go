@@ -5,8 +5,8 @@ import (
 
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/features"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -62,7 +62,7 @@ func (n agent) steps(yield func(node.Steps) bool) {
 }
 
 // featureParts returns the parts of all features for one step.
-func (n agent) featureParts(step func(node.Steps) func(*node.Agent) []part.Part) (all []part.Part) {
+func (n agent) featureParts(step func(node.Steps) func(*node.Agent) []component.Part) (all []component.Part) {
 	for steps := range n.steps {
 		if parts := step(steps); parts != nil {
 			all = append(all, parts(n.env)...)
@@ -83,8 +83,8 @@ func (n agent) callFeatures(ctx context.Context, step func(node.Steps) func(cont
 	return nil
 }
 
-func journalStep(s node.Steps) func(*node.Agent) []part.Part            { return s.Journal }
-func hostStep(s node.Steps) func(*node.Agent) []part.Part               { return s.Host }
+func journalStep(s node.Steps) func(*node.Agent) []component.Part       { return s.Journal }
+func hostStep(s node.Steps) func(*node.Agent) []component.Part          { return s.Host }
 func observeStep(s node.Steps) func(context.Context, *node.Agent) error { return s.Observe }
-func memberStep(s node.Steps) func(*node.Agent) []part.Part             { return s.Member }
+func memberStep(s node.Steps) func(*node.Agent) []component.Part        { return s.Member }
 func serveStep(s node.Steps) func(context.Context, *node.Agent) error   { return s.Serve }

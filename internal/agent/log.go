@@ -13,12 +13,12 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/port"
 	"github.com/varve-net/varve/cluster/stream"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/nodes"
-	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/reconcile"
+	"github.com/varve-net/varve/internal/retention"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
 )
@@ -79,7 +79,7 @@ func (m machine) openLog(ctx context.Context, network *network) (_ *replica, err
 		keep.MostRows = smallState
 	}
 	r.keeper = retention.NewKeeper(keep)
-	m.parts.Add(part.Task(r.keeper.Run, part.Check{Name: "retention", Run: func(ctx context.Context) (string, error) {
+	m.parts.Add(component.Task(r.keeper.Run, component.Check{Name: "retention", Run: func(ctx context.Context) (string, error) {
 		o, err := r.keeper.Forecast(ctx)
 		return o.String(), err
 	}}))

@@ -17,8 +17,8 @@ import (
 	"github.com/varve-net/varve/cluster/stream"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/server"
 	"github.com/varve-net/varve/internal/status"
@@ -73,20 +73,20 @@ func (n agent) serveOthers(c *membership, api *server.Server) error {
 	n.parts.Go(func(ctx context.Context) { member.DropRemoved(ctx, n.log, n.port.Drop) })
 	clusters := n.port.Clusters(api.CheckCluster)
 	n.parts.Add(
-		part.Func(func(ctx context.Context) error {
+		component.Func(func(ctx context.Context) error {
 			err := c.reporter.Run(ctx, func() member.Report { return c.Report(api.Health()) })
 			if errors.Is(err, member.ErrNewRole) {
 				api.Finish()
 			}
 			return err
 		}),
-		part.Func(func(ctx context.Context) error {
+		component.Func(func(ctx context.Context) error {
 			return n.guard.Watch(ctx, n.peers.Voters, c.isolated)
 		}),
-		part.Func(func(ctx context.Context) error { return api.ServeJoins(ctx, n.port.Listener(port.Join)) }),
-		part.Func(func(ctx context.Context) error { return api.ServeRemote(ctx, n.port.Listener(port.API)) }),
-		part.Func(func(ctx context.Context) error { return api.ServeNATS(ctx, n.port.Listener(port.NATS)) }),
-		part.Func(func(ctx context.Context) error { return api.ServeClusters(ctx, clusters) }),
+		component.Func(func(ctx context.Context) error { return api.ServeJoins(ctx, n.port.Listener(port.Join)) }),
+		component.Func(func(ctx context.Context) error { return api.ServeRemote(ctx, n.port.Listener(port.API)) }),
+		component.Func(func(ctx context.Context) error { return api.ServeNATS(ctx, n.port.Listener(port.NATS)) }),
+		component.Func(func(ctx context.Context) error { return api.ServeClusters(ctx, clusters) }),
 	)
 	if !n.votes {
 		return errors.Join(n.port.Listener(port.Raft).Close(), n.port.Listener(port.Log).Close()) // so that others connect to a voter instead
@@ -116,7 +116,7 @@ func (n agent) serveAsVoter(c *membership) error {
 	}
 	n.parts.OnClose(publisher.Close)
 	followers := port.FilterListener(n.port.Listener(port.Log), n.peers.Allow)
-	n.parts.Add(part.Func(func(ctx context.Context) error {
+	n.parts.Add(component.Func(func(ctx context.Context) error {
 		defer context.AfterFunc(ctx, func() { followers.Close() })()
 		return publisher.Serve(followers)
 	}))
@@ -169,7 +169,7 @@ func (n agent) openMembership(o *observers, peerAddress string, rows map[string]
 	c.LeaderLost = watch.Err
 	n.env.Members, n.env.Reporter = c.Membership, c.reporter
 	n.parts.Go(watch.Run)
-	n.parts.Add(part.Status("ca", c.Rotator.Check), part.Status(nodes.CheckName, n.guard.Check))
+	n.parts.Add(component.Status("ca", c.Rotator.Check), component.Status(nodes.CheckName, n.guard.Check))
 	return c, nil
 }
 

@@ -9,9 +9,9 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/server"
@@ -30,7 +30,7 @@ const (
 )
 
 // openMetrics makes the metrics. If there is an address, it serves them until the parts close.
-func openMetrics(cfg node.Config, parts *part.Set) (*metrics.Metrics, error) {
+func openMetrics(cfg node.Config, parts *component.Set) (*metrics.Metrics, error) {
 	v := version.Get()
 	if cfg.Version != "" {
 		v.Version = cfg.Version

@@ -17,9 +17,9 @@ import (
 	"github.com/varve-net/varve/internal/agent/apisocket"
 	"github.com/varve-net/varve/internal/agent/gc"
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/internal/policies"
@@ -55,7 +55,7 @@ func Record(ctx context.Context, cfg node.Config, r Recording) (err error) {
 	if err := follower.Load(ctx); err != nil {
 		return err
 	}
-	s := start{parts: new(part.Set), began: time.Now()}
+	s := start{parts: new(component.Set), began: time.Now()}
 	s.named, s.waits, s.ready = true, func() {}, func() {}
 	s.socket = &apisocket.Socket{Path: cfg.Socket, Group: cfg.Group, ReaderGroup: cfg.ReaderGroup, Logger: cfg.Logger}
 	defer s.socket.Close()
@@ -72,7 +72,7 @@ func Record(ctx context.Context, cfg node.Config, r Recording) (err error) {
 	follower.Log, follower.Cluster = n.log, n.Cluster
 	follower.Host(n.log, policies.SettingsKeeper(n.env).Configure)
 	if n.PolicySettings != nil {
-		n.parts.Add(part.Status("policy-settings", func(context.Context) (string, error) {
+		n.parts.Add(component.Status("policy-settings", func(context.Context) (string, error) {
 			return n.log.View().PolicySettings().String(), nil
 		}))
 	}
@@ -152,7 +152,7 @@ func (n agent) record(ctx context.Context, listener net.Listener, follower *reco
 	}
 	cfg.Log, cfg.NotInForce = n.log, follower.Stale
 	api := n.newServer(cfg)
-	n.parts.Add(part.Func(func(ctx context.Context) error {
+	n.parts.Add(component.Func(func(ctx context.Context) error {
 		patience := laterList
 		if seen, _ := follower.Current(); seen.IsZero() { // an answer would only say that a pod does not exist
 			patience = firstList
@@ -207,7 +207,7 @@ func (n agent) takeFlows(follower *recorder.Follower, r Recording, written chan<
 	n.parts.OnClose(store.Close)
 	relay.Store = store
 	var files atomic.Pointer[string]
-	n.parts.Add(part.Func(func(ctx context.Context) error {
+	n.parts.Add(component.Func(func(ctx context.Context) error {
 		defer close(written)
 		if len(r.HubbleFiles) > 0 {
 			follower.AwaitCurrent(ctx, true)
@@ -231,8 +231,8 @@ func (n agent) takeFlows(follower *recorder.Follower, r Recording, written chan<
 		store.Run(last)
 		return nil
 	}))
-	n.parts.Add(part.If(r.Hubble.Server != "", part.Status("hubble", relay.Check)))
-	n.parts.Add(part.If(len(r.HubbleFiles) > 0, part.Status("files", func(context.Context) (string, error) {
+	n.parts.Add(component.If(r.Hubble.Server != "", component.Status("hubble", relay.Check)))
+	n.parts.Add(component.If(len(r.HubbleFiles) > 0, component.Status("files", func(context.Context) (string, error) {
 		if files.Load() == nil {
 			return "", errors.New("the files of flows are not read yet")
 		}
@@ -259,7 +259,7 @@ func checkRecorder(c *node.Config, hubble intake.Address, files []string) error 
 		err = errors.Join(err, fmt.Errorf("state-dir: %s belongs to the agent of node %s; give another one", c.StateDir, id.Node))
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: %w", component.ErrConfig, err)
 	}
 	return nil
 }

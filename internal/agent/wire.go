@@ -13,10 +13,10 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/agent/gc"
 	"github.com/varve-net/varve/internal/ipam"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/nodes"
 	"github.com/varve-net/varve/log"
 )
@@ -24,7 +24,7 @@ import (
 // run starts the parts of an agent, and runs them until ctx ends or one of them returns an error. Each step returns
 // what it makes. Where the order has another reason, a comment gives it. restart ends ctx.
 func run(ctx context.Context, cfg node.Config, p process, restart func(error)) (err error) {
-	s := start{process: p, parts: new(part.Set), began: time.Now(), listen: cfg.ListenOptions()}
+	s := start{process: p, parts: new(component.Set), began: time.Now(), listen: cfg.ListenOptions()}
 	defer func() { err = errors.Join(err, s.parts.Close()) }()
 	s.parts.Go(gc.Start())
 	settings, stored, err := s.enforceStored(ctx, cfg)
@@ -113,7 +113,7 @@ func run(ctx context.Context, cfg node.Config, p process, restart func(error)) (
 // start has what all steps of one start share.
 type start struct {
 	process
-	parts  *part.Set
+	parts  *component.Set
 	met    *metrics.Metrics
 	began  time.Time
 	listen net.ListenConfig // for all addresses in the settings

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/flows"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -65,11 +65,11 @@ func (a *agent) open(_ context.Context, n *node.Agent) (err error) {
 	if a.flowsMaxAge > 0 {
 		check = summaries.After(check)
 	}
-	n.Parts.Add(part.Status(checkArchive, check))
+	n.Parts.Add(component.Status(checkArchive, check))
 	if a.parquet && n.Votes {
 		tables := NewTableWriter(writer, summaries.Folder())
 		n.Parts.Go(tables.Run)
-		n.Parts.Add(part.Status(checkParquet, tables.Check))
+		n.Parts.Add(component.Status(checkParquet, tables.Check))
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/restore"
@@ -26,7 +26,7 @@ type AuditService struct {
 	TunnelPort    int
 	Log           states.Source
 	Past          *past.Past
-	InForce       func() ([]inforce.Record, error) // the digests of the tables that were in force; may be nil
+	InForce       func() ([]digestlog.Record, error) // the digests of the tables that were in force; may be nil
 	ReplayCluster func(context.Context, *varvev1.AuditReplayRequest, func(*varvev1.ReplayUpdate)) (*varvev1.AuditReplayResponse, error)
 	Auditor       *Auditor
 	Evidence      *ConnectionReader

@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -71,7 +71,7 @@ func (s *AuditService) verifyHeads(ctx context.Context, req *varvev1.AuditVerify
 }
 
 // selectRecords returns the records that a request selects and that can be computed again, sorted by revision.
-func (s *AuditService) selectRecords(ctx context.Context, req *varvev1.AuditVerifyRequest, records []inforce.Record, resp *varvev1.AuditVerifyResponse) ([]inforce.Record, error) {
+func (s *AuditService) selectRecords(ctx context.Context, req *varvev1.AuditVerifyRequest, records []digestlog.Record, resp *varvev1.AuditVerifyResponse) ([]digestlog.Record, error) {
 	oldest, err := s.Past.Replayable()
 	if err != nil {
 		return nil, apierr.FromPast(ctx, err)
@@ -90,7 +90,7 @@ func (s *AuditService) selectRecords(ctx context.Context, req *varvev1.AuditVeri
 		}
 		*limit.to = m.Revision
 	}
-	var out []inforce.Record
+	var out []digestlog.Record
 	for _, r := range records {
 		switch {
 		case r.Revision < since || r.Revision > until:
@@ -100,12 +100,12 @@ func (s *AuditService) selectRecords(ctx context.Context, req *varvev1.AuditVeri
 			out = append(out, r)
 		}
 	}
-	slices.SortStableFunc(out, func(x, y inforce.Record) int { return int(x.Revision) - int(y.Revision) })
+	slices.SortStableFunc(out, func(x, y digestlog.Record) int { return int(x.Revision) - int(y.Revision) })
 	return out, nil
 }
 
 // compare computes the tables of each record again, and compares the digests.
-func (s *AuditService) compare(ctx context.Context, records []inforce.Record, resp *varvev1.AuditVerifyResponse) error {
+func (s *AuditService) compare(ctx context.Context, records []digestlog.Record, resp *varvev1.AuditVerifyResponse) error {
 	revisions := make([]log.Revision, len(records))
 	for i, r := range records {
 		revisions[i] = r.Revision

@@ -16,8 +16,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
@@ -144,9 +144,9 @@ func (s *AuditService) prepare(ctx context.Context, q *question, at log.Revision
 
 // auditorFor returns an Auditor for one question at a revision. Between two endpoints of this cluster, it computes only
 // the states of their namespaces. An address, a name or a service may lead to any namespace, and so may deploy/NAME.
-func (s *AuditService) auditorFor(ends party.Pair, at log.Revision) *Auditor {
-	for _, n := range []party.Name{ends.From, ends.To} {
-		isQualified := n.Kind == party.Pod && n.Ref.String() == n.String()
+func (s *AuditService) auditorFor(ends peerref.Pair, at log.Revision) *Auditor {
+	for _, n := range []peerref.Name{ends.From, ends.To} {
+		isQualified := n.Kind == peerref.Pod && n.Ref.String() == n.String()
 		if !isQualified || policy.CheckNamespace(n.Ref.Namespace) != nil || workload.KindOf(n.Ref.Namespace) != workload.NoKind {
 			return s.Auditor
 		}
@@ -277,7 +277,7 @@ func flipsOf(
 // question is a request with its words parsed.
 type question struct {
 	Question
-	ends party.Pair
+	ends peerref.Pair
 }
 
 // questionRequest is the request of Why or Bisect.
@@ -296,11 +296,11 @@ func parseQuestion(req questionRequest) (q question, err error) {
 	if err != nil {
 		return q, apierr.Invalid("%v", err)
 	}
-	q.ends.From, err = party.Parse(req.GetFrom())
+	q.ends.From, err = peerref.Parse(req.GetFrom())
 	if err != nil {
 		return q, apierr.Invalid("%v: from: %v", past.ErrQuestion, err)
 	}
-	q.ends.To, err = party.Parse(req.GetTo())
+	q.ends.To, err = peerref.Parse(req.GetTo())
 	if err != nil {
 		return q, apierr.Invalid("%v: to: %v", past.ErrQuestion, err)
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
@@ -68,7 +68,7 @@ func (a *Auditor) newDiagnoser(ctx context.Context, q Question, view fsm.View, f
 	isOutside := to.Addr.IsValid() && to.Endpoint == nil && len(keep.services) == 0
 	if _, needsLookup := q.lookup(); isOutside || needsLookup {
 		// The client may know the address by a name, so its DNS server matters.
-		dns, err := a.filterFor(ctx, Question{}.Between(q.from, party.OfDNSName("name.invalid.")), view, view.Revision())
+		dns, err := a.filterFor(ctx, Question{}.Between(q.from, peerref.OfDNSName("name.invalid.")), view, view.Revision())
 		if err != nil {
 			return nil, err
 		}
@@ -195,7 +195,7 @@ func (d *diagnoser) nothingToUndo() *Diagnosis {
 		return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.NotFollowed})
 	}
 	if d.searched != "" && len(d.names) == 0 {
-		if a, err := d.ask(d.now)(d.q.toward(party.OfDNSName(d.searched))); err != nil || a.Refused() {
+		if a, err := d.ask(d.now)(d.q.toward(peerref.OfDNSName(d.searched))); err != nil || a.Refused() {
 			searched := []string{strings.TrimSuffix(d.searched, ".")}
 			return newDiagnosis(FindingNoUndoing, &finding.Finding{Kind: finding.Autopath, Client: d.q.From, Found: searched})
 		}

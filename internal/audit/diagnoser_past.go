@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/restore"
 	"github.com/varve-net/varve/log"
@@ -105,7 +105,7 @@ func (d *diagnoser) reactsTo(c *trial.Change) bool {
 // for the same name between a change and then; otherwise 0.
 func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 	for _, name := range slices.Sorted(maps.Keys(d.names)) {
-		q := d.q.toward(party.OfDNSName(name))
+		q := d.q.toward(peerref.OfDNSName(name))
 		var moved log.Revision
 		var earlier lookedUp
 		_, err := d.findNames(d.ctx, q, d.readFrom, d.whole, func(at log.Revision, got lookedUp) {
@@ -121,7 +121,7 @@ func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 		if d.err != nil || earlier == nil {
 			continue
 		}
-		q = q.toward(party.OfAddress(earlier[name][0]))
+		q = q.toward(peerref.OfAddress(earlier[name][0]))
 		q.supposed = nil
 		if works, err := earlier.works(q, d.ask(d.now)); err != nil || works {
 			d.err = err
@@ -133,8 +133,8 @@ func (d *diagnoser) addressMoved(c *trial.Change) log.Revision {
 
 // byName reports whether the question gives no endpoint by its address.
 func (d *diagnoser) byName() bool {
-	return !slices.ContainsFunc([]party.Name{d.q.from, d.q.to}, func(n party.Name) bool {
-		return n.Kind == party.Address && len(d.now.ServicesWithAddress(n.Addr)) == 0
+	return !slices.ContainsFunc([]peerref.Name{d.q.from, d.q.to}, func(n peerref.Name) bool {
+		return n.Kind == peerref.Address && len(d.now.ServicesWithAddress(n.Addr)) == 0
 	})
 }
 
@@ -143,16 +143,16 @@ func (d *diagnoser) predecessors(view fsm.View) (q Question, missing string) {
 	q = d.q
 	q.TimeNS = view.TimeNS()
 	ends := q.pair()
-	for _, n := range []*party.Name{&ends.From, &ends.To} {
+	for _, n := range []*peerref.Name{&ends.From, &ends.To} {
 		e, exists := d.now.Endpoint(n.Ref)
-		if !exists || n.Kind != party.Pod {
+		if !exists || n.Kind != peerref.Pod {
 			continue
 		}
 		earlier := d.predecessor(view, e)
 		if earlier == "" {
 			return q, workload.NameOf(n.Ref.String())
 		}
-		*n = party.OfPod(fsm.ParseEndpointRef(earlier))
+		*n = peerref.OfPod(fsm.ParseEndpointRef(earlier))
 	}
 	return q.between(ends), ""
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/api/findingpb"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -101,7 +101,7 @@ func (a *Auditor) investigate(ctx context.Context, q Question, at log.Revision, 
 }
 
 // client returns the source of the question, as it was given.
-func (i *Investigation) client() party.Name { return cmp.Or(i.workloads.From, i.from) }
+func (i *Investigation) client() peerref.Name { return cmp.Or(i.workloads.From, i.from) }
 
 // about returns a finding about the connection, with what stops it.
 func (i *Investigation) about(kind string) *finding.Finding {

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
@@ -65,9 +65,9 @@ func (in *inquiry) blameOldFrontend(ctx context.Context, out *Investigation, g *
 	if err != nil || len(released) == 0 || released[0].Service != service.Ref {
 		return false, err
 	}
-	old, err := in.ask(ctx, out.client(), party.OfAddress(g.Server.Addr()), Port{Protocol: out.Answer.Protocol, Number: service.Port})
+	old, err := in.ask(ctx, out.client(), peerref.OfAddress(g.Server.Addr()), Port{Protocol: out.Answer.Protocol, Number: service.Port})
 	if old != nil && old.Answer.Refused() {
-		out.adopt(old, OldAddress, oldAddress(party.OfService(service.Ref).String(), g))
+		out.adopt(old, OldAddress, oldAddress(peerref.OfService(service.Ref).String(), g))
 	}
 	return true, err
 }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -187,7 +187,7 @@ func (in *inquiry) blameService(ctx context.Context, out *Investigation) error {
 				if _, leads := backendsOf(view, ref, a.Protocol, uint16(p.Port))[netip.AddrPortFrom(addr, a.Port)]; !leads {
 					continue
 				}
-				behind, err := in.ask(ctx, out.client(), party.OfService(ref), Port{Protocol: a.Protocol, Number: uint16(p.Port)})
+				behind, err := in.ask(ctx, out.client(), peerref.OfService(ref), Port{Protocol: a.Protocol, Number: uint16(p.Port)})
 				if behind != nil && behind.Behind != nil {
 					out.Evidence.Explain(&finding.Finding{Kind: finding.ServiceLeads, Service: ref.String()})
 					out.Behind, out.Changes = behind.Behind, nil
@@ -200,7 +200,7 @@ func (in *inquiry) blameService(ctx context.Context, out *Investigation) error {
 }
 
 // ask investigates another connection at the same moment. It returns nil if one of its ends does not exist.
-func (in *inquiry) ask(ctx context.Context, from, to party.Name, port Port) (*Investigation, error) {
+func (in *inquiry) ask(ctx context.Context, from, to peerref.Name, port Port) (*Investigation, error) {
 	answer := in.question.Answer
 	q := Question{Port: port, TimeNS: answer.TimeNS, TunnelPort: answer.TunnelPort}.Between(from, to)
 	out, _, err := in.Whole.investigate(ctx, q, answer.Revision, in.Sources)

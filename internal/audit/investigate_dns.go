@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -92,8 +92,8 @@ func (in *inquiry) podOfDNS(s DNSServer) *fsm.Endpoint {
 }
 
 // failingDNS investigates the last server that a client has asked, if the log denies all its servers, or they all fail.
-func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []DNSServer) (*Investigation, error) {
-	failed := map[party.Name]bool{} // a failure at a service is newer than the answers of its backends
+func (in *inquiry) failingDNS(ctx context.Context, client peerref.Name, servers []DNSServer) (*Investigation, error) {
+	failed := map[peerref.Name]bool{} // a failure at a service is newer than the answers of its backends
 	works := func(s DNSServer) bool {
 		to, port := in.dialledFor(ctx, s)
 		if s.Fails || failed[to] {
@@ -115,7 +115,7 @@ func (in *inquiry) failingDNS(ctx context.Context, client party.Name, servers []
 }
 
 // dialledFor returns what the client dials to reach a DNS server: its service, an address that this has lost, or the server.
-func (in *inquiry) dialledFor(ctx context.Context, s DNSServer) (party.Name, Port) {
+func (in *inquiry) dialledFor(ctx context.Context, s DNSServer) (peerref.Name, Port) {
 	now := in.question.View
 	x := s.ServiceIn(now)
 	podAnswered := s.Pod != "" && s.Answered != 0
@@ -129,16 +129,16 @@ func (in *inquiry) dialledFor(ctx context.Context, s DNSServer) (party.Name, Por
 		x = dialled[0]
 	}
 	if x == nil {
-		return party.OfAddress(s.Addr.Addr()), Port{Protocol: s.Protocol, Number: s.Addr.Port()}
+		return peerref.OfAddress(s.Addr.Addr()), Port{Protocol: s.Protocol, Number: s.Addr.Port()}
 	}
 	port := Port{Protocol: s.Protocol, Number: 53}
 	current, exists := now.Service(x.Ref)
 	for _, addr := range x.ClusterIPs {
 		if addr.Is4() == s.Addr.Addr().Is4() && (!exists || !slices.Contains(current.ClusterIPs, addr)) {
-			return party.OfAddress(addr), port
+			return peerref.OfAddress(addr), port
 		}
 	}
-	return party.OfService(x.Ref), port
+	return peerref.OfService(x.Ref), port
 }
 
 // earlierService returns the service of a DNS server at a revision; nil if it had none, or the log has lost that state.

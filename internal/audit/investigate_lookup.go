@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -42,7 +42,7 @@ func (q Question) lookup() (_ Question, needed bool) {
 }
 
 func (q Question) byDNSName() Question {
-	return q.toward(party.OfDNSName(verdict.NameOfService(q.to.Service)))
+	return q.toward(peerref.OfDNSName(verdict.NameOfService(q.to.Service)))
 }
 
 // checkLookup finds out whether the client can look up a service that was given by its name. A client that has connected

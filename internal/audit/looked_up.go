@@ -11,8 +11,8 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/verdict"
@@ -47,7 +47,7 @@ func allowsQuery(a *verdict.Answer) bool {
 // works reports whether a connection works for a client that looks its names up again, whatever it still knows.
 func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	names := slices.Sorted(maps.Keys(l))
-	byAddress := q.to.Kind == party.Address
+	byAddress := q.to.Kind == peerref.Address
 	a, err := ask(q, func(q *verdict.Question) { q.NotLearned = names })
 	if err != nil || (byAddress && a.Allowed()) {
 		return err == nil, ignoreAbsent(err)
@@ -57,7 +57,7 @@ func (l lookedUp) works(q Question, ask asker) (bool, error) {
 	}
 	for _, name := range names {
 		if byAddress {
-			a, err = ask(q.toward(party.OfDNSName(name)))
+			a, err = ask(q.toward(peerref.OfDNSName(name)))
 			if ignoreAbsent(err) != nil {
 				return false, err
 			}

@@ -8,8 +8,8 @@ import (
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -104,7 +104,7 @@ func (x *examiner) wasUninspected(ctx context.Context, b *broken, req *varvev1.W
 
 // missesSuccessor reports whether the workload that has lost an address has other pods, and the client reaches none of them.
 func (x *examiner) missesSuccessor(ctx context.Context, b *broken, req *varvev1.WhyRequest) bool {
-	owner := party.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(strings.TrimPrefix(b.cause.Stream, "endpoint/"))))
+	owner := peerref.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(strings.TrimPrefix(b.cause.Stream, "endpoint/"))))
 	now, err := x.Why(ctx, &varvev1.WhyRequest{From: req.From, To: owner.String(), Port: req.Port}, b.askedNS)
 	return err == nil && now.Evidence.GetWorkedUnixNs() < b.LastUnixNs-minLength
 }

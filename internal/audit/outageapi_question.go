@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -26,7 +26,7 @@ func (x *examiner) question(ctx context.Context, l *varvev1.LinkHistory, r *varv
 		if exists || !strings.Contains(pod, "/") {
 			return pod
 		}
-		return party.OfWorkload(fsm.ParseEndpointRef(workload)).String()
+		return peerref.OfWorkload(fsm.ParseEndpointRef(workload)).String()
 	}
 	req := &varvev1.WhyRequest{
 		From:    living(r.Client, l.From),
@@ -37,7 +37,7 @@ func (x *examiner) question(ctx context.Context, l *varvev1.LinkHistory, r *varv
 	// A flow has only the backend. If that is new to the client, or its port is, it is the Service that has worked before.
 	if addr, err := netip.ParseAddr(r.Address); err == nil && !hasWorked(l) {
 		if ref, port, ok := serviceOf(state.View, netip.AddrPortFrom(addr, uint16(l.Port)), uint8(l.Protocol)); ok {
-			req.To, req.Port = party.OfService(ref).String(), convert.PortText(uint8(l.Protocol), port)
+			req.To, req.Port = peerref.OfService(ref).String(), convert.PortText(uint8(l.Protocol), port)
 		}
 	}
 	return req, nil

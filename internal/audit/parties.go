@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/policy"
@@ -20,8 +20,8 @@ import (
 // some time in the span, in the order of [verdict.Reach]. view is the state at the beginning of the span.
 func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last log.Revision) (*recordFilter, error) {
 	p := partyFinder{Auditor: a, recordFilter: newRecordFilter(nil), view: view, last: last}
-	for _, n := range []party.Name{q.from, q.to} {
-		if n.Kind == party.Pod {
+	for _, n := range []peerref.Name{q.from, q.to} {
+		if n.Kind == peerref.Pod {
 			p.addEndpoint(n.Ref)
 		}
 		if err := p.findPods(ctx, n); err != nil {
@@ -61,7 +61,7 @@ func (a *Auditor) filterFor(ctx context.Context, q Question, view fsm.View, last
 	if len(p.addrs) <= maxSearched {
 		p.dnsTerms = append(p.namesAsBytes(), p.addrsAsBytes()...)
 	}
-	if q.from.Kind == party.Address {
+	if q.from.Kind == peerref.Address {
 		p.addrs[q.from.Addr] = true
 	}
 	return p.recordFilter, p.findEndpoints(ctx)
@@ -185,11 +185,11 @@ func (p partyFinder) findServices(ctx context.Context, q Question) error {
 }
 
 // mayBeNode reports whether a party may be a node that is given by its name.
-func (p partyFinder) mayBeNode(ctx context.Context, n party.Name) (bool, error) {
-	if n.Kind == party.Node {
+func (p partyFinder) mayBeNode(ctx context.Context, n peerref.Name) (bool, error) {
+	if n.Kind == peerref.Node {
 		return true, nil
 	}
-	if n.Kind != party.Pod || n.Ref.Name != n.Node {
+	if n.Kind != peerref.Pod || n.Ref.Name != n.Node {
 		return false, nil
 	}
 	view, err := p.Past.View(ctx, p.last) // the row of a node stays when it leaves

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/projections"
@@ -38,8 +38,8 @@ type Question struct {
 	// IPVersion is as in [verdict.Question].
 	IPVersion uint8
 
-	from, to  party.Name                // From and To, parsed
-	workloads party.Pair                // what was asked, if From and To are pods that stand for workloads
+	from, to  peerref.Name              // From and To, parsed
+	workloads peerref.Pair              // what was asked, if From and To are pods that stand for workloads
 	supposed  *[]verdict.LearnedAddress // addresses that count as learned at every revision; a pointer keeps Question comparable
 	inquiry   *inquiry                  // nil: there is no evidence
 }
@@ -102,20 +102,20 @@ func (p Port) String() string {
 }
 
 // Between returns the question for parties that are parsed already.
-func (q Question) Between(from, to party.Name) Question {
+func (q Question) Between(from, to peerref.Name) Question {
 	q.from, q.From = from, from.String()
 	q.to, q.To = to, to.String()
 	return q
 }
 
 // toward returns the question for another destination.
-func (q Question) toward(to party.Name) Question { return q.Between(q.from, to) }
+func (q Question) toward(to peerref.Name) Question { return q.Between(q.from, to) }
 
 // parse reads From and To, unless they came from Between. It finds the errors that do not depend on the revision. Each
 // exported method calls it, and all others use only its result.
 func (q Question) parse() (_ Question, err error) {
 	if q.From == "" || q.From != q.from.String() {
-		q.from, err = party.Parse(q.From)
+		q.from, err = peerref.Parse(q.From)
 	}
 	if err != nil {
 		return q, fmt.Errorf("%w: from: %w", past.ErrQuestion, err)
@@ -128,7 +128,7 @@ func (q Question) parse() (_ Question, err error) {
 		return q, fmt.Errorf("%w: from: %q is a service, which cannot open a connection; give one of its backends", past.ErrQuestion, q.From)
 	}
 	if q.To == "" || q.To != q.to.String() {
-		q.to, err = party.Parse(q.To)
+		q.to, err = peerref.Parse(q.To)
 	}
 	if err != nil {
 		return q, fmt.Errorf("%w: to: %w", past.ErrQuestion, err)
@@ -197,7 +197,7 @@ func (a absent) Unwrap() error { return a.error }
 // error is ErrAbsent if a party or its port did not exist.
 func (a *Auditor) reach(ctx context.Context, view fsm.View, q Question, timeNS int64, by func(verdict.Question) (*verdict.Answer, error)) (*verdict.Answer, error) {
 	if q.pair().HasWorkload() {
-		choice, err := party.Worst(view, q.pair(), func(p party.Pair) (*verdict.Answer, error) {
+		choice, err := peerref.Worst(view, q.pair(), func(p peerref.Pair) (*verdict.Answer, error) {
 			return a.reach(ctx, view, q.between(p), timeNS, by)
 		})
 		return choice.Answer, markAbsent(err)

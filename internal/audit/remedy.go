@@ -9,7 +9,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/audit/trial"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/policy/advise"
@@ -184,7 +184,7 @@ func (d *diagnoser) addRules(rules *AllowRules, q Question, ask asker) {
 func addDNSRules(rules *AllowRules, q Question, a *verdict.Answer, ask asker) {
 	for _, protocol := range []uint8{policy.ProtoUDP, policy.ProtoTCP} {
 		lookup := Question{Port: Port{Protocol: protocol, Number: dnsPort}, DNSName: a.Name.Asked}
-		query, err := ask(lookup.Between(q.from, party.OfService(dnsServiceOf(a)))) // no rule is offered without an answer
+		query, err := ask(lookup.Between(q.from, peerref.OfService(dnsServiceOf(a)))) // no rule is offered without an answer
 		if err != nil {
 			return
 		}

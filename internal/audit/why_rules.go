@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/policy"
@@ -18,13 +18,13 @@ import (
 // headline names the connection as it was asked for. The server adds its outcome and time.
 func (w *Why) headline() *finding.Finding {
 	a := w.Answer
-	name := func(asked party.Name, found verdict.Party) string {
+	name := func(asked peerref.Name, found verdict.Party) string {
 		switch {
-		case asked.Kind == party.Workload:
+		case asked.Kind == peerref.Workload:
 			return asked.Ref.String()
-		case asked.Kind == party.Address && (found.Endpoint == nil || found.Addr != asked.Addr), asked.Kind == party.Fixed:
+		case asked.Kind == peerref.Address && (found.Endpoint == nil || found.Addr != asked.Addr), asked.Kind == peerref.Fixed:
 			return asked.Party.String()
-		case asked.Kind == party.Node, asked.Kind == party.Pod && (found.Endpoint == nil || found.Endpoint.Ref != asked.Ref):
+		case asked.Kind == peerref.Node, asked.Kind == peerref.Pod && (found.Endpoint == nil || found.Endpoint.Ref != asked.Ref):
 			return verdict.Party{Node: &fsm.Node{Name: asked.Node}}.String()
 		}
 		return found.String()
@@ -59,7 +59,7 @@ func (a *Auditor) addRules(ctx context.Context, w *Why, view fsm.View) (err erro
 		return nil
 	case finding.First(answer.Conclusion, finding.NoDNSService) != nil:
 		query := Question{Port: Port{Protocol: policy.ProtoUDP, Number: dnsPort}, TimeNS: w.AskedNS}
-		answer, err = a.Answer(ctx, query.Between(w.from, party.OfService(dnsServiceOf(answer))), w.Revision)
+		answer, err = a.Answer(ctx, query.Between(w.from, peerref.OfService(dnsServiceOf(answer))), w.Revision)
 		if err != nil {
 			return ignoreAbsent(err)
 		}

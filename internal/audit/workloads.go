@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/verdict"
@@ -13,18 +13,18 @@ import (
 
 // A party may be a workload. A search for flips follows it through its rollouts. Causes are found for one pair of its pods.
 
-func (q Question) pair() party.Pair { return party.Pair{From: q.from, To: q.to} }
+func (q Question) pair() peerref.Pair { return peerref.Pair{From: q.from, To: q.to} }
 
-func (q Question) between(p party.Pair) Question { return q.Between(p.From, p.To) }
+func (q Question) between(p peerref.Pair) Question { return q.Between(p.From, p.To) }
 
 // choosePods returns the pods that stand for the workloads of a question in a View. The error is ErrAbsent if there are none.
-func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (party.Choice, error) {
+func (a *Auditor) choosePods(ctx context.Context, q Question, view fsm.View) (peerref.Choice, error) {
 	if !q.pair().HasWorkload() {
-		return party.Choice{Pair: q.pair()}, nil
+		return peerref.Choice{Pair: q.pair()}, nil
 	}
 	verdicts := verdict.NewCache()
 	verdicts.Follow(view)
-	choice, err := party.Worst(view, q.pair(), func(p party.Pair) (*verdict.Answer, error) {
+	choice, err := peerref.Worst(view, q.pair(), func(p peerref.Pair) (*verdict.Answer, error) {
 		return a.reach(ctx, view, q.between(p), q.time(view), verdicts.Reach)
 	})
 	return choice, markAbsent(err)
@@ -47,7 +47,7 @@ func (a *Auditor) whyOfPods(ctx context.Context, q Question, view fsm.View) (*Wh
 
 // clients returns the endpoints that the source of a question means in a View.
 func (q Question) clients(view fsm.View) []*fsm.Endpoint {
-	if q.from.Kind == party.Workload {
+	if q.from.Kind == peerref.Workload {
 		return q.from.Pods(view)
 	}
 	from, err := q.from.Find(view)
@@ -58,9 +58,9 @@ func (q Question) clients(view fsm.View) []*fsm.Endpoint {
 }
 
 // findPods adds all pods that a party has at some time, if it is a workload.
-func (p partyFinder) findPods(ctx context.Context, n party.Name) error {
+func (p partyFinder) findPods(ctx context.Context, n peerref.Name) error {
 	ref := n.Ref
-	if n.Kind != party.Workload {
+	if n.Kind != peerref.Workload {
 		return nil
 	}
 	for _, e := range workload.Pods(p.view, ref) {
@@ -76,14 +76,14 @@ func (p partyFinder) findPods(ctx context.Context, n party.Name) error {
 }
 
 // asWorkload returns the party that stands for the workload of a pod.
-func asWorkload(pod string) party.Name {
-	return party.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(pod)))
+func asWorkload(pod string) peerref.Name {
+	return peerref.OfWorkload(fsm.ParseEndpointRef(workload.NameOf(pod)))
 }
 
 // ofWorkloads returns the ends of a question, with a workload in the place of each pod.
-func (q Question) ofWorkloads(view fsm.View) party.Pair {
-	widen := func(n party.Name) party.Name {
-		if _, exists := view.Endpoint(n.Ref); exists && n.Kind == party.Pod {
+func (q Question) ofWorkloads(view fsm.View) peerref.Pair {
+	widen := func(n peerref.Name) peerref.Name {
+		if _, exists := view.Endpoint(n.Ref); exists && n.Kind == peerref.Pod {
 			return asWorkload(n.Ref.String())
 		}
 		return n
@@ -91,12 +91,12 @@ func (q Question) ofWorkloads(view fsm.View) party.Pair {
 	if q.workloads.HasWorkload() {
 		return q.workloads
 	}
-	return party.Pair{From: widen(q.from), To: widen(q.to)}
+	return peerref.Pair{From: widen(q.from), To: widen(q.to)}
 }
 
 // addPods adds all pods of the question's workloads to the state in which changes are undone.
 func (d *diagnoser) addPods() {
-	for _, n := range []party.Name{d.q.workloads.From, d.q.workloads.To} {
+	for _, n := range []peerref.Name{d.q.workloads.From, d.q.workloads.To} {
 		for _, e := range n.Pods(d.whole) {
 			d.keep.addEndpoint(e.Ref) // its name may be cut, so that the filter takes it for another workload
 			d.keep.workloads[workload.NameOf(e.Ref.String())] = true

@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -241,7 +241,7 @@ func (c *Confirmed) Record(ctx context.Context, facts *cluster.Facts) error {
 		}
 		overtaken := n.Log.View().Revision() > view.Revision()+1 // a rejection takes one revision itself
 		mayRetry := errors.Is(err, cluster.ErrNoAnswer) || overtaken
-		if !mayRetry || n.Log.Err() != nil || !timing.Sleep(ctx, part.Retry) {
+		if !mayRetry || n.Log.Err() != nil || !timing.Sleep(ctx, component.Retry) {
 			return fmt.Errorf("the restored backup is not recorded: %w", err)
 		}
 		n.Logger.Warn("the restored backup is recorded when most voters run; confirm the backups of the others", "error", err)
@@ -272,7 +272,7 @@ func (c *Confirmed) beginEpoch(ctx context.Context) error {
 func BeginDueEpoch(ctx context.Context, n Config, due uint64) error {
 	r := epoch.Recovery{Reason: "its state directory was copied, and may lack events"}
 	for err := n.record(ctx, r, due); err != nil; err = n.record(ctx, r, due) {
-		if n.Log.Err() != nil || member.Alone(n.StateDir, n.ServerID) || !timing.Sleep(ctx, part.Retry) {
+		if n.Log.Err() != nil || member.Alone(n.StateDir, n.ServerID) || !timing.Sleep(ctx, component.Retry) {
 			return err
 		}
 	}

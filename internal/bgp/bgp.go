@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/bgp/plan"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -43,11 +43,11 @@ type Config struct {
 }
 
 var _ interface {
-	part.Preparer
-	part.Follower
-	part.Repairer
-	part.Checker
-	part.Finisher
+	component.Preparer
+	component.Follower
+	component.Repairer
+	component.Checker
+	component.Finisher
 } = (*BGP)(nil)
 
 // BGP is the part.
@@ -146,7 +146,7 @@ func (b *BGP) take(view fsm.View, touched []speakerlink.Key) (withdraws bool) {
 }
 
 // Follow lets the speaker announce the new routes, since the kernel serves them now.
-func (b *BGP) Follow(_ context.Context, now part.Enforced) {
+func (b *BGP) Follow(_ context.Context, now component.Enforced) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	_, b.guarded = now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})

@@ -15,7 +15,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service/servicespec"
 	"github.com/varve-net/varve/internal/testkit/testevent"
@@ -111,7 +111,7 @@ func TestRoutesComeAfterTheKernelAndGoBeforeIt(t *testing.T) {
 		want("before the kernel changes", before)
 		update()
 		want("while the kernel changes", before)
-		b.Follow(t.Context(), part.Enforced{Tables: new(projections.Tables)})
+		b.Follow(t.Context(), component.Enforced{Tables: new(projections.Tables)})
 		update()
 		want("after the kernel has changed", after)
 	}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/service"
@@ -53,7 +53,7 @@ func (a *agent) checkSettings(_ *node.Config, p *setting.Problems) {
 		a.starter, speakerChild, speakerExternal)
 }
 
-func (a *agent) hostParts(n *node.Agent) []part.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Part {
 	c := Config{
 		Node:        n.Node,
 		Folder:      speakerlink.FolderOf(n.Socket),
@@ -73,7 +73,7 @@ func (a *agent) hostParts(n *node.Agent) []part.Part {
 	n.Provide(speaker)
 	n.API.Provide(speaker)
 	n.AboutOthers = append(n.AboutOthers, CheckName)
-	return []part.Part{speaker}
+	return []component.Part{speaker}
 }
 
 func scrape(n *node.Agent, s metrics.Scrape) {

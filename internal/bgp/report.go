@@ -10,15 +10,15 @@ import (
 	"strings"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 )
 
 // CheckName is the name of the line in `varve status`.
 const CheckName = "bgp"
 
-// Checks implements [part.Checker].
-func (b *BGP) Checks() []part.Check { return []part.Check{{Name: CheckName, Run: b.check}} }
+// Checks implements [component.Checker].
+func (b *BGP) Checks() []component.Check { return []component.Check{{Name: CheckName, Run: b.check}} }
 
 // check returns no message for a node without BGP.
 func (b *BGP) check(ctx context.Context) (string, error) {

@@ -14,7 +14,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/clusterset"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/clients"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -38,22 +38,22 @@ const (
 	mostUDPSize       = 1232
 )
 
-var _ part.Starter = (*clustersetDNS)(nil)
+var _ component.Starter = (*clustersetDNS)(nil)
 
 // NewClusterSetDNS returns the part that answers at an address, over UDP and TCP.
-func NewClusterSetDNS(address string, listen net.ListenConfig, view func() fsm.View) part.Part {
+func NewClusterSetDNS(address string, listen net.ListenConfig, view func() fsm.View) component.Part {
 	return &clustersetDNS{address: address, listen: listen, view: view}
 }
 
 func (d *clustersetDNS) Start(ctx context.Context) error {
 	udp, err := d.listen.ListenPacket(ctx, "udp", d.address)
 	if err != nil {
-		return fmt.Errorf("%w: clusterset-dns: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: clusterset-dns: %w", component.ErrConfig, err)
 	}
 	tcp, err := d.listen.Listen(ctx, "tcp", udp.LocalAddr().String())
 	if err != nil {
 		udp.Close()
-		return fmt.Errorf("%w: clusterset-dns: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: clusterset-dns: %w", component.ErrConfig, err)
 	}
 	d.udp, d.tcp = udp, tcp
 	return nil

@@ -11,9 +11,9 @@ import (
 	"github.com/varve-net/varve/cluster/mesh"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -61,12 +61,12 @@ func (a *agent) fill(c *node.Config, _ *pflag.FlagSet) error {
 	return setting.CheckInterval("clustermesh-staleness", c.ClusterMeshStaleness)
 }
 
-func (a *agent) hostParts(n *node.Agent) []part.Part {
-	return []part.Part{part.If(a.dnsAddress != "", NewClusterSetDNS(a.dnsAddress, n.Listen, n.Log.View))}
+func (a *agent) hostParts(n *node.Agent) []component.Part {
+	return []component.Part{component.If(a.dnsAddress != "", NewClusterSetDNS(a.dnsAddress, n.Listen, n.Log.View))}
 }
 
-func memberParts(n *node.Agent) []part.Part {
-	return []part.Part{part.Status("clustermesh", func(context.Context) (string, error) { return checkClusters(n.Log.View()) })}
+func memberParts(n *node.Agent) []component.Part {
+	return []component.Part{component.Status("clustermesh", func(context.Context) (string, error) { return checkClusters(n.Log.View()) })}
 }
 
 // remoteClusters returns the names of the connected clusters.

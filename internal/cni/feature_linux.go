@@ -4,8 +4,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/varve-net/varve/internal/cni/plugin"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/x/cniconf"
 )
@@ -70,7 +70,7 @@ func (a *agent) fill(c *node.Config, flags *pflag.FlagSet) error {
 	return nil
 }
 
-func (a *agent) hostParts(n *node.Agent) []part.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Part {
 	if n.CNI == nil {
 		return nil
 	}
@@ -84,5 +84,5 @@ func (a *agent) hostParts(n *node.Agent) []part.Part {
 		Routed:    n.CNI.Routed,
 		Logger:    n.Logger,
 	}
-	return []part.Part{part.Task(installer.Run)}
+	return []component.Part{component.Task(installer.Run)}
 }

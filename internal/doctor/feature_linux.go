@@ -1,8 +1,8 @@
 package doctor
 
 import (
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // Agent registers the parts that repeat the checks of `varve doctor`, and look for what other networks have left.
@@ -12,11 +12,11 @@ func (Feature) Agent() node.Hooks {
 	}
 }
 
-func hostParts(n *node.Agent) []part.Part {
+func hostParts(n *node.Agent) []component.Part {
 	needs := func() Config { return RunningNeeds(&n.Config, n.Log.View()) }
 	machine, networks := &Watcher{Config: needs}, &NetworkWatcher{Config: needs}
-	return []part.Part{
-		part.Task(machine.Run, part.Check{Name: "machine", Run: machine.Check}),
-		part.Task(networks.Run, part.Check{Name: CheckOtherNetworks, Run: networks.Check}),
+	return []component.Part{
+		component.Task(machine.Run, component.Check{Name: "machine", Run: machine.Check}),
+		component.Task(networks.Run, component.Check{Name: CheckOtherNetworks, Run: networks.Check}),
 	}
 }

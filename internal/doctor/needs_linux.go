@@ -10,9 +10,9 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/cniconf"
 )
 
@@ -73,7 +73,7 @@ func CheckFirstStart(ctx context.Context, c *node.Config) error {
 	}
 	needs.AgentPID = os.Getpid()
 	if err := Refusal(ctx, needs); err != nil {
-		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: %w", component.ErrConfig, err)
 	}
 	return nil
 }

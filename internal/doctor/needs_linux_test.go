@@ -9,8 +9,8 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/cniconf"
 )
 
@@ -26,7 +26,7 @@ func TestOnlyANewAgentRefusesAnOverlap(t *testing.T) {
 		Node: "n1", StateDir: dir, EnableIPv4: true, IPv4Range: netip.MustParsePrefix("198.51.100.0/25"),
 		CNI: &node.CNI{ConfDir: dir, Chaining: cniconf.ChainVeth},
 	}
-	if err := CheckFirstStart(t.Context(), &c); !errors.Is(err, part.ErrConfig) {
+	if err := CheckFirstStart(t.Context(), &c); !errors.Is(err, component.ErrConfig) {
 		t.Errorf("a new agent: got %v, want a refusal", err)
 	}
 	recorder := c

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/phrase"
 	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/projections/ipsec"
@@ -50,7 +50,9 @@ func (e *encryption) summarise(ctx context.Context) error {
 	return nil
 }
 
-func (e *encryption) Checks() []part.Check { return []part.Check{{Name: "encryption", Run: e.check}} }
+func (e *encryption) Checks() []component.Check {
+	return []component.Check{{Name: "encryption", Run: e.check}}
+}
 
 func (e *encryption) check(context.Context) (string, error) {
 	e.mu.Lock()

@@ -25,7 +25,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/system"
@@ -67,9 +67,9 @@ type Config struct {
 }
 
 // New returns the part that encrypts. Without a source of keys, it turns off what an earlier agent has set up.
-func New(c Config) part.Part {
+func New(c Config) component.Part {
 	if c.KeyFile == "" && !c.ByCertificate {
-		return part.Task(c.end)
+		return component.Task(c.end)
 	}
 	return &encryption{
 		Config: c, savedKeysPath: filepath.Join(c.RunDir, "ipsec-keys"), wake: make(chan struct{}, 1), schedule: schedule{node: c.Node},
@@ -78,10 +78,10 @@ func New(c Config) part.Part {
 }
 
 var _ interface {
-	part.Starter
-	part.Follower
-	part.Repairer
-	part.Checker
+	component.Starter
+	component.Follower
+	component.Repairer
+	component.Checker
 } = (*encryption)(nil)
 
 type encryption struct {
@@ -123,12 +123,12 @@ func (e *encryption) Start(ctx context.Context) error {
 		err = fmt.Errorf("encrypt-node-exempt-ports: %d/udp is varve's tunnel, which is always encrypted; leave it out", e.Settings.Port)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: %w", component.ErrConfig, err)
 	}
 	e.Settings.AcceptNodes = e.Nodes
 	e.kernel, err = e.Kernel(e.Settings)
 	if err != nil {
-		return fmt.Errorf("%w: enable-ipsec: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: enable-ipsec: %w", component.ErrConfig, err)
 	}
 	e.keyring, e.savesPairs = newKeyring(e.Node, e.Credentials, time.Now), inMemory(e.RunDir)
 	e.keeper = ipsec.Keeper{
@@ -136,7 +136,7 @@ func (e *encryption) Start(ctx context.Context) error {
 		NewNonce: func() (nonce [16]byte) { _, _ = rand.Read(nonce[:]); return nonce },
 	}
 	if e.read(); e.fileErr != nil {
-		return fmt.Errorf("%w: %w", part.ErrConfig, e.fileErr)
+		return fmt.Errorf("%w: %w", component.ErrConfig, e.fileErr)
 	}
 	e.saved, err = os.ReadFile(e.savedKeysPath)
 	if err == nil {
@@ -218,7 +218,7 @@ func (e *encryption) read() {
 }
 
 // Follow wakes the loop that updates the kernel for a new View.
-func (e *encryption) Follow(context.Context, part.Enforced) {
+func (e *encryption) Follow(context.Context, component.Enforced) {
 	timing.Wake(e.wake)
 }
 

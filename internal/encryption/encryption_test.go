@@ -10,7 +10,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 func TestKeysAsSavedByPowerShell(t *testing.T) {
@@ -29,11 +29,11 @@ func TestKeysAsSavedByPowerShell(t *testing.T) {
 
 func TestAKernelWithoutIPsecIsAnErrorOfTheSettings(t *testing.T) {
 	t.Parallel()
-	var parts part.Set
+	var parts component.Set
 	err := parts.Start(t.Context(), New(Config{KeyFile: "keys", Kernel: func(dataplane.Encryption) (*dataplane.Encrypter, error) {
 		return nil, errors.ErrUnsupported
 	}}))
-	if !errors.Is(err, part.ErrConfig) || !errors.Is(err, errors.ErrUnsupported) || parts.Close() != nil {
+	if !errors.Is(err, component.ErrConfig) || !errors.Is(err, errors.ErrUnsupported) || parts.Close() != nil {
 		t.Errorf("got %v", err)
 	}
 }

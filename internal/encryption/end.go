@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -46,7 +46,7 @@ func (c Config) end(ctx context.Context) {
 	}
 	for err := try(); err != nil; err = try() {
 		c.Logger.Warn("encryption could not be turned off; it is tried again", "error", err)
-		if !timing.Sleep(ctx, part.Retry) {
+		if !timing.Sleep(ctx, component.Retry) {
 			return
 		}
 	}

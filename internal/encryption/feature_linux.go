@@ -4,8 +4,8 @@ import (
 	"path/filepath"
 
 	"github.com/varve-net/varve/dataplane"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // Agent registers the settings of IPsec, its part and its metrics.
@@ -29,7 +29,7 @@ type agent struct {
 	series series
 }
 
-func (a *agent) hostParts(n *node.Agent) []part.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Part {
 	c := Config{
 		Node:        n.Node,
 		Settings:    dataplane.Encryption{Port: uint16(n.TunnelPort)},
@@ -46,5 +46,5 @@ func (a *agent) hostParts(n *node.Agent) []part.Part {
 		c.KeyFile, c.ByCertificate, c.Settings.Strict, c.Nodes = e.KeyFile, e.Certificates, e.Strict, e.Nodes
 		c.ExemptPorts = exemptPortsSetting(e)
 	}
-	return []part.Part{New(c)}
+	return []component.Part{New(c)}
 }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -42,7 +42,7 @@ type AdopterConfig struct {
 }
 
 // NewAdopter returns the part.
-func NewAdopter(c AdopterConfig) part.Part {
+func NewAdopter(c AdopterConfig) component.Part {
 	return &adopter{AdopterConfig: c, seen: map[string]bool{}}
 }
 

@@ -1,9 +1,9 @@
 package endpoint
 
 import (
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -32,8 +32,8 @@ func addSettings(l *setting.List, c *node.Config) {
 		Example(true).Needs("encryption.enabled=false")
 }
 
-func hostParts(n *node.Agent) []part.Part {
-	return []part.Part{part.If(n.ManageExisting, NewAdopter(adoptConfig(n))), CollectConntrack(n.Kernel)}
+func hostParts(n *node.Agent) []component.Part {
+	return []component.Part{component.If(n.ManageExisting, NewAdopter(adoptConfig(n))), CollectConntrack(n.Kernel)}
 }
 
 func adoptConfig(n *node.Agent) AdopterConfig {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -23,8 +23,8 @@ const gcPressedRows = 1 << 15
 
 // CollectConntrack returns the part that removes expired conntrack entries at regular intervals, which are shorter while
 // there are many.
-func CollectConntrack(dp *dataplane.Dataplane) part.Part {
-	return part.Func(func(ctx context.Context) error { return collect(ctx, dp) })
+func CollectConntrack(dp *dataplane.Dataplane) component.Part {
+	return component.Func(func(ctx context.Context) error { return collect(ctx, dp) })
 }
 
 func collect(ctx context.Context, dp *dataplane.Dataplane) error {

@@ -3,8 +3,8 @@ package events
 import (
 	"time"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // Agent registers the part that corrects the log's time.
@@ -15,10 +15,10 @@ func (Feature) Agent() node.Hooks {
 	}
 }
 
-func correctTime(n *node.Agent) []part.Part {
+func correctTime(n *node.Agent) []component.Part {
 	corrector := &TimeCorrector{
 		Author: n.Author(), History: n.Past, Now: time.Now, Logger: n.Logger,
 		Trusted: func() bool { return n.Coordinates() && n.Log.CheckClock() == nil },
 	}
-	return []part.Part{part.If(n.Votes, part.Task(corrector.Run))}
+	return []component.Part{component.If(n.Votes, component.Task(corrector.Run))}
 }

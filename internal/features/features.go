@@ -29,13 +29,13 @@ import (
 	"github.com/varve-net/varve/internal/monitoring"
 	"github.com/varve-net/varve/internal/networking"
 	"github.com/varve-net/varve/internal/nodes"
-	"github.com/varve-net/varve/internal/past"
 	"github.com/varve-net/varve/internal/policies"
 	"github.com/varve-net/varve/internal/proxy"
 	"github.com/varve-net/varve/internal/reconcile"
 	"github.com/varve-net/varve/internal/recorder"
 	"github.com/varve-net/varve/internal/replay"
 	"github.com/varve-net/varve/internal/restore"
+	"github.com/varve-net/varve/internal/retention"
 	"github.com/varve-net/varve/internal/service"
 	"github.com/varve-net/varve/internal/sqltable"
 	"github.com/varve-net/varve/internal/status"
@@ -68,7 +68,7 @@ func All() []feature.Feature {
 		hubble.Feature{},
 		status.Feature{},
 		witnesses.Feature{},
-		past.Feature{},
+		retention.Feature{},
 		archive.Feature{},
 		jetstream.Feature{},
 		backup.Feature{},

@@ -6,9 +6,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/proxy"
 )
@@ -61,7 +61,7 @@ func (a *agent) checkSettings(c *node.Config, p *setting.Problems) {
 }
 
 func (a *agent) countFlows(_ context.Context, n *node.Agent) error {
-	n.Parts.Add(part.If(len(a.enabled) > 0, NewMetrics(MetricsConfig{
+	n.Parts.Add(component.If(len(a.enabled) > 0, NewMetrics(MetricsConfig{
 		Metrics:  a.enabled,
 		Registry: a.registry,
 		Flows:    n.Use[*proxy.MonitorEvents]().CountWith,

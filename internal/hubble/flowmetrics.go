@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -41,7 +41,7 @@ type Metrics struct {
 	httpResponses, verdicts, toWorld                                             *metric
 }
 
-var _ part.Starter = (*Metrics)(nil)
+var _ component.Starter = (*Metrics)(nil)
 
 // NewMetrics returns the part. It counts nothing before [Metrics.Start].
 func NewMetrics(c MetricsConfig) *Metrics { return &Metrics{cfg: c} }

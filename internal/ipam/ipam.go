@@ -11,7 +11,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/socket"
@@ -51,7 +51,7 @@ func (n Ranges) First(ctx context.Context, pool fsm.Pool) (netip.Prefix, error) 
 			continue
 		}
 		refused := r.Outcome == log.OutcomeRejected || errors.Is(err, log.ErrInvalid) || errors.Is(err, log.ErrForbidden)
-		if refused || n.Log.Err() != nil || !timing.Sleep(ctx, part.Retry) {
+		if refused || n.Log.Err() != nil || !timing.Sleep(ctx, component.Retry) {
 			return netip.Prefix{}, fmt.Errorf("this node has no range of the pool %s, and does not get one: %w", pool.CIDR, err)
 		}
 		n.Logger.Warn("this node needs a range of addresses, and waits for a leader", "pool", pool.CIDR, "error", err)
@@ -90,8 +90,8 @@ func rangeRequest(added *eventpb.NodeRangeAdded) *eventpb.Event {
 
 // Status returns the part that says whether one more container can get its addresses. That never fails its check, since the
 // others work; an address that two containers have does. The CNI plugin reads the message for STATUS.
-func (n Ranges) Status(m *endpoint.Manager, foreign *Foreign) part.Part {
-	return part.Status("ipam", func(context.Context) (string, error) {
+func (n Ranges) Status(m *endpoint.Manager, foreign *Foreign) component.Part {
+	return component.Status("ipam", func(context.Context) (string, error) {
 		return n.left(m.View(), m.Local(), m.IPv4Range, m.IPv6Range), errors.Join(foreign.Err(), hostConflicts(m))
 	})
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -69,11 +69,11 @@ type Mover struct {
 	settled *log.Revision
 }
 
-var _ part.Checker = (*Mover)(nil)
+var _ component.Checker = (*Mover)(nil)
 
 // Run returns [ErrNewRange] as soon as the node can take a new range. It gives up earlier ranges that have become empty.
 func (m *Mover) Run(ctx context.Context) error {
-	for range timing.Every(ctx, part.Retry) {
+	for range timing.Every(ctx, component.Retry) {
 		view := m.View()
 		next, err := m.next(ctx, view)
 		switch {
@@ -139,9 +139,9 @@ func (m *Mover) ask(ctx context.Context, view fsm.View, r netip.Prefix) {
 	}
 }
 
-// Checks implements [part.Checker].
-func (m *Mover) Checks() []part.Check {
-	return []part.Check{{Name: "ranges", Run: func(context.Context) (string, error) {
+// Checks implements [component.Checker].
+func (m *Mover) Checks() []component.Check {
+	return []component.Check{{Name: "ranges", Run: func(context.Context) (string, error) {
 		if err := m.problem.Load(); err != nil {
 			return "", *err
 		}

@@ -5,9 +5,9 @@ import (
 	"context"
 	"path/filepath"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -67,7 +67,7 @@ func (a *agent) openFeed(_ context.Context, n *node.Agent) error {
 		return nil
 	}
 	if !n.Votes {
-		n.Parts.Add(part.Status(CheckName, func(context.Context) (string, error) {
+		n.Parts.Add(component.Status(CheckName, func(context.Context) (string, error) {
 			return "the voters send the log; `varve cluster status` shows their problems", nil
 		}))
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/x/reload"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -79,8 +79,8 @@ type Feed struct {
 }
 
 var (
-	_ part.Part    = (*Feed)(nil)
-	_ part.Checker = (*Feed)(nil)
+	_ component.Part    = (*Feed)(nil)
+	_ component.Checker = (*Feed)(nil)
 )
 
 // New returns a Feed. It does not connect yet.
@@ -89,7 +89,7 @@ func New(c Config) *Feed {
 	return &Feed{Config: c, batch: 1, options: followCredentials(c.Credentials)}
 }
 
-// Run implements [part.Part]. It tries again after every error, so it returns only when ctx ends.
+// Run implements [component.Part]. It tries again after every error, so it returns only when ctx ends.
 func (f *Feed) Run(ctx context.Context) error {
 	f.load()
 	defer f.save()

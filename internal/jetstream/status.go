@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -94,8 +94,8 @@ func (f *Feed) Fed() log.Revision { return f.current().fed }
 // Behind returns the age of the oldest record that the stream is not known to have got, or 0. It returns at once.
 func (f *Feed) Behind() time.Duration { return timing.Age(f.current().lacksSince) }
 
-// Checks implements [part.Checker].
-func (f *Feed) Checks() []part.Check { return []part.Check{{Name: CheckName, Run: f.check}} }
+// Checks implements [component.Checker].
+func (f *Feed) Checks() []component.Check { return []component.Check{{Name: CheckName, Run: f.check}} }
 
 // check bears an error for maxBehind, unless the feed has never worked.
 func (f *Feed) check(context.Context) (string, error) {

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 
 	"github.com/varve-net/varve/internal/kit/apiroute"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // Agent registers the settings for Kubernetes, the client that makes it the orchestrator, its checks and its metric.
@@ -68,7 +68,7 @@ func (a *agent) connect(c *node.Config) error {
 }
 
 // hostParts returns the part that checks the connection to the API server.
-func hostParts(n *node.Agent) []part.Part {
+func hostParts(n *node.Agent) []component.Part {
 	n.AboutOthers = append(n.AboutOthers, apiroute.CheckName)
 	o := n.Orchestrator
 	if o == nil {
@@ -82,7 +82,7 @@ func hostParts(n *node.Agent) []part.Part {
 	run := func(ctx context.Context) {
 		router.Run(ctx, func() []netip.AddrPort { return apiServersInLog(n) }, n.Logger)
 	}
-	return []part.Part{part.Task(run, part.Check{Name: apiroute.CheckName, Run: router.Check})}
+	return []component.Part{component.Task(run, component.Check{Name: apiroute.CheckName, Run: router.Check})}
 }
 
 func apiServersInLog(n *node.Agent) (servers []netip.AddrPort) {

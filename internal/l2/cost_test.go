@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 // join adds a node with a new key, and returns its number.
@@ -47,7 +47,7 @@ func TestCostFollowsTheChange(t *testing.T) {
 					n.Fatal(err)
 				}
 				count(func() {
-					n.part.Follow(n.Context(), part.Enforced{View: view, Tables: tables})
+					n.part.Follow(n.Context(), component.Enforced{View: view, Tables: tables})
 					n.expect("as a guard", time.Second, "*")
 					n.part.Repair(n.Context())
 				})

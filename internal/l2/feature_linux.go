@@ -6,9 +6,9 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/internal/bgp"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/l2/owners"
 	"github.com/varve-net/varve/internal/service"
@@ -31,18 +31,18 @@ type agent struct {
 	series *Series
 }
 
-func (a *agent) hostParts(n *node.Agent) []part.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Part {
 	announcer := New(Config{
 		Cluster: n.Cluster, Node: n.Node, Services: n.Services != nil, IPv4: n.EnableIPv4, IPv6: n.EnableIPv6,
 		Kernel: n.Kernel.L2(), Keys: n.Use[*witnesses.SigningKeys](), Metrics: a.series, Logger: n.Logger,
 	})
 	n.Use[*service.Balancer]().Attached = announcer.Wake
 	n.Provide(announcer)
-	return []part.Part{announcer}
+	return []component.Part{announcer}
 }
 
 // addressOwners returns the part that decides which node announces each address, and gives it to the API.
-func (a *agent) addressOwners(n *node.Agent) []part.Part {
+func (a *agent) addressOwners(n *node.Agent) []component.Part {
 	announcer, speaker := n.Use[*Announcer](), n.Use[*bgp.BGP]()
 	announcer.LeaderErr = n.Reporter.Err
 	cfg := owners.Config{
@@ -83,7 +83,7 @@ func (a *agent) addressOwners(n *node.Agent) []part.Part {
 	}
 	n.Provide(chooser)
 	n.AddStatusLine("owners", chooser.Status)
-	return []part.Part{chooser}
+	return []component.Part{chooser}
 }
 
 // restarts reports whether the agent, which was asked to end, is known to start again at once.

@@ -20,7 +20,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/rowvisits"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/l2/placement"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -49,10 +49,10 @@ type Kernel interface {
 }
 
 var _ interface {
-	part.Starter
-	part.Follower
-	part.Repairer
-	part.Checker
+	component.Starter
+	component.Follower
+	component.Repairer
+	component.Checker
 } = (*Announcer)(nil)
 
 // Announcer is the part. It does nothing while the log has no L2 policy.
@@ -87,7 +87,7 @@ type Announcer struct {
 
 // input is the newest round.
 type input struct {
-	part.Enforced
+	component.Enforced
 	relevant log.Revision // of the last round that may have changed the plan
 }
 
@@ -107,8 +107,8 @@ func (a *Announcer) Start(context.Context) error {
 	return err
 }
 
-// Follow implements [part.Follower].
-func (a *Announcer) Follow(_ context.Context, now part.Enforced) {
+// Follow implements [component.Follower].
+func (a *Announcer) Follow(_ context.Context, now component.Enforced) {
 	next, last := &input{Enforced: now}, a.input.Load()
 	inUse := a.engaged.Load() || placement.HasPolicies(now.View)
 	changed := inUse && a.mayHaveChanged(last, now.View)
@@ -153,7 +153,7 @@ func (a *Announcer) Announced(ctx context.Context) log.Revision {
 	return 0
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (a *Announcer) Run(ctx context.Context) error {
 	defer func() {
 		a.mu.Lock()
@@ -203,7 +203,7 @@ func (a *Announcer) step(ctx context.Context, event func()) (frames <-chan frame
 	return frames, time.After(time.Until(next))
 }
 
-// Repair implements [part.Repairer].
+// Repair implements [component.Repairer].
 func (a *Announcer) Repair(ctx context.Context) ([]datapath.Drift, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

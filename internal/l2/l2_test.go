@@ -24,8 +24,8 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/testkit/testevent"
 	"github.com/varve-net/varve/internal/witnesses"
 	"github.com/varve-net/varve/internal/x/version"
@@ -153,7 +153,7 @@ func (n *testNode) follow() uint64 {
 	if err != nil {
 		n.Fatal(err)
 	}
-	n.part.Follow(n.Context(), part.Enforced{View: n.state.View(), Tables: tables})
+	n.part.Follow(n.Context(), component.Enforced{View: n.state.View(), Tables: tables})
 	synctest.Wait()
 	return uint64(tables.Revision)
 }

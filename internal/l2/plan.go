@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
 	"github.com/varve-net/varve/projections"
@@ -36,7 +36,7 @@ type plan struct {
 	spec  dataplane.L2Spec
 }
 
-func (a *Announcer) makePlan(now part.Enforced, links []dataplane.L2Link, serving bool) plan {
+func (a *Announcer) makePlan(now component.Enforced, links []dataplane.L2Link, serving bool) plan {
 	p := plan{revision: now.Tables.Revision, owned: map[netip.Addr]abi.L2Address{}, sets: map[uint64][]dataplane.L2Link{}}
 	self, ok := now.View.Node(a.Node)
 	if !ok {
@@ -114,7 +114,7 @@ func (e *elders) has(view fsm.View, self *fsm.Node) bool {
 }
 
 // addOwned adds the rows that the kernel has, and their interfaces.
-func (a *Announcer) addOwned(p *plan, now part.Enforced, self *fsm.Node, links []dataplane.L2Link) {
+func (a *Announcer) addOwned(p *plan, now component.Enforced, self *fsm.Node, links []dataplane.L2Link) {
 	for row := range projections.L2AddressMap.In(now.Tables).All() {
 		addr, value := abi.Addr([]byte(row.Key)).Addr(), abi.L2Address{}
 		_, _ = binary.Decode([]byte(row.Value), le, &value) // it was encoded from this type

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 // usualSilence is how long a claim may be ahead of the log before that is a problem. At each move it can be the faster one.
@@ -30,9 +30,9 @@ func (a *Announcer) Unable() map[string]string { return a.status.Load().unable }
 // Unplugged reports whether the node has interfaces for announcing, and none has a carrier. It does not block.
 func (a *Announcer) Unplugged() bool { return a.status.Load().unplugged }
 
-// Checks implements [part.Checker]. The message is empty unless a policy selects the node.
-func (a *Announcer) Checks() []part.Check {
-	return []part.Check{{Name: "l2", Run: func(context.Context) (string, error) {
+// Checks implements [component.Checker]. The message is empty unless a policy selects the node.
+func (a *Announcer) Checks() []component.Check {
+	return []component.Check{{Name: "l2", Run: func(context.Context) (string, error) {
 		s := a.status.Load()
 		return s.message, s.err
 	}}}

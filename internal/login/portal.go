@@ -19,8 +19,8 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/serving"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/ui"
 )
 
@@ -51,7 +51,7 @@ type Portal struct {
 // OpenPortal opens the socket or the port.
 func OpenPortal(ctx context.Context, c PortalConfig) (*Portal, error) {
 	if c.Provider == nil {
-		return nil, fmt.Errorf("%w: login-address: needs --kubernetes", part.ErrConfig)
+		return nil, fmt.Errorf("%w: login-address: needs --kubernetes", component.ErrConfig)
 	}
 	cluster, err := c.Provider.Logins()
 	if err != nil {
@@ -59,7 +59,7 @@ func OpenPortal(ctx context.Context, c PortalConfig) (*Portal, error) {
 	}
 	l, err := listen(ctx, c.Address)
 	if err != nil {
-		return nil, fmt.Errorf("%w: login-address: %w", part.ErrConfig, err)
+		return nil, fmt.Errorf("%w: login-address: %w", component.ErrConfig, err)
 	}
 	return &Portal{config: c, listener: l, logins: NewServer(cluster), page: ui.New(forwarded, false)}, nil
 }
@@ -82,7 +82,7 @@ func listen(ctx context.Context, address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (s *Portal) Run(ctx context.Context) error {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)

@@ -7,9 +7,9 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -31,12 +31,12 @@ type agent struct {
 	masq, openHostFirewall bool
 }
 
-func hostParts(n *node.Agent) []part.Part {
+func hostParts(n *node.Agent) []component.Part {
 	collector := &NATCollector{Kernel: n.Kernel}
 	n.Provide(collector)
 	n.AboutOthers = append(n.AboutOthers, CheckName) // any client can cause pressure
 	n.Local = append(n.Local, "border", "host")
-	return []part.Part{
+	return []component.Part{
 		NewSockops(SockopsConfig{
 			Node:       n.Node,
 			Enabled:    n.SockOps,
@@ -46,8 +46,8 @@ func hostParts(n *node.Agent) []part.Part {
 			Logger:     n.Logger,
 		}),
 		idleFeatures(n),
-		part.If(n.MasqFile != "", NewMasquerade(n.MasqFile, n.Kernel.Untranslated, n.Logger)),
-		part.If(n.IPVLANMaster != "", part.Status("datapath", func(context.Context) (string, error) {
+		component.If(n.MasqFile != "", NewMasquerade(n.MasqFile, n.Kernel.Untranslated, n.Logger)),
+		component.If(n.IPVLANMaster != "", component.Status("datapath", func(context.Context) (string, error) {
 			return ipvlanStatus(&n.Config, n.Loop.Current(), n.Containers())
 		})),
 		collector,
@@ -55,7 +55,7 @@ func hostParts(n *node.Agent) []part.Part {
 }
 
 // idleFeatures returns the part that reports features which are on, but do not act.
-func idleFeatures(n *node.Agent) part.Part {
+func idleFeatures(n *node.Agent) component.Part {
 	return NewIdleTimeouts(IdleTimeoutsConfig{
 		IPv4: n.EnableIPv4, IPv6: n.EnableIPv6, IPv4BigTCP: n.IPv4BigTCP, IPv6BigTCP: n.IPv6BigTCP, BBR: n.BBR,
 		Masquerade: n.Masquerades(), BPFMasquerade: n.Services != nil && n.Services.Masquerade,

@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
 	"github.com/varve-net/varve/internal/flows"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/kit/workload"
 )
@@ -52,9 +52,9 @@ type HostConfig struct {
 }
 
 var _ interface {
-	part.Follower
-	part.Repairer
-	part.Checker
+	component.Follower
+	component.Repairer
+	component.Checker
 } = (*Host)(nil)
 
 // Host is the part.
@@ -97,8 +97,8 @@ func OpenHost(ctx context.Context, c HostConfig, view fsm.View) (*Host, error) {
 	return m, c.Kernel.SetAlwaysOpenPorts(c.ClusterPort, c.TunnelPort)
 }
 
-// Follow implements [part.Follower].
-func (m *Host) Follow(ctx context.Context, now part.Enforced) {
+// Follow implements [component.Follower].
+func (m *Host) Follow(ctx context.Context, now component.Enforced) {
 	if err := m.follow(ctx, now.View); err != nil && ctx.Err() == nil {
 		m.Logger.Error("the host could not be set up for all address ranges of this node; it is tried again", "error", err)
 	}
@@ -181,9 +181,9 @@ func nodeSpec(cfg HostConfig, view fsm.View) dataplane.NodeSpec {
 	return s
 }
 
-// Checks implements [part.Checker].
-func (m *Host) Checks() []part.Check {
-	return []part.Check{{Name: "netfilter", Run: m.checkNetfilter}, {Name: "host-limits", Run: m.checkTrial}}
+// Checks implements [component.Checker].
+func (m *Host) Checks() []component.Check {
+	return []component.Check{{Name: "netfilter", Run: m.checkNetfilter}, {Name: "host-limits", Run: m.checkTrial}}
 }
 
 // checkNetfilter lists the firewall chains that have no rules but slow down packets.

@@ -8,7 +8,7 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/eventpb"
@@ -42,7 +42,7 @@ func TestTheHostIsSetUpAgainOnlyForANewRange(t *testing.T) {
 	if _, err := facts.Append(t.Context(), testlog.Actor, testlog.Joined(2)); err != nil {
 		t.Fatal(err)
 	}
-	h.Follow(t.Context(), part.Enforced{View: l.View()})
+	h.Follow(t.Context(), component.Enforced{View: l.View()})
 	author := self.Author{Identity: cluster.Identity{Cluster: testlog.Cluster, Node: testlog.Node}, Log: l}
 	_, err = author.AsNode(t.Context(), &eventpb.Event{
 		Payload: &eventpb.Event_NodeRangeAdded{NodeRangeAdded: &eventpb.NodeRangeAdded{Name: testlog.Node}},
@@ -50,7 +50,7 @@ func TestTheHostIsSetUpAgainOnlyForANewRange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.Follow(t.Context(), part.Enforced{View: l.View()})
+	h.Follow(t.Context(), component.Enforced{View: l.View()})
 	rangeAdded := len(k.specs) == 2 && len(k.specs[0].Ranges) == 1 && len(k.specs[1].Ranges) == 2
 	if !rangeAdded || len(k.specs[1].Masquerade[0].From) != 2 {
 		t.Errorf("set up with %+v", k.specs)

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 // This file tells `varve status` about features that are on, but do not act. Traffic passes without them, so the
@@ -27,9 +27,9 @@ type IdleTimeoutsConfig struct {
 }
 
 // NewIdleTimeouts returns the part; nil if no feature is on that may be idle.
-func NewIdleTimeouts(c IdleTimeoutsConfig) part.Part {
+func NewIdleTimeouts(c IdleTimeoutsConfig) component.Part {
 	bigTCP := c.IPv4BigTCP || c.IPv6BigTCP
-	return part.If(bigTCP || c.BBR || len(c.bySettings()) > 0, part.Status("features", c.check))
+	return component.If(bigTCP || c.BBR || len(c.bySettings()) > 0, component.Status("features", c.check))
 }
 
 func (c IdleTimeoutsConfig) check(context.Context) (string, error) {

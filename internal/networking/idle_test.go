@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 func TestIdleFeaturesAreNamed(t *testing.T) {
@@ -29,7 +29,7 @@ func TestIdleFeaturesAreNamed(t *testing.T) {
 	} {
 		tt.Containers = func() []*fsm.Endpoint { return tt.containers }
 		tt.HasCongestionControl = func(netns string) bool { return netns == "new" }
-		var parts part.Set
+		var parts component.Set
 		parts.Add(NewIdleTimeouts(tt.IdleTimeoutsConfig))
 		if got, err := parts.Checks()[0].Run(t.Context()); err != nil || !strings.HasPrefix(got, want) {
 			t.Errorf("the check says %q, %v; want %q", got, err, want)

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/timing"
 )
@@ -76,10 +76,10 @@ type masq struct {
 	err    error
 }
 
-var _ part.Checker = (*masq)(nil)
+var _ component.Checker = (*masq)(nil)
 
 // NewMasquerade returns the part that follows the file at path, and gives its ranges to the kernel.
-func NewMasquerade(path string, untranslated func(by string, ranges []netip.Prefix) error, logger *slog.Logger) part.Part {
+func NewMasquerade(path string, untranslated func(by string, ranges []netip.Prefix) error, logger *slog.Logger) component.Part {
 	return &masq{path: path, apply: func(r []netip.Prefix) error { return untranslated("ip-masq-agent", r) }, logger: logger}
 }
 
@@ -90,7 +90,9 @@ func (m *masq) Run(ctx context.Context) error {
 	return nil
 }
 
-func (m *masq) Checks() []part.Check { return []part.Check{{Name: "ip-masq-agent", Run: m.check}} }
+func (m *masq) Checks() []component.Check {
+	return []component.Check{{Name: "ip-masq-agent", Run: m.check}}
+}
 
 func (m *masq) reload() {
 	text, err := input.ReadFile(m.path)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
 )
@@ -48,9 +48,9 @@ type NATCollector struct {
 	lastDrop time.Time
 }
 
-var _ part.Checker = (*NATCollector)(nil)
+var _ component.Checker = (*NATCollector)(nil)
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (c *NATCollector) Run(ctx context.Context) error {
 	for range timing.Ticks(ctx, interval) {
 		c.scan(ctx, time.Now())
@@ -88,8 +88,10 @@ func (c *NATCollector) Use() datapath.NATUse {
 	return c.use
 }
 
-// Checks implements [part.Checker].
-func (c *NATCollector) Checks() []part.Check { return []part.Check{{Name: CheckName, Run: c.check}} }
+// Checks implements [component.Checker].
+func (c *NATCollector) Checks() []component.Check {
+	return []component.Check{{Name: CheckName, Run: c.check}}
+}
 
 func (c *NATCollector) check(context.Context) (string, error) {
 	c.mu.Lock()

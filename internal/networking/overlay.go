@@ -18,8 +18,8 @@ import (
 	"github.com/varve-net/varve/dataplane/mtu"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/workload"
 )
 
@@ -51,9 +51,9 @@ type OverlayConfig struct {
 }
 
 var _ interface {
-	part.Follower
-	part.Repairer
-	part.Checker
+	component.Follower
+	component.Repairer
+	component.Checker
 } = (*Overlay)(nil)
 
 // Overlay is the part. The first round sets the tunnel up.
@@ -111,7 +111,7 @@ func (o *Overlay) AttachAtNewAddresses(ctx context.Context) {
 func (o *Overlay) Native() <-chan struct{} { return o.native }
 
 // Follow updates the tunnel for a new view. The check reports an error, and Repair tries again.
-func (o *Overlay) Follow(ctx context.Context, now part.Enforced) {
+func (o *Overlay) Follow(ctx context.Context, now component.Enforced) {
 	view := now.View
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -162,9 +162,9 @@ func (o *Overlay) ensure(ctx context.Context) (found []datapath.Drift, err error
 	return found, nil
 }
 
-// Checks implements [part.Checker].
-func (o *Overlay) Checks() []part.Check {
-	return []part.Check{{Name: "tunnel", Run: o.check}, {Name: "mtu", Run: o.checkMTU}}
+// Checks implements [component.Checker].
+func (o *Overlay) Checks() []component.Check {
+	return []component.Check{{Name: "tunnel", Run: o.check}, {Name: "mtu", Run: o.checkMTU}}
 }
 
 // checkMTU returns the MTU of containers, and the settings that do not fit. It never fails, since these are lowered.

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
@@ -45,13 +45,13 @@ type SockopsConfig struct {
 }
 
 // NewSockops returns the part.
-func NewSockops(c SockopsConfig) part.Part {
+func NewSockops(c SockopsConfig) component.Part {
 	return &sockOps{SockopsConfig: c, local: workload.NewLocal(c.Node)}
 }
 
 var _ interface {
-	part.Follower
-	part.Checker
+	component.Follower
+	component.Checker
 } = (*sockOps)(nil)
 
 type sockOps struct {
@@ -71,7 +71,7 @@ func (s *sockOps) accelerate(c []dataplane.AcceleratedContainer) error {
 	return s.Kernel.Accelerate(c, s.CgroupRoot)
 }
 
-func (s *sockOps) Follow(_ context.Context, now part.Enforced) {
+func (s *sockOps) Follow(_ context.Context, now component.Enforced) {
 	var containers []dataplane.AcceleratedContainer
 	var namespaces []string
 	limited := 0
@@ -119,7 +119,9 @@ func (s *sockOps) Run(ctx context.Context) error {
 	return nil
 }
 
-func (s *sockOps) Checks() []part.Check { return []part.Check{{Name: "sockops", Run: s.check}} }
+func (s *sockOps) Checks() []component.Check {
+	return []component.Check{{Name: "sockops", Run: s.check}}
+}
 
 // slowPathReasons has the reasons why messages went through the network stack.
 var slowPathReasons = [abi.PathMax]string{

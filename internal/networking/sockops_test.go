@@ -11,7 +11,7 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -59,9 +59,9 @@ func TestWhichContainersAreAccelerated(t *testing.T) {
 		"--datapath-mode ipvlan": {IPVLAN: true},
 	} {
 		c.Node, c.Kernel, c.Logger = testlog.Node, new(sockopsKernel), slog.New(slog.DiscardHandler)
-		var parts part.Set
+		var parts component.Set
 		parts.Add(NewSockops(c))
-		parts.Follow(t.Context(), part.Enforced{View: l.View(), Interfaces: interfaces})
+		parts.Follow(t.Context(), component.Enforced{View: l.View(), Interfaces: interfaces})
 		if got := fmt.Sprint(parts.Checks()[0].Run(t.Context())); !strings.Contains(got, want) {
 			t.Errorf("the check says %q, want %q", got, want)
 		}

@@ -8,16 +8,16 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/stream"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // logChecks returns the checks of the log of an agent or a recorder.
-func logChecks(n *node.Agent) []part.Part {
-	return []part.Part{
-		part.Status(member.CheckAppends, func(context.Context) (string, error) { return checkAppends(n) }),
-		part.If(n.Log.LostEntries() != nil, part.Status("raft", func(context.Context) (string, error) { return checkRaft(n) })),
-		part.Status("past", func(context.Context) (string, error) {
+func logChecks(n *node.Agent) []component.Part {
+	return []component.Part{
+		component.Status(member.CheckAppends, func(context.Context) (string, error) { return checkAppends(n) }),
+		component.If(n.Log.LostEntries() != nil, component.Status("raft", func(context.Context) (string, error) { return checkRaft(n) })),
+		component.Status("past", func(context.Context) (string, error) {
 			return "no other node has signed a different past", n.Members.Heads.Err()
 		}),
 	}

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // Agent registers the settings of a cluster's members, the guard of their port, and their checks.
@@ -26,20 +26,20 @@ type agent struct {
 	voter           bool
 }
 
-func hostParts(n *node.Agent) []part.Part {
+func hostParts(n *node.Agent) []component.Part {
 	guard := NewPortGuard(PortGuardConfig{
 		Kernel: n.Kernel, Now: time.Now, Node: n.Node, Port: n.Port, Number: n.ClusterPort, Credentials: n.Credentials,
 	})
 	n.Provide(guard)
 	n.Local = append(n.Local, CheckOwner)
-	return []part.Part{guard, NewClockWatcher(n.Logger), nodeMark(n)}
+	return []component.Part{guard, NewClockWatcher(n.Logger), nodeMark(n)}
 }
 
-func memberParts(n *node.Agent) []part.Part {
+func memberParts(n *node.Agent) []component.Part {
 	n.Use[*PortGuard]().SetMisses(func() bool { return lacksLeader(n) || missesNode(n) })
-	return append([]part.Part{
-		part.If(n.Worker && n.Orchestrator != nil, WorkerStatus(n.Node, n.VoterLabel(), n.Log.View)),
-		part.If(!n.Votes, part.Status("voters", func(context.Context) (string, error) { return CheckVoters(n.Source.Health()) })),
+	return append([]component.Part{
+		component.If(n.Worker && n.Orchestrator != nil, WorkerStatus(n.Node, n.VoterLabel(), n.Log.View)),
+		component.If(!n.Votes, component.Status("voters", func(context.Context) (string, error) { return CheckVoters(n.Source.Health()) })),
 	}, logChecks(n)...)
 }
 
@@ -62,14 +62,14 @@ func missesNode(n *node.Agent) bool {
 }
 
 // nodeMark returns the part that notes on the root file system that the machine is a node.
-func nodeMark(n *node.Agent) part.Part {
+func nodeMark(n *node.Agent) component.Part {
 	stateDir, _ := filepath.Abs(n.StateDir) // without it, the mark only says less
 	mark := Mark{
 		Cluster: n.Cluster, Node: n.Node, ServerID: n.ID.ServerID,
 		StateDir: stateDir, BPFRoot: filepath.Clean(n.BPFRoot), Machine: ThisMachine(),
 	}
 	folder := Marks(&n.Config)
-	return part.If(folder != "", &MarkKeeper{Folder: folder, Mark: mark, View: n.Log.View})
+	return component.If(folder != "", &MarkKeeper{Folder: folder, Mark: mark, View: n.Log.View})
 }
 
 // Marks returns the folder of the machine's mark, or "" if the agent has nothing to do with it. Only one agent of a

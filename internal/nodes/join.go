@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/backup"
 	"github.com/varve-net/varve/internal/bgp"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/speakerlink"
 	"github.com/varve-net/varve/internal/proxy"
@@ -88,7 +88,7 @@ const rejoinTimeout = 20 * time.Second
 func (s *start) join(ctx context.Context) error {
 	s.OnWait("the node is joining a cluster")
 	if s.NoPort {
-		return fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", part.ErrConfig)
+		return fmt.Errorf("%w: cluster-address: is off, but a node needs one to join a cluster", component.ErrConfig)
 	}
 	request, asking := s.Request(), ctx
 	wasInCluster := s.Joined || s.Copy || len(s.others) > 0
@@ -260,7 +260,7 @@ func (s *start) mayLeave(ctx context.Context) error {
 		if e.Node == s.ID.Node {
 			return fmt.Errorf("%w: join: this machine has endpoints, such as %s, in its log of cluster %q; the new cluster would not know them; "+
 				"delete them first, or start with --reset, which disconnects them and moves the old log to another folder",
-				part.ErrConfig, e.Ref, s.ID.Cluster)
+				component.ErrConfig, e.Ref, s.ID.Cluster)
 		}
 	}
 	return s.err

@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -81,7 +81,7 @@ func (s *start) awaitArchive(ctx context.Context) (archive.Newest, error) {
 	s.OnWait("the archive is being read")
 	for {
 		newest, err := s.readArchive(ctx, a)
-		if err == nil || errors.Is(err, part.ErrConfig) || ctx.Err() != nil {
+		if err == nil || errors.Is(err, component.ErrConfig) || ctx.Err() != nil {
 			return newest, err
 		}
 		err = fmt.Errorf("%w%s", err, remedy)
@@ -111,7 +111,7 @@ func (s *start) readArchive(ctx context.Context, a *archive.Archive) (none archi
 			"archive", s.Archive)
 	} else if name := newest.State.View().Cluster(); s.Cluster != "" && s.Cluster != name {
 		return none, fmt.Errorf("%w: archive: %s has the log of cluster %q, not of %q; give each cluster its own, or correct --cluster-name",
-			part.ErrConfig, a, name, s.Cluster)
+			component.ErrConfig, a, name, s.Cluster)
 	}
 	return newest, nil
 }
@@ -120,7 +120,7 @@ func (s *start) readArchive(ctx context.Context, a *archive.Archive) (none archi
 func (s *start) awaitEndOfCluster(ctx context.Context, a *archive.Archive) error {
 	mark := filepath.Join(s.StateDir, archiveInUseFile)
 	refusal := fmt.Errorf("%w: archive: %s %w; to join it, give --join and --token, which `varve token create` prints there; "+
-		"for a new cluster, give another --archive; if all its machines are gone by now, delete %s", part.ErrConfig, a, archive.ErrInUse, mark)
+		"for a new cluster, give another --archive; if all its machines are gone by now, delete %s", component.ErrConfig, a, archive.ErrInUse, mark)
 	if seen, _ := os.ReadFile(mark); string(seen) == a.String() { // without the file, the archive tells
 		return refusal
 	}
@@ -143,7 +143,7 @@ func (s *start) awaitEndOfCluster(ctx context.Context, a *archive.Archive) error
 func (s *start) continueArchive(ctx context.Context, from archive.Newest) error {
 	view := from.State.View()
 	if err := policy.CheckName(s.Node); err != nil {
-		return fmt.Errorf("%w: node-name: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: node-name: %w", component.ErrConfig, err)
 	}
 	id, err := s.seedLog(ctx, from.State, nil)
 	if err != nil {

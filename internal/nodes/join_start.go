@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/internal/archive"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 )
@@ -231,7 +231,7 @@ func (s *start) do(ctx context.Context, d BootDecision) error {
 		if textOf(s.refused) == d.Reason {
 			return s.refused
 		}
-		return cmp.Or(s.checkNames(), fmt.Errorf("%w: %s", part.ErrConfig, d.Reason))
+		return cmp.Or(s.checkNames(), fmt.Errorf("%w: %s", component.ErrConfig, d.Reason))
 	case Create:
 		return s.create()
 	case Join:

@@ -17,7 +17,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/backup"
-	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/raftlog"
@@ -183,7 +183,7 @@ func (s *Stored) readEnforced() {
 	if !s.Booted || s.busy || alone || s.Copy || s.Copied || changesEpoch {
 		return
 	}
-	if all, _ := inforce.Read(s.Path); len(all) > 0 { // the agent reports damage when it opens these files
+	if all, _ := digestlog.Read(s.Path); len(all) > 0 { // the agent reports damage when it opens these files
 		s.Enforced = uint64(all[len(all)-1].Revision)
 	}
 }

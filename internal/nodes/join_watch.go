@@ -16,7 +16,7 @@ import (
 	"github.com/varve-net/varve/cluster/epoch"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
@@ -59,7 +59,7 @@ type JoinWatcher struct {
 	stop   func()
 }
 
-var _ part.Checker = (*JoinWatcher)(nil)
+var _ component.Checker = (*JoinWatcher)(nil)
 
 // Watch starts to watch at once, because some later steps of the start wait for a leader. Close ends it.
 func Watch(ctx context.Context, cfg WatchConfig) (*JoinWatcher, error) {
@@ -151,9 +151,9 @@ func (n *JoinWatcher) WhileCurrent(ctx context.Context, run func(context.Context
 // CheckOwner is the name of the check that fails while the orchestrator's cluster works with another log.
 const CheckOwner = "foreign-log"
 
-// Checks implements [part.Checker].
-func (n *JoinWatcher) Checks() []part.Check {
-	return []part.Check{
+// Checks implements [component.Checker].
+func (n *JoinWatcher) Checks() []component.Check {
+	return []component.Check{
 		{Name: "epoch", Run: n.checkEpoch}, {Name: CheckOwner, Run: func(context.Context) (string, error) { return "", n.Foreign() }},
 	}
 }

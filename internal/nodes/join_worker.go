@@ -5,14 +5,14 @@ import (
 	"fmt"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // WorkerStatus returns the check of a node that never votes. It fails if the node has got a label that lets it vote.
-func WorkerStatus(node string, label orchestrator.VoterLabel, view func() fsm.View) part.Part {
+func WorkerStatus(node string, label orchestrator.VoterLabel, view func() fsm.View) component.Part {
 	const remedy = "drain it and run `kubectl varve node remove %s`, and it joins again by itself"
-	return part.Status("role", func(context.Context) (string, error) {
+	return component.Status("role", func(context.Context) (string, error) {
 		n, ok := view().Node(node)
 		if !ok || n.KubeAPIServer || !label.Selects(n.OrchestratorLabels) {
 			return "a worker, which never votes", nil

@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
 )
@@ -39,12 +39,12 @@ type MarkKeeper struct {
 }
 
 var _ interface {
-	part.Follower
-	part.Checker
+	component.Follower
+	component.Checker
 } = (*MarkKeeper)(nil)
 
-// Follow implements [part.Follower].
-func (k *MarkKeeper) Follow(_ context.Context, now part.Enforced) {
+// Follow implements [component.Follower].
+func (k *MarkKeeper) Follow(_ context.Context, now component.Enforced) {
 	var host abi.EndpointValue
 	row, selected := now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
 	if selected {
@@ -65,7 +65,7 @@ func (k *MarkKeeper) Follow(_ context.Context, now part.Enforced) {
 	}
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (k *MarkKeeper) Run(ctx context.Context) error {
 	for timing.Tick(ctx, markInterval) {
 		k.write(k.failure() != nil)
@@ -114,9 +114,9 @@ func (k *MarkKeeper) Close() error {
 	return nil
 }
 
-// Checks implements [part.Checker].
-func (k *MarkKeeper) Checks() []part.Check {
-	return []part.Check{{Name: "node-mark", Run: k.check}}
+// Checks implements [component.Checker].
+func (k *MarkKeeper) Checks() []component.Check {
+	return []component.Check{{Name: "node-mark", Run: k.check}}
 }
 
 // check fails only if a host firewall is at stake: many machines have a read-only root.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/trust"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
 	"github.com/varve-net/varve/verdict"
@@ -56,9 +56,9 @@ func NewPortGuard(c PortGuardConfig) *PortGuard {
 }
 
 var _ interface {
-	part.Preparer
-	part.Follower
-	part.Checker
+	component.Preparer
+	component.Follower
+	component.Checker
 } = (*PortGuard)(nil)
 
 // SetMisses sets the function that reports whether this node misses another one, which may have a new address.
@@ -75,7 +75,7 @@ func (g *PortGuard) SetJoining(isJoining func(netip.Addr) bool) {
 	g.isJoining = isJoining
 }
 
-// Prepare implements [part.Preparer]. So the port is open when a new token is in force.
+// Prepare implements [component.Preparer]. So the port is open when a new token is in force.
 func (g *PortGuard) Prepare(_ context.Context, next fsm.View) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -85,8 +85,8 @@ func (g *PortGuard) Prepare(_ context.Context, next fsm.View) {
 	}
 }
 
-// Follow implements [part.Follower].
-func (g *PortGuard) Follow(_ context.Context, now part.Enforced) {
+// Follow implements [component.Follower].
+func (g *PortGuard) Follow(_ context.Context, now component.Enforced) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	_, selected := now.Tables.Endpoints.Get(projections.EndpointKey{ID: projections.HostID})
@@ -96,7 +96,7 @@ func (g *PortGuard) Follow(_ context.Context, now part.Enforced) {
 	}
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (g *PortGuard) Run(ctx context.Context) error {
 	var examining sync.WaitGroup
 	defer examining.Wait()
@@ -127,9 +127,9 @@ func (g *PortGuard) update() {
 	}
 }
 
-// Checks implements [part.Checker].
-func (g *PortGuard) Checks() []part.Check {
-	return []part.Check{{Name: "cluster-port", Run: g.check}}
+// Checks implements [component.Checker].
+func (g *PortGuard) Checks() []component.Check {
+	return []component.Check{{Name: "cluster-port", Run: g.check}}
 }
 
 func (g *PortGuard) check(context.Context) (string, error) {

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -20,8 +20,8 @@ const (
 )
 
 // NewClockWatcher returns the part.
-func NewClockWatcher(logger *slog.Logger) part.Part {
-	return part.Task(func(ctx context.Context) { watchClock(ctx, clockOffset(), logger) })
+func NewClockWatcher(logger *slog.Logger) component.Part {
+	return component.Task(func(ctx context.Context) { watchClock(ctx, clockOffset(), logger) })
 }
 
 // clockOffset returns a function for the difference between wall clock and monotonic clock. Only changes of

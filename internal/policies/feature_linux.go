@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 )
 
 // Agent registers the settings of policy, the part that gives them to the log, and the one that follows groups.
@@ -18,8 +18,8 @@ func (Feature) Agent() node.Hooks {
 		Check:    checkSettings,
 		Steps: node.Steps{
 			Fill:    a.fill,
-			Journal: func(n *node.Agent) []part.Part { return []part.Part{SettingsKeeper(n)} },
-			Member:  func(n *node.Agent) []part.Part { return []part.Part{a.followGroups(n)} },
+			Journal: func(n *node.Agent) []component.Part { return []component.Part{SettingsKeeper(n)} },
+			Member:  func(n *node.Agent) []component.Part { return []component.Part{a.followGroups(n)} },
 		},
 		Recorder: node.Steps{Fill: a.fill},
 	}
@@ -39,7 +39,7 @@ func SettingsKeeper(n *node.Agent) *PolicySettingsKeeper {
 }
 
 // followGroups returns the part that updates the log's groups of machines while this node is the leader.
-func (a *agent) followGroups(n *node.Agent) part.Part {
+func (a *agent) followGroups(n *node.Agent) component.Part {
 	aws := &AWS{Every: a.groupsInterval}
 	check := func(context.Context) (string, error) {
 		text, err := checkGroups(n.Log.View())
@@ -49,11 +49,11 @@ func (a *agent) followGroups(n *node.Agent) part.Part {
 		return text + missingCIDRGroups(n.Log.View()), cmp.Or(aws.CredentialsErr(), err)
 	}
 	if !n.Votes {
-		return part.Status("groups", check)
+		return component.Status("groups", check)
 	}
 	f := &GroupFollower{Log: n.Log, Cluster: n.Cluster, Node: n.Node, AWS: aws, IsLeader: n.Coordinates, Logger: n.Logger}
 	if a.groupsFile != "" {
 		f.File = GroupFile{Path: a.groupsFile}
 	}
-	return part.Task(f.Run, part.Check{Name: "groups", Run: check})
+	return component.Task(f.Run, component.Check{Name: "groups", Run: check})
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/apierr"
 	"github.com/varve-net/varve/internal/kit/api/convert"
 	"github.com/varve-net/varve/internal/kit/api/states"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
 )
@@ -34,7 +34,7 @@ func (s *PolicyService) Verdict(
 	if err != nil {
 		return nil, err
 	}
-	choice, err := party.Worst(c.View, pair, func(p party.Pair) (*verdict.Answer, error) {
+	choice, err := peerref.Worst(c.View, pair, func(p peerref.Pair) (*verdict.Answer, error) {
 		return s.reach(ctx, c, tables, p, req.Msg)
 	})
 	if errors.Is(err, verdict.ErrParty) {
@@ -68,15 +68,15 @@ func (s *PolicyService) Verdict(
 	}), nil
 }
 
-func parseEnds(req *varvev1.VerdictRequest) (ends party.Pair, err error) {
+func parseEnds(req *varvev1.VerdictRequest) (ends peerref.Pair, err error) {
 	for _, side := range []struct {
 		field, words string
-		name         *party.Name
+		name         *peerref.Name
 	}{{"from", req.From, &ends.From}, {"to", req.To, &ends.To}} {
 		if side.words == "" {
 			return ends, apierr.Invalid("%s: empty; name an endpoint or an address", side.field)
 		}
-		*side.name, err = party.Parse(side.words)
+		*side.name, err = peerref.Parse(side.words)
 		if err != nil {
 			return ends, apierr.NotFound("%s: %v", side.field, err)
 		}
@@ -86,7 +86,7 @@ func parseEnds(req *varvev1.VerdictRequest) (ends party.Pair, err error) {
 
 // reach answers a request for two ends that are no workloads.
 func (s *PolicyService) reach(
-	ctx context.Context, c *states.State, tables verdict.TablesOf, ends party.Pair, req *varvev1.VerdictRequest,
+	ctx context.Context, c *states.State, tables verdict.TablesOf, ends peerref.Pair, req *varvev1.VerdictRequest,
 ) (*verdict.Answer, error) {
 	q, err := s.verdictQuestion(ctx, c, ends, req)
 	if err != nil {
@@ -118,7 +118,7 @@ func (s *PolicyService) reach(
 
 // verdictQuestion converts a request.
 func (s *PolicyService) verdictQuestion(
-	ctx context.Context, c *states.State, ends party.Pair, req *varvev1.VerdictRequest,
+	ctx context.Context, c *states.State, ends peerref.Pair, req *varvev1.VerdictRequest,
 ) (q verdict.Question, err error) {
 	q.From, err = ends.From.Find(c.View)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -32,7 +32,7 @@ type PolicySettingsKeeper struct {
 	reported string // the last error
 }
 
-var _ part.Starter = (*PolicySettingsKeeper)(nil)
+var _ component.Starter = (*PolicySettingsKeeper)(nil)
 
 // Start lets a single node append its settings before it serves.
 func (k *PolicySettingsKeeper) Start(ctx context.Context) error {
@@ -99,11 +99,11 @@ func (k *PolicySettingsKeeper) inForce(view fsm.View) bool {
 
 // Checks returns the line of `varve status`, unless node and log have the defaults. It never fails, so that a rollout
 // with new settings goes on.
-func (k *PolicySettingsKeeper) Checks() []part.Check {
+func (k *PolicySettingsKeeper) Checks() []component.Check {
 	if view := k.Author.Log.View(); view.PolicySettings().Revision == 0 && k.inForce(view) {
 		return nil
 	}
-	return []part.Check{{Name: "policy-settings", Run: func(context.Context) (string, error) { return k.describe(k.Author.Log.View()), nil }}}
+	return []component.Check{{Name: "policy-settings", Run: func(context.Context) (string, error) { return k.describe(k.Author.Log.View()), nil }}}
 }
 
 func (k *PolicySettingsKeeper) describe(view fsm.View) string {

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/reconcile"
@@ -47,7 +47,7 @@ type Client struct {
 	child  *dnsChild // nil: another supervisor runs the proxy
 }
 
-var _ part.Checker = (*Client)(nil)
+var _ component.Checker = (*Client)(nil)
 
 // NewClient makes the proxy's folder. The proxy need not run yet.
 func NewClient(cfg ClientConfig) (*Client, error) {
@@ -99,9 +99,9 @@ func (d *Client) Names(current func() *projections.Tables) *ClientNames {
 // at any time.
 func (d *Client) Err() error { return d.health.Err() }
 
-// Checks implements [part.Checker].
-func (d *Client) Checks() []part.Check {
-	return []part.Check{{Name: "dns", Run: func(context.Context) (string, error) { return "the DNS proxy answers", d.Err() }}}
+// Checks implements [component.Checker].
+func (d *Client) Checks() []component.Check {
+	return []component.Check{{Name: "dns", Run: func(context.Context) (string, error) { return "the DNS proxy answers", d.Err() }}}
 }
 
 // Run appends events about DNS answers and keeps the proxy running, until ctx ends.

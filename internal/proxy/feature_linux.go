@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 	"github.com/varve-net/varve/internal/proxy/dns"
 	"github.com/varve-net/varve/internal/proxy/link"
@@ -31,7 +31,7 @@ type agent struct {
 }
 
 // hostParts returns the part that gives the proxy the secrets of HTTP rules.
-func (a *agent) hostParts(n *node.Agent) []part.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Part {
 	source := SecretFiles(cmp.Or(a.secretsDir, DefaultDir))
 	if n.Orchestrator != nil && a.secretsDir == "" {
 		source = SecretSource{Read: n.Orchestrator.PolicySecret, Every: node.SecretInterval}
@@ -39,7 +39,7 @@ func (a *agent) hostParts(n *node.Agent) []part.Part {
 	keeper := &SecretKeeper{Source: source, Path: link.SecretsPath(n.DNSSocket)}
 	n.AddStatusLine("secrets", keeper.Check)
 	n.Local = append(n.Local, "dns")
-	return []part.Part{keeper}
+	return []component.Part{keeper}
 }
 
 func (a *agent) addSettings(l *setting.List, c *node.Config) {

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/proxy/link"
 	"github.com/varve-net/varve/internal/x/input"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -68,8 +68,8 @@ type SecretKeeper struct {
 }
 
 var (
-	_ part.Starter  = (*SecretKeeper)(nil)
-	_ part.Follower = (*SecretKeeper)(nil)
+	_ component.Starter  = (*SecretKeeper)(nil)
+	_ component.Follower = (*SecretKeeper)(nil)
 )
 
 // Start takes over the values of the last agent, which hold while the source does not answer.
@@ -81,7 +81,7 @@ func (k *SecretKeeper) Start(context.Context) error {
 }
 
 // Follow reads the secrets that the rules name for the first time.
-func (k *SecretKeeper) Follow(ctx context.Context, now part.Enforced) {
+func (k *SecretKeeper) Follow(ctx context.Context, now component.Enforced) {
 	wanted := wantedBy(now.Tables)
 	k.mu.Lock()
 	added := slices.DeleteFunc(slices.Collect(maps.Keys(wanted)), func(secret string) bool {

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"log/slog"
 
-	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/x/offload"
 )
 
@@ -14,14 +14,14 @@ const maxWaitingDigests = 32768
 
 // Digests records which tables were in force. It does not wait for a disk that hangs.
 type Digests struct {
-	files  *inforce.Recorder
+	files  *digestlog.Recorder
 	writes offload.Queue
 	logger *slog.Logger
 }
 
 // OpenDigests opens the record in a state directory.
 func OpenDigests(stateDir string, logger *slog.Logger) (*Digests, error) {
-	files, err := inforce.Open(stateDir)
+	files, err := digestlog.Open(stateDir)
 	if err != nil {
 		return nil, err
 	}
@@ -29,7 +29,7 @@ func OpenDigests(stateDir string, logger *slog.Logger) (*Digests, error) {
 }
 
 // Record is for [Config.Record].
-func (d *Digests) Record(r inforce.Record) {
+func (d *Digests) Record(r digestlog.Record) {
 	const failed = "the digest of the tables in force could not be recorded for audits"
 	if waiting, _ := d.writes.Backlog(); waiting >= maxWaitingDigests {
 		d.logger.Warn(failed, "revision", r.Revision, "error", "the disk does not answer")
@@ -43,7 +43,7 @@ func (d *Digests) Record(r inforce.Record) {
 }
 
 // All returns what was written.
-func (d *Digests) All() ([]inforce.Record, error) { return d.files.All() }
+func (d *Digests) All() ([]digestlog.Record, error) { return d.files.All() }
 
 // Close writes what is waiting, and closes the files.
 func (d *Digests) Close() error {

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
 	"github.com/varve-net/varve/internal/kit/api/health"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/system"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
@@ -49,7 +49,7 @@ type DriftWatcher struct {
 	Kernel    DriftKernel
 	Endpoints *endpoint.Manager
 	// Parts repairs what belongs to no endpoint.
-	Parts part.Repairer
+	Parts component.Repairer
 	Every time.Duration
 	// Current returns the tables in force.
 	Current func() *projections.Tables

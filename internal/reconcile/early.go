@@ -12,10 +12,10 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/component"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/kit/hostnet"
-	"github.com/varve-net/varve/internal/kit/inforce"
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
 )
@@ -79,8 +79,8 @@ func (f *EarlyFirewall) write(ctx context.Context, view fsm.View, node string) e
 	}
 	grower := &Grower{Capacities: f.kernel.Capacities, Configured: f.Configured}
 	grower.Loop = New(Config{
-		Node: node, Log: stoppedLog{view}, Kernel: headless{f.kernel}, Interfaces: endpoint.NewBindings(node).Of, Parts: new(part.Set),
-		Observe: func(metrics.Round) {}, Record: func(inforce.Record) {}, Logger: f.Logger,
+		Node: node, Log: stoppedLog{view}, Kernel: headless{f.kernel}, Interfaces: endpoint.NewBindings(node).Of, Parts: new(component.Set),
+		Observe: func(metrics.Round) {}, Record: func(digestlog.Record) {}, Logger: f.Logger,
 		Room: Room{
 			Capacities: f.kernel.Capacities, KernelTables: f.kernel.KernelTables, Grows: grower.Grows, MaxRows: grower.MaxRows(),
 		},

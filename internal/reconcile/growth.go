@@ -15,8 +15,8 @@ import (
 
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/fit"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/gctune"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/projections"
@@ -104,7 +104,7 @@ type Grower struct {
 	wanted   atomic.Pointer[projections.Need] // by a change that waits for larger maps
 }
 
-var _ part.Checker = (*Grower)(nil)
+var _ component.Checker = (*Grower)(nil)
 
 // Needed returns the maps that are too small for the tables in force, for those that did not fit, or for a change that waits.
 func (g *Grower) Needed() Growth {
@@ -164,7 +164,7 @@ func largestSizes(capacity map[string]int, configured map[string]uint32, most in
 // In all cases the proxy must be able to follow.
 func (g *Grower) Run(ctx context.Context) error {
 	wait := rand.N(growSpread)
-	for range timing.Ticks(ctx, part.Retry) {
+	for range timing.Ticks(ctx, component.Retry) {
 		larger := g.Needed()
 		if len(larger) == 0 {
 			g.heldBack.Store(nil)
@@ -175,7 +175,7 @@ func (g *Grower) Run(ctx context.Context) error {
 			continue
 		}
 		g.heldBack.Store(nil)
-		wait -= part.Retry
+		wait -= component.Retry
 		if wait < 0 || g.wanted.Load() != nil || errors.Is(g.Loop.Err(), datapath.ErrMapFull) {
 			g.HandOver()
 			return larger
@@ -184,8 +184,8 @@ func (g *Grower) Run(ctx context.Context) error {
 	return nil
 }
 
-// Checks implements [part.Checker].
-func (g *Grower) Checks() []part.Check { return []part.Check{{Name: "growth", Run: g.check}} }
+// Checks implements [component.Checker].
+func (g *Grower) Checks() []component.Check { return []component.Check{{Name: "growth", Run: g.check}} }
 
 // check fails while maps cannot grow because of the running proxy.
 func (g *Grower) check(context.Context) (string, error) {

@@ -7,9 +7,9 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/component"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/projections"
 )
 
@@ -23,18 +23,18 @@ type Config struct {
 	Kernel Kernel
 	Room   Room
 	Gaps   *Gaps // may be nil
-	// Interfaces returns [part.Enforced.Interfaces] for a view.
+	// Interfaces returns [component.Enforced.Interfaces] for a view.
 	Interfaces func(fsm.View) map[uint32]int
 	// Rules is nil if the node has no proxy.
 	Rules Rules
-	// Parts are called in each round. They may also be a [part.Preparer].
+	// Parts are called in each round. They may also be a [component.Preparer].
 	Parts interface {
-		part.Follower
-		part.Cleaner
+		component.Follower
+		component.Cleaner
 	}
 	// Observe gets the numbers of each round, and Record the digest of the tables that it has put in force.
 	Observe func(metrics.Round)
-	Record  func(inforce.Record)
+	Record  func(digestlog.Record)
 	Logger  *slog.Logger
 }
 
@@ -56,7 +56,7 @@ type Rules interface {
 func New(c Config) *Loop {
 	l := newLoop(c.Node, c.Log, c.write, c.clean, c.roundDone, c.Logger)
 	l.room, l.gaps, l.projection.MaxRows = c.Room, c.Gaps, c.Room.MaxRows
-	l.preparer, _ = c.Parts.(part.Preparer)
+	l.preparer, _ = c.Parts.(component.Preparer)
 	return l
 }
 
@@ -67,7 +67,7 @@ func (c Config) write(ctx context.Context, t *projections.Tables, d projections.
 		interfaces := c.Interfaces(view)
 		stats, err = c.Kernel.Enforce(ctx, t, d, interfaces)
 		if err == nil {
-			c.Parts.Follow(ctx, part.Enforced{View: view, Tables: t, Interfaces: interfaces})
+			c.Parts.Follow(ctx, component.Enforced{View: view, Tables: t, Interfaces: interfaces})
 		}
 		return err
 	}
@@ -97,7 +97,7 @@ func (c Config) roundDone(r metrics.Round, view fsm.View) {
 	case r.Err != nil:
 		return
 	case r.Tables != nil && !view.IsDraft() && r.Overflow == nil: // no audit could compute the digest of a lockdown
-		c.Record(inforce.Record{Revision: r.Revision, JournalSeq: r.JournalSeq, TimeNS: r.Ended.UnixNano(), Digest: r.Tables.Digest()})
+		c.Record(digestlog.Record{Revision: r.Revision, JournalSeq: r.JournalSeq, TimeNS: r.Ended.UnixNano(), Digest: r.Tables.Digest()})
 	}
 	if err := c.Kernel.SetHead(dataplane.Head{Revision: view.Revision(), TimeNS: view.TimeNS(), Chain: view.Chain()}); err != nil {
 		c.Logger.Warn("the revision in force could not be stored in the kernel", "error", err)

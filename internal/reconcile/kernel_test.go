@@ -11,9 +11,9 @@ import (
 	"github.com/varve-net/varve/bpf/datapath"
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/inforce"
+	"github.com/varve-net/varve/internal/kit/component"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
@@ -36,9 +36,9 @@ func (s *steps) Update(_ context.Context, _ fsm.View, _ *projections.Tables, _ *
 	return cmp.Or(write(), s.notSaved)
 }
 
-func (s *steps) Follow(context.Context, part.Enforced) { s.calls = append(s.calls, "parts") }
-func (s *steps) Clean() error                          { s.calls = append(s.calls, "clean"); return nil }
-func (s *steps) SetHead(h dataplane.Head) error        { s.head = h.Revision; return nil }
+func (s *steps) Follow(context.Context, component.Enforced) { s.calls = append(s.calls, "parts") }
+func (s *steps) Clean() error                               { s.calls = append(s.calls, "clean"); return nil }
+func (s *steps) SetHead(h dataplane.Head) error             { s.head = h.Revision; return nil }
 
 func TestOrderOfARound(t *testing.T) {
 	l, _ := testlog.Open(t)
@@ -54,7 +54,7 @@ func TestOrderOfARound(t *testing.T) {
 		s := &c.steps
 		loop := New(Config{
 			Node: testlog.Node, Log: l, Kernel: s, Rules: s, Parts: s, Interfaces: func(fsm.View) map[uint32]int { return nil },
-			Observe: func(metrics.Round) {}, Record: func(inforce.Record) { s.calls = append(s.calls, "digest") },
+			Observe: func(metrics.Round) {}, Record: func(digestlog.Record) { s.calls = append(s.calls, "digest") },
 			Logger: slog.New(slog.DiscardHandler),
 		})
 		_, err := loop.Round(t.Context())

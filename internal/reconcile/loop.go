@@ -11,8 +11,8 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/projections"
@@ -36,7 +36,7 @@ type Loop struct {
 	room   Room
 	logger *slog.Logger
 	// preparer is called before the tables are built. It may be nil.
-	preparer part.Preparer
+	preparer component.Preparer
 	gaps     *Gaps // may be nil
 	// clean removes rows that are no longer used. It runs after the waiting callers were woken.
 	clean func() error
@@ -173,7 +173,7 @@ func (p *Loop) Run(ctx context.Context) error {
 	var began time.Time
 	for {
 		p.mu.Lock()
-		next, failed, retry := p.tried+1, p.err != nil || p.lockdown != nil, part.Retry
+		next, failed, retry := p.tried+1, p.err != nil || p.lockdown != nil, component.Retry
 		if p.err == nil {
 			retry = lockdownRetry
 		}

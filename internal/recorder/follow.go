@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm/recorded"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -70,7 +70,7 @@ func (f *Follower) Load(ctx context.Context) error {
 	return nil
 }
 
-// Run implements [part.Part]. It fails if the kubeconfig leads to another cluster than before.
+// Run implements [component.Part]. It fails if the kubeconfig leads to another cluster than before.
 func (f *Follower) Run(ctx context.Context) error {
 	if err := f.identify(ctx); err != nil || ctx.Err() != nil {
 		return err
@@ -138,7 +138,7 @@ func (f *Follower) identify(ctx context.Context) error {
 		f.mu.Unlock()
 		if err == nil && known != "" && id != known {
 			return fmt.Errorf("%w: state-dir: %s has the log of another cluster; give another --state-dir, or that cluster's --kube-context",
-				part.ErrConfig, f.StateDir)
+				component.ErrConfig, f.StateDir)
 		}
 		if err == nil {
 			break
@@ -193,13 +193,13 @@ func (f *Follower) Stale(_ *verdict.Answer, askedNS int64) string {
 	return fmt.Sprintf("The recorder may lack changes since %s: %v.", seen.UTC().Format(time.RFC3339), err)
 }
 
-// Checks implements [part.Checker].
-func (f *Follower) Checks() []part.Check {
+// Checks implements [component.Checker].
+func (f *Follower) Checks() []component.Check {
 	cni := func(context.Context) (string, error) {
 		d, err := f.Source.CNIProfile()
 		return d.String(), err
 	}
-	return []part.Check{{Name: "cni", Run: cni}, {Name: "kubernetes", Run: func(context.Context) (string, error) {
+	return []component.Check{{Name: "cni", Run: cni}, {Name: "kubernetes", Run: func(context.Context) (string, error) {
 		if _, err := f.Current(); err != nil {
 			return "", fmt.Errorf("the cluster%s: %w", f.name, err)
 		}

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -86,7 +86,7 @@ func NewFallback(c FallbackConfig) *Fallback {
 // Needed reports whether the log does not follow the orchestrator now. It is false for nil.
 func (f *Fallback) Needed() bool { return f != nil && f.reason() != nil }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (f *Fallback) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -216,8 +216,10 @@ func (f *Fallback) record(ctx context.Context) {
 	f.Overlay.save(0)
 }
 
-// Checks implements [part.Checker].
-func (f *Fallback) Checks() []part.Check { return []part.Check{{Name: "backends", Run: f.check}} }
+// Checks implements [component.Checker].
+func (f *Fallback) Checks() []component.Check {
+	return []component.Check{{Name: "backends", Run: f.check}}
+}
 
 func (f *Fallback) check(context.Context) (string, error) {
 	if !f.watches.Load() {

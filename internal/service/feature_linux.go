@@ -5,8 +5,8 @@ import (
 
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/log/eventpb"
 )
 
@@ -33,7 +33,7 @@ type agent struct {
 	healthAddress string
 }
 
-func (a *agent) hostParts(n *node.Agent) []part.Part {
+func (a *agent) hostParts(n *node.Agent) []component.Part {
 	balancer := NewBalancer(BalancerConfig{
 		Node:   n.Node,
 		Spec:   n.Services,
@@ -46,7 +46,7 @@ func (a *agent) hostParts(n *node.Agent) []part.Part {
 	})
 	ports := &HealthPorts{Node: n.Node, Log: n.State, Logger: n.Logger, Healthy: func() bool { return n.Loop.Current() != nil }}
 	n.Provide(balancer, ports)
-	return []part.Part{
+	return []component.Part{
 		balancer,
 		NewHostPorts(HostPortsConfig{
 			Services:   n.Services != nil,
@@ -57,12 +57,12 @@ func (a *agent) hostParts(n *node.Agent) []part.Part {
 		}),
 		PoolStatus(n.Log.View),
 		a.proxyHealth(n, func() bool { return balancer.Err() == nil && !n.Loop.Stalled() }),
-		part.Task(ports.Run),
+		component.Task(ports.Run),
 	}
 }
 
 // proxyHealth returns the server that has kube-proxy's health port, if this node replaces kube-proxy.
-func (a *agent) proxyHealth(n *node.Agent, healthy func() bool) part.Part {
+func (a *agent) proxyHealth(n *node.Agent, healthy func() bool) component.Part {
 	s := &ProxyHealthServer{Address: a.healthAddress, Logger: n.Logger, Healthy: healthy}
 	if s.Address == "" && n.Orchestrator != nil {
 		s.Address = DefaultAddress
@@ -70,11 +70,11 @@ func (a *agent) proxyHealth(n *node.Agent, healthy func() bool) part.Part {
 	if o := n.Orchestrator; o != nil {
 		s.Leaving = func(ctx context.Context) (bool, error) { return o.Leaving(ctx, n.Node) }
 	}
-	return part.If(n.Services != nil && s.Address != "" && s.Address != node.ClusterAddressOff, part.Task(s.Run))
+	return component.If(n.Services != nil && s.Address != "" && s.Address != node.ClusterAddressOff, component.Task(s.Run))
 }
 
 // backendChecks returns the health checks of backends on this node. The leader also checks those of silent nodes.
-func backendChecks(n *node.Agent) []part.Part {
+func backendChecks(n *node.Agent) []component.Part {
 	checker := &HealthChecker{Node: n.Node, Log: n.Log, Logger: n.Logger, Append: func(ctx context.Context, event *eventpb.Event) error {
 		_, err := n.Facts.Append(ctx, "health-check", event)
 		return err
@@ -83,5 +83,5 @@ func backendChecks(n *node.Agent) []part.Part {
 	if n.Votes {
 		checker.Missing = func() (nodes, clusters []string) { return n.Members.Coordinator.Missing(), n.Members.Mesh.Missing() }
 	}
-	return []part.Part{part.Task(checker.Run)}
+	return []component.Part{component.Task(checker.Run)}
 }

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 // This file tells `varve status` and the agent's log about host ports that do not lead to their endpoint. Whoever
@@ -31,8 +31,8 @@ type HostPortsConfig struct {
 }
 
 // NewHostPorts returns the part.
-func NewHostPorts(c HostPortsConfig) part.Part {
-	return part.Status("host-ports", (&checker{HostPortsConfig: c}).check)
+func NewHostPorts(c HostPortsConfig) component.Part {
+	return component.Status("host-ports", (&checker{HostPortsConfig: c}).check)
 }
 
 type checker struct {

@@ -8,7 +8,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/recorded"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
 )
@@ -16,9 +16,9 @@ import (
 // This file reports on the pools of addresses for services. The state gives out the addresses (ADR 86).
 
 // PoolStatus returns the part with the line "pools". It never fails: a wrong Service says nothing about a node's health.
-func PoolStatus(view func() fsm.View) part.Part {
+func PoolStatus(view func() fsm.View) component.Part {
 	var s survey
-	return part.Status("pools", func(context.Context) (string, error) { return s.describe(view()), nil })
+	return component.Status("pools", func(context.Context) (string, error) { return s.describe(view()), nil })
 }
 
 // survey keeps the result of the search for conflicts, which reads all nodes (ADR 152).

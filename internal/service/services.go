@@ -17,8 +17,8 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/vip"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -73,10 +73,10 @@ type BalancerKernel interface {
 }
 
 var _ interface {
-	part.Starter
-	part.Follower
-	part.Cleaner
-	part.Checker
+	component.Starter
+	component.Follower
+	component.Cleaner
+	component.Checker
 } = (*Balancer)(nil)
 
 // Balancer is the part.
@@ -138,7 +138,7 @@ func (s *Balancer) Start(context.Context) (err error) {
 	return err
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (s *Balancer) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return hostnet.Watch(ctx, datapath.HostPrefix, s.changed) })
@@ -149,13 +149,13 @@ func (s *Balancer) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// Checks implements [part.Checker].
-func (s *Balancer) Checks() []part.Check {
-	all := []part.Check{{Name: "host", Run: s.checkHost}}
+// Checks implements [component.Checker].
+func (s *Balancer) Checks() []component.Check {
+	all := []component.Check{{Name: "host", Run: s.checkHost}}
 	if s.Spec == nil {
-		return append(all, part.Check{Name: "services", Run: s.checkBeside})
+		return append(all, component.Check{Name: "services", Run: s.checkBeside})
 	}
-	all = append(all, part.Check{Name: "services", Run: func(context.Context) (string, error) {
+	all = append(all, component.Check{Name: "services", Run: func(context.Context) (string, error) {
 		if err := s.View().CheckServiceAddresses(); err != nil {
 			return "", err
 		}
@@ -172,7 +172,7 @@ func (s *Balancer) Checks() []part.Check {
 		return text + s.idleSockets(), err
 	}})
 	if s.Spec.Masquerade {
-		all = append(all, part.Check{Name: "masquerade", Run: s.checkMasquerade})
+		all = append(all, component.Check{Name: "masquerade", Run: s.checkMasquerade})
 	}
 	return all
 }
@@ -207,7 +207,7 @@ func (s *Balancer) Err() error {
 }
 
 // Follow attaches the programs for services and for the node's own policies when the tables in force first need them.
-func (s *Balancer) Follow(_ context.Context, now part.Enforced) {
+func (s *Balancer) Follow(_ context.Context, now component.Enforced) {
 	t := now.Tables
 	s.mu.Lock()
 	defer s.mu.Unlock()

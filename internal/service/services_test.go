@@ -7,7 +7,7 @@ import (
 
 	"github.com/varve-net/varve/bpf/abi"
 	"github.com/varve-net/varve/dataplane"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/testkit/testlog"
 	"github.com/varve-net/varve/projections"
 )
@@ -54,7 +54,7 @@ func TestProgramsAreAttachedOnlyWhenNeeded(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			s.Follow(t.Context(), part.Enforced{View: l.View(), Tables: tables})
+			s.Follow(t.Context(), component.Enforced{View: l.View(), Tables: tables})
 			if err := s.Clean(); err != nil {
 				t.Fatal(err)
 			}

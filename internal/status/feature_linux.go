@@ -8,9 +8,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/varve-net/varve/internal/endpoint"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/internal/proxy"
 )
@@ -31,7 +31,7 @@ type agent struct {
 }
 
 // proxyProbes returns the probes of the proxies for DNS and HTTP, if the node has them.
-func proxyProbes(n *node.Agent) []part.Part {
+func proxyProbes(n *node.Agent) []component.Part {
 	proxy := n.Use[*proxy.Client]()
 	if proxy == nil {
 		return nil
@@ -44,7 +44,7 @@ func proxyProbes(n *node.Agent) []part.Part {
 		Logger:  n.Logger,
 	}
 	n.Local = append(n.Local, "proxies")
-	return []part.Part{part.Task(p.Run, part.Check{Name: "proxies", Run: p.Check})}
+	return []component.Part{component.Task(p.Run, component.Check{Name: "proxies", Run: p.Check})}
 }
 
 func (a *agent) probeNodes(_ context.Context, n *node.Agent) error {

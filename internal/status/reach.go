@@ -14,7 +14,7 @@ import (
 	"github.com/varve-net/varve/dataplane"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/probe"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/echo"
@@ -60,7 +60,7 @@ func NewProber(c ProberConfig) *Prober {
 	return &Prober{cfg: c, blocked: probe.BlockedNodes{Kernel: c.Blocked}}
 }
 
-var _ part.Checker = (*Prober)(nil)
+var _ component.Checker = (*Prober)(nil)
 
 // Prober is the part.
 type Prober struct {

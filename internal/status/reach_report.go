@@ -10,7 +10,7 @@ import (
 	"time"
 
 	varvev1 "github.com/varve-net/varve/api/varve/v1"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/probe"
 )
 
@@ -99,8 +99,10 @@ func (r *Prober) Faults(withSilent bool) error {
 	return probe.Network{TunnelPort: r.cfg.TunnelPort, MTU: r.cfg.MTU(), Native: r.cfg.Native, Encrypted: r.cfg.Encrypted}.Explain(nodes)
 }
 
-// Checks implements [part.Checker].
-func (r *Prober) Checks() []part.Check { return []part.Check{{Name: CheckName, Run: r.check}} }
+// Checks implements [component.Checker].
+func (r *Prober) Checks() []component.Check {
+	return []component.Check{{Name: CheckName, Run: r.check}}
+}
 
 // check fails if the way to another node is dead. Before that is certain, it names the nodes that do not answer.
 func (r *Prober) check(context.Context) (string, error) {

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/internal/kit/api/serving"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/reload"
 )
 
@@ -40,7 +40,7 @@ func OpenWeb(ctx context.Context, c WebConfig) (*WebServer, error) {
 	secure := !Loopback(c.Address)
 	l, err := c.Listen.Listen(ctx, "tcp", c.Address)
 	if err != nil {
-		return nil, fmt.Errorf("%w: ui-serve-addr: %w", part.ErrConfig, err)
+		return nil, fmt.Errorf("%w: ui-serve-addr: %w", component.ErrConfig, err)
 	}
 	s := &WebServer{listener: l, scheme: "http", page: New(l.Addr().String(), secure), logger: c.Logger}
 	if secure {
@@ -55,7 +55,7 @@ func OpenWeb(ctx context.Context, c WebConfig) (*WebServer, error) {
 	return s, nil
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (s *WebServer) Run(ctx context.Context) error {
 	return serving.ServeHTTP(ctx, &http.Server{
 		Handler:           s.page.Handler(),
@@ -84,7 +84,7 @@ func (s *WebServer) certificate(c WebConfig) (func(*tls.ClientHelloInfo) (*tls.C
 	s.keyPair.Paths = []string{c.CertFile, c.KeyFile}
 	s.keyPair.Load = func() (*tls.Certificate, error) { return reload.ReadKeyPair(c.CertFile, c.KeyFile) }
 	if _, err := s.keyPair.Get(); err != nil {
-		return nil, fmt.Errorf("%w: ui-tls-cert-file: %w", part.ErrConfig, err)
+		return nil, fmt.Errorf("%w: ui-tls-cert-file: %w", component.ErrConfig, err)
 	}
 	return func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return s.keyPair.Get() }, nil
 }

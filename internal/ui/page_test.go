@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/cluster/trust"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 )
 
 func TestOnLoopbackThePageUsesHTTP(t *testing.T) {
@@ -24,7 +24,7 @@ func TestOnLoopbackThePageUsesHTTP(t *testing.T) {
 	if link := s.Link(http.NotFoundHandler(), false); !strings.HasPrefix(link, "http://"+address+"/") {
 		t.Errorf("the link is %s", link)
 	}
-	if _, err := OpenWeb(t.Context(), WebConfig{Address: address}); !errors.Is(err, part.ErrConfig) {
+	if _, err := OpenWeb(t.Context(), WebConfig{Address: address}); !errors.Is(err, component.ErrConfig) {
 		t.Errorf("with a port that is in use: %v", err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log/eventpb"
@@ -38,8 +38,8 @@ type CorrectionSwitch struct {
 }
 
 var (
-	_ part.Starter = (*CorrectionSwitch)(nil)
-	_ part.Checker = (*CorrectionSwitch)(nil)
+	_ component.Starter = (*CorrectionSwitch)(nil)
+	_ component.Checker = (*CorrectionSwitch)(nil)
 )
 
 // Start lets a single node switch before it serves, as far as that needs no review.
@@ -108,11 +108,11 @@ func (s *CorrectionSwitch) append(ctx context.Context, view fsm.View, isHarmless
 }
 
 // Checks has the line of `varve status` about corrections that wait. It never fails, so that an upgrade goes on.
-func (s *CorrectionSwitch) Checks() []part.Check {
+func (s *CorrectionSwitch) Checks() []component.Check {
 	if s.Author.Log.View().MissingCorrections() == nil {
 		return nil
 	}
-	return []part.Check{{Name: "corrections", Run: func(context.Context) (string, error) {
+	return []component.Check{{Name: "corrections", Run: func(context.Context) (string, error) {
 		return s.reviews.describe(s.Author.Log.View()), nil
 	}}}
 }

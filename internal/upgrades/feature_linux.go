@@ -10,9 +10,9 @@ import (
 
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/upgrade"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
 	"github.com/varve-net/varve/internal/kit/node"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -25,11 +25,13 @@ func (Feature) Agent() node.Hooks {
 		Scrape:   scrape,
 		Steps: node.Steps{
 			Fill:    a.fill,
-			Journal: func(n *node.Agent) []part.Part { return []part.Part{correctionsSwitch(n)} },
-			Member:  func(n *node.Agent) []part.Part { return []part.Part{a.followUpgrade(n)} },
+			Journal: func(n *node.Agent) []component.Part { return []component.Part{correctionsSwitch(n)} },
+			Member:  func(n *node.Agent) []component.Part { return []component.Part{a.followUpgrade(n)} },
 		},
 		Recorder: node.Steps{
-			Member: func(n *node.Agent) []part.Part { return []part.Part{a.followUpgrade(n), correctionsSwitch(n)} },
+			Member: func(n *node.Agent) []component.Part {
+				return []component.Part{a.followUpgrade(n), correctionsSwitch(n)}
+			},
 		},
 	}
 }
@@ -81,7 +83,7 @@ func correctionsSwitch(n *node.Agent) *CorrectionSwitch {
 
 // followUpgrade returns the part that finishes an upgrade, and lets the API ask for it. Its check never fails, so that
 // a rollout continues.
-func (a *agent) followUpgrade(n *node.Agent) part.Part {
+func (a *agent) followUpgrade(n *node.Agent) component.Part {
 	n.UpgradeWait = Wait(a.finishAfter, a.finish, n.Version)
 	finisher := &Finisher{
 		Author:   n.Author(),
@@ -121,9 +123,9 @@ func (a *agent) followUpgrade(n *node.Agent) part.Part {
 		n.Logger.Warn("the previous release would not start with these settings; give them as environment variables", "keys", keys)
 	}
 	if !n.Votes {
-		return part.Status("upgrade", check)
+		return component.Status("upgrade", check)
 	}
-	return part.Task(finisher.Run, part.Check{Name: "upgrade", Run: check})
+	return component.Task(finisher.Run, component.Check{Name: "upgrade", Run: check})
 }
 
 // refusedKeys returns the settings that would stay after a rollback, and stop the agent. Helm puts the previous flags back.

@@ -12,7 +12,7 @@ import (
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/retention"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -32,7 +32,7 @@ func (k *kept) Snapshot(context.Context) error { return nil }
 func (k *kept) CheckSpace() error              { return nil }
 func (k *kept) Sparing(w io.Writer) io.Writer  { return w }
 
-// keptLog implements past.KeeperLog.
+// keptLog implements retention.KeeperLog.
 type keptLog struct{ *kept }
 
 func (k keptLog) History() *history.History { return k.kept.History }

@@ -18,7 +18,7 @@ import (
 
 	"github.com/varve-net/varve/cluster"
 	"github.com/varve-net/varve/internal/kit/past"
-	"github.com/varve-net/varve/internal/past"
+	"github.com/varve-net/varve/internal/retention"
 	"github.com/varve-net/varve/internal/testkit/genhistory"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"

@@ -48,7 +48,7 @@ func TestCheckFindsBreaches(t *testing.T) {
 		{"within the core", fstest.MapFS{"cluster/a.go": file(Module+"/fsm", Module+"/internal/x/timing")}, ""},
 		{"core to feature", fstest.MapFS{"cluster/a.go": file(Module + "/internal/bgp")}, "the core imports no feature"},
 		{"helper to core", fstest.MapFS{"internal/x/a/a.go": file(Module + "/log")}, "helpers import only each other"},
-		{"a root and the kit", fstest.MapFS{"internal/a/b/a.go": file(Module+"/internal/c", Module+"/internal/kit/part")}, ""},
+		{"a root and the kit", fstest.MapFS{"internal/a/b/a.go": file(Module+"/internal/c", Module+"/internal/kit/component")}, ""},
 		{"below a root", fstest.MapFS{"internal/a/a.go": file(Module + "/internal/c/d")}, "only through its root package"},
 		{"kit to feature", fstest.MapFS{"internal/kit/a/a.go": file(Module + "/internal/c")}, "the kit imports no feature"},
 		{"wiring goes below a root", fstest.MapFS{"internal/agent/a.go": file(Module + "/internal/c/d")}, ""},

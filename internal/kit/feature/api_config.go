@@ -14,8 +14,8 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/fanout"
 	"github.com/varve-net/varve/internal/kit/api/health"
 	"github.com/varve-net/varve/internal/kit/api/membership"
+	"github.com/varve-net/varve/internal/kit/digestlog"
 	"github.com/varve-net/varve/internal/kit/fit"
-	"github.com/varve-net/varve/internal/kit/inforce"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -40,7 +40,7 @@ type APIConfig struct {
 	// Fit refuses changes that do not fit into the maps; nil: the node has no maps.
 	Fit *fit.Checker
 	// InForce returns the digests of the tables that this node had in force; nil if it records none.
-	InForce func() ([]inforce.Record, error)
+	InForce func() ([]digestlog.Record, error)
 	// NotInForce says how this node's kernel differed from an answer at a time, or returns "". It may be nil.
 	NotInForce func(answer *verdict.Answer, askedNS int64) string
 	// LockedDown reports whether this node had locked down a direction of an endpoint, at a revision and a time. It may be nil.

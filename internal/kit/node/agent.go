@@ -19,9 +19,9 @@ import (
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/api/health"
 	"github.com/varve-net/varve/internal/kit/api/membership"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/feature"
 	"github.com/varve-net/varve/internal/kit/orchestrator"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/past"
 	"github.com/varve-net/varve/internal/kit/self"
 	"github.com/varve-net/varve/log"
@@ -39,7 +39,7 @@ type Agent struct {
 	Listen net.ListenConfig // for all addresses in the settings
 	// FixedRanges are the pod CIDRs of the settings, not those of the orchestrator.
 	FixedRanges []netip.Prefix
-	Parts       *part.Set
+	Parts       *component.Set
 	Log         *raftlog.Log
 	Source      *stream.Source // where the log comes from; nil if the node votes
 	Past        *past.Past

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/metrics"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -42,13 +42,13 @@ type Steps struct {
 	// Fill derives settings from the flags. Its error names the flag.
 	Fill func(*Config, *pflag.FlagSet) error
 	// Journal returns parts that start as soon as the node can append.
-	Journal func(*Agent) []part.Part
+	Journal func(*Agent) []component.Part
 	// Host returns parts that start before the first round, and follow each round in the order of the list.
-	Host func(*Agent) []part.Part
+	Host func(*Agent) []component.Part
 	// Observe adds parts that watch the node or copy its records. Policy is in force by then.
 	Observe func(context.Context, *Agent) error
 	// Member returns parts that depend on the node's role in its cluster.
-	Member func(*Agent) []part.Part
+	Member func(*Agent) []component.Part
 	// Serve adds listeners, and lines of `varve status`.
 	Serve func(context.Context, *Agent) error
 }

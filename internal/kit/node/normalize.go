@@ -7,8 +7,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/setting"
 )
 
@@ -71,7 +71,7 @@ func (c *Config) fitIPv6() error {
 		return nil
 	}
 	if !c.Defaulted.EnableIPv6 || c.IPv6Range.IsValid() || !c.EnableIPv4 {
-		return fmt.Errorf("%w: enable-ipv6: the settings ask for IPv6, but %w; or give --enable-ipv6=false", part.ErrConfig, missing)
+		return fmt.Errorf("%w: enable-ipv6: the settings ask for IPv6, but %w; or give --enable-ipv6=false", component.ErrConfig, missing)
 	}
 	c.EnableIPv6 = false
 	c.Logger.Warn("containers of this node get no IPv6 addresses", "reason", missing)
@@ -90,7 +90,7 @@ func (c *Config) check() error {
 		}
 	}
 	if err := p.Err(); err != nil {
-		return fmt.Errorf("%w: %w", part.ErrConfig, err)
+		return fmt.Errorf("%w: %w", component.ErrConfig, err)
 	}
 	return nil
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/cluster/upgrade"
 	"github.com/varve-net/varve/fsm"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/kit/hostnet"
-	"github.com/varve-net/varve/internal/kit/part"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/durable"
 	"github.com/varve-net/varve/internal/x/timing"
@@ -64,7 +64,7 @@ type Announcer struct {
 	allReadGateways atomic.Bool // all nodes know the field, though the log does not say so yet
 }
 
-var _ part.Checker = (*Announcer)(nil)
+var _ component.Checker = (*Announcer)(nil)
 
 // Announce appends the description of a node if anything in it is new, and returns the part that keeps it true.
 func Announce(ctx context.Context, c Config) (*Announcer, error) {
@@ -73,7 +73,7 @@ func Announce(ctx context.Context, c Config) (*Announcer, error) {
 	return n, n.announceAtStart(ctx)
 }
 
-// Run implements [part.Part].
+// Run implements [component.Part].
 func (n *Announcer) Run(ctx context.Context) error {
 	changed := make(chan struct{}, 1)
 	tasks := []func(context.Context){n.announceNative, n.announceAgain, func(ctx context.Context) { n.watchAddresses(ctx, changed) }}
@@ -105,7 +105,7 @@ func (n *Announcer) announceNative(ctx context.Context) {
 		return
 	case <-n.TakesNative:
 	}
-	for n.Announce(ctx) != nil && timing.Sleep(ctx, part.Retry) {
+	for n.Announce(ctx) != nil && timing.Sleep(ctx, component.Retry) {
 	}
 }
 
@@ -162,7 +162,7 @@ func (n *Announcer) announceAtStart(ctx context.Context) error {
 		if lacksSpace(err) && n.hasRecordedRanges() {
 			return nil // watchAddresses tries again
 		}
-		if err == nil || !timing.Sleep(ctx, part.Retry) {
+		if err == nil || !timing.Sleep(ctx, component.Retry) {
 			return err
 		}
 		if now, _ := n.findAddresses(n.Facts.State()); slices.Equal(now.all, before.all) { // announceWith returns the error

@@ -9,7 +9,7 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/fsm/index"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/x/timing"
 )
 
@@ -28,9 +28,9 @@ func (n *Announcer) enforcementErr(view fsm.View) error {
 	return nil
 }
 
-// Checks implements [part.Checker].
-func (n *Announcer) Checks() []part.Check {
-	return []part.Check{{Name: CheckEnforcement, Run: n.checkEnforcement}}
+// Checks implements [component.Checker].
+func (n *Announcer) Checks() []component.Check {
+	return []component.Check{{Name: CheckEnforcement, Run: n.checkEnforcement}}
 }
 
 var notEnforcing = index.Nodes(func(n *fsm.Node) bool { return n.Enforcement == fsm.EnforceNever })

@@ -13,7 +13,7 @@ import (
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/bgp"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/l2/placement"
 	"github.com/varve-net/varve/internal/x/timing"
 	"github.com/varve-net/varve/log"
@@ -158,7 +158,7 @@ func (t *term) pauseAfter(ctx context.Context, err error) bool {
 	if ctx.Err() == nil && t.refusal.Swap(&err) == nil {
 		t.cfg.Logger.Warn("addresses cannot move; it is tried again", "error", err)
 	}
-	return timing.Sleep(ctx, part.Retry)
+	return timing.Sleep(ctx, component.Retry)
 }
 
 // onlyVoter returns the name of this node if no other one votes.

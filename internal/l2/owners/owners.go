@@ -15,7 +15,7 @@ import (
 	"github.com/varve-net/varve/api/varve/v1/varvev1connect"
 	"github.com/varve-net/varve/cluster/member"
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/part"
+	"github.com/varve-net/varve/internal/kit/component"
 	"github.com/varve-net/varve/internal/l2/placement"
 	"github.com/varve-net/varve/log"
 	"github.com/varve-net/varve/log/eventpb"
@@ -88,7 +88,7 @@ type Owners struct {
 	released    atomic.Bool  // a leader has said that this node may go
 }
 
-var _ part.Finisher = (*Owners)(nil)
+var _ component.Finisher = (*Owners)(nil)
 
 // New returns the part.
 func New(c Config) *Owners {

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/varve-net/varve/fsm"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/tenant"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/internal/x/phrase"
@@ -15,7 +15,7 @@ import (
 // PartyHint returns the end of an error message about the first of some parties that does not exist. It suggests
 // endpoints, workloads, nodes and services. It is "" if none has a similar name.
 // limit, which may be nil, has the namespaces whose names it may suggest.
-func PartyHint(view fsm.View, limit *tenant.Limit, parties ...party.Name) string {
+func PartyHint(view fsm.View, limit *tenant.Limit, parties ...peerref.Name) string {
 	for _, n := range parties {
 		p, err := n.Find(view)
 		_, isService := view.Service(p.Service)
@@ -43,7 +43,7 @@ func PartyHint(view fsm.View, limit *tenant.Limit, parties ...party.Name) string
 		words := n.String()
 		if p.IsService() {
 			words = p.String()
-		} else if n.Kind == party.Pod || n.Kind == party.Workload {
+		} else if n.Kind == peerref.Pod || n.Kind == peerref.Workload {
 			words = n.Ref.String()
 		}
 		return phrase.Hint(words, slices.Values(known))

@@ -9,8 +9,8 @@ import (
 	"github.com/varve-net/varve/fsm/recorded"
 	"github.com/varve-net/varve/internal/kit/api/access"
 	"github.com/varve-net/varve/internal/kit/fallbacknote"
-	"github.com/varve-net/varve/internal/kit/party"
 	"github.com/varve-net/varve/internal/kit/past"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/policy"
 	"github.com/varve-net/varve/verdict"
 	"github.com/varve-net/varve/verdict/finding"
@@ -34,7 +34,7 @@ func nodesWords(text string) *finding.Finding {
 func (r *Reader) isRecorder() bool { return r.Node == recorded.Node }
 
 // DoubtAbsence completes the error that a party did not exist, if the log may have lacked pods at that moment.
-func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment, ends party.Pair) error {
+func (r *Reader) DoubtAbsence(ctx context.Context, absent error, at past.Moment, ends peerref.Pair) error {
 	why := nodesWords(fallbacknote.UnknownPods(ctx, r.Past, r.Log.View(), at.Revision, at.AskedNS))
 	if r.isRecorder() {
 		why = MissedObjects(ctx, r.Past, at.Revision, at.AskedNS)

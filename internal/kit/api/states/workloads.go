@@ -7,21 +7,21 @@ import (
 
 	"github.com/varve-net/varve/fsm"
 	"github.com/varve-net/varve/internal/kit/api/apierr"
-	"github.com/varve-net/varve/internal/kit/party"
+	"github.com/varve-net/varve/internal/kit/peerref"
 	"github.com/varve-net/varve/internal/kit/workload"
 	"github.com/varve-net/varve/log"
 )
 
 // MarkWorkloads finds out which ends of a connection name workloads in a View, also as deploy/NAME.
-func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends party.Pair) (party.Pair, error) {
-	for _, n := range []*party.Name{&ends.From, &ends.To} {
+func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends peerref.Pair) (peerref.Pair, error) {
+	for _, n := range []*peerref.Name{&ends.From, &ends.To} {
 		*n = n.AsKubectl(view)
 		isWorkload, err := r.namesWorkload(ctx, view, *n)
 		if err != nil {
 			return ends, apierr.FromPast(ctx, err)
 		}
 		if isWorkload {
-			*n = party.OfWorkload(n.Ref)
+			*n = peerref.OfWorkload(n.Ref)
 		}
 	}
 	return ends, nil
@@ -30,10 +30,10 @@ func (r *Reader) MarkWorkloads(ctx context.Context, view fsm.View, ends party.Pa
 // namesWorkload reports whether a name without a prefix is that of a workload, which may have no pod any more.
 // People call unrelated endpoints db and db-2. So the name of a deleted endpoint keeps its meaning, unless an
 // orchestrator now runs such a workload.
-func (r *Reader) namesWorkload(ctx context.Context, view fsm.View, n party.Name) (bool, error) {
+func (r *Reader) namesWorkload(ctx context.Context, view fsm.View, n peerref.Name) (bool, error) {
 	_, err := n.Find(view)
 	_, wasNode := view.Node(n.Node)
-	if err == nil || wasNode || n.Kind != party.Pod {
+	if err == nil || wasNode || n.Kind != peerref.Pod {
 		return false, nil
 	}
 	ref := n.Ref

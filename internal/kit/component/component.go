@@ -1,5 +1,5 @@
-// Package part says what a part of the agent is, and runs all parts (ADR 78).
-package part
+// Package component says what a part of the agent is, and runs all parts (ADR 78).
+package component
 
 import (
 	"context"

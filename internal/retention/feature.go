@@ -1,4 +1,4 @@
-package past
+package retention
 
 // Feature registers what this folder adds to varve.
 type Feature struct{}

@@ -1,6 +1,6 @@
-// Package party has the ends of a question as people name them. A [Name] is parsed once. It means another pod, node or
+// Package peerref has the ends of a question as people name them. A [Name] is parsed once. It means another pod, node or
 // address in each View.
-package party
+package peerref
 
 import (
 	"errors"

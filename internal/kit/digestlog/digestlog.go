@@ -1,4 +1,4 @@
-// Package inforce records which tables a node had in force. It stores the digest of the
+// Package digestlog records which tables a node had in force. It stores the digest of the
 // tables, with the log revision and the sequence number of the node's own facts from which
 // they were made. An audit computes the digests again from the log and compares them.
 //
@@ -9,7 +9,7 @@
 //
 // The last records may be missing after a crash of the machine, and readers skip a torn
 // record: no other part of varve depends on them.
-package inforce
+package digestlog
 
 import (
 	"cmp"

@@ -1,4 +1,4 @@
-package part
+package retention
 
 import (
 	"os"
